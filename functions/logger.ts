@@ -1,4 +1,4 @@
-import { errorsToText } from '../shared/lib/json.ts';
+import { defined } from '../shared/lib/collections.ts';
 import type { Clock, LogFields, Logger } from '../shared/lib/ports.ts';
 
 type LogLevel = 'info' | 'warn' | 'error';
@@ -12,7 +12,7 @@ type PrintLine = (level: LogLevel, line: string) => void;
 export function createJsonLogger(clock: Clock, print: PrintLine = toConsole): Logger {
   const write = (level: LogLevel, event: string, fields: LogFields = {}): void => {
     const time = new Date(clock.now()).toISOString();
-    print(level, toLine({ time, level, event }, fields));
+    print(level, JSON.stringify({ time, level, event, ...fields }));
   };
   return {
     info: (event, fields) => write('info', event, fields),
@@ -26,22 +26,13 @@ export function createTerminalLogger(print: PrintLine = toConsole): Logger {
   const write =
     (level: LogLevel) =>
     (event: string, { advice, ...fields }: LogFields = {}): void => {
-      const pairs = Object.entries(JSON.parse(toLine({}, fields)) as LogFields).map(
+      const pairs = Object.entries(defined(fields)).map(
         ([name, value]) => ` ${name}=${JSON.stringify(value)}`,
       );
       const below = typeof advice === 'string' ? `\n  ${advice}` : '';
       print(level, `leasehold ${level}: ${event}${pairs.join('')}${below}`);
     };
   return { info: write('info'), warn: write('warn'), error: write('error') };
-}
-
-/** A handler in JavaScript can pass any fields, such as a circular object. That must not fail its job. */
-function toLine(head: LogFields, fields: LogFields): string {
-  try {
-    return JSON.stringify({ ...head, ...errorsToText(fields) });
-  } catch {
-    return JSON.stringify({ ...head, left_out: true });
-  }
 }
 
 /** The only place that writes to the platform's console. */

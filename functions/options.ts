@@ -70,7 +70,7 @@ export interface LeaseholdOptions<List extends readonly Job[] = readonly Job[]> 
   readonly onError?: OnError;
   /** Called once when a problem begins, such as a failing queue, and once when it is over. It runs as a job, so it is retried. */
   readonly onAlert?: OnAlert;
-  /** Your own logger, such as `console`. It gets all events. Default: only problems, as lines of JSON on the console. */
+  /** Your own logger: pino, winston or `console`. It gets all events. Default: only problems, as lines of JSON on the console. */
   readonly logger?: Logger;
   /**
    * Your middleware, outermost first, and optional parts, each from a sub-path of its own: `apiDocs` from `leasehold/api-docs`, `mcp`, `metrics`, `nats`, `relay` and `tracing`.

@@ -24,7 +24,7 @@ import {
   MAX_CONCURRENCY,
 } from '../shared/lib/limits.ts';
 import type { Logger, WaitPorts } from '../shared/lib/ports.ts';
-import { checkCount } from '../shared/lib/settings.ts';
+import { checkCount, configError } from '../shared/lib/settings.ts';
 import { milliseconds } from '../shared/lib/time.ts';
 import type { Duration } from '../shared/lib/time.ts';
 import { webTimer } from '../shared/lib/web-ports.ts';
@@ -34,9 +34,14 @@ import type { LeaseholdOptions } from './options.ts';
 export interface StartOptions {
   /**
    * How many handlers run at the same time in this process, 1 to 10,000. One that ignores its `signal` keeps its slot for 30 s
-   * more. Default: `maxConcurrency` if you set it, or 10.
+   * more. Default: the sum of `queues`, or `maxConcurrency`, or 10.
    */
   readonly concurrency?: number;
+  /**
+   * The queues that this process runs, each with its own slots, 1 to 10,000: `{ mail: 10, export: 2 }`. Default: all queues share
+   * all slots.
+   */
+  readonly queues?: Readonly<Record<string, number>>;
   /**
    * The longest pause between two polls for jobs of other processes. After work, the process polls every 100 ms, and then
    * slows down. With `false` it polls once an hour, so that an idle database can sleep. Default: `'2 s'`.
@@ -201,8 +206,11 @@ async function createProcessWorker(
 ): Promise<ProcessWorker> {
   const { config, clock, timer, log, declared, dispatcher } = idle;
   const { pollInterval = '2 s' } = options;
+  const served = idle.handlers.queues;
+  const queueSlots = options.queues === undefined ? undefined : toQueueSlots(options.queues, served);
   const concurrency =
     checkCount('concurrency', options.concurrency, MAX_CONCURRENCY) ??
+    (queueSlots && [...queueSlots.values()].reduce((sum, slots) => sum + slots)) ??
     config.maxConcurrency ??
     DEFAULT_CONCURRENCY;
   const pollMs = pollInterval === false ? undefined : milliseconds(pollInterval);
@@ -213,7 +221,6 @@ async function createProcessWorker(
     seconds: isDev ? 0 : Math.ceil(tickMs / 1000) + GONE_AFTER_SECONDS,
   };
   // The first claims need not wait for the first tick. Claims of all queues would offer slots to empty ones.
-  const served = idle.handlers.queues;
   const finding = callSql(idle.sql, 'due_queues', {
     limit: served.length,
     per_queue: 1,
@@ -246,7 +253,7 @@ async function createProcessWorker(
   const enqueueTogether = createEnqueueTogether(idle, defer);
   const loop = createLoop(
     { ...idle, platform: { ...idle.platform, declarer, enqueueTogether } },
-    { concurrency, defer, poll, takesPokes: () => isPrepared },
+    { concurrency, queueSlots, defer, poll, takesPokes: () => isPrepared },
   );
   const { platform } = loop;
   void finding.then((due) =>
@@ -265,6 +272,20 @@ async function createProcessWorker(
       });
     },
   };
+}
+
+/** Our own queues get one slot in each process, because otherwise no process might deliver alerts. */
+function toQueueSlots(queues: NonNullable<StartOptions['queues']>, served: readonly string[]): Map<string, number> {
+  const slots = new Map(served.filter((name) => name.startsWith('leasehold.')).map((name) => [name, 1]));
+  const given = Object.entries(queues ?? {});
+  const unknown = given.find(([name]) => !served.includes(name))?.[0];
+  if (given.length === 0 || unknown !== undefined) {
+    const names = served.filter((name) => !slots.has(name)).join(', ');
+    const message = `must give slots to queues that have a handler in this app, as in { mail: 10 }: use ${names}`;
+    throw configError([{ path: unknown === undefined ? 'queues' : `queues.${unknown}`, message }]);
+  }
+  for (const [name, count] of given) slots.set(name, checkCount(`queues.${name}`, count ?? 0, MAX_CONCURRENCY) as number);
+  return slots;
 }
 
 /** Checks the schema, and writes the schedules and limits of the code. Returns false if the clock has to try again. */

@@ -79,4 +79,5 @@ export type { RunDueOptions, RunDueResult } from '../../shared/dispatch/run-due.
 export { LeaseholdError } from '../../shared/lib/errors.ts';
 export type { Duration } from '../../shared/lib/time.ts';
 export type { Logger } from '../../shared/lib/ports.ts';
-export type { Stream } from '../../shared/output/writer.ts';
+export type { JobLog, Stream } from '../../shared/output/writer.ts';
+export type { Backoff } from '../../shared/jobs/backoff.ts';

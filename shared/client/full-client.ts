@@ -6,6 +6,7 @@ import type { JobResult, ResultOptions } from '../jobs/job-status.ts';
 import { addThrough, pickChain } from '../jobs/middleware.ts';
 import { waitForResult } from '../jobs/result.ts';
 import type { ReadJob } from '../jobs/result.ts';
+import { guardLogger } from '../lib/guard-logger.ts';
 import type { Logger } from '../lib/ports.ts';
 import { encodeFields } from '../lib/values.ts';
 import { buildClient, readJob } from './client.ts';
@@ -47,7 +48,7 @@ export interface FullClient<App = AnyApp> extends Client<App, 'stored'> {
  */
 export function createFullClient<App = AnyApp>(options: FullClientOptions): FullClient<App> {
   const connection = { ...connect(options), use: options.use };
-  const hooks = { hooks: pickChain(options.use, 'enqueue'), log: options.logger };
+  const hooks = { hooks: pickChain(options.use, 'enqueue'), log: guardLogger(options.logger) };
   const read: ReadJob = (id, waitMs, signal) =>
     readJob(connection, id, Math.floor(waitMs / 1000), signal);
   return {

@@ -84,7 +84,7 @@ export async function work(
   options: WorkOptions,
 ): Promise<void> {
   const { concurrency = 1, batchSize = MAX_CLAIM_BATCH, wait = '20 s' } = options;
-  const log = guardLogger(options.logger, SILENT);
+  const log = guardLogger(options.logger);
   checkRange('concurrency', concurrency, MAX_CONCURRENCY);
   checkRange('batchSize', batchSize, MAX_CLAIM_BATCH);
   const { lease, progressEvery, timeout } = options;
@@ -301,5 +301,3 @@ function markRejection(error: unknown): never {
 function isRejected(error: unknown): error is LeaseholdApiError {
   return error instanceof LeaseholdApiError && !isRetryable(error);
 }
-
-const SILENT: Logger = { info: () => undefined, warn: () => undefined, error: () => undefined };

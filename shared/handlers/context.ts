@@ -11,7 +11,7 @@ import type { Lease } from '../leases/store.ts';
 import type { JsonObject } from '../lib/json.ts';
 import type { Clock, Logger, Sql } from '../lib/ports.ts';
 import type { IfStorable, Stored } from '../lib/values.ts';
-import type { Stream } from '../output/writer.ts';
+import type { JobLog, Stream } from '../output/writer.ts';
 import type { ScheduleWriter } from '../schedules/write.ts';
 import type { SignalUrlPort, StepOptions, Steps } from '../steps/types.ts';
 import type { InTransaction } from '../transaction/transaction.ts';
@@ -89,7 +89,7 @@ export interface AttemptContext {
    *
    * @example ctx.log.info('Imported the file', { rows: 120 });
    */
-  readonly log: Logger;
+  readonly log: JobLog;
 }
 
 declare global {

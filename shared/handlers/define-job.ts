@@ -1,3 +1,4 @@
+import type { Backoff } from '../jobs/backoff.ts';
 import type { EventDefinition, EventInput, EventOutput } from '../jobs/define-event.ts';
 import { withDefinedOptions } from '../jobs/defined-options.ts';
 import type { DefinedOptions } from '../jobs/defined-options.ts';
@@ -52,7 +53,7 @@ export interface JobOptions<
   readonly concurrency?: number;
   /** How many jobs of its queue may start within a time: `{ jobs: 100, per: '1 min' }`. Default: no limit. */
   readonly rateLimit?: RateLimit;
-  /** The pause before a retry, for all jobs of its queue. It is random, up to a limit that begins with `initial` and doubles up to `max`. Default: 30 s and 1 hour. */
+  /** The pause before a retry, for all jobs of its queue: a fixed duration, or `{ initial, max, jitter }`, which doubles. Default: 30 s, 1 hour and full jitter. */
   readonly backoff?: Backoff;
   /** Adds the job whenever one of these events is published, with its data as the payload (docs/guides/start-jobs-with-events.md). */
   readonly on?: [EventInput<On>] extends [NoInfer<Input>]
@@ -84,12 +85,6 @@ export interface RateLimit {
   readonly jobs: number;
   /** 100 ms to 1 day, such as `'1 min'`. */
   readonly per: Duration;
-}
-
-/** The upper limit of the pause before the first retry, and before any retry. */
-export interface Backoff {
-  readonly initial: Duration;
-  readonly max: Duration;
 }
 
 /** One schedule of a job. The pattern alone is enough if the job needs no payload. */
@@ -176,7 +171,7 @@ export function defineJob<
             'invalid_request',
             'Use "fairShare" or "orderingKey", not both.',
           );
-        checkStorable({ ...enqueueOptions, payload: stored.payload });
+        checkStorable(enqueueOptions);
         if (enqueueOptions.delay !== undefined && enqueueOptions.runAt !== undefined)
           throw new LeaseholdError('invalid_request', 'Give either "delay" or "runAt", not both.');
         const version = defined({ schema_version: newestVersion(options) });

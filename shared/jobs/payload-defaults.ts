@@ -40,7 +40,7 @@ export async function findDefaults({
   const all = [...found];
   const stored = (defaults: Default[]) => ({
     payload: withDefaults(copy(), defaults),
-    defaults: defaults.map(toJsonDefault),
+    defaults: JSON.parse(encode(defaults.map(toJsonDefault))[0] as string) as PayloadDefault[],
   });
   if (all.length > 0 && (await runWith(all)) === first) return stored(all);
 

@@ -14,7 +14,7 @@ import { MAX_PAYLOAD_DEPTH, MAX_RESULT_BYTES } from '../lib/limits.ts';
 import { isUuid } from '../lib/names.ts';
 import type { ParseOutcome } from '../lib/parse.ts';
 import type { StandardSchema } from '../lib/standard-schema.ts';
-import { decode, encode, explainUnstorable, toComparable } from '../lib/values.ts';
+import { decode, encode, explainUnstorable, fitsJsonb, toComparable } from '../lib/values.ts';
 import type { OnOpaque } from '../lib/values.ts';
 import { withDefinedOptions } from './defined-options.ts';
 import type { DefinedOptions, JobFields } from './defined-options.ts';
@@ -202,11 +202,7 @@ function storageProblem(field: string, value: unknown): string | undefined {
     const year = new Date(value as string).getUTCFullYear();
     return year > 0 && year < 10_000 ? undefined : 'must be a valid time';
   }
-  // `JSON.stringify` escapes a surrogate only if it is alone.
-  const text = toComparable(value)?.replaceAll('\\\\', '') ?? '';
-  return /\\u(?:0000|d)/.test(text)
-    ? 'contains U+0000 or half of a surrogate pair, which cannot be stored'
-    : undefined;
+  return fitsJsonb(toComparable(value) ?? '') ? undefined : 'contains U+0000 or half of a surrogate pair, which cannot be stored';
 }
 
 function parse([text, types]: EncodedPayload): unknown {

@@ -207,7 +207,7 @@ export function jsonWithin(maxBytes: number): z.ZodType<JsonValue, JsonValue> {
 }
 
 const MARKS_RULE =
-  'must have the shape of its value, with "Date", "BigInt", "Uint8Array", "Set", "Map", "Error", or ["Set" or "Map", the marks of the items]';
+  'must have the shape of its value, with "Date", "BigInt", "Uint8Array", "Set", "Map", "Error", "Escaped", or ["Set", "Map" or "Escaped", the marks inside]';
 
 /** Says which values in some JSON are of a type that JSON lacks. The database limits the size. */
 export const typeMarks = z
@@ -215,9 +215,9 @@ export const typeMarks = z
   .meta({ description: MARKS_RULE });
 
 function isTypeMarks(marks: unknown): boolean {
-  if (typeof marks === 'string') return /^(?:Date|BigInt|Uint8Array|Set|Map|Error)$/.test(marks);
+  if (typeof marks === 'string') return /^(?:Date|BigInt|Uint8Array|Set|Map|Error|Escaped)$/.test(marks);
   if (!Array.isArray(marks)) return hasFields(marks) && Object.values(marks).every(isTypeMarks);
-  return marks.length === 2 && (marks[0] === 'Set' || marks[0] === 'Map') && isTypeMarks(marks[1]);
+  return marks.length === 2 && ['Set', 'Map', 'Escaped'].includes(marks[0] as string) && isTypeMarks(marks[1]);
 }
 
 const HEADERS_RULE = `must be an object of strings, with at most ${MAX_JOB_HEADERS_BYTES} bytes as JSON text`;

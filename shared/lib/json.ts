@@ -326,13 +326,3 @@ export function safeText(value: unknown, maxChars: number): string {
   }
   return characters.join('').toWellFormed();
 }
-
-/** Replaces each error in the fields of a log line with its name and message, because JSON would keep nothing of it. */
-export function errorsToText(fields: object): Record<string, unknown> {
-  const toText = (value: unknown): unknown => (value instanceof Error ? String(value) : value);
-  try {
-    return Object.fromEntries(Object.entries(fields).map(([name, value]) => [name, toText(value)]));
-  } catch {
-    return { left_out: true };
-  }
-}

@@ -122,7 +122,7 @@ export const MAX_SECONDS_PER_JOB = 60 * 60;
 export const MAX_ERROR_CODE_CHARS = 100;
 /** Length of the worker's explanation why a result was not stored. */
 export const MAX_RESULT_PROBLEM_CHARS = 200;
-/** Longest `Retry-After` of another service that is respected. The queue's longest backoff may be shorter. */
+/** Longest `Retry-After` of another service that is respected. Beyond an hour, the queue's longest backoff limits it too. */
 export const MAX_RETRY_AFTER_SECONDS = 30 * 24 * 60 * 60;
 
 export const MAX_REASON_CHARS = 1000;

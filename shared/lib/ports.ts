@@ -72,6 +72,8 @@ export type LogFields = Readonly<Record<string, string | number | boolean | null
 
 /** Structured log. `event` names are public and in snake_case. Fields never contain payloads or secrets: pass errors through `errorFields`. */
 export interface Logger {
+  /** Only `ctx.log.debug` writes here. */
+  debug?(event: string, fields?: LogFields): void;
   info(event: string, fields?: LogFields): void;
   warn(event: string, fields?: LogFields): void;
   error(event: string, fields?: LogFields): void;

@@ -53,6 +53,7 @@ export function traceHeaders(headers: JsonObject): Record<string, string> {
  */
 export function logWith(log: Logger, fixed: LogFields): Logger {
   return {
+    debug: (event, fields) => log.debug?.(event, { ...fields, ...fixed }),
     info: (event, fields) => log.info(event, { ...fields, ...fixed }),
     warn: (event, fields) => log.warn(event, { ...fields, ...fixed }),
     error: (event, fields) => log.error(event, { ...fields, ...fixed }),

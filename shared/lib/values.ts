@@ -8,6 +8,9 @@
  *     JSON    { "at": "1970-01-01T00:00:00.000Z", "ids": ["7"], "name": "Ada" }
  *     marks   { "at": "Date", "ids": ["Set", { "0": "BigInt" }] }
  *
+ * `jsonb` holds neither U+0000 nor half of a surrogate pair. If any string or key has one, each is stored as U+FFFD followed by its
+ * four hex digits, and so is U+FFFD itself. The whole value is then marked as `Escaped`.
+ *
  * Plain JSON has no marks. Payloads, results, steps and signals all go through `encode` and `decode`.
  */
 import type { JsonValue } from './json.ts';
@@ -16,7 +19,7 @@ type TypeName = 'Date' | 'BigInt' | 'Uint8Array' | 'Set' | 'Map' | 'Error';
 
 /** The marks of a value. They have its shape, and leave out what is plain JSON. The JSON of a `Map` is a list of pairs. */
 export type TypeMarks =
-  TypeName | readonly ['Set' | 'Map', TypeMarks] | { readonly [keyOrIndex: string]: TypeMarks };
+  TypeName | 'Escaped' | readonly ['Set' | 'Map' | 'Escaped', TypeMarks] | { readonly [keyOrIndex: string]: TypeMarks };
 
 /**
  * A value after it was stored. `Date`, `bigint`, `Map`, `Set` and `Uint8Array` stay what they are, and a `Buffer` becomes a
@@ -86,7 +89,7 @@ type HasOpaque<Value, Depth extends 0[] = []> = unknown extends Value
             ? { [Key in keyof Value]: HasOpaque<Value[Key], [...Depth, 0]> }[keyof Value]
             : false;
 
-/** What to do with an `Opaque` value. `ignore` writes it as JSON does, for logs and comparisons. */
+/** What to do with an `Opaque` value. `ignore` writes it as JSON does, and escapes no string: it is for uses without marks. */
 export type OnOpaque = 'reject' | 'ignore';
 
 /** As `Stored`, where a value cannot be left out. */
@@ -133,7 +136,19 @@ export function encode(
   onOpaque: OnOpaque = 'reject',
 ): [text: string | undefined, types: TypeMarks | undefined] {
   const types = findTypes(value, [name], [], onOpaque);
-  return [JSON.stringify(value, types === undefined ? undefined : toJson), types];
+  const text = JSON.stringify(value, types === undefined ? undefined : toJson) as string | undefined;
+  if (onOpaque === 'ignore' || text === undefined || fitsJsonb(text)) return [text, types];
+  return [escape(text), types ? ['Escaped', JSON.parse(escape(JSON.stringify(types))) as TypeMarks] : 'Escaped'];
+}
+
+/** @param text from `JSON.stringify`, which escapes a surrogate only if it is alone */
+export function fitsJsonb(text: string): boolean {
+  return !text.includes('\\u') || !/\\u(?:0000|d)/.test(text.replaceAll('\\\\', ''));
+}
+
+function escape(text: string): string {
+  // An escaped backslash matches too, so that the "u" after it is not taken for an escape.
+  return text.replaceAll(/\\\\|\\u(?=0000|d)|\ufffd/g, (found) => found === '\\u' ? '\ufffd' : found === '\ufffd' ? '\ufffdfffd' : found);
 }
 
 /** The JSON of a value, without its marks. Undefined: the value has no such form. */
@@ -266,6 +281,10 @@ function plainData(this: Record<string, unknown>, key: string, value: unknown): 
 export function decode(json: unknown, types: unknown): unknown {
   if (!types) return json;
   const [type, inner] = (Array.isArray(types) ? types : [types, types]) as unknown[];
+  if (type === 'Escaped') {
+    const both = JSON.stringify([json, inner !== type && inner]);
+    return decode(...(JSON.parse(both.replaceAll(/\ufffd(?=[\da-f]{4})/g, '\\u')) as [unknown, unknown]));
+  }
   if (typeof json === 'string') {
     if (type === 'BigInt' && INTEGER.test(json)) return BigInt(json);
     if (type === 'Date' && INSTANT.test(json) && !Number.isNaN(Date.parse(json)))

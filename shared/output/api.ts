@@ -73,7 +73,7 @@ const outputStored = named(
 
 const logLine = z.object({
   at: instantText,
-  level: openEnum(['info', 'warn', 'error']),
+  level: openEnum(['debug', 'info', 'warn', 'error']),
   /** Null: lines were dropped here, because one was too large or the job has reached its limit. */
   message: z.string().nullable(),
   fields: anyJson,

@@ -17,7 +17,7 @@ import { sendUntilKnown } from '../leases/lease.ts';
 import { noteSeen } from '../leases/store.ts';
 import type { Chunk, LeaseArgs, OutputStored } from '../leases/store.ts';
 import { errorFields } from '../lib/errors.ts';
-import { errorsToText, safeText } from '../lib/json.ts';
+import { safeText } from '../lib/json.ts';
 import type { JsonValue } from '../lib/json.ts';
 import {
   MAX_CHUNKS_PER_CALL,
@@ -26,6 +26,7 @@ import {
   MAX_TAG_CHARS,
 } from '../lib/limits.ts';
 import type { LogFields, Logger, WaitPorts } from '../lib/ports.ts';
+import { hasFields } from '../lib/values.ts';
 
 /**
  * Adds to a stream of the job, and returns at once. Readers join the strings of each `name`, which may have any length. Of other
@@ -41,6 +42,16 @@ export interface Stream {
   (value: unknown, name: string): void;
 }
 
+/**
+ * The log of a job. Each level takes a message and details, in either order. Details are an object of any depth, or an error, which
+ * keeps its name, message, stack, cause and fields such as `code`. No call throws.
+ *
+ * @example
+ * ctx.log.info('Imported the file', { rows: 120 });
+ * ctx.log.error(error);
+ */
+export type JobLog = Readonly<Record<keyof Logger, (message: unknown, details?: unknown) => void>>;
+
 /** How long a chunk waits for others at least, in milliseconds. Streams wait only if they have just been sent. */
 const PAUSE_MS = { stream: 120, progress: 500, log: 1000 };
 const LIMITS = { stream: MAX_STREAM_BYTES, progress: Infinity, log: MAX_LOG_BYTES };
@@ -50,6 +61,7 @@ export const MAX_MESSAGE_CHARS = 8000;
 const CALL_CHARS = 256_000;
 /** What the database counts for a row besides its value. */
 const ROW_BYTES = 100;
+const MAX_LOG_DEPTH = 10;
 
 /** One call of `log`, `stream` or `progress`. A value that cannot be stored is undefined. */
 export type Output = Partial<Pick<Chunk, 'step' | 'after_call' | 'is_alone'>> &
@@ -70,22 +82,16 @@ export type Output = Partial<Pick<Chunk, 'step' | 'after_call' | 'is_alone'>> &
 /** Returns the `stream` and the `log` of a context. They pass a copy of their arguments to `write`. */
 export function createOutputFunctions(write: (output: Output) => void): {
   stream: Stream;
-  log: Logger;
+  log: JobLog;
 } {
+  const at = (name: keyof Logger) => (message: unknown, details?: unknown) => write({ kind: 'log', name, ...toLogLine(message, details) });
   return {
     stream: (given: unknown, name = 'text') => {
       const value =
         typeof given === 'string' ? given : toStorableResult(given ?? null, 'ignore').result;
       write({ kind: 'stream', name: safeText(name, MAX_TAG_CHARS) || 'text', value });
     },
-    log: {
-      info: (value, fields) =>
-        write({ kind: 'log', name: 'info', value, fields: readFields(fields) }),
-      warn: (value, fields) =>
-        write({ kind: 'log', name: 'warn', value, fields: readFields(fields) }),
-      error: (value, fields) =>
-        write({ kind: 'log', name: 'error', value, fields: readFields(fields) }),
-    },
+    log: { debug: at('debug'), info: at('info'), warn: at('warn'), error: at('error') },
   };
 }
 
@@ -131,7 +137,7 @@ export class OutputWriter {
     const { name, value } = output;
     if (output.kind === 'log') {
       const message = safeText(value, MAX_MESSAGE_CHARS);
-      const stored = toStorableResult({ message, fields: errorsToText(output.fields) }, 'ignore');
+      const stored = toStorableResult({ message, fields: output.fields }, 'ignore');
       return this.#add(output, stored.result ?? { message, fields: { left_out: true } });
     }
     if (typeof value !== 'string') return this.#add(output, value);
@@ -238,11 +244,38 @@ export class OutputWriter {
   }
 }
 
-/** Returns a plain copy of the fields of a log line, even if a getter throws. */
-function readFields(fields: unknown): LogFields {
+/** The fields become plain JSON, because loggers differ in what they keep of an error, a `Map` or a cycle. */
+function toLogLine(first: unknown, second: unknown): { value: string; fields: LogFields } {
+  const message = [first, second].find((one) => one !== undefined && !hasFields(one));
+  let value = String((message as string | undefined) ?? '');
   try {
-    return (fields instanceof Error ? { error: fields } : { ...(fields as object) }) as LogFields;
+    const fields = {};
+    for (const one of [first, second]) {
+      if (one === undefined || one === message) continue;
+      if (one instanceof Error) value ||= String(one);
+      const plain = toPlain(one, new Set());
+      const isRecord = hasFields(plain) && !Array.isArray(plain);
+      Object.assign(fields, one instanceof Error ? { error: plain } : isRecord ? plain : { data: plain });
+    }
+    return { value, fields };
   } catch {
-    return { left_out: true };
+    return { value, fields: { left_out: true } }; // A getter has thrown.
   }
+}
+
+function toPlain(given: unknown, parents: Set<unknown>, budget = { values: 10_000 }): unknown {
+  if (typeof given === 'string') return given.toWellFormed().replaceAll('\0', '\ufffd');
+  if (!hasFields(given)) return typeof given === 'bigint' ? String(given) : given;
+  if (parents.has(given) || parents.size >= MAX_LOG_DEPTH || (budget.values -= 1) < 0) return '[left out]';
+  const inner = (value: unknown) => toPlain(value, new Set(parents).add(given), budget);
+  if (given instanceof Error) {
+    // No nested fields, because the error of an HTTP client has the credentials of its request there.
+    const { name, message, stack, cause } = given;
+    const simple = Object.entries(given).filter(([, value]) => !hasFields(value));
+    return inner({ name, message, ...Object.fromEntries(simple), stack, ...(cause instanceof Error && { cause }) });
+  }
+  if (ArrayBuffer.isView(given)) return `[${given.byteLength} bytes]`;
+  if (typeof given['toJSON'] === 'function') return inner(given['toJSON'].call(given));
+  if (Array.isArray(given) || given instanceof Set || given instanceof Map) return [...(given as Iterable<unknown>)].map(inner);
+  return Object.fromEntries(Object.entries(given).map(([key, value]) => [key, inner(value)]));
 }

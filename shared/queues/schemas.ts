@@ -21,6 +21,8 @@ import { stating } from '../lib/parse.ts';
 import { DELIVERIES, listSettings } from './settings.ts';
 import type { QueueSettings, SettingRule } from './settings.ts';
 
+const FRACTION_RULE = 'must be a number from 0 to 1';
+
 /** Settings that are left out keep their value. Null removes a limit. */
 export const queueSettings = named(
   'QueueSettings',
@@ -37,6 +39,7 @@ export const queueSettings = named(
 );
 
 function toField(rule: SettingRule): z.ZodType {
+  if (rule.fraction) return z.number(stating(FRACTION_RULE)).min(0, FRACTION_RULE).max(1, FRACTION_RULE);
   const field = 'words' in rule ? oneOf(rule.words) : integer(...rule.range);
   return rule.nullable ? field.nullable() : field;
 }
@@ -59,6 +62,8 @@ const queueFields = {
   backoff_initial_ms: count,
   /** 0 to 30 days; default 3,600,000. */
   backoff_max_ms: count,
+  /** The share of each pause that is random, 0 to 1; default 1. */
+  backoff_jitter: z.number(),
   /** 1 s to 366 days; default 7 days. No retry starts later than this after the first due time. */
   retry_budget_seconds: count,
   /** 1 to 100; default 1. A queue with a higher weight is served more often. */

@@ -5,7 +5,9 @@
  * `QUEUE_SETTINGS` lists them with their units and ranges. The schema of the API derives from it (schemas.ts), and so does
  * `toQueueSettings`, the only conversion. This file imports no zod, because each function loads it at a cold start.
  */
-import type { Backoff, RateLimit } from '../handlers/define-job.ts';
+import type { RateLimit } from '../handlers/define-job.ts';
+import { MAX_BACKOFF_MS, parseBackoff } from '../jobs/backoff.ts';
+import type { Backoff } from '../jobs/backoff.ts';
 import {
   MAX_ATTEMPTS,
   MAX_DELAY_SECONDS,
@@ -47,7 +49,7 @@ export interface QueueOptions {
   readonly maxAttempts?: number;
   /** A smaller number of attempts for errors that are often bugs: all except `TransientError` and `RetryAfter`. Default: none. */
   readonly maxUnknownAttempts?: number | null;
-  /** The pause before a retry is random. Its upper limit begins with `initial` and doubles up to `max`. Default: 30 s and 1 hour. */
+  /** The pause before a retry, as in `defineJob`. Default: 30 s, 1 hour and full jitter. */
   readonly backoff?: Backoff;
   /** No retry starts later than this after the job was first due. Default: 7 days. */
   readonly retryBudget?: Duration;
@@ -69,7 +71,7 @@ export type Delivery = (typeof DELIVERIES)[number];
 
 const UNIT_MS = { ms: 1, seconds: 1000, days: 86_400_000 } as const;
 
-/** What one setting accepts: one of some words, or an integer. */
+/** What one setting accepts: one of some words, or a number. */
 export type SettingRule = {
   /** Makes it a duration. Its name ends with the unit. */
   readonly unit?: keyof typeof UNIT_MS;
@@ -77,11 +79,13 @@ export type SettingRule = {
   readonly group?: string;
   /** Null removes the limit. */
   readonly nullable?: true;
+  /** The number need not be an integer. */
+  readonly fraction?: true;
 } & ({ readonly words: readonly string[] } | { readonly range: readonly [number, number] });
 
 const JOBS = [1, 10_000] as const;
 const INTERVAL_MS = [100, UNIT_MS.days] as const;
-const BACKOFF_MS = [0, 30 * UNIT_MS.days] as const;
+const BACKOFF_MS = [0, MAX_BACKOFF_MS] as const;
 
 /** All settings, by their names in SQL and HTTP. `leasehold.configure_queue` checks the same ranges. */
 const QUEUE_SETTINGS = {
@@ -91,6 +95,7 @@ const QUEUE_SETTINGS = {
   max_unknown_attempts: { range: [1, MAX_ATTEMPTS], nullable: true },
   backoff_initial_ms: { group: 'backoff', range: BACKOFF_MS, unit: 'ms' },
   backoff_max_ms: { group: 'backoff', range: BACKOFF_MS, unit: 'ms' },
+  backoff_jitter: { group: 'backoff', range: [0, 1], fraction: true },
   retry_budget_seconds: { range: [1, MAX_DELAY_SECONDS], unit: 'seconds' },
   weight: { range: [1, MAX_WEIGHT] },
   concurrency: { range: JOBS, nullable: true },
@@ -149,10 +154,10 @@ export function toQueueSettings(
   };
   const optionNames = all.map(({ option }) => option);
   checkNames(options, optionNames);
-  const settings: Record<string, unknown> = {};
+  const settings: Record<string, unknown> = options.backoff === undefined ? {} : parseBackoff(options.backoff, reject);
   for (const { name, rule, option, member } of all) {
     const whole: unknown = options[option as keyof QueueOptions];
-    if (whole === undefined) continue;
+    if (whole === undefined || name in settings) continue;
     // `rateLimit: null` removes the limit, and leaves its interval as it is.
     const isRemoved =
       whole === null && all.some((one) => one.option === option && one.rule.nullable);
@@ -170,8 +175,6 @@ export function toQueueSettings(
     if (settings[name] === undefined)
       throw reject(member === undefined ? option : `${option}.${member}`, describeRule(rule));
   }
-  if (Number(settings['backoff_initial_ms']) > Number(settings['backoff_max_ms']))
-    throw reject('backoff.initial', 'must be at most backoff.max');
   return settings;
 }
 

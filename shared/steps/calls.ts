@@ -7,7 +7,7 @@ import type { CallState } from './next-action.ts';
 export interface Task {
   readonly wait?: Wait | undefined;
   /** Begins when `wait` is over. It stores the outcome, or returns a backoff. What it throws is an error of the job. */
-  readonly work?: (running: Running) => Promise<Backoff | void>;
+  readonly work?: (running: Running) => Promise<PendingRetry | void>;
   /** The work only stores how a round or a race has ended. So it begins even in a pause, and is no decision of the handler. */
   readonly isBookkeeping?: true;
   /** It is the second half of a call that the handler has made earlier, so it follows from no error that has come since. */
@@ -21,7 +21,7 @@ export interface Task {
 }
 
 /** A step has stored its error or its snooze, and runs again in a later attempt. */
-export interface Backoff {
+export interface PendingRetry {
   readonly thrown: unknown;
   /** Local milliseconds. */
   readonly dueAt: number;

@@ -62,6 +62,8 @@ export async function createPublication(
   // Defaults are filled in once, so that all listeners get the same data.
   const checked = await parseNewPayload(definition, encodePayload(type, data));
   const { payload, defaults = [], value } = checked;
+  // Other services get only the JSON, so they could not read an escaped string.
+  if (outbox) checkStorable({ payload: readPayload(checked) });
   const eventId = id.toLowerCase();
   const cancels = jobs.some((job) =>
     job['~options'].cancelOn?.some((on) => on.event.type === type),

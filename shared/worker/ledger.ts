@@ -14,6 +14,8 @@ const AVERAGED_CALLS = 8;
 export interface LedgerOptions {
   /** How many handlers run at the same time. */
   readonly concurrency: number;
+  /** The queues to claim from, each with its slots. Default: all queues share all slots. */
+  readonly queueSlots?: ReadonlyMap<string, number> | undefined;
   /** Default: `own`. */
   readonly mode?: Mode;
   /** Undefined: the worker has no handler for the queue, and never claims from it. */
@@ -171,10 +173,11 @@ export class Ledger {
   }
 
   #open(name: string): Queue | undefined {
-    const jobs = this.#options.getQueue(name);
-    if (jobs === undefined) return undefined;
+    const { getQueue, queueSlots } = this.#options;
+    const [jobs, slots] = [getQueue(name), queueSlots ? queueSlots.get(name) : Infinity];
+    if (jobs === undefined || slots === undefined) return undefined;
     const counts = { weight: 1, calls: 0, virtualTime: 0, wakes: 0, samples: 0, callMs: undefined };
-    const queue: Queue = { name, jobs, lastJobs: 'plain', mayHaveRecovered: false, ...counts };
+    const queue: Queue = { name, jobs, slots, lastJobs: 'plain', mayHaveRecovered: false, ...counts };
     this.#queues.set(name, queue);
     return queue;
   }

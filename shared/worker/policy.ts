@@ -3,6 +3,7 @@
  * `ledger.ts` keeps. It counts in *calls* of a handler. A call has one job, or many with `runBatch`, and needs one slot.
  *
  * - Fairness. The next claim is for the queue that has the fewest calls for its weight, so no backlog starves another queue.
+ * - Slots per queue. A queue that has its own never has more calls than those, so it takes no slot of another queue.
  * - Prefetch. Fast jobs would mostly wait for claims, so the worker also claims what will get a slot within about 25 ms.
  * - Crash isolation. A *recovered* job, whose lease has expired before, may be one that kills its process, and a crash costs each
  *   job of that process an attempt. So a recovered job on its last attempt shares the process with no other recovered job.
@@ -33,6 +34,8 @@ export type RecoveredJobs = Record<'last' | 'others', number>;
 
 export interface QueueState {
   readonly jobs: Pick<QueueJobs, 'batchSize' | 'jobsPerCall' | 'timeoutSeconds'>;
+  /** The slots that `start({ queues })` gives it. Infinity: it shares all. */
+  readonly slots: number;
   weight: number;
   /** Its calls that run, wait for a slot, or are being claimed. */
   calls: number;
@@ -88,7 +91,7 @@ export function nextClaim<Queue extends QueueState>(
   // With `runBatch`, one claim fills one call.
   const { batchSize = MAX_CLAIM_BATCH, jobsPerCall } = queue.jobs;
   const wanted = countShare(queue, candidates, state) + countPrefetch(queue, state);
-  const calls = Math.min(wanted, jobsPerCall === undefined ? batchSize : 1, state.callsLeft);
+  const calls = Math.min(wanted, queue.slots - queue.calls, jobsPerCall === undefined ? batchSize : 1, state.callsLeft);
   // Slots that an empty queue has returned have waited for one round trip already.
   const canWait = !state.hasReturnedSlots && inFlight.some((claim) => claim.queue === queue);
   if (calls < (canWait ? Math.min(MIN_SECOND_CLAIM, batchSize) : 1)) return undefined;
@@ -102,9 +105,10 @@ export function nextClaim<Queue extends QueueState>(
 type State = WorkerState<QueueState>;
 
 function mayClaimFrom(
-  { jobs, mayHaveRecovered }: QueueState,
+  { jobs, slots, calls, mayHaveRecovered }: QueueState,
   { timeLeftMs, inFlight }: State,
 ): boolean {
+  if (calls >= slots) return false;
   if (timeLeftMs <= (jobs.timeoutSeconds ?? 0) * 1000 + REPORT_MARGIN_MS) return false;
   // Only one claim at a time may take any recovered job. A queue that needs such a claim waits for that one to end, because
   // otherwise a busy queue could keep it from its recovered jobs for ever.

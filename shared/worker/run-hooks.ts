@@ -17,7 +17,8 @@ import { missingNext } from '../jobs/middleware.ts';
 import { CANCELLED, thrownEnding } from '../leases/ending.ts';
 import type { Ending } from '../leases/ending.ts';
 import { errorFields, LeaseholdError } from '../lib/errors.ts';
-import type { Clock, Logger } from '../lib/ports.ts';
+import type { Clock } from '../lib/ports.ts';
+import type { JobLog } from '../output/writer.ts';
 
 /** An ending, and the error behind it if code has thrown one. */
 export interface Ended {
@@ -30,7 +31,7 @@ interface HooksInput {
   /** That of the handler. Middleware gets no steps, because they belong to the handler. */
   readonly context: JobContext;
   /** Writes in each attempt, because middleware is not replayed. */
-  readonly log: Logger;
+  readonly log: JobLog;
   readonly clock: Clock;
   /** A batch has jobs of many tenants, so its handler must not run in the asynchronous context of one job's hooks. */
   readonly isBatch: boolean;

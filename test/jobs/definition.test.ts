@@ -217,7 +217,7 @@ describe('J.1 the app does not start with', () => {
     [null, 'The settings of queue "sync" must be an object'],
     [
       { backoff: { initial: '1 s', max: '2 s', factor: 3 } },
-      'The backoff.factor of queue "sync" is no setting: use initial, max.',
+      'The backoff.factor of queue "sync" is no setting: use initial, max, jitter.',
     ],
     [
       { backoff: { initial: '1 min', max: '59 s' } },

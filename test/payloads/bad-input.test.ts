@@ -119,8 +119,7 @@ const publish = (fields: object) =>
 const key = { queue: 'any', dedupKey: 'k' };
 
 test.each<[string, () => Promise<unknown>]>([
-  ['payload', () => jobs.enqueue(any, { text: '\0' })],
-  ['payload', () => jobs.enqueue(any, { text: '\\\ud800' })],
+  ['payload', () => publish({ payload: { text: '\\\ud800' } })],
   ['id', () => jobs.enqueue(any, {}, { id: 'abc' })],
   ['maxAttempts', () => jobs.enqueue(any, {}, { maxAttempts: 1.5 })],
   ['runAt', () => jobs.enqueue(any, {}, { runAt: new Date(Number.NaN) })],

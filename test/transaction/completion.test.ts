@@ -146,7 +146,7 @@ describe('a job that finishes in its own transaction', () => {
   });
 
   test('a result that cannot be stored is reported, and the changes are kept', async () => {
-    for (const result of [10n ** 1000n, 'x'.repeat(300_000), 'nul \u0000']) {
+    for (const result of [10n ** 1000n, 'x'.repeat(300_000)]) {
       const lease = await heldLease(db.sql);
       await harness.holderOf(lease).finish(db.pool, async () => result);
       expect(await harness.stored(lease.job_id)).toMatchObject({

@@ -7,6 +7,7 @@ type Queue = QueueState & { readonly name: string };
 const queue = (name: string, state?: Partial<QueueState>): Queue => ({
   name,
   jobs: {},
+  slots: Infinity,
   weight: 1,
   calls: 0,
   virtualTime: 0,
@@ -38,6 +39,8 @@ test.each<[string, Partial<WorkerState<Queue>>, string | undefined]>([
   ['two queues share by weight', { due: [queue('a', { weight: 4 }), b] }, 'a 8 any'],
   ['the queue with fewer calls goes first', { due: [queue('a', { calls: 2 }), b], calls: 2 }, 'b 4 any'],
   ['virtual time decides a tie', { due: [queue('a', { virtualTime: 1 }), b] }, 'b 5 any'],
+  ['a queue keeps to its own slots, also with fast jobs', { due: [{ ...fast, slots: 3, calls: 1 }], calls: 1 }, 'fast 2 any'],
+  ['a full queue leaves the rest to others', { due: [queue('a', { slots: 1, calls: 1 }), queue('b', { calls: 2 })], calls: 3 }, 'b 7 any'],
   ['batchSize bounds a claim', { due: [queue('a', { jobs: { batchSize: 3 } })] }, 'a 3 any'],
   ['runBatch fills one call', { due: [queue('a', { jobs: { jobsPerCall: 50 } })] }, 'a 1 any'],
 

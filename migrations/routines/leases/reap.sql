@@ -117,9 +117,7 @@ begin
     v_retry_at := p_now;
   else
     v_next := 'pending';
-    v_retry_at := greatest(
-      p_now + leasehold.retry_delay(r.attempt, q.backoff_initial_ms, q.backoff_max_ms, random()), clock_timestamp()
-    );
+    v_retry_at := greatest(p_now + leasehold.backoff(q, r.attempt, null), clock_timestamp());
     if v_retry_at > r.retry_until then
       v_next := 'dead';
       v_retry_at := null;

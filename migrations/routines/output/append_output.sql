@@ -18,7 +18,7 @@
 --     seq     counts the chunks of this attempt, from 1. A chunk is ignored unless its seq is higher than all before it, so a
 --             call that comes again or late changes nothing
 --     kind    log, stream or progress
---     name    log: info, warn or error. stream: its name, 1 to 100 characters; readers join its strings
+--     name    log: debug, info, warn or error. stream: its name, 1 to 100 characters; readers join its strings
 --     value   up to 256 KiB. log: {"message", "fields"}. stream: any JSON. progress: {"fraction", "text"}. Without a value, the
 --             chunk tells readers that something was dropped here. So does one whose value is too large or too deep
 --     step    the step that wrote it, if any
@@ -140,7 +140,7 @@ begin
     when c ->> 'kind' = 'stream' then
       case when char_length(coalesce(c ->> 'name', '')) not between 1 and 100 then 'name must have 1 to 100 characters' end
     when c ->> 'kind' = 'log' then case
-      when coalesce(c ->> 'name', '') not in ('info', 'warn', 'error') then 'the name of a log line must be info, warn or error'
+      when coalesce(c ->> 'name', '') not in ('debug', 'info', 'warn', 'error') then 'the name of a log line must be debug, info, warn or error'
       when c ? 'value' and jsonb_typeof(c #> '{value,message}') is distinct from 'string' then 'a log line needs a "message"'
     end
     when c ->> 'kind' = 'progress' then case

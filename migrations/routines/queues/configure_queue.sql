@@ -21,6 +21,7 @@
 --     max_attempts 1 to 100 (15); max_unknown_attempts 1 to 100 or null: a smaller number for errors without a class.
 --       Both apply to jobs that are added later
 --     backoff_initial_ms, backoff_max_ms 0 to 30 days (30000, 3600000); retry_budget_seconds 1 to 366 days (7 days)
+--     backoff_jitter 0 to 1 (1): the share of each pause that is random
 --     weight 1 to 100 (1): the queue's share when several queues have due jobs
 --     concurrency 1 to 10000 or null: how many jobs may run at the same time
 --     rate_limit_jobs 1 to 10000 or null: how many jobs may start within any rate_limit_per_ms, 100 to 86400000 (60000)
@@ -72,6 +73,7 @@ begin
           or not v_value between v_ranges -> v_name -> 0 and v_ranges -> v_name -> 1
           then format('must be a whole number between %s and %s', v_ranges -> v_name ->> 0, v_ranges -> v_name ->> 1)
       end
+      when v_name = 'backoff_jitter' then case when not v_value between '0' and '1' then 'must be a number from 0 to 1' end
       when v_name = 'key_mode' then case when v_value #>> '{}' not in ('ordered', 'fair') then 'must be ordered or fair' end
       when v_name = 'key_after_death' then case when v_value #>> '{}' not in ('block', 'continue') then 'must be block or continue' end
       when v_name = 'on_exhausted' then case when v_value #>> '{}' not in ('dead', 'escalate') then 'must be dead or escalate' end
@@ -109,6 +111,7 @@ begin
     max_unknown_attempts = q.max_unknown_attempts,
     backoff_initial_ms = q.backoff_initial_ms,
     backoff_max_ms = q.backoff_max_ms,
+    backoff_jitter = q.backoff_jitter,
     retry_budget_seconds = q.retry_budget_seconds,
     weight = q.weight,
     concurrency = q.concurrency,

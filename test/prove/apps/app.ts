@@ -76,6 +76,7 @@ interface Payload {
   readonly name: string;
   /** Only the new version of a changed schema has it. */
   readonly currency?: string;
+  readonly text?: string | undefined;
 }
 type Context = JobContext | BatchJob<Payload>['context'];
 
@@ -84,7 +85,7 @@ export function createApp(scope: Scope): App {
   const has = (change: Change): boolean => plan.changes.includes(change);
   const prefix = isOld && has('queue') ? OLD_PREFIX : '';
   const toPayload = (name: string): Payload =>
-    !isOld && (has('schema') || has('version')) ? { name, currency: 'jpy' } : { name };
+    ({ name, text: getJob(plan, name).text, ...(!isOld && (has('schema') || has('version')) && { currency: 'jpy' }) });
   const define = (type: Type) => {
     const queue = QUEUE_BY_TYPE[type];
     const options = {
@@ -141,6 +142,7 @@ export function createApp(scope: Scope): App {
     start: () =>
       jobs.start({
         ...(plan.slots !== undefined && { concurrency: plan.slots }),
+        ...(plan.queueSlots !== undefined && { queues: Object.fromEntries(Object.values(definitions).map(({ queue }) => [queue, Number(plan.queueSlots)])) }),
         ...(plan.hasNoPolls === true && { pollInterval: false }),
       }),
     enqueue: (name, through = jobs.enqueue) => {
@@ -440,7 +442,7 @@ async function runScript(
   }
   const values = await Promise.all(started);
   const steps = values.filter((_, index) => job.script[index]?.do === 'step') as string[];
-  const result = { ...getExpected(job).result, steps };
+  const result = { ...getExpected({ ...job, text: payload.text ?? '' }).result, steps };
   if (job.finish !== undefined) {
     await commit('finish', job.finish, (run) =>
       ctx.finish(pool, (tx, enqueue) => run(tx, enqueue).then(() => result)),

@@ -23,6 +23,8 @@ export interface Plan {
   workers: number;
   /** The slots of each worker. */
   slots?: number;
+  /** The slots of each queue in a process. */
+  queueSlots?: number;
   /** Without polls, a lost wake-up stops the app. */
   hasNoPolls?: boolean;
   sharesPool?: boolean;
@@ -57,6 +59,8 @@ export interface PlannedJob {
   /** What the job writes in `ctx.finish`. */
   finish?: Write[];
   resultBytes?: number;
+  /** It goes into the payload and the result. */
+  text?: string;
   /** The key of the event that cancels it. */
   cancelKey?: string;
 }
@@ -192,7 +196,7 @@ export interface Result {
 }
 
 /** What the job returns and says in an undisturbed run. */
-export function getExpected({ name, script, resultBytes = 0 }: PlannedJob): {
+export function getExpected({ name, script, resultBytes = 0, text = '' }: PlannedJob): {
   readonly result: Result;
   readonly text: string;
   readonly lines: readonly string[];
@@ -206,7 +210,7 @@ export function getExpected({ name, script, resultBytes = 0 }: PlannedJob): {
       return action.do === kind ? [action.text] : [];
     });
   return {
-    result: { name, steps, filler: 'x'.repeat(resultBytes) },
+    result: { name, steps, filler: text + 'x'.repeat(resultBytes) },
     text: said('stream').join(''),
     lines: said('log'),
   };

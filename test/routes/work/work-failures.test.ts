@@ -116,8 +116,6 @@ test('an error with a circular cause and 5,000 members is shortened and stored',
 
 describe('a job whose result cannot be stored succeeds, and runs once', () => {
   test.each([
-    ['a NUL', 'a\u0000b'],
-    ['half a surrogate pair', { a: '\ud800' }],
     ['a BigInt of 1,001 digits', 10n ** 1000n],
     ['too much data', 'x'.repeat(300_000)],
   ])('%s', async (_name, result) => {

@@ -126,7 +126,7 @@ describe('the number of attempts', () => {
     ).toBe('retry_budget_used_up');
   });
 
-  test('S1.9 Retry-After can delay a retry up to the longest backoff, but never shorten it', async () => {
+  test('S1.9 Retry-After can delay a retry up to an hour or the longest backoff, but never shorten it', async () => {
     await updateQueue('after', {
       backoff_initial_ms: 0,
       backoff_max_ms: 600_000,
@@ -149,7 +149,9 @@ describe('the number of attempts', () => {
       return (rows[0] as { seconds: number }).seconds;
     };
     expect(await wait(120_000)).toBe(120);
-    expect(await wait(86_400_000)).toBe(600);
+    expect(await wait(86_400_000)).toBe(3600);
+    await updateQueue('after', { backoff_max_ms: 7_200_000 });
+    expect(await wait(86_400_000)).toBe(7200);
     expect(await wait(-5)).toBe(0);
     await updateQueue('after', { backoff_initial_ms: 600_000 });
     expect(await wait(1)).toBe(600 * JITTER);

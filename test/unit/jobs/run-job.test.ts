@@ -149,12 +149,12 @@ test('S1.18 payload and error text never appear in the log', async () => {
 });
 
 describe('a job whose result cannot be stored succeeds, and runs once', () => {
-  test('a NUL in the result', async () => {
+  test('a Response in the result', async () => {
     const run = scriptedRun();
     let runs = 0;
     const outcome = await run.start(() => {
       runs += 1;
-      return { text: 'a\u0000b' };
+      return { text: new Response() };
     });
     expect(outcome).toMatchObject({
       outcome: 'succeeded',

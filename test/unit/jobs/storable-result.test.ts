@@ -8,9 +8,6 @@ circular.self = circular;
 
 describe('a result that cannot be stored gives a reason, not an error', () => {
   test.each([
-    ['a NUL', { text: 'a\u0000b' }],
-    ['a NUL in a key', { 'a\u0000': 1 }],
-    ['half a surrogate pair', '\ud800'],
     ['a circular object', circular],
     ['a BigInt of 1,001 digits', { 'n\u0000': 10n ** 1000n }],
     ['a function', () => undefined],

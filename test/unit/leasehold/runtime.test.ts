@@ -69,11 +69,3 @@ test('a line that the logger of the app cannot write goes to ours', () => {
   expect(theirs.lines).toEqual([{ level: 'info', event: 'drained', fields: { queues: 1 } }]);
   expect(ours.lines).toEqual([{ level: 'warn', event: 'wake_failed', fields: { queue: 'q' } }]);
 });
-
-test('our logger writes an error as text, and leaves out fields that JSON cannot hold', () => {
-  const lines: unknown[] = [];
-  const log = createJsonLogger({ now: () => 0 }, (_, line) => lines.push(JSON.parse(line)));
-  log.warn('failed', { cause: new Error('Why') } as never);
-  log.info('counted', { rows: 1n } as never);
-  expect(lines).toMatchObject([{ cause: 'Error: Why' }, { event: 'counted', left_out: true }]);
-});

@@ -15,7 +15,7 @@ export interface FieldSpec {
   readonly label: string;
   readonly hint?: string;
   /** Default: a text without spaces at its ends. A `key` keeps them. A `list` has one text per line. */
-  readonly kind?: 'number' | 'json' | 'list' | 'key' | 'time';
+  readonly kind?: 'number' | 'fraction' | 'json' | 'list' | 'key' | 'time';
   /** For a duration: the milliseconds in one unit of the API's number. */
   readonly unitMs?: number;
   /** Labels by value. */
@@ -164,6 +164,8 @@ function parseText({ kind, unitMs, required }: FieldSpec, input: string): ReadJs
   }
   if (kind === 'number')
     return /^\d{1,15}$/.test(text) ? { value: Number(text) } : { problem: 'Enter a whole number.' };
+  if (kind === 'fraction')
+    return Number(text) >= 0 && Number(text) <= 1 ? { value: Number(text) } : { problem: 'Enter a number from 0 to 1.' };
   if (kind === 'time')
     return Date.parse(text)
       ? { value: new Date(text).toISOString() }

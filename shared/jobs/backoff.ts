@@ -1,0 +1,58 @@
+/** The pause before a retry. Jobs, queues and steps take the same option, and `leasehold.backoff` has the same formula. */
+import { milliseconds } from '../lib/time.ts';
+import type { Duration } from '../lib/time.ts';
+
+/**
+ * The pause before a retry. A duration alone is a fixed pause. An object is exponential backoff with jitter: after the n-th error,
+ * the pause is `min(initial * 2 ** (n - 1), max) * (1 - jitter * random())`. Source: "Exponential Backoff And Jitter", AWS
+ * Architecture Blog, 2015.
+ *
+ * @example backoff: '10 s'
+ * @example backoff: { initial: '8 s', jitter: 0 } // 8 s, 16 s, 32 s, …
+ */
+export type Backoff =
+  | Duration
+  | {
+      readonly initial: Duration;
+      /** Default: 1 hour, or `initial` if that is longer. */
+      readonly max?: Duration;
+      /** The share of each pause that is random, from 0 to 1. Default: 1, so a pause may be close to zero. */
+      readonly jitter?: number;
+    };
+
+/** A backoff as a queue stores it. */
+export type BackoffSettings = Record<`backoff_${'initial_ms' | 'max_ms' | 'jitter'}`, number>;
+
+const HOUR_MS = 3_600_000;
+export const MAX_BACKOFF_MS = 30 * 24 * HOUR_MS;
+
+/** @param reject creates the error for an option, such as `backoff.max`, and the rule that it breaks */
+export function parseBackoff(backoff: Backoff, reject: (option: string, rule: string) => Error): BackoffSettings {
+  const isFixed = typeof backoff !== 'object' || backoff === null;
+  const { initial, max, jitter = 1, ...others } = isFixed ? { initial: backoff, max: backoff, jitter: 0 } : backoff;
+  const toMs = (member: string, duration: Duration): number => {
+    try {
+      if (milliseconds(duration) <= MAX_BACKOFF_MS) return Math.ceil(milliseconds(duration));
+    } catch {
+      // The error below names the option.
+    }
+    throw reject(isFixed ? 'backoff' : `backoff.${member}`, 'must be a duration from "0 s" to "30 days"');
+  };
+  const [unknown] = Object.keys(others);
+  if (unknown !== undefined) throw reject(`backoff.${unknown}`, 'is no setting: use initial, max, jitter');
+  const initialMs = toMs('initial', initial);
+  const maxMs = max === undefined ? Math.max(initialMs, HOUR_MS) : toMs('max', max);
+  if (initialMs > maxMs) throw reject('backoff.initial', 'must be at most backoff.max');
+  if (typeof jitter !== 'number' || !(jitter >= 0 && jitter <= 1)) throw reject('backoff.jitter', 'must be a number from 0 to 1');
+  return { backoff_initial_ms: initialMs, backoff_max_ms: maxMs, backoff_jitter: jitter };
+}
+
+/**
+ * @param random from 0 to 1
+ * @param retryAfterMs the least pause that the error has asked for. It counts up to an hour, or up to a longer `max`
+ */
+export function getPauseMs(backoff: BackoffSettings, failures: number, random: number, retryAfterMs = 0): number {
+  const { backoff_initial_ms: initialMs, backoff_max_ms: maxMs, backoff_jitter: jitter } = backoff;
+  const limitMs = Math.min(initialMs * 2 ** (failures - 1) || 0, maxMs);
+  return Math.round(Math.max(limitMs * (1 - jitter * random), Math.min(retryAfterMs, Math.max(maxMs, HOUR_MS))));
+}
