@@ -207,7 +207,8 @@ async function createProcessWorker(
   const { config, clock, timer, log, declared, dispatcher } = idle;
   const { pollInterval = '2 s' } = options;
   const served = idle.handlers.queues;
-  const queueSlots = options.queues === undefined ? undefined : toQueueSlots(options.queues, served);
+  const queueSlots =
+    options.queues === undefined ? undefined : toQueueSlots(options.queues, served);
   const concurrency =
     checkCount('concurrency', options.concurrency, MAX_CONCURRENCY) ??
     (queueSlots && [...queueSlots.values()].reduce((sum, slots) => sum + slots)) ??
@@ -275,8 +276,13 @@ async function createProcessWorker(
 }
 
 /** Our own queues get one slot in each process, because otherwise no process might deliver alerts. */
-function toQueueSlots(queues: NonNullable<StartOptions['queues']>, served: readonly string[]): Map<string, number> {
-  const slots = new Map(served.filter((name) => name.startsWith('leasehold.')).map((name) => [name, 1]));
+function toQueueSlots(
+  queues: NonNullable<StartOptions['queues']>,
+  served: readonly string[],
+): Map<string, number> {
+  const slots = new Map(
+    served.filter((name) => name.startsWith('leasehold.')).map((name) => [name, 1]),
+  );
   const given = Object.entries(queues ?? {});
   const unknown = given.find(([name]) => !served.includes(name))?.[0];
   if (given.length === 0 || unknown !== undefined) {
@@ -284,7 +290,8 @@ function toQueueSlots(queues: NonNullable<StartOptions['queues']>, served: reado
     const message = `must give slots to queues that have a handler in this app, as in { mail: 10 }: use ${names}`;
     throw configError([{ path: unknown === undefined ? 'queues' : `queues.${unknown}`, message }]);
   }
-  for (const [name, count] of given) slots.set(name, checkCount(`queues.${name}`, count ?? 0, MAX_CONCURRENCY) as number);
+  for (const [name, count] of given)
+    slots.set(name, checkCount(`queues.${name}`, count ?? 0, MAX_CONCURRENCY) as number);
   return slots;
 }
 

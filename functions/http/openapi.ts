@@ -445,7 +445,7 @@ export const FIELD_NOTES: Readonly<Record<string, string>> = {
   result_problem: 'Why there is no result.',
   class: 'Whether a retry can help: `transient` yes, `permanent` no.',
   retry_after_seconds:
-    "How long to wait before the retry, for example because another service asked for it. It counts up to an hour, or up to a longer `backoff_max_ms` of the queue.",
+    'How long to wait before the retry, for example because another service asked for it. It counts up to an hour, or up to a longer `backoff_max_ms` of the queue.',
   reason: 'The reason. It is kept in the event log.',
   note: 'A message from a person to the next one who works on this.',
   expected_count: 'The number of dead jobs that the dry run counted.',

@@ -74,7 +74,8 @@ export function createDeclared(app: App): Declared {
     });
     if (row.done && row.left_over)
       log.warn('declaration_left_over', { what: row.left_over.join(', '), advice: LEFT_OVER });
-    for (const schedule of row.done?.not_applied ?? [])
+    const leftOut = (row.done && declarer.seconds !== null && row.left_out) || [];
+    for (const schedule of [...(row.done?.not_applied ?? []), ...leftOut])
       log.warn('schedule_not_applied', { schedule });
     applied = row.fingerprint ?? '';
     const hasMoved =
@@ -262,6 +263,8 @@ type Applied = Partial<{
   recheck_ms: number | null;
   moves: Move[] | null;
   left_over: string[] | null;
+  /** The caller's schedules that a newer version has removed. */
+  left_out: string[] | null;
   done: { changed: boolean; not_applied: readonly string[] } | null;
 }>;
 
@@ -274,7 +277,8 @@ export async function applyDeclared(
   const documents = [schedules, queues, types].map((one) => JSON.stringify(one));
   const [row = {}] = await sql.query<Applied>(
     `select fingerprint, recheck_ms, moves, left_over, case when fingerprint is distinct from $8::text
-       then (select to_jsonb(a) from leasehold.apply_declarations($1::text, schedules, queues) a) end as done
+       then (select to_jsonb(a) from leasehold.apply_declarations($1::text, schedules, queues) a) end as done,
+       (select jsonb_agg(n) from jsonb_object_keys($2::jsonb) n where schedules -> n is null) as left_out
      from leasehold.resolve_declarations($1::text, $2::jsonb, $3::jsonb, $5::text, $6::int, $7::text, $4::jsonb, $9::int, $10::boolean)`,
     [app, ...documents, process, seconds, environment ?? null, applied ?? null, build, ifNew],
     { failIfDown: applied !== undefined },

@@ -77,7 +77,7 @@ export function createRegistry(
 ): JobRegistry {
   const byQueue = new Map<string, Map<string, JobDefinition>>();
   for (const job of jobs) {
-    checkOptionNames(job);
+    checkOptions(job);
     if (job['~options'].run === undefined && job['~options'].runBatch === undefined) continue;
     const definition = withDefaultTimeout(
       { ...job['~options'], schemaVersions: job['~options'].schemaVersions ?? [1] },
@@ -199,7 +199,10 @@ const JOB_OPTIONS: Readonly<Record<keyof JobDefinition, true>> = {
   internal: true,
 };
 
-function checkOptionNames(job: Job): void {
+function checkOptions(job: Job): void {
+  const { schema } = job['~options'];
+  if (schema && !schema['~standard'])
+    throw invalidJob(job, 'has a schema that is no Standard Schema: use zod 3.24 or later');
   const unknown = Object.keys(job['~options']).find((name) => !(name in JOB_OPTIONS));
   if (unknown === undefined) return;
   const known = Object.keys(JOB_OPTIONS).join(', ');

@@ -27,23 +27,36 @@ const HOUR_MS = 3_600_000;
 export const MAX_BACKOFF_MS = 30 * 24 * HOUR_MS;
 
 /** @param reject creates the error for an option, such as `backoff.max`, and the rule that it breaks */
-export function parseBackoff(backoff: Backoff, reject: (option: string, rule: string) => Error): BackoffSettings {
+export function parseBackoff(
+  backoff: Backoff,
+  reject: (option: string, rule: string) => Error,
+): BackoffSettings {
   const isFixed = typeof backoff !== 'object' || backoff === null;
-  const { initial, max, jitter = 1, ...others } = isFixed ? { initial: backoff, max: backoff, jitter: 0 } : backoff;
+  const {
+    initial,
+    max,
+    jitter = 1,
+    ...others
+  } = isFixed ? { initial: backoff, max: backoff, jitter: 0 } : backoff;
   const toMs = (member: string, duration: Duration): number => {
     try {
       if (milliseconds(duration) <= MAX_BACKOFF_MS) return Math.ceil(milliseconds(duration));
     } catch {
       // The error below names the option.
     }
-    throw reject(isFixed ? 'backoff' : `backoff.${member}`, 'must be a duration from "0 s" to "30 days"');
+    throw reject(
+      isFixed ? 'backoff' : `backoff.${member}`,
+      'must be a duration from "0 s" to "30 days"',
+    );
   };
   const [unknown] = Object.keys(others);
-  if (unknown !== undefined) throw reject(`backoff.${unknown}`, 'is no setting: use initial, max, jitter');
+  if (unknown !== undefined)
+    throw reject(`backoff.${unknown}`, 'is no setting: use initial, max, jitter');
   const initialMs = toMs('initial', initial);
   const maxMs = max === undefined ? Math.max(initialMs, HOUR_MS) : toMs('max', max);
   if (initialMs > maxMs) throw reject('backoff.initial', 'must be at most backoff.max');
-  if (typeof jitter !== 'number' || !(jitter >= 0 && jitter <= 1)) throw reject('backoff.jitter', 'must be a number from 0 to 1');
+  if (typeof jitter !== 'number' || !(jitter >= 0 && jitter <= 1))
+    throw reject('backoff.jitter', 'must be a number from 0 to 1');
   return { backoff_initial_ms: initialMs, backoff_max_ms: maxMs, backoff_jitter: jitter };
 }
 
@@ -51,8 +64,15 @@ export function parseBackoff(backoff: Backoff, reject: (option: string, rule: st
  * @param random from 0 to 1
  * @param retryAfterMs the least pause that the error has asked for. It counts up to an hour, or up to a longer `max`
  */
-export function getPauseMs(backoff: BackoffSettings, failures: number, random: number, retryAfterMs = 0): number {
+export function getPauseMs(
+  backoff: BackoffSettings,
+  failures: number,
+  random: number,
+  retryAfterMs = 0,
+): number {
   const { backoff_initial_ms: initialMs, backoff_max_ms: maxMs, backoff_jitter: jitter } = backoff;
   const limitMs = Math.min(initialMs * 2 ** (failures - 1) || 0, maxMs);
-  return Math.round(Math.max(limitMs * (1 - jitter * random), Math.min(retryAfterMs, Math.max(maxMs, HOUR_MS))));
+  return Math.round(
+    Math.max(limitMs * (1 - jitter * random), Math.min(retryAfterMs, Math.max(maxMs, HOUR_MS))),
+  );
 }

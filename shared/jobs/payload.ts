@@ -202,7 +202,9 @@ function storageProblem(field: string, value: unknown): string | undefined {
     const year = new Date(value as string).getUTCFullYear();
     return year > 0 && year < 10_000 ? undefined : 'must be a valid time';
   }
-  return fitsJsonb(toComparable(value) ?? '') ? undefined : 'contains U+0000 or half of a surrogate pair, which cannot be stored';
+  return fitsJsonb(toComparable(value) ?? '')
+    ? undefined
+    : 'contains U+0000 or half of a surrogate pair, which cannot be stored';
 }
 
 function parse([text, types]: EncodedPayload): unknown {

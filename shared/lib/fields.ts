@@ -215,9 +215,14 @@ export const typeMarks = z
   .meta({ description: MARKS_RULE });
 
 function isTypeMarks(marks: unknown): boolean {
-  if (typeof marks === 'string') return /^(?:Date|BigInt|Uint8Array|Set|Map|Error|Escaped)$/.test(marks);
+  if (typeof marks === 'string')
+    return /^(?:Date|BigInt|Uint8Array|Set|Map|Error|Escaped)$/.test(marks);
   if (!Array.isArray(marks)) return hasFields(marks) && Object.values(marks).every(isTypeMarks);
-  return marks.length === 2 && ['Set', 'Map', 'Escaped'].includes(marks[0] as string) && isTypeMarks(marks[1]);
+  return (
+    marks.length === 2 &&
+    ['Set', 'Map', 'Escaped'].includes(marks[0] as string) &&
+    isTypeMarks(marks[1])
+  );
 }
 
 const HEADERS_RULE = `must be an object of strings, with at most ${MAX_JOB_HEADERS_BYTES} bytes as JSON text`;

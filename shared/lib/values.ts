@@ -19,7 +19,10 @@ type TypeName = 'Date' | 'BigInt' | 'Uint8Array' | 'Set' | 'Map' | 'Error';
 
 /** The marks of a value. They have its shape, and leave out what is plain JSON. The JSON of a `Map` is a list of pairs. */
 export type TypeMarks =
-  TypeName | 'Escaped' | readonly ['Set' | 'Map' | 'Escaped', TypeMarks] | { readonly [keyOrIndex: string]: TypeMarks };
+  | TypeName
+  | 'Escaped'
+  | readonly ['Set' | 'Map' | 'Escaped', TypeMarks]
+  | { readonly [keyOrIndex: string]: TypeMarks };
 
 /**
  * A value after it was stored. `Date`, `bigint`, `Map`, `Set` and `Uint8Array` stay what they are, and a `Buffer` becomes a
@@ -136,9 +139,13 @@ export function encode(
   onOpaque: OnOpaque = 'reject',
 ): [text: string | undefined, types: TypeMarks | undefined] {
   const types = findTypes(value, [name], [], onOpaque);
-  const text = JSON.stringify(value, types === undefined ? undefined : toJson) as string | undefined;
+  const text = JSON.stringify(value, types === undefined ? undefined : toJson) as
+    string | undefined;
   if (onOpaque === 'ignore' || text === undefined || fitsJsonb(text)) return [text, types];
-  return [escape(text), types ? ['Escaped', JSON.parse(escape(JSON.stringify(types))) as TypeMarks] : 'Escaped'];
+  return [
+    escape(text),
+    types ? ['Escaped', JSON.parse(escape(JSON.stringify(types))) as TypeMarks] : 'Escaped',
+  ];
 }
 
 /** @param text from `JSON.stringify`, which escapes a surrogate only if it is alone */
@@ -148,7 +155,9 @@ export function fitsJsonb(text: string): boolean {
 
 function escape(text: string): string {
   // An escaped backslash matches too, so that the "u" after it is not taken for an escape.
-  return text.replaceAll(/\\\\|\\u(?=0000|d)|\ufffd/g, (found) => found === '\\u' ? '\ufffd' : found === '\ufffd' ? '\ufffdfffd' : found);
+  return text.replaceAll(/\\\\|\\u(?=0000|d)|\ufffd/g, (found) =>
+    found === '\\u' ? '\ufffd' : found === '\ufffd' ? '\ufffdfffd' : found,
+  );
 }
 
 /** The JSON of a value, without its marks. Undefined: the value has no such form. */
@@ -283,7 +292,9 @@ export function decode(json: unknown, types: unknown): unknown {
   const [type, inner] = (Array.isArray(types) ? types : [types, types]) as unknown[];
   if (type === 'Escaped') {
     const both = JSON.stringify([json, inner !== type && inner]);
-    return decode(...(JSON.parse(both.replaceAll(/\ufffd(?=[\da-f]{4})/g, '\\u')) as [unknown, unknown]));
+    return decode(
+      ...(JSON.parse(both.replaceAll(/\ufffd(?=[\da-f]{4})/g, '\\u')) as [unknown, unknown]),
+    );
   }
   if (typeof json === 'string') {
     if (type === 'BigInt' && INTEGER.test(json)) return BigInt(json);

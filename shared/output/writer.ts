@@ -84,7 +84,8 @@ export function createOutputFunctions(write: (output: Output) => void): {
   stream: Stream;
   log: JobLog;
 } {
-  const at = (name: keyof Logger) => (message: unknown, details?: unknown) => write({ kind: 'log', name, ...toLogLine(message, details) });
+  const at = (name: keyof Logger) => (message: unknown, details?: unknown) =>
+    write({ kind: 'log', name, ...toLogLine(message, details) });
   return {
     stream: (given: unknown, name = 'text') => {
       const value =
@@ -255,7 +256,10 @@ function toLogLine(first: unknown, second: unknown): { value: string; fields: Lo
       if (one instanceof Error) value ||= String(one);
       const plain = toPlain(one, new Set());
       const isRecord = hasFields(plain) && !Array.isArray(plain);
-      Object.assign(fields, one instanceof Error ? { error: plain } : isRecord ? plain : { data: plain });
+      Object.assign(
+        fields,
+        one instanceof Error ? { error: plain } : isRecord ? plain : { data: plain },
+      );
     }
     return { value, fields };
   } catch {
@@ -266,16 +270,24 @@ function toLogLine(first: unknown, second: unknown): { value: string; fields: Lo
 function toPlain(given: unknown, parents: Set<unknown>, budget = { values: 10_000 }): unknown {
   if (typeof given === 'string') return given.toWellFormed().replaceAll('\0', '\ufffd');
   if (!hasFields(given)) return typeof given === 'bigint' ? String(given) : given;
-  if (parents.has(given) || parents.size >= MAX_LOG_DEPTH || (budget.values -= 1) < 0) return '[left out]';
+  if (parents.has(given) || parents.size >= MAX_LOG_DEPTH || (budget.values -= 1) < 0)
+    return '[left out]';
   const inner = (value: unknown) => toPlain(value, new Set(parents).add(given), budget);
   if (given instanceof Error) {
     // No nested fields, because the error of an HTTP client has the credentials of its request there.
     const { name, message, stack, cause } = given;
     const simple = Object.entries(given).filter(([, value]) => !hasFields(value));
-    return inner({ name, message, ...Object.fromEntries(simple), stack, ...(cause instanceof Error && { cause }) });
+    return inner({
+      name,
+      message,
+      ...Object.fromEntries(simple),
+      stack,
+      ...(cause instanceof Error && { cause }),
+    });
   }
   if (ArrayBuffer.isView(given)) return `[${given.byteLength} bytes]`;
   if (typeof given['toJSON'] === 'function') return inner(given['toJSON'].call(given));
-  if (Array.isArray(given) || given instanceof Set || given instanceof Map) return [...(given as Iterable<unknown>)].map(inner);
+  if (Array.isArray(given) || given instanceof Set || given instanceof Map)
+    return [...(given as Iterable<unknown>)].map(inner);
   return Object.fromEntries(Object.entries(given).map(([key, value]) => [key, inner(value)]));
 }

@@ -39,7 +39,8 @@ export const queueSettings = named(
 );
 
 function toField(rule: SettingRule): z.ZodType {
-  if (rule.fraction) return z.number(stating(FRACTION_RULE)).min(0, FRACTION_RULE).max(1, FRACTION_RULE);
+  if (rule.fraction)
+    return z.number(stating(FRACTION_RULE)).min(0, FRACTION_RULE).max(1, FRACTION_RULE);
   const field = 'words' in rule ? oneOf(rule.words) : integer(...rule.range);
   return rule.nullable ? field.nullable() : field;
 }

@@ -154,7 +154,8 @@ export function toQueueSettings(
   };
   const optionNames = all.map(({ option }) => option);
   checkNames(options, optionNames);
-  const settings: Record<string, unknown> = options.backoff === undefined ? {} : parseBackoff(options.backoff, reject);
+  const settings: Record<string, unknown> =
+    options.backoff === undefined ? {} : parseBackoff(options.backoff, reject);
   for (const { name, rule, option, member } of all) {
     const whole: unknown = options[option as keyof QueueOptions];
     if (whole === undefined || name in settings) continue;

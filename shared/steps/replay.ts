@@ -77,7 +77,8 @@ export class Replay {
     const rest = this.#skipStored(output, mark);
     if (rest === undefined) return;
     if (this.isBehind) {
-      if (rest.kind === 'log' && (rest.name === 'warn' || rest.name === 'error')) this.#held.push(rest);
+      if (rest.kind === 'log' && (rest.name === 'warn' || rest.name === 'error'))
+        this.#held.push(rest);
     } else if (isBeside) this.#write({ ...rest, after_call: mark });
     else this.#write(rest.kind === 'log' ? { ...rest, after_call: mark, is_alone: true } : rest);
   }

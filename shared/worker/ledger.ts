@@ -177,7 +177,14 @@ export class Ledger {
     const [jobs, slots] = [getQueue(name), queueSlots ? queueSlots.get(name) : Infinity];
     if (jobs === undefined || slots === undefined) return undefined;
     const counts = { weight: 1, calls: 0, virtualTime: 0, wakes: 0, samples: 0, callMs: undefined };
-    const queue: Queue = { name, jobs, slots, lastJobs: 'plain', mayHaveRecovered: false, ...counts };
+    const queue: Queue = {
+      name,
+      jobs,
+      slots,
+      lastJobs: 'plain',
+      mayHaveRecovered: false,
+      ...counts,
+    };
     this.#queues.set(name, queue);
     return queue;
   }

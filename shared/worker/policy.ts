@@ -91,7 +91,12 @@ export function nextClaim<Queue extends QueueState>(
   // With `runBatch`, one claim fills one call.
   const { batchSize = MAX_CLAIM_BATCH, jobsPerCall } = queue.jobs;
   const wanted = countShare(queue, candidates, state) + countPrefetch(queue, state);
-  const calls = Math.min(wanted, queue.slots - queue.calls, jobsPerCall === undefined ? batchSize : 1, state.callsLeft);
+  const calls = Math.min(
+    wanted,
+    queue.slots - queue.calls,
+    jobsPerCall === undefined ? batchSize : 1,
+    state.callsLeft,
+  );
   // Slots that an empty queue has returned have waited for one round trip already.
   const canWait = !state.hasReturnedSlots && inFlight.some((claim) => claim.queue === queue);
   if (calls < (canWait ? Math.min(MIN_SECOND_CLAIM, batchSize) : 1)) return undefined;

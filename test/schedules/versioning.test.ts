@@ -9,6 +9,7 @@ import type { Job } from '../../functions/package/index.ts';
 import { leasehold } from '../../functions/package/node.ts';
 import type { NodeOptions } from '../../functions/package/node.ts';
 import { hashCode } from '../../shared/dispatch/declarations.ts';
+import { slotJobId } from '../../shared/schedules/slots.ts';
 import { addJob } from '../sql/support/lease-core.ts';
 import { advanceClock } from '../support/clock.ts';
 import { createTestDatabase } from '../support/database.ts';
@@ -306,4 +307,51 @@ describe.each([{ name: 'shop' }, {}])('U.4 after a change of queue, in the app %
     );
     expect(shared.rowCount).toBe(0);
   });
+});
+
+test('U.1 in a rollback, limits hold at once, and a schedule that has to wait is logged', async () => {
+  const mail = defineJob({ type: 'mail', run: () => 1 });
+  const pay = defineJob({ type: 'pay', concurrency: 1, cron: '0 0 29 2 *', run: () => 1 });
+  await deploy([mail, pay], { name: 'shop' }).runDue();
+  await endOtherVersions();
+  await deploy([mail], { name: 'shop' }).runDue();
+  const app = deploy([mail, pay], { name: 'shop' });
+  await app.runDue();
+  expect(await app.getQueue('pay')).toMatchObject({ settings: { concurrency: 1 } });
+  expect(log.events).toContain('schedule_not_applied');
+});
+
+test('U.4 the job of an old producer that outlives its workers keeps its place in its key', async () => {
+  const ran: string[] = [];
+  const [before, after] = ['old', 'new'].map((queue) =>
+    defineJob({
+      type: 'sync',
+      queue,
+      orderingKey: () => 'acme',
+      run: ({ id }) => void ran.push(id),
+    }),
+  ) as [Job, Job];
+  const [old, app] = [deploy([before]), deploy([after])];
+  await old.runDue();
+  await endOtherVersions();
+  await app.runDue();
+  const ids = [(await old.enqueue(before)).id, (await app.enqueue(after)).id];
+  await app.runDue();
+  expect(ran).toEqual(ids);
+});
+
+test('G.7 a job that has taken the id of a slot does not stand in for it', async () => {
+  let runs = 0;
+  const hourly = defineJob({ type: 'hourly', cron: '0 * * * *', run: () => (runs += 1) });
+  const app = deploy([hourly]);
+  await app.runDue();
+  const { rows } = await pool.query<{ at: Date }>(
+    'select next_slot_at as at from leasehold.schedules',
+  );
+  const slot = Number(rows[0]?.at);
+  const id = await slotJobId({ schedule: 'hourly', slot, now: slot, round: 0 });
+  await app.enqueue(hourly, undefined, { id, delay: '300 days' });
+  await advanceClock(pool, '1 h');
+  await app.runDue();
+  expect(runs).toBe(1);
 });

@@ -4,7 +4,7 @@ import { createWorker } from '../../shared/dispatch/tasks.ts';
 import { defineJob, unchecked } from '../../functions/package/index.ts';
 import type { JobContext } from '../../functions/package/index.ts';
 import { createRegistry } from '../../shared/handlers/registry.ts';
-import type { Sql } from '../../shared/lib/ports.ts';
+import type { Sql, SqlValue } from '../../shared/lib/ports.ts';
 import { addJob } from '../sql/support/lease-core.ts';
 import { createStepsHarness } from './support/steps-harness.ts';
 
@@ -62,14 +62,16 @@ test.each([
 });
 
 test('R.9 an invalid step fails no other job', async () => {
+  // The worker checks all that it knows of, so only a changed request can be invalid.
+  const query = sql.query.bind(sql);
+  const spoil = (value: SqlValue) =>
+    typeof value === 'string' ? value.replace('invalid', 'x'.repeat(1000)) : value;
+  vi.spyOn(sql, 'query').mockImplementation((text, values, options) =>
+    query(text, text.includes('save_step') ? values.map(spoil) : values, options),
+  );
   const barrier = createBarrier(3);
   const { outcomes, ended } = await start(3, (ctx, index) =>
-    // Only the database knows that this backoff is too long.
-    index === 1
-      ? ctx.step('a', () => barrier().then(() => Promise.reject(new Error('Busy.'))), {
-          backoff: '9999 days',
-        })
-      : ctx.step('a', barrier),
+    ctx.step(index === 1 ? 'invalid' : 'a', barrier),
   );
   await ended;
   expect(outcomes.toSorted()).toEqual(['dead', 'succeeded', 'succeeded']);

@@ -110,7 +110,8 @@ end
 $$;
 
 -- leasehold.share_keys: while a type has jobs in its old and its new queue, the two share their ordering keys, so that those jobs
--- keep their order (leasehold.unpark). That lasts until the old version is gone, and its jobs with a key have moved. Internal.
+-- keep their order (leasehold.unpark). That lasts until its jobs with a key have moved, and the old version has been gone for ten
+-- minutes, because its producers declare nothing, and may outlive its workers. Internal.
 --   p_is_new  a process has started. Otherwise only queues that share their keys are searched for such jobs
 create or replace function leasehold.share_keys(p_is_new boolean) returns void
 language plpgsql
@@ -120,7 +121,8 @@ declare
 begin
   for c in
     with places as (
-      select v.app, t.key as type, t.value as queue, bool_or(v.processes <> '{}') as is_running
+      select v.app, t.key as type, t.value as queue, bool_or(v.processes <> '{}') as is_running,
+        max(v.seen_at) > clock_timestamp() - interval '10 minutes' as is_recent
       from leasehold.code_versions v, jsonb_each_text(v.types) t
       group by 1, 2, 3
     ),
@@ -131,7 +133,7 @@ begin
     wanted as (
       select e.name, array_agg(distinct e.other) as others
       from pairs p, lateral (values (p.queue, p.other), (p.other, p.queue)) e (name, other)
-      where p.is_running or (p_is_new or p.queue in (select name from stored)) and exists (
+      where p.is_running or p.is_recent or (p_is_new or p.queue in (select name from stored)) and exists (
         select from leasehold.job_state s join leasehold.jobs j on j.id = s.job_id
         where s.queue = p.queue and s.ordering_key is not null and j.type = p.type
         offset 0

@@ -3,7 +3,8 @@
 -- lock covers both. A version is what it declares: equal declarations are one version.
 --
 -- - Where versions disagree, the one that the database saw later wins. After a rollback, it loses when it is gone.
--- - A version that starts again while a newer one runs has been replaced, and brings nothing back.
+-- - A version that starts again while a newer one runs has been replaced, and brings no schedule back. Its limits hold,
+--   because it runs jobs.
 -- - A limit that only versions that are gone declared returns to its default, unless the app has left its queue.
 -- The last two need the name of the app. Without one, the versions may be different apps.
 --
@@ -122,7 +123,7 @@ begin
   with limits (queue, settings, rank) as (
     select q.key, q.value, v.first_seen_at
     from leasehold.code_versions v, jsonb_each(v.queues) q
-    where v.app = v_app and v.processes <> '{}' and not v.is_replaced
+    where v.app = v_app and v.processes <> '{}'
     union all
     select q.key, jsonb_build_object(k, leasehold.default_setting(k)), '-infinity'
     from leasehold.code_versions v, jsonb_each(v.queues - v_left) q, jsonb_object_keys(q.value) k

@@ -84,6 +84,10 @@ begin
       )),
       left('schedule:' || p_name, 200)
     ) b;
+    -- Anyone can compute the id of a slot, and could add a job with it that is due next year.
+    if v_job.outcome = 'exists' and not exists (select from leasehold.jobs j where j.id = v_job.job_id and j.origin ? 'slot_at') then
+      raise exception using errcode = 'LH002', message = 'job_id: belongs to a job that no schedule has added';
+    end if;
     s.last_job_id := v_job.job_id;
     if v_job.outcome = 'duplicate' then
       -- Another live job has the dedup key, so the slot refers to that job.

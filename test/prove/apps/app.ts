@@ -84,8 +84,11 @@ export function createApp(scope: Scope): App {
   const { plan, note, isOld } = scope;
   const has = (change: Change): boolean => plan.changes.includes(change);
   const prefix = isOld && has('queue') ? OLD_PREFIX : '';
-  const toPayload = (name: string): Payload =>
-    ({ name, text: getJob(plan, name).text, ...(!isOld && (has('schema') || has('version')) && { currency: 'jpy' }) });
+  const toPayload = (name: string): Payload => ({
+    name,
+    text: getJob(plan, name).text,
+    ...(!isOld && (has('schema') || has('version')) && { currency: 'jpy' }),
+  });
   const define = (type: Type) => {
     const queue = QUEUE_BY_TYPE[type];
     const options = {
@@ -142,7 +145,11 @@ export function createApp(scope: Scope): App {
     start: () =>
       jobs.start({
         ...(plan.slots !== undefined && { concurrency: plan.slots }),
-        ...(plan.queueSlots !== undefined && { queues: Object.fromEntries(Object.values(definitions).map(({ queue }) => [queue, Number(plan.queueSlots)])) }),
+        ...(plan.queueSlots !== undefined && {
+          queues: Object.fromEntries(
+            Object.values(definitions).map(({ queue }) => [queue, Number(plan.queueSlots)]),
+          ),
+        }),
         ...(plan.hasNoPolls === true && { pollInterval: false }),
       }),
     enqueue: (name, through = jobs.enqueue) => {

@@ -146,7 +146,10 @@ const FEATURES = {
       }),
   },
   jitter: {
-    app: ({ queues }, random) => (queues[pickQueue(random)].backoff = random.chance(0.5) ? '30 ms' : { initial: '20 ms', max: '80 ms', jitter: random.pick([0, 0.3]) }),
+    app: ({ queues }, random) =>
+      (queues[pickQueue(random)].backoff = random.chance(0.5)
+        ? '30 ms'
+        : { initial: '20 ms', max: '80 ms', jitter: random.pick([0, 0.3]) }),
   },
   queueSlots: { app: (plan, random) => (plan.queueSlots = random.between(1, 3)) },
   oddText: { job: (job) => (job.text = 'a\0\ud83d \ufffd0000') },

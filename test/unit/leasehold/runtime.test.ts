@@ -2,7 +2,6 @@ import { expect, test } from 'vitest';
 
 import { createCore } from '../../../functions/leasehold.ts';
 import type { Runtime } from '../../../functions/leasehold.ts';
-import { createJsonLogger } from '../../../functions/logger.ts';
 import type { LeaseholdOptions } from '../../../functions/options.ts';
 import { openNeon } from '../../../shared/database/neon.ts';
 import type { Env } from '../../../shared/handlers/context.ts';

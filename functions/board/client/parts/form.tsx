@@ -165,7 +165,9 @@ function parseText({ kind, unitMs, required }: FieldSpec, input: string): ReadJs
   if (kind === 'number')
     return /^\d{1,15}$/.test(text) ? { value: Number(text) } : { problem: 'Enter a whole number.' };
   if (kind === 'fraction')
-    return Number(text) >= 0 && Number(text) <= 1 ? { value: Number(text) } : { problem: 'Enter a number from 0 to 1.' };
+    return Number(text) >= 0 && Number(text) <= 1
+      ? { value: Number(text) }
+      : { problem: 'Enter a number from 0 to 1.' };
   if (kind === 'time')
     return Date.parse(text)
       ? { value: new Date(text).toISOString() }

@@ -49,7 +49,12 @@ export const SETTINGS: Readonly<Record<keyof QueueSettings, FieldSpec>> = {
     kind: 'number',
   },
   backoff_max_ms: { label: 'Longest wait for a retry', unitMs: 1, required: true },
-  backoff_jitter: { label: 'Jitter', hint: 'The random share of each wait, 0 to 1', kind: 'fraction', required: true },
+  backoff_jitter: {
+    label: 'Jitter',
+    hint: 'The random share of each wait, 0 to 1',
+    kind: 'fraction',
+    required: true,
+  },
   retry_budget_seconds: { label: 'Stop retrying after', unitMs: UNITS.s, required: true },
   on_exhausted: {
     label: 'A job that keeps failing',
