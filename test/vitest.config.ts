@@ -46,7 +46,7 @@ const RELEASE = [
   'test/sql/leases/claim-pages.test.ts',
   'test/steps/idle.test.ts',
   'test/jobs/largest-batches.test.ts',
-  ...inFolders('sql/plans', 'simulation', 'broker', 'accept'),
+  ...inFolders('sql/plans', 'simulation', 'broker', 'accept', 'peers'),
   'test/apps/faults.test.ts',
   'test/alerts/on-call.test.ts',
   'test/{acceptance/chat,acceptance/hints,output/long-chat}.test.ts',

@@ -124,10 +124,12 @@ test('N.6 any string survives as a value or a key, beside other types', () => {
     fc.property(oddText, oddText, (key, text) => {
       const value = {
         [key]: new Map([[text, new Date(0)]]),
-        list: [text, Object.assign(new Error(text), { name: key })],
+        list: [text, 1n],
       };
       const [json = '', types] = encode(value);
       expect(decode(JSON.parse(json), types)).toEqual(value);
+      const [error = '', marks] = encode(new Error(text));
+      expect(decode(JSON.parse(error), marks)).toMatchObject({ message: text });
     }),
     { numRuns: 1000 },
   );

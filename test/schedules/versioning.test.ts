@@ -302,6 +302,8 @@ describe.each([{ name: 'shop' }, {}])('U.4 after a change of queue, in the app %
     await app?.run();
     expect(ran).toEqual([1, 2, 3, 4]);
     await app?.run();
+    await advanceClock(pool, '10 min');
+    await app?.run();
     const shared = await pool.query(
       'select from leasehold.queues where shares_keys_with is not null',
     );

@@ -7,7 +7,7 @@ export const PEERS = ['graphile-worker', 'pg-boss', '@dbos-inc/dbos-sdk'] as con
  * @throws if the packages are not installed; the runner installs them
  */
 export async function importPeer<T>(
-  name: (typeof PEERS)[number] | 'leasehold' | 'leasehold/node',
+  name: (typeof PEERS)[number] | 'bullmq' | 'leasehold' | 'leasehold/node',
 ): Promise<T> {
   return (await import(name)) as unknown as T;
 }
