@@ -305,7 +305,7 @@ function toQueueStatus(queue: QueueDocument): QueueStatus {
   const settings: Record<string, unknown> = {};
   for (const { name, rule, option, member } of listSettings()) {
     const stored = queue[name as keyof QueueDocument] as string | number | null;
-    const value = rule.unit === undefined ? stored : `${stored} ${rule.unit}`;
+    const value = rule.unit === undefined || stored === null ? stored : `${stored} ${rule.unit}`;
     // A rate limit without a number of jobs is no limit, whatever its interval.
     if (member === undefined || stored === null) settings[option] = value;
     else if (settings[option] !== null)

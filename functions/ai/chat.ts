@@ -41,7 +41,7 @@ const NOT_SHOWN = 'The tool has run. Its result is too large to show before a re
 
 type Answer = StreamResult & { readonly output: PromiseLike<unknown> };
 type JobSetting =
-  'type' | 'timeout' | 'lease' | 'maxAttempts' | 'backoff' | 'concurrency' | 'rateLimit';
+  'type' | 'timeout' | 'lease' | 'maxAttempts' | 'backoff' | 'sla' | 'concurrency' | 'rateLimit';
 
 /** The defaults for the job are a `lease` of 10 s, 5 attempts, and a `backoff` from 1 to 10 s. */
 export interface ChatOptions extends ChatStore, Pick<JobDefinition, JobSetting> {

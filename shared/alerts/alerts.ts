@@ -14,6 +14,7 @@ import { runTask } from '../dispatch/tasks.ts';
 import { setClock } from '../dispatch/wake-ups.ts';
 import { describeProblem, readProblems, toBoardPath } from '../health/problems.ts';
 import type { Problem } from '../health/problems.ts';
+import { roughly } from '../health/wait-reason.ts';
 import { errorFields } from '../lib/errors.ts';
 import { ALERT_CHECK_MS } from '../lib/limits.ts';
 import { ALERT_TYPE } from '../lib/names.ts';
@@ -77,32 +78,57 @@ function logFailure({ log }: DispatchDeps, error: unknown): void {
   log.error('maintenance_failed', { part: 'alerts', ...errorFields(error) });
 }
 
-/** What `leasehold.record_alerts` stores. `problem` is that of the first queue, as it was at `fired_at`. */
+/** What `leasehold.record_alerts` stores. `problem` is that of the first queue, at its worst. */
 interface Payload extends Pick<Alert, 'status' | 'queues'> {
-  readonly problem: Problem;
-  readonly fired_at: string;
+  readonly problem: Problem & { readonly at: string };
+  readonly is_repeat: boolean;
+  /** At the end: how long it has lasted, and how the jobs of its queues have ended since it began. */
+  readonly seconds: number | null;
+  readonly outcomes: Readonly<Record<'done' | 'dead' | 'expired', number | null>>;
 }
 
 /** Returns what `onAlert` gets for a job. */
 export function toAlert(
   { id, payload }: { readonly id: string; readonly payload: unknown },
-  { config, mount }: Pick<DispatchDeps, 'config' | 'mount'>,
+  {
+    config,
+    mount,
+    handlers,
+    declared,
+  }: Pick<DispatchDeps, 'config' | 'mount' | 'handlers' | 'declared'>,
 ): Alert {
-  const { status, queues, problem, fired_at: firedAt } = payload as Payload;
+  const { status, queues, problem, is_repeat: isRepeat, seconds, outcomes } = payload as Payload;
+  // Any producer can choose a name, and the message may go to a chat that shows mentions and links. So it quotes only the code.
+  const isOurs = (name: string | null | undefined) =>
+    handlers.jobs.some(({ type, queue }) => name === type || name === queue) ||
+    declared?.hasSettings?.(name ?? '');
+  const shown = {
+    ...problem,
+    queue: isOurs(problem.queue) ? problem.queue : 'another queue',
+    type: isOurs(problem.type) ? problem.type : 'a job type',
+    schedule: isOurs(problem.schedule) ? problem.schedule : 'for a job',
+    error: problem.error && 'it cannot add its job',
+  };
   const others = queues.slice(1);
-  const rest = others.length > MAX_NAMED ? ` and ${others.length - MAX_NAMED} more` : '';
-  const also = others.length > 0 ? ` Also in ${others.slice(0, MAX_NAMED).join(', ')}${rest}.` : '';
-  // Any producer can choose a type, and the message may go to a chat that shows mentions and links.
-  const type = problem.type?.replaceAll(/[^\p{L}\d._/-]/gu, '_');
-  const shown = problem.type === problem.queue ? problem : { ...problem, type };
-  const sentence = `${describeProblem(shown, Date.parse(firedAt))}.${also}`;
+  const named = others.filter(isOurs).slice(0, MAX_NAMED);
+  const rest = others.length > named.length ? [`${others.length - named.length} more`] : [];
+  const also = others.length > 0 ? ` Also in ${[...named, ...rest].join(', ')}.` : '';
+  const sentence = `${describeProblem(shown, Date.parse(problem.at))}.${also}`;
+  const { done, dead, expired } = outcomes;
+  const totals =
+    done === null
+      ? ''
+      : ` Jobs since it began: ${done} succeeded, ${dead} died, ${expired} expired.`;
   const board = (config.url ?? mount?.api ?? '').replace(/\/+$/, '') + (mount ? '' : '/board');
   return {
     id,
     status,
     kind: problem.kind,
     queues,
-    message: status === 'firing' ? sentence : `Resolved. The problem was: ${sentence}`,
+    message:
+      status === 'firing'
+        ? `${isRepeat ? 'A new error kills jobs. ' : ''}${sentence}`
+        : `Resolved after ${roughly(Number(seconds) * 1000)}. At its worst: ${sentence}${totals}`,
     url: others.length > 0 ? board : board + toBoardPath(problem),
   };
 }

@@ -5,13 +5,13 @@ import type { Problem } from '../health/problems.ts';
 export interface Alert {
   /** The id of the job that delivers it. A retry has the same, so use it as an idempotency key. */
   readonly id: string;
-  /** Each kind and queue gets `firing` once, and then `resolved` once. */
+  /** Each kind and queue gets `firing`, and then `resolved` once. `dead` fires again for a new group of errors. */
   readonly status: 'firing' | 'resolved';
   /** The same name as in `leasehold status` and in the metrics. */
   readonly kind: Problem['kind'];
   /** The queues in which it has begun or ended together. Empty for the relay. */
   readonly queues: readonly string[];
-  /** Plain text for a person. At the end, it is the text of the begin after "Resolved. The problem was: ". */
+  /** Plain text for a person. It quotes only names from your code. At the end, it sums up the incident. */
   readonly message: string;
   /** The page of the board. Without `LEASEHOLD_URL`, it is only a path. */
   readonly url: string;

@@ -328,7 +328,8 @@ async function checkWork(call: Call): Promise<void> {
   const report = await readProblems(call.sql);
   if (report.databases_left_out?.length) throw notReady(undefined);
   const stalled = report.problems.filter(
-    ({ kind, queue }) => !LASTING.has(kind) || queue === ALERT_TYPE,
+    ({ kind, cause, queue }) =>
+      !(LASTING.has(kind) || cause === 'some_jobs') || queue === ALERT_TYPE,
   );
   if (stalled.length === 0) return;
   const named = stalled.find(({ queue }) => allowsQueue(call, queue ?? ''));

@@ -131,9 +131,13 @@ export function collectDeclarations({ name, jobs, queues = {} }: App): Declarati
       on_dead: options.onDead,
       on_cancel: options.onCancel,
       internal: options.internal,
+      sla: toSettings(queue, defined({ sla: options.sla })).sla_seconds,
     };
     for (const [flag, value] of Object.entries(defined(flags)))
-      settings.set(queue, { ...settings.get(queue), [`${flag}:${type}`]: Boolean(value) });
+      settings.set(queue, {
+        ...settings.get(queue),
+        [`${flag}:${type}`]: flag === 'sla' ? value : Boolean(value),
+      });
   }
   const schedules = new Map<string, object>();
   for (const [key, schedule] of own.flatMap(getSchedules)) {

@@ -55,6 +55,8 @@ export interface JobOptions<
   readonly rateLimit?: RateLimit;
   /** The pause before a retry, for all jobs of its queue: a fixed duration, or `{ initial, max, jitter }`, which doubles. Default: 30 s, 1 hour and full jitter. */
   readonly backoff?: Backoff;
+  /** A job is reported as late if it has not ended this long after it was first due. It still runs. Default: it is late after 4 minutes without a slot. */
+  readonly sla?: Duration;
   /** Adds the job whenever one of these events is published, with its data as the payload (docs/guides/start-jobs-with-events.md). */
   readonly on?: [EventInput<On>] extends [NoInfer<Input>]
     ? readonly On[]

@@ -188,6 +188,7 @@ const JOB_OPTIONS: Readonly<Record<keyof JobDefinition, true>> = {
   concurrency: true,
   rateLimit: true,
   backoff: true,
+  sla: true,
   on: true,
   cron: true,
   timeZone: true,

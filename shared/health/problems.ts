@@ -18,6 +18,17 @@ export const PROBLEM_KINDS = [
   'unanswered',
 ] as const;
 
+/** What shows that a type is `failing`, or that it is `late` although no job waits for a slot. */
+export const PROBLEM_CAUSES = [
+  'attempts',
+  'some_jobs',
+  'ends',
+  'expiry',
+  'step',
+  'sla',
+  'key',
+] as const;
+
 /** One way in which work does not get done. There is at most one per kind and queue. */
 export interface Problem {
   readonly kind: (typeof PROBLEM_KINDS)[number];
@@ -29,7 +40,15 @@ export interface Problem {
   readonly count: number;
   /** There are more than `count`. */
   readonly capped: boolean;
-  /** The job type that has had the problem longest. */
+  readonly cause?: (typeof PROBLEM_CAUSES)[number] | undefined;
+  /** The number of outcomes, of which `count` were bad. */
+  readonly total?: number | undefined;
+  /** The name of a step that has failed. */
+  readonly step?: string | undefined;
+  /** How many ordering keys or tenants have only failures, and one of them. */
+  readonly keys?: number | undefined;
+  readonly key?: string | undefined;
+  /** The job type that it concerns most. */
   readonly type?: string | undefined;
   /** The schedule that has had it longest. */
   readonly schedule?: string | undefined;
@@ -59,15 +78,48 @@ export async function readProblems(sql: Sql, queues?: readonly string[]): Promis
  * @example describeProblem(problem, Date.now()) // 'email.send has been failing for 10 min: 200 jobs are retrying'
  */
 export function describeProblem(problem: Problem, nowMs: number): string {
-  const { kind, queue, count, capped, type, schedule, error } = problem;
+  const {
+    kind,
+    queue,
+    count,
+    capped,
+    type,
+    schedule,
+    error,
+    cause,
+    total,
+    step,
+    key,
+    keys = 0,
+  } = problem;
   const age = roughly(nowMs - Date.parse(problem.since));
   const some = (one: string, many: string): string =>
     `${count.toLocaleString('en-US')}${capped ? '+' : ''} ${count === 1 ? one : many}`;
   const jobsAre = some('job is', 'jobs are');
   const typeInQueue = type === queue ? type : `${type} in ${queue}`;
-  switch (kind) {
+  const failing = `${typeInQueue} has been failing for ${age}`;
+  const share = `${count.toLocaleString('en-US')} of ${total?.toLocaleString('en-US')}`;
+  const whose =
+    key === undefined
+      ? `${keys} ${keys === 1 ? 'key' : 'keys'}`
+      : `the key "${key}"${keys > 1 ? ` and of ${keys - 1} more` : ''}`;
+  const ofKeys = keys > 0 ? `. All jobs of ${whose} fail` : '';
+  switch (cause ?? kind) {
     case 'failing':
-      return `${typeInQueue} has been failing for ${age}: ${jobsAre} retrying`;
+    case 'attempts':
+      return `${failing}: ${jobsAre} retrying${ofKeys}`;
+    case 'some_jobs':
+      return `${some('job', 'jobs')} of ${typeInQueue} ${count === 1 ? 'keeps' : 'keep'} failing while others succeed${ofKeys}`;
+    case 'ends':
+      return `${failing}: ${share} jobs have died`;
+    case 'expiry':
+      return `${failing}: ${share} jobs have expired`;
+    case 'step':
+      return `${failing}: the handler has caught the error of ${share} steps${step ? ` like "${step}"` : ''}`;
+    case 'sla':
+      return `${typeInQueue} misses its SLA: ${jobsAre} late`;
+    case 'key':
+      return `${queue} is ${age} behind: ${some('job waits', 'jobs wait')} for a key whose running job shows no progress`;
     case 'no_worker':
       return `No job has started for ${age} in ${queue}`;
     case 'missed_schedule': {
@@ -108,7 +160,7 @@ export const PROBLEM_ADVICE: Readonly<Record<Problem['kind'], string>> = {
   blocked_key: 'Retry, complete or discard the job in front',
   dead_children: 'Retry or discard the children',
   dead: 'Retry or discard the dead jobs',
-  late: 'Add workers, or raise the limits of the queue',
+  late: 'See what its oldest job waits for. If that is a slot, add workers or raise the limits',
   unanswered: 'Answer on the board, under Needs a person',
 };
 

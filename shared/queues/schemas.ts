@@ -1,7 +1,7 @@
 /** The settings and the state of queues, as the API accepts and returns them. See `api.ts` for an overview. */
 import * as z from 'zod';
 
-import { PROBLEM_KINDS } from '../health/problems.ts';
+import { PROBLEM_CAUSES, PROBLEM_KINDS } from '../health/problems.ts';
 import { waitReason } from '../jobs/schemas.ts';
 import {
   cappedCount,
@@ -67,6 +67,8 @@ const queueFields = {
   backoff_jitter: z.number(),
   /** 1 s to 366 days; default 7 days. No retry starts later than this after the first due time. */
   retry_budget_seconds: count,
+  /** 1 s to 366 days, or null. A job is late if it has not ended this long after it was first due. */
+  sla_seconds: count.nullable(),
   /** 1 to 100; default 1. A queue with a higher weight is served more often. */
   weight: count,
   /** 1 to 10,000 jobs that run at the same time, or null for no limit. */
@@ -174,6 +176,19 @@ const problem = cappedCount.extend({
   kind: openEnum(PROBLEM_KINDS),
   queue: z.string().nullable().meta({ description: 'is null for the relay' }),
   since: instantText,
+  cause: openEnum(PROBLEM_CAUSES).optional(),
+  total: count
+    .optional()
+    .meta({ description: 'is the number of outcomes, of which `count` were bad' }),
+  step: z.string().optional(),
+  key: z.string().optional(),
+  keys: count
+    .optional()
+    .meta({ description: 'counts the keys whose jobs all fail; `key` is one of them' }),
+  errors: z
+    .array(z.number())
+    .optional()
+    .meta({ description: 'has a hash of each group of errors among the newest dead jobs' }),
   type: z.string().optional(),
   schedule: z.string().optional(),
   error: z.string().optional(),

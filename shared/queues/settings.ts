@@ -51,6 +51,8 @@ export interface QueueOptions {
   readonly maxUnknownAttempts?: number | null;
   /** The pause before a retry, as in `defineJob`. Default: 30 s, 1 hour and full jitter. */
   readonly backoff?: Backoff;
+  /** The `sla` of its jobs that have none. Default: none. */
+  readonly sla?: Duration | null;
   /** No retry starts later than this after the job was first due. Default: 7 days. */
   readonly retryBudget?: Duration;
   /** Whether a job that keeps failing is `'dead'`, or goes to a person: `'escalate'` (docs/guides/ask-a-person.md). Default: `'dead'`. */
@@ -97,6 +99,7 @@ const QUEUE_SETTINGS = {
   backoff_max_ms: { group: 'backoff', range: BACKOFF_MS, unit: 'ms' },
   backoff_jitter: { group: 'backoff', range: [0, 1], fraction: true },
   retry_budget_seconds: { range: [1, MAX_DELAY_SECONDS], unit: 'seconds' },
+  sla_seconds: { range: [1, MAX_DELAY_SECONDS], unit: 'seconds', nullable: true },
   weight: { range: [1, MAX_WEIGHT] },
   concurrency: { range: JOBS, nullable: true },
   rate_limit_jobs: { group: 'rate_limit', range: JOBS, nullable: true },

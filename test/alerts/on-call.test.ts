@@ -2,7 +2,7 @@
 import type { Browser } from 'playwright-core';
 import { afterAll, beforeAll, expect, onTestFinished, test, vi } from 'vitest';
 
-import { defineJob, PermanentError } from '../../functions/package/index.ts';
+import { defineJob, PermanentError, unchecked } from '../../functions/package/index.ts';
 import type { Alert, Job, JobContext } from '../../functions/package/index.ts';
 import { leasehold } from '../../functions/package/node.ts';
 import { relay } from '../../functions/package/relay.ts';
@@ -19,6 +19,8 @@ type App = Awaited<ReturnType<typeof createApp>>;
 
 interface Incident {
   readonly words: RegExp;
+  /** If the alert has other words, because it quotes no text that a caller has chosen. */
+  readonly alertWords?: RegExp;
   /** Who tells a person. Without a worker, only the monitor can. */
   readonly toldBy: 'onAlert' | 'monitor' | 'both';
   /** Causes the problem, and returns its remedy. */
@@ -72,6 +74,7 @@ const INCIDENTS: Record<Alert['kind'], Incident> = {
   },
   unknown_type: {
     words: /handler for invite in mail/,
+    alertWords: /handler for a job type in mail/,
     toldBy: 'both',
     begin: async (app) => {
       const invite = defineJob({ type: 'invite', queue: 'mail', run });
@@ -181,6 +184,204 @@ const INCIDENTS: Record<Alert['kind'], Incident> = {
   },
 };
 
+const times = <Item>(count: number, create: (at: number) => Item): Item[] =>
+  Array.from({ length: count }, (_, at) => create(at));
+const ONCE = { attempts: 1 };
+
+/** `traffic` comes every 30 seconds, before and after the remedy. */
+type Scene = (app: App) => Promise<{ traffic?: () => Promise<unknown>; remedy?: () => unknown }>;
+
+async function steady(app: App, job: Job<number>, count: number) {
+  const jobs = await app.deploy([job]);
+  return { traffic: () => jobs.enqueueAll(times(count, (at) => job.job(at))) };
+}
+const numbered = { schema: unchecked<number>() };
+
+const OUTCOMES: [title: string, kind: Alert['kind'], words: RegExp, Scene][] = [
+  [
+    'Q.1 a rare tool fails in each turn that uses it',
+    'failing',
+    /chat has been failing .* caught the error of (\d+) of \1 steps/,
+    (app) =>
+      steady(
+        app,
+        defineJob({
+          type: 'chat',
+          ...numbered,
+          run: async ({ id, payload }, ctx) => {
+            await ctx.step('model 1', run);
+            if (payload === 0) await ctx.step(`weather for ${id}`, send, ONCE).catch(run);
+          },
+        }),
+        6,
+      ),
+  ],
+  [
+    'Q.1 most jobs expire',
+    'failing',
+    /push has been failing .* jobs have expired/,
+    async (app) => {
+      const push = defineJob({
+        type: 'push',
+        expiresIn: '10 s',
+        rateLimit: { jobs: 2, per: '20 s' },
+        run,
+      });
+      const jobs = await app.deploy([push]);
+      return { traffic: () => jobs.enqueueAll(times(isDown ? 10 : 1, () => push.job())) };
+    },
+  ],
+  [
+    'Q.2 a wrong key kills all jobs beside an old dead one',
+    'failing',
+    /turn has been failing .* jobs have died/,
+    async (app) => {
+      const turn = defineJob({
+        type: 'turn',
+        ...numbered,
+        run: ({ payload }) => {
+          if (isDown) throw new PermanentError(payload < 0 ? 'rejected' : 'bad_key', 'No.');
+        },
+      });
+      const jobs = await app.deploy([turn]);
+      await jobs.enqueue(turn, -1);
+      await app.work();
+      const remedy = async () => {
+        expect(app.alerts.filter(({ kind }) => kind === 'dead')).toMatchObject([
+          {},
+          { message: expect.stringContaining('A new error') as unknown },
+        ]);
+        await jobs.retry((await jobs.list({ state: 'dead' })).jobs.map(({ id }) => id));
+      };
+      return { ...(await steady(app, turn, 3)), remedy };
+    },
+  ],
+  [
+    'Q.2 one tenant of twenty fails',
+    'failing',
+    /of sync keep failing while others succeed. All jobs of (?:1 key|the key "<!here> 7") fail/,
+    (app) =>
+      steady(
+        app,
+        defineJob({
+          type: 'sync',
+          ...numbered,
+          backoff: '1 min',
+          fairShare: (at) => `<!here> ${at}`,
+          run: ({ payload }) => payload === 7 && send(),
+        }),
+        20,
+      ),
+  ],
+  [
+    'Q.3 jobs wait behind handlers that hang',
+    'late',
+    /import is .* 98 jobs wait for a key/,
+    async (app) => {
+      const ended = Promise.withResolvers<void>();
+      let started = 0;
+      const job = defineJob({
+        type: 'import',
+        ...numbered,
+        lease: '10 min',
+        orderingKey: (at) => `k${at % 2}`,
+        run: () => ((started += 1), ended.promise),
+      });
+      await (await steady(app, job, 100)).traffic();
+      const busy = leasehold({ jobs: [job], database: app.pool }).runDue();
+      const remedy = async () => void (await (ended.resolve(), busy));
+      onTestFinished(remedy);
+      await expect.poll(() => started).toBe(2);
+      return { remedy };
+    },
+  ],
+  [
+    'Q.3 a signal never comes',
+    'late',
+    /order misses its SLA: 26 jobs are late/,
+    async (app) => {
+      const order = defineJob({ type: 'order', sla: '1 h', run: (_, ctx) => ctx.waitFor('paid') });
+      const jobs = await app.deploy([order]);
+      const added = await jobs.enqueueAll(times(26, () => order.job()));
+      await app.work();
+      expect(app.alerts).toEqual([]);
+      await advanceClock(app.pool, '55 min');
+      return { remedy: () => Promise.all(added.map(({ id }) => jobs.sendSignal(id, 'paid'))) };
+    },
+  ],
+  [
+    'Q.3 a queue was left paused',
+    'late',
+    /mail misses its SLA: 32 jobs are late/,
+    async (app) => {
+      const jobs = await app.deploy([mail], { queues: { mail: { sla: '2 min' } } });
+      await jobs.pauseQueue(mail);
+      await jobs.enqueueAll(times(32, () => mail.job()));
+      return { remedy: () => jobs.resumeQueue(mail) };
+    },
+  ],
+];
+
+const CALM: [title: string, Scene][] = [
+  ...[1, 4, 20].map((count): [string, Scene] => [
+    `30 % of attempts that fail, with ${count} jobs in 30 s`,
+    (app) => {
+      let state = count;
+      const random = () => (state = (state * 48_271 + 11) % 2_147_483_647) / 2_147_483_647;
+      times(5, random);
+      return steady(
+        app,
+        defineJob({ type: 'flaky', ...numbered, run: () => random() < 0.3 && send() }),
+        count,
+      );
+    },
+  ]),
+  [
+    'a newsletter of 100,000 mails behind its rate limit',
+    async (app) => {
+      await (
+        await steady(
+          app,
+          defineJob({ type: 'news', ...numbered, rateLimit: { jobs: 20, per: '1 min' }, run }),
+          100_000,
+        )
+      ).traffic();
+      return {};
+    },
+  ],
+  [
+    'workflows that sleep for a week',
+    async (app) => {
+      await (
+        await steady(
+          app,
+          defineJob({ type: 'trial', ...numbered, run: (_, ctx) => ctx.sleep('trial', '7 days') }),
+          20,
+        )
+      ).traffic();
+      await app.work();
+      await advanceClock(app.pool, '6 days');
+      return {};
+    },
+  ],
+  [
+    'a fallback that catches one step in fifty',
+    (app) => {
+      let calls = 0;
+      return steady(
+        app,
+        defineJob({
+          type: 'quote',
+          ...numbered,
+          run: (_, ctx) =>
+            ctx.step('live', () => (calls += 1) % 50 === 0 && send(), ONCE).catch(run),
+        }),
+        15,
+      );
+    },
+  ],
+];
+
 withBrowser('on call', () => {
   let browser: Browser;
   beforeAll(async () => void (browser = await launchChromium()));
@@ -190,7 +391,7 @@ withBrowser('on call', () => {
     'O.11 O.12 all surfaces name %s within 5 minutes, and its end',
     async (kind) => {
       const incident = INCIDENTS[kind];
-      const { words, toldBy } = incident;
+      const { words, alertWords = words, toldBy } = incident;
       const named: unknown = expect.stringMatching(words);
       const app = await createApp(browser);
       const told = () => app.alerts.filter((alert) => alert.kind === kind);
@@ -205,7 +406,16 @@ withBrowser('on call', () => {
         monitor: toldBy === 'onAlert' ? 200 : 503,
       });
       const link: unknown = expect.stringContaining(`${app.url}/`);
-      const firing = toldBy === 'monitor' ? [] : [{ status: 'firing', message: named, url: link }];
+      const firing =
+        toldBy === 'monitor'
+          ? []
+          : [
+              {
+                status: 'firing',
+                message: expect.stringMatching(alertWords) as unknown,
+                url: link,
+              },
+            ];
       expect(told()).toMatchObject(firing);
 
       isDown = false;
@@ -254,6 +464,40 @@ withBrowser('on call', () => {
     expect(app.alerts).toMatchObject([{ status: 'firing' }, { status: 'resolved' }]);
   });
 
+  for (const [title, kind, words, begin] of OUTCOMES)
+    test(`${title}: all surfaces name it within 5 minutes, and its end`, async () => {
+      const app = await createApp(browser);
+      const named: unknown = expect.stringMatching(words);
+      const told = () => app.alerts.filter((alert) => alert.kind === kind);
+      isDown = true;
+      const { traffic, remedy } = await begin(app);
+      await app.work(traffic);
+      expect(await app.readSurfaces()).toMatchObject({
+        headline: named,
+        doctor: named,
+        doctorExit: 1,
+      });
+      expect(told()).toMatchObject([{ status: 'firing', message: named }]);
+      isDown = false;
+      await remedy?.();
+      await app.work(traffic);
+      expect(await app.readSurfaces()).toMatchObject({ doctorExit: 0, monitor: 200 });
+      await app.work(traffic);
+      expect(told()[1]?.message).toMatch(
+        /^Resolved after .* Jobs since it began: [1-9]\d* succeeded/,
+      );
+      expect(JSON.stringify(app.alerts)).not.toMatch(/here|weather/);
+    }, 180_000);
+
+  test.for(CALM)('Q.2 Q.3 nothing is raised by %s', { timeout: 180_000 }, async ([, begin]) => {
+    const app = await createApp(browser);
+    isDown = true;
+    const { traffic } = await begin(app);
+    for (const _ of 'ab') await app.work(traffic);
+    expect(app.alerts).toEqual([]);
+    expect(await app.readSurfaces()).toMatchObject({ doctorExit: 0, monitor: 200 });
+  });
+
   test('O.11 O.12 a queue with 2 % of failed attempts raises nothing', async () => {
     const app = await createApp(browser);
     let attempts = 0;
@@ -284,6 +528,7 @@ async function createApp(browser: Browser) {
   const alerts: Alert[] = [];
   const create = (list: readonly Job[], more = {}) =>
     leasehold({
+      suspendGrace: '0 s',
       ...more,
       jobs: list,
       database: pool,

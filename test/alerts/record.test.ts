@@ -3,6 +3,9 @@ import { afterAll, beforeEach, expect, onTestFinished, test } from 'vitest';
 
 import { toAlert } from '../../shared/alerts/alerts.ts';
 import { callRow } from '../../shared/database/call-sql.ts';
+import { defineJob } from '../../shared/handlers/define-job.ts';
+import { createRegistry } from '../../shared/handlers/registry.ts';
+import { PROBLEM_KINDS } from '../../shared/health/problems.ts';
 import { parseConfig } from '../../shared/lib/config.ts';
 import { createTestDatabase } from '../support/database.ts';
 
@@ -14,6 +17,7 @@ beforeEach(() =>
   ),
 );
 
+const handlers = createRegistry(['q100', 'q101'].map((type) => defineJob({ type })));
 const toTime = (minute: number): string => new Date(Date.UTC(2030, 0, 1, 0, minute)).toISOString();
 
 function toReport(minute: number, queues: readonly string[]) {
@@ -29,7 +33,9 @@ async function readAlerts() {
   const { rows } = await db.pool.query<{ id: string; payload: unknown }>(
     'select j.id, j.payload from leasehold.job_state s join leasehold.jobs j on j.id = s.job_id order by j.created_at',
   );
-  return rows.map((job) => toAlert(job, { config: parseConfig({}, {}), mount: undefined }));
+  return rows.map((job) =>
+    toAlert(job, { config: parseConfig({}, {}), mount: undefined, handlers }),
+  );
 }
 
 const told = async () =>
@@ -100,6 +106,30 @@ test('O.12 a hundred queues share their alerts', async () => {
     { status: 'resolved', queues },
   ]);
   expect(alerts[2]?.message).toMatch(
-    /^Resolved. The problem was: .*q100.*\. Also in q101, .* q105 and 94 more\.$/,
+    /^Resolved after 3 min. At its worst: .*q100.*\. Also in q101, 98 more\.$/,
   );
+});
+
+test('Q.2 a new error in each minute of two hours sends five alerts', async () => {
+  for (let minute = 0; minute < 120; minute += 1) {
+    const [problem] = toReport(minute, ['a']).problems;
+    await record(minute, [], { problems: [{ ...problem, errors: [minute] }] });
+  }
+  expect(await told()).toHaveLength(5);
+});
+
+test('Q.5 an alert quotes no text that a caller has chosen', async () => {
+  const text = 'evil.example';
+  const names = { queue: text, type: text, schedule: text, error: text, key: text, step: text };
+  const problems = PROBLEM_KINDS.map((kind) => ({
+    kind,
+    since: toTime(0),
+    count: 1,
+    keys: 1,
+    ...names,
+  }));
+  await record(0, [], { problems });
+  const messages = (await readAlerts()).map(({ message }) => message);
+  expect(messages).toHaveLength(PROBLEM_KINDS.length);
+  expect(messages.join()).not.toContain('evil');
 });

@@ -320,3 +320,54 @@ test('O.11 an outage shows behind 20,000 new jobs, through indexes and at a boun
     client.release();
   }
 });
+
+test('Q.3 a job behind a running job of its key is late, unless that shows progress', async () => {
+  await add({ ordering_key: 'k' });
+  await add({ ordering_key: 'k' });
+  const lease = await claimJob(db.sql, queue, 'slow', 900);
+  await pass('3 min');
+  await callRow(db.sql, 'heartbeat', { ...lease, step: 1, progress: 'half' });
+  await pass('3 min');
+  await callRow(db.sql, 'heartbeat', { ...lease, step: 2 });
+  expect(await waitForProblem()).toEqual([
+    `${queue} is 4 min behind: 1 job waits for a key whose running job shows no progress`,
+  ]);
+});
+
+test('Q.3 an sla replaces the four minutes, and counts from the time to which a job was put off', async () => {
+  await configure({ sla_seconds: 600 });
+  const job_id = await add();
+  await db.pool.query(
+    `select leasehold.edit_job($1, p_actor => 'ana', p_run_at => clock_timestamp() + '1 hour')`,
+    [job_id],
+  );
+  await pass('61 min');
+  await claimJob(db.sql, queue, 'slow', 900);
+  await add();
+  await pass('8 min');
+  expect(await waitForProblem()).toEqual([`email.send in ${queue} misses its SLA: 1 job is late`]);
+});
+
+test('Q.3 a job that misses its sla between two checks is noticed', async () => {
+  await configure({ sla_seconds: 5 });
+  const lease = await start();
+  await pass('10 s');
+  await complete(lease);
+  await pass('1 min');
+  expect(await kinds()).toEqual(['late']);
+  await pass('2 min');
+  expect(await read()).toMatchObject({ problems: [], check_at: null });
+});
+
+test('Q.1 Q.2 jobs that die are failing until a person has dealt with them', async () => {
+  const leases = [await start(), await start(), await start()];
+  for (const lease of leases) await kill(lease);
+  await rollUp();
+  await pass('2 min');
+  expect((await read()).problems).toMatchObject([
+    { cause: 'ends', count: 3, total: 3 },
+    { kind: 'dead' },
+  ]);
+  for (const lease of leases) await discard(lease);
+  expect(await kinds()).toEqual([]);
+});

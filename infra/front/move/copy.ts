@@ -82,16 +82,16 @@ async function copyJobs(move: Move, ids: readonly string[]): Promise<void> {
 /** The counted events and those that are not counted yet, in the steps of `leasehold.roll_up_stats`. */
 const STATS = `
   select step_seconds, at, queue, type, fingerprint, sum(done), sum(retried), sum(dead), sum(waits), sum(runs),
-    min(first_at), max(last_at), (array_agg(last_job_id order by last_at desc))[1], sum(waited)
+    min(first_at), max(last_at), (array_agg(last_job_id order by last_at desc))[1], sum(waited), sum(expired), sum(caught), sum(late), step_kind
   from (
     select * from leasehold.stats
     union all
     select step, date_bin(make_interval(secs => step), at, 'epoch'), queue, type, fingerprint, done, retried, dead, waits, runs,
-      first_at, last_at, last_job_id, waited
+      first_at, last_at, last_job_id, waited, expired, caught, late, step_kind
     from leasehold.count_events((leasehold.tally_events(pg_snapshot_xmax(leasehold.log_snapshot()), null)).tallies), unnest('{60, 1800, 7200}'::int[]) step
   ) s
   where ${QUEUE_TABLES.stats}
-  group by 1, 2, 3, 4, 5`;
+  group by 1, 2, 3, 4, 5, step_kind`;
 
 /** The same for workers and versions. */
 const WORKER_STATS = `

@@ -5,6 +5,7 @@
 --
 -- - A problem has ended when it was gone for 2 minutes. Each time that it returns within an hour of its end, it must be gone
 --   four times as long, up to an hour.
+-- - A new group of errors among the dead jobs fires again, after 2 minutes at first, and then four times as long, up to an hour.
 -- - Problems of one kind share a job. Each kind gets at most one job for begins and one for ends in 2 minutes.
 -- - The queue of the alerts raises none, a report that lacks a database ends none, and an outdated report changes nothing.
 --
@@ -34,18 +35,19 @@ begin
   if found then
     delete from leasehold.alerts a where a.status = 'resolved' and coalesce(a.sent_at < v_at - interval '1 hour', a.gone_at is not null);
     with seen as (
-      select p ->> 'kind' as kind, coalesce(p ->> 'queue', '') as queue, p as problem
+      select p ->> 'kind' as kind, coalesce(p ->> 'queue', '') as queue, p - 'errors' - 'key' - 'step' || jsonb_build_object('at', p_report -> 'at') as problem,
+        coalesce(p -> 'errors', '[]') as errors
       from jsonb_array_elements(p_report -> 'problems') p
       where p ->> 'queue' is distinct from 'leasehold.alert'
     ), gone as (
       update leasehold.alerts a set gone_at = v_at
       where a.gone_at is null and not v_is_partial and (a.kind, a.queue) not in (select s.kind, s.queue from seen s)
     )
-    insert into leasehold.alerts as a (kind, queue, problem)
-    select s.kind, s.queue, s.problem from seen s
+    insert into leasehold.alerts as a (kind, queue, problem, errors)
+    select s.kind, s.queue, s.problem, s.errors from seen s
     on conflict (kind, queue) do update
-    set gone_at = null, problem = case a.status when 'firing' then a.problem else excluded.problem end
-    where a.gone_at is not null or a.status = 'resolved';
+    set gone_at = null, errors = excluded.errors,
+      problem = case when a.status = 'resolved' or excluded.problem -> 'count' >= a.problem -> 'count' then excluded.problem else a.problem end;
 
     for r in
       select c.kind, c.status, (array_agg(c.queue order by c.queue))[:500] as queues
@@ -55,17 +57,25 @@ begin
       order by c.status, c.kind
     loop
       update leasehold.alerts a
-      set status = r.status, sent_at = v_at, fired_at = case r.status when 'firing' then v_at else a.fired_at end,
-        quiet_for = case r.status when 'firing' then least(coalesce(a.quiet_for * 4, v_gap), interval '1 hour') else a.quiet_for end
+      set status = r.status, sent_at = v_at, fired_at = case a.status when 'resolved' then v_at else a.fired_at end,
+        quiet_for = case a.status when 'resolved' then least(coalesce(a.quiet_for * 4, v_gap), interval '1 hour') else a.quiet_for end,
+        repeat_after = case when a.status = r.status and a.sent_at > v_at - interval '2 hours' then least(a.repeat_after * 4, '1 hour') else v_gap end,
+        told_errors = a.errors
       where a.kind = r.kind and a.queue = any (r.queues);
       -- With "declared", the queue fits even above the limit of queues. One key keeps the order, so retries must not take long.
       insert into leasehold.queues (name, declared, key_after_death, max_attempts, backoff_max_ms)
       values ('leasehold.alert', '{}', 'continue', 30, 300000)
       on conflict do nothing;
       perform leasehold.enqueue(leasehold.new_job_id(), 'leasehold.alert', 'leasehold.alert',
-        jsonb_build_object('status', r.status, 'queues', array_remove(r.queues, ''), 'problem', a.problem, 'fired_at', leasehold.iso(a.fired_at)),
+        jsonb_build_object('status', r.status, 'queues', array_remove(r.queues, ''), 'problem', a.problem,
+          'is_repeat', a.fired_at < v_at, 'seconds', extract(epoch from a.gone_at - s.since), 'outcomes', (
+            select jsonb_build_object('done', sum(c.done), 'dead', sum(c.dead), 'expired', sum(c.expired))
+            from leasehold.current_stats(s.step, date_bin(make_interval(secs => s.step), s.since, 'epoch'), v_at, to_jsonb(r.queues), null) c
+            where r.status = 'resolved' and c.fingerprint = ''
+          )),
         p_actor => 'dispatcher', p_ordering_key => 'alerts')
-      from leasehold.alerts a
+      from leasehold.alerts a, least(a.fired_at, (a.problem ->> 'since')::timestamptz) b (since),
+        lateral (select b.since, case when b.since > v_at - interval '3 hours' then 60 else 7200 end as step) s
       where a.kind = r.kind and a.queue = r.queues[1];
       v_has_added := true;
     end loop;
@@ -87,10 +97,11 @@ returns table (kind text, queue text, status text, send_at timestamptz)
 language sql
 stable
 as $$
-  select a.kind, a.queue, case a.status when 'firing' then 'resolved' else 'firing' end,
-    greatest(a.gone_at + a.quiet_for, latest.sent_at + p_gap, 'epoch')
+  select a.kind, a.queue, n.status,
+    greatest(a.gone_at + a.quiet_for, latest.sent_at + p_gap, case when a.status = n.status then a.sent_at + a.repeat_after end, 'epoch')
   from leasehold.alerts a
+  cross join lateral (select case when a.gone_at is null then 'firing' else 'resolved' end) n (status)
   left join (select b.kind, b.status, max(b.sent_at) as sent_at from leasehold.alerts b group by 1, 2) latest
-    on latest.kind = a.kind and latest.status <> a.status
-  where (a.status = 'firing') = (a.gone_at is not null)
+    on latest.kind = a.kind and latest.status = n.status
+  where a.status <> n.status or a.status = 'firing' and not a.told_errors @> a.errors
 $$;

@@ -68,7 +68,7 @@ begin
       (
         select jsonb_object_agg(d.key, d.value)
         from jsonb_each(p.value) d
-        where q.declared -> d.key is distinct from d.value and d.key !~ '^(on_dead|on_cancel|internal):'
+        where q.declared -> d.key is distinct from d.value and d.key !~ '^(on_dead|on_cancel|internal|sla):'
       )
     from jsonb_each(p_queues) p
     left join leasehold.queues q on q.name = p.key

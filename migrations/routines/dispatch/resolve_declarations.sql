@@ -136,7 +136,7 @@ begin
         select from leasehold.job_state s join leasehold.jobs j on j.id = s.job_id where s.queue = m ->> 'from' and j.type = m ->> 'type'
       ) then v.queues -> (m ->> 'to') -> k end), v.first_seen_at
     from jsonb_array_elements(moves) m
-    cross join unnest(array['on_dead:', 'on_cancel:', 'internal:']) h
+    cross join unnest(array['on_dead:', 'on_cancel:', 'internal:', 'sla:']) h
     cross join concat(h, m ->> 'type') k
     join leasehold.code_versions v on v.app = v_app and v.processes <> '{}'
     where (v.queues -> (m ->> 'to') ? k or (select q.declared -> k from leasehold.queues q where q.name = m ->> 'from') = 'true')

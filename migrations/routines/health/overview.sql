@@ -22,9 +22,7 @@ set jit = off
 set enable_bitmapscan = off
 as $$
 declare
-  v_cap constant int := 1000;
   v_most_events constant int := 10000;
-  v_considered constant int := 1000;
   v_now timestamptz := statement_timestamp();
   v_there bigint;
   v_claimed text[];
@@ -48,8 +46,27 @@ begin
     );
   end if;
 
+  v_queues := leasehold.read_queues(p_queues, v_claimed, p_limit, 1000);
+  return leasehold.find_problems(p_queues, v_queues) || jsonb_build_object(
+    'at', leasehold.iso(v_now),
+    'queues', array(select q - 'first_at' from jsonb_array_elements(v_queues) q),
+    'left_out', v_there - jsonb_array_length(v_queues)
+  );
+end
+$$;
+comment on function leasehold.overview is 'roles: reader; front: merge by merge_overviews(p_limit)';
+
+-- leasehold.read_queues: the "queues" of leasehold.overview, which leasehold.find_problems judges too. Internal.
+create or replace function leasehold.read_queues(p_queues jsonb, p_claimed text[], p_limit int, p_cap int) returns jsonb
+language plpgsql
+stable
+as $$
+declare
+  v_now constant timestamptz := statement_timestamp();
+  v_queues jsonb;
+begin
   with considered as (
-    select (c.queue).*, c.is_in_use from leasehold.chosen_queues(p_queues, v_claimed, v_considered) c
+    select (c.queue).*, c.is_in_use from leasehold.chosen_queues(p_queues, p_claimed, greatest(p_limit, 1000)) c
   ),
   chosen as (
     select
@@ -84,18 +101,19 @@ begin
       'delivery', q.delivery,
       'concurrency', q.concurrency,
       'wait_reason', (select r.by_queue -> q.name from reasons r),
-      'due', leasehold.capped(c.due, v_cap),
-      'delayed', leasehold.capped(c.delayed, v_cap, c.has_more_later),
-      'retrying', leasehold.capped(c.retrying, v_cap, c.has_more_later),
-      'parked', leasehold.capped(c.parked, v_cap),
-      'running', leasehold.capped(c.running, v_cap),
-      'leases_close_to_expiry', leasehold.capped(c.close_to_expiry, v_cap),
-      'expired', leasehold.capped(c.expired, v_cap),
-      'dead', leasehold.capped(c.dead, v_cap),
-      'escalated', leasehold.capped(c.escalated, v_cap),
+      'due', leasehold.capped(c.due, p_cap),
+      'delayed', leasehold.capped(c.delayed, p_cap, c.has_more_later),
+      'retrying', leasehold.capped(c.retrying, p_cap, c.has_more_later),
+      'parked', leasehold.capped(c.parked, p_cap),
+      'running', leasehold.capped(c.running, p_cap),
+      'leases_close_to_expiry', leasehold.capped(c.close_to_expiry, p_cap),
+      'expired', leasehold.capped(c.expired, p_cap),
+      'dead', leasehold.capped(c.dead, p_cap),
+      'escalated', leasehold.capped(c.escalated, p_cap),
       'oldest_due_at', case when q.first_run_at <= v_now then leasehold.iso(q.first_run_at) end,
       'next_due_at', case when q.first_run_at > v_now then leasehold.iso(q.first_run_at) end,
       'oldest_expired_at', case when q.first_lease_end_at <= v_now then leasehold.iso(q.first_lease_end_at) end,
+      'first_at', least(q.first_run_at, q.first_lease_end_at),
       'oldest_dead_at', leasehold.iso(q.oldest_dead_at),
       'oldest_escalated_at', leasehold.iso(q.oldest_escalated_at)
     )
@@ -103,16 +121,10 @@ begin
   )
   into v_queues
   from shown q
-  cross join lateral leasehold.queue_counts(q.name, v_now, v_cap) c;
-
-  return leasehold.problems(p_queues) || jsonb_build_object(
-    'at', leasehold.iso(v_now),
-    'queues', coalesce(v_queues, '[]'),
-    'left_out', v_there - jsonb_array_length(coalesce(v_queues, '[]'))
-  );
+  cross join lateral leasehold.queue_counts(q.name, v_now, p_cap) c;
+  return coalesce(v_queues, '[]');
 end
 $$;
-comment on function leasehold.overview is 'roles: reader; front: merge by merge_overviews(p_limit)';
 
 -- leasehold.known_queues: all queues with their settings. Includes deleted queues that still have live or dead jobs, so
 -- that people see these jobs; such a queue has the delivery handler and no other setting. The names come from index

@@ -388,8 +388,8 @@ language sql
 stable
 as $$
   select e.error, e.fingerprint
-  from (select x.id, x.error, x.fingerprint from leasehold.job_events x where x.job_id = p_job_id order by x.id desc limit 200) e
-  where e.error is not null
+  from (select x.id, x.type, x.error, x.fingerprint from leasehold.job_events x where x.job_id = p_job_id order by x.id desc limit 200) e
+  where e.error is not null and e.type <> 'step'
   order by e.id desc
   limit 1
 $$;

@@ -22,6 +22,7 @@
 --       Both apply to jobs that are added later
 --     backoff_initial_ms, backoff_max_ms 0 to 30 days (30000, 3600000); retry_budget_seconds 1 to 366 days (7 days)
 --     backoff_jitter 0 to 1 (1): the share of each pause that is random
+--     sla_seconds 1 to 366 days or null: a job is late if it has not ended this long after it was first due
 --     weight 1 to 100 (1): the queue's share when several queues have due jobs
 --     concurrency 1 to 10000 or null: how many jobs may run at the same time
 --     rate_limit_jobs 1 to 10000 or null: how many jobs may start within any rate_limit_per_ms, 100 to 86400000 (60000)
@@ -49,11 +50,11 @@ declare
   v_ranges constant jsonb := '{
     "lease_seconds": [1, 3600], "timeout_seconds": [1, 86400], "max_attempts": [1, 100], "max_unknown_attempts": [1, 100],
     "backoff_initial_ms": [0, 2592000000], "backoff_max_ms": [0, 2592000000], "retry_budget_seconds": [1, 31622400],
-    "weight": [1, 100], "concurrency": [1, 10000], "rate_limit_jobs": [1, 10000], "rate_limit_per_ms": [100, 86400000],
+    "sla_seconds": [1, 31622400], "weight": [1, 100], "concurrency": [1, 10000], "rate_limit_jobs": [1, 10000], "rate_limit_per_ms": [100, 86400000],
     "key_concurrency": [1, 100], "key_rate_limit_jobs": [1, 10000], "key_rate_limit_per_ms": [100, 86400000],
     "retention_days": [1, 3650], "escalate_after": [1, 100], "max_snoozes": [1, 100000]
   }';
-  v_removable constant text[] := array['max_unknown_attempts', 'concurrency', 'rate_limit_jobs', 'key_rate_limit_jobs'];
+  v_removable constant text[] := array['sla_seconds', 'max_unknown_attempts', 'concurrency', 'rate_limit_jobs', 'key_rate_limit_jobs'];
   v_name text;
   v_value jsonb;
   v_problem text := leasehold.name_problem('queue', p_queue);
@@ -113,6 +114,7 @@ begin
     backoff_max_ms = q.backoff_max_ms,
     backoff_jitter = q.backoff_jitter,
     retry_budget_seconds = q.retry_budget_seconds,
+    sla_seconds = q.sla_seconds,
     weight = q.weight,
     concurrency = q.concurrency,
     rate_limit_jobs = q.rate_limit_jobs,

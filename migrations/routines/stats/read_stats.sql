@@ -38,18 +38,18 @@ create or replace function leasehold.current_stats(
 )
 returns table (
   step int, queue text, type text, fingerprint text, done bigint, retried bigint, dead bigint, waits numeric, runs numeric,
-  first_at timestamptz, last_at timestamptz, last_job_id uuid
+  first_at timestamptz, last_at timestamptz, last_job_id uuid, expired bigint, caught bigint
 )
 language sql
 stable
 as $$
   select
     floor(date_part('epoch', s.at - p_zero) / p_step_seconds)::int, s.queue, s.type, s.fingerprint, s.done, s.retried, s.dead,
-    s.waits, s.runs, s.first_at, s.last_at, s.last_job_id
+    s.waits, s.runs, s.first_at, s.last_at, s.last_job_id, s.expired, s.caught
   from (
     select * from leasehold.stats o where o.step_seconds = p_step_seconds
     union all
     select * from leasehold.count_events((leasehold.tally_events(pg_snapshot_xmax(leasehold.log_snapshot()), 5000)).tallies)
   ) s
-  where s.at >= p_from and (p_queues is null or p_queues ? s.queue) and (p_type is null or s.type = p_type)
+  where s.at >= p_from and s.step_kind = '' and (p_queues is null or p_queues ? s.queue) and (p_type is null or s.type = p_type)
 $$;

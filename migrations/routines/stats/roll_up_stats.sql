@@ -29,8 +29,8 @@ set enable_bitmapscan = off
 set plan_cache_mode = force_generic_plan
 as $$
 declare
-  -- Per queue and step: this many types, and as many pairs of type and fingerprint. Errors that are retried have that room
-  -- for themselves.
+  -- Per queue and step: this many types, as many kinds of steps, and as many pairs of type and fingerprint. Errors that
+  -- leave no dead job have that room for themselves.
   v_most_names constant int := 100;
   v_steps constant int[] := '{60, 1800, 7200}';
   -- A little more than twice the range of each chart, which is compared with the range before.
@@ -52,28 +52,29 @@ begin
   v_read := leasehold.tally_events(v_horizon, v_page);
   with fresh as (
     select
-      s.step, date_bin(make_interval(secs => s.step), n.at, 'epoch') as at, n.queue, n.type, n.fingerprint,
+      s.step, date_bin(make_interval(secs => s.step), n.at, 'epoch') as at, n.queue, n.type, n.fingerprint, n.step_kind,
       sum(n.done) as done, sum(n.retried) as retried, sum(n.dead) as dead, sum(n.waits) as waits, sum(n.runs) as runs,
       min(n.first_at) as first_at, max(n.last_at) as last_at, (array_agg(n.last_job_id order by n.last_at desc))[1] as last_job_id,
-      sum(n.waited) as waited
+      sum(n.waited) as waited, sum(n.expired) as expired, sum(n.caught) as caught, sum(n.late) as late
     from leasehold.count_events(v_read.tallies) n
-    join unnest(v_steps, v_retention) s (step, retention) on n.at >= now() - s.retention
-    group by 1, 2, 3, 4, 5
+    join unnest(v_steps, v_retention) s (step, retention) on n.at >= now() - s.retention and (n.step_kind = '' or s.step = 60)
+    group by 1, 2, 3, 4, 5, 6
   ),
   fitted as (
     select
       f.*,
       k.is_known or v_most_names >= k.names + row_number() over (
-        partition by f.step, f.at, f.queue, f.fingerprint = '', f.fingerprint <> '' and f.retried > 0, k.is_known
-        order by f.done + f.retried + f.dead desc
+        partition by f.step, f.at, f.queue, f.fingerprint = '', f.step_kind = '', f.fingerprint <> '' and f.retried + f.expired + f.caught > 0, k.is_known
+        order by f.done + f.retried + f.dead + f.expired + f.caught desc
       ) as has_room
     from fresh f
     cross join lateral (
       select
-        count(*) filter (where f.fingerprint = '' or f.retried = 0 or s.retried > 0) as names,
-        count(*) filter (where s.type = f.type and s.fingerprint = f.fingerprint) > 0 as is_known
+        count(*) filter (where f.fingerprint = '' or f.retried + f.expired + f.caught = 0 or s.retried + s.expired + s.caught > 0) as names,
+        count(*) filter (where s.type = f.type and s.fingerprint = f.fingerprint and s.step_kind = f.step_kind) > 0 as is_known
       from leasehold.stats s
       where s.step_seconds = f.step and s.at = f.at and s.queue = f.queue and (s.fingerprint = '') = (f.fingerprint = '')
+        and (s.step_kind = '') = (f.step_kind = '')
     ) k
   ),
   added as (
@@ -83,19 +84,23 @@ begin
       case when p.has_room then p.type else '(other)' end,
       case when p.has_room or p.fingerprint = '' then p.fingerprint else '(other)' end,
       sum(p.done), sum(p.retried), sum(p.dead), sum(p.waits), sum(p.runs),
-      min(p.first_at), max(p.last_at), (array_agg(p.last_job_id order by p.last_at desc))[1], sum(p.waited)
+      min(p.first_at), max(p.last_at), (array_agg(p.last_job_id order by p.last_at desc))[1], sum(p.waited),
+      sum(p.expired), sum(p.caught), sum(p.late), case when p.has_room or p.step_kind = '' then p.step_kind else '(other)' end as kind
     from fitted p
-    group by 1, 2, 3, 4, 5
-    on conflict (step_seconds, at, queue, type, fingerprint) do update
+    group by 1, 2, 3, 4, 5, kind
+    on conflict (step_seconds, at, queue, type, fingerprint, step_kind) do update
     set done = s.done + excluded.done,
       retried = s.retried + excluded.retried,
       dead = s.dead + excluded.dead,
       waited = s.waited + excluded.waited,
+      expired = s.expired + excluded.expired,
+      caught = s.caught + excluded.caught,
+      late = s.late + excluded.late,
       waits = s.waits + excluded.waits,
       runs = s.runs + excluded.runs,
       first_at = least(s.first_at, excluded.first_at),
       last_at = greatest(s.last_at, excluded.last_at),
-      last_job_id = case when excluded.last_at > s.last_at then excluded.last_job_id else s.last_job_id end
+      last_job_id = case when excluded.last_at > coalesce(s.last_at, '-infinity') then excluded.last_job_id else s.last_job_id end
   ),
   workers as (
     insert into leasehold.worker_stats as w
@@ -110,11 +115,11 @@ begin
   set xact_id = v_read.xact_id, event_id = v_read.event_id
   where c.kind = 'cursor' and c.name = 'stats' and v_read.events > 0;
 
-  -- An event adds at most two rows per length of step, so deleting keeps up.
+  -- An event adds at most three rows per length of step, so deleting keeps up.
   for i in 1 .. cardinality(v_steps) loop
     delete from leasehold.stats s
     where s.ctid = any (
-      array(select o.ctid from leasehold.stats o where o.step_seconds = v_steps[i] and o.at < now() - v_retention[i] limit 2 * v_page)
+      array(select o.ctid from leasehold.stats o where o.step_seconds = v_steps[i] and o.at < now() - v_retention[i] limit 3 * v_page)
     );
   end loop;
   delete from leasehold.worker_stats w
@@ -145,7 +150,8 @@ $$;
 -- leasehold.tally_events: reads leasehold.uncounted_events once, and counts those that are alike. It also returns their number and the
 -- last one, so that counts and cursor agree even if retention deletes some meanwhile. Internal.
 create or replace function leasehold.tally_events(
-  p_before xid8, p_limit int, out tallies leasehold.event_tally[], out events int, out xact_id xid8, out event_id bigint
+  p_before xid8, p_limit int, p_after xid8 default '0',
+  out tallies leasehold.event_tally[], out events int, out xact_id xid8, out event_id bigint
 )
 language sql
 stable
@@ -156,13 +162,22 @@ set enable_hashjoin = off
 set enable_mergejoin = off
 as $$
   with page as materialized (
-    select e.xact_id, e.id, e.job_id, e.at, e.type as event, e.next_state,
+    select e.xact_id, e.id, e.job_id, e.at, e.next_state,
+      case
+        when e.type = 'cancelled' and e.actor = 'leasehold' and e.details ->> 'reason' = 'expired' then 'expired'
+        when e.type <> 'step' or e.details ->> 'kind' <> 'step' then e.type
+        when e.details ->> 'state' = 'done' then 'step_done'
+        when e.error is not null
+          and e.details ->> 'name' is distinct from (select s.failed_step from leasehold.job_state s where s.job_id = e.job_id) then 'caught'
+      end as event,
+      case when e.type = 'step' then e.details ->> 'name' end as step,
       e.next_state = 'pending' and leasehold.is_failure(e.type, e.details) as is_retry,
       case when leasehold.is_by_worker(e.type, e.since, e.details) then e.actor end as worker,
       least(e.run_ms, 1000 * date_part('epoch', e.at - e.since)) as ms,
       -- A last attempt is no retry, but its row tells later that the error is not new.
-      case when e.type in ('failed', 'lease_expired') then coalesce(e.fingerprint, e.error ->> 'code', e.type) end as fingerprint
-    from leasehold.uncounted_events(p_before, p_limit) e
+      case when e.type in ('failed', 'lease_expired') then coalesce(e.fingerprint, e.error ->> 'code', e.type)
+        when e.type = 'step' then coalesce(e.fingerprint, e.error ->> 'code') when e.type = 'cancelled' then 'expired' end as fingerprint
+    from leasehold.uncounted_events(p_before, p_limit, p_after) e
   )
   select array(
     select t::leasehold.event_tally
@@ -170,14 +185,24 @@ as $$
       select count(*), date_bin('1 minute', e.at, 'epoch'), j.queue, j.type, e.event, e.next_state, e.is_retry, e.worker,
         -- People take hours, which would hide the times of workers.
         case when e.worker is not null then round(4 * ln(greatest(e.ms, 1)) / ln(2::float8))::int end,
-        e.fingerprint, case when e.fingerprint is not null then e.job_id end, min(e.at), max(e.at)
+        e.fingerprint, case when e.fingerprint is not null then e.job_id end, min(e.at), max(e.at), leasehold.step_kind(e.step),
+        e.event = 'completed' and e.at - j.run_at - leasehold.sla((select leasehold.slas()) -> j.queue, j.type) between '0' and '1 minute'
       from page e
       join leasehold.jobs j on j.id = e.job_id
-      where e.worker is not null or e.next_state is not null or e.event in ('claimed', 'dead')
-      group by 2, 3, 4, 5, 6, 7, 8, 9, 10, 11
+      where e.worker is not null or e.next_state is not null or e.event in ('claimed', 'dead', 'expired', 'step_done', 'caught')
+      group by 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 14, 15
     ) t
   ), p.events, p.xact_id, (select max(e.id) from page e where e.xact_id = p.xact_id)
   from (select count(*) as events, max(xact_id) as xact_id from page) p
+$$;
+
+-- leasehold.step_kind: what the steps of one place in the code have in common: their name without the words that look like ids.
+-- It is a hash, because a name may hold personal data. Internal.
+create or replace function leasehold.step_kind(p_name text) returns text
+language sql
+immutable
+as $$
+  select to_hex(hashtext(regexp_replace(p_name collate "C", '[^ /:#_-]*[0-9@][^ /:]*', '', 'g')))
 $$;
 
 -- leasehold.count_events: turns tallies into rows like those of leasehold.stats, per minute. Internal.
@@ -188,24 +213,27 @@ stable
 as $$
   select
     60, e.minute, e.queue, e.type, f.fingerprint,
-    sum(e.events * (e.event = 'completed')::int), sum(e.events * (e.is_retry is true)::int), sum(e.events * (e.event = 'dead')::int),
+    sum(e.events * (e.event in ('completed', 'step_done'))::int), sum(e.events * (e.is_retry is true)::int), sum(e.events * (e.event = 'dead')::int),
     coalesce(sum(e.events * ('1e' || 12 * e.bucket)::numeric) filter (where e.event = 'claimed'), 0),
     coalesce(sum(e.events * ('1e' || 12 * e.bucket)::numeric) filter (where e.event = 'completed'), 0),
     min(e.first_at) filter (where f.is_error), max(e.last_at) filter (where f.is_error),
     (array_agg(e.job_id order by e.last_at desc) filter (where f.is_error))[1],
-    sum(e.events * (e.event in ('suspended', 'snoozed') and e.is_retry is false)::int)
-  -- An error counts for its type, and once more for its fingerprint.
-  from unnest(p_tallies) e, lateral (values ('', false), (e.fingerprint, true)) f (fingerprint, is_error)
-  where f.fingerprint is not null and (
-    e.event in ('claimed', 'dead', 'suspended', 'snoozed') or e.next_state = 'succeeded'
+    sum(e.events * (e.event in ('suspended', 'snoozed') and e.is_retry is false)::int),
+    sum(e.events * (e.event = 'expired')::int), sum(e.events * (e.event = 'caught')::int), sum(e.events * (e.is_late is true)::int), f.step_kind
+  -- An error counts for its type, once more for its fingerprint, and once for its kind of step.
+  from unnest(p_tallies) e, lateral (
+    values (case when e.event <> 'step_done' then '' end, '', false), (e.fingerprint, '', true), ('', e.step_kind, e.event = 'caught')
+  ) f (fingerprint, step_kind, is_error)
+  where f.fingerprint is not null and f.step_kind is not null and (
+    e.event in ('claimed', 'dead', 'suspended', 'snoozed', 'expired', 'step_done', 'caught') or e.next_state = 'succeeded'
     or e.fingerprint is not null and e.next_state in ('pending', 'dead')
   )
-  group by e.minute, e.queue, e.type, f.fingerprint
+  group by e.minute, e.queue, e.type, f.fingerprint, f.step_kind
 $$;
 
 -- leasehold.uncounted_events: the first p_limit events that leasehold.stats does not include yet, from transactions
--- below p_before. The planner inlines it, so it runs with the settings of its caller. Internal.
-create or replace function leasehold.uncounted_events(p_before xid8, p_limit int)
+-- between p_after and p_before. The planner inlines it, so it runs with the settings of its caller. Internal.
+create or replace function leasehold.uncounted_events(p_before xid8, p_limit int, p_after xid8 default '0')
 returns table (
   xact_id xid8, id bigint, job_id uuid, at timestamptz, since timestamptz, type text, next_state text, details jsonb, error jsonb,
   run_ms int, actor text, fingerprint text
@@ -215,7 +243,10 @@ stable
 as $$
   select e.xact_id, e.id, e.job_id, e.at, e.since, e.type, e.next_state, e.details, e.error, e.run_ms, e.actor, e.fingerprint
   from leasehold.job_events e
-  where (e.xact_id, e.id) > (select c.xact_id, c.event_id from leasehold.maintenance c where c.kind = 'cursor' and c.name = 'stats')
+  where (e.xact_id, e.id) > (
+      select greatest(c.xact_id, p_after), case when p_after > c.xact_id then 9223372036854775807 else c.event_id end
+      from leasehold.maintenance c where c.kind = 'cursor' and c.name = 'stats'
+    )
     and e.xact_id < p_before
   order by e.xact_id, e.id
   limit p_limit

@@ -56,6 +56,12 @@ export const SETTINGS: Readonly<Record<keyof QueueSettings, FieldSpec>> = {
     required: true,
   },
   retry_budget_seconds: { label: 'Stop retrying after', unitMs: UNITS.s, required: true },
+  sla_seconds: {
+    label: 'SLA',
+    hint: 'A job is late if it has not ended by then',
+    none: 'none',
+    unitMs: UNITS.s,
+  },
   on_exhausted: {
     label: 'A job that keeps failing',
     options: { dead: 'is dead', escalate: 'needs a person' },

@@ -1,0 +1,327 @@
+-- What has lately happened to jobs, for problems.sql. Every read is bounded.
+
+-- leasehold.bad_streaks: finds what has gone badly since its last good minute. A minute without outcomes is not good, so an outage
+-- does not end when its retries get rare. Internal.
+--
+--   cause      outcomes                         a good minute has     a streak is a problem
+--   ends       jobs that die or expire          less than 5 % bad     from 3, or with an expiry
+--   step       caught errors of a kind of step  less than 80 %        from 3. Of all steps of the type together: 50 %, from 10
+--   sla        jobs that end just too late      none                  at once, for 2 minutes
+--   attempts   failed attempts                  at most 50 %          while a job retries, if chance does not explain it
+--   some_jobs  those of one key or one job      no success of a key   the same, while other jobs succeed
+--
+-- Chance: if retries have mended a share p of n attempts, a streak of k failures occurs with a probability of about n * p^k. That
+-- must be below 0.001. So three failures are a problem for a type that never fails, but not for one with 30 % of failed attempts.
+-- Jobs that have ended cannot show a recovery. Their problem ends with a later good minute, or after 15 minutes.
+create or replace function leasehold.bad_streaks(p_tried leasehold.job_state[]) returns setof leasehold.finding
+language sql
+stable
+as $$
+  with retrying as materialized (
+    select t.queue, (select j.type from leasehold.jobs j where j.id = t.job_id) as type, t.job_id, t.ordering_key as key, n.failures
+    from unnest(p_tried) t
+    cross join lateral (
+      -- A step with retries of its own spends no attempt of its job.
+      select greatest(t.attempt - (t.lane = leasehold.lane('leased'))::int, case
+        when t.fencing_token > t.attempt and (t.fingerprint is not null or t.lane = leasehold.lane('leased')) then (
+          select max(x.count) from leasehold.steps x where x.job_id = t.job_id and x.state in ('begun', 'retrying')
+        )
+      end) as failures
+      offset 0
+    ) n
+    where n.failures > 0
+  ),
+  types as materialized (
+    -- A workflow may pass many waits on its way to the step that fails. So waits count as good only until jobs fail repeatedly.
+    select r.queue, r.type, count(*) as jobs, sum(r.failures) as failures, (count(*) filter (where r.failures >= 2) < 3)::int as wait_weight
+    from retrying r
+    group by 1, 2
+  ),
+  failures as materialized (
+    -- The stats may be far behind, or have forgotten. Then the jobs themselves still tell of their failures.
+    select r.queue, r.type, r.job_id, r.key, e.at
+    from (select x.*, row_number() over (partition by x.queue, x.type order by x.failures desc, x.job_id) as rank from retrying x) r
+    cross join lateral (
+      select x.at from leasehold.job_events x where x.job_id = r.job_id and leasehold.is_failure(x.type, x.details) order by x.id desc limit r.failures
+    ) e
+    where r.rank <= 30
+  ),
+  outcomes (queue, type, cause, step_kind, bad_share, at, good, bad, own, expired, own_at, job_id) as (
+    select s.queue, s.type, o.cause, o.step_kind, o.bad_share, s.at, o.good, o.bad, 0, s.expired, null::timestamptz, s.last_job_id
+    from leasehold.recent_stats(array(select t.queue from types t)) s
+    left join types t on (t.queue, t.type) = (s.queue, s.type)
+    cross join lateral (values
+      ('ends', '', 0.05, s.done, s.dead + s.expired), ('sla', '', 0, 0, s.late),
+      ('attempts', '', 0.501, s.done + s.waited * t.wait_weight, s.retried + s.dead),
+      ('step', s.step_kind, 0.8, s.done, s.caught), ('step', '', 0.5, s.done, s.caught)
+    ) o (cause, step_kind, bad_share, good, bad)
+    where (o.cause = 'step') = (s.step_kind <> '') and o.good + o.bad > 0
+    union all
+    select f.queue, f.type, 'attempts', '', 0.501, date_bin('1 minute', f.at, 'epoch'), 0, 0, 1, 0, f.at, null from failures f
+  ),
+  minutes as materialized (
+    select m.*, max(m.at) filter (where not m.is_good) over subject as last_bad_at, max(m.at) filter (where m.is_good) over subject as last_good_at
+    from (
+      select o.queue, o.type, o.cause, o.step_kind, o.at, sum(o.good) as good, greatest(sum(o.bad), sum(o.own)) as bad, sum(o.expired) as expired,
+        sum(o.bad) < o.bad_share * sum(o.good + o.bad) as is_good, min(o.own_at) as own_at, max(o.job_id::text)::uuid as job_id
+      from outcomes o
+      group by 1, 2, 3, 4, 5, o.bad_share
+    ) m
+    window subject as (partition by m.queue, m.type, m.cause, m.step_kind)
+  ),
+  streaks as materialized (
+    select m.queue, m.type, m.cause, m.step_kind, m.last_bad_at, coalesce(m.last_good_at, '-infinity') as last_good_at,
+      sum(m.good) as all_good, sum(m.bad) as all_bad, max(m.at) filter (where m.good > 0) as last_success_at,
+      sum(m.good) filter (where m.is_in) as good, sum(m.bad) filter (where m.is_in) as bad, sum(m.expired) filter (where m.is_in) as expired,
+      min(m.at) filter (where m.is_in) as first_at, min(m.own_at) filter (where m.is_in) as own_at,
+      max(m.job_id::text) filter (where m.is_in)::uuid as job_id
+    from (
+      select x.*, x.at <= x.last_bad_at and x.at > coalesce(max(x.at) filter (where x.is_good and x.at < x.last_bad_at)
+        over (partition by x.queue, x.type, x.cause, x.step_kind), '-infinity') as is_in
+      from minutes x
+    ) m
+    group by 1, 2, 3, 4, 5, 6
+  ),
+  attempts as materialized (
+    select s.*, t.jobs, greatest(3, ln(0.001 / greatest(s.all_good, 1)) / ln(least(0.5, (n.mended + 1) / (n.mended + s.all_good + 12)))) as unlikely
+    from streaks s
+    join types t on (t.queue, t.type) = (s.queue, s.type)
+    -- Without a success, nothing was mended.
+    cross join lateral (select least(greatest(s.all_bad - t.failures, 0), s.all_good)) n (mended)
+    where s.cause = 'attempts'
+  ),
+  loners as materialized (
+    select a.queue, a.type, f.key, f.job_id, f.jobs, f.first_at,
+      -- After an outage, jobs that still back off have not failed beside a success.
+      exists (
+        select from minutes m
+        where (m.queue, m.type, m.cause) = (a.queue, a.type, a.cause) and m.good > 0 and m.at > f.first_at and m.at + interval '1 minute' <= f.last_at
+      ) as is_beside_successes
+    from attempts a
+    cross join lateral (
+      select x.key, min(x.job_id::text)::uuid as job_id, count(distinct x.job_id) as jobs, min(x.at) as first_at, max(x.at) as last_at
+      from failures x
+      where (x.queue, x.type) = (a.queue, a.type)
+      group by x.key, case when x.key is null then x.job_id end
+      having count(*) >= a.unlikely
+    ) f
+    where a.last_success_at > f.first_at - interval '1 minute' and (f.key is null or f.jobs = 1
+      or ((select leasehold.key_successes()) ->> (a.queue || ' ' || f.key))::timestamptz > f.first_at is not true)
+  )
+  select 'failing', a.queue, c.since, c.since + interval '1 minute', c.jobs,
+    jsonb_build_object('cause', c.cause, 'type', a.type, 'key', l.key, 'keys', nullif(l.keys, 0), 'job_id', c.job_id)
+  from attempts a
+  cross join lateral (
+    select min(x.first_at) filter (where x.is_beside_successes) as since, sum(x.jobs)::bigint as jobs, count(x.key) as keys, min(x.key) as key,
+      (array_agg(x.job_id order by x.key, x.first_at))[1] as job_id
+    from loners x where (x.queue, x.type) = (a.queue, a.type)
+  ) l
+  cross join lateral (values
+    ('attempts', case when a.last_bad_at > a.last_good_at and a.bad - 2 * a.good >= a.unlikely
+      then least(a.own_at, a.first_at + interval '1 minute') end, a.jobs, null),
+    ('some_jobs', l.since, l.jobs, l.job_id)
+  ) c (cause, since, jobs, job_id)
+  where c.since is not null
+  union all
+  select f.kind, s.queue, s.first_at, f.begins_at, s.bad::bigint, jsonb_build_object(
+    'cause', case when s.cause = 'ends' and s.expired * 2 > s.bad then 'expiry' else s.cause end, 'type', s.type, 'count', s.bad, 'capped', false,
+    'total', case when s.cause <> 'sla' then s.good + s.bad end, 'step', (
+      select e.details ->> 'name' from leasehold.job_events e
+      where e.job_id = s.job_id and e.type = 'step' and e.error is not null and leasehold.step_kind(e.details ->> 'name') = s.step_kind
+      limit 1
+    ))
+  from streaks s
+  cross join lateral (select s.last_bad_at + case s.cause when 'sla' then interval '3 minutes' else '16 minutes' end) e (ends_at)
+  cross join lateral (values (case s.cause when 'sla' then 'late' else 'failing' end, s.first_at + interval '1 minute'), (null, e.ends_at)) f (kind, begins_at)
+  where e.ends_at > statement_timestamp() and s.last_good_at <= s.last_bad_at + interval '2 minutes' and case s.cause
+    when 'sla' then true
+    when 'step' then s.bad >= case s.step_kind when '' then 10 else 3 end
+    -- Dead jobs that a person has retried or discarded need no further attention.
+    when 'ends' then s.expired > 0 or s.bad >= 3 and exists (
+      select from leasehold.job_state d
+      where d.queue = s.queue and d.lane = leasehold.lane('dead') and d.run_at between s.first_at and statement_timestamp() - interval '1 minute'
+    )
+  end
+  union all
+  select null, s.queue, null, s.first_at + interval '2 minutes', null, null from streaks s where s.cause = 'ends' and s.bad >= 3
+$$;
+
+-- leasehold.recent_stats: the stats of p_queues, and of the queues with a bad end in the last 16 minutes. Of the events that are not
+-- counted yet, it reads the newest 5,000. The stats keep minutes for three hours. Before those, only successes count. Internal.
+create or replace function leasehold.recent_stats(p_queues text[]) returns setof leasehold.stats
+language sql
+stable
+as $$
+  with fresh as materialized (
+    select s.* from leasehold.count_events((leasehold.tally_events(pg_snapshot_xmax(leasehold.log_snapshot()), 5000, (
+      select e.xact_id from leasehold.job_events e
+      where (e.xact_id, e.id) > (select c.xact_id, c.event_id from leasehold.maintenance c where c.kind = 'cursor' and c.name = 'stats')
+      order by e.xact_id desc, e.id desc offset 5000 limit 1
+    ))).tallies) s
+  ),
+  minutes as not materialized (table fresh union all select s.* from leasehold.stats s where s.step_seconds = 60),
+  queues (names) as materialized (
+    select p_queues || array(
+      select distinct m.queue from minutes m where m.at > statement_timestamp() - interval '16 minutes' and m.dead + m.expired + m.caught + m.late > 0
+    )
+  )
+  select m.* from minutes m where (table queues) <> '{}' and m.fingerprint = '' and m.queue = any ((table queues)::text[])
+  union all
+  select (r).*
+  from leasehold.stats s, jsonb_populate_record(s, jsonb_build_object(
+    'at', least(s.at + interval '119 minutes', statement_timestamp() - interval '3 hours'), 'done', 1, 'retried', 0, 'dead', 0, 'expired', 0, 'late', 0
+  )) r
+  where p_queues <> '{}' and s.step_seconds = 7200 and s.at < statement_timestamp() - interval '3 hours' and s.queue = any (p_queues)
+    and s.fingerprint = '' and s.step_kind = '' and s.done + s.waited >= greatest(s.retried + s.dead, 1)
+$$;
+
+-- leasehold.key_successes: {"<queue> <key>": its latest success}, from the newest 5,000 events. Internal.
+create or replace function leasehold.key_successes() returns jsonb
+language sql
+stable
+as $$
+  select jsonb_object_agg(j.key, e.at order by e.at)
+  from (select x.job_id, x.at, x.type from leasehold.job_events x order by x.xact_id desc, x.id desc limit 5000) e
+  cross join lateral (select x.queue || ' ' || x.ordering_key from leasehold.jobs x where x.id = e.job_id offset 0) j (key)
+  where e.type = 'completed' and j.key is not null
+$$;
+
+-- leasehold.tried_jobs: live jobs of a queue that have an attempt behind them. The index job_state_stopped_by_age lists those
+-- that back off, but not by queue, and not the others, such as parents that wait. A retry is due soon or was due lately, so
+-- this reads p_cap + 1 jobs per lane on either side of now. Internal.
+create or replace function leasehold.tried_jobs(p_queue text, p_cap int)
+returns setof leasehold.job_state
+language plpgsql
+stable
+rows 10
+as $$
+declare
+  v_now constant timestamptz := statement_timestamp();
+  f leasehold.claim_floors;
+begin
+  select t.* into f from leasehold.trusted_floors(p_queue, v_now) t;
+  return query
+  select near.*
+  from unnest(leasehold.lanes('leased', 'urgent', 'high', 'normal', 'low', 'parked'), f.floors) l (lane, floor)
+  cross join lateral (
+    (
+      select s.* from leasehold.job_state s
+      where s.queue = p_queue and s.lane = l.lane and s.run_at between coalesce(l.floor, '-infinity') and v_now
+      order by s.run_at desc
+      limit p_cap + 1
+    )
+    union all
+    (
+      select s.* from leasehold.job_state s
+      where s.queue = p_queue and s.lane = l.lane and s.run_at > v_now and l.lane + 0 <> leasehold.lane('leased')
+      order by s.run_at
+      limit p_cap + 1
+    )
+  ) near
+  where near.fencing_token > (near.lane = leasehold.lane('leased'))::int
+  union all
+  select s.*
+  from leasehold.running_leases(p_queue, v_now, f, p_cap + 1) l
+  cross join lateral (select x.* from leasehold.job_state x where x.job_id = l.job_id offset 0) s
+  where s.fencing_token > 1;
+end
+$$;
+
+-- leasehold.longest_waiting: the unfinished jobs of a queue that may have waited longest. No index has that order, because each job
+-- would pay for it. So this reads both ends of each lane, and the jobs of all queues that were added first. Internal.
+create or replace function leasehold.longest_waiting(p_queue text, p_cap int)
+returns table (job_id uuid, lane smallint, run_at timestamptz, type text, first_due_at timestamptz)
+language sql
+stable
+as $$
+  -- A person may have put a job off before its start.
+  select s.job_id, s.lane, s.run_at, j.type, coalesce((
+    select (e.details ->> 'run_at')::timestamptz
+    from (select x.* from leasehold.job_events x where s.run_at <> j.run_at and x.job_id = s.job_id order by x.id limit 20) e
+    where e.type = 'edited' and e.fencing_token = 0 and e.details ? 'run_at'
+    order by e.id desc limit 1
+  ), j.run_at)
+  from (
+    select x.job_id, x.lane, x.run_at
+    from unnest(leasehold.lanes('leased', 'urgent', 'high', 'normal', 'low', 'with_person', 'escalated', 'parked')) l (lane)
+    cross join lateral (
+      (select y.* from leasehold.job_state y where y.queue = p_queue and y.lane = l.lane order by y.run_at limit p_cap + 1)
+      union all
+      (select y.* from leasehold.job_state y where y.queue = p_queue and y.lane = l.lane order by y.run_at desc limit p_cap)
+    ) x
+    union
+    select x.job_id, x.lane, x.run_at
+    from (select y.* from leasehold.job_state y order by y.job_id limit p_cap) x
+    where x.queue = p_queue and x.lane <> leasehold.lane('dead')
+  ) s
+  cross join lateral (select x.type, x.run_at from leasehold.jobs x where x.id = s.job_id offset 0) j
+$$;
+
+-- leasehold.held_keys: the ordering keys of a queue whose jobs wait behind one that runs (late), or that is dead or needs a person
+-- (blocked_key). `since` is its last sign of progress: its start, a step or output. Internal.
+create or replace function leasehold.held_keys(p_queue text, p_slas jsonb, p_cap int)
+returns table (kind text, job_id uuid, since timestamptz, patience interval)
+language sql
+stable
+as $$
+  select distinct on (1, s.ordering_key)
+    case when s.stop_reason is null then 'late' else 'blocked_key' end, s.job_id,
+    case when s.stop_reason is not null then least(s.stopped_at, s.run_at) else greatest(
+      s.started_at, w.run_at, (select o.at from leasehold.outputs o where o.job_id = s.job_id),
+      (select e.at from leasehold.job_events e where e.job_id = s.job_id and e.type in ('step', 'progressed') order by e.id desc limit 1)
+    ) end,
+    case s.lane when leasehold.lane('dead') then interval '0' else '4 minutes' end
+  from leasehold.queues q
+  cross join unnest(leasehold.lanes('leased', 'with_person', 'escalated', 'dead')) l (lane)
+  cross join lateral (select x.* from leasehold.job_state x where x.queue = q.name and x.lane = l.lane order by x.run_at desc limit p_cap + 1) s
+  cross join lateral (
+    select x.job_id, x.run_at from leasehold.job_state x
+    where x.queue = s.queue and x.ordering_key = s.ordering_key and x.lane + 0 = leasehold.lane('parked') and x.after_job_id is null
+    order by x.is_resuming is null, x.run_at
+    limit 1
+  ) w
+  where q.name = p_queue and s.ordering_key is not null
+    and exists (select from leasehold.job_state x where x.queue = p_queue and x.lane = leasehold.lane('parked'))
+    and case when s.stop_reason is not null then q.key_after_death = 'block'
+      else q.paused_at is null and leasehold.sla(p_slas, (select j.type from leasehold.jobs j where j.id = w.job_id)) is null end
+  -- One job that makes progress is enough for its key.
+  order by 1, s.ordering_key, 4, 3 desc
+$$;
+
+-- leasehold.held_until: when the latest pause of a queue has ended, or its rate limit allows the next start. Internal.
+create or replace function leasehold.held_until(p_queue text) returns timestamptz
+language sql
+stable
+as $$
+  select greatest(
+    (
+      select max(e.at)
+      from (select x.at, x.type from leasehold.queue_events x where x.queue = q.name and x.xact_id is not null order by x.id desc limit 20) e
+      where e.type = 'resumed'
+    ),
+    (
+      select r.at + make_interval(secs => q.rate_limit_per_ms / 1000.0) from leasehold.rate_starts r
+      where q.rate_limit_jobs is not null and r.queue = q.name and r.key = ''
+      order by r.at desc offset q.rate_limit_jobs - 1 limit 1
+    )
+  )
+  from leasehold.queues q
+  where q.name = p_queue
+$$;
+
+-- leasehold.slas: {queue: {"sla:": seconds, "sla:<type>": seconds}} for the queues that have any. leasehold.sla reads one. Internal.
+create or replace function leasehold.slas() returns jsonb
+language sql
+stable
+as $$
+  select jsonb_object_agg(q.name, coalesce(q.declared, '{}') || jsonb_build_object('sla:', q.sla_seconds))
+  from leasehold.queues q
+  where q.sla_seconds is not null or exists (select from jsonb_each(q.declared) d where starts_with(d.key, 'sla:') and d.value <> 'null')
+$$;
+
+create or replace function leasehold.sla(p_slas jsonb, p_type text) returns interval
+language sql
+immutable
+as $$
+  select make_interval(secs => coalesce(p_slas ->> ('sla:' || p_type), p_slas ->> 'sla:')::int)
+$$;
