@@ -11,6 +11,7 @@ import { isJsonMediaType } from '../../shared/lib/http.ts';
 import { parseJsonString } from '../../shared/lib/json.ts';
 import { BODY_TIMEOUT_MS, MAX_KEY_CHARS, MAX_REASON_CHARS } from '../../shared/lib/limits.ts';
 import { maskJson } from '../../shared/lib/mask.ts';
+import { takePermit } from '../../shared/lib/permits.ts';
 import type { StandardSchema } from '../../shared/lib/standard-schema.ts';
 import { webClock, webTimer } from '../../shared/lib/web-ports.ts';
 import type { Jobs } from '../jobs.ts';
@@ -23,10 +24,7 @@ import type { Turn } from './turn.ts';
 const MAX_MESSAGE_BYTES = 1_000_000;
 const CANCEL_AGAIN_MS = 3000;
 /** Each request loads the whole history, and one that stops a turn polls its job. So one user must not fill the pool. */
-const MAX_OPEN_PER_CHAT = 5;
-/** A request counts no longer than this, because a host may stop it without a word. */
-const MAX_OPEN_MS = 30_000;
-const OPEN = new WeakMap<ChatStore, Set<{ readonly chatId: string; readonly endsAt: number }>>();
+const OPEN_PER_CHAT = { max: 5, ms: 30_000 };
 const HEADERS = { 'cache-control': 'no-store' };
 
 /** A row of the app's table. */
@@ -105,13 +103,9 @@ async function respond(route: Route, request: Request): Promise<object> {
     throw new Rejection(400, `The id of a chat has 1 to ${MAX_KEY_CHARS} characters.`);
   const verdict: unknown = await store.access({ chatId, env, request });
   if (verdict !== true) throw new Rejection(403, 'You may not open this chat.');
-  const open = OPEN.get(store) ?? new Set();
-  const own = { chatId, endsAt: webClock.now() + MAX_OPEN_MS };
-  for (const one of open) if (one.endsAt <= webClock.now()) open.delete(one);
-  if ([...open].filter((one) => one.chatId === chatId).length >= MAX_OPEN_PER_CHAT)
-    throw new Rejection(429, 'This chat has too many requests. Please try again.');
-  OPEN.set(store, open.add(own));
-  return await runMethod(route, request).finally(() => open.delete(own));
+  const giveBack = takePermit(store, chatId, webClock.now(), OPEN_PER_CHAT);
+  if (!giveBack) throw new Rejection(429, 'This chat has too many requests. Please try again.');
+  return await runMethod(route, request).finally(giveBack);
 }
 
 async function runMethod(route: Route, request: Request): Promise<object> {

@@ -12,25 +12,18 @@ import { LeaseholdError } from '../../shared/lib/errors.ts';
 import { isJsonMediaType } from '../../shared/lib/http.ts';
 import { isExactJsonNumber, parseJsonString, utf8Bytes } from '../../shared/lib/json.ts';
 import { MAX_STEP_INPUT_BYTES } from '../../shared/lib/limits.ts';
+import { takePermit } from '../../shared/lib/permits.ts';
 import { readToken } from '../../shared/output/tokens.ts';
 import type { SignalRow } from '../../shared/steps/types.ts';
 import { readBody, TOKEN_BODY } from '../http/body.ts';
-import type { HttpDeps, Route, RouteContext } from '../http/route.ts';
+import type { Route, RouteContext } from '../http/route.ts';
 import { boardPage } from './page.ts';
 
 const ACTOR = 'signal URL';
 const NOT_VALID = 'This link has expired, or is not complete.';
 const USED = 'This link was used several times in the last hour. Only the first answer counts.';
 /** How often one URL may reach the database in an hour, per process. It works only once, but is valid for up to 90 days. */
-const MAX_USES = 5;
-const HOUR_MS = 3_600_000;
-const MAX_COUNTED_URLS = 1000;
-const USES = new WeakMap<HttpDeps['config'], Map<string, Uses>>();
-
-interface Uses {
-  count: number;
-  readonly endsAt: number;
-}
+const USES = { max: 5, ms: 3_600_000 };
 
 const route = {
   path: '/board/signal/:token',
@@ -59,7 +52,8 @@ export const sendSignal: Route = {
   idempotencyKey: 'ignored',
   handle: async (context, deps) => {
     const isPerson = context.req.header('accept')?.startsWith('text/html') === true;
-    const claims = await readToken(deps, 'signal', context.req.param('token') ?? '');
+    const token = context.req.param('token') ?? '';
+    const claims = await readToken(deps, 'signal', token);
     if (claims === undefined) {
       if (isPerson) return await showPage(context, 'Not valid', html`<p>${NOT_VALID}</p>`, 404);
       throw new LeaseholdError('not_found', NOT_VALID);
@@ -67,14 +61,12 @@ export const sendSignal: Route = {
     await checkRate(deps, { actor: `signal:${claims.job}`, method: 'POST', route: route.path });
     const payload = await readPayload(context);
     await ensureSchema(deps.sql, deps.schema);
-    const uses = getUses(deps, context.req.param('token') ?? '');
+    const giveBack = takePermit(deps.config, token, deps.clock.now(), USES);
     // Not "ended": only the database knows that, because a retry of the job can open the wait again.
-    if (uses.count >= MAX_USES) {
+    if (!giveBack) {
       if (isPerson) return await showPage(context, 'Used already', html`<p>${USED}</p>`, 429);
-      const retryAfterSeconds = Math.ceil((uses.endsAt - deps.clock.now()) / 1000);
-      throw new LeaseholdError('rate_limited', USED, { retryAfterSeconds });
+      throw new LeaseholdError('rate_limited', USED, { retryAfterSeconds: USES.ms / 1000 });
     }
-    uses.count += 1;
     const sent = await callRow<'signal', SignalRow>(deps.sql, 'signal', {
       job_id: claims.job,
       step: claims.step,
@@ -84,7 +76,7 @@ export const sendSignal: Route = {
       actor: ACTOR,
       autocommit: true,
     }).catch((error: unknown) => {
-      uses.count -= 1; // An outage must not use up the sender's retries.
+      giveBack(); // An outage must not use up the sender's retries.
       throw error;
     });
     const isTaken = sent.outcome === 'woken' || sent.outcome === 'buffered';
@@ -101,16 +93,6 @@ export const sendSignal: Route = {
         ));
   },
 };
-
-function getUses({ config, clock }: HttpDeps, token: string): Uses {
-  const all = USES.get(config) ?? new Map<string, Uses>();
-  const known = all.get(token);
-  if (known !== undefined && clock.now() < known.endsAt) return known;
-  if (all.size >= MAX_COUNTED_URLS) all.clear();
-  const uses = { count: 0, endsAt: clock.now() + HOUR_MS };
-  USES.set(config, all.set(token, uses));
-  return uses;
-}
 
 /** Returns the body as JSON text. Undefined without a body. */
 async function readPayload(context: RouteContext): Promise<string | undefined> {

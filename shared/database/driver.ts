@@ -54,7 +54,7 @@ export function createSql(send: SendStatement, ports: SqlPorts): Sql {
       checkBindable(values);
       const rows = await withRetry(
         (stop) => send(text, values, stop, isUnderLease),
-        { ...ports, outages, extraMs: getExtraMs(values) },
+        { ...ports, outages, text, extraMs: getExtraMs(values) },
         signal,
         failIfDown,
       );
@@ -103,11 +103,9 @@ export const RETRY_BUDGET_MS = 30_000;
 const CONTENTION_PAUSE = { baseMs: 25, capMs: 1_000 };
 const OUTAGE_PAUSE = { baseMs: 200, capMs: 5_000 };
 
-interface RetryPorts {
-  readonly clock: Clock;
-  readonly timer: Timer;
-  readonly random: Random;
-  readonly outages: OutageLog;
+interface RetryPorts extends SqlPorts {
+  readonly outages: ReturnType<typeof createOutageLog>;
+  readonly text: string;
   /** What a large statement gets on top of each time-out, and of the retry budget. */
   readonly extraMs: number;
 }
@@ -135,7 +133,7 @@ async function withRetry<Result>(
     const timeoutMs = (tries === 1 ? FIRST_TRY_TIMEOUT_MS : LATER_TRY_TIMEOUT_MS) + ports.extraMs;
     const outcome = await attemptOnce(attempt, ports.timer, timeoutMs, signal);
     if (outcome.ok) {
-      ports.outages.succeeded();
+      ports.outages.succeeded(ports.text);
       return outcome.result;
     }
     const { failure } = outcome;
@@ -147,7 +145,7 @@ async function withRetry<Result>(
     const pauseMs = getBackoffMs(failure, tries, ports.random);
     const spentMs = ports.clock.now() - began;
     if (tries >= MAX_TRIES || spentMs + pauseMs > RETRY_BUDGET_MS + ports.extraMs) {
-      ports.outages.gaveUp(failure, tries);
+      ports.outages.gaveUp(failure, tries, ports.text);
       throw unavailable(failure);
     }
     await ports.timer.sleep(pauseMs, signal);
@@ -198,25 +196,23 @@ function unavailable(failure: DatabaseFailure): LeaseholdError {
 
 /** During an outage, write at most one line per interval, however many calls fail. */
 const LOG_INTERVAL_MS = 10_000;
-
-interface OutageLog {
-  /** Call this when a database call has failed after its last attempt. */
-  gaveUp(failure: DatabaseFailure, tries: number): void;
-  /** Call this when a database call has succeeded. */
-  succeeded(): void;
-}
+/** A database that is read-only or full still answers reads. So once a write has failed, only a job's begin or end is a recovery. */
+const WRITE = /leasehold\.(?:enqueue|complete)/;
+const DISK_FULL = '53100';
 
 /**
  * Logs an outage of the database in a few lines: one at the start, one every ten seconds with the number of failed calls,
  * and one at the end. Its state lives in memory, and losing it does no harm.
  */
-function createOutageLog(log: Logger, clock: Clock): OutageLog {
+function createOutageLog(log: Logger, clock: Clock) {
   let began: number | undefined;
   let lastLine = Number.NEGATIVE_INFINITY;
   let unlogged = 0;
   let logged = false;
+  let needsWrite = false;
   return {
-    gaveUp: (failure, tries) => {
+    gaveUp: (failure: DatabaseFailure, tries: number, text: string): void => {
+      needsWrite ||= WRITE.test(text) || [READ_ONLY, DISK_FULL].includes(failure.sqlState ?? '');
       const now = clock.now();
       began ??= now;
       unlogged += 1;
@@ -233,11 +229,11 @@ function createOutageLog(log: Logger, clock: Clock): OutageLog {
       unlogged = 0;
       logged = true;
     },
-    succeeded: () => {
-      if (began === undefined) return;
+    succeeded: (text = ''): void => {
+      if (began === undefined || (needsWrite && !WRITE.test(text))) return;
       if (logged) log.info('database_recovered', { outage_ms: clock.now() - began });
       began = undefined;
-      logged = false;
+      logged = needsWrite = false;
     },
   };
 }

@@ -22,6 +22,7 @@ import {
 import { MAX_DELAY_SECONDS, MAX_WAKE_QUEUES, REPORT_MARGIN_MS } from '../lib/limits.ts';
 import { ALERT_TYPE } from '../lib/names.ts';
 import { stating } from '../lib/parse.ts';
+import type { Overview } from '../queues/schemas.ts';
 import type { DispatchDeps } from './platform.ts';
 import { runRelay, runWork } from './tasks.ts';
 
@@ -157,7 +158,7 @@ export const SERVICE_API = {
       route: 'GET /v1/ready',
       summary: 'Check that the service is ready',
       description:
-        'Checks that the database responds and that its schema fits the code. With `check=work`, it also fails while work stands still in any queue: use that for a monitor, not for a load balancer. The response names only queues that the token may use. Each call wakes a sleeping database.',
+        'Checks that the database responds and that its schema fits the code. With `check=work`, it also fails while writes fail, an alert is undelivered after 2 minutes, or work stands still in any queue: use that for a monitor, not for a load balancer. The response names only queues that the token may use. Each call wakes a sleeping database.',
       access: 'read',
       queueCheck: 'none',
       database: false, // the handler checks the schema itself
@@ -170,14 +171,13 @@ export const SERVICE_API = {
       const checked = await waitAtMost(timer, READY_TIMEOUT_MS, async (signal) => {
         const { version } = await checkSchema(sql, { signal });
         const lastTickAt = await callValue(sql, 'last_upkeep', { name: 'tick' }, { signal });
-        if (check === 'work') await checkWork(call);
+        if (check === 'work') await checkWork(call, signal);
         return { version, lastTickAt };
       });
       if (checked.kind !== 'value') {
         const cause = checked.kind === 'error' ? checked.error : undefined;
         const error = notReady(cause);
-        // The response only says that the database did not respond.
-        if (error.cause === cause && cause !== undefined) log.warn('not_ready', errorFields(cause));
+        log.warn('not_ready', errorFields(cause ?? error));
         throw error;
       }
       const { version, lastTickAt } = checked.value;
@@ -313,6 +313,7 @@ export const SERVICE_API = {
 /** Shorter than the usual time-out of a probe. A cold database may need more than one probe. */
 const READY_TIMEOUT_MS = 8000;
 const READY_RETRY_SECONDS = 5;
+const DELIVERY_MS = 120_000;
 
 /** These can wait for a person for days. A monitor that is red for so long would hide the next outage. */
 const LASTING = new Set<Problem['kind']>([
@@ -324,7 +325,12 @@ const LASTING = new Set<Problem['kind']>([
 ]);
 
 /** @throws {LeaseholdError} `work_stalled`, also if alerts don't get through; `database_unavailable` */
-async function checkWork(call: Call): Promise<void> {
+async function checkWork(call: Call, signal: AbortSignal): Promise<void> {
+  // Only a write shows that the database is not read-only, full, or waiting for a standby.
+  await callValue(call.sql, 'begin_upkeep', { name: 'monitor', every_seconds: 1 }, { signal });
+  const alerts: Overview = await callValue(call.sql, 'overview', { queues: [ALERT_TYPE] });
+  if (Date.parse(alerts.at) - Date.parse(alerts.queues[0]?.oldest_job?.since ?? '') >= DELIVERY_MS)
+    throw new LeaseholdError('work_stalled', `An alert is undelivered in ${ALERT_TYPE}.`);
   const report = await readProblems(call.sql);
   if (report.databases_left_out?.length) throw notReady(undefined);
   const stalled = report.problems.filter(

@@ -16,7 +16,7 @@
  *
  * - `platform.ts`: what a host provides, above all `launch` and `wakeAt`. The hosts are in `functions/platforms/`.
  * - `poll.ts`: the statements of a pass. `launches.ts` shares the slots, and `tasks.ts` is what a launched invocation does.
- * - `wake-ups.ts`: the producer's half. `crash-alarm.ts` finds the job of a poked worker that has died.
+ * - `wake-ups.ts`: the producer's half, and the alarm that finds the job of a poked worker that has died.
  * - `loop.ts`: the platform of a process that runs its jobs itself, for `start` and `runDue`.
  * - `declarations.ts` and `upkeep.ts`: the rest of a tick. It writes the code's schedules and limits, and deletes old data.
  */
@@ -50,7 +50,7 @@ const MAINTENANCE = { limit: 100, actor: 'dispatcher' };
 export function createDispatchState(): Pick<DispatchDeps, 'dispatcher' | 'sent'> {
   return {
     dispatcher: { tick: { state: 'due' }, activity: { load: 'idle', changedAt: 0, minPauseMs: 0 } },
-    sent: { pokes: [], crashAlarms: [], armedAt: 0, alertAlarmAt: 0, relayAt: 0 },
+    sent: { pokes: [], crashAlarms: [], relayAt: 0 },
   };
 }
 

@@ -176,11 +176,8 @@ export interface Activity {
 export interface SentHints {
   /** The poked workers that count against `MAX_POKED_WORKERS`, and until when. `isRunning`: in this process. */
   pokes: { until: number; isRunning?: true }[];
-  /** When the crash alarms ring that the clock has confirmed, and when a producer last asked for one. */
+  /** When the crash alarms ring that the clock has confirmed. */
   crashAlarms: readonly number[];
-  armedAt: number;
-  /** When the clock rings for a check of problems. */
-  alertAlarmAt: number;
   /** When the dispatcher last launched the relay. */
   relayAt: number;
 }

@@ -1,5 +1,6 @@
 /** Why jobs do not start, in the words that the board and the command line share. `leasehold.wait_reasons` finds the cause. */
 import type { JobSummary, WaitReason } from '../jobs/schemas.ts';
+import type { CappedCount } from '../lib/fields.ts';
 
 /** What is in front of a job with an ordering key, by its state. */
 const EARLIER_JOB: Readonly<Record<string, string>> = {
@@ -46,6 +47,24 @@ export function describeWait(
     default:
       return 'Waiting for a worker';
   }
+}
+
+/** The jobs that are not due yet, by their `waiting_for`. */
+export const DELAY_WORDS: Readonly<Record<string, string>> = {
+  signal: 'Waiting for a signal',
+  question: 'Waiting for an answer',
+  join: 'Waiting for children',
+  sleep: 'Sleeping',
+  snooze: 'Snoozed',
+  time: 'Delayed',
+};
+
+/** Such as `['261 waiting for a signal', '3 sleeping']`. */
+export function describeDelays(counts: Readonly<Record<string, CappedCount>>): string[] {
+  return Object.entries(DELAY_WORDS).flatMap(([kind, words]) => {
+    const jobs = counts[kind];
+    return jobs ? `${jobs.count}${jobs.capped ? '+' : ''} ${words.toLowerCase()}` : [];
+  });
 }
 
 /** What to check after `no_worker`. */

@@ -78,6 +78,7 @@ import { applyDefinition } from './payload.ts';
 import {
   countMessages,
   job,
+  DELAYS,
   JOB_STATES,
   jobOptions,
   jobSearchPage,
@@ -376,6 +377,10 @@ export const JOB_API = {
         fingerprint: reportedTextFilter(MAX_ERROR_CODE_CHARS).optional(),
         include: oneOf(['payload_preview']).optional(),
         due: oneOf(['now', 'later']).optional(),
+        waiting_for: oneOf(DELAYS).optional().describe('narrows `due=later`'),
+        past_error: reportedTextFilter(MAX_ERROR_CODE_CHARS)
+          .optional()
+          .describe('is a fingerprint in the history, also of a caught error; or `expired`'),
         from: instant.optional(),
         until: instant.optional(),
         limit: pageLimit,

@@ -47,6 +47,7 @@ export const { request: jobOptions, response: shownJobOptions } = createOptionSc
 );
 
 const WAITS = ['sleep', 'signal', 'join', 'question'] as const;
+export const DELAYS = ['time', 'snooze', ...WAITS] as const;
 /** `duplicate`: another job had the child's key or has replaced it. In a moment, the child shows the state of that job. */
 export const CHILD_STATES = ['open', 'succeeded', 'dead', 'cancelled', 'duplicate'] as const;
 
@@ -68,7 +69,7 @@ const summaryFields = {
   state: openEnum(JOB_STATES),
   /** Why a pending job cannot start yet, or null when it can. */
   /** Of several open waits, this names one; `steps` has all. A step's own backoff counts as `sleep`. */
-  waiting_for: openEnum(['time', 'ordering_key', 'dedup_key', 'pause', ...WAITS]).nullable(),
+  waiting_for: openEnum([...DELAYS, 'ordering_key', 'dedup_key', 'pause']).nullable(),
   retrying: z.boolean().meta({
     description:
       'is true while a pending job waits in a backoff, because it or one of its steps has failed',

@@ -15,6 +15,7 @@ import type { Job } from '../jobs/schemas.ts';
 import { pause } from '../lib/async.ts';
 import { errorFields } from '../lib/errors.ts';
 import { createStreamMask, maskJson } from '../lib/mask.ts';
+import { takePermit } from '../lib/permits.ts';
 import type { Sql, WaitPorts } from '../lib/ports.ts';
 
 const MIN_PAUSE_MS = 100;
@@ -34,7 +35,7 @@ const BUSY_RETRY_MS = 1000;
 const MAX_SEEKS = 5;
 const SEEK_EVERY_MS = 2000;
 /** Of all jobs together, so that seeks cannot fill the pool. */
-const MAX_OPEN_SEEKS = 4;
+const OPEN_SEEKS = { max: 4, ms: MAX_RESPONSE_MS };
 /** Readers of a job that speaks are a few reads apart. */
 const KNOWN_ENDS = 4;
 /** A page with more bytes than this is shared for all of `MAX_SHARED_MS`. */
@@ -102,9 +103,6 @@ interface Budget {
 interface Shared {
   /** By job and cursor. Undefined: there is no such job. */
   readonly reads: Map<string, { readonly read: Promise<Read | undefined>; staleAt: number }>;
-  /** They count until their time is over, because a host may stop one without a word. */
-  readonly responses: Set<{ readonly endsAt: number }>;
-  readonly openSeeks: Set<{ readonly endsAt: number }>;
   readonly budgets: Map<string, Budget>;
   sweptAt: number;
 }
@@ -148,10 +146,9 @@ async function* follow(
   gone: AbortSignal,
 ): AsyncGenerator<Uint8Array, void> {
   const { clock, timer, log } = ports;
-  const { responses } = getShared(ports);
-  const isBusy = responses.size >= MAX_OPEN;
-  const response = { endsAt: Math.min(request.endsAt, clock.now() + MAX_RESPONSE_MS) };
-  if (!isBusy) responses.add(response);
+  const endsAt = Math.min(request.endsAt, clock.now() + MAX_RESPONSE_MS);
+  const limit = { max: MAX_OPEN, ms: endsAt - clock.now() };
+  const giveBack = takePermit(ports.sql, 'responses', clock.now(), limit);
   let retryMs = BUSY_RETRY_MS;
   let status: string | undefined;
   try {
@@ -162,9 +159,9 @@ async function* follow(
       status = JSON.stringify([state, waiting_for, progress]);
       if (chunks.length > 0 || reset || status !== before) yield read.event;
       if (!more && ['succeeded', 'cancelled', 'dead'].includes(state)) return;
-      if (isBusy) break;
+      if (!giveBack) break;
       const pauseMs = Math.max(0, Math.ceil(read.nextAt - clock.now()));
-      const isOver = reads >= maxReads || read.nextAt >= response.endsAt;
+      const isOver = reads >= maxReads || read.nextAt >= endsAt;
       if (isOver || pauseMs > MAX_OPEN_PAUSE_MS) {
         retryMs = pauseMs;
         break;
@@ -175,7 +172,7 @@ async function* follow(
   } catch (error) {
     log.warn('watch_failed', { job_id: jobId, ...errorFields(error) });
   } finally {
-    responses.delete(response);
+    giveBack?.();
   }
   yield ENCODER.encode(`retry: ${retryMs}\n\n`);
 }
@@ -187,18 +184,18 @@ async function readShared(
   cursor: string,
   plannedAt = 0,
 ): Promise<Read | 'busy' | undefined> {
-  const { reads, budgets, openSeeks } = getShared(ports);
+  const { reads, budgets } = getShared(ports);
   const key = `${jobId} ${cursor}`;
   const now = ports.clock.now();
   const known = reads.get(key);
   if (known !== undefined && Math.max(now, plannedAt) < known.staleAt) return await known.read;
 
   const budget = getBudget(budgets, jobId, now);
-  const seek = { endsAt: now + MAX_RESPONSE_MS };
+  let giveBack;
   if (!budget.pages.has(cursor) && !budget.ends.includes(cursor)) {
-    if (budget.seeks < 1 || openSeeks.size >= MAX_OPEN_SEEKS) return 'busy';
+    if (budget.seeks >= 1) giveBack = takePermit(ports.sql, 'seeks', now, OPEN_SEEKS);
+    if (!giveBack) return 'busy';
     budget.seeks -= 1;
-    openSeeks.add(seek);
   }
   const entry = { read: readEvent(ports, jobId, cursor), staleAt: now + MAX_SHARED_MS };
   reads.set(key, entry);
@@ -214,7 +211,7 @@ async function readShared(
     entry.staleAt = 0;
     throw error;
   } finally {
-    openSeeks.delete(seek);
+    giveBack?.();
   }
 }
 
@@ -289,21 +286,13 @@ export function getPauseMs(
 
 /** Also forgets what is over, at most once per second. */
 function getShared({ sql, clock }: ReaderPorts): Shared {
-  const shared = SHARED.get(sql) ?? {
-    reads: new Map(),
-    responses: new Set(),
-    openSeeks: new Set(),
-    budgets: new Map(),
-    sweptAt: 0,
-  };
+  const shared = SHARED.get(sql) ?? { reads: new Map(), budgets: new Map(), sweptAt: 0 };
   SHARED.set(sql, shared);
-  const { reads, responses, openSeeks, budgets, sweptAt }: Shared = shared;
+  const { reads, budgets, sweptAt }: Shared = shared;
   const now = clock.now();
   if (now < sweptAt + MAX_SHARED_MS) return shared;
   shared.sweptAt = now;
   for (const [key, { staleAt }] of reads) if (staleAt <= now) reads.delete(key);
-  for (const open of [responses, openSeeks])
-    for (const one of open) if (one.endsAt <= now) open.delete(one);
   for (const [jobId, { usedAt }] of budgets)
     if (usedAt + MAX_RESPONSE_MS <= now) budgets.delete(jobId);
   return shared;

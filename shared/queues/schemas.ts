@@ -154,6 +154,7 @@ const queueOverview = z.object({
   /** Jobs that can start now. */
   due: cappedCount,
   delayed: cappedCount,
+  delayed_by: z.record(z.string(), cappedCount).describe('splits `delayed` by `waiting_for`'),
   retrying: cappedCount,
   /** Jobs that wait for an earlier job of their ordering key. */
   parked: cappedCount,
@@ -165,6 +166,10 @@ const queueOverview = z.object({
   dead: cappedCount,
   escalated: cappedCount,
   wait_reason: waitReason.nullable(),
+  oldest_job: z.object({ id: uuidText, since: instantText }).nullable().meta({
+    description:
+      'is the unfinished job that was due first, apart from dead ones. A long queue is sampled at both ends',
+  }),
   oldest_due_at: instantText.nullable(),
   next_due_at: instantText.nullable().meta({ description: 'is null while a job is due already' }),
   oldest_expired_at: instantText.nullable(),

@@ -46,6 +46,9 @@ const totals = z.object({
   retried: count,
   /** Jobs that died, even if they were retried or discarded later. */
   dead: count,
+  expired: count.meta({ description: 'counts the jobs that expired before an attempt' }),
+  caught: count.meta({ description: 'counts the failed steps that did not end their job' }),
+  success_rate: z.number().nullable().meta({ description: 'is done / (done + dead + expired)' }),
   /** From due to started, for each attempt. */
   wait_p50_ms: milliseconds,
   wait_p95_ms: milliseconds,
@@ -57,21 +60,19 @@ const totals = z.object({
 const stats = named(
   'Stats',
   period.extend({
-    series: z.object({
-      done: z.array(count),
-      retried: z.array(count),
-      dead: z.array(count),
-      wait_p50_ms: z.array(milliseconds),
-      wait_p95_ms: z.array(milliseconds),
-      run_p50_ms: z.array(milliseconds),
-      run_p95_ms: z.array(milliseconds),
-    }),
+    series: z.object(
+      Object.fromEntries(
+        Object.entries(totals.shape).map(([name, one]) => [name, z.array(one)]),
+      ) as { [Name in keyof StatsTotals]: z.ZodArray<(typeof totals.shape)[Name]> },
+    ),
     total: totals,
     done_before: count.nullable().meta({
       description: 'counts the jobs that succeeded one range earlier; null if there were none',
     }),
     /** Per queue, or per type when the request names a queue. The busiest comes first. */
-    parts: z.array(z.object({ name: z.string(), total: totals, done: z.array(count) })),
+    parts: z.array(
+      z.object({ name: z.string(), total: totals, done: z.array(count), failed: z.array(count) }),
+    ),
   }),
 );
 
@@ -91,15 +92,17 @@ const errorGroup = z.object({
   }),
   has_recovered: z.boolean().meta({
     description:
-      'is true if no job is dead or retrying, and a job of this type has succeeded since the last failure',
+      'is true if the group has only past retries, and a job of this type has succeeded since the last failure',
   }),
   /** Failed attempts in the range after which the job runs again. */
   retried: count,
+  expired: totals.shape.expired,
+  caught: totals.shape.caught,
   first_at: instantText,
   last_at: instantText,
   /** The newest dead job, or else the newest failure. The message is empty if the job was deleted. */
   sample: z.object({ job_id: uuidText, name: z.string().nullable(), message: z.string() }),
-  /** `dead` and `retried` together, per step. */
+  /** `dead`, `retried`, `expired` and `caught` together, per step. */
   trend: z.array(count),
 });
 
@@ -144,7 +147,7 @@ export const STATS_API = {
       route: 'GET /v1/stats',
       summary: 'Read throughput, waiting time and run time',
       description:
-        'Covers 1 hour, 24 hours (the default) or 7 days. Times are within 10% or 1 ms of the exact value, and leave out the work of people. `parts` lists the 200 busiest queues, or types if you name a queue. If a queue has more than 100 types in one step, the rest count as `(other)`.',
+        'Covers 1 hour, 24 hours (the default) or 7 days. Times are within 10% or 1 ms of the exact value, and leave out the work of people. `parts` lists the 200 busiest queues, or types if you name a queue. Their `failed` adds up `retried`, `dead`, `expired` and `caught`. If a queue has more than 100 types in one step, the rest count as `(other)`.',
       access: 'read',
       queueCheck: 'handler',
       query: z.strictObject(filter),
@@ -165,7 +168,7 @@ export const STATS_API = {
       route: 'GET /v1/errors',
       summary: 'List errors by queue, type and kind',
       description:
-        'Errors are of one kind if they have the same code. Without a code, the name, the function of the app that threw it and the message count, but not the ids, amounts and file names in it. Counts the jobs that are dead or retrying now (up to 100,000 each), and the automatic retries in the range (24 hours by default). Each database lists up to 200 groups with retrying jobs, 200 others with dead jobs, and 200 with neither. Those with the most dead jobs come first. If a queue has more than 100 groups in one step, the retries of the rest count as `(other)`.',
+        'Errors are of one kind if they have the same code. Without a code, the name, the function of the app that threw it and the message count, but not the ids, amounts and file names in it. Counts the jobs that are dead or retrying now (up to 100,000 each), and the automatic retries, expiries and caught errors of steps in the range (24 hours by default). Expiries have the fingerprint `expired`. Each database lists up to 200 groups with retrying jobs, 200 others with dead jobs, and 200 with neither. Those with the most dead jobs come first. If a queue has more than 100 groups in one step, the retries of the rest count as `(other)`.',
       access: 'read',
       queueCheck: 'handler',
       query: z.strictObject({

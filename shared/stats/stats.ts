@@ -35,27 +35,37 @@ const WITH_PERIOD = `with period as (
     now() as at
 )`;
 
-type Sums = readonly [done: number, retried: number, dead: number, waits: string, runs: string];
-const NOTHING: Sums = [0, 0, 0, '0', '0'];
+type Sums = Record<'done' | 'retried' | 'dead' | 'expired' | 'caught', number> &
+  Record<'waits' | 'runs', string>;
+const NOTHING: Sums = {
+  done: 0,
+  retried: 0,
+  dead: 0,
+  expired: 0,
+  caught: 0,
+  waits: '0',
+  runs: '0',
+};
 
 // Only a part of the last step has passed, so the same part of step -1 counts towards the range before.
 const READ_STATS = `${WITH_PERIOD},
   found as (
-    select s.step, s.name, s.done, s.retried, s.dead, s.waits, s.runs
+    select s.step, s.name, s.done, s.retried, s.dead, s.expired, s.caught, s.waits, s.runs, s.retried + s.dead + s.expired + s.caught as failed
     from period p, leasehold.read_stats($1::int, p.start, $2::int, $3::jsonb, $4::text, $5::boolean) s
   ),
   summed as (
     select
-      step, name, sum(done + retried + dead) as ended,
-      jsonb_build_array(sum(done), sum(retried), sum(dead), sum(waits)::text, sum(runs)::text) as sums
+      step, name, sum(done + failed) as ended,
+      jsonb_build_object('done', sum(done), 'retried', sum(retried), 'dead', sum(dead), 'expired', sum(expired), 'caught', sum(caught),
+        'waits', sum(waits)::text, 'runs', sum(runs)::text) as sums
     from found where step >= 0 group by grouping sets (step, name, ()) having count(*) > 0
   ),
   parts as (
-    select name, ended, sums, done
+    select name, ended, sums, done, failed
     from (select name, ended, sums from summed where name is not null order by ended desc, name limit $6::int) busiest
     join (
-      select name, jsonb_object_agg(step, done) as done
-      from (select name, step, sum(done) as done from found group by name, step) s group by name
+      select name, jsonb_object_agg(step, done) as done, jsonb_object_agg(step, failed) as failed
+      from (select name, step, sum(done) as done, sum(failed) as failed from found group by name, step) s group by name
     ) series using (name)
   )
   select
@@ -81,41 +91,38 @@ export async function readStats(sql: Sql, input: StatsFilter & { readonly byType
     PeriodRow & {
       steps: ByStep<Sums> | null;
       total: Sums | null;
-      parts: { name: string; sums: Sums; done: ByStep<number> }[] | null;
+      parts: { name: string; sums: Sums; done: ByStep<number>; failed: ByStep<number> }[] | null;
       done_before: number | null;
     }
   >(READ_STATS, [...filterValues(input), input.byType, MAX_STATS_GROUPS]);
   if (row === undefined) throw new TypeError('leasehold.read_stats returned no row');
   const steps = fillSteps(input.range, row.steps ?? {}, NOTHING).map(toTotals);
-  const series = <Name extends keyof Totals>(name: Name) => steps.map((step) => step[name]);
+  const total = toTotals(row.total ?? NOTHING);
+  const series = Object.keys(total).map((name) => [
+    name,
+    steps.map((step) => step[name as keyof Totals]),
+  ]);
   return {
     ...toPeriod(input.range, row),
-    series: {
-      done: series('done'),
-      retried: series('retried'),
-      dead: series('dead'),
-      wait_p50_ms: series('wait_p50_ms'),
-      wait_p95_ms: series('wait_p95_ms'),
-      run_p50_ms: series('run_p50_ms'),
-      run_p95_ms: series('run_p95_ms'),
-    },
-    total: toTotals(row.total ?? NOTHING),
+    series: Object.fromEntries(series) as { [Name in keyof Totals]: Totals[Name][] },
+    total,
     done_before: row.done_before,
-    parts: (row.parts ?? []).map(({ name, sums, done }) => ({
+    parts: (row.parts ?? []).map(({ name, sums, done, failed }) => ({
       name,
       total: toTotals(sums),
       done: fillSteps(input.range, done, 0),
+      failed: fillSteps(input.range, failed, 0),
     })),
   };
 }
 
 type Totals = ReturnType<typeof toTotals>;
 
-function toTotals([done, retried, dead, waits, runs]: Sums) {
+function toTotals({ waits, runs, ...counts }: Sums) {
+  const ended = counts.done + counts.dead + counts.expired;
   return {
-    done,
-    retried,
-    dead,
+    ...counts,
+    success_rate: ended === 0 ? null : counts.done / ended,
     wait_p50_ms: percentileMs(waits, 50),
     wait_p95_ms: percentileMs(waits, 95),
     run_p50_ms: percentileMs(runs, 50),
@@ -147,18 +154,18 @@ function percentileMs(histogram: string, percent: number): number | null {
 const LIST_ERRORS = `${WITH_PERIOD},
   found as (
     select e.queue, e.type, e.fingerprint, e.dead, e.retried, e.first_at, e.last_at, e.is_new, e.sample, e.trend, e.left_out,
-      e.retrying, e.has_recovered
+      e.retrying, e.has_recovered, e.expired, e.caught
     from period p, leasehold.list_errors($1::int, p.start, $3::jsonb, $4::text, $5::text, $6::int) e
   )
   select
     to_jsonb(p) as period,
     (select to_jsonb(min(g.since)) from leasehold.stats_gap() g) as gap,
-    (select jsonb_agg(to_jsonb(f) - 'left_out' order by dead desc, retrying desc, retried desc, queue, type, fingerprint) from found f) as groups,
+    (select jsonb_agg(to_jsonb(f) - 'left_out' order by dead desc, retrying desc, expired + caught desc, retried desc, queue, type, fingerprint) from found f) as groups,
     (select coalesce(sum(1 + left_out), 0)::int from found) as count
   from period p`;
 
 /**
- * Groups dead jobs and automatic retries by queue, type and fingerprint. The group with the most dead jobs comes first.
+ * Groups bad outcomes by queue, type and fingerprint. The group with the most dead jobs comes first.
  *
  * @example const { groups } = await listErrors(sql, { range: '24h' });
  */
@@ -177,24 +184,12 @@ export async function listErrors(sql: Sql, input: StatsFilter & { readonly finge
   return { ...toPeriod(input.range, row), groups, left_out: row.count - groups.length };
 }
 
-interface ErrorGroupRow {
-  readonly queue: string;
-  readonly type: string;
-  readonly fingerprint: string;
-  readonly is_new: boolean;
-  readonly has_recovered: boolean;
-  readonly retrying: number;
-  readonly dead: number;
-  readonly retried: number;
-  readonly first_at: string;
-  readonly last_at: string;
-  readonly sample: {
-    readonly job_id: string;
-    readonly name: string | null;
-    readonly message: string;
+type ErrorGroupRow = Record<'queue' | 'type' | 'fingerprint' | 'first_at' | 'last_at', string> &
+  Record<'dead' | 'retrying' | 'retried' | 'expired' | 'caught', number> &
+  Record<'is_new' | 'has_recovered', boolean> & {
+    sample: { job_id: string; name: string | null; message: string };
+    trend: ByStep<number>;
   };
-  readonly trend: ByStep<number>;
-}
 
 const LIST_WORKERS = `with found as (
     select

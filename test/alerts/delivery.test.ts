@@ -1,5 +1,6 @@
 /** `onAlert` in an app: retries, deployments, full slots, and the clock. Also what a monitor sees. */
-import { afterEach, beforeEach, expect, test, vi } from 'vitest';
+import pg from 'pg';
+import { afterEach, beforeEach, expect, onTestFinished, test, vi } from 'vitest';
 
 import { createCore } from '../../functions/leasehold.ts';
 import type { Runtime } from '../../functions/leasehold.ts';
@@ -87,7 +88,7 @@ function createSleeper(isCold: boolean, more = {}) {
     }
     return Infinity;
   };
-  return { jobs: core.jobs, ringAll };
+  return { jobs: core.jobs, ringAll, platform };
 }
 
 test.for(['warm', 'cold'])(
@@ -216,4 +217,56 @@ test('O.12 the cron route fails while the database is down', async () => {
   expect(await callCron()).toBe(503);
   connect.mockRestore();
   expect(await callCron()).toBe(202);
+});
+
+test('Q.4 a read-only database fails the monitor, and has recovered only after a write', async () => {
+  let mode = 'on';
+  const database = new pg.Pool({ connectionString: db.url, maxUses: 1 });
+  database.on(
+    'connect',
+    (client) => void client.query(`set default_transaction_read_only = ${mode}`),
+  );
+  const options = { ...getOptions(), database };
+  const jobs = leasehold(options);
+  const token = await signToken('read');
+  onTestFinished(() => database.end());
+  expect(await (await monitor(jobs, token)).json()).toMatchObject({
+    status: 503,
+    detail: expect.stringContaining('read-only') as string,
+  });
+  expect((await monitor(jobs, token, '')).status).toBe(200);
+  expect(options.logger.events).toContain('database_unavailable');
+  expect(options.logger.events).not.toContain('database_recovered');
+  mode = 'off';
+  expect((await monitor(jobs, token)).status).toBe(200);
+  await jobs.enqueue(plain);
+  expect(options.logger.events).toContain('database_recovered');
+});
+
+test('Q.4 an alert that is put off without an error fails the monitor, and shows in the log', async () => {
+  const options = getOptions();
+  const jobs = leasehold({ ...options, onAlert: (_, ctx) => ctx.sleep('quiet hours', '10 min') });
+  const getStatus = async () => (await monitor(jobs, await signToken('read'))).status;
+  await jobs.enqueue(dying);
+  await work(1, jobs);
+  expect(await getStatus()).toBe(200);
+  await work(4, jobs);
+  expect(await getStatus()).toBe(503);
+  expect(options.logger.text).toMatch(/not_ready.*An alert is undelivered/);
+  await work(9, jobs);
+  expect(await getStatus()).toBe(200);
+});
+
+test('O.12 commits share only an alarm that the clock has confirmed', async () => {
+  const { jobs, ringAll, platform } = createSleeper(false);
+  await ringAll();
+  const wakeAt = vi.spyOn(platform, 'wakeAt').mockRejectedValue(new Error('The clock is down.'));
+  await jobs.enqueue(remote);
+  await ringAll();
+  wakeAt.mockReset();
+  for (let job = 0; job < 3; job += 1) {
+    await advanceClock(db.pool, '2 s');
+    await jobs.enqueue(remote);
+  }
+  expect(wakeAt).toHaveBeenCalledOnce();
 });

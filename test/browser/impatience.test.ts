@@ -180,7 +180,7 @@ withBrowser('an operator in a hurry, on a busy board', () => {
     await page.getByRole('dialog').waitFor();
     expect(await axeFaults(page)).toEqual([]);
     await confirm(page, 'Reschedule 6 jobs');
-    await page.getByRole('grid').getByText('Scheduled').nth(5).waitFor();
+    await page.getByRole('grid').getByText('Delayed').nth(5).waitFor();
     await start('Priority');
     await page.getByLabel('Urgent').check();
     expect(await axeFaults(page)).toEqual([]);

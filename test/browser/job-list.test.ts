@@ -71,7 +71,7 @@ withBrowser('the list of jobs', () => {
     await page.getByText('1 new job').waitFor();
     await press(page, 'Remove customer_id:cus_4711');
     await row(other).waitFor();
-    await page.getByRole('link', { name: 'Scheduled' }).click();
+    await page.getByRole('link', { name: 'Later' }).click();
     await expect.poll(() => page.getByRole('rowheader').count()).toBe(2);
   });
 

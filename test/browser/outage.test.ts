@@ -55,6 +55,6 @@ withBrowser('an outage on the board', () => {
     await sentence.waitFor();
     await (await start('email.send')).complete();
     await headline.getByText('1 job is dead in billing').waitFor();
-    await mail.getByText('Keeps up').waitFor();
+    await mail.getByText('3 retrying').waitFor();
   });
 });

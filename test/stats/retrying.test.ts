@@ -1,4 +1,4 @@
-/** Covers leasehold.run_retries, leasehold.is_retrying, leasehold.is_in_backoff, leasehold.backoff_error and leasehold.edit_pending. */
+/** Covers leasehold.delay_kind, leasehold.run_retries, leasehold.is_retrying, leasehold.is_in_backoff, leasehold.backoff_error and leasehold.edit_pending. */
 import { afterAll, expect, test } from 'vitest';
 
 import { callSql, callValue } from '../../shared/database/call-sql.ts';
@@ -54,7 +54,7 @@ async function failAll(queue: string, code: string | null, failureClass: string)
     more = (await pool.query(failSome, [queue, code, failureClass])).rows.length > 0;
 }
 
-test('O.1 a backoff is retrying in all lists and counts; a delay, a sleep, a snooze or a chosen time is not', async () => {
+test('O.1 Q.5 a backoff is retrying in all lists and counts; a delay, a sleep, a snooze or a chosen time is not', async () => {
   const queue = 'states';
   const delayed = await addJob(sql, { queue, delay_ms: HOUR_MS });
   const sleeping = await restartAfterFailure(queue);
@@ -75,6 +75,9 @@ test('O.1 a backoff is retrying in all lists and counts; a delay, a sleep, a sno
   expect(await callValue(sql, 'metrics', {})).toMatchObject({
     queues: [{ delayed: 4, retrying: 1 }],
   });
+  expect(await list({ waiting_for: 'time' })).toEqual(new Set([delayed, moved]));
+  expect(await list({ waiting_for: 'snooze' })).toEqual(new Set([snoozed.job_id]));
+  expect((await cli.run(['status'])).err).toContain('states: 1 sleeping, 1 snoozed, 2 delayed.');
   expect((await cli.run(['list'])).out.match(/retrying/g)).toHaveLength(1);
   expect((await cli.run(['list', '--state', 'retrying'])).out).toContain(retrying);
 
@@ -181,4 +184,21 @@ test('O.7 hundreds of groups of dead jobs push out no error that is retried', as
     { fingerprint: 'live', retrying: 1, retried: 1 },
     { fingerprint: 'down', retrying: 0, retried: 1 },
   ]);
+});
+
+test('Q.5 a wait shows behind 1,200 delayed jobs, and is the oldest unfinished job', async () => {
+  const queue = 'behind';
+  await pool.query(
+    `select leasehold.enqueue(leasehold.new_job_id(), $1, 'mail', '{}', p_delay_ms => 60000) from generate_series(1, 1200)`,
+    [queue],
+  );
+  const waiting = await start(queue);
+  await suspend(waiting, 'sleep');
+  await advanceClock(pool, '1 s');
+  await start(queue);
+  expect(await callValue(sql, 'overview', { queues: [queue] })).toMatchObject({
+    queues: [
+      { delayed_by: { sleep: { count: 1, capped: true } }, oldest_job: { id: waiting.job_id } },
+    ],
+  });
 });

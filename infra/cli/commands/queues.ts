@@ -1,6 +1,6 @@
 /** The commands for queues: `status`, `pause` and `resume`. */
 import type { CappedCount } from '../../../shared/lib/fields.ts';
-import { describeWait } from '../../../shared/health/wait-reason.ts';
+import { describeDelays, describeWait } from '../../../shared/health/wait-reason.ts';
 import type { QueueOverview, SwitchedQueue } from '../../../shared/queues/schemas.ts';
 import type { Stats } from '../../../shared/stats/api.ts';
 import { describeProblem, type Problem } from '../../../shared/health/problems.ts';
@@ -20,7 +20,7 @@ export const queueCommands: Register = (program) => {
       'after',
       `
 A + means that there are more jobs than were counted. BLOCKED jobs wait for an earlier job with the same ordering key.
-OK 1H and FAILED 1H count the attempts of the last hour.
+FAILED 1H counts the failed attempts, expiries and caught errors of the last hour.
 
 Example
   leasehold status --json | jq '.queues[] | select(.dead.count > 0) | .name'`,
@@ -34,7 +34,9 @@ Example
       cli.rows(overview, columns(cli, hour, overview.problems), overview.queues, 'No queues.');
       for (const problem of overview.problems)
         cli.note(`${printable(describeProblem(problem, Date.parse(overview.at)))}.`);
-      for (const { name, wait_reason: reason } of overview.queues) {
+      for (const { name, wait_reason: reason, delayed_by } of overview.queues) {
+        const delays = describeDelays(delayed_by).join(', ');
+        if (delays) cli.note(`${printable(name)}: ${delays}.`);
         if (reason === null || ['pause', 'backlog', 'worker', 'no_worker'].includes(reason.cause))
           continue;
         cli.note(`${printable(name)}: ${describeWait(reason, Date.parse(overview.at))}.`);
@@ -72,10 +74,8 @@ function columns(
   problems: readonly Problem[],
 ): readonly Column<QueueOverview>[] {
   const getWorst = ({ name }: QueueOverview) => problems.find(({ queue }) => queue === name)?.kind;
-  const getLastHour = ({ name }: QueueOverview) =>
-    parts.find((part) => part.name === name)?.total ?? { done: 0, retried: 0, dead: 0 };
-  const ageMs = ({ oldest_due_at: at }: QueueOverview): number =>
-    at === null ? 0 : Math.max(0, terminal.now() - Date.parse(at));
+  const getLastHour = ({ name }: QueueOverview, series: 'done' | 'failed') =>
+    parts.find((part) => part.name === name)?.[series].reduce((sum, one) => sum + one) ?? 0;
   return [
     { title: 'QUEUE', value: ({ name }) => name, canShrink: true },
     {
@@ -85,13 +85,14 @@ function columns(
         queue.paused ? paint(cell, 'yellow') : getWorst(queue) ? paint(cell, 'red') : cell,
     },
     {
-      title: 'LONGEST WAIT',
-      value: (queue) => (queue.oldest_due_at === null ? null : durationText(ageMs(queue))),
+      title: 'OLDEST JOB',
+      value: ({ oldest_job: job }) =>
+        job && durationText(Math.max(0, terminal.now() - Date.parse(job.since))),
     },
     { title: 'WAITING', value: ({ due }) => countText(due) },
     { title: 'RUNNING', value: ({ running }) => countText(running) },
     { title: 'RETRYING', value: ({ retrying }) => countText(retrying) },
-    { title: 'SCHEDULED', value: ({ delayed }) => countText(delayed) },
+    { title: 'LATER', value: ({ delayed }) => countText(delayed) },
     { title: 'BLOCKED', value: ({ parked }) => countText(parked) },
     {
       title: 'DEAD',
@@ -103,8 +104,8 @@ function columns(
       value: ({ escalated }) => countText(escalated),
       paint: (cell, { escalated }) => (escalated.count > 0 ? paint(cell, 'yellow') : cell),
     },
-    { title: 'OK 1H', value: (queue) => getLastHour(queue).done },
-    { title: 'FAILED 1H', value: (queue) => getLastHour(queue).retried + getLastHour(queue).dead },
+    { title: 'OK 1H', value: (queue) => getLastHour(queue, 'done') },
+    { title: 'FAILED 1H', value: (queue) => getLastHour(queue, 'failed') },
   ];
 }
 

@@ -234,6 +234,7 @@ returns table (job_id uuid, lane smallint, run_at timestamptz, type text, first_
 language sql
 stable
 as $$
+  with floors as materialized (select (select t from leasehold.trusted_floors(p_queue, statement_timestamp()) t) as f)
   -- A person may have put a job off before its start.
   select s.job_id, s.lane, s.run_at, j.type, coalesce((
     select (e.details ->> 'run_at')::timestamptz
@@ -243,16 +244,22 @@ as $$
   ), j.run_at)
   from (
     select x.job_id, x.lane, x.run_at
-    from unnest(leasehold.lanes('leased', 'urgent', 'high', 'normal', 'low', 'with_person', 'escalated', 'parked')) l (lane)
+    from floors, unnest(leasehold.lanes('leased', 'urgent', 'high', 'normal', 'low', 'parked', 'with_person', 'escalated'), (f).floors) l (lane, floor)
     cross join lateral (
-      (select y.* from leasehold.job_state y where y.queue = p_queue and y.lane = l.lane order by y.run_at limit p_cap + 1)
-      union all
-      (select y.* from leasehold.job_state y where y.queue = p_queue and y.lane = l.lane order by y.run_at desc limit p_cap)
+      with lane as not materialized (
+        select y.* from leasehold.job_state y
+        where y.queue = p_queue and y.lane = l.lane and y.run_at >= coalesce(l.floor, '-infinity')
+          and y.run_at <= case l.lane when leasehold.lane('leased') then statement_timestamp() else 'infinity' end
+      )
+      (select * from lane order by run_at limit p_cap + 1) union all (select * from lane order by run_at desc limit p_cap)
     ) x
+    union
+    select r.job_id, leasehold.lane('leased'), r.run_at from floors, leasehold.running_leases(p_queue, statement_timestamp(), f, 2 * p_cap) r
     union
     select x.job_id, x.lane, x.run_at
     from (select y.* from leasehold.job_state y order by y.job_id limit p_cap) x
-    where x.queue = p_queue and x.lane <> leasehold.lane('dead')
+    -- While any queue has floors, the primary key begins with many dead entries.
+    where x.queue = p_queue and x.lane <> leasehold.lane('dead') and not exists (select from leasehold.queues q where q.has_floors)
   ) s
   cross join lateral (select x.type, x.run_at from leasehold.jobs x where x.id = s.job_id offset 0) j
 $$;

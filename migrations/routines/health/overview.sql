@@ -8,6 +8,8 @@
 --   name, paused, delivery, concurrency
 --   counts {"count", "capped"} that stop at 1,000: due, delayed, retrying, parked, running, leases_close_to_expiry, expired,
 --     dead, escalated
+--   delayed_by: such counts for the parts of delayed, by leasehold.delay_kind
+--   oldest_job: {"id", "since"} of the unfinished job that was due first (leasehold.longest_waiting), or null
 --   wait_reason: why its jobs do not start (leasehold.wait_reasons), or null
 --   times or null: oldest_due_at, next_due_at, oldest_expired_at, oldest_dead_at, oldest_escalated_at
 -- Raises LH001. Example: select leasehold.overview('["emails"]');
@@ -26,6 +28,7 @@ declare
   v_now timestamptz := statement_timestamp();
   v_there bigint;
   v_claimed text[];
+  v_sample int;
   v_queues jsonb;
 begin
   if p_limit is null or p_limit not between 1 and 200 then
@@ -47,9 +50,37 @@ begin
   end if;
 
   v_queues := leasehold.read_queues(p_queues, v_claimed, p_limit, 1000);
+  v_sample := least(500, 10000 / greatest(jsonb_array_length(v_queues), 1));
   return leasehold.find_problems(p_queues, v_queues) || jsonb_build_object(
     'at', leasehold.iso(v_now),
-    'queues', array(select q - 'first_at' from jsonb_array_elements(v_queues) q),
+    'queues', array(
+      select q - 'first_at' || jsonb_build_object(
+        'oldest_job', (
+          select jsonb_build_object('id', w.job_id, 'since', leasehold.iso(w.first_due_at))
+          from leasehold.longest_waiting(n.name, v_sample / 5) w
+          where w.first_due_at <= v_now
+          order by w.first_due_at
+          limit 1
+        ),
+        'delayed_by', (
+          select coalesce(jsonb_object_agg(d.kind, leasehold.capped(d.jobs, 1000, leasehold.capped(d.seen, 1000) <> q -> 'delayed' or d.seen > 1000)), '{}')
+          from (
+            select k.kind, count(distinct (x.s).job_id) as jobs, sum(count(distinct (x.s).job_id)) over ()::bigint as seen
+            from unnest(leasehold.lanes('urgent', 'high', 'normal', 'low', 'parked')) l (lane)
+            -- A wait without a time-out stands at the far end, behind all delays.
+            cross join lateral (
+              (select s from leasehold.job_state s where s.queue = n.name and s.lane = l.lane and s.run_at > v_now order by s.run_at limit v_sample)
+              union all
+              (select s from leasehold.job_state s where s.queue = n.name and s.lane = l.lane and s.run_at > v_now order by s.run_at desc limit v_sample)
+            ) x
+            cross join lateral (select * from leasehold.delay_kind(x.s) offset 0) k (kind)
+            where q #> '{delayed,count}' <> '0' and (x.s).fingerprint is null and k.kind is not null
+            group by 1
+          ) d
+        )
+      )
+      from jsonb_array_elements(v_queues) q, jsonb_to_record(q) n (name text)
+    ),
     'left_out', v_there - jsonb_array_length(v_queues)
   );
 end

@@ -228,9 +228,7 @@ as $$
       when s.stop_reason is not null then null
       when s.after_job_id is not null then 'dedup_key'
       when s.lane = leasehold.lane('parked') and leasehold.waits_for_key(s) then 'ordering_key'
-      when leasehold.is_suspended(s) and s.run_at > clock_timestamp()
-        then (select case t.kind when 'step' then 'sleep' else t.kind end from leasehold.steps t where t.job_id = j.id and t.name = s.waits_for)
-      when s.lane <> leasehold.lane('leased') and s.run_at > clock_timestamp() then 'time'
+      when s.lane <> leasehold.lane('leased') and s.run_at > clock_timestamp() then (select * from leasehold.delay_kind(s))
       when s.job_id is not null and not (s.lane = leasehold.lane('leased') and s.run_at > clock_timestamp())
         and exists (select 1 from leasehold.queues q where q.name = j.queue and q.paused_at is not null) then 'pause'
     end,
@@ -286,6 +284,19 @@ as $$
         and (select q.key_after_death from leasehold.queues q where q.name = s.queue) is distinct from 'continue'
     )
   ) a (side)
+$$;
+
+-- leasehold.delay_kind: what a job waits for that is not due yet. It returns one row, so that the planner inlines it. Internal.
+create or replace function leasehold.delay_kind(s leasehold.job_state) returns setof text
+language sql
+stable
+as $$
+  select case
+    when s.waits_for <> ''
+      then (select case t.kind when 'step' then 'sleep' else t.kind end from leasehold.steps t where t.job_id = s.job_id and t.name = s.waits_for)
+    when s.snoozes > 0 and s.fingerprint is null then 'snooze'
+    else 'time'
+  end
 $$;
 
 -- leasehold.count_awaited_dead: how many dead children keep a join of this job open. See leasehold.join_state. Internal.

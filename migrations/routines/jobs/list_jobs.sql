@@ -6,7 +6,8 @@
 --             leasehold.last_error), due (now or later: pending, and not retrying), search (up to 5 words that must all match:
 --             the id of a job, a part of the last error's message, or see leasehold.matches_word), include (payload_preview:
 --             adds the first 120 characters of each payload that takes at most 2,000 bytes, with ids and names first),
---             lease (expired: only jobs with a lost_worker)
+--             lease (expired: only jobs with a lost_worker), waiting_for (due later, with this leasehold.delay_kind),
+--             past_error (a fingerprint, or "expired", among the newest 5,000 events of the job)
 --   p_limit   1 to 200
 --   p_before  next_cursor of the previous page, or null
 --
@@ -35,7 +36,8 @@ declare
   v_ordering_key text := p_filter ->> 'ordering_key';
   v_dedup_key text := p_filter ->> 'dedup_key';
   v_fingerprint text := p_filter ->> 'fingerprint';
-  v_due text := p_filter ->> 'due';
+  v_due text := coalesce(p_filter ->> 'due', case when p_filter ->> 'waiting_for' is not null then 'later' end);
+  v_past_error text := p_filter ->> 'past_error';
   v_words text[] := array(
     select replace(m[1], '"', '') from regexp_matches(p_filter ->> 'search', e'(?:"[^"]*"|[^\\s"])+', 'g') m
   );
@@ -108,6 +110,10 @@ begin
           and (p_filter ->> 'lease' is null or (
             select s.lane = leasehold.lane('leased') and leasehold.is_lease_lost(s) from leasehold.job_state s where s.job_id = x.id
           ))
+          and (v_past_error is null or exists (
+            select from (select y.* from leasehold.job_events y where y.job_id = x.id order by y.id desc limit 5000) h
+            where v_past_error = coalesce(h.fingerprint, h.error ->> 'code', case when (h.type, h.actor) = ('cancelled', 'leasehold') then h.details ->> 'reason' end)
+          ))
           -- The first word rules out most jobs without the cost of a subquery.
           and (v_words = '{}'
             or leasehold.matches_word(v_words[1], v_paths[1], x.id, x.type, x.tags, x.ordering_key, x.dedup_key, x.unique_key, x.payload) is true
@@ -126,14 +132,16 @@ begin
                   or v_state = 'retrying' and leasehold.is_retrying(s, clock_timestamp()))
                 and (v_due is null or leasehold.live_state(s) = 'pending' and (s.run_at > clock_timestamp()) = (v_due = 'later')
                   and not leasehold.is_retrying(s, clock_timestamp()))
+                and (p_filter ->> 'waiting_for' is null or p_filter ->> 'waiting_for' = (select * from leasehold.delay_kind(s)))
                 and (v_fingerprint is null or leasehold.last_error(s) ->> 'fingerprint' = v_fingerprint)
               from leasehold.job_state s
               where s.job_id = x.id
             )
           end as matches,
-        -- Even a busy database examines 1,000 jobs per call, unless it has to search large payloads.
+        -- Even a busy database examines 1,000 jobs per call, unless it has to search histories or large payloads.
         x.seen = v_scan or x.id is not distinct from v_messages_end or clock_timestamp() > v_deadline and (
-          x.seen >= 1000 or v_words <> '{}' and (pg_column_size(x.payload) > 2000 or pg_column_compression(x.payload) is not null)
+          x.seen >= 1000 or v_past_error is not null
+          or v_words <> '{}' and (pg_column_size(x.payload) > 2000 or pg_column_compression(x.payload) is not null)
         ) as is_last
       from (
         select j.*, row_number() over (order by j.id desc rows unbounded preceding) as seen
@@ -198,7 +206,7 @@ as $$
 declare
   v_now constant timestamptz := clock_timestamp();
   v_state text := p_filter ->> 'state';
-  v_due text := p_filter ->> 'due';
+  v_due text := coalesce(p_filter ->> 'due', case when p_filter ->> 'waiting_for' is not null then 'later' end);
   v_queue text := p_filter ->> 'queue';
   v_due_after timestamptz := case when v_due = 'later' then v_now else '-infinity' end;
   v_due_until timestamptz := case when v_due = 'now' then v_now else 'infinity' end;

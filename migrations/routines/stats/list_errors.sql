@@ -1,12 +1,12 @@
 -- leasehold.list_errors: errors by queue, type and fingerprint: the newest 100,000 jobs that are dead now, as many that are
--- retrying, and the automatic retries since p_from. Returns the largest p_limit groups (at most 200) of each section: those with
--- retrying jobs, the others with dead jobs, and the rest.
+-- retrying, and the retries, expiries and caught errors of steps since p_from. Returns the largest p_limit groups (at most 200)
+-- of each section: those with retrying jobs, the others with dead jobs, and the rest.
 --
 --   p_step_seconds, p_from, p_queues, p_type  as in leasehold.read_stats
 --   p_fingerprint                             only this fingerprint, or null
 --
 -- `is_new`: the error first came in the last 24 hours, and not in the 13 days before.
--- `has_recovered`: no job is dead or retrying, and the last one that failed has succeeded, or one of its type in a later step.
+-- `has_recovered`: it has only past retries, and the last job that failed has succeeded, or one of its type in a later step.
 -- `trend` is {step: count}. `left_out` is the number of further groups in the first row, and 0 in the others.
 -- Example: select * from leasehold.list_errors(60, date_trunc('hour', now()), null, null, null, 200);
 create or replace function leasehold.list_errors(
@@ -14,7 +14,7 @@ create or replace function leasehold.list_errors(
 )
 returns table (
   queue text, type text, fingerprint text, dead bigint, retried numeric, first_at text, last_at text, is_new boolean,
-  sample jsonb, trend jsonb, left_out bigint, retrying bigint, has_recovered boolean
+  sample jsonb, trend jsonb, left_out bigint, retrying bigint, has_recovered boolean, expired numeric, caught numeric
 )
 language sql
 stable
@@ -26,7 +26,7 @@ set enable_hashjoin = off
 set enable_mergejoin = off
 as $$
   with counted as materialized (
-    select s.queue, s.type, s.fingerprint, s.step, s.done, s.retried, s.first_at, s.last_at, s.last_job_id
+    select s.queue, s.type, s.fingerprint, s.step, s.done, s.retried, s.first_at, s.last_at, s.last_job_id, s.expired, s.caught
     from leasehold.current_stats(p_step_seconds, p_from, p_from, p_queues, p_type) s
   ),
   successes as materialized (
@@ -36,13 +36,13 @@ as $$
   failures as (
     select
       s.queue collate "C", s.type collate "C", s.fingerprint collate "C", s.step, 0 as dead, s.retried::int, s.first_at, s.last_at,
-      s.last_job_id as job_id, 0 as retrying
+      s.last_job_id as job_id, 0 as retrying, s.expired::int, s.caught::int
     from counted s
-    where s.fingerprint <> '' and s.retried > 0 and (p_fingerprint is null or s.fingerprint = p_fingerprint)
+    where s.fingerprint <> '' and s.retried + s.expired + s.caught > 0 and (p_fingerprint is null or s.fingerprint = p_fingerprint)
     union all
     select
       d.queue, j.type, d.fingerprint, greatest(floor(date_part('epoch', d.dead_at - p_from) / p_step_seconds), -1)::int, 1, 0,
-      d.dead_at, d.dead_at, d.job_id, 0
+      d.dead_at, d.dead_at, d.job_id, 0, 0, 0
     from (
       select l.job_id, l.queue, l.dead_at, l.fingerprint
       from leasehold.dead_jobs l
@@ -53,8 +53,8 @@ as $$
     join leasehold.jobs j on j.id = d.job_id
     where (p_type is null or j.type = p_type) and (p_fingerprint is null or d.fingerprint = p_fingerprint)
     union all
-    -- The stats lack failures of steps, and those before p_from. So one of the jobs gives the group a time.
-    select g.queue, g.type, g.fingerprint, -1, 0, 0, a.ended_at, a.ended_at, g.job_id, g.jobs
+    -- The stats lack retries of steps, and those before p_from. So one of the jobs gives the group a time.
+    select g.queue, g.type, g.fingerprint, -1, 0, 0, a.ended_at, a.ended_at, g.job_id, g.jobs, 0, 0
     from (
       select r.queue, j.type, r.fingerprint, count(*)::int as jobs, max(r.job_id::text collate "C")::uuid as job_id
       from (
@@ -73,7 +73,7 @@ as $$
     select
       f.queue, f.type, f.fingerprint, f.step, sum(f.dead)::int as dead, sum(f.retried) as retried, min(f.first_at) as first_at,
       max(f.last_at) as last_at, (array_agg(f.job_id order by f.dead desc, f.last_at desc))[1] as job_id,
-      sum(f.retrying)::int as retrying
+      sum(f.retrying)::int as retrying, sum(f.expired) as expired, sum(f.caught) as caught
     from failures f
     group by 1, 2, 3, 4
   ),
@@ -81,11 +81,11 @@ as $$
     select
       s.queue, s.type, s.fingerprint, sum(s.dead) as dead, sum(s.retried) as retried, min(s.first_at) as first_at,
       max(s.last_at) as last_at, (array_agg(s.job_id order by s.dead > 0 desc, s.step desc))[1] as job_id,
-      jsonb_object_agg(s.step, s.dead + s.retried) as trend, count(*) over () as groups, sum(s.retrying) as retrying,
-      max(s.step) as last_step,
+      jsonb_object_agg(s.step, s.dead + s.retried + s.expired + s.caught) as trend, count(*) over () as groups, sum(s.retrying) as retrying,
+      max(s.step) as last_step, sum(s.expired) as expired, sum(s.caught) as caught,
       row_number() over (
         partition by case when sum(s.retrying) > 0 then 'retrying' when sum(s.dead) > 0 then 'dead' end
-        order by sum(s.dead + s.retrying) desc, sum(s.retried) desc, s.queue, s.type, s.fingerprint
+        order by sum(s.dead + s.retrying) desc, sum(s.expired + s.caught) desc, sum(s.retried) desc, s.queue, s.type, s.fingerprint
       ) as rank
     from steps s
     group by 1, 2, 3
@@ -116,10 +116,11 @@ as $$
     c.trend,
     case when row_number() over () = 1 then c.groups - count(*) over () else 0 end,
     c.retrying,
-    c.dead + c.retrying = 0 and (
+    c.dead + c.retrying + c.expired + c.caught = 0 and (
       (select (u.last_steps ->> (c.queue || ' ' || c.type))::int > c.last_step from successes u)
       or (select f.state = 'succeeded' from leasehold.job_end(c.job_id) f)
-    ) is true
+    ) is true,
+    c.expired, c.caught
   from ranked c
   where c.rank <= least(p_limit, 200)
 $$;

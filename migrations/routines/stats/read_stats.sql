@@ -11,7 +11,7 @@
 create or replace function leasehold.read_stats(
   p_step_seconds int, p_from timestamptz, p_steps int, p_queues jsonb, p_type text, p_by_type boolean
 )
-returns table (step int, name text, done numeric, retried numeric, dead numeric, waits numeric, runs numeric)
+returns table (step int, name text, done numeric, retried numeric, dead numeric, waits numeric, runs numeric, expired numeric, caught numeric)
 language sql
 stable
 security definer
@@ -20,7 +20,8 @@ set jit = off
 as $$
   select
     s.step, case when s.step < 0 then null when p_by_type then s.type else s.queue end collate "C",
-    sum(s.done), sum(s.retried), sum(s.dead), sum(s.waits) filter (where s.step >= 0), sum(s.runs) filter (where s.step >= 0)
+    sum(s.done), sum(s.retried), sum(s.dead), sum(s.waits) filter (where s.step >= 0), sum(s.runs) filter (where s.step >= 0),
+    sum(s.expired), sum(s.caught)
   from leasehold.current_stats(p_step_seconds, p_from - make_interval(secs => p_steps * p_step_seconds), p_from, p_queues, p_type) s
   where s.fingerprint = '' and s.step < p_steps
   group by 1, 2

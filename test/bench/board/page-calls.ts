@@ -19,6 +19,8 @@ export function pageCalls(jobId: string): Readonly<Record<string, readonly strin
       'jobs?state=pending&due=now',
       'jobs?state=pending&due=later',
       'jobs?state=retrying',
+      'jobs?waiting_for=signal',
+      'jobs?queue=queue-1&type=type.1&past_error=expired&limit=200',
       'jobs?state=succeeded',
       'jobs?state=cancelled',
       'jobs?state=dead',

@@ -73,6 +73,8 @@ describe('S1.19 leasehold.overview', () => {
       concurrency: null,
       due: some(1),
       delayed: some(1),
+      delayed_by: { time: some(1) },
+      oldest_job: expect.any(Object) as object,
       retrying: some(0),
       parked: some(1),
       running: some(2),

@@ -10,7 +10,7 @@ import type {
 } from '../../../../shared/stats/api.ts';
 import { getEvents, useLive, type Loaded } from '../hooks.ts';
 import { RANGE_WORDS, RangeChoice, type Range } from './filters.tsx';
-import { dayText, millis, minuteText, span, wholeNumber } from './format.ts';
+import { dayText, millis, minuteText, namedCounts, span, wholeNumber } from './format.ts';
 import { Empty, Failure, Loading, Moment } from './parts.tsx';
 
 const RANGE_BEFORE = { '1h': 'the hour before', '24h': 'yesterday', '7d': 'last week' };
@@ -134,18 +134,24 @@ function Marks({ stats, queue }: { readonly stats: Stats; readonly queue: string
         ({ first_at, queues }) => first_at >= stats.from && (!queue || queues.includes(queue)),
       )
       .map(({ version, first_at: at }) => ({ id: version, at, text: `Version ${version}` })),
-  ].toSorted((left, right) => left.at.localeCompare(right.at));
+  ].toSorted((left, right) => right.at.localeCompare(left.at));
+  // In percent of the plot. A label ends at its mark, in the first of two rows with room. The newest marks choose first.
+  const width = innerWidth > 760 ? 20 : 40;
+  const freeUpTo = [100, 100];
   return (
     <div>
       {marks.map(({ id, at, text }) => {
         const percent = Math.min(100, percentAt(stats, Date.parse(at)));
+        const row = freeUpTo.findIndex((end) => Math.max(percent, width) <= end);
+        if (row >= 0) freeUpTo[row] = percent - width;
+        const translate = `max(-100%, ${-percent}cqw) ${row * 20}px`;
         return (
-          <span
-            key={id}
-            class={percent < 50 ? 'pause-mark early' : 'pause-mark'}
-            style={{ left: `${percent}%` }}
-          >
-            <span class="clip">{text}</span>
+          <span key={id} class="pause-mark" style={{ left: `${percent}%` }}>
+            {row >= 0 && (
+              <span class="clip" style={{ maxWidth: `${width}cqw`, translate }}>
+                {text}
+              </span>
+            )}
           </span>
         );
       })}
@@ -163,10 +169,14 @@ function inWords(shown: StatsTotals): string {
   const times = (name: string, median: number | null, most: number | null): string =>
     median === null ? '' : ` ${name} ${millis(median)}, 95% within ${millis(most)}.`;
   return (
-    `${shown.done} done, ${shown.dead} dead, ${shown.retried} retried.` +
+    `${shown.done} done, ${shown.dead} dead, ${otherFailures(shown)}.` +
     times('Waiting time', shown.wait_p50_ms, shown.wait_p95_ms) +
     times('Run time', shown.run_p50_ms, shown.run_p95_ms)
   );
+}
+
+function otherFailures({ expired, caught, retried }: StatsTotals): string {
+  return namedCounts({ expired, caught, retried }).join(', ') || '0 retried';
 }
 
 function comparison({ total, done_before }: Stats, range: Range): string {
@@ -184,8 +194,9 @@ interface Numbers {
 
 /** Four plots that share one time axis. */
 function Lanes({ series, shown, note }: Numbers & { readonly note: string }) {
-  const { done, dead, retried } = series;
-  const failed = dead.map((count, at) => count + (retried[at] ?? 0));
+  const { done, dead, retried, expired, caught } = series;
+  const lost = dead.map((count, at) => count + (expired[at] ?? 0));
+  const failed = lost.map((count, at) => count + (retried[at] ?? 0) + (caught[at] ?? 0));
   const doneTop = getTop(done);
   const failedTop = getTop(failed);
   return (
@@ -201,10 +212,10 @@ function Lanes({ series, shown, note }: Numbers & { readonly note: string }) {
       </Lane>
       <Lane
         name="Failed"
-        note={`${wholeNumber(shown.retried)} retried`}
+        note={otherFailures(shown)}
         steps={done.length}
         scale={wholeNumber(failedTop)}
-        paths={{ 'bar-retry': bars(failed, failedTop), 'bar-dead': bars(dead, failedTop) }}
+        paths={{ 'bar-retry': bars(failed, failedTop), 'bar-dead': bars(lost, failedTop) }}
       >
         <b class={shown.dead > 0 ? 'act' : 'zero'}>{wholeNumber(shown.dead)} dead</b>
       </Lane>
@@ -306,31 +317,27 @@ function day(ms: number): string {
   return dayText(ms).split(' ', 2).join(' ');
 }
 
-/** A small trend beside a number: a line, or bars of the given kind. */
+/** A small trend beside a number: failures as bars, and successes as a line. */
 export function Spark(props: {
-  readonly values: readonly number[];
-  readonly bars?: 'dead' | 'retry' | 'known';
-  /** The value at the upper edge. Give all trends of a list the same, so that people can compare them. */
+  readonly failed: readonly number[];
+  readonly done?: readonly number[];
+  readonly bars: 'dead' | 'retry' | 'known';
+  /** The value at the upper edge, if people should compare the trends of a list. */
   readonly top?: number;
-  readonly class?: string;
 }) {
-  const { values } = props;
-  const top = Math.max(1, props.top ?? 0, ...values);
+  const { failed, done = [] } = props;
+  const top = Math.max(1, props.top ?? 0, ...failed, ...done);
   return (
     <svg
-      class={`spark ${props.class ?? ''}`}
-      viewBox={`0 0 ${values.length} 100`}
+      class="spark"
+      viewBox={`0 0 ${failed.length} 100`}
       preserveAspectRatio="none"
       aria-hidden="true"
     >
-      <path
-        class={props.bars ? 'floor' : 'area'}
-        d={props.bars ? `M0 100h${values.length}` : line(values, top, true)}
-      />
-      <path
-        class={props.bars ? `bar-${props.bars}` : 'stroke'}
-        d={(props.bars ? bars : line)(values, top)}
-      />
+      <path class="area" d={line(done, top, true)} />
+      <path class="floor" d={`M0 100h${failed.length}`} />
+      <path class="stroke" d={line(done, top)} />
+      <path class={`bar-${props.bars}`} d={bars(failed, top)} />
     </svg>
   );
 }
@@ -386,14 +393,14 @@ function toY(value: number, top: number): number {
 /** The API counts rare types and codes under this name. No job has it. */
 export const OTHER = '(other)';
 
-const FAILURES = ['failed', 'lease_expired', 'dead'] as const;
+const OUTCOMES = ['completed', 'failed', 'lease_expired', 'dead', 'cancelled', 'step'] as const;
 
 export function useStats(range: Range, queue?: string, type?: string): Loaded<Stats> {
-  return useLive('readStats', { range, queue, type }, getEvents(['completed', ...FAILURES], queue));
+  return useLive('readStats', { range, queue, type }, getEvents(OUTCOMES, queue));
 }
 
 export function useWorkers(queue?: string): Loaded<WorkerList> {
-  return useLive('listWorkers', { queue }, getEvents(['claimed', 'completed', ...FAILURES], queue));
+  return useLive('listWorkers', { queue }, getEvents(['claimed', ...OUTCOMES], queue));
 }
 
 export function useErrors(
@@ -405,11 +412,12 @@ export function useErrors(
   return useLive(
     'listErrors',
     { range, queue, type, fingerprint },
-    getEvents(['retried', 'discarded', 'edited', 'cancelled', 'completed', ...FAILURES], queue),
+    getEvents(['retried', 'discarded', 'edited', ...OUTCOMES], queue),
   );
 }
 
 /** The message of a group. It is missing if the job was deleted. */
-export function getTitle({ sample, fingerprint }: ErrorGroup): string {
-  return fingerprint === OTHER ? 'Other errors' : sample.message || fingerprint;
+export function getTitle({ sample, fingerprint, expired }: ErrorGroup): string {
+  if (fingerprint === OTHER) return 'Other errors';
+  return sample.message || (expired > 0 ? 'Expired before it could run' : fingerprint);
 }

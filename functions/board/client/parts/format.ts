@@ -179,3 +179,13 @@ export function readJson(text: string): ReadJson {
 export function jsonText(value: unknown): string {
   return JSON.stringify(value ?? null, null, 2);
 }
+
+/** A share from 0 to 1. It is rounded down, so that 100% means all. */
+export function percent(share: number | null | undefined): string {
+  return typeof share === 'number' ? `${Math.floor(share * 1000 + 1e-9) / 10}%` : '–';
+}
+
+/** The counts that are not zero, such as `['3 dead', '12 retried']`. */
+export function namedCounts(counts: Readonly<Record<string, number | undefined>>): string[] {
+  return Object.entries(counts).flatMap(([name, n]) => (n ? `${wholeNumber(n)} ${name}` : []));
+}

@@ -7,7 +7,9 @@ import { Icon } from './icon.tsx';
 
 const LOOKS = {
   waiting: { icon: 'waiting', word: 'Waiting' },
-  scheduled: { icon: 'later', word: 'Scheduled' },
+  scheduled: { icon: 'later', word: 'Delayed' },
+  sleep: { icon: 'later', word: 'Sleeping' },
+  snooze: { icon: 'later', word: 'Snoozed' },
   retrying: { icon: 'retrying', word: 'Retrying' },
   running: { icon: 'running', word: 'Running' },
   person: { icon: 'ask', word: 'Needs a person' },
@@ -43,11 +45,12 @@ export function getStateLook(state: string): Look {
   return Object.hasOwn(LOOKS, state) ? (state as Look) : 'waiting';
 }
 
-/** Like `getStateLook`, but also tells waiting, scheduled and retrying jobs apart. */
+/** Like `getStateLook`, but also tells the kinds of pending jobs apart. */
 export function getLook(job: JobSummary, nowMs: number): Look {
   if (job.state !== 'pending') return getStateLook(job.state);
   if (Date.parse(job.run_at) <= nowMs || lacksHandler(job)) return 'waiting';
-  return job.retrying ? 'retrying' : 'scheduled';
+  if (job.retrying) return 'retrying';
+  return job.waiting_for === 'time' ? 'scheduled' : getStateLook(job.waiting_for ?? '');
 }
 
 /** The initials of a person in a circle, or of an agent in a square. */
@@ -105,6 +108,11 @@ export function waitingFor(job: JobSummary, now: number, reason?: WaitReason | n
 /** Says that the worker of a pending job has gone, or that the job waits for dead children. */
 export function setbackText(job: JobSummary, now: number): string | undefined {
   return describeSetback(job, (instant) => `at ${clockTime(instant, now)}`);
+}
+
+/** Whether only a time holds the job back, which a person may skip. */
+export function waitsForTime({ waiting_for, retrying }: JobSummary): boolean {
+  return retrying || waiting_for === 'time' || waiting_for === 'snooze';
 }
 
 /** Whether the job's own handler waits. Its last error, if any, is then over. */

@@ -5,7 +5,14 @@ import type { ErrorGroup, ErrorGroups } from '../../../../shared/stats/api.ts';
 import { useBoard, useLoaded } from '../hooks.ts';
 import { getTitle, OTHER, Spark, useErrors } from '../parts/charts.tsx';
 import { getRange, RANGE_WORDS, RangeChoice } from '../parts/filters.tsx';
-import { distinctNames, plural, quoted, shortId, wholeNumber } from '../parts/format.ts';
+import {
+  distinctNames,
+  namedCounts,
+  plural,
+  quoted,
+  shortId,
+  wholeNumber,
+} from '../parts/format.ts';
 import { Icon } from '../parts/icon.tsx';
 import { Answer, Fresh, Head } from '../parts/page.tsx';
 import { Ago, Button, Failure, Link, Loading, Moment } from '../parts/parts.tsx';
@@ -49,6 +56,17 @@ export function ErrorsView({ query }: { readonly query: Filters }) {
 const getKey = ({ queue, type, fingerprint }: ErrorGroup): string =>
   JSON.stringify([queue, type, fingerprint]);
 
+const GONE = { dead: 0, retrying: 0, retried: 0, expired: 0, caught: 0 };
+const BANDS = ['Need a decision', 'Expired or caught', 'Retried automatically'];
+const getBand = ({ dead, expired, caught }: ErrorGroup) =>
+  BANDS[dead > 0 ? 0 : expired + caught > 0 ? 1 : 2];
+
+/** Selects the jobs of a group. An expiry or a caught error stands only in their history. */
+export function toJobFilter({ queue, type, fingerprint, dead, expired, caught }: ErrorGroup) {
+  if (dead > 0) return { queue, type, fingerprint, state: 'dead' } as const;
+  return { queue, type, ...(expired + caught > 0 ? { past_error: fingerprint } : { fingerprint }) };
+}
+
 /** Groups keep their place while their numbers change, so a click never retries the wrong one. */
 function Groups(props: {
   readonly answer: ErrorGroups;
@@ -67,7 +85,7 @@ function Groups(props: {
     return dead === undefined || (dead === 0 && group.dead > 0);
   }).length;
   const top = Math.max(0, ...groups.map(({ trend }) => Math.max(...trend)));
-  const band = (title: string, members: readonly ErrorGroup[]) =>
+  const band = (title: string, members = shown.filter((group) => getBand(group) === title)) =>
     members.length > 0 && (
       <section key={title} aria-label={title}>
         <div class="band-head">
@@ -83,7 +101,7 @@ function Groups(props: {
           {members.map((group) => (
             <Group
               key={getKey(group)}
-              group={current.get(getKey(group)) ?? { ...group, dead: 0, retrying: 0, retried: 0 }}
+              group={current.get(getKey(group)) ?? { ...group, ...GONE }}
               top={top}
               open={group === shown[0]}
             />
@@ -104,14 +122,7 @@ function Groups(props: {
           }}
         />
       )}
-      {band(
-        'Need a decision',
-        shown.filter(({ dead }) => dead > 0),
-      )}
-      {band(
-        'Retried automatically',
-        shown.filter(({ dead }) => dead === 0),
-      )}
+      {BANDS.map((title) => band(title))}
       {left_out > 0 && <p class="older quiet">Not shown: {plural(left_out, 'smaller group')}.</p>}
       {complete_until && (
         <p class="older quiet">
@@ -132,7 +143,7 @@ function Summary({
   /** Whether smaller groups are left out. */
   readonly isCut: boolean;
 }) {
-  const sum = (name: 'dead' | 'retrying' | 'retried'): number =>
+  const sum = (name: keyof typeof GONE): number =>
     groups.reduce((all, group) => all + group[name], 0);
   const reasons = groups
     .filter(({ dead }) => dead > 0)
@@ -141,15 +152,20 @@ function Summary({
   const retrying =
     sum('retrying') > 0 &&
     `${plural(sum('retrying'), 'job is', 'jobs are', isCut && groups.filter((group) => group.retrying > 0).length >= MAX_STATS_GROUPS)} retrying.`;
+  const others = [
+    retrying,
+    sum('expired') > 0 && `${plural(sum('expired'), 'job')} expired.`,
+    sum('caught') > 0 && `${plural(sum('caught'), 'failed step was', 'failed steps were')} caught.`,
+  ].filter(Boolean);
   if (worst === undefined) {
     const retried =
-      groups.length > 0
+      sum('retried') > 0
         ? `${plural(sum('retried'), 'attempt was', 'attempts were', isCut)}`
         : 'Nothing was';
     return (
       <Answer>
-        <strong>{retrying || 'No jobs are dead.'}</strong> {retried} retried automatically in the
-        last {period}.
+        <strong>{others.join(' ') || 'No jobs are dead.'}</strong> {retried} retried automatically
+        in the last {period}.
       </Answer>
     );
   }
@@ -162,7 +178,7 @@ function Summary({
       </strong>{' '}
       {reasons.length > 1 &&
         `${wholeNumber(worst.dead)} of them failed with an error like ${quoted(getTitle(worst))}. `}
-      {retrying}
+      {others.join(' ')}
     </Answer>
   );
 }
@@ -176,16 +192,20 @@ export function Group(props: {
 }) {
   const board = useBoard();
   const { group } = props;
-  const { dead, retrying, retried } = group;
+  const { dead, retrying, retried, expired, caught } = group;
   const [open, setOpen] = useState(props.open === true);
-  const state = dead > 0 ? 'dead' : 'retrying';
+  const state = dead > 0 ? 'dead' : expired + caught > 0 ? 'late' : 'retrying';
   // Its own code, or else a name that says more than "Error".
   const kind = /^[0-9a-f]{12}$/.test(group.fingerprint)
     ? group.sample.name?.replace(/^Error$/, '')
     : group.fingerprint;
-  const [count = 'none dead', ...others] = Object.entries({ dead, retrying, retried })
-    .filter(([, jobs]) => jobs > 0)
-    .map(([name, jobs]) => `${wholeNumber(jobs)} ${name}`);
+  const [count = 'none dead', ...others] = namedCounts({
+    dead,
+    expired,
+    caught,
+    retrying,
+    retried,
+  });
   return (
     <li class={open ? 'group is-open' : 'group'}>
       <div class="group-row">
@@ -209,7 +229,11 @@ export function Group(props: {
           </p>
         </div>
         <div class="group-trend">
-          <Spark values={group.trend} top={props.top ?? 0} bars={dead > 0 ? 'dead' : 'known'} />
+          <Spark
+            failed={group.trend}
+            top={props.top ?? 0}
+            bars={dead + expired > 0 ? 'dead' : 'known'}
+          />
         </div>
         <p class="group-count">
           <b>{count}</b>
@@ -224,7 +248,7 @@ export function Group(props: {
           </small>
         </p>
         <div class="group-do">
-          {dead + retrying === 0 && retried > 0 && (
+          {state === 'retrying' && retrying === 0 && retried > 0 && (
             <span class="small quiet">
               {group.has_recovered ? 'No action needed' : 'No success yet'}
             </span>
@@ -250,7 +274,8 @@ export function Group(props: {
 function Details({ group }: { readonly group: ErrorGroup }) {
   const board = useBoard();
   const { queue, type, fingerprint, dead, retrying } = group;
-  const filter = { queue, type, fingerprint, state: dead > 0 ? 'dead' : undefined } as const;
+  const filter = toJobFilter(group);
+  const isPast = 'past_error' in filter;
   const { value, error, reload } = useLoaded('listJobs', { ...filter, limit: 3 });
   useEffect(() => {
     if (value) reload();
@@ -273,13 +298,13 @@ function Details({ group }: { readonly group: ErrorGroup }) {
         ))}
       </ul>
       <p class="group-more">
-        {type !== OTHER && fingerprint !== OTHER && (dead > 0 || retrying === 0) && (
+        {type !== OTHER && fingerprint !== OTHER && (dead > 0 || isPast || retrying === 0) && (
           <Link to={pathTo('jobs', filter)}>
-            Show {dead > 0 ? plural(dead, 'dead job') : 'unfinished jobs'}
+            Show {dead > 0 ? plural(dead, 'dead job') : isPast ? 'these jobs' : 'unfinished jobs'}
           </Link>
         )}
         {retrying > 0 && (
-          <Link to={pathTo('jobs', { ...filter, state: 'retrying' })}>
+          <Link to={pathTo('jobs', { queue, type, fingerprint, state: 'retrying' })}>
             Show {plural(retrying, 'retrying job')}
           </Link>
         )}

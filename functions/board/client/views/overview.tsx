@@ -1,5 +1,6 @@
 import { useRef } from 'preact/hooks';
 
+import { roughly } from '../../../../shared/health/wait-reason.ts';
 import type { LogEvent } from '../../../../shared/history/api.ts';
 import type { CappedCount } from '../../../../shared/lib/fields.ts';
 import type { Overview, QueueOverview } from '../../../../shared/queues/schemas.ts';
@@ -9,14 +10,28 @@ import { BUSY_SECONDS, byNeed, getProblems, hasFinishedLately, total } from '../
 import { useBoard, useLive, useLoaded } from '../hooks.ts';
 import { Charts, Spark, useErrors, useStats } from '../parts/charts.tsx';
 import { getRange, RANGES, type Range } from '../parts/filters.tsx';
-import { counted, plural, secondsSince, span, wholeNumber } from '../parts/format.ts';
+import {
+  counted,
+  namedCounts,
+  percent,
+  plural,
+  secondsSince,
+  wholeNumber,
+} from '../parts/format.ts';
 import { Icon } from '../parts/icon.tsx';
 import { Answer, Head } from '../parts/page.tsx';
 import { Failure, Link, Loading, Moment } from '../parts/parts.tsx';
 import { State, type Look } from '../parts/state.tsx';
 import { jobPath, pathTo, queuePath, type Filters } from '../router.ts';
 import { FirstRun, TEST_TYPE } from './first-run.tsx';
-import { getStatus, NO_PROBLEM, PauseButton, ProblemLink, type Status } from './queue/status.tsx';
+import {
+  describeHeld,
+  getStatus,
+  NO_PROBLEM,
+  PauseButton,
+  ProblemLink,
+  type Status,
+} from './queue/status.tsx';
 
 /** The board teaches the first job while it has fewer jobs than this, and all are test jobs. */
 const FIRST_JOBS = 20;
@@ -100,6 +115,7 @@ function Summary({ seen: { queues, problems, left_out } }: { readonly seen: Over
   const named = problems.filter((problem) => [problems[0], unlisted, ...outages].includes(problem));
   const paused = queues.filter((queue) => queue.paused !== null).length;
   const { count, capped } = total(queues, (queue) => queue.escalated);
+  const retrying = total(queues, (queue) => queue.retrying);
   const isNamed = named.some((each) => each.kind === 'unanswered' && each.count === count);
   return (
     <Answer>
@@ -119,13 +135,16 @@ function Summary({ seen: { queues, problems, left_out } }: { readonly seen: Over
           {count === 1 ? 'needs' : 'need'} a person.
         </>
       )}
+      {problems.length === 0 &&
+        retrying.count > 0 &&
+        ` ${plural(retrying.count, 'job is', 'jobs are', retrying.capped)} retrying.`}
       {paused > 0 && ` ${plural(paused, 'queue is', 'queues are')} paused.`}
     </Answer>
   );
 }
 
 const IDLE: Status = { look: 'waiting', title: 'Idle' };
-const WELL: Status = { look: 'running', title: 'Keeps up' };
+const WELL = 'Keeps up';
 
 function QueueTable(props: {
   readonly seen: Overview;
@@ -136,7 +155,6 @@ function QueueTable(props: {
   const groups = useErrors('1h').value?.groups ?? [];
   const hour = useStats('1h').value;
   const parts = props.stats?.parts ?? [];
-  const top = Math.max(0, ...parts.map(({ done }) => Math.max(...done)));
   const table = useRef<HTMLTableElement>(null);
   const places = useRef(new Map<string, number>());
   // A queue stays among the busy ones for some minutes, so that its row does not move with each job.
@@ -162,7 +180,7 @@ function QueueTable(props: {
           <th scope="col">
             <span class="unseen">Status</span>
           </th>
-          {['Longest wait', 'Waiting', 'Retrying', 'Scheduled', 'Running'].map((name) => (
+          {['Oldest', 'Waiting', 'Retrying', 'Later', 'Running', 'Success'].map((name) => (
             <th key={name} scope="col" class="num">
               {name}
             </th>
@@ -181,7 +199,6 @@ function QueueTable(props: {
             key={queue.name}
             queue={queue}
             now={now}
-            top={top}
             part={parts.find(({ name }) => name === queue.name)}
             status={
               getStatus(queue, getProblems(props.seen, queue.name), groups, now) ??
@@ -194,24 +211,32 @@ function QueueTable(props: {
   );
 }
 
-/** "Keeps up" needs a job that has succeeded lately. */
+/** "Keeps up" needs a recent success, and nothing that speaks against it. "Idle" needs an empty queue. */
 function calmStatus(queue: QueueOverview, hour: Stats | undefined, now: number): Status {
-  if (hour && hasFinishedLately(queue, hour, now)) return WELL;
+  const { expired, caught } = hour?.parts.find(({ name }) => name === queue.name)?.total ?? {};
+  const bad = namedCounts({ 'expired in 1 h': expired, 'caught in 1 h': caught });
+  const facts = [...bad, ...describeHeld(queue)];
+  const detail = facts.join(', ');
+  const dueAt = queue.oldest_due_at ?? queue.oldest_expired_at;
+  const hasDoubt =
+    bad.length + queue.retrying.count > 0 || (dueAt && secondsSince(dueAt, now) > 60);
+  if (hour && !hasDoubt && hasFinishedLately(queue, hour, now))
+    return { look: 'running', title: WELL, detail };
   if (queue.running.count > 0 || queue.wait_reason?.cause === 'backlog')
-    return { look: 'running', title: 'Running' };
-  if (queue.oldest_due_at !== null) return { look: 'waiting', title: 'Waiting for a worker' };
-  return queue.retrying.count > 0 ? { look: 'waiting', title: 'Waiting for a retry' } : IDLE;
+    return { look: 'running', title: 'Running', detail };
+  const [title, ...rest] = dueAt ? ['Waiting for a worker', ...facts] : facts;
+  return title ? { look: 'waiting', title, detail: rest.join(', ') } : IDLE;
 }
 
 function Row(props: {
   readonly queue: QueueOverview;
   readonly status: Status;
   readonly part: Stats['parts'][number] | undefined;
-  readonly top: number;
   readonly now: number;
 }) {
   const { queue, status, part } = props;
-  const { name, due, parked } = queue;
+  const { name, due, parked, oldest_job: oldest } = queue;
+  const rate = part?.total.success_rate ?? null;
   const link = (
     <Link to={queuePath(name)} class="name clip">
       {name}
@@ -225,7 +250,7 @@ function Row(props: {
       <th scope="row">
         <State look={status.look}>{link}</State>
       </th>
-      <td class={status === IDLE || status === WELL ? 'why quiet' : 'why'}>
+      <td class={status === IDLE || status.title === WELL ? 'why quiet' : 'why'}>
         {status.to ? (
           <Link to={status.to} class={status.look === 'dead' ? 'act' : 'watch'}>
             {status.title}
@@ -235,11 +260,12 @@ function Row(props: {
         )}
         <small title={status.detail}>{status.detail}</small>
       </td>
-      <td
-        class={queue.paused || !queue.oldest_due_at ? 'num zero' : 'num'}
-        data-label="Longest wait"
-      >
-        <LongestWait queue={queue} now={props.now} />
+      <td class={oldest ? 'num' : 'num zero'} data-label="Oldest">
+        {oldest ? (
+          <Link to={jobPath(oldest.id)}>{roughly(props.now - Date.parse(oldest.since))}</Link>
+        ) : (
+          '–'
+        )}
       </td>
       <CountCell
         label="Waiting"
@@ -252,12 +278,19 @@ function Row(props: {
         filter={{ queue: name, state: 'retrying' }}
       />
       <CountCell
-        label="Scheduled"
+        label="Later"
         jobs={queue.delayed}
         filter={{ queue: name, state: 'pending', due: 'later' }}
       />
       <CountCell label="Running" jobs={queue.running} filter={{ queue: name, state: 'running' }} />
-      <td class="trend">{trend.some(Boolean) ? <Spark values={trend} top={props.top} /> : null}</td>
+      <td class={rate === null ? 'num zero' : 'num'} data-label="Success">
+        {percent(rate)}
+      </td>
+      <td class="trend">
+        {part && [...trend, ...part.failed].some(Boolean) && (
+          <Spark done={trend} failed={part.failed} bars="retry" />
+        )}
+      </td>
       <td class="num total">
         {part ? wholeNumber(part.total.done) : <span class="quiet">–</span>}
       </td>
@@ -274,18 +307,6 @@ function Row(props: {
         )}
       </td>
     </tr>
-  );
-}
-
-function LongestWait({ queue, now }: { readonly queue: QueueOverview; readonly now: number }) {
-  const problems = getProblems(useBoard().overview.value, queue.name);
-  if (queue.paused !== null) return <span class="quiet">paused</span>;
-  if (queue.oldest_due_at === null) return <span class="quiet">–</span>;
-  const seconds = secondsSince(queue.oldest_due_at, now);
-  return problems.every(({ kind }) => kind !== 'late' && kind !== 'no_worker') ? (
-    <span>{span(seconds)}</span>
-  ) : (
-    <b class="watch">{span(seconds)}</b>
   );
 }
 

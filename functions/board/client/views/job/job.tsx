@@ -37,7 +37,7 @@ import {
   Loading,
   Moment,
 } from '../../parts/parts.tsx';
-import { setbackText, waitingFor, waitsInStep } from '../../parts/state.tsx';
+import { setbackText, waitingFor, waitsForTime, waitsInStep } from '../../parts/state.tsx';
 import { isRejected } from '../../problem.ts';
 import { jobPath, pathTo, queuePath, type Filters } from '../../router.ts';
 import { EscalationActions } from '../people/decisions.tsx';
@@ -111,7 +111,7 @@ function Facts({ job }: { readonly job: Job }) {
         <Moment at={job.created_at} /> by {job.created_by}
       </>
     ),
-    'Runs at': job.waiting_for === 'time' && <Moment at={job.run_at} />,
+    'Runs at': waitsForTime(job) && <Moment at={job.run_at} />,
     'Runs at the latest': isDebouncing(job) && job.debounce?.latest_at && (
       <Moment at={job.debounce.latest_at} />
     ),
@@ -418,7 +418,7 @@ function JobActions({ job }: { readonly job: Job }) {
         </Link>
       )}
       {mayEdit && <Button onClick={() => ask(rescheduleAction(board, [job]))}>Reschedule</Button>}
-      {state && (job.waiting_for === 'time' || job.retrying) && (
+      {state && waitsForTime(job) && (
         <Button class="primary" onClick={() => ask(runNowAction(board, [job]))}>
           Run now
         </Button>

@@ -244,6 +244,8 @@ function JobCells({ job }: { readonly job: JobSummary }) {
 function latest(job: JobSummary, now: number, reason: WaitReason | null | undefined): string {
   if (lacksHandler(job) && job.waiting_for !== 'pause')
     return `No worker had code for the type ${job.type}`;
+  if (job.retrying && job.last_error?.message)
+    return `${job.last_error.message} · ${waitingFor(job, now, reason)}`;
   if (job.state === 'pending') return waitingFor(job, now, reason);
   const owner = (job.dead ?? job.escalated)?.owner;
   const parts = job.lease

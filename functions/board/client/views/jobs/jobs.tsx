@@ -9,6 +9,7 @@ import { clockTime, counted, plural, wholeNumber } from '../../parts/format.ts';
 import { Icon } from '../../parts/icon.tsx';
 import { Fresh, Head, PinButton } from '../../parts/page.tsx';
 import { Button, Empty, Failure, Link, Loading, Moment } from '../../parts/parts.tsx';
+import { waitsForTime } from '../../parts/state.tsx';
 import { Problem } from '../../problem.ts';
 import { pathTo, type Filters, type Query } from '../../router.ts';
 import {
@@ -27,7 +28,7 @@ const TABS = [
   ['All', '', '', []],
   ['Waiting', 'pending', 'now', ['due', 'parked', 'expired']],
   ['Retrying', 'retrying', '', ['retrying']],
-  ['Scheduled', 'pending', 'later', ['delayed']],
+  ['Later', 'pending', 'later', ['delayed']],
   ['Running', 'running', '', ['running']],
   ['Needs a person', 'escalated', '', ['escalated']],
   ['Dead', 'dead', '', ['dead']],
@@ -254,11 +255,7 @@ const ACTIONS: readonly BulkAction[] = [
     applies: isDead,
     dialog: (board, jobs) => resolveAction(board, 'discard', jobs),
   },
-  {
-    name: 'Run now',
-    applies: (job) => job.waiting_for === 'time' || job.retrying,
-    dialog: runNowAction,
-  },
+  { name: 'Run now', applies: waitsForTime, dialog: runNowAction },
   { name: 'Run later', applies: isPending, dialog: rescheduleAction },
   { name: 'Priority', applies: isPending, dialog: priorityAction },
   {

@@ -7,6 +7,8 @@ import { omitEmpty, type Filters } from '../../router.ts';
 /** What people type before a colon, the filter that it sets, and a hint. */
 export const TOKENS = [
   ['error', 'fingerprint', 'the code or id of an error'],
+  ['had', 'past_error', 'the same, also if it was caught or retried'],
+  ['waits', 'waiting_for', 'time, snooze, sleep, signal, join or question'],
   ['queue', 'queue', 'the name of a queue'],
   ['type', 'type', 'a whole job type'],
   ['tag', 'tag', 'a tag'],
@@ -59,14 +61,22 @@ function toInstant(text: string, now: number): string {
   return Number.isNaN(ms) ? text : new Date(ms).toISOString();
 }
 
-/** Tests everything but `search`, for which the server must read payloads. */
+/** Tests everything but `search` and `past_error`, for which the server must read payloads or histories. */
 export function matches(filter: Filters, job: JobSummary, now: number): boolean {
-  const { state, tag, fingerprint, due, from, until } = filter;
+  const {
+    state,
+    tag,
+    fingerprint,
+    waiting_for,
+    due = waiting_for && 'later',
+    from,
+    until,
+  } = filter;
   const created = Date.parse(job.created_at);
   const isLater = job.waiting_for !== null && Date.parse(job.run_at) > now;
   const isRetrying = isLater && job.retrying;
   return (
-    (['queue', 'type', 'ordering_key', 'dedup_key'] as const).every(
+    (['queue', 'type', 'ordering_key', 'dedup_key', 'waiting_for'] as const).every(
       (name) => !filter[name] || filter[name] === job[name],
     ) &&
     (!state || state === job.state || (state === 'retrying' && isRetrying)) &&

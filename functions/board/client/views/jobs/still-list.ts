@@ -105,7 +105,10 @@ function createStillList(board: Board, filter: Filters): StillList {
     );
 
   /** @param searched whether the jobs are known to match the search */
-  function apply(jobs: readonly JobSummary[], searched = !filter['search']): void {
+  function apply(
+    jobs: readonly JobSummary[],
+    searched = !filter['search'] && !filter['past_error'],
+  ): void {
     const was = state.peek();
     if (was.page === undefined || jobs.length === 0) return;
     const changed = new Map(jobs.map((job) => [job.id, job]));

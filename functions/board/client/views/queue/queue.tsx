@@ -1,14 +1,17 @@
-import { useRef } from 'preact/hooks';
+import { useRef, useState } from 'preact/hooks';
 
+import { DELAY_WORDS } from '../../../../../shared/health/wait-reason.ts';
+import { groupBy } from '../../../../../shared/lib/collections.ts';
 import type { QueueDocument, QueueOverview } from '../../../../../shared/queues/schemas.ts';
 import type { ErrorGroup, Stats } from '../../../../../shared/stats/api.ts';
 import { getProblems } from '../../health.ts';
-import { getEvents, useBoard, useLive } from '../../hooks.ts';
-import { Charts, OTHER, useErrors, useStats } from '../../parts/charts.tsx';
+import { getEvents, useBoard, useLive, useResource } from '../../hooks.ts';
+import { Charts, getTitle, OTHER, useErrors, useStats } from '../../parts/charts.tsx';
 import { getRange, type Range } from '../../parts/filters.tsx';
 import {
   counted,
   millis,
+  percent,
   plural,
   secondsSince,
   shortId,
@@ -17,13 +20,20 @@ import {
 } from '../../parts/format.ts';
 import { Icon } from '../../parts/icon.tsx';
 import { Answer, Head } from '../../parts/page.tsx';
-import { Ago, Empty, Failure, Link, Loading } from '../../parts/parts.tsx';
+import { Ago, Button, Empty, Failure, Link, Loading } from '../../parts/parts.tsx';
 import { getStateLook, Ring, State } from '../../parts/state.tsx';
 import { isRejected } from '../../problem.ts';
 import { jobPath, pathTo, queuePath, withQuery, type Filters, type Query } from '../../router.ts';
-import { Group } from '../errors.tsx';
+import { Group, toJobFilter } from '../errors.tsx';
 import { Settings } from './settings.tsx';
-import { getStatus, NO_PROBLEM, PauseButton, ProblemLink, whyWaiting } from './status.tsx';
+import {
+  describeHeld,
+  getStatus,
+  NO_PROBLEM,
+  PauseButton,
+  ProblemLink,
+  whyWaiting,
+} from './status.tsx';
 
 const SHOWN_GROUPS = 3;
 
@@ -111,8 +121,12 @@ function Summary({
         <ProblemLink key={problem.kind} problem={problem} />
       ))}
       {(problems.length === 0 || queue.paused) && <strong>{status?.title ?? NO_PROBLEM}. </strong>}
-      {status?.detail || `${counted(queue.running)} running, ${counted(queue.due)} due now`}.
-      {!isSaid && ` ${why}.`}
+      {status?.detail ||
+        [
+          `${counted(queue.running)} running, ${counted(queue.due)} due now`,
+          ...describeHeld(queue),
+        ].join(', ')}
+      .{!isSaid && ` ${why}.`}
     </Answer>
   );
 }
@@ -124,6 +138,7 @@ function Errors({
   readonly queue: string;
   readonly groups: readonly ErrorGroup[];
 }) {
+  const [byKey, setByKey] = useState(false);
   const top = Math.max(...groups.map(({ trend }) => Math.max(...trend)));
   return (
     <section aria-labelledby="errors-title">
@@ -132,47 +147,72 @@ function Errors({
         {groups.length > SHOWN_GROUPS && (
           <Link to={pathTo('errors', { queue })}>Show all {groups.length}</Link>
         )}
+        <Button class="link" onClick={() => setByKey(!byKey)}>
+          Group by {byKey ? 'error' : 'key'}
+        </Button>
       </div>
-      <ul class="groups">
-        {groups.slice(0, SHOWN_GROUPS).map((group) => (
-          <Group key={`${group.type} ${group.fingerprint}`} group={group} top={top} />
-        ))}
-      </ul>
+      {byKey ? (
+        <Keys queue={queue} groups={groups} />
+      ) : (
+        <ul class="groups">
+          {groups.slice(0, SHOWN_GROUPS).map((group) => (
+            <Group key={`${group.type} ${group.fingerprint}`} group={group} top={top} />
+          ))}
+        </ul>
+      )}
     </section>
+  );
+}
+
+/** The ordering keys or tenants with the most errors. The stats have no keys, so this counts the newest jobs of each group. */
+function Keys({ queue, groups }: Parameters<typeof Errors>[0]) {
+  const { call } = useBoard();
+  const read = async (group: ErrorGroup, signal: AbortSignal) => {
+    const { jobs } = await call('listJobs', { ...toJobFilter(group), limit: 200 }, { signal });
+    return jobs.map(({ ordering_key: key }) => ({ key: key ?? '', title: getTitle(group) }));
+  };
+  const largest = groups.filter(({ type }) => type !== OTHER).slice(0, 5);
+  const { value, error, reload } = useResource([queue], {
+    load: async (signal) => (await Promise.all(largest.map((one) => read(one, signal)))).flat(),
+  });
+  if (!value) return error === undefined ? <Loading /> : <Failure error={error} retry={reload} />;
+  const keys = [...groupBy(value, ({ key }) => key)].toSorted((a, b) => b[1].length - a[1].length);
+  return (
+    <ul class="list" aria-label="Errors by key">
+      {keys.slice(0, 10).map(([key, jobs]) => (
+        <li key={key}>
+          <Link to={pathTo('jobs', { queue, ordering_key: key })} class="name clip">
+            {key || 'No key'}
+          </Link>
+          <b>
+            {jobs.length} of {value.length}
+          </b>
+          <small class="clip">{[...new Set(jobs.map(({ title }) => title))].join(' · ')}</small>
+        </li>
+      ))}
+      <li class="small quiet">Counts up to 200 recent jobs for each of the 5 largest errors.</li>
+    </ul>
   );
 }
 
 /** How many jobs of a queue wait, and for what. */
 function Waiting({ queue }: { readonly queue: QueueOverview }) {
-  const pending = (due: string): string =>
-    pathTo('jobs', { queue: queue.name, state: 'pending', due });
+  const list = (filter: Filters): string => pathTo('jobs', { queue: queue.name, ...filter });
+  const due = list({ state: 'pending', due: 'now' });
   const rows = [
-    {
-      name: 'Due now',
-      jobs: queue.due,
-      to: pending('now'),
-      note: 'Oldest',
-      at: queue.oldest_due_at,
-    },
-    { name: 'Behind an earlier job of the same key', jobs: queue.parked, to: pending('now') },
-    {
-      name: 'Retrying',
-      jobs: queue.retrying,
-      to: pathTo('jobs', { queue: queue.name, state: 'retrying' }),
-    },
-    {
-      name: 'Scheduled',
-      jobs: queue.delayed,
-      to: pending('later'),
-      note: 'Next',
-      // The next job may be a retry.
-      at: queue.retrying.count > 0 ? null : queue.next_due_at,
-    },
+    { name: 'Due now', jobs: queue.due, to: due, at: queue.oldest_due_at },
+    { name: 'Behind an earlier job of the same key', jobs: queue.parked, to: due },
+    { name: 'Retrying', jobs: queue.retrying, to: list({ state: 'retrying' }) },
+    ...Object.entries(queue.delayed_by).map(([waiting_for, jobs]) => ({
+      name: DELAY_WORDS[waiting_for],
+      jobs,
+      to: list({ due: 'later', waiting_for }),
+      at: null,
+    })),
     {
       name: 'Needs a person',
       jobs: queue.escalated,
       to: pathTo('needs-a-person', { queue: queue.name }),
-      note: 'Oldest',
       at: queue.oldest_escalated_at,
     },
   ];
@@ -185,7 +225,7 @@ function Waiting({ queue }: { readonly queue: QueueOverview }) {
         </Link>
       </div>
       <ul class="list">
-        {rows.map(({ name, jobs, to, note, at }) =>
+        {rows.map(({ name, jobs, to, at }) =>
           jobs.count === 0 ? (
             <li key={name} class="quiet">
               <span>{name}</span>
@@ -197,11 +237,17 @@ function Waiting({ queue }: { readonly queue: QueueOverview }) {
               <b>{counted(jobs)}</b>
               {at && (
                 <small>
-                  {note}: <Ago at={at} />
+                  Oldest: <Ago at={at} />
                 </small>
               )}
             </li>
           ),
+        )}
+        {queue.oldest_job && (
+          <li>
+            <Link to={jobPath(queue.oldest_job.id)}>Oldest unfinished job</Link>
+            <Ago at={queue.oldest_job.since} />
+          </li>
         )}
       </ul>
     </section>
@@ -331,7 +377,7 @@ function TypeCharts({
           <thead>
             <tr>
               <th scope="col">Job type</th>
-              {['Done', 'Failed', 'Median wait', 'Median run'].map((name) => (
+              {['Done', 'Failed', 'Success', 'Median wait', 'Median run'].map((name) => (
                 <th key={name} scope="col" class="num">
                   {name}
                 </th>
@@ -339,13 +385,14 @@ function TypeCharts({
             </tr>
           </thead>
           <tbody>
-            {parts.current.map(({ name, total }) => (
+            {parts.current.map(({ name, total, failed }) => (
               <tr key={name}>
                 <th scope="row">
                   {name === OTHER ? name : <Link to={pathWith({ type: name })}>{name}</Link>}
                 </th>
                 <td class="num">{wholeNumber(total.done)}</td>
-                <td class="num">{wholeNumber(total.dead + total.retried)}</td>
+                <td class="num">{wholeNumber(failed.reduce((sum, count) => sum + count))}</td>
+                <td class="num">{percent(total.success_rate)}</td>
                 <td class="num">{millis(total.wait_p50_ms)}</td>
                 <td class="num">{millis(total.run_p50_ms)}</td>
               </tr>

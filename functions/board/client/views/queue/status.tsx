@@ -5,13 +5,13 @@ import {
   toBoardPath,
   type Problem,
 } from '../../../../../shared/health/problems.ts';
-import { describeWait } from '../../../../../shared/health/wait-reason.ts';
+import { describeDelays, describeWait } from '../../../../../shared/health/wait-reason.ts';
 import type { QueueOverview } from '../../../../../shared/queues/schemas.ts';
 import type { ErrorGroup } from '../../../../../shared/stats/api.ts';
 import type { Board } from '../../board-state.ts';
 import { useBoard } from '../../hooks.ts';
 import { getTitle } from '../../parts/charts.tsx';
-import { plural, quoted, secondsSince, span } from '../../parts/format.ts';
+import { counted, plural, quoted, secondsSince, span } from '../../parts/format.ts';
 import { Icon } from '../../parts/icon.tsx';
 import { Button, Link } from '../../parts/parts.tsx';
 import type { Look } from '../../parts/state.tsx';
@@ -31,23 +31,20 @@ export interface Status {
   readonly action?: string;
 }
 
-export const NO_PROBLEM = 'Nothing is failing, dead or late';
+export const NO_PROBLEM = 'No problem found';
 
 /** What a row calls each kind of problem, and its button. */
-const WORDS: Readonly<Record<string, readonly [title: string, action: string]>> = {
+const WORDS: Readonly<Record<string, readonly [title: string, action?: string]>> = {
   failing: ['Failing', 'Open errors'],
   no_worker: ['No worker', 'Open workers'],
   missed_schedule: ['Missed schedule', 'Schedules'],
-  unknown_type: ['Unknown type', 'Open job'],
-  quarantined: ['Quarantined job', 'Open job'],
-  blocked_key: ['Blocked key', 'Open job'],
-  dead_children: ['Dead children', 'Open job'],
+  unknown_type: ['Unknown type'],
+  quarantined: ['Quarantined job'],
+  blocked_key: ['Blocked key'],
+  dead_children: ['Dead children'],
   dead: ['Dead jobs', 'Open errors'],
   late: ['Late', 'Open queue'],
-} satisfies Record<
-  Exclude<Problem['kind'], 'stuck_relay' | 'unanswered'>,
-  readonly [string, string]
->;
+} satisfies Record<Exclude<Problem['kind'], 'stuck_relay' | 'unanswered'>, unknown>;
 
 /** The most important fact about a queue, in words. Undefined: all is well. */
 export function getStatus(
@@ -70,11 +67,12 @@ export function getStatus(
   const [worst] = faults;
   if (worst !== undefined) {
     const own = groups.filter((group) => group.queue === name);
+    const countBad = ({ trend }: ErrorGroup) => trend.reduce((sum, count) => sum + count);
     const details: Partial<Record<Problem['kind'], string>> = {
       failing: commonErrors(
         own
           .filter(({ type, last_at }) => type === worst.type && last_at >= worst.since)
-          .toSorted((left, right) => right.retried - left.retried),
+          .toSorted((left, right) => countBad(right) - countBad(left)),
       ),
       dead: commonErrors(own.filter((group) => group.dead > 0)),
       late: why,
@@ -87,7 +85,7 @@ export function getStatus(
         .join(', '),
       detail: details[worst.kind] || PROBLEM_ADVICE[worst.kind],
       to: toBoardPath(worst),
-      action: WORDS[worst.kind]?.[1] ?? 'Open',
+      action: worst.job_id ? 'Open job' : (WORDS[worst.kind]?.[1] ?? 'Open'),
     };
   }
   if (escalated.count > 0) {
@@ -99,6 +97,15 @@ export function getStatus(
     };
   }
   return why === '' ? undefined : { look: 'waiting', title: why };
+}
+
+/** The jobs of a queue that neither run nor can start, such as `['30 retrying', '2 sleeping']`. */
+export function describeHeld({ retrying, parked, delayed_by }: QueueOverview): string[] {
+  return [
+    ...(retrying.count > 0 ? [`${counted(retrying)} retrying`] : []),
+    ...(parked.count > 0 ? [`${counted(parked)} behind a key`] : []),
+    ...describeDelays(delayed_by),
+  ];
 }
 
 /** A problem as a sentence of a headline, which leads to the page where a person can act. */
