@@ -337,10 +337,9 @@ test('Q.3 a job behind a running job of its key is late, unless that shows progr
 test('Q.3 an sla replaces the four minutes, and counts from the time to which a job was put off', async () => {
   await configure({ sla_seconds: 600 });
   const job_id = await add();
-  await db.pool.query(
-    `select leasehold.edit_job($1, p_actor => 'ana', p_run_at => clock_timestamp() + '1 hour')`,
-    [job_id],
-  );
+  await db.pool.query(`select leasehold.edit_job($1, clock_timestamp() + '1 hour', null, 'ana')`, [
+    job_id,
+  ]);
   await pass('61 min');
   await claimJob(db.sql, queue, 'slow', 900);
   await add();

@@ -151,6 +151,7 @@ const FEATURES = {
         ? '30 ms'
         : { initial: '20 ms', max: '80 ms', jitter: random.pick([0, 0.3]) }),
   },
+  sla: { app: ({ queues }, random) => (queues[pickQueue(random)].sla = '1 s') },
   queueSlots: { app: (plan, random) => (plan.queueSlots = random.between(1, 3)) },
   oddText: { job: (job) => (job.text = 'a\0\ud83d \ufffd0000') },
   stepTimeout: {
