@@ -221,7 +221,7 @@ test('O.12 the cron route fails while the database is down', async () => {
 
 test('Q.4 a read-only database fails the monitor, and has recovered only after a write', async () => {
   let mode = 'on';
-  const database = new pg.Pool({ connectionString: db.url, maxUses: 1 });
+  const database = new pg.Pool({ connectionString: db.pgUrl, maxUses: 1 });
   database.on(
     'connect',
     (client) => void client.query(`set default_transaction_read_only = ${mode}`),

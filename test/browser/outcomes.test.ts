@@ -27,7 +27,7 @@ const trial = defineJob({
 });
 const sync = defineJob({
   type: 'sync',
-  run: () => Promise.reject(new TransientError('busy', 'The CRM is busy.', { retryAfter: '1 h' })),
+  run: () => Promise.reject(new TransientError('busy', 'The CRM is busy.', { retryAfterSeconds: 3600 })),
 });
 
 withBrowser('quiet outcomes on the board', () => {
