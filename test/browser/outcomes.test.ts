@@ -27,7 +27,7 @@ const trial = defineJob({
 });
 const sync = defineJob({
   type: 'sync',
-  run: () => Promise.reject(new TransientError('busy', 'The CRM is busy.', { retryAfterSeconds: 3600 })),
+  run: () => Promise.reject(new TransientError('busy', 'The CRM is busy.')),
 });
 
 withBrowser('quiet outcomes on the board', () => {
@@ -41,6 +41,7 @@ withBrowser('quiet outcomes on the board', () => {
     const jobs = leasehold({
       jobs: [chat, code, order, trial, sync],
       database: pool,
+      queues: { sync: { backoff: { initial: '1 h', max: '1 h' } } },
       logger: new RecordingLog(),
     });
     for (const expiresIn of ['1 s', '1 s', '1 s', '1 h'] as const)

@@ -11,7 +11,7 @@ const CALLERS = 8;
 async function patientCaller({ sql, time }: FakeDriver): Promise<number> {
   for (let refusals = 0; ; refusals += 1) {
     try {
-      await sql.query('select 1', []);
+      await sql.query('select leasehold.enqueue()', []);
       return refusals;
     } catch (error) {
       if (!(error instanceof LeaseholdError) || error.code !== 'database_unavailable') throw error;

@@ -33,7 +33,14 @@ test('O.3 leasehold.current_stats: an event counts in the step of its own time, 
     expect(hour.series.done.indexOf(1)).toBe(
       Math.floor((Number(newest?.at) - Date.parse(hour.from)) / 60_000),
     );
-    expect(hour.parts).toEqual([{ name: 'email.send', total: hour.total, done: hour.series.done }]);
+    expect(hour.parts).toEqual([
+      {
+        name: 'email.send',
+        total: hour.total,
+        done: hour.series.done,
+        failed: hour.series.retried,
+      },
+    ]);
     expect(await stats('ages', '24h')).toMatchObject({ total: { done: 3 }, done_before: 4 });
     expect(await stats('ages', '7d')).toMatchObject({ total: { done: 7 }, done_before: 8 });
     await rollUpAll(db);

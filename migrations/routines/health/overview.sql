@@ -57,7 +57,7 @@ begin
       select q - 'first_at' || jsonb_build_object(
         'oldest_job', (
           select jsonb_build_object('id', w.job_id, 'since', leasehold.iso(w.first_due_at))
-          from leasehold.longest_waiting(n.name, v_sample / 5) w
+          from (select * from leasehold.longest_waiting(n.name, v_sample / 20) offset 0) w
           where w.first_due_at <= v_now
           order by w.first_due_at
           limit 1

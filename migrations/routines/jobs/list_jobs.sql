@@ -37,6 +37,7 @@ declare
   v_dedup_key text := p_filter ->> 'dedup_key';
   v_fingerprint text := p_filter ->> 'fingerprint';
   v_due text := coalesce(p_filter ->> 'due', case when p_filter ->> 'waiting_for' is not null then 'later' end);
+  v_waiting_for text := p_filter ->> 'waiting_for';
   v_past_error text := p_filter ->> 'past_error';
   v_words text[] := array(
     select replace(m[1], '"', '') from regexp_matches(p_filter ->> 'search', e'(?:"[^"]*"|[^\\s"])+', 'g') m
@@ -132,7 +133,7 @@ begin
                   or v_state = 'retrying' and leasehold.is_retrying(s, clock_timestamp()))
                 and (v_due is null or leasehold.live_state(s) = 'pending' and (s.run_at > clock_timestamp()) = (v_due = 'later')
                   and not leasehold.is_retrying(s, clock_timestamp()))
-                and (p_filter ->> 'waiting_for' is null or p_filter ->> 'waiting_for' = (select * from leasehold.delay_kind(s)))
+                and (v_waiting_for is null or v_waiting_for = (select * from leasehold.delay_kind(s)))
                 and (v_fingerprint is null or leasehold.last_error(s) ->> 'fingerprint' = v_fingerprint)
               from leasehold.job_state s
               where s.job_id = x.id

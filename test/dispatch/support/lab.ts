@@ -53,7 +53,8 @@ export async function createLab() {
     Object.assign(deps().dispatcher, dispatcher);
     Object.assign(deps().sent, sent);
     // The job of an old slot has the current millisecond in its id. The paused clock could give two tests the same one.
-    await advanceClock(pool, 1);
+    // And within a second, their enqueues would count as one burst.
+    await advanceClock(pool, 1000);
     clock.jump(Date.now() - clock.now());
   });
   return {

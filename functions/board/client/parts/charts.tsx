@@ -136,7 +136,7 @@ function Marks({ stats, queue }: { readonly stats: Stats; readonly queue: string
       .map(({ version, first_at: at }) => ({ id: version, at, text: `Version ${version}` })),
   ].toSorted((left, right) => right.at.localeCompare(left.at));
   // In percent of the plot. A label ends at its mark, in the first of two rows with room. The newest marks choose first.
-  const width = innerWidth > 760 ? 20 : 40;
+  const width = 30;
   const freeUpTo = [100, 100];
   return (
     <div>

@@ -178,7 +178,7 @@ function Keys({ queue, groups }: Parameters<typeof Errors>[0]) {
   if (!value) return error === undefined ? <Loading /> : <Failure error={error} retry={reload} />;
   const keys = [...groupBy(value, ({ key }) => key)].toSorted((a, b) => b[1].length - a[1].length);
   return (
-    <ul class="list" aria-label="Errors by key">
+    <ul class="list section" aria-label="Errors by key">
       {keys.slice(0, 10).map(([key, jobs]) => (
         <li key={key}>
           <Link to={pathTo('jobs', { queue, ordering_key: key })} class="name clip">
