@@ -156,3 +156,16 @@ async function stored(): Promise<unknown> {
   );
   return rows[0];
 }
+
+test('U.4 a job that reaches the old queue after the move follows without a poll', async () => {
+  const deploy = (queue: string) => {
+    const job = defineJob({ type: 'late', queue, run: () => queue });
+    return { job, jobs: leasehold({ jobs: [job], database: db.pool, logger: new RecordingLog() }) };
+  };
+  const [old, next] = [deploy('before'), deploy('after')];
+  await (await old.jobs.start()).stop();
+  const running = await next.jobs.start({ pollInterval: false });
+  onTestFinished(() => running.stop());
+  await next.jobs.result(await next.jobs.enqueue(next.job, undefined, { delay: '300 ms' }));
+  expect(await next.jobs.result(await old.jobs.enqueue(old.job))).toBe('after');
+});

@@ -176,6 +176,12 @@ begin
       group by v.hash
     ) o;
   end if;
+  -- Nothing announces that a job can move: its lock or its dedup key becomes free, or an old producer has added it.
+  if v_newest > v_now - interval '10 minutes' and exists (
+    select from leasehold.code_versions v, jsonb_each(v.types) t where v.app = v_app and t.value <> p_types -> t.key and v.seen_at > v_now - interval '1 day'
+  ) then
+    recheck_ms := least(recheck_ms, 5000);
+  end if;
   return next;
 end
 $$;

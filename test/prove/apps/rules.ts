@@ -407,24 +407,26 @@ function* checkOrderAndLimits(evidence: Evidence): Iterable<string> {
   for (const name of evidence.schedules) yield `the schedule ${name} has outlived its cron line`;
   const unique = jobs.flatMap((job) => {
     const key = job.planned?.options.uniqueKey;
-    return key ? [`${getMoveId(job) > 0 ? OLD_PREFIX : ''}${job.type} ${key}`] : [];
+    return key ? [`${wasInOldQueue(job, 0) ? OLD_PREFIX : ''}${job.type} ${key}`] : [];
   });
   for (const key of unique) if (count(unique, key) > 1) yield `two jobs have the unique key ${key}`;
   yield* checkDelays(evidence);
 }
 
-/** The id of the event with which a job has left its old queue. 0: it never was there. */
-function getMoveId(job: StoredJob): number {
-  if (job.isInOldQueue) return Infinity;
-  return getEvents(job, 'edited').find(({ details }) => details?.queue)?.id ?? 0;
+/** Where a job was at this event. While only the old version runs, jobs move back to it. */
+function wasInOldQueue(job: StoredJob, eventId: number): boolean {
+  const to = getEvents(job, 'edited').find(({ id, details }) => id > eventId && details?.queue)
+    ?.details?.queue;
+  return to === undefined ? job.isInOldQueue : !to.startsWith(OLD_PREFIX);
 }
 
 /** A job with only its claims in the old queue, or only those in the new one. */
 function getPart(job: StoredJob, isOld: boolean): StoredJob {
-  const moveId = getMoveId(job);
   return {
     ...job,
-    events: job.events.filter(({ type, id }) => type !== 'claimed' || id < moveId === isOld),
+    events: job.events.filter(
+      ({ type, id }) => type !== 'claimed' || wasInOldQueue(job, id) === isOld,
+    ),
   };
 }
 
