@@ -1,5 +1,7 @@
 /** The types of `jobs.list`, `jobs.retry`, `jobs.schedules` and the other calls that do in code what the board can. */
 import type { Job } from '../shared/handlers/define-job.ts';
+import type { JobInput } from '../shared/jobs/enqueue.ts';
+import type { Stored } from '../shared/lib/values.ts';
 import type { Priority } from '../shared/jobs/options.ts';
 import type { JobState } from '../shared/jobs/schemas.ts';
 import type { Duration } from '../shared/lib/time.ts';
@@ -19,7 +21,7 @@ export interface PageOptions {
 export interface JobFilter extends PageOptions {
   /** The name of a queue. */
   readonly queue?: string;
-  /** The type of a job. If you pass the definition instead, you also get the payloads. */
+  /** The type of a job. */
   readonly type?: string;
   /** `'pending'`, `'running'`, `'succeeded'`, `'dead'`, `'escalated'` or `'cancelled'`. `'retrying'`: pending, in a backoff. */
   readonly state?: JobState | 'retrying';
@@ -77,6 +79,8 @@ type PayloadOutput<J extends Job> =
     ? Handled[keyof Handled & 'payload']
     : never;
 
+export type StoredPayload<J> = '~input' extends keyof J ? Stored<JobInput<J>> : unknown;
+
 export interface ListJobs {
   (filter?: JobFilter): Promise<JobList>;
   <J extends Job>(job: J, filter?: Omit<JobFilter, 'type'>): Promise<JobList<ListedWithPayload<J>>>;
@@ -122,6 +126,13 @@ export type RerunResult =
   | { readonly outcome: 'added'; readonly id: string }
   | { readonly outcome: 'error_handled' | 'dedup_key_taken' | 'not_dead'; readonly id?: undefined };
 export type DiscardOutcome = 'discarded' | 'not_dead';
+
+export interface DeleteResult {
+  /** How many of the named or tagged jobs are gone now. Unknown ids don't count. */
+  readonly deleted: number;
+  /** `not_ended`: the job waits, runs or needs a person. `in_use`: an unfinished job depends on it, such as its parent or `onDead`. */
+  readonly kept: readonly { readonly id: string; readonly reason: 'not_ended' | 'in_use' }[];
+}
 
 /** Takes one id, or up to 1,000. A list gets one outcome for each id. */
 export interface ResolveJobs<Options, Outcome> {

@@ -14,6 +14,8 @@ import { reportUnlisted } from '../shared/handlers/registry.ts';
 import { JOB_API } from '../shared/jobs/api.ts';
 import type { Changed } from '../shared/jobs/changed.ts';
 import { APP, explainMissingTables, isInCallback } from '../shared/jobs/enqueue.ts';
+import { findIds } from '../shared/jobs/keys.ts';
+import type { JobKey } from '../shared/jobs/keys.ts';
 import { checkPayload, checkStorable, readPayload } from '../shared/jobs/payload.ts';
 import type { JobSummary } from '../shared/jobs/schemas.ts';
 import { defined } from '../shared/lib/collections.ts';
@@ -35,6 +37,7 @@ import type {
   AnswerOutcome,
   JobCounts,
   CancelFilter,
+  DeleteResult,
   JobFilter,
   JobList,
   ListedJob,
@@ -175,24 +178,48 @@ export async function cancelAll(
   return count;
 }
 
+export async function deleteJobs(
+  app: App,
+  target: Ids | { readonly tag: string },
+  { reason = 'Deleted by the app.', ...unknown }: ReasonOption = {},
+): Promise<DeleteResult> {
+  const named = typeof target === 'string' ? [target].filter(isUuid) : target;
+  const result = { deleted: 0, kept: [] as unknown[] };
+  if (Array.isArray(named) && named.length === 0) return result as DeleteResult;
+  const input = { ...unknown, ...(Array.isArray(named) ? { job_ids: named } : named), reason };
+  let cursor: string | undefined;
+  do {
+    const page = await run(app, JOB_API.deleteJobs, { ...input, cursor });
+    result.deleted += page.deleted;
+    result.kept.push(...page.kept);
+    cursor = page.next_cursor ?? undefined;
+  } while (cursor !== undefined);
+  return result as DeleteResult;
+}
+
 export async function reschedule(
   app: App,
-  id: string,
+  target: string | JobKey,
   { delay, runAt, ...same }: RescheduleOptions,
 ): Promise<RescheduleOutcome> {
   if (delay !== undefined && runAt !== undefined)
     throw new LeaseholdError('invalid_request', 'Give either "delay" or "runAt", not both.');
   checkStorable({ runAt });
-  if (!isUuid(id)) return 'not_found';
   const at =
     delay === undefined ? runAt : new Date(app.deps.clock.now() + delayMilliseconds(delay));
-  try {
-    await run(app, JOB_API.editJob, { ...same, run_at: at?.toISOString() }, { id });
-    return 'rescheduled';
-  } catch (error) {
-    if (hasCode(error, 'not_found')) return 'not_found';
-    if (hasCode(error, 'job_not_pending')) return 'not_pending';
-    throw error;
+  // If a newer job takes the key between the search and the edit, the next search finds that one.
+  for (let tried: string | undefined; ;) {
+    const [id = tried] = await findIds(app.deps.sql, target);
+    if (id === undefined) return 'not_found';
+    if (id === tried) return 'not_pending';
+    try {
+      await run(app, JOB_API.editJob, { ...same, run_at: at?.toISOString() }, { id });
+      return 'rescheduled';
+    } catch (error) {
+      if (hasCode(error, 'not_found')) return 'not_found';
+      if (!hasCode(error, 'job_not_pending')) throw error;
+      tried = id;
+    }
   }
 }
 
@@ -305,7 +332,7 @@ function toQueueStatus(queue: QueueDocument): QueueStatus {
   const settings: Record<string, unknown> = {};
   for (const { name, rule, option, member } of listSettings()) {
     const stored = queue[name as keyof QueueDocument] as string | number | null;
-    const value = rule.unit === undefined ? stored : `${stored} ${rule.unit}`;
+    const value = rule.unit === undefined || stored === null ? stored : `${stored} ${rule.unit}`;
     // A rate limit without a number of jobs is no limit, whatever its interval.
     if (member === undefined || stored === null) settings[option] = value;
     else if (settings[option] !== null)

@@ -9,7 +9,7 @@ import { useTestHost } from '../functions/platforms/node/test-host.ts';
 import { createSql, PARSERS } from '../shared/database/driver.ts';
 import { DatabaseFailure } from '../shared/database/errors.ts';
 import type { RunDueResult } from '../shared/dispatch/run-due.ts';
-import type { JobStatus } from '../shared/jobs/job-status.ts';
+import type { JobDetails } from '../shared/jobs/job-status.ts';
 import type { Sql } from '../shared/lib/ports.ts';
 import { delayMilliseconds } from '../shared/lib/time.ts';
 import type { Duration } from '../shared/lib/time.ts';
@@ -28,9 +28,7 @@ export interface TestQueueOptions {
   readonly env?: object;
 }
 
-export interface TestJob extends JobStatus {
-  readonly payload: unknown;
-}
+export type TestJob = JobDetails;
 
 export interface TestQueue {
   /** Runs all jobs that are due, one at a time, and those that they add. */
@@ -75,13 +73,11 @@ export async function createTestQueue(
       resetDate ??= replaceDate(() => realNow() + skippedMs);
     },
     list: async () => {
-      const rows = await sql.query<{ id: string; payload: unknown }>(
-        'select id, payload from leasehold.jobs order by created_at, id',
+      const rows = await sql.query<{ id: string }>(
+        'select id from leasehold.jobs order by created_at, id',
         [],
       );
-      return await Promise.all(
-        rows.map(async ({ id, payload }) => ({ ...((await jobs.get(id)) as JobStatus), payload })),
-      );
+      return await Promise.all(rows.map(async ({ id }) => (await jobs.get(id)) as TestJob));
     },
     close: async () => {
       restoreHost();

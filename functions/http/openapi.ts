@@ -114,7 +114,7 @@ const SECURITY_SCHEMES: JsonObject = {
     scheme: 'bearer',
     bearerFormat: 'JWT',
     description:
-      'A JWT with the `aud` `leasehold`, and with `sub`, `exp` and `scope`. The scopes are `enqueue`, `work`, `operate`, `read`, `human` and `signal`. `operate` includes `read`. An optional claim `queues` limits the token to certain queues. Responses mask signal URLs and watch tokens, unless the token has `read` and `signal` for all queues, or claims the job as a worker.',
+      'A JWT with the `aud` `leasehold`, and with `sub`, `exp` and `scope`. The scopes are `enqueue`, `work`, `operate`, `read`, `human`, `signal` and `delete`. `operate` includes `read`. An optional claim `queues` limits the token to certain queues. Responses mask signal URLs and watch tokens, unless the token has `read` and `signal` for all queues, or claims the job as a worker.',
   },
 };
 

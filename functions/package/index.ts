@@ -32,7 +32,9 @@ export type {
   ScheduleStatus,
 } from '../manage-types.ts';
 export type { ScheduleOptions, ScheduleWriter } from '../../shared/schedules/write.ts';
+export type { JobKey } from '../../shared/jobs/keys.ts';
 export type {
+  JobDetails,
   JobProgress,
   JobResult,
   JobStatus,

@@ -186,7 +186,7 @@ export async function requireOperatorOrLease(
   if (job === null) throw noSuchJob();
   if (job.state === 'escalated' && job.lease?.owner === actor) return;
   // A person may repeat a cancel whose response was lost.
-  if (job.state === 'cancelled' && job.finished_by === actor) return;
+  if (job.state === 'cancelled' && job.finished_by === actor && !job.replaced_by) return;
   throw new LeaseholdError(
     'forbidden',
     'Claim the job as a person first, or use the scope "operate".',

@@ -10,6 +10,7 @@ export const CALLS = {
   runRetries: 'POST /v1/jobs/run-retries',
   cancelJob: 'POST /v1/jobs/:id/cancel',
   cancelMatching: 'POST /v1/jobs/cancel-matching',
+  deleteJobs: 'POST /v1/jobs/delete',
   signalJob: 'POST /v1/jobs/:id/signals',
   signalByKey: 'POST /v1/queues/:queue/signals',
   listChildren: 'GET /v1/jobs/:id/children',

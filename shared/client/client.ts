@@ -4,8 +4,14 @@
  */
 import type { Job } from '../handlers/define-job.ts';
 import type { Enqueued, JobInput, PayloadArgs } from '../jobs/enqueue.ts';
-import { toJsonStatus } from '../jobs/job-status.ts';
-import type { CancelOutcome, JobResult, JobStatus } from '../jobs/job-status.ts';
+import { toJobDetails } from '../jobs/job-status.ts';
+import type {
+  CancelOptions,
+  CancelOutcome,
+  Decode,
+  JobDetails,
+  JobResult,
+} from '../jobs/job-status.ts';
 import { toJobFields } from '../jobs/options.ts';
 import type { EnqueueOptions } from '../jobs/options.ts';
 import type { JsonValue } from '../lib/json.ts';
@@ -57,14 +63,14 @@ export interface Client<App = AnyApp, Values extends ValueKind = 'json'> extends
   get<J = unknown>(
     job: Enqueued<J> | string,
     options?: { readonly wait?: Duration },
-  ): Promise<JobStatus<Received<JobResult<J>, Values>> | undefined>;
+  ): Promise<JobDetails<Received<JobResult<J>, Values>> | undefined>;
   get<Type extends JobType<App>>(
     type: Type,
     id: string,
     options?: { readonly wait?: Duration },
-  ): Promise<JobStatus<Received<JobResult<Named<AppJob<App>, Type>>, Values>> | undefined>;
+  ): Promise<JobDetails<Received<JobResult<Named<AppJob<App>, Type>>, Values>> | undefined>;
   /** Cancels a job and all its descendants. Running ones are asked to stop. For many jobs, there is `api.cancelMatching`. */
-  cancel(id: string, options?: { readonly reason?: string }): Promise<CancelOutcome>;
+  cancel(id: string, options?: CancelOptions): Promise<CancelOutcome>;
   /**
    * Sends a signal to a job, named by its id or by its queue and dedup key. `buffered`: the job does not wait for it yet.
    *
@@ -100,7 +106,7 @@ export interface Client<App = AnyApp, Values extends ValueKind = 'json'> extends
 export function createClient<App = AnyApp>(options: ClientOptions): Client<App> {
   return buildClient(connect(options), {
     encode: encodeJson,
-    toStatus: toJsonStatus,
+    decode: (value) => value,
     add: (jobs, store) => store(jobs),
   });
 }
@@ -108,7 +114,7 @@ export function createClient<App = AnyApp>(options: ClientOptions): Client<App> 
 /** What differs between the two clients. */
 interface Parts {
   readonly encode: (payload: unknown) => PayloadFields;
-  readonly toStatus: (job: ApiResult<'getJob'>) => JobStatus;
+  readonly decode: Decode;
   /** Calls `store` once, with all jobs. */
   readonly add: <Added>(
     jobs: readonly NewJob[],
@@ -118,7 +124,7 @@ interface Parts {
 
 export function buildClient<App, Values extends ValueKind>(
   connection: Connection,
-  { encode, toStatus, add }: Parts,
+  { encode, decode, add }: Parts,
 ): Client<App, Values> {
   const { send, ids } = connection;
   /** The id is new for each job, so that a repeated request adds the job only once. */
@@ -154,13 +160,17 @@ export function buildClient<App, Values extends ValueKind>(
       const seconds = toSeconds((isTyped ? third : second)?.wait);
       const found = isUuid(id) && (await readJob(connection, id, seconds));
       // A job of another type counts as missing, because the type of its result would be wrong.
-      return (found && (!isTyped || found.type === job) ? toStatus(found) : undefined) as never;
+      return (
+        found && (!isTyped || found.type === job) ? toJobDetails(found, decode) : undefined
+      ) as never;
     },
-    cancel: async (id, { reason } = {}) => {
+    cancel: async (id, { reason, unlessStarted } = {}) => {
       const known = orOn(
         'job_ended',
         'already_ended' as const,
-        send('cancelJob', { id, reason }).then(({ value }) => value.outcome),
+        send('cancelJob', { id, reason, unless_started: unlessStarted }).then(
+          ({ value }) => value.outcome,
+        ),
       );
       return await orOn('not_found', 'not_found' as const, known);
     },

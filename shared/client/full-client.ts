@@ -1,7 +1,7 @@
 /** The client of `leasehold/worker`: that of client.ts, with the parts that do not fit into its 5 KB. */
 import type { Middleware } from '../handlers/context.ts';
 import type { Enqueued } from '../jobs/enqueue.ts';
-import { toJobStatus } from '../jobs/job-status.ts';
+import { decode } from '../lib/values.ts';
 import type { JobResult, ResultOptions } from '../jobs/job-status.ts';
 import { addThrough, pickChain } from '../jobs/middleware.ts';
 import { waitForResult } from '../jobs/result.ts';
@@ -54,7 +54,7 @@ export function createFullClient<App = AnyApp>(options: FullClientOptions): Full
   return {
     ...buildClient<App, 'stored'>(connection, {
       encode: encodeFields,
-      toStatus: toJobStatus,
+      decode,
       add: (jobs, store) => addThrough(hooks, jobs, store),
     }),
     result: (...args: unknown[]) => waitForResult(connection, read, args) as never,

@@ -39,6 +39,7 @@ export const CHANGE_TYPES = [
   'answered',
   'completed',
   'sent_back',
+  'jobs_deleted',
 ] as const;
 
 /** The types of events in the log. Later versions may add more. */
@@ -66,6 +67,7 @@ export const LOG_EVENT_TYPES = [
   'suspended',
   'signalled',
   ...SETTING_EVENT_TYPES,
+  'jobs_deleted',
 ] as const;
 
 /** Whether the log starts with the oldest or the newest events. */

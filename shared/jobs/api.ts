@@ -1,5 +1,5 @@
 /**
- * The calls of the HTTP API that add, find, read, change and cancel jobs.
+ * The calls of the HTTP API that add, find, read, change, cancel and delete jobs.
  *
  * A job is `pending` until a worker claims it, and then `running`. It ends as `succeeded` or `cancelled`. A failed attempt makes
  * it `pending` again, or `dead` when no attempt is left. An `escalated` job waits for a person.
@@ -53,6 +53,7 @@ import {
   reportedText,
   reportedTextFilter,
   seconds,
+  textForPeople,
   typeName,
   uuidText,
 } from '../lib/fields.ts';
@@ -180,6 +181,10 @@ const cancelRequest = named(
   z.strictObject(
     {
       reason: reportedText(MAX_REASON_CHARS).optional(),
+      unless_started: z
+        .boolean(stating('must be true or false'))
+        .optional()
+        .meta({ description: 'spares a job that is running, or has recorded a step or a wait' }),
     },
     stating('must be an object; every field is optional'),
   ),
@@ -190,7 +195,7 @@ const cancelOutcome = named(
   'CancelOutcome',
   z.object({
     id: uuidText,
-    outcome: z.enum(['cancelled', 'cancel_requested', 'descendants_cancelled']),
+    outcome: z.enum(['cancelled', 'cancel_requested', 'descendants_cancelled', 'already_started']),
   }),
 );
 
@@ -223,6 +228,43 @@ const cancelMatchingRequest = named(
 
 /** How many jobs have ended or were asked to stop, and whether the caller must repeat the call. */
 const cancelledJobs = named('CancelledJobs', z.object({ count, more: z.boolean() }));
+
+const CURSOR_RULE = 'must be the next_cursor of an earlier response';
+const MAX_DELETED_IDS = 1000;
+const IDS_RULE = `must be an array of 1 to ${MAX_DELETED_IDS} ids`;
+
+/** Selects the jobs to delete, by their ids or by a tag. */
+const deleteJobsRequest = named(
+  'DeleteJobsRequest',
+  z
+    .strictObject(
+      {
+        job_ids: z
+          .array(jobId, stating(IDS_RULE))
+          .min(1, IDS_RULE)
+          .max(MAX_DELETED_IDS, IDS_RULE)
+          .optional(),
+        tag: keyText(MAX_TAG_CHARS).optional(),
+        reason: textForPeople(1, MAX_REASON_CHARS),
+        cursor: z.uuid(stating(CURSOR_RULE)).optional(),
+      },
+      stating('must be an object with "reason", and "job_ids" or "tag"'),
+    )
+    .refine(({ job_ids, tag }) => (job_ids === undefined) !== (tag === undefined), {
+      message: 'must have either "job_ids" or "tag"',
+    })
+    .meta({ oneOf: [{ required: ['job_ids'] }, { required: ['tag'] }] }),
+);
+
+/** How many of the selected jobs are gone, and why the others stay. */
+const deletedJobs = named(
+  'DeletedJobs',
+  z.object({
+    deleted: count,
+    kept: z.array(z.object({ id: uuidText, reason: z.enum(['not_ended', 'in_use', 'internal']) })),
+    next_cursor: uuidText.nullable(),
+  }),
+);
 
 /** Changes a pending job. */
 const editJobRequest = named(
@@ -268,7 +310,6 @@ export type RetriesRun = z.infer<typeof retriesRun>;
 export type EnqueueRequest = z.infer<typeof enqueueRequest>;
 
 const MAX_SEARCH_CHARS = 300;
-const CURSOR_RULE = 'must be the next_cursor of an earlier response';
 const params = { id: jobId };
 
 const jobTypes = named(
@@ -513,7 +554,7 @@ export const JOB_API = {
       route: 'POST /v1/jobs/:id/cancel',
       summary: 'Cancel a job',
       description:
-        'Cancels the job and all its descendants, also if the job itself has ended. After the response, none of them starts. A pending job ends at once. A running job hears of it at its next write or heartbeat, and then ends as cancelled, even if the worker reports success. Dead descendants are discarded. A token that is limited to certain queues reaches only the descendants in these. The scope `human` allows only a job that you have claimed.',
+        'Cancels the job and all its descendants, also if the job itself has ended. If a newer job has replaced it, that one is cancelled. After the response, none of them starts. A pending job ends at once. A running job hears of it at its next write or heartbeat, and then ends as cancelled, even if the worker reports success. Dead descendants are discarded. A token that is limited to certain queues reaches only the descendants in these. The scope `human` allows only a job that you have claimed.',
       access: ['operate', 'human'],
       queueCheck: 'job',
       params,
@@ -522,7 +563,8 @@ export const JOB_API = {
       example: { reason: 'ordered twice' },
       responses: {
         200: {
-          description: 'The job is cancelled, or it had ended and its descendants are.',
+          description:
+            'The job is cancelled, or it had ended and its descendants are. Or `unless_started` has spared it.',
           body: cancelOutcome,
           example: { id: JOB_ID, outcome: 'cancelled' },
         },
@@ -534,19 +576,23 @@ export const JOB_API = {
       },
       errors: ['not_found', 'job_ended'],
     },
-    async ({ id, reason }, call) => {
+    async ({ id, reason, unless_started }, call) => {
       await requireOperatorOrLease(call, id);
       await call.declared?.applyOnCancel?.(call);
       const end = await cancelJob(call, {
         job_id: id,
+        unless_started,
         actor: call.actor,
         reason,
         only: call.onlyQueues,
       });
       if (end === 'not_found') throw noSuchJob();
       // The caller may repeat a request whose response was lost. Then the first call has already cancelled the job.
-      if (end === 'already_ended' && (await requireVisibleJob(call, id)).state !== 'cancelled') {
-        throw new LeaseholdError('job_ended', 'The job has succeeded or is dead.');
+      if (end === 'already_ended') {
+        let last = await requireVisibleJob(call, id);
+        while (last.replaced_by) last = await requireVisibleJob(call, last.replaced_by);
+        if (last.state !== 'cancelled')
+          throw new LeaseholdError('job_ended', 'The job has succeeded or is dead.');
       }
       // An `onCancel`, the next job of an ordering key, or a parent may start now.
       const changed = { dispatch: true };
@@ -591,6 +637,37 @@ export const JOB_API = {
       if (body.count === 0 && filter.queue !== undefined && !call.handlers.serves(filter.queue))
         await requireExisting(call, filter.queue);
       return { body, changed: { dispatch: true } };
+    },
+  ),
+  deleteJobs: operation(
+    {
+      route: 'POST /v1/jobs/delete',
+      summary: 'Delete ended jobs',
+      description:
+        'Erases jobs that have succeeded, were cancelled or are dead, with their payload, steps, output and history, and with their `onDead` and `onCancel` jobs. Their unique keys become free. One event per queue records who did it and why. A job is kept if it has not ended, if an unfinished job depends on it (`in_use`), or if it is internal. Continue with `cursor` until `next_cursor` is null.',
+      access: 'delete',
+      queueCheck: 'handler',
+      body: deleteJobsRequest,
+      example: { tag: 'user:42', reason: 'erasure request 17' },
+      responses: {
+        200: {
+          description: 'What this call has done.',
+          body: deletedJobs,
+          example: { deleted: 12, kept: [{ id: JOB_ID, reason: 'not_ended' }], next_cursor: null },
+        },
+      },
+    },
+    async (request, call) => {
+      const internal = call.handlers.jobs.filter((job) => job['~options'].internal);
+      const body: z.infer<typeof deletedJobs> = await callValue(call.sql, 'delete_jobs', {
+        ...request,
+        actor: call.actor,
+        only: call.onlyQueues,
+        internal: call.isApp ? undefined : internal.map((job) => job.queue),
+        request_id: call.ids.uuidv7(),
+      });
+      // A job may have been added behind a dead one meanwhile.
+      return { body, changed: { dispatch: body.deleted > 0 } };
     },
   ),
 };

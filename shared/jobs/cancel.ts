@@ -3,12 +3,18 @@
  *
  * One statement ends at most 1,000 jobs. So a call repeats it for a while. What is left then, the dispatcher finishes.
  */
-import { AUTOCOMMIT, callRow, callValue } from '../database/call-sql.ts';
+import { callRow, callValue } from '../database/call-sql.ts';
 import type { Args } from '../database/call-sql.ts';
 import { pause } from '../lib/async.ts';
-import type { Sql, SqlOptions, SqlRow, SqlValue, WaitPorts } from '../lib/ports.ts';
+import type { Sql, WaitPorts } from '../lib/ports.ts';
 import { webIds } from '../lib/web-ports.ts';
-import type { CancelOutcome } from './job-status.ts';
+import { safeText } from '../lib/json.ts';
+import { MAX_REASON_CHARS } from '../lib/limits.ts';
+import type { Changed } from './changed.ts';
+import { APP } from './enqueue.ts';
+import type { CancelOptions, CancelOutcome } from './job-status.ts';
+import { findIds } from './keys.ts';
+import type { JobKey } from './keys.ts';
 
 /** One call sends at most this many pages, and begins none after this time. Both fit into a request on every host. */
 const MAX_PAGES = 20;
@@ -25,9 +31,37 @@ export async function cancelJob(ports: Ports, args: Args<'cancel'>): Promise<Can
     ...args,
     request_id: webIds.uuidv7(),
   });
-  if (outcome !== 'not_found' && outcome !== 'already_ended')
+  if (hasCancelled(outcome))
     await sendPages(ports, () => callRow(ports.sql, 'continue_cancel', { job_id: args.job_id }));
   return outcome;
+}
+
+/** Cancels the jobs of an id or a key. If a key has two, the outcome is that of the one that goes on longer. */
+export async function cancelTarget(
+  ports: Ports,
+  start: (changed: Changed) => Promise<void>,
+  target: string | JobKey,
+  { reason, unlessStarted }: CancelOptions = {},
+): Promise<CancelOutcome> {
+  const args = {
+    ...APP,
+    reason: safeText(reason, MAX_REASON_CHARS),
+    unless_started: unlessStarted,
+  };
+  let result: CancelOutcome = 'not_found';
+  // The newest first, because the end of the other one would start it.
+  for (const job_id of await findIds(ports.sql, target)) {
+    const outcome = await cancelJob(ports, { ...args, job_id });
+    // An `onCancel`, its parent, or the next job of its ordering key may start now.
+    await start({ dispatch: hasCancelled(outcome) });
+    if (result === 'not_found' || outcome === 'cancel_requested' || outcome === 'already_started')
+      result = outcome;
+  }
+  return result;
+}
+
+function hasCancelled(outcome: CancelOutcome): boolean {
+  return !['not_found', 'already_ended', 'already_started'].includes(outcome);
 }
 
 /** Cancels the jobs that match a filter. While `more` is true, the caller must repeat it. */
@@ -47,26 +81,4 @@ async function sendPages({ clock, timer }: Ports, send: () => Promise<Page>): Pr
       return { count, more: page.more };
     if (page.count === 0) await pause(timer, LOCKED_PAUSE_MS);
   }
-}
-
-/**
- * Returns the database as a running job uses it to add jobs: a statement runs only if that job was not cancelled. Each statement
- * must return a row.
- *
- * @param onCancelled throws
- */
-export function unlessCancelled(sql: Sql, jobId: string, onCancelled: () => never): Sql {
-  return {
-    query: async <Row extends SqlRow>(
-      text: string,
-      values: readonly SqlValue[],
-      options?: SqlOptions,
-    ) => {
-      // Postgres evaluates a condition without columns once, before it reads the first row.
-      const check = `(select leasehold.check_cancelled($${values.length + 1}::uuid))`;
-      const guarded = `select * from (${text}) added where not ${check} ${AUTOCOMMIT}`;
-      const rows = await sql.query<Row>(guarded, [...values, jobId], options);
-      return rows.length > 0 ? rows : onCancelled();
-    },
-  };
 }

@@ -1,5 +1,5 @@
 import type { Duration } from '../lib/time.ts';
-import { decode } from '../lib/values.ts';
+import type { JsonValue } from '../lib/json.ts';
 import type { Stored } from '../lib/values.ts';
 import type { Returned } from './enqueue.ts';
 import type { Job, JobState } from './schemas.ts';
@@ -49,23 +49,66 @@ export interface JobStatus<Result = unknown> {
   readonly finishedAt: Date | undefined;
 }
 
+/** What `get` returns. Unlike the `job` of an error, which apps log, it has the job's input. */
+export interface JobDetails<Result = unknown, Payload = unknown> extends JobStatus<Result> {
+  /** As it was added, with the defaults of its schema. */
+  readonly payload: Payload;
+  readonly tags: readonly string[];
+  readonly headers: Job['headers'];
+  /** The results of its finished steps, by name. Waits, children and the past rounds of a loop are left out. */
+  readonly stepResults: Readonly<Record<string, unknown>>;
+  /** The finished steps that `stepResults` lacks, because it has only the newest 1 MiB, or a result could not be stored. */
+  readonly omittedSteps: readonly string[];
+}
+
+export interface CancelOptions {
+  /** Why you do it, for the history. Up to 1,000 characters. */
+  readonly reason?: string;
+  /** Spares a job that is running, or has recorded a step or a wait, and its descendants. Default: false. */
+  readonly unlessStarted?: boolean;
+}
+
 /**
  * - `cancelled`: the job has ended. It was pending, waited for a person, or the actor was that person.
  * - `cancel_requested`: the job is running, and hears of it at its next write or heartbeat. The job then ends as cancelled, even
  *   if the worker reports success.
  * - `descendants_cancelled`: the job had ended, but some of its descendants had not.
  * - `already_ended`: the job had succeeded, was cancelled or is dead. Dead jobs can be discarded instead.
+ * - `already_started`: `unlessStarted` has spared the job.
  */
 export type CancelOutcome =
-  'cancelled' | 'cancel_requested' | 'descendants_cancelled' | 'already_ended' | 'not_found';
+  | 'cancelled'
+  | 'cancel_requested'
+  | 'descendants_cancelled'
+  | 'already_ended'
+  | 'already_started'
+  | 'not_found';
 
-/** Picks from the document of a job what an app needs. */
-export function toJobStatus(job: Job): JobStatus {
-  return { ...toJsonStatus(job), result: decode(job.result, job.result_types) ?? undefined };
+/** Restores dates and other types. `leasehold/client` leaves values as plain JSON. */
+export type Decode = (value: JsonValue, types: JsonValue) => unknown;
+
+export function toJobDetails(job: Job, decode: Decode): JobDetails {
+  const results: [string, unknown][] = [];
+  const omittedSteps: string[] = [];
+  for (const step of job.steps) {
+    const { name, result_json: json, result_types_json: types } = step;
+    if (step.kind !== 'step' || step.state !== 'done') continue;
+    if (step.result_left_out || step.result_problem) omittedSteps.push(name);
+    else
+      results.push([name, json ? decode(JSON.parse(json), types && JSON.parse(types)) : undefined]);
+  }
+  return {
+    ...toJobStatus(job, decode),
+    payload: decode(job.payload, job.payload_types) ?? undefined,
+    tags: job.tags,
+    headers: job.headers,
+    stepResults: Object.fromEntries(results),
+    omittedSteps,
+  };
 }
 
-/** The same with the result as plain JSON, for `leasehold/client`. */
-export function toJsonStatus(job: Job): JobStatus {
+/** Picks from the document of a job what an app needs. */
+export function toJobStatus(job: Job, decode: Decode): JobStatus {
   const { id, type, queue, state } = job;
   const error = job.attempts.at(-1)?.error as JobStatus['error'] | null;
   return {
@@ -74,7 +117,7 @@ export function toJsonStatus(job: Job): JobStatus {
     queue,
     state,
     attempts: job.attempt,
-    result: job.result ?? undefined,
+    result: decode(job.result, job.result_types) ?? undefined,
     progress: job.progress ?? undefined,
     error: error ? { code: error.code, message: error.message } : undefined,
     createdAt: new Date(job.created_at),

@@ -7,10 +7,13 @@
 import { MAX_POLL_MS, pollUntil, waitAtMost } from '../lib/async.ts';
 import { LeaseholdError } from '../lib/errors.ts';
 import { isUuid } from '../lib/names.ts';
-import type { Clock, Timer } from '../lib/ports.ts';
+import type { Clock, Sql, Timer } from '../lib/ports.ts';
 import { milliseconds } from '../lib/time.ts';
-import { toJobStatus } from './job-status.ts';
-import type { JobStatus, ResultOptions } from './job-status.ts';
+import { decode } from '../lib/values.ts';
+import { findIds } from './keys.ts';
+import type { JobKey } from './keys.ts';
+import { toJobDetails, toJobStatus } from './job-status.ts';
+import type { JobDetails, ResultOptions } from './job-status.ts';
 import { JobFailedError, ResultTimeoutError } from './result-errors.ts';
 import type { NoResultReason } from './result-errors.ts';
 import type { Job } from './schemas.ts';
@@ -38,12 +41,18 @@ interface Target {
 }
 
 /** @param args those of `get` */
-export async function getStatus(
+export async function getDetails(
+  { sql }: { readonly sql: Sql },
   read: ReadJob,
   args: readonly unknown[],
-): Promise<JobStatus | undefined> {
-  const job = await findJob(read, parseTarget(args), 0);
-  return job && toJobStatus(job);
+): Promise<JobDetails | undefined> {
+  const [first] = args;
+  const isKey = typeof first === 'object' && first !== null && !('id' in first || 'type' in first);
+  const named = isKey ? (await findIds(sql, first as JobKey)).slice(0, 1) : args;
+  const job = await findJob(read, parseTarget(named), 0);
+  // It was replaced between the two reads.
+  if (isKey && job?.replaced_by) return await getDetails({ sql }, read, [job.replaced_by]);
+  return job && toJobDetails(job, decode);
 }
 
 /**
@@ -92,7 +101,7 @@ export async function waitForResult(
   if (waited.kind === 'value' && waited.value !== undefined) return toResult(waited.value);
   throw new ResultTimeoutError(
     `The job ${target.id} has no result after ${timeout}. It goes on: wait again, or cancel it.`,
-    seen && toJobStatus(seen),
+    seen && toJobStatus(seen, decode),
   );
 }
 
@@ -127,7 +136,7 @@ function noSuchJob({ type }: Target): LeaseholdError {
 }
 
 function toResult(document: Job): unknown {
-  const job = toJobStatus(document);
+  const job = toJobStatus(document, decode);
   const fail = (reason: NoResultReason, what: string, detail?: string | null, code?: string) =>
     new JobFailedError(`The job "${job.type}" ${what}${detail ? `: ${detail}` : '.'}`, {
       reason,

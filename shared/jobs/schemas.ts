@@ -180,6 +180,8 @@ const jobStep = named(
     options: anyObject.nullable(),
     /** The result or the last error, as JSON text. */
     result_json: z.string().nullable(),
+    /** For the kind `step`: which values of the result are dates or of other types, as JSON text. */
+    result_types_json: z.string().nullable(),
     /** True when `result_json` is null only because the response would be too large with it, or because it is a join of children that the caller may not read. */
     result_left_out: z.boolean(),
     /** Why the result of a step that is done could not be stored, or null. */

@@ -51,8 +51,9 @@ export function isUuid(id: unknown): boolean {
 /**
  * The scopes of a token. `enqueue`: add jobs. `work`: take jobs and report results. `operate`: retry, cancel, pause and
  * configure; it includes `read`. `read`: read only. `human`: decide jobs that need a person. `signal`: send signals to jobs.
+ * `delete`: delete ended jobs with their history.
  */
-export const SCOPES = ['enqueue', 'work', 'operate', 'read', 'human', 'signal'] as const;
+export const SCOPES = ['enqueue', 'work', 'operate', 'read', 'human', 'signal', 'delete'] as const;
 export type Scope = (typeof SCOPES)[number];
 /** `wake` is only in the tokens that `wakeUrl` signs. It allows `POST /v1/wake`, and nothing else. */
 export type RouteScope = Scope | 'wake';

@@ -95,6 +95,8 @@ const queueFields = {
   delivery: openEnum(DELIVERIES),
   /** How long finished jobs are kept, 1 to 3,650 days; default 7. */
   retention_days: count,
+  /** How long dead jobs are kept, 1 to 3,650 days; null, the default, keeps them. */
+  dead_retention_days: count.nullable(),
   paused,
   created_at: instantText,
 };

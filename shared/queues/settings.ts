@@ -63,6 +63,8 @@ export interface QueueOptions {
   readonly delivery?: Delivery;
   /** How long finished jobs are kept. More than 365 days need a higher limit of the deployment (docs/reference/limits.md). Default: 7 days. */
   readonly retention?: Duration;
+  /** How long dead jobs are kept. Default: forever. */
+  readonly deadRetention?: Duration | null;
 }
 
 /** How jobs reach their code: a handler in this deployment, or workers that pull them. */
@@ -111,6 +113,7 @@ const QUEUE_SETTINGS = {
   max_snoozes: { range: [1, MAX_SNOOZES] },
   delivery: { words: DELIVERIES },
   retention_days: { range: [1, 3650], unit: 'days' },
+  dead_retention_days: { range: [1, 3650], unit: 'days', nullable: true },
 } as const satisfies Record<string, SettingRule>;
 
 /** Settings to change, as SQL and HTTP take them. Those that are left out keep their value; null removes a limit. */

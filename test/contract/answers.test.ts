@@ -189,6 +189,7 @@ describe('S2.9 real answers match the OpenAPI document', () => {
     expect((await post(`/v1/jobs/${job.id}/cancel`, {})).status).toBe(200);
     await post('/v1/jobs/run-retries', { queue: 'steps', dry_run: true });
     await post('/v1/jobs/cancel-matching', { filter: { queue: 'steps' } });
+    await post('/v1/jobs/delete', { job_ids: [job.id], reason: 'erasure' });
   });
 
   test('jobs that need a person', async () => {

@@ -18,7 +18,16 @@ beforeAll(async () => {
 });
 afterAll(() => db.drop());
 
-const ROLES = ['producer', 'signaler', 'worker', 'consumer', 'reader', 'operator', 'service'];
+const ROLES = [
+  'producer',
+  'signaler',
+  'worker',
+  'consumer',
+  'reader',
+  'operator',
+  'deleter',
+  'service',
+];
 const CHANGES = (table: string): readonly string[] => [
   `update ${table} set actor = 'nobody'`,
   `delete from ${table}`,

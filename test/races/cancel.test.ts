@@ -3,7 +3,7 @@ import { expect, test } from 'vitest';
 
 import { callRow, callSql, callValue } from '../../shared/database/call-sql.ts';
 import { runDeferredWork } from '../../shared/dispatch/poll.ts';
-import { unlessCancelled } from '../../shared/jobs/cancel.ts';
+import { unlessCancelled } from '../../shared/jobs/cancel-guard.ts';
 import { addJob } from '../sql/support/lease-core.ts';
 import type { Lease } from '../sql/support/lease-core.ts';
 import { createStepLab } from '../sql/support/step-lab.ts';
@@ -165,4 +165,28 @@ test('K.6 a tree of more than one page starts nothing after the first', async ()
   lab.queue = rest;
   expect(await claim(1)).toEqual([]);
   expect(await lab.value(left, rest)).toBe(0);
+});
+
+test('N.4 a cancel waits for the transaction that replaces its job, and reaches the new one', async () => {
+  const job = { queue: lab.queue, dedup_key: 'k', on_duplicate: 'replace' } as const;
+  const job_id = await addJob(db.sql, job);
+  await lab.overlap(
+    (sql) => addJob(sql, job),
+    (sql) => callValue(sql, 'cancel', { job_id, actor: 'tom' }),
+  );
+  expect(await states()).toEqual(['cancelled', 'cancelled']);
+});
+
+test('N.5 a delete waits for the retry of a dead job, and keeps it', async () => {
+  const { job_id } = await lab.start();
+  await db.pool.query(
+    `select leasehold.bury(s, now(), 'w', 'permanent', '{}', 'dead') from leasehold.job_state s where job_id = $1`,
+    [job_id],
+  );
+  const args = { job_ids: [job_id], actor: 'tom', reason: 'r' };
+  await lab.overlap(
+    (sql) => callSql(sql, 'retry', args),
+    (sql) => callValue(sql, 'delete_jobs', args),
+  );
+  expect(await states()).toEqual(['pending']);
 });

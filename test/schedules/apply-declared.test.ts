@@ -254,6 +254,7 @@ describe('a limit in the code', () => {
       onExhausted: 'escalate',
       escalateAfter: 5,
       maxSnoozes: 10,
+      deadRetention: '30 days',
       delivery: 'pull',
       retention: '2 weeks',
     };
@@ -277,6 +278,7 @@ describe('a limit in the code', () => {
       on_exhausted: 'escalate',
       escalate_after: 5,
       max_snoozes: 10,
+      dead_retention_days: 30,
       delivery: 'pull',
       retention_days: 14,
     };

@@ -53,6 +53,7 @@ const WORKER = [
 ];
 const CONSUMER = ['accept_event', 'aggregate_events', 'events_since', 'park_event', 'parked_event'];
 const READER = [
+  'find_by_key',
   'aggregate_events',
   'blocked_keys',
   'board_at',
@@ -123,7 +124,9 @@ const OPERATOR = [
   'send_back',
   'skip_events',
 ];
+const DELETER = ['delete_jobs'];
 const SERVICE = [
+  ...DELETER,
   ...PRODUCER,
   ...SIGNALER,
   ...WORKER,
@@ -183,6 +186,7 @@ describe('leasehold.apply_grants', () => {
     ['leasehold_consumer', CONSUMER],
     ['leasehold_reader', READER],
     ['leasehold_operator', OPERATOR],
+    ['leasehold_deleter', DELETER],
     ['leasehold_service', SERVICE],
   ])('%s can execute exactly its routines, and use no table directly', async (role, routines) => {
     const { rows } = await db.pool.query<{ proname: string }>(

@@ -113,6 +113,7 @@ const PHRASES: Readonly<Record<string, readonly [what: string, tone: Tone]>> = {
   resumed: ['Queue resumed', 'good'],
   configured: ['Queue settings changed', 'plain'],
   deleted: ['Queue deleted', 'warn'],
+  jobs_deleted: ['Jobs deleted', 'warn'],
   schedule_created: ['Schedule created', 'plain'],
   schedule_edited: ['Schedule edited', 'plain'],
   schedule_paused: ['Schedule paused', 'plain'],

@@ -148,6 +148,7 @@ async function cancelOne(cli: Cli, id: string, reason: string | undefined): Prom
   if (outcome === 'already_ended') throw rejected('job_ended', 'The job has already ended.');
   const text = {
     cancelled: 'Cancelled.',
+    already_started: 'The job has started, and continues.',
     cancel_requested: 'The job is running. It stops at its next write or heartbeat.',
     descendants_cancelled: 'The job had ended. Its descendants are cancelled.',
   }[outcome];

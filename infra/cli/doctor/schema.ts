@@ -215,9 +215,16 @@ async function logFinding(query: DoctorDatabase['query']): Promise<Finding> {
   );
 }
 
-const ROLES = ['producer', 'signaler', 'worker', 'consumer', 'reader', 'operator', 'service'].map(
-  (name) => `leasehold_${name}`,
-);
+const ROLES = [
+  'producer',
+  'signaler',
+  'worker',
+  'consumer',
+  'reader',
+  'operator',
+  'deleter',
+  'service',
+].map((name) => `leasehold_${name}`);
 const RESTORE_RIGHTS = 'Run "npx leasehold migrate". It restores the rights of each role.';
 
 /** Checks the database roles: their rights on two sample functions, and that the tables are closed. */

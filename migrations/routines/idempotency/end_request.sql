@@ -27,7 +27,14 @@ begin
     update leasehold.idempotency_keys
     set status = p_status,
       headers = p_headers,
-      body = p_body
+      body = p_body,
+      job_ids = case
+        when strpos(p_body, '"payload":') > 0 then array(
+          select m[1]::uuid from regexp_matches(p_body, '"id":"([0-9a-f]{8}(?:-[0-9a-f]{4}){3}-[0-9a-f]{12})"', 'g') m
+        )
+        -- A dry run quotes errors without naming their jobs. This id stands for any job.
+        when strpos(p_body, '"messages":') > 0 then '{00000000-0000-0000-0000-000000000000}'
+      end
     where actor = p_actor and key = p_key and status is null;
   end if;
 end

@@ -17,16 +17,18 @@
 
 -- leasehold.cancel: cancels a job and all its descendants.
 --
---   p_job_id  the job
+--   p_job_id  the job. If it was replaced, the cancel goes to the job that leasehold.last_replacement finds
 --   p_actor   who cancels it, 1 to 200 characters
 --   p_reason  for people, up to 1,000 characters
 --   p_only    a JSON array of queues: descendants in other queues continue (default: all queues)
+--   p_unless_started  spares a job that has begun (leasehold.has_begun) or ended, and its descendants
 --
 -- Returns one word:
 --   cancelled              the job has ended. It was pending, waited for a person, or p_actor was that person
 --   cancel_requested       the job is running. It ends as cancelled when its attempt ends, even if the worker reports success
 --   descendants_cancelled  the job had ended, but some of its descendants had not
 --   already_ended          nothing changed. A dead job also counts as ended: discard it instead
+--   already_started        nothing changed, because of p_unless_started
 --   not_found
 -- After the commit, no descendant starts. Dead ones are discarded. This call ends the first 1,000, and leasehold.continue_cancel
 -- the others. A job that a spawn has returned as a duplicate is no descendant. Safe to repeat.
@@ -38,7 +40,8 @@ create or replace function leasehold.cancel(
   p_actor text,
   p_reason text default null,
   p_only jsonb default null,
-  p_request_id uuid default null
+  p_request_id uuid default null,
+  p_unless_started boolean default false
 )
 returns text
 language plpgsql
@@ -49,6 +52,9 @@ set jit = off
 as $$
 declare
   v_outcome text := 'already_ended';
+  v_id uuid := p_job_id;
+  v_ids uuid[];
+  v_listed int := 0;
   c leasehold.jobs_to_cancel := leasehold.new_cancel(p_job_id, p_actor, p_reason, p_only);
   r leasehold.job_state;
   v_first constant jsonb := leasehold.first_response(p_request_id);
@@ -56,22 +62,33 @@ begin
   if v_first is not null then
     return v_first #>> '{}';
   end if;
-  -- This waits for a spawn that is under way, so the next statements see its children.
-  select s.* into r from leasehold.job_state s where s.job_id = p_job_id and s.lane <> leasehold.lane('dead') for update;
-  if found then
+  while v_id is not null loop
+    v_ids := v_ids || v_id;
+    -- This waits for a spawn or a replacement that is under way, so the next statements see the new jobs.
+    select s.* into r from leasehold.job_state s where s.job_id = v_id and s.lane <> leasehold.lane('dead') for update;
+    exit when found;
+    v_id := leasehold.last_replacement(v_id);
+    v_id := (select j.id from leasehold.jobs j where j.id = v_id and (p_only is null or p_only ? j.queue));
+  end loop;
+  if r.job_id is null and not exists (select from leasehold.jobs j where j.id = p_job_id) then
+    return 'not_found';
+  elsif p_unless_started and (leasehold.has_begun(r) or r.lane = leasehold.lane('with_person')) then
+    v_outcome := 'already_started';
+  elsif r.job_id is not null then
     if r.cancel_requested_at is null then
-      perform leasehold.log_job_action('cancelled', array[p_job_id], c.actor, c.reason);
+      perform leasehold.log_job_action('cancelled', array[r.job_id], c.actor, c.reason);
     end if;
     v_outcome := leasehold.cancel_locked(r, c.actor, c.reason);
-  elsif not exists (select from leasehold.jobs j where j.id = p_job_id) then
-    return 'not_found';
   end if;
   -- A job that has never run has no children.
-  if r.fencing_token = 0 then
+  if p_unless_started or r.fencing_token = 0 and r.job_id = p_job_id then
     return leasehold.keep_response(p_request_id, v_outcome);
   end if;
-  c.job_id := p_job_id;
-  if leasehold.list_children_to_cancel(c) > 0 then
+  foreach v_id in array v_ids loop
+    c.job_id := v_id;
+    v_listed := v_listed + leasehold.list_children_to_cancel(c);
+  end loop;
+  if v_listed > 0 then
     select case when v_outcome = 'already_ended' and (p.count > 0 or p.more) then 'descendants_cancelled' else v_outcome end
     into v_outcome
     from leasehold.continue_cancel(p_job_id) p;

@@ -106,6 +106,7 @@ as $$
           'rounds', case t.kind when 'loop' then t.count end,
           'options', case when t.fits then t.options - 'spawn' end,
           'result_json', case when t.fits then t.result end,
+          'result_types_json', case when t.fits and t.kind = 'step' then t.result_types end,
           'result_left_out', t.result is not null and not t.fits,
           'result_problem', t.result_problem,
           'question_id', case t.kind when 'question' then (
@@ -117,7 +118,7 @@ as $$
           ) end
         ) order by t.id), '[]')
         from (
-          select y.*, y.may_fit and sum(leasehold.response_bytes(jsonb_build_array(y.result, y.options)))
+          select y.*, y.may_fit and sum(leasehold.response_bytes(jsonb_build_array(y.result, y.result_types, y.options)))
             filter (where y.may_fit) over (order by y.rank) <= 1048576 as fits
           from (
             -- octet_length does not read the text. So of 32 MiB, only the results that may fit are read and escaped.

@@ -77,7 +77,7 @@ as $$
 declare
   v_ended uuid;
 begin
-  select j.ended_job_id into v_ended
+  select case when leasehold.is_on_end_job(j) then j.ended_job_id end into v_ended
   from leasehold.job_state s
   join leasehold.jobs j on j.id = s.job_id
   where s.job_id = p_job_id and s.fencing_token = p_fencing_token and s.owner = p_owner and s.run_at > clock_timestamp();

@@ -11,6 +11,7 @@
 --   leasehold_consumer  records the events that it applies, and asks for missing ones
 --   leasehold_reader    reads
 --   leasehold_operator  does all that a reader does, changes settings, and resolves dead and escalated jobs
+--   leasehold_deleter   deletes ended jobs with their history
 --   leasehold_service   the service itself: all of the above, and the scheduled passes
 --
 -- Roles belong to the whole Postgres server. If the migrating user may not create roles, they are left out, and only
@@ -22,7 +23,7 @@ set search_path = pg_catalog, pg_temp
 set jit = off
 as $$
 declare
-  v_roles constant text[] := array['producer', 'signaler', 'worker', 'consumer', 'reader', 'operator', 'service'];
+  v_roles constant text[] := array['producer', 'signaler', 'worker', 'consumer', 'reader', 'operator', 'deleter', 'service'];
   v_role text;
   v_is_wanted boolean;
   v_routine regprocedure;

@@ -34,6 +34,7 @@
 --     max_snoozes 1 to 100000 (1000): how often one job may be snoozed
 --     delivery handler or pull (handler)
 --     retention_days 1 to 3650 (7), at most max_retention_days of leasehold.installation (365)
+--     dead_retention_days 1 to 3650 or null: how long dead jobs stay after their death
 --   p_actor     who changes it, 1 to 200 characters
 --
 -- shared/queues/settings.ts lists the same settings for the API and for an app's code.
@@ -51,9 +52,9 @@ declare
     "backoff_initial_ms": [0, 2592000000], "backoff_max_ms": [0, 2592000000], "retry_budget_seconds": [1, 31622400],
     "weight": [1, 100], "concurrency": [1, 10000], "rate_limit_jobs": [1, 10000], "rate_limit_per_ms": [100, 86400000],
     "key_concurrency": [1, 100], "key_rate_limit_jobs": [1, 10000], "key_rate_limit_per_ms": [100, 86400000],
-    "retention_days": [1, 3650], "escalate_after": [1, 100], "max_snoozes": [1, 100000]
+    "retention_days": [1, 3650], "dead_retention_days": [1, 3650], "escalate_after": [1, 100], "max_snoozes": [1, 100000]
   }';
-  v_removable constant text[] := array['max_unknown_attempts', 'concurrency', 'rate_limit_jobs', 'key_rate_limit_jobs'];
+  v_removable constant text[] := array['max_unknown_attempts', 'concurrency', 'rate_limit_jobs', 'key_rate_limit_jobs', 'dead_retention_days'];
   v_name text;
   v_value jsonb;
   v_problem text := leasehold.name_problem('queue', p_queue);
@@ -127,6 +128,7 @@ begin
     max_snoozes = q.max_snoozes,
     delivery = q.delivery,
     retention_days = q.retention_days,
+    dead_retention_days = q.dead_retention_days,
     -- Jobs that wait behind an ordering key may be allowed to start now. leasehold.free_keys releases them in steps.
     free_keys_after = case
       when q.key_concurrency > queues.key_concurrency or q.key_after_death = 'continue' and queues.key_after_death = 'block' then ''

@@ -10,7 +10,8 @@
 -- leasehold.retain: one bounded call of retention and upkeep. The scheduled pass calls it again while "more" is true.
 --
 -- Jobs that ended longer ago than the retention of their queue are deleted with their history (leasehold.retain_jobs).
--- Live and dead jobs stay, and so do their children. A job that cannot be deleted is quarantined, and a locked row waits.
+-- Live jobs stay, and dead ones without dead_retention_days, and so do their children.
+-- A job that cannot be deleted is quarantined, and a locked row waits.
 -- The records of leasehold.log_job_action and leasehold.note_lost_report have the retention of their queue too.
 -- Idempotency keys are deleted after p_key_hours, the slots of schedules after 30 days, starts of rate limits
 -- after two days, claim floors after ten minutes, and launches and leases of dispatchers when they have expired.
@@ -137,9 +138,9 @@ as $$
 declare
   v_budget constant int := greatest(10 * p_page, 100);
   v_settings constant text := (
-    select md5(coalesce(string_agg(q.retention_days || ' ' || q.name, e'\n' order by q.name), ''))
+    select md5(coalesce(string_agg(format('%s %s %s', q.retention_days, q.dead_retention_days, q.name), e'\n' order by q.name), ''))
     from leasehold.queues q
-    where q.retention_days <> 7
+    where q.retention_days <> 7 or q.dead_retention_days is not null
   );
   v_old uuid[] := '{}';
   v_read int := 0;
@@ -176,7 +177,7 @@ begin
     c.restart_at := null;
   end if;
 
-  for r in select o.id, o.expires_at from leasehold.old_jobs(c.after_id, v_budget, p_now) o loop
+  for r in select o.id, o.expires_at, o.dead_at from leasehold.old_jobs(c.after_id, v_budget, p_now) o loop
     if r.expires_at <= p_now then
       select
         pg_column_size(j.payload) / 2000
@@ -186,6 +187,12 @@ begin
       from leasehold.jobs j
       where j.id = r.id
         and not exists (select from leasehold.quarantine a where a.kind = 'job' and a.id = r.id::text and a.retry_at > p_now)
+        -- A person may be retrying it.
+        and (r.dead_at is null or exists (
+          select from leasehold.job_state s
+          where s.job_id = r.id and s.lane + 0 = leasehold.lane('dead') and s.stopped_at = r.dead_at
+          for update skip locked
+        ))
       for update of j skip locked;
       if found then
         more := cardinality(v_old) = p_page or (v_old <> '{}' and v_rows + v_job_rows > v_budget);
@@ -240,10 +247,11 @@ $$;
 -- expires_at is when retention may delete the job. It is infinity while the job is unfinished, or is younger than the
 -- retention of its own queue. A child stays until its parent has finished, which may still read its result.
 -- Likewise, a job stays until its onDead or onCancel job has finished, which may still read its steps.
+-- dead_at is set for a dead job whose queue has dead_retention_days. It stays while another job waits for a person to resolve it.
 -- Jobs of a deleted queue have the default of 7 days. The planner inlines this function, so it runs with the settings of
 -- its caller. Internal.
 create or replace function leasehold.old_jobs(p_after uuid, p_limit int, p_now timestamptz)
-returns table (id uuid, expires_at timestamptz)
+returns table (id uuid, expires_at timestamptz, dead_at timestamptz)
 language sql
 stable
 as $$
@@ -252,7 +260,8 @@ as $$
     -- Scalar subqueries, because the planner may evaluate "exists" by hashing the whole table.
     case
       when j.created_at > p_now - k.retention then 'infinity'
-      when (select true from leasehold.job_state s where s.job_id = j.id) then 'infinity'
+      when d.dead_at is null and (select true from leasehold.job_state s where s.job_id = j.id) then 'infinity'
+      when d.dead_at is not null and leasehold.is_awaited(j.id) then 'infinity'
       when (
         select true from leasehold.jobs h
         where h.ended_job_id = j.id and (select true from leasehold.job_state s where s.job_id = h.id)
@@ -260,6 +269,7 @@ as $$
       ) then 'infinity'
       else greatest(
         k.retention + coalesce(
+          d.dead_at,
           (select f.finished_at from leasehold.finished_jobs f where f.job_id = j.id order by f.event_id desc limit 1),
           j.created_at
         ),
@@ -272,20 +282,29 @@ as $$
           where c.child_id = j.id and c.is_own and c.state <> 'detached'
         )
       )
-    end
+    end,
+    d.dead_at
   from leasehold.jobs j
   left join leasehold.queues q on q.name = j.queue
-  cross join lateral (select make_interval(days => coalesce(q.retention_days, 7))) k (retention)
+  cross join lateral (
+    select case when q.dead_retention_days is not null then
+      (select s.stopped_at from leasehold.job_state s where s.job_id = j.id and s.lane + 0 = leasehold.lane('dead'))
+    end
+  ) d (dead_at)
+  cross join lateral (
+    select make_interval(days => case when d.dead_at is null then coalesce(q.retention_days, 7) else q.dead_retention_days end)
+  ) k (retention)
   where j.id > coalesce(p_after, '00000000-0000-0000-0000-000000000000')
     and j.id < (
-      select leasehold.job_id_floor(p_now - make_interval(days => coalesce(min(a.retention_days), 7))) from leasehold.queues a
+      select leasehold.job_id_floor(p_now - make_interval(days => coalesce(min(least(a.retention_days, a.dead_retention_days)), 7)))
+      from leasehold.queues a
     )
   order by j.id
   limit p_limit
 $$;
 
 -- leasehold.remove_jobs: deletes jobs that have ended, with their tags, steps, signals, output and history. Returns how many.
--- Internal: retain_jobs calls it, and deletes a very long history itself, in parts.
+-- The caller has locked them. Internal: delete_jobs and retain_jobs call it. The latter deletes a very long history itself, in parts.
 create or replace function leasehold.remove_jobs(p_job_ids uuid[], p_with_history boolean default true)
 returns int
 language plpgsql
@@ -297,6 +316,11 @@ declare
   v_removed int;
   v_id uuid;
 begin
+  for v_id in select s.job_id from leasehold.job_state s where s.job_id = any (p_job_ids) loop
+    perform leasehold.discard(jsonb_build_array(v_id), 'deleted', 'leasehold');
+    -- Its onDead job has its payload and error, and may have a longer retention.
+    perform leasehold.remove_jobs(array(select h.id from leasehold.jobs h where h.ended_job_id = v_id and h.id <> all (p_job_ids)));
+  end loop;
   delete from leasehold.job_tags t
   using leasehold.jobs j
   where j.id = any (p_job_ids) and t.job_id = j.id and t.tag = any (j.tags);

@@ -4,7 +4,7 @@ import { expect, test } from 'vitest';
 import { withClient } from '../../../infra/front/addresses.ts';
 import { setUpFront } from '../../../infra/front/set-up-front.ts';
 import { callSql } from '../../../shared/database/call-sql.ts';
-import { unlessCancelled } from '../../../shared/jobs/cancel.ts';
+import { unlessCancelled } from '../../../shared/jobs/cancel-guard.ts';
 import { enqueueBatch } from '../../../shared/jobs/enqueue.ts';
 import { addJob, claimJob, newJob } from '../../sql/support/lease-core.ts';
 import { call, stoppedJob, useCluster } from '../support/sql-front.ts';

@@ -10,9 +10,16 @@ import { call, useCluster } from '../support/sql-front.ts';
 import { withFront } from '../support/with-front.ts';
 
 const ENQUEUE = `leasehold.enqueue(leasehold.new_job_id(), 'in-second', 't', '{}')`;
-const ROLES = ['producer', 'signaler', 'worker', 'consumer', 'reader', 'operator', 'service'].map(
-  (role) => `leasehold_${role}`,
-);
+const ROLES = [
+  'producer',
+  'signaler',
+  'worker',
+  'consumer',
+  'reader',
+  'operator',
+  'deleter',
+  'service',
+].map((role) => `leasehold_${role}`);
 const ALLOWED = `select pronamespace::regnamespace || '.' || proname as name from pg_proc
   where pronamespace::regnamespace::text like 'leasehold%' and has_function_privilege($1, oid, 'execute') order by 1`;
 const newEvent = () => ({

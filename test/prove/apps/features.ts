@@ -13,6 +13,7 @@ import {
   findAction,
   getAdded,
   getChildren,
+  getExclusiveKeys,
   getJob,
   getKeyConcurrency,
   LONG,
@@ -375,6 +376,18 @@ const FEATURES = {
     job: (job, random, plan) =>
       (getChildren(job).length > 0 || random.chance(0.4)) &&
       disturb(plan, random, { do: 'cancel', job: job.name }),
+  },
+  byKey: {
+    job: ({ name }, random, plan) =>
+      getExclusiveKeys(plan, [name]).length > 0 &&
+      disturb(plan, random, { do: 'byKey', job: name, unlessStarted: random.chance(0.5) }),
+  },
+  deletion: {
+    functionShare: 0,
+    app: (plan) => {
+      plan.deletes = true;
+      plan.queues.main.deadRetention = '1 day';
+    },
   },
   cancelAll: {
     share: 0.15,

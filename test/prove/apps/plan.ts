@@ -29,6 +29,8 @@ export interface Plan {
   hasNoPolls?: boolean;
   sharesPool?: boolean;
   retriesDeadJobs?: boolean;
+  /** At its end, the app deletes all jobs that it has added. */
+  deletes?: boolean;
   /** The app follows the jobs of its producers with `jobs.watch`. */
   watches?: boolean;
   /** The first round is added before any worker has started. Functions always begin like that. */
@@ -130,6 +132,7 @@ export interface Producer {
 /** It comes when the app has taken this many notes, or has become quiet. */
 export type Disturbance = { readonly afterNotes: number } & (
   | { readonly do: 'cancel' | 'signal' | 'answer' | 'reschedule'; readonly job: string }
+  | { readonly do: 'byKey'; readonly job: string; readonly unlessStarted: boolean }
   | { readonly do: 'cancelAll'; readonly tag: string }
   | { readonly do: 'cancelOn'; readonly key: string }
   | { readonly do: 'pause'; readonly queue: Queue; readonly ms: number }

@@ -146,6 +146,9 @@ function* checkStarts({ jobs, notes }: Evidence): Iterable<string> {
 
 function* checkDrops({ plan, jobs, notes }: Evidence): Iterable<string> {
   const asked = new Set(getNotes(notes, 'cancelling').map(({ id }) => id));
+  // A cancel follows a replaced job. The loop also visits what it adds.
+  for (const id of asked)
+    for (const job of jobs) if (job.id === id) asked.add(getEnd(job)?.details?.by ?? id);
   for (const job of jobs) {
     const hasBegun = getNotes(notes, 'began').some(({ id }) => id === job.id);
     if (!hasBegun || getState(job) !== 'cancelled') continue;
@@ -156,6 +159,7 @@ function* checkDrops({ plan, jobs, notes }: Evidence): Iterable<string> {
       plan.disturbances.some((one) => one.do === 'cancelOn' && one.key === planned?.cancelKey);
     if (getAncestry(jobs, job).some(isWithdrawn)) continue;
     const reason = getEnd(job)?.details?.reason;
+    if (reason === 'key') continue;
     // The backoff of a step suspends the job too. But it is a retry, which a newer job may replace.
     const states = new Map(
       job.events.flatMap(({ type, details }) =>
@@ -169,7 +173,7 @@ function* checkDrops({ plan, jobs, notes }: Evidence): Iterable<string> {
     const isTold = getNotes(notes, 'told').some(
       ({ id, hook }) => id === job.id && hook === 'onCancel',
     );
-    if (reason !== 'expired' && reason !== 'replaced')
+    if (reason !== 'expired' && reason !== 'replaced' && reason !== 'unstarted')
       yield `nobody has cancelled ${job.name}: ${reason}`;
     else if (hasRecord) yield `${job.name} was ${reason} after a step or a wait`;
     else if (plan.hooks.includes('onCancel') && !isTold)

@@ -18,7 +18,15 @@ import type { App, Scope } from './app.ts';
 import { getEvents, getNotes, getState, readEvidence, readJobs } from './evidence.ts';
 import type { Evidence, Note, StoredJob } from './evidence.ts';
 import type { Deployment, FunctionHost } from './functions.ts';
-import { findAction, getAdded, getChildren, getExclusiveKeys, getJob, LONG } from './plan.ts';
+import {
+  findAction,
+  getAdded,
+  getChildren,
+  getExclusiveKeys,
+  getJob,
+  LONG,
+  QUEUE_BY_TYPE,
+} from './plan.ts';
 import type { Disturbance, Plan, Producer } from './plan.ts';
 
 /** An empty database. Apps use it one after another, because a new connection costs more than a whole app. */
@@ -92,7 +100,20 @@ export async function runApp(plan: Plan, database: Database): Promise<Evidence> 
     await workers.stop();
   }
   notes.sort((left, right) => left.at - right.at);
-  return await readEvidence(database.observer, plan, notes);
+  const evidence = await readEvidence(database.observer, plan, notes);
+  if (plan.deletes === true && evidence.jobs.every((job) => getState(job) !== 'open'))
+    await call(run, 'delete', () => deleteAll(run, evidence.jobs));
+  return evidence;
+}
+
+/** It comes last, because the rules need the history. Questions and the jobs of hooks must go without being named. */
+async function deleteAll({ app, observer }: Run, jobs: readonly StoredJob[]): Promise<void> {
+  const named = jobs.filter(({ type }) => !/\.(?:on[A-Z]|question)/.test(type));
+  await app.jobs.delete(named.map(({ id }) => id));
+  for (const table of ['jobs', 'job_events', 'steps', 'children', 'signals', 'output_chunks']) {
+    const { rowCount } = await observer.query(`select from leasehold.${table}`);
+    if (rowCount !== 0) throw new Error(`${rowCount} rows are left in ${table}`);
+  }
 }
 
 /** No call of the API should throw. */
@@ -298,6 +319,20 @@ async function disturb(
     case 'cancel':
       for (const id of await find(disturbance.job)) await cancel([id], () => jobs.cancel(id));
       return undefined;
+    case 'byKey': {
+      const { type, options } = getJob(plan, disturbance.job);
+      const { dedupKey, debounce, uniqueKey = 'none' } = options;
+      const job = { type, queue: QUEUE_BY_TYPE[type] };
+      const other = debounce ? { job, debounceKey: debounce.key } : { job, uniqueKey };
+      const key = dedupKey === undefined ? other : { job, dedupKey };
+      const found = await jobs.get(key);
+      if (found !== undefined && found.type !== type) throw new Error(`get found ${found.type}`);
+      await jobs.reschedule(key, { priority: 'high' });
+      return await jobs.cancel(key, {
+        reason: disturbance.unlessStarted ? 'unstarted' : 'key',
+        unlessStarted: disturbance.unlessStarted,
+      });
+    }
     case 'cancelAll': {
       const { tag } = disturbance;
       const tagged = (await readJobs(observer, plan)).filter(({ planned }) =>

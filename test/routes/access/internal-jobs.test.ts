@@ -124,6 +124,9 @@ describe.each([
     });
     expect(await jobs.reschedule(id, { delay: '1 hour' })).toBe('rescheduled');
     expect(await send('POST', `jobs/${id}/cancel`)).toMatchObject({ outcome: 'cancelled' });
+    expect(await send('POST', 'jobs/delete', { job_ids: [id], reason: 'Gone.' })).toMatchObject({
+      kept: [{ reason: 'internal' }],
+    });
     expect(await send('POST', 'queues/refund/pause', {})).toMatchObject({ changed: true });
     await jobs.resumeQueue(refund);
   });

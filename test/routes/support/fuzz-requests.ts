@@ -89,6 +89,7 @@ const TEMPLATES: readonly Template[] = [
     body: { queue: 'fuzz' },
     optional: 'type fingerprint failed_before dry_run',
   },
+  { path: '/jobs/delete', body: { tag: 'fuzz', reason: 'r' }, optional: 'job_ids reason' },
   { path: '/cancel-matching', body: { filter: { tag: 'fuzz' } }, optional: 'filter reason' },
   { path: '/dead-jobs/:id', body: { note: 'n' }, optional: 'owner note' },
   { path: '/resolve-step', body: { name: 'n', happened: true }, optional: 'result' },

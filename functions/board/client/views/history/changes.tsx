@@ -164,7 +164,7 @@ function ChangeLine(props: { readonly change: Change; readonly changed: () => vo
   const { change } = props;
   const { actor, at, reason } = change;
   const board = useBoard();
-  const verb = change.type.replace('schedule_', '');
+  const verb = change.type.replace(/^(?:schedule|jobs)_/, '');
   const fields = verb === 'created' || verb === 'deleted' ? [] : change.fields;
   return (
     <li>
@@ -218,7 +218,7 @@ function VersionLine({ version, at }: { readonly version: string; readonly at: s
 
 function Subject({ change }: { readonly change: Change }) {
   const { type, queue, schedule, count, job_id: id, job_type: jobType } = change;
-  if (type.endsWith('deleted'))
+  if (type.endsWith('deleted') && count === null)
     return (
       <>
         the {schedule ? 'schedule' : 'queue'} {schedule ?? queue}
@@ -232,7 +232,7 @@ function Subject({ change }: { readonly change: Change }) {
     );
   const queueLink = <Link to={queuePath(queue)}>{queue}</Link>;
   if (count === null) return queueLink;
-  if (id === null)
+  if (id === null || type === 'jobs_deleted')
     return (
       <>
         {plural(count, jobType ? `${jobType} job` : 'job')} in {queueLink}

@@ -83,6 +83,7 @@ export const SETTINGS: Readonly<Record<keyof QueueSettings, FieldSpec>> = {
     kind: 'number',
     required: true,
   },
+  dead_retention_days: { label: 'Keep dead jobs for', none: 'no limit', unitMs: UNITS.d },
   max_snoozes: { label: 'Snoozes per job', kind: 'number', required: true },
   delivery: { label: 'Delivery', options: { handler: 'handler', pull: 'pull' } },
 };

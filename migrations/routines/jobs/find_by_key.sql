@@ -1,0 +1,27 @@
+-- leasehold.find_by_key: the jobs that hold a key, the newest first. Give one key; p_type belongs to a unique or debounce key.
+-- A unique key has one job, until that is deleted. The other keys have up to two, while they wait or run: see dedup_keys.sql.
+-- Example: select * from leasehold.find_by_key('orders', p_dedup_key => 'order-17');
+create or replace function leasehold.find_by_key(
+  p_queue text,
+  p_type text default null,
+  p_dedup_key text default null,
+  p_debounce_key text default null,
+  p_unique_key text default null
+)
+returns table (job_id uuid, type text)
+language sql
+stable
+security definer
+set search_path = pg_catalog, pg_temp
+set enable_seqscan = off
+set jit = off
+as $$
+  select j.id, j.type from leasehold.jobs j where j.queue = p_queue and j.type = p_type and j.unique_key = p_unique_key
+  union all (
+    select s.job_id, (select j.type from leasehold.jobs j where j.id = s.job_id)
+    from leasehold.job_state s
+    where s.queue = p_queue and s.dedup_key = coalesce(p_dedup_key, leasehold.debounce_dedup_key(p_type, p_debounce_key))
+    order by s.after_job_id is null
+  )
+$$;
+comment on function leasehold.find_by_key is 'roles: reader; front: queue';
