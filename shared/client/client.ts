@@ -4,13 +4,13 @@
  */
 import type { Job } from '../handlers/define-job.ts';
 import type { Enqueued, JobInput, PayloadArgs } from '../jobs/enqueue.ts';
-import { toJobDetails } from '../jobs/job-status.ts';
+import { toJobStatus } from '../jobs/job-status.ts';
 import type {
   CancelOptions,
   CancelOutcome,
-  Decode,
   JobDetails,
   JobResult,
+  JobStatus,
 } from '../jobs/job-status.ts';
 import { toJobFields } from '../jobs/options.ts';
 import type { EnqueueOptions } from '../jobs/options.ts';
@@ -63,12 +63,12 @@ export interface Client<App = AnyApp, Values extends ValueKind = 'json'> extends
   get<J = unknown>(
     job: Enqueued<J> | string,
     options?: { readonly wait?: Duration },
-  ): Promise<JobDetails<Received<JobResult<J>, Values>> | undefined>;
+  ): Promise<Status<JobResult<J>, Values> | undefined>;
   get<Type extends JobType<App>>(
     type: Type,
     id: string,
     options?: { readonly wait?: Duration },
-  ): Promise<JobDetails<Received<JobResult<Named<AppJob<App>, Type>>, Values>> | undefined>;
+  ): Promise<Status<JobResult<Named<AppJob<App>, Type>>, Values> | undefined>;
   /** Cancels a job and all its descendants. Running ones are asked to stop. For many jobs, there is `api.cancelMatching`. */
   cancel(id: string, options?: CancelOptions): Promise<CancelOutcome>;
   /**
@@ -106,7 +106,7 @@ export interface Client<App = AnyApp, Values extends ValueKind = 'json'> extends
 export function createClient<App = AnyApp>(options: ClientOptions): Client<App> {
   return buildClient(connect(options), {
     encode: encodeJson,
-    decode: (value) => value,
+    toStatus: (job) => toJobStatus(job, (value) => value),
     add: (jobs, store) => store(jobs),
   });
 }
@@ -114,7 +114,7 @@ export function createClient<App = AnyApp>(options: ClientOptions): Client<App> 
 /** What differs between the two clients. */
 interface Parts {
   readonly encode: (payload: unknown) => PayloadFields;
-  readonly decode: Decode;
+  readonly toStatus: (job: ApiResult<'getJob'>) => JobStatus;
   /** Calls `store` once, with all jobs. */
   readonly add: <Added>(
     jobs: readonly NewJob[],
@@ -124,7 +124,7 @@ interface Parts {
 
 export function buildClient<App, Values extends ValueKind>(
   connection: Connection,
-  { encode, decode, add }: Parts,
+  { encode, toStatus, add }: Parts,
 ): Client<App, Values> {
   const { send, ids } = connection;
   /** The id is new for each job, so that a repeated request adds the job only once. */
@@ -160,9 +160,7 @@ export function buildClient<App, Values extends ValueKind>(
       const seconds = toSeconds((isTyped ? third : second)?.wait);
       const found = isUuid(id) && (await readJob(connection, id, seconds));
       // A job of another type counts as missing, because the type of its result would be wrong.
-      return (
-        found && (!isTyped || found.type === job) ? toJobDetails(found, decode) : undefined
-      ) as never;
+      return (found && (!isTyped || found.type === job) ? toStatus(found) : undefined) as never;
     },
     cancel: async (id, { reason, unlessStarted } = {}) => {
       const known = orOn(
@@ -251,7 +249,10 @@ export type Named<J extends Job, Type> = J extends Job
 type IsAny<Value> = 0 extends 1 & Value ? true : false;
 
 type ValueKind = 'json' | 'stored';
-type Received<Value, Values> = Values extends 'json' ? JsonForm<Value> : Value;
+/** The small client has no room for the details. Its `api.getJob` has them. */
+type Status<Result, Values> = Values extends 'json'
+  ? JobStatus<JsonForm<Result>>
+  : JobDetails<Result>;
 type Sendable<Value, Values> = Values extends 'json' ? JsonOnly<Value> : Value;
 
 /** Nothing fits where JSON has no form, and the compiler's message names the remedy. */

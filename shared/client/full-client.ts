@@ -1,6 +1,7 @@
 /** The client of `leasehold/worker`: that of client.ts, with the parts that do not fit into its 5 KB. */
 import type { Middleware } from '../handlers/context.ts';
 import type { Enqueued } from '../jobs/enqueue.ts';
+import { toJobDetails } from '../jobs/job-status.ts';
 import { decode } from '../lib/values.ts';
 import type { JobResult, ResultOptions } from '../jobs/job-status.ts';
 import { addThrough, pickChain } from '../jobs/middleware.ts';
@@ -54,7 +55,7 @@ export function createFullClient<App = AnyApp>(options: FullClientOptions): Full
   return {
     ...buildClient<App, 'stored'>(connection, {
       encode: encodeFields,
-      decode,
+      toStatus: (job) => toJobDetails(job, decode),
       add: (jobs, store) => addThrough(hooks, jobs, store),
     }),
     result: (...args: unknown[]) => waitForResult(connection, read, args) as never,

@@ -85,7 +85,7 @@ export type CancelOutcome =
   | 'not_found';
 
 /** Restores dates and other types. `leasehold/client` leaves values as plain JSON. */
-export type Decode = (value: JsonValue, types: JsonValue) => unknown;
+type Decode = (value: JsonValue, types: JsonValue) => unknown;
 
 export function toJobDetails(job: Job, decode: Decode): JobDetails {
   const results: [string, unknown][] = [];

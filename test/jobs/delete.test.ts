@@ -166,6 +166,8 @@ test('N.5 a tag is deleted in pages, past the jobs that stay', async () => {
   for (const index of [0, 999, 1000]) await jobs.cancel(added[index]?.id ?? '');
   const { deleted, kept } = await jobs.delete({ tag: secret });
   expect([deleted, kept.length]).toEqual([3, 999]);
+  await jobs.cancelAll({ tag: secret });
+  expect(await jobs.delete({ tag: secret })).toEqual({ deleted: 999, kept: [] });
 });
 
 test('N.5 a token needs the scope delete, and reaches no other queues and no internal jobs', async () => {
