@@ -183,7 +183,7 @@ export async function deleteJobs(
   target: Ids | { readonly tag: string },
   { reason = 'Deleted by the app.', ...unknown }: ReasonOption = {},
 ): Promise<DeleteResult> {
-  const named = typeof target === 'string' ? [target].filter(isUuid) : target;
+  const named: object = typeof target === 'string' ? [target].filter(isUuid) : target;
   const result = { deleted: 0, kept: [] as unknown[] };
   if (Array.isArray(named) && named.length === 0) return result as DeleteResult;
   const input = { ...unknown, ...(Array.isArray(named) ? { job_ids: named } : named), reason };

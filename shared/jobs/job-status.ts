@@ -1,5 +1,4 @@
 import type { Duration } from '../lib/time.ts';
-import type { JsonValue } from '../lib/json.ts';
 import type { Stored } from '../lib/values.ts';
 import type { Returned } from './enqueue.ts';
 import type { Job, JobState } from './schemas.ts';
@@ -85,7 +84,7 @@ export type CancelOutcome =
   | 'not_found';
 
 /** Restores dates and other types. `leasehold/client` leaves values as plain JSON. */
-type Decode = (value: JsonValue, types: JsonValue) => unknown;
+type Decode = (value: unknown, types: unknown) => unknown;
 
 export function toJobDetails(job: Job, decode: Decode): JobDetails {
   const results: [string, unknown][] = [];

@@ -102,7 +102,7 @@ test.each([
   const query = sql.query.bind(sql);
   using spy = vi
     .spyOn(sql, 'query')
-    .mockImplementationOnce((...args) => query(...args).finally(replace));
+    .mockImplementationOnce((...args) => query(...args).then((rows) => replace().then(() => rows)));
   expect(await act()).toBe(outcome);
   expect(spy.mock.calls[0]?.[0]).toContain('find_by_key');
 });
