@@ -51,7 +51,19 @@ test('the README gives the ranges that the benchmarks have measured', () => {
   };
   // `mixed` would be a best case: a batch of pg-boss waits for its slowest job.
   expect(readme).toContain(`${toRange('package', /^(?!mixed).*second.*pg-boss/)} times as many`);
-  expect(readme).toContain(`${toRange('package', /second.*graphile/)} of its rate`);
+  // Our worst loads have no target against graphile-worker, so this range comes from the rates themselves.
+  const { tables } = JSON.parse(readIfPresent('docs/benchmarks/package.json') ?? '') as {
+    tables: { rows: string[][] }[];
+  };
+  const [ours = [], theirs = []] = ['Leasehold', 'graphile-worker, batched'].map((system) =>
+    tables[0]?.rows
+      .find(([name]) => name === system)
+      ?.map((cell) => Number.parseFloat(cell.replace(',', ''))),
+  );
+  const ratios = ours.map((rate, at) => rate / Number(theirs[at])).filter((ratio) => ratio > 0);
+  expect(readme).toContain(
+    `${Math.min(...ratios).toPrecision(2)} to ${Math.max(...ratios).toPrecision(2)} of its rate`,
+  );
   expect(readme).toContain(`${toRange('package', /DBOS/)} times as fast`);
   expect(readme).toContain(`${toRange('burst', /the ideal/, 100)} % of the ideal`);
 });

@@ -106,13 +106,12 @@ export function openLeasehold({ pool }: TestDatabase): Open {
   return async (side, run) => {
     const name = randomUUID();
     const options = { type: name, schema: unchecked<{ n: number }>(), ...side.define };
-    const job: Untyped =
-      'batchSize' in options
-        ? defineJob({
-            ...options,
-            runBatch: async (jobs) => void (await run(Number(jobs[0]?.payload.n), jobs, undefined)),
-          })
-        : defineJob({ ...options, run: (one, ctx) => run(one.payload.n, one, ctx) });
+    const job: Untyped = Object.hasOwn(options, 'batchSize')
+      ? defineJob({
+          ...options,
+          runBatch: async (jobs) => void (await run(Number(jobs[0]?.payload.n), jobs, undefined)),
+        })
+      : defineJob({ ...options, run: (one, ctx) => run(one.payload.n, one, ctx) });
     const api: Untyped = leasehold({
       name,
       jobs: [job],
