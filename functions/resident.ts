@@ -12,6 +12,7 @@ import { GONE_AFTER_SECONDS } from '../shared/dispatch/declarations.ts';
 import { nextPassAt, wake } from '../shared/dispatch/dispatcher.ts';
 import { createLoop } from '../shared/dispatch/loop.ts';
 import type { DeclareDeps, DispatchDeps, Platform } from '../shared/dispatch/platform.ts';
+import { launchNothing } from '../shared/dispatch/wake-ups.ts';
 import { createLazyFeed } from '../shared/history/log.ts';
 import { createEnqueueTogether } from '../shared/jobs/enqueue-together.ts';
 import { explainMissingTables } from '../shared/jobs/enqueue.ts';
@@ -175,7 +176,7 @@ export function createIdlePlatform(
     deadline: () => Infinity,
     recovered: { last: 0, others: 0 },
     waitUntil: () => undefined,
-    launch: async () => undefined,
+    launch: launchNothing,
     wakeAt: async () => undefined,
     feed: createLazyFeed(
       async () => (await import('../shared/history/feed.ts')).createFeedHub(ports, { polls }),

@@ -49,7 +49,7 @@ const RELEASE = [
   ...inFolders('sql/plans', 'simulation', 'broker', 'accept', 'peers'),
   'test/apps/faults.test.ts',
   'test/alerts/on-call.test.ts',
-  'test/{acceptance/chat,acceptance/hints,output/long-chat}.test.ts',
+  'test/{acceptance/chat,acceptance/hints,acceptance/tx,output/long-chat}.test.ts',
   'test/examples/chat-providers.test.ts',
   // The package beside other tools and versions, which a change of behaviour rarely breaks.
   'test/recipes/{app-tests,migration-tools,sentry,stripe,supabase}.test.ts',

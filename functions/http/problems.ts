@@ -241,12 +241,19 @@ export function problemDocument(error: LeaseholdError, requestId: string) {
     type: `urn:leasehold:problem:${error.code}`,
     title,
     status,
-    detail: hidesDetail(error) ? 'The log names the invalid settings.' : error.message,
+    detail: hidesDetail(error)
+      ? 'The log names the invalid settings.'
+      : withoutAddress(error.message),
     code: error.code,
     remedy,
     ...(error.problems.length === 0 || hidesDetail(error) ? {} : { problems: error.problems }),
     request_id: requestId,
   };
+}
+
+/** The app's own code may learn where its database is, but a browser with a watch token may not. */
+function withoutAddress(message: string): string {
+  return message.replace(/Check that it runs at \S+$/, 'Try again.');
 }
 
 /** Turns an unexpected error into `internal_error`, whose message reveals nothing. */

@@ -29,6 +29,8 @@ import { RETRY_AFTER_SECONDS } from './pool.ts';
 /** What every driver needs to wait between its attempts, and to log an outage. */
 export interface SqlPorts extends WaitPorts {
   readonly random: Random;
+  /** Host and port as the app has given them. Default: what the driver's error says. */
+  readonly address?: string | undefined;
 }
 
 /**
@@ -103,7 +105,7 @@ export const RETRY_BUDGET_MS = 30_000;
 const CONTENTION_PAUSE = { baseMs: 25, capMs: 1_000 };
 const OUTAGE_PAUSE = { baseMs: 200, capMs: 5_000 };
 
-interface RetryPorts {
+interface RetryPorts extends Pick<SqlPorts, 'address'> {
   readonly clock: Clock;
   readonly timer: Timer;
   readonly random: Random;
@@ -148,7 +150,7 @@ async function withRetry<Result>(
     const spentMs = ports.clock.now() - began;
     if (tries >= MAX_TRIES || spentMs + pauseMs > RETRY_BUDGET_MS + ports.extraMs) {
       ports.outages.gaveUp(failure, tries);
-      throw unavailable(failure);
+      throw unavailable(failure, ports.address);
     }
     await ports.timer.sleep(pauseMs, signal);
   }
@@ -183,11 +185,13 @@ function getBackoffMs(failure: DatabaseFailure, tries: number, random: Random): 
   return Math.floor(random.next() * Math.min(capMs, baseMs * 2 ** (tries - 1)));
 }
 
-function unavailable(failure: DatabaseFailure): LeaseholdError {
+function unavailable(failure: DatabaseFailure, address = failure.address): LeaseholdError {
+  // With a SQLSTATE, a Postgres has responded, so the address is right.
+  const advice = address && !failure.sqlState ? ` Check that it runs at ${address}.` : '';
   return new LeaseholdError(
     'database_unavailable',
     (failure.sqlState === READ_ONLY && getRemedy(failure)) ||
-      `The database is not available or did not respond in time${failure.systemCode ? ` (${failure.systemCode})` : ''}. Try again.`,
+      `The database is not available or did not respond in time${failure.systemCode ? ` (${failure.systemCode})` : ''}.${advice || ' Try again.'}`,
     {
       cause: failure,
       retryAfterSeconds: RETRY_AFTER_SECONDS,
@@ -225,6 +229,7 @@ function createOutageLog(log: Logger, clock: Clock): OutageLog {
         sql_state: failure.sqlState,
         http_status: failure.httpStatus,
         system_code: failure.systemCode,
+        address: failure.address,
         tries,
         failed_calls: unlogged,
         outage_ms: now - began,

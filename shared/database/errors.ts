@@ -48,6 +48,8 @@ export class DatabaseFailure extends Error {
   readonly sqlState: string | undefined;
   /** Why the server was not reached, such as `ENOTFOUND` for a wrong host, or `ECONNREFUSED` for a wrong port. */
   readonly systemCode: string | undefined;
+  /** The host, or the IP address and port, that goes with `systemCode`. */
+  readonly address: string | undefined;
   readonly httpStatus: number | undefined;
   readonly constraint: string | undefined;
   readonly table: string | undefined;
@@ -60,7 +62,8 @@ export class DatabaseFailure extends Error {
     this.remedy = SETUP_FAULTS.find(([text]) => mayBeSetup && text.test(this.message))?.[1];
     this.kind = this.remedy === undefined ? kind : 'definite';
     this.sqlState = sqlState;
-    this.systemCode = /(?:connect|getaddrinfo) (E[A-Z_]+)/.exec(this.message)?.[1];
+    [, this.systemCode, this.address] =
+      /(?:connect|getaddrinfo) (E[A-Z_]+) ?([\w.:-]+)?/.exec(this.message) ?? [];
     this.httpStatus = details.httpStatus;
     this.constraint = getTextField(thrown, 'constraint');
     this.table = getTextField(thrown, 'table');

@@ -1,8 +1,9 @@
 /**
- * Runs our statements in a transaction of the app, whichever library the app uses: pg, postgres, Drizzle, Kysely or Prisma. No
- * library is imported; `detectLibrary` recognises each by its methods.
+ * Runs our statements in a transaction of the app, whichever library the app uses: pg, postgres, Drizzle, Kysely, Prisma, Knex,
+ * TypeORM, Sequelize or MikroORM. No library is imported; `detectLibrary` recognises each by its methods.
  *
  * - `createOpener` opens a transaction. Its callback gets the library's own `tx`, and a `Transaction` for our statements.
+ * - `toAdapter` gives that `Transaction` for a `tx` that is open already.
  * - Neon over HTTP has no open transactions. It sends a list of queries at once: see `toQuery` and `sendList`.
  * - Libraries differ in how they return rows and errors. `resultRows` and `errorWithState` read all their forms.
  *
@@ -20,7 +21,7 @@ import type { PoolClients } from './pool.ts';
  * encode other types differently: some would turn JSON text into a JSON string, or a list into a Postgres array.
  */
 export interface Statement {
-  /** SQL with `$1`, `$2`, …, each used once and in this order. */
+  /** SQL with `$1`, `$2`, …, and without `?`. */
   readonly text: string;
   readonly values: readonly (string | null)[];
 }
@@ -35,11 +36,26 @@ export interface Transaction {
   run(statement: Statement): PromiseLike<unknown>;
 }
 
+/** Adds jobs or events in a transaction that your app has opened (docs/guides/save-jobs-with-your-data.md). */
+export interface TxOption {
+  /**
+   * The open transaction of postgres, Drizzle, Kysely, Prisma, Knex, TypeORM, Sequelize or MikroORM, or a `pg` client after `begin`.
+   * For another library, a function that runs SQL with `$1`, `$2`, … in it, and returns the rows. The jobs exist only if it commits,
+   * and then start by themselves. If it is not open, the call throws and adds nothing. Default: a transaction of their own.
+   */
+  readonly tx?: RunSql | object | null | undefined;
+}
+
+type RunSql = (text: string, values: (string | null)[]) => PromiseLike<unknown>;
+
 /* oxlint-disable typescript/no-explicit-any -- the types match clients of any schema, and infer the transaction from them */
 
 /** The function that `neon()` returns, or Drizzle on it. */
 export type NeonHttp =
-  | { query(text: string, values: any[]): any; transaction(queries: any[]): Promise<any> }
+  | {
+      query(text: string, values: any[]): any;
+      transaction(queries: any[], options?: any): Promise<any>;
+    }
   | { execute(query: any): any; batch(queries: any): Promise<any> };
 
 /** A client that can only send a whole list of statements: Neon over HTTP, also under Drizzle. */
@@ -48,22 +64,27 @@ type OnlyLists =
   | { $client: { transaction(queries: any[]): any; query: any }; batch: any };
 
 /** The argument that the callback of `jobs.transaction(db, …)` gets: the transaction of the caller's own library. */
-export type TransactionClient<Db> = Db extends {
-  $transaction: (run: (tx: infer Tx) => any, ...rest: any) => any;
-}
-  ? Tx // Prisma
-  : Db extends { transaction: () => { execute: (run: (tx: infer Tx) => any) => any } }
-    ? Tx // Kysely
-    : Db extends { $client: any; transaction: (run: (tx: infer Tx) => any, ...rest: any) => any }
-      ? Tx // Drizzle
-      : Db extends { begin: (options: any, run: (tx: infer Tx) => any) => any }
-        ? Tx // postgres
-        : Db extends {
-              totalCount: number;
-              connect: (done: (error: any, client: infer Client, ...rest: any) => any) => any;
-            }
-          ? NonNullable<Client> // pg, and Neon over a WebSocket
-          : never;
+export type TransactionClient<Db> = LibraryTypes<Db>[0];
+
+/** The options of a transaction, as its library takes them. For `pg` and Kysely: `{ isolationLevel }`. */
+export type TransactionOptions<Db> = LibraryTypes<Db>[1];
+
+// prettier-ignore
+type LibraryTypes<Db> =
+  Db extends { $transaction: (run: (tx: infer Tx) => any, options?: infer Options) => any } ? [Tx, Options] // Prisma
+  : Db extends { transactional: (run: any, options?: infer Options) => any } ? [Db, Options] // MikroORM
+  : Db extends { manager: infer Tx; transaction: (level: infer Level, run: any) => any } ? [Tx, Level] // TypeORM
+  : Db extends { getQueryInterface: any; transaction: (options?: infer Options) => Promise<infer Tx> } ? [Tx, Options] // Sequelize
+  : Db extends { transaction: () => { execute: (run: (tx: infer Tx) => any) => any } } ? [Tx, Isolation] // Kysely
+  : Db extends { $client: any } | { raw: any } ?
+    Db extends { transaction: (run: (tx: infer Tx) => any, options?: infer Options) => any } ? [Tx, Options] : never // Drizzle, Knex
+  : Db extends { begin: (options: any, run: (tx: infer Tx) => any) => any } ? [Tx, string] // postgres
+  : Db extends { totalCount: number; connect: (done: (error: any, client: infer Client, ...rest: any) => any) => any } ?
+    [NonNullable<Client>, Isolation] // pg, and Neon over a WebSocket
+  : never;
+
+const LEVELS = ['read committed', 'repeatable read', 'serializable'] as const;
+type Isolation = { readonly isolationLevel?: (typeof LEVELS)[number] };
 
 /** What a callback gets from postgres, Kysely, Drizzle and Prisma. */
 type AlreadyOpen =
@@ -74,11 +95,11 @@ type AlreadyOpen =
 
 /** Lets only clients with transactions through. For others, the error of the compiler says what to do. */
 export type Transactional<Db> = Db extends AlreadyOpen
-  ? 'This is an open transaction: pass the client itself, and hand `enqueue` on as you hand on `tx`'
+  ? 'This is an open transaction: pass the client itself, or call jobs.enqueue(job, payload, { tx })'
   : Db extends OnlyLists
     ? 'Neon over HTTP has no open transactions: pass a list of queries in place of the callback'
     : [TransactionClient<Db>] extends [never]
-      ? 'Pass a pg Pool, or the client of postgres, Drizzle, Kysely or Prisma'
+      ? 'Pass a pg Pool, or the client of postgres, Drizzle, Kysely, Prisma, Knex, TypeORM, Sequelize or MikroORM'
       : unknown;
 
 /* oxlint-enable typescript/no-explicit-any */
@@ -88,28 +109,14 @@ export type OpenTransaction<Tx> = <Value>(
   run: (tx: Tx, adapter: Transaction) => Promise<Value>,
 ) => Promise<Value>;
 
-type Begin<Tx> = <Value>(run: (tx: Tx) => Promise<Value>) => Promise<Value>;
-type Query = (text: string, values: unknown[]) => Promise<unknown>;
-
-/** The parts of each library that we use. No library is imported. */
-interface Prisma {
-  readonly $transaction: Begin<{
-    $queryRawUnsafe(text: string, ...values: unknown[]): PromiseLike<unknown>;
-  }>;
-}
-interface Postgres {
-  readonly begin: Begin<{ readonly unsafe: Query }>;
-}
-interface Kysely {
-  transaction(): {
-    readonly execute: Begin<{
-      withoutPlugins(): { executeQuery(query: object): PromiseLike<unknown> };
-    }>;
-  };
-}
-interface Drizzle {
+/** The methods of a library that we call. Their arguments differ, and the tests check them against each real library. */
+type Methods<Name extends string, Result = Promise<unknown>> = Record<
+  Name,
+  (...args: unknown[]) => Result
+>;
+type KyselyBuilder = Methods<'execute'> & Methods<'setIsolationLevel', Methods<'execute'>>;
+interface Drizzle extends Methods<'transaction'> {
   readonly $client?: unknown;
-  readonly transaction: Begin<{ execute(query: object): PromiseLike<unknown> }>;
 }
 interface Pool extends PoolClients {
   connect(): Promise<PoolClient>;
@@ -152,13 +159,15 @@ const MARKS = ((globalThis as Record<symbol, Set<number>>)[Symbol.for('leasehold
  * gets a mark that ends with it, and each statement of the adapter runs only where that mark is set (decision 27).
  *
  * @param limit with it, a transaction gives up on a full pool as a single statement does. Without it, the library decides
+ * @param options see `TransactionOptions`
  * @throws {LeaseholdError} `invalid_request` when it is no such client
  */
 export function createOpener<Db>(
   db: Db,
   limit?: PoolLimit,
+  options?: unknown,
 ): OpenTransaction<TransactionClient<Db>> {
-  const { open: openAnyTime, first } = detectLibrary(db);
+  const { open: openAnyTime, first } = detectLibrary(db, options);
   const open = limit === undefined ? openAnyTime : limitWait(openAnyTime, db, limit);
   return async (run) => {
     for (let discards = 0; discards < MAX_DISCARDS; discards += 1) {
@@ -285,67 +294,110 @@ async function runMarked(
   return result;
 }
 
-function detectLibrary(db: unknown): Library {
+function detectLibrary(db: unknown, options: unknown): Library {
   if (isOpen(db)) {
     throw new LeaseholdError(
       'invalid_request',
-      'This is an open transaction. Pass the client itself to jobs.transaction, and hand `enqueue` on as you hand on `tx`.',
+      'This is an open transaction. Pass the client itself, or call jobs.enqueue(job, payload, { tx }).',
     );
   }
-  if (has<Prisma>(db, '$transaction')) {
-    return {
-      open: (run) =>
-        db.$transaction((tx) =>
-          run(tx, { run: ({ text, values }) => tx.$queryRawUnsafe(text, ...values) }),
-        ),
-      // Prisma and its extensions can run queries of their own before the callback.
-      first: ONLY_MARK,
-    };
-  }
-  if (has<Postgres>(db, 'begin')) {
-    return {
-      open: (run) =>
-        db.begin((tx) =>
-          // `unsafe` sends the text as it is. It has no values of the caller: those are parameters.
-          run(tx, { run: ({ text, values }) => tx.unsafe(text, [...values]) }),
-        ),
-      first: CHECK_AND_MARK,
-    };
-  }
-  if (has<Kysely>(db, 'transaction', 'selectFrom')) {
-    return {
-      open: (run) =>
-        db.transaction().execute((tx) =>
-          run(tx, {
-            // Plugins can rename the columns of the result.
-            run: (statement) => tx.withoutPlugins().executeQuery(kyselyQuery(statement)),
-          }),
-        ),
+  const given = options === undefined ? [] : [options];
+  // By default only the mark, because an ORM and its extensions can run queries of their own before the callback.
+  const library = (begin: (run: unknown) => Promise<unknown>, first = ONLY_MARK): Library => ({
+    open: (run) => begin((tx: unknown) => run(tx, toAdapter(tx))) as never,
+    first,
+  });
+  if (has<Methods<'$transaction'>>(db, '$transaction'))
+    return library((run) => db.$transaction(run, ...given)); // Prisma
+  if (has<Methods<'transactional'>>(db, 'transactional'))
+    return library((run) => db.transactional(run, ...given)); // MikroORM
+  if (has<Methods<'begin'>>(db, 'begin'))
+    return library((run) => db.begin(...given, run), CHECK_AND_MARK); // postgres
+  if (has<Methods<'transaction', KyselyBuilder>>(db, 'transaction', 'selectFrom')) {
+    const level = getIsolationLevel(options);
+    return library(
+      (run) => (level ? db.transaction().setIsolationLevel(level) : db.transaction()).execute(run),
       // Not every dialect can send two statements at once.
-      first: (mark) => [REQUIRE_NEW, mark],
-    };
+      (mark) => [REQUIRE_NEW, mark],
+    );
   }
-  // Drizzle over Neon's HTTP also has `transaction`, but it always throws.
-  if (!hasMethods(db, 'batch') && has<Drizzle>(db, 'transaction', 'execute')) {
-    return {
-      open: (run) =>
-        db.transaction((tx) =>
-          run(tx, { run: (statement) => tx.execute(drizzleQuery(statement)) }),
-        ),
-      // On a single client, other queries of the app can follow our `begin`. A rollback would lose them.
-      first: isPool(db.$client) || hasMethods(db.$client, 'begin') ? CHECK_AND_MARK : ONLY_MARK,
-    };
+  if (has<Drizzle>(db, 'transaction')) {
+    if (hasMethods(db, 'getRepository') || hasMethods(db, 'getQueryInterface'))
+      return library((run) => db.transaction(...given, run)); // TypeORM, Sequelize
+    // Knex and Drizzle. Over Neon's HTTP, Drizzle's `transaction` always throws.
+    if (hasMethods(db, 'raw') || (hasMethods(db, 'execute') && !hasMethods(db, 'batch')))
+      return library(
+        (run) => db.transaction(run, ...given),
+        // On a single client, other queries of the app can follow our `begin`. A rollback would lose them.
+        isPool(db.$client) || hasMethods(db.$client, 'begin') ? CHECK_AND_MARK : ONLY_MARK,
+      );
   }
   if (isPool(db)) {
+    const level = getIsolationLevel(options);
+    const begin = level ? `begin isolation level ${level}` : 'begin';
     return {
       open: (run) => withPool(db, run),
-      first: (mark) => [`begin; ${CHECK_AND_MARK(mark).join()}`],
+      first: (mark) => [`${begin}; ${CHECK_AND_MARK(mark).join()}`],
     };
   }
   throw new LeaseholdError(
     'invalid_request',
-    'A transaction with a callback needs a pg Pool, or the client of postgres, Drizzle, Kysely or Prisma. With Neon over HTTP, pass a list of queries in place of the callback.',
+    'A transaction with a callback needs a pg Pool, or the client of postgres, Drizzle, Kysely, Prisma, Knex, TypeORM, Sequelize or MikroORM. With Neon over HTTP, pass a list of queries in place of the callback.',
   );
+}
+
+/** For libraries without an object of options. `begin` takes no parameters, so only a known level may get into its text. */
+function getIsolationLevel(options: unknown): string | undefined {
+  const { isolationLevel: level, ...others } = (options ?? {}) as Isolation;
+  if (Object.keys(others).length === 0 && (level === undefined || LEVELS.includes(level)))
+    return level;
+  throw new LeaseholdError(
+    'invalid_request',
+    `With pg and Kysely, the only option of a transaction is "isolationLevel": ${LEVELS.join(', ')}.`,
+  );
+}
+
+/**
+ * Returns how to run our statements on a library's `tx`. It does not check that a transaction is open.
+ *
+ * @throws {LeaseholdError} `invalid_request` for an unknown library
+ */
+export function toAdapter(tx: unknown): Transaction {
+  const run = toRunSql(tx);
+  return { run: ({ text, values }) => run(text, [...values]) };
+}
+
+/** The order matters: several libraries have `execute` or `query`, and the `tx` of postgres and Knex is a function too. */
+function toRunSql(tx: unknown): RunSql {
+  if (has<Methods<'$queryRawUnsafe'>>(tx, '$queryRawUnsafe'))
+    return (text, values) => tx.$queryRawUnsafe(text, ...values); // Prisma
+  if (has<Methods<'unsafe'>>(tx, 'unsafe', 'file')) return (...args) => tx.unsafe(...args); // postgres
+  // Kysely, whose plugins can rename the columns of the result.
+  if (has<Methods<'withoutPlugins', Methods<'executeQuery'>>>(tx, 'withoutPlugins'))
+    return (text, values) => tx.withoutPlugins().executeQuery(kyselyQuery({ text, values }));
+  if (has<Methods<'execute'>>(tx, 'execute')) {
+    return hasMethods(tx, 'transactional')
+      ? (...args) => tx.execute(...withQuestionMarks(...args)) // MikroORM
+      : (text, values) => tx.execute(drizzleQuery({ text, values }));
+  }
+  // Lucid wraps a transaction of Knex.
+  const { sequelize, knexClient: knex = tx } = Object(tx) as Record<string, unknown>;
+  if (has<Methods<'raw'>>(knex, 'raw')) return (...args) => knex.raw(...withQuestionMarks(...args));
+  if (has<Methods<'query'>>(sequelize, 'query'))
+    return (text, bind) => sequelize.query(text, { bind, transaction: tx, type: 'SELECT' });
+  if (has<Methods<'query'>>(tx, 'query') && !hasMethods(tx, 'getQueryInterface'))
+    return (...args) => tx.query(...args); // pg, TypeORM
+  if (typeof tx === 'function') return tx as RunSql;
+  throw new LeaseholdError(
+    'invalid_request',
+    '"tx" is not a transaction of a known library. Pass one, or a function that runs SQL in it: (text, values) => rows.',
+  );
+}
+
+function withQuestionMarks(text: string, values: unknown[]): [string, unknown[]] {
+  const parameter = /\$(\d+)/g;
+  const inOrder = [...text.matchAll(parameter)].map(([, at]) => values[Number(at) - 1]);
+  return [text.replaceAll(parameter, '?'), inOrder];
 }
 
 function has<Shape>(db: unknown, ...methods: readonly string[]): db is Shape {
@@ -363,8 +415,11 @@ function isPool(db: unknown): db is Pool {
 
 function isOpen(db: unknown): boolean {
   if (hasMethods(db, '$queryRawUnsafe')) return !hasMethods(db, '$connect'); // Prisma
-  const isKysely = has<{ readonly isTransaction?: boolean }>(db) && db.isTransaction === true;
-  return isKysely || hasMethods(db, 'savepoint') || hasMethods(db, 'rollback');
+  if (has<Methods<'isInTransaction', boolean>>(db, 'isInTransaction')) return db.isInTransaction(); // MikroORM
+  type Flags = { isTransaction?: boolean; queryRunner?: { isTransactionActive: boolean } };
+  const { isTransaction, queryRunner } = Object(db) as Flags;
+  if (isTransaction === true || queryRunner?.isTransactionActive) return true; // Kysely, Knex, TypeORM
+  return hasMethods(db, 'savepoint') || hasMethods(db, 'rollback');
 }
 
 /** `run` must send `begin`, so that it shares a round trip with the mark. */
@@ -378,9 +433,7 @@ async function withPool<Value>(
   client.on('error', onError);
   let isBroken = false;
   try {
-    const value = await run(client, {
-      run: ({ text, values }) => client.query(text, [...values]),
-    });
+    const value = await run(client, toAdapter(client));
     const { command } = await client.query('commit');
     // A statement that the callback did not await can fail after our check.
     if (command === 'ROLLBACK') throw rolledBack();
@@ -414,10 +467,19 @@ export function toQuery(sql: NeonHttp, statement: Statement): unknown {
 }
 
 /** Sends the queries as one transaction, and returns their results. */
-export async function sendList(sql: NeonHttp, list: readonly unknown[]): Promise<unknown[]> {
+export async function sendList(
+  sql: NeonHttp,
+  list: readonly unknown[],
+  options?: unknown,
+): Promise<unknown[]> {
+  if (options !== undefined && isDrizzleOverHttp(sql))
+    throw new LeaseholdError(
+      'invalid_request',
+      "Drizzle's batch takes no options. Pass them to neon().",
+    );
   return (await (isDrizzleOverHttp(sql)
     ? sql.batch(list)
-    : sql.transaction([...list]))) as unknown[];
+    : sql.transaction([...list], options))) as unknown[];
 }
 
 /** @throws {LeaseholdError} `invalid_request` if it is no client of Neon over HTTP at all */
@@ -526,7 +588,7 @@ function unreadable(found: string): LeaseholdError {
 
 /** The fields in which libraries store the SQLSTATE, and those in which they store the error of the driver. */
 const STATES = ['code', 'originalCode'];
-const INNER = ['cause', 'meta', 'driverAdapterError'];
+const INNER = ['cause', 'meta', 'driverAdapterError', 'original'];
 const MAX_DEPTH = 6;
 
 /** Five capital letters or digits. Every SQLSTATE has a digit, but `EPIPE` has none. */

@@ -17,6 +17,7 @@
  * - `platform.ts`: what a host provides, above all `launch` and `wakeAt`. The hosts are in `functions/platforms/`.
  * - `poll.ts`: the statements of a pass. `launches.ts` shares the slots, and `tasks.ts` is what a launched invocation does.
  * - `wake-ups.ts`: the producer's half. `crash-alarm.ts` finds the job of a poked worker that has died.
+ * - `join.ts`: the same for `{ tx }`, where the app commits.
  * - `loop.ts`: the platform of a process that runs its jobs itself, for `start` and `runDue`.
  * - `declarations.ts` and `upkeep.ts`: the rest of a tick. It writes the code's schedules and limits, and deletes old data.
  */

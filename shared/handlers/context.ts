@@ -3,7 +3,7 @@
  *
  * The context has three parts: `AttemptContext` comes from the worker, `Steps` from `shared/steps/`, and the rest from the app.
  */
-import type { NeonHttp, Transactional } from '../database/transaction.ts';
+import type { NeonHttp, Transactional, TransactionOptions } from '../database/transaction.ts';
 import type { Publish } from '../jobs/define-event.ts';
 import type { Enqueue } from '../jobs/enqueue.ts';
 import type { Chain, EnqueueMiddleware } from '../jobs/middleware.ts';
@@ -119,19 +119,27 @@ export interface JobContext extends AttemptContext, Steps<JobContext> {
    *
    * @example await ctx.transaction('book', sql, [sql`insert into bookings (order_id) values (${orderId})`]);
    */
-  transaction(name: string, sql: NeonHttp, queries: readonly unknown[]): Promise<void>;
+  transaction(
+    name: string,
+    sql: NeonHttp,
+    queries: readonly unknown[],
+    options?: { readonly transaction?: object },
+  ): Promise<void>;
   /**
    * A step that commits together with your changes, so they are saved exactly once. The job continues afterwards. With Neon over
    * HTTP, pass a list of queries in place of the callback.
    *
-   * @param db a `pg` Pool, or the client of postgres, Drizzle, Kysely or Prisma
+   * @param db a `pg` Pool, or the client of any library that `jobs.transaction` takes
    * @example await ctx.transaction('book', db, async (tx) => void (await tx.insert(bookings).values({ orderId })));
    */
   transaction<Db, Result, Output = Stored<Result>>(
     name: string & IfStorable<Result>,
     db: Db & Transactional<Db>,
     run: InTransaction<Db, Result>,
-    options?: Omit<StepOptions<Result, Output>, 'check' | 'provisional'>,
+    options?: Omit<StepOptions<Result, Output>, 'check' | 'provisional'> & {
+      /** Goes to your library, such as its isolation level or time-out. */
+      readonly transaction?: TransactionOptions<Db>;
+    },
   ): Promise<NoInfer<Output>>;
   /**
    * Saves your queries and the end of the job together, for Neon over HTTP. Do it last.
@@ -143,16 +151,22 @@ export interface JobContext extends AttemptContext, Steps<JobContext> {
     sql: NeonHttp,
     queries: readonly unknown[],
     result?: Result,
+    options?: object,
   ): Promise<Result>;
   /**
    * Saves your changes and the end of the job together, so no change is ever saved twice. Do it last: afterwards the job is done,
    * and its result is what your callback returned. Return that from `run`, so that the result has its type. If the job belongs to another worker by now, your changes are rolled back.
    * With Neon over HTTP, pass a list of queries in place of the callback, and then the result.
    *
-   * @param db a `pg` Pool, or the client of postgres, Drizzle, Kysely or Prisma
+   * @param db a `pg` Pool, or the client of any library that `jobs.transaction` takes
+   * @param options go to your library, such as its isolation level or time-out
    * @example return await finish(db, async (tx) => await tx.insert(receipts).values({ orderId }).returning());
    */
-  finish<Db, Result>(db: Db & Transactional<Db>, run: InTransaction<Db, Result>): Promise<Result>;
+  finish<Db, Result>(
+    db: Db & Transactional<Db>,
+    run: InTransaction<Db, Result>,
+    options?: TransactionOptions<Db>,
+  ): Promise<Result>;
 }
 
 /** One job, as `runBatch` gets it. Its first outcome counts, and is saved at once. */

@@ -6,6 +6,7 @@
  * `key` is stored, and wakes and cancels jobs (migrations/routines/steps/keyed_events.sql). Any other
  * event has no row of its own: its jobs name it in their headers, and share a tag.
  */
+import type { TxOption } from '../database/transaction.ts';
 import type { StandardSchema } from '../lib/standard-schema.ts';
 import type { Enqueued } from './enqueue.ts';
 
@@ -54,9 +55,9 @@ export interface EventDefinition<Type extends string = string, Input = any, Outp
 export type EventInput<Event extends EventDefinition> = NonNullable<Event['~data']>['input'];
 export type EventOutput<Event extends EventDefinition> = NonNullable<Event['~data']>['output'];
 
-type DataArgs<Input> = [Input] extends [undefined]
-  ? [data?: Input, options?: PublishOptions]
-  : [data: Input, options?: PublishOptions];
+type DataArgs<Input, Options = PublishOptions> = [Input] extends [undefined]
+  ? [data?: Input, options?: Options]
+  : [data: Input, options?: Options];
 
 /** An event with its data, ready to be published. */
 export interface EventRequest {
@@ -72,7 +73,7 @@ export interface EventRequest {
 /** Publishes one event: adds a job for each listener, all or none. */
 export type Publish = <Event extends EventDefinition>(
   event: Event,
-  ...args: DataArgs<EventInput<Event>>
+  ...args: DataArgs<EventInput<Event>, PublishOptions & TxOption>
 ) => Promise<Published>;
 
 /** The result of publishing an event. */

@@ -13,6 +13,7 @@
 import { AUTOCOMMIT, selectList } from '../database/call-sql.ts';
 import { NO_GRANT, toEventError } from '../database/errors.ts';
 import { errorWithState } from '../database/transaction.ts';
+import type { TxOption } from '../database/transaction.ts';
 import { LeaseholdError } from '../lib/errors.ts';
 import type { Sql } from '../lib/ports.ts';
 import { createAsyncScope } from '../lib/web-ports.ts';
@@ -33,9 +34,9 @@ export interface Enqueued<J = unknown> {
 }
 
 /** Jobs without a payload need no argument. `any` takes that branch too, and must stay `any` for jobs of another copy to fit. */
-export type PayloadArgs<Input> = [Input] extends [undefined]
-  ? [payload?: Input, options?: EnqueueOptions]
-  : [payload: Input, options?: EnqueueOptions];
+export type PayloadArgs<Input, Options = EnqueueOptions> = [Input] extends [undefined]
+  ? [payload?: Input, options?: Options]
+  : [payload: Input, options?: Options];
 
 export type JobInput<J> = J extends { readonly '~input'?: infer Input } ? Input : never;
 
@@ -49,7 +50,7 @@ export type Returned<J> = J extends { readonly '~run'?: (...args: never) => infe
 /** Adds one job. The payload's type follows from the job alone, so the compiler points at the wrong field. */
 export type Enqueue = <J extends AnyJob>(
   job: J,
-  ...args: PayloadArgs<JobInput<J>>
+  ...args: PayloadArgs<JobInput<J>, EnqueueOptions & TxOption>
 ) => Promise<Enqueued<J>>;
 
 /** A job with its payload, ready to be added. */
@@ -63,6 +64,12 @@ export interface JobRequest<J = unknown> {
 /** What `enqueue` needs of the result of `defineJob`. */
 export interface AnyJob {
   job(...args: never): JobRequest;
+}
+
+/** Takes `tx` out of the arguments that follow the job or the event. */
+export function splitTx<Args extends readonly unknown[]>(args: Args): [TxOption['tx'], Args] {
+  const { tx, ...options } = (args[1] ?? {}) as TxOption;
+  return [tx, [args[0], options] as never];
 }
 
 /** Checks the arguments of `enqueue`, and returns the job for the database. */
@@ -229,8 +236,10 @@ function toOwnError(error: unknown): unknown {
   const found = (invalid ?? errorWithState(error, 'LH002')) as Error | undefined;
   if (found === undefined || error instanceof LeaseholdError) return error;
   const code = invalid === undefined ? 'job_id_conflict' : 'invalid_request';
-  const own = new LeaseholdError(code, found.message, { cause: error });
-  return found.message.startsWith('jobs[') ? own : toEventError(own);
+  // Knex puts the statement in front of the message.
+  const message = found.message.replace(/^select .*? - /s, '');
+  const own = new LeaseholdError(code, message, { cause: error });
+  return message.startsWith('jobs[') ? own : toEventError(own);
 }
 
 function isMissing(error: unknown): boolean {

@@ -36,6 +36,7 @@ import {
   ENQUEUED_COLUMNS,
   explainMissingTables,
   runCallback,
+  splitTx,
   toEnqueued,
 } from '../jobs/enqueue.ts';
 import type { Enqueue, Enqueued, EnqueuedJob, JobRequest } from '../jobs/enqueue.ts';
@@ -73,6 +74,8 @@ export interface TransactionHooks {
   readonly jobs?: readonly Listener[];
   /** Undefined: the transaction waits for a connection as long as its library does. */
   readonly poolLimit?: PoolLimit | undefined;
+  /** For the library that opens the transaction: see `TransactionOptions`. */
+  readonly options?: unknown;
 }
 
 /**
@@ -98,11 +101,12 @@ export async function runTransaction<Db, Value>(
     return await createOpener(
       db,
       poolLimit,
+      hooks.options,
     )(async (tx, adapter) => {
       const { call, close, flush } = trackCalls(adapter);
       const enqueue: Enqueue = (job, ...args) =>
         call(async (inside) => {
-          const newJob = await createNewJob(job, args);
+          const newJob = await createNewJob(job, withoutTx(args, tx));
           const stored = await addThrough(enqueueHooks, [newJob], (jobs) =>
             explainMissingTables(enqueueIn(inside, jobs, APP)),
           );
@@ -111,7 +115,12 @@ export async function runTransaction<Db, Value>(
         });
       const publish: Publish = (event, ...args) =>
         call(async (inside) => {
-          const published = await publishIn(inside, event.event(...args), hooks, added);
+          const published = await publishIn(
+            inside,
+            event.event(...withoutTx(args, tx)),
+            hooks,
+            added,
+          );
           relay ||= published.outbox !== undefined;
           dispatch ||= !!event['~options'].key;
           return published;
@@ -141,6 +150,16 @@ export async function runTransaction<Db, Value>(
     if (mayHaveCommitted && (added.length + runAt.length > 0 || relay || dispatch))
       await start({ added, relay, runAt, dispatch });
   }
+}
+
+/** Code that is handed an `enqueue` may pass `{ tx }` to it, whichever one it has got. */
+function withoutTx<Args extends readonly unknown[]>(given: Args, own: unknown): Args {
+  const [tx, args] = splitTx(given);
+  if (!tx || tx === own) return args;
+  throw new LeaseholdError(
+    'invalid_request',
+    '"tx" is not the transaction of this callback. Leave it out, or call jobs.enqueue.',
+  );
 }
 
 interface Calls {
@@ -218,7 +237,7 @@ export async function runTransactionList<const Queries extends readonly unknown[
   );
   const jobs = (await Promise.all(perQuery)).flat();
   return await addThrough(hooks.enqueueHooks, jobs, (all) =>
-    sendWithJobs(sql, queries, all, events, hooks.start, last),
+    sendWithJobs(sql, queries, all, events, hooks, last),
   );
 }
 
@@ -231,7 +250,7 @@ async function sendWithJobs<const Queries extends readonly unknown[]>(
   queries: Queries,
   jobs: readonly NewJob[],
   events: readonly (Publication | undefined)[],
-  start: Start,
+  { start, options }: TransactionHooks,
   last: Statement | undefined,
 ): Promise<ListResults<Queries>> {
   const left = [...jobs];
@@ -256,11 +275,13 @@ async function sendWithJobs<const Queries extends readonly unknown[]>(
   const relay = events.some((event) => event?.outbox !== undefined);
   const dispatch = events.some((event) => event?.keyed);
   const hasWork = relay || dispatch || runAt.length > 0 || jobs.length > 0;
-  const results = await explainMissingTables(sendList(sql, list)).catch(async (error: unknown) => {
-    // Without a response of the database, the list may have committed. So run the dispatcher.
-    if (hasWork && !errorWithState(error)) await start({ dispatch: true, relay });
-    throw error;
-  });
+  const results = await explainMissingTables(sendList(sql, list, options)).catch(
+    async (error: unknown) => {
+      // Without a response of the database, the list may have committed. So run the dispatcher.
+      if (hasWork && !errorWithState(error)) await start({ dispatch: true, relay });
+      throw error;
+    },
+  );
   const added: EnqueuedJob[] = [];
   const values = queries.map((query, index) => {
     const result = results[index];

@@ -11,6 +11,7 @@ import { oldSnapshot } from './old-snapshot.ts';
 import { packageBench } from './package.ts';
 import { sharedKeys } from './shared-keys.ts';
 import type { Bench } from './support/bench.ts';
+import { txBench } from './tx.ts';
 import { watchBench } from './watch.ts';
 import { workerCost } from './worker-cost.ts';
 
@@ -25,6 +26,7 @@ export const BENCHES: readonly Bench[] = [
   jobCost,
   featureCost,
   sharedKeys,
+  txBench,
   frontCost,
   claimCost,
   oldSnapshot,

@@ -19,6 +19,7 @@ const PRODUCER = [
   'enqueue',
   'enqueue_batch',
   'new_job_id',
+  'announce_commit',
   'append_event',
   'publish_keyed_events',
   'spawn',

@@ -1,9 +1,11 @@
 /** The same promises must hold with every supported database library. */
 import { inspect } from 'node:util';
+import type pg from 'pg';
 import { uuidv7 } from 'uuidv7';
 import { afterAll, beforeAll, beforeEach, describe, expect, test } from 'vitest';
 
 import { callValue } from '../../shared/database/call-sql.ts';
+import { resultRows, toAdapter } from '../../shared/database/transaction.ts';
 import type { JobContext } from '../../shared/handlers/context.ts';
 import { defineJob } from '../../shared/handlers/define-job.ts';
 import type { JsonValue } from '../../shared/lib/json.ts';
@@ -32,6 +34,12 @@ const PAYLOADS: readonly JsonValue[] = [
   0,
   'ünïcödé 🚀 \\ \' " $1 \t\n',
 ];
+
+const SERIALIZABLE: Record<string, unknown> = {
+  postgres: 'isolation level serializable',
+  Prisma: { isolationLevel: 'Serializable' },
+  TypeORM: 'SERIALIZABLE',
+};
 
 const send = defineJob({
   type: 'email.send',
@@ -205,6 +213,29 @@ describe.each(Object.entries(DRIVERS))('%s', (name, connect) => {
       return await enqueue(send, null);
     });
     expect(await harness.stored(id)).toMatchObject({ state: 'pending' });
+  });
+
+  test('N.1 `transaction`, `finish` and a step pass the options of the library on', async () => {
+    const db = driver.db as pg.Pool;
+    const options = (SERIALIZABLE[name.split(' ')[0]!] ?? {
+      isolationLevel: 'serializable',
+    }) as never;
+    const levels: unknown[] = [];
+    const run = async (tx: unknown): Promise<void> => {
+      const text = `select current_setting('transaction_isolation') as level`;
+      levels.push(
+        resultRows(await toAdapter(tx).run({ text, values: [] }), ['level'])[0]?.text('level'),
+      );
+    };
+    await harness.jobs.transaction(db, run, options);
+    const { id } = await harness.jobs.enqueue(ship);
+    handle = async (context) => {
+      await context.transaction('step', db, run, { transaction: options });
+      await context.finish(db, run, options);
+    };
+    await harness.work('ship');
+    expect(levels).toEqual(Array(3).fill('serializable'));
+    expect(await harness.stored(id)).toMatchObject({ state: 'succeeded', result: null });
   });
 
   test('a call without await still belongs to the transaction', async () => {

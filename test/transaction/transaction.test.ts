@@ -117,16 +117,22 @@ describe('a client without transactions is refused, with a message that says wha
   const transaction = async (client: unknown): Promise<unknown> =>
     await harness.jobs.transaction(client as typeof db.pool, () => Promise.resolve());
 
-  test.each(['postgres', 'Drizzle over pg', 'Kysely', 'Prisma'])(
-    'an open transaction of %s',
-    async (name) => {
-      const driver = await openDriver(name, db.pgUrl);
-      await driver.save(harness.jobs, async ({ tx }) => {
-        await expect(transaction(tx)).rejects.toThrow('This is an open transaction');
-      });
-      await driver.close();
-    },
-  );
+  test.each([
+    'postgres',
+    'Drizzle over pg',
+    'Kysely',
+    'Prisma',
+    'Knex',
+    'TypeORM',
+    'Sequelize',
+    'MikroORM',
+  ])('an open transaction of %s', async (name) => {
+    const driver = await openDriver(name, db.pgUrl);
+    await driver.save(harness.jobs, async ({ tx }) => {
+      await expect(transaction(tx)).rejects.toThrow('This is an open transaction');
+    });
+    await driver.close();
+  });
 
   test('Neon over HTTP, also under Drizzle', async () => {
     const sql = neon(harness.app.http.connectionString);

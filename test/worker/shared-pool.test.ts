@@ -4,6 +4,7 @@ import { Kysely, PostgresDialect } from 'kysely';
 import pg from 'pg';
 import { afterAll, expect, onTestFinished, test } from 'vitest';
 
+import { problemResponse } from '../../functions/http/problems.ts';
 import { defineJob } from '../../functions/package/index.ts';
 import type { Enqueued } from '../../functions/package/index.ts';
 import { leasehold } from '../../functions/package/node.ts';
@@ -117,8 +118,27 @@ test('a pool without a free connection is not taken for a database that is away'
       error: { code, message: expect.stringContaining('no free connection') as string },
       events: ['pool_exhausted'],
     },
-    { error: { code, message: expect.stringContaining('ECONNREFUSED') as string }, events: [code] },
+    {
+      error: {
+        code,
+        message: expect.stringContaining(
+          `(ECONNREFUSED). Check that it runs at 127.0.0.1:${away.options.port}.`,
+        ) as string,
+      },
+      events: [code],
+    },
   ]);
+});
+
+test('a wrong port is named with its host, without the login, and not over HTTP', async () => {
+  const mail = defineJob({ type: 'mail' });
+  const address = `localhost:${await freePort()}`;
+  const database = new pg.Pool({ connectionString: `postgres://ada:secret@${address}/shop` });
+  const adding = leasehold({ jobs: [mail], database, logger: new RecordingLog() }).enqueue(mail);
+  const error: unknown = await adding.catch((thrown: unknown) => thrown);
+  expect(String(error)).toContain(`runs at ${address}.`);
+  expect(String(error)).not.toMatch(/ada|secret/);
+  expect(await problemResponse(error, 'id').text()).not.toContain(address);
 });
 
 /** Starts a worker on a small pool. Its jobs end when the test says so. */

@@ -134,7 +134,15 @@ export function createPgSql(pool: PgPool, ports: SqlPorts): Sql {
     send: sendPrepared,
     redact: createRedactor(pool.options?.connectionString ?? ''),
   };
-  return createClientSql(source, ports);
+  return createClientSql(source, { ...ports, address: getAddress(pool) });
+}
+
+/** With an `@` further on, a part of the password may have been read as the host. Parameters can replace host and port. */
+function getAddress({ options }: PgPool): string | undefined {
+  const url = URL.parse(options?.connectionString ?? '');
+  return url && !/@|host=|port=/.test(url.pathname + url.search + url.hash)
+    ? `${url.hostname}:${url.port || process.env['PGPORT'] || 5432}`
+    : undefined;
 }
 
 /** Waits for a connection. If all of them are still in use after `waitMs`, or when the pool gives up, `otherwise` decides. */

@@ -8,7 +8,7 @@
 --     sets a timer for them
 --   - when a lease ends, in any queue
 --   - when a queue that has reached its rate limit may start its due jobs
---   - in a moment, while leasehold.has_deferred_work
+--   - in a moment, while leasehold.has_deferred_work, or while a commit is expected (announce_commit.sql)
 --   - when a child expires, and then at growing intervals until it has ended. The claim that ends it wakes nobody
 --   - when the floors of a queue are a minute old. The next poll then reads without them, so they hide no job for longer
 --   - the next slot of a schedule, and the next try of a schedule that failed
@@ -30,6 +30,7 @@ declare
   v_now constant timestamptz := statement_timestamp();
 begin
   return least(
+    v_now + leasehold.wait_for_commits(leasehold.log_snapshot()),
     case when leasehold.has_deferred_work() then v_now + interval '500 milliseconds' end,
     (select min(c.expires_at) from leasehold.children c where c.state = 'open' and c.expires_at > v_now),
     (

@@ -97,10 +97,15 @@ $$;
 
 -- leasehold.job_of_dedup_key: the newest live job with a dedup key, or null. Internal.
 -- A job that has not begun is locked, so it starts after the caller's commit, and sees the caller's rows.
+-- The job may start while this waits for it, and only a subtransaction can give a lock back. But Postgres caches only 64 of those
+-- that stay. So after 16, the lock is always given back, and taken again without a wait. If a whole claim fits into that gap,
+-- the job's heartbeats and report wait for the caller's commit.
 create or replace function leasehold.job_of_dedup_key(p_queue text, p_key text) returns leasehold.job_state
 language plpgsql
 as $$
 declare
+  v_kept constant int := coalesce(nullif(current_setting('leasehold.subtransactions', true), ''), '0');
+  v_is_waiting boolean;
   r leasehold.job_state;
 begin
   loop
@@ -108,12 +113,18 @@ begin
     exit when not found or leasehold.has_begun(r);
     begin
       select s.* into r from leasehold.job_state s where s.job_id = r.job_id for no key update;
-      exit when r.dedup_key = p_key and not leasehold.has_begun(r);
-      -- It has started or ended just now. Only an error gives the lock back.
+      v_is_waiting := r.dedup_key = p_key and not leasehold.has_begun(r);
+      if v_is_waiting and v_kept < 16 then
+        perform set_config('leasehold.subtransactions', (v_kept + 1)::text, true);
+        exit;
+      end if;
       raise object_in_use;
     exception
       when object_in_use then null;
     end;
+    continue when v_is_waiting is not true;
+    select s.* into r from leasehold.job_state s where s.job_id = r.job_id and s.fencing_token = r.fencing_token for no key update skip locked;
+    exit when r.dedup_key = p_key;
   end loop;
   return r;
 end

@@ -205,18 +205,26 @@ begin
   if v_needs.key_locks is null then
     return query select e.job_id, e.outcome, e.queue, e.type, e.priority, e.max_attempts, e.run_at, e.created_at
     from leasehold.store_jobs(p_jobs, v_needs.queues, v_now, p_actor, v_key_seq) e;
-  else
+    return;
+  end if;
+
+  -- Above read committed, only an insert finds a dedup key that was added after the snapshot. Catching its error takes a
+  -- subtransaction, and more than 64 that stay would slow down all sessions. So this is a trial, which is always rolled back.
+  if current_setting('transaction_isolation') <> 'read committed' then
     begin
-      for i in 0 .. jsonb_array_length(p_jobs) - 1 loop
-        return query select e.job_id, e.outcome, e.queue, e.type, e.priority, e.max_attempts, e.run_at, e.created_at
-        from leasehold.add_job_with_keys(p_jobs -> i, i, v_now, p_actor, v_key_seq + i) e;
-      end loop;
+      perform leasehold.add_job_with_keys(p_jobs -> i, i, v_now, p_actor, v_key_seq + i) from generate_series(0, jsonb_array_length(p_jobs) - 1) i;
+      raise object_in_use;
     exception
-      -- Only above read committed. Apps and their libraries repeat a transaction after this error.
+      when object_in_use then null;
+      -- Apps and their libraries repeat a transaction after this error.
       when unique_violation then
         raise serialization_failure using message = 'dedup_key: another transaction has added this key since yours began; repeat yours';
     end;
   end if;
+  for i in 0 .. jsonb_array_length(p_jobs) - 1 loop
+    return query select e.job_id, e.outcome, e.queue, e.type, e.priority, e.max_attempts, e.run_at, e.created_at
+    from leasehold.add_job_with_keys(p_jobs -> i, i, v_now, p_actor, v_key_seq + i) e;
+  end loop;
 end
 $$;
 comment on function leasehold.enqueue_batch is $$

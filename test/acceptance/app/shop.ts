@@ -89,6 +89,8 @@ export type JobType =
 export interface Order extends Work {
   readonly type: JobType;
   readonly options?: Omit<EnqueueOptions, 'at'>;
+  /** Adds a single job in a transaction, whose statements this URL runs. */
+  readonly txUrl?: string;
 }
 
 /** The payload of the daily trade. */
@@ -473,7 +475,12 @@ async function addJobs(orders: Order[], all: Job[], jobs: Jobs): Promise<Enqueue
   });
   const [only] = wanted;
   if (only !== undefined && wanted.length === 1) {
-    return [await jobs.enqueue(only.job, only.payload, only.options)];
+    const { txUrl } = only.payload;
+    const tx = txUrl
+      ? async (text: string, values: unknown[]) =>
+          (await fetch(txUrl, { method: 'POST', body: JSON.stringify({ text, values }) })).json()
+      : undefined;
+    return [await jobs.enqueue(only.job, only.payload, { ...only.options, tx })];
   }
   return await jobs.enqueueAll(
     wanted.map(({ job, payload, options }) => job.job(payload, options)),

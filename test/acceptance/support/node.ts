@@ -12,6 +12,8 @@ export interface NodeDeployment extends Deployment {
   readonly workerUrl: string;
   /** The current process of the worker. */
   worker(): Program;
+  /** As `kill`, for the process that only adds jobs. */
+  killWeb(): Promise<unknown>;
 }
 
 export const nodeHost: Host<NodeDeployment> = {
@@ -53,6 +55,7 @@ export const nodeHost: Host<NodeDeployment> = {
           url: `http://127.0.0.1:${webPort}`,
           workerUrl,
           worker: worker.current,
+          killWeb: () => web.kill().then(web.ready),
           fireCron: async () => undefined,
           ringClock: async () => undefined,
           wakeUps: async () => [],

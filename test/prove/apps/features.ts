@@ -330,6 +330,12 @@ const FEATURES = {
     app: ({ rounds }) =>
       rounds.flat().map((one) => one.way === 'enqueue' && (one.way = 'transaction')),
   },
+  tx: {
+    producer: (producer) => {
+      if (producer.way === 'enqueue') producer.way = 'transaction';
+      producer.passesTx = true;
+    },
+  },
   rows: {
     share: 0.5,
     producer: ({ writes }, random) =>

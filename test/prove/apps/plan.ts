@@ -123,6 +123,8 @@ export type Write =
 export interface Producer {
   way: 'enqueue' | 'enqueueAll' | 'publishAll' | 'transaction';
   readonly writes: Write[];
+  /** The app opens the transaction itself, and passes `{ tx }`. */
+  passesTx?: boolean;
   rollsBack?: boolean;
   isRepeatableRead?: boolean;
 }

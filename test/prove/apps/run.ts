@@ -13,6 +13,8 @@ import { setTimeout as sleep } from 'node:timers/promises';
 import { JobFailedError } from 'leasehold';
 import type pg from 'pg';
 
+import { createOpener } from '../../../shared/database/transaction.ts';
+import type { Enqueue } from '../../../shared/jobs/enqueue.ts';
 import { createApp, getPid, toAnswer, replied, withdrawn } from './app.ts';
 import type { App, Scope } from './app.ts';
 import { getEvents, getNotes, getState, readEvidence, readJobs } from './evidence.ts';
@@ -192,10 +194,18 @@ async function addInTransaction(
   writing: Set<Producer>,
 ): Promise<void> {
   const { app, pool, note } = run;
+  const transaction = (work: (tx: pg.PoolClient, enqueue: Enqueue) => Promise<void>) =>
+    producer.passesTx
+      ? createOpener(pool)((tx) =>
+          work(tx, (job, ...args) =>
+            app.jobs.enqueue(job, ...([args[0], { ...args[1], tx }] as typeof args)),
+          ),
+        )
+      : app.jobs.transaction(pool, work);
   let isCommitted = false;
   await call(run, by, async () => {
     try {
-      await app.jobs.transaction(pool, async (tx, enqueue) => {
+      await transaction(async (tx, enqueue) => {
         if (producer.isRepeatableRead === true)
           await tx.query('set transaction isolation level repeatable read');
         await app.write(by, tx, enqueue, producer.writes);

@@ -266,34 +266,76 @@ describe('leasehold.lock_keys and leasehold.job_of_dedup_key', () => {
     },
   );
 
-  test('a duplicate of a waiting job keeps it from starting before the commit', async () => {
-    const waiting = await add(sql, { dedup_key: 'd' });
-    await lab.inTransaction(async (producer) => {
-      await add(producer, { dedup_key: 'd' });
-      expect(await nextId()).toBeUndefined();
-    });
-    expect(await nextId()).toBe(waiting);
-  });
+  const addDuplicates = async (producer: Sql, count: number): Promise<void> => {
+    for (let i = 0; i < count; i += 1)
+      await add(producer, { dedup_key: 'other', delay_ms: 60_000 });
+  };
 
-  test('a duplicate of a job that starts at that moment leaves it unlocked', async () => {
-    await add(sql, { dedup_key: 'd' });
-    await lab.inTransaction(async (producer) => {
-      const { lease, adding } = await lab.inTransaction(async (worker) => {
-        const claimed = await tryClaim(worker, {
-          queue: lab.queue,
-          owner: 'w',
-          claim_id: uuidv7(),
+  test.each(['read committed', 'repeatable read'])(
+    'N.11 at %s, 350 calls with keys keep at most 16 subtransactions',
+    async (level) => {
+      const keys = Array.from({ length: 70 }, (_, i) => `k${i}`);
+      for (const dedup_key of keys) await add(sql, { dedup_key });
+      await lab.inTransaction(async (producer) => {
+        await producer.query(`set transaction isolation level ${level}`, []);
+        const [own] = await producer.query<{ id: string }>(
+          'select pg_current_xact_id()::text as id',
+          [],
+        );
+        for (const key of keys) {
+          await add(producer, { dedup_key: key });
+          await add(producer, { dedup_key: key, on_duplicate: 'replace' });
+          await add(producer, { dedup_key: `new ${key}` });
+          await add(producer, { unique_key: key, ordering_key: key });
+          await add(producer, { debounce_key: 'd', debounce_seconds: 5 });
+        }
+        // Unlike a transaction, a released subtransaction has no lock on its id.
+        const { rows } = await pool.query<{ kept: number }>(
+          `select count(*)::int as kept from generate_series($1::bigint, pg_current_xact_id()::text::bigint) id
+         where pg_xact_status(id::text::xid8) = 'in progress' and not exists (select from pg_locks where transactionid::text = id::text)`,
+          [own?.id],
+        );
+        expect(rows[0]?.kept).toBeLessThanOrEqual(16);
+      });
+    },
+  );
+
+  test.each([0, 20])(
+    'after %i others, a duplicate of a waiting job keeps it from starting before the commit',
+    async (others) => {
+      const waiting = await add(sql, { dedup_key: 'd' });
+      await lab.inTransaction(async (producer) => {
+        await addDuplicates(producer, others);
+        await add(producer, { dedup_key: 'd' });
+        expect(await nextId()).toBeUndefined();
+      });
+      expect(await nextId()).toBe(waiting);
+    },
+  );
+
+  test.each([0, 20])(
+    'after %i others, a duplicate of a job that starts at that moment leaves it unlocked',
+    async (others) => {
+      await add(sql, { dedup_key: 'd' });
+      await lab.inTransaction(async (producer) => {
+        await addDuplicates(producer, others);
+        const { lease, adding } = await lab.inTransaction(async (worker) => {
+          const claimed = await tryClaim(worker, {
+            queue: lab.queue,
+            owner: 'w',
+            claim_id: uuidv7(),
+          });
+          const started = add(producer, { dedup_key: 'd' });
+          await lab.untilBlocked(() => 1);
+          return { lease: claimed!, adding: started };
         });
-        const started = add(producer, { dedup_key: 'd' });
-        await lab.untilBlocked(() => 1);
-        return { lease: claimed!, adding: started };
+        expect(await adding).toBe(lease.job_id);
+        expect(await callRow(sql, 'complete', { ...lease, owner: 'w' })).toMatchObject({
+          outcome: 'succeeded',
+        });
       });
-      expect(await adding).toBe(lease.job_id);
-      expect(await callRow(sql, 'complete', { ...lease, owner: 'w' })).toMatchObject({
-        outcome: 'succeeded',
-      });
-    });
-  });
+    },
+  );
 
   test('at repeatable read, a dedup key that was added after the snapshot asks for a repeat', async () => {
     await lab.configure({});

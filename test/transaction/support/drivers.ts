@@ -1,3 +1,4 @@
+import { MikroORM } from '@mikro-orm/postgresql';
 import { neonConfig, Pool as NeonPool } from '@neondatabase/serverless';
 import { sql as drizzleTag } from 'drizzle-orm';
 import { sql as oldestDrizzleTag } from 'drizzle-orm-oldest';
@@ -5,6 +6,7 @@ import { drizzle as oldestDrizzle } from 'drizzle-orm-oldest/node-postgres';
 import { drizzle as drizzleOverNeon } from 'drizzle-orm/neon-serverless';
 import { drizzle as drizzleOverPg } from 'drizzle-orm/node-postgres';
 import { drizzle as drizzleOverPostgresJs } from 'drizzle-orm/postgres-js';
+import knex from 'knex';
 import { CamelCasePlugin, Kysely, PostgresDialect, sql as kyselyTag } from 'kysely';
 import type { KyselyPlugin } from 'kysely';
 import {
@@ -14,6 +16,8 @@ import {
 } from 'kysely-oldest';
 import pg from 'pg';
 import postgres from 'postgres';
+import { Sequelize } from 'sequelize';
+import { DataSource } from 'typeorm';
 
 import type { Jobs } from '../../../functions/jobs.ts';
 import { processOnce } from '../../../functions/package/inbox.ts';
@@ -31,6 +35,10 @@ import { startWebSocketProxy } from './websocket-proxy.ts';
 
 /** A library as its user has it, connected to a database. */
 export interface Driver {
+  /** The client of the library. */
+  readonly db: unknown;
+  /** Runs a transaction as an app does, without Leasehold. */
+  begin<Value>(run: (open: Writable & { readonly tx: object }) => Promise<Value>): Promise<Value>;
   /** Runs `jobs.transaction` with the client of the library. */
   save<Value>(jobs: Jobs, run: (open: OpenForJobs) => Promise<Value>): Promise<Value>;
   /** Runs the `finish` of a job with it. */
@@ -159,6 +167,50 @@ export const DRIVERS: Readonly<Record<string, (url: string) => Promise<Driver>>>
       () => prisma.$disconnect(),
     );
   },
+
+  Knex: async (url) => {
+    const db = knex({ client: 'pg', connection: url });
+    return driverOf(
+      db,
+      (tx, note) => tx('notes').insert({ note }),
+      (tx, text) => tx.raw(text),
+      () => db.destroy(),
+    );
+  },
+
+  TypeORM: async (url) => {
+    const db = await new DataSource({ type: 'postgres', url }).initialize();
+    return driverOf(
+      db,
+      (tx, note) => tx.query(INSERT, [note]),
+      (tx, text) => tx.query(text),
+      () => db.destroy(),
+    );
+  },
+
+  Sequelize: async (url) => {
+    const db = new Sequelize(url, { logging: false });
+    return driverOf(
+      db,
+      (transaction, note) => db.query(INSERT, { bind: [note], transaction }),
+      (transaction, text) => db.query(text, { transaction }),
+      () => db.close(),
+    );
+  },
+
+  MikroORM: async (clientUrl) => {
+    const orm = await MikroORM.init({
+      clientUrl,
+      entities: [],
+      discovery: { warnWhenNoEntities: false },
+    });
+    return driverOf(
+      orm.em.fork(),
+      (em, note) => em.execute('insert into notes (note) values (?)', [note]),
+      (em, text) => em.execute(text),
+      () => orm.close(),
+    );
+  },
 };
 
 /** Connects one of the libraries above. */
@@ -192,6 +244,8 @@ function driverOf<Db>(
     },
   });
   return {
+    db,
+    begin: (run) => begin(db, (tx) => run({ ...writable(tx as TransactionClient<Db>), tx })),
     save: async <Value>(jobs: Jobs, run: (open: OpenForJobs) => Promise<Value>) =>
       await jobs.transaction<Db, Value>(db, (tx, enqueue, publish) =>
         run({ ...writable(tx), tx, enqueue, publish }),
@@ -213,6 +267,28 @@ function driverOf<Db>(
       await createOpener<Db>(db)((tx, transaction) => run({ ...writable(tx), transaction })),
     close,
   };
+}
+
+async function begin<Value>(db: unknown, run: (tx: object) => Promise<Value>): Promise<Value> {
+  if (db instanceof Kysely || db instanceof OldestKysely)
+    return await (db as Kysely<object>).transaction().execute(run);
+  const methods = db as Record<string, (callback: typeof run) => Promise<Value>>;
+  const name = ['$transaction', 'transactional', 'transaction', 'begin'].find(
+    (one) => methods[one],
+  );
+  if (name) return await methods[name]!(run);
+  const client = await (db as pg.Pool).connect();
+  try {
+    await client.query('begin');
+    const value = await run(client);
+    await client.query('commit');
+    return value;
+  } catch (error) {
+    await client.query('rollback');
+    throw error;
+  } finally {
+    client.release();
+  }
 }
 
 function overPostgresJs(sql: postgres.Sql): Driver {

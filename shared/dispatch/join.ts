@@ -1,0 +1,155 @@
+/**
+ * `{ tx }`: adds jobs in a transaction that the app has opened, and starts them when the app commits it (decision 81).
+ *
+ * Libraries don't tell us of the commit, so there are two ways to learn of it:
+ * - The producer asks Postgres how the transaction has ended, on another connection and for about a second. That is the quick way.
+ * - Each statement announces the commit (`announce_commit.sql`), and the clock is set before the call returns. So the dispatcher
+ *   finds the jobs if the transaction takes longer, or if the producer is dead or frozen by then.
+ */
+import { errorWithState, resultRows, toAdapter } from '../database/transaction.ts';
+import type { Transaction } from '../database/transaction.ts';
+import type { Changed } from '../jobs/changed.ts';
+import { waitAtMost } from '../lib/async.ts';
+import { LeaseholdError } from '../lib/errors.ts';
+import type { Sql } from '../lib/ports.ts';
+import type { Start } from '../transaction/transaction.ts';
+import { armBeforeClaim } from './crash-alarm.ts';
+import type { DispatchDeps } from './platform.ts';
+import { launchNothing } from './wake-ups.ts';
+
+/** The pauses before each question. They are few, because a Worker may have only 50 subrequests. */
+const PAUSES_MS = [5, 10, 20, 30, 50, 75, 100, 150, 250, 400];
+/** The app's transaction waits at most this long for anything outside of it. */
+const WAIT_MS = 1000;
+/** When the deployment behind `wakeUrl` looks for the jobs. For a nearer time, a coarse clock would keep a function running. */
+const FORWARDED_ALARM_MS = 40_000;
+
+/** A front is another server than the one that has the transaction, so it knows nothing of that id. */
+const STATUS = `select case when pg_catalog.to_regnamespace('leasehold_front') is null
+  then pg_catalog.pg_xact_status($1::text::xid8) end as status`;
+
+/** By app and transaction id: what the calls have added so far. So a transaction has one watcher, however many calls it makes. */
+const WATCHED = new WeakMap<DispatchDeps['sent'], Map<string, Changed[]>>();
+
+/**
+ * Returns the `sql` that writes in the app's transaction, and the `start` to call before its commit.
+ *
+ * @param freezes the host stops the process with the app's response, so nothing can watch in the background
+ * @throws {LeaseholdError} `invalid_request` if `tx` is no open transaction
+ */
+export async function joinTransaction(
+  deps: DispatchDeps,
+  tx: object,
+  start: Start,
+  freezes: boolean,
+): Promise<{ sql: Sql; start: Start }> {
+  const { platform, timer } = deps;
+  const adapter = toAdapter(tx);
+  // This needs another connection, and the transaction may hold the last one of the pool. Then it follows the commit.
+  await waitAtMost(timer, WAIT_MS, async () => await deps.declared?.applyOnCancel?.(deps));
+  const xid = await selectText(
+    adapter,
+    'select pg_catalog.pg_current_xact_id()::text as value',
+    [],
+  );
+  return {
+    sql: createJoinedSql(adapter, xid),
+    start: async (changed) => {
+      if (platform.launch === launchNothing && !platform.forward) await start(changed);
+      else if (freezes) await start({ dispatch: true, crashAlarm: changed.crashAlarm });
+      else await startAfterCommit(deps, xid, changed, start);
+    },
+  };
+}
+
+/**
+ * A statement runs only in the transaction `xid`. On a pool, or after the commit, each statement has another id, so nothing is
+ * written. Values and rows travel as text, because libraries differ in how they encode other types and name columns.
+ */
+function createJoinedSql(adapter: Transaction, xid: string): Sql {
+  return {
+    query: async (text, values) => {
+      const inner = text.replaceAll(/\$\d+/g, '$&::text');
+      const rows = await selectText(
+        adapter,
+        `select (select coalesce(json_agg(joined), '[]')::text from (${inner}) joined) as value
+         where pg_catalog.pg_current_xact_id()::text = $${values.length + 1}::text and (select leasehold.announce_commit())`,
+        [...values.map((value) => (value === null ? null : String(value))), xid],
+      );
+      return JSON.parse(rows) as never;
+    },
+  };
+}
+
+async function selectText(
+  adapter: Transaction,
+  text: string,
+  values: (string | null)[],
+): Promise<string> {
+  try {
+    const [row] = resultRows(await adapter.run({ text, values }), ['value']);
+    if (row) return row.text('value');
+  } catch (error) {
+    // Other errors stay as they are, because the app or its library may repeat the transaction after them.
+    if (!errorWithState(error, '25P02')) throw error;
+  }
+  throw new LeaseholdError(
+    'invalid_request',
+    '"tx" is not in a transaction, or that has failed or ended. Nothing was added. Pass what your transaction\'s callback gets, and await the call there. With Neon over HTTP, use jobs.transaction.',
+  );
+}
+
+async function startAfterCommit(
+  deps: DispatchDeps,
+  xid: string,
+  changed: Changed,
+  start: Start,
+): Promise<void> {
+  const watched = WATCHED.get(deps.sent) ?? new Map<string, Changed[]>();
+  WATCHED.set(deps.sent, watched);
+  const earlier = watched.get(xid);
+  if (earlier) return void earlier.push(changed);
+  const changes = [changed];
+  watched.set(xid, changes);
+  const armed = Promise.resolve(changed.crashAlarm).then(() => setAlarm(deps));
+  const starting = armed.then(async () => {
+    const status = await watch(deps, xid);
+    watched.delete(xid);
+    if (status === 'aborted') return;
+    if (status !== 'committed') return await start({ dispatch: true });
+    await start({
+      ...changed,
+      added: changes.flatMap(({ added = [] }) => added),
+      relay: changes.some(({ relay }) => relay),
+      dispatch: changes.some(({ dispatch }) => dispatch),
+    });
+  });
+  deps.platform.waitUntil(starting);
+  await armed;
+}
+
+/** Makes sure of one poll that needs nothing more from this process. A worker's own timer would die with it, but its restart polls. */
+async function setAlarm(deps: DispatchDeps): Promise<void> {
+  const { platform, clock, timer } = deps;
+  if (platform.forward) {
+    const time = clock.now() + FORWARDED_ALARM_MS;
+    const sending = platform.forward({ queues: [], time, relay: false });
+    await waitAtMost(timer, WAIT_MS, () => sending);
+  } else if (!platform.worker) {
+    // Without a queue, the alarm has the time of the default lease.
+    await armBeforeClaim(deps, '');
+  }
+}
+
+/** Returns `committed`, `aborted`, or nothing if that is not known in time. Never rejects. */
+async function watch({ sql, timer }: DispatchDeps, xid: string): Promise<string | null> {
+  for (const pauseMs of PAUSES_MS) {
+    await timer.sleep(pauseMs);
+    const asked = await waitAtMost(timer, WAIT_MS, (signal) =>
+      sql.query<{ status: string | null }>(STATUS, [xid], { signal }),
+    );
+    const status = (asked.kind === 'value' && asked.value[0]?.status) || null;
+    if (status !== 'in progress') return status;
+  }
+  return null;
+}
