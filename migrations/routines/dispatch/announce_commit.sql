@@ -3,7 +3,7 @@
 -- A producer in a transaction of the app may be dead or frozen when that commits, so it sets the timer beforehand. The poll that
 -- follows cannot see its jobs yet, but it can see its locks. While they are held, leasehold.next_wake asks for another poll.
 
--- leasehold.announce_commit: from its next poll on, the dispatcher keeps polling until this transaction has ended. Returns true.
+-- leasehold.announce_commit: keeps the dispatcher polling until the commit. That begins with its next poll. Returns true.
 -- Its locks are shared, so producers don't wait for each other.
 -- Example: select leasehold.announce_commit();
 create or replace function leasehold.announce_commit() returns boolean
