@@ -141,7 +141,7 @@ export function createPgSql(pool: PgPool, ports: SqlPorts): Sql {
 function getAddress({ options }: PgPool): string | undefined {
   const url = URL.parse(options?.connectionString ?? '');
   return url && !/@|host=|port=/.test(url.pathname + url.search + url.hash)
-    ? `${url.hostname}:${url.port || process.env['PGPORT'] || 5432}`
+    ? url.host
     : undefined;
 }
 
