@@ -189,7 +189,7 @@ describe('`jobs.enqueue` inside the callback of a transaction', () => {
     await expect(failing).rejects.toThrow('no stock');
     expect(await jobIds()).toHaveLength(2);
     expect(warnings).toEqual(['enqueue_outside_transaction']);
-    expect(advice()).toContain('(tx, enqueue)');
+    expect(advice()).toContain('{ tx }');
   });
 
   test('warns before it waits for the only connection, also in the inbox', async () => {
