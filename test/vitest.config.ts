@@ -64,7 +64,7 @@ const RELEASE_WORKERD = [
 /** This suite has deadlines that we don't set, so it runs alone. */
 const WORKFLOW_SDK = ['test/examples/workflow-sdk.test.ts'];
 /** Their compilers take both cores, so the others wait for them. */
-const FRAMEWORKS = ['test/recipes/{cdk,first-job,open-next,vite}.test.ts'];
+const FRAMEWORKS = ['test/recipes/{cdk,existing-apps,first-job,open-next,vite}.test.ts'];
 const ALL_RELEASE = [...RELEASE, ...RELEASE_WORKERD, ...WORKFLOW_SDK, ...FRAMEWORKS];
 const LONG = [...SLOW, ...SLOW_WORKERD, ...ALL_RELEASE];
 

@@ -11,7 +11,7 @@
  */
 import { spawn } from 'node:child_process';
 import { randomBytes } from 'node:crypto';
-import { chmodSync, existsSync, mkdtempSync, readFileSync, rmSync } from 'node:fs';
+import { chmodSync, existsSync, mkdtempSync, readFileSync, rmSync, statSync } from 'node:fs';
 import { constants, tmpdir } from 'node:os';
 import { join } from 'node:path';
 
@@ -30,7 +30,7 @@ import {
   writePrivateFile,
 } from './state-folder.ts';
 import type { RunLock, StateFolder } from './state-folder.ts';
-import { watchDueWork } from './watch-due-work.ts';
+import { checkVariables, watchDueWork } from './watch-due-work.ts';
 
 interface DevOptions {
   /** The program and its arguments. */
@@ -93,8 +93,14 @@ async function runApp(options: DevOptions, stateIn: string): Promise<number> {
         LEASEHOLD_DEV: '1',
         LEASEHOLD_DEV_TOKEN: token,
         LEASEHOLD_URL: env['LEASEHOLD_URL'] || url,
+        // By default, Turborepo gives a task only the variables that turbo.json lists.
+        TURBO_ENV_MODE: env['TURBO_ENV_MODE'] ?? 'loose',
       },
-      beside: (_, ended) => watchDueWork({ databaseUrl: database.url, url, token, print }, ended),
+      beside: async (_, ended) => {
+        const app = { databaseUrl: database.url, url, token, print };
+        // A fresh run often has no server, and would find the developer's own one, which has another token.
+        await Promise.all([watchDueWork(app, ended), !isFresh && checkVariables(app, ended)]);
+      },
     };
   });
 }
@@ -202,19 +208,39 @@ export async function runWithDatabase(
   }
 }
 
-/** The dev server chooses its port later. So look at the command, and at the npm script that it names. */
+/** The dev server chooses its port later. So look at the command, at the npm script that it names, and at the app's main file. */
 export function guessPort({ command, folder, env }: Omit<DevOptions, 'print'>): string {
-  const file = join(folder, 'package.json');
-  const { scripts = {} } = (existsSync(file) ? JSON.parse(readFileSync(file, 'utf8')) : {}) as {
+  const read = (path: string): string => {
+    const file = join(folder, path);
+    return existsSync(file) && statSync(file).isFile() ? readFileSync(file, 'utf8') : '';
+  };
+  const { scripts = {} } = JSON.parse(read('package.json') || '{}') as {
     readonly scripts?: Readonly<Record<string, string>>;
   };
   const runsScript = /^(?:npm|pnpm|yarn|bun)$/.test(command[0] ?? '');
   const text = [...command, ...(runsScript ? command.map((word) => scripts[word]) : [])].join(' ');
-  const port = / (?:--port|-p)[ =](\d+)/.exec(text)?.[1];
+  const port = / (?:--port|-p|PORT)[ =](\d+)/.exec(text)?.[1];
   if (port !== undefined) return port;
   const tool = Object.entries(PORTS).find(([name]) => new RegExp(`\\b${name}\\b`).test(text));
-  return tool?.[1] ?? (env['PORT'] || '3000');
+  if (tool !== undefined) return tool[1];
+  // Next.js chooses its port before it reads .env.
+  const files = /\bnext\b/.test(text)
+    ? []
+    : ['.env', ...(text.match(/\S+\.[cm]?[jt]sx?\b/g) ?? MAIN_FILES)];
+  const code = files
+    .map(read)
+    .join('\n')
+    .replaceAll(/^\s*(?:#|\/\/).*/gm, '');
+  return env['PORT'] || (PORT_IN_CODE.exec(code)?.[1] ?? '3000');
 }
+
+const MAIN_FILES = ['server', 'index', 'main'].flatMap((name) => [
+  `src/${name}.ts`,
+  `src/${name}.js`,
+]);
+/** `PORT=4000`, `PORT ?? 4000`, `listen(4000)` or `serve({ port: 4000 })`, but not the `port` in the options of a database. */
+const PORT_IN_CODE =
+  /(?:\bport['"\]) ]*(?:\?\?|\|\||=)|\.listen\(|(?:listen\(|serve\(|export default )\{[^{}]*\bport:) ?['"]?(\d{2,5})\b/i;
 
 const PORTS = {
   wrangler: '8787',

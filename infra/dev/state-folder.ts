@@ -9,7 +9,7 @@ import {
   rmSync,
   writeFileSync,
 } from 'node:fs';
-import { dirname, join } from 'node:path';
+import { dirname, join, relative, sep } from 'node:path';
 import { fileURLToPath } from 'node:url';
 
 import { webTimer } from '../../shared/lib/web-ports.ts';
@@ -48,9 +48,18 @@ export interface StateFolder {
 /** Returns the top of the monorepo that the app is in, or else the app's own folder. */
 export function findWorkspace(app: string): string {
   for (let folder = app; ; folder = dirname(folder)) {
-    if (isWorkspace(folder)) return folder;
+    if (isWorkspace(folder) && listsMember(folder, app)) return folder;
     if (existsSync(join(folder, '.git')) || folder === dirname(folder)) return app;
   }
+}
+
+/** A project may just lie below another one's workspace. The first folder of its path is enough to tell. */
+function listsMember(top: string, app: string): boolean {
+  const file = ['pnpm-workspace.yaml', 'package.json'].find((name) => existsSync(join(top, name)));
+  const text = readFileSync(join(top, file ?? ''), 'utf8');
+  const patterns = /"workspaces"[^\]]*/.exec(text)?.[0] ?? text;
+  const [first = ''] = relative(top, app).split(sep);
+  return patterns.includes(first) || /[\s"'](?:\.\/)?[\w-]*\*/.test(patterns);
 }
 
 /** Returns whether this folder is the top of a monorepo. */

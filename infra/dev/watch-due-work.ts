@@ -1,6 +1,7 @@
 /**
  * Notices due work that nobody takes under `leasehold dev`. A dev server may load the app only for a request, and it may have
- * no scheduler. So this calls `POST /v1/wake`. If that doesn't help, it tells the developer.
+ * no scheduler. So this calls `POST /v1/wake`. If that doesn't help, it tells the developer. `checkVariables` notices an
+ * app that has not got the variables of `dev`.
  */
 import pg from 'pg';
 
@@ -86,3 +87,30 @@ function advise(queue: string, url: string, status: number | undefined): string 
   if (status === 202) return advice;
   return `${advice} ${url} gives ${status ?? 'no response'}: if your app has another address, set LEASEHOLD_URL.`;
 }
+
+/**
+ * Tries the token as soon as the app responds. Asking the app finds each tool that filters variables, also one that does it
+ * inside of its process. Never rejects.
+ */
+export async function checkVariables(
+  { url, token, print }: WatchOptions,
+  ended: AbortSignal,
+): Promise<void> {
+  const headers = { authorization: `Bearer ${token}` };
+  for (
+    await pause(webTimer, PAUSE_MS, ended);
+    !ended.aborted;
+    await pause(webTimer, PAUSE_MS, ended)
+  ) {
+    const body = await fetch(`${url}/session`, { headers, redirect: 'manual', signal: ended })
+      .then((response) => response.text())
+      .catch(() => undefined);
+    if (body === undefined) continue;
+    if (/"code":"(?:unauthenticated|config_invalid)"/.test(body))
+      print(`the app at ${url} does not accept the board's link. ${FILTERED}`);
+    return;
+  }
+}
+
+const FILTERED =
+  'If a tool filters its variables, let DATABASE_URL and LEASEHOLD_* through (Turborepo: "passThroughEnv"; serverless-offline: --localEnvironment). NODE_ENV must not be "production".';

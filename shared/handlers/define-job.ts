@@ -19,14 +19,23 @@ export const JOB_FORMAT = 1;
 /**
  * The function that does the work. Its result is stored if it is JSON of at most 256 KiB.
  *
- * A job keeps the type of this whole function, and not that of its result. So the compiler reads the function's body only
+ * A job keeps the type of its result as `() => Result`. So the compiler reads the function's body only
  * when someone asks for the result (`JobResult`), and a job may use `jobs` or add itself without referring to itself.
  */
-export type Run<Output> = (
+// oxlint-disable-next-line typescript/no-explicit-any -- with any other type, the compiler would read the body at once
+export type Run<Output, Result = any> = (
   job: HandlerJob<Output>,
   context: JobContext,
-  // oxlint-disable-next-line typescript/no-explicit-any -- with any other type, the compiler would read the body at once
-) => any;
+) => Result | PromiseLike<Result>;
+
+/** Producers rely on the result that a job has promised, so other code for it must return the same. */
+type Implementation<Output, Handler> = Handler extends () => infer Result
+  ? [Awaited<Result>] extends [void]
+    ? Run<Output>
+    : Run<Output, Awaited<Result>>
+  : Run<Output>;
+
+type ResultOf<Handler> = Handler extends (...args: never) => infer Value ? Value : never;
 
 export interface JobOptions<
   Type extends string,
@@ -118,11 +127,18 @@ export interface Job<Type extends string = string, Input = any, Output = any, Ha
   readonly queue: string;
   /** This job with a payload, for `enqueueAll`, the list of a `transaction` and `spawn`. */
   job(...args: PayloadArgs<Input>): JobRequest<Job<Type, Input, Output, Handler>>;
+  /**
+   * Declares the result of a job without `run`, for apps that import only its definition. The compiler checks the `run` that
+   * `implement` gets against it, but no `runBatch`. Nothing is checked at run time.
+   *
+   * @example defineJob({ type: 'report.build', schema }).returns<{ url: string }>()
+   */
+  returns<Result>(): Job<Type, Input, Output, () => Result>;
   /** The same job with the code that runs it. */
-  implement<Own extends Run<Output>>(
+  implement<Own extends Implementation<Output, Handler>>(
     run: Own,
     more?: Pick<JobOptions<Type, Input, Output>, 'onDead' | 'onCancel'>,
-  ): Job<Type, Input, Output, Own>;
+  ): Job<Type, Input, Output, () => ResultOf<Own>>;
   // Keep the two signatures apart. With one, the jobs of two copies of the package don't fit each other's types.
   /** The same job with the code that runs many of them at once. */
   implement(
@@ -155,7 +171,9 @@ export function defineJob<
   Input = [On] extends [never] ? undefined : EventInput<On>,
   Output = [On] extends [never] ? Input : EventOutput<On>,
   Handler extends Run<Output> = Run<Output>,
->(definition: JobOptions<Type, Input, Output, Handler, On>): Job<Type, Input, Output, Handler> {
+>(
+  definition: JobOptions<Type, Input, Output, Handler, On>,
+): Job<Type, Input, Output, () => ResultOf<Handler>> {
   const options = withEventSchema(definition as JobDefinition) as JobOptions<Type, Input, Output>;
   const { type, queue = type, fairShare } = options;
   return {
@@ -179,9 +197,14 @@ export function defineJob<
         return { type, queue, ...stored, ...version, ...fields, id: fields.id ?? webIds.uuidv7() };
       },
     }),
+    returns: () => defineJob(definition) as never,
     implement: (run: Run<Output> | { readonly runBatch: RunBatch<Output> }, more?: object) => {
       const { run: _run, runBatch: _runBatch, ...rest } = definition;
-      return defineJob({ ...rest, ...more, ...(typeof run === 'function' ? { run } : run) });
+      return defineJob({
+        ...rest,
+        ...more,
+        ...(typeof run === 'function' ? { run } : run),
+      }) as never;
     },
     '~options': options,
   };

@@ -11,7 +11,7 @@ export interface JobProgress {
 }
 
 /**
- * The result of a job as it is stored: what its `run` returns, with undefined for null. It is `unknown` for a job without `run`.
+ * The result of a job as it is stored: what its `run` returns, with undefined for null. It is `unknown` for a job without `run` or `returns`.
  *
  * @example type Report = JobResult<typeof buildReport>;
  */

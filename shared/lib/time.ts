@@ -20,7 +20,9 @@ const UNITS = {
 } as const;
 
 /** A number and a unit, with or without a space: `'30s'`, `'10 min'`, `'3 days'`. `m` means minutes. */
-export type Duration = `${number}${' ' | ''}${keyof typeof UNITS}`;
+export type Duration =
+  // Only a union that is written out keeps its name in the compiler's messages.
+  `${number} ${keyof typeof UNITS}` | `${number}${keyof typeof UNITS}`;
 
 /**
  * Converts a duration to milliseconds.

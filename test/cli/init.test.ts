@@ -1,5 +1,13 @@
 /** What `leasehold init` writes, and what it leaves alone. test/recipes/first-job.test.ts runs the apps. */
-import { mkdirSync, mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import {
+  mkdirSync,
+  mkdtempSync,
+  readdirSync,
+  readFileSync,
+  rmSync,
+  symlinkSync,
+  writeFileSync,
+} from 'node:fs';
 import { tmpdir } from 'node:os';
 import { dirname, join, relative } from 'node:path';
 import { parse } from 'jsonc-parser';
@@ -7,6 +15,7 @@ import { expect, onTestFinished, test } from 'vitest';
 
 import { findRecipe, STACKS } from '../../infra/cli/init/recipes.ts';
 import { runCommandLine } from '../../infra/cli/program.ts';
+import { findWorkspace } from '../../infra/dev/state-folder.ts';
 import { TEMPLATES } from '../recipes/support/templates.ts';
 import { readIfPresent, ROOT } from '../tidy/source-files.ts';
 
@@ -53,7 +62,7 @@ function createFolder(packages: readonly string[], files: Files = {}) {
     });
     return { code, output };
   };
-  return { init, read, write, before: read() };
+  return { folder, init, read, write, before: read() };
 }
 
 test.for(Object.entries(TEMPLATES))(
@@ -92,8 +101,10 @@ test('each recipe that init can write has a template, so a test follows the star
   );
 });
 
-test('the start page shows the job and the commands that init gives', async () => {
-  const job = /```ts\n([^`][^]*?)```/.exec(readIfPresent('docs/start.md') ?? '')?.[1];
+test('all recipes have the same job, and the start page shows the commands that init gives', async () => {
+  const job = /^export const sendWelcome[^]*?^\}\);/m.exec(
+    readIfPresent(`docs/${PAGE}`) ?? '',
+  )?.[0];
   expect(job).toContain('ctx.sleep');
   for (const { page } of STACKS) expect(readIfPresent(`docs/${page}`)).toContain(job);
   const { output } = await createFolder(['next']).init();
@@ -141,7 +152,7 @@ test.for<[string, string[], Files, string]>([
     PAGE,
   ],
   ['a Worker that is a class', [], { ...WORKER, 'src/index.js': 'export default class {}' }, PAGE],
-  ['an app with its own jobs.ts', ['express'], { 'src/jobs.ts': '' }, PAGE],
+  ['an app with its own jobs.ts', ['astro'], { 'src/jobs.ts': '' }, PAGE],
 ])('E.10 for %s, init only names the page', async ([, packages, files, page]) => {
   const app = createFolder(packages, files);
   const { code, output } = await app.init();
@@ -194,4 +205,46 @@ test('wrangler.jsonc keeps its comments and its own migrations', async () => {
     main: 'src/with-jobs.js',
     migrations: [{ tag: 'v1' }, { tag: 'leasehold', new_sqlite_classes: ['LeaseholdClock'] }],
   });
+});
+
+test('N.10 a server in CommonJS gets its own name, modules, script and port, and keeps its jobs/', async () => {
+  const app = createFolder([], {
+    'package.json': JSON.stringify({
+      name: '@shop/api',
+      scripts: { start: 'node web.js' },
+      dependencies: { express: '*', pg: '*' },
+    }),
+    'yarn.lock': '',
+    '.env': 'DB_PORT=5432\n# PORT=81\nPORT=4100',
+    'app.test.js': 'const app = express();',
+    'jobs/index.js': '',
+    'web.js': "const express = require('express');\nconst web = express();",
+  });
+  const { output } = await app.init();
+  expect(output).toMatch(
+    /by hand: web\.js[^]*require\('\.\/jobs-leasehold\.js'\)[^]*line 2.*\s+web\.use/,
+  );
+  expect(output).toMatch(/empty database[^]*-- yarn run start[^]*localhost:4100/);
+  expect(app.read()).toEqual({
+    ...app.before,
+    'jobs-leasehold.js': expect.stringMatching(
+      /^const [^]*name: 'shop-api'[^]*module\.exports/,
+    ) as string,
+  });
+});
+
+test('N.10 init writes nothing through a link that leaves the project', async () => {
+  const [app, other] = [createFolder(['express']), createFolder([])];
+  symlinkSync(other.folder, join(app.folder, 'src'));
+  expect((await app.init()).output).toContain('outside of this project');
+  expect(other.read()).toEqual(other.before);
+});
+
+test.for<Files>([
+  { 'pnpm-workspace.yaml': 'packages:\n  - apps/*' },
+  { 'package.json': '{ "workspaces": ["apps/*"], "dependencies": { "trial": "*" } }' },
+])('N.10 dev keeps its data out of a workspace that does not list the app: %j', (files) => {
+  const { folder } = createFolder([], files);
+  expect(findWorkspace(join(folder, 'apps/web'))).toBe(folder);
+  expect(findWorkspace(join(folder, 'trial'))).toBe(join(folder, 'trial'));
 });

@@ -75,7 +75,8 @@ await jobs.schedules.upsert('daily', report, { cron: '0 0 * * *' });
 await new pg.Pool({ connectionString: process.env.DATABASE_URL }).query(
   "update leasehold.schedules set next_slot_at = next_slot_at - interval '24 h', decided_until = decided_until - interval '24 h'",
 );
-createServer((req, res) => jobs.start().then(() => jobs.handler(req, res))).listen(process.env.PORT, '127.0.0.1');
+// The check of the token is a GET, and must not stand in for the wake-up.
+createServer(async (req, res) => { if (req.method === 'POST') await jobs.start(); jobs.handler(req, res); }).listen(process.env.PORT, '127.0.0.1');
 `;
 
 const WORKER = `
@@ -210,6 +211,19 @@ describe('dev', { timeout: LONG_MS }, () => {
     run.signal('SIGTERM');
     await run.exit;
   });
+
+  test.for(['LEASEHOLD_DEV_TOKEN', 'DATABASE_URL'])(
+    'N.10 it notices that a tool has filtered out %s',
+    async (name) => {
+      const run = start(['dev', '--', 'env', '-u', name, 'node', 'board.js'], {
+        PORT: String(await freePort()),
+      });
+      await run.until("does not accept the board's link");
+      run.signal('SIGTERM');
+      await run.exit;
+      expect(run.output()).toContain('let DATABASE_URL and LEASEHOLD_* through');
+    },
+  );
 
   test('a Worker gets the address of the database, but not the environment', async () => {
     const run = start(['dev', '--', 'npm', 'run', 'dev'], { SECRET_OF_THE_SHELL: 'x' });

@@ -7,11 +7,12 @@ import { localToken } from '../../infra/dev/secrets.ts';
 import { startDatabaseProxy } from '../acceptance/support/database-proxy.ts';
 import { CRON_SECRET, startFunctions } from '../acceptance/support/functions/host.ts';
 import { AUTH_SECRET } from '../acceptance/support/host.ts';
+import { PACKAGES as NEXT } from '../acceptance/support/vercel/host.ts';
 import { packedPackage } from '../package/support/packed-package.ts';
 import { createTestDatabase } from '../support/database.ts';
 import type { Program } from '../support/program.ts';
 import { readRecipe, signUp } from './support/recipe.ts';
-import { TEMPLATES, type Template } from './support/templates.ts';
+import { TEMPLATES, TYPESCRIPT, type Template } from './support/templates.ts';
 import {
   addReminder,
   createTrial,
@@ -45,6 +46,7 @@ test.concurrent.for(Object.entries(TEMPLATES))(
 
     const first = start();
     const headers = await signIn(first);
+    await expectOwnPage(trial, template);
     const read = async <Body>(path: string): Promise<Body> =>
       (await (await fetch(`${url}/leasehold/v1/${path}`, { headers })).json()) as Body;
     const expectTimeline = (expected: string) =>
@@ -79,56 +81,96 @@ test.concurrent.for(Object.entries(TEMPLATES))(
 );
 
 test.concurrent(
-  'E.9 A monorepo: its apps share one database, however they are started',
+  'E.9 N.8 N.10 A Turborepo: only the worker runs jobs, and the apps share one database, however they are started',
   async (context) => {
     const trial = await createTrial({ packages: ['pnpm@12.30.1'] }, context);
     const { files, commands } = readRecipe(PAGE, 'A monorepo');
     const leasehold = `file:${await packedPackage()}`;
-    const toManifest = (name: string, more: object) =>
-      JSON.stringify({ name, type: 'module', ...more });
-    const ofApp = {
-      scripts: { dev: 'node --watch main.js' },
-      dependencies: { '@shop/jobs': 'workspace:*' },
+    const toManifest = (name: string, packages: readonly string[], more: object) => {
+      const versions = Object.fromEntries(packages.map((one) => one.split(/(?<=.)@/))) as object;
+      return JSON.stringify({
+        name,
+        type: 'module',
+        dependencies: { leasehold, ...versions },
+        ...more,
+      });
     };
+    const definitions = '@shop/jobs@workspace:*';
+    const ofNext = Object.entries(readRecipe('start-nextjs.md').files);
     const workspace = {
+      ...Object.fromEntries(ofNext.map(([path, text]) => [`apps/web/${path}`, text])),
       ...files,
-      'pnpm-workspace.yaml': 'packages: [apps/*, packages/*]',
-      'package.json': toManifest('shop', { dependencies: { leasehold } }),
-      'packages/jobs/package.json': toManifest('@shop/jobs', {
-        exports: './jobs.js',
-        dependencies: { leasehold, zod: '^4' },
+      'pnpm-workspace.yaml': 'packages: [apps/*, packages/*]\nstrictDepBuilds: false',
+      'turbo.json': '{ "tasks": { "dev": { "cache": false, "persistent": true } } }',
+      'package.json': toManifest('shop', ['turbo@2.11.14', ...TYPESCRIPT], {
+        packageManager: 'pnpm@12.30.1',
       }),
-      'packages/jobs/jobs.js': readRecipe(PAGE).files['src/jobs.js'] ?? '',
-      'apps/worker/package.json': toManifest('worker', ofApp),
-      'apps/web/package.json': toManifest('web', ofApp),
-      'apps/web/main.js': (readRecipe(PAGE, 'Node').files['src/server.js'] ?? '')
-        .replace('./jobs.js', '@shop/jobs')
-        .replace('await jobs.start();', ''),
+      'packages/jobs/package.json': toManifest('@shop/jobs', ['zod@^4'], { exports: './index.ts' }),
+      'apps/worker/package.json': toManifest('worker', [definitions], {
+        scripts: { dev: 'node --watch main.ts' },
+      }),
+      'apps/worker/mailer.ts': `export class Mailer {
+  async send(to: string) { console.log('Welcome, ' + to + '!'); return 'sent by ' + process.env.npm_package_name; }
+}`,
+      'apps/web/package.json': toManifest('web', [definitions, ...NEXT], {
+        scripts: { dev: 'next dev --hostname 127.0.0.1' },
+      }),
+      'apps/web/app/result/route.ts': `import { jobs, sendWelcome } from '../../lib/jobs';
+export async function GET() {
+  const job = await jobs.enqueue(sendWelcome, { to: 'eve@example.com' });
+  const { messageId } = await jobs.result(job);
+  return new Response(messageId + ', attempt ' + (await jobs.get(job))?.attempts);
+}`,
     };
     for (const [path, text] of Object.entries(workspace))
-      trial.app.write({ [`shop/${path}`]: addReminder(text) });
+      trial.app.write({ [`shop/${path}`]: text });
     const start = (line = '') =>
-      trial.start(`PATH="$PWD/node_modules/.bin:$PATH"; cd shop; exec ${line}`);
+      trial.start(`PATH="$PWD/node_modules/.bin:$PATH"; cd shop; exec ${line}`, {
+        TURBO_TELEMETRY_DISABLED: '1',
+      });
     expect(await start('pnpm install --prefer-offline --no-frozen-lockfile').exit).toBe(0);
+    const tsc =
+      'npx tsc --noEmit --strict --skipLibCheck --module preserve --target es2022 --allowImportingTsExtensions';
+    expect(await start(`${tsc} apps/worker/main.ts apps/web/app/result/route.ts`).exit).toBe(0);
 
     const atTop = start(commands[0]);
     const headers = await signIn(atTop);
     await trial.signUp('ada@example.com');
-    await expectPrinted(atTop, 'Tips for ada@example.com.');
+    await expectPrinted(atTop, 'worker:dev: Welcome, ada@example.com!');
+    expect(await (await fetch(`${trial.url}/result`)).text()).toBe('sent by worker, attempt 1');
+    await expectBoard(trial.url, headers);
+    const { jobs } = (await (
+      await fetch(`${trial.url}/leasehold/v1/jobs`, { headers })
+    ).json()) as { jobs: { id: string }[] };
+    for (const { id } of jobs) {
+      const job: unknown = await (
+        await fetch(`${trial.url}/leasehold/v1/jobs/${id}`, { headers })
+      ).json();
+      expect(job, 'The web app must not even claim a job.').toMatchObject({
+        attempts: [{ fencing_token: '1' }],
+      });
+    }
     await interrupt(atTop);
+    expect(atTop.output()).not.toMatch(/does not accept|job_not_listed/);
 
-    const inEachApp = start(
-      'pnpm --parallel -F web -F worker exec leasehold dev -- node --watch main.js',
-    );
-    await expectPrinted(inEachApp, 'Reminded.');
+    const inEachApp = start('pnpm --parallel -F web -F worker exec leasehold dev -- pnpm dev');
     await signIn(inEachApp);
     await expectBoard(trial.url, headers);
-    editGreeting(trial, 'shop/packages/jobs/jobs.js');
+    editGreeting(trial, 'shop/apps/worker/mailer.ts');
     await expectNewGreeting(trial, inEachApp);
   },
 );
 
-test.concurrent.for(['SvelteKit', 'Nuxt', 'Astro', 'NestJS', 'TanStack Start', 'React Router'])(
+test.concurrent.for([
+  'SvelteKit',
+  'Nuxt',
+  'Astro',
+  'NestJS',
+  'TanStack Start',
+  'React Router',
+  'SolidStart',
+  'AdonisJS',
+])(
   'E.9 %s: the build runs no job, and the built server runs them without a request',
   async (name, context) => {
     const template = TEMPLATES[name] as Template;
@@ -242,7 +284,10 @@ async function init({ app }: Trial, { byHand }: Template) {
 
 async function expectOwnPage({ url }: Trial, { ownPath }: Template): Promise<void> {
   if (ownPath === undefined) return;
-  expect(await (await fetch(url + ownPath)).text()).toMatch(/^Shop$|>Shop<\/h1>/);
+  // Nitro serves the board while it still compiles the app.
+  await vi.waitFor(async () => {
+    expect(await (await fetch(url + ownPath)).text()).toMatch(/^Shop$|>Shop<\/h1>/);
+  }, PATIENCE);
 }
 
 async function interrupt(server: Program): Promise<void> {

@@ -21,7 +21,7 @@ const token = await localToken(AUTH_SECRET, {
 });
 
 test.for([
-  ['Vercel', 'vercel', 'src/index.js'],
+  ['Vercel', 'vercel', 'src/server.js'],
   ['Netlify', 'netlify', 'netlify/functions/app.js'],
   ['Neon Functions', 'neon', 'src/index.js'],
 ] as const)(
@@ -30,9 +30,9 @@ test.for([
   async ([heading, name, entry]) => {
     const source = readJobsFile(PAGE);
     const jobs = name === 'neon' ? source.replace(/^export const jobs.*/m, '') : source;
-    const app = await installRecipe({ ...readRecipe(PAGE, heading).files, 'src/jobs.js': jobs }, [
-      'hono',
-    ]);
+    const { files } =
+      name === 'vercel' ? readRecipe('start-frameworks.md', 'Hono') : readRecipe(PAGE, heading);
+    const app = await installRecipe({ ...files, 'src/jobs.js': jobs }, ['hono']);
     // Neon's package only passes `waitUntil` on to its runtime.
     app.write({
       'node_modules/@neon/functions/package.json': '{ "type": "module", "main": "index.js" }',

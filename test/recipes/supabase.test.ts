@@ -7,6 +7,7 @@ import { expect, onTestFinished, test } from 'vitest';
 import { startPostgres } from '../../infra/dev/postgres.ts';
 import { CRON_SECRET, DENO, startFunctions } from '../acceptance/support/functions/host.ts';
 import { advanceClock, installTestClock } from '../support/clock.ts';
+import { readIfPresent } from '../tidy/source-files.ts';
 import { installRecipe, LONG, readJobsFile, readRecipe } from './support/recipe.ts';
 
 const PAGE = 'run/deploy-serverless.md';
@@ -15,6 +16,8 @@ const POSTGRES = '/usr/lib/postgresql/15';
 const PLATFORM = `
   create extension pg_cron;
   create role migrator login createrole password 'test';
+  create role anon; create role authenticated; grant authenticated to migrator;
+  grant create on schema public to migrator;
   create schema net; create schema vault;
   create table net.requests (url text, body jsonb, headers jsonb);
   create function net.http_post(url text, body jsonb default '{}', params jsonb default '{}', headers jsonb default '{}')
@@ -25,7 +28,7 @@ const PLATFORM = `
   grant all on all tables in schema net, vault to migrator;`;
 
 test.runIf(existsSync(`${POSTGRES}/lib/pg_cron.so`))(
-  'E.2 the database wakes the function after an insert, and from pg_cron only when something is due',
+  'E.2 N.10 the database wakes the function after an insert, and from pg_cron only when something is due',
   LONG,
   async () => {
     const { files, commands } = readRecipe(PAGE, 'Supabase');
@@ -115,6 +118,26 @@ test.runIf(existsSync(`${POSTGRES}/lib/pg_cron.so`))(
         .match(/(?<=Welcome, )\w+/g)
         ?.toSorted(),
     ).toEqual(['ada', 'busy', 'early', 'late']);
+
+    // The role lasts until the commit, so deferred triggers run with it too, as under PostgREST.
+    const asUser = (text: string) => db.query(`set local role authenticated; ${text}`);
+    const trigger =
+      /```sql\n(create function public[^`]+)/.exec(readIfPresent(`docs/${PAGE}`) ?? '')?.[1] ?? '';
+    await db.query(
+      `create table profiles (email text); grant insert on profiles to authenticated; ${trigger}`,
+    );
+    await expect(asUser(add('eve@example.com'))).rejects.toThrow('permission denied');
+    await asUser(`insert into profiles values ('user@example.com')`);
+    expect(await deliver()).toEqual([202]);
+    expect(host.output()).toContain('Welcome, user@example.com!');
+    // A new queue and an ordering key both leave work for the commit.
+    await db.query(
+      trigger
+        .replaceAll(/^create /gm, '$&or replace ')
+        .replace("'email.welcome'", "'other'")
+        .replace('new.email)', "$&, p_ordering_key => 'key', p_delay_ms => 86400000"),
+    );
+    await asUser(`insert into profiles values ('a@example.com'), ('b@example.com')`);
 
     await db.query(add('later@example.com', 600_000));
     await deliver();

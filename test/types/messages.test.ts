@@ -43,6 +43,7 @@ const booked = defineJob({ type: 'booked', run: (_job, ctx) => ctx.finish(pool, 
 const maybe = defineJob({ type: 'maybe', run: (job) => (job.attempt > 1 ? 1 : null) });
 const dated = defineJob({ type: 'dated', schema: z.object({ at: z.date(), ids: z.set(z.number()).optional() }), run: (job) => job.payload });
 const jobs = leasehold({ jobs: [dated, welcome, tips, bill, built, nightly, again, waiter, booked, maybe] });
+const declared = report.returns<{ url: string }>();
 declare const id: string;
 
 const client = createClient<typeof jobs>({ url: 'https://shop.example.com/leasehold', token: 'x' });
@@ -61,6 +62,9 @@ const kysely = new Kysely<{ orders: { id: number } }>({ dialect: new PostgresDia
 `.split('\n');
 
 const RIGHT = [
+  `jobs.enqueue(declared, { month: '' }).then((job) => jobs.result(job)).then((one): string => one.url)`,
+  `leasehold({ jobs: [declared, declared.implement(async (job) => ({ url: job.payload.month }))] })`,
+  `declared.implement((_job, ctx) => ctx.finish(pool, async () => ({ url: '' })))`,
   `jobs.enqueue(again).then((job) => jobs.result(job, { timeout: '20 s' })).then((next) => next.id.length)`,
   `jobs.result(waiter, id).then((length): number => length)`,
   `jobs.result(maybe, id).then((count): number | undefined => count)`,
@@ -100,6 +104,7 @@ const NOT_JSON = 'This is not JSON: use createFullClient of leasehold/worker';
 
 /** The mark `‸` stands where the compiler must point. */
 const WRONG: readonly (readonly [code: string, message: string])[] = [
+  [`declared.implement(‸async () => { return { url: 1 }; })`, `No overload matches`],
   [`jobs.enqueue(welcome, { ‸too: to })`, `'too' does not exist in type '{ to: string;`],
   [`jobs.enqueue(tips, { ‸too: to })`, `'too' does not exist in type '{ to: string; }'`],
   [`jobs.enqueue(bill, { ‸too: to })`, `'too' does not exist in type '{ to: string; }'`],
@@ -177,6 +182,8 @@ const WRONG: readonly (readonly [code: string, message: string])[] = [
 
 /** The message of each is one line. */
 const WRONG_IN_ONE_LINE: typeof WRONG = [
+  [`jobs.enqueue(welcome, { to }, { ‸delay: 5000 })`, `to type 'Duration | undefined'.`],
+  [`jobs.result(declared, id).then((one) => one.‸uri)`, `on type '{ url: string; }'`],
   [`jobs.enqueue(welcome, { ‸to: 1 })`, `Type 'number' is not assignable to type 'string'`],
   [
     `defineJob({ type: 'a', schema: z.object({ to: z.email() }), orderingKey: (payload) => payload.‸too })`,

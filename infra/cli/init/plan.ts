@@ -2,20 +2,21 @@
  * What `leasehold init` would change in an app. Nothing here writes.
  *
  * 1. `detectStack` chooses a recipe, and `findRecipe` reads its files from the page (recipes.ts).
- * 2. The files are fitted to the app: its folders, its kind of modules, and names that it has taken.
+ * 2. The files are fitted to the app: its name, its folders, its server (server.ts), and names that it has taken.
  * 3. A Worker's configuration gets more entries.
  *
- * Decision 69 says what `init` may touch.
+ * Decisions 69 and 83 say what `init` may touch.
  */
-import { existsSync, readdirSync, readFileSync } from 'node:fs';
-import { join, posix } from 'node:path';
+import { existsSync, readdirSync, readFileSync, realpathSync } from 'node:fs';
+import { basename, dirname, isAbsolute, join, posix, relative, resolve } from 'node:path';
 import { applyEdits, modify, parse } from 'jsonc-parser';
 import type { ParseError } from 'jsonc-parser';
 
 import { ROOT } from '../../dev/state-folder.ts';
 import { rejected, usageError } from '../errors.ts';
 import { detectStack, findRecipe, readWranglerBlocks } from './recipes.ts';
-import type { Manifest } from './recipes.ts';
+import type { Draft, Manifest, SourceFile } from './recipes.ts';
+import { fitServer } from './server.ts';
 
 export interface Change {
   /** `by hand`: the app has this file already, so the person adds the text to it. */
@@ -36,16 +37,8 @@ export interface Plan {
   readonly notes: readonly string[];
 }
 
-/** A recipe while it is fitted to the app in `folder`. */
-interface Draft {
-  readonly folder: string;
-  readonly page: string;
-  readonly notes: string[];
-  files: { readonly path: string; readonly text: string }[];
-  command: string;
-}
-
 const CREATES_JOBS = /\bleasehold\(\{/;
+const USES_POSTGRES = /^(?:pg|postgres|@prisma\/client|kysely|drizzle-orm)$/;
 /** Commands that compile TypeScript, and resolve an import without an extension. */
 const BUNDLES = / (?:vite|nuxt|astro|react-router) dev\b/;
 
@@ -74,7 +67,18 @@ export function planInit(folder: string): Plan | { readonly setUpIn: string } {
   const files = [...new Map(blocks)]
     .filter(([path]) => path !== 'wrangler.jsonc')
     .map(([path, text]) => ({ path, text: text.slice(text.indexOf('\n') + 1) }));
-  const draft: Draft = { folder, page, files, command, notes: [] };
+  const notes = listPrerequisites(folder, manifest);
+  const draft: Draft = {
+    folder,
+    page,
+    files,
+    command,
+    notes,
+    stack: stack.headings.at(-1) ?? 'Next.js',
+  };
+  if (command.endsWith(' src/server.js')) fitServer(draft, manifest, sources);
+  const name = (manifest.name || basename(resolve(folder))).match(/[a-z\d]+/gi)?.join('-') ?? 'app';
+  replace(draft, /\bleasehold\(\{/g, `leasehold({ name: '${name.slice(0, 64)}',`);
 
   const hasSignup = sources.some(({ path, text }) => /\/signup\b/.test(`${path} ${text}`));
   const route = hasSignup ? '/demosignup' : '/signup';
@@ -84,22 +88,42 @@ export function planInit(folder: string): Plan | { readonly setUpIn: string } {
   if (stack.sign === 'next') fitNext(draft);
   if (stack.jobsFile) replace(draft, /^src\/jobs\.js$/g, stack.jobsFile);
   if (BUNDLES.test(command) && existsSync(join(folder, 'tsconfig.json'))) fitTypeScript(draft);
-  if (command.endsWith(' src/server.js')) fitServer(draft, manifest);
+  const changes = [...draft.files.map((file) => toChange(draft, file)), ...edits];
+  for (const { path } of changes) checkInside(draft, path);
   return {
-    stack: stack.headings.at(-1) ?? 'Next.js',
-    changes: [...draft.files.map((file) => toChange(draft, file)), ...edits],
+    stack: draft.stack,
+    changes,
     command: draft.command,
     route,
     notes: [...draft.notes, `Anyone can call ${route}. Remove this example before you deploy.`],
   };
 }
 
-/** The recipe is a whole server, so it can run beside the app's own. */
-function fitServer(draft: Draft, { type }: Manifest): void {
-  if (findFile(draft.folder, 'src/server.js')) replace(draft, /\bserver\.js/g, 'jobs-server.js');
-  if (type !== 'module') replace(draft, /\.js\b/g, '.mjs');
-  const file = draft.command.split(' ').at(-1);
-  draft.notes.push(`${file} is a server of its own. If you have one, move its lines there later.`);
+/** What the app needs before its first start. */
+function listPrerequisites(folder: string, manifest: Manifest): string[] {
+  const packages = { ...manifest.dependencies, ...manifest.devDependencies };
+  const notes = 'zod' in packages ? [] : ['The example needs the package zod. Install it.'];
+  if (Object.keys(packages).some((name) => USES_POSTGRES.test(name))) {
+    const script = Object.keys(manifest.scripts ?? {}).find((name) =>
+      /^(?:db:)?migrate$/.test(name),
+    );
+    const prisma = existsSync(join(folder, 'prisma/migrations')) ? 'migrate deploy' : 'db push';
+    const other = 'prisma' in packages ? `prisma ${prisma}` : '<your migration command>';
+    notes.push(
+      '"leasehold dev" gives your app a new, empty database, unless your shell exports DATABASE_URL. It does not read .env.',
+      `To create your own tables there: npx leasehold dev -- ${script ? `npm run ${script}` : other}`,
+    );
+  }
+  return notes;
+}
+
+/** A link, or the `main` of a Worker, can lead out of the project or into an installed package. */
+function checkInside({ folder, page }: Draft, path: string): void {
+  let existing = join(folder, path);
+  while (!existsSync(existing)) existing = dirname(existing);
+  const inner = relative(realpathSync(folder), realpathSync(existing));
+  if (isAbsolute(inner) || /^(?:\.\.|node_modules)(?:[\\/]|$)/.test(inner))
+    throw noRecipe(page, `${path} would lie outside of this project.`);
 }
 
 /** The app's own code will import the jobs. Without `allowJs`, they would have no types there. */
@@ -203,7 +227,7 @@ function wrapMain(draft: Draft, wrapper: string, main: string | undefined): stri
   return toPath(wrapper);
 }
 
-function toChange({ folder, page }: Draft, { path, text }: Draft['files'][number]): Change {
+function toChange({ folder, page }: Draft, { path, text }: SourceFile): Change {
   const taken = findFile(folder, path);
   if (taken === undefined) return { action: 'create', path, text };
   // All other files would import the wrong one.
@@ -231,6 +255,7 @@ function move(draft: Draft, toPath: (path: string) => string): void {
 
 /** Also finds the file under another extension, because a new `hooks.js` would hide the app's `hooks.ts`. */
 function findFile(folder: string, path: string): string | undefined {
+  if (existsSync(join(folder, path))) return path;
   return ['.js', '.ts', '.mjs', '.mts', '.jsx', '.tsx']
     .map((extension) => path.replace(/\.m?[jt]sx?$/, extension))
     .find((one) => existsSync(join(folder, one)));

@@ -41,6 +41,8 @@ const FULL_STACKS: readonly Stack[] = [
   { ...on('server', '@nestjs/core', 'NestJS'), jobsFile: 'src/jobs.ts' },
   on('server', '@tanstack/react-start', 'TanStack Start'),
   on('server', '@react-router/node', 'React Router'),
+  on('server', '@solidjs/start', 'SolidStart'),
+  { ...on('server', '@adonisjs/core', 'AdonisJS'), jobsFile: 'start/jobs.ts' },
 ];
 
 /** The first row that fits counts. */
@@ -53,6 +55,7 @@ export const STACKS: readonly Stack[] = [
   on('server', 'fastify', 'Fastify'),
   on('server', '@types/bun', 'Bun'),
   on('server', 'bun.lock', 'Bun'),
+  on('server', 'bun.lockb', 'Bun'),
   on('server', 'deno.json', 'Deno'),
   on('server', 'deno.jsonc', 'Deno'),
   on('server', '@hono/node-server', 'Node'),
@@ -82,7 +85,9 @@ const HOSTS: readonly (readonly [host: Host, page: string, signs: readonly strin
 
 /** The parts of an app's `package.json` that matter here. */
 export interface Manifest {
+  readonly name?: string;
   readonly type?: string;
+  readonly scripts?: Readonly<Record<string, string>>;
   readonly dependencies?: object;
   readonly devDependencies?: object;
 }
@@ -103,6 +108,21 @@ export function detectStack(folder: string, manifest: Manifest): Stack | { reado
   return host === 'server' && isEmpty && !isWorkspace(folder)
     ? on(host, 'leasehold', 'Node')
     : { page };
+}
+
+export interface SourceFile {
+  readonly path: string;
+  readonly text: string;
+}
+
+/** A recipe while it is fitted to the app in `folder`. */
+export interface Draft {
+  readonly folder: string;
+  readonly page: string;
+  readonly notes: string[];
+  stack: string;
+  files: SourceFile[];
+  command: string;
 }
 
 export interface Recipe {

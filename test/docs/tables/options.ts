@@ -39,7 +39,7 @@ const INTERFACES = {
     'functions/manage-types.ts',
     'PageOptions',
   ],
-  functions: ['functions/jobs.ts', 'Jobs'],
+  functions: ['functions/jobs.ts', 'JobsApi'],
 } as const;
 
 /** One table per interface. Each row is the comment of a member, so the editor and the page say the same. */

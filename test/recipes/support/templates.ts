@@ -4,6 +4,7 @@ import { PACKAGES as NEXT } from '../../acceptance/support/vercel/host.ts';
 
 export const VITE = 'vite@8.4.6';
 export const WRANGLER = 'wrangler@4.170.0';
+export const TYPESCRIPT = ['typescript@5.9.3', '@types/node@24.19.4'];
 export const KIT = [
   VITE,
   '@sveltejs/kit@3.5.3',
@@ -41,6 +42,12 @@ export interface Template {
 
 const REACT = [VITE, 'react@19.3.1', 'react-dom@19.3.1'];
 const HOME = "{ index: true, file: 'routes/home.jsx' },";
+const IGNITOR = `import 'reflect-metadata';
+import { Ignitor } from '@adonisjs/core';
+await new Ignitor(new URL('../', import.meta.url), { importer: (path) => import(path) })`;
+const ADONIS_ROUTES = `import router from '@adonisjs/core/services/router';
+router.use([() => import('@adonisjs/core/bodyparser_middleware')]);
+router.get('/', () => 'Shop');`;
 const TYPED = { 'tsconfig.json': '{}' };
 const WITH_VITE = { port: 5173, flags: '--port $PORT --host 127.0.0.1' };
 
@@ -50,7 +57,7 @@ export const TEMPLATES: Readonly<Record<string, Template>> = {
   Express: {
     packages: ['express@5.3.0'],
     needsRestart: true,
-    files: { 'src/server.js': "app.post('/signup', signUp);" },
+    files: { 'src/users.js': "app.post('/signup', signUp);" },
     port: 3000,
   },
   Fastify: { packages: ['fastify@5.12.10'], needsRestart: true, port: 3000 },
@@ -256,6 +263,71 @@ export default function Root() { return <html><body><Outlet /><Scripts /></body>
     },
     byHand: (lines) => lines.replace('[', `[${HOME}`),
     ...WITH_VITE,
+    ownPath: '/',
+  },
+  SolidStart: {
+    packages: [
+      VITE,
+      '@solidjs/start@2.2.2',
+      '@solidjs/router@1.0.3',
+      'solid-js@1.9.21',
+      'nitro@3.0.260610-beta', // it passes requests for scripts only to routes of its own
+    ],
+    files: {
+      ...TYPED,
+      'vite.config.js': `import { solidStart } from '@solidjs/start/config';
+import { nitro } from 'nitro/vite';
+export default { plugins: [solidStart(), nitro()] };`,
+      'src/app.tsx': 'export default function App() { return <h1>Shop</h1>; }',
+      'src/entry-client.tsx': `import { mount, StartClient } from '@solidjs/start/client';
+mount(() => <StartClient />, document.body);`,
+      'src/entry-server.tsx': `import { createHandler, StartServer } from '@solidjs/start/server';
+export default createHandler(() => <StartServer document={({ children, scripts }) => <html><body>{children}{scripts}</body></html>} />);`,
+    },
+    ...WITH_VITE,
+    port: 3000,
+    ownPath: '/',
+  },
+  AdonisJS: {
+    packages: [
+      '@adonisjs/core@7.5.2',
+      '@adonisjs/assembler@8.6.0',
+      '@poppinss/ts-exec@1.5.2',
+      'reflect-metadata@0.2.2',
+      ...TYPESCRIPT,
+    ],
+    files: {
+      'tsconfig.json': JSON.stringify({
+        compilerOptions: {
+          module: 'nodenext',
+          rootDir: '.',
+          outDir: 'build',
+          rewriteRelativeImportExtensions: true,
+          strict: true,
+          skipLibCheck: true,
+        },
+      }),
+      '.env': 'PORT=3333\nHOST=127.0.0.1',
+      'ace.js': "import '@poppinss/ts-exec';\nawait import('./bin/console.js');",
+      'bin/console.ts': `${IGNITOR}.ace().handle(process.argv.splice(2));`,
+      'bin/server.ts': `${IGNITOR}.tap((app) => app.listen('SIGTERM', () => app.terminate())).httpServer().start();`,
+      'adonisrc.ts': `import { defineConfig } from '@adonisjs/core/app';
+export default defineConfig({
+  commands: [() => import('@adonisjs/core/commands')],
+  providers: [() => import('@adonisjs/core/providers/app_provider')],
+  preloads: [() => import('./start/routes.js')],
+});`,
+      'config/app.ts':
+        "import { defineConfig } from '@adonisjs/core/http';\nexport const http = defineConfig({});",
+      'config/bodyparser.ts':
+        "import { defineConfig } from '@adonisjs/core/bodyparser';\nexport default defineConfig({});",
+      'config/logger.ts': "export default { default: 'app', loggers: { app: { enabled: true } } };",
+      'config/encryption.ts': `import { defineConfig, drivers } from '@adonisjs/core/encryption';
+export default defineConfig({ default: 'gcm', list: { gcm: drivers.aes256gcm({ id: 'gcm', keys: ['k'.repeat(32)] }) } });`,
+      'start/routes.ts': ADONIS_ROUTES,
+    },
+    byHand: (lines) => lines + ADONIS_ROUTES,
+    port: 3333,
     ownPath: '/',
   },
   Netlify: {

@@ -1,0 +1,123 @@
+/**
+ * Fits the recipe of a plain server (Node, Bun, Deno, Express, Fastify, Hono) to an app.
+ *
+ * Such an app has no fixed layout, so its own server decides: the jobs go beside that file, in its language and its kind of
+ * modules, and its own script starts it. Only an app without a server gets the recipe's.
+ */
+import { existsSync } from 'node:fs';
+import { join, posix } from 'node:path';
+
+import { printable } from '../terminal.ts';
+import { findRecipe } from './recipes.ts';
+import type { Draft, Manifest, SourceFile } from './recipes.ts';
+
+/** The start of a statement such as `const app = express()`, with the variable and the framework. */
+const CREATES_APP =
+  /(?:const|let|var) (\w+)(?::[^=\n]+)? = (?:await |new |require\(['"])?(express|[Ff]astify|Hono)(?:['"]\))?[<(].*/g;
+const LISTENS = /\.listen\(|\b(?:Bun|Deno)\.serve\(|\bserve\(\{/;
+const NOT_THE_APP = /(?:^|[/._])(?:tests?|spec|e2e|examples?|scripts|mocks?)[/._]/;
+const LOCK_FILES = {
+  'bun.lock': 'bun',
+  'bun.lockb': 'bun',
+  'pnpm-lock.yaml': 'pnpm',
+  'yarn.lock': 'yarn',
+};
+
+export function fitServer(draft: Draft, manifest: Manifest, sources: readonly SourceFile[]): void {
+  const has = (path: string): boolean => existsSync(join(draft.folder, path));
+  const script = ['dev', 'start:dev', 'start'].find((name) => manifest.scripts?.[name]);
+  const scriptText = manifest.scripts?.[script ?? ''] ?? '';
+  const candidates = rankSources(sources, scriptText);
+  const listener = candidates.find(({ text }) => LISTENS.test(text));
+  const own = candidates.find(({ text }) => text.search(CREATES_APP) >= 0) ?? listener;
+  const plain = manifest.type === 'module' ? 'js' : 'mjs';
+  const path = own?.path ?? `src/server.${has('tsconfig.json') ? 'ts' : plain}`;
+  const extension = posix.extname(path).replace(/x$/, '');
+  const isTyped = extension.endsWith('ts');
+
+  if (own && script) {
+    const manager = Object.entries(LOCK_FILES).find(([file]) => has(file))?.[1] ?? 'npm';
+    draft.command = `npx leasehold dev -- ${manager} run ${script}`;
+  } else {
+    draft.command = draft.command.replace('src/server.js', () => listener?.path ?? path);
+    if (isTyped) draft.command = draft.command.replace('-- node ', '-- npx tsx ');
+  }
+
+  let [jobs = '', server = ''] = draft.files.map(({ text }) => text);
+  if (own) server = toAddedLines(draft, own) ?? server;
+  const imported = isTyped
+    ? findImportExtension(extension, own, `${draft.command} ${scriptText}`)
+    : extension;
+  // An app that moves from another queue often has a jobs.ts, or a folder jobs/ that the new file would hide.
+  const base = posix.join(posix.dirname(path), 'jobs');
+  const isTaken = sources.some((file) => file.path.replace(/(?:\/index)?\.\w+$/, '') === base);
+  const suffix = isTaken ? '-leasehold' : '';
+  server = server.replace('./jobs.js', `./jobs${suffix}${imported}`);
+  // CommonJS has no top-level await, and the app may create its server in a function that is not async.
+  if (own || isTyped) server = server.replaceAll(/^await /gm, 'void ');
+  if (isTyped) server = addTypes(server);
+  else if (own && /\brequire\(/.test(own.text) && !/^import /m.test(own.text)) {
+    server = toCommonJs(server);
+    jobs = `${toCommonJs(jobs)}\nmodule.exports = { jobs, sendWelcome };\n`;
+  }
+  draft.files = [
+    { path: `${base}${suffix}${extension}`, text: jobs },
+    { path, text: server },
+  ];
+}
+
+/** Sub-routers are created like the app itself. So the file that the script starts comes first, then usual names near the top. */
+function rankSources(sources: readonly SourceFile[], script: string): SourceFile[] {
+  const rank = ({ path }: SourceFile): number =>
+    script.includes(path)
+      ? 0
+      : path.split('/').length + (/\b(?:app|server|index|main)\.\w+$/.test(path) ? 0 : 0.5);
+  return sources
+    .filter(({ path }) => !NOT_THE_APP.test(path))
+    .toSorted((a, b) => rank(a) - rank(b));
+}
+
+/** Returns the lines of the framework's recipe that the app lacks, with their places. Undefined: it has no such framework. */
+function toAddedLines(draft: Draft, { text }: SourceFile): string | undefined {
+  const matches = [...text.matchAll(CREATES_APP)];
+  const match = matches.find(([, name]) => name === 'app') ?? matches.at(-1);
+  if (match === undefined) return undefined;
+  const [statement, name = '', framework = ''] = match;
+  draft.stack = framework.replace(/^./, (letter) => letter.toUpperCase());
+  const recipe = findRecipe(draft.page, draft.stack)?.files['src/server.js'] ?? '';
+  const [, imports, lines = ''] =
+    /^(import \{ jobs.*)\n\nconst app = .*\n([^]*)^await jobs\.start/m.exec(recipe) ?? [];
+  return `// At the top:
+${imports}
+
+// After the statement in line ${text.slice(0, match.index).split('\n').length}: ${printable(statement)}
+${lines.replaceAll(/^app\b/gm, name)}if (process.env['NODE_ENV'] !== 'test') void jobs.start(); // this process runs jobs
+`;
+}
+
+/** Tools disagree on how a TypeScript file is imported, so do as the app does. */
+function findImportExtension(
+  extension: string,
+  own: SourceFile | undefined,
+  command: string,
+): string {
+  const example = /from ['"]\.[^'"]*?(\.[cm]?[jt]s)?(?<!\.json)['"]/.exec(own?.text ?? '');
+  if (example ? example[1] === undefined : /\bts-node|\bnodemon\b/.test(command)) return '';
+  const isNative = example
+    ? example[1]?.endsWith('ts')
+    : /\b(?:deno|node) (?!.*\btsx\b).*\.[cm]?ts\b/.test(command);
+  return isNative ? extension : extension.replace('ts', 'js');
+}
+
+function addTypes(code: string): string {
+  return code
+    .replace(/request\.body|\(await [\w.]+\.json\(\)\)/, '($& as { email: string })')
+    .replace('json(req)', '($& as Promise<{ email: string }>)')
+    .replace('signUp(request)', 'signUp(request: Request)');
+}
+
+function toCommonJs(code: string): string {
+  return code
+    .replaceAll(/^import (.*) from (.*);/gm, 'const $1 = require($2);')
+    .replaceAll(/^export /gm, '');
+}
