@@ -1,5 +1,6 @@
 /** Finds the defaults that a schema adds to a payload (decision 32). This loads when a schema first changes a payload. */
-import { valueAt } from '../lib/json.ts';
+import type { FieldProblem } from '../lib/errors.ts';
+import { formatJsonPath, valueAt } from '../lib/json.ts';
 import type { JsonPath, JsonValue } from '../lib/json.ts';
 import { decode, encode, toComparable } from '../lib/values.ts';
 import { webClock } from '../lib/web-ports.ts';
@@ -13,7 +14,9 @@ interface SchemaRun {
   /** Returns the JSON of the schema's output, or undefined if the input does not fit. */
   readonly runAgain: (input: unknown) => Promise<string | undefined>;
   /** Creates the error for a field that would differ in each attempt. */
-  readonly reject: (path: JsonPath, message: string) => Error;
+  readonly reject: (problem: FieldProblem) => Error;
+  /** The path of the payload in the request. */
+  readonly inside: JsonPath;
 }
 
 /** A default as the schema returns it, so its value need not be JSON. */
@@ -28,6 +31,7 @@ export async function findDefaults({
   value,
   copy,
   runAgain,
+  inside,
   reject,
 }: SchemaRun): Promise<{ payload: unknown; defaults: PayloadDefault[] } | undefined> {
   const [first = 'null', types] = encode(value, 'payload', 'ignore');
@@ -58,7 +62,10 @@ export async function findDefaults({
       const time = valueAt(value, one.path);
       if (JSON.stringify(valueAt(output, one.path)) === toComparable(one.value)) valid.push(one);
       else if (time instanceof Date && Math.abs(time.getTime() - webClock.now()) < 60_000) {
-        throw reject(one.path, 'its default must be a valid input, as with z.date()');
+        throw reject({
+          path: formatJsonPath([...inside, ...one.path]),
+          message: 'its default must be a valid input, as with z.date()',
+        });
       }
     }
   }
@@ -66,7 +73,10 @@ export async function findDefaults({
   const second = await runAgain(copy());
   // One difference proves little: a clock may have ticked between two runs.
   if (second === first || second === (await runAgain(copy()))) return undefined;
-  throw reject([], 'its schema returns another value each time; create it in a default or a step');
+  throw reject({
+    path: formatJsonPath(inside),
+    message: 'its schema returns another value each time; create it in a default or a step',
+  });
 }
 
 /**

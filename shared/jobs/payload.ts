@@ -115,12 +115,10 @@ export async function parseNewPayload(
     const again = await checkPayload(schema, input).catch(() => undefined);
     return again?.ok === true ? toComparable(again.value) : undefined;
   };
-  const reject = (path: JsonPath, message: string) =>
-    invalidPayload(type, 'would differ in each attempt', [
-      { path: formatJsonPath([...inside, ...path]), message },
-    ]);
+  const reject = (problem: FieldProblem) =>
+    invalidPayload(type, 'would differ in each attempt', [problem]);
   findDefaults ??= (await import('./payload-defaults.ts')).findDefaults;
-  const found = await findDefaults({ value, copy, runAgain, reject });
+  const found = await findDefaults({ value, copy, runAgain, inside, reject });
   if (found === undefined) return unchanged;
   return { ...toStored(encodePayload(type, found.payload)), defaults: found.defaults, value };
 }

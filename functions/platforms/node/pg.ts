@@ -140,9 +140,7 @@ export function createPgSql(pool: PgPool, ports: SqlPorts): Sql {
 /** With an `@` further on, a part of the password may have been read as the host. Parameters can replace host and port. */
 function getAddress({ options }: PgPool): string | undefined {
   const url = URL.parse(options?.connectionString ?? '');
-  return url && !/@|host=|port=/.test(url.pathname + url.search + url.hash)
-    ? url.host
-    : undefined;
+  return url && !/@|host=|port=/.test(url.pathname + url.search + url.hash) ? url.host : undefined;
 }
 
 /** Waits for a connection. If all of them are still in use after `waitMs`, or when the pool gives up, `otherwise` decides. */
