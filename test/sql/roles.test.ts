@@ -19,6 +19,7 @@ const PRODUCER = [
   'enqueue',
   'enqueue_batch',
   'new_job_id',
+  'announce_commit',
   'append_event',
   'publish_keyed_events',
   'spawn',
@@ -53,6 +54,7 @@ const WORKER = [
 ];
 const CONSUMER = ['accept_event', 'aggregate_events', 'events_since', 'park_event', 'parked_event'];
 const READER = [
+  'find_by_key',
   'aggregate_events',
   'blocked_keys',
   'board_at',
@@ -123,7 +125,9 @@ const OPERATOR = [
   'send_back',
   'skip_events',
 ];
+const DELETER = ['delete_jobs'];
 const SERVICE = [
+  ...DELETER,
   ...PRODUCER,
   ...SIGNALER,
   ...WORKER,
@@ -183,6 +187,7 @@ describe('leasehold.apply_grants', () => {
     ['leasehold_consumer', CONSUMER],
     ['leasehold_reader', READER],
     ['leasehold_operator', OPERATOR],
+    ['leasehold_deleter', DELETER],
     ['leasehold_service', SERVICE],
   ])('%s can execute exactly its routines, and use no table directly', async (role, routines) => {
     const { rows } = await db.pool.query<{ proname: string }>(
