@@ -49,7 +49,7 @@ const RELEASE = [
   ...inFolders('sql/plans', 'simulation', 'broker', 'accept', 'peers'),
   'test/apps/faults.test.ts',
   'test/alerts/on-call.test.ts',
-  'test/{acceptance/chat,acceptance/hints,output/long-chat}.test.ts',
+  'test/{acceptance/chat,acceptance/hints,acceptance/tx,output/long-chat}.test.ts',
   'test/examples/chat-providers.test.ts',
   // The package beside other tools and versions, which a change of behaviour rarely breaks.
   'test/recipes/{app-tests,migration-tools,sentry,stripe,supabase}.test.ts',
@@ -64,7 +64,7 @@ const RELEASE_WORKERD = [
 /** This suite has deadlines that we don't set, so it runs alone. */
 const WORKFLOW_SDK = ['test/examples/workflow-sdk.test.ts'];
 /** Their compilers take both cores, so the others wait for them. */
-const FRAMEWORKS = ['test/recipes/{cdk,first-job,open-next,vite}.test.ts'];
+const FRAMEWORKS = ['test/recipes/{cdk,existing-apps,first-job,open-next,vite}.test.ts'];
 const ALL_RELEASE = [...RELEASE, ...RELEASE_WORKERD, ...WORKFLOW_SDK, ...FRAMEWORKS];
 const LONG = [...SLOW, ...SLOW_WORKERD, ...ALL_RELEASE];
 

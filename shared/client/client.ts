@@ -4,8 +4,14 @@
  */
 import type { Job } from '../handlers/define-job.ts';
 import type { Enqueued, JobInput, PayloadArgs } from '../jobs/enqueue.ts';
-import { toJsonStatus } from '../jobs/job-status.ts';
-import type { CancelOutcome, JobResult, JobStatus } from '../jobs/job-status.ts';
+import { toJobStatus } from '../jobs/job-status.ts';
+import type {
+  CancelOptions,
+  CancelOutcome,
+  JobDetails,
+  JobResult,
+  JobStatus,
+} from '../jobs/job-status.ts';
 import { toJobFields } from '../jobs/options.ts';
 import type { EnqueueOptions } from '../jobs/options.ts';
 import type { JsonValue } from '../lib/json.ts';
@@ -57,14 +63,14 @@ export interface Client<App = AnyApp, Values extends ValueKind = 'json'> extends
   get<J = unknown>(
     job: Enqueued<J> | string,
     options?: { readonly wait?: Duration },
-  ): Promise<JobStatus<Received<JobResult<J>, Values>> | undefined>;
+  ): Promise<Status<JobResult<J>, Values> | undefined>;
   get<Type extends JobType<App>>(
     type: Type,
     id: string,
     options?: { readonly wait?: Duration },
-  ): Promise<JobStatus<Received<JobResult<Named<AppJob<App>, Type>>, Values>> | undefined>;
+  ): Promise<Status<JobResult<Named<AppJob<App>, Type>>, Values> | undefined>;
   /** Cancels a job and all its descendants. Running ones are asked to stop. For many jobs, there is `api.cancelMatching`. */
-  cancel(id: string, options?: { readonly reason?: string }): Promise<CancelOutcome>;
+  cancel(id: string, options?: CancelOptions): Promise<CancelOutcome>;
   /**
    * Sends a signal to a job, named by its id or by its queue and dedup key. `buffered`: the job does not wait for it yet.
    *
@@ -100,7 +106,7 @@ export interface Client<App = AnyApp, Values extends ValueKind = 'json'> extends
 export function createClient<App = AnyApp>(options: ClientOptions): Client<App> {
   return buildClient(connect(options), {
     encode: encodeJson,
-    toStatus: toJsonStatus,
+    toStatus: (job) => toJobStatus(job, (value) => value),
     add: (jobs, store) => store(jobs),
   });
 }
@@ -156,11 +162,13 @@ export function buildClient<App, Values extends ValueKind>(
       // A job of another type counts as missing, because the type of its result would be wrong.
       return (found && (!isTyped || found.type === job) ? toStatus(found) : undefined) as never;
     },
-    cancel: async (id, { reason } = {}) => {
+    cancel: async (id, { reason, unlessStarted } = {}) => {
       const known = orOn(
         'job_ended',
         'already_ended' as const,
-        send('cancelJob', { id, reason }).then(({ value }) => value.outcome),
+        send('cancelJob', { id, reason, unless_started: unlessStarted }).then(
+          ({ value }) => value.outcome,
+        ),
       );
       return await orOn('not_found', 'not_found' as const, known);
     },
@@ -241,7 +249,10 @@ export type Named<J extends Job, Type> = J extends Job
 type IsAny<Value> = 0 extends 1 & Value ? true : false;
 
 type ValueKind = 'json' | 'stored';
-type Received<Value, Values> = Values extends 'json' ? JsonForm<Value> : Value;
+/** The small client has no room for the details. Its `api.getJob` has them. */
+type Status<Result, Values> = Values extends 'json'
+  ? JobStatus<JsonForm<Result>>
+  : JobDetails<Result>;
 type Sendable<Value, Values> = Values extends 'json' ? JsonOnly<Value> : Value;
 
 /** Nothing fits where JSON has no form, and the compiler's message names the remedy. */

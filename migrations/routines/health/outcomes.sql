@@ -279,8 +279,13 @@ as $$
     ) end,
     case s.lane when leasehold.lane('dead') then interval '0' else '4 minutes' end
   from leasehold.queues q
-  cross join unnest(leasehold.lanes('leased', 'with_person', 'escalated', 'dead')) l (lane)
-  cross join lateral (select x.* from leasehold.job_state x where x.queue = q.name and x.lane = l.lane order by x.run_at desc limit p_cap + 1) s
+  cross join lateral (
+    select y.* from unnest(leasehold.lanes('with_person', 'escalated', 'dead')) l (lane)
+    cross join lateral (select x.* from leasehold.job_state x where x.queue = q.name and x.lane = l.lane order by x.run_at desc limit p_cap + 1) y
+    union all
+    select y.* from leasehold.running_leases(q.name, statement_timestamp(), (select t from leasehold.trusted_floors(q.name, statement_timestamp()) t), p_cap + 1) r
+    cross join lateral (select x.* from leasehold.job_state x where x.job_id = r.job_id offset 0) y
+  ) s
   cross join lateral (
     select x.job_id, x.run_at from leasehold.job_state x
     where x.queue = s.queue and x.ordering_key = s.ordering_key and x.lane + 0 = leasehold.lane('parked') and x.after_job_id is null
@@ -288,7 +293,11 @@ as $$
     limit 1
   ) w
   where q.name = p_queue and s.ordering_key is not null
-    and exists (select from leasehold.job_state x where x.queue = p_queue and x.lane = leasehold.lane('parked'))
+    and exists (
+      select from leasehold.job_state x
+      where x.queue = p_queue and x.lane = leasehold.lane('parked')
+        and x.run_at >= coalesce((select t.floors[6] from leasehold.trusted_floors(p_queue, statement_timestamp()) t), '-infinity')
+    )
     and case when s.stop_reason is not null then q.key_after_death = 'block'
       else q.paused_at is null and leasehold.sla(p_slas, (select j.type from leasehold.jobs j where j.id = w.job_id)) is null end
   -- One job that makes progress is enough for its key.

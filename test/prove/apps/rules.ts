@@ -146,6 +146,9 @@ function* checkStarts({ jobs, notes }: Evidence): Iterable<string> {
 
 function* checkDrops({ plan, jobs, notes }: Evidence): Iterable<string> {
   const asked = new Set(getNotes(notes, 'cancelling').map(({ id }) => id));
+  // A cancel follows a replaced job. The loop also visits what it adds.
+  for (const id of asked)
+    for (const job of jobs) if (job.id === id) asked.add(getEnd(job)?.details?.by ?? id);
   for (const job of jobs) {
     const hasBegun = getNotes(notes, 'began').some(({ id }) => id === job.id);
     if (!hasBegun || getState(job) !== 'cancelled') continue;
@@ -156,6 +159,7 @@ function* checkDrops({ plan, jobs, notes }: Evidence): Iterable<string> {
       plan.disturbances.some((one) => one.do === 'cancelOn' && one.key === planned?.cancelKey);
     if (getAncestry(jobs, job).some(isWithdrawn)) continue;
     const reason = getEnd(job)?.details?.reason;
+    if (reason === 'key') continue;
     // The backoff of a step suspends the job too. But it is a retry, which a newer job may replace.
     const states = new Map(
       job.events.flatMap(({ type, details }) =>
@@ -169,7 +173,7 @@ function* checkDrops({ plan, jobs, notes }: Evidence): Iterable<string> {
     const isTold = getNotes(notes, 'told').some(
       ({ id, hook }) => id === job.id && hook === 'onCancel',
     );
-    if (reason !== 'expired' && reason !== 'replaced')
+    if (reason !== 'expired' && reason !== 'replaced' && reason !== 'unstarted')
       yield `nobody has cancelled ${job.name}: ${reason}`;
     else if (hasRecord) yield `${job.name} was ${reason} after a step or a wait`;
     else if (plan.hooks.includes('onCancel') && !isTold)
@@ -407,24 +411,26 @@ function* checkOrderAndLimits(evidence: Evidence): Iterable<string> {
   for (const name of evidence.schedules) yield `the schedule ${name} has outlived its cron line`;
   const unique = jobs.flatMap((job) => {
     const key = job.planned?.options.uniqueKey;
-    return key ? [`${getMoveId(job) > 0 ? OLD_PREFIX : ''}${job.type} ${key}`] : [];
+    return key ? [`${wasInOldQueue(job, 0) ? OLD_PREFIX : ''}${job.type} ${key}`] : [];
   });
   for (const key of unique) if (count(unique, key) > 1) yield `two jobs have the unique key ${key}`;
   yield* checkDelays(evidence);
 }
 
-/** The id of the event with which a job has left its old queue. 0: it never was there. */
-function getMoveId(job: StoredJob): number {
-  if (job.isInOldQueue) return Infinity;
-  return getEvents(job, 'edited').find(({ details }) => details?.queue)?.id ?? 0;
+/** Where a job was at this event. While only the old version runs, jobs move back to it. */
+function wasInOldQueue(job: StoredJob, eventId: number): boolean {
+  const to = getEvents(job, 'edited').find(({ id, details }) => id > eventId && details?.queue)
+    ?.details?.queue;
+  return to === undefined ? job.isInOldQueue : !to.startsWith(OLD_PREFIX);
 }
 
 /** A job with only its claims in the old queue, or only those in the new one. */
 function getPart(job: StoredJob, isOld: boolean): StoredJob {
-  const moveId = getMoveId(job);
   return {
     ...job,
-    events: job.events.filter(({ type, id }) => type !== 'claimed' || id < moveId === isOld),
+    events: job.events.filter(
+      ({ type, id }) => type !== 'claimed' || wasInOldQueue(job, id) === isOld,
+    ),
   };
 }
 
