@@ -14,7 +14,7 @@ import { LeaseholdError } from '../lib/errors.ts';
 import type { Sql } from '../lib/ports.ts';
 import type { Start } from '../transaction/transaction.ts';
 import type { DispatchDeps } from './platform.ts';
-import { launchNothing } from './wake-ups.ts';
+import { armBeforeClaim, launchNothing } from './wake-ups.ts';
 
 /** The pauses before each question. They are few, because a Worker may have only 50 subrequests. */
 const PAUSES_MS = [5, 10, 20, 30, 50, 75, 100, 150, 250, 400];

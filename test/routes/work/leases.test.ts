@@ -165,7 +165,7 @@ describe('B.7 reporting about a leased job over HTTP', () => {
     expect(later.body).toMatchObject({ outcome: 'pending' });
     expect(await readJob(app, first.id)).toMatchObject({
       state: 'pending',
-      waiting_for: 'time',
+      waiting_for: 'snooze',
       attempt: 0,
       attempts: [{ outcome: 'released' }, { outcome: 'snoozed' }],
     });
