@@ -51,7 +51,7 @@ const BREAKING: readonly (readonly [name: string, bend: Bend, expected: string])
   ],
   [
     'a shorter page',
-    (d) => set(at(d, 'paths', '/v1/jobs', 'get', 'parameters', '13', 'schema'), 'maximum', 100),
+    (d) => set(at(d, 'paths', '/v1/jobs', 'get', 'parameters', '15', 'schema'), 'maximum', 100),
     'GET /v1/jobs: query parameter limit: maximum 200 → 100',
   ],
   [
