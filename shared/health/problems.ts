@@ -117,7 +117,7 @@ export function describeProblem(problem: Problem, nowMs: number): string {
     case 'step':
       return `${failing}: the handler has caught the error of ${share} steps${step ? ` like "${step}"` : ''}`;
     case 'sla':
-      return `${typeInQueue} misses its SLA: ${jobsAre} late`;
+      return `${typeInQueue} misses its SLA: ${total === undefined ? jobsAre : some('job has ended', 'jobs have ended')} late`;
     case 'key':
       return `${queue} is ${age} behind: ${some('job waits', 'jobs wait')} for a key whose running job shows no progress`;
     case 'no_worker':
@@ -154,7 +154,7 @@ export const PROBLEM_ADVICE: Readonly<Record<Problem['kind'], string>> = {
   failing: 'Read its errors, and check the services that it calls',
   no_worker: NO_WORKER_ADVICE,
   missed_schedule: 'Check that the app or its cron runs, and that the schedule shows no error',
-  unknown_type: 'Deploy a worker that knows the type, or cancel its jobs',
+  unknown_type: 'Deploy a worker that knows the type and its schema version, or cancel its jobs',
   stuck_relay: 'Check the relay and its receiver, and replay or skip quarantined events',
   quarantined: 'Repair the rows that the doctor names, or cancel the jobs',
   blocked_key: 'Retry, complete or discard the job in front',

@@ -336,7 +336,7 @@ test('Q.3 a job behind a running job of its key is late, unless that shows progr
 
 test('Q.3 an sla replaces the four minutes, and counts from the time to which a job was put off', async () => {
   await configure({ sla_seconds: 600 });
-  const job_id = await add();
+  const job_id = await add({ delay_ms: 60_000 });
   await db.pool.query(`select leasehold.edit_job($1, clock_timestamp() + '1 hour', null, 'ana')`, [
     job_id,
   ]);
@@ -358,7 +358,7 @@ test('Q.3 a job that misses its sla between two checks is noticed', async () => 
   expect(await read()).toMatchObject({ problems: [], check_at: null });
 });
 
-test('Q.1 Q.2 jobs that die are failing until a person has dealt with them', async () => {
+test('Q.1 Q.2 jobs that die are failing, also if the app discards them at once', async () => {
   const leases = [await start(), await start(), await start()];
   for (const lease of leases) await kill(lease);
   await rollUp();
@@ -368,5 +368,24 @@ test('Q.1 Q.2 jobs that die are failing until a person has dealt with them', asy
     { kind: 'dead' },
   ]);
   for (const lease of leases) await discard(lease);
+  expect(await kinds()).toEqual(['failing']);
+  await pass('2 min');
   expect(await kinds()).toEqual([]);
+});
+
+test('Q.3 a job that is put off after it was due still misses its sla', async () => {
+  await configure({ sla_seconds: 60 });
+  await db.pool.query(`select leasehold.edit_job($1, clock_timestamp() + '1 hour', null, 'ana')`, [
+    await add(),
+  ]);
+  await pass('61 s');
+  expect(await kinds()).toEqual(['late']);
+});
+
+test('Q.1 one expiry among thirty successes is noticed', async () => {
+  await add({ expires_in_seconds: 1 });
+  await pass('2 s');
+  for (let i = 0; i < 30; i += 1) await complete(await start());
+  await pass('1 min');
+  expect((await read()).problems).toMatchObject([{ cause: 'expiry', count: 1 }]);
 });

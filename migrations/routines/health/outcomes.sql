@@ -4,15 +4,17 @@
 -- does not end when its retries get rare. Internal.
 --
 --   cause      outcomes                         a good minute has     a streak is a problem
---   ends       jobs that die or expire          less than 5 % bad     from 3, or with an expiry
+--   ends       jobs that die                    less than 5 % bad     from 3 in 15 minutes
+--   expiry     jobs that expire                 none                  at once, because they leave no dead job
 --   step       caught errors of a kind of step  less than 80 %        from 3. Of all steps of the type together: 50 %, from 10
 --   sla        jobs that end just too late      none                  at once, for 2 minutes
---   attempts   failed attempts                  at most 50 %          while a job retries, if chance does not explain it
+--   attempts   failed attempts                  less than 90 %        while a job retries, if chance does not explain it
 --   some_jobs  those of one key or one job      no success of a key   the same, while other jobs succeed
 --
 -- Chance: if retries have mended a share p of n attempts, a streak of k failures occurs with a probability of about n * p^k. That
 -- must be below 0.001. So three failures are a problem for a type that never fails, but not for one with 30 % of failed attempts.
--- Jobs that have ended cannot show a recovery. Their problem ends with a later good minute, or after 15 minutes.
+-- Jobs that have ended cannot show a recovery. Their problem ends with a later good minute, or after 15 minutes; after 3 if
+-- the dead jobs were retried or discarded.
 create or replace function leasehold.bad_streaks(p_tried leasehold.job_state[]) returns setof leasehold.finding
 language sql
 stable
@@ -46,23 +48,23 @@ as $$
     ) e
     where r.rank <= 30
   ),
-  outcomes (queue, type, cause, step_kind, bad_share, at, good, bad, own, expired, own_at, job_id) as (
-    select s.queue, s.type, o.cause, o.step_kind, o.bad_share, s.at, o.good, o.bad, 0, s.expired, null::timestamptz, s.last_job_id
+  outcomes (queue, type, cause, step_kind, bad_share, at, good, bad, own, own_at, job_id) as (
+    select s.queue, s.type, o.cause, o.step_kind, o.bad_share, s.at, o.good, o.bad, 0, null::timestamptz, s.last_job_id
     from leasehold.recent_stats(array(select t.queue from types t)) s
     left join types t on (t.queue, t.type) = (s.queue, s.type)
     cross join lateral (values
-      ('ends', '', 0.05, s.done, s.dead + s.expired), ('sla', '', 0, 0, s.late),
-      ('attempts', '', 0.501, s.done + s.waited * t.wait_weight, s.retried + s.dead),
+      ('ends', '', 0.05, s.done, s.dead), ('expiry', '', 1e-9, s.done, s.expired), ('sla', '', 0, 0, s.late),
+      ('attempts', '', 0.9, s.done + s.waited * t.wait_weight, s.retried + s.dead),
       ('step', s.step_kind, 0.8, s.done, s.caught), ('step', '', 0.5, s.done, s.caught)
     ) o (cause, step_kind, bad_share, good, bad)
     where (o.cause = 'step') = (s.step_kind <> '') and o.good + o.bad > 0
     union all
-    select f.queue, f.type, 'attempts', '', 0.501, date_bin('1 minute', f.at, 'epoch'), 0, 0, 1, 0, f.at, null from failures f
+    select f.queue, f.type, 'attempts', '', 0.9, date_bin('1 minute', f.at, 'epoch'), 0, 0, 1, f.at, null from failures f
   ),
   minutes as materialized (
     select m.*, max(m.at) filter (where not m.is_good) over subject as last_bad_at, max(m.at) filter (where m.is_good) over subject as last_good_at
     from (
-      select o.queue, o.type, o.cause, o.step_kind, o.at, sum(o.good) as good, greatest(sum(o.bad), sum(o.own)) as bad, sum(o.expired) as expired,
+      select o.queue, o.type, o.cause, o.step_kind, o.at, sum(o.good) as good, greatest(sum(o.bad), sum(o.own)) as bad,
         sum(o.bad) < o.bad_share * sum(o.good + o.bad) as is_good, min(o.own_at) as own_at, max(o.job_id::text)::uuid as job_id
       from outcomes o
       group by 1, 2, 3, 4, 5, o.bad_share
@@ -72,22 +74,25 @@ as $$
   streaks as materialized (
     select m.queue, m.type, m.cause, m.step_kind, m.last_bad_at, coalesce(m.last_good_at, '-infinity') as last_good_at,
       sum(m.good) as all_good, sum(m.bad) as all_bad, max(m.at) filter (where m.good > 0) as last_success_at,
-      sum(m.good) filter (where m.is_in) as good, sum(m.bad) filter (where m.is_in) as bad, sum(m.expired) filter (where m.is_in) as expired,
+      sum(m.good) filter (where m.is_in) as good, sum(m.bad) filter (where m.is_in) as bad,
       min(m.at) filter (where m.is_in) as first_at, min(m.own_at) filter (where m.is_in) as own_at,
       max(m.job_id::text) filter (where m.is_in)::uuid as job_id
     from (
-      select x.*, x.at <= x.last_bad_at and x.at > coalesce(max(x.at) filter (where x.is_good and x.at < x.last_bad_at)
-        over (partition by x.queue, x.type, x.cause, x.step_kind), '-infinity') as is_in
+      -- A lost job counts, whatever good minutes lie between it and the next one.
+      select x.*, x.at <= x.last_bad_at and case when x.cause in ('ends', 'expiry', 'sla')
+        then x.at >= min(x.at) filter (where not x.is_good and x.at > x.last_bad_at - interval '15 minutes') over subject
+        else x.at > coalesce(max(x.at) filter (where x.is_good and x.at < x.last_bad_at) over subject, '-infinity') end as is_in
       from minutes x
+      window subject as (partition by x.queue, x.type, x.cause, x.step_kind)
     ) m
     group by 1, 2, 3, 4, 5, 6
   ),
   attempts as materialized (
-    select s.*, t.jobs, greatest(3, ln(0.001 / greatest(s.all_good, 1)) / ln(least(0.5, (n.mended + 1) / (n.mended + s.all_good + 12)))) as unlikely
+    select s.*, t.jobs, greatest(3, ln(0.001 / greatest(s.all_good, 1)) / ln(least(0.8, (n.mended + 1) / (n.mended + s.all_good + 12)))) as unlikely
     from streaks s
     join types t on (t.queue, t.type) = (s.queue, s.type)
     -- Without a success, nothing was mended.
-    cross join lateral (select least(greatest(s.all_bad - t.failures, 0), s.all_good)) n (mended)
+    cross join lateral (select least(greatest(s.all_bad - t.failures, 0), 4 * s.all_good)) n (mended)
     where s.cause = 'attempts'
   ),
   loners as materialized (
@@ -124,26 +129,25 @@ as $$
   where c.since is not null
   union all
   select f.kind, s.queue, s.first_at, f.begins_at, s.bad::bigint, jsonb_build_object(
-    'cause', case when s.cause = 'ends' and s.expired * 2 > s.bad then 'expiry' else s.cause end, 'type', s.type, 'count', s.bad, 'capped', false,
-    'total', case when s.cause <> 'sla' then s.good + s.bad end, 'step', (
+    'cause', s.cause, 'type', s.type, 'count', s.bad, 'capped', false,
+    'total', s.good + s.bad, 'step', (
       select e.details ->> 'name' from leasehold.job_events e
       where e.job_id = s.job_id and e.type = 'step' and e.error is not null and leasehold.step_kind(e.details ->> 'name') = s.step_kind
       limit 1
     ))
   from streaks s
-  cross join lateral (select s.last_bad_at + case s.cause when 'sla' then interval '3 minutes' else '16 minutes' end) e (ends_at)
-  cross join lateral (values (case s.cause when 'sla' then 'late' else 'failing' end, s.first_at + interval '1 minute'), (null, e.ends_at)) f (kind, begins_at)
-  where e.ends_at > statement_timestamp() and s.last_good_at <= s.last_bad_at + interval '2 minutes' and case s.cause
-    when 'sla' then true
-    when 'step' then s.bad >= case s.step_kind when '' then 10 else 3 end
-    -- Dead jobs that a person has retried or discarded need no further attention.
-    when 'ends' then s.expired > 0 or s.bad >= 3 and exists (
-      select from leasehold.job_state d
-      where d.queue = s.queue and d.lane = leasehold.lane('dead') and d.run_at between s.first_at and statement_timestamp() - interval '1 minute'
-    )
-  end
-  union all
-  select null, s.queue, null, s.first_at + interval '2 minutes', null, null from streaks s where s.cause = 'ends' and s.bad >= 3
+  cross join lateral (
+    select s.last_bad_at + interval '1 minute' * case when s.cause = 'sla' then 3 when s.cause = 'ends' and not exists (
+      select from leasehold.job_state d where d.queue = s.queue and d.lane = leasehold.lane('dead') and d.run_at >= s.first_at
+    ) then 4 else 16 end
+  ) e (ends_at)
+  cross join lateral (values
+    -- The first deaths show as "dead" at once.
+    (case s.cause when 'sla' then 'late' else 'failing' end, s.first_at + case s.cause when 'ends' then interval '2 minutes' else '1 minute' end),
+    (null, e.ends_at)
+  ) f (kind, begins_at)
+  where s.cause <> 'attempts' and e.ends_at > statement_timestamp() and s.last_good_at <= s.last_bad_at + interval '2 minutes'
+    and s.bad >= case when s.cause in ('sla', 'expiry') then 1 when s.cause = 'step' and s.step_kind = '' then 10 else 3 end
 $$;
 
 -- leasehold.recent_stats: the stats of p_queues, and of the queues with a bad end in the last 16 minutes. Of the events that are not
@@ -234,13 +238,7 @@ returns table (job_id uuid, lane smallint, run_at timestamptz, type text, first_
 language sql
 stable
 as $$
-  -- A person may have put a job off before its start.
-  select s.job_id, s.lane, s.run_at, j.type, coalesce((
-    select (e.details ->> 'run_at')::timestamptz
-    from (select x.* from leasehold.job_events x where s.run_at <> j.run_at and x.job_id = s.job_id order by x.id limit 20) e
-    where e.type = 'edited' and e.fencing_token = 0 and e.details ? 'run_at'
-    order by e.id desc limit 1
-  ), j.run_at)
+  select s.job_id, s.lane, s.run_at, j.type, case s.run_at when j.run_at then j.run_at else leasehold.first_due_at(s.job_id, j.run_at) end
   from (
     select x.job_id, x.lane, x.run_at
     from unnest(leasehold.lanes('leased', 'urgent', 'high', 'normal', 'low', 'with_person', 'escalated', 'parked')) l (lane)
@@ -255,6 +253,22 @@ as $$
     where x.queue = p_queue and x.lane <> leasehold.lane('dead')
   ) s
   cross join lateral (select x.type, x.run_at from leasehold.jobs x where x.id = s.job_id offset 0) j
+$$;
+
+-- leasehold.first_due_at: when a job that was added for p_run_at has first become due. Until then, a new time replaces that. Internal.
+create or replace function leasehold.first_due_at(p_job_id uuid, p_run_at timestamptz) returns timestamptz
+language plpgsql
+stable
+as $$
+declare
+  e record;
+begin
+  for e in select x.at, x.type, x.details from leasehold.job_events x where x.job_id = p_job_id order by x.id limit 100 loop
+    exit when e.at >= p_run_at;
+    p_run_at := coalesce(case e.type when 'edited' then e.details ->> 'run_at' end::timestamptz, p_run_at);
+  end loop;
+  return p_run_at;
+end
 $$;
 
 -- leasehold.held_keys: the ordering keys of a queue whose jobs wait behind one that runs (late), or that is dead or needs a person

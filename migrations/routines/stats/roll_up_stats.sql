@@ -186,7 +186,8 @@ as $$
         -- People take hours, which would hide the times of workers.
         case when e.worker is not null then round(4 * ln(greatest(e.ms, 1)) / ln(2::float8))::int end,
         e.fingerprint, case when e.fingerprint is not null then e.job_id end, min(e.at), max(e.at), leasehold.step_kind(e.step),
-        e.event = 'completed' and e.at - j.run_at - leasehold.sla((select leasehold.slas()) -> j.queue, j.type) between '0' and '1 minute'
+        e.event = 'completed' and (e.at - j.run_at - leasehold.sla((select leasehold.slas()) -> j.queue, j.type) between '0' and '1 minute') is true
+          and leasehold.first_due_at(j.id, j.run_at) <= j.run_at
       from page e
       join leasehold.jobs j on j.id = e.job_id
       where e.worker is not null or e.next_state is not null or e.event in ('claimed', 'dead', 'expired', 'step_done', 'caught')
