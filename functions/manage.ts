@@ -19,7 +19,7 @@ import type { JobKey } from '../shared/jobs/keys.ts';
 import { checkPayload, checkStorable, readPayload } from '../shared/jobs/payload.ts';
 import type { JobSummary } from '../shared/jobs/schemas.ts';
 import { defined } from '../shared/lib/collections.ts';
-import { LeaseholdError } from '../shared/lib/errors.ts';
+import { checkKnownOptions, LeaseholdError } from '../shared/lib/errors.ts';
 import type { ErrorCode } from '../shared/lib/errors.ts';
 import type { JsonValue } from '../shared/lib/json.ts';
 import { isUuid, SCOPES } from '../shared/lib/names.ts';
@@ -165,9 +165,17 @@ async function resolve(
 
 export async function cancelAll(
   app: App,
-  { type, ...same }: CancelFilter,
+  given: CancelFilter,
   options: ReasonOption = {},
 ): Promise<number> {
+  // A tag that is undefined by mistake would cancel the jobs of all users.
+  const [missing] = Object.entries(given).find(([, value]) => value === undefined) ?? [];
+  if (missing)
+    throw new LeaseholdError(
+      'invalid_request',
+      `"${missing}" is undefined. Give it a value, or leave it out.`,
+    );
+  const { type, ...same } = given;
   const filter = { ...same, type: typeof type === 'object' ? type?.type : type };
   let count = 0;
   for (let more = true; more;) {
@@ -228,8 +236,10 @@ export async function answer(
   job_id: string,
   name: string,
   value: JsonValue,
-  { by: actor = APP.actor }: { readonly by?: string } = {},
+  options: { readonly by?: string } = {},
 ): Promise<AnswerOutcome> {
+  checkKnownOptions('answer', options, ['by']);
+  const { by: actor = APP.actor } = options;
   if (!isUuid(job_id)) return 'not_found';
   checkStorable({ name, answer: value, by: actor });
   const outcome: AnswerOutcome = await callValue(deps.sql, 'answer', {

@@ -17,7 +17,7 @@ import { createLazyFeed } from '../shared/history/log.ts';
 import { createEnqueueTogether } from '../shared/jobs/enqueue-together.ts';
 import { explainMissingTables } from '../shared/jobs/enqueue.ts';
 import { waitAtMost } from '../shared/lib/async.ts';
-import { errorFields, getErrorCode } from '../shared/lib/errors.ts';
+import { checkKnownOptions, errorFields, getErrorCode } from '../shared/lib/errors.ts';
 import {
   DEFAULT_CONCURRENCY,
   FAILED_TICK_MS,
@@ -101,6 +101,7 @@ export function createResident({ name, jobs }: LeaseholdOptions, host: ResidentH
   let worker: ProcessWorker | undefined;
   let starting: Promise<Running> | undefined;
   let stopping: Promise<void> | undefined;
+  let firstQueues: string | undefined;
 
   const start = async (options: StartOptions): Promise<Running> => {
     await stopping?.catch(() => undefined);
@@ -155,7 +156,20 @@ export function createResident({ name, jobs }: LeaseholdOptions, host: ResidentH
     webTimer.after(0, () => versions.options && versions.newest.startSoon());
   }
   return {
-    start: (options) => versions.newest.start(options),
+    start: async (options) => {
+      checkKnownOptions('start', options ?? {}, ['concurrency', 'queues', 'pollInterval']);
+      // Other libraries have one worker per queue. Here, the queues of a second call would never run.
+      const asked = JSON.stringify(options?.queues ?? null);
+      if (starting === undefined || firstQueues === undefined) firstQueues = asked;
+      else if (asked !== firstQueues)
+        throw configError([
+          {
+            path: 'queues',
+            message: 'differs from the first call of start: name all queues in one call',
+          },
+        ]);
+      return await versions.newest.start(options);
+    },
     startSoon: () => versions.newest.startSoon(),
     getWorker: () => versions.newest.getWorker(),
   };

@@ -6,7 +6,7 @@ import type { JobRequest, PayloadArgs } from '../jobs/enqueue.ts';
 import { ENQUEUE_OPTIONS, toJobFields } from '../jobs/options.ts';
 import { checkStorable, encodePayload, newestVersion, parseNewPayload } from '../jobs/payload.ts';
 import { defined } from '../lib/collections.ts';
-import { LeaseholdError } from '../lib/errors.ts';
+import { checkKnownOptions, LeaseholdError } from '../lib/errors.ts';
 import type { StandardSchema } from '../lib/standard-schema.ts';
 import type { Duration } from '../lib/time.ts';
 import { webIds } from '../lib/web-ports.ts';
@@ -182,7 +182,7 @@ export function defineJob<
     queue,
     job: (...[payload, enqueueOptions = {}]) => ({
       '~newJob': async () => {
-        checkOptionNames(enqueueOptions);
+        checkKnownOptions('enqueue', enqueueOptions, Object.keys(ENQUEUE_OPTIONS));
         const { value, ...stored } = await parseNewPayload(options, encodePayload(type, payload));
         if (fairShare !== undefined && enqueueOptions.orderingKey !== undefined)
           throw new LeaseholdError(
@@ -208,14 +208,6 @@ export function defineJob<
     },
     '~options': options,
   };
-}
-
-function checkOptionNames(options: object): void {
-  const known = Object.keys(ENQUEUE_OPTIONS);
-  const unknown = Object.keys(options).find((name) => !known.includes(name));
-  if (unknown === undefined) return;
-  const message = `"${unknown}" is no option of enqueue: use ${known.join(', ')}.`;
-  throw new LeaseholdError('invalid_request', message);
 }
 
 /** A job without a schema takes that of its events. With several, it could not tell which one a stored payload belongs to. */

@@ -6,6 +6,7 @@
 import { callRow, callValue } from '../database/call-sql.ts';
 import type { Args } from '../database/call-sql.ts';
 import { pause } from '../lib/async.ts';
+import { checkKnownOptions } from '../lib/errors.ts';
 import type { Sql, WaitPorts } from '../lib/ports.ts';
 import { webIds } from '../lib/web-ports.ts';
 import { safeText } from '../lib/json.ts';
@@ -41,8 +42,10 @@ export async function cancelTarget(
   ports: Ports,
   start: (changed: Changed) => Promise<void>,
   target: string | JobKey,
-  { reason, unlessStarted }: CancelOptions = {},
+  options: CancelOptions = {},
 ): Promise<CancelOutcome> {
+  checkKnownOptions('cancel', options, ['reason', 'unlessStarted']);
+  const { reason, unlessStarted } = options;
   const args = {
     ...APP,
     reason: safeText(reason, MAX_REASON_CHARS),

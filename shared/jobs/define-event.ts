@@ -32,6 +32,8 @@ export interface EventOptions<Type extends string, Input, Output> {
 export interface PublishOptions {
   /** UUID version 7, at most a day old. If you publish again with the same id, nothing is added twice. Default: a new id. */
   readonly id?: string;
+  /** Up to 19 tags for the job of each listener. */
+  readonly tags?: readonly string[];
   /** Short texts that each job and the outbox store beside the data, such as `traceparent`. */
   readonly headers?: Readonly<Record<string, string>>;
   /** For the outbox: the version of the aggregate after this event. Any but the next one is rejected. Default: the next one. */

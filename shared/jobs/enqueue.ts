@@ -86,6 +86,8 @@ function findProblem(job: AnyJob, options: EnqueueOptions): string | undefined {
   if (typeof job?.job !== 'function')
     return 'enqueue takes the result of defineJob. For an event, use publish.';
   for (const [name, value] of Object.entries(options)) {
+    if (/^(?:trx|transaction|db)$/.test(name))
+      return `Pass a transaction as "tx", not as "${name}".`;
     if (typeof value === 'function')
       return `"${name}" is a function. Pass its value here, or move it to defineJob.`;
   }

@@ -197,3 +197,13 @@ export function isRejection(error: unknown): boolean {
     (error.code === 'database_error' || error.code === 'invalid_request')
   );
 }
+
+/** In JavaScript, an unknown option would be ignored, such as a `tx` that the call cannot join. */
+export function checkKnownOptions(call: string, options: object, known: readonly string[]): void {
+  const unknown = Object.keys(options).find((name) => !known.includes(name));
+  if (unknown === undefined) return;
+  throw new LeaseholdError(
+    'invalid_request',
+    `"${unknown}" is no option of ${call}: use ${known.join(', ')}.`,
+  );
+}

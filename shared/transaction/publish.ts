@@ -10,7 +10,7 @@ import type { EnqueueOptions, NewJob } from '../jobs/options.ts';
 import { checkStorable, encodePayload, parseNewPayload, readPayload } from '../jobs/payload.ts';
 import { toTopic } from '../jobs/topic.ts';
 import { defined } from '../lib/collections.ts';
-import { LeaseholdError } from '../lib/errors.ts';
+import { checkKnownOptions, LeaseholdError } from '../lib/errors.ts';
 import { MAX_TYPE_NAME_CHARS } from '../lib/limits.ts';
 import { isValidName, TYPE_NAME_RULE } from '../lib/names.ts';
 import { webIds } from '../lib/web-ports.ts';
@@ -50,10 +50,8 @@ export async function createPublication(
   jobs: readonly Listener[] | undefined,
 ): Promise<Publication> {
   const { type, outbox } = definition;
-  const { id = webIds.uuidv7(), headers, version, occurredAt, ...others } = options;
-  const [unknown] = Object.keys(others);
-  if (unknown !== undefined)
-    throw invalid(`"${unknown}" is no option of publish: use id, headers, version or occurredAt.`);
+  const { id = webIds.uuidv7(), tags = [], headers, version, occurredAt } = options;
+  checkKnownOptions('publish', options, ['id', 'tags', 'headers', 'version', 'occurredAt']);
   if (jobs === undefined)
     throw invalid(`To find the listeners of "${type}", pass your jobs: { consumer, event, jobs }.`);
   if (!isValidName(type, MAX_TYPE_NAME_CHARS))
@@ -79,7 +77,7 @@ export async function createPublication(
         }
       : undefined;
   const link = {
-    tags: [`event:${eventId}`],
+    tags: [`event:${eventId}`].concat(tags),
     ...defined({ headers }),
   };
   const listeners = jobs.filter((job) => job['~options'].on?.some((one) => one.type === type));

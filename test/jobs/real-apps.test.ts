@@ -7,7 +7,7 @@ import { afterAll, beforeEach, expect, onTestFinished, test } from 'vitest';
 import winston from 'winston';
 import { z } from 'zod';
 
-import { defineJob, RetryAfter, unchecked } from '../../functions/package/index.ts';
+import { defineEvent, defineJob, RetryAfter, unchecked } from '../../functions/package/index.ts';
 import type { Backoff, Job, JobContext, Logger } from '../../functions/package/index.ts';
 import { leasehold } from '../../functions/package/node.ts';
 import { decode, encode } from '../../shared/lib/values.ts';
@@ -96,6 +96,7 @@ test('N.3 a process runs only its queues, each in its own slots, and declares th
   await expect(app.start({ queues: { mail: 0 } })).rejects.toThrow('queues.mail');
   const running = await app.start({ queues: { mail: 12, export: 2 } });
   onTestFinished(() => (mayEnd.resolve(), running.stop()));
+  await expect(app.start({ queues: { other: 1 } })).rejects.toThrow('in one call');
   for (const job of all) await app.enqueueAll(Array.from({ length: 15 }, () => job.job()));
   await expect.poll(() => started).toEqual({ export: 2, mail: 12, other: 0 });
   mayEnd.resolve();
@@ -213,4 +214,31 @@ test.each<[string, (stream: PassThrough) => Logger]>([
     expect(log).not.toContain('hunter2');
   }
   expect(text.split(id).length).toBeGreaterThan(4);
+});
+
+test('an option that a call would ignore is an error, and so is a filter that would match too much', async () => {
+  const job = defineJob({ type: 'job' });
+  const app = createApp([job]);
+  const { id } = await app.enqueue(job);
+  const tx = { tx: pool } as never;
+  for (const call of [
+    () => app.cancel(id, tx),
+    () => app.sendSignal(id, 'go', 1, tx),
+    () => app.answer(id, 'ok', 1, tx),
+    () => app.start(tx),
+  ])
+    await expect(call()).rejects.toThrow('"tx" is no option');
+  await expect(app.enqueue(job, undefined, { trx: pool } as never)).rejects.toThrow('as "tx"');
+  await expect(app.cancelAll({ type: 'job', tag: undefined } as never)).rejects.toThrow(
+    '"tag" is undefined',
+  );
+  expect((await app.get(id))?.state).toBe('pending');
+});
+
+test('N.5 the tags of an event let its jobs be erased', async () => {
+  const signedUp = defineEvent({ type: 'signed_up', schema: z.string() });
+  const app = createApp([defineJob({ type: 'welcome', on: [signedUp], run: () => 1 })]);
+  await app.publish(signedUp, 'ada', { tags: ['user:42'] });
+  await app.runDue();
+  expect(await app.delete({ tag: 'user:42' })).toEqual({ deleted: 1, kept: [] });
 });

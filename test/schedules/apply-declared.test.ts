@@ -126,7 +126,7 @@ describe('schedules and limits in the code', () => {
       ],
       [
         { queues: { emails: { backoff: null } as object } },
-        'The backoff.initial of queue "emails" must be',
+        'The backoff of queue "emails" must be',
       ],
       [
         { queues: { emails: { delivery: 'mail' } as object } },
@@ -249,7 +249,7 @@ describe('a limit in the code', () => {
       lease: '1500 ms',
       maxAttempts: 9,
       maxUnknownAttempts: 4,
-      backoff: { initial: '1 s', max: '5 min' },
+      backoff: { initial: '1 s', max: '5 min', jitter: 0.25 },
       retryBudget: '1 day',
       onExhausted: 'escalate',
       escalateAfter: 5,
@@ -274,6 +274,7 @@ describe('a limit in the code', () => {
       max_unknown_attempts: 4,
       backoff_initial_ms: 1000,
       backoff_max_ms: 300_000,
+      backoff_jitter: 0.25,
       retry_budget_seconds: 86_400,
       on_exhausted: 'escalate',
       escalate_after: 5,

@@ -130,7 +130,14 @@ export const STEP_MUTATIONS: readonly Mutation[] = [
     name: 'R.1 a signal wakes its job for only one of the open waits',
     rule: 'waits_end',
     shownBy: 12,
-    faults: [{ routine: 'signal', from: "t.state = 'open' and", to: 't.name = r.waits_for and' }],
+    // Each of the two would make up for this fault in the other.
+    faults: ['signal', 'has_stray_signal'].map((routine) => ({
+      routine,
+      from: "t.state = 'open' and",
+      to:
+        "t.name = r.waits_for and t.options -> 'signals' ? " +
+        (routine === 'signal' ? 'p_name and' : 'g.name and'),
+    })),
   },
   {
     name: 'R.1 two outcomes get the same position',

@@ -303,7 +303,9 @@ describe('R.3 the options of a step', () => {
     const id = await add(
       (ctx) =>
         Promise.all([
-          ctx.step('call', call, { attempts: 3, backoff: '1 min' }).catch(codeOf),
+          ctx
+            .step('call', call, { attempts: 3, backoff: { initial: '70 s', jitter: 0 } })
+            .catch(codeOf),
           ctx.waitFor('go'),
         ]),
       { maxAttempts: 1 },

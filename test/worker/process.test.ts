@@ -158,11 +158,20 @@ describe('a process that runs jobs', () => {
     const sent = await jobs.enqueue(sendMail, 'ada');
     const failed = await jobs.enqueue(sendMail, 'eve');
     expect(await endOf(jobs, sent.id)).toBe('succeeded');
-    const known = { type: 'mail.send', queue: 'mail.send', attempts: 1 };
+    const known = {
+      type: 'mail.send',
+      queue: 'mail.send',
+      attempts: 1,
+      tags: [],
+      headers: {},
+      stepResults: {},
+      omittedSteps: [],
+    };
     const createdAt = expect.any(Date) as Date;
     expect(await jobs.get(sent.id)).toEqual({
       ...known,
       id: sent.id,
+      payload: 'ada',
       createdAt,
       runAt: sent.runAt,
       state: 'succeeded',
@@ -175,6 +184,7 @@ describe('a process that runs jobs', () => {
       .toEqual({
         ...known,
         id: failed.id,
+        payload: 'eve',
         createdAt,
         runAt: failed.runAt,
         state: 'dead',
