@@ -333,9 +333,11 @@ async function checkWork(call: Call, signal: AbortSignal): Promise<void> {
     throw new LeaseholdError('work_stalled', `An alert is undelivered in ${ALERT_TYPE}.`);
   const report = await readProblems(call.sql);
   if (report.databases_left_out?.length) throw notReady(undefined);
+  // While most jobs of a type succeed, work is possible.
+  const isPartial = ({ cause, count, total = 0 }: Problem) =>
+    cause === 'some_jobs' || 2 * count < total;
   const stalled = report.problems.filter(
-    ({ kind, cause, queue }) =>
-      !(LASTING.has(kind) || cause === 'some_jobs') || queue === ALERT_TYPE,
+    (one) => !(LASTING.has(one.kind) || isPartial(one)) || one.queue === ALERT_TYPE,
   );
   if (stalled.length === 0) return;
   const named = stalled.find(({ queue }) => allowsQueue(call, queue ?? ''));

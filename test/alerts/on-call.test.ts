@@ -191,7 +191,7 @@ const ONCE = { attempts: 1 };
 /** `traffic` comes every 30 seconds, before and after the remedy. */
 type Scene = (app: App) => Promise<{ traffic?: () => Promise<unknown>; remedy?: () => unknown }>;
 
-async function steady(app: App, job: Job<number>, count: number) {
+async function steady(app: App, job: Job<string, number>, count: number) {
   const jobs = await app.deploy([job]);
   return { traffic: () => jobs.enqueueAll(times(count, (at) => job.job(at))) };
 }

@@ -36,6 +36,7 @@ export function askCancel(board: Board, job: JobSummary & Partial<Job>): void {
         cancelled: 'The job is cancelled.',
         cancel_requested: 'The worker is asked to stop.',
         descendants_cancelled: 'Its children are cancelled.',
+        already_started: 'The job has begun, and goes on.',
       }[outcome];
     },
   });
