@@ -541,6 +541,12 @@ test.for<[string, Reply[], string[]]>([
     [...faults, { text: 'Here.' }],
     ({ ai, model }) => streamText({ model: ai.model(model), prompt: 'Hi' }).text,
   );
+  if (JSON.stringify(faults).includes('"600"')) {
+    await expect
+      .poll(async () => Number((await jobs.get(job))?.runAt) - Date.now())
+      .toBeGreaterThan(500_000);
+    await jobs.reschedule(job.id, { delay: '0 s' });
+  }
   expect([await jobs.result(job), await errors()]).toEqual(['Here.', codes]);
 });
 

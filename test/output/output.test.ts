@@ -385,8 +385,8 @@ describe('V.1 output never fails a job', () => {
     circle['self'] = circle;
     const job = await run((ctx) => {
       for (const value of [1, circle, ['x'.repeat(300_000)], 2]) ctx.stream(value, '__proto__');
-      ctx.log.error('Failed', { circle, cause: new Error('Why') } as never);
-      ctx.log.error('Failed', { cause: new Error('Why') } as never);
+      ctx.log.error('Failed', { circle, cause: new Error('Why') });
+      ctx.log.error('Failed', { cause: new Error('Why') });
     });
     const { state, streams, truncated } = await readAll(job);
     expect([state, Object.entries(streams), truncated]).toEqual([
@@ -394,14 +394,16 @@ describe('V.1 output never fails a job', () => {
       [['__proto__', [1, 2]]],
       true,
     ]);
+    const cause = {
+      name: 'Error',
+      message: 'Why',
+      stack: expect.stringContaining('output.test') as string,
+    };
     expect((await readLogs(job.id)).map(({ fields }) => fields)).toEqual([
-      { left_out: true },
-      { cause: 'Error: Why' },
+      { circle: { self: '[left out]' }, cause },
+      { cause },
     ]);
-    // The logger of the app gets the error itself, with its stack.
-    expect(log.lines.findLast(({ event }) => event === 'Failed')?.fields['cause']).toBeInstanceOf(
-      Error,
-    );
+    expect(log.lines.findLast(({ event }) => event === 'Failed')?.fields['cause']).toEqual(cause);
   });
 
   test('if the database rejects it', async () => {

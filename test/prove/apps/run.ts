@@ -338,6 +338,7 @@ async function disturb(
       const found = await jobs.get(key);
       if (found !== undefined && found.type !== type) throw new Error(`get found ${found.type}`);
       await jobs.reschedule(key, { priority: 'high' });
+      if (found && !disturbance.unlessStarted) note({ kind: 'cancelling', id: found.id });
       return await jobs.cancel(key, {
         reason: disturbance.unlessStarted ? 'unstarted' : 'key',
         unlessStarted: disturbance.unlessStarted,
