@@ -21,6 +21,7 @@ const QUICK = inFolders(
   'transaction',
   'outbox',
   'inbox',
+  'ai',
   'routes/access',
   'routes/work',
   'unit',

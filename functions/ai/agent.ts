@@ -1,17 +1,42 @@
 /** What the models and tools of one attempt share. `durable.ts` has the overview. */
-import type { ToolSet } from 'ai';
+import type { ToolSet, UIMessageChunk } from 'ai';
 
 import type { JobContext } from '../../shared/handlers/context.ts';
 import { createAsyncScope } from '../../shared/lib/web-ports.ts';
 import type { StepContext } from '../../shared/steps/types.ts';
 
-export type AgentContext = Pick<JobContext, 'step' | 'askPerson' | 'loop' | 'clock' | 'timeLeftMs'>;
+export type AgentContext = Pick<
+  JobContext,
+  'step' | 'askPerson' | '~fail' | 'clock' | 'timeLeftMs'
+>;
 
-/** The context whose tool has called the code that runs now. */
-const currentTool = createAsyncScope<{ readonly ctx: AgentContext }>();
+/** A data part as the step of its tool stores it. `order` is the attempt's fencing token, and a counter. */
+export interface WrittenPart {
+  readonly call: number;
+  readonly order: readonly [number, number];
+  readonly chunk: UIMessageChunk;
+}
+
+/** One run of a tool, with the latest version of each part that it has written, and their size. */
+export interface ToolRun {
+  readonly step: StepContext;
+  readonly parts: Map<string | number, WrittenPart>;
+  bytes: number;
+}
+
+/** What a chat learns from its steps. See `answer.ts`. */
+interface ChatHooks {
+  readonly replay: (parts: readonly WrittenPart[]) => void;
+  readonly showError: (error: unknown, step: StepContext) => void;
+}
+
+/** The tool that has called the code that runs now. */
+const currentTool = createAsyncScope<{ readonly ctx: AgentContext; readonly tool: ToolRun }>();
 
 export class Agent {
   readonly ctx: AgentContext;
+  readonly chat: ChatHooks | undefined;
+  readonly modelSteps = new Set<string>();
   readonly tools: ToolSet = {};
   /** What the models have asked for, and no tool has begun. `input` is JSON, and `name` is like `model 1.2`. */
   readonly openToolCalls: { readonly id: string; readonly input: string; readonly name: string }[] =
@@ -20,19 +45,25 @@ export class Agent {
   resultBytes = 0;
   /** How many read the SDK's own stream. With none, the steps show the provider's words. */
   readers = 0;
+  partsRead = 0;
+  /** Resolves when the reader has the last replayed answer. A tool's data parts must not overtake it. */
+  replayRead: Promise<void> | undefined;
   hasSpoken = false;
   readonly #counts = new Map<string, number>();
 
-  constructor(ctx: AgentContext) {
+  constructor(ctx: AgentContext, chat?: ChatHooks) {
     this.ctx = ctx;
+    this.chat = chat;
   }
 
-  get isInTool(): boolean {
-    return currentTool.get()?.ctx === this.ctx;
+  /** Undefined outside of this agent's tools. */
+  get tool(): ToolRun | undefined {
+    const current = currentTool.get();
+    return current?.ctx === this.ctx ? current.tool : undefined;
   }
 
-  runTool(run: () => unknown): Promise<unknown> {
-    return currentTool.run({ ctx: this.ctx }, run);
+  runTool(tool: ToolRun, run: () => unknown): Promise<unknown> {
+    return currentTool.run({ ctx: this.ctx, tool }, run);
   }
 
   /** Returns how often this name was counted, from 1. */

@@ -42,7 +42,8 @@ export interface Durable {
   /**
    * Returns tools whose calls are steps. Their results must be JSON, or have the types of `Stored`. Of a result beyond 1 MiB, or
    * beyond 24 MiB in all, the model gets only the start. A crash during a call runs it again, so pass
-   * `getStep(call).idempotencyKey` on. A tool must not use steps itself, so give a sub-agent plain tools.
+   * `getStep(call).idempotencyKey` on. A tool must not use steps itself, so give a sub-agent plain tools. Preliminary results
+   * pass if `execute` itself is an `async function*`.
    *
    * @throws {LeaseholdError} `invalid_request` if `ask` names no tool
    */

@@ -2,7 +2,7 @@
 import { consumeStream, convertToModelMessages, createUIMessageStream, isToolUIPart } from 'ai';
 import type { ModelMessage, ToolSet, UIMessage, UIMessageChunk } from 'ai';
 
-import { toStream } from './turn.ts';
+import { isPreliminary, toStream } from './turn.ts';
 import type { ChatMetadata } from './turn.ts';
 
 type Part = UIMessage['parts'][number];
@@ -25,6 +25,8 @@ export interface TurnPayload {
   /** That of the chat before this turn. */
   readonly version: number;
   readonly input: Input;
+  /** What `access` has returned. */
+  readonly context?: unknown;
 }
 
 /** What a turn adds to the version that it has found. */
@@ -75,24 +77,33 @@ export function toPrompt(
   history: readonly UIMessage[],
   tools: ToolSet = {},
 ): Promise<ModelMessage[]> {
+  const lastDeath = history.findLastIndex(isDead);
   const messages = history.map((message, at) => {
     const isLast = at === history.length - 1;
     const answer = message.role === 'user' ? history[at + 1] : message;
-    const hasDied = !isLast && (answer?.metadata as ChatMetadata | undefined)?.ended === 'dead';
+    const hasDied = !isLast && isDead(answer);
+    // The URL of an older attachment may have expired, and would kill each later turn too.
+    const isSuspect = (part: Part) =>
+      hasDied || (at < lastDeath && part.type === 'file' && !part.url.startsWith('data:'));
     const parts = message.parts.flatMap((part) => closePart(part, isLast));
-    return { ...message, parts: hasDied ? parts.map(shrinkPart) : parts };
+    return { ...message, parts: parts.map((part) => (isSuspect(part) ? shrinkPart(part) : part)) };
   });
   return convertToModelMessages(messages, { tools });
+}
+
+function isDead(message: UIMessage | undefined): boolean {
+  return (message?.metadata as ChatMetadata | undefined)?.ended === 'dead';
 }
 
 /** Providers reject half a reasoning, and a call without a result. A stop or an ignored approval leaves these. */
 function closePart(part: Part, isLast: boolean): Part[] {
   if (part.type === 'reasoning' && part.state === 'streaming') return [];
-  if (!isToolUIPart(part) || part.state.startsWith('output-')) return [part];
+  if (!isToolUIPart(part) || (part.state.startsWith('output-') && !isPreliminary(part)))
+    return [part];
   if (isLast && (part.state === 'approval-responded' || part.providerExecuted === true))
     return [part];
   if (part.providerExecuted === true) return [];
-  const mayHaveRun = part.state === 'input-available' || part.approval?.approved === true;
+  const mayHaveRun = part.state.endsWith('-available') || part.approval?.approved === true;
   return [toFailedCall(part, mayHaveRun ? 'Stopped. It may have run.' : 'Not run.')];
 }
 

@@ -46,7 +46,7 @@ export function wrapModel(
   { name = 'model', stream = true, fallback }: DurableModelOptions = {},
 ): Model {
   // Numbers would follow the order of these calls, which may differ in the next attempt.
-  if (!agent.isInTool && agent.count(name) > 1) {
+  if (!agent.tool && agent.count(name) > 1) {
     const message = `Two models are named "${name}". Give each its own: ai.model(model, { name: 'reviewer' }).`;
     throw new LeaseholdError('invalid_request', message);
   }
@@ -59,13 +59,13 @@ export function wrapModel(
       specificationVersion: 'v4',
       // A later attempt skips a finished tool. So calls in there must not count.
       wrapGenerate: async ({ params, doGenerate }) => {
-        if (agent.isInTool) return await doGenerate();
+        if (agent.tool) return await doGenerate();
         return await runStep(agent, name, params, (step) =>
           generateAnswer({ ctx, models, params: stoppable(params, step) }),
         );
       },
       wrapStream: async ({ params, doStream }) => {
-        if (agent.isInTool) return await doStream();
+        if (agent.tool) return await doStream();
         return await new StreamCall(agent, stream).start(name, models, params);
       },
     },
@@ -113,7 +113,6 @@ class StreamCall {
   /** Undefined once the SDK has stopped reading. */
   #sdk: ReadableStreamDefaultController<StreamPart> | undefined;
   #gap: string;
-  #partsRead = 0;
   #onCaughtUp: (() => void) | undefined;
 
   constructor(agent: Agent, isShown: boolean) {
@@ -136,7 +135,8 @@ class StreamCall {
       const ask = (step: StepContext) => this.#ask(step, models, params, resolve);
       this.ended = runStep(this.#agent, name, params, ask)
         .then((answer) => (resolve(), this.#finish(answer)))
-        .catch((error: unknown) => endJob(this.#agent, `${name} failed`, error))
+        // `streamText` would swallow the error, and the job would succeed with half an answer.
+        .catch(this.#agent.ctx['~fail'])
         // Only a context without steps comes here.
         .catch(reject);
     });
@@ -152,7 +152,7 @@ class StreamCall {
   }
 
   onRead(type: string): void {
-    this.#partsRead += 1;
+    this.#agent.partsRead += 1;
     if (type === 'ping' || type === 'abort') this.#onCaughtUp?.();
   }
 
@@ -163,6 +163,7 @@ class StreamCall {
     onResponse: () => void,
   ): Promise<StreamedAnswer> {
     this.step = step;
+    this.#agent.modelSteps.add(step.name);
     const content: StreamPart[] = [];
     // If a reader fails in mid-answer, the rest must not pass by the app's transforms.
     const showsWords = this.#agent.readers === 0;
@@ -173,7 +174,11 @@ class StreamCall {
         if (part.type !== 'finish') this.#pass(part, showsWords);
       });
     } catch (error) {
-      if (step.signal.aborted || params.abortSignal?.aborted !== true) throw error;
+      if (step.signal.aborted) throw error;
+      if (params.abortSignal?.aborted !== true) {
+        this.#agent.chat?.showError(error, step);
+        throw error;
+      }
       const { name = 'AbortError', message = '' } = Object(
         params.abortSignal.reason,
       ) as Partial<Error>;
@@ -185,7 +190,12 @@ class StreamCall {
 
   async #finish({ content, abort }: StreamedAnswer): Promise<void> {
     const isReplay = this.step === undefined;
-    for (const part of content) if (isReplay || part.type === 'finish') this.#pass(part, true);
+    const callsTools = content.some(({ type }) => type === 'tool-call');
+    for (const part of content) {
+      if (isReplay && part.type === 'finish' && callsTools && this.#agent.chat)
+        this.#agent.replayRead = this.#waitForReader();
+      if (isReplay || part.type === 'finish') this.#pass(part, true);
+    }
     if (abort === undefined || !isReplay) return this.#sdk?.close();
     // The app's signal does not fire again, but the handler must take the same way.
     await this.#waitForReader();
@@ -204,8 +214,8 @@ class StreamCall {
     if (this.#agent.readers === 0 || this.#sdk === undefined) return;
     const caughtUp = new Promise<void>((resolve) => (this.#onCaughtUp = resolve));
     this.#sdk.enqueue({ type: 'ping' });
-    for (let before = -1; before < this.#partsRead;) {
-      before = this.#partsRead;
+    for (let before = -1; before < this.#agent.partsRead;) {
+      before = this.#agent.partsRead;
       if ((await waitAtMost(webTimer, READER_IDLE_MS, () => caughtUp)).kind === 'value') return;
     }
   }
@@ -264,17 +274,6 @@ function append(parts: StreamPart[], part: StreamPart): void {
   const joins = 'delta' in part && last?.type === part.type && last.id === part.id;
   if (joins && part.providerMetadata === undefined) last.delta += part.delta;
   else parts.push({ ...part });
-}
-
-/**
- * `streamText` would swallow the final error of a step, and the job would succeed with half an answer. An error in a round of a
- * loop ends the attempt without passing through the handler.
- */
-async function endJob(agent: Agent, name: string, error: unknown): Promise<void> {
-  const { code, message } = error as PermanentError;
-  await agent.ctx.loop(agent.toUnique(name), 0, () =>
-    Promise.reject(Object.assign(new PermanentError('handler_error', message), { code })),
-  );
 }
 
 /** Finds a text such as `openai/gpt-5` as the SDK does, and converts models of older specifications. */

@@ -1,35 +1,36 @@
 /** The three calls of a chat: GET opens it, POST begins a turn, and DELETE stops one. `chat.ts` has the overview. */
 import { isToolUIPart } from 'ai';
-import type { UIMessage, UIMessageChunk } from 'ai';
-import * as z from 'zod';
+import type { UIMessage } from 'ai';
 
 import type { Env } from '../../shared/handlers/context.ts';
 import type { Job } from '../../shared/handlers/define-job.ts';
 import { waitAtMost } from '../../shared/lib/async.ts';
 import { LeaseholdError } from '../../shared/lib/errors.ts';
-import { isJsonMediaType } from '../../shared/lib/http.ts';
-import { parseJsonString } from '../../shared/lib/json.ts';
-import { BODY_TIMEOUT_MS, MAX_KEY_CHARS, MAX_REASON_CHARS } from '../../shared/lib/limits.ts';
+import { utf8Bytes } from '../../shared/lib/json.ts';
+import { MAX_KEY_CHARS } from '../../shared/lib/limits.ts';
 import { maskJson } from '../../shared/lib/mask.ts';
+import { isUuid } from '../../shared/lib/names.ts';
 import { takePermit } from '../../shared/lib/permits.ts';
-import type { StandardSchema } from '../../shared/lib/standard-schema.ts';
 import { webClock, webTimer } from '../../shared/lib/web-ports.ts';
 import type { Jobs } from '../jobs.ts';
+import { ID, readPost, Rejection } from './input.ts';
+import type { InputOptions, Post } from './input.ts';
 import { addAnswer, addInput, getMessageId, VERSION } from './messages.ts';
 import type { Input, TurnPayload } from './messages.ts';
-import { readTurn } from './turn.ts';
+import { readTurn, toStartChunk } from './turn.ts';
 import type { Turn } from './turn.ts';
 
-/** The message must fit into the payload of a job. */
-const MAX_MESSAGE_BYTES = 1_000_000;
+const MAX_HISTORY_BYTES = 16_000_000;
+/** A token cannot be taken back. So it is short, and the page passes `access` again for the next one. */
+const TOKEN_LIFE = '1 min';
 const CANCEL_AGAIN_MS = 3000;
 /** Each request loads the whole history, and one that stops a turn polls its job. So one user must not fill the pool. */
 const OPEN_PER_CHAT = { max: 5, ms: 30_000 };
 const HEADERS = { 'cache-control': 'no-store' };
 
 /** A row of the app's table. */
-export interface StoredChat {
-  readonly messages: UIMessage[];
+export interface StoredChat<Message extends UIMessage = UIMessage> {
+  readonly messages: Message[];
   /** A whole number that grows with each save. */
   readonly version: number;
 }
@@ -43,11 +44,25 @@ interface ChatKey {
 
 type Awaitable<Value> = Value | PromiseLike<Value>;
 
-export interface ChatStore {
-  /** Whether this request may read, continue, stop and approve this chat, which may be new. Anything but `true` means no. */
-  readonly access: (chat: ChatKey & { readonly request: Request }) => Awaitable<boolean>;
+export interface ChatStore<
+  Context = unknown,
+  Body = unknown,
+  Message extends UIMessage = UIMessage,
+> extends InputOptions<Body> {
+  /**
+   * Decides whether this request may read, continue, stop and approve this chat, which may be new. It is asked again each minute
+   * while a page reads an answer. `body` is defined only if the request would begin a turn, so count a user's messages then.
+   *
+   * @returns `true`, or `{ context }` to store a value with the turn, for `answer`, `ui` and `fairShare`. The board shows it, so
+   *   leave secrets out. A `Response`, such as a 429, is sent as it is. Anything else means 403
+   */
+  readonly access: (
+    chat: ChatKey & { readonly request: Request; readonly body: Body | undefined },
+  ) => Awaitable<boolean | Response | { readonly context: Context }>;
+  /** A message that takes the JSON of the history beyond this gets a 413. Default: 16,000,000. */
+  readonly maxHistoryBytes?: number;
   /** Returns what was saved last, or nothing for a new chat. Do not read from a cache or a replica. */
-  readonly load: (chat: ChatKey) => Awaitable<StoredChat | null | undefined>;
+  readonly load: (chat: ChatKey) => Awaitable<StoredChat<Message> | null | undefined>;
   /**
    * Stores the whole history, but only if `version` is higher than the stored one. Otherwise it must do nothing. The first turn of
    * each chat tests this, and dies with `config_invalid` if it does not hold.
@@ -56,10 +71,10 @@ export interface ChatStore {
    * insert into chats (id, messages, version) values ($1, $2, $3)
    * on conflict (id) do update set messages = $2, version = $3 where chats.version < $3
    */
-  readonly save: (chat: ChatKey & StoredChat) => unknown;
+  readonly save: (chat: ChatKey & StoredChat<Message>) => unknown;
 }
 
-export type ChatJobs = Pick<Jobs, 'enqueue' | 'list' | 'cancel' | 'watch' | 'watchToken'>;
+export type ChatJobs = Pick<Jobs, 'enqueue' | 'get' | 'list' | 'cancel' | 'watch' | 'watchToken'>;
 
 interface Route extends ChatKey {
   readonly store: ChatStore;
@@ -74,20 +89,10 @@ interface ChatState extends StoredChat {
   readonly turn?: TurnPayload & { readonly id: string };
 }
 
-/** Becomes a response. `useChat` shows its text to the user. */
-class Rejection extends Error {
-  readonly status: number;
-
-  constructor(status: number, message: string) {
-    super(message);
-    this.status = status;
-  }
-}
-
 /** See `Chat.serve`. */
 export async function serveChat(route: Route, request: Request): Promise<Response> {
   try {
-    return Response.json(await respond(route, request), { headers: HEADERS });
+    return await respond(route, request);
   } catch (error) {
     if (!(error instanceof Rejection)) throw error;
     return new Response(error.message, {
@@ -97,35 +102,54 @@ export async function serveChat(route: Route, request: Request): Promise<Respons
   }
 }
 
-async function respond(route: Route, request: Request): Promise<object> {
+async function respond(route: Route, request: Request): Promise<Response> {
   const { store, chatId, env } = route;
   if (!ID.safeParse(chatId).success)
     throw new Rejection(400, `The id of a chat has 1 to ${MAX_KEY_CHARS} characters.`);
-  const verdict: unknown = await store.access({ chatId, env, request });
-  if (verdict !== true) throw new Rejection(403, 'You may not open this chat.');
+  const reading = request.method === 'POST' ? readPost(request, store) : undefined;
+  // Only those who have access learn what is wrong with their request.
+  const body = (await reading?.catch(() => undefined))?.body;
+  const verdict: unknown = await store.access({ chatId, env, request, body });
+  // Not `instanceof`, because some servers replace the global class.
+  if (Object.prototype.toString.call(verdict) === '[object Response]') return verdict as Response;
+  // No other key, so that a row which happens to have this column opens nothing.
+  if (verdict !== true && Object.keys(verdict ?? {}).join() !== 'context')
+    throw new Rejection(403, 'You may not open this chat.');
+  const { context } = verdict as { context?: unknown };
+  const post = await reading;
   const giveBack = takePermit(store, chatId, webClock.now(), OPEN_PER_CHAT);
   if (!giveBack) throw new Rejection(429, 'This chat has too many requests. Please try again.');
-  return await runMethod(route, request).finally(giveBack);
+  const result = post ? beginTurn(route, post, context) : runMethod(route, request);
+  return Response.json(await result.finally(giveBack), { headers: HEADERS });
 }
 
 async function runMethod(route: Route, request: Request): Promise<object> {
   switch (request.method) {
     case 'GET': {
+      const query = new URL(request.url).searchParams;
+      if (query.has('turn')) return await renewToken(route, query.get('turn') ?? '');
       const { messages, version, turn } = await readChat(route);
       return {
-        messages: maskJson(messages),
+        messages: maskJson(query.has('resume') ? messages.slice(-2) : messages),
         version,
         turn: turn && (await toTurn(route, turn.id, turn)),
       };
     }
-    case 'POST':
-      return await beginTurn(route, await readBody(request));
     case 'DELETE':
       await endTurn(route, await readChat(route));
       return {};
     default:
       throw new Rejection(405, 'Use GET, POST or DELETE.');
   }
+}
+
+/** Also for a turn that has ended, because a page that was offline has yet to read its end. */
+async function renewToken({ jobs, job, chatId }: Route, id: string): Promise<Turn['token']> {
+  const found = isUuid(id) ? await jobs.get(id) : undefined;
+  const isTurn = found?.type === job.type && found.queue === job.queue;
+  if (!isTurn || (found.payload as TurnPayload).chatId !== chatId)
+    throw new Rejection(404, 'This chat has no such turn.');
+  return await jobs.watchToken(id, TOKEN_LIFE);
 }
 
 async function readChat(route: Route): Promise<ChatState> {
@@ -161,13 +185,8 @@ async function endTurn({ store, jobs, chatId, env }: Route, chat: ChatState): Pr
     return chat;
   }
   if (activeJobId !== undefined) await stopJob(jobs, activeJobId, 'Stopped by the user.');
-  const chunks: UIMessageChunk[] = [];
-  for await (const chunk of readTurn(
-    turn.id,
-    getMessageId(turn.id, turn.input),
-    jobs.watch(turn.id),
-  ))
-    chunks.push(chunk);
+  const chunks = [toStartChunk(turn.id, getMessageId(turn.id, turn.input))];
+  for await (const chunk of readTurn(jobs.watch(turn.id), chat.messages.at(-1))) chunks.push(chunk);
   const messages = await addAnswer(chat.messages, chunks);
   await store.save({ chatId, env, messages, version: turn.version + VERSION.withAnswer });
   // The job may have been faster.
@@ -189,18 +208,24 @@ async function endsSoon(jobs: ChatJobs, id: string): Promise<boolean> {
   return waited.kind === 'value';
 }
 
-async function beginTurn(route: Route, body: unknown): Promise<Turn> {
-  const { jobs, job, chatId } = route;
-  const input = parseInput(body);
+async function beginTurn(route: Route, post: Post, context: unknown): Promise<Turn> {
+  const { store, jobs, job, chatId } = route;
+  const { input } = post;
   const chat = await readChat(route);
   const latest = chat.turn ? chat.turn.version + VERSION.withAnswer : chat.version;
-  const isUpToDate = (body as { version?: unknown }).version === latest;
-  if (!fits(chat.messages, input, isUpToDate))
+  if (!fits(chat.messages, input, post.version === latest))
     throw new Rejection(409, 'The chat has changed. Please reload.');
+  const bytes =
+    'approvals' in input ? 0 : utf8Bytes(JSON.stringify(addInput(chat.messages, input)));
+  if (bytes > (store.maxHistoryBytes ?? MAX_HISTORY_BYTES))
+    throw new Rejection(413, 'This chat is full. Please begin a new one.');
   const { version } = await endTurn(route, chat);
-  const added = await jobs.enqueue(job, { chatId, version, input }).catch((error: unknown) => {
+  const payload = { chatId, version, input, ...(context !== undefined && { context }) };
+  const added = await jobs.enqueue(job, payload).catch((error: unknown) => {
     const isInvalid = error instanceof LeaseholdError && error.code === 'invalid_request';
-    throw isInvalid ? new Rejection(400, 'The message cannot be stored.') : error;
+    throw isInvalid
+      ? new Rejection(400, `The message or its context cannot be stored. ${error.message}`)
+      : error;
   });
   if (added.outcome === 'duplicate')
     throw new Rejection(409, 'Another message came first. Please reload.');
@@ -227,116 +252,8 @@ async function toTurn(
   { version, input }: Omit<TurnPayload, 'chatId'>,
 ): Promise<Turn> {
   return {
-    token: await jobs.watchToken(jobId, '1 day'),
+    token: await jobs.watchToken(jobId, TOKEN_LIFE),
     messageId: getMessageId(jobId, input),
     version: version + VERSION.withAnswer,
   };
-}
-
-/** Counts the bytes that arrive, so the limit also holds without a `Content-Length`. */
-async function readBody({ headers, body }: Request): Promise<unknown> {
-  // A form on another site cannot send this type with the user's cookie.
-  if (!isJsonMediaType(headers.get('content-type') ?? undefined))
-    throw new Rejection(415, 'The Content-Type must be application/json.');
-  const reader = (body as ReadableStream<Uint8Array> | null)?.getReader();
-  const decoder = new TextDecoder();
-  let [text, bytes] = ['', 0];
-  await waitAtMost(webTimer, BODY_TIMEOUT_MS, async () => {
-    while (bytes <= MAX_MESSAGE_BYTES) {
-      const piece = (await reader?.read())?.value;
-      if (piece === undefined) return;
-      bytes += piece.length;
-      text += decoder.decode(piece, { stream: true });
-    }
-  });
-  // Cancelling would close the connection on some hosts, before the user has the response.
-  reader?.releaseLock();
-  if (bytes > MAX_MESSAGE_BYTES)
-    throw new Rejection(413, 'A message may have 1 MB, which is about 700 KB of attachments.');
-  const json = parseJsonString(text);
-  if (json.ok) return json.value;
-  throw new Rejection(400, 'The message is not JSON that can be stored.');
-}
-
-const ID = z
-  .string()
-  .max(MAX_KEY_CHARS)
-  .regex(/^[^\p{Cc}\p{Cs}]+$/u);
-
-/** Other fields are dropped, such as `providerMetadata`, with which a browser could set options of the provider. */
-const USER_PART = z.discriminatedUnion(
-  'type',
-  [
-    z.object({ type: z.literal('text'), text: z.string() }),
-    z.object({
-      type: z.literal('file'),
-      mediaType: z.string(),
-      filename: z.string().exactOptional(),
-      // The SDK would download any other URL from the server.
-      url: z
-        .string()
-        .regex(
-          /^data:[^,]*;base64,[A-Za-z0-9+/]*={0,2}$/,
-          'An attachment must be a data: URL in base64.',
-        ),
-    }),
-  ],
-  'A message may have only texts and files.',
-);
-
-const APPROVAL = z.object({
-  id: ID,
-  approved: z.boolean().optional(),
-  reason: z.string().max(MAX_REASON_CHARS).optional(),
-});
-
-const USER_MESSAGE = z.object({
-  id: ID,
-  role: z.literal('user'),
-  parts: z.array(USER_PART).min(1).max(100),
-  metadata: z.unknown().optional(),
-});
-
-/** The job checks its input too. Otherwise whoever can add it could put an approved call of a tool into the history. */
-export const TURN: StandardSchema<TurnPayload, TurnPayload> = z.object({
-  chatId: ID,
-  version: z.int(),
-  input: z.union([
-    USER_MESSAGE,
-    z.object({ id: ID, approvals: z.array(APPROVAL.extend({ approved: z.boolean() })) }),
-  ]),
-});
-
-const MESSAGE = z.discriminatedUnion(
-  'role',
-  [
-    USER_MESSAGE,
-    z.object({
-      id: ID,
-      role: z.literal('assistant'),
-      parts: z.array(z.object({ state: z.string().optional(), approval: APPROVAL.optional() })),
-    }),
-  ],
-  'This is no message of a user.',
-);
-
-function parseInput(body: unknown): Input {
-  const { data: message, error } = MESSAGE.safeParse(body);
-  if (message === undefined) throw new Rejection(400, error.issues[0]?.message ?? '');
-  if (message.role === 'user') {
-    // Providers reject an empty message, also in each later turn.
-    if (message.parts.some((part) => part.type === 'file' || part.text.trim() !== ''))
-      return message;
-    throw new Rejection(400, 'The message is empty.');
-  }
-  const approvals = message.parts.flatMap(({ state, approval }) =>
-    state === 'approval-responded' && approval
-      ? [{ ...approval, approved: approval.approved === true }]
-      : [],
-  );
-  if (approvals.length > 0) return { id: message.id, approvals };
-  throw new Rejection(
-    400,
-    'This chat takes messages and approvals, but no results of tools that run in the browser.',
-  );
 }

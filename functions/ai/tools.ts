@@ -10,7 +10,7 @@ import type { Duration } from '../../shared/lib/time.ts';
 import { toStepResult } from '../../shared/steps/result.ts';
 import type { StepContext } from '../../shared/steps/types.ts';
 import { stoppable } from './agent.ts';
-import type { Agent } from './agent.ts';
+import type { Agent, ToolRun, WrittenPart } from './agent.ts';
 
 /** About 250,000 tokens, which is more than most models take. */
 const MAX_RESULT_BYTES = 1024 * 1024;
@@ -18,7 +18,9 @@ const MAX_RESULT_BYTES = 1024 * 1024;
 const MAX_TOTAL_BYTES = 24 * 1024 * 1024;
 const EXCERPT_CHARS = 1500;
 
-type Execute = (input: unknown, call: { toolCallId: string; abortSignal?: AbortSignal }) => unknown;
+type Call = { toolCallId: string; abortSignal?: AbortSignal };
+type Execute = (input: unknown, call: Call) => unknown;
+type OnResult = (result: unknown) => void;
 
 export interface DurableToolOptions<Tools> {
   /**
@@ -51,7 +53,7 @@ export function wrapTools<Tools extends ToolSet>(
   const questions = toQuestions(ask, Object.keys(tools));
   const entries = Object.entries(tools).map(([toolName, tool]) => {
     const run = tool.execute as Execute | undefined;
-    const execute: Execute = async (input, call) => {
+    const runCall = async (input: unknown, call: Call, onResult?: OnResult) => {
       const name = agent.toUnique(
         safeText(`${toolName} for ${takeCallName(agent, call.toolCallId, input)}`, 200),
       );
@@ -64,9 +66,15 @@ export function wrapTools<Tools extends ToolSet>(
           throw new Error('A person has declined this call. Do not try it again.');
       }
       return await runStep(agent, name, attempts, (step) =>
-        getLast(run?.call(tool, input, Object.assign(stoppable(call, step), { step }))),
+        getLast(run?.call(tool, input, Object.assign(stoppable(call, step), { step })), onResult),
       );
     };
+    // The SDK must know at once whether results will be preliminary, but the tool runs later, or not at all.
+    const isGenerator = Object.prototype.toString.call(run) === '[object AsyncGeneratorFunction]';
+    const execute: Execute = (input, call) =>
+      isGenerator
+        ? yieldResults((onResult) => runCall(input, call, onResult))
+        : runCall(input, call);
     return [toolName, run === undefined ? tool : { ...tool, execute }];
   });
   Object.assign(agent.tools, tools);
@@ -110,30 +118,47 @@ function toKey(value: unknown): string {
   return `{${entries.sort().join()}}`;
 }
 
-/** A result that is too large becomes the step's final error. So the job lives, and the tool does not run again. */
+/**
+ * A result that is too large becomes the step's final error. So the job lives, and the tool does not run again. In a chat, the step
+ * also stores the tool's data parts, beside its result or its error.
+ */
 async function runStep(
   agent: Agent,
   name: string,
   attempts: number,
   run: (step: StepContext) => Promise<unknown>,
 ): Promise<unknown> {
+  const { ctx, chat } = agent;
   const toJson = (value: unknown): string => toStepResult(name, value).result ?? '';
-  let isCounted = false;
+  /** Undefined if an earlier attempt has run it. */
+  let tool: ToolRun | undefined;
+  const getParts = () => (tool?.parts.size ? { '~parts': [...tool.parts.values()] } : {});
+  const replay = (outcome: unknown): void => {
+    if (!tool) chat?.replay((outcome as { '~parts'?: WrittenPart[] })['~parts'] ?? []);
+  };
   const work = async (step: StepContext): Promise<unknown> => {
-    const value = await agent.runTool(() => run(step));
-    const json = toJson(value);
+    tool = { step, parts: new Map(), bytes: 0 };
+    await agent.replayRead;
+    const output = await agent.runTool(tool, () => run(step));
+    const json = toJson(output);
     const bytes = utf8Bytes(json);
+    agent.resultBytes += tool.bytes;
     if (bytes > Math.min(MAX_RESULT_BYTES, MAX_TOTAL_BYTES - agent.resultBytes)) {
       const message = `The tool has run, but its result of ${bytes} bytes is too large. It begins: ${json.slice(0, EXCERPT_CHARS)}`;
       throw new PermanentError('tool_result_too_large', message);
     }
     agent.resultBytes += bytes;
-    isCounted = true;
-    return value;
+    return chat ? { output, ...getParts() } : output;
   };
-  const result = await agent.ctx.step(name, work, { attempts });
-  if (!isCounted) agent.resultBytes += utf8Bytes(toJson(result));
-  return result;
+  const stored = await ctx
+    .step(name, work, { attempts, '~errorFields': getParts })
+    .catch((error: unknown) => {
+      replay(error);
+      throw error;
+    });
+  replay(stored);
+  if (!tool) agent.resultBytes += utf8Bytes(toJson(stored));
+  return chat ? (stored as { output: unknown }).output : stored;
 }
 
 type Question = (input: unknown) => string | undefined;
@@ -158,10 +183,33 @@ function askAbout(tool: string, input: unknown): string {
   return `The input of ${tool} is too long to show in full. ${question}`;
 }
 
-/** A tool may yield results on its way, and only the last one counts. */
-async function getLast(returned: unknown): Promise<unknown> {
+/** A tool may yield results on its way, and only the last one is stored. */
+async function getLast(returned: unknown, onResult?: OnResult): Promise<unknown> {
   if (!(Symbol.asyncIterator in Object(returned))) return await returned;
   let last: unknown;
-  for await (last of returned as AsyncIterable<unknown>);
+  for await (last of returned as AsyncIterable<unknown>) onResult?.(last);
   return last;
+}
+
+/** Yields the results of a running tool, or the stored one of a finished tool. It ends only when the step is stored. */
+async function* yieldResults(run: (onResult: OnResult) => Promise<unknown>): AsyncGenerator {
+  const results: unknown[] = [];
+  let [hasRun, hasEnded] = [false, false];
+  let wake: (() => void) | undefined;
+  const stored = run((result) => {
+    hasRun = true;
+    results.push(result);
+    wake?.();
+  });
+  void Promise.allSettled([stored]).then(() => {
+    hasEnded = true;
+    wake?.();
+  });
+  for (;;) {
+    if (results.length > 0) yield results.shift();
+    else if (hasEnded) break;
+    else await new Promise<void>((resolve) => (wake = resolve));
+  }
+  const last = await stored;
+  if (!hasRun) yield last;
 }

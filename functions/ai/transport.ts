@@ -1,14 +1,19 @@
 /** The browser's side of a chat. It imports only types from the SDK. `chat.ts` has the overview. */
-import type { ChatTransport, UIMessage } from 'ai';
+import type { ChatRequestOptions, ChatTransport, UIMessage, UIMessageChunk } from 'ai';
 
 import { watch } from '../../shared/client/watch.ts';
 import { webTimer } from '../../shared/lib/web-ports.ts';
-import { readTurn, toStream } from './turn.ts';
-import type { Turn } from './turn.ts';
+import { interrupt, readTurn, toChunks, toStartChunk, toStream } from './turn.ts';
+import type { ChatMetadata, Turn } from './turn.ts';
+
+/** A function is called for each request. */
+type Resolvable<Value> = Value | (() => Value | PromiseLike<Value>);
 
 export interface OpenChatOptions {
   /** Sent with each request to the chat's URL, such as `authorization`. Cookies need nothing here. */
-  readonly headers?: Readonly<Record<string, string>>;
+  readonly headers?: Resolvable<Readonly<Record<string, string>> | Headers>;
+  /** Sent with each message, approval and `regenerate`, for the chat's `body` schema. The `body` of `sendMessage` adds to it. */
+  readonly body?: Resolvable<object>;
   /** Sends the requests to the chat's URL. Default: the global one. */
   readonly fetch?: (url: string, init: RequestInit) => Promise<Response>;
   /** The address of Leasehold, from which the answers are read. Default: its path on the origin of the chat's URL. */
@@ -21,6 +26,12 @@ export interface OpenedChat<Message extends UIMessage = UIMessage> {
   readonly transport: ChatTransport<Message>;
   /** Ends the running answer, and saves what it has said. The `stop` of `useChat` only stops reading, as it also runs on unmount. */
   readonly stop: () => Promise<void>;
+  /**
+   * Loads the history again. `resumeStream` alone brings the last answer, but not the messages that another tab has sent.
+   *
+   * @example chat.setMessages(await loadMessages()); await chat.resumeStream();
+   */
+  readonly loadMessages: () => Promise<Message[]>;
 }
 
 /**
@@ -34,45 +45,88 @@ export interface OpenedChat<Message extends UIMessage = UIMessage> {
  */
 export async function openChat<Message extends UIMessage = UIMessage>(
   url: string,
-  { headers, fetch: send = fetch, watchUrl }: OpenChatOptions = {},
+  options: OpenChatOptions = {},
 ): Promise<OpenedChat<Message>> {
-  const call = async (method: string, input?: object): Promise<unknown> => {
-    const body = input === undefined ? null : JSON.stringify(input);
-    const response = await send(url, {
-      method,
-      headers: { ...headers, 'content-type': 'application/json' },
-      body,
-    });
-    if (response.ok) return await response.json();
-    throw Object.assign(new Error(await response.text()), { status: response.status });
-  };
-  const load = async () =>
-    (await call('GET')) as { messages: Message[]; version: number; turn?: Turn };
-  const { messages, turn, ...opened } = await load();
-  /** The last one that this page knows. */
-  let { version } = turn ?? opened;
-  let toResume = turn;
-  let sending: Promise<unknown> | undefined;
+  type State = { messages: Message[]; version: number; turn?: Turn };
+  const call = createCaller(url, options);
+  /** The version up to which this page has all messages of the user. Only with the latest may it replace one. */
+  let version = 0;
+  /** The version whose last answer this page has in full. */
+  let shownVersion = 0;
+  let sending: Promise<Turn> | undefined;
+  let sentId: string | undefined;
 
-  async function* follow({ token, messageId }: Turn, signal: AbortSignal | undefined) {
-    const address = watchUrl ?? (/^https?:/.test(url) ? new URL(token.path, url).href : undefined);
-    const refresh = async () => (await load()).turn?.token ?? token;
-    yield* readTurn(token.jobId, messageId, watch(token, { url: address, signal, refresh }));
-    // React's strict mode aborts the first resume, and begins another.
-    if (signal?.aborted !== true) toResume = undefined;
+  async function loadMessages(): Promise<Message[]> {
+    const state = await call<State>('GET');
+    ({ version } = state.turn ?? state);
+    shownVersion = state.version;
+    return state.messages;
   }
+
+  async function* follow(
+    turn: Turn,
+    last: Message | undefined,
+    request: ChatRequestOptions & { abortSignal?: AbortSignal | undefined },
+  ) {
+    const { token, messageId } = turn;
+    const { headers, abortSignal: signal } = request;
+    const address =
+      options.watchUrl ?? (/^https?:/.test(url) ? new URL(token.path, url).href : undefined);
+    const refresh = () =>
+      call<Turn['token']>('GET', { headers, query: `turn=${token.jobId}` }).catch(toRefreshError);
+    yield toStartChunk(token.jobId, messageId);
+    for await (const chunk of readTurn(watch(token, { url: address, signal, refresh }), last)) {
+      if (chunk.type === 'finish') shownVersion = turn.version;
+      yield chunk;
+    }
+  }
+
+  /** The SDK builds a resumed message from nothing, so it first gets what is saved of it. */
+  async function* resume(
+    state: State,
+    request: Parameters<typeof follow>[2],
+  ): AsyncGenerator<UIMessageChunk> {
+    const last = state.messages.at(-1);
+    if (last?.role === 'assistant') {
+      yield { type: 'start', messageId: last.id, messageMetadata: last.metadata };
+      yield* last.parts.flatMap(toChunks);
+    }
+    if (state.turn) return yield* follow(state.turn, last, request);
+    shownVersion = state.version;
+    const { ended } = Object(last?.metadata) as ChatMetadata;
+    yield* ended ? interrupt(ended) : [{ type: 'finish' } as const];
+  }
+
   return {
-    messages,
+    messages: await loadMessages(),
+    loadMessages,
     transport: {
+      resumeStreamIsReplay: true,
       sendMessages: async (request) => {
-        toResume = undefined;
-        sending = call('POST', { ...toInput(request.messages.at(-1)), version });
-        const begun = (await sending) as Turn;
-        ({ version } = begun);
-        return toStream(follow(begun, request.abortSignal));
+        const last = request.messages.at(-1);
+        sentId = last?.id;
+        sending = resolve(options.body).then((body) =>
+          call<Turn>('POST', {
+            headers: request.headers,
+            input: { ...toInput(last), version, body: { ...body, ...request.body } },
+          }),
+        );
+        const begun = await sending;
+        [version, sentId] = [begun.version, undefined];
+        return toStream(follow(begun, last, request));
       },
-      reconnectToStream: ({ abortSignal }) =>
-        Promise.resolve(toResume ? toStream(follow(toResume, abortSignal)) : null),
+      reconnectToStream: async (request) => {
+        const before = sending;
+        const state = await call<State>('GET', { headers: request.headers, query: 'resume' });
+        // The page has sent a message meanwhile, and reads its answer already.
+        if (sending !== before) return null;
+        // The turn is this page's own, and only the response to its request was lost.
+        if (state.messages.some(({ id }) => id === sentId))
+          [version, sentId] = [(state.turn ?? state).version, undefined];
+        const hasMissed =
+          state.version !== shownVersion && state.messages.at(-1)?.role === 'assistant';
+        return state.turn || hasMissed ? toStream(resume(state, request)) : null;
+      },
     },
     stop: async () => {
       // `sendMessage` awaits a few promises before it calls the transport.
@@ -83,6 +137,36 @@ export async function openChat<Message extends UIMessage = UIMessage>(
   };
 }
 
+function createCaller(url: string, { headers: common, fetch: send = fetch }: OpenChatOptions) {
+  type Call = { headers?: ChatRequestOptions['headers']; query?: string; input?: object };
+  return async <Result>(
+    method: string,
+    { headers: own, query, input }: Call = {},
+  ): Promise<Result> => {
+    const headers: Record<string, string> = {};
+    for (const given of [await resolve(common), own, { 'content-type': 'application/json' }])
+      new Headers(given).forEach((value, name) => (headers[name] = value));
+    const address = query ? `${url}${url.includes('?') ? '&' : '?'}${query}` : url;
+    const response = await send(address, {
+      method,
+      headers,
+      body: input ? JSON.stringify(input) : null,
+    });
+    if (response.ok) return (await response.json()) as Result;
+    throw Object.assign(new Error(await response.text()), { status: response.status });
+  };
+}
+
+async function resolve<Value>(value: Resolvable<Value>): Promise<Value> {
+  return typeof value === 'function' ? await (value as () => PromiseLike<Value>)() : value;
+}
+
+/** `watch` asks again after a `TypeError`. A server that restarts or is busy has not ended the access. */
+function toRefreshError(error: Error & { status?: number }): never {
+  const { status = 0, message } = error;
+  throw status >= 500 || status === 429 ? new TypeError(message) : error;
+}
+
 /** Of an answer, the server takes only the approvals. With the results of its tools, it could be too large to send. */
 function toInput(message: UIMessage | undefined): object | undefined {
   if (message?.role !== 'assistant') return message;
@@ -91,5 +175,5 @@ function toInput(message: UIMessage | undefined): object | undefined {
       ? [{ state: part.state, approval: part.approval }]
       : [],
   );
-  return { ...message, parts };
+  return { id: message.id, role: message.role, parts };
 }

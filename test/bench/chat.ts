@@ -124,7 +124,9 @@ async function measure(
       if (at === WARM_UP_WORDS || at === words - 1) counts.push(countCommits());
     },
   };
-  const model = await startModelServer(() => reply);
+  const model = await startModelServer((_turn, { stream }) =>
+    stream ? reply : { text: 'A title' },
+  );
   const deployed = await installed.start(host, { databaseUrl: database.url, modelUrl: model.url });
   try {
     const page = await installed.openPage(browser, deployed.url);
@@ -149,7 +151,7 @@ async function measure(
     }
     if ((await readParts(page)).join() !== expected.join())
       throw new Error(`The page on ${host} has a wrong text.`);
-    if (model.requests.length !== 1 + 2 * kills)
+    if (model.requests.filter(({ stream }) => stream).length !== 1 + 2 * kills)
       throw new Error(`${host} has called the model too often.`);
     const [violation] = await deployed.violations();
     if (violation !== undefined) throw new Error(`${host} has run into its limit of ${violation}.`);

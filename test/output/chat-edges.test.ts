@@ -298,12 +298,14 @@ test.for<[string, number, RequestInit]>([
   expect([response.status, await lastJobId()]).toEqual([status, '']);
 });
 
-test('a chat needs "access", and only true opens it', async () => {
+test('a chat needs "access", and only true or a context opens it', async () => {
   expect(() => defineChat({ ...options, access: undefined as never })).toThrow(
     'needs the function "access"',
   );
-  const sloppy = defineChat({ ...options, access: () => new Response('No.') as never });
-  expect((await sloppy.serve(jobs, 'any', new Request(url))).status).toBe(403);
+  for (const verdict of [undefined, null, 1, 'yes', [], {}, { owner: 'eve', context: '' }]) {
+    const sloppy = defineChat({ ...options, access: () => verdict as never });
+    expect((await sloppy.serve(jobs, 'any', new Request(url))).status).toBe(403);
+  }
 });
 
 test('A.3 a transform may hold all parts back until the call has ended', async () => {

@@ -89,6 +89,12 @@ declare global {
     refund(id: string): Promise<void>;
     find(idempotencyKey: string): Promise<Charge | undefined>;
   };
+  const chats: {
+    find(id: string): Promise<{ owner: string; messages: never[]; version: number }>;
+    save: (chat: object) => Promise<void>;
+    countTurn(user: string): Promise<number>;
+    generateAndSaveTitle(id: string, messages: object[]): Promise<string>;
+  };
   const mails: string[];
 
   // Another service

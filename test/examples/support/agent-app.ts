@@ -100,15 +100,13 @@ export async function installAgent(files: Readonly<Record<string, string>> = {})
         },
       };
     },
-    /** Opens the example's page. The test serves its two files, as a CDN would. */
+    /** Opens the example's page. The test serves its files, as a CDN would. */
     openPage: async (browser: Browser, url: string): Promise<Page> => {
       const page = await browser.newPage();
-      await page.route(`${url}/`, (route) =>
-        route.fulfill({ path: join(app.folder, 'public/index.html') }),
-      );
-      await page.route(`${url}/page.js`, (route) =>
-        route.fulfill({ path: join(app.folder, 'public/page.js') }),
-      );
+      for (const name of ['', 'page.js', 'style.css'])
+        await page.route(`${url}/${name}`, (route) =>
+          route.fulfill({ path: join(app.folder, 'public', name || 'index.html') }),
+        );
       await page.goto(url);
       return page;
     },

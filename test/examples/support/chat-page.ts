@@ -17,7 +17,7 @@ export async function waitUntilReady(page: Page, timeout = 60_000): Promise<void
 /** The texts, thoughts and tools of all messages. A bar stands between the fields of a tool's card. */
 export async function readParts(page: Page): Promise<string[]> {
   const texts = await page
-    .locator('article > :not(.step-start, .custom, .source-url)')
+    .locator('article > :not(.step-start, .custom, .source-url, .file, .data-letter, small)')
     .allInnerTexts();
   return texts.map((text) => text.replaceAll('\n', ' | '));
 }

@@ -3,6 +3,7 @@
  * tools and page are unchanged. The test plays the model and the shop's services, so it can hold each call.
  */
 import { json } from 'node:stream/consumers';
+import type { UIMessage } from 'ai';
 import type { Browser } from 'playwright-core';
 import { afterAll, beforeAll, expect, onTestFinished, test } from 'vitest';
 
@@ -23,13 +24,29 @@ const FILES = {
     import { createAnthropic } from '@ai-sdk/anthropic';
     import { createOpenAI } from '@ai-sdk/openai';
     import { defaultSettingsMiddleware, wrapLanguageModel } from 'ai';
+    import { MockLanguageModelV4 } from 'ai/test';
 
     // With store: false, a request has the whole conversation, and not only the ids of its items.
     const middleware = defaultSettingsMiddleware({ settings: { providerOptions: { openai: { store: false } } } });
-    export const chooseModel = ({ PROVIDER, MODEL_URL: baseURL }) =>
-      PROVIDER === 'OpenAI'
+    const title = { content: [{ type: 'text', text: 'A short title' }], finishReason: { unified: 'stop' }, usage: { inputTokens: {}, outputTokens: {} }, warnings: [] };
+    export const chooseModel = ({ PROVIDER, MODEL_URL: baseURL }, choice) =>
+      !choice ? new MockLanguageModelV4({ doGenerate: title, supportedUrls: { 'image/*': [/./] } }) : PROVIDER === 'OpenAI'
         ? wrapLanguageModel({ model: createOpenAI({ apiKey: 'test', baseURL })('gpt-5'), middleware })
         : createAnthropic({ apiKey: 'test', baseURL })('claude-sonnet-5-5');`,
+  // The same tool and options on the SDK alone. It prints the answer.
+  'plain.ts': `
+    import { consumeStream, createUIMessageStream, isStepCount, streamText, toUIMessageStream } from 'ai';
+    import { chooseModel } from './src/model.ts';
+    import { createLetterTool } from './src/tools.ts';
+
+    const model = chooseModel({ PROVIDER: process.argv[2], MODEL_URL: process.argv[3] }, 'Thorough');
+    const messageMetadata = ({ part }) => (part.type === 'finish' ? { model: 'Thorough', tokens: part.totalUsage.totalTokens } : undefined);
+    const execute = ({ writer }) => {
+      const tools = { writeLetter: createLetterTool(model, writer) };
+      const { stream } = streamText({ model, tools, prompt: 'A letter.', stopWhen: isStepCount(10) });
+      writer.merge(toUIMessageStream({ stream, tools, messageMetadata }));
+    };
+    await consumeStream({ stream: createUIMessageStream({ execute, onEnd: (end) => console.log(JSON.stringify(end.responseMessage)) }) });`,
   'src/shop.ts': `
     const call = async (body) => (await fetch(process.env.SHOP_URL, { method: 'POST', body: JSON.stringify(body) })).json();
     export const findOrder = (order) => call({ name: 'find ' + order });
@@ -78,6 +95,27 @@ export function testChat(pairs: readonly Pair[]): void {
         expect(disturbed.calls.at(-1)).not.toEqual(calm.calls.at(-1));
 
         expect(stage.deployed.output()).not.toMatch(/teapot/i);
+        expect(await stage.deployed.violations()).toEqual([]);
+      },
+    );
+
+    test.for(pairs)(
+      'A.8 A.9 on %s with %s, a kill and a reload while a document streams leave the page of an undisturbed run, and the message of the plain SDK',
+      { timeout: LONG_MS },
+      async (pair) => {
+        const stage = await deploy(installed, browser, pair);
+        const calm = await askForLetter(stage, false);
+        expect(await askForLetter(stage, true)).toEqual(calm);
+
+        scriptLetter(stage, { text: LETTER });
+        const printed = await installed.app.run(process.execPath, [
+          'plain.ts',
+          pair[1],
+          stage.model.url,
+        ]);
+        const plain = JSON.parse(/^\{.*/m.exec(printed)?.[0] ?? '') as UIMessage;
+        expect(calm.parts).toEqual(numberIds(plain.parts));
+        expect(calm.metadata).toEqual({ ...(plain.metadata as object), turn: '#0' });
         expect(await stage.deployed.violations()).toEqual([]);
       },
     );
@@ -267,7 +305,7 @@ async function converse({ script, model, pool, deployed, openChat }: Stage, isDi
   await send(page, 'Thank you.');
   await expectPage('Thank you.', 'You are welcome.');
   await waitUntilReady(page);
-  const html = await page.locator('form').innerHTML();
+  const html = await page.locator('section').innerHTML();
   const { rows } = await pool.query<{ messages: unknown }>(
     'select messages from chats where id = $1',
     [new URL(page.url()).hash.slice(1)],
@@ -279,6 +317,60 @@ async function converse({ script, model, pool, deployed, openChat }: Stage, isDi
   await page.reload();
   await expectPage('Thank you.', 'You are welcome.');
   return { outcome, calls, turns: model.turns() };
+}
+
+const LETTER = 'Dear Ada, we are sorry.';
+const PHOTO = 'https://upload.wikimedia.org/pot.png';
+
+function scriptLetter({ script }: Stage, ...drafts: Reply[]): void {
+  const calls = [{ name: 'writeLetter', input: { subject: 'Sorry', facts: 'Broken.' } }];
+  const replies = [{ text: 'At once.', calls }, ...drafts, { text: 'Here it is.' }];
+  script.reply = () => replies.shift() ?? { text: 'One call too many.' };
+}
+
+async function askForLetter(stage: Stage, isDisturbed: boolean) {
+  const { model, pool, deployed, openChat } = stage;
+  const rest = Promise.withResolvers<void>();
+  const draft: Reply = { text: LETTER, beforeWord: (at) => (at === 2 ? rest.promise : undefined) };
+  scriptLetter(stage, ...(isDisturbed ? [NEVER_FINISHED] : []), draft);
+  const { page, expectParts } = await openChat();
+  const expectLetter = (text: string) =>
+    expect
+      .poll(() => page.locator('h2, details p').allTextContents(), PATIENCE)
+      .toEqual(['A short title', text]);
+  const readPage = async () => {
+    await expectParts('A letter.', 'At once.', 'Write a letter | Sorry', 'Here it is.');
+    await waitUntilReady(page);
+    await expectLetter(LETTER);
+    return await page.locator('section').innerHTML();
+  };
+  await page.route(PHOTO, (route) => route.abort());
+  await page.getByLabel('Model').selectOption('Thorough');
+  await page.getByLabel('Photo').fill(PHOTO);
+  await send(page, 'A letter.');
+  if (isDisturbed) {
+    await expectLetter('These words are ');
+    await killAndSkipLease(deployed, pool);
+    await expectLetter('Dear Ada, ');
+    await page.reload();
+  }
+  await expectLetter('Dear Ada, ');
+  rest.resolve();
+  const html = await readPage();
+  expect(html).toMatch(/Thorough · [1-9]\d* tokens/);
+  expect(JSON.stringify(model.requests.at(-1))).toContain(PHOTO);
+  await page.reload();
+  expect(await readPage()).toBe(html);
+
+  await pool.query('update chat_usage set turns = 50');
+  await send(page, 'One more.');
+  await page.getByText('You have used your 50 messages').waitFor();
+  const { rows } = await pool.query<{ messages: UIMessage[] }>(
+    'select messages from chats where id = $1',
+    [new URL(page.url()).hash.slice(1)],
+  );
+  const answer = rows[0]?.messages.at(-1);
+  return { html, parts: numberIds(answer?.parts), metadata: numberIds(answer?.metadata) };
 }
 
 /** Replaces each random id by the number of its first appearance, so what refers to what is still compared. */

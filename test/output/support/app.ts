@@ -7,7 +7,7 @@ import { createClient, watch } from '../../../functions/package/client.ts';
 import type { WatchedJob, WatchOptions } from '../../../functions/package/client.ts';
 import type { Enqueued, Job } from '../../../functions/package/index.ts';
 import { leasehold } from '../../../functions/package/node.ts';
-import type { NodeOptions } from '../../../functions/package/node.ts';
+import type { NodeJobs, NodeOptions } from '../../../functions/package/node.ts';
 import { signJwt } from '../../../shared/lib/jwt.ts';
 import { SCOPES } from '../../../shared/lib/names.ts';
 import { createTestDatabase } from '../../support/database.ts';
@@ -16,7 +16,11 @@ import { RecordingLog } from '../../unit/support/recording-log.ts';
 export const SECRET = 'only-for-the-tests-of-output-0123456789abcdef';
 export const QUICK_RETRY = { backoff: { initial: '50 ms', max: '50 ms' } } as const;
 
-export async function startApp(list: readonly Job[], options: Partial<NodeOptions> = {}) {
+export async function startApp(
+  list: readonly Job[],
+  options: Partial<NodeOptions> = {},
+  start: Parameters<NodeJobs['start']>[0] = { concurrency: 20 },
+) {
   const db = await createTestDatabase({ clock: 'running' });
   const server = createServer((request, response) => jobs.handler(request, response));
   await new Promise<void>((resolve) => server.listen(0, '127.0.0.1', resolve));
@@ -25,7 +29,7 @@ export async function startApp(list: readonly Job[], options: Partial<NodeOption
   vi.stubEnv('LEASEHOLD_URL', url);
   const log = new RecordingLog();
   const jobs = leasehold({ jobs: list, database: db.pool, logger: log, ...options });
-  const running = await jobs.start({ concurrency: 20 });
+  const running = await jobs.start(start);
   afterAll(async () => {
     server.close().closeAllConnections();
     await running.stop({ timeout: '1 s' });

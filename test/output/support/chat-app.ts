@@ -49,8 +49,8 @@ export async function startChatApp() {
     const ran: unknown[] = [];
     chats.set(id, { baseURL: model.url, ran });
     // Nobody answers at this address, so the route must not call it.
-    const serve = (_url: string, init: RequestInit) =>
-      chat.serve(jobs, id, new Request('http://forged.invalid', init));
+    const serve = (address: string, init: RequestInit) =>
+      chat.serve(jobs, id, new Request(`http://forged.invalid${new URL(address).search}`, init));
     const open = () => openPage(url, { fetch: serve, headers: { 'x-user': owner } });
     return {
       model,

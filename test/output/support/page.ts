@@ -28,7 +28,7 @@ class Page extends AbstractChat<UIMessage> {
 }
 
 export async function openPage(url: string, options?: OpenChatOptions) {
-  const { messages, transport, stop } = await openChat(url, options);
+  const { messages, transport, stop, loadMessages } = await openChat(url, options);
   const state: ChatState<UIMessage> = {
     status: 'ready',
     error: undefined,
@@ -38,7 +38,11 @@ export async function openPage(url: string, options?: OpenChatOptions) {
     replaceMessage: (at, message) => (state.messages[at] = message),
     snapshot: (value) => structuredClone(value),
   };
-  return Object.assign(new Page({ state, transport }), {
+  const transients: unknown[] = [];
+  const onData = (part: { data: unknown }) => 'transient' in part && transients.push(part.data);
+  return Object.assign(new Page({ state, transport, onData }), {
+    transients,
+    catchUp: async () => void (state.messages = await loadMessages()),
     stopTurn: stop,
     /** What a reload would show. */
     loadMessages: async () => (await openChat(url, options)).messages,

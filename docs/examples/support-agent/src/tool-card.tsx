@@ -1,5 +1,6 @@
 import { getToolName, type DynamicToolUIPart, type ToolUIPart } from 'ai';
 
+import type { Message } from './tools.ts';
 import type { Order } from './shop.ts';
 
 interface Props {
@@ -12,11 +13,15 @@ interface Props {
 
 /** What the page shows for a call of one of the shop's tools. */
 export function ToolCard({ part, isLast, isBusy, answer }: Props) {
-  const { order, cents = 0 } = (part.input ?? {}) as Partial<Order>;
-  const title = getToolName(part) === 'refund' ? `Refund ${cents / 100} € for order` : 'Find order';
+  const { order = '', cents = 0 } = (part.input ?? {}) as Partial<Order>;
+  const titles: Record<string, string> = {
+    findOrder: `Find order ${order}`,
+    refund: `Refund ${cents / 100} € for order ${order}`,
+    writeLetter: 'Write a letter',
+  };
   return (
     <>
-      <b>{`${title} ${order ?? ''}`}</b>
+      <b>{titles[getToolName(part)]}</b>
       {part.state === 'approval-requested' && isLast ? (
         [true, false].map((approved) => (
           <button
@@ -41,4 +46,19 @@ function describe(part: Props['part'], isRunning: boolean): string {
   if (part.state !== 'output-available') return isRunning ? 'Waiting …' : 'Stopped';
   const { item, refunded } = part.output as { item?: string; refunded?: number };
   return item ?? (refunded ? 'Paid' : 'Not done');
+}
+
+/** The side panel, with the latest letter of the tool `writeLetter`. */
+export function Letter({ messages }: { messages: Message[] }) {
+  const letter = messages
+    .flatMap(({ parts }) => parts)
+    .findLast((part) => part.type === 'data-letter');
+  return (
+    letter && (
+      <details key={letter.id} open>
+        <summary>{letter.data.subject}</summary>
+        <p>{letter.data.text}</p>
+      </details>
+    )
+  );
 }

@@ -1,8 +1,11 @@
-import { tool } from 'ai';
-import { getStep } from 'leasehold/ai';
+import { streamText, tool, type LanguageModel, type UIMessage } from 'ai';
+import { getStep, type ChatWriter } from 'leasehold/ai';
 import { z } from 'zod';
 
 import { findOrder, payBack } from './shop.ts';
+
+type Data = { title: string; letter: { subject: string; text: string } };
+export type Message = UIMessage<{ model?: string; tokens?: number | undefined }, Data>;
 
 export const tools = {
   findOrder: tool({
@@ -25,6 +28,25 @@ export const tools = {
     },
   }),
 };
+
+/** Each part replaces the last one with its id, so the page shows the letter as it grows. */
+export const createLetterTool = (model: LanguageModel, writer: ChatWriter<Message>) =>
+  tool({
+    description: 'Writes a letter, such as a confirmation. The customer sees it beside the chat.',
+    inputSchema: z.object({ subject: z.string(), facts: z.string() }),
+    execute: async ({ subject, facts }, { toolCallId: id, abortSignal }) => {
+      const prompt = `Write a letter from the tea shop, in plain text. ${subject}: ${facts}`;
+      const { stream } = streamText({ model, prompt, ...(abortSignal && { abortSignal }) });
+      let text = '';
+      for await (const part of stream) {
+        if (part.type === 'error') throw part.error;
+        if (part.type !== 'text-delta') continue;
+        text += part.text;
+        writer.write({ type: 'data-letter', id, data: { subject, text } });
+      }
+      return { item: subject };
+    },
+  });
 
 /** Above 100 €, a colleague must agree too, on the board. */
 export const ask = {
