@@ -405,6 +405,7 @@ withBrowser('on call', () => {
         doctorExit: 1,
         monitor: toldBy === 'onAlert' ? 200 : 503,
       });
+      const message: unknown = expect.stringMatching(alertWords);
       const link: unknown = expect.stringContaining(`${app.url}/`);
       const firing =
         toldBy === 'monitor'
@@ -412,7 +413,7 @@ withBrowser('on call', () => {
           : [
               {
                 status: 'firing',
-                message: expect.stringMatching(alertWords) as unknown,
+                message,
                 url: link,
               },
             ];

@@ -127,7 +127,8 @@ test('a process stops working when its database is replaced by a copy', async ()
     .toBe(0);
   await copy.copyAgain();
   await expect.poll(() => log.events, PATIENTLY).toContain('environment_mismatch');
-  await expect.poll(copy.rejectedCalls, PATIENTLY).toBeGreaterThan(6);
+  // If a poll has met the outage, ticks follow, which ask for the environment instead of being rejected.
+  await expect.poll(copy.statements, PATIENTLY).toBeGreaterThan(copy.statements() + 6);
   expect(effects).toEqual(['mail']);
 });
 
@@ -208,22 +209,16 @@ async function createCopy() {
     await pool.end();
     await drop();
   });
-  let rejected = 0;
   let statements = 0;
   pool.on('release', () => (statements += 1));
   pool.on('connect', (client) => {
     client.on('error', () => undefined);
-    client.connection.on('errorMessage', ({ code }: { code: string }) => {
-      if (code === 'LH0E1') rejected += 1;
-    });
   });
   return {
     url,
     pool,
     copyAgain,
     statements: () => statements,
-    /** How many claims and polls the database has rejected. */
-    rejectedCalls: () => rejected,
     value: async <Value>(text: string) =>
       (await pool.query<[Value]>({ text, rowMode: 'array' })).rows[0]?.[0] as Value,
   };

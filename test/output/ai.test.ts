@@ -1,7 +1,7 @@
 /** The real AI SDK and its package for Anthropic, against a local server. The example's test kills the process. */
 import { createAnthropic } from '@ai-sdk/anthropic';
 import { generateText, isStepCount, Output, streamText, tool } from 'ai';
-import { expect, onTestFinished, test } from 'vitest';
+import { expect, onTestFinished, test, vi } from 'vitest';
 import { z } from 'zod';
 
 import { durable, getStep } from '../../functions/package/ai.ts';
@@ -542,9 +542,8 @@ test.for<[string, Reply[], string[]]>([
     ({ ai, model }) => streamText({ model: ai.model(model), prompt: 'Hi' }).text,
   );
   if (JSON.stringify(faults).includes('"600"')) {
-    await expect
-      .poll(async () => Number((await jobs.get(job))?.runAt) - Date.now())
-      .toBeGreaterThan(500_000);
+    const isPutOff = async () => Number((await jobs.get(job))?.runAt) > Date.now() + 500_000;
+    await vi.waitUntil(isPutOff, { timeout: 20_000 });
     await jobs.reschedule(job.id, { delay: '0 s' });
   }
   expect([await jobs.result(job), await errors()]).toEqual(['Here.', codes]);

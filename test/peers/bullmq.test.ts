@@ -286,10 +286,10 @@ test('N.3 ten exports hold up no mail', async () => {
     exports.work(),
     mails.work(),
   ]);
-  onTestFinished(
-    async () =>
-      void (await Promise.all([mayEnd.resolve(), running.stop(), exports.close(), mails.close()])),
-  );
+  onTestFinished(async () => {
+    mayEnd.resolve();
+    await Promise.all([running.stop(), exports.close(), mails.close()]);
+  });
   for (let n = 0; n < 10; n += 1) await Promise.all([exports.add(n), jobs.enqueue(exportJob)]);
   await Promise.all([mails.add(1), jobs.enqueue(mailJob)]);
   for (const list of Object.values(started))

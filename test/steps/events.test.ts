@@ -281,6 +281,7 @@ test.each(['job', 'round'])(
 
 test('R.6 a cancel that commits between the lock and the lease of a claim starts nothing', async () => {
   const { id } = await jobs.enqueue(draft, { key });
+  await jobs.configureQueue(draft, { rateLimit: { jobs: 100, per: '1 min' } });
   const gate = await pool.connect();
   try {
     await gate.query('begin; lock table leasehold.job_events in share mode');
@@ -293,6 +294,7 @@ test('R.6 a cancel that commits between the lock and the lease of a claim starts
     await gate.query(list, [id]);
     await gate.query('commit');
     expect((await claim).rows).toEqual([]);
+    expect((await pool.query('table leasehold.rate_starts')).rows).toEqual([]);
   } finally {
     gate.release(true);
   }

@@ -153,6 +153,9 @@ begin
     from leasehold.start_leases(
       v_locked.ctids, v_locked.run_ats, leasehold.lane('leased'), p_owner, p_claim_id, v_lease_seconds, q.timeout_seconds, p_worker_id
     );
+    if q.rate_limit_jobs is not null and leasehold.is_cancel_pending() then
+      perform leasehold.return_starts(p_queue, v_locked.ctids);
+    end if;
   end if;
 
   -- In a queue with limits, this claim may have waited for one that has switched floors on. Then q.has_floors is out of date.

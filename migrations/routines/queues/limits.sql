@@ -104,6 +104,16 @@ begin
 end
 $$;
 
+-- leasehold.return_starts: takes back the starts of locked jobs that got no lease, so that their rows have not moved. Internal.
+create or replace function leasehold.return_starts(p_queue text, p_ctids tid[]) returns void
+language sql
+as $$
+  delete from leasehold.rate_starts where ctid = any (array(
+    select r.ctid from leasehold.rate_starts r where r.queue = p_queue and r.key = '' order by r.at desc
+    limit (select count(*) from leasehold.job_state s where s.ctid = any (p_ctids) and s.is_resuming is null)
+  ))
+$$;
+
 -- leasehold.take_key_start: checks the rate limit of the job's ordering key before the job starts. The caller has
 -- locked the row. Internal: lock_by_lane calls it.
 -- Returns true when the job may start, and records the start. Returns false when the limit is reached, and moves the

@@ -61,7 +61,7 @@ export function openBullmq(connection: object): Open {
         (worker = new Worker(
           name,
           async (job: Untyped, token: string) => await run(job.data.n, job, token),
-          { connection, ...side.work },
+          { connection, ...resolve(side.work, name) },
         )),
       idle: () =>
         untilNone(() =>
@@ -76,7 +76,7 @@ export function openPgBoss(api: Untyped, { pool }: TestDatabase): Open {
   return async (side, run) => {
     const name = randomUUID();
     await api.createQueue(name, side.define);
-    const options = { pollingIntervalSeconds: 0.5, ...side.work };
+    const options = { pollingIntervalSeconds: 0.5, ...resolve(side.work, name) };
     return {
       name,
       api,

@@ -44,7 +44,10 @@ const WORDS: Readonly<Record<string, readonly [title: string, action?: string]>>
   dead_children: ['Dead children'],
   dead: ['Dead jobs', 'Open errors'],
   late: ['Late', 'Open queue'],
-} satisfies Record<Exclude<Problem['kind'], 'stuck_relay' | 'unanswered'>, readonly [string, string?]>;
+} satisfies Record<
+  Exclude<Problem['kind'], 'stuck_relay' | 'unanswered'>,
+  readonly [string, string?]
+>;
 
 /** The most important fact about a queue, in words. Undefined: all is well. */
 export function getStatus(
