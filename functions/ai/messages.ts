@@ -77,12 +77,19 @@ export function toPrompt(
   history: readonly UIMessage[],
   tools: ToolSet = {},
 ): Promise<ModelMessage[]> {
-  const lastDeath = history.findLastIndex(isDead);
+  // The URL of an older attachment may have expired, and would kill each later turn too. So the turn after a death goes without.
+  // They stay out only if that turn has succeeded, and the next one has died with them again.
+  const death = history
+    .filter(({ role }) => role === 'assistant')
+    .findLast(
+      (answer, at, all) =>
+        isDead(answer) && (at === all.length - 1 || (!isDead(all[at - 1]) && isDead(all[at - 2]))),
+    );
+  const lastDeath = death ? history.indexOf(death) : -1;
   const messages = history.map((message, at) => {
     const isLast = at === history.length - 1;
     const answer = message.role === 'user' ? history[at + 1] : message;
     const hasDied = !isLast && isDead(answer);
-    // The URL of an older attachment may have expired, and would kill each later turn too.
     const isSuspect = (part: Part) =>
       hasDied || (at < lastDeath && part.type === 'file' && !part.url.startsWith('data:'));
     const parts = message.parts.flatMap((part) => closePart(part, isLast));
@@ -92,7 +99,10 @@ export function toPrompt(
 }
 
 function isDead(message: UIMessage | undefined): boolean {
-  return (message?.metadata as ChatMetadata | undefined)?.ended === 'dead';
+  return (
+    message?.role === 'assistant' &&
+    (message.metadata as ChatMetadata | undefined)?.ended === 'dead'
+  );
 }
 
 /** Providers reject half a reasoning, and a call without a result. A stop or an ignored approval leaves these. */
