@@ -202,6 +202,11 @@ test('G.7 a type puts no markup into an alert', () => {
     since,
     type: '<!channel> <https://a.example|here>',
   };
-  const payload = { status: 'firing', queues: ['ship'], fired_at: since, problem };
+  const payload = {
+    status: 'firing',
+    queues: ['ship'],
+    problem: { ...problem, at: since },
+    outcomes: { done: null },
+  };
   expect(toAlert({ id: uuidv7(), payload }, app.deps()).message).not.toMatch(/[<>:]/);
 });
