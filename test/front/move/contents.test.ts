@@ -21,7 +21,6 @@ test('X.2 each table and each sequence either moves or is named as staying', asy
     'claim_floors_id_seq',
     'jobs_to_cancel_id_seq',
     'keys_to_check_id_seq',
-    'migrations_id_seq',
     'outbox_log_id_seq',
     'outbox_position',
     'parents_to_wake_id_seq',

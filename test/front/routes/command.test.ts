@@ -111,7 +111,8 @@ withFront('X.1 leasehold front', () => {
     const update = `drop function leasehold.blocked_keys;
       create function leasehold.blocked_keys(p_queue text, p_after text, p_limit int, p_more int default 7)
       returns table (ordering_key text, waiting int, blocked_by uuid, blocked_by_state text, more int)
-      language sql as $$ select 'key', 1, null::uuid, 'dead', p_more $$`;
+      language sql as $$ select 'key', 1, null::uuid, 'dead', p_more $$;
+      comment on function leasehold.blocked_keys is 'roles: reader; front: queue'`;
     const blocked = () => call(cluster.front, 'blocked_keys', 'in-second', null, 1);
     await cluster.second.pool.query(update);
     expect(await blocked()).toMatchObject([{ ordering_key: 'key' }]);
