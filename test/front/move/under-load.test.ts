@@ -61,7 +61,7 @@ withFront('X.2 moving a queue behind the front', () => {
     ).toEqual([]);
     expect(await valueOf(home, 'select count(*)::int from leasehold.job_events')).toBe(0);
     await valueOf(second, 'leasehold.roll_up_stats(50000)');
-    const done = 'select sum(done)::int from leasehold.stats where step_seconds = 60';
+    const done = `select sum(done)::int from leasehold.stats where step_seconds = 60 and step_kind = ''`;
     expect([await valueOf(home, done), await valueOf(second, done)]).toEqual([
       null,
       accepted.length,
