@@ -5,6 +5,8 @@ import { createNonce } from '../lib/web-ports.ts';
 
 /** A unit of a JavaScript string takes at most this many bytes. So only a long text needs the exact count. */
 const MAX_UNIT_BYTES = 3;
+/** This many jobs share their nonce and build. Otherwise 100,000 would not fit into a request to Neon. */
+const SHARED_FROM = 10_000;
 
 /**
  * Returns the jobs or events of one statement as JSON text.
@@ -23,5 +25,10 @@ export function toBatchJson(items: readonly unknown[], field = 'jobs'): string {
 
 /** The same with a nonce for each job. By it, the database tells the repeat of a lost statement from a second call with that id. */
 export function toJobsJson(jobs: readonly object[]): string {
-  return toBatchJson(jobs.map((job) => ({ nonce: createNonce(), ...job })));
+  if (jobs.length < SHARED_FROM)
+    return toBatchJson(jobs.map((job) => ({ nonce: createNonce(), ...job })));
+  const for_all = { nonce: createNonce(), build: (jobs[0] as { build?: number }).build };
+  return toBatchJson(
+    jobs.map((job, at) => ({ ...job, build: undefined, ...(at === 0 && { for_all }) })),
+  );
 }

@@ -242,3 +242,27 @@ test('N.5 the tags of an event let its jobs be erased', async () => {
   await app.runDue();
   expect(await app.delete({ tag: 'user:42' })).toEqual({ deleted: 1, kept: [] });
 });
+
+test('G.5 a shutdown before the first step repeats no log line', async () => {
+  const [began, isStopping] = [Promise.withResolvers<void>(), Promise.withResolvers<void>()];
+  const job = defineJob({
+    type: 'job',
+    run: async (_, ctx) => {
+      ctx.log.info('Begun.');
+      began.resolve();
+      await isStopping.promise;
+      await ctx.step('a', () => 1);
+    },
+  });
+  const log = new RecordingLog();
+  const app = createApp([job], log);
+  await app.enqueue(job);
+  const running = await app.start();
+  await began.promise;
+  const stopped = running.stop();
+  isStopping.resolve();
+  await stopped;
+  await advanceClock(pool, '1 min');
+  expect((await app.runDue()).succeeded).toBe(1);
+  expect(log.events.filter((event) => event === 'Begun.')).toHaveLength(1);
+});

@@ -134,6 +134,7 @@ comment on function leasehold.enqueue is 'roles: producer; front: after require_
 --              origin          see the column of leasehold.jobs
 --              by_token        true: a caller of the API adds it, so an internal queue is an error (queues/internal.sql)
 --              build           of the app that adds it: see leasehold.decline
+--              for_all         only in the first job: options for each job of the batch
 --              declared        what that app's code says of the queue: see leasehold.with_declared
 --   p_actor  who adds them, 1 to 200 characters
 --
@@ -189,6 +190,9 @@ begin
   perform pg_current_xact_id();
   v_now := clock_timestamp();
 
+  if jsonb_typeof(p_jobs #> '{0,for_all}') = 'object' then
+    p_jobs := leasehold.with_for_all(p_jobs, p_jobs #> '{0,for_all}');
+  end if;
   if p_jobs @? '$[*].declared' then
     p_jobs := leasehold.with_declared(p_jobs);
   end if;

@@ -80,6 +80,14 @@ begin
 end
 $$;
 
+-- leasehold.with_for_all: gives each job these options, unless it has its own. Internal.
+create or replace function leasehold.with_for_all(p_jobs jsonb, p_options jsonb) returns jsonb
+language sql
+immutable
+as $$
+  select jsonb_agg((p_options || i.job) - 'for_all' order by i.ord) from jsonb_array_elements(p_jobs) with ordinality i (job, ord)
+$$;
+
 -- leasehold.with_declared: a job copies some settings of its queue, but may come before any worker has stored those of a new
 -- deployment. So it brings them along, and they count as its own. Those that are stored are left out, because a person may have
 -- changed them since. Internal.

@@ -66,7 +66,7 @@ const BROKEN: Readonly<Record<string, Fault>> = {
     to: "stopped_at, p_run_at - interval '1 hour'",
   },
   'a claim takes the newest job': {
-    routine: 'claim',
+    routine: 'lock_oldest',
     from: 'order by s.run_at',
     to: 'order by s.run_at desc',
   },
