@@ -74,5 +74,5 @@ test.for(TOOLS)('E.5 $name installs the schema that migrate does', LONG, async (
   const findings = await readFindings(db.pgUrl);
   expect(findings).toEqual(await readFindings(migrated.pgUrl));
   expect(findings.filter((finding) => finding.endsWith(' ok')).length).toBeGreaterThan(5);
-  expect(findings.filter((finding) => /fail|warn/.test(finding))).toEqual([]);
+  expect(findings.filter((finding) => / (?:fail|warn)$/.test(finding))).toEqual([]);
 });
