@@ -48,7 +48,7 @@ export interface HttpRequestOptions {
   readonly allowHttp?: boolean | undefined;
 }
 
-/** The payload of the job. It is stored and shown on the board, so put no secret into it. */
+/** The payload of the job. It is stored and shown on the dashboard, so put no secret into it. */
 export interface HttpRequest {
   readonly url: string;
   /** Default: `POST`. */

@@ -58,7 +58,7 @@ export type ReplaceHost = (
   create?: (createRuntime: Core<Job[]>['createRuntime']) => Invocation,
 ) => void;
 
-/** What an invocation is needed for: a call that only reads, any other call, or a request to the board or the API. */
+/** What an invocation is needed for: a call that only reads, any other call, or a request to the dashboard or the API. */
 export type Purpose = 'read' | 'write' | Request;
 
 /** What a platform's `leasehold()` tells the core. */
@@ -66,7 +66,7 @@ interface Host {
   getInvocation(purpose: Purpose): Promise<Invocation>;
   /** The names of the options that only this platform has. */
   readonly options: readonly string[];
-  /** Where the app serves the board and the API. Undefined: Leasehold is a service of its own. */
+  /** Where the app serves the dashboard and the API. Undefined: Leasehold is a service of its own. */
   readonly mount: Mount | undefined;
   /** Writes the log if the app has no logger. Default: lines of JSON on the console. */
   readonly defaultLogger?: Logger;
@@ -99,7 +99,7 @@ export interface Runtime {
   readonly ports: SqlPorts & { readonly sql: Sql; readonly schema: SchemaGate };
   /** Adds the platform of one invocation. The result can add jobs, dispatch and run tasks. */
   createDeps(platform: Platform): DispatchDeps;
-  /** Serves one request to the board or the HTTP API. The first one loads their code. */
+  /** Serves one request to the dashboard or the HTTP API. The first one loads their code. */
   serve(request: Request, platform: Platform, mount?: Mount): Promise<Response>;
 }
 

@@ -1,4 +1,4 @@
-/** The types of `jobs.list`, `jobs.retry`, `jobs.schedules` and the other calls that do in code what the board can. */
+/** The types of `jobs.list`, `jobs.retry`, `jobs.schedules` and the other calls that do in code what the dashboard can. */
 import type { Job } from '../shared/handlers/define-job.ts';
 import type { JobInput } from '../shared/jobs/enqueue.ts';
 import type { Stored } from '../shared/lib/values.ts';
@@ -31,7 +31,7 @@ export interface JobFilter extends PageOptions {
   readonly orderingKey?: string;
   /** The job's `dedupKey`. */
   readonly dedupKey?: string;
-  /** As the search of the board: up to five words, such as `'customerId:cus_4711'`. */
+  /** As the search of the dashboard: up to five words, such as `'customerId:cus_4711'`. */
   readonly search?: string;
   /** Pending jobs whose time has come (`'now'`), or has not (`'later'`). Retrying jobs are neither. */
   readonly due?: 'now' | 'later';

@@ -1,5 +1,5 @@
 /**
- * What the board can do, for the app's own code: list and resolve jobs, read, set and pause queues, and manage schedules.
+ * What the dashboard can do, for the app's own code: list and resolve jobs, read, set and pause queues, and manage schedules.
  *
  * Each function runs the `operation()` of the HTTP API in this process: the same schema checks the input, and the same handler
  * does the work. This file converts the names in both directions. `jobs.ts` loads it on first use, so a cold start pays nothing.
@@ -24,7 +24,7 @@ import type { ErrorCode } from '../shared/lib/errors.ts';
 import type { JsonValue } from '../shared/lib/json.ts';
 import { isUuid, SCOPES } from '../shared/lib/names.ts';
 import { delayMilliseconds } from '../shared/lib/time.ts';
-import { DEAD_JOB_API } from '../shared/people/api.ts';
+import { DEAD_JOB_API } from '../shared/escalation/api.ts';
 import { QUEUE_API } from '../shared/queues/api.ts';
 import type { Overview, QueueDocument } from '../shared/queues/schemas.ts';
 import { listSettings, toQueueSettings } from '../shared/queues/settings.ts';

@@ -49,10 +49,10 @@ export interface LeaseholdOptions<List extends readonly Job[] = readonly Job[]> 
    * runs no jobs and publishes no events. Default: `LEASEHOLD_ENVIRONMENT`, or what the host's variables say.
    */
   readonly environment?: string | undefined;
-  /** The path of the board and of the HTTP API. Default: `/leasehold`. */
+  /** The path of the dashboard and of the HTTP API. Default: `/leasehold`. */
   readonly path?: `/${string}`;
   /**
-   * Lets people and services use the board and the HTTP API: return who it is and what they may do, or nothing. Without it,
+   * Lets people and services use the dashboard and the HTTP API: return who it is and what they may do, or nothing. Without it,
    * only bearer tokens count, and only if `LEASEHOLD_AUTH_SECRET` is set.
    *
    * @example access: async (request) => ((await isAdmin(request)) ? { name: 'ada', scopes: 'everything' } : undefined)

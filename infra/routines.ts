@@ -8,13 +8,13 @@ const FUNCTION_NAME = /^create or replace function leasehold\.(\w+)/m;
 /** An empty line before a comment or a function, at the left margin. */
 const BETWEEN_FUNCTIONS = /\n(?=\n(?:--|create or replace function))/;
 const ACCESS =
-  /^comment on function .* is (?:'|\$\$)\s*roles: (.*);\s+front: ([^]*?)(?:'|\s\$\$);$/m;
+  /^comment on function .* is (?:'|\$\$)\s*roles: (.*);\s+router: ([^]*?)(?:'|\s\$\$);$/m;
 
-/** Who may run a public routine, and where it runs behind a front. The `comment on function` after the routine says both. */
+/** Who may run a public routine, and where it runs behind a shard router. The `comment on function` after the routine says both. */
 export interface RoutineAccess {
   /** Without `leasehold_`. The role `service` may run every public routine, and `operator` those of `reader`. */
   readonly roles: readonly string[];
-  /** See `infra/front/routes.ts`. */
+  /** See `infra/router/routes.ts`. */
   readonly route: string;
 }
 

@@ -64,7 +64,7 @@ create or replace trigger wake_function after insert on leasehold.jobs
 referencing new table as added
 for each statement execute function leasehold_supabase.after_insert();
 
--- Wakes the function if it has work. And once an hour in any case, for its upkeep and for the schedules of new code.
+-- Wakes the function if it has work. And once an hour in any case, for its maintenance and for the schedules of new code.
 create or replace function leasehold_supabase.wake_if_due() returns boolean
 language plpgsql
 set search_path = pg_catalog, pg_temp

@@ -5,8 +5,8 @@ import { join } from 'node:path';
 import pg from 'pg';
 
 import { startPostgres } from './dev/postgres.ts';
-import { readSignatures } from './front/signatures.ts';
-import type { Signature } from './front/signatures.ts';
+import { readSignatures } from './router/signatures.ts';
+import type { Signature } from './router/signatures.ts';
 import { migrate } from './migrate.ts';
 
 export const ROUTINES_FILE = new URL('../shared/database/routines.ts', import.meta.url);

@@ -11,7 +11,7 @@ const TYPED_FOLDERS = [
   'functions',
   'functions/platforms/aws',
   'functions/platforms/node',
-  'functions/board/client',
+  'functions/dashboard/client',
   'infra',
   'test',
   'test/browser',

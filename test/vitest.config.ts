@@ -29,7 +29,7 @@ const QUICK = inFolders(
 /** Hosts, installations, kills and storms. They mostly wait. */
 const SLOW = [
   ...inFolders('acceptance', 'apps', 'examples', 'package', 'recipes', 'start'),
-  'test/front/node.test.ts',
+  'test/router/node.test.ts',
   'test/outbox/{late-commits,racing-relays}.test.ts',
   'test/races/racing-claimers.test.ts',
   'test/{steps,worker}/kills.test.ts',
@@ -55,12 +55,12 @@ const RELEASE = [
   // The package beside other tools and versions, which a change of behaviour rarely breaks.
   'test/recipes/{app-tests,migration-tools,sentry,stripe,supabase}.test.ts',
   'test/package/{builds,node-versions}.test.ts',
-  'test/front/!(node|workerd).test.ts',
-  'test/front/*/*.test.ts',
+  'test/router/!(node|workerd).test.ts',
+  'test/router/*/*.test.ts',
 ];
 const RELEASE_WORKERD = [
-  'test/browser/{front,long-list,screens,site}.test.ts',
-  'test/front/workerd.test.ts',
+  'test/browser/{router,long-list,screens,site}.test.ts',
+  'test/router/workerd.test.ts',
 ];
 /** This suite has deadlines that we don't set, so it runs alone. */
 const WORKFLOW_SDK = ['test/examples/workflow-sdk.test.ts'];

@@ -90,10 +90,13 @@ export function toPrompt(
     const isLast = at === history.length - 1;
     const answer = message.role === 'user' ? history[at + 1] : message;
     const hasDied = !isLast && isDead(answer);
-    const isSuspect = (part: Part) =>
+    const isCandidate = (part: Part) =>
       hasDied || (at < lastDeath && part.type === 'file' && !part.url.startsWith('data:'));
     const parts = message.parts.flatMap((part) => closePart(part, isLast));
-    return { ...message, parts: parts.map((part) => (isSuspect(part) ? shrinkPart(part) : part)) };
+    return {
+      ...message,
+      parts: parts.map((part) => (isCandidate(part) ? shrinkPart(part) : part)),
+    };
   });
   return convertToModelMessages(messages, { tools });
 }

@@ -53,7 +53,7 @@ export interface ChatStore<
    * Decides whether this request may read, continue, stop and approve this chat, which may be new. It is asked again each minute
    * while a page reads an answer. `body` is defined only if the request would begin a turn, so count a user's messages then.
    *
-   * @returns `true`, or `{ context }` to store a value with the turn, for `answer`, `ui` and `fairShare`. The board shows it, so
+   * @returns `true`, or `{ context }` to store a value with the turn, for `answer`, `ui` and `fairShare`. The dashboard shows it, so
    *   leave secrets out. A `Response`, such as a 429, is sent as it is. Anything else means 403
    */
   readonly access: (

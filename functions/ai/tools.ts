@@ -1,4 +1,4 @@
-/** Makes each call of a tool a step, after a question on the board if the app wants one. `durable.ts` has the overview. */
+/** Makes each call of a tool a step, after a question on the dashboard if the app wants one. `durable.ts` has the overview. */
 import type { ToolSet } from 'ai';
 
 import { PermanentError } from '../../shared/jobs/errors.ts';
@@ -24,7 +24,7 @@ type OnResult = (result: unknown) => void;
 
 export interface DurableToolOptions<Tools> {
   /**
-   * The tools that run only after a person has said yes on the board. If the answer is no, the model is told so. With a
+   * The tools that run only after a person has said yes on the dashboard. If the answer is no, the model is told so. With a
    * function, you word the question, or return undefined for a call that needs none. It must return the same in each attempt.
    *
    * @example ask: { refund: ({ cents }) => (cents > 500 ? `Refund ${cents / 100} euros?` : undefined) }

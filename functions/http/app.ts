@@ -1,5 +1,5 @@
 /**
- * The HTTP app: the API, the board, and the routes of extensions. It is the same on every platform.
+ * The HTTP app: the API, the dashboard, and the routes of extensions. It is the same on every platform.
  *
  * A request takes these steps:
  *
@@ -12,7 +12,7 @@
  *    shared/<subject>/api.ts, and sends the wake-ups for what has changed. It masks signal URLs and watch tokens in the response.
  * 7. problems.ts turns any error into a problem document. Each response gets the security headers and a line in the log.
  *
- * Routes have fixed paths, `/v1/…` and `/board/…`. If an app serves Leasehold under a path, mount.ts translates.
+ * Routes have fixed paths, `/v1/…` and `/dashboard/…`. If an app serves Leasehold under a path, mount.ts translates.
  */
 // `Hono` itself would add two routers to the bundle that we don't use.
 import { HonoBase } from 'hono/hono-base';
@@ -27,7 +27,7 @@ import { HttpError, LeaseholdError } from '../../shared/lib/errors.ts';
 import { isSecureUrl } from '../../shared/lib/http.ts';
 import type { Ids } from '../../shared/lib/ports.ts';
 import { logWith, readTraceContext } from '../../shared/lib/tracing.ts';
-import { BOARD_ROUTES } from '../board/routes.ts';
+import { DASHBOARD_ROUTES } from '../dashboard/routes.ts';
 import { authorise } from './auth.ts';
 import { OPEN_BODY, TOKEN_BODY } from './body.ts';
 import { withIdempotencyKey } from './idempotency.ts';
@@ -35,10 +35,10 @@ import { toRoutes } from './operations.ts';
 import { failureResponse, problemResponse } from './problems.ts';
 import type { AppEnv, HttpDeps, Route, RouteContext } from './route.ts';
 
-/** The routes that every deployment has: the API and the board. */
+/** The routes that every deployment has: the API and the dashboard. */
 export const ROUTES: readonly Route[] = [
   ...Object.values(SUBJECTS).flatMap(toRoutes),
-  ...BOARD_ROUTES,
+  ...DASHBOARD_ROUTES,
 ];
 
 export interface App {
@@ -194,7 +194,7 @@ function getRequestId(sent: string | undefined, ids: Ids): string {
 }
 
 /** Pages for people are redirected to https. Programs get an error, so that their authors notice. */
-const PAGE = /^\/board(?:\/|$)/;
+const PAGE = /^\/dashboard(?:\/|$)/;
 /** One year, for this host only: we do not control other hosts of the domain. */
 const STRICT_TRANSPORT_SECURITY = 'max-age=31536000';
 

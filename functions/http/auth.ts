@@ -2,7 +2,7 @@
  * Who is calling, and may they? A caller has one of three credentials, which are tried in this order:
  *
  * 1. A token of Leasehold in the `Authorization` header. Programs send it.
- * 2. The same kind of token in the board's session cookie.
+ * 2. The same kind of token in the dashboard's session cookie.
  * 3. Anything that the app's `access` function accepts, such as its own cookie, or a token of a sign-in provider.
  *
  * A browser adds cookies by itself, also to requests of a foreign page. So 2 and 3 are checked against CSRF.

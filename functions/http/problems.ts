@@ -175,7 +175,7 @@ export const PROBLEMS: Readonly<Record<ErrorCode, ProblemKind>> = {
   work_stalled: {
     status: 503,
     title: 'Work stands still',
-    remedy: 'Open the board, or run "npx leasehold status".',
+    remedy: 'Open the dashboard, or run "npx leasehold status".',
   },
   database_unavailable: {
     status: 503,

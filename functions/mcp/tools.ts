@@ -9,7 +9,7 @@ import { LEASE_API } from '../../shared/leases/api.ts';
 import { integer, jobId, queueName } from '../../shared/lib/fields.ts';
 import type { JsonObject } from '../../shared/lib/json.ts';
 import { MAX_PAGE_SIZE } from '../../shared/lib/limits.ts';
-import { DEAD_JOB_API } from '../../shared/people/api.ts';
+import { DEAD_JOB_API } from '../../shared/escalation/api.ts';
 import type { Overview } from '../../shared/queues/schemas.ts';
 import { STATS_API } from '../../shared/stats/api.ts';
 import { STEP_API } from '../../shared/steps/api.ts';

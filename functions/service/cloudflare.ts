@@ -5,7 +5,7 @@ import { OPTIONS } from './options.ts';
 
 export { LeaseholdClock } from '../package/cloudflare.ts';
 
-/** Leasehold as a service of its own, on Cloudflare: nothing but the board, the HTTP API and a few ready jobs. */
+/** Leasehold as a service of its own, on Cloudflare: nothing but the dashboard, the HTTP API and a few ready jobs. */
 const jobs = leasehold({ ...OPTIONS, logger: createJsonLogger(webClock) });
 
 export default jobs.worker();

@@ -1,5 +1,5 @@
 # Alert rules for Prometheus, based on GET /metrics (docs/run/be-told-when-something-is-wrong.md). The first two pass on
-# the problems that the board names. The others warn before work suffers.
+# the problems that the dashboard names. The others warn before work suffers.
 groups:
   - name: leasehold
     rules:
@@ -8,13 +8,13 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: '{{ or $labels.queue "Outbox" }}: {{ $labels.kind }} for {{ $value | humanizeDuration }}.'
-          description: Open the board, or run leasehold doctor. Both say what to do.
+          description: Open the dashboard, or run leasehold doctor. Both say what to do.
       - alert: LeaseholdPersonNeeded
         expr: leasehold_problem_age_seconds{kind=~"dead|unanswered"}
         labels: { severity: warning }
         annotations:
           summary: 'Queue {{ $labels.queue }}: a job has been {{ $labels.kind }} for {{ $value | humanizeDuration }}.'
-          description: Retry, answer or discard it on the board.
+          description: Retry, answer or discard it on the dashboard.
       - alert: LeaseholdClaimsLate
         expr: leasehold_claim_latency_seconds{quantile="0.95"} > 60
         for: 10m

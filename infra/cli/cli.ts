@@ -168,7 +168,7 @@ const MAX_REQUESTS = 500;
 const MAX_REQUESTS_AFTER_MATCH = 20;
 
 /**
- * Finds the id that ends with the 8 characters that the board shows, newest jobs first. Returns any other text unchanged.
+ * Finds the id that ends with the 8 characters that the dashboard shows, newest jobs first. Returns any other text unchanged.
  *
  * @throws {CliError} if it finds no such job, or several
  */

@@ -305,7 +305,7 @@ function fieldsText(fields: LogLine['fields']): string {
     .join(' ');
 }
 
-/** The board's words for the values of the API. With `--json`, the values stay as they are. */
+/** The dashboard's words for the values of the API. With `--json`, the values stay as they are. */
 const WORDS: Readonly<Record<string, string>> = {
   pending: 'waiting',
   succeeded: 'done',

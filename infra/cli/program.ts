@@ -8,7 +8,7 @@
  * 3. The command's action gets a `Cli` (cli.ts): a client for the HTTP API (connection.ts), and functions that print text or JSON.
  * 4. An action throws to fail. `reportError` prints the error and chooses the exit code (errors.ts).
  *
- * Most commands only call the HTTP API. `board`, `migrate`, `adopt`, `doctor` and `front` connect to Postgres, and `dev` starts one. These
+ * Most commands only call the HTTP API. `dashboard`, `migrate`, `adopt`, `doctor` and `router` connect to Postgres, and `dev` starts one. These
  * load their code on use, so that the command line starts fast.
  *
  * Texts of jobs come from strangers. Print them only through `printable` or a table (terminal.ts), which escape control characters.
@@ -19,7 +19,7 @@ import { LeaseholdApiError } from '../../shared/client/connection.ts';
 import { errorFields, LeaseholdError } from '../../shared/lib/errors.ts';
 import type { FieldProblem } from '../../shared/lib/errors.ts';
 import { readManifest } from '../dev/state-folder.ts';
-import { frontCommands } from '../front/command.ts';
+import { routerCommands } from '../router/command.ts';
 import { CliCommand, usesColour, openCli } from './cli.ts';
 import type { GlobalOptions, Register } from './cli.ts';
 import { enqueueCommand } from './commands/enqueue.ts';
@@ -28,7 +28,7 @@ import { queueCommands } from './commands/queues.ts';
 import { retryCommands } from './commands/retry.ts';
 import {
   adoptCommand,
-  boardCommand,
+  dashboardCommand,
   devCommand,
   doctorCommand,
   initCommand,
@@ -50,13 +50,13 @@ const GROUPS: readonly (readonly [heading: string, commands: readonly Register[]
     [
       initCommand,
       devCommand,
-      boardCommand,
+      dashboardCommand,
       migrateCommand,
       supabaseCommand,
       adoptCommand,
       tokenCommand,
       doctorCommand,
-      frontCommands,
+      routerCommands,
     ],
   ],
 ];

@@ -50,7 +50,7 @@ interface DevOptions {
 }
 
 /**
- * Runs the dev server of an app, and prints a link that signs the developer in to the board.
+ * Runs the dev server of an app, and prints a link that signs the developer in to the dashboard.
  *
  * @returns the exit code of the command
  */
@@ -84,9 +84,9 @@ async function runApp(options: DevOptions, stateIn: string): Promise<number> {
       given && isLoopback(given.hostname)
         ? given.href.replace(/\/$/, '')
         : `http://localhost:${guessPort(options)}/leasehold`;
-    print(`the board: ${url}/sign-in?token=${token}`);
+    print(`the dashboard: ${url}/sign-in?token=${token}`);
     print('if your app has another port or path, change them in this link');
-    if (hidesBoard(folder)) print(SINGLE_PAGE_ADVICE);
+    if (hidesDashboard(folder)) print(SINGLE_PAGE_ADVICE);
     print(`starting ${command.join(' ')}`);
     return {
       variables: {
@@ -118,10 +118,10 @@ async function runOnFreshDatabase(options: DevOptions): Promise<number> {
 }
 
 const SINGLE_PAGE_ADVICE =
-  'your single-page app hides the board. Add to "assets" in your wrangler file: "run_worker_first": ["/leasehold", "/leasehold/*"], with the paths of your own API';
+  'your single-page app hides the dashboard. Add to "assets" in your wrangler file: "run_worker_first": ["/leasehold", "/leasehold/*"], with the paths of your own API';
 
 /** With this setting, Cloudflare gives a browser the app's page for every path, and never asks the Worker. */
-function hidesBoard(folder: string): boolean {
+function hidesDashboard(folder: string): boolean {
   return ['jsonc', 'json', 'toml'].some((extension) => {
     const file = join(folder, `wrangler.${extension}`);
     const text = existsSync(file) ? readFileSync(file, 'utf8') : '';

@@ -31,7 +31,7 @@ const HELP = `Runs a small shop with Leasehold on this machine: Postgres, a Clou
 Usage: npm start [-- options]
 
 Options
-  --empty        start only the board and the API, without the shop and its jobs
+  --empty        start only the dashboard and the API, without the shop and its jobs
   --port <port>  port of the HTTP API (default: ${DEFAULT_PORT}, or another one if that is taken)
   --help         show this help
 
@@ -44,9 +44,9 @@ Data and secrets are in .leasehold/. To start again from scratch, delete that fo
 /** What `npm start` runs. */
 interface App {
   readonly databaseName: string;
-  /** Where Leasehold is mounted, and where its board is. */
+  /** Where Leasehold is mounted, and where its dashboard is. */
   readonly path: string;
-  readonly board: string;
+  readonly dashboard: string;
   /** For the `curl` command. */
   firstJob(origin: string): object;
 }
@@ -54,7 +54,7 @@ interface App {
 const SHOP: App = {
   databaseName: 'shop',
   path: '/leasehold',
-  board: '/leasehold',
+  dashboard: '/leasehold',
   firstJob: () => ({
     queue: 'orders',
     type: 'order.fulfil',
@@ -65,7 +65,7 @@ const SHOP: App = {
 const SERVICE: App = {
   databaseName: 'leasehold',
   path: '',
-  board: '/board',
+  dashboard: '/dashboard',
   firstJob: (origin) => ({
     queue: 'http',
     type: 'http.request',
@@ -232,8 +232,8 @@ function banner(app: App, origin: string, devToken: string, { state, database }:
   const authorization = `-H @${quoted(state.authorization)}`;
   // The link works only with a database on this machine.
   const signIn = isLoopback(new URL(database.url).hostname)
-    ? `Open the board, signed in:\n\n  ${origin}${app.board}/sign-in?token=${devToken}`
-    : `Open ${origin}${app.board}, and sign in with the token in ${state.authorization}`;
+    ? `Open the dashboard, signed in:\n\n  ${origin}${app.dashboard}/sign-in?token=${devToken}`
+    : `Open ${origin}${app.dashboard}, and sign in with the token in ${state.authorization}`;
   return `
 ${app === SHOP ? 'A tea shop is at work. A few of its jobs fail, and one waits for you.' : 'Leasehold is ready.'}
 

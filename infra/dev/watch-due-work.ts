@@ -107,7 +107,7 @@ export async function checkVariables(
       .catch(() => undefined);
     if (body === undefined) continue;
     if (/"code":"(?:unauthenticated|config_invalid)"/.test(body))
-      print(`the app at ${url} does not accept the board's link. ${FILTERED}`);
+      print(`the app at ${url} does not accept the dashboard's link. ${FILTERED}`);
     return;
   }
 }

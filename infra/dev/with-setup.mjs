@@ -1,4 +1,4 @@
-// Installs the packages if necessary, builds the board, and runs a script with the project's own version of Node.
+// Installs the packages if necessary, builds the dashboard, and runs a script with the project's own version of Node.
 // This file is plain JavaScript without imports from npm, because it runs before anything is installed. It works with any
 // Node from version 20.
 //
@@ -13,7 +13,7 @@ import { fileURLToPath } from 'node:url';
 const OLDEST_NODE = 20;
 const FORWARDED = /** @type {const} */ (['SIGINT', 'SIGTERM', 'SIGHUP']);
 const PARENT_CHECK_MS = 500;
-const BUILD_BOARD = 'infra/build-board.ts';
+const BUILD_DASHBOARD = 'infra/build-dashboard.ts';
 
 const root = dirname(dirname(dirname(fileURLToPath(import.meta.url))));
 const modules = join(root, 'node_modules');
@@ -26,8 +26,8 @@ if (Number(process.versions.node.split('.')[0]) < OLDEST_NODE) {
 }
 const reason = whyInstall();
 if (reason !== undefined) install(reason);
-// The command line does not need the board, and should start fast.
-if (script !== BUILD_BOARD && !script.startsWith('infra/cli/')) buildBoard();
+// The command line does not need the dashboard, and should start fast.
+if (script !== BUILD_DASHBOARD && !script.startsWith('infra/cli/')) buildDashboard();
 run(join(root, script), args);
 
 /** Compares the installed packages with the lock file. File times are not reliable after a copy, a clone or a checkout. */
@@ -77,12 +77,12 @@ function install(why) {
   }
 }
 
-function buildBoard() {
-  const done = spawnSync(node, [join(root, BUILD_BOARD)], {
+function buildDashboard() {
+  const done = spawnSync(node, [join(root, BUILD_DASHBOARD)], {
     stdio: ['ignore', 2, 2],
     shell: process.platform === 'win32',
   });
-  if (done.status !== 0) stop('Building the board failed. Nothing was started.');
+  if (done.status !== 0) stop('Building the dashboard failed. Nothing was started.');
 }
 
 function run(file, rest) {

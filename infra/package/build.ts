@@ -13,7 +13,7 @@ import { globSync, mkdirSync, readdirSync, readFileSync, rmSync, writeFileSync }
 import { basename, join, posix } from 'node:path';
 import { build, transform } from 'esbuild';
 
-import { listBoardInputs } from '../build-board.ts';
+import { listDashboardInputs } from '../build-dashboard.ts';
 import { ROOT } from '../dev/state-folder.ts';
 
 const ESM = join(ROOT, 'dist/esm');
@@ -29,7 +29,7 @@ for (const folder of [ESM, CJS]) {
   rmSync(folder, { recursive: true, force: true });
   mkdirSync(folder, { recursive: true });
 }
-writeNotices([...(await buildCode()), ...(await listBoardInputs())]);
+writeNotices([...(await buildCode()), ...(await listDashboardInputs())]);
 buildTypes();
 
 /** @returns the files that it has bundled */

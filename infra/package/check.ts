@@ -12,7 +12,7 @@ import { ROOT } from '../dev/state-folder.ts';
 
 const KB = 1024;
 const ESM = join(ROOT, 'dist/esm');
-/** The most that a sub-path may load at a cold start, in KB. The HTTP API, the board and the drivers load on first use. */
+/** The most that a sub-path may load at a cold start, in KB. The HTTP API, the dashboard and the drivers load on first use. */
 const LIMITS: Readonly<Record<string, number>> = {
   index: 5,
   client: 5,

@@ -25,7 +25,7 @@ hero:
   name: Leasehold
   text: Background jobs for serverless apps
   tagline: Jobs, durable steps and AI agents, in the Postgres you already have. No Redis, and no worker to keep alive.
-  image: { light: /board-light.png, dark: /board-dark.png, alt: A job with its steps on the board }
+  image: { light: /dashboard-light.png, dark: /dashboard-dark.png, alt: A job with its steps on the dashboard }
   actions:
     - { theme: brand, text: Start in five minutes, link: /start }
     - { theme: alt, text: 'Is it right for me?', link: /compare }
@@ -75,7 +75,7 @@ export function collectSite() {
   files.set('public/logo.svg', read('infra/site/logo.svg'));
   for (const [theme, width] of Object.entries({ light: 1280, dark: 1920 })) {
     const picture = readFileSync(join(ROOT, `docs/screens/job-with-steps-${width}.png`));
-    files.set(`public/board-${theme}.png`, picture);
+    files.set(`public/dashboard-${theme}.png`, picture);
   }
   files.set('public/llms.txt', read('docs/llms.txt'));
   files.set('public/openapi.json', read(OPENAPI));

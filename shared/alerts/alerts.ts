@@ -12,7 +12,7 @@ import { callRow } from '../database/call-sql.ts';
 import type { DispatchDeps, PollFacts } from '../dispatch/platform.ts';
 import { runTask } from '../dispatch/tasks.ts';
 import { setClock } from '../dispatch/wake-ups.ts';
-import { describeProblem, readProblems, toBoardPath } from '../health/problems.ts';
+import { describeProblem, readProblems, toDashboardPath } from '../health/problems.ts';
 import type { Problem } from '../health/problems.ts';
 import { roughly } from '../health/wait-reason.ts';
 import { errorFields } from '../lib/errors.ts';
@@ -119,7 +119,8 @@ export function toAlert(
     done === null
       ? ''
       : ` Jobs since it began: ${done} succeeded, ${dead} died, ${expired} expired.`;
-  const board = (config.url ?? mount?.api ?? '').replace(/\/+$/, '') + (mount ? '' : '/board');
+  const dashboard =
+    (config.url ?? mount?.api ?? '').replace(/\/+$/, '') + (mount ? '' : '/dashboard');
   return {
     id,
     status,
@@ -129,6 +130,6 @@ export function toAlert(
       status === 'firing'
         ? `${isRepeat ? 'A new error kills jobs. ' : ''}${sentence}`
         : `Resolved after ${roughly(Number(seconds) * 1000)}. At its worst: ${sentence}${totals}`,
-    url: others.length > 0 ? board : board + toBoardPath(problem),
+    url: others.length > 0 ? dashboard : dashboard + toDashboardPath(problem),
   };
 }

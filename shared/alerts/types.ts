@@ -13,7 +13,7 @@ export interface Alert {
   readonly queues: readonly string[];
   /** Plain text for a person. It quotes only names from your code. At the end, it sums up the incident. */
   readonly message: string;
-  /** The page of the board. Without `LEASEHOLD_URL`, it is only a path. */
+  /** The page of the dashboard. Without `LEASEHOLD_URL`, it is only a path. */
   readonly url: string;
 }
 

@@ -50,7 +50,7 @@ export const CALLS = {
   listEscalations: 'GET /v1/escalations',
   getJobHistory: 'GET /v1/jobs/:id/events',
   readEventLog: 'GET /v1/events',
-  readPastBoard: 'GET /v1/board',
+  readPastDashboard: 'GET /v1/dashboard',
   followEventLog: 'GET /v1/events/stream',
   listChanges: 'GET /v1/changes',
   listSchedules: 'GET /v1/schedules',

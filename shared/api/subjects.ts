@@ -6,7 +6,7 @@ import { LEASE_API } from '../leases/api.ts';
 import type { METRICS_API } from '../metrics/api.ts';
 import { OUTBOX_API } from '../outbox/api.ts';
 import { OUTPUT_API } from '../output/api.ts';
-import { DEAD_JOB_API, ESCALATION_API } from '../people/api.ts';
+import { DEAD_JOB_API, ESCALATION_API } from '../escalation/api.ts';
 import { QUEUE_API } from '../queues/api.ts';
 import { SCHEDULE_API } from '../schedules/api.ts';
 import { STATS_API } from '../stats/api.ts';

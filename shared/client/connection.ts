@@ -27,7 +27,7 @@ import type { TraceContext } from '../lib/tracing.ts';
 import { createIds, webClock, webRandom, webTimer } from '../lib/web-ports.ts';
 
 export interface ClientOptions {
-  /** Where the board and the API are, such as `https://shop.example.com/leasehold`. */
+  /** Where the dashboard and the API are, such as `https://shop.example.com/leasehold`. */
   readonly url: string;
   /**
    * A bearer token, or a function that returns a fresh one. Its subject owns the leases of the jobs that you take with it.

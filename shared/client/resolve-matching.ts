@@ -1,5 +1,5 @@
-/** The loop behind bulk retries and discards, for the board and the command line. */
-import type { DryRun, Resolved } from '../people/api.ts';
+/** The loop behind bulk retries and discards, for the dashboard and the command line. */
+import type { DryRun, Resolved } from '../escalation/api.ts';
 
 /**
  * One call of `retryMatching` or `discardMatching` changes a limited number of jobs. This repeats it until all are done.

@@ -19,7 +19,7 @@ import type { Routines } from './routines.ts';
 /** Repeats of a claim after a broken job was quarantined. */
 const MAX_CLAIM_RECOVERIES = 3;
 
-/** Ends a statement that runs outside of a transaction. A front adds jobs and events only for such statements. */
+/** Ends a statement that runs outside of a transaction. A shard router adds jobs and events only for such statements. */
 export const AUTOCOMMIT = '/* autocommit */';
 
 /** How many connections in an open transaction one call skips. It ends the search if each new connection begins one. */

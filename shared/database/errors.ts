@@ -148,7 +148,7 @@ export function isContention(sqlState: string | undefined): boolean {
   return sqlState !== undefined && CONTENTION.includes(sqlState);
 }
 
-/** Whether a front reports that one of its databases is down. Its other databases may still work. */
+/** Whether a shard router reports that one of its databases is down. Its other databases may still work. */
 export function isDatabaseDown(error: unknown): boolean {
   return error instanceof Error && 'sqlState' in error && error.sqlState === '08LH1';
 }

@@ -100,7 +100,7 @@ const workOutcome = named(
 /** The service runs. */
 const health = named('Health', z.object({ status: z.literal('ok') }));
 
-/** The database responds, and its schema fits the code. `last_tick_at` is when the scheduled pass last finished its work. */
+/** The database responds, and its schema fits the code. `last_tick_at` is when the tick last finished its work. */
 const ready = named(
   'Ready',
   z.object({
@@ -170,7 +170,7 @@ export const SERVICE_API = {
       const { log, timer, sql } = call;
       const checked = await waitAtMost(timer, READY_TIMEOUT_MS, async (signal) => {
         const { version } = await checkSchema(sql, { signal });
-        const lastTickAt = await callValue(sql, 'last_upkeep', { name: 'tick' }, { signal });
+        const lastTickAt = await callValue(sql, 'last_maintenance', { name: 'tick' }, { signal });
         if (check === 'work') await checkWork(call, signal);
         return { version, lastTickAt };
       });
@@ -327,7 +327,7 @@ const LASTING = new Set<Problem['kind']>([
 /** @throws {LeaseholdError} `work_stalled`, also if alerts don't get through; `database_unavailable` */
 async function checkWork(call: Call, signal: AbortSignal): Promise<void> {
   // Only a write shows that the database is not read-only, full, or waiting for a standby.
-  await callValue(call.sql, 'begin_upkeep', { name: 'monitor', every_seconds: 1 }, { signal });
+  await callValue(call.sql, 'begin_maintenance', { name: 'monitor', every_seconds: 1 }, { signal });
   const alerts: Overview = await callValue(call.sql, 'overview', { queues: [ALERT_TYPE] });
   if (Date.parse(alerts.at) - Date.parse(alerts.queues[0]?.oldest_job?.since ?? '') >= DELIVERY_MS)
     throw new LeaseholdError('work_stalled', `An alert is undelivered in ${ALERT_TYPE}.`);

@@ -23,7 +23,7 @@ export const GONE_AFTER_SECONDS = 120;
 /** A function has a tick every minute. */
 const FUNCTION: Declarer = { seconds: 60 + GONE_AFTER_SECONDS };
 const LEFT_OVER =
-  'No running code has these. Remove them on the board, and give each app a "name".';
+  'No running code has these. Remove them on the dashboard, and give each app a "name".';
 const MAX_HASHED_OBJECTS = 20_000;
 /** The pause between two pages of jobs that move to another queue. */
 const NEXT_MOVE_MS = 1000;
@@ -88,7 +88,7 @@ export function createDeclared(app: App): Declared {
     forJobs: new Map(pick(/^(?:max_\w*attempts|retry_budget_seconds)$/)),
     apply: async (deps, declarer = FUNCTION) => {
       const done = await apply(deps, declarer).catch((error: unknown) => {
-        // Once they are written, a database that is down behind a front must not fail each tick.
+        // Once they are written, a database that is down behind a shard router must not fail each tick.
         if (applied === undefined || !isDatabaseDown(error)) throw error;
       });
       return done?.recheckMs;
@@ -98,7 +98,7 @@ export function createDeclared(app: App): Declared {
       const done = await apply(deps, { ...declarer, ifNew: true }).catch((error: unknown) => {
         // The claim would throw the same, and its caller logs that only once a minute.
         if (getErrorCode(error) === 'environment_mismatch') throw error;
-        // Behind a front, the databases that are up have got their share.
+        // Behind a shard router, the databases that are up have got their share.
         if (hasSettings(queue) && !isDatabaseDown(error)) throw error;
         deps.log.error('maintenance_failed', { part: 'declarations', ...errorFields(error) });
       });

@@ -19,7 +19,7 @@
  * - `wake-ups.ts`: the producer's half, and the alarm that finds the job of a poked worker that has died.
  * - `join.ts`: the same for `{ tx }`, where the app commits.
  * - `loop.ts`: the platform of a process that runs its jobs itself, for `start` and `runDue`.
- * - `declarations.ts` and `upkeep.ts`: the rest of a tick. It writes the code's schedules and limits, and deletes old data.
+ * - `declarations.ts` and `maintenance.ts`: the rest of a tick. It writes the code's schedules and limits, and deletes old data.
  */
 import { callRow, callValue } from '../database/call-sql.ts';
 import { checkEnvironment, ensureSchema, reportMismatch } from '../database/schema.ts';
@@ -32,7 +32,7 @@ import { getSlots } from './launches.ts';
 import type { Activity, DispatchDeps, DueQueue, Load } from './platform.ts';
 import { readPoll, runDeferredWork } from './poll.ts';
 import type { Poll } from './poll.ts';
-import { runUpkeep } from './upkeep.ts';
+import { runMaintenance } from './maintenance.ts';
 import { setClock } from './wake-ups.ts';
 
 /** A wake-up is a full tick if this process has had none for this long. */
@@ -51,7 +51,7 @@ const MAINTENANCE = { limit: 100, actor: 'dispatcher' };
 export function createDispatchState(): Pick<DispatchDeps, 'dispatcher' | 'sent'> {
   return {
     dispatcher: { tick: { state: 'due' }, activity: { load: 'idle', changedAt: 0, minPauseMs: 0 } },
-    sent: { pokes: [], crashAlarms: [], relayAt: 0 },
+    sent: { pokes: [], watchdogs: [], relayAt: 0 },
   };
 }
 
@@ -67,7 +67,7 @@ export async function wake(deps: DispatchDeps, signal?: AbortSignal): Promise<vo
 }
 
 /**
- * What the scheduled trigger calls. It writes the schedules and limits of the code, starts the upkeep in the background, and
+ * What the scheduled trigger calls. It writes the schedules and limits of the code, starts the maintenance in the background, and
  * dispatches. In a database of another environment, it only logs that. Ticks may overlap, come late and stop anywhere.
  *
  * @param signal stops after the current transaction
@@ -85,7 +85,7 @@ export async function tick(
   } catch (error) {
     return reportMismatch(deps, error);
   }
-  // The pass and the upkeep run also if the declarations fail. The error is thrown at the end.
+  // The pass and the maintenance run also if the declarations fail. The error is thrown at the end.
   const declaring = declare(deps);
   await declaring.catch((error: unknown) => logFailure(deps.log, 'declarations', error));
   const finding = findWork(deps);
@@ -93,7 +93,7 @@ export async function tick(
     ([{ failed }]) => failed.length === 0,
     () => false,
   );
-  deps.platform.waitUntil(runUpkeep(deps, isHealthy));
+  deps.platform.waitUntil(runMaintenance(deps, isHealthy));
   const work = await finding;
   onPolled?.();
   await dispatch(deps, signal, work);

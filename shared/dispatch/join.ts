@@ -23,8 +23,8 @@ const WAIT_MS = 1000;
 /** When the deployment behind `wakeUrl` looks for the jobs. For a nearer time, a coarse clock would keep a function running. */
 const FORWARDED_ALARM_MS = 40_000;
 
-/** A front is another server than the one that has the transaction, so it knows nothing of that id. */
-const STATUS = `select case when pg_catalog.to_regnamespace('leasehold_front') is null
+/** A shard router is another server than the one that has the transaction, so it knows nothing of that id. */
+const STATUS = `select case when pg_catalog.to_regnamespace('leasehold_router') is null
   then pg_catalog.pg_xact_status($1::text::xid8) end as status`;
 
 /** By app and transaction id: what the calls have added so far. So a transaction has one watcher, however many calls it makes. */
@@ -55,7 +55,7 @@ export async function joinTransaction(
     sql: createJoinedSql(adapter, xid),
     start: async (changed) => {
       if (platform.launch === launchNothing && !platform.forward) await start(changed);
-      else if (freezes) await start({ dispatch: true, crashAlarm: changed.crashAlarm });
+      else if (freezes) await start({ dispatch: true, watchdog: changed.watchdog });
       else await startAfterCommit(deps, xid, changed, start);
     },
   };
@@ -110,7 +110,7 @@ async function startAfterCommit(
   if (earlier) return void earlier.push(changed);
   const changes = [changed];
   watched.set(xid, changes);
-  const armed = Promise.resolve(changed.crashAlarm).then(() => setAlarm(deps));
+  const armed = Promise.resolve(changed.watchdog).then(() => setAlarm(deps));
   const starting = armed.then(async () => {
     const status = await watch(deps, xid);
     watched.delete(xid);

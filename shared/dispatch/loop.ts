@@ -61,7 +61,7 @@ export function createLoop(outer: DispatchDeps, options: LoopOptions): Loop {
     setTimer(Math.min(next, latest));
   };
 
-  /** The relay and the upkeep run once at a time. True: it was launched again meanwhile. */
+  /** The relay and the maintenance run once at a time. True: it was launched again meanwhile. */
   const again = new Map<Task['task'], boolean>();
   const runAlone = async (task: Task): Promise<void> => {
     if (again.has(task.task)) return void again.set(task.task, true);

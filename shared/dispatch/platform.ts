@@ -19,11 +19,11 @@ export type Task =
       readonly task: 'work';
       readonly queue: string;
       readonly launch_id?: string | undefined;
-      /** When a crash alarm rings that the producer knows of, in milliseconds since 1970. */
+      /** When a watchdog rings that the producer knows of, in milliseconds since 1970. */
       readonly alarm_at?: number | undefined;
     }
-  /** `relay` publishes events of the outbox. `upkeep` goes on with charts and retention. */
-  | { readonly task: 'relay' | 'upkeep' };
+  /** `relay` publishes events of the outbox. `maintenance` goes on with charts and retention. */
+  | { readonly task: 'relay' | 'maintenance' };
 
 /** What a commit needs: workers for these queues, the dispatcher at this time (Infinity: never), and perhaps the relay. */
 export interface WakeUp {
@@ -79,7 +79,7 @@ export interface Platform {
   readonly detach?: <Value>(run: () => Value) => Value;
   /** How long this version of the code counts as running after a tick. Default: a function with a tick every minute. */
   readonly declarer?: Declarer;
-  /** How viewers of the board follow the event log. */
+  /** How viewers of the dashboard follow the event log. */
   readonly feed: LiveFeed;
   /** Opens the stream of a watched job elsewhere, on a host whose requests cannot share a read. Undefined: there is no such job. */
   readonly openWatch?: (request: WatchRequest) => Promise<ReadableStream<Uint8Array> | undefined>;
@@ -176,8 +176,8 @@ export interface Activity {
 export interface SentHints {
   /** The poked workers that count against `MAX_POKED_WORKERS`, and until when. `isRunning`: in this process. */
   pokes: { until: number; isRunning?: true }[];
-  /** When the crash alarms ring that the clock has confirmed. */
-  crashAlarms: readonly number[];
+  /** When the watchdogs ring that the clock has confirmed. */
+  watchdogs: readonly number[];
   /** When the dispatcher last launched the relay. */
   relayAt: number;
 }

@@ -2,7 +2,7 @@
  * The producer's half: after a commit, it pokes a few workers, and sets the clock so that the dispatcher does the rest.
  *
  * If a worker dies right after its claim, the job must run again when its lease ends. The dispatcher sets the clock for the
- * workers that it launches. Any other worker needs a *crash alarm* before it claims.
+ * workers that it launches. Any other worker needs a *watchdog* before it claims.
  *
  * One rule serves all hosts: any alarm between the claim and the end of the lease will do, because its poll finds the lease
  * and sets the clock to that end. So a process remembers the alarms that the clock has confirmed, and its jobs share them.
@@ -73,7 +73,7 @@ export function afterCommit(deps: WakeDeps, changed: Changed): void {
     platform.waitUntil(setClock(deps, now + ALERT_CHECK_MS, true));
   else if (deps.watchProblems && takePermit(sent, 'alerts', now, ONE_PER_BURST))
     platform.waitUntil(
-      Promise.resolve(changed.crashAlarm).then(() => armWithin(deps, ALERT_CHECK_MS)),
+      Promise.resolve(changed.watchdog).then(() => armWithin(deps, ALERT_CHECK_MS)),
     );
 
   const slots = getSlots(deps);
@@ -87,10 +87,10 @@ export function afterCommit(deps: WakeDeps, changed: Changed): void {
   const wakeAt =
     changed.dispatch === true || pokes.length < wanted.length ? Math.min(now, firstAt) : firstAt;
   if (wakeAt < Infinity) platform.waitUntil(setClock(deps, wakeAt));
-  const { crashAlarm } = changed;
-  if (pokes.length === 0) return crashAlarm && platform.waitUntil(crashAlarm);
+  const { watchdog } = changed;
+  if (pokes.length === 0) return watchdog && platform.waitUntil(watchdog);
   const launching =
-    crashAlarm?.then((alarm_at) => platform.launch(pokes.map((poke) => ({ ...poke, alarm_at })))) ??
+    watchdog?.then((alarm_at) => platform.launch(pokes.map((poke) => ({ ...poke, alarm_at })))) ??
     platform.launch(pokes);
   platform.waitUntil(
     launching.catch(async (error: unknown) => {
@@ -192,7 +192,7 @@ function toAlarmTime({ clock, platform }: WakeDeps, inMs: number): number {
 }
 
 function findAlarm({ sent }: WakeDeps, after: number, until: number): number | undefined {
-  return sent.crashAlarms.findLast((time) => time > after && time <= until);
+  return sent.watchdogs.findLast((time) => time > after && time <= until);
 }
 
 async function setAlarm(deps: WakeDeps, time: number): Promise<number | undefined> {
@@ -202,8 +202,8 @@ async function setAlarm(deps: WakeDeps, time: number): Promise<number | undefine
 }
 
 function remember({ clock, sent }: WakeDeps, time: number): void {
-  const others = sent.crashAlarms.filter((other) => other > clock.now() && other !== time);
-  sent.crashAlarms = [...others, time];
+  const others = sent.watchdogs.filter((other) => other > clock.now() && other !== time);
+  sent.watchdogs = [...others, time];
 }
 
 async function waitForClock({ timer }: WakeDeps, setting: Promise<number | undefined>) {

@@ -47,7 +47,7 @@ export interface AttemptContext {
   readonly signal: AbortSignal;
   /**
    * Says how far the job is: a fraction from 0 to 1, a text of up to 200 characters, or both. Any other number counts as a text.
-   * The board shows it, and so can the user who waits (docs/guides/show-progress-and-stream.md). Call it as often as you like.
+   * The dashboard shows it, and so can the user who waits (docs/guides/show-progress-and-stream.md). Call it as often as you like.
    * A job with `progressEvery` must call it with a new value that often, or the attempt ends.
    *
    * @example ctx.progress(done / total, `${done} of ${total} rows`);
@@ -84,7 +84,7 @@ export interface AttemptContext {
   /** The clock of this process. Tests can control it. */
   readonly clock: Clock;
   /**
-   * Each line goes to the job's page on the board, up to 1 MiB per job, and to your app's logger with the job's id, queue, type
+   * Each line goes to the job's page on the dashboard, up to 1 MiB per job, and to your app's logger with the job's id, queue, type
    * and attempt. Those who watch the job never see it. Do not log secrets.
    *
    * @example ctx.log.info('Imported the file', { rows: 120 });

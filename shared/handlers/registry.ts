@@ -21,7 +21,7 @@ import type { Job, JobDefinition } from './define-job.ts';
 /** Jobs for one call of `runBatch`, if it declares no `batchSize`. */
 const DEFAULT_BATCH_SIZE = 50;
 
-/** The job behind "Send a test job" on the board. It does nothing, but is woken, claimed and reported like any other job. */
+/** The job behind "Send a test job" on the dashboard. It does nothing, but is woken, claimed and reported like any other job. */
 export const testJob = defineJob({ type: 'leasehold.test', run: () => ({ ok: true }) });
 
 /** The jobs of one deployment. */

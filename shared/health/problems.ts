@@ -63,7 +63,7 @@ export interface Problems {
   readonly problems: readonly Problem[];
   /** Before this time, only a write can begin or end a problem. Null: nothing waits for a time. */
   readonly check_at: string | null;
-  /** Behind a front: the databases that are down. Their problems are unknown, not over. */
+  /** Behind a shard router: the databases that are down. Their problems are unknown, not over. */
   readonly databases_left_out?: readonly string[] | undefined;
 }
 
@@ -161,11 +161,11 @@ export const PROBLEM_ADVICE: Readonly<Record<Problem['kind'], string>> = {
   dead_children: 'Retry or discard the children',
   dead: 'Retry or discard the dead jobs',
   late: 'See what its oldest job waits for. If that is a slot, add workers or raise the limits',
-  unanswered: 'Answer on the board, under Needs a person',
+  unanswered: 'Answer on the dashboard, under Needs a person',
 };
 
-/** Returns the page on which a person can act, as a path after the board's address, such as `/errors?queue=emails`. */
-export function toBoardPath({ kind, queue, job_id }: Problem): string {
+/** Returns the page on which a person can act, as a path after the dashboard's address, such as `/errors?queue=emails`. */
+export function toDashboardPath({ kind, queue, job_id }: Problem): string {
   if (queue === null) return '/outbox';
   if (job_id !== undefined) return `/jobs/${job_id}`;
   const name = encodeURIComponent(queue);

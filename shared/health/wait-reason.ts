@@ -1,4 +1,4 @@
-/** Why jobs do not start, in the words that the board and the command line share. `leasehold.wait_reasons` finds the cause. */
+/** Why jobs do not start, in the words that the dashboard and the command line share. `leasehold.wait_reasons` finds the cause. */
 import type { JobSummary, WaitReason } from '../jobs/schemas.ts';
 import type { CappedCount } from '../lib/fields.ts';
 

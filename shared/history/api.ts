@@ -118,9 +118,9 @@ const pastJob = z.object({
   created_by: z.string(),
 });
 
-/** The board at a past moment. Only the first page has `counts`, `capped` and `queues`. */
-const pastBoard = named(
-  'PastBoard',
+/** The dashboard at a past moment. Only the first page has `counts`, `capped` and `queues`. */
+const pastDashboard = named(
+  'PastDashboard',
   coverage.extend({
     at: instantText,
     /** Newest first. */
@@ -148,7 +148,7 @@ export type LogEvent = z.infer<typeof logEvent>;
 export type LogEventPage = z.infer<typeof logEventPage>;
 export type JobHistory = z.infer<typeof historyPage>;
 export type LogChanges = z.infer<typeof logChanges>;
-export type PastBoard = z.infer<typeof pastBoard>;
+export type PastDashboard = z.infer<typeof pastDashboard>;
 
 /** One action on a queue, a schedule or jobs. */
 const change = named(
@@ -282,10 +282,10 @@ export const LOG_API = {
       return { body };
     },
   ),
-  readPastBoard: operation(
+  readPastDashboard: operation(
     {
-      route: 'GET /v1/board',
-      summary: 'See the board at a past moment',
+      route: 'GET /v1/dashboard',
+      summary: 'See the dashboard at a past moment',
       description:
         'The jobs as they were at that moment, newest first. They are reconstructed from the event log. A page can be short or empty although more pages follow: continue until `next_before` is null. Only the first page has the counts and the queues.',
       access: 'read',
@@ -297,11 +297,16 @@ export const LOG_API = {
         before: z.uuid(stating(BEFORE_RULE)).optional(),
         limit: pageLimit,
       }),
-      responses: { 200: { description: 'The board as it was.', body: pastBoard } },
+      responses: { 200: { description: 'The dashboard as it was.', body: pastDashboard } },
     },
     async ({ at, before = null, limit, ...query }, call) => {
       const filter = restrictToCaller(query, call);
-      const body: PastBoard = await callValue(call.sql, 'board_at', { at, filter, limit, before });
+      const body: PastDashboard = await callValue(call.sql, 'dashboard_at', {
+        at,
+        filter,
+        limit,
+        before,
+      });
       return { body };
     },
   ),
@@ -379,7 +384,7 @@ function restrictToCaller(filter: { readonly queue?: string }, call: Call): obje
   return { ...filter, queues: call.onlyQueues };
 }
 
-/** Reads one page of what people changed. A front returns the rows of several databases, so the statement sorts them. */
+/** Reads one page of what people changed. A shard router returns the rows of several databases, so the statement sorts them. */
 export async function listChanges(
   sql: Sql,
   { filter, limit, cursor }: Args<'list_changes'>,

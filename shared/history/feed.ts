@@ -1,5 +1,5 @@
 /**
- * The live feed sends the event log to open boards and clients. It must miss no event, and must not keep an idle database awake.
+ * The live feed sends the event log to open dashboards and clients. It must miss no event, and must not keep an idle database awake.
  *
  * A platform chooses one of three feeds:
  *

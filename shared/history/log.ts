@@ -8,10 +8,10 @@
  * - A stable event has a cursor. Nothing can appear before it any more.
  * - An early event is committed, but its cursor is still null. It comes again with the same id when it is stable.
  *
- * api.ts reads the log in pages: one job's history, all events, what people changed, and the board at a past time. feed.ts
+ * api.ts reads the log in pages: one job's history, all events, what people changed, and the dashboard at a past time. feed.ts
  * follows the log live, and viewers.ts writes that to each open stream.
  *
- * The board imports this file, so it has only types, lists of words, and what a host needs before its first viewer.
+ * The dashboard imports this file, so it has only types, lists of words, and what a host needs before its first viewer.
  */
 import type { EventFeed } from '../lib/ports.ts';
 
@@ -91,7 +91,7 @@ export interface ViewerRequest {
 
 /** A live feed of the event log. */
 export interface LiveFeed extends EventFeed {
-  /** True if an open stream queries the database even while nothing changes. An unused board then closes its stream. */
+  /** True if an open stream queries the database even while nothing changes. An unused dashboard then closes its stream. */
   readonly polls?: boolean;
   /**
    * Opens a stream of server-sent events: changes, heartbeats, and a hand-over message before the stream ends.

@@ -12,7 +12,7 @@
  * - cancel.ts, on-end.ts: how it is cancelled, and what runs after a cancel or a death.
  * - schemas.ts: a stored job as the API shows it. job-status.ts: the part that `jobs.get` returns.
  *
- * `shared/worker/` runs jobs, and `shared/people/` resolves the dead and escalated ones.
+ * `shared/worker/` runs jobs, and `shared/escalation/` resolves the dead and escalated ones.
  */
 import * as z from 'zod';
 

@@ -13,5 +13,5 @@ export interface Changed {
   /** The outbox has new events for the relay. */
   readonly relay?: boolean;
   /** From `armBesideEnqueue`. The pokes wait for it, and tell their workers its time. */
-  readonly crashAlarm?: Promise<number | undefined> | undefined;
+  readonly watchdog?: Promise<number | undefined> | undefined;
 }

@@ -21,7 +21,7 @@ export function createEnqueueTogether(
   { sql, timer }: { readonly sql: Sql; readonly timer: Timer },
   defer: (run: () => void) => void,
 ): EnqueueTogether {
-  /** Those of this turn, by queue. Behind a front, the database of another queue may be down. */
+  /** Those of this turn, by queue. Behind a shard router, the database of another queue may be down. */
   const batchers = new Map<string, Batcher<NewJob, EnqueuedJob>>();
   const endTurn = (flush: () => void): void =>
     defer(() => {

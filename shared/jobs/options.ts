@@ -5,7 +5,7 @@
  * - `createOptionSchemas` checks the same options in the HTTP API, for single jobs, batches and schedules.
  * - `NewJob` is what `leasehold.enqueue_batch` reads. Its options derive from those schemas.
  *
- * The client and the board import this file, so it imports only the types of zod.
+ * The client and the dashboard import this file, so it imports only the types of zod.
  */
 import type * as Zod from 'zod';
 

@@ -1,4 +1,4 @@
-/** Takes a stored error apart, so that the board and the command line can show it like a stack trace. */
+/** Takes a stored error apart, so that the dashboard and the command line can show it like a stack trace. */
 
 export interface ReadableError {
   /** Name and message, such as `TypeError: fetch failed`. */

@@ -282,7 +282,7 @@ export const anyObject: z.ZodType<JsonObject> = z
 /** The cursor of the next page, or null on the last page. A page may be short although more pages follow. */
 export const nextCursor = z.string().nullable();
 
-/** Only responses that come through a front have these fields. */
+/** Only responses that come through a shard router have these fields. */
 export const coverage = z.object({
   databases_left_out: z.array(z.string()).describe('databases that did not respond').optional(),
   covers_database: z

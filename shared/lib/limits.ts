@@ -151,7 +151,7 @@ export const MAX_STEP_INPUT_BYTES = 64 * 1024;
 export const MAX_TOKEN_QUEUES = 100;
 /** Longer tokens are rejected before any cryptography. */
 export const MAX_TOKEN_CHARS = 8192;
-/** The board keeps its token in a cookie. Browsers accept cookies of up to 4,096 bytes, including the name. */
+/** The dashboard keeps its token in a cookie. Browsers accept cookies of up to 4,096 bytes, including the name. */
 export const MAX_SESSION_TOKEN_CHARS = 3800;
 /** A browser session ends after this time, even if its token is valid for longer. */
 export const MAX_SESSION_SECONDS = 7 * 24 * 60 * 60;

@@ -1,4 +1,4 @@
-/** Help with misspelt names, for the command line and the board. */
+/** Help with misspelt names, for the command line and the dashboard. */
 
 /**
  * Warns of a job type that the app does not define. An app without types gets no warning: its workers run elsewhere.

@@ -42,7 +42,7 @@ const queue = ['queue'] as const;
 /** All metrics of `GET /metrics`, by name. */
 export const MEASURES = {
   leasehold_problem_age_seconds: {
-    help: 'Age of each problem that the board names, such as failing. The relay has no queue.',
+    help: 'Age of each problem that the dashboard names, such as failing. The relay has no queue.',
     labels: ['queue', 'kind'],
   },
   leasehold_oldest_due_age_seconds: {
@@ -111,7 +111,10 @@ export const MEASURES = {
     help: 'Queues missing here, because only a thousand are reported.',
     labels: [],
   },
-  leasehold_databases_left_out: { help: 'Databases behind a front that are down.', labels: [] },
+  leasehold_databases_left_out: {
+    help: 'Databases behind a shard router that are down.',
+    labels: [],
+  },
   leasehold_lock_waits: { help: 'Waiting lock requests of the database server.', labels: [] },
   leasehold_connections: { help: 'Open connections of the database server.', labels: [] },
   leasehold_connections_limit: {

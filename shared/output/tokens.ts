@@ -40,7 +40,7 @@ export interface TokenDeps {
   readonly clock: Clock;
   /** Under `leasehold dev`, it stands in for a missing secret. */
   readonly devToken?: string;
-  /** Undefined: Leasehold is at the root, where its pages are below `/board`. */
+  /** Undefined: Leasehold is at the root, where its pages are below `/dashboard`. */
   readonly mount?: { readonly api: string } | undefined;
 }
 
@@ -90,7 +90,7 @@ export async function createSignalUrl(
     throw new LeaseholdError('invalid_request', message);
   }
   const { token } = await sign(deps, 'signal', claims, expiresIn);
-  const path = url.pathname.replace(/\/+$/, '') + (deps.mount ? '' : '/board');
+  const path = url.pathname.replace(/\/+$/, '') + (deps.mount ? '' : '/dashboard');
   return `${url.origin}${path}/signal/${token}`;
 }
 

@@ -214,7 +214,10 @@ export const overview = named(
     queues: z.array(queueOverview),
     /** The number of queues that the response leaves out. */
     left_out: count,
-    live_database: z.string().describe('behind a front: the database of the live feed').optional(),
+    live_database: z
+      .string()
+      .describe('behind a shard router: the database of the live feed')
+      .optional(),
   }),
 );
 

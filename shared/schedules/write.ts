@@ -63,7 +63,7 @@ export interface ScheduleWrite {
   readonly changed: Changed;
 }
 
-/** A front rejects statements with this comment, because it would commit them at once. */
+/** A shard router rejects statements with this comment, because it would commit them at once. */
 const IN_TRANSACTION = '/* in transaction */';
 
 /**

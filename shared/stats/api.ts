@@ -214,7 +214,7 @@ function visibleQueues(call: Call, queue: string | undefined): readonly string[]
   return [queue];
 }
 
-/** The last scheduled pass may be an hour ago. If the roll-up fails, the read still works, and says what it has left out. */
+/** The last tick may be an hour ago. If the roll-up fails, the read still works, and says what it has left out. */
 async function catchUp({ sql, log }: Call): Promise<void> {
   try {
     await rollUpStats(sql, {

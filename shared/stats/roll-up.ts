@@ -1,8 +1,8 @@
-/** Adds new events to the table `stats`. It stands apart from `stats.ts`, because each cold start loads it for the upkeep. */
+/** Adds new events to the table `stats`. It stands apart from `stats.ts`, because each cold start loads it for the maintenance. */
 import { callValue } from '../database/call-sql.ts';
 import type { Sql } from '../lib/ports.ts';
 
-/** Events that one call adds to the charts, and calls per scheduled pass and per read. */
+/** Events that one call adds to the charts, and calls per tick and per read. */
 export const MAX_ROLL_UP_EVENTS = 10_000;
 export const MAX_ROLL_UP_CALLS_PER_PASS = 10;
 export const MAX_ROLL_UP_CALLS_PER_READ = 5;

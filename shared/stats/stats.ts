@@ -2,8 +2,8 @@
  * The numbers behind the charts: how many jobs ended, how long they waited and ran, and which errors they had.
  *
  * Running a job writes no statistics. Instead, `rollUpStats` adds new events of the log to the table `stats`, in steps of a
- * minute, half an hour and two hours. Upkeep calls it, and so does each read. `readStats` and `listErrors` then sum the steps of
- * a range. Their statements are written here, because they also add up the rows of several databases behind a front.
+ * minute, half an hour and two hours. Maintenance calls it, and so does each read. `readStats` and `listErrors` then sum the steps of
+ * a range. Their statements are written here, because they also add up the rows of several databases behind a shard router.
  *
  * Times are stored as histograms. Each histogram is one large number with twelve digits per bin, so Postgres adds histograms
  * with `sum`. `percentileMs` reads them.

@@ -73,7 +73,7 @@ export function createSqlStore(deps: SqlStoreDeps, options: SqlStoreOptions): St
       const args = { ...request, ...slots, owner, environment, worker_id, launch_id: launchId };
       const sentAt = clock.now();
       launchId = undefined;
-      // A full pool should slow claims down. Behind a front, a database that is down must not hold the slots of other queues.
+      // A full pool should slow claims down. Behind a shard router, a database that is down must not hold the slots of other queues.
       const claim = (): Promise<ClaimedJob[]> =>
         callSql(deps.sql, 'claim', args, { failIfDown: true });
       const jobs = await queryClaim(deps.sql, args.queue, claim);

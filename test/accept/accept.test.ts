@@ -1,4 +1,4 @@
-/** `npm run accept`, from the prepared folder to the report. The host is the stand-in for Cloudflare's free plan. */
+/** `npm run accept`, from the prepared folder to the report. The host is the emulator for Cloudflare's free plan. */
 import { mkdtempSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { expect, onTestFinished, test } from 'vitest';

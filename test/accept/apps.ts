@@ -1,4 +1,4 @@
-/** The shop of the acceptance suite as a project that its owner can deploy, with the entry files that the stand-ins run. */
+/** The shop of the acceptance suite as a project that its owner can deploy, with the entry files that the emulators run. */
 import { readFileSync } from 'node:fs';
 
 import type { ShopSettings } from '../acceptance/app/shop.ts';
@@ -71,7 +71,7 @@ function lambda(variables: Variables): Project {
     .replace('Variables:\n', `$&        LEASEHOLD_AUTH_SECRET: !Ref AuthSecret\n${more.join('')}`)
     .replace('Handler: app.signup', 'Handler: app.web')
     .replace(/ {2}Api:\n[^]*?\n\n/, '')
-    .replace(/ {2}BoardUrl:.*\n/, '');
+    .replace(/ {2}DashboardUrl:.*\n/, '');
   return {
     files: { 'app.ts': ENTRY, 'template.yaml': template },
     packages: ['@aws-sdk/client-lambda@3', '@aws-sdk/client-scheduler@3', 'esbuild@0.28'],

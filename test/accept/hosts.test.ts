@@ -1,4 +1,4 @@
-/** All checks of `npm run accept` hold on the stand-ins. */
+/** All checks of `npm run accept` hold on the emulators. */
 import { test } from 'vitest';
 
 import { cloudflare } from '../acceptance/support/cloudflare/host.ts';
@@ -6,19 +6,19 @@ import { lambdaHost } from '../acceptance/support/lambda/host.ts';
 import { vercelHost } from '../acceptance/support/vercel/host.ts';
 import { accept, createSettings } from './support.ts';
 
-const STAND_INS = { cloudflare, lambda: lambdaHost(), vercel: vercelHost('queues') };
+const EMULATORS = { cloudflare, lambda: lambdaHost(), vercel: vercelHost('queues') };
 
 test.concurrent.for(['cloudflare', 'lambda', 'vercel'] as const)(
   'on %s',
   { timeout: 600_000 },
   async (name, { expect, onTestFinished }) => {
-    const installation = await STAND_INS[name].install();
+    const installation = await EMULATORS[name].install();
     onTestFinished(() => installation.remove());
     const { db, settings } = await createSettings(name);
     onTestFinished(() => db.drop());
     const host = await installation.start(settings);
     onTestFinished(() => host.stop());
-    // The stand-in for Scheduler does not ring by itself.
+    // The emulator for Scheduler does not ring by itself.
     const ringIfDue = async (): Promise<void> => {
       if (name === 'lambda' && Math.min(...(await host.wakeUps())) <= Date.now())
         await host.ringClock();

@@ -15,7 +15,7 @@ export async function accept(args: readonly string[], secret = AUTH_SECRET) {
   return { code: await program.exit, output: program.output() };
 }
 
-/** The settings of the prepared app, for a stand-in: a new database, and no observer. */
+/** The settings of the prepared app, for an emulator: a new database, and no observer. */
 export async function createSettings(host: HostName) {
   const db = await createTestDatabase({ clock: 'running' });
   return { db, settings: { ...getSettings(host), databaseUrl: db.pgUrl, observerUrl: '' } };

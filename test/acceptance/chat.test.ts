@@ -1,4 +1,4 @@
-/** A chat from the packed package, on the stand-ins for Vercel and Lambda. The browser's tests run one on workerd and on Node. */
+/** A chat from the packed package, on the emulators for Vercel and Lambda. The browser's tests run one on workerd and on Node. */
 import { describe, expect, onTestFinished, test } from 'vitest';
 import { startModelServer, type Reply } from '../output/support/anthropic.ts';
 import { openPage } from '../output/support/page.ts';

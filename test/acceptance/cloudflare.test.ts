@@ -143,7 +143,7 @@ test('B.1 with a delayed job, an hour of crons sends the database nothing', asyn
   const nextWakeUpIn = async () => Number((await shop.host.wakeUps())[0]) - Date.now();
   await expect.poll(nextWakeUpIn, PATIENCE).toBeGreaterThan(3_600_000);
   await expect
-    .poll(() => shop.select(`select leasehold.last_upkeep('tick')`), PATIENCE)
+    .poll(() => shop.select(`select leasehold.last_maintenance('tick')`), PATIENCE)
     .not.toEqual([null]);
 
   const before = shop.host.endpoint.requests;

@@ -1,4 +1,4 @@
-/** What a trickle of jobs costs on each stand-in, and the promises that the savings must keep. */
+/** What a trickle of jobs costs on each emulator, and the promises that the savings must keep. */
 import { setTimeout as sleep } from 'node:timers/promises';
 import { describe, expect, onTestFinished, test } from 'vitest';
 
@@ -9,7 +9,7 @@ import { startMeter, type MeteredDeployment } from './support/host.ts';
 import { vercelHost } from './support/vercel/host.ts';
 
 const MAIL = { type: 'email.send', name: 'mail', ms: 0 } as const;
-/** Two periods of the crash alarm. */
+/** Two periods of the watchdog. */
 const JOBS = 44;
 
 async function trickle(shop: Shop<MeteredDeployment>) {
@@ -64,7 +64,7 @@ describe('on Cloudflare', { timeout: 120_000 }, () => {
     async ({ plan, steps, claims }) => {
       const shop = await deploy({ options: { plan }, variables: { PLAN: plan } });
       await expect
-        .poll(() => shop.select(`select leasehold.last_upkeep('tick')`), PATIENCE)
+        .poll(() => shop.select(`select leasehold.last_maintenance('tick')`), PATIENCE)
         .not.toEqual([null]);
       await expectSilence(shop); // The dispatcher of that tick has left.
       const body = JSON.stringify([{ name: 'step', count: steps }]);

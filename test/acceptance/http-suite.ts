@@ -1,6 +1,6 @@
 /** A host stands between a caller and the API, and must change nothing. test/routes/ has the rules of each call. */
 import { expect, test } from 'vitest';
-import { BOARD_FILES } from '../../functions/board/built-files.ts';
+import { DASHBOARD_FILES } from '../../functions/dashboard/built-files.ts';
 import type { Api } from './support/api.ts';
 
 /** Defines the tests for one host. They leave no job behind. */
@@ -46,23 +46,25 @@ export function httpSuite(deploy: () => Promise<{ readonly api: Api }>): void {
     }
   });
 
-  test('C.1 the board gets its page, its files and its cookie', async () => {
+  test('C.1 the dashboard gets its page, its files and its cookie', async () => {
     const { api } = await deploy();
-    expect(await (await fetch(`${api.boardUrl}/jobs`)).text()).toContain('board.js"></script>');
-    const script = await fetch(`${api.boardUrl}/assets/board.js`);
+    expect(await (await fetch(`${api.dashboardUrl}/jobs`)).text()).toContain(
+      'dashboard.js"></script>',
+    );
+    const script = await fetch(`${api.dashboardUrl}/assets/dashboard.js`);
     expect(script.headers.get('content-type')).toBe('text/javascript; charset=utf-8');
-    expect((await script.text()) === BOARD_FILES['board.js']?.text).toBe(true);
+    expect((await script.text()) === DASHBOARD_FILES['dashboard.js']?.text).toBe(true);
     const cached = { headers: { 'if-none-match': script.headers.get('etag') ?? '' } };
     expect((await fetch(script.url, cached)).status).toBe(304);
 
-    const signedIn = await fetch(`${api.boardUrl}/sign-in`, {
+    const signedIn = await fetch(`${api.dashboardUrl}/sign-in`, {
       method: 'POST',
       headers: { 'sec-fetch-site': 'same-origin' },
       body: new URLSearchParams({ token: await api.token('ada') }),
       redirect: 'manual',
     });
     const cookie = `theme=dark; ${signedIn.headers.getSetCookie()[0]?.split(';')[0]}`;
-    const session = await fetch(`${api.boardUrl}/session`, { headers: { cookie } });
+    const session = await fetch(`${api.dashboardUrl}/session`, { headers: { cookie } });
     expect([signedIn.status, await session.json()]).toMatchObject([303, { actor: 'ada' }]);
   });
 }

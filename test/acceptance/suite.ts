@@ -25,7 +25,8 @@ const LATE_MS = 10_000;
 const ONE_PASS_MS = 1200;
 /** A worker claims shorter jobs ahead, in any order, because they would hold up no other job for long. */
 const NOT_SHORT_MS = 100;
-const UPKEEP = /schema_version|declarations|environment|stats|retain|begin_upkeep|quarantine/;
+const MAINTENANCE =
+  /schema_version|declarations|environment|stats|retain|begin_maintenance|quarantine/;
 
 /** Defines the tests for one host. With `deploy`, the host's file adds its own tests on the same installation. */
 export function acceptanceSuite<D extends Deployment>(host: Host<D>) {
@@ -424,7 +425,7 @@ export function acceptanceSuite<D extends Deployment>(host: Host<D>) {
         };
         await expect.poll(hasRead, PATIENCE).toBe(true);
         await nextWakeUpAfter(shop, runAt - 60_000);
-        const statements = shop.proxy.statements.filter((name) => !UPKEEP.test(name));
+        const statements = shop.proxy.statements.filter((name) => !MAINTENANCE.test(name));
         expect(statements.slice(4)).toEqual([]);
         expect(await shop.select('select 1 from leasehold.finished_jobs')).toHaveLength(1);
         await shop.select('delete from leasehold.job_state');

@@ -142,7 +142,7 @@ describe('with only a cron', { timeout: 90_000 }, () => {
   });
 });
 
-describe('the stand-in enforces the limits of Vercel', async () => {
+describe('the emulator enforces the limits of Vercel', async () => {
   const installation = await vercelHost('cron', undefined, build).install();
   afterAll(() => installation.remove());
 

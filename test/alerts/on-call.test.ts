@@ -1,4 +1,4 @@
-/** An app produces each kind of problem. The board, `status`, `doctor`, `onAlert` and a monitor must see it begin and end. */
+/** An app produces each kind of problem. The dashboard, `status`, `doctor`, `onAlert` and a monitor must see it begin and end. */
 import type { Browser } from 'playwright-core';
 import { afterAll, beforeAll, expect, onTestFinished, test, vi } from 'vitest';
 

@@ -101,7 +101,7 @@ test('O.12 a hundred queues share their alerts', async () => {
   for (const minute of [3, 5]) await record(minute, []);
   const alerts = await readAlerts();
   expect(alerts).toMatchObject([
-    { status: 'firing', queues: queues.slice(0, 10), url: '/board' },
+    { status: 'firing', queues: queues.slice(0, 10), url: '/dashboard' },
     { status: 'firing', queues: queues.slice(10) },
     { status: 'resolved', queues },
   ]);

@@ -1,11 +1,11 @@
 import { bill } from './bill.ts';
-import { board } from './board.ts';
+import { dashboard } from './dashboard.ts';
 import { burst } from './burst.ts';
 import { chatBench } from './chat.ts';
 import { claimCost } from './claim-cost.ts';
 import { coldStart } from './cold-start.ts';
 import { featureCost } from './feature-cost.ts';
-import { frontCost } from './front-cost.ts';
+import { routerCost } from './router-cost.ts';
 import { jobCost } from './job-cost.ts';
 import { oldSnapshot } from './old-snapshot.ts';
 import { packageBench } from './package.ts';
@@ -27,9 +27,9 @@ export const BENCHES: readonly Bench[] = [
   featureCost,
   sharedKeys,
   txBench,
-  frontCost,
+  routerCost,
   claimCost,
   oldSnapshot,
   workerCost,
-  board,
+  dashboard,
 ];

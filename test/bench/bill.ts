@@ -236,7 +236,7 @@ function report(results: readonly Measured[]): BenchResult {
         })),
     ),
     notes: [
-      'These are stand-ins on one machine, not the real clouds. Each load meets a new deployment after its first tick.',
+      'These are emulators on one machine, not the real clouds. Each load meets a new deployment after its first tick.',
       `On Lambda, each function has at most ${CONTAINERS} containers, and further invocations wait.`,
       'The counts include the wake-ups that follow the last job, but not the request that adds a job.',
     ],

@@ -92,7 +92,7 @@ const hosts = SUBJECTS.map(({ name }) => name);
 export const burst: Bench<Sizes & { hosts: readonly string[] }> = {
   name: 'burst',
   summary:
-    'how a burst of slow jobs fans out on the stand-in of each host, with its limits enforced',
+    'how a burst of slow jobs fans out on the emulator of each host, with its limits enforced',
   full: { hosts, jobs: 1000, jobMs: 2000, maxConcurrency: 100, timeoutSeconds: 120 },
   short: { hosts, jobs: 20, jobMs: 500, maxConcurrency: 10, timeoutSeconds: 20 },
   run: async (context, parameters) => {
@@ -257,7 +257,7 @@ function report(results: readonly Measured[], { jobs, jobMs, maxConcurrency }: S
       },
     ],
     notes: [
-      `These are stand-ins on one machine, not the real clouds. On Lambda, the first job of each container waits ${COLD_START_MS} ms for an assumed cold start.`,
+      `These are emulators on one machine, not the real clouds. On Lambda, the first job of each container waits ${COLD_START_MS} ms for an assumed cold start.`,
       ...results
         .filter(({ violations }) => violations.length > 0)
         .map(

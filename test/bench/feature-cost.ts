@@ -1,7 +1,7 @@
 import { migrate } from '../../infra/migrate.ts';
 import { FEATURES, PLAIN } from './feature-cost/features.ts';
 import { openMeter, type FullCost } from './feature-cost/meter.ts';
-import { upkeepVariants } from './feature-cost/upkeep.ts';
+import { maintenanceVariants } from './feature-cost/maintenance.ts';
 import type { BenchDatabase } from './support/bench-database.ts';
 import type { Bench } from './support/bench.ts';
 import { interleave, type Variant } from './support/rounds.ts';
@@ -33,7 +33,7 @@ export const featureCost: Bench<{ jobs: number; repeats: number }> = {
       }
     };
     const features = await measure('features', (database) => featureVariants(database, jobs));
-    const upkeep = await measure('upkeep', upkeepVariants);
+    const maintenance = await measure('maintenance', maintenanceVariants);
     return {
       tables: [
         {
@@ -46,9 +46,9 @@ export const featureCost: Bench<{ jobs: number; repeats: number }> = {
           ]),
         },
         {
-          title: 'Upkeep: cost per plain job',
+          title: 'Maintenance: cost per plain job',
           columns: COLUMNS,
-          rows: upkeep.map(([name, costs]) => row(name, costs)),
+          rows: maintenance.map(([name, costs]) => row(name, costs)),
         },
       ],
       targets: [],

@@ -9,7 +9,7 @@ import { median, percentile, ratio } from './support/stats.ts';
 import { openGraphile } from './support/systems/graphile-worker.ts';
 import { leaseholdCalls, plainSql, QUEUE } from './support/systems/leasehold-calls.ts';
 import { openLeasehold } from './support/systems/leasehold.ts';
-import { openWithoutFloors } from './support/systems/no-floors.ts';
+import { openWithoutWatermarks } from './support/systems/no-watermarks.ts';
 import { openPgBoss } from './support/systems/pg-boss.ts';
 import type { QueueSystem } from './support/systems/queue-system.ts';
 
@@ -35,7 +35,7 @@ interface PhaseSamples {
 
 const OPENERS: readonly ((server: BenchContext['server']) => Promise<QueueSystem>)[] = [
   openLeasehold,
-  openWithoutFloors,
+  openWithoutWatermarks,
   openGraphile,
   openPgBoss,
 ];
@@ -82,7 +82,7 @@ export const oldSnapshot: Bench<OldSnapshotParameters> = {
   },
 };
 
-/** Floors don't help the indexes of keys, where each job steps over the dead entries of all earlier ones with its key. */
+/** Watermarks don't help the indexes of keys, where each job steps over the dead entries of all earlier ones with its key. */
 async function measureHotKey(
   { server }: BenchContext,
   jobs: number,

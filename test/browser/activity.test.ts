@@ -2,20 +2,24 @@
 import type { Page } from 'playwright-core';
 import { afterAll, beforeAll, expect, test } from 'vitest';
 import { createAgent, type Agent } from './support/agent.ts';
-import { createServiceHarness, type BoardHarness, type Person } from './support/board-harness.ts';
+import {
+  createServiceHarness,
+  type DashboardHarness,
+  type Person,
+} from './support/dashboard-harness.ts';
 import { withBrowser } from './support/chromium.ts';
 
 /** More than one page of the log. */
 const JOBS = 120;
 
 withBrowser('S2.6 S2.7 all events in the history', () => {
-  let board: BoardHarness;
+  let dashboard: DashboardHarness;
   let agent: Agent;
   let anna: Person;
   let page: Page;
   beforeAll(async () => {
-    board = await createServiceHarness();
-    agent = await createAgent(board, 'agent-7');
+    dashboard = await createServiceHarness();
+    agent = await createAgent(dashboard, 'agent-7');
     for (const queue of ['parcels', 'letters']) {
       await agent.call('PUT', `/v1/queues/${queue}`, { delivery: 'pull' });
     }
@@ -27,10 +31,10 @@ withBrowser('S2.6 S2.7 all events in the history', () => {
       payload: {},
     }));
     await agent.call('POST', '/v1/jobs/batch', { jobs });
-    anna = await board.person({ subject: 'anna' });
+    anna = await dashboard.person({ subject: 'anna' });
     ({ page } = anna);
   });
-  afterAll(() => board.close());
+  afterAll(() => dashboard.close());
 
   const items = (text: string | RegExp) => page.getByRole('listitem').filter({ hasText: text });
 
@@ -39,7 +43,7 @@ withBrowser('S2.6 S2.7 all events in the history', () => {
   }
 
   test('S2.6 starts with recent events, and loads older ones on request', async () => {
-    await page.goto('/board/history?view=events');
+    await page.goto('/dashboard/history?view=events');
     await items('parcel.119').waitFor();
     await page.getByText('Live', { exact: true }).waitFor();
     expect(await items(/parcel\./).count()).toBeLessThan(JOBS);

@@ -5,7 +5,7 @@ import { defineJob } from '../../functions/package/index.ts';
 import { leasehold } from '../../functions/package/node.ts';
 import { RecordingLog } from '../unit/support/recording-log.ts';
 import { axeFaults } from './support/axe.ts';
-import { createBoardHarness, type BoardHarness } from './support/board-harness.ts';
+import { createDashboardHarness, type DashboardHarness } from './support/dashboard-harness.ts';
 import { withBrowser } from './support/chromium.ts';
 import { openLive } from './support/job-pages.ts';
 
@@ -33,7 +33,7 @@ const close = defineJob({
   },
 });
 
-function createJobs({ deployment }: BoardHarness) {
+function createJobs({ deployment }: DashboardHarness) {
   return leasehold({
     jobs: [render, poll, close],
     database: deployment.database.pool,
@@ -42,16 +42,16 @@ function createJobs({ deployment }: BoardHarness) {
   });
 }
 
-withBrowser('parallel branches on the board', () => {
-  let board: BoardHarness;
+withBrowser('parallel branches on the dashboard', () => {
+  let dashboard: DashboardHarness;
   let jobs: ReturnType<typeof createJobs>;
   let page: Page;
   beforeAll(async () => {
-    board = await createBoardHarness({ role: 'web' });
-    jobs = createJobs(board);
-    ({ page } = await board.person());
+    dashboard = await createDashboardHarness({ role: 'web' });
+    jobs = createJobs(dashboard);
+    ({ page } = await dashboard.person());
   });
-  afterAll(() => board.close());
+  afterAll(() => dashboard.close());
 
   const row = (name: string): Locator =>
     page.locator('.entry').filter({ has: page.locator(`.entry-name:text-is("${name}")`) });
@@ -64,7 +64,7 @@ withBrowser('parallel branches on the board', () => {
   async function runUntil(id: string, states: Record<string, string>): Promise<void> {
     const run = async () => {
       await jobs.runDue();
-      const { steps } = await board.worker.job(id);
+      const { steps } = await dashboard.worker.job(id);
       return Object.fromEntries(steps.map(({ name, state }) => [name, state]));
     };
     await expect.poll(run, { timeout: 20_000 }).toMatchObject(states);
@@ -104,7 +104,7 @@ withBrowser('parallel branches on the board', () => {
     const failures = `select count from leasehold.steps where job_id = $1`;
     const run = async (): Promise<unknown> => {
       await jobs.runDue();
-      return (await board.deployment.database.pool.query(failures, [id])).rows;
+      return (await dashboard.deployment.database.pool.query(failures, [id])).rows;
     };
     await expect.poll(run).toEqual([{ count: 2 }]);
   });

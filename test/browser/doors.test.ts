@@ -1,18 +1,18 @@
-/** The board for people with fewer rights, without a session, or with only a keyboard. */
+/** The dashboard for people with fewer rights, without a session, or with only a keyboard. */
 import { afterAll, beforeAll, expect, test } from 'vitest';
 
 import { createAgent } from './support/agent.ts';
 import type { Agent } from './support/agent.ts';
-import { createBoardHarness } from './support/board-harness.ts';
-import type { BoardHarness } from './support/board-harness.ts';
+import { createDashboardHarness } from './support/dashboard-harness.ts';
+import type { DashboardHarness } from './support/dashboard-harness.ts';
 import { withBrowser } from './support/chromium.ts';
 
-withBrowser('doors of the board', () => {
-  let board: BoardHarness;
+withBrowser('doors of the dashboard', () => {
+  let dashboard: DashboardHarness;
   let agent: Agent;
   beforeAll(async () => {
-    board = await createBoardHarness();
-    agent = await createAgent(board, 'agent-7');
+    dashboard = await createDashboardHarness();
+    agent = await createAgent(dashboard, 'agent-7');
     await agent.call('PUT', '/v1/queues/parcels', { delivery: 'pull', max_unknown_attempts: 1 });
     await agent.call('PUT', '/v1/schedules/nightly', {
       cron: '0 3 * * *',
@@ -24,14 +24,17 @@ withBrowser('doors of the board', () => {
     await agent.call('POST', '/v1/jobs', { queue: 'parcels', type: 'parcel.label', payload: {} });
     await (await agent.claim('parcels')).fail('printer_jam', 'out of paper');
   });
-  afterAll(() => board.close());
+  afterAll(() => dashboard.close());
 
   test('a person who may only read sees everything and gets no actions', async () => {
-    const { page, complaints, close } = await board.person({ subject: 'rea', scopes: ['read'] });
-    await page.goto('/board');
+    const { page, complaints, close } = await dashboard.person({
+      subject: 'rea',
+      scopes: ['read'],
+    });
+    await page.goto('/dashboard');
     await page.getByRole('table').getByRole('link', { name: 'parcels', exact: true }).waitFor();
     expect(await page.getByRole('button', { name: 'Pause' }).count()).toBe(0);
-    await page.goto('/board/jobs?state=dead');
+    await page.goto('/dashboard/jobs?state=dead');
     await page.getByText('out of paper').waitFor();
     expect(await page.getByRole('checkbox').count()).toBe(0);
     await page.getByRole('link', { name: 'parcel.label' }).click();
@@ -42,19 +45,19 @@ withBrowser('doors of the board', () => {
   });
 
   test('when a session ends, the person signs in and returns to the same page', async () => {
-    const { page, context, close } = await board.person({ subject: 'anna' });
-    await page.goto('/board/jobs?state=dead');
+    const { page, context, close } = await dashboard.person({ subject: 'anna' });
+    await page.goto('/dashboard/jobs?state=dead');
     await page.getByText('Live', { exact: true }).waitFor();
     await context.clearCookies();
     await page.getByRole('link', { name: 'Schedules' }).click();
-    await page.waitForURL(/\/board\/sign-in\?next=/);
+    await page.waitForURL(/\/dashboard\/sign-in\?next=/);
     expect(new URL(page.url()).searchParams.get('next')).toBe('./schedules');
     await close();
   });
 
-  test('a schedule can be paused and resumed with the keyboard, and the board says what happens next', async () => {
-    const { page, complaints, close } = await board.person({ subject: 'anna' });
-    await page.goto('/board/schedules?edit=nightly');
+  test('a schedule can be paused and resumed with the keyboard, and the dashboard says what happens next', async () => {
+    const { page, complaints, close } = await dashboard.person({ subject: 'anna' });
+    await page.goto('/dashboard/schedules?edit=nightly');
     await page.getByRole('button', { name: 'Pause nightly' }).focus();
     await page.keyboard.press('Enter');
     const dialog = page.getByRole('dialog', { name: 'Pause nightly?' });
@@ -74,10 +77,10 @@ withBrowser('doors of the board', () => {
   });
 
   test('an unknown address shows a message', async () => {
-    const { page, close } = await board.person({ subject: 'anna' });
-    await page.goto('/board/nowhere');
+    const { page, close } = await dashboard.person({ subject: 'anna' });
+    await page.goto('/dashboard/nowhere');
     expect(await page.getByRole('heading', { level: 1 }).innerText()).toBe('Not found');
-    await page.goto('/board/jobs/018f4c1e-0000-7000-8000-000000000000');
+    await page.goto('/dashboard/jobs/018f4c1e-0000-7000-8000-000000000000');
     await page.getByText('No job has this id').waitFor();
     await close();
   });

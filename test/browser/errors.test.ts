@@ -2,21 +2,21 @@ import type { Page } from 'playwright-core';
 import { afterAll, beforeAll, expect, test } from 'vitest';
 import { createAgent, type Agent } from './support/agent.ts';
 import { axeFaults } from './support/axe.ts';
-import { createBoardHarness, type BoardHarness } from './support/board-harness.ts';
+import { createDashboardHarness, type DashboardHarness } from './support/dashboard-harness.ts';
 import { withBrowser } from './support/chromium.ts';
 import { addDeadJobs, addJobs, confirm, listIds, openLive, press } from './support/job-pages.ts';
 import { withMouse } from './support/operator.ts';
 
 withBrowser('the Errors page', () => {
-  let board: BoardHarness;
+  let dashboard: DashboardHarness;
   let agent: Agent;
   let page: Page;
   beforeAll(async () => {
-    board = await createBoardHarness();
-    agent = await createAgent(board, 'agent-7');
-    ({ page } = await board.person({ subject: 'anna' }));
+    dashboard = await createDashboardHarness();
+    agent = await createAgent(dashboard, 'agent-7');
+    ({ page } = await dashboard.person({ subject: 'anna' }));
   });
-  afterAll(() => board.close());
+  afterAll(() => dashboard.close());
 
   test('O.1 three clicks retry a group, and no job with another error', async () => {
     const refused = await addDeadJobs(agent, 'refunds', 3, 'Gateway answered 401');
@@ -73,7 +73,7 @@ withBrowser('the Errors page', () => {
   });
 
   test('O.1 a group that is too large for one request is retried completely', async () => {
-    const { pool } = board.deployment.database;
+    const { pool } = dashboard.deployment.database;
     await addDeadJobs(agent, 'outage', 1, 'Down');
     await pool.query(
       `select leasehold.enqueue(leasehold.new_job_id(), 'outage', 'payment.refund', '{}') from generate_series(1, 1000)`,
@@ -89,7 +89,7 @@ withBrowser('the Errors page', () => {
   }, 120_000);
 
   test('O.10 after a lost response, a second click retries nothing twice and shows the true count', async () => {
-    const { pool } = board.deployment.database;
+    const { pool } = dashboard.deployment.database;
     await addDeadJobs(agent, 'lost', 3, 'Down');
     await openLive(page, '/errors?queue=lost');
     await press(page, 'Retry 3');
@@ -115,7 +115,7 @@ withBrowser('the Errors page', () => {
   });
 
   test('O.7 a stack shows the frames of the app, and folds the others', async () => {
-    const { pool } = board.deployment.database;
+    const { pool } = dashboard.deployment.database;
     const error = {
       name: 'TypeError',
       message: 'fetch failed',
@@ -207,7 +207,7 @@ withBrowser('the Errors page', () => {
 
   test('a person who may only read gets no actions', async () => {
     const [id] = await addDeadJobs(agent, 'audit', 1, 'The gateway said no');
-    const reader = await board.person({ scopes: ['read'] });
+    const reader = await dashboard.person({ scopes: ['read'] });
     for (const path of ['/errors?queue=audit', '/jobs?queue=audit', `/jobs/${id}`]) {
       await openLive(reader.page, path);
       await reader.page.getByText('The gateway said no').first().waitFor();

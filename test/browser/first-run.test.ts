@@ -4,20 +4,20 @@ import type { Page } from 'playwright-core';
 import { afterAll, beforeAll, expect, test } from 'vitest';
 import { createAgent, type Agent } from './support/agent.ts';
 import { axeFaults } from './support/axe.ts';
-import { createServiceHarness, type ServiceHarness } from './support/board-harness.ts';
+import { createServiceHarness, type ServiceHarness } from './support/dashboard-harness.ts';
 import { withBrowser } from './support/chromium.ts';
 
-withBrowser('an empty board', () => {
-  let board: ServiceHarness;
+withBrowser('an empty dashboard', () => {
+  let dashboard: ServiceHarness;
   let agent: Agent;
   let page: Page;
   beforeAll(async () => {
-    board = await createServiceHarness();
-    agent = await createAgent(board, 'agent-7');
+    dashboard = await createServiceHarness();
+    agent = await createAgent(dashboard, 'agent-7');
 
-    ({ page } = await board.person({ subject: 'anna' }));
+    ({ page } = await dashboard.person({ subject: 'anna' }));
   });
-  afterAll(() => board.close());
+  afterAll(() => dashboard.close());
 
   const snippet = (name: string): Promise<string> =>
     page.getByRole('region', { name }).locator('pre').innerText();
@@ -32,7 +32,7 @@ withBrowser('an empty board', () => {
   });
 
   test('O.6 each of the three snippets adds a job that runs', async () => {
-    const { deployment } = board;
+    const { deployment } = dashboard;
     const token = await deployment.token({ subject: 'me', scopes: ['enqueue'] });
     const options = { env: { PATH: process.env['PATH'], LEASEHOLD_TOKEN: token } };
     const run = promisify(execFile);
@@ -41,7 +41,7 @@ withBrowser('an empty board', () => {
     const client = new URL('../../shared/client/client.ts', import.meta.url).href;
     const script = (await snippet('From TypeScript')).replace('leasehold/client', client);
     await run(process.execPath, ['--input-type=module', '-e', script], options);
-    await board.service.runCron(); // Nothing has announced the job of the transaction.
+    await dashboard.service.runCron(); // Nothing has announced the job of the transaction.
     await expect
       .poll(() => agent.call('GET', '/v1/jobs?state=succeeded'), { timeout: 30_000 })
       .toHaveProperty('jobs.length', 4);

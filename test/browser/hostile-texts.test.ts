@@ -1,8 +1,8 @@
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 
 import { createAgent } from './support/agent.ts';
-import { createServiceHarness } from './support/board-harness.ts';
-import type { BoardHarness, Person } from './support/board-harness.ts';
+import { createServiceHarness } from './support/dashboard-harness.ts';
+import type { DashboardHarness, Person } from './support/dashboard-harness.ts';
 import { withBrowser } from './support/chromium.ts';
 import { appendEvent, quarantine } from './support/outbox.ts';
 
@@ -15,38 +15,38 @@ const QUEUE = `q<svg onload=window.ran=1>`;
 /** What a page contains if one of the scripts ran. */
 type Marked = typeof globalThis & { readonly ran?: number };
 
-withBrowser('texts of others on the board', () => {
-  let board: BoardHarness;
+withBrowser('texts of others on the dashboard', () => {
+  let dashboard: DashboardHarness;
   let person: Person;
   let jobs: Awaited<ReturnType<typeof fill>>;
   beforeAll(async () => {
-    board = await createServiceHarness();
-    jobs = await fill(board);
-    person = await board.person({ subject: hostile('person') });
+    dashboard = await createServiceHarness();
+    jobs = await fill(dashboard);
+    person = await dashboard.person({ subject: hostile('person') });
   });
-  afterAll(() => board.close());
+  afterAll(() => dashboard.close());
 
   const queue = encodeURIComponent(QUEUE);
   const PAGES: readonly (readonly [string, () => string, string])[] = [
-    ['overview', () => '/board', QUEUE],
-    ['jobs', () => '/board/jobs', 'type <img'],
-    ['a job that waits', () => `/board/jobs/${jobs.waiting}`, 'tag <img'],
-    ['a job that runs', () => `/board/jobs/${jobs.running}`, 'progress <img'],
-    ['a step', () => `/board/jobs/${jobs.running}`, 'step <img'],
-    ['choices', () => `/board/jobs/${jobs.asking}`, 'choice <img'],
-    ['a dead job', () => `/board/jobs/${jobs.dead}`, 'message <img'],
-    ['dead jobs', () => '/board/jobs?state=dead', 'owner <img'],
-    ['errors', () => '/board/errors', 'code <img'],
-    ['a copy', () => `/board/new-job?from=${jobs.dead}`, 'A copy of type <img'],
-    ['a payload', () => `/board/jobs/${jobs.waiting}`, 'payload <img'],
-    ['changes', () => '/board/history', 'reason <img'],
-    ['needs a person', () => '/board/needs-a-person', 'question <img'],
-    ['a queue', () => `/board/queues/${queue}`, QUEUE],
-    ['schedules', () => '/board/schedules', 'schedule <img'],
-    ['activity', () => '/board/history?view=events', 'progress <img'],
-    ['activity of a queue', () => `/board/history?view=events&queue=${queue}`, 'type <img'],
-    ['the outbox', () => '/board/outbox', 'event error <img'],
-    ['the past', () => `/board/history?view=jobs&at=${new Date().toISOString()}`, 'type <img'],
+    ['overview', () => '/dashboard', QUEUE],
+    ['jobs', () => '/dashboard/jobs', 'type <img'],
+    ['a job that waits', () => `/dashboard/jobs/${jobs.waiting}`, 'tag <img'],
+    ['a job that runs', () => `/dashboard/jobs/${jobs.running}`, 'progress <img'],
+    ['a step', () => `/dashboard/jobs/${jobs.running}`, 'step <img'],
+    ['choices', () => `/dashboard/jobs/${jobs.asking}`, 'choice <img'],
+    ['a dead job', () => `/dashboard/jobs/${jobs.dead}`, 'message <img'],
+    ['dead jobs', () => '/dashboard/jobs?state=dead', 'owner <img'],
+    ['errors', () => '/dashboard/errors', 'code <img'],
+    ['a copy', () => `/dashboard/new-job?from=${jobs.dead}`, 'A copy of type <img'],
+    ['a payload', () => `/dashboard/jobs/${jobs.waiting}`, 'payload <img'],
+    ['changes', () => '/dashboard/history', 'reason <img'],
+    ['needs a person', () => '/dashboard/needs-a-person', 'question <img'],
+    ['a queue', () => `/dashboard/queues/${queue}`, QUEUE],
+    ['schedules', () => '/dashboard/schedules', 'schedule <img'],
+    ['activity', () => '/dashboard/history?view=events', 'progress <img'],
+    ['activity of a queue', () => `/dashboard/history?view=events&queue=${queue}`, 'type <img'],
+    ['the outbox', () => '/dashboard/outbox', 'event error <img'],
+    ['the past', () => `/dashboard/history?view=jobs&at=${new Date().toISOString()}`, 'type <img'],
   ];
 
   test.each(PAGES)('%s: shown as text', async (_name, path, sign) => {
@@ -59,7 +59,10 @@ withBrowser('texts of others on the board', () => {
 
   test('markup in a search or an address is also shown as text', async () => {
     const search = encodeURIComponent(MARKUP);
-    for (const path of [`/board/jobs?tag=${search}&queue=${search}`, `/board/jobs/${search}`]) {
+    for (const path of [
+      `/dashboard/jobs?tag=${search}&queue=${search}`,
+      `/dashboard/jobs/${search}`,
+    ]) {
       await person.page.goto(path);
       await person.page.getByRole('heading').first().waitFor();
       expect(await person.page.evaluate(() => (globalThis as Marked).ran)).toBeUndefined();
@@ -69,7 +72,7 @@ withBrowser('texts of others on the board', () => {
 
   describe('even if a text is inserted as HTML', () => {
     test('the browser blocks it, runs no script and sends nothing to other sites', async () => {
-      const mallory = await board.person();
+      const mallory = await dashboard.person();
       const { page } = mallory;
       const done = await page.evaluate(async (markup) => {
         const outcome: string[] = [];
@@ -128,9 +131,9 @@ withBrowser('texts of others on the board', () => {
 });
 
 async function fill(
-  board: BoardHarness,
+  dashboard: DashboardHarness,
 ): Promise<{ waiting: string; running: string; dead: string; asking: string }> {
-  const agent = await createAgent(board, hostile('agent'));
+  const agent = await createAgent(dashboard, hostile('agent'));
   const queue = encodeURIComponent(QUEUE);
   await agent.call('PUT', `/v1/queues/${queue}`, { delivery: 'pull', max_unknown_attempts: 1 });
   const add = async (type: string): Promise<string> => {
@@ -168,7 +171,7 @@ async function fill(
     aggregate_id: hostile('aggregate id'),
     type: hostile('event type').slice(0, 100),
   };
-  await quarantine(board, agent, event, {
+  await quarantine(dashboard, agent, event, {
     code: hostile('event code').slice(0, 100),
     message: hostile('event error'),
   });

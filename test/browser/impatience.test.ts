@@ -2,23 +2,23 @@ import type { Page } from 'playwright-core';
 import { afterAll, afterEach, beforeAll, beforeEach, expect, test } from 'vitest';
 import { createAgent, type Agent } from './support/agent.ts';
 import { axeFaults } from './support/axe.ts';
-import { createBoardHarness, type BoardHarness } from './support/board-harness.ts';
+import { createDashboardHarness, type DashboardHarness } from './support/dashboard-harness.ts';
 import { withBrowser } from './support/chromium.ts';
 import { addDeadJobs, addJobs, confirm, listIds, openLive, press } from './support/job-pages.ts';
 
-withBrowser('an operator in a hurry, on a busy board', () => {
-  let board: BoardHarness;
+withBrowser('an operator in a hurry, on a busy dashboard', () => {
+  let dashboard: DashboardHarness;
   let agent: Agent;
   let page: Page;
   beforeAll(async () => {
-    board = await createBoardHarness();
-    agent = await createAgent(board, 'agent-7');
+    dashboard = await createDashboardHarness();
+    agent = await createAgent(dashboard, 'agent-7');
   });
   beforeEach(async () => {
-    ({ page } = await board.person({ subject: 'anna' }));
+    ({ page } = await dashboard.person({ subject: 'anna' }));
   });
   afterEach(() => page.context().close());
-  afterAll(() => board.close());
+  afterAll(() => dashboard.close());
 
   async function askTwice(queue: string): Promise<void> {
     await addJobs(agent, queue, 2);
@@ -43,7 +43,7 @@ withBrowser('an operator in a hurry, on a busy board', () => {
   test('O.5 when a colleague answers first, the next question does not take its place', async () => {
     await askTwice('swap');
     await page.getByRole('heading', { name: 'Refund Ada?' }).waitFor();
-    const ben = await board.person({ subject: 'ben' });
+    const ben = await dashboard.person({ subject: 'ben' });
     await openLive(ben.page, '/needs-a-person?queue=swap');
     await ben.page.getByLabel('Note for the next worker').fill('Yes');
     await press(ben.page, 'Send it back');
@@ -213,7 +213,7 @@ withBrowser('an operator in a hurry, on a busy board', () => {
     await press(page, 'Copy link');
     await page.getByText('Copied.').waitFor();
     expect(await page.evaluate('navigator.clipboard.readText()')).toBe(
-      `${board.worker.url}/board/jobs/${first}`,
+      `${dashboard.worker.url}/dashboard/jobs/${first}`,
     );
   });
 

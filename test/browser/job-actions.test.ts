@@ -4,20 +4,20 @@ import type { Page } from 'playwright-core';
 import { afterAll, beforeAll, expect, test } from 'vitest';
 import { createAgent, type Agent } from './support/agent.ts';
 import { axeFaults } from './support/axe.ts';
-import { createBoardHarness, type BoardHarness } from './support/board-harness.ts';
+import { createDashboardHarness, type DashboardHarness } from './support/dashboard-harness.ts';
 import { withBrowser } from './support/chromium.ts';
 import { addDeadJobs, addJobs, confirm, listIds, openLive, press } from './support/job-pages.ts';
 
 withBrowser('actions on one job', () => {
-  let board: BoardHarness;
+  let dashboard: DashboardHarness;
   let agent: Agent;
   let page: Page;
   beforeAll(async () => {
-    board = await createBoardHarness();
-    agent = await createAgent(board, 'agent-7');
-    ({ page } = await board.person({ subject: 'anna' }));
+    dashboard = await createDashboardHarness();
+    agent = await createAgent(dashboard, 'agent-7');
+    ({ page } = await dashboard.person({ subject: 'anna' }));
   });
-  afterAll(() => board.close());
+  afterAll(() => dashboard.close());
 
   const read = (id = ''): Promise<unknown> => agent.call('GET', `/v1/jobs/${id}`);
 
@@ -88,7 +88,7 @@ withBrowser('actions on one job', () => {
 
   test('O.4 a job is rescheduled in the time zone of the person, and gets another priority', async () => {
     const [id] = await addJobs(agent, 'later', 1);
-    const ben = await board.person({ subject: 'ben' }, { timezoneId: 'Asia/Tokyo' });
+    const ben = await dashboard.person({ subject: 'ben' }, { timezoneId: 'Asia/Tokyo' });
     const day = new Date(Date.now() + 3 * 86_400_000).toISOString().slice(0, 10);
     await openLive(ben.page, `/jobs/${id}`);
     await press(ben.page, 'Reschedule');
@@ -134,7 +134,7 @@ withBrowser('actions on one job', () => {
     const payload = { name: "O'Neil $HOME `id`" };
     const [id] = await addJobs(agent, 'shell', 1, { payload, priority: 'high' });
     await openLive(page, `/new-job?from=${id}`);
-    const token = await board.deployment.token({ subject: 'shell', scopes: ['enqueue'] });
+    const token = await dashboard.deployment.token({ subject: 'shell', scopes: ['enqueue'] });
     await promisify(execFile)('sh', ['-c', await page.locator('pre').innerText()], {
       env: { PATH: process.env['PATH'], LEASEHOLD_TOKEN: token },
     });
@@ -143,7 +143,7 @@ withBrowser('actions on one job', () => {
   });
 
   test('O.4 a date in a filter is a day in the time zone of the person', async () => {
-    const ben = await board.person({}, { timezoneId: 'Asia/Tokyo' });
+    const ben = await dashboard.person({}, { timezoneId: 'Asia/Tokyo' });
     await openLive(ben.page, '/jobs');
     await ben.page.getByLabel('Add a filter').pressSequentially('since:2026-03-02\n');
     await ben.page.waitForURL(/from=/);

@@ -2,20 +2,20 @@ import type { Page } from 'playwright-core';
 import { afterAll, beforeAll, expect, test } from 'vitest';
 import { createAgent, type Agent } from './support/agent.ts';
 import { axeFaults } from './support/axe.ts';
-import { createBoardHarness, type BoardHarness } from './support/board-harness.ts';
+import { createDashboardHarness, type DashboardHarness } from './support/dashboard-harness.ts';
 import { withBrowser } from './support/chromium.ts';
 import { addDeadJobs, addJobs, confirm, listIds, openLive, press } from './support/job-pages.ts';
 
 withBrowser('the list of jobs', () => {
-  let board: BoardHarness;
+  let dashboard: DashboardHarness;
   let agent: Agent;
   let page: Page;
   beforeAll(async () => {
-    board = await createBoardHarness();
-    agent = await createAgent(board, 'agent-7');
-    ({ page } = await board.person({ subject: 'anna' }));
+    dashboard = await createDashboardHarness();
+    agent = await createAgent(dashboard, 'agent-7');
+    ({ page } = await dashboard.person({ subject: 'anna' }));
   });
-  afterAll(() => board.close());
+  afterAll(() => dashboard.close());
 
   const row = (id = '') => page.getByRole('row', { name: id.slice(-8) });
 

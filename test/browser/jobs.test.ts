@@ -5,7 +5,7 @@ import { defineEvent, defineJob, PermanentError } from '../../functions/package/
 import { leasehold } from '../../functions/package/node.ts';
 import { RecordingLog } from '../unit/support/recording-log.ts';
 import { axeFaults } from './support/axe.ts';
-import { createBoardHarness, type BoardHarness } from './support/board-harness.ts';
+import { createDashboardHarness, type DashboardHarness } from './support/dashboard-harness.ts';
 import { withBrowser } from './support/chromium.ts';
 import { openLive } from './support/job-pages.ts';
 
@@ -27,7 +27,7 @@ const importFile = defineJob({
   onDead: run,
 });
 
-function createJobs({ deployment }: BoardHarness) {
+function createJobs({ deployment }: DashboardHarness) {
   return leasehold({
     jobs: [greet, addToCrm, sendCode, sync, importFile],
     database: deployment.database.pool,
@@ -36,15 +36,15 @@ function createJobs({ deployment }: BoardHarness) {
 }
 
 withBrowser('the page of a job', () => {
-  let board: BoardHarness;
+  let dashboard: DashboardHarness;
   let jobs: ReturnType<typeof createJobs>;
   let page: Page;
   beforeAll(async () => {
-    board = await createBoardHarness({ role: 'web' });
-    jobs = createJobs(board);
-    ({ page } = await board.person());
+    dashboard = await createDashboardHarness({ role: 'web' });
+    jobs = createJobs(dashboard);
+    ({ page } = await dashboard.person());
   });
-  afterAll(() => board.close());
+  afterAll(() => dashboard.close());
 
   const follow = (name: string): Promise<void> => page.getByRole('link', { name }).click();
   async function expectText(text: string | RegExp): Promise<void> {
@@ -66,10 +66,11 @@ withBrowser('the page of a job', () => {
   test('J.5 says why a job has expired', async () => {
     const { id } = await jobs.enqueue(sendCode, undefined);
     const isLate = `select now() > $1::timestamptz as late`;
-    const { expires_at } = await board.worker.job(id);
+    const { expires_at } = await dashboard.worker.job(id);
     await expect
       .poll(
-        async () => (await board.deployment.database.pool.query<object>(isLate, [expires_at])).rows,
+        async () =>
+          (await dashboard.deployment.database.pool.query<object>(isLate, [expires_at])).rows,
       )
       .toEqual([{ late: true }]);
     await jobs.runDue();

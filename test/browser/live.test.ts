@@ -1,39 +1,43 @@
 /**
- * Two people and one agent use the same board. Each sees the changes of the others within a second, without a reload.
+ * Two people and one agent use the same dashboard. Each sees the changes of the others within a second, without a reload.
  */
 import type { Page } from 'playwright-core';
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 import { createAgent, type Agent, type HeldJob } from './support/agent.ts';
-import { createServiceHarness, type BoardHarness, type Person } from './support/board-harness.ts';
+import {
+  createServiceHarness,
+  type DashboardHarness,
+  type Person,
+} from './support/dashboard-harness.ts';
 import { withBrowser } from './support/chromium.ts';
 
 const SECOND = 1000;
 /** Milliseconds until each change was visible. */
 const delays: number[] = [];
 
-withBrowser('one board, two people and an agent', () => {
-  let board: BoardHarness;
+withBrowser('one dashboard, two people and an agent', () => {
+  let dashboard: DashboardHarness;
   let agent: Agent;
   let anna: Person;
   let ben: Person;
   beforeAll(async () => {
-    board = await createServiceHarness();
-    agent = await createAgent(board, 'agent-7');
+    dashboard = await createServiceHarness();
+    agent = await createAgent(dashboard, 'agent-7');
     const quick = { backoff_initial_ms: 0, backoff_max_ms: 0, delivery: 'pull' };
     await agent.call('PUT', '/v1/queues/refunds', { ...quick, on_exhausted: 'escalate' });
     await agent.call('PUT', '/v1/queues/parcels', { ...quick, max_unknown_attempts: 1 });
-    anna = await board.person({ subject: 'anna' });
-    ben = await board.person({ subject: 'ben' });
+    anna = await dashboard.person({ subject: 'anna' });
+    ben = await dashboard.person({ subject: 'ben' });
   });
-  afterAll(() => board.close());
+  afterAll(() => dashboard.close());
 
   describe('S2.4 S2.7 a job that its agent cannot do', () => {
     let id: string;
     let held: HeldJob;
 
     test('appears as soon as it is added', async () => {
-      await open(anna.page, '/board/jobs');
-      await open(ben.page, '/board');
+      await open(anna.page, '/dashboard/jobs');
+      await open(ben.page, '/dashboard');
       ({ id } = (await agent.call('POST', '/v1/jobs', {
         queue: 'refunds',
         type: 'refund.check',
@@ -60,7 +64,7 @@ withBrowser('one board, two people and an agent', () => {
     });
 
     test('fails three times, and then needs a person', async () => {
-      await open(ben.page, '/board/needs-a-person');
+      await open(ben.page, '/dashboard/needs-a-person');
       await ben.page.getByText('No job needs a person').waitFor();
       await held.fail('amount_differs', 'invoice says 120.00');
       expect(await seen(anna.page.getByText('Failed · amount_differs'))).toBe(true);
@@ -77,7 +81,7 @@ withBrowser('one board, two people and an agent', () => {
     test('is taken by one person, and the other sees who has it', async () => {
       await ben.page.getByRole('button', { name: 'Take it' }).click();
       expect(await seen(ben.page.getByText(/Yours for (59 min|1 h)/))).toBe(true);
-      await open(anna.page, '/board/needs-a-person');
+      await open(anna.page, '/dashboard/needs-a-person');
       await anna.page.getByText('ben has it').first().waitFor();
       expect(await anna.page.getByRole('button', { name: 'I did it myself' }).count()).toBe(0);
     });
@@ -103,12 +107,12 @@ withBrowser('one board, two people and an agent', () => {
       await anna.page.getByRole('button', { name: 'Complete the job' }).click();
       for (const { page } of [anna, ben])
         expect(await seen(page.getByText('No job needs a person'))).toBe(true);
-      const job = await board.worker.job(id);
+      const job = await dashboard.worker.job(id);
       expect(job).toMatchObject({ state: 'succeeded', finished_by: 'anna' });
     });
 
     test('shows its whole history on its page', async () => {
-      await open(anna.page, `/board/jobs/${id}`);
+      await open(anna.page, `/dashboard/jobs/${id}`);
       const story = anna.page.getByRole('region', { name: 'Timeline' }).getByRole('listitem');
       await story.locator('.entry-name', { hasText: 'Retried' }).waitFor();
       const names = story.locator('.entry-name');
@@ -130,9 +134,9 @@ withBrowser('one board, two people and an agent', () => {
 
   describe('dead jobs', () => {
     test('a dead job is assigned, retried with a reason, and runs again', async () => {
-      await open(anna.page, '/board/jobs?state=dead');
+      await open(anna.page, '/dashboard/jobs?state=dead');
       await anna.page.getByText('No jobs match').waitFor();
-      await open(ben.page, '/board/jobs?state=dead');
+      await open(ben.page, '/dashboard/jobs?state=dead');
       const { id } = (await agent.call('POST', '/v1/jobs', {
         queue: 'parcels',
         type: 'parcel.label',
@@ -162,8 +166,8 @@ withBrowser('one board, two people and an agent', () => {
   });
 
   test('a queue is paused and resumed, and everyone sees the reason', async () => {
-    await open(anna.page, '/board');
-    await open(ben.page, '/board/queues/parcels');
+    await open(anna.page, '/dashboard');
+    await open(ben.page, '/dashboard/queues/parcels');
     await anna.page.getByRole('button', { name: 'Pause parcels' }).click();
     await anna.page.getByLabel('Reason').fill('stocktaking');
     await anna.page.getByRole('dialog').getByRole('button', { name: 'Pause parcels' }).click();
@@ -175,8 +179,8 @@ withBrowser('one board, two people and an agent', () => {
   test('a running job is cancelled, and its worker gets the message', async () => {
     await agent.call('POST', '/v1/jobs', { queue: 'parcels', type: 'parcel.send', payload: {} });
     const held = await agent.claim('parcels');
-    await open(anna.page, `/board/jobs/${held.id}`);
-    await open(ben.page, `/board/jobs/${held.id}`);
+    await open(anna.page, `/dashboard/jobs/${held.id}`);
+    await open(ben.page, `/dashboard/jobs/${held.id}`);
     await anna.page.getByRole('button', { name: 'Cancel' }).click();
     const dialog = anna.page.getByRole('dialog');
     await dialog.getByText('agent-7 gets the request').waitFor();

@@ -5,8 +5,8 @@ import { afterAll, beforeAll, expect, test } from 'vitest';
 import { MAX_BATCH_JOBS } from '../../shared/lib/limits.ts';
 import { createAgent } from './support/agent.ts';
 import type { Agent } from './support/agent.ts';
-import { createBoardHarness } from './support/board-harness.ts';
-import type { BoardHarness, Person } from './support/board-harness.ts';
+import { createDashboardHarness } from './support/dashboard-harness.ts';
+import type { DashboardHarness, Person } from './support/dashboard-harness.ts';
 import { withBrowser } from './support/chromium.ts';
 
 const JOBS = 10_000;
@@ -14,13 +14,13 @@ const JOBS = 10_000;
 const MOST_ROWS_DRAWN = 60;
 
 withBrowser('a list of ten thousand jobs', () => {
-  let board: BoardHarness;
+  let dashboard: DashboardHarness;
   let agent: Agent;
   let anna: Person;
   let page: Page;
   beforeAll(async () => {
-    board = await createBoardHarness();
-    agent = await createAgent(board, 'agent-7');
+    dashboard = await createDashboardHarness();
+    agent = await createAgent(dashboard, 'agent-7');
     await agent.call('PUT', '/v1/queues/bulk', { delivery: 'pull' });
     for (let from = 0; from < JOBS; from += MAX_BATCH_JOBS) {
       const jobs = Array.from({ length: MAX_BATCH_JOBS }, (_, at) => ({
@@ -30,12 +30,12 @@ withBrowser('a list of ten thousand jobs', () => {
       }));
       await agent.call('POST', '/v1/jobs/batch', { jobs });
     }
-    anna = await board.person({ subject: 'anna' });
+    anna = await dashboard.person({ subject: 'anna' });
     ({ page } = anna);
-    await page.goto('/board/jobs');
+    await page.goto('/dashboard/jobs');
     await page.getByRole('row', { name: /job\.9999/ }).waitFor();
   }, 120_000);
-  afterAll(() => board.close());
+  afterAll(() => dashboard.close());
 
   test('loads more while scrolling, and draws only the visible rows', async () => {
     const grid = page.getByRole('grid');

@@ -1,15 +1,15 @@
-/** The board in an app that serves Leasehold under a path of its own. */
+/** The dashboard in an app that serves Leasehold under a path of its own. */
 import type { Browser } from 'playwright-core';
 import { afterAll, beforeAll, expect, test } from 'vitest';
 
 import { SCOPES } from '../../shared/lib/names.ts';
 import { signToken } from '../routes/support/app-harness.ts';
-import { newPerson } from './support/board-harness.ts';
+import { newPerson } from './support/dashboard-harness.ts';
 import { launchChromium, withBrowser } from './support/chromium.ts';
 import { createMountedApp } from './support/mounted-app.ts';
 import type { MountedApp } from './support/mounted-app.ts';
 
-withBrowser('the board under /leasehold', () => {
+withBrowser('the dashboard under /leasehold', () => {
   let app: MountedApp;
   let browser: Browser;
   beforeAll(async () => {
@@ -21,7 +21,7 @@ withBrowser('the board under /leasehold', () => {
     await app.close();
   });
 
-  test('on plain http, the form warns, the board works, and direction marks show as codes', async () => {
+  test('on plain http, the form warns, the dashboard works, and direction marks show as codes', async () => {
     const baseURL = app.url.replace('127.0.0.1', 'intranet.test');
     const body = {
       queue: 'pay',
@@ -79,7 +79,7 @@ withBrowser('the board under /leasehold', () => {
 
   test('the app keeps its other addresses', async () => {
     const { page, context } = await newPerson(browser, { baseURL: app.url });
-    await page.goto('/board');
+    await page.goto('/dashboard');
     expect(await page.locator('body').innerText()).toBe('The app answers');
     await context.close();
   });

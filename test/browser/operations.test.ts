@@ -6,36 +6,39 @@ import { acknowledge, allPublished, claimed } from '../outbox/support/shard-call
 import { createAgent } from './support/agent.ts';
 import type { Agent } from './support/agent.ts';
 import { axeFaults } from './support/axe.ts';
-import { createBoardHarness } from './support/board-harness.ts';
-import type { BoardHarness, Person } from './support/board-harness.ts';
+import { createDashboardHarness } from './support/dashboard-harness.ts';
+import type { DashboardHarness, Person } from './support/dashboard-harness.ts';
 import { withBrowser } from './support/chromium.ts';
 import { appendEvent, quarantine } from './support/outbox.ts';
 
 const ORDER = { aggregate_type: 'order', type: 'order.placed' };
 
-withBrowser('operations on the board', () => {
-  let board: BoardHarness;
+withBrowser('operations on the dashboard', () => {
+  let dashboard: DashboardHarness;
   let agent: Agent;
   let anna: Person;
   let page: Page;
   beforeAll(async () => {
-    board = await createBoardHarness();
-    agent = await createAgent(board, 'agent-7');
+    dashboard = await createDashboardHarness();
+    agent = await createAgent(dashboard, 'agent-7');
     const pull = { delivery: 'pull', max_unknown_attempts: 1 };
     await agent.call('PUT', '/v1/queues/cards', pull);
-    anna = await board.person({ subject: 'anna' });
+    anna = await dashboard.person({ subject: 'anna' });
     ({ page } = anna);
   });
-  afterAll(() => board.close());
+  afterAll(() => dashboard.close());
 
   const event = async (id: string): Promise<object> =>
     (await agent.call('GET', `/v1/outbox/events/${id}`)) as object;
 
   test('an event in quarantine is published again with a reason, and the events behind it follow', async () => {
     const order = { ...ORDER, aggregate_id: '4711' };
-    const id = await quarantine(board, agent, order, { code: 'no_topic', message: 'none fits' });
+    const id = await quarantine(dashboard, agent, order, {
+      code: 'no_topic',
+      message: 'none fits',
+    });
     const behind = await appendEvent(agent, { ...order, type: 'order.paid' });
-    await page.goto('/board/outbox');
+    await page.goto('/dashboard/outbox');
     const card = page.getByRole('region', { name: 'Quarantine' }).locator('.group');
     await card.getByText('1 waits').waitFor();
     await card.getByText('no_topic: none fits').waitFor();
@@ -53,7 +56,7 @@ withBrowser('operations on the board', () => {
         expect.objectContaining({ type: 'replayed', actor: 'anna' }),
       ]) as unknown,
     });
-    const { sql } = board.deployment.database;
+    const { sql } = dashboard.deployment.database;
     for (const next of [id, behind]) {
       const batch = await claimed(sql);
       expect(batch.events.map((one) => one.id)).toEqual([next]);
@@ -63,8 +66,11 @@ withBrowser('operations on the board', () => {
 
   test('an event in quarantine is skipped permanently', async () => {
     const order = { ...ORDER, aggregate_id: '4712' };
-    const id = await quarantine(board, agent, order, { code: 'too_large', message: 'too large' });
-    await page.goto('/board/outbox');
+    const id = await quarantine(dashboard, agent, order, {
+      code: 'too_large',
+      message: 'too large',
+    });
+    await page.goto('/dashboard/outbox');
     const card = page.locator('.group').filter({ hasText: 'order 4712' });
     await card.getByRole('button', { name: 'Skip' }).click();
     const dialog = page.getByRole('dialog');
@@ -77,7 +83,7 @@ withBrowser('operations on the board', () => {
   });
 
   test('the help for shortcuts closes, and one slash opens the search', async () => {
-    await page.goto('/board');
+    await page.goto('/dashboard');
     await page.getByRole('heading', { level: 1 }).waitFor();
     await page.keyboard.press('?');
     const dialog = page.getByRole('dialog');
@@ -96,7 +102,7 @@ withBrowser('operations on the board', () => {
       payload: {},
     })) as { readonly id: string };
     await agent.call('POST', '/v1/queues/cards/claims');
-    await page.goto(`/board/jobs/${id}`);
+    await page.goto(`/dashboard/jobs/${id}`);
     await page.getByRole('button', { name: 'Cancel' }).click();
     const dialog = page.getByRole('dialog');
     await dialog.getByText('The job ends as cancelled, even if the work is finished').waitFor();
@@ -112,7 +118,7 @@ withBrowser('operations on the board', () => {
       payload: {},
       delay_seconds: 3600,
     })) as { readonly id: string };
-    await page.goto(`/board/jobs/${id}`);
+    await page.goto(`/dashboard/jobs/${id}`);
     await page.getByText('Runs in').waitFor();
     await page.getByRole('button', { name: 'Run now' }).click();
     await page.getByRole('dialog').getByText('The scheduled time no longer applies').waitFor();

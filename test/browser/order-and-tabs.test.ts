@@ -4,11 +4,11 @@ import { afterAll, beforeAll, expect, test } from 'vitest';
 
 import { SCOPES } from '../../shared/lib/names.ts';
 import { signToken } from '../routes/support/app-harness.ts';
-import { newPerson } from './support/board-harness.ts';
+import { newPerson } from './support/dashboard-harness.ts';
 import { launchChromium, withBrowser } from './support/chromium.ts';
 import { createMountedApp, type MountedApp } from './support/mounted-app.ts';
 
-withBrowser('a board that is not alone', () => {
+withBrowser('a dashboard that is not alone', () => {
   let app: MountedApp;
   let browser: Browser;
   let page: Page;

@@ -3,18 +3,18 @@ import { afterAll, beforeAll, expect, test } from 'vitest';
 import { advanceClock } from '../support/clock.ts';
 import { createAgent } from './support/agent.ts';
 import { axeFaults } from './support/axe.ts';
-import { createBoardHarness, type BoardHarness } from './support/board-harness.ts';
+import { createDashboardHarness, type DashboardHarness } from './support/dashboard-harness.ts';
 import { withBrowser } from './support/chromium.ts';
 
-withBrowser('an outage on the board', () => {
-  let board: BoardHarness;
+withBrowser('an outage on the dashboard', () => {
+  let dashboard: DashboardHarness;
   beforeAll(async () => {
-    board = await createBoardHarness();
+    dashboard = await createDashboardHarness();
   });
-  afterAll(() => board.close());
+  afterAll(() => dashboard.close());
 
-  test('O.11 task 16: mail is down, and the board says so without a click, until mail is back', async () => {
-    const agent = await createAgent(board, 'mailer');
+  test('O.11 task 16: mail is down, and the dashboard says so without a click, until mail is back', async () => {
+    const agent = await createAgent(dashboard, 'mailer');
     const start = async (queue: string) => {
       await agent.call('PUT', `/v1/queues/${queue}`, {
         delivery: 'pull',
@@ -28,7 +28,7 @@ withBrowser('an outage on the board', () => {
     await (await start('billing')).fail('declined', 'The card was declined.');
     await sendInVain();
     const running = await start('email.send');
-    const { page } = await board.person();
+    const { page } = await dashboard.person();
     const headline = page.locator('.answer');
     const rows = page.locator('.queues tbody tr');
     const mail = rows.filter({ hasText: 'email.send' });
@@ -36,7 +36,7 @@ withBrowser('an outage on the board', () => {
     expect(await mail.innerText()).not.toContain('Keeps up');
 
     await running.fail('ECONNREFUSED', 'connect ECONNREFUSED 10.0.0.7:587', 3600);
-    await advanceClock(board.deployment.database.pool, '3 min');
+    await advanceClock(dashboard.deployment.database.pool, '3 min');
     await sendInVain();
     const sentence = headline.getByText(
       'email.send has been failing for 3 min: 3 jobs are retrying',
@@ -51,7 +51,7 @@ withBrowser('an outage on the board', () => {
     await sentence.click();
     await page.waitForURL('**/errors?queue=email.send');
 
-    await page.goto('/board');
+    await page.goto('/dashboard');
     await sentence.waitFor();
     await (await start('email.send')).complete();
     await headline.getByText('1 job is dead in billing').waitFor();

@@ -1,4 +1,4 @@
-/** What the board says about jobs that neither die nor fail loudly. */
+/** What the dashboard says about jobs that neither die nor fail loudly. */
 import type { Page } from 'playwright-core';
 import { afterAll, beforeAll, expect, test } from 'vitest';
 
@@ -8,7 +8,7 @@ import { advanceClock } from '../support/clock.ts';
 import { RecordingLog } from '../unit/support/recording-log.ts';
 import { createAgent } from './support/agent.ts';
 import { axeFaults } from './support/axe.ts';
-import { createBoardHarness, type BoardHarness } from './support/board-harness.ts';
+import { createDashboardHarness, type DashboardHarness } from './support/dashboard-harness.ts';
 import { withBrowser } from './support/chromium.ts';
 
 const chat = defineJob({
@@ -30,14 +30,14 @@ const sync = defineJob({
   run: () => Promise.reject(new TransientError('busy', 'The CRM is busy.')),
 });
 
-withBrowser('quiet outcomes on the board', () => {
-  let board: BoardHarness;
+withBrowser('quiet outcomes on the dashboard', () => {
+  let dashboard: DashboardHarness;
   let page: Page;
   const getRow = (name: string) => page.locator('.queues tbody tr', { hasText: name });
   const listJobs = () => page.locator('.jobs tbody tr[id]').allInnerTexts();
   beforeAll(async () => {
-    board = await createBoardHarness({ role: 'web' });
-    const { pool } = board.deployment.database;
+    dashboard = await createDashboardHarness({ role: 'web' });
+    const { pool } = dashboard.deployment.database;
     const jobs = leasehold({
       jobs: [chat, code, order, trial, sync],
       database: pool,
@@ -53,14 +53,14 @@ withBrowser('quiet outcomes on the board', () => {
     await advanceClock(pool, '2 s');
     await jobs.runDue();
     for (let version = 1; version <= 5; version += 1) {
-      const agent = await createAgent(board, `web#1@v${version}`);
+      const agent = await createAgent(dashboard, `web#1@v${version}`);
       await agent.call('PUT', '/v1/queues/mail', { delivery: 'pull' });
       await agent.call('POST', '/v1/jobs', { type: 'mail', payload: {} });
       await (await agent.claim('mail')).complete();
     }
-    ({ page } = await board.person());
+    ({ page } = await dashboard.person());
   });
-  afterAll(() => board.close());
+  afterAll(() => dashboard.close());
 
   test('Q.1 Q.5 the overview has success rates, failures and waits, and no label covers another', async () => {
     await getRow('code').getByText('25%').waitFor();
@@ -82,21 +82,21 @@ withBrowser('quiet outcomes on the board', () => {
     ['code', 'Expired before it could run', '3 expired'],
     ['chat', 'The tool is gone.', '3 caught'],
   ] as const)('Q.1 the group of %s leads to its jobs', async ([queue, title, count]) => {
-    await page.goto(`/board/errors?queue=${queue}`);
+    await page.goto(`/dashboard/errors?queue=${queue}`);
     await page.locator('.group', { hasText: title }).getByText(count).waitFor();
     await page.getByRole('link', { name: 'Show these jobs' }).click();
     await expect.poll(listJobs).toHaveLength(3);
   });
 
   test('Q.5 a queue groups its errors by key, and lists say what jobs wait for', async () => {
-    await page.goto('/board/queues/chat');
+    await page.goto('/dashboard/queues/chat');
     await page.getByRole('button', { name: 'Group by key' }).click();
     expect(await page.getByLabel('Errors by key').innerText()).toMatch(/^acme\s+2 of 3\s+The tool/);
     expect(await axeFaults(page)).toEqual([]);
-    await page.goto('/board/queues/order');
+    await page.goto('/dashboard/queues/order');
     await page.getByRole('link', { name: 'Waiting for a signal' }).click();
     await expect.poll(listJobs).toHaveLength(2);
-    await page.goto('/board/jobs?state=retrying');
+    await page.goto('/dashboard/jobs?state=retrying');
     await page.getByText('The CRM is busy. · Runs again').waitFor();
   });
 });

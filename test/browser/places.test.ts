@@ -1,4 +1,4 @@
-/** The board where people put it: behind a proxy, over plain http, in an app that gets in its way, and with huge values. */
+/** The dashboard where people put it: behind a proxy, over plain http, in an app that gets in its way, and with huge values. */
 import { readFile } from 'node:fs/promises';
 import { request } from 'node:http';
 import { pipeline } from 'node:stream';
@@ -10,12 +10,12 @@ import { defineJob } from '../../shared/handlers/define-job.ts';
 import { SCOPES } from '../../shared/lib/names.ts';
 import { signToken } from '../routes/support/app-harness.ts';
 import { startLoopbackServer } from '../support/loopback-server.ts';
-import { newPerson } from './support/board-harness.ts';
+import { newPerson } from './support/dashboard-harness.ts';
 import { launchChromium, withBrowser } from './support/chromium.ts';
 import { createMountedApp } from './support/mounted-app.ts';
 import type { MountedApp } from './support/mounted-app.ts';
 
-withBrowser('the board where people put it', () => {
+withBrowser('the dashboard where people put it', () => {
   let app: MountedApp;
   let browser: Browser;
   beforeAll(async () => {
@@ -73,8 +73,8 @@ withBrowser('the board where people put it', () => {
       { host: 'app.internal', 'x-forwarded-prefix': '/ops/queue' },
     ],
   ])('it works under another path, behind a proxy that %s', async (_how, host, headers) => {
-    const board = await startProxy(host, headers);
-    const link = `${board}/jobs/${await add('mail')}`;
+    const dashboard = await startProxy(host, headers);
+    const link = `${dashboard}/jobs/${await add('mail')}`;
     const page = await signInAt(link);
     await page.getByRole('button', { name: 'Cancel' }).click();
     await page.getByRole('button', { name: 'Cancel the job' }).click();
@@ -93,16 +93,16 @@ withBrowser('the board where people put it', () => {
     await page.getByRole('button', { name: /Copy/ }).click();
     await page.getByText('Copied.').waitFor();
     await page.getByLabel('Job type').press('Control+V');
-    expect(await page.getByLabel('Job type').inputValue()).toContain(`${board}/v1/jobs`);
+    expect(await page.getByLabel('Job type').inputValue()).toContain(`${dashboard}/v1/jobs`);
 
     await page.getByRole('button', { name: 'Sign out' }).click();
-    await page.waitForURL(`${board}/sign-in`);
+    await page.waitForURL(`${dashboard}/sign-in`);
     expect(await page.context().cookies()).toEqual([]);
   });
 
   test('over plain http, a proxy that hides the host is rejected with the remedy', async () => {
-    const board = await startProxy('intranet.test', { host: 'app.internal' });
-    const page = await signInAt(`${board}/`);
+    const dashboard = await startProxy('intranet.test', { host: 'app.internal' });
+    const page = await signInAt(`${dashboard}/`);
     await page.getByText('use https, or pass on the Host header').waitFor();
     expect(await page.context().cookies()).toEqual([]);
   });
@@ -116,7 +116,7 @@ withBrowser('the board where people put it', () => {
     });
   };
   test.each([
-    ['the script is a page of the app', '**/board.js', appPage, 'did not arrive as JavaScript'],
+    ['the script is a page of the app', '**/dashboard.js', appPage, 'did not arrive as JavaScript'],
     ['a policy blocks the script', '**/jobs', withPolicy, 'Content-Security-Policy that blocks'],
     ['the app responds for the session', '**/session', appPage, 'not a response of Leasehold'],
     [

@@ -2,24 +2,24 @@ import type { Page } from 'playwright-core';
 import { afterAll, beforeAll, expect, test } from 'vitest';
 import { createAgent, type Agent } from './support/agent.ts';
 import { axeFaults } from './support/axe.ts';
-import { createBoardHarness, type BoardHarness } from './support/board-harness.ts';
+import { createDashboardHarness, type DashboardHarness } from './support/dashboard-harness.ts';
 import { withBrowser } from './support/chromium.ts';
 
 withBrowser('the charts and settings of queues', () => {
-  let board: BoardHarness;
+  let dashboard: DashboardHarness;
   let agent: Agent;
   let page: Page;
   beforeAll(async () => {
-    board = await createBoardHarness();
-    agent = await createAgent(board, 'agent-7');
+    dashboard = await createDashboardHarness();
+    agent = await createAgent(dashboard, 'agent-7');
     for (const queue of ['emails', 'images'])
       await agent.call('PUT', `/v1/queues/${queue}`, { delivery: 'pull', concurrency: 8 });
     for (const type of ['email.welcome', 'email.welcome', 'email.receipt'])
       await run('emails', type);
     await run('images', 'image.resize');
-    ({ page } = await board.person({ subject: 'anna' }));
+    ({ page } = await dashboard.person({ subject: 'anna' }));
   });
-  afterAll(() => board.close());
+  afterAll(() => dashboard.close());
 
   async function run(queue: string, type: string): Promise<void> {
     await agent.call('POST', '/v1/jobs', { queue, type, payload: {} });
@@ -50,7 +50,7 @@ withBrowser('the charts and settings of queues', () => {
   });
 
   test('O.3 the keyboard and the pointer read single steps', async () => {
-    await page.goto('/board?range=1h');
+    await page.goto('/dashboard?range=1h');
     const chart = page.getByRole('slider');
     await chart.press('Home');
     await chartSays('Last hour', ': 0 done');
@@ -65,7 +65,7 @@ withBrowser('the charts and settings of queues', () => {
   });
 
   test('O.3 a finished job and a pause appear without a reload', async () => {
-    await page.goto('/board/queues/images');
+    await page.goto('/dashboard/queues/images');
     await chartSays('Last hour', 'In total: 1 done');
     await run('images', 'image.resize');
     await chartSays('Last hour', 'In total: 2 done');
@@ -74,7 +74,7 @@ withBrowser('the charts and settings of queues', () => {
   });
 
   test('O.4 settings show old and new values, and only the changed ones are saved', async () => {
-    await page.goto('/board/queues/emails');
+    await page.goto('/dashboard/queues/emails');
     await page.getByLabel('Jobs at once').fill('12');
     await page.getByLabel('Lease', { exact: true }).fill('1.5 min');
     await page.getByText('Jobs at once 8 → 12').waitFor();
@@ -88,7 +88,7 @@ withBrowser('the charts and settings of queues', () => {
   });
 
   test('O.4 a refused setting keeps the input, and an empty limit means no limit', async () => {
-    await page.goto('/board/queues/images');
+    await page.goto('/dashboard/queues/images');
     const limit = page.getByLabel('Jobs at once');
     for (const [text, problem] of Object.entries({
       many: 'whole number',
@@ -114,7 +114,7 @@ withBrowser('the charts and settings of queues', () => {
     await agent.call('POST', '/v1/queues/images/resume');
     await (await agent.claim('images')).fail('bad_format', 'Cannot read HEIC files');
     await page.mouse.move(0, 0);
-    await page.goto('/board');
+    await page.goto('/dashboard');
     const opacity = (name: string): Promise<string> =>
       page.getByRole('button', { name }).evaluate((button) => getComputedStyle(button).opacity);
     expect(await opacity('Pause images')).toBe('1');

@@ -1,27 +1,31 @@
-/** A board that loses its connection says so, reconnects by itself, and misses nothing. */
+/** A dashboard that loses its connection says so, reconnects by itself, and misses nothing. */
 import type { Request } from 'playwright-core';
 import { afterAll, beforeAll, expect, test } from 'vitest';
 import { createAgent, type Agent } from './support/agent.ts';
-import { createBoardHarness, type BoardHarness, type Person } from './support/board-harness.ts';
+import {
+  createDashboardHarness,
+  type DashboardHarness,
+  type Person,
+} from './support/dashboard-harness.ts';
 import { withBrowser } from './support/chromium.ts';
 import { createCuttableProxy, type CuttableProxy } from './support/cuttable-proxy.ts';
 
 withBrowser('S2.7 a stream that is cut', () => {
-  let board: BoardHarness;
+  let dashboard: DashboardHarness;
   let proxy: CuttableProxy;
   let agent: Agent;
   let anna: Person;
   beforeAll(async () => {
-    board = await createBoardHarness();
-    proxy = await createCuttableProxy(board.worker.url);
-    agent = await createAgent(board, 'agent-7');
+    dashboard = await createDashboardHarness();
+    proxy = await createCuttableProxy(dashboard.worker.url);
+    agent = await createAgent(dashboard, 'agent-7');
     await agent.call('PUT', '/v1/queues/parcels', { delivery: 'pull' });
-    anna = await board.person({ subject: 'anna' }, { baseURL: proxy.url });
+    anna = await dashboard.person({ subject: 'anna' }, { baseURL: proxy.url });
   });
   afterAll(async () => {
     await anna.close();
     await proxy.close();
-    await board.close();
+    await dashboard.close();
   });
 
   test('S2.7 continues after a lost connection, and shows each missed change once', async () => {
@@ -30,7 +34,7 @@ withBrowser('S2.7 a stream that is cut', () => {
     page.on('request', (request) => {
       if (request.url().endsWith('/v1/events/stream')) streams.push(request);
     });
-    await page.goto('/board/history?view=events');
+    await page.goto('/dashboard/history?view=events');
     await page.getByText('Live', { exact: true }).waitFor();
     await page.evaluate('window.sameAsBefore = true');
     await add(agent, 'before.cut');
@@ -53,7 +57,7 @@ withBrowser('S2.7 a stream that is cut', () => {
 
   test('the lists are also correct again, and stay up to date', async () => {
     const { page } = anna;
-    await page.goto('/board/jobs?type=third.kind');
+    await page.goto('/dashboard/jobs?type=third.kind');
     await page.getByText('No jobs match').waitFor();
     proxy.cut();
     await page.getByText('Connection lost').waitFor();

@@ -1,4 +1,4 @@
-/** What the board shows and offers for real jobs that have caught an error, undone their work, or raced. */
+/** What the dashboard shows and offers for real jobs that have caught an error, undone their work, or raced. */
 import type { Locator, Page } from 'playwright-core';
 import { afterAll, beforeAll, beforeEach, expect, test } from 'vitest';
 import { AskPerson, defineJob, PermanentError, unchecked } from '../../functions/package/index.ts';
@@ -6,7 +6,7 @@ import { leasehold } from '../../functions/package/node.ts';
 import { callValue } from '../../shared/database/call-sql.ts';
 import { RecordingLog } from '../unit/support/recording-log.ts';
 import { axeFaults } from './support/axe.ts';
-import { createBoardHarness, type BoardHarness } from './support/board-harness.ts';
+import { createDashboardHarness, type DashboardHarness } from './support/dashboard-harness.ts';
 import { withBrowser } from './support/chromium.ts';
 import { openLive } from './support/job-pages.ts';
 
@@ -51,7 +51,7 @@ const quote = defineJob({
   },
 });
 
-function createJobs({ deployment }: BoardHarness) {
+function createJobs({ deployment }: DashboardHarness) {
   return leasehold({
     jobs: [order, pay, quote],
     database: deployment.database.pool,
@@ -60,16 +60,16 @@ function createJobs({ deployment }: BoardHarness) {
   });
 }
 
-withBrowser('caught errors on the board', () => {
-  let board: BoardHarness;
+withBrowser('caught errors on the dashboard', () => {
+  let dashboard: DashboardHarness;
   let jobs: ReturnType<typeof createJobs>;
   let page: Page;
   beforeAll(async () => {
-    board = await createBoardHarness({ role: 'web' });
-    jobs = createJobs(board);
-    ({ page } = await board.person());
+    dashboard = await createDashboardHarness({ role: 'web' });
+    jobs = createJobs(dashboard);
+    ({ page } = await dashboard.person());
   });
-  afterAll(() => board.close());
+  afterAll(() => dashboard.close());
   beforeEach(() => void (done.length = 0));
 
   const dialog = (): Locator => page.getByRole('dialog');
@@ -163,7 +163,7 @@ withBrowser('caught errors on the board', () => {
   });
 
   test('T.2 sending back follows the same rule', async () => {
-    await callValue(board.deployment.database.sql, 'configure_queue', {
+    await callValue(dashboard.deployment.database.sql, 'configure_queue', {
       queue: 'order.place',
       settings: { on_exhausted: 'escalate' },
     });

@@ -4,8 +4,8 @@ import { afterAll, beforeAll, expect, test } from 'vitest';
 
 import { createAgent } from './support/agent.ts';
 import type { Agent } from './support/agent.ts';
-import { createBoardHarness } from './support/board-harness.ts';
-import type { BoardHarness } from './support/board-harness.ts';
+import { createDashboardHarness } from './support/dashboard-harness.ts';
+import type { DashboardHarness } from './support/dashboard-harness.ts';
 import { withBrowser } from './support/chromium.ts';
 
 const JOB = {
@@ -17,7 +17,7 @@ const JOB = {
   headers: { team: 'ops' },
 };
 
-let board: BoardHarness;
+let dashboard: DashboardHarness;
 let sam: Agent;
 let page: Page;
 
@@ -27,7 +27,7 @@ const see = (text: string | RegExp) => page.getByText(text).first().waitFor();
 const confirm = (name: string) => page.getByRole('dialog').getByRole('button', { name }).click();
 
 async function open(path: string): Promise<void> {
-  await page.goto(`/board/${path}`);
+  await page.goto(`/dashboard/${path}`);
   await page.getByText('Live', { exact: true }).first().waitFor();
 }
 
@@ -42,12 +42,12 @@ async function addSchedule(name: string): Promise<string> {
 
 withBrowser('schedules and history', () => {
   beforeAll(async () => {
-    board = await createBoardHarness();
-    sam = await createAgent(board, 'sam');
+    dashboard = await createDashboardHarness();
+    sam = await createAgent(dashboard, 'sam');
     await sam.call('PUT', '/v1/queues/cards', { delivery: 'pull', concurrency: 8 });
-    ({ page } = await board.person({ subject: 'anna' }));
+    ({ page } = await dashboard.person({ subject: 'anna' }));
   });
-  afterAll(() => board.close());
+  afterAll(() => dashboard.close());
 
   test('O.4 an edit shows the next five runs, keeps all other settings, and can be set back', async () => {
     const url = await addSchedule('edited');
@@ -103,7 +103,7 @@ withBrowser('schedules and history', () => {
     await press('Run now');
     await confirm('Add the job');
     await page.waitForURL('**/jobs/*');
-    expect(await board.worker.job(page.url().slice(-36))).toMatchObject(JOB);
+    expect(await dashboard.worker.job(page.url().slice(-36))).toMatchObject(JOB);
     await page.goBack();
     await press('Delete');
     await confirm('Delete the schedule');
@@ -137,7 +137,7 @@ withBrowser('schedules and history', () => {
   test('O.4 a person sees the time that is left for a job, and keeps it longer', async () => {
     await sam.call('POST', '/v1/jobs', JOB);
     await (await sam.claim('cards')).ask('Which paper?');
-    await board.deployment.database.pool.query(
+    await dashboard.deployment.database.pool.query(
       `select from leasehold.claim_as_person('anna', gen_random_uuid(), p_lease_seconds => 900)`,
     );
     await open('needs-a-person');
@@ -149,14 +149,14 @@ withBrowser('schedules and history', () => {
   });
 
   test('O.4 a person who may only read sees no action', async () => {
-    const reader = await board.person({ subject: 'ben', scopes: ['read'] });
+    const reader = await dashboard.person({ subject: 'ben', scopes: ['read'] });
     const signs = {
       'schedules?edit=taken': 'Time zone',
       history: 'Jobs at once',
       'needs-a-person': 'Which paper?',
     };
     for (const [path, sign] of Object.entries(signs)) {
-      await reader.page.goto(`/board/${path}`);
+      await reader.page.goto(`/dashboard/${path}`);
       await reader.page.getByText(sign).first().waitFor();
       const actions = reader.page.getByRole('button', {
         name: /Save|Delete|Pause|Run now|Set back|Take|Send|Assign/,

@@ -9,8 +9,8 @@ import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 import { ROOT } from '../../infra/dev/state-folder.ts';
 import { createAgent } from './support/agent.ts';
 import { axeFaults } from './support/axe.ts';
-import { createBoardHarness } from './support/board-harness.ts';
-import type { Person, ShopHarness } from './support/board-harness.ts';
+import { createDashboardHarness } from './support/dashboard-harness.ts';
+import type { Person, ShopHarness } from './support/dashboard-harness.ts';
 import { withBrowser } from './support/chromium.ts';
 import { runShopDay } from './support/shop-day.ts';
 import type { JobName, ShopDay } from './support/shop-day.ts';
@@ -67,20 +67,20 @@ const DIALOGS = [
   ['Set back', '/history'],
 ] as const;
 
-withBrowser('O.5 O.7 O.8 O.9 the screens of the board', () => {
-  let board: ShopHarness;
+withBrowser('O.5 O.7 O.8 O.9 the screens of the dashboard', () => {
+  let dashboard: ShopHarness;
   let day: ShopDay;
   let maria: Person;
   const options = { reducedMotion: 'reduce', timezoneId: afternoonZone() } as const;
   beforeAll(async () => {
-    board = await createBoardHarness({ role: 'web' });
-    maria = await board.person({ subject: 'maria@acme.test' }, options);
+    dashboard = await createDashboardHarness({ role: 'web' });
+    maria = await dashboard.person({ subject: 'maria@acme.test' }, options);
   });
-  afterAll(() => board.close());
+  afterAll(() => dashboard.close());
 
   test('sign-in', async () => {
-    const { page, close } = await board.stranger(options);
-    await page.goto('/board/sign-in');
+    const { page, close } = await dashboard.stranger(options);
+    await page.goto('/dashboard/sign-in');
     expect(await faultsOf(page, 'sign-in')).toEqual([]);
     await close();
   });
@@ -93,12 +93,12 @@ withBrowser('O.5 O.7 O.8 O.9 the screens of the board', () => {
   describe('with data', () => {
     beforeAll(async () => {
       await maria.page.goto('about:blank');
-      day = await runShopDay(board, options.timezoneId);
+      day = await runShopDay(dashboard, options.timezoneId);
     }, 120_000);
 
     async function open(path: string): Promise<Page> {
       const { page } = maria;
-      await page.goto(`/board${path.replace(/:(\w+)/, (_, job: JobName) => day.jobs[job])}`);
+      await page.goto(`/dashboard${path.replace(/:(\w+)/, (_, job: JobName) => day.jobs[job])}`);
       await page.getByText('Live', { exact: true }).first().waitFor();
       return page;
     }
@@ -120,7 +120,7 @@ withBrowser('O.5 O.7 O.8 O.9 the screens of the board', () => {
 
     test('long names stay within their tables', async () => {
       const job = { queue: 'q'.repeat(60), type: 'm'.repeat(90), payload: {} };
-      const agent = await createAgent(board, 'shop');
+      const agent = await createAgent(dashboard, 'shop');
       await agent.call('PUT', `/v1/schedules/${job.queue}`, {
         ...job,
         cron: '0 3 1 * *',

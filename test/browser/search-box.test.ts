@@ -1,19 +1,19 @@
 import type { Page } from 'playwright-core';
 import { afterAll, beforeAll, expect, test } from 'vitest';
-import { MAX_REQUESTS } from '../../functions/board/client/views/jobs/search.ts';
+import { MAX_REQUESTS } from '../../functions/dashboard/client/views/jobs/search.ts';
 import { createAgent, type Agent } from './support/agent.ts';
 import { axeFaults } from './support/axe.ts';
-import { createBoardHarness, type BoardHarness } from './support/board-harness.ts';
+import { createDashboardHarness, type DashboardHarness } from './support/dashboard-harness.ts';
 import { withBrowser } from './support/chromium.ts';
 
 withBrowser('the search box', () => {
-  let board: BoardHarness;
+  let dashboard: DashboardHarness;
   let agent: Agent;
   let page: Page;
   let deadId: string;
   beforeAll(async () => {
-    board = await createBoardHarness();
-    agent = await createAgent(board, 'agent-7');
+    dashboard = await createDashboardHarness();
+    agent = await createAgent(dashboard, 'agent-7');
     await agent.call('PUT', '/v1/queues/payments', { delivery: 'pull', max_attempts: 1 });
     const job = { queue: 'payments', payload: { customer_id: 'cus_4711' } };
     await agent.call('POST', '/v1/jobs', { ...job, type: 'payment.refund', tags: ['vip'] });
@@ -23,12 +23,12 @@ withBrowser('the search box', () => {
     // More newer jobs of this customer than the box shows.
     for (let count = 0; count < 8; count += 1)
       await agent.call('POST', '/v1/jobs', { ...job, type: 'payment.capture' });
-    ({ page } = await board.person({ subject: 'anna' }));
+    ({ page } = await dashboard.person({ subject: 'anna' }));
   });
-  afterAll(() => board.close());
+  afterAll(() => dashboard.close());
 
   const search = async (text: string, path = '', key = '/'): Promise<void> => {
-    await page.goto(`/board${path}`);
+    await page.goto(`/dashboard${path}`);
     await page.getByText('Live', { exact: true }).waitFor();
     await page.keyboard.press(key);
     await page.keyboard.type(text);
@@ -87,7 +87,7 @@ withBrowser('the search box', () => {
   });
 
   test('O.2 a reader finds queues, but no actions', async () => {
-    const { page: reader } = await board.person({ scopes: ['read'] });
+    const { page: reader } = await dashboard.person({ scopes: ['read'] });
     await reader.getByRole('button', { name: 'Search or jump to' }).click();
     await reader.getByRole('option', { name: 'payments', exact: true }).waitFor();
     expect(await reader.getByRole('group', { name: 'Actions' }).count()).toBe(0);
@@ -106,7 +106,7 @@ withBrowser('the search box', () => {
   });
 
   test('O.2 keys that arrive within one frame start only one search', async () => {
-    const typist = await board.person();
+    const typist = await dashboard.person();
     await typist.page.getByRole('button', { name: 'Search or jump to' }).click();
     const first = typist.page.waitForRequest(/search=/);
     await typist.page
@@ -115,7 +115,7 @@ withBrowser('the search box', () => {
         for (const text of ['cus', 'cus_4711']) {
           input.value = text;
           input.dispatchEvent(new Event('input'));
-          // The board renders in microtasks. Let them run, without waiting for a frame.
+          // The dashboard renders in microtasks. Let them run, without waiting for a frame.
           for (let turn = 0; turn < 50; turn += 1) await Promise.resolve();
         }
       });

@@ -4,19 +4,19 @@ import { MAX_SESSION_TOKEN_CHARS } from '../../shared/lib/limits.ts';
 import { SCOPES } from '../../shared/lib/names.ts';
 import { startLoopbackServer } from '../support/loopback-server.ts';
 import { axeFaults } from './support/axe.ts';
-import { createServiceHarness, signIn } from './support/board-harness.ts';
-import type { BoardHarness } from './support/board-harness.ts';
+import { createServiceHarness, signIn } from './support/dashboard-harness.ts';
+import type { DashboardHarness } from './support/dashboard-harness.ts';
 import { withBrowser } from './support/chromium.ts';
 
-withBrowser('signing in to the board', () => {
-  let board: BoardHarness;
+withBrowser('signing in to the dashboard', () => {
+  let dashboard: DashboardHarness;
   beforeAll(async () => {
-    board = await createServiceHarness();
+    dashboard = await createServiceHarness();
   });
-  afterAll(() => board.close());
+  afterAll(() => dashboard.close());
 
   test('a person signs in with a token, and scripts on the page cannot read it', async () => {
-    const anna = await board.person({ subject: 'anna' });
+    const anna = await dashboard.person({ subject: 'anna' });
     await anna.page.getByText('anna').first().waitFor();
     const cookies = await anna.context.cookies();
     expect(cookies.map(({ name, httpOnly, sameSite }) => [name, httpOnly, sameSite])).toEqual([
@@ -28,26 +28,26 @@ withBrowser('signing in to the board', () => {
   });
 
   test('a wrong token gets a clear message, and the right one then opens the requested page', async () => {
-    const bo = await board.stranger();
-    await bo.page.goto('/board/queues/emails');
-    await bo.page.waitForURL((url) => url.pathname === '/board/sign-in');
+    const bo = await dashboard.stranger();
+    await bo.page.goto('/dashboard/queues/emails');
+    await bo.page.waitForURL((url) => url.pathname === '/dashboard/sign-in');
     await bo.page.getByLabel('Token').fill('hunter2');
     await bo.page.keyboard.press('Enter');
     await bo.page.getByRole('alert').waitFor();
     expect(await bo.page.getByLabel('Token').inputValue()).toBe('');
     expect(await bo.context.cookies()).toEqual([]);
-    const token = await board.deployment.token({ subject: 'bo', scopes: ['read'] });
+    const token = await dashboard.deployment.token({ subject: 'bo', scopes: ['read'] });
     await bo.page.getByLabel('Token').fill(token);
     await bo.page.keyboard.press('Enter');
-    await bo.page.waitForURL((url) => url.pathname === '/board/queues/emails');
+    await bo.page.waitForURL((url) => url.pathname === '/dashboard/queues/emails');
     await bo.close();
   });
 
   test.each(['light', 'dark'] as const)(
     'its page has no serious accessibility problem in %s',
     async (colorScheme) => {
-      const bo = await board.stranger({ colorScheme, viewport: { width: 390, height: 844 } });
-      await bo.page.goto('/board/sign-in');
+      const bo = await dashboard.stranger({ colorScheme, viewport: { width: 390, height: 844 } });
+      await bo.page.goto('/dashboard/sign-in');
       await bo.page.getByLabel('Token').fill('hunter2');
       await bo.page.keyboard.press('Enter');
       await bo.page.getByRole('alert').waitFor();
@@ -57,35 +57,37 @@ withBrowser('signing in to the board', () => {
   );
 
   test(`Chromium keeps a token of ${MAX_SESSION_TOKEN_CHARS} characters`, async () => {
-    const long = await board.stranger();
-    await signIn(long.page, await tokenOf(board, MAX_SESSION_TOKEN_CHARS));
-    const session = await long.page.evaluate(async () => (await fetch('/board/session')).status);
+    const long = await dashboard.stranger();
+    await signIn(long.page, await tokenOf(dashboard, MAX_SESSION_TOKEN_CHARS));
+    const session = await long.page.evaluate(
+      async () => (await fetch('/dashboard/session')).status,
+    );
     expect(session).toBe(200);
     await long.close();
   });
 
-  test('a link from another site opens the board, but that site cannot change anything', async () => {
-    const anna = await board.person({ subject: 'anna' });
-    const site = await otherSite(board.worker.url);
+  test('a link from another site opens the dashboard, but that site cannot change anything', async () => {
+    const anna = await dashboard.person({ subject: 'anna' });
+    const site = await otherSite(dashboard.worker.url);
     await anna.page.goto(site.url);
     const answer = anna.page.waitForResponse((one) => one.url().endsWith('/v1/jobs'));
     await anna.page.getByRole('button', { name: 'Win' }).click();
     expect((await answer).status()).toBe(401); // the browser does not send the cookie
     await anna.page.goto(site.url);
-    await anna.page.getByRole('link', { name: 'Board' }).click();
-    await anna.page.waitForURL((url) => url.pathname === '/board/queues/emails');
+    await anna.page.getByRole('link', { name: 'Dashboard' }).click();
+    await anna.page.waitForURL((url) => url.pathname === '/dashboard/queues/emails');
     await anna.page.getByText('anna').first().waitFor();
     await anna.page.goto(`${site.url}/frame`);
     const frame = anna.page.frames().find((one) => one !== anna.page.mainFrame());
-    expect(await frame?.locator('#board').count()).toBe(0);
+    expect(await frame?.locator('#dashboard').count()).toBe(0);
     await site.close();
     await anna.close();
   });
 
   test('another server on the same site is refused, because the browser names the origin', async () => {
-    const anna = await board.person({ subject: 'anna' });
+    const anna = await dashboard.person({ subject: 'anna' });
     // Cookies ignore ports, so this is the same site for the browser.
-    const site = await otherSite(board.worker.url, '127.0.0.1');
+    const site = await otherSite(dashboard.worker.url, '127.0.0.1');
     await anna.page.goto(site.url);
     const answer = anna.page.waitForResponse((one) => one.url().endsWith('/v1/jobs'));
     await anna.page.getByRole('button', { name: 'Win' }).click();
@@ -99,28 +101,28 @@ withBrowser('signing in to the board', () => {
   });
 
   test('signing out ends the session in every tab', async () => {
-    const anna = await board.person({ subject: 'anna' });
+    const anna = await dashboard.person({ subject: 'anna' });
     // The page notices the end of its session, and leaves while this call runs.
     const signOut = async (): Promise<void> =>
-      void (await fetch('/board/sign-out', { method: 'POST' }));
+      void (await fetch('/dashboard/sign-out', { method: 'POST' }));
     await anna.page.evaluate(signOut).catch(() => undefined);
     await expect.poll(async () => await anna.context.cookies()).toEqual([]);
     // The page may already be loading, which interrupts this call.
-    await anna.page.goto('/board').catch(() => undefined);
-    await anna.page.waitForURL((url) => url.pathname === '/board/sign-in');
+    await anna.page.goto('/dashboard').catch(() => undefined);
+    await anna.page.waitForURL((url) => url.pathname === '/dashboard/sign-in');
     await anna.close();
   });
 });
 
 /** A page that tries to use a session that it cannot read. */
 async function otherSite(
-  board: string,
+  dashboard: string,
   host = 'localhost',
 ): Promise<{ readonly url: string; close(): Promise<void> }> {
   const page = `<!doctype html><title>Other</title>
-    <a href="${board}/board/queues/emails">Board</a>
-    <form method="post" action="${board}/v1/jobs" enctype="text/plain"><button>Win</button></form>`;
-  const frame = `<!doctype html><title>Other</title><iframe src="${board}/board"></iframe>`;
+    <a href="${dashboard}/dashboard/queues/emails">Dashboard</a>
+    <form method="post" action="${dashboard}/v1/jobs" enctype="text/plain"><button>Win</button></form>`;
+  const frame = `<!doctype html><title>Other</title><iframe src="${dashboard}/dashboard"></iframe>`;
   const server = await startLoopbackServer();
   server.serve((request, response) => {
     response.setHeader('content-type', 'text/html');
@@ -130,9 +132,9 @@ async function otherSite(
 }
 
 /** A token with exactly this many characters. */
-async function tokenOf(board: BoardHarness, chars: number): Promise<string> {
+async function tokenOf(dashboard: DashboardHarness, chars: number): Promise<string> {
   const tokenWithPadding = async (pad: number): Promise<string> =>
-    await board.deployment.token({
+    await dashboard.deployment.token({
       subject: 'x'.repeat(100),
       scopes: [...SCOPES, 'y'.repeat(pad)],
     });

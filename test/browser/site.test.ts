@@ -91,7 +91,7 @@ withBrowser('the site', () => {
       sleep: 'guides/work-in-steps',
       priority: 'guides/one-at-a-time',
       'dead letter': 'guides/retry-and-failures',
-      dashboard: 'run/the-board',
+      dashboard: 'run/the-dashboard',
       workflow: 'guides/work-in-steps',
       retry: 'guides/retry-and-failures',
       cancel: 'guides/cancel-jobs',

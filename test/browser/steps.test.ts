@@ -3,21 +3,25 @@ import type { Locator, Page } from 'playwright-core';
 import { afterAll, beforeAll, expect, test } from 'vitest';
 import { createAgent, type Agent, type HeldJob } from './support/agent.ts';
 import { axeFaults } from './support/axe.ts';
-import { createBoardHarness, type BoardHarness, type Person } from './support/board-harness.ts';
+import {
+  createDashboardHarness,
+  type DashboardHarness,
+  type Person,
+} from './support/dashboard-harness.ts';
 import { withBrowser } from './support/chromium.ts';
 
-withBrowser('steps on the board', () => {
-  let board: BoardHarness;
+withBrowser('steps on the dashboard', () => {
+  let dashboard: DashboardHarness;
   let agent: Agent;
   let anna: Person;
   let page: Page;
   beforeAll(async () => {
-    board = await createBoardHarness();
-    agent = await createAgent(board, 'agent-7');
-    anna = await board.person({ subject: 'anna' });
+    dashboard = await createDashboardHarness();
+    agent = await createAgent(dashboard, 'agent-7');
+    anna = await dashboard.person({ subject: 'anna' });
     ({ page } = anna);
   });
-  afterAll(() => board.close());
+  afterAll(() => dashboard.close());
 
   async function start(queue: string): Promise<HeldJob> {
     await agent.call('PUT', `/v1/queues/${queue}`, { delivery: 'pull', max_unknown_attempts: 1 });
@@ -25,7 +29,7 @@ withBrowser('steps on the board', () => {
     return await agent.claim(queue);
   }
   async function open(path: string): Promise<void> {
-    await page.goto(`/board/${path}`);
+    await page.goto(`/dashboard/${path}`);
     await page.getByText('Live', { exact: true }).waitFor();
   }
   const row = (name: string): Locator =>
@@ -36,7 +40,8 @@ withBrowser('steps on the board', () => {
     await press(name, page.getByRole('dialog'));
     await page.getByRole('dialog').waitFor({ state: 'detached' });
   }
-  const stepsOf = async ({ id }: HeldJob): Promise<unknown> => (await board.worker.job(id)).steps;
+  const stepsOf = async ({ id }: HeldJob): Promise<unknown> =>
+    (await dashboard.worker.job(id)).steps;
 
   test('V.6 logs and progress appear under their attempt and step, without a reload', async () => {
     let job = await start('logs');
@@ -146,7 +151,7 @@ withBrowser('steps on the board', () => {
     await press('refund', row('approve'));
     await confirm('Send the answer');
     await expect
-      .poll(async () => (await board.worker.job(job.id)).waiting_for, { timeout: 20_000 })
+      .poll(async () => (await dashboard.worker.job(job.id)).waiting_for, { timeout: 20_000 })
       .toBeNull();
     job = await agent.claim('choice');
     await job.wait('approve', 'question', question);
@@ -160,7 +165,7 @@ withBrowser('steps on the board', () => {
     await (await start('free')).wait('amount', 'question', { question: 'How much?' });
     await open('needs-a-person?queue=free');
     await page.getByLabel('Your answer').fill('10');
-    const { pool } = board.deployment.database;
+    const { pool } = dashboard.deployment.database;
     const { rows } = await pool.query<{ job_id: string; fencing_token: string }>(
       `select job_id, fencing_token from leasehold.claim_as_person('ben', gen_random_uuid(), '["free"]')`,
     );
@@ -172,7 +177,7 @@ withBrowser('steps on the board', () => {
     ]);
     await press('Send the answer');
     await page.getByText('No job needs a person').waitFor();
-    expect(await board.worker.job(String(rows[0]?.job_id))).toMatchObject({
+    expect(await dashboard.worker.job(String(rows[0]?.job_id))).toMatchObject({
       result: '10',
       finished_by: 'anna',
     });
@@ -181,12 +186,12 @@ withBrowser('steps on the board', () => {
   test('a person who is no operator can release and cancel the job that they have taken', async () => {
     const job = await start('support');
     await job.ask('What now?');
-    const ben = await board.person({ subject: 'ben', scopes: ['read', 'human'] });
-    await ben.page.goto(`/board/jobs/${job.id}`);
+    const ben = await dashboard.person({ subject: 'ben', scopes: ['read', 'human'] });
+    await ben.page.goto(`/dashboard/jobs/${job.id}`);
     for (const name of ['Take it', 'Release', 'Take it', 'Cancel', 'Cancel the job'])
       await press(name, ben.page);
     await ben.page.getByText('The job is cancelled.').waitFor();
-    expect(await board.worker.job(job.id)).toMatchObject({
+    expect(await dashboard.worker.job(job.id)).toMatchObject({
       state: 'cancelled',
       finished_by: 'ben',
     });
@@ -207,7 +212,7 @@ withBrowser('steps on the board', () => {
     await page.getByRole('dialog').getByRole('textbox').fill('The font is there now.');
     await confirm(button);
     await row('upload').waitFor({ state: 'detached' });
-    expect(await board.worker.job(job.id)).toMatchObject({
+    expect(await dashboard.worker.job(job.id)).toMatchObject({
       state: 'pending',
       steps: [{ name: 'load' }],
     });

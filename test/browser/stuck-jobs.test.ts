@@ -6,7 +6,7 @@ import { advanceClock } from '../support/clock.ts';
 import { startProgram, type Program } from '../support/program.ts';
 import { createAgent } from './support/agent.ts';
 import { axeFaults } from './support/axe.ts';
-import { createBoardHarness, type BoardHarness } from './support/board-harness.ts';
+import { createDashboardHarness, type DashboardHarness } from './support/dashboard-harness.ts';
 import { withBrowser } from './support/chromium.ts';
 import { addJobs, openLive } from './support/job-pages.ts';
 import { withMouse } from './support/operator.ts';
@@ -14,22 +14,22 @@ import { withMouse } from './support/operator.ts';
 const MAX_CLICKS = 5;
 
 withBrowser('jobs that are stuck', () => {
-  let board: BoardHarness;
+  let dashboard: DashboardHarness;
   let worker: Program;
   let page: Page;
   beforeAll(async () => {
-    board = await createBoardHarness({ role: 'web' });
+    dashboard = await createDashboardHarness({ role: 'web' });
     worker = startProgram(process.execPath, ['support/video-worker.ts'], {
       cwd: import.meta.dirname,
-      env: { NODE_ENV: 'production', DATABASE_URL: board.deployment.database.pgUrl },
+      env: { NODE_ENV: 'production', DATABASE_URL: dashboard.deployment.database.pgUrl },
     });
     await worker.until('started');
-    ({ page } = await board.person());
+    ({ page } = await dashboard.person());
   });
   afterAll(async () => {
     worker.signal('SIGKILL');
     await worker.exit;
-    await board.close();
+    await dashboard.close();
   });
 
   const see = (text: string | RegExp) => page.getByText(text).first().waitFor();
@@ -37,10 +37,10 @@ withBrowser('jobs that are stuck', () => {
   const button = (name: string) => page.getByRole('button', { name, exact: true });
 
   async function addAndWait(type: string, state: object): Promise<string> {
-    const app = await createAgent(board, 'web');
+    const app = await createAgent(dashboard, 'web');
     const job = { type, payload: { video_id: 'vid_4711' } };
     const { id } = (await app.call('POST', '/v1/jobs', job)) as { readonly id: string };
-    await expect.poll(() => board.worker.job(id), { timeout: 30_000 }).toMatchObject(state);
+    await expect.poll(() => dashboard.worker.job(id), { timeout: 30_000 }).toMatchObject(state);
     return id;
   }
 
@@ -70,7 +70,7 @@ withBrowser('jobs that are stuck', () => {
     await page.getByRole('link', { name: 'video.render' }).first().waitFor();
     expect(await page.getByRole('main').innerText()).not.toMatch(/handler.error/);
 
-    const phone = await board.person({}, { viewport: { width: 390, height: 800 } });
+    const phone = await dashboard.person({}, { viewport: { width: 390, height: 800 } });
     await openLive(phone.page, '/jobs');
     await phone.page.getByText('vid_4711').waitFor();
     await phone.close();
@@ -90,14 +90,14 @@ withBrowser('jobs that are stuck', () => {
     await maria.type(page.getByLabel('What changed?'), 'The disk is larger');
     await maria.use(button('Retry 3 jobs'));
     await see('finished it');
-    expect(await board.worker.job(id)).toMatchObject({ state: 'succeeded', dead_children: 0 });
+    expect(await dashboard.worker.job(id)).toMatchObject({ state: 'succeeded', dead_children: 0 });
     expect(maria.count()).toBeLessThanOrEqual(MAX_CLICKS);
   });
 
   test('O.9 task 20: see what a dead worker was doing, and what is not running', async () => {
-    const { pool } = board.deployment.database;
+    const { pool } = dashboard.deployment.database;
     const id = await addAndWait('video.transcode', { progress: { fraction: 0.2 } });
-    const { lease } = await board.worker.job(id);
+    const { lease } = await dashboard.worker.job(id);
     worker.signal('SIGKILL');
     await worker.exit;
     await advanceClock(pool, '130 s');
@@ -125,7 +125,7 @@ withBrowser('jobs that are stuck', () => {
   });
 
   test('O.10 an open page notices that a lease has expired, without any event', async () => {
-    const agent = await createAgent(board, 'agent-7');
+    const agent = await createAgent(dashboard, 'agent-7');
     const [id] = await addJobs(agent, 'pulled', 1);
     await openLive(page, `/jobs/${id}`);
     await agent.claim('pulled', 5);

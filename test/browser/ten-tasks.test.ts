@@ -6,12 +6,16 @@ import type { Page } from 'playwright-core';
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 import { createAgent, type Agent } from './support/agent.ts';
 import { axeFaults } from './support/axe.ts';
-import { createBoardHarness, type Person, type ShopHarness } from './support/board-harness.ts';
+import {
+  createDashboardHarness,
+  type Person,
+  type ShopHarness,
+} from './support/dashboard-harness.ts';
 import { withBrowser } from './support/chromium.ts';
 import { withKeyboard, withMouse, type Operator } from './support/operator.ts';
 import { letTimePass, runShopDay, type JobName, type ShopDay } from './support/shop-day.ts';
 
-let board: ShopHarness;
+let dashboard: ShopHarness;
 let day: ShopDay;
 let api: Agent;
 let page: Page;
@@ -121,7 +125,7 @@ const TASKS: readonly (readonly [
       await maria.use(page.getByRole('radio', { name: 'Refund 856 €' }));
       await maria.use(button('Send “Refund 856 €”'));
       await page.getByText('Answer sent.').waitFor();
-      const { steps } = await board.worker.job(day.jobs.order);
+      const { steps } = await dashboard.worker.job(day.jobs.order);
       const question = steps.find(({ name }) => name === 'approve');
       expect(await read(`jobs/${question?.question_id}`)).toMatchObject({
         result: 'Refund 856 €',
@@ -138,7 +142,7 @@ const TASKS: readonly (readonly [
       await maria.use(button('Reschedule'));
       await maria.type(dialog().getByLabel('Run at'), date.replace(/(\d+)-(\d+)-(\d+)/, '$2$3$1'));
       await confirm(maria, 'Reschedule the job');
-      expect((await board.worker.job(day.jobs.delayed)).run_at).toContain(date);
+      expect((await dashboard.worker.job(day.jobs.delayed)).run_at).toContain(date);
     },
   ],
   [
@@ -275,19 +279,19 @@ withBrowser('the daily tasks', () => {
     const report: string[] = [];
     let person: Person;
     beforeAll(async () => {
-      board = await createBoardHarness({ role: 'web' });
-      day = await runShopDay(board);
-      api = await createAgent(board, 'tester');
-      person = await board.person({ subject: 'maria' }, { locale: 'en-US', timezoneId: 'UTC' });
+      dashboard = await createDashboardHarness({ role: 'web' });
+      day = await runShopDay(dashboard);
+      api = await createAgent(dashboard, 'tester');
+      person = await dashboard.person({ subject: 'maria' }, { locale: 'en-US', timezoneId: 'UTC' });
       ({ page } = person);
     }, 120_000);
     afterAll(async () => {
       process.stdout.write(`${report.join('\n')}\n`);
-      await board.close();
+      await dashboard.close();
     });
 
     test.each(TASKS)('%s', async (title, maxClicks, run) => {
-      await page.goto('/board');
+      await page.goto('/dashboard');
       await page.getByRole('slider', { name: /^Last / }).waitFor();
       const maria = operatorOf(page);
       await run(maria);
@@ -299,14 +303,14 @@ withBrowser('the daily tasks', () => {
 
     test('O.8 with the worker stopped, the headline says that no job has started', async () => {
       const headline = page.locator('.answer');
-      await page.goto('/board');
+      await page.goto('/dashboard');
       await headline.getByText('need you').waitFor();
       expect(await headline.innerText()).not.toContain('No job has started');
       await day.worker.stop();
       // The worker has declined it, so it may be due only in a few seconds. Its queue would have the shortest silence.
       await api.call('POST', `/v1/jobs/${day.jobs.misspelt}/cancel`, {});
       await api.call('POST', '/v1/jobs', { type: 'email.send', queue: 'email', payload: {} });
-      await letTimePass(board, '10 minutes');
+      await letTimePass(dashboard, '10 minutes');
       await page.reload();
       await expect
         .poll(() => headline.innerText(), { timeout: 10_000 })
@@ -314,7 +318,7 @@ withBrowser('the daily tasks', () => {
       expect(await page.getByText('Keeps up').count()).toBe(0);
       expect(await axeFaults(page)).toEqual([]);
       // The headline names the longest silence, which includes the earlier tasks. That of the new job is exact.
-      await page.goto('/board/queues/email');
+      await page.goto('/dashboard/queues/email');
       await headline.getByText(/^No job has started for 10\smin in email/).waitFor();
     });
   });
@@ -334,7 +338,7 @@ const read = (path: string): Promise<unknown> => api.call('GET', `/v1/${path}`);
 
 /** Asks the database, and returns the first column. */
 async function select<Value>(text: string): Promise<Value[]> {
-  const { rows } = await board.shop.database.pool.query<[Value]>({ text, rowMode: 'array' });
+  const { rows } = await dashboard.shop.database.pool.query<[Value]>({ text, rowMode: 'array' });
   return rows.map(([value]) => value);
 }
 

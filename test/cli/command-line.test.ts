@@ -63,7 +63,7 @@ describe('the process', () => {
 });
 
 describe('every command', () => {
-  /** `front move`, `get`, … */
+  /** `router move`, `get`, … */
   function commandNames(command: Command, prefix: string): string[] {
     return command.commands.flatMap((inner) => {
       const name = `${prefix}${inner.name()}`;
@@ -74,7 +74,7 @@ describe('every command', () => {
   const names = commandNames(createSilentProgram(), '');
 
   test('is one of at most 25: "api" reaches all other calls', () => {
-    expect(names).toEqual(expect.arrayContaining(['api', 'get', 'front move']));
+    expect(names).toEqual(expect.arrayContaining(['api', 'get', 'router move']));
     expect(names.length).toBeLessThanOrEqual(25);
   });
 

@@ -116,7 +116,7 @@ describe('the service and its variables', () => {
     expect(none).toMatchObject({ code: 2, out: '' });
   });
 
-  test('without the service, reads the last scheduled pass from the database', async () => {
+  test('without the service, reads the last tick from the database', async () => {
     const { findings } = await askDoctor(cli, {
       env: { LEASEHOLD_TOKEN: '', LEASEHOLD_URL: 'https://jobs.example.com' },
     });

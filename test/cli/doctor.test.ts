@@ -31,7 +31,7 @@ async function findingsWhile(statement: string, undo: string, check: string): Pr
 
 describe('doctor', () => {
   test('finds no fault in a healthy deployment', async () => {
-    await cli.app.database.sql.query(`select leasehold.begin_upkeep('tick', 1)`, []);
+    await cli.app.database.sql.query(`select leasehold.begin_maintenance('tick', 1)`, []);
     const { code, ok, findings } = await askDoctor(cli);
     expect(findings.filter(({ status }) => status !== 'ok')).toMatchObject([{ check: 'config' }]);
     expect([code, ok]).toEqual([0, true]);
@@ -203,7 +203,7 @@ describe('doctor', () => {
     expect(more).toEqual([]);
   });
 
-  test('warns when the last scheduled pass was hours ago', async () => {
+  test('warns when the last tick was hours ago', async () => {
     const { findings } = await askDoctor(cli, { now: () => Date.now() + 3 * HOUR_MS });
     expect(findings.filter(({ check }) => check === 'service.tick')).toMatchObject([
       { status: 'warn', todo: expect.stringContaining('cron or schedule') as string },

@@ -289,7 +289,7 @@ describe('S2.9 real answers match the OpenAPI document', () => {
     expect((await call('GET', '/v1/events?queue=logged')).body['events']).toHaveLength(1);
     await call(
       'GET',
-      `/v1/board?at=${new Date(await readClock(app.database.pool)).toISOString()}&queue=logged`,
+      `/v1/dashboard?at=${new Date(await readClock(app.database.pool)).toISOString()}&queue=logged`,
     );
   });
 

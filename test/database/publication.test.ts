@@ -4,7 +4,7 @@ import { z } from 'zod';
 
 import { defineJob } from '../../functions/package/index.ts';
 import { leasehold } from '../../functions/package/node.ts';
-import { guardSql } from '../../infra/front/guard.ts';
+import { guardSql } from '../../infra/router/guard.ts';
 import { advanceClock } from '../support/clock.ts';
 import { createTestDatabase, type TestDatabase } from '../support/database.ts';
 import { RecordingLog } from '../unit/support/recording-log.ts';

@@ -81,9 +81,9 @@ test('the charts count each job once', async () => {
     .toEqual(['new 1', 'read 1', 'unread 1']);
 });
 
-test('the relay finds an event that a transaction of the old server committed below the floor', async () => {
+test('the relay finds an event that a transaction of the old server committed below the watermark', async () => {
   await moved.query(
-    `update leasehold.outbox_shards set floor = 1000, full_at = now(), suspects = array[split_part($1, '_', 1)::xid8]`,
+    `update leasehold.outbox_shards set watermark = 1000, full_at = now(), in_flight_xids = array[split_part($1, '_', 1)::xid8]`,
     [cursors.feed],
   );
   const claimed = await moved.query(
@@ -134,7 +134,7 @@ test('the outbox feed rejects a cursor from the future, instead of skipping even
 
 test('no routine stores or compares the transaction ids of the server itself', () => {
   const raw = /(?<!perform )pg_current_xact_id\(\)|pg_current_snapshot\(\)/;
-  const stored = /xact_id\b(?!\()|suspects|next_xid|xid8|pg_snapshot_x/;
+  const stored = /xact_id\b(?!\()|in_flight_xids|next_xid|xid8|pg_snapshot_x/;
   const names = [...readRoutines()]
     .filter(([, text]) => raw.test(text) && stored.test(text))
     .map(([name]) => name);

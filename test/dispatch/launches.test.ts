@@ -265,7 +265,7 @@ describe('a failure stops nothing else, and the dispatcher does not spin', () =>
     expect(await poll()).toEqual({ launches: {}, inMs: almost(60_000) });
   });
 
-  test('the job of a schedule starts at once, however long another chore has been failing', async () => {
+  test('the job of a schedule starts at once, however long another maintenance task has been failing', async () => {
     await add('elsewhere');
     await claimJob(lab.sql, 'elsewhere');
     await expireLeases();

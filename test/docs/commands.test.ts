@@ -40,8 +40,8 @@ function findProblem(line: string): string | undefined {
     if (inner === undefined) return `no command ${name}`;
     command = inner;
   }
-  // `front` alone means `front apply`.
-  if (command.name() === 'front') command = command.commands[0] ?? command;
+  // `router` alone means `router apply`.
+  if (command.name() === 'router') command = command.commands[0] ?? command;
   const known = [...command.options, ...program.options].map(({ long }) => long);
   const own = words.includes('--') ? words.slice(0, words.indexOf('--')) : words;
   const unknown = own.find((word) => /^--(?!help$)/.test(word) && !known.includes(word));

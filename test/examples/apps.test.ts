@@ -60,8 +60,8 @@ describe('P.1 P.5 a user and a job commit together, and the job runs', { timeout
   test('cloudflare-hono', async () => {
     const url = await start(await openExample('cloudflare-hono'), 'Ready on', OWN_INSPECTOR_PORT);
     expect(await signUpTwice(`${url}/signup`, ADA)).toEqual(ONE_JOB);
-    const board = await fetch(`${url}/leasehold`);
-    expect(await board.text()).toContain('<title>Leasehold</title>');
+    const dashboard = await fetch(`${url}/leasehold`);
+    expect(await dashboard.text()).toContain('<title>Leasehold</title>');
     expect((await fetch(`${url}/leasehold/v1/overview`)).status).toBe(401);
     const token = /sign-in\?token=(\S+)/.exec(server?.output() ?? '')?.[1] ?? '';
     const headers = { authorization: `Bearer ${token}` };
@@ -128,17 +128,21 @@ describe('an app with its own routes, assets and settings', { timeout: LONG_MS }
       'src/index.ts': source.replace(
         'export default',
         `app.get('/v1/jobs', (c) => c.json({ mine: true }));
-app.get('/board', (c) => c.text('my board'));
+app.get('/dashboard', (c) => c.text('my dashboard'));
 export default`,
       ),
       'public/hello.txt': 'hello from my assets',
       'wrangler.jsonc': config.replace('{', '{ "assets": { "directory": "public" },'),
     });
     const url = await start(opened, 'Ready on', OWN_INSPECTOR_PORT);
-    const texts = ['/v1/jobs', '/board', '/hello.txt'].map(async (path) =>
+    const texts = ['/v1/jobs', '/dashboard', '/hello.txt'].map(async (path) =>
       (await fetch(`${url}${path}`)).text(),
     );
-    expect(await Promise.all(texts)).toEqual(['{"mine":true}', 'my board', 'hello from my assets']);
+    expect(await Promise.all(texts)).toEqual([
+      '{"mine":true}',
+      'my dashboard',
+      'hello from my assets',
+    ]);
     expect(await signUpTwice(`${url}/signup`, ADA)).toEqual(ONE_JOB);
   });
 });

@@ -47,7 +47,7 @@ withBrowser('the support agent', () => {
     expect(lines.length).toBeLessThan(150);
   });
 
-  test('V.6 `npm run dev` needs no key: the customer agrees in the chat, and a colleague on the board, who sees the logs under their steps', async () => {
+  test('V.6 `npm run dev` needs no key: the customer agrees in the chat, and a colleague on the dashboard, who sees the logs under their steps', async () => {
     const port = String(await freePort());
     const url = `http://localhost:${port}`;
     const db = await createTestDatabase({ clock: 'running' });
@@ -56,10 +56,10 @@ withBrowser('the support agent', () => {
       DATABASE_URL: db.pgUrl,
       ...WITHOUT_DEV_WAKE_UPS,
     });
-    const [page, board] = await Promise.all([browser.newPage(), browser.newPage()]);
+    const [page, dashboard] = await Promise.all([browser.newPage(), browser.newPage()]);
     onTestFinished(async () => {
       dev.signal('SIGTERM');
-      await Promise.all([dev.exit, page.close(), board.close()]);
+      await Promise.all([dev.exit, page.close(), dashboard.close()]);
       await db.drop();
     });
     await dev.until('Ready on');
@@ -75,12 +75,12 @@ withBrowser('the support agent', () => {
     const approved = page.waitForResponse(chatUrl);
     await page.getByRole('button', { name: 'Yes' }).click();
     const { token } = (await (await approved).json()) as { token: { jobId: string } };
-    await board.goto(`${url}${/\/leasehold\/sign-in\S+/.exec(dev.output())?.[0]}`);
-    await board.goto(`${url}/leasehold/jobs/${token.jobId}`);
-    await board.getByRole('button', { name: 'yes', exact: true }).click();
-    await board.getByRole('button', { name: 'Send the answer' }).click();
-    await board
-      .locator('.entry', { has: board.locator('.entry-name:text-matches("^refund")') })
+    await dashboard.goto(`${url}${/\/leasehold\/sign-in\S+/.exec(dev.output())?.[0]}`);
+    await dashboard.goto(`${url}/leasehold/jobs/${token.jobId}`);
+    await dashboard.getByRole('button', { name: 'yes', exact: true }).click();
+    await dashboard.getByRole('button', { name: 'Send the answer' }).click();
+    await dashboard
+      .locator('.entry', { has: dashboard.locator('.entry-name:text-matches("^refund")') })
       .locator('.logs')
       .getByText('cents=18000')
       .waitFor();
@@ -89,7 +89,7 @@ withBrowser('the support agent', () => {
       'The kettle of order 2001 leaks.',
       'I am sorry to hear that. Let me look at your order.',
       'Find order 2001 | Iron kettle',
-      'You paid 180 €. Would you like your money back? A colleague must then agree, on the board.',
+      'You paid 180 €. Would you like your money back? A colleague must then agree, on the dashboard.',
       'Refund 180 € for order 2001 | Paid',
       'Done: 180 € are on their way to your card. You need not send anything back.',
     ]);

@@ -1,4 +1,4 @@
-/** docs/examples/workflow-sdk with the packed package: the SDK's own suite, and kills on the stand-in for Vercel. */
+/** docs/examples/workflow-sdk with the packed package: the SDK's own suite, and kills on the emulator for Vercel. */
 import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { afterAll, beforeAll, expect, onTestFinished, test } from 'vitest';

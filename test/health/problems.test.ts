@@ -7,7 +7,7 @@ import {
   describeProblem,
   PROBLEM_KINDS,
   readProblems,
-  toBoardPath,
+  toDashboardPath,
 } from '../../shared/health/problems.ts';
 import { fillQueue } from '../sql/support/backlog.ts';
 import { explain, nodes } from '../sql/support/explained.ts';
@@ -243,7 +243,7 @@ test('O.11 a dead job blocks its key only if a job waits behind it', async () =>
     `1 ordering key is blocked in ${queue}`,
     `1 job is dead in ${queue}`,
   ]);
-  expect((await read()).problems.map(toBoardPath)).toEqual([
+  expect((await read()).problems.map(toDashboardPath)).toEqual([
     `/jobs/${first.job_id}`,
     `/errors?queue=${queue}`,
   ]);

@@ -123,8 +123,8 @@ describe('GET /v1/events/stream', () => {
     const { events } = log.body as { events: { queue: string }[] };
     expect(new Set(events.map(({ queue }) => queue))).toEqual(new Set(['mine']));
     const at = new Date(await readClock(app.database.pool)).toISOString();
-    const board = await app.call('GET', `/v1/board?at=${at}`, asked);
-    expect(JSON.stringify(board.body)).not.toContain('theirs');
+    const dashboard = await app.call('GET', `/v1/dashboard?at=${at}`, asked);
+    expect(JSON.stringify(dashboard.body)).not.toContain('theirs');
     const theirs = await enqueue('theirs');
     expect((await app.call('GET', `/v1/jobs/${theirs}/events`, asked)).status).toBe(404);
     expect((await app.call('GET', '/v1/events', { scope: 'work' })).status).toBe(403);

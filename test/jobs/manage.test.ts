@@ -1,4 +1,4 @@
-/** `jobs.list`, `jobs.retry`, `jobs.schedules` and the other calls that do in code what the board can. */
+/** `jobs.list`, `jobs.retry`, `jobs.schedules` and the other calls that do in code what the dashboard can. */
 import { neon } from '@neondatabase/serverless';
 import { afterAll, beforeEach, expect, expectTypeOf, test, vi } from 'vitest';
 import { z } from 'zod';

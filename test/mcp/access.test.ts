@@ -6,13 +6,13 @@ import type { HeldJob } from './support/agent.ts';
 import { createMcpHarness } from './support/mcp-harness.ts';
 import type { McpHarness } from './support/mcp-harness.ts';
 
-let board: McpHarness;
+let dashboard: McpHarness;
 let producer: Agent;
 beforeAll(async () => {
-  board = await createMcpHarness();
-  producer = await board.agent('shop');
+  dashboard = await createMcpHarness();
+  producer = await dashboard.agent('shop');
 });
-afterAll(() => board.close());
+afterAll(() => dashboard.close());
 
 async function add(queue: string): Promise<string> {
   const { id } = await producer.done('enqueue', { queue, type: 't', payload: null });
@@ -26,8 +26,8 @@ async function toolsOf(agent: Agent): Promise<string[]> {
 
 describe('B.5 S2.8 an agent may do only what its token allows', () => {
   test('it sees only the tools of its scopes', async () => {
-    const worker = await board.agent('worker', { scope: 'work' });
-    const reader = await board.agent('reader', { scope: 'read' });
+    const worker = await dashboard.agent('worker', { scope: 'work' });
+    const reader = await dashboard.agent('reader', { scope: 'read' });
     expect(await toolsOf(worker)).toEqual(
       expect.arrayContaining(['claim', 'heartbeat', 'complete', 'fail', 'release']),
     );
@@ -39,12 +39,12 @@ describe('B.5 S2.8 an agent may do only what its token allows', () => {
   });
 
   test('it learns only the problems of its queues', async () => {
-    await board.app.database.pool.query(`
+    await dashboard.app.database.pool.query(`
       select leasehold.enqueue(leasehold.new_job_id(), q, 't', '{}') from unnest('{ours,theirs}'::text[]) q;
       commit;
       select leasehold.fail(job_id, 'w', fencing_token, 'No.', 'permanent')
       from unnest('{ours,theirs}'::text[]) q, leasehold.claim(q, 'w', gen_random_uuid())`);
-    const agent = await board.agent('on call', { scope: 'read', queues: ['ours'] });
+    const agent = await dashboard.agent('on call', { scope: 'read', queues: ['ours'] });
     expect(await agent.done('list_problems')).toMatchObject({
       problems: [
         { kind: 'dead', message: '1 job is dead in ours. Retry or discard the dead jobs.' },
@@ -53,14 +53,14 @@ describe('B.5 S2.8 an agent may do only what its token allows', () => {
   });
 
   test('a token without a scope of this service is refused before the message is read', async () => {
-    const answer = await board.app.call('POST', '/mcp', { scope: 'other', body: '{"broken' });
+    const answer = await dashboard.app.call('POST', '/mcp', { scope: 'other', body: '{"broken' });
     expect(answer).toMatchObject({ status: 403, body: { code: 'forbidden' } });
   });
 
   test('a message may be as large as one payload needs, and no larger', async () => {
     const frame = JSON.stringify({ jsonrpc: '2.0', id: 1, method: 'ping' });
     const call = (bytes: number) =>
-      board.app.call('POST', '/mcp', { body: frame.padEnd(bytes, ' ') });
+      dashboard.app.call('POST', '/mcp', { body: frame.padEnd(bytes, ' ') });
     expect((await call(MAX_BODY_BYTES)).body['code']).not.toBe('body_too_large');
     expect(await call(MAX_BODY_BYTES + 1)).toMatchObject({
       status: 413,
@@ -70,14 +70,14 @@ describe('B.5 S2.8 an agent may do only what its token allows', () => {
 
   test('a hidden tool is refused and changes nothing', async () => {
     await add('guarded');
-    const reader = await board.agent('reader', { scope: 'read' });
+    const reader = await dashboard.agent('reader', { scope: 'read' });
     const { isError, content } = await reader.call('claim', { queues: ['guarded'] });
     expect(isError).toBe(true);
     expect(content).toMatchObject({
       code: 'forbidden',
       detail: 'The token lacks the scope "work" or "human".',
     });
-    const worker = await board.agent('worker', { scope: 'work' });
+    const worker = await dashboard.agent('worker', { scope: 'work' });
     for (const [name, args] of [
       ['enqueue', { queue: 'guarded', type: 't', payload: 1 }],
       ['list_queues', {}],
@@ -94,7 +94,7 @@ describe('B.5 S2.8 an agent may do only what its token allows', () => {
   test('a token for certain queues claims only from these, and sees no others', async () => {
     const hidden = await add('hidden');
     await add('shown');
-    const limited = await board.agent('limited', { queues: ['shown'] });
+    const limited = await dashboard.agent('limited', { queues: ['shown'] });
     expect(await limited.call('claim', { queues: ['hidden'] })).toMatchObject({
       isError: true,
       content: { code: 'forbidden' },
@@ -119,9 +119,9 @@ describe('B.5 S2.8 an agent may do only what its token allows', () => {
 
   test('the actor is the subject of the token, and no other agent can report for it', async () => {
     await add('owned');
-    const owner = await board.agent('owner');
+    const owner = await dashboard.agent('owner');
     const job = (await owner.claim({ queues: ['owned'] })) as HeldJob;
-    const thief = await board.agent('thief');
+    const thief = await dashboard.agent('thief');
     expect(await thief.done('complete', Agent.lease(job))).toMatchObject({ outcome: 'lease_lost' });
     expect(await owner.done('complete', Agent.lease(job))).toMatchObject({ outcome: 'succeeded' });
     const { finished_by: by } = await owner.done('get_job', { job_id: job.id });
@@ -129,9 +129,9 @@ describe('B.5 S2.8 an agent may do only what its token allows', () => {
   });
 
   test('a request without a token or with an expired token is refused', async () => {
-    const before = board.app.http.endpoint.requests;
+    const before = dashboard.app.http.endpoint.requests;
     for (const headers of [{}, { authorization: 'Bearer nonsense' }]) {
-      const answer = await board.app.call('POST', '/mcp', {
+      const answer = await dashboard.app.call('POST', '/mcp', {
         scope: null,
         headers,
         body: { jsonrpc: '2.0', id: 1, method: 'tools/list' },
@@ -139,11 +139,11 @@ describe('B.5 S2.8 an agent may do only what its token allows', () => {
       expect(answer).toMatchObject({ status: 401, body: { code: 'unauthenticated' } });
       expect(answer.headers.get('www-authenticate')).toMatch(/^Bearer realm="leasehold"/);
     }
-    expect(board.app.http.endpoint.requests).toBe(before);
+    expect(dashboard.app.http.endpoint.requests).toBe(before);
   });
 
   test('the log has the call and the tool under one request id', async () => {
-    const { lines } = board.app.log;
+    const { lines } = dashboard.app.log;
     lines.length = 0;
     await producer.done('list_queues');
     const served = lines.filter(({ event }) => event === 'request_served');
@@ -154,7 +154,8 @@ describe('B.5 S2.8 an agent may do only what its token allows', () => {
 
 test('S2.8 a page of another site cannot call it', async () => {
   const body = { jsonrpc: '2.0', id: 1, method: 'tools/list' };
-  const from = (origin: string) => board.app.call('POST', '/mcp', { body, headers: { origin } });
+  const from = (origin: string) =>
+    dashboard.app.call('POST', '/mcp', { body, headers: { origin } });
   expect(await from('https://elsewhere.test')).toMatchObject({
     status: 403,
     body: { code: 'forbidden' },
@@ -164,7 +165,7 @@ test('S2.8 a page of another site cannot call it', async () => {
 });
 
 test('B.5 when a limit of the deployment is reached, the agent gets the time to wait', async () => {
-  const limited = board.app.deps({
+  const limited = dashboard.app.deps({
     platform: {
       rateLimit: {
         check: async ({ route }) =>
@@ -172,7 +173,7 @@ test('B.5 when a limit of the deployment is reached, the agent gets the time to 
       },
     },
   });
-  const request = await board.app.request('POST', '/mcp', {
+  const request = await dashboard.app.request('POST', '/mcp', {
     body: {
       jsonrpc: '2.0',
       id: 1,
@@ -180,7 +181,7 @@ test('B.5 when a limit of the deployment is reached, the agent gets the time to 
       params: { name: 'list_queues', arguments: {} },
     },
   });
-  const { body } = await board.app.callApp({ deps: limited }, request);
+  const { body } = await dashboard.app.callApp({ deps: limited }, request);
   expect(body).toMatchObject({
     result: { isError: true, structuredContent: { code: 'rate_limited', retry_after_seconds: 7 } },
   });

@@ -6,15 +6,15 @@ import type { HeldJob } from './support/agent.ts';
 import { createMcpHarness } from './support/mcp-harness.ts';
 import type { McpHarness } from './support/mcp-harness.ts';
 
-let board: McpHarness;
+let dashboard: McpHarness;
 let agent: Agent;
 let maria: Agent;
 beforeAll(async () => {
-  board = await createMcpHarness();
-  agent = await board.agent('agent-7', { scope: 'enqueue work read' });
-  maria = await board.agent('maria', { scope: 'human read' });
+  dashboard = await createMcpHarness();
+  agent = await dashboard.agent('agent-7', { scope: 'enqueue work read' });
+  maria = await dashboard.agent('maria', { scope: 'human read' });
 });
-afterAll(() => board.close());
+afterAll(() => dashboard.close());
 
 async function held(queue: string): Promise<HeldJob> {
   await agent.done('enqueue', { queue, type: 'ship', payload: { order: 7 } });
@@ -80,7 +80,7 @@ describe('S2.4 B.5 an agent asks a person for help', () => {
   });
 
   test('after the third failure, a job needs a person', async () => {
-    const { status } = await board.app.call('PUT', '/v1/queues/thrice', {
+    const { status } = await dashboard.app.call('PUT', '/v1/queues/thrice', {
       body: { on_exhausted: 'escalate', backoff_initial_ms: 0, max_attempts: 10 },
     });
     expect(status).toBe(200);

@@ -6,16 +6,16 @@ import type { HeldJob } from './support/agent.ts';
 import { createMcpHarness } from './support/mcp-harness.ts';
 import type { McpHarness } from './support/mcp-harness.ts';
 
-let board: McpHarness;
+let dashboard: McpHarness;
 let agent: Agent;
 beforeAll(async () => {
-  board = await createMcpHarness();
-  agent = await board.agent('agent-7');
+  dashboard = await createMcpHarness();
+  agent = await dashboard.agent('agent-7');
 });
-afterAll(() => board.close());
+afterAll(() => dashboard.close());
 
 const post = (body: unknown, headers: Readonly<Record<string, string>> = {}): Promise<Answer> =>
-  board.app.call('POST', '/mcp', { body, headers });
+  dashboard.app.call('POST', '/mcp', { body, headers });
 const LIST = { jsonrpc: '2.0', id: 1, method: 'tools/list' };
 
 /** A request in the protocol version of 2026. Each request names its client and its version. */
@@ -36,7 +36,7 @@ describe('B.5 /mcp uses streamable HTTP without sessions or streams', () => {
   test.each(['2026-07-28', 'legacy'] as const)(
     'an agent with protocol %s connects and works',
     async (era) => {
-      const one = await board.agent('agent-8', { era });
+      const one = await dashboard.agent('agent-8', { era });
       expect(one.client.getServerVersion()).toMatchObject({ name: 'leasehold' });
       expect(Object.keys(one.client.getServerCapabilities() ?? {}).toSorted()).toEqual([
         'prompts',
@@ -60,16 +60,16 @@ describe('B.5 /mcp uses streamable HTTP without sessions or streams', () => {
     'a message of protocol %s writes only to the log',
     async (era) => {
       const warned = vi.spyOn(console, 'warn');
-      const one = await board.agent('agent-8', { era });
+      const one = await dashboard.agent('agent-8', { era });
       await one.done('list_queues');
       expect(warned).not.toHaveBeenCalled();
     },
   );
 
   test('an older client asks for a stream, is told that there is none, and continues', async () => {
-    board.requests.length = 0;
-    const one = await board.agent('agent-8', { era: 'legacy' });
-    await expect.poll(() => board.requests).toContain('GET /mcp');
+    dashboard.requests.length = 0;
+    const one = await dashboard.agent('agent-8', { era: 'legacy' });
+    await expect.poll(() => dashboard.requests).toContain('GET /mcp');
     expect(await one.done('list_queues', { limit: 1 })).toHaveProperty('queues');
   });
 
@@ -99,7 +99,7 @@ describe('B.5 /mcp uses streamable HTTP without sessions or streams', () => {
   });
 
   test.each(['GET', 'DELETE'])('%s is not allowed for this path', async (method) => {
-    const { status, headers } = await board.app.call(method, '/mcp');
+    const { status, headers } = await dashboard.app.call(method, '/mcp');
     expect({ status, allow: headers.get('allow') }).toEqual({ status: 405, allow: 'POST' });
   });
 
@@ -132,7 +132,7 @@ describe('B.5 /mcp uses streamable HTTP without sessions or streams', () => {
   });
 
   test('an unknown method, tool, prompt or resource is a protocol error', async () => {
-    expect((await post({ ...LIST, method: 'board/paint' })).body).toMatchObject({
+    expect((await post({ ...LIST, method: 'dashboard/paint' })).body).toMatchObject({
       error: { code: -32_601 },
     });
     await expect(agent.client.callTool({ name: 'paint' })).rejects.toMatchObject({ code: -32_602 });
@@ -145,7 +145,7 @@ describe('B.5 /mcp uses streamable HTTP without sessions or streams', () => {
   });
 
   test('invalid arguments are named, and nothing changes', async () => {
-    const before = board.app.http.endpoint.requests;
+    const before = dashboard.app.http.endpoint.requests;
     const { isError, content } = await agent.call('complete', {
       job_id: 'nonsense',
       fencing_token: 7,
@@ -162,7 +162,7 @@ describe('B.5 /mcp uses streamable HTTP without sessions or streams', () => {
       'job_id',
       'mood',
     ]);
-    expect(board.app.http.endpoint.requests).toBe(before);
+    expect(dashboard.app.http.endpoint.requests).toBe(before);
   });
 
   test('errors that only the database finds are reported in the same way', async () => {
@@ -200,13 +200,13 @@ describe('B.5 resources and prompts', () => {
 
   test('an unknown job is not found, and neither is a job of another queue', async () => {
     const { id } = await agent.done('enqueue', { queue: 'secret', type: 't', payload: 1 });
-    const limited = await board.agent('limited', { queues: ['read'] });
+    const limited = await dashboard.agent('limited', { queues: ['read'] });
     for (const job of [String(id), '01900000-0000-7000-8000-000000000001']) {
       await expect(
         limited.client.readResource({ uri: `leasehold://jobs/${job}` }),
       ).rejects.toMatchObject({ code: -32_602 });
     }
-    const worker = await board.agent('worker', { scope: 'work' });
+    const worker = await dashboard.agent('worker', { scope: 'work' });
     await expect(worker.client.readResource({ uri: 'leasehold://queues' })).rejects.toMatchObject({
       code: -32_600,
       data: { code: 'forbidden' },

@@ -6,11 +6,11 @@ import type { McpHarness } from './support/mcp-harness.ts';
 
 const JOBS = 24;
 
-let board: McpHarness;
+let dashboard: McpHarness;
 beforeAll(async () => {
-  board = await createMcpHarness();
+  dashboard = await createMcpHarness();
 });
-afterAll(() => board.close());
+afterAll(() => dashboard.close());
 
 type Taken = Pick<HeldJob, 'id' | 'fencing_token'>;
 
@@ -22,7 +22,7 @@ interface Taker {
 }
 
 async function agentTaker(name: string): Promise<Taker> {
-  const agent = await board.agent(name);
+  const agent = await dashboard.agent(name);
   return {
     name,
     claim: () => agent.claim({ queues: ['raced'] }),
@@ -32,7 +32,7 @@ async function agentTaker(name: string): Promise<Taker> {
 }
 
 function personTaker(actor: string): Taker {
-  const { app } = board;
+  const { app } = dashboard;
   return {
     name: actor,
     claim: async () => {
@@ -53,7 +53,7 @@ test('S2.1 B.5 two agents and a person take jobs from the same queue, and each j
     type: 't',
     payload,
   }));
-  await board.app.call('POST', '/v1/jobs/batch', { body: { jobs } });
+  await dashboard.app.call('POST', '/v1/jobs/batch', { body: { jobs } });
   const takers = [await agentTaker('agent-1'), await agentTaker('agent-2'), personTaker('ada')];
   const taken: { readonly by: string; readonly id: string }[] = [];
 
@@ -72,7 +72,7 @@ test('S2.1 B.5 two agents and a person take jobs from the same queue, and each j
   expect(new Set(taken.map(({ id }) => id)).size).toBe(JOBS);
   expect(new Set(taken.map(({ by }) => by))).toEqual(new Set(['agent-1', 'agent-2', 'ada']));
   // The log must agree.
-  const { rows } = await board.app.database.pool.query<{ id: string; by: string }>(
+  const { rows } = await dashboard.app.database.pool.query<{ id: string; by: string }>(
     `select job_id as id, actor as by from leasehold.job_events where type = 'claimed'`,
   );
   const sorted = (list: readonly { readonly id: string; readonly by: string }[]): string[] =>

@@ -5,12 +5,12 @@ import { dieAfterUndo, signalsOf, startJob } from '../routes/support/steps.ts';
 import { Agent, type HeldJob } from './support/agent.ts';
 import { createMcpHarness } from './support/mcp-harness.ts';
 
-const board = await createMcpHarness();
-const agent = await board.agent('agent-7', { scope: 'signal operate read' });
-afterAll(() => board.close());
+const dashboard = await createMcpHarness();
+const agent = await dashboard.agent('agent-7', { scope: 'signal operate read' });
+afterAll(() => dashboard.close());
 
 test('D.4 an agent sends a signal by id or by key, and can repeat it', async () => {
-  const job = await startJob(board.app, 'orders', { dedup_key: 'k' });
+  const job = await startJob(dashboard.app, 'orders', { dedup_key: 'k' });
   await job.waitFor('paid');
   const signal = { name: 'paid', payload: 7, signal_id: uuidv7() };
   for (const to of [{ queue: 'orders', dedup_key: 'k' }, { job_id: job.id }]) {
@@ -19,15 +19,15 @@ test('D.4 an agent sends a signal by id or by key, and can repeat it', async () 
       outcome: 'woken',
     });
   }
-  expect(await signalsOf(board.app, job.id)).toEqual([{ name: 'paid', payload: 7 }]);
+  expect(await signalsOf(dashboard.app, job.id)).toEqual([{ name: 'paid', payload: 7 }]);
   expect(await agent.call('signal', { ...signal, dedup_key: 'k' })).toMatchObject({
     content: { code: 'invalid_request' },
   });
 });
 
 test('D.15 the agent of a person answers a question', async () => {
-  await (await startJob(board.app, 'asking')).ask();
-  const maria = await board.agent('maria', { scope: 'human' });
+  await (await startJob(dashboard.app, 'asking')).ask();
+  const maria = await dashboard.agent('maria', { scope: 'human' });
   const { tools } = await maria.client.listTools();
   expect(tools.map(({ name }) => name)).toEqual([
     'heartbeat',
@@ -47,8 +47,8 @@ test('D.15 the agent of a person answers a question', async () => {
 
 test('T.2 an agent whose retry is refused can retry anyway, or rerun the job', async () => {
   const [one, other] = [
-    await dieAfterUndo(board.app, 'undone'),
-    await dieAfterUndo(board.app, 'undone'),
+    await dieAfterUndo(dashboard.app, 'undone'),
+    await dieAfterUndo(dashboard.app, 'undone'),
   ];
   const retry = (more = {}) => agent.done('retry', { job_id: one, reason: 'r', ...more });
   expect(await agent.done('get_job', { job_id: one })).toMatchObject({ retry: { refused: true } });
@@ -59,7 +59,7 @@ test('T.2 an agent whose retry is refused can retry anyway, or rerun the job', a
 });
 
 test('an agent settles a step, retries from another, and cancels the job with its children', async () => {
-  const job = await startJob(board.app, 'broken');
+  const job = await startJob(dashboard.app, 'broken');
   await job.spawn('mails', ['mails']);
   await job.begin('charge');
   await job.save('label', 1);

@@ -10,13 +10,13 @@ import type { HeldJob } from './support/agent.ts';
 import { createMcpHarness } from './support/mcp-harness.ts';
 import type { McpHarness } from './support/mcp-harness.ts';
 
-let board: McpHarness;
+let dashboard: McpHarness;
 let agent: Agent;
 beforeAll(async () => {
-  board = await createMcpHarness();
-  agent = await board.agent('agent-7');
+  dashboard = await createMcpHarness();
+  agent = await dashboard.agent('agent-7');
 });
-afterAll(() => board.close());
+afterAll(() => dashboard.close());
 
 /** Adds a job to its own queue and claims it. */
 async function held(queue: string, payload: unknown = { about: 'otters' }): Promise<HeldJob> {
@@ -59,10 +59,10 @@ describe('B.5 an agent that uses the Model Context Protocol', () => {
     const at = async (progress: string): Promise<unknown> =>
       (await agent.done('heartbeat', { ...lease, progress }))['lease_expires_at'];
     const first = await at('one');
-    await advanceClock(board.app.database.pool, '1 s');
+    await advanceClock(dashboard.app.database.pool, '1 s');
     const second = await at('two');
     expect(second).not.toBe(first);
-    await advanceClock(board.app.database.pool, '1 s');
+    await advanceClock(dashboard.app.database.pool, '1 s');
     expect(await at('two')).toBe(second);
   });
 
@@ -134,7 +134,7 @@ describe('B.5 an agent that uses the Model Context Protocol', () => {
 
   test('is told that its job was cancelled', async () => {
     const job = await held('called-off');
-    const { status } = await board.app.call('POST', `/v1/jobs/${job.id}/cancel`);
+    const { status } = await dashboard.app.call('POST', `/v1/jobs/${job.id}/cancel`);
     expect(status).toBe(202);
     const beat = await agent.done('heartbeat', { ...Agent.lease(job), progress: 'on it' });
     expect(beat).toMatchObject({ cancel_requested: true });
@@ -172,7 +172,7 @@ describe('B.5 an agent that uses the Model Context Protocol', () => {
         sleeping.resolve();
       });
     };
-    const { app } = board;
+    const { app } = dashboard;
     const params = { name: 'claim', arguments: { queues: ['left'], wait_seconds: 20 } };
     const message = { jsonrpc: '2.0', id: 1, method: 'tools/call', params };
     const request = await app.request('POST', '/mcp', { body: message });

@@ -29,7 +29,7 @@ interface Dashboard {
     readonly targets?: readonly { readonly expr: string; readonly legendFormat?: string }[];
   }[];
 }
-const DASHBOARD = JSON.parse(readFileSync('infra/dashboards/leasehold.json', 'utf8')) as Dashboard;
+const DASHBOARD = JSON.parse(readFileSync('infra/grafana/leasehold.json', 'utf8')) as Dashboard;
 const TARGETS = DASHBOARD.panels.flatMap(({ title, targets = [] }) =>
   targets.map((target) => ({ ...target, title })),
 );

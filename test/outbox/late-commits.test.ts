@@ -76,11 +76,11 @@ describe('an event whose transaction stays open while 10,000 later events commit
       }
       expect(publisher.published).toHaveLength(10_000);
       expect(publisher.sent('late')).toEqual([]);
-      // The position of the event is far below the floor by now.
-      const { rows } = await db.pool.query<{ floor: string }>(
-        `select max(floor)::text as floor from leasehold.outbox_shards`,
+      // The position of the event is far below the watermark by now.
+      const { rows } = await db.pool.query<{ watermark: string }>(
+        `select max(watermark)::text as watermark from leasehold.outbox_shards`,
       );
-      expect(Number(rows[0]?.floor)).toBeGreaterThan(5000);
+      expect(Number(rows[0]?.watermark)).toBeGreaterThan(5000);
 
       await late.end(how);
       await relay(db.sql, publisher);
@@ -118,7 +118,7 @@ describe('an event whose transaction stays open while 10,000 later events commit
   }, 120_000);
 });
 
-describe('leasehold.raise_outbox_floor', () => {
+describe('leasehold.raise_outbox_watermark', () => {
   test('moves forward during a long-running snapshot, and late commits below it are still found', async () => {
     const publisher = scriptedPublisher();
     const old = await db.pool.connect();
@@ -129,7 +129,7 @@ describe('leasehold.raise_outbox_floor', () => {
     for (let round = 0; round < 30; round += 1) {
       await appendMany(db.pool, `a ${round % 5}`, 20);
       if (round % 3 === 2) {
-        // These events commit below floors that have already moved, while another transaction is open.
+        // These events commit below watermarks that have already moved, while another transaction is open.
         const next = await openProducer(`late ${round}`);
         await open.end('commit');
         late.push(open.id);

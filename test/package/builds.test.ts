@@ -152,8 +152,8 @@ const jobs = leasehold({ jobs: [mail] });
 void (async () => {
   await migrate({ connectionString: process.env.DATABASE_URL });
   await jobs.enqueue(mail, { to: 'ada' });
-  const board = await jobs.fetch(new Request('http://localhost/leasehold'));
-  console.log((await jobs.runDue()).succeeded, board.status);
+  const dashboard = await jobs.fetch(new Request('http://localhost/leasehold'));
+  console.log((await jobs.runDue()).succeeded, dashboard.status);
 })();`,
       });
       await app.run(COMPILERS['TypeScript 5'], [
@@ -194,7 +194,7 @@ test('with a database', async () => {
 });
 
 test(
-  'P.10 adding and running a job loads neither the HTTP API, the board, nor zod',
+  'P.10 adding and running a job loads neither the HTTP API, the dashboard, nor zod',
   { timeout: LONG_MS },
   async () => {
     app.write({
@@ -229,20 +229,22 @@ describe('E.8 the installed command line', { timeout: LONG_MS }, () => {
     [[], 200],
     [['--read-only'], 403],
   ] as const)(
-    'board %j opens the board of a database, only for its link',
+    'dashboard %j opens the dashboard of a database, only for its link',
     async ([flags, status]) => {
       const db = await createTestDatabase({ clock: 'running' });
       await db.pool.query(
         `select leasehold.check_environment('production'), leasehold.enqueue(leasehold.new_job_id(), 'mail', 'mail', '{}')`,
       );
-      const board = app.start('npx', ['leasehold', 'board', ...flags], { DATABASE_URL: db.pgUrl });
+      const dashboard = app.start('npx', ['leasehold', 'dashboard', ...flags], {
+        DATABASE_URL: db.pgUrl,
+      });
       onTestFinished(async () => {
-        board.signal('SIGINT');
-        await board.exit;
+        dashboard.signal('SIGINT');
+        await dashboard.exit;
         await db.drop();
       });
-      await board.until('Ctrl-C');
-      const [link = '', url] = /(http:\S+)\?\S+/.exec(board.output()) ?? [];
+      await dashboard.until('Ctrl-C');
+      const [link = '', url] = /(http:\S+)\?\S+/.exec(dashboard.output()) ?? [];
       const signIn = async (address: string): Promise<string> =>
         (await fetch(address, { redirect: 'manual' })).headers.get('set-cookie')?.split(';')[0] ??
         '';

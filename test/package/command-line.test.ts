@@ -40,7 +40,7 @@ process.on('exit', () => console.log('cleaned up'));
 console.log('server is up');
 `;
 
-const BOARD = `
+const DASHBOARD = `
 import { createServer } from 'node:http';
 import { leasehold } from 'leasehold/node';
 const jobs = leasehold({ jobs: [] });
@@ -98,7 +98,7 @@ beforeAll(async () => {
     }),
     'both.js': BOTH,
     'server.js': SERVER,
-    'board.js': BOARD,
+    'dashboard.js': DASHBOARD,
     'forgetful.js': FORGETFUL,
     'lazy.js': LAZY,
     'worker.js': WORKER,
@@ -197,11 +197,11 @@ describe('dev', { timeout: LONG_MS }, () => {
 
   test('the printed link and the command line get in, and nobody else does', async () => {
     const PORT = String(await freePort());
-    const run = start(['dev', '--', 'node', 'board.js'], { PORT });
+    const run = start(['dev', '--', 'node', 'dashboard.js'], { PORT });
     await run.until('server is up');
     const LEASEHOLD_URL = `http://127.0.0.1:${PORT}/leasehold`;
     expect((await fetch(`${LEASEHOLD_URL}/v1/queues`)).status).toBe(401);
-    const link = /the board: (\S+)/.exec(run.output())?.[1] ?? '';
+    const link = /the dashboard: (\S+)/.exec(run.output())?.[1] ?? '';
     const signedIn = await fetch(link.replace('localhost', '127.0.0.1'), { redirect: 'manual' });
     const [cookie = ''] = signedIn.headers.get('set-cookie')?.split(';') ?? [];
     expect((await fetch(`${LEASEHOLD_URL}/v1/queues`, { headers: { cookie } })).status).toBe(200);
@@ -215,10 +215,10 @@ describe('dev', { timeout: LONG_MS }, () => {
   test.for(['LEASEHOLD_DEV_TOKEN', 'DATABASE_URL'])(
     'N.10 it notices that a tool has filtered out %s',
     async (name) => {
-      const run = start(['dev', '--', 'env', '-u', name, 'node', 'board.js'], {
+      const run = start(['dev', '--', 'env', '-u', name, 'node', 'dashboard.js'], {
         PORT: String(await freePort()),
       });
-      await run.until("does not accept the board's link");
+      await run.until("does not accept the dashboard's link");
       run.signal('SIGTERM');
       await run.exit;
       expect(run.output()).toContain('let DATABASE_URL and LEASEHOLD_* through');
@@ -237,7 +237,9 @@ describe('dev', { timeout: LONG_MS }, () => {
       'LEASEHOLD_URL',
       'MAIL_KEY',
     ]);
-    expect(run.output()).toContain(`the board: http://localhost:${new URL(url).port}/leasehold/`);
+    expect(run.output()).toContain(
+      `the dashboard: http://localhost:${new URL(url).port}/leasehold/`,
+    );
     expect(seen['url']).toMatch(/^postgres:\/\/.*@127\.0\.0\.1:\d+\/leasehold$/);
     run.signal('SIGTERM');
     await run.exit;

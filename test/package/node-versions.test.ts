@@ -90,7 +90,7 @@ describe.each([
   { version: OLDEST, node: 'node_modules/node/bin/node' },
   { version: process.versions.node, node: process.execPath },
 ])('on Node $version', { timeout: LONG_MS }, ({ version, node }) => {
-  test('an app migrates, runs jobs with a step and a retry, and serves the board', async () => {
+  test('an app migrates, runs jobs with a step and a retry, and serves the dashboard', async () => {
     const database = await createTestDatabase({ clock: 'running' });
     onTestFinished(() => database.drop());
     await database.pool.query('drop schema leasehold cascade');

@@ -174,7 +174,7 @@ async function play(
     await retainOnce(pool);
     await pool.query(`
       delete from applied where at < clock_timestamp() - interval '4 minutes';
-      delete from orders where id < leasehold.job_id_floor(clock_timestamp() - interval '4 minutes')`);
+      delete from orders where id < leasehold.min_job_id(clock_timestamp() - interval '4 minutes')`);
     const [workerPid] = fleet.pids;
     const { liveHeap } = fleet;
     sizes.push(

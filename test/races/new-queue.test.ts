@@ -25,7 +25,7 @@ beforeAll(async () => {
 
 const CALLS = Object.entries<(sql: Sql, queue: string) => Promise<unknown>>({
   'a claim': (sql, queue) => tryClaim(sql, { queue, owner: 'early', claim_id: uuidv7() }),
-  'the drain': (sql, queue) => callValue(sql, 'reap', { queue, limit: 20, actor: 'drain' }),
+  'the tick': (sql, queue) => callValue(sql, 'reap', { queue, limit: 20, actor: 'tick' }),
 });
 
 test.each(CALLS)('%s that finds no queue leaves the first job pending', async (_, call) => {

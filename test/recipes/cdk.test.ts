@@ -1,4 +1,4 @@
-/** CDK synthesises the stack of the page. Its bundles then run on our stand-in for Lambda, with the template's settings. */
+/** CDK synthesises the stack of the page. Its bundles then run on our emulator for Lambda, with the template's settings. */
 import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { expect, onTestFinished, test } from 'vitest';
@@ -117,7 +117,7 @@ test('E.9 AWS CDK: the stack has no cycle, and its functions run jobs', LONG, as
   await expect
     .poll(() => logs.filter((line) => /!$|_failed/.test(line)), { timeout: 120_000 })
     .toEqual(['Welcome, sql@example.com!', 'Welcome, ada@example.com!', 'Step!', 'Awake!']);
-  for (const page of ['v1/health', 'jobs', 'assets/board.js']) {
+  for (const page of ['v1/health', 'jobs', 'assets/dashboard.js']) {
     const response = await api.invoke(
       functionUrlEvent({ method: 'GET', path: `/leasehold/${page}` }),
     );

@@ -4,7 +4,7 @@ import { join } from 'node:path';
 import { expect, test, vi } from 'vitest';
 import { readIfPresent } from '../tidy/source-files.ts';
 import { TYPESCRIPT } from './support/templates.ts';
-import { createTrial, expectBoard, expectPrinted, signIn } from './support/trial.ts';
+import { createTrial, expectDashboard, expectPrinted, signIn } from './support/trial.ts';
 
 vi.setConfig({ testTimeout: 600_000 });
 
@@ -99,7 +99,7 @@ test.for(Object.entries(APPS))('N.10 %s: init needs no guess', async ([, templat
   const headers = await signIn(server);
   expect(await app.run('sh', ['-c', `${curl} -sS`])).toBe('Check your inbox.');
   await expectPrinted(server, 'Tips for ada@example.com.');
-  await expectBoard(url, headers);
+  await expectDashboard(url, headers);
   expect(await (await fetch(url)).text()).toContain('Shop');
   expect(server.output()).not.toContain('does not accept');
 });

@@ -16,7 +16,7 @@ import { TEMPLATES, TYPESCRIPT, type Template } from './support/templates.ts';
 import {
   addReminder,
   createTrial,
-  expectBoard,
+  expectDashboard,
   expectPrinted,
   PATIENCE,
   signIn,
@@ -24,7 +24,7 @@ import {
 } from './support/trial.ts';
 
 const PAGE = 'start-frameworks.md';
-/** These would take the link to the board away. */
+/** These would take the link to the dashboard away. */
 const ERASE_TERMINAL = ['\u001Bc', '\u001B[3J'];
 const token = await localToken(AUTH_SECRET, { subject: 'ada', scopes: ['read'], days: 1 });
 
@@ -68,7 +68,7 @@ test.concurrent.for(Object.entries(TEMPLATES))(
     await expectPrinted(server, 'Reminded.');
     await expectTimeline('succeeded: welcome pause tips');
     expect(server.output()).not.toContain('Welcome,');
-    await expectBoard(url, headers);
+    await expectDashboard(url, headers);
     await expectOwnPage(trial, template);
 
     // Next.js 16.4 gives old modules to a route whose first request comes after the edit, also without Leasehold.
@@ -138,7 +138,7 @@ export async function GET() {
     await trial.signUp('ada@example.com');
     await expectPrinted(atTop, 'worker:dev: Welcome, ada@example.com!');
     expect(await (await fetch(`${trial.url}/result`)).text()).toBe('sent by worker, attempt 1');
-    await expectBoard(trial.url, headers);
+    await expectDashboard(trial.url, headers);
     const { jobs } = (await (
       await fetch(`${trial.url}/leasehold/v1/jobs`, { headers })
     ).json()) as { jobs: { id: string }[] };
@@ -155,7 +155,7 @@ export async function GET() {
 
     const inEachApp = start('pnpm --parallel -F web -F worker exec leasehold dev -- pnpm dev');
     await signIn(inEachApp);
-    await expectBoard(trial.url, headers);
+    await expectDashboard(trial.url, headers);
     editGreeting(trial, 'shop/apps/worker/mailer.ts');
     await expectNewGreeting(trial, inEachApp);
   },
@@ -178,7 +178,10 @@ test.concurrent.for([
     const { trial, env } = await buildBesideDueJob(template, build, context);
     const server = trial.start(`exec ${serve}`, env);
     await expectPrinted(server, 'Welcome, early@example.com!');
-    await vi.waitFor(() => expectBoard(trial.url, { authorization: `Bearer ${token}` }), PATIENCE);
+    await vi.waitFor(
+      () => expectDashboard(trial.url, { authorization: `Bearer ${token}` }),
+      PATIENCE,
+    );
     await trial.signUp('ada@example.com');
     await expectPrinted(server, 'Tips for ada@example.com.');
     await expectPrinted(server, 'Reminded.');
@@ -202,7 +205,7 @@ test.concurrent(
 );
 
 test.concurrent(
-  'E.9 Netlify: the build runs no job, and its archives run them on the stand-in',
+  'E.9 Netlify: the build runs no job, and its archives run them on the emulator',
   async (context) => {
     const template = TEMPLATES['Netlify'] as Template;
     const { trial, env } = await buildBesideDueJob(
@@ -222,7 +225,7 @@ test.concurrent(
     const cron = `import('./${await unpack('cron')}').then((m) => m.default())`;
 
     await signUp({ ...host, token }, 'ada@example.com');
-    await expectBoard(host.url, { authorization: `Bearer ${token}` });
+    await expectDashboard(host.url, { authorization: `Bearer ${token}` });
     await vi.waitFor(
       async () => {
         await app.run('node', ['-e', cron], { URL: host.url, CRON_SECRET });
@@ -284,7 +287,7 @@ async function init({ app }: Trial, { byHand }: Template) {
 
 async function expectOwnPage({ url }: Trial, { ownPath }: Template): Promise<void> {
   if (ownPath === undefined) return;
-  // Nitro serves the board while it still compiles the app.
+  // Nitro serves the dashboard while it still compiles the app.
   await vi.waitFor(async () => {
     expect(await (await fetch(url + ownPath)).text()).toMatch(/^Shop$|>Shop<\/h1>/);
   }, PATIENCE);

@@ -18,7 +18,7 @@ test.for([
   ['Deno', DENO],
   ['Bun', 'bun@1.5.0'],
 ] as const)(
-  'E.3 E.4 %s runs a job, a retry and a delay, and serves the board',
+  'E.3 E.4 %s runs a job, a retry and a delay, and serves the dashboard',
   LONG,
   async ([name, framework]) => {
     const { files, commands } = readRecipe(PAGE, name);

@@ -1,4 +1,4 @@
-/** The recipe for Supabase: its function in Deno, and its SQL in a Postgres with the real pg_cron. pg_net and the Vault are stand-ins. */
+/** The recipe for Supabase: its function in Deno, and its SQL in a Postgres with the real pg_cron. pg_net and the Vault are emulated. */
 import { chmodSync, existsSync, mkdtempSync, readFileSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';

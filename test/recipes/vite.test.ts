@@ -69,7 +69,7 @@ export default { plugins: [cloudflare({ inspectorPort: false })] };`,
     );
     const { served, db } = await startDevServer(app, plugin.commands[0]);
     await expectWorkingApp(served, db);
-    expect(served.output()).not.toContain('hides the board');
+    expect(served.output()).not.toContain('hides the dashboard');
   },
 );
 

@@ -172,7 +172,7 @@ describe('a call for the relay', () => {
   });
 });
 
-describe('the scheduled pass', () => {
+describe('the tick', () => {
   test('publishes events whose poke was lost', async () => {
     const publisher = scriptedPublisher();
     const { eventId } = await append(app.database.sql, { aggregateId: 'ticked' });

@@ -281,7 +281,7 @@ describe('access to schedules', () => {
   });
 });
 
-describe('a monitor can see that the scheduled pass has stopped', () => {
+describe('a monitor can see that the tick has stopped', () => {
   test('/v1/ready says when the last pass was completed', async () => {
     expect((await app.call('GET', '/v1/ready')).body['last_tick_at']).toBeNull();
     const before = await readClock(app.database.pool);

@@ -1,7 +1,7 @@
 import { callRow } from '../../shared/database/call-sql.ts';
 import { afterAll, beforeAll, beforeEach, describe, expect, test } from 'vitest';
 
-import { retainHourly } from '../../shared/dispatch/upkeep.ts';
+import { retainHourly } from '../../shared/dispatch/maintenance.ts';
 import { advanceClockTo } from '../support/clock.ts';
 import { addOldJob } from './support/old-job.ts';
 import type { OldJobOptions } from './support/old-job.ts';

@@ -2,7 +2,7 @@ import { callRow } from '../../shared/database/call-sql.ts';
 import { uuidv7 } from 'uuidv7';
 import { afterAll, beforeAll, beforeEach, describe, expect, test } from 'vitest';
 
-import { retainHourly, runUpkeep } from '../../shared/dispatch/upkeep.ts';
+import { retainHourly, runMaintenance } from '../../shared/dispatch/maintenance.ts';
 import { MAX_RETENTION_CALLS, MAX_RETENTION_ROWS } from '../../shared/lib/limits.ts';
 import { eventTypes } from '../sql/support/lease-core.ts';
 import { addOldJob } from './support/old-job.ts';
@@ -111,8 +111,8 @@ describe('a pass of retention is limited', () => {
       removed: 2 * MAX_RETENTION_CALLS * MAX_RETENTION_ROWS,
       finished: false,
     });
-    await runUpkeep(deps);
-    expect(world.launched).toEqual([{ task: 'upkeep' }]);
+    await runMaintenance(deps);
+    expect(world.launched).toEqual([{ task: 'maintenance' }]);
     expect(await retainHourly(world.deps())).toMatchObject({ ran: true, finished: true });
     expect(await left([id])).toEqual([false]);
     expect(await retainHourly(world.deps())).toMatchObject({ ran: false });
@@ -130,7 +130,7 @@ describe('a pass of retention is limited', () => {
 
   test('a few newly expired rows in each call do not start another pass', async () => {
     const deps = deleting(() => 3);
-    await runUpkeep(deps);
+    await runMaintenance(deps);
     expect(world.launched).toEqual([]);
     expect(await retainHourly(deps)).toMatchObject({ ran: false });
   });

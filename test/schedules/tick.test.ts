@@ -57,14 +57,14 @@ describe('a tick', () => {
       fields: expect.objectContaining({ sql_state: '42501' }) as unknown,
     });
     expect(world.log.events).toContain(other);
-    expect(await callValue(world.http.sql, 'last_upkeep', { name: 'tick' })).toBeNull();
+    expect(await callValue(world.http.sql, 'last_maintenance', { name: 'tick' })).toBeNull();
   });
 
   test('runs retention when its poll fails, then throws, and is not recorded', async () => {
     failAlways('due_queues');
     await expect(world.tick()).rejects.toMatchObject({ code: 'database_error' });
     expect(world.log.events).toContain('old_data_deleted');
-    expect(await callValue(world.http.sql, 'last_upkeep', { name: 'tick' })).toBeNull();
+    expect(await callValue(world.http.sql, 'last_maintenance', { name: 'tick' })).toBeNull();
   });
 
   test('continues when the schedules in the code are rejected, then throws, and is not recorded', async () => {
@@ -75,7 +75,7 @@ describe('a tick', () => {
     expect(world.log.events).toEqual(
       expect.arrayContaining(['schedules_fired', 'old_data_deleted']),
     );
-    expect(await callValue(world.http.sql, 'last_upkeep', { name: 'tick' })).toBeNull();
+    expect(await callValue(world.http.sql, 'last_maintenance', { name: 'tick' })).toBeNull();
   });
 
   test('is asked for again when another version of the code may be gone, also after an earlier wake-up', async () => {
@@ -135,12 +135,12 @@ describe('the first tick after an idle time fails', () => {
     world.http.endpoint.faults.next({ kind: 'sql_error', code: '57P03' }, { times: 1000 });
     await expect(world.tick()).rejects.toMatchObject({ code: 'database_unavailable' });
     world.http.endpoint.faults.clear();
-    expect(await callValue(world.http.sql, 'last_upkeep', { name: 'tick' })).toBeNull();
+    expect(await callValue(world.http.sql, 'last_maintenance', { name: 'tick' })).toBeNull();
     await world.tick();
-    const at = await callValue(world.http.sql, 'last_upkeep', { name: 'tick' });
+    const at = await callValue(world.http.sql, 'last_maintenance', { name: 'tick' });
     expect(at).toBeInstanceOf(Date);
     await world.tick();
-    expect(await callValue(world.http.sql, 'last_upkeep', { name: 'tick' })).toEqual(at);
+    expect(await callValue(world.http.sql, 'last_maintenance', { name: 'tick' })).toEqual(at);
   });
 });
 

@@ -18,13 +18,13 @@ const pass = (seconds: number) => advanceClock(database.pool, seconds * 1000);
 
 test('when several callers ask, one gets the turn; the next turn comes after the interval', async () => {
   const { sql } = database;
-  expect(await callValue(sql, 'begin_upkeep', turn)).toBe(true);
-  expect(await callValue(sql, 'begin_upkeep', turn)).toBe(false);
-  expect(await callValue(sql, 'begin_upkeep', { ...turn, name: 'tick' })).toBe(true);
+  expect(await callValue(sql, 'begin_maintenance', turn)).toBe(true);
+  expect(await callValue(sql, 'begin_maintenance', turn)).toBe(false);
+  expect(await callValue(sql, 'begin_maintenance', { ...turn, name: 'tick' })).toBe(true);
   await pass(3590);
-  expect(await callValue(sql, 'begin_upkeep', turn)).toBe(false);
+  expect(await callValue(sql, 'begin_maintenance', turn)).toBe(false);
   await pass(11);
-  expect(await callValue(sql, 'begin_upkeep', turn)).toBe(true);
+  expect(await callValue(sql, 'begin_maintenance', turn)).toBe(true);
 });
 
 test.each([
@@ -33,13 +33,13 @@ test.each([
 ])('when two callers ask at once for %s, one gets it', async (_, aged) => {
   const { pool, sql } = database;
   if (aged > 0) {
-    await callValue(sql, 'begin_upkeep', turn);
+    await callValue(sql, 'begin_maintenance', turn);
     await pass(aged);
   }
   const [first, second] = [await pool.connect(), await pool.connect()];
   try {
     await first.query('begin');
-    const asked = "select leasehold.begin_upkeep('retention', 3600) as taken";
+    const asked = "select leasehold.begin_maintenance('retention', 3600) as taken";
     expect((await first.query(asked)).rows).toEqual([{ taken: true }]);
     // This caller saw no turn taken. Now it waits for the row of the first caller.
     const late = second.query(asked);
@@ -62,9 +62,9 @@ test.each([
 
 test('the time of the last turn can be read without taking a turn', async () => {
   const { sql } = database;
-  expect(await callValue(sql, 'last_upkeep', { name: 'tick' })).toBeNull();
-  await callValue(sql, 'begin_upkeep', { name: 'tick', every_seconds: 300 });
-  const at = await callValue(sql, 'last_upkeep', { name: 'tick' });
+  expect(await callValue(sql, 'last_maintenance', { name: 'tick' })).toBeNull();
+  await callValue(sql, 'begin_maintenance', { name: 'tick', every_seconds: 300 });
+  const at = await callValue(sql, 'last_maintenance', { name: 'tick' });
   const { rows } = await database.pool.query('select clock_timestamp() - $1 < $2 as recent', [
     at,
     '10 seconds',
@@ -81,7 +81,7 @@ test.each([
   ['tick', null],
 ])('refuses %j every %j seconds', async (name, seconds) => {
   await expect(
-    database.pool.query('select leasehold.begin_upkeep($1, $2)', [name, seconds]),
+    database.pool.query('select leasehold.begin_maintenance($1, $2)', [name, seconds]),
   ).rejects.toMatchObject({ code: 'LH001' });
 });
 
@@ -92,8 +92,8 @@ test('U.7: a task that holds its cursor blocks no dispatcher, no pass and no tim
       select from leasehold.maintenance where kind = 'cursor' for update`);
     const { rows } = await database.pool.query(
       `select set_config('lock_timeout', '1s', true), leasehold.check_environment('production') is null
-         and leasehold.hold_dispatcher('["q"]', gen_random_uuid(), 5) and leasehold.begin_upkeep('stats', 60)
-         and leasehold.shrink_upkeep_page('roll_up_stats', 8) as is_done`,
+         and leasehold.hold_dispatcher('["q"]', gen_random_uuid(), 5) and leasehold.begin_maintenance('stats', 60)
+         and leasehold.shrink_maintenance_page('roll_up_stats', 8) as is_done`,
     );
     expect(rows).toMatchObject([{ is_done: true }]);
   } finally {

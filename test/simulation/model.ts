@@ -97,14 +97,14 @@ export class Model {
     return job.state === 'expired' && this.settlementOf(job) === 'claim';
   }
 
-  /** What happens to a job with an expired lease when a claim or the drain finds it. */
+  /** What happens to a job with an expired lease when a claim or the tick finds it. */
   settlementOf(job: ModelJob): 'cancelled' | 'dead' | 'escalated' | 'claim' | 'pending' {
     if (job.cancel_requested) return 'cancelled';
     if (this.#isSpent(job)) return this.#exhausted;
     return job.expiries === 0 ? 'claim' : 'pending';
   }
 
-  /** Settles an expired lease. The drain also returns a job to pending after its first expiry. */
+  /** Settles an expired lease. The tick also returns a job to pending after its first expiry. */
   settle(job: ModelJob): void {
     switch (this.settlementOf(job)) {
       case 'cancelled':

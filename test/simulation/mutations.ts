@@ -197,11 +197,11 @@ export const MUTATIONS: readonly Mutation[] = [
     statements: 'drop index leasehold.job_state_dedup_key',
   },
   {
-    name: 'floors ignore writers that commit late',
+    name: 'watermarks ignore writers that commit late',
     rule: 'nothing_left_behind',
     shownBy: 26,
     faults: [
-      { routine: 'refresh_claim_floors', from: 'where x.xid < p.next_xid', to: 'where false' },
+      { routine: 'refresh_claim_watermarks', from: 'where x.xid < p.next_xid', to: 'where false' },
     ],
   },
   {

@@ -8,7 +8,7 @@ interface Slot {
   readonly pid: number;
   open: boolean;
   repeatable: boolean;
-  /** Whether it may have written a row of floors. */
+  /** Whether it may have written a row of watermarks. */
   claimed: boolean;
   /** The statement that waits for a lock of another transaction. */
   waiting: Promise<unknown> | undefined;
@@ -42,7 +42,7 @@ export class OpenTransactions {
     return all;
   }
 
-  /** Whether an open transaction has claimed, and so may have written floors. */
+  /** Whether an open transaction has claimed, and so may have written watermarks. */
   get someoneClaimed(): boolean {
     return this.#slots.some(({ open, claimed }) => open && claimed);
   }

@@ -10,10 +10,10 @@ export interface Fault {
 }
 
 /**
- * Makes one index entry count as a hundred. The time until the next read without floors depends on the number of
+ * Makes one index entry count as a hundred. The time until the next read without watermarks depends on the number of
  * entries that the last one read, and a test has few entries.
  */
-const FEWER_ENTRIES: Fault = { routine: 'refresh_claim_floors', from: '50e-6', to: '5000e-6' };
+const FEWER_ENTRIES: Fault = { routine: 'refresh_claim_watermarks', from: '50e-6', to: '5000e-6' };
 
 /**
  * Replaces routines with versions that have the given faults.

@@ -38,8 +38,8 @@ describe('npm start', { timeout: LONG_MS }, () => {
     const run = start();
     await run.until(READY);
     const { get, listTypes, origin } = await signIn(run);
-    expect(await (await get('/')).text()).toContain('?asset=board.js');
-    expect((await get('/assets/board.js')).status).toBe(200);
+    expect(await (await get('/')).text()).toContain('?asset=dashboard.js');
+    expect((await get('/assets/dashboard.js')).status).toBe(200);
     const { id } = json(findCurl(run));
     const readState = async () =>
       ((await (await get(`/v1/jobs/${String(id)}`)).json()) as { state: string }).state;

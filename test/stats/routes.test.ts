@@ -191,7 +191,7 @@ test('O.3 a read catches up when the last pass was long ago', async () => {
   });
 });
 
-test('O.3 the scheduled pass rolls up, and asks for another pass only while it is behind', async () => {
+test('O.3 the tick rolls up, and asks for another pass only while it is behind', async () => {
   const count = MAX_ROLL_UP_CALLS_PER_PASS * MAX_ROLL_UP_EVENTS + 1;
   await addCompletions(pool, await addJob(sql, { queue: 'flood' }), count);
   await waitForStableLog(sql);
@@ -199,8 +199,8 @@ test('O.3 the scheduled pass rolls up, and asks for another pass only while it i
   app.launched.length = 0;
   await tick(app.deps());
   await app.backgroundDone();
-  expect(app.launched.splice(0)).toEqual([{ task: 'upkeep' }]);
-  await runTask(app.deps(), { task: 'upkeep' });
+  expect(app.launched.splice(0)).toEqual([{ task: 'maintenance' }]);
+  await runTask(app.deps(), { task: 'maintenance' });
   const { rows } = await pool.query(
     `select distinct done::int from leasehold.stats where queue = 'flood'`,
   );

@@ -245,11 +245,11 @@ test('R.6 what cannot work gets a clear error', async () => {
   await expect(jobs.publish(paid, { key: 'x'.repeat(96) })).rejects.toThrow('99 characters');
   script = (ctx) => ctx.waitFor(defineEvent({ type: 'plain' }), { key });
   await expect(runOnce(flow)).rejects.toThrow('missing in defineEvent');
-  const behindFront = jobs.transaction(pool, async (tx, _add, publish) => {
+  const behindRouter = jobs.transaction(pool, async (tx, _add, publish) => {
     await tx.query('create schema leasehold_part');
     await publish(paid, { key });
   });
-  await expect(behindFront).rejects.toThrow('several databases');
+  await expect(behindRouter).rejects.toThrow('several databases');
 });
 
 test.each(['job', 'round'])(

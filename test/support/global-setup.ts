@@ -4,13 +4,13 @@ import { join } from 'node:path';
 import pg from 'pg';
 import type { TestProject } from 'vitest/node';
 
-import { writeBoard } from '../../infra/build-board.ts';
+import { writeDashboard } from '../../infra/build-dashboard.ts';
 import { natsServerBinary, NO_NATS_SERVER } from '../../infra/dev/nats-server.ts';
 import { startPostgres, stopLeftoverPostgres } from '../../infra/dev/postgres.ts';
 import { isAlive } from './processes.ts';
 import { migrate } from '../../infra/migrate.ts';
 import { chromiumBinary, NO_CHROMIUM } from '../browser/support/chromium-binary.ts';
-import { NO_PLPROXY, runsFrontTests } from '../front/support/plproxy.ts';
+import { NO_PLPROXY, runsRouterTests } from '../router/support/plproxy.ts';
 import { installTestClock } from './clock.ts';
 import { poolerBinary, startPooler } from './pooler.ts';
 import type { TestServer } from './server.ts';
@@ -38,12 +38,12 @@ export default async function setup(project: TestProject): Promise<() => Promise
     process.stderr.write(`The tests on a broker are left out. ${NO_NATS_SERVER}\n`);
   }
   if (chromiumBinary() === undefined) {
-    process.stderr.write(`The tests of the board in a browser are left out. ${NO_CHROMIUM}\n`);
+    process.stderr.write(`The tests of the dashboard in a browser are left out. ${NO_CHROMIUM}\n`);
   }
-  if (!runsFrontTests())
-    process.stderr.write(`The tests of the front are left out. ${NO_PLPROXY}\n`);
+  if (!runsRouterTests())
+    process.stderr.write(`The tests of the shard router are left out. ${NO_PLPROXY}\n`);
   // `vitest` may run without `npm test`. If the build fails, its own test fails, and the other tests still run.
-  await writeBoard().catch((error: unknown) => process.stderr.write(`${String(error)}\n`));
+  await writeDashboard().catch((error: unknown) => process.stderr.write(`${String(error)}\n`));
   await removeLeftovers();
   const cleanup = new AsyncDisposableStack();
   try {

@@ -9,7 +9,7 @@ const LAYERS = [
   'test',
   'docs/examples',
   'infra',
-  'functions/board/client',
+  'functions/dashboard/client',
   'functions/service',
   'functions/package',
   'functions/platforms',
@@ -28,7 +28,7 @@ const SUBJECTS = [
   'metrics',
   'stats',
   'history',
-  'people',
+  'escalation',
   'queues',
   'health',
   'handlers',
@@ -121,13 +121,14 @@ describe('the direction of imports', () => {
     ).toEqual([]);
   });
 
-  test('the pages of the board load no code of the server', () => {
-    const server = /^(?:functions\/(?!board\/client\/)|shared\/(?:api|database)\/|.*\/api\.ts$)/;
+  test('the pages of the dashboard load no code of the server', () => {
+    const server =
+      /^(?:functions\/(?!dashboard\/client\/)|shared\/(?:api|database)\/|.*\/api\.ts$)/;
     expect(
       find(
         ({ path, target = '', typeOnly }) =>
-          path.startsWith('functions/board/client/') &&
-          !target.startsWith('functions/board/client/') &&
+          path.startsWith('functions/dashboard/client/') &&
+          !target.startsWith('functions/dashboard/client/') &&
           !typeOnly &&
           server.test(target),
       ),

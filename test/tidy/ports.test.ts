@@ -18,7 +18,7 @@ const BANNED: Readonly<Record<string, string>> = {
 /** The files that implement those ports. */
 const IMPLEMENTS_PORTS = new Set([
   'shared/lib/web-ports.ts',
-  'functions/board/client/browser-ports.ts',
+  'functions/dashboard/client/browser-ports.ts',
 ]);
 /** There, the settings are in the environment of the process, and `leasehold()` reads them. */
 const IN_NODE = /^functions\/platforms\/(?:aws|node|serverless)\//;

@@ -150,7 +150,7 @@ describe('the alarm is set to the earliest requested time', () => {
     expect(ringsIn()).toBe(3000);
   });
 
-  test('constant requests for a drain run one drain at a time, with a pause between them', async () => {
+  test('constant requests for a tick run one tick at a time, with a pause between them', async () => {
     onTick = () => clock.wakeAt(time.now());
     await clock.wakeAt(time.now());
     await pass(10 * RING_GAP_MS - 1);

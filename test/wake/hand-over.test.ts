@@ -38,7 +38,7 @@ async function forget(): Promise<void> {
   await app.backgroundDone();
   app.wakes.length = 0;
   app.launched.length = 0;
-  app.deps().sent.crashAlarms = [];
+  app.deps().sent.watchdogs = [];
 }
 
 /** The times requested since the last call, in seconds from now, earliest first. */

@@ -12,7 +12,7 @@ const sendWelcome = defineJob({
 });
 const wakeUps = scheduler((env) => ({ group: env['WAKE_GROUP'], roleArn: env['WAKE_ROLE_ARN'] }));
 const jobs = leasehold({ jobs: [sendWelcome], use: [wakeUps] });
-export const { api, work } = jobs; // the board and the HTTP API, and the function that runs jobs
+export const { api, work } = jobs; // the dashboard and the HTTP API, and the function that runs jobs
 
 const pool = new Pool({ connectionString: process.env['DATABASE_URL'], max: 1 });
 // The server may close a connection while Lambda has frozen the function. Without a listener, that ends the process.

@@ -110,4 +110,4 @@ Resources:
 
 Outputs:
   SignupUrl: { Value: !GetAtt SignupUrl.FunctionUrl }
-  BoardUrl: { Value: !Sub '${ApiUrl.FunctionUrl}leasehold' }
+  DashboardUrl: { Value: !Sub '${ApiUrl.FunctionUrl}leasehold' }

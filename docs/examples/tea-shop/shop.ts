@@ -31,7 +31,7 @@ const syncStock = defineJob({
   backoff: { initial: '2 s', max: '1 min' },
   run: async ({ payload: { tea } }) => {
     await work(400);
-    // The supplier sends no `stock` for a tea that it does not know. This is the shop's bug, for you to find on the board.
+    // The supplier sends no `stock` for a tea that it does not know. This is the shop's bug, for you to find on the dashboard.
     const response = JSON.stringify(TEAS.includes(tea) ? { stock: { grams: 1200 } } : {});
     return { grams: (JSON.parse(response) as { stock: { grams: number } }).stock.grams };
   },

@@ -53,7 +53,7 @@ export interface LambdaOptions<
  * the same file for both.
  */
 export interface LambdaJobs<List extends readonly Job[] = readonly Job[]> extends Jobs<List> {
-  /** Serves requests to the board and the HTTP API, from a function URL or an HTTP API of API Gateway. */
+  /** Serves requests to the dashboard and the HTTP API, from a function URL or an HTTP API of API Gateway. */
   readonly api: (event: unknown, context: LambdaContext) => Promise<unknown>;
   /** The same for a function URL with the invoke mode `RESPONSE_STREAM`. Only then can people follow changes live. */
   readonly stream: StreamHandler;
@@ -84,7 +84,7 @@ interface Invocation {
 
 /**
  * Writes one line of JSON per event. It does not use the console, because the runtime would put time, request id and level in
- * front. Metric filters only read lines that are JSON from the first character.
+ * router. Metric filters only read lines that are JSON from the first character.
  */
 export const lambdaLogger = createJsonLogger(webClock, (_level, line) => {
   process.stdout.write(`${line}\n`);
@@ -203,7 +203,7 @@ export function leasehold<const List extends readonly Job[]>(
         const { queue, launch_id, alarm_at } = event;
         return await runTask(deps, { task, queue, launch_id, alarm_at });
       }
-      if (task === 'relay' || task === 'upkeep') return await runTask(deps, { task });
+      if (task === 'relay' || task === 'maintenance') return await runTask(deps, { task });
       await pause(webTimer, event.delay_ms);
       const leftMs = Math.max(0, deadline - webClock.now() - 3 * END_MARGIN_MS);
       await (task === 'wake' ? wake : tick)(deps, AbortSignal.timeout(leftMs));

@@ -41,7 +41,7 @@ const ownEvent = z.union([
     depth,
   }),
   z.object({
-    leasehold: z.enum(['relay', 'upkeep', 'wake', 'tick']),
+    leasehold: z.enum(['relay', 'maintenance', 'wake', 'tick']),
     delay_ms: z.int().min(0).max(COALESCE_MS).default(0),
     depth,
   }),

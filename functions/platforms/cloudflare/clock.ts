@@ -25,7 +25,7 @@ import type { ClockStub, Isolate, Workers } from './platform.ts';
 import { FEED_FULL_STATUS, parseViewerUrl, toMetricsResult } from './remote.ts';
 import type { MetricsResult } from './remote.ts';
 
-/** The dev server of a framework may run the app in Node, with a stand-in for the module that has no such class. */
+/** The dev server of a framework may run the app in Node, with a stub for the module that has no such class. */
 const DurableObject: typeof workers.DurableObject = workers.DurableObject ?? Object;
 /** Storage key: the schedules and limits of the code that were applied last. */
 const DECLARED = 'declared';
@@ -170,7 +170,7 @@ class Runner {
 }
 
 /**
- * `feed` reads the event log for all viewers of the board, and caches the metrics. When it restarts, the viewers reconnect with
+ * `feed` reads the event log for all viewers of the dashboard, and caches the metrics. When it restarts, the viewers reconnect with
  * their last cursor. While it has none, it mutes each isolate that sends a hint.
  */
 class Feed {

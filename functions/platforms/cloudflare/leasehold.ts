@@ -55,9 +55,9 @@ type WorkerWithJobs<App> = Omit<App, 'fetch' | 'scheduled'> & {
 /* oxlint-enable typescript/no-explicit-any */
 
 export interface CloudflareJobs<List extends readonly Job[]> extends Jobs<List> {
-  /** The default export of your main file: your app, with the jobs, the board and the HTTP API beside it. */
+  /** The default export of your main file: your app, with the jobs, the dashboard and the HTTP API beside it. */
   worker<App extends WorkerApp>(app?: App): WorkerWithJobs<App>;
-  /** Serves the board and the HTTP API. `worker` does that itself, so you need it only under the dev server of a framework. */
+  /** Serves the dashboard and the HTTP API. `worker` does that itself, so you need it only under the dev server of a framework. */
   fetch(this: void, request: Request): Promise<Response>;
 }
 
@@ -84,7 +84,7 @@ export function leasehold<const List extends readonly Job[]>(
       const { runtime, workers } = isolate;
       if (workers.DurableObject !== undefined)
         return { runtime, platform: createPlatform(isolate, requests?.getStore()) };
-      // A build may prerender pages with the same stand-in as the dev server.
+      // A build may prerender pages with the same stub as the dev server.
       if (globals['process']?.env['NODE_ENV'] !== 'production') resident.startSoon();
       return {
         runtime,
@@ -206,7 +206,7 @@ async function importWorkers(): Promise<Workers> {
     // Without the comment, Turbopack turns this into a `require`, which fails in a Worker.
     return (await import(/* webpackIgnore: true */ 'cloudflare:workers')) as unknown as Workers;
   } catch (cause) {
-    // Not every dev server has a stand-in for the module. Under `next dev`, OpenNext has the bindings.
+    // Not every dev server has a stub for the module. Under `next dev`, OpenNext has the bindings.
     const env: Record<string, unknown> = {
       ...globals['process']?.env,
       ...globals[Symbol.for('__cloudflare-context__')]?.env,

@@ -5,7 +5,7 @@
  *
  * - A request of a user holds one call for a short job that it has added, in `waitUntil`. That costs nothing, and lasts 30 s.
  * - A runner holds every other call. It is an object of the clock's class, and its alarm is a top-level request of 15 minutes.
- *   Up to five short jobs share a runner. A long job, the relay and the upkeep each get their own.
+ *   Up to five short jobs share a runner. A long job, the relay and the maintenance each get their own.
  *
  * The call goes through the runtime, because a Worker can't `fetch` its own hostname.
  */
@@ -48,7 +48,7 @@ const RATE_LIMIT_RETRY_SECONDS = 10;
 
 /** What we use of the module `cloudflare:workers`. It needs no binding. */
 export interface Workers {
-  /** Missing in the stand-in with which the dev server of a framework runs the app in Node. */
+  /** Missing in the stub with which the dev server of a framework runs the app in Node. */
   readonly DurableObject?: unknown;
   readonly env: Env & { readonly LEASEHOLD_RATE_LIMIT?: RateLimit };
   readonly exports: {

@@ -1,5 +1,5 @@
 /**
- * `leasehold()` for a process that stays alive. It can add jobs and serve the board at once. `start` adds a worker
+ * `leasehold()` for a process that stays alive. It can add jobs and serve the dashboard at once. `start` adds a worker
  * (`functions/resident.ts`). A process without one can hand its wake-ups to another (`wake-url.ts`).
  */
 import { AsyncLocalStorage } from 'node:async_hooks';
@@ -56,7 +56,7 @@ export interface NodeJobs<List extends readonly Job[] = readonly Job[]> extends 
    * @throws {LeaseholdError} `config_invalid` for a wrong option, `schema_mismatch` if the database is not migrated
    */
   start(options?: StartOptions): Promise<Running>;
-  /** Serves the board and the HTTP API: a handler for web-standard requests under `path`. */
+  /** Serves the dashboard and the HTTP API: a handler for web-standard requests under `path`. */
   fetch(this: void, request: Request): Promise<Response>;
   /**
    * The same for Express, Fastify and `node:http`. It works behind a body parser, and under any path at which Express mounts it.

@@ -181,7 +181,7 @@ export function createFunctionHost(settings: FunctionSettings): FunctionHost {
       return await runTask(current, message);
     }
     const { task } = message;
-    if (task === 'relay' || task === 'upkeep') return await runTask(current, { task });
+    if (task === 'relay' || task === 'maintenance') return await runTask(current, { task });
     // The dispatcher leaves halfway, because it may have to run its workers here.
     const deadline = (): number => invocation.halfway + 2 * REPORT_MARGIN_MS;
     try {
@@ -300,7 +300,8 @@ function track(invocation: Invocation, task: Promise<unknown>): Promise<unknown>
 
 function parseMessage(body: unknown): Message | undefined {
   const { task, queue, launch_id: id, alarm_at: at } = Object(body) as Record<string, unknown>;
-  if (task === 'relay' || task === 'upkeep' || task === 'wake' || task === 'tick') return { task };
+  if (task === 'relay' || task === 'maintenance' || task === 'wake' || task === 'tick')
+    return { task };
   if (task !== 'work' || typeof queue !== 'string') return undefined;
   return {
     task,

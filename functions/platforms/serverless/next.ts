@@ -8,7 +8,7 @@ import type { ServerlessJobs, ServerlessOptions } from './leasehold.ts';
 export interface NextJobs<
   List extends readonly Job[] = readonly Job[],
 > extends ServerlessJobs<List> {
-  /** The exports of `app/leasehold/[[...path]]/route.ts`: the board, the HTTP API and `/leasehold/cron`. Only `watchOrigins` needs `OPTIONS`. */
+  /** The exports of `app/leasehold/[[...path]]/route.ts`: the dashboard, the HTTP API and `/leasehold/cron`. Only `watchOrigins` needs `OPTIONS`. */
   readonly route: Readonly<
     Record<
       'GET' | 'POST' | 'PUT' | 'PATCH' | 'DELETE' | 'OPTIONS',

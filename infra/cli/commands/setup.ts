@@ -1,4 +1,4 @@
-/** The commands that set an app up and check it: `init`, `dev`, `board`, `migrate`, `supabase`, `adopt`, `token` and `doctor`. */
+/** The commands that set an app up and check it: `init`, `dev`, `dashboard`, `migrate`, `supabase`, `adopt`, `token` and `doctor`. */
 import { once } from 'node:events';
 import { readFile } from 'node:fs/promises';
 import { join } from 'node:path';
@@ -53,7 +53,7 @@ export const devCommand: Register = (program) => {
       `
 It starts Postgres on this machine, creates the tables, and sets DATABASE_URL for your command. Your data stays in .leasehold/.
 If DATABASE_URL is already set, that database is used. Nothing has to be installed.
-It prints a link that signs you in to the board.
+It prints a link that signs you in to the dashboard.
 
 Examples
   leasehold dev -- next dev
@@ -72,10 +72,10 @@ Examples
     });
 };
 
-export const boardCommand: Register = (program) => {
+export const dashboardCommand: Register = (program) => {
   program
-    .command('board')
-    .description('open the board for a database, on this machine')
+    .command('dashboard')
+    .description('open the dashboard for a database, on this machine')
     .option('--env-file <file>', 'file that sets DATABASE_URL, such as .env')
     .option('--port <n>', 'default: any free port', wholeNumber(1, 65_535))
     .option('--read-only', 'allow no changes')
@@ -86,14 +86,14 @@ It needs only DATABASE_URL, and runs no jobs. A job that you add or retry starts
 the app at once, also set LEASEHOLD_URL and LEASEHOLD_AUTH_SECRET. Stop it with Ctrl-C.
 
 Example
-  leasehold board --env-file .env.production --read-only`,
+  leasehold dashboard --env-file .env.production --read-only`,
     )
     .runs(async (cli, options: { envFile?: string; port?: number; readOnly?: boolean }) => {
       const settings = readSettings(cli.terminal, options.envFile);
       const { LEASEHOLD_URL: url, LEASEHOLD_AUTH_SECRET: secret } = settings;
-      const connectionString = getDatabaseUrl(settings, 'board');
-      const { startBoard } = await import('../../../functions/platforms/node/board.ts');
-      const { link, stop } = await startBoard({
+      const connectionString = getDatabaseUrl(settings, 'dashboard');
+      const { startDashboard } = await import('../../../functions/platforms/node/dashboard.ts');
+      const { link, stop } = await startDashboard({
         connectionString,
         port: options.port ?? 0,
         isReadOnly: options.readOnly === true,
@@ -104,7 +104,10 @@ Example
           `Port ${options.port} is in use. Choose another one, or leave --port out.`,
         );
       });
-      cli.print({ link }, () => `The board: ${link}\nThis link signs you in. Stop with Ctrl-C.\n`);
+      cli.print(
+        { link },
+        () => `The dashboard: ${link}\nThis link signs you in. Stop with Ctrl-C.\n`,
+      );
       await once(cli.terminal.signal, 'abort');
       stop();
     });
@@ -252,11 +255,11 @@ Example
 };
 
 async function adopt(url: string, environment: string, options: Options): Promise<Adoption> {
-  const { withClient } = await import('../../front/addresses.ts');
-  const { IS_FRONT } = await import('../../migration-sql.ts');
+  const { withClient } = await import('../../router/addresses.ts');
+  const { IS_ROUTER } = await import('../../migration-sql.ts');
   return await withClient(url, async (client) => {
-    if ((await client.query(IS_FRONT)).rows.length > 0)
-      throw usageError('DATABASE_URL is a front. Adopt each of its databases instead.');
+    if ((await client.query(IS_ROUTER)).rows.length > 0)
+      throw usageError('DATABASE_URL is a shard router. Adopt each of its databases instead.');
     for (let jobs = 0; ;) {
       const { rows } = await client.query<Adoption>('select * from leasehold.adopt($1, $2, $3)', [
         environment,

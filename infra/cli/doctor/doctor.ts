@@ -2,8 +2,8 @@
 import { DatabaseFailure, getRemedy } from '../../../shared/database/errors.ts';
 import { parseConfig } from '../../../shared/lib/config.ts';
 import { LeaseholdError } from '../../../shared/lib/errors.ts';
-import { checkFrontDatabases } from '../../front/status.ts';
-import { IS_FRONT } from '../../migration-sql.ts';
+import { checkRouterDatabases } from '../../router/status.ts';
+import { IS_ROUTER } from '../../migration-sql.ts';
 import type { Cli } from '../cli.ts';
 import { readSettings } from '../connection.ts';
 import type { Connection, Settings } from '../connection.ts';
@@ -39,7 +39,7 @@ export async function runChecks(
     settings,
     terminal.now,
   );
-  // The service and the database both know the last scheduled pass. Report it only once.
+  // The service and the database both know the last tick. Report it only once.
   const hasTick = service.some(({ check }) => check === 'service.tick');
   // Both know the problems too. The database sees all queues, whatever the token allows.
   const hasHealth = database.some(({ check }) => check === 'database.health');
@@ -77,11 +77,11 @@ async function databaseFindings(
     return [fail(check, errorMessage(error), remedy ?? todo)];
   }
   try {
-    if ((await database.query(IS_FRONT).catch(() => [])).length > 0) {
-      const front = await guarded('database.front', () => checkFrontDatabases(database));
+    if ((await database.query(IS_ROUTER).catch(() => [])).length > 0) {
+      const router = await guarded('database.router', () => checkRouterDatabases(database));
       return [
         ok(check, database.description),
-        ...front,
+        ...router,
         ...(await guarded('database.health', () => checkHealth(database))),
       ];
     }

@@ -375,7 +375,7 @@ export async function checkRestore({ query }: DoctorDatabase): Promise<readonly 
        union all (select 'job_event_id', id from leasehold.job_events order by xact_id limit 1)
        union all (select 'queue_events_id_seq', max(id) from leasehold.queue_events)
        union all (select 'outbox_position', position from leasehold.outbox_events order by xact_id desc limit 1000)
-       union all (select 'outbox_position', max(floor) from leasehold.outbox_shards)
+       union all (select 'outbox_position', max(watermark) from leasehold.outbox_shards)
      ) s (name, stored)
      group by name
      having max(stored) > coalesce(pg_sequence_last_value(('leasehold.' || name)::regclass), 1)

@@ -170,10 +170,10 @@ export async function checkDatabaseClock(
   return [clockFinding('database.clock', 'the database', ahead, (after - before) / 2)];
 }
 
-/** Checks for scheduled passes that stopped, and for rows on which Postgres fails. */
+/** Checks for ticks that stopped, and for rows on which Postgres fails. */
 export async function checkWork({ query }: DoctorDatabase): Promise<readonly Finding[]> {
   const [tick] = await query<{ at: Date | null; now: Date }>(
-    `select leasehold.last_upkeep('tick') as at, clock_timestamp() as now`,
+    `select leasehold.last_maintenance('tick') as at, clock_timestamp() as now`,
   );
   const nowMs = tick?.now.getTime() ?? 0;
   const broken = await query<{
@@ -200,7 +200,7 @@ export async function checkWork({ query }: DoctorDatabase): Promise<readonly Fin
   ];
 }
 
-/** Reports the problems that the board names. */
+/** Reports the problems that the dashboard names. */
 export async function checkHealth({ query }: DoctorDatabase): Promise<readonly Finding[]> {
   const rows = await query<{ problems: Problems }>('select leasehold.problems()');
   return rows.flatMap(({ problems }) => toFindings('database.health', problems));
@@ -213,20 +213,20 @@ function toFindings(check: string, { at, problems }: Problems): Finding[] {
   );
 }
 
-/** Twice the default pause between two scheduled passes. */
+/** Twice the default pause between two ticks. */
 const LATE_MS = 2 * 60 * 60 * 1000;
 
-/** Checks whether scheduled passes still run. If they stop, no other check notices it. */
+/** Checks whether ticks still run. If they stop, no other check notices it. */
 function checkTick(check: string, lastAt: string | null, nowMs: number): Finding {
   if (lastAt === null) {
     return warn(
       check,
-      'no scheduled pass has succeeded yet',
+      'no tick has succeeded yet',
       'Check that the deployment calls jobs.start() (Node), or has its cron (Cloudflare, Vercel) or its schedule (AWS).',
     );
   }
   const agoMs = nowMs - Date.parse(lastAt);
-  const found = `the last successful scheduled pass was ${durationText(agoMs)} ago`;
+  const found = `the last successful tick was ${durationText(agoMs)} ago`;
   if (agoMs <= LATE_MS) return ok(check, found);
   return warn(
     check,

@@ -278,7 +278,7 @@ export async function checkRetention({ query }: DoctorDatabase): Promise<readonl
     warn(
       check,
       found,
-      'Check that scheduled passes run, and search their log for maintenance_failed with the part "retain". Then check database.quarantine. If you have just shortened a retention time, wait for the next pass.',
+      'Check that ticks run, and search their log for maintenance_failed with the part "retain". Then check database.quarantine. If you have just shortened a retention time, wait for the next pass.',
     ),
   ];
 }

@@ -1,7 +1,7 @@
 -- leasehold.record_alerts: compares the current problems with the table alerts, and adds a job of the type leasehold.alert for
 -- those that have begun or ended. Rows and jobs commit together, so each change gets one job, whoever calls and how often.
 --
---   p_report  the result of leasehold.problems(). The caller passes it on, because behind a front it covers all databases
+--   p_report  the result of leasehold.problems(). The caller passes it on, because behind a shard router it covers all databases
 --
 -- - A problem has ended when it was gone for 2 minutes. Each time that it returns within an hour of its end, it must be gone
 --   four times as long, up to an hour.
@@ -88,7 +88,7 @@ end
 $$;
 comment on function leasehold.record_alerts is $$
   roles: service;
-  front: queue of 'leasehold.alert'
+  router: queue of 'leasehold.alert'
 $$;
 
 -- leasehold.pending_alerts: the begins and ends that have no job yet, and when they may get one. Internal.

@@ -26,4 +26,4 @@ as $$
   )
   select count(*)::int from added
 $$;
-comment on function leasehold.add_launches is 'roles: service; front: sum';
+comment on function leasehold.add_launches is 'roles: service; router: sum';

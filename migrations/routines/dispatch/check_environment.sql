@@ -1,5 +1,5 @@
 -- A copy of a database inherits its jobs, schedules and unsent events. So the database remembers its
--- environment, and an app names its own in each claim and at the start of each scheduled pass.
+-- environment, and an app names its own in each claim and at the start of each tick.
 -- A database without a name lets every app work. Only "production" names it without a person: otherwise the first laptop
 -- or preview that connects would lock production out. leasehold.adopt gives it any other name.
 
@@ -52,7 +52,7 @@ $$;
 -- Each pass begins with this call. So a killed move also ends if only direct connections write to its queues.
 comment on function leasehold.check_environment is $$
   roles: service;
-  front: after end_killed_move(): merge select min(response) from responses
+  router: after end_killed_move(): merge select min(response) from responses
 $$;
 
 -- leasehold.database_instance: a text that differs between a database and each copy of it. It also changes when the

@@ -29,7 +29,7 @@
 --   launching      workers that are on their way
 --   is_limited     whether the queue has a concurrency limit
 --   oldest_due_at, weight and delivery
--- With p_served, the caller is a dispatcher, and also refreshes the floors of queues from which no worker claims at the moment.
+-- With p_served, the caller is a dispatcher, and also refreshes the watermarks of queues from which no worker claims at the moment.
 -- That takes locks, so it must not happen in a long transaction.
 -- Example: select * from leasehold.due_queues(100, 10, '["emails"]');
 create or replace function leasehold.due_queues(p_limit int, p_per_queue int, p_served jsonb default null)
@@ -57,10 +57,10 @@ as $$
 declare
   v_now constant timestamptz := statement_timestamp();
 begin
-  perform leasehold.refresh_claim_floors(q.name, f.id is null)
+  perform leasehold.refresh_claim_watermarks(q.name, f.id is null)
   from leasehold.queues q
-  left join lateral leasehold.trusted_floors(q.name, v_now) f on true
-  where p_served is not null and q.has_floors and (f.id is null or f.at < v_now - interval '5 seconds');
+  left join lateral leasehold.trusted_watermarks(q.name, v_now) f on true
+  where p_served is not null and q.has_watermarks and (f.id is null or f.at < v_now - interval '5 seconds');
 
   return query
   with launching as (
@@ -75,7 +75,7 @@ begin
   left join leasehold.queues q on q.name = live.queue
   left join launching on launching.queue = live.queue
   cross join lateral (select leasehold.is_served(live.queue, q.delivery, p_served)) ours (served)
-  left join lateral leasehold.trusted_floors(live.queue, v_now) f on true
+  left join lateral leasehold.trusted_watermarks(live.queue, v_now) f on true
   cross join lateral (
     select
       least(count(*), p_per_queue)::int,
@@ -86,7 +86,7 @@ begin
       select l.lane, s.run_at
       from leasehold.job_state s
       where s.queue = live.queue and s.lane = l.lane
-        and s.run_at between coalesce(f.floors[l.lane + 1], '-infinity') and v_now
+        and s.run_at between coalesce(f.watermarks[l.lane + 1], '-infinity') and v_now
       order by s.run_at
       limit p_per_queue
     ) head
@@ -122,10 +122,10 @@ begin
   limit p_limit;
 end
 $$;
-comment on function leasehold.due_queues is 'roles: reader; front: by hand';
+comment on function leasehold.due_queues is 'roles: reader; router: by hand';
 
 -- leasehold.live_queues: the names of the queues with unfinished jobs, in order. Walks the claim index from queue to queue,
--- so the cost grows with the number of queues, not of jobs. A queue with floors counts as live, because the walk would have to
+-- so the cost grows with the number of queues, not of jobs. A queue with watermarks counts as live, because the walk would have to
 -- step over its dead entries to find out. Internal.
 create or replace function leasehold.live_queues()
 returns setof text
@@ -136,16 +136,16 @@ as $$
     select '' collate "C"
     union all
     select case
-      when floored.name is null then (select s.queue from leasehold.job_state s where s.queue > live.queue order by s.queue limit 1)
+      when watermarked.name is null then (select s.queue from leasehold.job_state s where s.queue > live.queue order by s.queue limit 1)
       else coalesce(
-        (select s.queue from leasehold.job_state s where s.queue > live.queue and s.queue < floored.name order by s.queue limit 1),
-        floored.name
+        (select s.queue from leasehold.job_state s where s.queue > live.queue and s.queue < watermarked.name order by s.queue limit 1),
+        watermarked.name
       )
     end
     from live
     left join lateral (
-      select q.name from leasehold.queues q where q.has_floors and q.name > live.queue order by q.name limit 1
-    ) floored on true
+      select q.name from leasehold.queues q where q.has_watermarks and q.name > live.queue order by q.name limit 1
+    ) watermarked on true
     where live.queue is not null
   )
   select live.queue from live where live.queue <> ''

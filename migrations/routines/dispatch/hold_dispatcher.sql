@@ -22,4 +22,4 @@ as $$
   )
   select exists (select from held)
 $$;
-comment on function leasehold.hold_dispatcher is 'roles: service; front: home or next';
+comment on function leasehold.hold_dispatcher is 'roles: service; router: home or next';

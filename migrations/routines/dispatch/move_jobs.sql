@@ -48,7 +48,7 @@ begin
   return v_moved;
 end
 $$;
-comment on function leasehold.move_jobs is 'roles: service; front: queue of p_from';
+comment on function leasehold.move_jobs is 'roles: service; router: queue of p_from';
 
 -- leasehold.move_job: moves one job, and returns whether it could. Internal.
 create or replace function leasehold.move_job(p_job_id uuid, p_from text, p_to text) returns boolean
@@ -81,7 +81,7 @@ begin
   end if;
 
   perform leasehold.create_queues(array[p_to]);
-  -- The event comes first, so that behind a front the guard of the old queue sees it.
+  -- The event comes first, so that behind a shard router the guard of the old queue sees it.
   insert into leasehold.job_events (job_id, type, actor, fencing_token, details)
   values (r.job_id, 'edited', 'code', r.fencing_token, jsonb_build_object('queue', p_to));
   update leasehold.jobs x
@@ -99,7 +99,7 @@ begin
       when leasehold.has_begun(r) and (select q.key_mode from leasehold.queues q where q.name = p_to) = 'ordered' then r.lane
       else leasehold.lane('parked')
     end,
-    -- An earlier time could lie below a claim floor of the new queue.
+    -- An earlier time could lie below a low watermark of the new queue.
     run_at = case when r.stop_reason is null then greatest(r.run_at, clock_timestamp()) else r.run_at end
   where s.job_id = r.job_id;
   perform leasehold.leave_keys(r, 'code');

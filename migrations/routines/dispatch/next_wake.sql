@@ -1,4 +1,4 @@
--- leasehold.next_wake: when the drain next gets new work; null: no job waits for a certain time. The drain sets one
+-- leasehold.next_wake: when the tick next gets new work; null: no job waits for a certain time. The tick sets one
 -- timer to this time, and then leaves the database alone.
 --
 --   p_served  a JSON array with the queues that the caller has handlers for; null: all
@@ -10,7 +10,7 @@
 --   - when a queue that has reached its rate limit may start its due jobs
 --   - in a moment, while leasehold.has_deferred_work, or while a commit is expected (announce_commit.sql)
 --   - when a child expires, and then at growing intervals until it has ended. The claim that ends it wakes nobody
---   - when the floors of a queue are a minute old. The next poll then reads without them, so they hide no job for longer
+--   - when the watermarks of a queue are a minute old. The next poll then reads without them, so they hide no job for longer
 --   - the next slot of a schedule, and the next try of a schedule that failed
 -- Paused queues do not count, because they wait for a person. Walks the claim index as due_queues does, so the cost
 -- grows with the number of queues, not of jobs.
@@ -43,7 +43,7 @@ begin
       from leasehold.live_queues() live (queue)
       left join leasehold.queues q on q.name = live.queue
       cross join lateral (select leasehold.is_served(live.queue, q.delivery, p_served)) ours (served)
-      left join lateral leasehold.trusted_floors(live.queue, v_now) f on true
+      left join lateral leasehold.trusted_watermarks(live.queue, v_now) f on true
       cross join lateral (select min(l.run_at) from leasehold.running_leases(live.queue, v_now, f, 1) l) leased (until)
       cross join lateral (
         select min(head.run_at)
@@ -89,7 +89,7 @@ begin
   );
 end
 $$;
-comment on function leasehold.next_wake is 'roles: reader; front: by hand';
+comment on function leasehold.next_wake is 'roles: reader; router: by hand';
 
 -- leasehold.has_deferred_work: whether a commit has left work to the dispatcher, because doing it at once would have waited for a
 -- lock, or taken too long. Each list names the routine that works it off.
@@ -114,4 +114,4 @@ begin
   );
 end
 $$;
-comment on function leasehold.has_deferred_work is 'roles: service; front: merge select bool_or(response) from responses';
+comment on function leasehold.has_deferred_work is 'roles: service; router: merge select bool_or(response) from responses';

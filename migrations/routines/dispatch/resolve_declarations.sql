@@ -42,7 +42,7 @@ as $$
 declare
   v_app constant text := coalesce(p_app, '');
   v_hash constant bigint := hashtextextended(p_schedules::text || p_queues::text || p_types::text, 0);
-  -- Behind a front, this database has only some of the queues, and apply_declarations commits apart.
+  -- Behind a shard router, this database has only some of the queues, and apply_declarations commits apart.
   v_is_whole constant boolean := to_regnamespace('leasehold_part') is null;
   v_now timestamptz;
   v_newest timestamptz;
@@ -185,7 +185,7 @@ begin
   return next;
 end
 $$;
-comment on function leasehold.resolve_declarations is 'roles: service; front: home';
+comment on function leasehold.resolve_declarations is 'roles: service; router: home';
 
 -- leasehold.running_processes: one text for each process of an app that counts as running. Internal.
 create or replace function leasehold.running_processes(p_app text) returns text[]

@@ -201,16 +201,16 @@ rows 10
 as $$
 declare
   v_now constant timestamptz := statement_timestamp();
-  f leasehold.claim_floors;
+  f leasehold.claim_watermarks;
 begin
-  select t.* into f from leasehold.trusted_floors(p_queue, v_now) t;
+  select t.* into f from leasehold.trusted_watermarks(p_queue, v_now) t;
   return query
   select near.*
-  from unnest(leasehold.lanes('leased', 'urgent', 'high', 'normal', 'low', 'parked'), f.floors) l (lane, floor)
+  from unnest(leasehold.lanes('leased', 'urgent', 'high', 'normal', 'low', 'parked'), f.watermarks) l (lane, watermark)
   cross join lateral (
     (
       select s.* from leasehold.job_state s
-      where s.queue = p_queue and s.lane = l.lane and s.run_at between coalesce(l.floor, '-infinity') and v_now
+      where s.queue = p_queue and s.lane = l.lane and s.run_at between coalesce(l.watermark, '-infinity') and v_now
       order by s.run_at desc
       limit p_cap + 1
     )
@@ -238,26 +238,26 @@ returns table (job_id uuid, lane smallint, run_at timestamptz, type text, first_
 language sql
 stable
 as $$
-  with floors as materialized (select (select t from leasehold.trusted_floors(p_queue, statement_timestamp()) t) as f)
+  with watermarks as materialized (select (select t from leasehold.trusted_watermarks(p_queue, statement_timestamp()) t) as f)
   select s.job_id, s.lane, s.run_at, j.type, case s.run_at when j.run_at then j.run_at else leasehold.first_due_at(s.job_id, j.run_at) end
   from (
     select x.job_id, x.lane, x.run_at
-    from floors, unnest(leasehold.lanes('leased', 'urgent', 'high', 'normal', 'low', 'parked', 'with_person', 'escalated'), (f).floors) l (lane, floor)
+    from watermarks, unnest(leasehold.lanes('leased', 'urgent', 'high', 'normal', 'low', 'parked', 'with_person', 'escalated'), (f).watermarks) l (lane, watermark)
     cross join lateral (
       with lane as not materialized (
         select y.* from leasehold.job_state y
-        where y.queue = p_queue and y.lane = l.lane and y.run_at >= coalesce(l.floor, '-infinity')
+        where y.queue = p_queue and y.lane = l.lane and y.run_at >= coalesce(l.watermark, '-infinity')
           and y.run_at <= case l.lane when leasehold.lane('leased') then statement_timestamp() else 'infinity' end
       )
       (select * from lane order by run_at limit p_cap + 1) union all (select * from lane order by run_at desc limit p_cap)
     ) x
     union
-    select r.job_id, leasehold.lane('leased'), r.run_at from floors, leasehold.running_leases(p_queue, statement_timestamp(), f, 2 * p_cap) r
+    select r.job_id, leasehold.lane('leased'), r.run_at from watermarks, leasehold.running_leases(p_queue, statement_timestamp(), f, 2 * p_cap) r
     union
     select x.job_id, x.lane, x.run_at
     from (select y.* from leasehold.job_state y order by y.job_id limit p_cap) x
-    -- While any queue has floors, the primary key begins with many dead entries.
-    where x.queue = p_queue and x.lane <> leasehold.lane('dead') and not exists (select from leasehold.queues q where q.has_floors)
+    -- While any queue has watermarks, the primary key begins with many dead entries.
+    where x.queue = p_queue and x.lane <> leasehold.lane('dead') and not exists (select from leasehold.queues q where q.has_watermarks)
   ) s
   cross join lateral (select x.type, x.run_at from leasehold.jobs x where x.id = s.job_id offset 0) j
 $$;
@@ -297,7 +297,7 @@ as $$
     select y.* from unnest(leasehold.lanes('with_person', 'escalated', 'dead')) l (lane)
     cross join lateral (select x.* from leasehold.job_state x where x.queue = q.name and x.lane = l.lane order by x.run_at desc limit p_cap + 1) y
     union all
-    select y.* from leasehold.running_leases(q.name, statement_timestamp(), (select t from leasehold.trusted_floors(q.name, statement_timestamp()) t), p_cap + 1) r
+    select y.* from leasehold.running_leases(q.name, statement_timestamp(), (select t from leasehold.trusted_watermarks(q.name, statement_timestamp()) t), p_cap + 1) r
     cross join lateral (select x.* from leasehold.job_state x where x.job_id = r.job_id offset 0) y
   ) s
   cross join lateral (
@@ -310,7 +310,7 @@ as $$
     and exists (
       select from leasehold.job_state x
       where x.queue = p_queue and x.lane = leasehold.lane('parked')
-        and x.run_at >= coalesce((select t.floors[6] from leasehold.trusted_floors(p_queue, statement_timestamp()) t), '-infinity')
+        and x.run_at >= coalesce((select t.watermarks[6] from leasehold.trusted_watermarks(p_queue, statement_timestamp()) t), '-infinity')
     )
     and case when s.stop_reason is not null then q.key_after_death = 'block'
       else q.paused_at is null and leasehold.sla(p_slas, (select j.type from leasehold.jobs j where j.id = w.job_id)) is null end

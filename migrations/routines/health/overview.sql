@@ -85,7 +85,7 @@ begin
   );
 end
 $$;
-comment on function leasehold.overview is 'roles: reader; front: merge by merge_overviews(p_limit)';
+comment on function leasehold.overview is 'roles: reader; router: merge by merge_overviews(p_limit)';
 
 -- leasehold.read_queues: the "queues" of leasehold.overview, which leasehold.find_problems judges too. Internal.
 create or replace function leasehold.read_queues(p_queues jsonb, p_claimed text[], p_limit int, p_cap int) returns jsonb
@@ -232,7 +232,7 @@ as $$
   where p_only is null or p_only ? q.name
   order by
     u.is_in_use desc,
-    case when u.is_in_use or q.has_floors then true else exists (select 1 from leasehold.job_state s where s.queue = q.name) end desc,
+    case when u.is_in_use or q.has_watermarks then true else exists (select 1 from leasehold.job_state s where s.queue = q.name) end desc,
     q.created_at,
     q.name
   limit p_limit
@@ -260,9 +260,9 @@ set enable_bitmapscan = off
 as $$
 declare
   v_now constant timestamptz := statement_timestamp();
-  f leasehold.claim_floors;
+  f leasehold.claim_watermarks;
 begin
-  select t.* into f from leasehold.trusted_floors(p_queue, v_now) t;
+  select t.* into f from leasehold.trusted_watermarks(p_queue, v_now) t;
   return query
   select
     (
@@ -271,7 +271,7 @@ begin
       cross join lateral (
         select s.run_at
         from leasehold.job_state s
-        where s.queue = p_queue and s.lane = l.lane and s.run_at >= coalesce(f.floors[l.lane + 1], '-infinity')
+        where s.queue = p_queue and s.lane = l.lane and s.run_at >= coalesce(f.watermarks[l.lane + 1], '-infinity')
         order by s.run_at
         limit 1
       ) head
@@ -280,7 +280,7 @@ begin
       (
         select s.run_at
         from leasehold.job_state s
-        where s.queue = p_queue and s.lane = leasehold.lane('leased') and s.run_at between coalesce(f.floors[1], '-infinity') and v_now
+        where s.queue = p_queue and s.lane = leasehold.lane('leased') and s.run_at between coalesce(f.watermarks[1], '-infinity') and v_now
         order by s.run_at
         limit 1
       ),
@@ -326,9 +326,9 @@ set jit = off
 set enable_bitmapscan = off
 as $$
 declare
-  f leasehold.claim_floors;
+  f leasehold.claim_watermarks;
 begin
-  select t.* into f from leasehold.trusted_floors(p_queue, p_now) t;
+  select t.* into f from leasehold.trusted_watermarks(p_queue, p_now) t;
   return query
   select
     (
@@ -337,7 +337,7 @@ begin
       cross join lateral (
         select 1
         from leasehold.job_state s
-        where s.queue = p_queue and s.lane = l.lane and s.run_at between coalesce(f.floors[l.lane + 1], '-infinity') and p_now
+        where s.queue = p_queue and s.lane = l.lane and s.run_at between coalesce(f.watermarks[l.lane + 1], '-infinity') and p_now
         order by s.run_at
         limit p_cap + 1
       ) one
@@ -350,7 +350,7 @@ begin
       from (
         select 1
         from leasehold.job_state s
-        where s.queue = p_queue and s.lane = leasehold.lane('parked') and s.run_at between coalesce(f.floors[6], '-infinity') and p_now
+        where s.queue = p_queue and s.lane = leasehold.lane('parked') and s.run_at between coalesce(f.watermarks[6], '-infinity') and p_now
         order by s.run_at
         limit p_cap + 1
       ) one
@@ -362,7 +362,7 @@ begin
       from (
         select 1
         from leasehold.job_state s
-        where s.queue = p_queue and s.lane = leasehold.lane('leased') and s.run_at between coalesce(f.floors[1], '-infinity') and p_now
+        where s.queue = p_queue and s.lane = leasehold.lane('leased') and s.run_at between coalesce(f.watermarks[1], '-infinity') and p_now
         order by s.run_at
         limit p_cap + 1
       ) one

@@ -1,4 +1,4 @@
--- Health: the board, the command line, the metrics and the alerts all read it here. Nothing is stored for it.
+-- Health: the dashboard, the command line, the metrics and the alerts all read it here. Nothing is stored for it.
 --
 -- It follows from three questions about each job type, so it also notices causes that nobody has listed. The kind of a problem
 -- explains a bad answer, and tells a person what to do.
@@ -25,7 +25,7 @@ set search_path = pg_catalog, pg_temp
 as $$
   select leasehold.find_problems(p_queues, '[]')
 $$;
-comment on function leasehold.problems is 'roles: reader; front: merge by merge_problems()';
+comment on function leasehold.problems is 'roles: reader; router: merge by merge_problems()';
 
 -- leasehold.find_problems: the same for a caller that has some queues from leasehold.read_queues already. Internal.
 create or replace function leasehold.find_problems(p_queues jsonb, p_read jsonb) returns jsonb
@@ -237,10 +237,10 @@ as $$
   select 'stuck_relay', null, min(e.due_since),
     least(min(e.due_since) + interval '4 minutes', (select min(h.quarantined_at) from leasehold.outbox_holds h)), count(*), null::jsonb
   from leasehold.outbox_shards s
-  cross join lateral (values (leasehold.lane('publishable'), s.floor), (leasehold.lane('held'), 0)) l (lane, floor)
+  cross join lateral (values (leasehold.lane('publishable'), s.watermark), (leasehold.lane('held'), 0)) l (lane, watermark)
   cross join lateral (
     select p.due_since from leasehold.outbox_pending p
-    where p.shard = s.shard and p.lane = l.lane and p.position >= l.floor
+    where p.shard = s.shard and p.lane = l.lane and p.position >= l.watermark
     order by p.position
     limit p_cap + 1
   ) e

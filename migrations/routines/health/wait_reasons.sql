@@ -40,12 +40,12 @@ declare
   v_since timestamptz;
   v_leases record;
   q leasehold.queues;
-  f leasehold.claim_floors;
+  f leasehold.claim_watermarks;
 begin
   for q in select x.* from leasehold.queues x where x.name = any (p_queues) loop
     queue := q.name;
     select least(h.first_run_at, h.first_lease_end_at) into v_due_at from leasehold.queue_heads(q.name) h;
-    select t.* into f from leasehold.trusted_floors(q.name, v_now) t;
+    select t.* into f from leasehold.trusted_watermarks(q.name, v_now) t;
     if v_due_at is null or v_due_at > v_now then
       reason := '{"cause": "no_handler"}';
       if exists (

@@ -22,5 +22,5 @@ as $$
 $$;
 comment on function leasehold.job_events_before is $$
   roles: reader;
-  front: log of p_filter ->> 'queue'
+  router: log of p_filter ->> 'queue'
 $$;

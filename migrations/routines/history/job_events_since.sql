@@ -10,7 +10,7 @@
 --   job_events_before  all events, newest first
 --   log_changes        stable and early events with their jobs, for the live feed. log_end says whether to call it
 --   job_history        the events of one job
---   board_at           the state of jobs at a time in the past
+--   dashboard_at           the state of jobs at a time in the past
 --   list_changes       what people have changed
 --
 -- log_offset.sql keeps transaction ids in order when the database moves to another server.
@@ -73,7 +73,7 @@ end
 $$;
 comment on function leasehold.job_events_since is $$
   roles: reader;
-  front: log of p_filter ->> 'queue'
+  router: log of p_filter ->> 'queue'
 $$;
 
 -- leasehold.read_log: one page of both event logs, in the order of transactions, job events before queue events. Internal.

@@ -56,7 +56,7 @@ begin
   return v_page;
 end
 $$;
-comment on function leasehold.job_history is 'roles: reader; front: job';
+comment on function leasehold.job_history is 'roles: reader; router: job';
 
 -- leasehold.reject_change: the trigger that makes the event logs append-only. Even the owner of the tables cannot
 -- change a row. The events of a job can be deleted only after the job itself, as retention does. Raises LH003.

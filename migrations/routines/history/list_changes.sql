@@ -63,7 +63,7 @@ end
 $$;
 comment on function leasehold.list_changes is $$
   roles: reader;
-  front: queue of p_filter ->> 'queue' or else by hand
+  router: queue of p_filter ->> 'queue' or else by hand
 $$;
 
 -- leasehold.log_job_action: records an action on jobs for leasehold.list_changes, with one row per queue. Actions of

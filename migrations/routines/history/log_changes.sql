@@ -135,4 +135,4 @@ begin
   );
 end
 $$;
-comment on function leasehold.log_changes is 'roles: reader; front: home';
+comment on function leasehold.log_changes is 'roles: reader; router: home';

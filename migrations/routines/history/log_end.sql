@@ -19,5 +19,5 @@ as $$
 $$;
 comment on function leasehold.log_end is $$
   roles: reader;
-  front: rows and database = 'home'
+  router: rows and database = 'home'
 $$;

@@ -1,6 +1,6 @@
 -- Transaction ids that stay in order when the database moves to another server.
 --
--- Feeds, charts and floors store transaction ids, and readers keep them in their cursors. But each server counts its own
+-- Feeds, charts and watermarks store transaction ids, and readers keep them in their cursors. But each server counts its own
 -- transactions, so after a restore new ids may be lower than stored ones. Therefore every stored xid8 is the id of the server
 -- plus 2^48 per generation, and each restore starts a new generation, before anything is written.
 -- Routines take ids from log_xact_id, and snapshots from log_snapshot. All functions here are internal.
@@ -46,7 +46,7 @@ end
 $$;
 
 -- leasehold.record_generation: stores a generation that has begun, so that the next restore starts another one. It does not
--- change the offset. migrate and each scheduled pass call it.
+-- change the offset. migrate and each tick call it.
 create or replace function leasehold.record_generation() returns void
 language sql
 as $$

@@ -55,4 +55,4 @@ begin
   end if;
 end
 $$;
-comment on function leasehold.begin_request is 'roles: service; front: home';
+comment on function leasehold.begin_request is 'roles: service; router: home';

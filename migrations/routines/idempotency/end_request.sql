@@ -39,4 +39,4 @@ begin
   end if;
 end
 $$;
-comment on function leasehold.end_request is 'roles: service; front: home';
+comment on function leasehold.end_request is 'roles: service; router: home';

@@ -96,7 +96,7 @@ begin
   return leasehold.keep_response(p_request_id, v_outcome);
 end
 $$;
-comment on function leasehold.cancel is 'roles: operator; front: job';
+comment on function leasehold.cancel is 'roles: operator; router: job';
 
 -- leasehold.cancel_matching: cancels the unfinished jobs of a tag, a type or a queue, with their descendants.
 --
@@ -169,7 +169,7 @@ begin
   perform leasehold.keep_response(p_request_id, jsonb_build_array(count, more));
 end
 $$;
-comment on function leasehold.cancel_matching is 'roles: operator; front: queue of p_queue or else by hand';
+comment on function leasehold.cancel_matching is 'roles: operator; router: queue of p_queue or else by hand';
 
 -- leasehold.continue_cancel: cancels the next 1,000 descendants that a cancel has left. The dispatcher calls it by itself.
 --
@@ -190,7 +190,7 @@ end
 $$;
 comment on function leasehold.continue_cancel is $$
   roles: operator;
-  front: queue of (select leasehold_front.queue_of_job(p_job_id) where p_job_id is not null)
+  router: queue of (select leasehold_router.queue_of_job(p_job_id) where p_job_id is not null)
     or else merge select coalesce(sum((response).count), 0)::int, coalesce(bool_or((response).more), false) from responses
 $$;
 
@@ -224,7 +224,7 @@ begin
   return true;
 end
 $$;
-comment on function leasehold.check_cancelled is 'roles: worker; front: job';
+comment on function leasehold.check_cancelled is 'roles: worker; router: job';
 
 -- leasehold.new_cancel: checks what a caller says about a cancel, and returns it as a row without a job. Raises LH001. Internal.
 create or replace function leasehold.new_cancel(p_cancel_id uuid, p_actor text, p_reason text, p_only jsonb)

@@ -150,7 +150,7 @@ $$;
 
 -- leasehold.take_position: a debounced job whose longest wait is over takes the position of the job r that it has replaced. At
 -- the end of a busy queue, steady input would never let it start. Internal.
--- Claim floors and ordering keys stay right, because one commit swaps two rows with the same lane, time and key.
+-- Low watermarks and ordering keys stay right, because one commit swaps two rows with the same lane, time and key.
 create or replace function leasehold.take_position(p_job_id uuid, r leasehold.job_state, p_actor text) returns void
 language plpgsql
 as $$

@@ -112,7 +112,7 @@ begin
   return leasehold.keep_response(p_request_id, jsonb_build_object('deleted', v_count, 'kept', v_kept, 'next_cursor', v_cursor));
 end
 $$;
-comment on function leasehold.delete_jobs is 'roles: deleter; front: home';
+comment on function leasehold.delete_jobs is 'roles: deleter; router: home';
 
 -- leasehold.lock_to_delete: locks a job with its onDead and onCancel jobs and its questions, and returns their ids. It refuses if one
 -- of them is unfinished or awaited. It locks no job that waits or runs. Internal.

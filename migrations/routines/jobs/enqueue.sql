@@ -7,7 +7,7 @@
 --
 -- Follow one job. enqueue_batch checks it (new_job.sql) and writes all three rows in one statement. The job waits in the lane of
 -- its priority until run_at. A worker claims it and reports on it (leases/). When it succeeds, its row in job_state goes, and
--- the last event holds the result. get_job puts the three rows together again. Days later, retention deletes them (upkeep/).
+-- the last event holds the result. get_job puts the three rows together again. Days later, retention deletes them (maintenance/).
 --
 -- The producer chooses the id, so a repeated call adds no second job. A plain job pays for none of the keys:
 --   ordering_key  the job starts in the lane "parked", until the earlier jobs of its key have ended (queues/keys.sql)
@@ -97,7 +97,7 @@ as $$
     p_actor
   ) b
 $$;
-comment on function leasehold.enqueue is 'roles: producer; front: after require_autocommit(p_queue): queue';
+comment on function leasehold.enqueue is 'roles: producer; router: after require_autocommit(p_queue): queue';
 
 -- leasehold.enqueue_batch: adds up to 100,000 jobs, all or none.
 --
@@ -186,7 +186,7 @@ begin
     raise exception using errcode = 'LH001', message = 'actor: give 1 to 200 characters';
   end if;
 
-  -- Get the transaction id before reading the clock: claim floors rely on this order.
+  -- Get the transaction id before reading the clock: low watermarks rely on this order.
   perform pg_current_xact_id();
   v_now := clock_timestamp();
 
@@ -233,7 +233,7 @@ end
 $$;
 comment on function leasehold.enqueue_batch is $$
   roles: producer;
-  front: after require_autocommit(p_jobs -> 0 ->> 'queue'): queue of leasehold_front.queue_of_batch(p_jobs)
+  router: after require_autocommit(p_jobs -> 0 ->> 'queue'): queue of leasehold_router.queue_of_batch(p_jobs)
 $$;
 
 -- leasehold.store_jobs: writes valid jobs whose keys are free, all in one statement. Returns one row per job, in the given order,

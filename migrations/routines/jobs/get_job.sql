@@ -136,7 +136,7 @@ as $$
   left join lateral leasehold.job_end(j.id) f on true
   where j.id = p_job_id
 $$;
-comment on function leasehold.get_job is 'roles: reader; front: job';
+comment on function leasehold.get_job is 'roles: reader; router: job';
 
 -- leasehold.job_attempts: the newest p_limit attempts in the history of a job, and one whose lease has expired since. The history
 -- learns of that one only when a worker comes, which may be hours later. So any attempt that has lost its lease ends with its last

@@ -14,5 +14,5 @@ as $$
 $$;
 comment on function leasehold.job_queues is $$
   roles: reader;
-  front: run return query select * from leasehold_front.find_jobs(p_job_ids)
+  router: run return query select * from leasehold_router.find_jobs(p_job_ids)
 $$;

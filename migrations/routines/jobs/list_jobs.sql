@@ -43,10 +43,10 @@ declare
     select replace(m[1], '"', '') from regexp_matches(p_filter ->> 'search', e'(?:"[^"]*"|[^\\s"])+', 'g') m
   );
   v_low uuid := coalesce(
-    leasehold.job_id_floor((p_filter ->> 'from')::timestamptz), '00000000-0000-0000-0000-000000000000'
+    leasehold.min_job_id((p_filter ->> 'from')::timestamptz), '00000000-0000-0000-0000-000000000000'
   );
   v_high uuid := least(
-    p_before, leasehold.job_id_floor((p_filter ->> 'until')::timestamptz), 'ffffffff-ffff-ffff-ffff-ffffffffffff'
+    p_before, leasehold.min_job_id((p_filter ->> 'until')::timestamptz), 'ffffffff-ffff-ffff-ffff-ffffffffffff'
   );
   v_last uuid;
   v_document jsonb;
@@ -194,7 +194,7 @@ end
 $$;
 comment on function leasehold.list_jobs is $$
   roles: reader;
-  front: queue of p_filter ->> 'queue' or else by hand
+  router: queue of p_filter ->> 'queue' or else by hand
 $$;
 
 -- leasehold.candidate_jobs: the ids that leasehold.list_jobs has to examine, if an index can narrow them down; else null.
@@ -235,13 +235,13 @@ begin
     v_ids := array(
       select s.job_id
       from (select v_queue where v_queue is not null union all select * from leasehold.live_queues() where v_queue is null) q (name)
-      left join lateral leasehold.trusted_floors(q.name, v_now) f on true
+      left join lateral leasehold.trusted_watermarks(q.name, v_now) f on true
       cross join unnest(v_lanes) l (lane)
       cross join lateral (
         select x.job_id
         from leasehold.job_state x
         where x.queue = q.name and x.lane = l.lane and x.run_at > v_due_after
-          and x.run_at >= coalesce(f.floors[case when l.lane = leasehold.lane('parked') then 6 when l.lane <= leasehold.lane('low')
+          and x.run_at >= coalesce(f.watermarks[case when l.lane = leasehold.lane('parked') then 6 when l.lane <= leasehold.lane('low')
             then l.lane + 1 end], '-infinity')
           and x.run_at <= case when l.lane = leasehold.lane('leased') then v_now else v_due_until end
         union all

@@ -11,8 +11,8 @@ create or replace function leasehold.check_new_jobs(
 language plpgsql
 as $$
 declare
-  v_first_id constant uuid := leasehold.job_id_floor(p_now - interval '24 hours');
-  v_last_id constant uuid := leasehold.job_id_floor(p_now + interval '24 hours');
+  v_first_id constant uuid := leasehold.min_job_id(p_now - interval '24 hours');
+  v_last_id constant uuid := leasehold.min_job_id(p_now + interval '24 hours');
   v_problem text;
   g record;
 begin

@@ -28,7 +28,7 @@ begin
     return null;
   end if;
   select * into j from leasehold.jobs where id = r.job_id;
-  -- The caller has written, so the transaction has its id before it reads the clock: claim floors rely on this order.
+  -- The caller has written, so the transaction has its id before it reads the clock: low watermarks rely on this order.
   v_now := clock_timestamp();
   j.origin := coalesce(j.origin - 'parent_id', '{}') || jsonb_build_object(v_field, p_why || jsonb_build_object(
     'id', j.id, 'attempt', r.attempt, 'max_attempts', r.max_attempts, 'created_at', leasehold.iso(j.created_at)
@@ -107,7 +107,7 @@ begin
   order by t.id;
 end
 $$;
-comment on function leasehold.load_ended_steps is 'roles: worker; front: job';
+comment on function leasehold.load_ended_steps is 'roles: worker; router: job';
 
 -- leasehold.is_retried_since: whether a person has retried a dead job since its onDead job was added. Internal.
 create or replace function leasehold.is_retried_since(p_ended_job_id uuid, p_on_end_job_id uuid) returns boolean

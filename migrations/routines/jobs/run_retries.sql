@@ -76,7 +76,7 @@ begin
   ));
 end
 $$;
-comment on function leasehold.run_retries is 'roles: operator; front: queue';
+comment on function leasehold.run_retries is 'roles: operator; router: queue';
 
 -- leasehold.is_retrying: whether a job waits in a backoff: after a failed attempt, a crash, or a failure of one of its steps. A
 -- delay, a sleep or a snooze is none, whatever came before it. The planner inlines it. Internal.

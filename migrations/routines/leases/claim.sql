@@ -11,7 +11,7 @@
 --   complete, complete_batch         the job has succeeded
 --   fail                             the job is retried with backoff, is dead, or needs a person
 --   release, snooze, decline         the job is pending again, and the attempt does not count
---   escalate                         the worker asks for a person (people/)
+--   escalate                         the worker asks for a person (escalation/)
 --   reap                             ends expired leases in a queue from which no worker claims
 --
 -- Every report is safe to repeat: it finds its first outcome in the history. end_attempt.sql has the parts that reports share.
@@ -25,7 +25,7 @@
 --   queues/keys.sql     how many per ordering key or tenant. The others are "parked", a lane that no claim reads
 --   jobs/expire.sql     jobs that are too late
 --   jobs/cancel.sql     children whose ancestor was cancelled
---   claim_floors.sql    keeps claims fast while vacuum cannot clean the index. A healthy database never needs it
+--   claim_watermarks.sql    keeps claims fast while vacuum cannot clean the index. A healthy database never needs it
 
 -- leasehold.claim: takes one or more due jobs of a queue, and gives the worker a lease on each.
 --
@@ -158,14 +158,14 @@ begin
     end if;
   end if;
 
-  -- In a queue with limits, this claim may have waited for one that has switched floors on. Then q.has_floors is out of date.
-  if q.has_floors or not v_locked.is_plain or leasehold.has_met_dead_entries(v_entries_read, p_limit) then
-    perform leasehold.maintain_floors(q, leasehold.has_met_dead_entries(v_entries_read, p_limit), v_lease_seconds,
+  -- In a queue with limits, this claim may have waited for one that has switched watermarks on. Then q.has_watermarks is out of date.
+  if q.has_watermarks or not v_locked.is_plain or leasehold.has_met_dead_entries(v_entries_read, p_limit) then
+    perform leasehold.maintain_watermarks(q, leasehold.has_met_dead_entries(v_entries_read, p_limit), v_lease_seconds,
       case when v_locked.ctids is not null then v_now end);
   end if;
 end
 $$;
-comment on function leasehold.claim is 'roles: worker; front: by hand';
+comment on function leasehold.claim is 'roles: worker; router: by hand';
 
 -- leasehold.lock_oldest: locks the oldest due jobs of normal priority. Returns where their rows are and since when they are due.
 -- Without is_plain, those are not the right jobs, and leasehold.lock_by_lane must choose. Internal.
@@ -175,20 +175,20 @@ create or replace function leasehold.lock_oldest(
 language plpgsql
 as $$
 declare
-  v_floors leasehold.claim_floors;
+  v_watermarks leasehold.claim_watermarks;
   v_from timestamptz[];
   v_bytes int := 0;
   r record;
 begin
   is_plain := num_nonnulls(q.paused_at, q.concurrency, q.rate_limit_jobs, q.key_rate_limit_jobs) = 0;
-  if is_plain and q.has_floors then
-    select u.* into v_floors from leasehold.usable_floors(q.name, p_now) u;
-    is_plain := not leasehold.may_hide_jobs(v_floors);
+  if is_plain and q.has_watermarks then
+    select u.* into v_watermarks from leasehold.usable_watermarks(q.name, p_now) u;
+    is_plain := not leasehold.may_hide_jobs(v_watermarks);
   end if;
   if not is_plain then
     return;
   end if;
-  v_from := leasehold.lane_starts(v_floors);
+  v_from := leasehold.lane_starts(v_watermarks);
   -- An expired lease or another priority may have to go first. With "lane = any (…)", Postgres 15 may read the whole queue.
   is_plain := not exists (
     select from (select unnest(leasehold.lanes('leased', 'urgent', 'high', 'low'))) l (lane)
@@ -220,7 +220,7 @@ end
 $$;
 
 -- leasehold.start_leases: gives a worker (p_lane leased) or a person (with_person) a lease on each of these rows, logs that,
--- and returns the jobs. It reads the clock again, because the lock has assigned a transaction id: floors rely on this order.
+-- and returns the jobs. It reads the clock again, because the lock has assigned a transaction id: watermarks rely on this order.
 -- The caller has locked the rows, so they keep their ctids. Internal: claim and claim_as_person call it.
 create or replace function leasehold.start_leases(
   p_ctids tid[],

@@ -91,7 +91,7 @@ begin
   end if;
 end
 $$;
-comment on function leasehold.complete is 'roles: worker; front: job in autocommit';
+comment on function leasehold.complete is 'roles: worker; router: job in autocommit';
 
 -- leasehold.end_succeeded: the part of leasehold.complete that a plain job skips. Internal. It handles:
 --   - a job that has an ordering key or a parent, or was cancelled or replaced

@@ -119,4 +119,4 @@ begin
   end loop;
 end
 $$;
-comment on function leasehold.complete_batch is 'roles: worker; front: by hand';
+comment on function leasehold.complete_batch is 'roles: worker; router: by hand';

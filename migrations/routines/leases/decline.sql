@@ -109,7 +109,7 @@ begin
   return next;
 end
 $$;
-comment on function leasehold.decline is 'roles: worker; front: job';
+comment on function leasehold.decline is 'roles: worker; router: job';
 
 -- leasehold.has_other_build: whether other code might understand the job's payload. A producer declares nothing, and its workers
 -- may start later. So its build counts as running for ten minutes after it has added the job. Internal.

@@ -22,7 +22,7 @@ begin
   if pg_current_xact_id_if_assigned() is not null then
     v_xact_id := leasehold.log_xact_id();
   end if;
-  select u.floors into f from leasehold.trusted_floors(p_queue, v_now) u;
+  select u.watermarks into f from leasehold.trusted_watermarks(p_queue, v_now) u;
   f := coalesce(f, array_fill('-infinity'::timestamptz, array[5]));
   return
     exists (select 1 from leasehold.job_state s
@@ -38,4 +38,4 @@ begin
     or exists (select 1 from leasehold.keys_to_check c where c.xact_id = v_xact_id and c.queue = p_queue);
 end
 $$;
-comment on function leasehold.has_due is 'roles: worker; front: queue';
+comment on function leasehold.has_due is 'roles: worker; router: queue';

@@ -79,4 +79,4 @@ begin
   select 'held', r.run_at, floor(extract(epoch from r.run_at - v_now) * 1000)::bigint, r.cancel_requested_at is not null;
 end
 $$;
-comment on function leasehold.heartbeat is 'roles: worker, operator; front: job';
+comment on function leasehold.heartbeat is 'roles: worker, operator; router: job';

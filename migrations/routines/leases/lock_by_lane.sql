@@ -23,7 +23,7 @@ declare
   -- Only every second claim takes expired leases before fresh jobs of their priority, so that they cannot hold those up.
   v_expired_first constant boolean := random() < 0.5;
   v_now timestamptz := clock_timestamp();
-  v_floors leasehold.claim_floors;
+  v_watermarks leasehold.claim_watermarks;
   -- Where the search stands: the start of each lane, and the result of leasehold.choose_lane.
   v_from timestamptz[];
   v_next record;
@@ -53,10 +53,10 @@ begin
     p_limit := least(p_limit, leasehold.starts_left(q));
     v_now := clock_timestamp(); -- claims of a limited queue wait for each other
   end if;
-  if q.has_floors then
-    select u.* into v_floors from leasehold.usable_floors(p_queue, v_now) u;
+  if q.has_watermarks then
+    select u.* into v_watermarks from leasehold.usable_watermarks(p_queue, v_now) u;
   end if;
-  v_from := leasehold.lane_starts(v_floors);
+  v_from := leasehold.lane_starts(v_watermarks);
 
   while cardinality(v_taken) < p_limit and v_bytes < leasehold.response_limit() and v_throttled <= v_max_throttled
     and v_late < v_max_late
@@ -97,12 +97,12 @@ begin
       if v_reaped + v_late > 0 and not v_searched_again then
         v_searched_again := true; -- ending leases or jobs may have made other jobs due
         perform leasehold.check_keys(false);
-      elsif v_taken = '{}' and leasehold.may_hide_jobs(v_floors) then
-        v_floors := leasehold.replace_floors(v_floors);
+      elsif v_taken = '{}' and leasehold.may_hide_jobs(v_watermarks) then
+        v_watermarks := leasehold.replace_watermarks(v_watermarks);
       else
         exit;
       end if;
-      v_from := leasehold.lane_starts(v_floors);
+      v_from := leasehold.lane_starts(v_watermarks);
       v_now := clock_timestamp();
       v_must_choose := true;
       continue;

@@ -1,4 +1,4 @@
--- leasehold.reap: ends expired leases of a queue that no worker claims from. The drain calls it.
+-- leasehold.reap: ends expired leases of a queue that no worker claims from. The tick calls it.
 --
 --   p_queue  the queue
 --   p_limit  at most this many leases, 1 to 100
@@ -9,7 +9,7 @@
 -- become dead (leasehold.bury_orphans).
 -- Each row is locked before it is checked and moved. So if the worker completes the job or renews the lease first,
 -- nothing is moved.
--- Example: select leasehold.reap('emails', 20, 'drain');
+-- Example: select leasehold.reap('emails', 20, 'tick');
 create or replace function leasehold.reap(p_queue text, p_limit int, p_actor text)
 returns int
 language plpgsql
@@ -22,7 +22,7 @@ set enable_bitmapscan = off
 as $$
 declare
   v_now timestamptz := clock_timestamp();
-  v_from constant timestamptz := coalesce((select f.floors[1] from leasehold.trusted_floors(p_queue, v_now) f), '-infinity');
+  v_from constant timestamptz := coalesce((select f.watermarks[1] from leasehold.trusted_watermarks(p_queue, v_now) f), '-infinity');
   v_moved int := 0;
   r leasehold.job_state;
 begin
@@ -43,7 +43,7 @@ begin
   return v_moved;
 end
 $$;
-comment on function leasehold.reap is 'roles: service; front: queue';
+comment on function leasehold.reap is 'roles: service; router: queue';
 
 -- leasehold.reap_or_quarantine: ends an expired lease, and returns the result of leasehold.reap_expired_lease. The
 -- caller has locked the row. If this fails because of the job's data, only this job is quarantined, and the result is

@@ -39,7 +39,7 @@ begin
   end if;
 end
 $$;
-comment on function leasehold.release is 'roles: worker, operator; front: job';
+comment on function leasehold.release is 'roles: worker, operator; router: job';
 
 -- leasehold.release_lease: ends an attempt that does not count, for snooze, release and decline. Internal.
 --   p_error  stored with the attempt: why this worker could not do the job; null: no error

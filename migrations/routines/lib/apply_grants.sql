@@ -1,7 +1,7 @@
 -- leasehold.apply_grants: creates the database roles, and lets each of them run exactly its routines. Each run of
 -- migrate calls it. A routine is public if the comment after it names roles:
---   comment on function leasehold.cancel is 'roles: operator; front: job';
--- The second part says where it runs if there are several databases: see infra/front/routes.ts.
+--   comment on function leasehold.cancel is 'roles: operator; router: job';
+-- The second part says where it runs if there are several databases: see infra/router/routes.ts.
 -- Only the owner can access the tables. A role sees and changes rows only through its routines. Whoever gets rights
 -- on new objects by "alter default privileges", as anon does on some hosts, loses all rights in our schemas.
 --
@@ -12,7 +12,7 @@
 --   leasehold_reader    reads
 --   leasehold_operator  does all that a reader does, changes settings, and resolves dead and escalated jobs
 --   leasehold_deleter   deletes ended jobs with their history
---   leasehold_service   the service itself: all of the above, and the scheduled passes
+--   leasehold_service   the service itself: all of the above, and the ticks
 --
 -- Roles belong to the whole Postgres server. If the migrating user may not create roles, they are left out, and only
 -- the owner can call the routines. It writes only rights that differ. Returns how many of the roles exist.
@@ -30,7 +30,7 @@ declare
   v_there int := 0;
   v_schema name;
 begin
-  -- A front has more schemas, such as leasehold_part.
+  -- A shard router has more schemas, such as leasehold_part.
   for v_schema, v_role in
     select distinct n.nspname, case a.grantee when 0 then 'public' else a.grantee::regrole::text end
     from pg_namespace n

@@ -40,6 +40,6 @@ end
 $$;
 comment on function leasehold.schema_version is $$
   roles: reader;
-  front: merge select min((response).version), max((response).oldest_code), min((response).routines_hash),
+  router: merge select min((response).version), max((response).oldest_code), min((response).routines_hash),
     min((response).catalog_hash) from responses
 $$;

@@ -12,7 +12,7 @@
 --   "database": {"connections", "max_connections": of the server; "lock_waits"; "dead_rows", "live_rows": of
 --     job_state},
 --   "outbox": {"oldest_unpublished_at", "oldest_quarantined_at"},
---   "last_tick_at": when a scheduled pass last finished all its work
+--   "last_tick_at": when a tick last finished all its work
 -- }
 -- Example: select leasehold.metrics();
 create or replace function leasehold.metrics()
@@ -107,7 +107,7 @@ begin
   cross join lateral (
     select p.due_since
     from leasehold.outbox_pending p
-    where p.shard = s.shard and p.lane = l.lane and (l.lane = leasehold.lane('held') or p.position >= s.floor)
+    where p.shard = s.shard and p.lane = l.lane and (l.lane = leasehold.lane('held') or p.position >= s.watermark)
     order by p.position
     limit 1
   ) head;
@@ -126,7 +126,7 @@ begin
   );
 end
 $$;
-comment on function leasehold.metrics is 'roles: reader; front: merge by merge_metrics()';
+comment on function leasehold.metrics is 'roles: reader; router: merge by merge_metrics()';
 
 -- leasehold.recent_transitions: what happened in each queue since a given time, from at most the newest p_cap events.
 -- Internal: metrics calls it. Returns {"from": the result is complete since this time, "queues": {name: {
@@ -235,7 +235,7 @@ return case
 end;
 
 -- leasehold.peek_ms: how many milliseconds a claim needs to find the first due jobs of a queue. Like a claim, it reads
--- each lane from its floor on (leasehold.usable_floors), so that dead rows that claims skip do not count. Internal:
+-- each lane from its watermark on (leasehold.usable_watermarks), so that dead rows that claims skip do not count. Internal:
 -- metrics calls it.
 create or replace function leasehold.peek_ms(p_queue text) returns numeric
 language plpgsql
@@ -248,7 +248,7 @@ set enable_bitmapscan = off
 as $$
 declare
   v_began constant timestamptz := clock_timestamp();
-  v_floors timestamptz[] := (select u.floors from leasehold.usable_floors(p_queue, v_began) u);
+  v_watermarks timestamptz[] := (select u.watermarks from leasehold.usable_watermarks(p_queue, v_began) u);
 begin
   perform head.run_at
   from unnest(leasehold.lanes('leased', 'urgent', 'high', 'normal', 'low')) l (lane)
@@ -256,7 +256,7 @@ begin
     select s.run_at
     from leasehold.job_state s
     where s.queue = p_queue and s.lane = l.lane
-      and s.run_at >= coalesce(v_floors[l.lane + 1], '-infinity') and s.run_at <= v_began
+      and s.run_at >= coalesce(v_watermarks[l.lane + 1], '-infinity') and s.run_at <= v_began
     order by s.run_at
     limit 2
   ) head;

@@ -71,4 +71,4 @@ begin
   end loop;
 end
 $$;
-comment on function leasehold.aggregate_events is 'roles: consumer, reader; front: home';
+comment on function leasehold.aggregate_events is 'roles: consumer, reader; router: home';

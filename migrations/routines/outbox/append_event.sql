@@ -65,7 +65,7 @@ declare
   v_shard smallint;
   e leasehold.outbox_events;
 begin
-  -- Get the transaction id before the position below: the relay's floors rely on this order.
+  -- Get the transaction id before the position below: the relay's watermarks rely on this order.
   perform pg_current_xact_id();
   v_now := clock_timestamp();
   v_problem := case
@@ -144,7 +144,7 @@ begin
   return query select 'appended', p_id, v_version, v_now;
 end
 $$;
-comment on function leasehold.append_event is 'roles: producer; front: after require_autocommit(null): home';
+comment on function leasehold.append_event is 'roles: producer; router: after require_autocommit(null): home';
 
 -- leasehold.outbox_shard: the shard (0 to 15) of an aggregate. It never changes. Internal.
 create or replace function leasehold.outbox_shard(p_aggregate_type text, p_aggregate_id text) returns smallint

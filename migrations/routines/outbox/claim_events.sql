@@ -74,7 +74,7 @@ begin
 
   perform leasehold.check_environment(p_environment, true) where p_environment is not null;
 
-  -- Read the newest position before a lock below assigns a transaction id: the floor relies on this order. If this
+  -- Read the newest position before a lock below assigns a transaction id: the watermark relies on this order. If this
   -- transaction already has an id, the position cannot be used.
   select case when pg_current_xact_id_if_assigned() is null then q.last_value else 0 end
   into v_base
@@ -99,8 +99,8 @@ begin
       return;
     end if;
 
-    s.floor := leasehold.raise_outbox_floor(s, v_now, v_base);
-    select o.floor, o.is_free into s.floor, v_free from leasehold.sort_held_events(s, p_limit) o;
+    s.watermark := leasehold.raise_outbox_watermark(s, v_now, v_base);
+    select o.watermark, o.is_free into s.watermark, v_free from leasehold.sort_held_events(s, p_limit) o;
     -- First the failed events whose next try is due, then the free ones. One event more than p_limit shows that there
     -- are more.
     select coalesce(array_agg(d.event_id order by d.run_at), '{}'), coalesce(array_agg(d.attempt order by d.run_at), '{}')
@@ -116,7 +116,7 @@ begin
       v_ids := v_ids || array(
         select p.event_id
         from leasehold.outbox_pending p
-        where p.shard = s.shard and p.lane = leasehold.lane('publishable') and p.position >= s.floor
+        where p.shard = s.shard and p.lane = leasehold.lane('publishable') and p.position >= s.watermark
         order by p.position
         limit p_limit + 1 - cardinality(v_ids)
       );
@@ -161,10 +161,10 @@ begin
   order by b.ord;
 end
 $$;
-comment on function leasehold.claim_events is 'roles: service; front: home';
+comment on function leasehold.claim_events is 'roles: service; router: home';
 
 -- leasehold.shard_has_due: whether a shard of the outbox has an event to publish, or a hold that needs work. Costs at
--- most four index lookups. Also true if a suspect has ended, because it may have committed an event below the floor.
+-- most four index lookups. Also true if an in-flight transaction has ended, because it may have committed an event below the watermark.
 -- Each lookup has the order of its index, so that the planner cannot choose another one. Internal.
 create or replace function leasehold.shard_has_due(s leasehold.outbox_shards, p_now timestamptz)
 returns boolean
@@ -173,33 +173,33 @@ stable
 as $$
   select
     (select p.position from leasehold.outbox_pending p
-      where p.shard = s.shard and p.lane = leasehold.lane('publishable') and p.position >= s.floor order by p.position limit 1) is not null
+      where p.shard = s.shard and p.lane = leasehold.lane('publishable') and p.position >= s.watermark order by p.position limit 1) is not null
     or (select h.run_at from leasehold.outbox_holds h
       where h.shard = s.shard and h.run_at <= p_now order by h.run_at limit 1) is not null
     or (select h.position from leasehold.outbox_holds h
       where h.shard = s.shard and h.run_at is null and h.quarantined_at is null order by h.position limit 1) is not null
-    or exists (select 1 from unnest(s.suspects) u (xid) where pg_visible_in_snapshot(u.xid, leasehold.log_snapshot()))
+    or exists (select 1 from unnest(s.in_flight_xids) u (xid) where pg_visible_in_snapshot(u.xid, leasehold.log_snapshot()))
       and (select p.position from leasehold.outbox_pending p
         where p.shard = s.shard and p.lane = leasehold.lane('publishable') order by p.position limit 1) is not null
 $$;
 
--- leasehold.raise_outbox_floor: moves the floor of a shard up to its first pending event, and returns it. The caller
+-- leasehold.raise_outbox_watermark: moves the watermark of a shard up to its first pending event, and returns it. The caller
 -- has locked the shard's row. Internal: claim_events calls it.
 --
 -- While an old snapshot is open, vacuum cannot remove the entries of published events from the start of the shard. A
--- claim reads from the floor on, and so skips them. The rule is that of leasehold.refresh_claim_floors, with positions
+-- claim reads from the watermark on, and so skips them. The rule is that of leasehold.refresh_claim_watermarks, with positions
 -- instead of times. A producer gets its transaction id before its position, and p_base is the newest position from
--- before this transaction had an id. So a producer with an id from next_xid on has a position above floor_base. Older
--- producers that are still writing are suspects, until a read from position 0 has found their events.
+-- before this transaction had an id. So a producer with an id from next_xid on has a position above watermark_base. Older
+-- producers that are still writing are in-flight transactions, until a read from position 0 has found their events.
 -- (The end of a snapshot would not work as next_xid, because it may lie below ids that are already assigned.)
--- A read from position 0 happens when a suspect has ended, and otherwise at most every ten seconds.
-create or replace function leasehold.raise_outbox_floor(s leasehold.outbox_shards, p_now timestamptz, p_base bigint)
+-- A read from position 0 happens when an in-flight transaction has ended, and otherwise at most every ten seconds.
+create or replace function leasehold.raise_outbox_watermark(s leasehold.outbox_shards, p_now timestamptz, p_base bigint)
 returns bigint
 language plpgsql
 set search_path = pg_catalog, pg_temp
 as $$
 declare
-  v_floor bigint;
+  v_watermark bigint;
   v_snapshot pg_snapshot;
   v_full boolean;
 begin
@@ -208,21 +208,21 @@ begin
   end if;
   v_full := s.full_at > p_now
     or s.full_at < p_now - interval '10 seconds'
-    or exists (select 1 from unnest(s.suspects) u (xid) where pg_visible_in_snapshot(u.xid, leasehold.log_snapshot()));
+    or exists (select 1 from unnest(s.in_flight_xids) u (xid) where pg_visible_in_snapshot(u.xid, leasehold.log_snapshot()));
   select
     leasehold.log_snapshot(),
-    least(s.floor_base, (select p.position from leasehold.outbox_pending p
-      where p.shard = s.shard and p.lane = leasehold.lane('publishable') and p.position >= case when v_full then 0 else s.floor end
+    least(s.watermark_base, (select p.position from leasehold.outbox_pending p
+      where p.shard = s.shard and p.lane = leasehold.lane('publishable') and p.position >= case when v_full then 0 else s.watermark end
       order by p.position limit 1))
-  into v_snapshot, v_floor;
+  into v_snapshot, v_watermark;
   update leasehold.outbox_shards h
-  set floor = v_floor,
-    floor_base = p_base,
+  set watermark = v_watermark,
+    watermark_base = p_base,
     next_xid = leasehold.log_xact_id(),
-    suspects = array(select x.xid from pg_snapshot_xip(v_snapshot) x (xid) where x.xid < s.next_xid),
+    in_flight_xids = array(select x.xid from pg_snapshot_xip(v_snapshot) x (xid) where x.xid < s.next_xid),
     full_at = case when v_full then p_now else s.full_at end
   where h.shard = s.shard;
-  return v_floor;
+  return v_watermark;
 end
 $$;
 
@@ -231,11 +231,11 @@ $$;
 -- caller has locked the shard's row. Internal: claim_events calls it.
 --
 -- Returns:
---   floor    the current floor. Events that come back lie below the old floor, so they lower it
+--   watermark    the current watermark. Events that come back lie below the old watermark, so they lower it
 --   is_free  whether the first p_limit + 1 publishable events are free of holds. It is false if more than 20,000 events
 --            before them had to be moved. The next call continues
 create or replace function leasehold.sort_held_events(s leasehold.outbox_shards, p_limit int)
-returns table (floor bigint, is_free boolean)
+returns table (watermark bigint, is_free boolean)
 language plpgsql
 set search_path = pg_catalog, pg_temp
 set plan_cache_mode = force_generic_plan
@@ -251,7 +251,7 @@ declare
   v_positions bigint[];
   h leasehold.outbox_holds;
 begin
-  floor := s.floor;
+  watermark := s.watermark;
   is_free := true;
   if (select o.position from leasehold.outbox_holds o where o.shard = s.shard order by o.position limit 1) is null then
     return next;
@@ -276,7 +276,7 @@ begin
     update leasehold.outbox_pending p
     set lane = leasehold.lane('publishable')
     where p.shard = s.shard and p.lane = leasehold.lane('held') and p.position = any (v_positions);
-    floor := least(floor, v_positions[1]);
+    watermark := least(watermark, v_positions[1]);
     if cardinality(v_positions) < v_at_once then
       delete from leasehold.outbox_holds o
       where o.aggregate_type = h.aggregate_type and o.aggregate_id = h.aggregate_id;
@@ -286,7 +286,7 @@ begin
       where o.aggregate_type = h.aggregate_type and o.aggregate_id = h.aggregate_id;
     end if;
   end loop;
-  update leasehold.outbox_shards o set floor = sort_held_events.floor where o.shard = s.shard and o.floor > sort_held_events.floor;
+  update leasehold.outbox_shards o set watermark = sort_held_events.watermark where o.shard = s.shard and o.watermark > sort_held_events.watermark;
 
   -- Repeat while events were moved, because the events behind them may be held too.
   for i in 1 .. v_rounds loop
@@ -295,7 +295,7 @@ begin
       from (
         select p.position, p.aggregate_type, p.aggregate_id
         from leasehold.outbox_pending p
-        where p.shard = s.shard and p.lane = leasehold.lane('publishable') and p.position >= sort_held_events.floor
+        where p.shard = s.shard and p.lane = leasehold.lane('publishable') and p.position >= sort_held_events.watermark
         order by p.position
         limit case when i = 1 then p_limit + 1 else greatest(p_limit + 1, v_at_once) end
       ) d

@@ -77,4 +77,4 @@ begin
   end loop;
 end
 $$;
-comment on function leasehold.events_since is 'roles: consumer, reader; front: home';
+comment on function leasehold.events_since is 'roles: consumer, reader; router: home';

@@ -130,4 +130,4 @@ begin
   );
 end
 $$;
-comment on function leasehold.list_outbox_events is 'roles: reader; front: log of null';
+comment on function leasehold.list_outbox_events is 'roles: reader; router: log of null';

@@ -39,7 +39,7 @@ begin
   cross join lateral (
     select p.due_since
     from leasehold.outbox_pending p
-    where p.shard = s.shard and p.lane = l.lane and (l.lane = leasehold.lane('held') or p.position >= s.floor)
+    where p.shard = s.shard and p.lane = l.lane and (l.lane = leasehold.lane('held') or p.position >= s.watermark)
     order by p.position
     limit 1
   ) head;
@@ -58,7 +58,7 @@ begin
       cross join lateral (
         select 1
         from leasehold.outbox_pending p
-        where p.shard = s.shard and p.lane = l.lane and (l.lane = leasehold.lane('held') or p.position >= s.floor)
+        where p.shard = s.shard and p.lane = l.lane and (l.lane = leasehold.lane('held') or p.position >= s.watermark)
         limit v_cap + 1
       ) one
       limit v_cap + 1
@@ -171,4 +171,4 @@ begin
   );
 end
 $$;
-comment on function leasehold.outbox_metrics is 'roles: reader; front: log of null';
+comment on function leasehold.outbox_metrics is 'roles: reader; router: log of null';

@@ -25,4 +25,4 @@ as $$
   )
   from leasehold.outbox_shards s
 $$;
-comment on function leasehold.outbox_next_due is 'roles: reader; front: home';
+comment on function leasehold.outbox_next_due is 'roles: reader; router: home';

@@ -34,4 +34,4 @@ begin
   end if;
 end
 $$;
-comment on function leasehold.renew_shard is 'roles: service; front: home';
+comment on function leasehold.renew_shard is 'roles: service; router: home';

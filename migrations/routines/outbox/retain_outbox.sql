@@ -1,7 +1,7 @@
--- leasehold.retain_outbox: one bounded call of retention over the outbox and the inbox. The scheduled pass calls it again
+-- leasehold.retain_outbox: one bounded call of retention over the outbox and the inbox. The tick calls it again
 -- while "more" is true. Only events that are published or skipped are touched. A locked row waits for the next pass, and
 -- an event stays until its last log entry is a day old.
--- After a time-out, the call changes nothing and asks for more. The next one takes fewer rows (leasehold.upkeep_page).
+-- After a time-out, the call changes nothing and asks for more. The next one takes fewer rows (leasehold.maintenance_page).
 --
 --   p_limit         1 to 10,000 rows of each kind
 --   p_payload_days  remove payloads this many days after their event was published or skipped: 1 or more; null: with
@@ -24,7 +24,7 @@ set enable_bitmapscan = off
 as $$
 declare
   v_now timestamptz := clock_timestamp();
-  v_page constant int := leasehold.upkeep_page('retain_outbox', least(greatest(p_limit, 1), 10000));
+  v_page constant int := leasehold.maintenance_page('retain_outbox', least(greatest(p_limit, 1), 10000));
   v_before timestamptz;
   v_problem text;
   v_counts int[];
@@ -113,10 +113,10 @@ begin
   end if;
   return query select coalesce(sum(n), 0)::int, coalesce(max(n) = v_page, false) from unnest(v_counts) n;
 exception when query_canceled then
-  if not leasehold.shrink_upkeep_page('retain_outbox', v_page) then
+  if not leasehold.shrink_maintenance_page('retain_outbox', v_page) then
     raise;
   end if;
   return query select 0, true;
 end
 $$;
-comment on function leasehold.retain_outbox is 'roles: service; front: retained';
+comment on function leasehold.retain_outbox is 'roles: service; router: retained';

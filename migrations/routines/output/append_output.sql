@@ -124,7 +124,7 @@ begin
   where x.job_id = p_job_id;
 end
 $$;
-comment on function leasehold.append_output is 'roles: worker; front: job';
+comment on function leasehold.append_output is 'roles: worker; router: job';
 
 -- leasehold.chunk_problem: the rule that a chunk breaks, or null. Internal.
 create or replace function leasehold.chunk_problem(c jsonb) returns text
@@ -240,7 +240,7 @@ as $$
     and c.after_call is not null and c.value is not null and not leasehold.is_round_over(p_job_id, c.after_call)
   order by c.position
 $$;
-comment on function leasehold.load_output_beside is 'roles: worker; front: job';
+comment on function leasehold.load_output_beside is 'roles: worker; router: job';
 
 -- leasehold.is_round_over: whether the name of a step, such as "pages/7/read", belongs to a round that its loop has left. Internal.
 create or replace function leasehold.is_round_over(p_job_id uuid, p_name text) returns boolean

@@ -10,7 +10,7 @@
 --   more  call it again; the queue remembers the last key
 --   busy  keys are left, for example because a transaction has locked their next jobs. Call it again later
 --   done
--- Example: select * from leasehold.free_keys('emails', 200, 'drain');
+-- Example: select * from leasehold.free_keys('emails', 200, 'tick');
 create or replace function leasehold.free_keys(p_queue text, p_limit int, p_actor text)
 returns table (freed int, state text)
 language plpgsql
@@ -55,4 +55,4 @@ begin
   return next;
 end
 $$;
-comment on function leasehold.free_keys is 'roles: service; front: queue';
+comment on function leasehold.free_keys is 'roles: service; router: queue';

@@ -19,7 +19,7 @@ begin
   );
 end
 $$;
-comment on function leasehold.is_internal_queue is 'roles: reader; front: queue';
+comment on function leasehold.is_internal_queue is 'roles: reader; router: queue';
 
 -- leasehold.is_on_end_job: whether a job runs the onDead or onCancel of another one. Internal.
 create or replace function leasehold.is_on_end_job(j leasehold.jobs) returns boolean

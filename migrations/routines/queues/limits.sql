@@ -13,7 +13,7 @@ as $$
 declare
   v_now timestamptz;
   v_left int;
-  v_floors leasehold.claim_floors;
+  v_watermarks leasehold.claim_watermarks;
 begin
   if q.concurrency is null and q.rate_limit_jobs is null then
     return null;
@@ -24,14 +24,14 @@ begin
   perform pg_advisory_xact_lock(leasehold.key_lock_id('limits', q.name, ''));
   v_now := clock_timestamp();
   if q.concurrency is not null then
-    if q.has_floors then
-      select f.* into v_floors from leasehold.usable_floors(q.name, v_now) f;
+    if q.has_watermarks then
+      select f.* into v_watermarks from leasehold.usable_watermarks(q.name, v_now) f;
     end if;
     select q.concurrency - count(*)
     into v_left
     from (
       select 1
-      from leasehold.running_leases(q.name, v_now, v_floors) s
+      from leasehold.running_leases(q.name, v_now, v_watermarks) s
       where s.claim_id is not null -- without one, the job was quarantined and does not run
       limit q.concurrency
     ) live;
@@ -53,7 +53,7 @@ $$;
 -- leasehold.slots_left: how many slots of an app's maxConcurrency a claim may take; zero or less: none. leasehold.claim explains
 -- the arguments. A worker that still has a lease keeps its slot. Pull queues take none. Internal.
 -- There is one lock for the database, because two versions of an app may serve different lists of queues. It comes before the
--- lock of a queue. The count uses no floors, because they can miss a lease. Raises LH001 as leasehold.starts_left does.
+-- lock of a queue. The count uses no watermarks, because they can miss a lease. Raises LH001 as leasehold.starts_left does.
 create or replace function leasehold.slots_left(
   p_queue text,
   p_worker_id uuid,
@@ -85,7 +85,7 @@ begin
     return 1;
   end if;
   if p_spare_only and v_left > 0 then
-    -- With p_served, due_queues would refresh floors, and so lock other queues.
+    -- With p_served, due_queues would refresh watermarks, and so lock other queues.
     select v_left - coalesce(sum(d.startable), 0)
     into v_left
     from leasehold.due_queues(null, v_left) d

@@ -34,5 +34,5 @@ end
 $$;
 comment on function leasehold.list_queues is $$
   roles: reader;
-  front: merge by merge_pages('queues', 'name', p_limit)
+  router: merge by merge_pages('queues', 'name', p_limit)
 $$;

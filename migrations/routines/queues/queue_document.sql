@@ -6,7 +6,7 @@ stable
 security definer
 set search_path = pg_catalog, pg_temp
 as $$
-  select to_jsonb(q) - '{paused_at,paused_by,pause_reason,declared,free_keys_after,shares_keys_with,has_floors}'::text[] || jsonb_build_object(
+  select to_jsonb(q) - '{paused_at,paused_by,pause_reason,declared,free_keys_after,shares_keys_with,has_watermarks}'::text[] || jsonb_build_object(
     'max_unknown_attempts', coalesce(q.max_unknown_attempts, q.max_attempts),
     'paused', case
       when q.paused_at is not null then
@@ -17,4 +17,4 @@ as $$
   from leasehold.queues q
   where q.name = p_queue
 $$;
-comment on function leasehold.queue_document is 'roles: reader; front: queue';
+comment on function leasehold.queue_document is 'roles: reader; router: queue';

@@ -28,7 +28,7 @@ as $$
 $$;
 comment on function leasehold.suggest_name is $$
   roles: reader;
-  front: merge select leasehold.nearest_name(p_name, array_remove(array_agg(response), null)) from responses
+  router: merge select leasehold.nearest_name(p_name, array_remove(array_agg(response), null)) from responses
 $$;
 
 -- leasehold.nearest_name: the name that p_name was probably meant to be, by Levenshtein distance, or null when none is

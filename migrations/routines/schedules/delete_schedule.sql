@@ -19,4 +19,4 @@ begin
   return true;
 end
 $$;
-comment on function leasehold.delete_schedule is 'roles: operator; front: schedule';
+comment on function leasehold.delete_schedule is 'roles: operator; router: schedule';

@@ -31,6 +31,6 @@ as $$
 $$;
 comment on function leasehold.due_schedules is $$
   roles: service;
-  front: after deliver_schedules(): rows and leasehold_front.database_of((response).schedule ->> 'queue') = database
+  router: after deliver_schedules(): rows and leasehold_router.database_of((response).schedule ->> 'queue') = database
     order by (response).schedule ->> 'next_slot_at' limit p_limit
 $$;

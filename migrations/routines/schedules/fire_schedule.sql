@@ -3,13 +3,13 @@
 -- SQL knows nothing of cron. The caller computes the slots, and the database makes sure that each creates at most one job.
 -- The table schedules says up to when slots are decided, and when the next one comes. schedule_slots has the job of each slot.
 --
--- A scheduled pass reads due_schedules, computes the slots since decided_until, and calls fire_schedule. If that fails, the
+-- A tick reads due_schedules, computes the slots since decided_until, and calls fire_schedule. If that fails, the
 -- pass calls quarantine_schedule, so that the other schedules continue.
 -- People use put_schedule, set_schedule_paused and delete_schedule. Schedules in the code of an app come through
 -- dispatch/apply_declarations.sql.
 
 -- leasehold.fire_schedule: creates the jobs for slots of one schedule, and stores the next slot, in one transaction.
--- Each slot creates at most one job, even if two scheduled passes overlap or one is repeated: the second one finds the
+-- Each slot creates at most one job, even if two ticks overlap or one is repeated: the second one finds the
 -- slots already decided.
 --
 --   p_name             the schedule
@@ -106,4 +106,4 @@ begin
   return v_made;
 end
 $$;
-comment on function leasehold.fire_schedule is 'roles: service; front: schedule';
+comment on function leasehold.fire_schedule is 'roles: service; router: schedule';

@@ -23,5 +23,5 @@ as $$
 $$;
 comment on function leasehold.list_schedules is $$
   roles: reader;
-  front: after deliver_schedules(): merge by merge_pages('schedules', 'name', p_limit)
+  router: after deliver_schedules(): merge by merge_pages('schedules', 'name', p_limit)
 $$;

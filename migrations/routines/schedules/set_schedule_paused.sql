@@ -1,5 +1,5 @@
 -- leasehold.set_schedule_paused: pauses or resumes a schedule. Slots during the pause create no jobs. A slot that was
--- due before the pause creates its job after the schedule is resumed. The next scheduled pass decides both.
+-- due before the pause creates its job after the schedule is resumed. The next tick decides both.
 -- If the schedule had failed, resuming also tries it again at once. Returns the schedule, or null when there is none.
 -- Example: select leasehold.set_schedule_paused('nightly', true, 'maria');
 create or replace function leasehold.set_schedule_paused(p_name text, p_paused boolean, p_actor text default session_user)
@@ -34,4 +34,4 @@ begin
   return leasehold.schedule_document(s);
 end
 $$;
-comment on function leasehold.set_schedule_paused is 'roles: operator; front: schedule';
+comment on function leasehold.set_schedule_paused is 'roles: operator; router: schedule';

@@ -127,5 +127,5 @@ $$;
 -- The caller adds up the rows of several databases.
 comment on function leasehold.list_errors is $$
   roles: reader;
-  front: rows and leasehold_front.database_of((response).queue) = database
+  router: rows and leasehold_router.database_of((response).queue) = database
 $$;

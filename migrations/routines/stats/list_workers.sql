@@ -37,7 +37,7 @@ as $$
 $$;
 comment on function leasehold.list_workers is $$
   roles: reader;
-  front: rows and leasehold_front.database_of((response).queue) = database
+  router: rows and leasehold_router.database_of((response).queue) = database
 $$;
 
 -- leasehold.count_workers: turns the result of leasehold.tally_events into rows like those of leasehold.worker_stats. Internal.
@@ -80,7 +80,7 @@ as $$
   from (
     select s.queue, s.owner, s.started_at
     from leasehold.live_queues() live (queue)
-    left join lateral leasehold.trusted_floors(live.queue, statement_timestamp()) f on true
+    left join lateral leasehold.trusted_watermarks(live.queue, statement_timestamp()) f on true
     cross join lateral leasehold.running_leases(live.queue, statement_timestamp(), f, 10000) l
     cross join lateral (select x.queue, x.owner, x.started_at from leasehold.job_state x where x.job_id = l.job_id offset 0) s
     where l.claim_id is not null and (p_queues is null or p_queues ? live.queue)

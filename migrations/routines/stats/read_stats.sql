@@ -29,7 +29,7 @@ $$;
 -- The caller adds up the rows of several databases.
 comment on function leasehold.read_stats is $$
   roles: reader;
-  front: rows and (p_by_type or (response).step < 0 or leasehold_front.database_of((response).name) = database)
+  router: rows and (p_by_type or (response).step < 0 or leasehold_router.database_of((response).name) = database)
 $$;
 
 -- leasehold.current_stats: the rows of leasehold.stats since p_from, and rows for the next 5,000 events after its cursor.

@@ -16,7 +16,7 @@
 --   p_least  do nothing if there are fewer new events. The call then takes no lock and writes nothing
 --
 -- Returns the number of events, or p_limit if there may be more: then call again. After a time-out, the call counts nothing
--- and returns p_limit. The next one takes fewer events (leasehold.upkeep_page). Raises LH001.
+-- and returns p_limit. The next one takes fewer events (leasehold.maintenance_page). Raises LH001.
 -- Example: select leasehold.roll_up_stats(10000);
 create or replace function leasehold.roll_up_stats(p_limit int, p_least int default 1)
 returns int
@@ -36,7 +36,7 @@ declare
   -- A little more than twice the range of each chart, which is compared with the range before.
   v_retention constant interval[] := '{3 hours, 50 hours, 340 hours}';
   v_horizon constant xid8 := pg_snapshot_xmin(leasehold.log_snapshot());
-  v_page constant int := leasehold.upkeep_page('roll_up_stats', p_limit);
+  v_page constant int := leasehold.maintenance_page('roll_up_stats', p_limit);
   v_read record;
 begin
   if p_limit is null or p_limit not between 1 and 50000 then
@@ -130,13 +130,13 @@ begin
   ));
   return case when v_read.events = v_page then p_limit else v_read.events end;
 exception when query_canceled then
-  if not leasehold.shrink_upkeep_page('roll_up_stats', v_page) then
+  if not leasehold.shrink_maintenance_page('roll_up_stats', v_page) then
     raise;
   end if;
   return p_limit;
 end
 $$;
-comment on function leasehold.roll_up_stats is 'roles: service; front: sum';
+comment on function leasehold.roll_up_stats is 'roles: service; router: sum';
 
 -- leasehold.is_failure: whether an event ends an attempt that has failed, has crashed, or waits for the retry of a step. The
 -- planner inlines it. Internal.

@@ -85,4 +85,4 @@ begin
   return a;
 end
 $$;
-comment on function leasehold.end_race is 'roles: worker; front: job';
+comment on function leasehold.end_race is 'roles: worker; router: job';

@@ -32,7 +32,7 @@ as $$
   cross join lateral leasehold.children_page(t, p_after, p_max_bytes => 4194304) p
   where s.job_id = p_job_id and s.fencing_token = p_fencing_token and s.owner = p_owner and s.run_at > (select clock_timestamp())
 $$;
-comment on function leasehold.load_children is 'roles: worker; front: job';
+comment on function leasehold.load_children is 'roles: worker; router: job';
 
 -- leasehold.decide_join: returns an open join with its final state and result, if it is over. The caller has locked the job, and
 -- must store the step. The result of a failed join lists the child that is to blame. Internal.

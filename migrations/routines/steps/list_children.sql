@@ -21,4 +21,4 @@ as $$
   order by c.position
   limit 1000
 $$;
-comment on function leasehold.list_children is 'roles: reader; front: job';
+comment on function leasehold.list_children is 'roles: reader; router: job';

@@ -46,4 +46,4 @@ begin
   return 'resolved';
 end
 $$;
-comment on function leasehold.resolve_step is 'roles: operator; front: job';
+comment on function leasehold.resolve_step is 'roles: operator; router: job';

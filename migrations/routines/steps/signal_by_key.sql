@@ -45,4 +45,4 @@ begin
   ) a;
 end
 $$;
-comment on function leasehold.signal_by_key is 'roles: signaler; front: queue';
+comment on function leasehold.signal_by_key is 'roles: signaler; router: queue';

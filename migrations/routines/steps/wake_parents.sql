@@ -1,6 +1,6 @@
 -- leasehold.wake_parents: makes jobs due whose last child has ended, whose question was answered, or whose signal was sent
 -- in a transaction of the app, or whose event was published. Returns their queues as a JSON array, or null.
--- Call it after the end of a child has committed. The drain calls it too, in case that call is lost.
+-- Call it after the end of a child has committed. The tick calls it too, in case that call is lost.
 -- A child does not wake its parent itself, because claims, batches and your own transactions end several children at once,
 -- and would deadlock on their parents. This function never waits: a locked parent stays for the next call, as do all after
 -- the first 500. leasehold.next_wake asks for that call. A parent with a damaged row is quarantined, and the others wake.
@@ -44,4 +44,4 @@ begin
   return (select jsonb_agg(distinct q) from unnest(v_queues) q);
 end
 $$;
-comment on function leasehold.wake_parents is 'roles: service; front: queue names';
+comment on function leasehold.wake_parents is 'roles: service; router: queue names';

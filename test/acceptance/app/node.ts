@@ -28,7 +28,7 @@ if (ROLE === 'worker') {
 createServer((incoming, outgoing) => {
   void respond(incoming).then(async (response) => {
     outgoing.writeHead(response.status, [...response.headers].flat());
-    // It fails when a browser leaves the board, which ends the live stream.
+    // It fails when a browser leaves the dashboard, which ends the live stream.
     await pipeline(response.body ?? [], outgoing).catch(() => undefined);
   });
 }).listen(Number(PORT), '127.0.0.1', () => process.stdout.write('listening\n'));

@@ -25,7 +25,7 @@ export interface ShopSettings {
   readonly longTimeout?: Duration;
   /** When `report.yearly` runs. Default: once a year, so that the shop is idle. */
   readonly cron?: string;
-  /** Adds the jobs of the shop's daily trade, which the board's tests use. Release 2 has a new bug in its receipts. */
+  /** Adds the jobs of the shop's daily trade, which the dashboard's tests use. Release 2 has a new bug in its receipts. */
   readonly release?: 1 | 2;
   /** For a real host: a POST must have `LEASEHOLD_AUTH_SECRET` in the header `x-secret`. */
   readonly needsSecret?: boolean;

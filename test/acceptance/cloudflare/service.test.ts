@@ -147,7 +147,7 @@ describe('without pokes and without a clock', { timeout: 60_000 }, () => {
     };
 
     await addFive(); // This also loads the schema.
-    // A new feed polls until no isolate can be muted. Then an open board lets the database sleep.
+    // A new feed polls until no isolate can be muted. Then an open dashboard lets the database sleep.
     await expect.poll(() => countReads(() => sleep(1500)), PATIENCE).toBe(0);
     const alone = await countReads(addFive);
     const join = async () =>

@@ -1,4 +1,4 @@
-/** The stand-in for AWS enforces what AWS documents. Otherwise the tests that run on it would prove little. */
+/** The emulator for AWS enforces what AWS documents. Otherwise the tests that run on it would prove little. */
 import { mkdtempSync, readFileSync, rmSync } from 'node:fs';
 import type { ServerResponse } from 'node:http';
 import { tmpdir } from 'node:os';

@@ -90,7 +90,7 @@ describe('C.1 C.6 the service on Lambda', { timeout: 60_000 }, () => {
     const { api, db } = await deploy({ apiTimeoutMs: 8000 });
     let isOver = false;
     const streaming = api.send('GET', '/v1/events/stream').finally(() => (isOver = true));
-    // The stand-in delivers a stream only when it has ended, so jobs are added all the time.
+    // The emulator delivers a stream only when it has ended, so jobs are added all the time.
     const added: string[] = [];
     const addOne = async () => added.push(await addJob(db.sql, PULLED_JOB)) > 0 && isOver;
     await expect.poll(addOne, { timeout: 30_000, interval: 200 }).toBe(true);

@@ -4,7 +4,7 @@ import { request as send, type IncomingMessage, type ServerResponse } from 'node
 import { text } from 'node:stream/consumers';
 import { afterAll, expect, test, vi } from 'vitest';
 
-import { jobPath, PAGES, pathTo, queuePath } from '../../../functions/board/client/router.ts';
+import { jobPath, PAGES, pathTo, queuePath } from '../../../functions/dashboard/client/router.ts';
 import { leasehold } from '../../../functions/package/node.ts';
 import { localToken } from '../../../infra/dev/secrets.ts';
 import { createTestDatabase } from '../../support/database.ts';
@@ -45,7 +45,7 @@ const add = (path: string, payload: string, more = {}) =>
 
 test('E.3 under the path of a mount, the page, the form and the API use that path', async () => {
   expect(await (await fetch(server.url('/acme/admin'))).text()).toContain(
-    'data-board="/acme/admin"',
+    'data-dashboard="/acme/admin"',
   );
   expect((await add('/acme/admin/v1/jobs', 'grüße')).status).toBe(201);
   expect((await db.pool.query('select payload from leasehold.jobs')).rows).toEqual([
@@ -83,7 +83,7 @@ test('without a parser it reads the body itself, and rejects a huge one before t
   huge.destroy();
 });
 
-test('E.1 an unknown path never gets 200, and each page of the board does', async () => {
+test('E.1 an unknown path never gets 200, and each page of the dashboard does', async () => {
   for (const path of ['/cron', '/jobs/1/2', '/queues', '/v1/nothing'])
     expect((await fetch(server.url(`/leasehold${path}`))).status).toBe(404);
   const paths = [...PAGES.map((page) => pathTo(page)), jobPath('1'), queuePath('a/b')];

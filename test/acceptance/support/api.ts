@@ -8,7 +8,7 @@ type Json = Readonly<Record<string, unknown>>;
 export interface Api {
   /** The address before `/v1`. */
   readonly url: string;
-  readonly boardUrl: string;
+  readonly dashboardUrl: string;
   /** Signs a token with all scopes. */
   token(subject?: string): Promise<string>;
   /** Sends a request with a token. A `body` is sent as JSON, or unchanged if it is text. */
@@ -24,7 +24,7 @@ export function createApi({ url: origin, isService }: Pick<Deployment, 'url' | '
   const url = isService ? origin : `${origin}/leasehold`;
   const api: Api = {
     url,
-    boardUrl: isService ? `${url}/board` : url,
+    dashboardUrl: isService ? `${url}/dashboard` : url,
     token: (subject = 'tester') => localToken(AUTH_SECRET, { subject, scopes: SCOPES, days: 1 }),
     send: async (method, path, body, headers) =>
       await fetch(`${url}${path}`, {

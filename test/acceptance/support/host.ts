@@ -1,5 +1,5 @@
 /**
- * What the acceptance suite and the burst benchmark need from a host. A stand-in runs `app/shop.ts` on the packed package, and
+ * What the acceptance suite and the burst benchmark need from a host. An emulator runs `app/shop.ts` on the packed package, and
  * enforces the limits that its host documents. It imports nothing from vitest, so that a benchmark can use it.
  */
 import { readFileSync } from 'node:fs';
@@ -26,7 +26,7 @@ export interface Promises {
   readonly defaultTimeoutMs: number;
   /** A `timeout` that the host can give, and one that it must reject. A process rejects none. */
   readonly longTimeout: { readonly given: `${number} s`; readonly rejected?: `${number} s` };
-  /** A job can kill its process, and the stand-in then starts another (W.6). False on Cloudflare. */
+  /** A job can kill its process, and the emulator then starts another (W.6). False on Cloudflare. */
   readonly hasProcesses: boolean;
 }
 
@@ -49,9 +49,9 @@ export interface Settings extends ShopSettings {
 }
 
 export interface Deployment {
-  /** `http://127.0.0.1:port`. The board and the API are under `/leasehold`. All other paths go to `shop.handle`. */
+  /** `http://127.0.0.1:port`. The dashboard and the API are under `/leasehold`. All other paths go to `shop.handle`. */
   readonly url: string;
-  /** The service has its API at `url`, and its board under `/board`. */
+  /** The service has its API at `url`, and its dashboard under `/dashboard`. */
   readonly isService?: boolean;
   /** Where the jobs run, if `url` only adds them. */
   readonly workerUrl?: string;

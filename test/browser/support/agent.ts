@@ -1,5 +1,5 @@
 import { randomUUID } from 'node:crypto';
-import type { BoardHarness } from './board-harness.ts';
+import type { DashboardHarness } from './dashboard-harness.ts';
 
 /** A program that takes jobs over HTTP, as AI agents do. */
 export interface Agent {
@@ -28,7 +28,7 @@ export interface HeldJob {
 }
 
 export async function createAgent(
-  { deployment, api }: Pick<BoardHarness, 'deployment' | 'api'>,
+  { deployment, api }: Pick<DashboardHarness, 'deployment' | 'api'>,
   name: string,
 ): Promise<Agent> {
   const token = await deployment.token({
@@ -88,8 +88,11 @@ function heldJob(
 
 type StepCalls = Pick<HeldJob, 'step' | 'wait' | 'spawn'>;
 
-/** The HTTP API has no calls for steps, so these use SQL. The board sees them with the next call of the API. */
-function stepCalls(pool: BoardHarness['deployment']['database']['pool'], id: string): StepCalls {
+/** The HTTP API has no calls for steps, so these use SQL. The dashboard sees them with the next call of the API. */
+function stepCalls(
+  pool: DashboardHarness['deployment']['database']['pool'],
+  id: string,
+): StepCalls {
   const run = async (routine: string, ...values: readonly unknown[]): Promise<void> => {
     const parameters = values.map((_, at) => `$${at + 2}`).join(', ');
     await pool.query(

@@ -1,9 +1,9 @@
 import type { Locator, Page } from 'playwright-core';
 import type { Agent } from './agent.ts';
 
-/** Opens a page of the board, and waits until it gets live updates. */
+/** Opens a page of the dashboard, and waits until it gets live updates. */
 export async function openLive(page: Page, path: string): Promise<void> {
-  await page.goto(`/board${path}`);
+  await page.goto(`/dashboard${path}`);
   await page.getByText('Live', { exact: true }).waitFor({ state: 'attached' });
 }
 

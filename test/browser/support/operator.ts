@@ -1,6 +1,6 @@
 import type { Locator, Page } from 'playwright-core';
 
-/** A person at the board, who uses either the mouse or only the keyboard. */
+/** A person at the dashboard, who uses either the mouse or only the keyboard. */
 export interface Operator {
   /** Follows a link, presses a button or chooses an option. */
   use(target: Locator): Promise<void>;

@@ -1,6 +1,6 @@
 import { acknowledge, claimed } from '../../outbox/support/shard-calls.ts';
 import type { Agent } from './agent.ts';
-import type { BoardHarness } from './board-harness.ts';
+import type { DashboardHarness } from './dashboard-harness.ts';
 
 /** The fields of an event. */
 export interface Named {
@@ -20,7 +20,7 @@ export async function appendEvent(agent: Agent, event: Named): Promise<string> {
 
 /** A relay claims the waiting events and its receiver rejects them, so they are quarantined. */
 export async function quarantine(
-  { deployment }: BoardHarness,
+  { deployment }: DashboardHarness,
   agent: Agent,
   event: Named,
   error: { readonly code: string; readonly message: string },

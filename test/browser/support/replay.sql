@@ -35,7 +35,7 @@ with planned (source, created_at, minutes_ago) as (
 ),
 timed as (select *, now() - minutes_ago * interval '1 minute' as at from planned)
 select source, at - created_at as shift,
-  (left(leasehold.job_id_floor(at)::text, 14) || '7' || right(gen_random_uuid()::text, 21))::uuid as id
+  (left(leasehold.min_job_id(at)::text, 14) || '7' || right(gen_random_uuid()::text, 21))::uuid as id
 from timed;
 
 -- Moves each time in a row, also those in its JSON.

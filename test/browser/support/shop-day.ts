@@ -15,7 +15,7 @@ import { addJobs } from '../../acceptance/support/host.ts';
 import { JITTER, setRandom } from '../../support/clock.ts';
 import { startLoopbackServer } from '../../support/loopback-server.ts';
 import { createAgent } from './agent.ts';
-import type { ShopHarness } from './board-harness.ts';
+import type { ShopHarness } from './dashboard-harness.ts';
 import { appendEvent } from './outbox.ts';
 import type { ShopProcess } from './shop.ts';
 
@@ -46,24 +46,24 @@ export type JobName =
 const NAMES = ['ada', 'bruno', 'chen', 'dara', 'emil', 'farah', 'gus'];
 const PATIENCE = { timeout: 25_000, interval: 50 };
 
-/** @param board its own process must have the role `web` */
-export async function runShopDay(board: ShopHarness, timeZone = 'UTC'): Promise<ShopDay> {
-  const { shop } = board;
+/** @param dashboard its own process must have the role `web` */
+export async function runShopDay(dashboard: ShopHarness, timeZone = 'UTC'): Promise<ShopDay> {
+  const { shop } = dashboard;
   const old = await shop.start({ release: 1 });
-  await addAndFinish(board, old, [...usualOrders(), ...failingOrders()]);
+  await addAndFinish(dashboard, old, [...usualOrders(), ...failingOrders()]);
   await old.stop();
   const receiver = await startReceiver();
   try {
     const worker = await shop.start({ release: 2, variables: receiver.variables });
     const german = repeat(7, 'email.receipt', { locale: 'de_DE' });
-    await addAndFinish(board, worker, [...usualOrders(), ...german]);
+    await addAndFinish(dashboard, worker, [...usualOrders(), ...german]);
     // The replay draws its times, with a seed of its own.
     await setRandom(shop.database.pool, 'real');
     await shop.database.pool.query(readFileSync(new URL('replay.sql', import.meta.url), 'utf8'));
     await setRandom(shop.database.pool, JITTER);
-    await makeChanges(board, timeZone);
-    await publishEvents(board, worker);
-    const jobs = await addOpenJobs(board, worker);
+    await makeChanges(dashboard, timeZone);
+    await publishEvents(dashboard, worker);
+    const jobs = await addOpenJobs(dashboard, worker);
     await shop.database.pool.query('select leasehold.roll_up_stats(50000); analyze');
     return { jobs, worker };
   } finally {
@@ -125,9 +125,12 @@ function repeat(count: number, type: TradeOrder['type'], more: Partial<TradeOrde
   });
 }
 
-async function addAndFinish(board: ShopHarness, to: ShopProcess, orders: TradeOrder[]) {
+async function addAndFinish(dashboard: ShopHarness, to: ShopProcess, orders: TradeOrder[]) {
   await addJobs(to, orders);
-  await waitUntil(board, 'not exists (select from leasehold.job_state where stop_reason is null)');
+  await waitUntil(
+    dashboard,
+    'not exists (select from leasehold.job_state where stop_reason is null)',
+  );
 }
 
 async function waitUntil({ shop }: ShopHarness, condition: string): Promise<void> {
@@ -138,12 +141,12 @@ async function waitUntil({ shop }: ShopHarness, condition: string): Promise<void
 }
 
 /** Two colleagues add schedules, and change queues and schedules over several days. */
-async function makeChanges(board: ShopHarness, timeZone: string): Promise<void> {
-  const sam = await createAgent(board, 'sam@acme.test');
-  const jonas = await createAgent(board, 'jonas@acme.test');
+async function makeChanges(dashboard: ShopHarness, timeZone: string): Promise<void> {
+  const sam = await createAgent(dashboard, 'sam@acme.test');
+  const jonas = await createAgent(dashboard, 'jonas@acme.test');
   // The log rejects updates, so this transaction turns its triggers off.
   const letPass = (time: string): Promise<unknown> =>
-    board.shop.database.pool.query(`
+    dashboard.shop.database.pool.query(`
       set local session_replication_role = replica;
       update leasehold.queue_events set at = at - interval '${time}';
       update leasehold.queues set paused_at = paused_at - interval '${time}', created_at = created_at - interval '${time}'`);
@@ -187,25 +190,25 @@ async function startReceiver() {
   return { variables, close: () => server.close() };
 }
 
-async function publishEvents(board: ShopHarness, worker: ShopProcess): Promise<void> {
-  const shop = await createAgent({ ...board, api: `${worker.url}/board` }, 'shop');
+async function publishEvents(dashboard: ShopHarness, worker: ShopProcess): Promise<void> {
+  const shop = await createAgent({ ...dashboard, api: `${worker.url}/dashboard` }, 'shop');
   for (const type of ['order.created', 'order.shipped', 'refund.created', 'order.closed']) {
     await appendEvent(shop, { aggregate_type: 'order', aggregate_id: 'ord_20655', type });
   }
   await waitUntil(
-    board,
+    dashboard,
     'exists (select from leasehold.outbox_holds where quarantined_at is not null)',
   );
 }
 
-async function addOpenJobs(board: ShopHarness, worker: ShopProcess): Promise<ShopDay['jobs']> {
-  const sam = await createAgent({ ...board, api: `${worker.url}/board` }, 'sam@acme.test');
+async function addOpenJobs(dashboard: ShopHarness, worker: ShopProcess): Promise<ShopDay['jobs']> {
+  const sam = await createAgent({ ...dashboard, api: `${worker.url}/dashboard` }, 'sam@acme.test');
   const add = async (orders: readonly (Order | TradeOrder)[]): Promise<string> =>
     (await addJobs(worker, orders)).at(-1) ?? '';
   const find = async (condition: string): Promise<string> => {
     const query = `select j.id from leasehold.jobs j join leasehold.job_state s on s.job_id = j.id where ${condition}`;
-    await waitUntil(board, `exists (${query})`);
-    return (await board.shop.database.pool.query<{ id: string }>(query)).rows[0]?.id ?? '';
+    await waitUntil(dashboard, `exists (${query})`);
+    return (await dashboard.shop.database.pool.query<{ id: string }>(query)).rows[0]?.id ?? '';
   };
   const videos = (...names: string[]) =>
     names.map((name): Order => ({ type: 'video.export', name, ms: 825_000 }));
@@ -213,11 +216,11 @@ async function addOpenJobs(board: ShopHarness, worker: ShopProcess): Promise<Sho
   const order = await add(repeat(1, 'order.return', { customer_id: 'cus_8810', cents: 128_000 }));
   await find(`j.id = '${order}' and s.waits_for is not null`);
   await sam.call('POST', `/v1/jobs/${order}/signals`, { name: 'received' });
-  await waitUntil(board, `exists (select from leasehold.steps where name = 'approve')`);
+  await waitUntil(dashboard, `exists (select from leasehold.steps where name = 'approve')`);
   await add(repeat(1, 'crm.merge', { customer_id: 'cus_8810' }));
   await add([...videos('spring-sale.mp4', 'oak-chair.mp4'), ...repeat(2, 'sms.send')]);
   await waitUntil(
-    board,
+    dashboard,
     `4 = (select count(*) from leasehold.job_events e join leasehold.jobs j on j.id = e.job_id
       where e.type = 'claimed' and j.type in ('video.export', 'sms.send'))`,
   );

@@ -46,7 +46,7 @@ export async function createShopDeployment(): Promise<ShopDeployment> {
     token: (of) => localToken(AUTH_SECRET, { ...of, days: 1 }),
     start: async ({ role = 'worker', release = 1, variables } = {}) => {
       const port = await freePort();
-      const settings: ShopSettings = { release, options: { path: '/board' } };
+      const settings: ShopSettings = { release, options: { path: '/dashboard' } };
       const program = startProgram(process.execPath, ['main.ts'], {
         cwd: inject('shop'),
         env: {

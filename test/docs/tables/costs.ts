@@ -63,7 +63,7 @@ export const COST_TABLES = {
     ),
 };
 
-/** Neon sleeps if neither the hourly sweep nor a job came in the last 5 minutes. A job's crash alarm adds 32 s. Jobs are a Poisson process. */
+/** Neon sleeps if neither the hourly sweep nor a job came in the last 5 minutes. A job's watchdog adds 32 s. Jobs are a Poisson process. */
 function neonTable(): string {
   return markdownTable(
     ['jobs an hour', 'hours awake', 'a month', `the free ${FREE.neonCuHours} CU-hours`],

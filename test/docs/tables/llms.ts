@@ -8,7 +8,7 @@ export function createLlmsText(): string {
   });
   return `# Leasehold
 
-> A Postgres job queue for TypeScript apps on Cloudflare Workers, AWS Lambda, Vercel, Netlify, Supabase or Node. Jobs are rows. It has durable steps, schedules, AI chats, an outbox, alerts and a board. It has not run on a real cloud yet.
+> A Postgres job queue for TypeScript apps on Cloudflare Workers, AWS Lambda, Vercel, Netlify, Supabase or Node. Jobs are rows. It has durable steps, schedules, AI chats, an outbox, alerts and a dashboard. It has not run on a real cloud yet.
 
 Read [the skill](skills/leasehold/SKILL.md) before you write a job. [The OpenAPI document](openapi.json) has each HTTP call.
 ${sections.join('')}`;

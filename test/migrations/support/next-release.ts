@@ -16,7 +16,7 @@ const NEXT: Edits = {
   [MIGRATION]: () => readFileSync(new URL(MIGRATION, import.meta.url), 'utf8'),
   'routines/leases/claim.sql': (text) =>
     addParameter(addColumn(text), 'p_rehearsal int default null'),
-  'routines/people/claim_as_person.sql': addColumn,
+  'routines/escalation/claim_as_person.sql': addColumn,
   'routines/leases/complete.sql': (text) => addParameter(text, 'out rehearsal int'),
 };
 
@@ -28,7 +28,7 @@ export const createPatchRelease = (): Promise<NextRelease> =>
   createRelease({
     ...NEXT,
     '9001_mend.sql': () => '-- Mends leasehold.many_entries.\n',
-    'routines/leases/claim_floors.sql': (text) => text.replace('return 200;', 'return 201;'),
+    'routines/leases/claim_watermarks.sql': (text) => text.replace('return 200;', 'return 201;'),
   });
 
 export interface NextRelease {

@@ -123,7 +123,7 @@ async function prepareTemplate(url: string): Promise<string> {
     const { rows } = await pool.query<{ name: string }>(
       `select format('leasehold.%I', tablename) as name from pg_tables where schemaname = 'leasehold'`,
     );
-    // The times of the upkeep stay, or each app would begin with all of it.
+    // The times of the maintenance stay, or each app would begin with all of it.
     const empty = ['effects', `leasehold.maintenance where kind in ('dispatcher', 'timeout')`];
     for (const { name } of rows)
       if ((await pool.query(`select from ${name}`)).rowCount === 0) empty.push(name);

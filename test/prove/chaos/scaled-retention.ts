@@ -38,7 +38,7 @@ export async function scaleRetention(pool: pg.Pool): Promise<void> {
       for each row when (old.at > now() - interval '1 minute') execute function leasehold.reject_change()`);
 }
 
-/** Runs retention once, as the scheduled pass does. */
+/** Runs retention once, as the tick does. */
 export async function retainOnce(pool: pg.Pool): Promise<void> {
   // A sweep rests for hours if it has passed many jobs.
   await pool.query(

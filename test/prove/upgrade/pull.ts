@@ -110,7 +110,7 @@ export async function helpOut(pool: pg.Pool, signal: AbortSignal): Promise<void>
   }
 }
 
-/** Reads what the board of the old release reads, through any Worker. The old client must understand every answer. */
+/** Reads what the dashboard of the old release reads, through any Worker. The old client must understand every answer. */
 export async function readAround(
   api: ApiClient,
   ledger: Ledger,

@@ -4,7 +4,7 @@ import { WITHOUT_DEV_WAKE_UPS, type App } from '../../package/support/app.ts';
 import { createTestDatabase, type TestDatabase } from '../../support/database.ts';
 import { addDelayed, expectOutput, signUp, type Served } from './recipe.ts';
 
-/** Runs a command of a page on a new database and a free port. Returns when the board responds. */
+/** Runs a command of a page on a new database and a free port. Returns when the dashboard responds. */
 export async function startDevServer(
   app: App,
   command = '',

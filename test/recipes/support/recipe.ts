@@ -75,7 +75,7 @@ export async function addDelayed(served: Served, to: string): Promise<void> {
   expect((await post(served, '/leasehold/v1/jobs', body)).status).toBe(201);
 }
 
-/** A job, a retry, a delay, and the board with its script and its data. */
+/** A job, a retry, a delay, and the dashboard with its script and its data. */
 export async function expectWorkingApp(
   served: Served,
   db: TestDatabase,
@@ -107,7 +107,7 @@ export async function expectWorkingApp(
 
   const page = await fetch(`${url}/leasehold/jobs`, { headers: { accept: 'text/html' } });
   const script = /<script type="module" src="([^"]+)"/.exec(await page.text())?.[1];
-  expect(script).toBe('assets/board.js');
+  expect(script).toBe('assets/dashboard.js');
   expect((await (await fetch(`${url}/leasehold/${script}`)).text()).length).toBeGreaterThan(50_000);
   const overview = await fetch(`${url}/leasehold/v1/overview`, {
     headers: { authorization: `Bearer ${token}` },

@@ -83,11 +83,11 @@ export async function expectPrinted(program: Program, text: string): Promise<voi
   await vi.waitFor(() => expect(program.output()).toContain(text), PATIENCE);
 }
 
-/** Checks the board's page and its script, and that its data need these headers. */
-export async function expectBoard(url: string, headers: Record<string, string>): Promise<void> {
+/** Checks the dashboard's page and its script, and that its data need these headers. */
+export async function expectDashboard(url: string, headers: Record<string, string>): Promise<void> {
   for (const path of ['', '/', '/jobs']) {
     const page = await fetch(`${url}/leasehold${path}`, { headers: { accept: 'text/html' } });
-    const source = /src="([^"]*board\.js)"/.exec(await page.text())?.[1] ?? 'none';
+    const source = /src="([^"]*dashboard\.js)"/.exec(await page.text())?.[1] ?? 'none';
     const script = await fetch(new URL(source, page.url), {
       headers: { 'sec-fetch-dest': 'script' },
     });
@@ -101,8 +101,8 @@ export async function expectBoard(url: string, headers: Record<string, string>):
 
 /** Opens the link of `leasehold dev` as soon as the app responds, and returns the headers of that browser. */
 export async function signIn(server: Program): Promise<{ cookie: string }> {
-  await server.until('the board: ');
-  const link = /the board: (\S+)/.exec(server.output())?.[1] ?? '';
+  await server.until('the dashboard: ');
+  const link = /the dashboard: (\S+)/.exec(server.output())?.[1] ?? '';
   return await vi.waitFor(async () => {
     const response = await fetch(link.replace('localhost', '127.0.0.1'), { redirect: 'manual' });
     const cookie = response.headers.get('set-cookie')?.split(';')[0] ?? '';

@@ -1,4 +1,4 @@
-/** The app around Leasehold decides who may use the board and the API, with the option `access`. */
+/** The app around Leasehold decides who may use the dashboard and the API, with the option `access`. */
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 
 import type { LeaseholdOptions } from '../../../functions/options.ts';
@@ -7,7 +7,7 @@ import { parseConfig } from '../../../shared/lib/config.ts';
 import { SCOPES } from '../../../shared/lib/names.ts';
 import { createAppHarness, signToken } from '../support/app-harness.ts';
 import type { Answer, AppHarness, CallOptions } from '../support/app-harness.ts';
-import { ORIGIN, OWN_PAGE } from '../support/board-calls.ts';
+import { ORIGIN, OWN_PAGE } from '../support/dashboard-calls.ts';
 
 let app: AppHarness;
 beforeAll(async () => {
@@ -43,7 +43,7 @@ describe('S2.8 the app lets a caller in', () => {
     expect(job.body).toMatchObject({ created_by: 'ada' });
     const everything = { actor: 'ada', scopes: SCOPES, queues: null, expires_at: null };
     expect((await call(ada, '/v1/me')).body).toEqual(everything);
-    expect((await call(ada, '/board/session')).body).toEqual(everything);
+    expect((await call(ada, '/dashboard/session')).body).toEqual(everything);
   });
 
   test('by anything in the request, such as a cookie of the app', async () => {
@@ -79,13 +79,13 @@ describe('S2.8 the app lets a caller in', () => {
   });
 });
 
-describe('S2.8 board and API are closed', () => {
+describe('S2.8 dashboard and API are closed', () => {
   test.each<[string, AccessOption]>([
     ['without `access`', undefined],
     ['if it returns undefined', () => undefined],
     ['if it returns null', async () => null],
   ])('%s', async (_name, access) => {
-    for (const path of ['/v1/jobs', '/board/session', '/metrics']) {
+    for (const path of ['/v1/jobs', '/dashboard/session', '/metrics']) {
       const { status, headers } = await call(access, path);
       expect([path, status]).toEqual([path, 401]);
       expect(headers.get('www-authenticate')).toBe('Bearer realm="leasehold"');
@@ -143,7 +143,7 @@ describe('a token beside `access`', () => {
 
   test.each([
     ['a token of the app itself', { authorization: 'Bearer token-of-the-app' }],
-    ['an old cookie of the board', { cookie: '__Host-leasehold=old' }],
+    ['an old cookie of the dashboard', { cookie: '__Host-leasehold=old' }],
   ])('does not keep out a caller that the app knows: %s', async (_name, headers) => {
     expect((await call(ada, '/v1/jobs', { headers })).status).toBe(200);
     expect((await call(() => undefined, '/v1/jobs', { headers })).status).toBe(401);

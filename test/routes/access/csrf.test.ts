@@ -3,14 +3,14 @@ import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 import { SCOPES } from '../../../shared/lib/names.ts';
 import { ALL_ROUTES, createAppHarness, signToken } from '../support/app-harness.ts';
 import type { AppHarness } from '../support/app-harness.ts';
-import { boardCalls, codeOf, ORIGIN, OWN_PAGE } from '../support/board-calls.ts';
+import { dashboardCalls, codeOf, ORIGIN, OWN_PAGE } from '../support/dashboard-calls.ts';
 
 let app: AppHarness;
 beforeAll(async () => {
   app = await createAppHarness();
 });
 afterAll(() => app.close());
-const { send, session } = boardCalls(() => app);
+const { send, session } = dashboardCalls(() => app);
 
 function enqueue(headers: Readonly<Record<string, string>>): Promise<Response> {
   return send('/v1/jobs', {
@@ -53,21 +53,22 @@ describe('S2.8 calling the API with a session cookie', () => {
     expect((await enqueue({ cookie: await session(), origin: ORIGIN })).status).toBe(201);
   });
 
-  test('is refused for changes on every route, also /mcp and the routes of the board', async () => {
+  test('is refused for changes on every route, also /mcp and the routes of the dashboard', async () => {
     const cookie = await session(SCOPES.join(' '));
     // A signal URL is called from other sites by design. It ignores the cookie.
     const changing = ALL_ROUTES.filter(
-      ({ method, path }) => method !== 'GET' && path !== '/board/signal/:token',
+      ({ method, path }) => method !== 'GET' && path !== '/dashboard/signal/:token',
     );
     expect(changing.map(({ path }) => path)).toEqual(
-      expect.arrayContaining(['/mcp', '/v1/work', '/board/sign-out', '/v1/claims']),
+      expect.arrayContaining(['/mcp', '/v1/work', '/dashboard/sign-out', '/v1/claims']),
     );
     for (const { method, path } of changing) {
       const headers = { cookie, 'sec-fetch-site': 'cross-site' };
       // The sign-in takes a form, and shows errors as a page.
-      const form = path === '/board/sign-in' ? { body: new URLSearchParams({ token: '' }) } : {};
+      const form =
+        path === '/dashboard/sign-in' ? { body: new URLSearchParams({ token: '' }) } : {};
       const response = await send(path, { method, headers, ...form });
-      const code = path === '/board/sign-in' ? 'csrf_rejected' : await codeOf(response);
+      const code = path === '/dashboard/sign-in' ? 'csrf_rejected' : await codeOf(response);
       expect([path, response.status, code]).toEqual([path, 403, 'csrf_rejected']);
     }
   });

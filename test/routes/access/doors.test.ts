@@ -4,7 +4,7 @@ import { afterAll, expect, onTestFinished, test, vi } from 'vitest';
 import type { MessageQueue } from '../../../functions/extension.ts';
 import { defineJob } from '../../../functions/package/index.ts';
 import { leasehold } from '../../../functions/package/serverless.ts';
-import { startBoard } from '../../../functions/platforms/node/board.ts';
+import { startDashboard } from '../../../functions/platforms/node/dashboard.ts';
 import { signJwt } from '../../../shared/lib/jwt.ts';
 import { createTestDatabase } from '../../support/database.ts';
 import { createAppHarness, LEASEHOLD_AUTH_SECRET, signToken } from '../support/app-harness.ts';
@@ -38,8 +38,8 @@ test.for(['leasehold.test', 'leaseholder', 'mail.onDeadline'])(
   },
 );
 
-test('leasehold board takes no bearer token of the app', async () => {
-  const { link, stop } = await startBoard({
+test('leasehold dashboard takes no bearer token of the app', async () => {
+  const { link, stop } = await startDashboard({
     connectionString: app.database.pgUrl,
     port: 0,
     isReadOnly: true,

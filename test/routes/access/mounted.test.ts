@@ -2,13 +2,13 @@
 import type { HttpDeps } from '../../../functions/http/route.ts';
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 
-import { PAGES } from '../../../functions/board/client/router.ts';
+import { PAGES } from '../../../functions/dashboard/client/router.ts';
 import type { Visitor } from '../../../functions/http/route.ts';
 import { createApp } from '../../../functions/http/app.ts';
 import { toAddress, mountedRequest, parseMount } from '../../../functions/http/mount.ts';
 import { ALL_ROUTES, createAppHarness, signToken } from '../support/app-harness.ts';
 import type { AppHarness } from '../support/app-harness.ts';
-import { OWN_PAGE } from '../support/board-calls.ts';
+import { OWN_PAGE } from '../support/dashboard-calls.ts';
 
 const PATH = '/leasehold';
 const HOST = 'https://app.test';
@@ -41,14 +41,14 @@ function routed(address: string, path = PATH): string | undefined {
 
 describe('the request of an app that mounts Leasehold', () => {
   test.each([
-    ['/leasehold', '/board'],
-    ['/leasehold/', '/board/'],
-    ['/leasehold/jobs?state=dead', '/board/jobs?state=dead'],
-    ['/leasehold/queues/a%2Fb', '/board/queues/a%2Fb'],
-    ['/leasehold/assets/board.js', '/board/assets/board.js'],
+    ['/leasehold', '/dashboard'],
+    ['/leasehold/', '/dashboard/'],
+    ['/leasehold/jobs?state=dead', '/dashboard/jobs?state=dead'],
+    ['/leasehold/queues/a%2Fb', '/dashboard/queues/a%2Fb'],
+    ['/leasehold/assets/dashboard.js', '/dashboard/assets/dashboard.js'],
     ['/leasehold/v1/jobs?limit=1', '/v1/jobs?limit=1'],
     ['/leasehold/metrics', '/metrics'],
-    ['/leasehold/v10', '/board/v10'],
+    ['/leasehold/v10', '/dashboard/v10'],
     ['/leaseholder', undefined],
     ['/v1/jobs', undefined],
     ['/', undefined],
@@ -61,7 +61,7 @@ describe('the request of an app that mounts Leasehold', () => {
     const addresses = routes.map((route) => toAddress(route, parseMount(PATH)));
     expect(new Set(addresses).size).toBe(routes.length);
     expect(addresses.map((address) => routed(address))).toEqual(routes);
-    const pages = PAGES.map((page) => `/board/${page}`);
+    const pages = PAGES.map((page) => `/dashboard/${page}`);
     expect(pages.map((page) => routed(toAddress(page, parseMount(PATH))))).toEqual(pages);
   });
 
@@ -75,7 +75,7 @@ describe('the request of an app that mounts Leasehold', () => {
   });
 });
 
-describe('the board under a path', () => {
+describe('the dashboard under a path', () => {
   test.each([
     ['', '?asset='],
     ['/', '?asset='],
@@ -86,9 +86,9 @@ describe('the board under a path', () => {
   ])('the page "%s" names only relative addresses, whatever headers say', async (path, files) => {
     const headers = { 'x-forwarded-prefix': '//evil.example' };
     const page = await (await send(`/leasehold${path}`, { headers })).text();
-    expect(page).toContain(`href="${files}board.css"`);
+    expect(page).toContain(`href="${files}dashboard.css"`);
     expect(page).not.toMatch(/(?:href|src|action|value)="\/|evil/);
-    const style = await send(new URL(`${files}board.css`, `${HOST}/leasehold${path}`).href);
+    const style = await send(new URL(`${files}dashboard.css`, `${HOST}/leasehold${path}`).href);
     expect(style.headers.get('content-type')).toContain('text/css');
   });
 
@@ -97,9 +97,9 @@ describe('the board under a path', () => {
       const { status, headers } = await send(address);
       return [status, headers.get('content-type')?.split(';')[0]];
     };
-    expect(await typeOf('/leasehold/assets/board.js')).toEqual([200, 'text/javascript']);
+    expect(await typeOf('/leasehold/assets/dashboard.js')).toEqual([200, 'text/javascript']);
     expect(await typeOf('/leasehold/assets/jobs')).toEqual([404, 'application/problem+json']);
-    expect(await typeOf('/leasehold/board.js')).toEqual([404, 'text/html']);
+    expect(await typeOf('/leasehold/dashboard.js')).toEqual([404, 'text/html']);
   });
 
   test.each([
@@ -109,7 +109,7 @@ describe('the board under a path', () => {
     ['/leasehold', './'],
     ['/leasehold/sign-in', './'],
     ['/leasehold/v1/jobs', './'],
-    ['/board/jobs', './'],
+    ['/dashboard/jobs', './'],
     ['/other', './'],
     ['//evil.example/leasehold', './'],
     ['http://[', './'],
@@ -136,10 +136,10 @@ describe('the board under a path', () => {
   test('without keys for tokens, it says how to get in', async () => {
     const config = { ...app.deps().config, authSecret: undefined };
     const closed = await (await send('/leasehold/sign-in', {}, { config })).text();
-    expect(closed).toContain('The board is closed.');
+    expect(closed).toContain('The dashboard is closed.');
     const identify = async (): Promise<undefined> => undefined;
     const other = await (await send('/leasehold/sign-in', {}, { config, identify })).text();
-    expect(other).toContain('<a href="./">open the board again</a>');
+    expect(other).toContain('<a href="./">open the dashboard again</a>');
     expect(`${closed}${other}`).not.toContain('<form');
     const both = await (await send('/leasehold/sign-in', {}, { identify })).text();
     expect(both).toMatch(/Sign in to the app[^]*<form/);
@@ -180,7 +180,7 @@ describe('behind a proxy that ends TLS', () => {
   const proxied = 'http://127.0.0.1:3000/leasehold';
   const browser = { origin: HOST, ...OWN_PAGE };
 
-  test('the cookie is for https only, and opens the board', async () => {
+  test('the cookie is for https only, and opens the dashboard', async () => {
     const body = new URLSearchParams({ token: await signToken('read') });
     const init = { method: 'POST', headers: browser, body };
     const [cookie = ''] = (await send(`${proxied}/sign-in`, init)).headers.getSetCookie();

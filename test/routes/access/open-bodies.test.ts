@@ -5,7 +5,7 @@ import { MAX_OPEN_BODY_BYTES, OPEN_BODY_TIMEOUT_MS } from '../../../shared/lib/l
 import { timerOf } from '../../support/timer-of.ts';
 import { ALL_ROUTES, createAppHarness } from '../support/app-harness.ts';
 import type { AppHarness } from '../support/app-harness.ts';
-import { OWN_PAGE } from '../support/board-calls.ts';
+import { OWN_PAGE } from '../support/dashboard-calls.ts';
 
 let app: AppHarness;
 beforeAll(async () => {
@@ -44,8 +44,11 @@ async function sendEndless(
 describe('the body of a caller without a token', () => {
   test.each(CHANGING)('$method $path reads at most 16 KiB', async (route) => {
     const { status, readBytes } = await sendEndless(route, OWN_PAGE);
-    const isSignIn = route.path === '/board/sign-in';
-    const others: Record<string, number> = { '/board/sign-out': 303, '/board/signal/x': 404 };
+    const isSignIn = route.path === '/dashboard/sign-in';
+    const others: Record<string, number> = {
+      '/dashboard/sign-out': 303,
+      '/dashboard/signal/x': 404,
+    };
     expect(status).toBe(isSignIn ? 413 : (others[route.path] ?? 401));
     expect(readBytes).toBeLessThanOrEqual(
       isSignIn ? MAX_OPEN_BODY_BYTES + READ_AHEAD_BYTES : READ_AHEAD_BYTES,
@@ -53,7 +56,7 @@ describe('the body of a caller without a token', () => {
   });
 
   test('is not read when a sign-in comes from another site', async () => {
-    const signIn = { method: 'POST', path: '/board/sign-in' };
+    const signIn = { method: 'POST', path: '/dashboard/sign-in' };
     const { status, readBytes } = await sendEndless(signIn, { 'sec-fetch-site': 'cross-site' });
     expect(status).toBe(403);
     expect(readBytes).toBeLessThanOrEqual(READ_AHEAD_BYTES);
@@ -63,7 +66,7 @@ describe('the body of a caller without a token', () => {
     const post = async (bytes: number): Promise<number> => {
       const body = 'token='.padEnd(bytes, 'x');
       const init = { method: 'POST', headers: { ...FORM, ...OWN_PAGE }, body };
-      const request = new Request('https://leasehold.test/board/sign-in', init);
+      const request = new Request('https://leasehold.test/dashboard/sign-in', init);
       return (await createApp(app.deps()).fetch(request)).status;
     };
     expect(await post(MAX_OPEN_BODY_BYTES)).toBe(400); // read, and no token is that long
@@ -86,7 +89,7 @@ describe('the body of a caller without a token', () => {
     const headers = { ...FORM, ...OWN_PAGE };
     const init = { method: 'POST', headers, body: half, duplex: 'half' } as const;
     const answer = createApp(app.deps({ timer: timerOf({ sleep }) })).fetch(
-      new Request('https://leasehold.test/board/sign-in', init),
+      new Request('https://leasehold.test/dashboard/sign-in', init),
     );
     expect(await begun.promise).toBe(OPEN_BODY_TIMEOUT_MS);
     over.resolve();

@@ -29,7 +29,7 @@ describe('plain http from another machine', () => {
         'x-forwarded-proto': 'https', // any caller can send it
       };
       const response = await send(`http://jobs.example:8080${path}?a=b`, { method, headers });
-      const isPage = method === 'GET' && path.startsWith('/board');
+      const isPage = method === 'GET' && path.startsWith('/dashboard');
       const [status, location] = isPage ? [308, `https://jobs.example${path}?a=b`] : [403, null];
       expect([response.status, response.headers.get('location')]).toEqual([status, location]);
       expect(response.headers.get('strict-transport-security')).toBeNull();
@@ -51,7 +51,7 @@ describe('plain http from another machine', () => {
   });
 });
 
-test.each(['/v1/health', '/board/sign-in', '/v1/jobs', '/nothing'])(
+test.each(['/v1/health', '/dashboard/sign-in', '/v1/jobs', '/nothing'])(
   '%s over https tells browsers to use only https from now on',
   async (path) => {
     const { headers } = await send(`https://jobs.example${path}`);

@@ -47,7 +47,7 @@ const SUCCESSES = Object.entries({
 });
 
 describe('D.7 the parent continues after its last child', () => {
-  test.each(SUCCESSES)('%s, also when repeated; other jobs cost no drain', async (queue, end) => {
+  test.each(SUCCESSES)('%s, also when repeated; other jobs cost no tick', async (queue, end) => {
     const { parent } = await parentOf(queue);
     const child = await claimJob(app, queue);
     expect(await wakes(parent, () => end(child))).toBe(true);

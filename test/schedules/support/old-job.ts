@@ -16,7 +16,7 @@ export async function addOldJob(
   const { rows } = await pool.query<{ id: string }>(
     `insert into leasehold.jobs (id, queue, type, payload, home_lane, max_attempts, run_at, created_at, created_by, tags)
      select overlay(gen_random_uuid()::text placing
-         left(leasehold.job_id_floor(clock_timestamp() - make_interval(days => $1))::text, 15) from 1 for 15)::uuid,
+         left(leasehold.min_job_id(clock_timestamp() - make_interval(days => $1))::text, 15) from 1 for 15)::uuid,
        $2, 't', '{"big": "payload"}', 3, 5, t.at, t.at, 'test', '{old}'
      from (values (clock_timestamp() - make_interval(days => $1))) t (at)
      returning id`,

@@ -39,7 +39,7 @@ export interface TickWorld {
   readonly launched: Task[];
   readonly wakes: number[];
   deps(overrides?: Overrides): HttpDeps;
-  /** Runs a tick, and waits for its upkeep too. */
+  /** Runs a tick, and waits for its maintenance too. */
   tick(overrides?: Overrides, signal?: AbortSignal): Promise<void>;
   /** Creates a schedule. By default it fires every minute. */
   put(name: string, settings?: Partial<ScheduleSettings>): Promise<Schedule>;

@@ -113,7 +113,7 @@ async function wakeAll(actor: Actor): Promise<void> {
   await session.sql.query('select leasehold.wake_parents()', []);
   // As the dispatcher does. A commit leaves a key to it if another transaction has locked the next job.
   for (const queue of QUEUE_NAMES)
-    await callRow(session.sql, 'free_keys', { queue, limit: 1000, actor: 'drain' });
+    await callRow(session.sql, 'free_keys', { queue, limit: 1000, actor: 'tick' });
   const rows = await session.sql.query<{ job_id: string }>(
     `select job_id from leasehold.steps where kind = 'signal' and state = 'open' and options -> 'signals' ? 'go'
      except select job_id from leasehold.signals where not taken order by 1`,

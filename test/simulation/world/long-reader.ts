@@ -1,7 +1,7 @@
 import type { Actor, Steps } from './actor.ts';
 import type { Control } from './control.ts';
 
-/** More dead rows than a claim reads before it uses claim floors. */
+/** More dead rows than a claim reads before it uses low watermarks. */
 const DEAD_ENTRIES = 260;
 
 /**

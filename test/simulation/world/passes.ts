@@ -5,8 +5,8 @@ import type { Actor, Steps } from './actor.ts';
 import { short } from './producer.ts';
 import type { QueueName } from './world.ts';
 
-/** The drain: sends pokes for queues with due jobs, and settles expired leases. */
-export async function* drain(actor: Actor): Steps {
+/** The tick: sends pokes for queues with due jobs, and settles expired leases. */
+export async function* tick(actor: Actor): Steps {
   const { random, world } = actor;
   for (;;) {
     yield* actor.pause(random.between(6, 20));

@@ -13,7 +13,7 @@ import { finish } from './finish.ts';
 import type { Ground } from './ground.ts';
 import { readLong } from './long-reader.ts';
 import { operate } from './operator.ts';
-import { drain, relay } from './passes.ts';
+import { tick, relay } from './passes.ts';
 import { decide } from './person.ts';
 import { produce, STEP_TYPES } from './producer.ts';
 import { Session } from './session.ts';
@@ -176,7 +176,7 @@ async function play({ world, control, connections, subscriptions, crash }: Play)
   };
   add('producer', 3, produce);
   add('worker', world.weather.workers, serve);
-  add('drain', 1, drain);
+  add('tick', 1, tick);
   add('waker', world.weather.hasSteps ? 1 : 0, wake);
   add('relay', world.weather.hasSteps ? 1 : 2, relay);
   add('consumer', subscriptions.length, (actor, at) => {

@@ -82,13 +82,13 @@ describe('an expired lease that cannot be ended because of an error', () => {
     ]);
   });
 
-  test('does not stop the drain from ending the others', async () => {
+  test('does not stop the tick from ending the others', async () => {
     const broken = await addRestoredJob('left');
     const others = [];
     for (let i = 0; i < 5; i += 1) others.push(await addJob(db.sql, { queue: 'left' }));
     await claimJobs(db.sql, { queue: 'left', owner: 'dies', claim_id: uuidv7(), limit: 5 });
     for (const jobId of others) await expireLease(db.pool, jobId);
-    expect(await callValue(db.sql, 'reap', { queue: 'left', limit: 100, actor: 'drain' })).toBe(6);
+    expect(await callValue(db.sql, 'reap', { queue: 'left', limit: 100, actor: 'tick' })).toBe(6);
     for (const jobId of others) expect(await attemptsOf(db.pool, jobId)).toHaveLength(1);
     expect(await quarantinedJobs()).toContainEqual({
       job_id: broken,
@@ -104,7 +104,7 @@ describe('an expired lease that cannot be ended because of an error', () => {
       settings: { concurrency: 1 },
       actor: 'test',
     });
-    await callValue(db.sql, 'reap', { queue: 'limited', limit: 100, actor: 'drain' });
+    await callValue(db.sql, 'reap', { queue: 'limited', limit: 100, actor: 'tick' });
     expect((await quarantinedJobs()).map((one) => one.job_id)).toContain(broken);
     const sound = await addJob(db.sql, { queue: 'limited' });
     expect((await claimJob(db.sql, 'limited')).job_id).toBe(sound);
@@ -112,7 +112,7 @@ describe('an expired lease that cannot be ended because of an error', () => {
 
   test('is ended after a repair, and its record is removed', async () => {
     const broken = await addRestoredJob('repaired');
-    await callValue(db.sql, 'reap', { queue: 'repaired', limit: 100, actor: 'drain' });
+    await callValue(db.sql, 'reap', { queue: 'repaired', limit: 100, actor: 'tick' });
     await rewriteHistory(db.pool, 'delete from leasehold.attempts where job_id = $1', [broken]);
     expect((await quarantinedJobs()).map((one) => one.job_id)).toContain(broken);
     const late = { job_id: broken, owner: 'worker-a', fencing_token: '1' };
@@ -147,7 +147,7 @@ describe('an expired lease that cannot be ended because of an error', () => {
       );
       try {
         await expect(
-          client.query(`select leasehold.reap('contended', 1, 'drain')`),
+          client.query(`select leasehold.reap('contended', 1, 'tick')`),
         ).rejects.toMatchObject({ code });
         await expect(
           client.query(`select leasehold.claim('contended', 'w', gen_random_uuid())`),

@@ -198,18 +198,18 @@ describe('leasehold.enqueue', () => {
   });
 });
 
-describe('leasehold.new_job_id, job_id_time, job_id_floor, priority_lane, lane_priority, iso', () => {
+describe('leasehold.new_job_id, job_id_time, min_job_id, priority_lane, lane_priority, iso', () => {
   test('ids from SQL are version 7 and contain the time of the database', async () => {
     const { rows } = await db.pool.query(
       `select id::text, abs(extract(epoch from leasehold.job_id_time(id) - clock_timestamp())) < 5 as fresh,
-         leasehold.job_id_floor(leasehold.job_id_time(id)) <= id as above_floor
+         leasehold.min_job_id(leasehold.job_id_time(id)) <= id as above_min
        from (select leasehold.new_job_id() as id from generate_series(1, 50)) ids`,
     );
-    for (const row of rows as { id: string; fresh: boolean; above_floor: boolean }[]) {
+    for (const row of rows as { id: string; fresh: boolean; above_min: boolean }[]) {
       expect(row.id).toMatch(
         /^[0-9a-f]{8}-[0-9a-f]{4}-7[0-9a-f]{3}-[89ab][0-9a-f]{3}-[0-9a-f]{12}$/,
       );
-      expect(row).toMatchObject({ fresh: true, above_floor: true });
+      expect(row).toMatchObject({ fresh: true, above_min: true });
     }
     const { rows: times } = await db.pool.query(
       `select leasehold.job_id_time('017f22e2-79b0-7cc3-98c4-dc0c0c07398f') as rfc_9562,

@@ -136,12 +136,12 @@ describe('leasehold.cancel and leasehold.end_cancelled', () => {
       const next = await tryClaim(db.sql, { queue: job.queue, owner: 'next', claim_id: uuidv7() });
       return next === undefined ? 'cancelled' : 'claimed';
     },
-    'loses its lease and is ended by the drain': async (job) => {
+    'loses its lease and is ended by the tick': async (job) => {
       await expireLease(db.pool, job.job_id);
       const reaped = await callValue(db.sql, 'reap', {
         queue: job.queue,
         limit: 5,
-        actor: 'drain',
+        actor: 'tick',
       });
       return reaped === 1 ? 'cancelled' : 'not settled';
     },

@@ -157,7 +157,7 @@ describe('leasehold.reap_expired_lease, as part of a claim', () => {
     expect([order[0], order.at(-1)]).toEqual([ids.at(-1), ids[0]]);
   });
 
-  test('the drain ends expired leases while a producer adds jobs with their ordering keys', async () => {
+  test('the tick ends expired leases while a producer adds jobs with their ordering keys', async () => {
     const queue = 'held keys';
     const keyed = Array.from({ length: 120 }, (_, i) =>
       newJob({ queue, max_attempts: 1, ordering_key: `key ${i}` }),
@@ -179,12 +179,12 @@ describe('leasehold.reap_expired_lease, as part of a claim', () => {
       await producer.query(`select leasehold.enqueue_batch($1, 'producer')`, [
         JSON.stringify(keyed.map((job) => ({ ...job, id: uuidv7() }))),
       ]);
-      expect(await callValue(db.sql, 'reap', { queue, limit: 100, actor: 'drain' })).toBe(100);
+      expect(await callValue(db.sql, 'reap', { queue, limit: 100, actor: 'tick' })).toBe(100);
     } finally {
       await producer.query('rollback');
       producer.release();
     }
-    expect(await callValue(db.sql, 'reap', { queue, limit: 100, actor: 'drain' })).toBe(20);
+    expect(await callValue(db.sql, 'reap', { queue, limit: 100, actor: 'tick' })).toBe(20);
   });
 
   test('a locked row is skipped', async () => {

@@ -1,6 +1,6 @@
 /**
- * "Transaction id before clock", the rule of claim floors in ARCHITECTURE.md. A breach hides a job only in a rare race, which
- * floor-scripts.test.ts forces for some routines. Here a trigger checks the rule itself, so no race is needed.
+ * "Transaction id before clock", the rule of low watermarks in ARCHITECTURE.md. A breach hides a job only in a rare race, which
+ * watermark-scripts.test.ts forces for some routines. Here a trigger checks the rule itself, so no race is needed.
  */
 import { expect, test } from 'vitest';
 

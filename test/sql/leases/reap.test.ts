@@ -20,7 +20,7 @@ describe('leasehold.reap', () => {
     const live = await addJob(db.sql, { queue: 'nobody' });
     for (const seconds of [30, 30, 60]) await claimJob(db.sql, 'nobody', 'w', seconds);
     await advanceClock(db.pool, '31 s');
-    expect(await callValue(db.sql, 'reap', { queue: 'nobody', limit: 10, actor: 'drain' })).toBe(2);
+    expect(await callValue(db.sql, 'reap', { queue: 'nobody', limit: 10, actor: 'tick' })).toBe(2);
     expect(await callValue(db.sql, 'get_job', { job_id: again })).toMatchObject({
       state: 'pending',
       attempt: 1,
@@ -39,7 +39,7 @@ describe('leasehold.reap', () => {
       'lease_expired',
       'dead',
     ]);
-    expect(await callValue(db.sql, 'reap', { queue: 'nobody', limit: 10, actor: 'drain' })).toBe(0);
+    expect(await callValue(db.sql, 'reap', { queue: 'nobody', limit: 10, actor: 'tick' })).toBe(0);
     expect((await claimJob(db.sql, 'nobody')).job_id).toBe(again);
   });
 
@@ -54,7 +54,7 @@ describe('leasehold.reap', () => {
     await advanceClock(db.pool, '31 s');
     const reaped = [];
     for (let i = 0; i < 3; i += 1) {
-      reaped.push(await callValue(db.sql, 'reap', { queue: 'many', limit: 2, actor: 'drain' }));
+      reaped.push(await callValue(db.sql, 'reap', { queue: 'many', limit: 2, actor: 'tick' }));
     }
     expect(reaped).toEqual([2, 2, 1]);
   });
@@ -90,13 +90,13 @@ describe('leasehold.reap', () => {
           await advanceClock(db.pool, '31 s');
           await owner.query(`select leasehold.claim($1, 'next', gen_random_uuid())`, [queue]);
         }
-        const during = callValue(db.sql, 'reap', { queue, limit: 10, actor: 'drain' });
+        const during = callValue(db.sql, 'reap', { queue, limit: 10, actor: 'tick' });
         expect(await during).toBe(0);
         await owner.query('commit');
       } finally {
         owner.release();
       }
-      expect(await callValue(db.sql, 'reap', { queue, limit: 10, actor: 'drain' })).toBe(0);
+      expect(await callValue(db.sql, 'reap', { queue, limit: 10, actor: 'tick' })).toBe(0);
       const outcomes = (await attemptsOf(db.pool, jobId)).map((attempt) => attempt['outcome']);
       expect(outcomes).not.toContain('lease_expired');
       expect(await eventTypes(db.pool, jobId)).not.toContain('lease_expired');
@@ -107,20 +107,20 @@ describe('leasehold.reap', () => {
     const jobId = await addJob(db.sql, { queue: 'settled-first' });
     const job = await claimJob(db.sql, 'settled-first');
     await expireLease(db.pool, jobId);
-    const drain = await db.pool.connect();
+    const tick = await db.pool.connect();
     const owner = await db.pool.connect();
     try {
-      await drain.query('begin');
-      await drain.query(`select leasehold.reap('settled-first', 10, 'drain')`);
+      await tick.query('begin');
+      await tick.query(`select leasehold.reap('settled-first', 10, 'tick')`);
       const late = owner.query('select outcome from leasehold.complete($1, $2, $3)', [
         jobId,
         job.owner,
         job.fencing_token,
       ]);
-      await drain.query('commit');
+      await tick.query('commit');
       expect((await late).rows).toEqual([{ outcome: 'lease_lost' }]);
     } finally {
-      drain.release();
+      tick.release();
       owner.release();
     }
     expect(await eventTypes(db.pool, jobId)).toEqual(['created', 'claimed', 'lease_expired']);

@@ -57,7 +57,7 @@ test('S1.9 the time limit also applies to a job whose function crashed', async (
   for (const state of ['pending', 'dead']) {
     await claimJob(db.sql, 'killed');
     await expireLease(db.pool, jobId);
-    await callValue(db.sql, 'reap', { queue: 'killed', limit: 1, actor: 'drain' });
+    await callValue(db.sql, 'reap', { queue: 'killed', limit: 1, actor: 'tick' });
     expect(await callValue(db.sql, 'get_job', { job_id: jobId })).toMatchObject({ state });
   }
 });

@@ -23,8 +23,7 @@ beforeAll(async () => {
 });
 afterAll(() => db.drop());
 
-const settleTen = (queue: string) =>
-  callValue(db.sql, 'reap', { queue, limit: 10, actor: 'drain' });
+const settleTen = (queue: string) => callValue(db.sql, 'reap', { queue, limit: 10, actor: 'tick' });
 
 describe('leasehold.reap', () => {
   test.each([
@@ -105,8 +104,8 @@ describe('leasehold.reap', () => {
     for (const limit of [100, 1])
       await claimJobs(db.sql, { queue, owner: 'w', claim_id: uuidv7(), limit, lease_seconds: 100 });
     await advanceClock(db.pool, '101 s');
-    expect(await callValue(db.sql, 'reap', { queue, limit: 1000, actor: 'drain' })).toBe(100);
-    expect(await callValue(db.sql, 'reap', { queue, limit: -1, actor: 'drain' })).toBe(0);
-    expect(await callValue(db.sql, 'reap', { queue, limit: 1000, actor: 'drain' })).toBe(1);
+    expect(await callValue(db.sql, 'reap', { queue, limit: 1000, actor: 'tick' })).toBe(100);
+    expect(await callValue(db.sql, 'reap', { queue, limit: -1, actor: 'tick' })).toBe(0);
+    expect(await callValue(db.sql, 'reap', { queue, limit: 1000, actor: 'tick' })).toBe(1);
   });
 });

@@ -151,15 +151,15 @@ describe('query plans of the most frequent calls', () => {
     },
   );
 
-  test('refresh_claim_floors reads the claim index, and the listed leases by their key', async () => {
-    // Floors are only refreshed after some time. The test clock changes no plan here, and this test counts no pages.
+  test('refresh_claim_watermarks reads the claim index, and the listed leases by their key', async () => {
+    // Watermarks are only refreshed after some time. The test clock changes no plan here, and this test counts no pages.
     const paused = await createTestDatabase();
     await fillQueue(paused.pool, 'deep', 10_000);
     const session = await paused.pool.connect();
     const old = await holdSnapshot(paused.pool);
     try {
       await leaveDeadEntries(paused.pool, 'held', 500, 50);
-      const call = `select leasehold.refresh_claim_floors('held', true)`;
+      const call = `select leasehold.refresh_claim_watermarks('held', true)`;
       for (let i = 0; i < 3; i += 1) {
         await session.query(call);
         await advanceClock(paused.pool, '1 s');
@@ -185,7 +185,7 @@ describe('query plans of the most frequent calls', () => {
     await client.query('select * from leasehold.due_queues(10, 10)');
     const statements = await explain(client, 'select * from leasehold.due_queues(10, 10)', []);
     const outer = statements.at(-1);
-    // Five queues with 100,000 rows. For each: its name, settings and floors, five lanes, and its leases.
+    // Five queues with 100,000 rows. For each: its name, settings and watermarks, five lanes, and its leases.
     expect(outer && buffers(outer.plan)).toBeLessThan(5 * 36);
   });
 

@@ -110,7 +110,7 @@ describe('behind an open transaction', () => {
     expect(overview).toMatchObject([{ due: { count: 2 }, running: { count: 2 } }]);
   });
 
-  test('the dispatcher keeps the floors of a queue from which no worker claims any more', async () => {
+  test('the dispatcher keeps the watermarks of a queue from which no worker claims any more', async () => {
     await runJobs();
     await poll(2, 120_000);
     expect(
@@ -134,14 +134,14 @@ describe('behind an open transaction', () => {
     expect(await value(SECONDS_TO_WAKE)).toBeLessThan(300 - 18);
   });
 
-  test('the dispatcher sees a job as soon as it commits below the floors', async () => {
+  test('the dispatcher sees a job as soon as it commits below the watermarks', async () => {
     await runJobs();
     const producer = await db.pool.connect();
     await producer.query(`begin; ${add(1).replace('$queue', `'${queue}'`)}`);
     await poll(3);
     await producer.query('commit');
     producer.release();
-    // A reader that can't write new floors must not trust the old ones.
+    // A reader that can't write new watermarks must not trust the old ones.
     await session.query('begin read only');
     expect(await value(dueQueues('due'))).toEqual([1]);
     await session.query('commit');
@@ -149,7 +149,7 @@ describe('behind an open transaction', () => {
     expect(await cost(dueQueues('due'))).toBeLessThan(50);
   });
 
-  test('the dispatcher finds a job that a step of the clock has put below the floors', async () => {
+  test('the dispatcher finds a job that a step of the clock has put below the watermarks', async () => {
     await runJobs();
     await advanceClock(db.pool, -30_000);
     await value(add(1));
@@ -159,7 +159,7 @@ describe('behind an open transaction', () => {
     expect(await value(dueQueues('due'))).toEqual([1]);
   });
 
-  test('floors stay on after the transaction has ended, until vacuum has run', async () => {
+  test('watermarks stay on after the transaction has ended, until vacuum has run', async () => {
     await runJobs();
     // Many more entries, which fill pages.
     await value(`
@@ -168,14 +168,14 @@ describe('behind an open transaction', () => {
     await value('delete from leasehold.job_state');
     await old.release();
     old = { release: async () => {} };
-    const hasFloors = 'select has_floors from leasehold.queues where name = $queue';
+    const hasWatermarks = 'select has_watermarks from leasehold.queues where name = $queue';
     // The first read marks the entries as dead. Later reads skip them, but still visit their pages.
     await poll(4, 61_000);
-    expect(await value(hasFloors)).toBe(true);
+    expect(await value(hasWatermarks)).toBe(true);
     expect(await cost(claim(600), 'blocks_fetched')).toBeLessThan(60);
     await value('vacuum leasehold.job_state');
     await poll(1, 61_000);
-    expect(await value(hasFloors)).toBe(false);
+    expect(await value(hasWatermarks)).toBe(false);
     expect(await value(SECONDS_TO_WAKE)).toBeNull();
   });
 });

@@ -25,7 +25,7 @@ beforeEach(async () => {
 const add = (job: Partial<NewJob> = {}) => addJob(sql, { queue: lab.queue, ...ACME, ...job });
 const complete = (lease: Lease) => callRow(sql, 'complete', lease);
 const sleep = (lease: Lease) => callStep(sql, lease, 'wait', 'nap', 'sleep', HOUR);
-const freeKeys = () => callRow(sql, 'free_keys', { queue: lab.queue, limit: 10, actor: 'drain' });
+const freeKeys = () => callRow(sql, 'free_keys', { queue: lab.queue, limit: 10, actor: 'tick' });
 const edit = (id: string, delay: string) =>
   lab.value(`leasehold.edit_job($1, clock_timestamp() + $2, null, 'maria')`, id, delay);
 const lockByDuplicate = (open: Sql) => addJob(open, { queue: lab.queue, dedup_key: 'k' });

@@ -16,7 +16,7 @@ afterAll(() => db.drop());
 const updateQueue = (queue: string, settings: QueueSettings): Promise<unknown> =>
   callValue(db.sql, 'configure_queue', { queue, settings, actor: 'maria' });
 const freeWaitingJobs = (queue: string, limit = 200) =>
-  callRow(db.sql, 'free_keys', { queue, limit, actor: 'drain' });
+  callRow(db.sql, 'free_keys', { queue, limit, actor: 'tick' });
 const queuesToFree = async (): Promise<readonly string[]> =>
   (await runDeferredWork(db.sql)).keys_to_free ?? [];
 

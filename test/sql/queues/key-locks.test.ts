@@ -23,7 +23,7 @@ async function dispatch(): Promise<void> {
   expect(work.has_deferred_work).toBe(true);
   expect((await runDeferredWork(sql)).keys_to_free).toContain(lab.queue);
   expect(Number(work.next_at) - Number(work.now)).toBeLessThanOrEqual(500);
-  await callRow(sql, 'free_keys', { queue: lab.queue, limit: 200, actor: 'drain' });
+  await callRow(sql, 'free_keys', { queue: lab.queue, limit: 200, actor: 'tick' });
 }
 
 describe('leasehold.check_key_at_commit, leasehold.check_keys and leasehold.check_keys_now', () => {
@@ -67,7 +67,7 @@ describe('leasehold.check_key_at_commit, leasehold.check_keys and leasehold.chec
     },
     'crashes for the last time': async (lease) => {
       await expireLease(pool, lease.job_id);
-      await callValue(sql, 'reap', { queue: lab.queue, limit: 10, actor: 'drain' });
+      await callValue(sql, 'reap', { queue: lab.queue, limit: 10, actor: 'tick' });
     },
   };
   const KEYS: Record<string, Partial<NewJob>> = {

@@ -79,7 +79,7 @@ describe('leasehold.take_key_start: the rate limit of an ordering key', () => {
       const held = [lease.job_id, lease.owner, lease.fencing_token];
       if (how === 'reap' || how === 'claim') await expireLease(db.pool, id);
       if (how === 'reap') {
-        await db.pool.query('select leasehold.reap($1, 20, $2)', [queue, 'drain']);
+        await db.pool.query('select leasehold.reap($1, 20, $2)', [queue, 'tick']);
       } else if (how === 'fail') {
         await db.pool.query(`select * from leasehold.fail($1, $2, $3, '{}')`, held);
       } else if (how !== 'claim') {

@@ -28,7 +28,7 @@ import {
   MIN_SNOOZE_SECONDS,
 } from '../../../shared/lib/limits.ts';
 import { parseWith } from '../../../shared/lib/parse.ts';
-import { DEAD_JOB_API } from '../../../shared/people/api.ts';
+import { DEAD_JOB_API } from '../../../shared/escalation/api.ts';
 import { QUEUE_API } from '../../../shared/queues/api.ts';
 import { STEP_API } from '../../../shared/steps/api.ts';
 

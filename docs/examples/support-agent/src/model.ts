@@ -38,7 +38,7 @@ const scriptedModel = new MockLanguageModelV4({
       return say('I am sorry to hear that. Let me look at your order.', 'findOrder', { order });
     const cents = Number(/"cents":(\d+)/.exec(JSON.stringify(found))?.[1]);
     if (refund === undefined) {
-      const colleague = cents > 10_000 ? ' A colleague must then agree, on the board.' : '';
+      const colleague = cents > 10_000 ? ' A colleague must then agree, on the dashboard.' : '';
       const text = `You paid ${cents / 100} €. Would you like your money back?${colleague}`;
       return say(text, 'refund', { order, cents });
     }

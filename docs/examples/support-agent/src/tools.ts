@@ -48,7 +48,7 @@ export const createLetterTool = (model: LanguageModel, writer: ChatWriter<Messag
     },
   });
 
-/** Above 100 €, a colleague must agree too, on the board. */
+/** Above 100 €, a colleague must agree too, on the dashboard. */
 export const ask = {
   refund: ({ order, cents }: { order: string; cents: number }) =>
     cents > 10_000 ? `Refund ${cents / 100} € for order ${order}?` : undefined,

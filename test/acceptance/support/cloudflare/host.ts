@@ -98,7 +98,7 @@ export const cloudflare: Host<CloudflareDeployment> = {
   },
 };
 
-/** A Worker of this repository, on the same stand-in. */
+/** A Worker of this repository, on the same emulator. */
 export function workerOnCloudflare(
   build: WorkerBuild,
   isService = false,
@@ -142,7 +142,7 @@ export async function deployWorker(
   });
   const { url } = worker;
   const control = async <Value>(method: string, path: string): Promise<Value[]> =>
-    (await (await fetch(`${url}/stand-in/${path}`, { method })).json()) as Value[];
+    (await (await fetch(`${url}/emulator/${path}`, { method })).json()) as Value[];
   return {
     url,
     endpoint,

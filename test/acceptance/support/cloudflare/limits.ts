@@ -39,7 +39,7 @@ interface Invocation {
 
 /* oxlint-disable typescript/no-explicit-any, typescript/no-unsafe-assignment, typescript/no-unsafe-member-access, typescript/no-unsafe-call, typescript/no-unsafe-return, typescript/no-unsafe-argument -- it passes on whatever the app and the runtime give */
 
-const DEPTH_HEADER = 'stand-in-depth';
+const DEPTH_HEADER = 'emulator-depth';
 
 /**
  * Replaces `fetch`, and returns what replaces the rest.
@@ -109,9 +109,9 @@ export function enforce(workers: any, limits: Limits, roundTripMs: number) {
       const { budget } = current();
       spend(budget, 'subrequests');
       spend(budget, 'invocations');
-      const standIn = { depth: nextDepth(), call: (calls += 1) };
-      passed.set(standIn.call, budget);
-      return await workers.exports.default({ props: { ...props, standIn } }).fetch(...request);
+      const emulator = { depth: nextDepth(), call: (calls += 1) };
+      passed.set(emulator.call, budget);
+      return await workers.exports.default({ props: { ...props, emulator } }).fetch(...request);
     },
   });
   const limitedStub = (stub: any) =>
@@ -123,7 +123,7 @@ export function enforce(workers: any, limits: Limits, roundTripMs: number) {
           async (...args: any[]) => {
             spend(current().budget, 'serviceCalls');
             if (roundTripMs > 0) await new Promise((resolve) => setTimeout(resolve, roundTripMs));
-            if (method !== 'fetch') return await stub.standIn(nextDepth(), method, args);
+            if (method !== 'fetch') return await stub.emulator(nextDepth(), method, args);
             const request = new Request(args[0], args[1]);
             request.headers.set(DEPTH_HEADER, String(nextDepth()));
             return await stub.fetch(request);
@@ -144,7 +144,7 @@ export function enforce(workers: any, limits: Limits, roundTripMs: number) {
 
   /** When the promises of `waitUntil` have ended, workerd itself cancels the timers and calls that are left. */
   const invoke = async (context: any, handle: (context: unknown) => unknown): Promise<unknown> => {
-    const { call, depth = 0 } = context.props?.standIn ?? {};
+    const { call, depth = 0 } = context.props?.emulator ?? {};
     const budget = passed.get(call) ?? createBudget();
     passed.delete(call);
     usage.invocations += 1;
@@ -179,15 +179,15 @@ export function enforce(workers: any, limits: Limits, roundTripMs: number) {
     }
   };
 
-  /** What tests can see and do: `/stand-in/usage`, `/stand-in/alarm` and `/stand-in/runners`, with GET or DELETE. */
+  /** What tests can see and do: `/emulator/usage`, `/emulator/alarm` and `/emulator/runners`, with GET or DELETE. */
   const control = async ({ url, method }: Request): Promise<Response> => {
     if (url.endsWith('/usage')) return Response.json([usage]);
     const objects = workers.exports.LeaseholdClock;
-    if (url.endsWith('/alarm')) return await objects.getByName('clock').standInAlarm(method);
+    if (url.endsWith('/alarm')) return await objects.getByName('clock').emulatorAlarm(method);
     const names = [...busy];
     if (method === 'DELETE') {
       busy.clear();
-      await Promise.allSettled(names.map((name) => objects.getByName(name).standInRestart()));
+      await Promise.allSettled(names.map((name) => objects.getByName(name).emulatorRestart()));
     }
     return Response.json(names);
   };
@@ -197,7 +197,7 @@ export function enforce(workers: any, limits: Limits, roundTripMs: number) {
     waitUntil: (task: Promise<unknown>) => current().waitUntil(task),
     limitWorker: (worker: any) => ({
       fetch: (request: Request, env: unknown, context: unknown) =>
-        request.url.includes('/stand-in/')
+        request.url.includes('/emulator/')
           ? control(request)
           : invoke(context, (limited) => worker.fetch(request, env, limited)),
       scheduled: (event: unknown, env: unknown, context: unknown) =>
@@ -213,18 +213,18 @@ export function enforce(workers: any, limits: Limits, roundTripMs: number) {
           super(state, env);
         }
 
-        standIn(depth: number, method: string, args: unknown[]): unknown {
+        emulator(depth: number, method: string, args: unknown[]): unknown {
           return this.#enter(depth, () => this[method](...args));
         }
 
         /** Shows the alarm to a test, or loses it. */
-        async standInAlarm(method: string): Promise<Response> {
+        async emulatorAlarm(method: string): Promise<Response> {
           if (method === 'DELETE') await this['ctx'].storage.deleteAlarm();
           const alarm = await this['ctx'].storage.getAlarm();
           return Response.json(alarm === null ? [] : [alarm]);
         }
 
-        standInRestart(): void {
+        emulatorRestart(): void {
           this['ctx'].abort('The object gets new code.');
         }
 

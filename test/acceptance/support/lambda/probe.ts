@@ -1,4 +1,4 @@
-/** A function without Leasehold that does what its event says. It shows what the stand-in for Lambda enforces. */
+/** A function without Leasehold that does what its event says. It shows what the emulator for Lambda enforces. */
 import { setTimeout as sleep } from 'node:timers/promises';
 import { InvokeCommand, LambdaClient } from '@aws-sdk/client-lambda';
 import { CreateScheduleCommand, SchedulerClient } from '@aws-sdk/client-scheduler';

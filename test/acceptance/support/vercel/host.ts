@@ -35,7 +35,7 @@ export const POST = GET;
 export const DELETE = GET;`,
   'app/leasehold/[[...path]]/route.js': `import { jobs } from '../../../jobs.js';
 export const { GET, POST, PUT, PATCH, DELETE } = jobs.route;`,
-  // For the tests of the stand-in itself.
+  // For the tests of the emulator itself.
   'app/probe/route.js': `import { after } from 'next/server';
 export async function POST(request) {
   const { log, ms, inAfter, host } = await request.json();
@@ -64,7 +64,7 @@ export async function POST(request) {
 let built: Promise<App> | undefined;
 let users = 0;
 
-/** A deployment's `options.maxDuration` is also the one that the stand-in enforces, unless the variable `MAX_DURATION` differs. */
+/** A deployment's `options.maxDuration` is also the one that the emulator enforces, unless the variable `MAX_DURATION` differs. */
 export function vercelHost(
   form: 'queues' | 'cron',
   other?: OtherApp,

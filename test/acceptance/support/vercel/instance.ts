@@ -41,7 +41,7 @@ globalThis.fetch = async (input, init) => {
   headers.set('x-vercel-id', String(contexts.getStore()?.headers['x-vercel-id'] ?? ''));
   const { method, redirect, signal } = request;
   const body = request.body && (await request.arrayBuffer());
-  const url = `${process.env['STAND_IN_URL']}${pathname}${search}`;
+  const url = `${process.env['EMULATOR_URL']}${pathname}${search}`;
   return await fetchDirectly(url, { method, headers, body, redirect, signal });
 };
 

@@ -55,7 +55,7 @@ interface Deployment {
 
 const PRODUCTION_HOST = 'app.vercel.app';
 const MAX_CHAIN = 4;
-export const OIDC_TOKEN = `e30.${Buffer.from('{"exp":4102444800}').toString('base64url')}.stand-in`;
+export const OIDC_TOKEN = `e30.${Buffer.from('{"exp":4102444800}').toString('base64url')}.emulator`;
 
 const VercelJson = z.object({
   crons: z.array(z.object({ path: z.string() })).default([]),
@@ -143,7 +143,7 @@ export async function startVercel({
     const system = {
       NODE_ENV: 'production',
       NEXT_TELEMETRY_DISABLED: '1',
-      STAND_IN_URL: url,
+      EMULATOR_URL: url,
       VERCEL: '1',
       VERCEL_ENV: 'production',
       VERCEL_REGION: 'iad1',

@@ -1,0 +1,142 @@
+import { useEffect, useErrorBoundary, useLayoutEffect, useRef } from 'preact/hooks';
+
+import type { Dashboard } from './dashboard-state.ts';
+import { ShortcutHelp, SideBar, useShortcuts } from './frame.tsx';
+import { DashboardContext, useDashboard } from './hooks.ts';
+import { Head } from './parts/page.tsx';
+import { Button, Empty, Link } from './parts/parts.tsx';
+import { PAGE_NAMES, pathTo, type Page, type Place } from './router.ts';
+import { ActionDialog } from './views/action-dialog.tsx';
+import { ErrorsView } from './views/errors.tsx';
+import { HistoryView } from './views/history/history.tsx';
+import { JobView } from './views/job/job.tsx';
+import { JobsView } from './views/jobs/jobs.tsx';
+import { NewJobView } from './views/new-job.tsx';
+import { OutboxView } from './views/outbox.tsx';
+import { OverviewView } from './views/overview.tsx';
+import { Palette } from './views/palette.tsx';
+import { EscalationsView } from './views/escalation/escalations.tsx';
+import { QueueView } from './views/queue/queue.tsx';
+import { SchedulesView } from './views/schedules/schedules.tsx';
+import { WorkersView } from './views/workers.tsx';
+
+export function App({ dashboard }: { readonly dashboard: Dashboard }) {
+  return (
+    <DashboardContext.Provider value={dashboard}>
+      <a class="skip" href="#main">
+        Skip to content
+      </a>
+      <div class="app">
+        <SideBar />
+        <Sheet />
+      </div>
+      <Overlay />
+      <ActionDialog />
+      <Notices />
+    </DashboardContext.Provider>
+  );
+}
+
+function Sheet() {
+  const here = useDashboard().place.value;
+  const where = 'id' in here ? `${here.page} ${here.id}` : here.page;
+  const seen = useRef(where);
+  useEffect(() => document.querySelector<HTMLElement>(':popover-open')?.hidePopover(), [here]);
+  // A later effect could come after a list has restored its scroll position.
+  useLayoutEffect(() => {
+    if (seen.current !== where) scrollTo(0, 0);
+  }, [where]);
+  useEffect(() => {
+    document.title = `${getTitle(here)} · Leasehold`;
+    if (seen.current === where) return;
+    seen.current = where;
+    if (document.activeElement?.closest('main')) return;
+    document.querySelector('h1')?.focus({ preventScroll: true });
+  }, [where]);
+  return (
+    <main class="sheet" id="main">
+      <RouterNote />
+      <View key={where} place={here} />
+    </main>
+  );
+}
+
+function getTitle(place: Place): string {
+  if (place.page === 'job') return 'Job';
+  if (place.page === 'queue') return place.id;
+  return place.page === 'unknown' ? 'Not found' : PAGE_NAMES[place.page];
+}
+
+const VIEWS: Readonly<Record<Page, typeof JobsView>> = {
+  overview: OverviewView,
+  errors: ErrorsView,
+  jobs: JobsView,
+  'needs-a-person': EscalationsView,
+  schedules: SchedulesView,
+  workers: WorkersView,
+  outbox: OutboxView,
+  history: HistoryView,
+  'new-job': NewJobView,
+};
+
+function View({ place }: { readonly place: Place }) {
+  const [error] = useErrorBoundary((thrown) => reportError(thrown)) as [unknown, unknown];
+  if (error !== undefined) {
+    return (
+      <Empty title="Something went wrong on this page">
+        <Button onClick={() => location.reload()}>Load the page again</Button>
+      </Empty>
+    );
+  }
+  if (place.page === 'job') return <JobView key={place.id} id={place.id} />;
+  if (place.page === 'queue') return <QueueView name={place.id} query={place.query} />;
+  if (place.page === 'unknown') {
+    return (
+      <>
+        <Head title="Not found" />
+        <Empty title="The dashboard has no such page">
+          <Link to={pathTo('overview')}>Overview</Link>
+        </Empty>
+      </>
+    );
+  }
+  const PageView = VIEWS[place.page];
+  return <PageView query={place.query} />;
+}
+
+function Overlay() {
+  const open = useDashboard().overlay.value;
+  useShortcuts();
+  if (open === undefined) return null;
+  return open === 'search' ? <Palette /> : <ShortcutHelp />;
+}
+
+function Notices() {
+  const all = useDashboard().notices.value;
+  return (
+    <div class="notices" role="status" aria-live="polite">
+      {all.map(({ id, text, bad }) => (
+        <p key={id} class={bad ? 'notice bad' : 'notice'}>
+          {text}
+        </p>
+      ))}
+    </div>
+  );
+}
+
+/** With several databases: says which one is live, and which are down. */
+function RouterNote() {
+  const { overview, reload } = useDashboard();
+  const { live_database: live, databases_left_out: down } = overview.value ?? {};
+  return live === undefined ? null : (
+    <p class={down ? 'note watch' : 'note'} role="status">
+      <span>
+        {down && <b>Down and left out: {down.join(', ')}. </b>}
+        Live updates, event log and outbox cover only the database “{live}”.{' '}
+        <Button class="link" onClick={reload}>
+          Refresh all databases
+        </Button>
+      </span>
+    </p>
+  );
+}

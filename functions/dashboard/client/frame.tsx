@@ -1,0 +1,271 @@
+/** What surrounds every page: the side bar, its menu and the keyboard shortcuts. */
+import { useLayoutEffect } from 'preact/hooks';
+
+import { total } from './health.ts';
+import { useDashboard } from './hooks.ts';
+import { counted } from './parts/format.ts';
+import { Icon, type IconName } from './parts/icon.tsx';
+import { Modal, usePins } from './parts/page.tsx';
+import { Button, Link } from './parts/parts.tsx';
+import { Face } from './parts/state.tsx';
+import { PAGE_NAMES, pathTo, type Page } from './router.ts';
+import { signOut, type Session } from './session.ts';
+
+/** The bottom bar of a phone has room for this many pages. The rest are behind "More". */
+const PHONE_PAGES = 4;
+const PARENTS: Readonly<Record<string, Page>> = {
+  job: 'jobs',
+  'new-job': 'jobs',
+  queue: 'overview',
+};
+const CONNECTION_WORDS = {
+  live: 'Live',
+  connecting: 'Connecting …',
+  lost: 'Connection lost',
+  paused: 'Updates paused',
+};
+const THEMES = [
+  { value: '', label: 'Same as system', icon: 'system' },
+  { value: 'light', label: 'Light', icon: 'sun' },
+  { value: 'dark', label: 'Dark', icon: 'moon' },
+] as const;
+
+/** The side bar. On phones it becomes the top and bottom bars. */
+export function SideBar() {
+  const { session, overlay, connection, overview } = useDashboard();
+  const state = connection.value;
+  const isPartlyLive = overview.value?.live_database !== undefined && state === 'live';
+  const menu = menuFor(session);
+  return (
+    <header class="side">
+      <Link to={pathTo('overview')} class="brand" label="Leasehold">
+        <i class="mark" />
+        <span>Leasehold</span>
+      </Link>
+      <button
+        type="button"
+        class="find"
+        aria-label="Search or jump to, Ctrl K"
+        onClick={() => (overlay.value = 'search')}
+      >
+        <Icon name="search" />
+        <span>Search or jump to</span> <kbd>Ctrl K</kbd>
+      </button>
+      <nav class="nav" aria-label="Pages">
+        <ul>
+          {menu.map((entry, at) => (
+            <li key={entry.page} class={at < PHONE_PAGES ? undefined : 'not-phone'}>
+              <PageLink {...entry} />
+            </li>
+          ))}
+          <li class="only-phone">
+            <button type="button" popovertarget="more">
+              <Icon name="more" />
+              More
+            </button>
+          </li>
+        </ul>
+      </nav>
+      <Pins />
+      <div class="side-foot">
+        <div>
+          <output class={`live is-${state}`}>
+            {isPartlyLive ? 'Partly live' : CONNECTION_WORDS[state]}
+          </output>
+          <ThemeSwitch />
+        </div>
+        <div class="who" title={`${session.actor}: ${session.scopes.join(', ')}`}>
+          <Face name={session.actor} />
+          <span class="clip">{session.actor}</span>
+        </div>
+        <div>
+          <Button class="link" onClick={() => (overlay.value = 'shortcuts')}>
+            Shortcuts
+          </Button>
+          <SignOut />
+        </div>
+      </div>
+      <div class="more" id="more" popover="auto">
+        {menu.slice(PHONE_PAGES).map((entry) => (
+          <PageLink key={entry.page} {...entry} />
+        ))}
+        <ThemeSwitch />
+        <SignOut />
+      </div>
+    </header>
+  );
+}
+
+function PageLink({ page, icon, count }: MenuEntry) {
+  const { overview, place } = useDashboard();
+  const here = place.value.page;
+  const queues = overview.value?.queues ?? [];
+  const jobs = count && total(queues, (queue) => queue[count]);
+  return (
+    <Link to={pathTo(page)} current={(PARENTS[here] ?? here) === page}>
+      <Icon name={icon} />
+      {PAGE_NAMES[page]}
+      {jobs?.count ? (
+        <span class={count === 'dead' ? 'count act' : 'count watch'}> {counted(jobs)}</span>
+      ) : null}
+    </Link>
+  );
+}
+
+function Pins() {
+  const [pins, toggle] = usePins();
+  return (
+    <nav class="nav pins" aria-label="Pinned filters" hidden={pins.length === 0}>
+      <h2>Pinned</h2>
+      <ul>
+        {pins.map((pin) => (
+          <li key={pin.to}>
+            <Link to={pin.to}>
+              <Icon name="pin" />
+              <span class="clip">{pin.name}</span>
+            </Link>
+            <Button class="on-hover" label={`Unpin ${pin.name}`} onClick={() => toggle(pin)}>
+              <Icon name="close" />
+            </Button>
+          </li>
+        ))}
+      </ul>
+    </nav>
+  );
+}
+
+function ThemeSwitch() {
+  const { theme } = useDashboard();
+  const chosen = theme.value;
+  return (
+    <fieldset class="theme" aria-label="Theme">
+      {THEMES.map(({ value, label, icon }) => (
+        <button
+          key={label}
+          type="button"
+          title={label}
+          aria-label={label}
+          aria-pressed={value === chosen}
+          onClick={() => (theme.value = value)}
+        >
+          <Icon name={icon} />
+        </button>
+      ))}
+    </fieldset>
+  );
+}
+
+function SignOut() {
+  const { session, mount, notify } = useDashboard();
+  if (session.expires_at === null) return null;
+  const failed = (): void => notify('Signing out did not work. Try again.', true);
+  return (
+    <Button class="link" onClick={() => void signOut(mount).catch(failed)}>
+      Sign out
+    </Button>
+  );
+}
+
+interface MenuEntry {
+  readonly page: Page;
+  readonly icon: IconName;
+  /** Opens the page after `g`. */
+  readonly letter: string;
+  readonly count?: 'dead' | 'escalated';
+}
+
+const MENU: readonly MenuEntry[] = [
+  { page: 'overview', icon: 'overview', letter: 'o' },
+  { page: 'errors', icon: 'errors', letter: 'e', count: 'dead' },
+  { page: 'jobs', icon: 'jobs', letter: 'j' },
+  { page: 'needs-a-person', icon: 'person', letter: 'p', count: 'escalated' },
+  { page: 'schedules', icon: 'schedules', letter: 's' },
+  { page: 'workers', icon: 'workers', letter: 'w' },
+  { page: 'outbox', icon: 'outbox', letter: 'x' },
+  { page: 'history', icon: 'history', letter: 'h' },
+];
+
+/** The outbox belongs to no queue, so people who may only see certain queues don't get it. */
+export function menuFor({ queues }: Session): readonly MenuEntry[] {
+  return MENU.filter(({ page }) => page !== 'outbox' || queues === null);
+}
+
+const TEXT_INPUTS = 'input:not([type=checkbox],[type=radio]),textarea,select';
+
+/** Shortcuts for every page. Single keys do nothing while the person types, or when they are turned off. */
+export function useShortcuts(): void {
+  const { go, session, keysOff, overlay } = useDashboard();
+  useLayoutEffect(() => {
+    let afterG = false;
+    const handle = ({ key, metaKey, ctrlKey, altKey, target }: KeyboardEvent): boolean => {
+      if ((metaKey || ctrlKey) && key === 'k') {
+        overlay.value = 'search';
+        return true;
+      }
+      const typing = (target as Element).matches(TEXT_INPUTS);
+      if (typing || metaKey || ctrlKey || altKey || keysOff.peek() !== '') return false;
+      const entry = menuFor(session).find(({ letter }) => afterG && letter === key);
+      afterG = key === 'g';
+      if (entry !== undefined) go(pathTo(entry.page));
+      else if (key === '?') overlay.value = 'shortcuts';
+      else if (key === '/') overlay.value = 'search';
+      else return false;
+      return true;
+    };
+    const onKey = (event: KeyboardEvent): void => {
+      if (document.querySelector('dialog[open]') !== null || !handle(event)) return;
+      event.preventDefault();
+      event.stopPropagation();
+    };
+    addEventListener('keydown', onKey, { capture: true });
+    return () => removeEventListener('keydown', onKey, { capture: true });
+  }, []);
+}
+
+export function ShortcutHelp() {
+  const { session, keysOff, overlay } = useDashboard();
+  const on = keysOff.value === '';
+  const close = (): void => void (overlay.value = undefined);
+  const rows = [
+    ['Search or jump to', '/', 'Ctrl K'],
+    ['Move in a list', '↑', '↓', 'j', 'k'],
+    ['Open a job', 'Enter'],
+    ['Select a job', 'Space'],
+    ['Read a chart', '←', '→'],
+    ...menuFor(session).map(({ page, letter }) => [PAGE_NAMES[page], `g then ${letter}`]),
+    ['Show this help', '?'],
+  ];
+  return (
+    <Modal label="Shortcuts" light onClose={close}>
+      <div class="dialog-body">
+        <h2>Shortcuts</h2>
+        <dl class="keys">
+          {rows.map(([name, ...keys]) => (
+            <div key={name}>
+              <dt>{name}</dt>
+              <dd>
+                {keys.map((key) => (
+                  <kbd key={key}>{key}</kbd>
+                ))}
+              </dd>
+            </div>
+          ))}
+        </dl>
+        <label class="option">
+          <input
+            type="checkbox"
+            class="check"
+            checked={on}
+            onChange={() => (keysOff.value = on ? '1' : '')}
+          />
+          Use /, ? and g as shortcuts
+        </label>
+      </div>
+      <div class="dialog-foot">
+        <button type="button" class="button primary" autofocus onClick={close}>
+          Close
+        </button>
+      </div>
+    </Modal>
+  );
+}

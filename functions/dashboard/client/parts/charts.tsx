@@ -1,0 +1,423 @@
+import type { ComponentChildren } from 'preact';
+import { useMemo, useState } from 'preact/hooks';
+
+import type {
+  ErrorGroup,
+  ErrorGroups,
+  Stats,
+  StatsTotals,
+  WorkerList,
+} from '../../../../shared/stats/api.ts';
+import { getEvents, useLive, type Loaded } from '../hooks.ts';
+import { RANGE_WORDS, RangeChoice, type Range } from './filters.tsx';
+import { dayText, millis, minuteText, namedCounts, span, wholeNumber } from './format.ts';
+import { Empty, Failure, Loading, Moment } from './parts.tsx';
+
+const RANGE_BEFORE = { '1h': 'the hour before', '24h': 'yesterday', '7d': 'last week' };
+
+/** Jobs done and failed, waiting time and run time: of all queues, of one, or of one type. */
+export function Charts(props: {
+  readonly stats: Loaded<Stats>;
+  readonly range: Range;
+  readonly onRange: (range: Range) => void;
+  readonly queue?: string;
+  /** What the numbers cover, such as "all queues". */
+  readonly subject: string;
+}) {
+  const { range, queue } = props;
+  const { value: stats, error, reload } = props.stats;
+  const [step, setStep] = useState<number | undefined>(undefined);
+  const isEmpty = stats !== undefined && !Object.values(stats.total).some(Boolean);
+  return (
+    <section class="section day-section" aria-labelledby="day-title">
+      <div class="section-head">
+        <h2 id="day-title">Last {RANGE_WORDS[range]}</h2>
+        <span class="small quiet clip">
+          {stats && step !== undefined ? stepName(stats, step) : props.subject}
+        </span>
+        <div class="end">
+          <RangeChoice value={range} onChange={props.onRange} />
+        </div>
+      </div>
+      {error === undefined ? null : <Failure error={error} retry={reload} />}
+      {error === undefined && stats === undefined ? <Loading /> : null}
+      {isEmpty ? <Empty title={`No jobs ran in the last ${RANGE_WORDS[range]}`} /> : null}
+      {stats && !isEmpty ? (
+        <Figure stats={stats} range={range} queue={queue} step={step} onStep={setStep} />
+      ) : null}
+      {stats?.complete_until && (
+        <p class="small watch">
+          Counted up to <Moment at={stats.complete_until} />. Later numbers are too low.
+        </p>
+      )}
+    </section>
+  );
+}
+
+/** The labels show the totals, or the step under the pointer or chosen with the arrow keys. */
+function Figure(props: {
+  readonly stats: Stats;
+  readonly range: Range;
+  readonly queue: string | undefined;
+  readonly step: number | undefined;
+  readonly onStep: (step: number | undefined) => void;
+}) {
+  const { stats, range, step, onStep } = props;
+  const steps = stats.series.done.length;
+  const shown = step === undefined ? stats.total : valuesAt(stats, step);
+  const ticks = useMemo(() => getTicks(stats, range), [stats.from, range]);
+  const rest = (): void => onStep(undefined);
+  const point = ({ currentTarget, clientX }: PointerEvent): void => {
+    const box = (currentTarget as Element).querySelector('.over')?.getBoundingClientRect();
+    if (box === undefined || clientX < box.left) rest();
+    else onStep(Math.min(steps - 1, Math.floor(((clientX - box.left) / box.width) * steps)));
+  };
+  const move = (event: KeyboardEvent): void => {
+    const from = step ?? steps;
+    const to = { ArrowLeft: from - 1, ArrowRight: from + 1, Home: 0, End: steps }[event.key];
+    if (event.key === 'Escape') rest();
+    if (to === undefined || event.altKey) return;
+    event.preventDefault();
+    onStep(Math.max(0, Math.min(steps - 1, to)));
+  };
+  return (
+    <div
+      class="day"
+      role="slider"
+      tabindex={0}
+      aria-labelledby="day-title"
+      aria-valuemin={0}
+      aria-valuemax={steps}
+      aria-valuenow={step ?? steps}
+      aria-valuetext={`${step === undefined ? 'In total' : stepName(stats, step)}: ${inWords(shown)}`}
+      onPointerDown={point}
+      onPointerMove={point}
+      onMouseLeave={rest}
+      onBlur={rest}
+      onKeyDown={move}
+    >
+      <Lanes
+        series={stats.series}
+        shown={shown}
+        note={step === undefined ? comparison(stats, range) : `in ${span(stats.step_seconds)}`}
+      />
+      <div class="over">
+        <Marks stats={stats} queue={props.queue} />
+        {step === undefined ? null : (
+          <span class="cursor" style={{ left: `${(100 * (step + 0.5)) / steps}%` }} />
+        )}
+      </div>
+      <ol class="hours">
+        {ticks.map(({ label, percent }) => (
+          <li key={percent} style={{ left: `${percent}%` }}>
+            {label}
+          </li>
+        ))}
+      </ol>
+    </div>
+  );
+}
+
+/** Marks deployments, and the pauses among the newest 100 changes. */
+function Marks({ stats, queue }: { readonly stats: Stats; readonly queue: string | undefined }) {
+  const { value } = useLive(
+    'listChanges',
+    { since: stats.from, queue, limit: 100 },
+    getEvents(['paused'], queue),
+  );
+  const pauses = value?.changes.filter(({ type }) => type === 'paused') ?? [];
+  const versions = useWorkers().value?.versions ?? [];
+  const marks = [
+    ...pauses.map(({ id, at, queue: name }) => ({ id, at, text: `${name} paused` })),
+    ...versions
+      .filter(
+        ({ first_at, queues }) => first_at >= stats.from && (!queue || queues.includes(queue)),
+      )
+      .map(({ version, first_at: at }) => ({ id: version, at, text: `Version ${version}` })),
+  ].toSorted((left, right) => right.at.localeCompare(left.at));
+  // In percent of the plot. A label ends at its mark, in the first of two rows with room. The newest marks choose first.
+  const width = 30;
+  const freeUpTo = [100, 100];
+  return (
+    <div>
+      {marks.map(({ id, at, text }) => {
+        const percent = Math.min(100, percentAt(stats, Date.parse(at)));
+        const row = freeUpTo.findIndex((end) => Math.max(percent, width) <= end);
+        if (row >= 0) freeUpTo[row] = percent - width;
+        const translate = `max(-100%, ${-percent}cqw) ${row * 20}px`;
+        return (
+          <span key={id} class="pause-mark" style={{ left: `${percent}%` }}>
+            {row >= 0 && (
+              <span class="clip" style={{ maxWidth: `${width}cqw`, translate }}>
+                {text}
+              </span>
+            )}
+          </span>
+        );
+      })}
+    </div>
+  );
+}
+
+function valuesAt({ series }: Stats, step: number): StatsTotals {
+  return Object.fromEntries(
+    Object.entries(series).map(([name, values]) => [name, values[step] ?? null]),
+  ) as StatsTotals;
+}
+
+function inWords(shown: StatsTotals): string {
+  const times = (name: string, median: number | null, most: number | null): string =>
+    median === null ? '' : ` ${name} ${millis(median)}, 95% within ${millis(most)}.`;
+  return (
+    `${shown.done} done, ${shown.dead} dead, ${otherFailures(shown)}.` +
+    times('Waiting time', shown.wait_p50_ms, shown.wait_p95_ms) +
+    times('Run time', shown.run_p50_ms, shown.run_p95_ms)
+  );
+}
+
+function otherFailures({ expired, caught, retried }: StatsTotals): string {
+  return namedCounts({ expired, caught, retried }).join(', ') || '0 retried';
+}
+
+function comparison({ total, done_before }: Stats, range: Range): string {
+  if (!done_before) return '';
+  const percent = Math.round((100 * total.done) / done_before) - 100;
+  if (percent === 0) return `Same as ${RANGE_BEFORE[range]}`;
+  return `${Math.abs(percent)}% ${percent > 0 ? 'more' : 'fewer'} than ${RANGE_BEFORE[range]}`;
+}
+
+interface Numbers {
+  readonly series: Stats['series'];
+  /** The values for the labels. */
+  readonly shown: StatsTotals;
+}
+
+/** Four plots that share one time axis. */
+function Lanes({ series, shown, note }: Numbers & { readonly note: string }) {
+  const { done, dead, retried, expired, caught } = series;
+  const lost = dead.map((count, at) => count + (expired[at] ?? 0));
+  const failed = lost.map((count, at) => count + (retried[at] ?? 0) + (caught[at] ?? 0));
+  const doneTop = getTop(done);
+  const failedTop = getTop(failed);
+  return (
+    <div>
+      <Lane
+        name="Done"
+        note={note}
+        steps={done.length}
+        scale={wholeNumber(doneTop)}
+        paths={{ 'bar-done': bars(done, doneTop), 'bar-cap': caps(done, doneTop) }}
+      >
+        <b class={shown.done > 0 ? undefined : 'zero'}>{wholeNumber(shown.done)}</b>
+      </Lane>
+      <Lane
+        name="Failed"
+        note={otherFailures(shown)}
+        steps={done.length}
+        scale={wholeNumber(failedTop)}
+        paths={{ 'bar-retry': bars(failed, failedTop), 'bar-dead': bars(lost, failedTop) }}
+      >
+        <b class={shown.dead > 0 ? 'act' : 'zero'}>{wholeNumber(shown.dead)} dead</b>
+      </Lane>
+      <TimeLane name="Waiting time" kind="wait" series={series} shown={shown} />
+      <TimeLane name="Run time" kind="run" series={series} shown={shown} />
+    </div>
+  );
+}
+
+/** The median as a line, and the 95th percentile as a band. */
+function TimeLane({
+  name,
+  kind,
+  series,
+  shown,
+}: Numbers & { readonly name: string; readonly kind: 'wait' | 'run' }) {
+  const p50 = `${kind}_p50_ms` as const;
+  const p95 = `${kind}_p95_ms` as const;
+  const top = getTop(series[p95]);
+  return (
+    <Lane
+      name={`${name}, median`}
+      note={shown[p95] === null ? 'No jobs' : `95% within ${millis(shown[p95])}`}
+      steps={series.done.length}
+      scale={millis(top)}
+      paths={{
+        band: line(series[p95], top, true),
+        edge: line(series[p95], top),
+        middle: line(series[p50], top),
+      }}
+    >
+      <b>{millis(shown[p50])}</b>
+    </Lane>
+  );
+}
+
+function Lane(props: {
+  readonly name: string;
+  readonly note: string;
+  readonly steps: number;
+  readonly scale: string;
+  /** Shapes by CSS class, from back to front. */
+  readonly paths: Readonly<Record<string, string>>;
+  readonly children: ComponentChildren;
+}) {
+  return (
+    <div class="lane">
+      <p>
+        <span>{props.name}</span>
+        {props.children}
+        <small>{props.note}</small>
+      </p>
+      <svg
+        class="plot"
+        viewBox={`0 0 ${props.steps} 100`}
+        preserveAspectRatio="none"
+        aria-hidden="true"
+      >
+        <path class="grid" d={`M0 1h${props.steps}`} />
+        {Object.entries(props.paths).map(([name, shape]) => (
+          <path key={name} class={name} d={shape} />
+        ))}
+      </svg>
+      <span class="scale">{props.scale}</span>
+    </div>
+  );
+}
+
+// Places and names times on a chart, in the viewer's time zone.
+
+const MINUTE_MS = 60_000;
+const TICK_MINUTES = { '1h': 10, '24h': 180, '7d': 1440 };
+
+/** The distance of a time from the left edge, in percent. */
+function percentAt({ from, step_seconds, series }: Stats, ms: number): number {
+  return (100 * (ms - Date.parse(from))) / (series.done.length * step_seconds * 1000);
+}
+
+/** Round times for the axis. None is so close to an edge that its label would stick out. */
+function getTicks(stats: Stats, range: Range): { label: string; percent: number }[] {
+  const ticks = [];
+  for (let ms = Date.parse(stats.from); percentAt(stats, ms) < 96; ms += MINUTE_MS) {
+    const date = new Date(ms);
+    const percent = percentAt(stats, ms);
+    const isRound = (date.getHours() * 60 + date.getMinutes()) % TICK_MINUTES[range] === 0;
+    if (isRound && percent > 2)
+      ticks.push({ label: range === '7d' ? day(ms) : minuteText(ms), percent });
+  }
+  return ticks;
+}
+
+/** "Fri 25, 14:00 to 14:30". */
+function stepName({ from, step_seconds }: Stats, step: number): string {
+  const startOf = (at: number): number => Date.parse(from) + at * step_seconds * 1000;
+  return `${day(startOf(step))}, ${minuteText(startOf(step))} to ${minuteText(startOf(step + 1))}`;
+}
+
+function day(ms: number): string {
+  return dayText(ms).split(' ', 2).join(' ');
+}
+
+/** A small trend beside a number: failures as bars, and successes as a line. */
+export function Spark(props: {
+  readonly failed: readonly number[];
+  readonly done?: readonly number[];
+  readonly bars: 'dead' | 'retry' | 'known';
+  /** The value at the upper edge, if people should compare the trends of a list. */
+  readonly top?: number;
+}) {
+  const { failed, done = [] } = props;
+  const top = Math.max(1, props.top ?? 0, ...failed, ...done);
+  return (
+    <svg
+      class="spark"
+      viewBox={`0 0 ${failed.length} 100`}
+      preserveAspectRatio="none"
+      aria-hidden="true"
+    >
+      <path class="area" d={line(done, top, true)} />
+      <path class="baseline" d={`M0 100h${failed.length}`} />
+      <path class="stroke" d={line(done, top)} />
+      <path class={`bar-${props.bars}`} d={bars(failed, top)} />
+    </svg>
+  );
+}
+
+/** SVG paths for charts. Each value is 1 wide; the chart is 100 high, and `top` is the value at its upper edge. */
+
+/** Null: nothing was measured at that time. */
+type Values = readonly (number | null)[];
+
+/** A single job among thousands must still be visible. */
+const LOWEST_BAR = 4;
+
+function bars(values: Values, top: number): string {
+  return values
+    .map((value, at) => (value ? `M${at}.15 100V${barY(value, top)}h.7V100z` : ''))
+    .join('');
+}
+
+/** The upper edges of the bars. */
+function caps(values: Values, top: number): string {
+  return values.map((value, at) => (value ? `M${at}.15 ${barY(value, top)}h.7` : '')).join('');
+}
+
+/** A line with gaps where nothing was measured. With `filled`, the area below it. */
+function line(values: Values, top: number, filled = false): string {
+  const isGap = (at: number): boolean => (values[at] ?? null) === null;
+  return values
+    .map((value, at) => {
+      if (value === null) return '';
+      const y = toY(value, top);
+      const start = filled ? `M${at} 100V${y}` : `M${at} ${y}`;
+      const end = filled ? 'h.5V100z' : 'h.5';
+      return `${isGap(at - 1) ? start : ''}L${at}.5 ${y}${isGap(at + 1) ? end : ''}`;
+    })
+    .join('');
+}
+
+/** A round number that no value exceeds. */
+function getTop(values: Values): number {
+  const most = Math.max(1, ...values.map((value) => value ?? 0));
+  const unit = Math.ceil(10 ** Math.floor(Math.log10(most)) / 2);
+  return Math.ceil(most / unit) * unit;
+}
+
+function barY(value: number, top: number): number {
+  return Math.min(100 - LOWEST_BAR, toY(value, top));
+}
+
+function toY(value: number, top: number): number {
+  return Math.round(1000 - (1000 * value) / top) / 10;
+}
+
+/** The API counts rare types and codes under this name. No job has it. */
+export const OTHER = '(other)';
+
+const OUTCOMES = ['completed', 'failed', 'lease_expired', 'dead', 'cancelled', 'step'] as const;
+
+export function useStats(range: Range, queue?: string, type?: string): Loaded<Stats> {
+  return useLive('readStats', { range, queue, type }, getEvents(OUTCOMES, queue));
+}
+
+export function useWorkers(queue?: string): Loaded<WorkerList> {
+  return useLive('listWorkers', { queue }, getEvents(['claimed', ...OUTCOMES], queue));
+}
+
+export function useErrors(
+  range: Range,
+  queue?: string,
+  type?: string,
+  fingerprint?: string,
+): Loaded<ErrorGroups> {
+  return useLive(
+    'listErrors',
+    { range, queue, type, fingerprint },
+    getEvents(['retried', 'discarded', 'edited', ...OUTCOMES], queue),
+  );
+}
+
+/** The message of a group. It is missing if the job was deleted. */
+export function getTitle({ sample, fingerprint, expired }: ErrorGroup): string {
+  if (fingerprint === OTHER) return 'Other errors';
+  return sample.message || (expired > 0 ? 'Expired before it could run' : fingerprint);
+}

@@ -1,0 +1,124 @@
+/** Choices above a list. They are part of the address. */
+import { nowMs } from '../browser-ports.ts';
+import { useDashboard } from '../hooks.ts';
+import type { Query } from '../router.ts';
+import { sentence } from './format.ts';
+
+/** The states of a job, in the order in which the dashboard offers them. */
+export const STATES = ['pending', 'running', 'escalated', 'dead', 'succeeded', 'cancelled'];
+
+const WORDS: Readonly<Record<string, string>> = {
+  pending: 'Waiting',
+  escalated: 'Needs a person',
+  succeeded: 'Done',
+};
+const optionText = (option: string): string => WORDS[option] ?? sentence(option);
+
+interface FilterProps {
+  readonly value: string | undefined;
+  /** Gets the filter's new value, by its name in the address. */
+  readonly change: (next: Query) => void;
+}
+
+interface SelectProps extends FilterProps {
+  readonly name: string;
+  readonly label: string;
+  /** The first choice, which removes the filter. */
+  readonly all: string;
+  readonly options: readonly string[];
+  readonly textOf?: (option: string) => string;
+}
+
+export function FilterSelect({ textOf = optionText, ...props }: SelectProps) {
+  return (
+    <label class="select">
+      <span class="unseen">{props.label}</span>
+      <select
+        class="input"
+        value={props.value ?? ''}
+        onChange={(event: Event) =>
+          props.change({ [props.name]: (event.target as HTMLSelectElement).value || undefined })
+        }
+      >
+        <option value="">{props.all}</option>
+        {props.options.map((option) => (
+          <option key={option} value={option}>
+            {textOf(option)}
+          </option>
+        ))}
+      </select>
+    </label>
+  );
+}
+
+export function QueueSelect({ value, change }: FilterProps) {
+  const seen = useDashboard().overview.value;
+  const names = (seen?.queues ?? []).map(({ name }) => name).toSorted();
+  return (
+    <FilterSelect
+      name="queue"
+      label="Queue"
+      all="All queues"
+      options={value === undefined || names.includes(value) ? names : [value, ...names]}
+      textOf={(name) => name}
+      value={value}
+      change={change}
+    />
+  );
+}
+
+/** A row of buttons, of which one is pressed. */
+export function Choice<Value extends string>(props: {
+  readonly label: string;
+  /** Labels by value. */
+  readonly options: Readonly<Record<Value, string>>;
+  readonly value: string;
+  readonly onChange: (value: Value) => void;
+  readonly class?: string;
+}) {
+  return (
+    <fieldset class={`choice ${props.class ?? ''}`} aria-label={props.label}>
+      {(Object.keys(props.options) as Value[]).map((value) => (
+        <button
+          key={value}
+          type="button"
+          aria-pressed={value === props.value}
+          onClick={() => props.onChange(value)}
+        >
+          {props.options[value]}
+        </button>
+      ))}
+    </fieldset>
+  );
+}
+
+export const RANGES = { '1h': '1 h', '24h': '24 h', '7d': '7 d' };
+export type Range = keyof typeof RANGES;
+
+/** The words that follow "last". */
+export const RANGE_WORDS: Readonly<Record<Range, string>> = {
+  '1h': 'hour',
+  '24h': '24 hours',
+  '7d': '7 days',
+};
+
+/** The range that an address names. Without one: 24 hours, or 1 hour if all these queues are younger than that. */
+export function getRange(
+  text = '',
+  queues: readonly { readonly created_at: string | null }[] = [],
+): Range {
+  if (Object.hasOwn(RANGES, text)) return text as Range;
+  const isNew =
+    queues.length > 0 &&
+    queues.every(
+      ({ created_at }) => created_at !== null && nowMs() - Date.parse(created_at) < 3_600_000,
+    );
+  return isNew ? '1h' : '24h';
+}
+
+export function RangeChoice(props: {
+  readonly value: Range;
+  readonly onChange: (range: Range) => void;
+}) {
+  return <Choice label="Time range" options={RANGES} {...props} />;
+}

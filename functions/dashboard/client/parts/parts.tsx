@@ -1,0 +1,197 @@
+/** Small components that all views use. */
+import type { ComponentChildren } from 'preact';
+
+import type { JobSummary } from '../../../../shared/jobs/schemas.ts';
+import { useDashboard } from '../hooks.ts';
+import { describe } from '../problem.ts';
+import { jobPath } from '../router.ts';
+import { toHref } from '../session.ts';
+import { clockTime, relative, secondsSince, sentence, shortId, span } from './format.ts';
+import { Icon } from './icon.tsx';
+
+/** A link within the dashboard. It changes the view without loading the page. Other clicks, such as "new tab", work as usual. */
+export function Link(props: {
+  /** A place of the dashboard; see `router.ts`. */
+  readonly to: string;
+  readonly class?: string;
+  readonly children?: ComponentChildren;
+  readonly current?: boolean;
+  readonly label?: string;
+  readonly tabindex?: number | undefined;
+}) {
+  const { go, mount } = useDashboard();
+  return (
+    <a
+      href={toHref(mount, props.to)}
+      class={props.class}
+      aria-current={props.current === true ? 'page' : undefined}
+      aria-label={props.label}
+      tabindex={props.tabindex}
+      onClick={(event: MouseEvent) => {
+        if (event.metaKey || event.ctrlKey || event.shiftKey || event.button !== 0) return;
+        event.preventDefault();
+        go(props.to);
+      }}
+    >
+      {props.children}
+    </a>
+  );
+}
+
+/** A button that acts at once or opens a dialog. A double click counts once. */
+export function Button(props: {
+  /** More classes, such as `primary` or `little`. */
+  readonly class?: string;
+  readonly label?: string;
+  readonly onClick: () => void;
+  readonly children?: ComponentChildren;
+}) {
+  return (
+    <button
+      type="button"
+      class={`button ${props.class ?? ''}`}
+      aria-label={props.label}
+      onClick={({ detail }: MouseEvent) => {
+        if (detail < 2) props.onClick();
+      }}
+    >
+      {props.children}
+    </button>
+  );
+}
+
+/** A job in a list: its type as a link, its queue and the end of its id. */
+export function JobName(props: {
+  readonly job: Pick<JobSummary, 'id' | 'type' | 'queue'>;
+  readonly tabindex?: number;
+}) {
+  const { id, type, queue } = props.job;
+  return (
+    <>
+      <Link to={jobPath(id)} class="name" tabindex={props.tabindex}>
+        {type}
+      </Link>{' '}
+      <span class="quiet">
+        {queue} · <span class="mono">{shortId(id)}</span>
+      </span>
+    </>
+  );
+}
+
+/** A time as "5 min ago" or "in 5 min". It is updated every second. */
+export function Ago({ at, plain }: { readonly at: string; readonly plain?: boolean }) {
+  const now = useDashboard().clock.value;
+  return (
+    <time datetime={at} title={clockTime(at, now)}>
+      {plain === true ? span(secondsSince(at, now)) : relative(at, now)}
+    </time>
+  );
+}
+
+/** A time of day. Its title shows the exact time and the age. */
+export function Moment({ at }: { readonly at: string }) {
+  const { clock } = useDashboard();
+  const now = clock.peek();
+  return (
+    <time datetime={at} title={`${at}, ${relative(at, now)}`}>
+      {clockTime(at, now)}
+    </time>
+  );
+}
+
+export function errorText(error: unknown): string {
+  if (typeof error === 'string') return error;
+  if (typeof error !== 'object' || error === null) return '';
+  const { code, message } = error as { readonly code?: unknown; readonly message?: unknown };
+  const ownCode = code === 'handler_error' || code === 'unknown' ? '' : code;
+  return [ownCode, message].filter((part) => typeof part === 'string' && part !== '').join(': ');
+}
+
+/** Whether a job needs a person because a handler or a worker has asked for one. */
+export function isQuestion(reason: string): boolean {
+  return reason === 'question' || reason === 'asked_for_human';
+}
+
+/** The question of a worker, or the error. */
+export function endedWhy(ended: { readonly reason: string; readonly error: unknown }): string {
+  const { reason, error } = ended;
+  if (!isQuestion(reason)) return errorText(error) || sentence(reason);
+  const question = typeof error === 'object' && error !== null ? { ...error } : {};
+  return 'message' in question && typeof question.message === 'string'
+    ? question.message
+    : errorText(error);
+}
+
+export function Empty({
+  title,
+  children,
+}: {
+  readonly title: string;
+  readonly children?: ComponentChildren;
+}) {
+  return (
+    <div class="empty">
+      <b>{title}</b>
+      <p>{children}</p>
+    </div>
+  );
+}
+
+export function Failure(props: { readonly error: unknown; readonly retry: () => void }) {
+  const { what, remedy } = describe(props.error);
+  return (
+    <div class="failure" role="alert">
+      <b>{what}</b>
+      <p>{remedy}</p>
+      <Button onClick={props.retry}>Try again</Button>
+    </div>
+  );
+}
+
+export function Loading() {
+  return (
+    <p class="loading" aria-live="polite">
+      Loading …
+    </p>
+  );
+}
+
+export function CopyButton(props: {
+  readonly text: string;
+  readonly label: string;
+  readonly class?: string;
+  readonly children?: ComponentChildren;
+}) {
+  const { notify } = useDashboard();
+  const copy = async (): Promise<void> => {
+    try {
+      await copyText(props.text);
+      notify('Copied.');
+    } catch {
+      notify('The browser does not allow copying here.', true);
+    }
+  };
+  return (
+    <Button class={props.class ?? 'little plain'} label={props.label} onClick={() => void copy()}>
+      {props.children ?? (
+        <>
+          <Icon name="copy" />
+          Copy
+        </>
+      )}
+    </Button>
+  );
+}
+
+/** Pages that came over plain http have no `navigator.clipboard`. */
+async function copyText(text: string): Promise<void> {
+  if (isSecureContext) return await navigator.clipboard.writeText(text);
+  const fill = (event: ClipboardEvent): void => {
+    event.clipboardData?.setData('text/plain', text);
+    event.preventDefault();
+  };
+  document.addEventListener('copy', fill);
+  const isCopied = document.execCommand('copy');
+  document.removeEventListener('copy', fill);
+  if (!isCopied) throw new Error('The browser has not copied the text.');
+}

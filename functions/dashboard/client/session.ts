@@ -1,0 +1,76 @@
+import type { Mount } from '../../http/mount.ts';
+
+/** The session, as `GET /dashboard/session` returns it. */
+export interface Session {
+  readonly actor: string;
+  readonly scopes: readonly string[];
+  /** The only queues that this person may see. Null: all. */
+  readonly queues: readonly string[] | null;
+  /** When the session ends. Null: the app around the dashboard has signed the person in. */
+  readonly expires_at: string | null;
+}
+
+/**
+ * Returns the session of this browser. Without one, it opens the sign-in page and never resolves.
+ *
+ * @throws with a message for the person, if the call fails or something other than Leasehold responds
+ */
+export async function readSession(mount: Mount): Promise<Session> {
+  const path = `${mount.dashboard}/session`;
+  const response = await fetch(path).catch((cause: unknown) => {
+    throw new Error(
+      `${path} cannot be reached. The server is down, or a proxy or the app's Content-Security-Policy blocks the call.`,
+      { cause },
+    );
+  });
+  const body = (await response.json().catch(() => null)) as
+    (Session & { readonly code?: string; readonly detail?: string }) | null;
+  if (response.ok && Array.isArray(body?.scopes)) return body;
+  if (body?.code === 'unauthenticated') {
+    goToSignIn(mount);
+    return new Promise(() => undefined);
+  }
+  const why =
+    body?.detail ??
+    'That is not a response of Leasehold: a proxy or another route of the app is in the way.';
+  throw new Error(`${path} responded with status ${response.status}. ${why}`);
+}
+
+/** Opens the sign-in page, which leads back to the current address. */
+export function goToSignIn({ dashboard }: Mount): void {
+  const here = `.${location.pathname.slice(dashboard.length) || '/'}${location.search}`;
+  location.assign(`${dashboard}/sign-in?next=${encodeURIComponent(here)}`);
+}
+
+/** Ends the session, and opens the sign-in page. Throws if the server does not answer. */
+export async function signOut({ dashboard }: Mount): Promise<void> {
+  const { ok } = await fetch(`${dashboard}/sign-out`, { method: 'POST' });
+  if (!ok) throw new Error('The session has not ended.');
+  location.assign(`${dashboard}/sign-in`);
+}
+
+// Where the browser finds the dashboard and the API. Behind a proxy, that is not where the app serves them.
+
+export interface PublicMount extends Mount {
+  /** Path of the first page. A proxy's rule for `/ops/queue/*` may not cover `/ops/queue`, so there it ends with a slash. */
+  readonly home: string;
+}
+
+/** @param page the attributes that the server wrote: its own mount, and the number of path parts below the dashboard */
+export function findMount({ dashboard: own, api, depth }: DOMStringMap): PublicMount {
+  const parts = location.pathname.split('/').filter(Boolean);
+  const pathWithout = (count: number): string =>
+    ['', ...parts.slice(0, Math.max(0, parts.length - count))].join('/');
+  const dashboard = pathWithout(Number(depth));
+  // In a service of its own, the API is beside the dashboard.
+  return {
+    dashboard,
+    api: own === api ? dashboard : pathWithout(Number(depth) + 1),
+    home: dashboard === own ? dashboard : `${dashboard}/`,
+  };
+}
+
+/** Returns the address of a place; see `router.ts`. */
+export function toHref({ dashboard, home }: PublicMount, path: string): string {
+  return (path.startsWith('/') ? dashboard : home) + path;
+}

@@ -1,0 +1,191 @@
+import { useMemo, useState } from 'preact/hooks';
+
+import type { ActionField, AskedAction } from '../dashboard-state.ts';
+import { useDashboard } from '../hooks.ts';
+import { Field, ProblemLine } from '../parts/form.tsx';
+import { Icon } from '../parts/icon.tsx';
+import { Modal } from '../parts/page.tsx';
+import { Button } from '../parts/parts.tsx';
+import { describe } from '../problem.ts';
+
+/** Shows the dialog for the current action. There is one at a time. */
+export function ActionDialog() {
+  const { asked, newClaimId } = useDashboard();
+  const action = asked.value;
+  const key = useMemo(newClaimId, [action]);
+  return action === undefined ? null : <OpenDialog key={key} action={action} />;
+}
+
+function OpenDialog({ action }: { readonly action: AskedAction }) {
+  const { asked, notify } = useDashboard();
+  const { fields = [], instead = [] } = action;
+  const [values, setValues] = useState(
+    Object.fromEntries(fields.map(({ name, initial = '' }) => [name, initial])),
+  );
+  const [progress, setProgress] = useState('');
+  const [missing, setMissing] = useState<ActionField | undefined>(undefined);
+  const [problem, setProblem] = useState('');
+  const close = (): void => {
+    if (asked.peek() === action) asked.value = undefined;
+  };
+
+  const confirm = async (run: AskedAction['run']): Promise<void> => {
+    if (progress !== '') return;
+    // An untouched text stays as it is, so that it does not count as a change.
+    const trimmed = Object.fromEntries(
+      fields.map(({ name, initial }) => {
+        const text = values[name] ?? '';
+        return [name, text === initial ? text : text.trim()];
+      }),
+    );
+    const empty = fields.find(({ name, required }) => required === true && trimmed[name] === '');
+    setMissing(empty);
+    setProblem('');
+    if (empty !== undefined) {
+      document.getElementById(`field-${empty.name}`)?.focus();
+      return;
+    }
+    setProgress('One moment …');
+    try {
+      const message = await run(trimmed, setProgress);
+      close();
+      if (message !== '') notify(message);
+    } catch (error) {
+      const { what, remedy } = describe(error);
+      // The person may have closed the dialog while the request was running.
+      if (asked.peek() !== action) notify(what, true);
+      setProblem(`${what} ${remedy}`);
+      setProgress('');
+    }
+  };
+
+  return (
+    <Modal label={action.title} describedBy="dialog-effect" onClose={close}>
+      <form
+        noValidate
+        onSubmit={(event: Event) => {
+          event.preventDefault();
+          void confirm(action.run);
+        }}
+      >
+        <div class="dialog-body">
+          <h2>{action.title}</h2>
+          <p class="quiet" id="dialog-effect">
+            {action.effect}
+          </p>
+          {action.list && (
+            <div class="messages">
+              <p>{action.list.title}</p>
+              {action.list.items.map((item) => (
+                <p key={item} class="small quiet">
+                  {item}
+                </p>
+              ))}
+            </div>
+          )}
+          {action.warning && (
+            <p class="note watch">
+              <Icon name="late" />
+              <span>{action.warning}</span>
+            </p>
+          )}
+          {fields.map((field) => {
+            const Input = field.choices ? Radios : Text;
+            return (
+              <Input
+                key={field.name}
+                field={field}
+                value={values[field.name] ?? ''}
+                missing={field === missing}
+                onInput={(text) => setValues((was) => ({ ...was, [field.name]: text }))}
+              />
+            );
+          })}
+          {problem === '' ? null : <ProblemLine>{problem}</ProblemLine>}
+        </div>
+        <div class="dialog-foot">
+          <Button onClick={close}>
+            {action.title.startsWith('Cancel') ? 'Go back' : 'Cancel'}
+          </Button>
+          {instead.map(({ label, run }) => (
+            <Button key={label} onClick={() => void confirm(run)}>
+              {label}
+            </Button>
+          ))}
+          <button
+            type="submit"
+            class={action.danger === true ? 'button danger' : 'button primary'}
+            autofocus={fields.length === 0 && action.danger !== true}
+            aria-disabled={progress !== ''}
+          >
+            {progress || action.confirm}
+          </button>
+        </div>
+      </form>
+    </Modal>
+  );
+}
+
+interface InputProps {
+  readonly field: ActionField;
+  readonly value: string;
+  readonly missing: boolean;
+  readonly onInput: (text: string) => void;
+}
+
+function Text({ field, value, missing, onInput }: InputProps) {
+  const { name, label, required = false } = field;
+  const demand = name === 'reason' ? 'Enter a reason.' : 'This field is required.';
+  return (
+    <Field
+      id={`field-${name}`}
+      label={
+        <>
+          {label}
+          {required ? null : <span class="quiet"> (optional)</span>}
+        </>
+      }
+      value={value}
+      onInput={onInput}
+      hint={field.hint}
+      rows={field.lines}
+      problem={missing ? demand : undefined}
+      input={{
+        type: field.type,
+        required,
+        maxlength: field.max ?? 1000,
+        onKeyDown: confirmOnEnter,
+      }}
+    />
+  );
+}
+
+/** Enter confirms in text areas too. Shift+Enter starts a new line. */
+function confirmOnEnter(event: KeyboardEvent): void {
+  const { target, key, shiftKey, isComposing } = event;
+  if (!(target instanceof HTMLTextAreaElement) || key !== 'Enter' || shiftKey || isComposing)
+    return;
+  event.preventDefault();
+  target.form?.requestSubmit();
+}
+
+function Radios({ field, value, missing, onInput }: InputProps) {
+  return (
+    <fieldset class="field">
+      <legend>{field.label}</legend>
+      {Object.entries(field.choices ?? {}).map(([choice, label]) => (
+        <label key={choice} class="option">
+          <input
+            type="radio"
+            name={field.name}
+            checked={choice === value}
+            onChange={() => onInput(choice)}
+          />
+          {label}
+        </label>
+      ))}
+      {field.hint && <p class="hint">{field.hint}</p>}
+      {missing ? <ProblemLine>Choose one.</ProblemLine> : null}
+    </fieldset>
+  );
+}

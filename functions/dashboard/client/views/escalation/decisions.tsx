@@ -1,0 +1,236 @@
+/** Dialogs for what only a person can decide. */
+import type { Job, JobSummary } from '../../../../../shared/jobs/schemas.ts';
+import type { JsonValue } from '../../../../../shared/lib/json.ts';
+import { askAssign, askCancel, nameOfJob, stepsAfterRetry } from '../../actions.ts';
+import type { AskedAction, Dashboard } from '../../dashboard-state.ts';
+import { useDashboard } from '../../hooks.ts';
+import { readJson, secondsSince, span } from '../../parts/format.ts';
+import { Button } from '../../parts/parts.tsx';
+import { Ring } from '../../parts/state.tsx';
+import { describe } from '../../problem.ts';
+import { withSteps } from '../job/retry.ts';
+import { getHolder, LEASE_SECONDS, report, takeJob } from './lease-calls.ts';
+
+const RESULT = {
+  name: 'result',
+  label: 'Result',
+  lines: 2,
+  max: 60_000,
+  hint: 'JSON or plain text. Everyone who opens the job can read it.',
+};
+
+interface Question {
+  readonly message: string;
+  readonly choices?: readonly string[];
+}
+
+/** The question of a step, if this job is one. */
+export function getQuestion({ escalated }: JobSummary): Question | undefined {
+  return escalated?.reason === 'question' ? (escalated.error as unknown as Question) : undefined;
+}
+
+/** Without a `choice`, the person writes the answer. */
+function askAnswer(dashboard: Dashboard, id: string, question: string, choice?: string): void {
+  dashboard.ask({
+    title: choice === undefined ? 'Answer' : `Answer “${choice}”?`,
+    effect: question,
+    confirm: 'Send the answer',
+    fields:
+      choice === undefined
+        ? [{ name: 'answer', label: 'Your answer', required: true, lines: 4, max: 4000 }]
+        : [],
+    async run({ answer }) {
+      // A question never changes, so it is safe to take it again. A person who has it gets the same lease.
+      await report(dashboard, { id, lease: null }, 'complete', { result: choice ?? answer });
+      return 'The answer is saved.';
+    },
+  });
+}
+
+export function askComplete(dashboard: Dashboard, job: JobSummary): void {
+  dashboard.ask({
+    title: `Complete ${nameOfJob(job)}?`,
+    effect: 'Use this if you did the work yourself. The job counts as done and does not run again.',
+    confirm: 'Complete the job',
+    fields: [RESULT],
+    async run({ result }) {
+      await report(dashboard, job, 'complete', { result: jsonOrText(result) });
+      return 'The job is complete.';
+    },
+  });
+}
+
+/** @param typed the note from the form before */
+export function askSendBack(
+  dashboard: Dashboard,
+  job: JobSummary & Partial<Job>,
+  { fromStep, typed = '' }: { readonly fromStep?: string; readonly typed?: string } = {},
+): void {
+  const createAction = (anyway?: true): AskedAction => ({
+    title: `Send ${nameOfJob(job)} back?`,
+    effect: `The job goes back to “${job.queue}” with a full set of attempts. ${stepsAfterRetry(fromStep)}`,
+    confirm: 'Send it back',
+    fields: [
+      {
+        name: 'note',
+        label: 'Note for the next worker',
+        required: true,
+        lines: 4,
+        max: 4000,
+        initial: typed,
+        hint: 'Agents read it: say what to do differently.',
+      },
+    ],
+    async run({ note = '' }) {
+      await report(dashboard, job, 'sendBack', { note, from_step: fromStep, anyway });
+      return 'The job is back in its queue.';
+    },
+  });
+  dashboard.ask(withSteps(dashboard, job, fromStep, createAction));
+}
+
+/** Records whether a step with an unknown outcome has happened. */
+export function askResolveStep(
+  dashboard: Dashboard,
+  id: string,
+  name: string,
+  happened: boolean,
+): void {
+  const state = happened ? 'done' : 'not done';
+  dashboard.ask({
+    title: `Mark “${name}” as ${state}?`,
+    effect: happened
+      ? 'First check that it really happened. The next attempt will not do it again.'
+      : 'First check that it did not happen. The next attempt will do it. If it was done already, it happens twice.',
+    confirm: `It was ${state}`,
+    danger: !happened,
+    fields: happened ? [RESULT] : [],
+    async run({ result }) {
+      await dashboard.call('resolveStep', { id, name, happened, result: jsonOrText(result) });
+      return `${name} is marked as ${state}.`;
+    },
+  });
+}
+
+/** An empty field has no value. A number that would be rounded stays text. */
+function jsonOrText(text = ''): JsonValue | undefined {
+  const { value, problem } = readJson(text);
+  return problem ? text || undefined : value;
+}
+
+/** What this person may do with a job that needs a person. They can answer a question without taking it first. */
+export function EscalationActions({ job }: { readonly job: JobSummary }) {
+  const dashboard = useDashboard();
+  const { mine, mayAct } = useHolder(job);
+  const assign = dashboard.may('operate') ? (
+    <Button onClick={() => askAssign(dashboard, job)}>Assign</Button>
+  ) : null;
+  if (!mayAct) return assign;
+  const question = getQuestion(job);
+  return (
+    <>
+      {mine ? <Button onClick={() => askCancel(dashboard, job)}>Cancel</Button> : assign}
+      <HoldButtons job={job} class={mine || question ? '' : 'primary'} />
+      {question ? (
+        <Answers id={job.id} text={question.message} choices={question.choices} />
+      ) : mine ? (
+        <>
+          <Button onClick={() => askSendBack(dashboard, job)}>Send back</Button>
+          <Button class="primary" onClick={() => askComplete(dashboard, job)}>
+            Complete
+          </Button>
+        </>
+      ) : null}
+    </>
+  );
+}
+
+/** One button per choice of a question, or one for a free answer. */
+export function Answers(props: {
+  readonly id: string;
+  readonly text: string;
+  readonly choices: readonly string[] | undefined;
+}) {
+  const dashboard = useDashboard();
+  return (
+    <span class="actions" role="group" aria-label="Answer">
+      {(props.choices ?? [undefined]).map((choice) => (
+        <Button class="primary" onClick={() => askAnswer(dashboard, props.id, props.text, choice)}>
+          {choice ?? 'Answer'}
+        </Button>
+      ))}
+    </span>
+  );
+}
+
+// Who has taken a job, and for how much longer.
+
+export function HolderLine({ job }: { readonly job: JobSummary }) {
+  const { holder, mine, left, now } = useHolder(job);
+  return (
+    <span class="ask-foot">
+      {holder && <Ring left={left / LEASE_SECONDS} />}
+      {holder
+        ? `${mine ? 'You' : holder}, ${span(left)} left`
+        : `Not taken · waiting ${span(secondsSince(job.escalated?.since ?? job.created_at, now))}`}
+    </span>
+  );
+}
+
+export function HolderBar({ job }: { readonly job: JobSummary }) {
+  const { holder, mine, left } = useHolder(job);
+  return (
+    <div class="holder">
+      {holder && <Ring left={left / LEASE_SECONDS} />}
+      <p>
+        <b>{holder ? `${mine ? 'Yours' : `${holder} has it`} for ${span(left)}.` : 'Not taken.'}</b>{' '}
+        {mine && <span class="quiet">Only you can answer until then.</span>}
+      </p>
+      <div class="end">
+        <HoldButtons job={job} class="plain little" />
+      </div>
+    </div>
+  );
+}
+
+function HoldButtons(props: { readonly job: JobSummary; readonly class: string }) {
+  const { job } = props;
+  const dashboard = useDashboard();
+  const { mine, mayAct, now } = useHolder(job);
+  const notify = (work: Promise<unknown>, message: string): void => {
+    work.then(
+      () => dashboard.notify(message),
+      (error: unknown) => dashboard.notify(describe(error).what, true),
+    );
+  };
+  const take = (): void =>
+    notify(takeJob(dashboard, { job_id: job.id }), 'You have the job for an hour.');
+  const release = (): void =>
+    notify(report(dashboard, job, 'release', {}), 'Released. Others can take it.');
+  // Only a higher step renews a lease, so the time serves as the step.
+  const renewal = { step: Math.floor(now), lease_seconds: LEASE_SECONDS };
+  const keep = (): void =>
+    notify(report(dashboard, job, 'heartbeat', renewal), 'You keep the job longer.');
+  if (!mayAct) return null;
+  return (
+    <>
+      {mine && (
+        <Button key="keep" class={props.class} onClick={keep}>
+          Keep longer
+        </Button>
+      )}
+      <Button key="take" class={props.class} onClick={mine ? release : take}>
+        {mine ? 'Release' : 'Take it'}
+      </Button>
+    </>
+  );
+}
+
+export function useHolder(job: JobSummary) {
+  const { clock, session, may } = useDashboard();
+  const now = clock.value;
+  const holder = getHolder(job, now);
+  const mine = holder === session.actor;
+  const left = job.lease === null ? 0 : -secondsSince(job.lease.expires_at, now);
+  return { holder, mine, left, now, mayAct: may('human') && (mine || holder === undefined) };
+}

@@ -1,0 +1,319 @@
+import { useEffect, useMemo, useState } from 'preact/hooks';
+
+import type { Job, JobSummary } from '../../../../../shared/jobs/schemas.ts';
+import { askAssign, askCancel, stepsAfterRetry } from '../../actions.ts';
+import { useDashboard, useChanges, useLoaded, useResource, type Loaded } from '../../hooks.ts';
+import { EMPTY_LIST, waitingJobs, withChanges, withPage, type JobList } from '../../job-list.ts';
+import { QueueSelect } from '../../parts/filters.tsx';
+import { Field, ProblemLine, useSubmit } from '../../parts/form.tsx';
+import { distinctNames, plural, shortId } from '../../parts/format.ts';
+import { JsonSection } from '../../parts/json-tree.tsx';
+import { Head } from '../../parts/page.tsx';
+import {
+  Ago,
+  Button,
+  Empty,
+  endedWhy,
+  Failure,
+  isQuestion,
+  Link,
+  Loading,
+} from '../../parts/parts.tsx';
+import { Face } from '../../parts/state.tsx';
+import { describe } from '../../problem.ts';
+import { jobPath, pathTo, queuePath, type Filters } from '../../router.ts';
+import {
+  askComplete,
+  askSendBack,
+  getQuestion,
+  HolderBar,
+  HolderLine,
+  useHolder,
+} from './decisions.tsx';
+import { report, takeJob } from './lease-calls.ts';
+
+/** The jobs that need a person, with one of them open. */
+export function EscalationsView({ query }: { readonly query: Filters }) {
+  const dashboard = useDashboard();
+  const { queue } = query;
+  const kind = waitingJobs((job) => job.escalated?.since, queue);
+  const live = useResource<JobList>([queue], {
+    async load(signal, cursor, before = EMPTY_LIST) {
+      const page = await dashboard.call(
+        'listEscalations',
+        { queue, limit: 50, cursor },
+        { signal },
+      );
+      return withPage(kind, before, { rows: page.jobs, next: page.next_cursor });
+    },
+    next: (list) => list.next,
+    update: (list, { jobs }) => withChanges(kind, list, jobs),
+  });
+  const { rows, next } = live.value ?? EMPTY_LIST;
+  const { open, lost } = useOpenJob(live, query);
+  const [oldest] = rows;
+  const pathOf = (job: string): string => pathTo('needs-a-person', { queue, job });
+  const takeOldest = (): void => {
+    takeJob(dashboard, queue === undefined ? {} : { queues: [queue] }).then(
+      ({ id }) => dashboard.go(pathOf(id)),
+      (error: unknown) => dashboard.notify(describe(error).what, true),
+    );
+  };
+  return (
+    <>
+      <Head title="Needs a person">
+        <QueueSelect
+          value={queue}
+          change={(to) => dashboard.go(pathTo('needs-a-person', to), 'replace')}
+        />
+        {dashboard.may('human') && oldest && <Button onClick={takeOldest}>Take the oldest</Button>}
+      </Head>
+      {live.error === undefined ? (
+        !live.value && <Loading />
+      ) : (
+        <Failure error={live.error} retry={live.reload} />
+      )}
+      {live.value && !oldest && (
+        <Empty title="No job needs a person">
+          A job waits here when its worker has a question, or when its queue hands failed jobs to
+          people.
+        </Empty>
+      )}
+      {oldest && (
+        <div class="desk">
+          <nav class="asks" aria-label="Questions">
+            <p class="asks-head">
+              {plural(rows.length, 'job', 'jobs', next !== null)}, longest wait first
+            </p>
+            {rows.map((job) => (
+              <Link key={job.id} to={pathOf(job.id)} current={job === open}>
+                <b>{job.escalated && endedWhy(job.escalated)}</b>
+                <span>
+                  {job.escalated?.reason === 'question'
+                    ? job.queue
+                    : distinctNames(job.type, job.queue)}
+                </span>
+                <HolderLine job={job} />
+              </Link>
+            ))}
+            {next !== null && (
+              <Button class="plain" onClick={live.loadMore}>
+                Load more
+              </Button>
+            )}
+          </nav>
+          {open && <Question key={open.id} job={open} />}
+          {lost && (
+            <div role="alert">
+              <Empty title="This job no longer needs a person">
+                <Link to={jobPath(lost)}>See what happened</Link> ·{' '}
+                <Link to={pathOf(oldest.id)}>Open the next one</Link>
+              </Empty>
+            </div>
+          )}
+        </div>
+      )}
+    </>
+  );
+}
+
+/**
+ * After the person's own answer, the oldest job opens. After a colleague's, the job is `lost` and none opens, because the
+ * next click would answer a question that the person has not read.
+ */
+function useOpenJob(live: Loaded<JobList>, query: Filters) {
+  const { rows, next } = live.value ?? EMPTY_LIST;
+  const { session } = useDashboard();
+  const visit = useMemo(() => ({ id: undefined as string | undefined, lastActor: '' }), [query]);
+  const [, setTurn] = useState(0);
+  useChanges(({ events }) => {
+    const last = events.findLast(({ job_id }) => job_id === visit.id);
+    if (last === undefined) return;
+    visit.lastActor = last.actor;
+    setTurn((turn) => turn + 1);
+  });
+  const find = (id?: string) => rows.find((row) => row.id === id);
+  const kept = find(query['job']) ?? find(visit.id);
+  // A link may name a job on a later page, or one that was answered long ago.
+  const sought = kept || visit.id ? undefined : query['job'];
+  useEffect(() => {
+    if (sought) live.loadMore();
+  }, [sought, next]);
+  if (sought) return next === null ? { lost: sought } : {};
+  const byOther = visit.lastActor !== '' && visit.lastActor !== session.actor;
+  if (!kept && byOther && rows.length > 0) return { lost: visit.id };
+  const open = kept ?? rows[0];
+  if (open?.id !== visit.id) Object.assign(visit, { id: open?.id, lastActor: '' });
+  return { open };
+}
+
+/** A job that needs a person: the question or the error, the form, and the facts to decide on. */
+function Question({ job }: { readonly job: JobSummary }) {
+  const { escalated } = job;
+  // The question of a step is a job of its own. The facts are in the job that asked.
+  const isStep = escalated?.reason === 'question';
+  const id = (isStep && job.parent_id) || job.id;
+  const { value: source, error, reload } = useLoaded('getJob', { id });
+  if (escalated === null) return null;
+  const worker = isStep ? job.created_by : lastWorker(source);
+  const asker = source?.type ?? shortId(id);
+  return (
+    <>
+      <article class="question" aria-labelledby="question-title">
+        <HolderBar job={job} />
+        <header>
+          <p class="asker">
+            <Face name={asker} agent />
+            <b>
+              <Link to={jobPath(id)}>{asker}</Link>
+            </b>{' '}
+            <span class="quiet">
+              {isQuestion(escalated.reason) ? 'asked' : 'failed'} <Ago at={escalated.since} />
+              {worker && ` on ${worker}`}
+            </span>
+          </p>
+          <h2 id="question-title">{endedWhy(escalated)}</h2>
+          {escalated.note && <p>Note: {escalated.note}</p>}
+        </header>
+        <AnswerForm job={job} retry={isStep ? null : (source?.retry ?? null)} />
+      </article>
+      <div class="evidence">
+        {error !== undefined && <Failure error={error} retry={reload} />}
+        {source ? <Evidence job={job} source={source} /> : error === undefined && <Loading />}
+      </div>
+    </>
+  );
+}
+
+/** People who took and released the job also have attempts. */
+function lastWorker(job: Job | undefined): string | undefined {
+  return job?.attempts.findLast(({ error }) => error !== null)?.owner;
+}
+
+function Evidence({ job, source }: { readonly job: JobSummary; readonly source: Job }) {
+  const until = source.steps.find((step) => step.question_id === job.id)?.until;
+  return (
+    <>
+      <section>
+        <h2>About this job</h2>
+        <dl>
+          <div>
+            <dt>Queue</dt>
+            <dd>
+              <Link to={queuePath(job.queue)}>{job.queue}</Link>
+            </dd>
+          </div>
+          <div>
+            <dt>Created by</dt>
+            <dd>{source.created_by}</dd>
+          </div>
+          <div>
+            <dt>Owner</dt>
+            <dd>{job.escalated?.owner ?? '–'}</dd>
+          </div>
+          {until && (
+            <div>
+              <dt>Question expires</dt>
+              <dd>
+                <Ago at={until} />
+              </dd>
+            </div>
+          )}
+        </dl>
+      </section>
+      <JsonSection title="Payload" value={source.payload} personal />
+    </>
+  );
+}
+
+/** Answers a question, or sends a job back with a note. Sending takes the job, if it is still free. */
+function AnswerForm({ job, retry }: { readonly job: JobSummary; readonly retry: Job['retry'] }) {
+  const dashboard = useDashboard();
+  const [text, setText] = useState('');
+  const question = getQuestion(job);
+  const choices = question?.choices;
+  const { problem, submit } = useSubmit(async () => {
+    // Without a lease, `report` takes the job again. That also works after this person's time has run out.
+    const free = { id: job.id, lease: null };
+    // The dialog explains which errors stay, and offers the other ways.
+    if (retry?.refused || retry?.kept_errors.length)
+      return askSendBack(dashboard, { ...job, ...free, retry }, { typed: text });
+    if (question) await report(dashboard, free, 'complete', { result: text });
+    else await report(dashboard, free, 'sendBack', { note: text });
+    dashboard.notify(
+      question ? 'Answer sent. The job continues.' : 'The job is back in its queue.',
+    );
+    document.querySelector('h1')?.focus();
+  });
+  const mayAnswer = dashboard.may('human');
+  const answer = choices && text ? `Send “${text}”` : 'Send the answer';
+  return (
+    <form onSubmit={submit}>
+      {choices && (
+        <fieldset class="answers" disabled={!mayAnswer}>
+          <legend class="unseen">Your answer</legend>
+          {choices.map((choice) => (
+            <label key={choice}>
+              <input
+                type="radio"
+                name="answer"
+                required
+                checked={choice === text}
+                onChange={() => setText(choice)}
+              />
+              <b>{choice}</b>
+            </label>
+          ))}
+        </fieldset>
+      )}
+      {mayAnswer && !choices && (
+        <Field
+          id="answer"
+          label={question ? 'Your answer' : 'Note for the next worker'}
+          hint={
+            question
+              ? undefined
+              : `The job runs again with this note and a full set of attempts. ${stepsAfterRetry(undefined)}`
+          }
+          rows={4}
+          value={text}
+          onInput={setText}
+          input={{ required: true, maxlength: 4000 }}
+        />
+      )}
+      {problem && <ProblemLine>{problem}</ProblemLine>}
+      <div class="send">
+        {mayAnswer && (
+          <button type="submit" class="button primary">
+            {question ? answer : 'Send it back'}
+          </button>
+        )}
+        <OtherActions job={job} />
+      </div>
+    </form>
+  );
+}
+
+function OtherActions({ job }: { readonly job: JobSummary }) {
+  const dashboard = useDashboard();
+  const { mine, mayAct } = useHolder(job);
+  return (
+    <>
+      {mayAct && !getQuestion(job) && (
+        <Button key="complete" class="plain" onClick={() => askComplete(dashboard, job)}>
+          I did it myself…
+        </Button>
+      )}
+      {dashboard.may('operate') && (
+        <Button key="assign" class="plain" onClick={() => askAssign(dashboard, job)}>
+          Assign…
+        </Button>
+      )}
+      {mine && (
+        <Button key="cancel" class="plain" onClick={() => askCancel(dashboard, job)}>
+          Cancel…
+        </Button>
+      )}
+    </>
+  );
+}

@@ -1,0 +1,48 @@
+/**
+ * A person has a lease like a worker. The job's summary has its owner and fencing token, so nothing is stored here. That also
+ * works for jobs that were taken in another window.
+ */
+import type { ApiInput } from '../../../../../shared/client/connection.ts';
+import type { JobSummary } from '../../../../../shared/jobs/schemas.ts';
+import { Problem, type Call } from '../../problem.ts';
+
+/** The parts of the dashboard that these calls need. */
+export interface Holder {
+  readonly call: Call;
+  readonly session: { readonly actor: string };
+  readonly newClaimId: () => string;
+}
+
+export const LEASE_SECONDS = 60 * 60;
+
+/** The person who has taken the job, or undefined when it is free. */
+export function getHolder({ lease }: JobSummary, now: number): string | undefined {
+  return lease !== null && Date.parse(lease.expires_at) > now ? lease.owner : undefined;
+}
+
+/** Takes this job, or the one that has waited longest. Throws a `Problem` when no job is free. */
+export async function takeJob(
+  dashboard: Holder,
+  wanted: { readonly job_id?: string; readonly queues?: string[] },
+): Promise<{ readonly id: string; readonly fencing_token: string }> {
+  const { jobs } = await dashboard.call('claimFromQueues', {
+    ...wanted,
+    as_person: true,
+    claim_id: dashboard.newClaimId(),
+    lease_seconds: LEASE_SECONDS,
+  });
+  if (jobs[0] !== undefined) return jobs[0];
+  throw new Problem('Another person has this job, or it no longer needs one.');
+}
+
+/** Ends or renews this person's lease. If they have none, takes the job first. */
+export async function report<Verb extends 'complete' | 'heartbeat' | 'release' | 'sendBack'>(
+  dashboard: Holder,
+  { id, lease }: Pick<JobSummary, 'id' | 'lease'>,
+  verb: Verb,
+  body: Omit<ApiInput<`${Verb}Lease`>, 'id' | 'fencing_token'>,
+): Promise<void> {
+  const { fencing_token } =
+    lease?.owner === dashboard.session.actor ? lease : await takeJob(dashboard, { job_id: id });
+  await dashboard.call(`${verb}Lease`, { ...body, id, fencing_token } as ApiInput<`${Verb}Lease`>);
+}

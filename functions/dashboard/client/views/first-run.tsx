@@ -1,0 +1,171 @@
+import type { JobSummary } from '../../../../shared/jobs/schemas.ts';
+import { useDashboard, useChanges, useLoaded } from '../hooks.ts';
+import { duration } from '../parts/format.ts';
+import { Icon } from '../parts/icon.tsx';
+import { Answer } from '../parts/page.tsx';
+import { Button, CopyButton, Link } from '../parts/parts.tsx';
+import { getStateLook, State } from '../parts/state.tsx';
+import { describe } from '../problem.ts';
+import { jobPath, pathTo } from '../router.ts';
+
+/** Every deployment has a handler for this type. Its queue has the same name. */
+export const TEST_TYPE = 'leasehold.test';
+
+/** Three ways to add a test job to the deployment at this address. */
+function snippetsFor(url: string) {
+  return [
+    {
+      title: 'From any language',
+      about: 'One HTTP request.',
+      code: curlCommand(url, JSON.stringify({ type: TEST_TYPE, payload: { from: 'curl' } })),
+    },
+    {
+      title: 'From TypeScript',
+      about: 'Runs wherever fetch does.',
+      code: `import { createClient } from 'leasehold/client';
+
+const client = createClient({
+  url: '${url}',
+  token: process.env['LEASEHOLD_TOKEN'],
+});
+await client.enqueue('${TEST_TYPE}', { from: 'TypeScript' });`,
+    },
+    {
+      title: 'In your own transaction',
+      about: 'The job exists only if you commit. It starts when your app next wakes up.',
+      code: `select leasehold.enqueue(
+  leasehold.new_job_id(), '${TEST_TYPE}', '${TEST_TYPE}',
+  '{"from":"SQL"}');`,
+    },
+  ] as const;
+}
+
+/** A shell command that adds the job with this JSON. */
+export function curlCommand(url: string, json: string): string {
+  return `curl ${url}/v1/jobs \\
+  -H "authorization: Bearer $LEASEHOLD_TOKEN" \\
+  -H "content-type: application/json" \\
+  -d '${json.replaceAll("'", String.raw`\u0027`)}'`;
+}
+
+const TOKEN_COMMAND =
+  'export LEASEHOLD_TOKEN=$(npx leasehold token \\\n  --scope enqueue --actor my-app)';
+
+/** What an empty dashboard shows: how to add the first job. */
+export function FirstRun() {
+  const { mount, may, session } = useDashboard();
+  const maySend = may('enqueue') && (session.queues?.includes(TEST_TYPE) ?? true);
+  return (
+    <div class="first">
+      <Answer>
+        <strong>Add your first job.</strong>{' '}
+        {maySend ? 'Send one now and watch it run, or copy' : 'Copy'} a snippet into your code.
+      </Answer>
+      <TestJob maySend={maySend} />
+      <Snippet
+        title="Get a token"
+        about="For HTTP and TypeScript. Set the same LEASEHOLD_AUTH_SECRET in your app and your shell."
+        code={TOKEN_COMMAND}
+      />
+      {snippetsFor(location.origin + mount.api).map((snippet) => (
+        <Snippet key={snippet.title} {...snippet} />
+      ))}
+      <p class="section quiet">
+        Next: write your own handler with <code>defineJob</code>, or{' '}
+        <Link to={pathTo('schedules')}>run a job on a timetable</Link>.
+      </p>
+    </div>
+  );
+}
+
+function Snippet({
+  title,
+  about,
+  code,
+}: {
+  readonly title: string;
+  readonly about: string;
+  readonly code: string;
+}) {
+  return (
+    <section class="way" aria-label={title}>
+      <div>
+        <h2>{title}</h2>
+        <p class="quiet">{about}</p>
+      </div>
+      <div class="code-box">
+        <pre class="code wrapped">
+          {code.split(/('[^']*'|"[^"]*")/).map((part, at) =>
+            at % 2 === 0 ? (
+              part
+            ) : (
+              <span key={at} class="s">
+                {part}
+              </span>
+            ),
+          )}
+        </pre>
+        <CopyButton class="little" label={`Copy: ${title}`} text={code} />
+      </div>
+    </section>
+  );
+}
+
+const STEPS = [
+  ['Stored', 'in your Postgres'],
+  ['Taken', 'by a worker'],
+  ['Done', 'and kept in Jobs'],
+];
+
+/** Follows the newest test job, whether the button or a snippet has added it. */
+function TestJob({ maySend }: { readonly maySend: boolean }) {
+  const { call, notify, session } = useDashboard();
+  const { value, reload } = useLoaded('listJobs', { type: TEST_TYPE, limit: 1 });
+  useChanges(({ jobs }) => {
+    if (jobs.some(({ type }) => type === TEST_TYPE)) reload();
+  });
+  const job = value?.jobs[0];
+  const send = (): void => {
+    call('enqueueJob', { type: TEST_TYPE, payload: { from: session.actor } }).then(
+      reload,
+      (error: unknown) => notify(describe(error).what, true),
+    );
+  };
+  return (
+    <section class="test" aria-label="Test job" data-step={job && getStep(job)}>
+      <ol>
+        {STEPS.map(([name, where]) => (
+          <li key={name}>
+            <i />
+            <b>{name}</b>
+            <small>{where}</small>
+          </li>
+        ))}
+      </ol>
+      <div class="test-do">
+        {maySend && (
+          <Button class="primary" onClick={send}>
+            <Icon name="send" />
+            Send a test job
+          </Button>
+        )}
+        <p class="small quiet" aria-live="polite">
+          {job ? (
+            <>
+              <State look={getStateLook(job.state)} />
+              {job.finished_at && ` after ${duration(job.created_at, job.finished_at)}`}.{' '}
+              <Link to={jobPath(job.id)}>Open the job</Link>
+            </>
+          ) : (
+            'A test job changes nothing.'
+          )}
+        </p>
+      </div>
+    </section>
+  );
+}
+
+function getStep({ state, attempt }: JobSummary): number {
+  if (state === 'succeeded') return 3;
+  return attempt > 0 ? 2 : 1;
+}

@@ -1,0 +1,312 @@
+import { useRef, useState } from 'preact/hooks';
+
+import type { Change, ChangePage, LogEvent } from '../../../../../shared/history/api.ts';
+import { CHANGE_TYPES } from '../../../../../shared/history/log.ts';
+import type { WorkerList } from '../../../../../shared/stats/api.ts';
+import type { Dashboard } from '../../dashboard-state.ts';
+import { stored } from '../../browser-ports.ts';
+import { fitsLog } from '../../event-log.ts';
+import { useDashboard, useChanges, useLoaded, useResource } from '../../hooks.ts';
+import { useWorkers } from '../../parts/charts.tsx';
+import { QueueSelect } from '../../parts/filters.tsx';
+import { describeValue, OldAndNew, type Fields } from '../../parts/form.tsx';
+import {
+  answerText,
+  dayText,
+  midnight,
+  minuteText,
+  plural,
+  sentence,
+  shortId,
+  words,
+} from '../../parts/format.ts';
+import { ActorFilter, Answer, Fresh, type TabProps } from '../../parts/page.tsx';
+import { Button, Empty, Failure, Link, Loading } from '../../parts/parts.tsx';
+import { Face } from '../../parts/state.tsx';
+import { Problem } from '../../problem.ts';
+import { jobPath, pathTo, queuePath } from '../../router.ts';
+import { SETTINGS } from '../queue/settings.tsx';
+import { SCHEDULE_FIELDS } from '../schedules/schedule-form.tsx';
+
+/** A change, or the first job of a new version. */
+type Line = Change | (WorkerList['versions'][number] & { readonly at: string });
+
+const DAY_MS = 86_400_000;
+const lastVisit = stored('history_visit');
+
+/** What people changed, by day. New changes wait behind a button, so that no row moves under the pointer. */
+export function Changes({ query, change }: TabProps) {
+  const { call, clock } = useDashboard();
+  const { queue, actor } = query;
+  const [visit] = useState(Number(lastVisit.peek()));
+  const [hasNews, setHasNews] = useState(false);
+  const { value, error, reload, loadMore } = useResource<ChangePage>([queue, actor], {
+    async load(signal, cursor, before) {
+      if (!cursor) setHasNews(false);
+      const page = await call('listChanges', { queue, actor, limit: 100, cursor }, { signal });
+      // The clock only moves once per second, so the newest change can be ahead of it.
+      if (!(cursor ?? queue ?? actor))
+        lastVisit.value = String(
+          Math.max(clock.peek(), ...page.changes.map(({ at }) => Date.parse(at))),
+        );
+      return { ...page, changes: [...(before?.changes ?? []), ...page.changes] };
+    },
+    next: (page) => page.next_cursor,
+  });
+  // The old list stays while another filter loads, so that the filter keeps the focus.
+  const shown = useRef(value);
+  const list = (shown.current = value ?? shown.current);
+  useChanges(({ events }) => {
+    if (events.some((event) => isChange(event) && fitsLog({ queue, actor }, event)))
+      setHasNews(true);
+  });
+  const versions = useWorkers().value?.versions ?? [];
+  const failure = error !== undefined && <Failure error={error} retry={reload} />;
+  if (list === undefined) return failure || <Loading />;
+  const { next_cursor: next } = list;
+  const loadedFrom = next === null ? '' : (list.changes.at(-1)?.at ?? '');
+  const changes: readonly Line[] = [
+    ...list.changes,
+    ...versions
+      .filter(
+        ({ first_at, queues }) =>
+          !actor && first_at >= loadedFrom && (!queue || queues.includes(queue)),
+      )
+      .map((version) => ({ ...version, at: version.first_at })),
+  ].toSorted((left, right) => Date.parse(right.at) - Date.parse(left.at));
+  const recent = changes.filter(
+    ({ at }) => Date.parse(at) > (visit || clock.peek() - DAY_MS),
+  ).length;
+  return (
+    <>
+      <Answer>
+        <strong>
+          {recent === 0
+            ? 'No changes'
+            : plural(recent, 'change', 'changes', next !== null && recent === changes.length)}{' '}
+          {visit ? 'since your last visit' : 'in the last 24 hours'}.
+        </strong>
+      </Answer>
+      <div class="filters">
+        <QueueSelect value={queue} change={change} />
+        <ActorFilter query={query} change={change} />
+      </div>
+      {failure}
+      <Fresh news={hasNews && 'Show new changes'} calm="Newest first" show={reload} />
+      {changes.length === 0 && (
+        <Empty title="No changes found">
+          Pauses, settings, retries, schedules and new versions appear here.
+        </Empty>
+      )}
+      <Days
+        changes={changes}
+        visit={visit}
+        firstSeen={visit && recent ? changes[recent] : undefined}
+        changed={reload}
+      />
+      {next !== null && (
+        <Button class="load-more" onClick={loadMore}>
+          Load older changes
+        </Button>
+      )}
+    </>
+  );
+}
+
+function isChange({ type, details }: LogEvent): boolean {
+  return type === 'completed'
+    ? (details as { readonly lane?: string } | null)?.lane === 'human'
+    : CHANGE_TYPES.some((one) => one === type);
+}
+
+function Days(props: {
+  readonly changes: readonly Line[];
+  readonly visit: number;
+  readonly firstSeen: Line | undefined;
+  readonly changed: () => void;
+}) {
+  const { changes, visit } = props;
+  const now = useDashboard().clock.peek();
+  const names = { [midnight(now)]: 'Today', [midnight(now, -1)]: 'Yesterday' };
+  return (
+    <>
+      {[...new Set(changes.map(({ at }) => midnight(at)))].map((day) => (
+        <section key={day}>
+          <h2 class="band-head">
+            {names[day]} <span class={names[day] && 'quiet'}>{dayText(day)}</span>
+          </h2>
+          <ol class="log">
+            {changes
+              .filter(({ at }) => midnight(at) === day)
+              .flatMap((change) => [
+                change === props.firstSeen && (
+                  <li key="seen" class="seen">
+                    You were last here on {dayText(visit)} at {minuteText(visit)}
+                  </li>
+                ),
+                'version' in change ? (
+                  <VersionLine key={change.version} {...change} />
+                ) : (
+                  <ChangeLine key={change.id} change={change} changed={props.changed} />
+                ),
+              ])}
+          </ol>
+        </section>
+      ))}
+    </>
+  );
+}
+
+const VERBS: Readonly<Record<string, string>> = { configured: 'changed', edited: 'changed' };
+
+/** Who changed what, and why. */
+function ChangeLine(props: { readonly change: Change; readonly changed: () => void }) {
+  const { change } = props;
+  const { actor, at, reason } = change;
+  const dashboard = useDashboard();
+  const verb = change.type.replace(/^(?:schedule|jobs)_/, '');
+  const fields = verb === 'created' || verb === 'deleted' ? [] : change.fields;
+  return (
+    <li>
+      <Face name={actor} agent={/^code(:|$)/.test(actor)} />
+      <p>
+        <b>{actor === dashboard.session.actor ? 'You' : actor}</b> {VERBS[verb] ?? words(verb)}{' '}
+        <Subject change={change} />
+        {change.type === 'answered' && change.job_id !== null && <GivenAnswer id={change.job_id} />}
+        {fields.map((field) => {
+          const texts = describeField(change, field);
+          return (
+            <OldAndNew key={field.name} {...texts} old={isLogged(field) ? texts.old : undefined} />
+          );
+        })}
+        {reason && <small>“{reason}”</small>}
+      </p>
+      {dashboard.may('operate') && canSetBack(change) && (
+        <Button
+          class="little plain on-hover"
+          onClick={() => askSetBack(dashboard, change, props.changed)}
+        >
+          Set back
+        </Button>
+      )}
+      <time datetime={at}>{minuteText(at)}</time>
+    </li>
+  );
+}
+
+/** The history of changes keeps no results, so this reads the question itself, for as long as it exists. */
+function GivenAnswer({ id }: { readonly id: string }) {
+  const { value } = useLoaded('getJob', { id });
+  return value ? <small>Answer: {answerText(value.result)}</small> : null;
+}
+
+/** The database learns of a deployment only when the new version starts a job. */
+function VersionLine({ version, at }: { readonly version: string; readonly at: string }) {
+  return (
+    <li>
+      <Face name="Version" agent />
+      <p>
+        <b>Version {version}</b> ran its first job{' '}
+        <small>
+          <Link to={pathTo('workers')}>Show workers</Link>
+        </small>
+      </p>
+      <time datetime={at}>{minuteText(at)}</time>
+    </li>
+  );
+}
+
+function Subject({ change }: { readonly change: Change }) {
+  const { type, queue, schedule, count, job_id: id, job_type: jobType } = change;
+  if (type.endsWith('deleted') && count === null)
+    return (
+      <>
+        the {schedule ? 'schedule' : 'queue'} {schedule ?? queue}
+      </>
+    );
+  if (schedule)
+    return (
+      <>
+        the schedule <Link to={pathTo('schedules', { edit: schedule })}>{schedule}</Link>
+      </>
+    );
+  const queueLink = <Link to={queuePath(queue)}>{queue}</Link>;
+  if (count === null) return queueLink;
+  if (id === null || type === 'jobs_deleted')
+    return (
+      <>
+        {plural(count, jobType ? `${jobType} job` : 'job')} in {queueLink}
+      </>
+    );
+  return (
+    <>
+      <Link to={jobPath(id)}>
+        {type === 'answered' ? 'a question' : `${jobType ?? 'job'} ${shortId(id)}`}
+      </Link>{' '}
+      in {queueLink}
+    </>
+  );
+}
+
+// The old and new values of a change: how they read, and how to set them back.
+
+type Field = Change['fields'][number];
+type Values = Readonly<Record<string, unknown>>;
+
+/** The log does not keep the values of payloads and headers. */
+function isLogged(field: Field): boolean {
+  return field.old !== null || field.new !== null;
+}
+
+function describeField({ type, schedule }: Change, field: Field) {
+  const { name } = field;
+  const described = (label: string, words: (value: unknown) => string) => ({
+    label,
+    old: words(field.old),
+    new: words(field.new),
+  });
+  const specs: Fields = type === 'configured' ? SETTINGS : schedule ? SCHEDULE_FIELDS : {};
+  const spec = specs[name];
+  if (spec) return described(spec.label, (value) => describeValue(spec, value));
+  return name.endsWith('_at')
+    ? described('Run at', (at) => `${dayText(plain(at))} ${minuteText(plain(at))}`)
+    : described(sentence(name), (value) => plain(value ?? 'None'));
+}
+
+function plain(value: unknown): string {
+  return typeof value === 'string' ? value : JSON.stringify(value);
+}
+
+function canSetBack({ type, fields }: Change): boolean {
+  return (
+    (type === 'configured' || type === 'schedule_edited') &&
+    fields.length > 0 &&
+    fields.every(isLogged)
+  );
+}
+
+function askSetBack(dashboard: Dashboard, change: Change, done: () => void): void {
+  const { schedule, queue, fields } = change;
+  dashboard.ask({
+    title: `Set ${schedule ?? queue} back?`,
+    effect: fields
+      .map((field) => describeField(change, field))
+      .map((texts) => `${texts.label} ${texts.new} → ${texts.old}.`)
+      .join(' '),
+    confirm: 'Set back',
+    async run() {
+      const values: Values = await (schedule
+        ? dashboard.call('getSchedule', { name: schedule })
+        : dashboard.call('getQueue', { queue }));
+      if (fields.some((field) => plain(values[field.name]) !== plain(field.new))) {
+        throw new Problem('These settings have changed again since then. Nothing was set back.');
+      }
+      const old = Object.fromEntries(fields.map((field) => [field.name, field.old]));
+      await (schedule
+        ? dashboard.call('editSchedule', { ...old, name: schedule })
+        : dashboard.call('putQueue', { ...old, queue }));
+      done();
+      return `${schedule ?? queue} is set back.`;
+    },
+  });
+}

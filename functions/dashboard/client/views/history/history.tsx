@@ -1,0 +1,357 @@
+import { useMemo, useState } from 'preact/hooks';
+
+import type { ApiInput } from '../../../../../shared/client/connection.ts';
+import type { LogEvent, PastDashboard } from '../../../../../shared/history/api.ts';
+import { LOG_EVENT_TYPES } from '../../../../../shared/history/log.ts';
+import {
+  describeEvent,
+  fitsLog,
+  MAX_LISTED_EVENTS,
+  withNews,
+  withOlder,
+  type LogFilter,
+  type LogList,
+} from '../../event-log.ts';
+import { useDashboard, useResource, type Loaded } from '../../hooks.ts';
+import { FilterSelect, QueueSelect, STATES } from '../../parts/filters.tsx';
+import {
+  clockTime,
+  localInput,
+  parseLocalInput,
+  sentence,
+  shortId,
+  wholeNumber,
+} from '../../parts/format.ts';
+import { ActorFilter, Answer, Head, type TabProps } from '../../parts/page.tsx';
+import { Button, Empty, Failure, JobName, Link, Loading, Moment } from '../../parts/parts.tsx';
+import { getStateLook, State } from '../../parts/state.tsx';
+import type { Call } from '../../problem.ts';
+import { jobPath, pathTo, queuePath, type Filters, type Query } from '../../router.ts';
+import { Changes } from './changes.tsx';
+
+const TABS = [
+  { view: undefined, name: 'Changes', Tab: Changes },
+  { view: 'events', name: 'All events', Tab: AllEvents },
+  { view: 'jobs', name: 'Jobs at a point in time', Tab: PastJobs },
+] as const;
+
+export function HistoryView({ query }: { readonly query: Filters }) {
+  const { go } = useDashboard();
+  const open = TABS.find(({ view }) => view === query['view']) ?? TABS[0];
+  const change = (next: Query): void => go(pathTo('history', { ...query, ...next }), 'replace');
+  return (
+    <>
+      <Head title="History" />
+      <nav class="tabs" aria-label="History">
+        {TABS.map(({ view, name }) => (
+          <Link
+            key={name}
+            to={pathTo('history', { view, queue: query['queue'] })}
+            current={view === open.view}
+          >
+            {name}
+          </Link>
+        ))}
+      </nav>
+      <div class="history">
+        <open.Tab query={query} change={change} />
+      </div>
+    </>
+  );
+}
+
+const HOUR_MS = 60 * 60 * 1000;
+const STEPS = [
+  ['A minute ago', HOUR_MS / 60],
+  ['An hour ago', HOUR_MS],
+  ['A day ago', 24 * HOUR_MS],
+] as const;
+
+/** The dashboard as it was at a chosen time, reconstructed from the event log. */
+function PastJobs({ query, change }: TabProps) {
+  const dashboard = useDashboard();
+  const [anHourAgo] = useState(new Date(dashboard.clock.peek() - HOUR_MS).toISOString());
+  const { at = anHourAgo, queue, state } = query;
+  const now = dashboard.clock.peek();
+  const choose = (ms: number): void => change({ at: new Date(ms).toISOString() });
+  return (
+    <>
+      <div class="filters">
+        <label>
+          Time
+          <input
+            type="datetime-local"
+            class="input"
+            step={1}
+            max={localInput(now)}
+            value={localInput(Date.parse(at))}
+            onChange={(event: Event) => {
+              const chosen = parseLocalInput(
+                (event.target as HTMLInputElement).value,
+                Date.parse(at),
+              );
+              if (!Number.isNaN(chosen)) choose(chosen);
+            }}
+          />
+        </label>
+        <QueueSelect value={queue} change={change} />
+        <FilterSelect
+          name="state"
+          label="State"
+          all="All states"
+          options={STATES}
+          value={state}
+          change={change}
+        />
+        {STEPS.map(([name, ms]) => (
+          <Button key={name} onClick={() => choose(dashboard.clock.peek() - ms)}>
+            {name}
+          </Button>
+        ))}
+      </div>
+      <Past key={JSON.stringify(query)} at={at} queue={queue} state={state} />
+    </>
+  );
+}
+
+function Past(filter: {
+  readonly at: string;
+  readonly queue: string | undefined;
+  readonly state: string | undefined;
+}) {
+  const { call, clock } = useDashboard();
+  const input = { ...filter, limit: 100 } as ApiInput<'readPastDashboard'>;
+  const { value, error, reload, loadMore } = useResource<PastDashboard>([input], {
+    async load(signal, before, first) {
+      const page = await call('readPastDashboard', { ...input, before }, { signal });
+      return first
+        ? { ...first, jobs: [...first.jobs, ...page.jobs], next_before: page.next_before }
+        : page;
+    },
+    next: (page) => page.next_before,
+  });
+  const failure = error !== undefined && <Failure error={error} retry={reload} />;
+  if (value === undefined) return failure || <Loading />;
+  const { jobs, next_before: next } = value;
+  return (
+    <>
+      <Answer>
+        <strong>As it was at {clockTime(filter.at, clock.peek())}.</strong> This page does not
+        update.
+      </Answer>
+      <Then first={value} />
+      {jobs.length === 0 && next === null ? (
+        <Empty title="No jobs at that time">
+          There were no jobs yet, or none match the filters.
+        </Empty>
+      ) : null}
+      {jobs.length === 0 ? null : (
+        <table class="table past">
+          <caption class="unseen">Jobs as they were</caption>
+          <thead>
+            <tr>
+              <th scope="col">Job</th>
+              <th scope="col">State then</th>
+              <th scope="col">Attempt</th>
+              <th scope="col">Worker or reason</th>
+            </tr>
+          </thead>
+          <tbody>
+            {jobs.map((job) => (
+              <tr key={job.id}>
+                <th scope="row">
+                  <JobName job={job} />
+                </th>
+                <td>
+                  <State look={getStateLook(job.state)} />
+                </td>
+                <td>{job.attempt}</td>
+                <td>
+                  {job.owner === null ? sentence(job.reason ?? '') : job.owner}
+                  {job.progress === null ? '' : ` · ${job.progress}`}
+                </td>
+              </tr>
+            ))}
+          </tbody>
+        </table>
+      )}
+      {failure}
+      {next === null ? null : (
+        <Button class="load-more" onClick={loadMore}>
+          Load more
+        </Button>
+      )}
+    </>
+  );
+}
+
+/** How many jobs were in each state, and which queues were paused. */
+function Then({ first }: { readonly first: PastDashboard }) {
+  const counts = STATES.flatMap((state) => {
+    const count = first.counts?.[state as keyof typeof first.counts] ?? 0;
+    return count === 0
+      ? []
+      : [
+          <span key={state}>
+            <State look={getStateLook(state)} /> <b>{wholeNumber(count)}</b>
+          </span>,
+        ];
+  });
+  const paused = (first.queues ?? []).filter((queue) => queue.paused !== null);
+  return (
+    <p class="then">
+      {counts}
+      {first.capped === true && <span class="quiet">among the newest 2,000 jobs</span>}
+      {paused
+        .map(
+          (queue) =>
+            `${queue.name} was paused${queue.paused?.reason ? `: ${queue.paused.reason}` : ''}. `,
+        )
+        .join('')}
+    </p>
+  );
+}
+
+/** One search reads at most this many pages before it says that it has found nothing yet. */
+const MAX_PAGES = 5;
+const NO_EVENTS: LogList = { events: [], older: null };
+
+/** The event log, newest first. New events appear automatically, except while the pointer is on the list. */
+function AllEvents({ query, change }: TabProps) {
+  const { queue, actor, type } = query;
+  const filter = { queue, actor, type };
+  const { call } = useDashboard();
+  const log = useResource<LogList>([filter], {
+    load: async (signal, cursor, before = NO_EVENTS) =>
+      withOlder(before, await readOlder(call, filter, cursor, signal)),
+    next: (list) => list.older,
+    update: (list, { events }) =>
+      // Keep everything that the person has loaded, even if it is more than the usual maximum.
+      withNews(
+        list,
+        events.filter((event) => fitsLog(filter, event)),
+        Math.max(MAX_LISTED_EVENTS, list.events.length),
+      ),
+  });
+  const isFiltered = (queue ?? actor ?? type) !== undefined;
+  return (
+    <>
+      <div class="filters">
+        <QueueSelect value={queue} change={change} />
+        <FilterSelect
+          name="type"
+          label="Kind of event"
+          all="All events"
+          options={LOG_EVENT_TYPES}
+          value={type}
+          change={change}
+        />
+        <ActorFilter query={query} change={change} />
+      </div>
+      {log.error === undefined ? null : <Failure error={log.error} retry={log.reload} />}
+      <Events key={JSON.stringify(query)} log={log} isFiltered={isFiltered} />
+    </>
+  );
+}
+
+/** Reads pages until one has a matching event, but only a few. */
+async function readOlder(
+  call: Call,
+  filter: LogFilter,
+  from: string | undefined,
+  signal: AbortSignal,
+): Promise<LogList> {
+  for (let pages = 1, cursor = from; ; pages += 1) {
+    const input = { ...filter, order: 'newest', limit: 100, cursor } as ApiInput<'readEventLog'>;
+    const { events: all, next_cursor: older } = await call('readEventLog', input, { signal });
+    const events = all.filter((event) => fitsLog(filter, event));
+    if (events.length > 0 || older === null || pages === MAX_PAGES) return { events, older };
+    cursor = older;
+  }
+}
+
+function Events({
+  log,
+  isFiltered,
+}: {
+  readonly log: Loaded<LogList>;
+  readonly isFiltered: boolean;
+}) {
+  const { value: list = NO_EVENTS, loading, error } = log;
+  const [held, setHeld] = useState<typeof list | undefined>(undefined);
+  return (
+    <>
+      {list.events.length === 0 && error === undefined ? (
+        <Nothing loading={loading} isFiltered={isFiltered} mayBeOlder={list.older !== null} />
+      ) : (
+        <ol
+          class="events"
+          onPointerMove={() => setHeld(held ?? list)}
+          onPointerLeave={() => setHeld(undefined)}
+        >
+          {(held?.older === list.older ? held : list).events.map((event) => (
+            <EventLine key={event.id} event={event} />
+          ))}
+        </ol>
+      )}
+      {list.older === null ? null : (
+        <Button class="load-more" onClick={log.loadMore}>
+          {loading ? 'Loading …' : 'Load older events'}
+        </Button>
+      )}
+    </>
+  );
+}
+
+function Nothing(props: {
+  readonly loading: boolean;
+  readonly isFiltered: boolean;
+  readonly mayBeOlder: boolean;
+}) {
+  if (props.loading) return <Loading />;
+  if (props.mayBeOlder) {
+    return <Empty title="No recent matches">Load older events to keep searching.</Empty>;
+  }
+  return (
+    <Empty title={props.isFiltered ? 'No events match these filters' : 'Nothing has happened yet'}>
+      {props.isFiltered ? (
+        <Link to={pathTo('history', { view: 'events' })}>Show all events</Link>
+      ) : (
+        'New events appear here automatically.'
+      )}
+    </Empty>
+  );
+}
+
+/** One event in a list: when it happened, what, to which job, and who did it. */
+function EventLine({ event }: { readonly event: LogEvent }) {
+  const { what, detail, tone } = describeEvent(event);
+  // A list has up to a thousand of these lines, and only the new ones need work.
+  return useMemo(
+    () => (
+      <li class={`event tone-${tone}`}>
+        <span class="event-time quiet">
+          <Moment at={event.at} />
+        </span>
+        <span class={`event-what tone-${tone}`}>{what}</span>
+        <span class="event-job">
+          <Subject event={event} />
+        </span>
+        <span class="event-detail">{detail}</span>
+        <span class="event-actor quiet">{event.actor}</span>
+      </li>
+    ),
+    [event],
+  );
+}
+
+function Subject({ event }: { readonly event: LogEvent }) {
+  if (event.job_id !== null) {
+    return (
+      <Link to={jobPath(event.job_id)}>
+        {event.job_type ?? 'job'} <span class="mono">{shortId(event.job_id)}</span>
+      </Link>
+    );
+  }
+  return event.queue === null ? null : <Link to={queuePath(event.queue)}>{event.queue}</Link>;
+}

@@ -1,0 +1,466 @@
+/** The dialogs that change jobs: one job, the selected ones, or a whole group of errors. */
+import type { SendOptions } from '../../../../../shared/client/connection.ts';
+import { resolveMatching } from '../../../../../shared/client/resolve-matching.ts';
+import type { RetriesRun } from '../../../../../shared/jobs/api.ts';
+import type { Job, JobSummary, MessageCounts } from '../../../../../shared/jobs/schemas.ts';
+import { MAX_RESOLVED_JOBS } from '../../../../../shared/lib/limits.ts';
+import type { DryRun, Resolved } from '../../../../../shared/escalation/api.ts';
+import type { ErrorGroup } from '../../../../../shared/stats/api.ts';
+import { nameOfJobs, REASON, stepsAfterRetry, theJobs, type NamedJob } from '../../actions.ts';
+import type { AskedAction, Dashboard } from '../../dashboard-state.ts';
+import {
+  localInput,
+  parseLocalInput,
+  plural,
+  quoted,
+  readJson,
+  sentence,
+  viewerZone,
+  wholeNumber,
+} from '../../parts/format.ts';
+import { PRIORITY_NAMES } from '../../parts/job-fields.tsx';
+import { waitsInStep } from '../../parts/state.tsx';
+import { describe, isRejected, Problem } from '../../problem.ts';
+import { jobPath } from '../../router.ts';
+import { withSteps } from './retry.ts';
+import { getAwaitedSignals, holdsUpJob } from './timeline-entries.ts';
+
+type Decision = 'retry' | 'discard';
+type Outcome = Resolved['jobs'][number];
+
+/** The dialog of Retry on the page of a job, which knows its steps. */
+export function retryAction(dashboard: Dashboard, job: Job, fromStep?: string): AskedAction {
+  return withSteps(dashboard, job, fromStep, (anyway) =>
+    resolveAction(dashboard, 'retry', [job], { from_step: fromStep, anyway }),
+  );
+}
+
+export function resolveAction(
+  dashboard: Dashboard,
+  decision: Decision,
+  jobs: readonly NamedJob[],
+  how: { readonly from_step?: string | undefined; readonly anyway?: true | undefined } = {},
+): AskedAction {
+  const run = inParts<Outcome>(dashboard, jobs, MAX_RESOLVED_JOBS);
+  const once = repeatable<Resolved>(dashboard);
+  return {
+    ...wording(decision, jobs.length, how.from_step),
+    title: `${sentence(decision)} ${nameOfJobs(jobs)}?`,
+    async run({ reason = '' }, progress) {
+      const outcomes = await run(async (part) => {
+        const body = { job_ids: part.map(({ id }) => id), reason, ...how };
+        return (await once((options) => dashboard.call(`${decision}DeadJobs`, body, options))).jobs;
+      }, progress);
+      return resultText(decision, outcomes);
+    },
+  };
+}
+
+/**
+ * Counts the group first. If the count has changed when the person confirms, the server does nothing, and the dialog asks again.
+ *
+ * @param typed the reason from the dialog before
+ */
+export async function askResolveGroup(
+  dashboard: Dashboard,
+  decision: Decision,
+  {
+    queue,
+    type,
+    fingerprint,
+  }: {
+    readonly queue: string;
+    readonly type?: string | undefined;
+    readonly fingerprint?: string | undefined;
+  },
+  typed?: string,
+): Promise<void> {
+  const send = <T>(body: object, options?: SendOptions): Promise<T> =>
+    dashboard.call(
+      `${decision}Matching`,
+      { filter: { queue, type, fingerprint }, ...body },
+      options,
+    ) as Promise<T>;
+  const found = await send<DryRun>({ dry_run: true }).catch((error: unknown) =>
+    dashboard.notify(describe(error).what, true),
+  );
+  if (!found) return;
+  const { count, more } = found;
+  if (count === 0) return dashboard.notify('These jobs are no longer dead.');
+  if (more)
+    return dashboard.notify(
+      `This group has more than ${plural(count, 'job')}. Select some of them in Jobs.`,
+      true,
+    );
+  const words = wording(decision, count);
+  const once = repeatable<Resolved>(dashboard);
+  const total: Resolved = { resolved: 0, jobs: [] };
+  const action: AskedAction = {
+    ...words,
+    title: `${sentence(decision)} ${plural(count, 'dead job')} ${fingerprint ? `with ${quoted(found.errors[0]?.message || fingerprint)}` : `of ${queue}`}?`,
+    effect: `${type ? `${onlyType(type, queue)}. ` : errorsText(found)}${words.effect} If the number changes before you confirm, nothing happens.`,
+    list: fingerprint ? listMessages(found) : undefined,
+    warning:
+      typed && 'The number has changed, so nothing has happened yet. Confirm the new number.',
+    fields: [{ ...words.fields[0], initial: typed ?? '' }],
+    instead:
+      decision === 'retry' && count > 1
+        ? [{ label: 'Try one first', run: tryOne(dashboard, found) }]
+        : [],
+    async run({ reason = '' }, progress) {
+      const isOpen = (): boolean => dashboard.asked.peek() === action;
+      try {
+        await resolveMatching(
+          total,
+          (cursor) => once((options) => send({ reason, expected_count: count, cursor }, options)),
+          () => {
+            progress(progressText(total.jobs.length, count));
+            return isOpen();
+          },
+        );
+      } catch (error) {
+        if (!isRejected(error, 'count_mismatch') || total.next_cursor || !isOpen()) throw error;
+        await askResolveGroup(dashboard, decision, { queue, type, fingerprint }, reason);
+        return '';
+      }
+      return resultText(decision, total.jobs);
+    },
+  };
+  dashboard.ask(action);
+}
+
+/** Counts the retrying jobs of a group first. Jobs that fail while the dialog is open are left alone. */
+export async function askRunRetries(
+  dashboard: Dashboard,
+  { queue, type, fingerprint, sample }: ErrorGroup,
+): Promise<void> {
+  const filter = { queue, type, fingerprint };
+  const found = await dashboard
+    .call('runRetries', { ...filter, dry_run: true })
+    .catch((error: unknown) => dashboard.notify(describe(error).what, true));
+  if (!found) return;
+  const { count, more, failed_before } = found;
+  if (count === 0) return dashboard.notify('These jobs are no longer retrying.');
+  const once = repeatable<RetriesRun>(dashboard);
+  let done = 0;
+  const action: AskedAction = {
+    title: `Run ${plural(count, 'retrying job', 'retrying jobs', more)} now?`,
+    effect: `${onlyType(type, queue)}, after ${quoted(sample.message || fingerprint)}. If the cause is still there, each job loses an attempt.`,
+    list: listMessages(found),
+    confirm: `Run ${more ? 'all' : theJobs(count)} now`,
+    async run(_values, progress) {
+      while (dashboard.asked.peek() === action) {
+        const page = await once((options) =>
+          dashboard.call('runRetries', { ...filter, failed_before }, options),
+        );
+        done += page.count;
+        if (!page.more)
+          return `${plural(done, 'job')} can start now.${skipped(count - done, 'started or changed in the meantime')}`;
+        progress(progressText(done, count));
+      }
+      return `${plural(done, 'job')} can start now.`;
+    },
+  };
+  dashboard.ask(action);
+}
+
+function onlyType(type: string, queue: string | undefined): string {
+  return type === queue ? `Only ${type}` : `Only ${type} in ${queue}`;
+}
+
+function listMessages({
+  count,
+  messages,
+}: {
+  readonly count: number;
+  readonly messages?: MessageCounts | undefined;
+}): AskedAction['list'] {
+  if (!messages || count === 1) return undefined;
+  const { different, most_common } = messages;
+  const jobs =
+    count > MAX_RESOLVED_JOBS ? `The first ${plural(MAX_RESOLVED_JOBS, 'job')}` : 'The jobs';
+  if (different === 1) return { title: `${jobs} all have the same message.`, items: [] };
+  return {
+    title: `${jobs} have ${wholeNumber(different)} different messages${different > most_common.length ? ', such as' : ''}:`,
+    items: most_common.map((one) => `${one.count} × ${one.message}`),
+  };
+}
+
+/** Retries or discards the dead children that a job waits for. */
+export async function askResolveChildren(
+  dashboard: Dashboard,
+  decision: Decision,
+  job: Job,
+): Promise<void> {
+  const lists = await Promise.all(
+    job.steps
+      .filter((step) => holdsUpJob(job, step))
+      .map(({ name }) => dashboard.call('listChildren', { id: job.id, step: name, state: 'dead' })),
+  ).catch((error: unknown) => dashboard.notify(describe(error).what, true));
+  if (!lists) return;
+  const dead = lists.flatMap(({ children }) => children);
+  if (dead.length === 0) return dashboard.notify('None of its children in your queues is dead.');
+  // Children with the same key are one job.
+  const jobs = new Map(dead.map(({ id, type }) => [id, { id, type: type ?? '' }]));
+  dashboard.ask({
+    ...resolveAction(dashboard, decision, [...jobs.values()]),
+    warning:
+      dead.length < job.dead_children
+        ? `These are ${wholeNumber(dead.length)} of ${wholeNumber(job.dead_children)}. The job still waits for the others.`
+        : undefined,
+  });
+}
+
+function errorsText({ errors }: DryRun): string {
+  const parts = errors.map(
+    ({ count, message, fingerprint }) => `${count} × ${quoted(message || fingerprint)}`,
+  );
+  return `Most common: ${parts.join(', ')}. `;
+}
+
+/** Retries one job and opens it, so that the person can watch it run. */
+function tryOne(dashboard: Dashboard, { sample: [id = ''] }: DryRun): AskedAction['run'] {
+  const once = repeatable<Resolved>(dashboard);
+  return async ({ reason = '' }) => {
+    const { jobs } = await once((options) =>
+      dashboard.call('retryDeadJobs', { job_ids: [id], reason }, options),
+    );
+    dashboard.go(jobPath(id));
+    return resultText('retry', jobs);
+  };
+}
+
+function wording(decision: Decision, count: number, fromStep?: string) {
+  const isRetry = decision === 'retry';
+  const subject = count === 1 ? 'The job' : 'The jobs';
+  return {
+    effect: isRetry
+      ? `${subject} will run again with a full set of attempts. ${stepsAfterRetry(fromStep)}`
+      : `${subject} will never run again. The history is kept.`,
+    confirm: `${sentence(decision)} ${theJobs(count)}`,
+    danger: !isRetry,
+    fields: [
+      {
+        ...REASON,
+        lines: 1,
+        label: isRetry ? 'What changed?' : 'Reason',
+        hint: 'Saved in each job’s history.',
+      },
+    ] as const,
+  };
+}
+
+function resultText(decision: Decision, outcomes: readonly Outcome[]): string {
+  const count = (name: string): number => outcomes.filter(({ outcome }) => outcome === name).length;
+  return (
+    (decision === 'retry'
+      ? `${plural(count('retried'), 'job')} will run again.`
+      : `${plural(count('discarded'), 'job')} discarded.`) +
+    skipped(
+      count('error_handled'),
+      'the code has gone on after the error, as with an undo. Choose Retry on the job’s page',
+    ) +
+    skipped(count('dedup_key_taken'), 'another job has the same dedup key') +
+    skipped(count('not_dead'), 'no longer dead')
+  );
+}
+
+// The dialogs for jobs that have not ended.
+
+type Jobs = readonly JobSummary[];
+
+const HOUR_MS = 3_600_000;
+
+export function runNowAction(dashboard: Dashboard, jobs: Jobs): AskedAction {
+  const planned = jobs.filter(({ retrying }) => !retrying).length;
+  return {
+    title: `Run ${nameOfJobs(jobs)} now?`,
+    effect: 'The scheduled time no longer applies.',
+    warning:
+      planned > 0 && planned < jobs.length
+        ? `${plural(planned, 'job is', 'jobs are')} not retrying, but scheduled for later.`
+        : undefined,
+    confirm: `Run ${theJobs(jobs.length)} now`,
+    run: edit(dashboard, jobs, 'can start now', () => ({
+      run_at: new Date(dashboard.clock.peek()).toISOString(),
+    })),
+  };
+}
+
+export function rescheduleAction(dashboard: Dashboard, jobs: Jobs): AskedAction {
+  const due = jobs[0]?.run_at ?? '';
+  const now = dashboard.clock.peek();
+  const shown = Date.parse(due) > now ? due : new Date(now + HOUR_MS).toISOString();
+  const initial = localInput(Date.parse(shown)).slice(0, 16);
+  return {
+    title: `Reschedule ${nameOfJobs(jobs)}?`,
+    effect: `Enter the time in your time zone, ${viewerZone()}. A time in the past means now.`,
+    warning: jobs.some(waitsInStep)
+      ? 'An earlier time does not end a sleep or a wait within the job.'
+      : undefined,
+    confirm: `Reschedule ${theJobs(jobs.length)}`,
+    fields: [{ name: 'at', label: 'Run at', type: 'datetime-local', required: true, initial }],
+    run: edit(dashboard, jobs, 'rescheduled', ({ at = '' }) => ({
+      run_at:
+        at === initial ? shown : new Date(parseLocalInput(at, Date.parse(shown))).toISOString(),
+    })),
+  };
+}
+
+export function priorityAction(dashboard: Dashboard, jobs: Jobs): AskedAction {
+  const [first = '', ...others] = new Set(jobs.map(({ priority }) => priority));
+  const initial = others.length === 0 ? first : '';
+  return {
+    title: `Change the priority of ${nameOfJobs(jobs)}?`,
+    effect: 'Workers prefer jobs with a higher priority.',
+    confirm: `Change ${theJobs(jobs.length)}`,
+    fields: [
+      { name: 'priority', label: 'Priority', choices: PRIORITY_NAMES, required: true, initial },
+    ],
+    run: edit(dashboard, jobs, 'changed', ({ priority }) => ({ priority })),
+  };
+}
+
+/** Skips jobs that had the value already. A request would undo a colleague's change, and cost a due job its place in the queue. */
+function edit(
+  dashboard: Dashboard,
+  jobs: Jobs,
+  done: string,
+  bodyOf: (values: Readonly<Record<string, string>>) => object,
+): AskedAction['run'] {
+  const run = oneByOne(dashboard, jobs, done);
+  return async (values, progress) => {
+    const body = bodyOf(values);
+    const differs = (job: JobSummary): boolean =>
+      Object.entries(body).some(([name, value]) => job[name as keyof JobSummary] !== value);
+    const ids = new Set(jobs.filter(differs).map(({ id }) => id));
+    if (ids.size === 0) return 'Nothing was changed.';
+    return await run(
+      async (id) => ids.has(id) && (await dashboard.call('editJob', { id, ...body })),
+      progress,
+    );
+  };
+}
+
+export function cancelAction(dashboard: Dashboard, jobs: Jobs): AskedAction {
+  const run = oneByOne(dashboard, jobs, 'cancelled');
+  return {
+    title: `Cancel ${nameOfJobs(jobs)}?`,
+    effect:
+      'Waiting jobs will not run. Running jobs are asked to stop, and end as cancelled. So do their descendants.',
+    confirm: `Cancel ${theJobs(jobs.length)}`,
+    danger: true,
+    fields: [{ ...REASON, required: false }],
+    run: ({ reason }, progress) =>
+      run((id) => dashboard.call('cancelJob', { id, reason: reason || undefined }), progress),
+  };
+}
+
+const SIGNAL_OUTCOMES: Readonly<Record<string, string>> = {
+  buffered: 'The signal is saved until the job takes it.',
+  ended: 'The job had already ended.',
+};
+
+/** @param chosen the name that the dialog starts with */
+export function signalAction(dashboard: Dashboard, job: Job, chosen?: string): AskedAction {
+  const names = [...new Set(job.steps.flatMap(getAwaitedSignals))];
+  const signal_id = dashboard.newClaimId();
+  return {
+    title: `Send a signal to ${nameOfJobs([job])}?`,
+    effect:
+      names.length > 0
+        ? `The job waits for ${names.join(' or ')}.`
+        : 'The job gets the signal when it waits for it.',
+    confirm: 'Send the signal',
+    fields: [
+      {
+        name: 'name',
+        label: 'Name',
+        required: true,
+        initial: chosen ?? (names.length === 1 ? names.join() : ''),
+      },
+      { name: 'data', label: 'Payload as JSON', lines: 4, max: 100_000 },
+    ],
+    async run({ name = '', data }) {
+      const { value: payload, problem } = readJson(data || 'null');
+      if (problem) throw new Problem(problem);
+      const { outcome } = await dashboard.call('signalJob', {
+        id: job.id,
+        name,
+        payload,
+        signal_id,
+      });
+      return SIGNAL_OUTCOMES[outcome] ?? 'The job got the signal.';
+    },
+  };
+}
+
+// Changes the selected jobs, a few at a time.
+
+const CALLS_AT_ONCE = 4;
+
+type Progress = (text: string) => void;
+
+/**
+ * Returns a function that calls `change` for each part of the jobs. It stops when the person closes the dialog. After an
+ * error, the next call continues with the part that failed.
+ */
+function inParts<T>(dashboard: Dashboard, jobs: readonly NamedJob[], size: number) {
+  const results: T[] = [];
+  return async (
+    change: (part: readonly NamedJob[]) => Promise<readonly T[]>,
+    progress: Progress,
+  ) => {
+    const dialog = dashboard.asked.peek();
+    while (results.length < jobs.length && dashboard.asked.peek() === dialog) {
+      if (jobs.length > size) progress(progressText(results.length, jobs.length));
+      results.push(...(await change(jobs.slice(results.length, results.length + size))));
+    }
+    return results;
+  };
+}
+
+/**
+ * Returns a function that sends one request of a dialog. If nobody knows whether the last one was carried out, it sends that
+ * one again instead, with the same `Idempotency-Key`. So nothing happens twice, and the response has the true count.
+ */
+function repeatable<T>(dashboard: Dashboard) {
+  let open: (() => Promise<T>) | undefined;
+  return async (send: (options: SendOptions) => Promise<T>): Promise<T> => {
+    const idempotencyKey = dashboard.newClaimId();
+    open ??= () => send({ idempotencyKey });
+    try {
+      const result = await open();
+      open = undefined;
+      return result;
+    } catch (error) {
+      if (isRejected(error, 400, 404, 'count_mismatch')) open = undefined;
+      throw error;
+    }
+  };
+}
+
+function progressText(done: number, all: number): string {
+  return `${wholeNumber(done)} of ${wholeNumber(all)} …`;
+}
+
+/** Like `inParts`, with one request per job. The result is a message that ends with `done`. */
+function oneByOne(dashboard: Dashboard, jobs: readonly JobSummary[], done: string) {
+  const run = inParts<boolean>(dashboard, jobs, CALLS_AT_ONCE);
+  const skip = (error: unknown): false => {
+    if (jobs.length > 1 && isRejected(error, 404, 409)) return false;
+    throw error;
+  };
+  return async (send: (id: string) => Promise<unknown>, progress: Progress): Promise<string> => {
+    const results = await run(
+      (part) => Promise.all(part.map(({ id }) => send(id).then(() => true, skip))),
+      progress,
+    );
+    const changed = results.filter(Boolean).length;
+    return `${plural(changed, 'job')} ${done}.${skipped(results.length - changed, 'started or ended in the meantime')}`;
+  };
+}
+
+function skipped(count: number, why: string): string {
+  return count > 0 ? ` ${plural(count, 'job')} skipped: ${why}.` : '';
+}

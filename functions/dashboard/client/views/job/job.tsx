@@ -1,0 +1,451 @@
+import type { ComponentChildren } from 'preact';
+import { useRef } from 'preact/hooks';
+
+import { NO_WORKER_ADVICE } from '../../../../../shared/health/wait-reason.ts';
+import type { Job } from '../../../../../shared/jobs/schemas.ts';
+import { isReservedType } from '../../../../../shared/lib/names.ts';
+import { getTypeWarning } from '../../../../../shared/lib/suggest.ts';
+import { askAssign, askCancel, canRetry, hasChildren } from '../../actions.ts';
+import {
+  useDashboard,
+  useChanges,
+  useLoaded,
+  useResource,
+  useTicks,
+  type Loaded,
+} from '../../hooks.ts';
+import {
+  plural,
+  relative,
+  secondsSince,
+  sentence,
+  shortId,
+  span,
+  words,
+} from '../../parts/format.ts';
+import { Icon } from '../../parts/icon.tsx';
+import { ErrorTrace, JsonSection } from '../../parts/json-tree.tsx';
+import { Answer, Head } from '../../parts/page.tsx';
+import {
+  Button,
+  CopyButton,
+  Empty,
+  endedWhy,
+  Failure,
+  isQuestion,
+  Link,
+  Loading,
+  Moment,
+} from '../../parts/parts.tsx';
+import { setbackText, waitingFor, waitsForTime, waitsInStep } from '../../parts/state.tsx';
+import { isRejected } from '../../problem.ts';
+import { jobPath, pathTo, queuePath, type Filters } from '../../router.ts';
+import { EscalationActions } from '../escalation/decisions.tsx';
+import {
+  askResolveChildren,
+  priorityAction,
+  rescheduleAction,
+  resolveAction,
+  retryAction,
+  runNowAction,
+  signalAction,
+} from './actions.ts';
+import { getAwaitedSignals, isWaiting } from './timeline-entries.ts';
+import { Timeline } from './timeline.tsx';
+
+export function JobView({ id }: { readonly id: string }) {
+  const { value: job, error, reload } = useJob(id);
+  const isUnknown = isRejected(error, 404, 400);
+  return (
+    <div class="job">
+      <Head crumb={{ name: 'Jobs', to: pathTo('jobs') }} title={job?.type ?? 'Job'}>
+        <CopyButton
+          class="plain square copy-link"
+          label="Copy link"
+          text={location.origin + location.pathname}
+        >
+          <Icon name="link" />
+        </CopyButton>
+        {job && <JobActions job={job} />}
+      </Head>
+      {isUnknown ? (
+        <Empty title="No job has this id">
+          It may have been deleted after its retention time, or you may not see its queue.{' '}
+          <Link to={pathTo('jobs')}>All jobs</Link>
+        </Empty>
+      ) : (
+        error !== undefined && <Failure error={error} retry={reload} />
+      )}
+      {job ? (
+        <>
+          <JobAnswer job={job} />
+          <Facts job={job} />
+          <Timeline job={job} />
+          <Data job={job} />
+        </>
+      ) : (
+        error === undefined && <Loading />
+      )}
+    </div>
+  );
+}
+
+function Facts({ job }: { readonly job: Job }) {
+  const { queue, ordering_key, dedup_key, manual_retries, snoozes } = job;
+  const ended = job.finished_at ?? job.dead?.since;
+  const { type: event, id: eventId } = job.event ?? {};
+  const eventTag = job.tags.find(
+    (tag) => typeof eventId === 'string' && tag === `event:${eventId}`,
+  );
+  const tags = job.tags.filter((tag) => tag !== eventTag);
+  const facts: Readonly<Record<string, ComponentChildren>> = {
+    Id: (
+      <CopyButton class="link" text={job.id} label={`Copy the id ${shortId(job.id)}`}>
+        <code>{shortId(job.id)}</code>
+        <Icon name="copy" />
+      </CopyButton>
+    ),
+    Queue: <Link to={queuePath(queue)}>{queue}</Link>,
+    Created: (
+      <>
+        <Moment at={job.created_at} /> by {job.created_by}
+      </>
+    ),
+    'Runs at': waitsForTime(job) && <Moment at={job.run_at} />,
+    'Runs at the latest': isDebouncing(job) && job.debounce?.latest_at && (
+      <Moment at={job.debounce.latest_at} />
+    ),
+    Expires: job.state === 'pending' && job.expires_at && <Moment at={job.expires_at} />,
+    Ended: ended && <Moment at={ended} />,
+    'Why it ended': job.dead && sentence(job.dead.reason),
+    Attempts: job.attempt > 0 && `${job.attempt} of ${job.max_attempts}`,
+    'Retried by a person': manual_retries && plural(manual_retries, 'time'),
+    Snoozed: snoozes && plural(snoozes, 'time'),
+    Priority: sentence(job.priority),
+    Owner: (job.dead ?? job.escalated)?.owner,
+    'Ordering key': ordering_key && tagLink(ordering_key, { queue, ordering_key }),
+    'Dedup key': dedup_key && tagLink(dedup_key, { queue, dedup_key }),
+    'Unique key': job.unique_key && <code>{job.unique_key}</code>,
+    Tags: tags.length > 0 && <span class="tags">{tags.map((tag) => tagLink(tag, { tag }))}</span>,
+    'Started by event': eventTag && typeof event === 'string' && (
+      <>
+        {event} · <Link to={pathTo('jobs', { tag: eventTag })}>All jobs of this event</Link>
+      </>
+    ),
+    'Part of': job.parent_id && <Link to={jobPath(job.parent_id)}>Parent job</Link>,
+    'After its death': job.on_dead_job_id && <OnEndLink handler="onDead" id={job.on_dead_job_id} />,
+    'After the cancel': job.on_cancel_job_id && (
+      <OnEndLink handler="onCancel" id={job.on_cancel_job_id} />
+    ),
+    'Runs for': job.dead_job_id ? (
+      <Link to={jobPath(job.dead_job_id)}>The job that died</Link>
+    ) : (
+      job.cancelled_job_id && (
+        <Link to={jobPath(job.cancelled_job_id)}>The job that was cancelled</Link>
+      )
+    ),
+    Result: job.result_problem && `Not kept: ${words(job.result_problem)}`,
+  };
+  return (
+    <dl class="facts">
+      {Object.entries(facts)
+        .filter(([, value]) => Boolean(value))
+        .map(([name, value]) => (
+          <div key={name}>
+            <dt>{name}</dt>
+            <dd>{value}</dd>
+          </div>
+        ))}
+    </dl>
+  );
+}
+
+/** The job that runs `onDead` or `onCancel`, with its state as it changes. */
+function OnEndLink({ handler, id }: { readonly handler: string; readonly id: string }) {
+  const state = useJob(id).value?.state;
+  return (
+    <Link to={jobPath(id)}>
+      {handler} job{state && `: ${words(state)}`}
+    </Link>
+  );
+}
+
+function tagLink(text: string, filter: Filters) {
+  return (
+    <Link class="tag" to={pathTo('jobs', filter)}>
+      {text}
+    </Link>
+  );
+}
+
+function Data({ job }: { readonly job: Job }) {
+  const error = (job.dead ?? job.escalated)?.error ?? job.attempts.at(-1)?.error;
+  const hasError =
+    Boolean(error) && job.state !== 'succeeded' && !isQuestion(job.escalated?.reason ?? '');
+  return (
+    <div class="data">
+      {hasError && (
+        <JsonSection key="error" title="Error" value={error}>
+          <ErrorTrace error={error} />
+        </JsonSection>
+      )}
+      {job.result !== null && (
+        <JsonSection key="result" title="Result" value={job.result} personal />
+      )}
+      <JsonSection key="payload" title="Payload" value={job.payload} personal searchable />
+      {Object.keys(job.headers).length > 0 && (
+        <JsonSection key="headers" title="Headers" value={job.headers} personal />
+      )}
+    </div>
+  );
+}
+
+/** These events do not end an attempt, so the job need not be loaded at once. */
+const QUIET = new Set([
+  'heartbeat',
+  'progressed',
+  'unparked',
+  'created',
+  'claimed',
+  'noted',
+  'step',
+]);
+
+/** Loads a job, and keeps it up to date from the stream. */
+function useJob(id: string): Loaded<Job> {
+  const { call, clock } = useDashboard();
+  const loaded = useResource<Job>([id], {
+    load: (signal) => call('getJob', { id }, { signal }),
+    update(job, { jobs }) {
+      const changed = jobs.find((one) => one.id === id);
+      return changed ? { ...job, ...changed } : job;
+    },
+  });
+  const { value, reload } = loaded;
+  // Steps and children can end many times per second, so load them at most once per second.
+  const stale = useRef(false);
+  const ticks = useRef(0);
+  useTicks(() => {
+    // No event of the job says that the reason for its wait has changed.
+    const isAsked = value !== undefined && !document.hidden && ++ticks.current % 5 === 0;
+    const isSettled = ['pause', 'ordering_key', 'no_worker'].includes(
+      value?.wait_reason?.cause ?? '',
+    );
+    const mayWait =
+      !isSettled && Date.parse(value?.wait_reason?.until ?? value?.run_at ?? '') <= clock.peek();
+    // Nor does one say that its lease has expired.
+    const isLost = Date.parse(value?.lease?.expires_at ?? '') <= clock.peek();
+    if (stale.current || (isAsked && (value.state === 'pending' ? mayWait : isLost))) reload();
+    stale.current = false;
+  });
+  useChanges(({ jobs, events }) => {
+    const types = events.filter((event) => event.job_id === id).map(({ type }) => type);
+    if (types.includes('step') || jobs.some((one) => one.parent_id === id)) stale.current = true;
+    // A job that had the key of a child does not name this one as its parent.
+    if (
+      value?.dead_children &&
+      events.some(({ type }) => type === 'retried' || type === 'discarded')
+    )
+      stale.current = true;
+    // Once its onDead job has read the steps, a plain retry is refused.
+    if (events.some(({ job_id }) => job_id !== null && job_id === value?.on_dead_job_id))
+      stale.current = true;
+    if (types.some((type) => !QUIET.has(type))) reload();
+    else if (value?.wait_reason && events.some(({ queue }) => queue === value.queue))
+      stale.current = true;
+  });
+  return loaded;
+}
+
+type Sentence = string | false | null | undefined;
+
+/** What has happened to the job, and why. */
+function JobAnswer({ job }: { readonly job: Job }) {
+  const { queue, type, dead, last_error } = job;
+  const known = useLoaded('listJobTypes', {}).value?.types ?? [];
+  // A worker declines an unknown type only in a queue that it serves. In any other, the database sees just that none comes.
+  const isLeftAlone = !job.lost_worker && /^(?:no_)?worker$/.test(job.wait_reason?.cause ?? '');
+  const warning = isLeftAlone && getTypeWarning(type.replace(/\.on(?:Dead|Cancel)$/, ''), known);
+  const [first, ...rest] = [...toSentences(job, useDashboard().clock.value), warning].flatMap(
+    (text) => (text ? text.replace(/[^.!?]$/, '$&.') : []),
+  );
+  const replacedBy = getReplacement(job);
+  const note = (dead ?? job.escalated)?.note ?? job.note;
+  return (
+    <>
+      <Answer>
+        <strong class={dead || job.lost_worker || job.dead_children > 0 ? 'act' : ''}>
+          {first}
+        </strong>{' '}
+        {rest.join(' ')}{' '}
+        {dead && last_error && (
+          <Others group={{ queue, type, fingerprint: last_error.fingerprint }} />
+        )}
+        {job.waiting_for === 'ordering_key' && job.wait_reason?.job_id && (
+          <Link to={jobPath(job.wait_reason.job_id)}>Open that job</Link>
+        )}
+        {replacedBy && <Link to={jobPath(replacedBy)}>Open that job</Link>}
+      </Answer>
+      {note && (
+        <p class="note">
+          <span>
+            <b>{job.note ? 'Note for the worker:' : 'Note:'}</b> {note}
+          </span>
+        </p>
+      )}
+    </>
+  );
+}
+
+function toSentences(job: Job, now: number): Sentence[] {
+  const { lease, dead, last_error, cancel_requested: stop } = job;
+  const error = last_error && (last_error.message || sentence(last_error.code));
+  if (dead)
+    return [
+      `Dead after ${plural(job.attempt, 'attempt')}`,
+      error,
+      dead.blocks_ordering_key && `It blocks later jobs of ${job.ordering_key}`,
+    ];
+  if (job.escalated)
+    return ['Needs a person', endedWhy(job.escalated), lease && `${lease.owner} has it`];
+  if (lease) {
+    const left = -secondsSince(lease.expires_at, now);
+    return [
+      `Attempt ${job.attempt}, running on ${lease.owner}`,
+      left > 0 ? `Must report back within ${span(left)}` : 'Its lease has expired',
+      stop && `Asked to stop by ${stop.by}${stop.reason ? `: ${stop.reason}` : ''}`,
+    ];
+  }
+  if (job.dead_children > 0) return [setbackText(job, now), 'Until then, this job waits'];
+  if (job.finished_at === null)
+    return [
+      setbackText(job, now),
+      describeBranches(job) ?? waitingFor(job, now, job.wait_reason),
+      isDebouncing(job) && 'Debounced: a newer job with its key would replace it',
+      job.wait_reason?.cause === 'no_worker' && NO_WORKER_ADVICE,
+      job.wait_reason?.cause === 'no_handler' && error,
+      job.attempts.at(-1)?.outcome === 'failed' && error && `Last error: ${error}`,
+    ];
+  const when = relative(job.finished_at, now);
+  if (job.state === 'succeeded') return ['Done', `${job.finished_by} finished it ${when}`];
+  if (job.reason === 'expired' && job.expires_in_seconds !== null) {
+    const what =
+      job.attempts.length === 0 ? 'It did not start' : 'Its next attempt could not start';
+    return [`Expired ${when}`, `${what} within ${span(job.expires_in_seconds)} of being due`];
+  }
+  const replacedBy = getReplacement(job);
+  if (job.debounce && replacedBy)
+    return [`Debounced ${when}`, `The newer job ${shortId(replacedBy)} has replaced it`];
+  return [`Cancelled ${when} by ${job.finished_by}`, job.reason];
+}
+
+/** `waiting_for` names only one of several waits. */
+function describeBranches(job: Job): string | undefined {
+  const { length } = job.steps.filter(isWaiting);
+  return length > 1 && (waitsInStep(job) || job.retrying) && !job.wait_reason
+    ? `${length} waits are open`
+    : undefined;
+}
+
+function isDebouncing(job: Job): boolean {
+  return job.debounce !== null && job.state === 'pending' && job.attempts.length === 0;
+}
+
+/** The id of the job that has taken over the dedup key. */
+function getReplacement(job: Job): string | undefined {
+  return /^replaced by ([\da-f-]{36})$/.exec(job.reason ?? '')?.[1];
+}
+
+function Others({ group }: { readonly group: Record<'queue' | 'type' | 'fingerprint', string> }) {
+  const found = useLoaded('listErrors', group).value?.groups[0];
+  return (
+    <span>
+      {found && found.dead > 1 && (
+        <>
+          <Link to={pathTo('errors', group)}>{plural(found.dead - 1, 'other job')}</Link> failed
+          like this since <Moment at={found.first_at} />.
+        </>
+      )}
+    </span>
+  );
+}
+
+/** Everything that this person may do with the job in its present state. */
+function JobActions({ job }: { readonly job: Job }) {
+  const dashboard = useDashboard();
+  const { ask } = dashboard;
+  const state = dashboard.may('operate') ? job.state : undefined;
+  const isLive = job.state === 'pending' || job.state === 'running';
+  // The database rejects an edit while the job has its expired lease. With dead children, an edit would not help.
+  const mayEdit = state === 'pending' && !job.lost_worker && job.dead_children === 0;
+  const deadChildren = plural(job.dead_children, 'child', 'children');
+  // The children of a job that has ended may still run.
+  const mayCancel =
+    isLive || (hasChildren(job) && (job.state === 'succeeded' || job.state === 'dead'));
+  return (
+    <>
+      {state && mayCancel && !job.cancel_requested && (
+        <Button class="plain" onClick={() => askCancel(dashboard, job)}>
+          Cancel
+        </Button>
+      )}
+      {state === 'dead' && (
+        <Button class="plain" onClick={() => askAssign(dashboard, job)}>
+          Assign
+        </Button>
+      )}
+      {state === 'dead' && (
+        <Button class="plain" onClick={() => ask(resolveAction(dashboard, 'discard', [job]))}>
+          Discard
+        </Button>
+      )}
+      {mayEdit && (
+        <Button class="plain" onClick={() => ask(priorityAction(dashboard, [job]))}>
+          Priority
+        </Button>
+      )}
+      {dashboard.may('signal') && (isLive || (!job.finished_at && job.steps.length > 0)) && (
+        <Button
+          class={isLive && job.steps.flatMap(getAwaitedSignals).length > 0 ? 'primary' : 'plain'}
+          onClick={() => ask(signalAction(dashboard, job))}
+        >
+          Send signal
+        </Button>
+      )}
+      {dashboard.may('enqueue') && !isReservedType(job.type) && (
+        <Link class="button" to={pathTo('new-job', { from: job.id })}>
+          Copy and edit
+        </Link>
+      )}
+      {mayEdit && (
+        <Button onClick={() => ask(rescheduleAction(dashboard, [job]))}>Reschedule</Button>
+      )}
+      {state && waitsForTime(job) && (
+        <Button class="primary" onClick={() => ask(runNowAction(dashboard, [job]))}>
+          Run now
+        </Button>
+      )}
+      {state && canRetry(job) && (
+        <Button
+          class={state === 'dead' ? 'primary' : ''}
+          onClick={() => ask(retryAction(dashboard, job))}
+        >
+          <Icon name="retry" />
+          Retry
+        </Button>
+      )}
+      {state && job.dead_children > 0 && (
+        <>
+          <Button onClick={() => void askResolveChildren(dashboard, 'discard', job)}>
+            Discard {deadChildren}
+          </Button>
+          <Button class="primary" onClick={() => void askResolveChildren(dashboard, 'retry', job)}>
+            <Icon name="retry" />
+            Retry {deadChildren}
+          </Button>
+        </>
+      )}
+      {job.state === 'escalated' && <EscalationActions job={job} />}
+    </>
+  );
+}

@@ -1,0 +1,101 @@
+/** What a job has logged, for its timeline. */
+import { useEffect, useState } from 'preact/hooks';
+
+import type { ApiResult } from '../../../../../shared/client/connection.ts';
+import { describeStandstill } from '../../../../../shared/health/wait-reason.ts';
+import type { Job } from '../../../../../shared/jobs/schemas.ts';
+import type { LogLine } from '../../../../../shared/output/api.ts';
+import { useDashboard, useResource, useTicks, type Loaded } from '../../hooks.ts';
+import { plural, sentence } from '../../parts/format.ts';
+import { Button, Moment } from '../../parts/parts.tsx';
+import type { Entry } from './timeline-entries.ts';
+
+const SHOWN_LINES = 12;
+
+type Logs = ApiResult<'getJobLogs'>;
+
+/** Loads all lines. No event announces a new one, so it asks every second while the job runs, and after each attempt. */
+export function useLogs({ id, state, attempts }: Job): Loaded<Logs> {
+  const { call } = useDashboard();
+  const logs = useResource<Logs>([id], {
+    async load(signal, after, before) {
+      const page = await call('getJobLogs', { id, after: Number(after ?? 0) }, { signal });
+      return { ...page, lines: [...(before?.lines ?? []), ...page.lines] };
+    },
+    next: ({ position }) => String(position),
+  });
+  const { value, loadMore, isBusy } = logs;
+  const moment = `${state} ${attempts.at(-1)?.fencing_token}`;
+  const [askedAt, setAskedAt] = useState(moment);
+  useEffect(() => {
+    if (value === undefined || isBusy() || (!value.more && askedAt === moment)) return;
+    setAskedAt(moment);
+    loadMore();
+  }, [value, moment]);
+  useTicks(() => state === 'running' && loadMore());
+  return logs;
+}
+
+/** Sorts the lines under the keys of the entries: those of a step under that step, and all others under their attempt. */
+export function groupLines(lines: readonly LogLine[], entries: readonly Entry[]) {
+  const keys = new Set(entries.map(({ key }) => key));
+  const first = entries.find(({ state }) => state)?.key;
+  return Map.groupBy(
+    lines,
+    ({ step, fencing_token: token }) =>
+      [step && `/${step}`, token].find((key) => key && keys.has(key)) ?? first,
+  );
+}
+
+/** @param step that of the entry, which the lines need not repeat */
+export function LogLines(props: {
+  readonly lines: readonly LogLine[];
+  readonly step: string | undefined;
+}) {
+  const { lines, step } = props;
+  const [isWhole, setWhole] = useState(false);
+  const hidden = isWhole ? 0 : Math.max(0, lines.length - SHOWN_LINES);
+  return (
+    <div class="logs">
+      {hidden > 0 && (
+        <Button class="plain little" onClick={() => setWhole(true)}>
+          Show {plural(hidden, 'earlier line')}
+        </Button>
+      )}
+      {lines.slice(hidden).map((line, at) => (
+        <p key={hidden + at} class={`log-${line.level}`}>
+          <time dateTime={line.at}>{new Date(line.at).toLocaleTimeString('en-GB')}</time>
+          <span>
+            {line.level !== 'info' && <b>{line.level} </b>}
+            {line.step !== null && line.step !== step && <i>{line.step}: </i>}
+            {line.message ?? 'Dropped here. A line can have 256 KiB, and a job keeps 1 MiB.'}{' '}
+            <i>{toFieldsText(line.fields)}</i>
+          </span>
+        </p>
+      ))}
+    </div>
+  );
+}
+
+function toFieldsText(fields: unknown): string {
+  const entries = Object.entries(typeof fields === 'object' ? (fields ?? {}) : { data: fields });
+  const text = entries.map(([name, value]) => `${name}=${JSON.stringify(value)}`).join(' ');
+  return text.length > 2000 ? `${text.slice(0, 2000)}…` : text;
+}
+
+export function JobProgress({ progress, progress_at }: Logs) {
+  const standstill = describeStandstill(progress_at, useDashboard().clock.value);
+  if (progress === null) return null;
+  const { fraction, text } = progress;
+  return (
+    <p class="job-progress small quiet">
+      {fraction !== null && <progress value={fraction} aria-label="Progress" />}
+      {[fraction !== null && `${Math.floor(fraction * 100)} %`, text].filter(Boolean).join(' · ')}
+      {standstill && progress_at && (
+        <b class="watch">
+          {sentence(standstill)}, since <Moment at={progress_at} />
+        </b>
+      )}
+    </p>
+  );
+}

@@ -1,0 +1,413 @@
+import { useEffect, useMemo, useState } from 'preact/hooks';
+
+import type { ApiResult } from '../../../../../shared/client/connection.ts';
+import type { LogEvent } from '../../../../../shared/history/api.ts';
+import type { Job, JobStep } from '../../../../../shared/jobs/schemas.ts';
+import type { LogLine } from '../../../../../shared/output/api.ts';
+import { useDashboard, useLoaded, useResource } from '../../hooks.ts';
+import {
+  answerText,
+  clockTime,
+  duration,
+  millis,
+  plural,
+  sentence,
+  shortId,
+} from '../../parts/format.ts';
+import { ErrorTrace, JsonTree } from '../../parts/json-tree.tsx';
+import { Ago, Button, errorText, Failure, Link, Moment } from '../../parts/parts.tsx';
+import { getStateLook, State } from '../../parts/state.tsx';
+import { jobPath } from '../../router.ts';
+import { Answers, askResolveStep, askSendBack } from '../escalation/decisions.tsx';
+import { retryAction, signalAction } from './actions.ts';
+import { groupLines, JobProgress, LogLines, useLogs } from './logs.tsx';
+import {
+  createAxis,
+  getAwaitedSignals,
+  holdsUpJob,
+  isWaiting,
+  toEntries,
+  type Axis,
+  type Entry,
+} from './timeline-entries.ts';
+
+/** A narrower part of the ruler has no room for its duration. */
+const MIN_LABEL_PERCENT = 11;
+/** The newest spawns show their first children without a click. Each costs a request. */
+const PREVIEW = { spawns: 10, children: 5 };
+
+type History = ApiResult<'getJobHistory'>;
+
+/** Attempts, steps, waits, signals, children and questions, oldest first. All other events show on demand. */
+export function Timeline({ job }: { readonly job: Job }) {
+  const { id } = job;
+  const { call, clock } = useDashboard();
+  const now = new Date(clock.value).toISOString();
+  const [allEvents, setAllEvents] = useState(false);
+  const history = useResource<History>([id], {
+    async load(signal, after, before) {
+      const page = await call('getJobHistory', { id, limit: 200, after }, { signal });
+      return withEvents(page, before?.events ?? []);
+    },
+    next: (page) => page.next_after,
+    update: (page, change) =>
+      withEvents(
+        page,
+        change.events.filter((event) => event.job_id === id),
+      ),
+  });
+  const events = history.value?.events ?? [];
+  const entries = toEntries(job, events, allEvents);
+  const previewed = job.steps.filter(({ kind }) => kind === 'spawn').slice(-PREVIEW.spawns);
+  const logs = useLogs(job);
+  const lines = groupLines(logs.value?.lines ?? [], entries);
+  const periods = entries
+    .filter(({ state }) => state)
+    .map((entry) => ({
+      from: Date.parse(entry.started_at),
+      to: Date.parse(entry.ended_at ?? now),
+      isWork: entry.waited_from !== undefined && !entry.byPerson,
+    }));
+  const from = Date.parse(job.created_at);
+  const to = Math.max(from, ...periods.map((period) => period.to));
+  const axis = createAxis(
+    { from, to },
+    periods.filter(({ isWork }) => isWork),
+  );
+  // From claim to report, a short job mostly waits for the others of its batch.
+  const workMs = entries
+    .filter(({ waited_from, byPerson }) => waited_from !== undefined && !byPerson)
+    .reduce(
+      (sum, { attempt, started_at }) =>
+        sum + (attempt?.run_ms ?? Math.max(0, Date.parse(now) - Date.parse(started_at))),
+      0,
+    );
+  return (
+    <section class="section fall-section" aria-label="Timeline">
+      <div class="section-head">
+        <h2>Timeline</h2>
+        <span class="small quiet">
+          {axis.workMs > 0 && `${millis(to - from)} in total, ${millis(workMs)} of work`}
+        </span>
+        <span class="end">
+          {axis.stretches.some(({ shortened }) => shortened) && (
+            <span class="small quiet shorter">
+              <i />
+              Long waits are shortened
+            </span>
+          )}
+          <Button class="plain little" onClick={() => setAllEvents(!allEvents)}>
+            {allEvents ? 'Fewer events' : 'All events'}
+          </Button>
+        </span>
+      </div>
+      {history.error === undefined ? null : (
+        <Failure error={history.error} retry={history.reload} />
+      )}
+      {logs.error === undefined ? null : <Failure error={logs.error} retry={logs.reload} />}
+      {job.finished_at === null && logs.value && <JobProgress {...logs.value} />}
+      {job.earlier_attempts && (
+        <p class="quiet">Only the last {job.attempts.length} attempts have a bar.</p>
+      )}
+      <div class="fall">
+        <div class="ruler" aria-hidden="true">
+          <div>
+            {axis.stretches.map((part) => (
+              <span
+                class={part.shortened ? 'short' : ''}
+                style={{ left: `${part.left}%`, width: `${part.width}%` }}
+              >
+                {part.width >= MIN_LABEL_PERCENT && <b>{millis(part.to - part.from)}</b>}
+              </span>
+            ))}
+          </div>
+        </div>
+        <div class="bars">
+          <div class="guides">
+            {axis.stretches.map(({ left }) => (
+              <i style={{ left: `${left}%` }} />
+            ))}
+          </div>
+          <ol>
+            {entries.map((entry) =>
+              entry.state ? (
+                <BarRow
+                  key={entry.key}
+                  job={job}
+                  entry={entry}
+                  axis={axis}
+                  now={now}
+                  lines={lines.get(entry.key)}
+                  hasPreview={previewed.some((step) => step === entry.step)}
+                />
+              ) : (
+                <EventRow key={entry.key} entry={entry} />
+              ),
+            )}
+          </ol>
+        </div>
+      </div>
+      {history.value?.next_after && <Button onClick={history.loadMore}>Load later events</Button>}
+    </section>
+  );
+}
+
+function withEvents(page: History, more: readonly LogEvent[]): History {
+  if (more.length === 0) return page;
+  const all = new Map([...page.events, ...more].map((event) => [event.id, event]));
+  return {
+    ...page,
+    events: [...all.values()].toSorted((left, right) => sequence(left) - sequence(right)),
+  };
+}
+
+function sequence({ id }: LogEvent): number {
+  return Number(id.slice(1));
+}
+
+const WORDS: Readonly<Record<string, string>> = {
+  succeeded: 'Done',
+  escalated: 'Needs a person',
+  suspended: 'Began to wait',
+  lease_expired: 'Stopped reporting',
+};
+const FAILED = new Set(['failed', 'lease_expired', 'retrying', 'uncertain']);
+
+/** An attempt, a step or a wait, with its bar and its log lines. Its name opens the details. */
+function BarRow(props: {
+  readonly job: Job;
+  readonly entry: Entry;
+  readonly axis: Axis;
+  readonly now: string;
+  readonly lines: readonly LogLine[] | undefined;
+  readonly hasPreview: boolean;
+}) {
+  const { job, entry, axis, lines } = props;
+  const { started_at, waited_from, attempt, step } = entry;
+  const ended_at = entry.ended_at ?? props.now;
+  const [open, setOpen] = useState(false);
+  const place = (at: string): number => axis.place(Date.parse(at));
+  const bar = (name: string, from: string, to: string) => (
+    <i class={name} style={{ left: `${place(from)}%`, width: `${place(to) - place(from)}%` }} />
+  );
+  const tone = step && holdsUpJob(job, step) ? 'dead' : getTone(entry);
+  const outcome = step ? stepSummary(step) : attemptSummary(entry, Date.parse(props.now));
+  const word = getWord(entry, outcome);
+  return (
+    <li class={step ? 'entry step' : 'entry main'}>
+      <p title={entry.detail ?? entry.name}>
+        <button
+          type="button"
+          class="entry-name"
+          aria-expanded={open}
+          onClick={() => setOpen(!open)}
+        >
+          {entry.name}
+        </button>{' '}
+        <small>{entry.detail}</small>
+      </p>
+      <div class="track">
+        {waited_from && bar('idle', waited_from, started_at)}
+        {bar(tone, started_at, ended_at)}
+      </div>
+      <span class="dur">
+        {attempt && !entry.byPerson ? millis(attempt.run_ms) : duration(started_at, ended_at)}
+      </span>
+      <span class={`outcome clip ${tone === 'ok' && !outcome ? 'is-plain' : ''}`} title={outcome}>
+        <span class={tone === 'dead' ? 'act' : ''}>{word}</span>
+        {outcome && ' · '}
+        <span class={step && tone === 'dead' ? 'act' : ''}>{outcome}</span>
+      </span>
+      {step && <StepNeeds job={job} step={step} />}
+      {step?.kind === 'spawn' && (open || props.hasPreview) && <Children job={job} step={step} />}
+      {lines && <LogLines lines={lines} step={step?.name} />}
+      {open && (
+        <div class="entry-open">
+          <p class="quiet">
+            Started at <Moment at={started_at} />
+            {entry.detail && ` on ${entry.detail}`}
+            {waited_from && `, after waiting ${duration(waited_from, started_at)}`}.{' '}
+            {attempt?.version && `Version: ${attempt.version}. `}
+            {attempt?.failure_class &&
+              attempt.failure_class !== 'unknown' &&
+              `Kind of error: ${attempt.failure_class}.`}
+          </p>
+          {step && <StepDetails job={job} step={step} />}
+          {attempt?.error ? <ErrorTrace error={attempt.error} /> : null}
+        </div>
+      )}
+    </li>
+  );
+}
+
+function getWord({ state = '', step }: Entry, outcome: string): string {
+  if (step?.caught) return 'Caught';
+  // A spawn is done once it has added its children, which says nothing about them.
+  return step?.kind === 'spawn' && outcome ? 'Children' : (WORDS[state] ?? sentence(state));
+}
+
+function attemptSummary({ attempt }: Entry, nowMs: number): string {
+  if (attempt?.outcome === 'lease_expired') return clockTime(attempt.ended_at, nowMs);
+  return attempt?.outcome === 'failed' ? errorText(attempt.error) : '';
+}
+
+function getTone({ state = '', attempt, step, byPerson }: Entry): string {
+  if (attempt?.next_state === 'dead' || step?.result_problem) return 'dead';
+  if (state === 'withdrawn') return 'idle withdrawn';
+  if (FAILED.has(state)) return 'failed';
+  if (byPerson || step?.kind === 'question') return 'ask';
+  const waits = step
+    ? ['sleep', 'signal', 'join', 'race'].includes(step.kind)
+    : state === 'waiting';
+  return waits ? 'idle' : 'ok';
+}
+
+function EventRow({ entry }: { readonly entry: Entry }) {
+  return (
+    <li class="entry is-event">
+      <p class="entry-name">{entry.name}</p>
+      <span class="small quiet">
+        <Moment at={entry.started_at} /> · {entry.detail}
+      </span>
+    </li>
+  );
+}
+
+interface Props {
+  readonly job: Job;
+  readonly step: JobStep;
+}
+
+interface WaitOptions {
+  readonly signals?: readonly string[];
+  readonly question?: string;
+  readonly choices?: readonly string[];
+}
+
+/** What a step waits for, and the buttons with which a person lets it continue. */
+function StepNeeds({ job, step }: Props) {
+  const dashboard = useDashboard();
+  const { name, state, question_id } = step;
+  const mayDecide = dashboard.may('operate') || job.lease?.owner === dashboard.session.actor;
+  const { question = 'Question', choices } = (step.options ?? {}) as WaitOptions;
+  const waits = isWaiting(step);
+  const isNote = (question_id && state !== 'withdrawn') || state === 'uncertain';
+  return (
+    <div class={isNote ? 'entry-needs note watch' : 'entry-needs'}>
+      {question_id && (
+        <p>
+          <Link to={jobPath(question_id)}>{question}</Link>
+        </p>
+      )}
+      {waits && step.until && !job.dead && (
+        <span class="small quiet">
+          {step.kind === 'step' ? 'Runs again' : 'Ends'} <Ago at={step.until} />
+        </span>
+      )}
+      {dashboard.may('signal') &&
+        getAwaitedSignals(step).map((signal) => (
+          <Button
+            class="little"
+            onClick={() => dashboard.ask(signalAction(dashboard, job, signal))}
+          >
+            <span class="clip">Send “{signal}”</span>
+          </Button>
+        ))}
+      {waits && question_id && step.children?.['open'] === 1 && dashboard.may('human') && (
+        <Answers id={question_id} text={question} choices={choices} />
+      )}
+      {state === 'uncertain' && <p>The step started, but did not report its end.</p>}
+      {state === 'uncertain' &&
+        mayDecide &&
+        [true, false].map((happened) => (
+          <Button class="little" onClick={() => askResolveStep(dashboard, job.id, name, happened)}>
+            {happened ? 'It was done' : 'It was not done'}
+          </Button>
+        ))}
+    </div>
+  );
+}
+
+/** The result of a step, and the retry from it. */
+function StepDetails({ job, step }: Props) {
+  const dashboard = useDashboard();
+  const result = useMemo(() => getResult(step), [step]);
+  const retry = (): void =>
+    job.dead
+      ? dashboard.ask(retryAction(dashboard, job, step.name))
+      : askSendBack(dashboard, job, { fromStep: step.name });
+  return (
+    <>
+      {step.caught && (
+        <p class="quiet">The code has gone on after this error, so a retry keeps it.</p>
+      )}
+      {step.kind !== 'spawn' && result !== null && <JsonTree value={result} />}
+      {(job.dead ? dashboard.may('operate') : job.escalated && dashboard.may('human')) && (
+        <Button class="little" onClick={retry}>
+          Retry from this step
+        </Button>
+      )}
+    </>
+  );
+}
+
+function getResult(step: JobStep): unknown {
+  return JSON.parse(step.result_json ?? 'null');
+}
+
+function stepSummary(step: JobStep): string {
+  const { kind, state, result_left_out, options, children, rounds } = step;
+  if (kind === 'spawn')
+    return Object.entries(children ?? {})
+      .map(([name, count]) => `${count} ${name}`)
+      .join(', ');
+  if (kind === 'loop') return plural(rounds ?? 0, 'round');
+  if (result_left_out) return 'Result is too large to show';
+  if (step.result_problem) return `Result not kept: ${step.result_problem}`;
+  if (kind === 'race' && state === 'done') return `Won by “${String(getResult(step))}”`;
+  if (kind === 'race') return state === 'failed' ? errorText(getResult(step)) : 'Race';
+  if (kind === 'step') return state === 'done' ? '' : errorText(getResult(step));
+  if (kind === 'sleep') return 'Sleep';
+  if (state === 'open' || state === 'withdrawn')
+    return (options as WaitOptions | null)?.signals?.join(' or ') ?? '';
+  const result = getResult(step);
+  if (result === null) return kind === 'join' ? '' : 'Timed out';
+  const end = result as Readonly<Record<string, string | undefined>>;
+  if (kind === 'question')
+    return end['state'] === 'succeeded'
+      ? `Answered by ${end['by']}: ${answerText(end['answer'])}`
+      : `Cancelled by ${end['by']}`;
+  return end['signal'] ?? '';
+}
+
+function Children({ job, step }: Props) {
+  const { value, error, reload } = useLoaded('listChildren', { id: job.id, step: step.name });
+  useEffect(reload, [stepSummary(step)]);
+  const [isWhole, setWhole] = useState(false);
+  const all = (value?.children ?? []).toSorted(
+    (left, right) => Number(right.state === 'dead') - Number(left.state === 'dead'),
+  );
+  const shown = isWhole ? all : all.slice(0, PREVIEW.children);
+  return (
+    <div class="entry-children">
+      {error !== undefined && <Failure error={error} retry={reload} />}
+      <ul class="latest">
+        {shown.map(({ id, type, state }) => (
+          <li key={id}>
+            <Link to={jobPath(id)}>
+              {type} <span class="mono">{shortId(id)}</span>
+            </Link>{' '}
+            <State look={getStateLook(state)}>
+              {state === 'open' || state === 'duplicate' ? sentence(state) : undefined}
+            </State>
+          </li>
+        ))}
+      </ul>
+      {shown.length < all.length && (
+        <Button class="plain little" onClick={() => setWhole(true)}>
+          Show {all.length - shown.length} more
+        </Button>
+      )}
+    </div>
+  );
+}

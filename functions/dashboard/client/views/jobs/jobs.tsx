@@ -1,0 +1,337 @@
+import { useEffect, useMemo, useRef, useState } from 'preact/hooks';
+
+import type { JobSummary } from '../../../../../shared/jobs/schemas.ts';
+import { canRetry } from '../../actions.ts';
+import type { AskedAction, Dashboard } from '../../dashboard-state.ts';
+import { total } from '../../health.ts';
+import { useDashboard } from '../../hooks.ts';
+import { clockTime, counted, plural, wholeNumber } from '../../parts/format.ts';
+import { Icon } from '../../parts/icon.tsx';
+import { Fresh, Head, PinButton } from '../../parts/page.tsx';
+import { Button, Empty, Failure, Link, Loading, Moment } from '../../parts/parts.tsx';
+import { waitsForTime } from '../../parts/state.tsx';
+import { Problem } from '../../problem.ts';
+import { pathTo, type Filters, type Query } from '../../router.ts';
+import {
+  cancelAction,
+  priorityAction,
+  rescheduleAction,
+  resolveAction,
+  runNowAction,
+} from '../job/actions.ts';
+import { JobTable } from './job-table.tsx';
+import { SEARCH_HELP, toFilter, TOKENS, toWords, withTyped } from './search.ts';
+import { MAX_FRESH_JOBS, useStillList, type ListState, type StillList } from './still-list.ts';
+
+/** The name of a tab, its filters `state` and `due`, and the counts of the overview that it adds up. */
+const TABS = [
+  ['All', '', '', []],
+  ['Waiting', 'pending', 'now', ['due', 'parked', 'expired']],
+  ['Retrying', 'retrying', '', ['retrying']],
+  ['Later', 'pending', 'later', ['delayed']],
+  ['Running', 'running', '', ['running']],
+  ['Needs a person', 'escalated', '', ['escalated']],
+  ['Dead', 'dead', '', ['dead']],
+  ['Done', 'succeeded', '', []],
+  ['Cancelled', 'cancelled', '', []],
+] as const;
+
+export function JobsView({ query }: { readonly query: Filters }) {
+  const { may, newClaimId } = useDashboard();
+  const filter = toFilter(query);
+  const path = pathTo('jobs', filter);
+  // Each visit has a list of its own, even with the same filter.
+  const visit = useMemo(newClaimId, [query]);
+  const { state: _state, due: _due, ...tokens } = filter;
+  const name = [getTab(filter), ...Object.values(tokens)]
+    .filter((part) => part && part !== 'All')
+    .join(', ');
+  return (
+    <>
+      <Head title="Jobs">
+        {name && <PinButton name={name} to={path} />}
+        {may('enqueue') && (
+          <Link class="button" to={pathTo('new-job', { queue: filter['queue'] })}>
+            <Icon name="plus" />
+            New job
+          </Link>
+        )}
+      </Head>
+      <SearchBox filter={filter} />
+      <Tabs tokens={tokens} current={getTab(filter)} />
+      <Results key={visit} filter={filter} />
+    </>
+  );
+}
+
+function getTab({ due = '', state = due && 'pending' }: Filters): string {
+  return TABS.find((tab) => tab[1] === state && tab[2] === due)?.[0] ?? state;
+}
+
+function Tabs({ tokens, current }: { readonly tokens: Filters; readonly current: string }) {
+  const { queue, ...others } = tokens;
+  const all = useDashboard().overview.value?.queues ?? [];
+  // The overview counts whole queues, so its numbers are wrong for any other filter.
+  const queues =
+    Object.keys(others).length > 0 ? [] : all.filter(({ name }) => !queue || name === queue);
+  useEffect(() => {
+    // On a phone, the current tab may be out of view.
+    const tab = document.querySelector<HTMLElement>('.tabs [aria-current]');
+    tab?.parentElement?.scrollTo({ left: tab.offsetLeft - innerWidth / 2 });
+  }, [current]);
+  return (
+    <nav class="tabs" aria-label="State">
+      {TABS.map(([name, state, due, fields]) => {
+        const counts = fields.map((field) => total(queues, (one) => one[field]));
+        const count = counts.reduce((sum, one) => sum + one.count, 0);
+        return (
+          <Link to={pathTo('jobs', { ...tokens, state, due })} current={name === current}>
+            {name}{' '}
+            {count > 0 && (
+              <span class={state === 'dead' ? 'act' : ''}>
+                {counted({ count, capped: counts.some((one) => one.capped) })}
+              </span>
+            )}
+          </Link>
+        );
+      })}
+    </nav>
+  );
+}
+
+function Results({ filter }: { readonly filter: Filters }) {
+  const list = useStillList(filter);
+  const state = list.state.value;
+  const { rows, page, fresh, loading, error } = state;
+  const isFiltered = Object.keys(filter).length > 0;
+  const news =
+    fresh.size > 0
+      ? plural(fresh.size, 'new job', 'new jobs', fresh.size === MAX_FRESH_JOBS)
+      : state.stale && 'Refresh the list';
+  return (
+    <div>
+      {rows.length > 0 && <Fresh news={news} calm="No new jobs" show={list.reload} />}
+      {rows.length > 0 && <JobTable list={list} state={state} />}
+      {error !== undefined && <Failure error={error} retry={list.reload} />}
+      {loading && !page && <Loading />}
+      {page && rows.length === 0 && (
+        <Empty
+          title={isFiltered ? `No ${page.next_cursor ? 'recent ' : ''}jobs match` : 'No jobs yet'}
+        >
+          {filter['search'] && `${SEARCH_HELP} `}
+          {isFiltered ? (
+            <Link to={pathTo('jobs')}>Show all jobs</Link>
+          ) : (
+            'New jobs appear here automatically.'
+          )}
+        </Empty>
+      )}
+      {page?.searched_back_to && (
+        <p class="older quiet">
+          Searched back to <Moment at={page.searched_back_to} />.{' '}
+          <Button class="link" onClick={list.loadMore}>
+            {loading ? 'Loading …' : 'Search older jobs'}
+          </Button>
+        </p>
+      )}
+      <BulkBar list={list} state={state} />
+    </div>
+  );
+}
+
+/** Shows each filter as a token. Enter adds one, and Backspace removes the last. */
+function SearchBox({ filter }: { readonly filter: Filters }) {
+  const { go, clock } = useDashboard();
+  const input = useRef<HTMLInputElement>(null);
+  const [hints, setHints] = useState(false);
+  const tokens = toTokens(filter, clock.peek());
+  const write = (text: string): void => {
+    if (input.current) input.current.value = text;
+    input.current?.focus();
+    setHints(false);
+  };
+  const show = (next: Query): void => {
+    go(pathTo('jobs', next), 'replace');
+    write('');
+  };
+  return (
+    <form
+      class="search"
+      role="search"
+      onSubmit={(event: Event) => {
+        event.preventDefault();
+        show(withTyped(filter, input.current?.value ?? '', clock.peek()));
+      }}
+    >
+      <div class="search-box">
+        <Icon name="search" />
+        <span class="tokens">
+          {tokens.map(({ label, value, without }) => (
+            <span class="token" key={`${label}:${value}`}>
+              {label && <span>{label}</span>}
+              {value}
+              <button
+                type="button"
+                aria-label={`Remove ${label} ${value}`}
+                onClick={() => show(without)}
+              >
+                <Icon name="close" />
+              </button>
+            </span>
+          ))}
+        </span>
+        <input
+          ref={input}
+          aria-label="Add a filter"
+          placeholder="Type, id, tag or customer_id:cus_4711"
+          autocomplete="off"
+          autocapitalize="off"
+          spellcheck={false}
+          onFocus={() => setHints(!input.current?.value)}
+          onInput={() => setHints(!input.current?.value)}
+          onKeyDown={({ key, repeat }: KeyboardEvent) => {
+            const last = tokens.at(-1);
+            if (key === 'Escape') setHints(false);
+            if (key === 'Backspace' && !repeat && !input.current?.value && last) show(last.without);
+          }}
+        />
+      </div>
+      <div class="suggest" hidden={!hints}>
+        <p>Search for a payload value or an error message, or add a filter</p>
+        {TOKENS.map(([prefix, , hint]) => (
+          <button
+            type="button"
+            tabindex={-1}
+            onMouseDown={(event: Event) => event.preventDefault()}
+            onClick={() => write(`${prefix}:`)}
+          >
+            <code>{prefix}:</code>
+            <span>{hint}</span>
+          </button>
+        ))}
+      </div>
+    </form>
+  );
+}
+
+function toTokens(filter: Filters, now: number) {
+  const words = toWords(filter['search']);
+  return [
+    ...TOKENS.flatMap(([label, name]) => {
+      const value = filter[name];
+      if (value === undefined) return [];
+      const isTime = (name === 'from' || name === 'until') && Date.parse(value) > 0;
+      return {
+        label,
+        value: isTime ? clockTime(value, now) : value,
+        without: { ...filter, [name]: '' },
+      };
+    }),
+    ...words.map((value) => ({
+      label: '',
+      value,
+      without: { ...filter, search: words.filter((word) => word !== value).join(' ') },
+    })),
+  ];
+}
+
+interface BulkAction {
+  readonly name: string;
+  readonly applies: (job: JobSummary) => boolean;
+  readonly dialog: (dashboard: Dashboard, jobs: readonly JobSummary[]) => AskedAction;
+}
+
+const isDead = (job: JobSummary): boolean => job.state === 'dead';
+const isPending = (job: JobSummary): boolean => job.state === 'pending';
+
+const ACTIONS: readonly BulkAction[] = [
+  {
+    name: 'Retry',
+    applies: canRetry,
+    dialog: (dashboard, jobs) => resolveAction(dashboard, 'retry', jobs),
+  },
+  {
+    name: 'Discard',
+    applies: isDead,
+    dialog: (dashboard, jobs) => resolveAction(dashboard, 'discard', jobs),
+  },
+  { name: 'Run now', applies: waitsForTime, dialog: runNowAction },
+  { name: 'Run later', applies: isPending, dialog: rescheduleAction },
+  { name: 'Priority', applies: isPending, dialog: priorityAction },
+  {
+    name: 'Cancel jobs',
+    applies: (job) => isPending(job) || job.state === 'running',
+    dialog: cancelAction,
+  },
+];
+
+/** Offers the actions that apply to at least one selected job. */
+function BulkBar({ list, state }: { readonly list: StillList; readonly state: ListState }) {
+  const dashboard = useDashboard();
+  const jobs = selectedJobs(state);
+  if (jobs.length === 0) return null;
+  const hasAllRows = jobs.length === state.rows.length;
+  const hasOlder = Boolean(state.page?.next_cursor);
+  return (
+    <div class="bulk" role="region" aria-label="Selected jobs">
+      <p>
+        <b role="status">
+          {hasAllRows && hasOlder ? 'The newest ' : ''}
+          {wholeNumber(jobs.length)} selected
+        </b>
+        {(!hasAllRows || hasOlder || state.fresh.size > 0) && (
+          <Button class="link" onClick={() => void list.selectAll()}>
+            {state.loading ? 'Loading …' : 'Select all that match'}
+          </Button>
+        )}
+      </p>
+      <div>
+        {ACTIONS.filter(({ applies }) => jobs.some(applies)).map((action) => (
+          <Button
+            key={action.name}
+            class={action.name === 'Retry' ? 'little primary' : 'little'}
+            onClick={() => ask(dashboard, list, action)}
+          >
+            {action.name}
+          </Button>
+        ))}
+        <Button class="little plain square" label="Clear selection" onClick={() => list.select([])}>
+          <Icon name="close" />
+        </Button>
+      </div>
+    </div>
+  );
+}
+
+function selectedJobs({ rows, selected }: ListState): JobSummary[] {
+  return rows.filter(({ id }) => selected.has(id));
+}
+
+/**
+ * Only the jobs that the dialog has counted are changed. If fewer are dead by then, another person is working on them, so
+ * nothing happens. Waiting jobs start all the time, so those are only skipped.
+ */
+function ask(dashboard: Dashboard, list: StillList, { applies, dialog }: BulkAction): void {
+  const all = selectedJobs(list.state.peek());
+  const jobs = all.filter(applies);
+  const others = all.length - jobs.length;
+  const action = dialog(dashboard, jobs);
+  let mustCheck = applies === isDead;
+  dashboard.ask({
+    ...action,
+    effect:
+      action.effect +
+      (others > 0 ? ` This does not apply to ${plural(others, 'other selected job')}.` : ''),
+    async run(...input) {
+      const count = selectedJobs(list.state.peek()).filter(applies).length;
+      if (mustCheck && count !== jobs.length) {
+        const detail = `Your selection now has ${plural(count, 'dead job')}, not ${jobs.length}.`;
+        throw new Problem(`${detail} Nothing was changed. Check the list again.`);
+      }
+      mustCheck = false;
+      const message = await action.run(...input);
+      list.select([]);
+      return message;
+    },
+  });
+}

@@ -1,0 +1,209 @@
+import { signal, type Signal } from '@preact/signals';
+import { useEffect, useLayoutEffect, useMemo, useRef } from 'preact/hooks';
+
+import type { JobSearchPage, JobSummary } from '../../../../../shared/jobs/schemas.ts';
+import { MAX_PAGE_SIZE } from '../../../../../shared/lib/limits.ts';
+import type { Dashboard } from '../../dashboard-state.ts';
+import { useDashboard, useTicks } from '../../hooks.ts';
+import type { Filters } from '../../router.ts';
+import { matches } from './search.ts';
+
+const MAX_KEPT_LISTS = 5;
+const CHECK_SECONDS = 5;
+/** A cache of the latest lists, by the key in their entry of the browser's history. */
+const kept = new Map<unknown, StillList>();
+
+/** The list of this entry of the browser's history. Back returns to the same rows, selection and scroll position. */
+export function useStillList(filter: Filters): StillList {
+  const dashboard = useDashboard();
+  const list = useMemo(() => kept.get(history.state) ?? keepNewList(dashboard, filter), []);
+  const top = useMemo(() => list.place.scrollY, [list]);
+  useEffect(() => {
+    // Wait one frame, because the app first scrolls each new page to the top.
+    if (top > 0) requestAnimationFrame(() => scrollTo(0, top));
+  }, [list]);
+  useLayoutEffect(() => {
+    const remember = (): void => {
+      if (kept.get(history.state) === list) list.place.scrollY = scrollY;
+    };
+    addEventListener('scroll', remember, { passive: true });
+    return () => removeEventListener('scroll', remember);
+  }, [list]);
+  const seconds = useRef(0);
+  useTicks(() => {
+    seconds.current += 1;
+    if (seconds.current % CHECK_SECONDS === 0) list.check();
+  });
+  return list;
+}
+
+function keepNewList(dashboard: Dashboard, filter: Filters): StillList {
+  const list = createStillList(dashboard, filter);
+  history.replaceState(dashboard.newClaimId(), '');
+  kept.set(history.state, list);
+  for (const [key, old] of [...kept].slice(0, -MAX_KEPT_LISTS)) {
+    old.close();
+    kept.delete(key);
+  }
+  return list;
+}
+
+// A list of jobs that holds still: rows change in place, and new jobs are only counted until the person asks for them.
+
+export const MAX_FRESH_JOBS = MAX_PAGE_SIZE;
+/** "Select all that match" reads at most this many pages per click. */
+const MAX_SELECTED_PAGES = 50;
+/** The pages of a search can be empty. So it reads on until it has enough jobs to fill the window. */
+const ENOUGH_JOBS = 20;
+const MAX_SEARCH_PAGES = 10;
+
+export interface ListState {
+  readonly rows: readonly JobSummary[];
+  /** The last page that was loaded. */
+  readonly page?: JobSearchPage;
+  /** The ids of matching jobs that are not shown yet. */
+  readonly fresh: ReadonlySet<string>;
+  readonly selected: ReadonlySet<string>;
+  readonly loading: boolean;
+  /** The stream had a gap, so rows after the first page may be out of date. */
+  readonly stale?: boolean;
+  readonly error?: unknown;
+}
+
+export interface StillList {
+  readonly state: Signal<ListState>;
+  /** Where the person was, for Back. */
+  readonly place: { scrollY: number; jobId?: string };
+  readonly reload: () => void;
+  readonly loadMore: () => void;
+  readonly select: (ids: Iterable<string>) => void;
+  readonly selectAll: () => Promise<void>;
+  /** Asks the server for new jobs, but only if the stream has reported one that the search may match. */
+  readonly check: () => void;
+  readonly close: () => void;
+}
+
+function createStillList(dashboard: Dashboard, filter: Filters): StillList {
+  const { call, memory, generation, clock } = dashboard;
+  const state = signal<ListState>({
+    rows: [],
+    fresh: new Set(),
+    selected: new Set(),
+    loading: true,
+  });
+  const set = (change: Partial<ListState>): void =>
+    void (state.value = { ...state.peek(), ...change });
+  let request = new AbortController();
+  let mustCheck = false;
+  let comparisons = 0;
+
+  const read = (cursor?: string): Promise<JobSearchPage> =>
+    call(
+      'listJobs',
+      { ...filter, include: 'payload_preview', limit: MAX_PAGE_SIZE, cursor },
+      { signal: request.signal },
+    );
+
+  /** @param searched whether the jobs are known to match the search */
+  function apply(
+    jobs: readonly JobSummary[],
+    searched = !filter['search'] && !filter['past_error'],
+  ): void {
+    const was = state.peek();
+    if (was.page === undefined || jobs.length === 0) return;
+    const changed = new Map(jobs.map((job) => [job.id, job]));
+    const rows = was.rows.map((row) => {
+      const job = changed.get(row.id);
+      // The stream has no payloads.
+      return job ? { payload_preview: row.payload_preview, ...job } : row;
+    });
+    for (const { id } of rows) changed.delete(id);
+    const fresh = new Set(was.fresh);
+    for (const job of changed.values()) {
+      const isOnLaterPage = job.id < (was.page.next_cursor ?? '');
+      if (isOnLaterPage || !matches(filter, job, clock.peek())) fresh.delete(job.id);
+      else if (!searched) mustCheck = true;
+      // An empty list has no rows that could move.
+      else if (was.rows.length === 0) rows.push(job);
+      else if (fresh.size < MAX_FRESH_JOBS) fresh.add(job.id);
+    }
+    if (was.rows.length === 0) rows.sort((left, right) => (left.id < right.id ? 1 : -1));
+    set({ rows, fresh });
+  }
+
+  async function load(cursor?: string, pages = 1): Promise<boolean> {
+    request.abort();
+    request = new AbortController();
+    const { signal } = request;
+    const mark = memory.mark();
+    set({ loading: true, error: undefined });
+    try {
+      let page = await read(cursor);
+      const jobs = [...page.jobs];
+      for (let count = 1; page.next_cursor !== null; count += 1) {
+        if (count >= pages && (jobs.length >= ENOUGH_JOBS || count >= MAX_SEARCH_PAGES)) break;
+        page = await read(page.next_cursor);
+        jobs.push(...page.jobs);
+      }
+      if (signal.aborted) return false;
+      if (cursor) set({ page, loading: false, rows: [...state.peek().rows, ...jobs] });
+      else set({ page, loading: false, rows: jobs, fresh: new Set(), stale: false });
+      apply(memory.changedSince(mark));
+      return true;
+    } catch (error) {
+      if (!signal.aborted) set({ loading: false, error });
+      return false;
+    }
+  }
+
+  async function compareWithServer(): Promise<void> {
+    mustCheck = false;
+    const mark = memory.mark();
+    const number = (comparisons += 1);
+    const ours = request;
+    const page = await read().catch(() => undefined);
+    // A later request has newer rows.
+    if (ours !== request || number !== comparisons) return;
+    if (page === undefined) return set({ stale: true });
+    apply(page.jobs, true);
+    apply(memory.changedSince(mark));
+  }
+
+  function onStreamStart(): void {
+    if (!state.peek().page || dashboard.overview.peek()?.live_database) return void load();
+    // The first page cannot show that a job has left its state, or what happened further down.
+    set({ stale: state.peek().rows.length > (filter['state'] ? 0 : MAX_PAGE_SIZE) });
+    void compareWithServer();
+  }
+
+  const stops = [
+    dashboard.onChange(({ jobs }) => apply(jobs)),
+    generation.subscribe((era) => era > 0 && onStreamStart()),
+  ];
+  const select = (ids: Iterable<string>): void => set({ selected: new Set(ids) });
+  return {
+    state,
+    place: { scrollY: 0 },
+    select,
+    reload() {
+      // Read far enough to keep the selection.
+      const { rows, selected, fresh } = state.peek();
+      const last = rows.findLastIndex(({ id }) => selected.has(id));
+      void load(undefined, Math.ceil((last + 1 + fresh.size) / MAX_PAGE_SIZE));
+    },
+    loadMore() {
+      const { loading, page } = state.peek();
+      if (!loading && page?.next_cursor) void load(page.next_cursor);
+    },
+    async selectAll() {
+      if (await load(undefined, MAX_SELECTED_PAGES)) select(state.peek().rows.map(({ id }) => id));
+    },
+    check() {
+      if (mustCheck) void compareWithServer();
+    },
+    close() {
+      request.abort();
+      for (const stop of stops) stop();
+    },
+  };
+}

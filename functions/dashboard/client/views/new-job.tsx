@@ -1,0 +1,200 @@
+import { useRef, useState } from 'preact/hooks';
+
+import { orOn, type ApiInput } from '../../../../shared/client/connection.ts';
+import type { Job } from '../../../../shared/jobs/schemas.ts';
+import { createIds } from '../../../../shared/lib/web-ports.ts';
+import type { QueueOverview } from '../../../../shared/queues/schemas.ts';
+import { nameOfJob } from '../actions.ts';
+import { useDashboard, useLoaded } from '../hooks.ts';
+import { Choice } from '../parts/filters.tsx';
+import {
+  Field,
+  FormFields,
+  JsonField,
+  ProblemLine,
+  Suggestions,
+  useForm,
+  type Fields,
+  type Form,
+} from '../parts/form.tsx';
+import { jsonText, shortId } from '../parts/format.ts';
+import { JOB_FIELDS, JOB_OPTIONS, TypeField } from '../parts/job-fields.tsx';
+import { Answer, Head } from '../parts/page.tsx';
+import { CopyButton, Empty, Failure, Link, Loading } from '../parts/parts.tsx';
+import { Problem } from '../problem.ts';
+import { jobPath, pathTo, type Filters } from '../router.ts';
+import { curlCommand } from './first-run.tsx';
+
+export function NewJobView({ query }: { readonly query: Filters }) {
+  const { from, queue } = query;
+  const form = from ? <CopyOf key={from} id={from} /> : <JobForm queue={queue} />;
+  return (
+    <>
+      <Head title="New job" crumb={{ name: 'Jobs', to: pathTo('jobs') }} />
+      {useDashboard().may('enqueue') ? (
+        form
+      ) : (
+        <Empty title="You may not add jobs">You need the scope “enqueue”.</Empty>
+      )}
+    </>
+  );
+}
+
+function CopyOf({ id }: { readonly id: string }) {
+  const { value, error, reload } = useLoaded('getJob', { id });
+  if (value) return <JobForm source={value} />;
+  return error === undefined ? <Loading /> : <Failure error={error} retry={reload} />;
+}
+
+const WHEN = { '0': 'Now', '600': 'In 10 min', '3600': 'In 1 h', at: 'Other time' };
+const RUN_AT: Fields = { run_at: { label: 'Run at', kind: 'time', required: true } };
+/** These headers tie a job to its trace, to which a copy does not belong. */
+const UNCOPIED_HEADERS = new Set(['traceparent', 'tracestate']);
+
+function JobForm({
+  source,
+  queue,
+}: {
+  readonly source?: Job;
+  readonly queue?: string | undefined;
+}) {
+  const { overview, mount } = useDashboard();
+  const queues = overview.value?.queues;
+  const [when, setWhen] = useState('0');
+  const add = useAddJob();
+  const toRequest = (values: object) =>
+    ({
+      payload: null,
+      ...values,
+      delay_seconds: Number(when) || undefined,
+    }) as ApiInput<'enqueueJob'>;
+  const form = useForm(when === 'at' ? { ...JOB_FIELDS, ...RUN_AT } : JOB_FIELDS, {
+    prefix: 'job-',
+    initial: source ? toCopy(source) : { queue, payload: {} },
+    send: (values) => add(toRequest(values)),
+  });
+  const { field, problem, submit } = form;
+  const code = curlCommand(location.origin + mount.api, jsonText(toRequest(form.values)));
+  return (
+    <form class="plans" noValidate onSubmit={submit}>
+      <div>
+        <Answer>
+          {source ? (
+            <>
+              <strong>
+                A copy of <Link to={jobPath(source.id)}>{nameOfJob(source)}</Link>.
+              </strong>{' '}
+              The original stays {source.dead ? 'dead' : 'as it is'}.
+            </>
+          ) : (
+            <strong>Add a job by hand.</strong>
+          )}
+        </Answer>
+        <div class="write">
+          <div class="pair">
+            <Field
+              {...field('queue')}
+              label="Queue"
+              input={{ list: 'queues', placeholder: 'The default of its type' }}
+            />
+            <TypeField {...field('type')} />
+            <Suggestions id="queues" values={queues?.map(({ name }) => name) ?? []} />
+          </div>
+          <JsonField {...field('payload')} label="Payload" rows={12} />
+          <fieldset class="field">
+            <legend>When</legend>
+            <Choice class="presets" label="Start" options={WHEN} value={when} onChange={setWhen} />
+            {when === 'at' && <Field {...field('run_at')} input={{ type: 'datetime-local' }} />}
+          </fieldset>
+          <details class="fold">
+            <summary>
+              More options{' '}
+              <span class="quiet">
+                {source ? 'copied from the original' : 'all have a default'}
+              </span>
+            </summary>
+            <div class="pair">
+              <FormFields form={form} fields={JOB_OPTIONS} />
+            </div>
+          </details>
+          {getWarnings(form, source, queues).map((text) => (
+            <p key={text} class="note watch">
+              {text}
+            </p>
+          ))}
+          {problem && <ProblemLine>{problem}</ProblemLine>}
+          <div class="send">
+            <button type="submit" class="button primary">
+              Add job
+            </button>
+            <Link class="button plain" to={source ? jobPath(source.id) : pathTo('jobs')}>
+              Cancel
+            </Link>
+          </div>
+        </div>
+      </div>
+      <section class="edit" aria-label="The same with curl">
+        <div class="section-head">
+          <h2>The same with curl</h2>
+          <CopyButton class="plain little end" text={code} label="Copy the command" />
+        </div>
+        <pre class="code wrapped">{code}</pre>
+      </section>
+    </form>
+  );
+}
+
+function toCopy(source: Job): Readonly<Record<string, unknown>> {
+  const headers = Object.entries(source.headers).filter(([name]) => !UNCOPIED_HEADERS.has(name));
+  return {
+    ...source,
+    headers: headers.length > 0 ? Object.fromEntries(headers) : null,
+    run_at: null,
+    unique_key: null,
+  };
+}
+
+/** All requests of a form have the same job id. So a double click, or a second try after a lost answer, adds one job. */
+function useAddJob() {
+  const { call, clock, go, notify } = useDashboard();
+  const id = useRef<string | null>(null);
+  return async (request: ApiInput<'enqueueJob'>): Promise<void> => {
+    const ours = (id.current ??= createIds({ now: () => clock.peek() }).uuidv7());
+    const added = await orOn(
+      'job_id_conflict',
+      undefined,
+      call('enqueueJob', { ...request, id: ours }),
+    );
+    if (!added)
+      throw new Problem(`Job ${shortId(ours)} was already added, without your latest changes.`);
+    if (added.outcome === 'duplicate')
+      throw new Problem(
+        `Not added: job ${shortId(added.id)} has the same dedup key or unique key. Change the key under “More options”.`,
+      );
+    notify('Job added.');
+    go(jobPath(added.id), 'replace');
+  };
+}
+
+function getWarnings(form: Form, source?: Job, queues?: readonly QueueOverview[]): string[] {
+  const name = form.text('queue').trim();
+  const queue = queues?.find((one) => one.name === name);
+  const isBlocked =
+    (source?.dead ?? source?.escalated)?.blocks_ordering_key &&
+    name === source?.queue &&
+    form.text('ordering_key') === source?.ordering_key;
+  return [
+    hasUnsafeNumber(source?.payload) &&
+      'The original has a very large number, which may be rounded here. Check it, and put it in quotes.',
+    name && queues && !queue && `“${name}” is not a known queue. Adding the job creates it.`,
+    queue?.paused && `${name} is paused. The job waits until you resume it.`,
+    isBlocked &&
+      'The original blocks this ordering key. The copy waits until the original is finished or discarded.',
+  ].flatMap((text) => text || []);
+}
+
+/** A job that was added in SQL can have a number that is too large for JavaScript. The API then returns it rounded. */
+function hasUnsafeNumber(value: unknown): boolean {
+  if (typeof value === 'number') return Math.abs(value) > Number.MAX_SAFE_INTEGER;
+  return typeof value === 'object' && value !== null && Object.values(value).some(hasUnsafeNumber);
+}

@@ -1,0 +1,421 @@
+import { useRef } from 'preact/hooks';
+
+import { roughly } from '../../../../shared/health/wait-reason.ts';
+import type { LogEvent } from '../../../../shared/history/api.ts';
+import type { CappedCount } from '../../../../shared/lib/fields.ts';
+import type { Overview, QueueOverview } from '../../../../shared/queues/schemas.ts';
+import type { Stats } from '../../../../shared/stats/api.ts';
+import { describeEvent } from '../event-log.ts';
+import { BUSY_SECONDS, byNeed, getProblems, hasFinishedLately, total } from '../health.ts';
+import { useDashboard, useLive, useLoaded } from '../hooks.ts';
+import { Charts, Spark, useErrors, useStats } from '../parts/charts.tsx';
+import { getRange, RANGES, type Range } from '../parts/filters.tsx';
+import {
+  counted,
+  namedCounts,
+  percent,
+  plural,
+  secondsSince,
+  wholeNumber,
+} from '../parts/format.ts';
+import { Icon } from '../parts/icon.tsx';
+import { Answer, Head } from '../parts/page.tsx';
+import { Failure, Link, Loading, Moment } from '../parts/parts.tsx';
+import { State, type Look } from '../parts/state.tsx';
+import { jobPath, pathTo, queuePath, type Filters } from '../router.ts';
+import { FirstRun, TEST_TYPE } from './first-run.tsx';
+import {
+  describeHeld,
+  getStatus,
+  NO_PROBLEM,
+  PauseButton,
+  ProblemLink,
+  type Status,
+} from './queue/status.tsx';
+
+/** The dashboard teaches the first job while it has fewer jobs than this, and all are test jobs. */
+const FIRST_JOBS = 20;
+
+export function OverviewView({ query }: { readonly query: Filters }) {
+  const dashboard = useDashboard();
+  const seen = dashboard.overview.value;
+  const failure = dashboard.overviewFailure.value;
+  let isNew = true;
+  const newest = useLive(
+    'listJobs',
+    { limit: FIRST_JOBS },
+    (event) => isNew && event.type === 'created',
+  );
+  if (newest.value)
+    isNew =
+      newest.value.next_cursor === null &&
+      newest.value.jobs.every(({ type }) => type === TEST_TYPE);
+  const error = newest.value && seen ? undefined : (newest.error ?? failure);
+  const range = getRange(query['range'], seen?.queues);
+  return (
+    <>
+      <Head title="Overview">
+        {dashboard.may('enqueue') && (
+          <Link to={pathTo('new-job')} class="button">
+            <Icon name="plus" />
+            New job
+          </Link>
+        )}
+      </Head>
+      {error !== undefined ? (
+        <Failure error={error} retry={dashboard.reload} />
+      ) : seen === undefined || newest.value === undefined ? (
+        <Loading />
+      ) : isNew ? (
+        <>
+          {seen.problems.length > 0 && <Summary seen={seen} />}
+          <FirstRun />
+          {seen.queues.some(({ name }) => name !== TEST_TYPE) && (
+            <QueueTable seen={seen} range={range} stats={undefined} />
+          )}
+        </>
+      ) : (
+        <Dashboard seen={seen} range={range} />
+      )}
+    </>
+  );
+}
+
+function Dashboard({ seen, range }: { readonly seen: Overview; readonly range: Range }) {
+  const { go } = useDashboard();
+  const stats = useStats(range);
+  return (
+    <div class="split">
+      <div>
+        <Summary seen={seen} />
+        <QueueTable seen={seen} range={range} stats={stats.value} />
+        {seen.left_out > 0 && (
+          <p class="section quiet">Not shown: {plural(seen.left_out, 'more queue')}.</p>
+        )}
+        <Charts
+          stats={stats}
+          range={range}
+          subject="all queues"
+          onRange={(next) => go(pathTo('overview', { range: next }), 'replace')}
+        />
+      </div>
+      <Feed />
+    </div>
+  );
+}
+
+/** The headline names each of these kinds, so that one outage does not hide another. */
+const OUTAGES = ['no_worker', 'failing', 'missed_schedule'] as const;
+
+function Summary({ seen: { queues, problems, left_out } }: { readonly seen: Overview }) {
+  const needy = new Set(problems.flatMap(({ queue }) => queue ?? [])).size;
+  // The worst problem, and the worst of those that no row of the table shows.
+  const unlisted = problems.find(({ queue }) => !queues.some(({ name }) => name === queue));
+  const outages = OUTAGES.map((kind) => problems.find((problem) => problem.kind === kind));
+  const named = problems.filter((problem) => [problems[0], unlisted, ...outages].includes(problem));
+  const paused = queues.filter((queue) => queue.paused !== null).length;
+  const { count, capped } = total(queues, (queue) => queue.escalated);
+  const retrying = total(queues, (queue) => queue.retrying);
+  const isNamed = named.some((each) => each.kind === 'unanswered' && each.count === count);
+  return (
+    <Answer>
+      {named.map((problem) => (
+        <ProblemLink key={`${problem.kind} ${problem.queue}`} problem={problem} />
+      ))}
+      {problems.length === 0 && <strong>{NO_PROBLEM}.</strong>}
+      {needy > 1 && (
+        <strong>
+          {needy} of {Math.max(needy, queues.length + left_out)} queues need you.
+        </strong>
+      )}
+      {count > 0 && !isNamed && (
+        <>
+          {' '}
+          <Link to={pathTo('needs-a-person')}>{plural(count, 'job', 'jobs', capped)}</Link>{' '}
+          {count === 1 ? 'needs' : 'need'} a person.
+        </>
+      )}
+      {problems.length === 0 &&
+        retrying.count > 0 &&
+        ` ${plural(retrying.count, 'job is', 'jobs are', retrying.capped)} retrying.`}
+      {paused > 0 && ` ${plural(paused, 'queue is', 'queues are')} paused.`}
+    </Answer>
+  );
+}
+
+const IDLE: Status = { look: 'waiting', title: 'Idle' };
+const WELL = 'Keeps up';
+
+function QueueTable(props: {
+  readonly seen: Overview;
+  readonly range: Range;
+  readonly stats: Stats | undefined;
+}) {
+  const now = useDashboard().clock.value;
+  const groups = useErrors('1h').value?.groups ?? [];
+  const hour = useStats('1h').value;
+  const parts = props.stats?.parts ?? [];
+  const table = useRef<HTMLTableElement>(null);
+  const places = useRef(new Map<string, number>());
+  // A queue stays among the busy ones for some minutes, so that its row does not move with each job.
+  const busyUntil = useRef(new Map<string, number>()).current;
+  for (const queue of props.seen.queues)
+    if (calmStatus(queue, hour, now) !== IDLE) busyUntil.set(queue.name, now + BUSY_SECONDS * 1000);
+  const queues = props.seen.queues.toSorted(
+    byNeed(props.seen, ({ name }) => (busyUntil.get(name) ?? 0) > now),
+  );
+  // Rows keep their places while the pointer or the focus is in the table.
+  if (table.current?.matches(':hover, :focus-within')) {
+    const placeOf = ({ name }: QueueOverview): number =>
+      places.current.get(name) ?? places.current.size;
+    queues.sort((left, right) => placeOf(left) - placeOf(right));
+  }
+  places.current = new Map(queues.map(({ name }, at) => [name, at]));
+  return (
+    <table class="table queues" ref={table}>
+      <caption class="unseen">Queues, the one that needs you most first</caption>
+      <thead>
+        <tr>
+          <th scope="col">Queue</th>
+          <th scope="col">
+            <span class="unseen">Status</span>
+          </th>
+          {['Oldest', 'Waiting', 'Retrying', 'Later', 'Running', 'Success'].map((name) => (
+            <th key={name} scope="col" class="num">
+              {name}
+            </th>
+          ))}
+          <th scope="col" class="num total" colspan={2}>
+            Done in {RANGES[props.range]}
+          </th>
+          <th scope="col">
+            <span class="unseen">Action</span>
+          </th>
+        </tr>
+      </thead>
+      <tbody>
+        {queues.map((queue) => (
+          <Row
+            key={queue.name}
+            queue={queue}
+            now={now}
+            part={parts.find(({ name }) => name === queue.name)}
+            status={
+              getStatus(queue, getProblems(props.seen, queue.name), groups, now) ??
+              calmStatus(queue, hour, now)
+            }
+          />
+        ))}
+      </tbody>
+    </table>
+  );
+}
+
+/** "Keeps up" needs a recent success, and nothing that speaks against it. "Idle" needs an empty queue. */
+function calmStatus(queue: QueueOverview, hour: Stats | undefined, now: number): Status {
+  const { expired, caught } = hour?.parts.find(({ name }) => name === queue.name)?.total ?? {};
+  const bad = namedCounts({ 'expired in 1 h': expired, 'caught in 1 h': caught });
+  const facts = [...bad, ...describeHeld(queue)];
+  const detail = facts.join(', ');
+  const dueAt = queue.oldest_due_at ?? queue.oldest_expired_at;
+  const hasDoubt =
+    bad.length + queue.retrying.count > 0 || (dueAt && secondsSince(dueAt, now) > 60);
+  if (hour && !hasDoubt && hasFinishedLately(queue, hour, now))
+    return { look: 'running', title: WELL, detail };
+  if (queue.running.count > 0 || queue.wait_reason?.cause === 'backlog')
+    return { look: 'running', title: 'Running', detail };
+  const [title, ...rest] = dueAt ? ['Waiting for a worker', ...facts] : facts;
+  return title ? { look: 'waiting', title, detail: rest.join(', ') } : IDLE;
+}
+
+function Row(props: {
+  readonly queue: QueueOverview;
+  readonly status: Status;
+  readonly part: Stats['parts'][number] | undefined;
+  readonly now: number;
+}) {
+  const { queue, status, part } = props;
+  const { name, due, parked, oldest_job: oldest } = queue;
+  const rate = part?.total.success_rate ?? null;
+  const link = (
+    <Link to={queuePath(name)} class="name clip">
+      {name}
+    </Link>
+  );
+  // The last step is still running, and would look like a drop.
+  const trend = part?.done.slice(0, -1) ?? [];
+  const healthy = status.look === 'running' || status.look === 'waiting';
+  return (
+    <tr>
+      <th scope="row">
+        <State look={status.look}>{link}</State>
+      </th>
+      <td class={status === IDLE || status.title === WELL ? 'why quiet' : 'why'}>
+        {status.to ? (
+          <Link to={status.to} class={status.look === 'dead' ? 'act' : 'watch'}>
+            {status.title}
+          </Link>
+        ) : (
+          status.title
+        )}
+        <small title={status.detail}>{status.detail}</small>
+      </td>
+      <td class={oldest ? 'num' : 'num zero'} data-label="Oldest">
+        {oldest ? (
+          <Link to={jobPath(oldest.id)}>{roughly(props.now - Date.parse(oldest.since))}</Link>
+        ) : (
+          '–'
+        )}
+      </td>
+      <CountCell
+        label="Waiting"
+        jobs={{ count: due.count + parked.count, capped: due.capped || parked.capped }}
+        filter={{ queue: name, state: 'pending', due: 'now' }}
+      />
+      <CountCell
+        label="Retrying"
+        jobs={queue.retrying}
+        filter={{ queue: name, state: 'retrying' }}
+      />
+      <CountCell
+        label="Later"
+        jobs={queue.delayed}
+        filter={{ queue: name, state: 'pending', due: 'later' }}
+      />
+      <CountCell label="Running" jobs={queue.running} filter={{ queue: name, state: 'running' }} />
+      <td class={rate === null ? 'num zero' : 'num'} data-label="Success">
+        {percent(rate)}
+      </td>
+      <td class="trend">
+        {part && [...trend, ...part.failed].some(Boolean) && (
+          <Spark done={trend} failed={part.failed} bars="retry" />
+        )}
+      </td>
+      <td class="num total">
+        {part ? wholeNumber(part.total.done) : <span class="quiet">–</span>}
+      </td>
+      <td class="num do">
+        <PauseButton
+          queue={queue}
+          class={queue.paused ? 'little' : `little plain ${healthy ? 'on-hover' : ''}`}
+          compact={status.to !== undefined}
+        />
+        {status.to && (
+          <Link to={status.to} class="button little">
+            {status.action}
+          </Link>
+        )}
+      </td>
+    </tr>
+  );
+}
+
+function CountCell({
+  label,
+  jobs,
+  filter,
+}: {
+  readonly label: string;
+  readonly jobs: CappedCount;
+  readonly filter: Filters;
+}) {
+  return (
+    <td class={jobs.count === 0 ? 'num zero' : 'num'} data-label={label}>
+      {jobs.count === 0 ? (
+        '0'
+      ) : (
+        <Link
+          to={pathTo('jobs', filter)}
+          label={`${counted(jobs)} ${label.toLowerCase()} in ${filter['queue']}`}
+        >
+          {counted(jobs)}
+        </Link>
+      )}
+    </td>
+  );
+}
+
+const SHOWN_EVENTS = 10;
+/** The shape of an event, and the words after the name of its job or queue. */
+const LINES: Readonly<Record<string, readonly [Look, string]>> = {
+  created: ['waiting', 'was added'],
+  claimed: ['running', 'started'],
+  progressed: ['running', 'is running'],
+  step: ['running', 'is running'],
+  suspended: ['waiting', 'is waiting'],
+  completed: ['done', 'is done'],
+  failed: ['retrying', 'failed'],
+  lease_expired: ['retrying', 'lost its worker'],
+  retried: ['waiting', 'was retried'],
+  dead: ['dead', 'is dead'],
+  escalated: ['person', 'needs a person'],
+  cancelled: ['cancelled', 'was cancelled'],
+  discarded: ['discarded', 'was discarded'],
+  paused: ['paused', 'was paused'],
+  resumed: ['running', 'was resumed'],
+  configured: ['done', 'has new settings'],
+};
+
+/** The latest event of each job or queue, without repeats. The list holds still while the pointer or the focus is in it. */
+function Feed() {
+  const { latest, clock } = useDashboard();
+  const live = latest.value;
+  void clock.value; // to catch up after the pointer has left
+  const { value, error, reload } = useLoaded('readEventLog', { order: 'newest', limit: 50 });
+  const list = useRef<HTMLOListElement>(null);
+  const shown = useRef<readonly LogEvent[]>([]);
+  if (!list.current?.matches(':hover, :focus-within'))
+    shown.current = getNewest([...live, ...(value?.events ?? [])]);
+  return (
+    <section class="now" aria-labelledby="now-title">
+      <div class="section-head">
+        <h2 id="now-title">Latest events</h2>
+        <Link to={pathTo('history', { view: 'events' })} class="end small">
+          All events
+        </Link>
+      </div>
+      {error === undefined ? null : <Failure error={error} retry={reload} />}
+      {shown.current.length === 0 && <p class="quiet">New events appear here automatically.</p>}
+      <ol class="feed" ref={list}>
+        {shown.current.map((event) => (
+          <Line key={event.id} event={event} />
+        ))}
+      </ol>
+    </section>
+  );
+}
+
+function getNewest(events: readonly LogEvent[]): readonly LogEvent[] {
+  const bySubject = new Map<string | null, LogEvent>();
+  for (const event of events.toSorted(
+    (left, right) => Date.parse(right.at) - Date.parse(left.at),
+  )) {
+    const subject = event.job_id ?? event.queue;
+    if (event.type !== 'heartbeat' && !bySubject.has(subject)) bySubject.set(subject, event);
+  }
+  const byKind = new Map<string, LogEvent>();
+  for (const event of bySubject.values()) {
+    const kind = `${event.type} ${event.queue} ${event.job_type}`;
+    if (!byKind.has(kind)) byKind.set(kind, event);
+  }
+  return [...byKind.values()].slice(0, SHOWN_EVENTS);
+}
+
+function Line({ event }: { readonly event: LogEvent }) {
+  const { what, detail } = describeEvent(event);
+  const { job_id, job_type, queue, actor } = event;
+  const [look, words] = LINES[event.type] ?? ['waiting', `· ${what}`];
+  return (
+    <li>
+      <State look={look}>{''}</State>
+      <p class="clip">
+        <Link to={job_id === null ? queuePath(queue ?? '') : jobPath(job_id)}>
+          {job_type ?? queue ?? 'job'}
+        </Link>{' '}
+        {words}
+        <small>{detail === '' ? actor : `${detail} · ${actor}`}</small>
+      </p>
+      <Moment at={event.at} />
+    </li>
+  );
+}

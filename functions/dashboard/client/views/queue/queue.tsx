@@ -1,0 +1,410 @@
+import { useRef, useState } from 'preact/hooks';
+
+import { DELAY_WORDS } from '../../../../../shared/health/wait-reason.ts';
+import { groupBy } from '../../../../../shared/lib/collections.ts';
+import type { QueueDocument, QueueOverview } from '../../../../../shared/queues/schemas.ts';
+import type { ErrorGroup, Stats } from '../../../../../shared/stats/api.ts';
+import { getProblems } from '../../health.ts';
+import { getEvents, useDashboard, useLive, useResource } from '../../hooks.ts';
+import { Charts, getTitle, OTHER, useErrors, useStats } from '../../parts/charts.tsx';
+import { getRange, type Range } from '../../parts/filters.tsx';
+import {
+  counted,
+  millis,
+  percent,
+  plural,
+  secondsSince,
+  shortId,
+  span,
+  wholeNumber,
+} from '../../parts/format.ts';
+import { Icon } from '../../parts/icon.tsx';
+import { Answer, Head } from '../../parts/page.tsx';
+import { Ago, Button, Empty, Failure, Link, Loading } from '../../parts/parts.tsx';
+import { getStateLook, Ring, State } from '../../parts/state.tsx';
+import { isRejected } from '../../problem.ts';
+import { jobPath, pathTo, queuePath, withQuery, type Filters, type Query } from '../../router.ts';
+import { Group, toJobFilter } from '../errors.tsx';
+import { Settings } from './settings.tsx';
+import {
+  describeHeld,
+  getStatus,
+  NO_PROBLEM,
+  PauseButton,
+  ProblemLink,
+  whyWaiting,
+} from './status.tsx';
+
+const SHOWN_GROUPS = 3;
+
+export function QueueView({ name, query }: { readonly name: string; readonly query: Filters }) {
+  const dashboard = useDashboard();
+  const health = dashboard.overview.value?.queues.find((each) => each.name === name);
+  const {
+    value: queue,
+    error,
+    reload,
+  } = useLive(
+    'getQueue',
+    { queue: name },
+    getEvents(['configured', 'paused', 'resumed', 'deleted'], name),
+  );
+  const range = getRange(query['range'], dashboard.overview.value?.queues);
+  const errors = useErrors('24h', name);
+  const groups = errors.value?.groups ?? [];
+  const isMissing = isRejected(error, 404);
+  const current = health ?? queue;
+  return (
+    <>
+      <Head title={name} crumb={{ name: 'Overview', to: pathTo('overview') }}>
+        {queue && (
+          <a class="button plain not-phone" href="#settings-title">
+            Settings
+          </a>
+        )}
+        {current && <PauseButton queue={current} class={current.paused ? 'primary' : ''} />}
+        {dashboard.may('enqueue') && (
+          <Link to={pathTo('new-job', { queue: name })} class="button not-phone">
+            <Icon name="plus" />
+            New job
+          </Link>
+        )}
+      </Head>
+      {isMissing && (
+        <Empty title="No queue has this name">
+          <Link to={pathTo('overview')}>All queues</Link>
+        </Empty>
+      )}
+      {error !== undefined && !isMissing && <Failure error={error} retry={reload} />}
+      {error === undefined && queue === undefined && <Loading />}
+      {queue && !isMissing && (
+        <div class="split">
+          <div>
+            {health && <Summary queue={health} groups={groups} />}
+            {errors.error !== undefined && <Failure error={errors.error} retry={errors.reload} />}
+            {groups.length > 0 && <Errors queue={name} groups={groups} />}
+            <TypeCharts queue={name} range={range} type={query['type']} />
+            <Running queue={queue} />
+          </div>
+          <div class="now beside">
+            <div>
+              {health && <Waiting queue={health} />}
+              {health?.parked.count ? <Blocked queue={name} /> : null}
+            </div>
+            <Settings queue={queue} onSaved={reload} />
+          </div>
+        </div>
+      )}
+    </>
+  );
+}
+
+function Summary({
+  queue,
+  groups,
+}: {
+  readonly queue: QueueOverview;
+  readonly groups: readonly ErrorGroup[];
+}) {
+  const { clock, overview } = useDashboard();
+  const now = clock.value;
+  const problems = getProblems(overview.value, queue.name);
+  const status = getStatus(queue, problems, groups, now);
+  const why = whyWaiting(queue, now);
+  const isSaid =
+    `${status?.title} ${status?.detail}`.includes(why) ||
+    queue.paused !== null ||
+    problems.some(({ kind }) => kind === 'no_worker');
+  return (
+    <Answer>
+      {problems.map((problem) => (
+        <ProblemLink key={problem.kind} problem={problem} />
+      ))}
+      {(problems.length === 0 || queue.paused) && <strong>{status?.title ?? NO_PROBLEM}. </strong>}
+      {status?.detail ||
+        [
+          `${counted(queue.running)} running, ${counted(queue.due)} due now`,
+          ...describeHeld(queue),
+        ].join(', ')}
+      .{!isSaid && ` ${why}.`}
+    </Answer>
+  );
+}
+
+function Errors({
+  queue,
+  groups,
+}: {
+  readonly queue: string;
+  readonly groups: readonly ErrorGroup[];
+}) {
+  const [byKey, setByKey] = useState(false);
+  const top = Math.max(...groups.map(({ trend }) => Math.max(...trend)));
+  return (
+    <section aria-labelledby="errors-title">
+      <div class="band-head">
+        <h2 id="errors-title">Errors</h2>
+        {groups.length > SHOWN_GROUPS && (
+          <Link to={pathTo('errors', { queue })}>Show all {groups.length}</Link>
+        )}
+        <Button class="link" onClick={() => setByKey(!byKey)}>
+          Group by {byKey ? 'error' : 'key'}
+        </Button>
+      </div>
+      {byKey ? (
+        <Keys queue={queue} groups={groups} />
+      ) : (
+        <ul class="groups">
+          {groups.slice(0, SHOWN_GROUPS).map((group) => (
+            <Group key={`${group.type} ${group.fingerprint}`} group={group} top={top} />
+          ))}
+        </ul>
+      )}
+    </section>
+  );
+}
+
+/** The ordering keys or tenants with the most errors. The stats have no keys, so this counts the newest jobs of each group. */
+function Keys({ queue, groups }: Parameters<typeof Errors>[0]) {
+  const { call } = useDashboard();
+  const read = async (group: ErrorGroup, signal: AbortSignal) => {
+    const { jobs } = await call('listJobs', { ...toJobFilter(group), limit: 200 }, { signal });
+    return jobs.map(({ ordering_key: key }) => ({ key: key ?? '', title: getTitle(group) }));
+  };
+  const largest = groups.filter(({ type }) => type !== OTHER).slice(0, 5);
+  const { value, error, reload } = useResource([queue], {
+    load: async (signal) => (await Promise.all(largest.map((one) => read(one, signal)))).flat(),
+  });
+  if (!value) return error === undefined ? <Loading /> : <Failure error={error} retry={reload} />;
+  const keys = [...groupBy(value, ({ key }) => key)].toSorted((a, b) => b[1].length - a[1].length);
+  return (
+    <ul class="list section" aria-label="Errors by key">
+      {keys.slice(0, 10).map(([key, jobs]) => (
+        <li key={key}>
+          <Link to={pathTo('jobs', { queue, ordering_key: key })} class="name clip">
+            {key || 'No key'}
+          </Link>
+          <b>
+            {jobs.length} of {value.length}
+          </b>
+          <small class="clip">{[...new Set(jobs.map(({ title }) => title))].join(' · ')}</small>
+        </li>
+      ))}
+      <li class="small quiet">Counts up to 200 recent jobs for each of the 5 largest errors.</li>
+    </ul>
+  );
+}
+
+/** How many jobs of a queue wait, and for what. */
+function Waiting({ queue }: { readonly queue: QueueOverview }) {
+  const list = (filter: Filters): string => pathTo('jobs', { queue: queue.name, ...filter });
+  const due = list({ state: 'pending', due: 'now' });
+  const rows = [
+    { name: 'Due now', jobs: queue.due, to: due, at: queue.oldest_due_at },
+    { name: 'Behind an earlier job of the same key', jobs: queue.parked, to: due },
+    { name: 'Retrying', jobs: queue.retrying, to: list({ state: 'retrying' }) },
+    ...Object.entries(queue.delayed_by).map(([waiting_for, jobs]) => ({
+      name: DELAY_WORDS[waiting_for],
+      jobs,
+      to: list({ due: 'later', waiting_for }),
+      at: null,
+    })),
+    {
+      name: 'Needs a person',
+      jobs: queue.escalated,
+      to: pathTo('needs-a-person', { queue: queue.name }),
+      at: queue.oldest_escalated_at,
+    },
+  ];
+  return (
+    <section aria-labelledby="waiting-title">
+      <div class="section-head">
+        <h2 id="waiting-title">Waiting</h2>
+        <Link to={pathTo('jobs', { queue: queue.name })} class="end small">
+          Show all jobs
+        </Link>
+      </div>
+      <ul class="list">
+        {rows.map(({ name, jobs, to, at }) =>
+          jobs.count === 0 ? (
+            <li key={name} class="quiet">
+              <span>{name}</span>
+              <span>–</span>
+            </li>
+          ) : (
+            <li key={name}>
+              <Link to={to}>{name}</Link>
+              <b>{counted(jobs)}</b>
+              {at && (
+                <small>
+                  Oldest: <Ago at={at} />
+                </small>
+              )}
+            </li>
+          ),
+        )}
+        {queue.oldest_job && (
+          <li>
+            <Link to={jobPath(queue.oldest_job.id)}>Oldest unfinished job</Link>
+            <Ago at={queue.oldest_job.since} />
+          </li>
+        )}
+      </ul>
+    </section>
+  );
+}
+
+const BLOCKERS: Readonly<Record<string, string>> = {
+  dead: 'a dead job',
+  escalated: 'a job that needs a person',
+  running: 'a running job',
+};
+
+/** The first ordering keys whose jobs wait for an earlier one. */
+function Blocked({ queue }: { readonly queue: string }) {
+  const { value, error, reload } = useLive(
+    'listBlockedKeys',
+    { queue, limit: 10 },
+    (event) => event.queue === queue && event.type !== 'heartbeat',
+  );
+  return (
+    <section aria-labelledby="blocked-title">
+      <div class="section-head">
+        <h2 id="blocked-title">Blocked keys</h2>
+        {value?.next_cursor && <span class="small quiet">the first {value.keys.length}</span>}
+      </div>
+      {error !== undefined && <Failure error={error} retry={reload} />}
+      <ul class="list">
+        {value?.keys.map(({ ordering_key, waiting, blocked_by, blocked_by_state: state }) => (
+          <li key={ordering_key}>
+            <State look={getStateLook(state ?? '')}>
+              <Link to={pathTo('jobs', { queue, ordering_key })} class="name clip">
+                {ordering_key}
+              </Link>
+            </State>
+            <span>
+              {blocked_by && (
+                <Link to={jobPath(blocked_by)} class="button little">
+                  Open that job
+                </Link>
+              )}
+            </span>
+            <small>
+              {plural(waiting, 'job')} behind {BLOCKERS[state ?? ''] ?? 'an earlier job'}
+            </small>
+          </li>
+        ))}
+      </ul>
+    </section>
+  );
+}
+
+/** The newest running jobs of a queue, with their progress and leases. */
+function Running({ queue }: { readonly queue: QueueDocument }) {
+  const now = useDashboard().clock.value;
+  const filter = { queue: queue.name, state: 'running' } as const;
+  const { value, error, reload } = useLive(
+    'listJobs',
+    { ...filter, limit: 8 },
+    (event) => event.queue === queue.name && event.type !== 'created',
+  );
+  if (error !== undefined) return <Failure error={error} retry={reload} />;
+  if (!value?.jobs.length) return null;
+  return (
+    <section class="section running-now" aria-labelledby="running-title">
+      <div class="section-head">
+        <h2 id="running-title">Running now</h2>
+        <Link to={pathTo('jobs', filter)} class="end small">
+          Show all running jobs
+        </Link>
+      </div>
+      <ul class="list">
+        {value.jobs.map(({ id, type, lease }) => {
+          const left = lease ? -secondsSince(lease.expires_at, now) : 0;
+          return (
+            <li key={id}>
+              <span class="clip">
+                <Link to={jobPath(id)} class="name">
+                  {type}
+                </Link>{' '}
+                <code class="quiet">{shortId(id)}</code>
+              </span>
+              <span class="state small quiet">
+                {left > 0 ? `Lease: ${span(left)}` : 'No recent report'}
+                <Ring left={left / queue.lease_seconds} />
+              </span>
+              <small class="clip">
+                {lease?.progress ?? 'Running'} · {lease?.owner}
+              </small>
+            </li>
+          );
+        })}
+      </ul>
+    </section>
+  );
+}
+
+/** The charts of a queue, and its job types. Choosing a type narrows the charts to it. */
+function TypeCharts({
+  queue,
+  range,
+  type,
+}: {
+  readonly queue: string;
+  readonly range: Range;
+  readonly type: string | undefined;
+}) {
+  const { go } = useDashboard();
+  const stats = useStats(range, queue, type);
+  const pathWith = (query: Query): string => withQuery(queuePath(queue), { range, type, ...query });
+  // Keep the rows while new numbers load, so that the chosen link keeps the focus.
+  const parts = useRef<Stats['parts']>([]);
+  if (stats.value)
+    parts.current = stats.value.parts.toSorted((left, right) =>
+      left.name.localeCompare(right.name),
+    );
+  return (
+    <>
+      <Charts
+        stats={stats}
+        range={range}
+        queue={queue}
+        subject={type ?? 'all types'}
+        onRange={(next) => go(pathWith({ range: next }), 'replace')}
+      />
+      <div class="section types">
+        <table class="short" aria-label="Job types" hidden={parts.current.length === 0}>
+          <thead>
+            <tr>
+              <th scope="col">Job type</th>
+              {['Done', 'Failed', 'Success', 'Median wait', 'Median run'].map((name) => (
+                <th key={name} scope="col" class="num">
+                  {name}
+                </th>
+              ))}
+            </tr>
+          </thead>
+          <tbody>
+            {parts.current.map(({ name, total, failed }) => (
+              <tr key={name}>
+                <th scope="row">
+                  {name === OTHER ? name : <Link to={pathWith({ type: name })}>{name}</Link>}
+                </th>
+                <td class="num">{wholeNumber(total.done)}</td>
+                <td class="num">{wholeNumber(failed.reduce((sum, count) => sum + count))}</td>
+                <td class="num">{percent(total.success_rate)}</td>
+                <td class="num">{millis(total.wait_p50_ms)}</td>
+                <td class="num">{millis(total.run_p50_ms)}</td>
+              </tr>
+            ))}
+          </tbody>
+        </table>
+        {type && (
+          <Link to={pathWith({ type: undefined })} class="button little">
+            Show all types
+          </Link>
+        )}
+      </div>
+    </>
+  );
+}

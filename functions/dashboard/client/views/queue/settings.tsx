@@ -1,0 +1,212 @@
+import type { QueueDocument } from '../../../../../shared/queues/schemas.ts';
+import type { QueueSettings } from '../../../../../shared/queues/settings.ts';
+import { useDashboard } from '../../hooks.ts';
+import {
+  describeValue,
+  FormChanges,
+  ProblemLine,
+  UNITS,
+  useForm,
+  type FieldSpec,
+  type Form,
+} from '../../parts/form.tsx';
+import { plural } from '../../parts/format.ts';
+import { Button } from '../../parts/parts.tsx';
+
+/** The settings that people change most often come first. */
+export const SETTINGS: Readonly<Record<keyof QueueSettings, FieldSpec>> = {
+  concurrency: {
+    label: 'Jobs at once',
+    hint: 'All workers together',
+    none: 'no limit',
+    kind: 'number',
+  },
+  rate_limit_jobs: { label: 'Starts per interval', none: 'no limit', kind: 'number' },
+  rate_limit_per_ms: { label: 'Interval', unitMs: 1, required: true },
+  max_attempts: {
+    label: 'Attempts',
+    hint: 'For jobs that are added from now on',
+    kind: 'number',
+    required: true,
+  },
+  backoff_initial_ms: {
+    label: 'First retry within',
+    hint: 'Then longer each time',
+    unitMs: 1,
+    required: true,
+  },
+  lease_seconds: {
+    label: 'Lease',
+    hint: 'A worker must report this often',
+    unitMs: UNITS.s,
+    required: true,
+  },
+  retention_days: { label: 'Keep finished jobs for', unitMs: UNITS.d, required: true },
+  timeout_seconds: { label: 'Longest attempt', unitMs: UNITS.s, required: true },
+  max_unknown_attempts: {
+    label: 'Attempts for unclassified errors',
+    none: 'the same',
+    kind: 'number',
+  },
+  backoff_max_ms: { label: 'Longest wait for a retry', unitMs: 1, required: true },
+  backoff_jitter: {
+    label: 'Jitter',
+    hint: 'The random share of each wait, 0 to 1',
+    kind: 'fraction',
+    required: true,
+  },
+  retry_budget_seconds: { label: 'Stop retrying after', unitMs: UNITS.s, required: true },
+  sla_seconds: {
+    label: 'SLA',
+    hint: 'A job is late if it has not ended by then',
+    none: 'none',
+    unitMs: UNITS.s,
+  },
+  on_exhausted: {
+    label: 'A job that keeps failing',
+    options: { dead: 'is dead', escalate: 'needs a person' },
+  },
+  escalate_after: { label: 'Failures until it needs a person', kind: 'number', required: true },
+  key_mode: {
+    label: 'Ordering keys',
+    options: { ordered: 'keep an order', fair: 'are tenants that take turns' },
+  },
+  key_concurrency: {
+    label: 'Open jobs per ordering key',
+    hint: '1 keeps strict order',
+    kind: 'number',
+    required: true,
+  },
+  key_rate_limit_jobs: { label: 'Starts per key and interval', none: 'no limit', kind: 'number' },
+  key_rate_limit_per_ms: { label: 'Interval per key', unitMs: 1, required: true },
+  key_after_death: {
+    label: 'After a dead job, the key’s next job',
+    options: { block: 'waits', continue: 'runs' },
+  },
+  weight: {
+    label: 'Weight',
+    hint: 'A higher weight gets more turns',
+    kind: 'number',
+    required: true,
+  },
+  dead_retention_days: { label: 'Keep dead jobs for', none: 'no limit', unitMs: UNITS.d },
+  max_snoozes: { label: 'Snoozes per job', kind: 'number', required: true },
+  delivery: { label: 'Delivery', options: { handler: 'handler', pull: 'pull' } },
+};
+
+/** The others are behind "More settings". */
+const COMMON_SETTINGS = 7;
+
+/** The settings of a queue. */
+export function Settings({
+  queue,
+  onSaved,
+}: {
+  readonly queue: QueueDocument;
+  readonly onSaved: () => void;
+}) {
+  const { call, notify } = useDashboard();
+  const reset = (): void => {
+    form.reset();
+    document.getElementById('settings-title')?.focus({ preventScroll: true }); // the buttons disappear
+  };
+  const form: Form = useForm(SETTINGS, {
+    prefix: '',
+    saved: queue,
+    async send(values) {
+      if (changes.length === 0) return;
+      await call('putQueue', { ...values, queue: queue.name });
+      notify(`${queue.name} saved. The change is in History.`);
+      onSaved();
+      reset();
+    },
+  });
+  const { changes, wrong, submit } = form;
+  // The server names a setting as the API does, and its numbers are in the unit of the API.
+  const problem = wrong
+    ? `${wrong.spec.label}: ${wrong.problem}`
+    : changes.reduce(
+        (text, { name, spec }) => text.replace(new RegExp(`\\b${name}\\b`), labelWithUnit(spec)),
+        form.problem,
+      );
+  const rows = (Object.keys(SETTINGS) as (keyof QueueSettings)[]).map((name) => (
+    <Row key={name} name={name} queue={queue} form={form} />
+  ));
+  return (
+    <form class="settings" aria-labelledby="settings-title" onSubmit={submit}>
+      <div class="section-head">
+        <h2 id="settings-title" tabindex={-1}>
+          Limits and settings
+        </h2>
+      </div>
+      <ul class="list">{rows.slice(0, COMMON_SETTINGS)}</ul>
+      <details class="fold">
+        <summary>More settings</summary>
+        <ul class="list">{rows.slice(COMMON_SETTINGS)}</ul>
+      </details>
+      {changes.length > 0 && (
+        <div class="unsaved">
+          <div class="said" aria-live="polite">
+            <FormChanges form={form} />
+            {problem === '' ? null : <ProblemLine>{problem}</ProblemLine>}
+          </div>
+          <div class="send">
+            <button type="submit" class="button primary">
+              Save {plural(changes.length, 'change')}
+            </button>
+            <Button class="plain" onClick={reset}>
+              Undo
+            </Button>
+          </div>
+        </div>
+      )}
+    </form>
+  );
+}
+
+function labelWithUnit({ label, unitMs }: FieldSpec): string {
+  const unit = Object.entries(UNITS).find(([, size]) => size === unitMs);
+  return unit ? `${label} (in ${unit[0]})` : label;
+}
+
+function Row(props: {
+  readonly name: keyof QueueSettings;
+  readonly queue: QueueDocument;
+  readonly form: Form;
+}) {
+  const { name, form } = props;
+  const text = form.text(name);
+  const setting = SETTINGS[name];
+  const { label, hint, options } = setting;
+  if (!useDashboard().may('operate'))
+    return (
+      <li>
+        <span>{label}</span>
+        <span>{describeValue(setting, props.queue[name])}</span>
+      </li>
+    );
+  const shared = {
+    id: name,
+    class: 'input',
+    value: text,
+    'aria-invalid': form.changes.some((change) => change.name === name && change.problem),
+    onInput: (event: Event) => form.set(name, (event.target as HTMLInputElement).value),
+  };
+  return (
+    <li>
+      <label for={name}>{label}</label>
+      {options ? (
+        <select {...shared}>
+          {Object.entries(options).map(([value, word]) => (
+            <option key={value} value={value} selected={value === text}>
+              {word}
+            </option>
+          ))}
+        </select>
+      ) : (
+        <input {...shared} placeholder={setting.none} autocomplete="off" />
+      )}
+      {hint && <small>{hint}</small>}
+    </li>
+  );
+}

@@ -1,0 +1,195 @@
+/** The status of a queue in words, and the button that pauses it. */
+import {
+  describeProblem,
+  PROBLEM_ADVICE,
+  toDashboardPath,
+  type Problem,
+} from '../../../../../shared/health/problems.ts';
+import { describeDelays, describeWait } from '../../../../../shared/health/wait-reason.ts';
+import type { QueueOverview } from '../../../../../shared/queues/schemas.ts';
+import type { ErrorGroup } from '../../../../../shared/stats/api.ts';
+import type { Dashboard } from '../../dashboard-state.ts';
+import { useDashboard } from '../../hooks.ts';
+import { getTitle } from '../../parts/charts.tsx';
+import { counted, plural, quoted, secondsSince, span } from '../../parts/format.ts';
+import { Icon } from '../../parts/icon.tsx';
+import { Button, Link } from '../../parts/parts.tsx';
+import type { Look } from '../../parts/state.tsx';
+import { describe } from '../../problem.ts';
+import { pathTo } from '../../router.ts';
+
+/** A job that has only just become due says nothing about the workers. */
+const FRESH_SECONDS = 5;
+
+export interface Status {
+  readonly look: Look;
+  readonly title: string;
+  readonly detail?: string;
+  /** The page where a person can act on it. */
+  readonly to?: string;
+  /** The label of the button that opens that page. */
+  readonly action?: string;
+}
+
+export const NO_PROBLEM = 'No problem found';
+
+/** What a row calls each kind of problem, and its button. */
+const WORDS: Readonly<Record<string, readonly [title: string, action?: string]>> = {
+  failing: ['Failing', 'Open errors'],
+  no_worker: ['No worker', 'Open workers'],
+  missed_schedule: ['Missed schedule', 'Schedules'],
+  unknown_type: ['Unknown type'],
+  quarantined: ['Quarantined job'],
+  blocked_key: ['Blocked key'],
+  dead_children: ['Dead children'],
+  dead: ['Dead jobs', 'Open errors'],
+  late: ['Late', 'Open queue'],
+} satisfies Record<
+  Exclude<Problem['kind'], 'stuck_relay' | 'unanswered'>,
+  readonly [string, string?]
+>;
+
+/** The most important fact about a queue, in words. Undefined: all is well. */
+export function getStatus(
+  queue: QueueOverview,
+  problems: readonly Problem[],
+  groups: readonly ErrorGroup[],
+  nowMs: number,
+): Status | undefined {
+  const { name, paused, dead, escalated } = queue;
+  const deadJobs = plural(dead.count, 'dead job', 'dead jobs', dead.capped);
+  if (paused !== null) {
+    return {
+      look: 'paused',
+      title: `Paused ${span(secondsSince(paused.since, nowMs))} ago${dead.count > 0 ? `, ${deadJobs}` : ''}`,
+      detail: `By ${paused.by}${paused.reason === null ? '' : `: “${paused.reason}”`}`,
+    };
+  }
+  const why = whyWaiting(queue, nowMs);
+  const faults = problems.filter(({ kind }) => kind !== 'unanswered');
+  const [worst] = faults;
+  if (worst !== undefined) {
+    const own = groups.filter((group) => group.queue === name);
+    const countBad = ({ trend }: ErrorGroup) => trend.reduce((sum, count) => sum + count);
+    const details: Partial<Record<Problem['kind'], string>> = {
+      failing: commonErrors(
+        own
+          .filter(({ type, last_at }) => type === worst.type && last_at >= worst.since)
+          .toSorted((left, right) => countBad(right) - countBad(left)),
+      ),
+      dead: commonErrors(own.filter((group) => group.dead > 0)),
+      late: why,
+    };
+    return {
+      look: worst.kind === 'late' ? 'late' : 'dead',
+      title: faults
+        .map(({ kind }) => (kind === 'dead' ? deadJobs : (WORDS[kind]?.[0] ?? kind)))
+        .map((title, at) => (at === 0 ? title : title.toLowerCase()))
+        .join(', '),
+      detail: details[worst.kind] || PROBLEM_ADVICE[worst.kind],
+      to: toDashboardPath(worst),
+      action: worst.job_id ? 'Open job' : (WORDS[worst.kind]?.[1] ?? 'Open'),
+    };
+  }
+  if (escalated.count > 0) {
+    return {
+      look: 'person',
+      title: `${plural(escalated.count, 'job needs', 'jobs need', escalated.capped)} a person`,
+      to: pathTo('needs-a-person', { queue: name }),
+      action: 'Review',
+    };
+  }
+  return why === '' ? undefined : { look: 'waiting', title: why };
+}
+
+/** The jobs of a queue that neither run nor can start, such as `['30 retrying', '2 sleeping']`. */
+export function describeHeld({ retrying, parked, delayed_by }: QueueOverview): string[] {
+  return [
+    ...(retrying.count > 0 ? [`${counted(retrying)} retrying`] : []),
+    ...(parked.count > 0 ? [`${counted(parked)} behind a key`] : []),
+    ...describeDelays(delayed_by),
+  ];
+}
+
+/** A problem as a sentence of a headline, which leads to the page where a person can act. */
+export function ProblemLink({ problem }: { readonly problem: Problem }) {
+  const now = useDashboard().clock.value;
+  return (
+    <>
+      <strong class={problem.kind === 'unanswered' ? undefined : 'act'}>
+        <Link to={toDashboardPath(problem)}>{describeProblem(problem, now)}</Link>.
+      </strong>{' '}
+    </>
+  );
+}
+
+function commonErrors(groups: readonly ErrorGroup[]): string {
+  const [first, ...others] = new Map(groups.map((group) => [group.fingerprint, group])).values();
+  if (first === undefined) return '';
+  return `Failed with ${quoted(getTitle(first))}${others.length === 0 ? '' : ` and ${plural(others.length, 'other error')}`}`;
+}
+
+/** What holds the jobs of a queue back. Empty: nothing waits, or jobs have started lately. */
+export function whyWaiting({ wait_reason: reason }: QueueOverview, nowMs: number): string {
+  // The stream tells of pauses and their ends, sooner than the reason does.
+  if (!reason || reason.cause === 'backlog' || reason.cause === 'pause') return '';
+  const isFresh =
+    reason.cause === 'worker' && secondsSince(reason.since ?? '', nowMs) < FRESH_SECONDS;
+  return isFresh ? '' : describeWait(reason, nowMs);
+}
+
+/** Pauses or resumes a queue. It renders nothing for people who may not. */
+export function PauseButton(props: {
+  readonly queue: Pick<QueueOverview, 'name' | 'paused'>;
+  readonly class: string;
+  /** An icon instead of the word. */
+  readonly compact?: boolean;
+}) {
+  const dashboard = useDashboard();
+  const { name, paused } = props.queue;
+  if (!dashboard.may('operate')) return null;
+  const verb = paused ? 'Resume' : 'Pause';
+  return (
+    <Button
+      class={props.class}
+      label={`${verb} ${name}`}
+      onClick={() => (paused ? resume : askPause)(dashboard, name)}
+    >
+      {props.compact ? <Icon name={paused ? 'play' : 'pause'} /> : verb}
+    </Button>
+  );
+}
+
+export function askPause({ ask, call }: Dashboard, queue: string): void {
+  ask({
+    title: `Pause ${queue}?`,
+    effect: 'No new jobs start until you resume. Running jobs finish.',
+    confirm: `Pause ${queue}`,
+    fields: [{ name: 'reason', label: 'Reason', hint: 'Everyone who opens this queue sees it.' }],
+    async run({ reason }) {
+      await call('pauseQueue', { queue, reason: reason || undefined });
+      return `${queue} is paused.`;
+    },
+  });
+}
+
+/** The search box asks first, because Enter after "res" may have been meant for `image.resize`. */
+export function askResume(dashboard: Dashboard, queue: string): void {
+  dashboard.ask({
+    title: `Resume ${queue}?`,
+    effect: 'Its waiting jobs can start at once.',
+    confirm: `Resume ${queue}`,
+    run: () => sendResume(dashboard, queue),
+  });
+}
+
+function resume(dashboard: Dashboard, queue: string): void {
+  sendResume(dashboard, queue).then(dashboard.notify, (error: unknown) =>
+    dashboard.notify(describe(error).what, true),
+  );
+}
+
+async function sendResume({ call }: Dashboard, queue: string): Promise<string> {
+  await call('resumeQueue', { queue });
+  return `${queue} resumed.`;
+}

@@ -1,0 +1,343 @@
+import cronstrue from 'cronstrue';
+import { useLayoutEffect, useRef, useState } from 'preact/hooks';
+
+import { orOn, type ApiInput } from '../../../../../shared/client/connection.ts';
+import { createIds } from '../../../../../shared/lib/web-ports.ts';
+import type { ScheduleAnswer } from '../../../../../shared/schedules/api.ts';
+import { cronProblem, slotTimes, zoneProblem } from '../../../../../shared/schedules/slots.ts';
+import type { Dashboard } from '../../dashboard-state.ts';
+import { useDashboard, useChanges, useLoaded } from '../../hooks.ts';
+import { Choice } from '../../parts/filters.tsx';
+import {
+  Field,
+  FormChanges,
+  FormFields,
+  JsonField,
+  ProblemLine,
+  Suggestions,
+  useForm,
+  type Fields,
+  type Form,
+} from '../../parts/form.tsx';
+import { dayText, minuteText, viewerZone } from '../../parts/format.ts';
+import { Icon } from '../../parts/icon.tsx';
+import { JOB_FIELDS, JOB_OPTIONS, TypeField } from '../../parts/job-fields.tsx';
+import { Button, Failure, Link, Loading } from '../../parts/parts.tsx';
+import { Problem, type Call } from '../../problem.ts';
+import { jobPath, pathTo } from '../../router.ts';
+
+interface Props {
+  /** Missing for a new schedule. */
+  readonly schedule?: ScheduleAnswer | undefined;
+  readonly changed: () => void;
+}
+
+export function EditSchedule({ name, changed }: Props & { readonly name: string }) {
+  const { value, error, reload } = useLoaded('getSchedule', { name });
+  useChanges(({ events }) => {
+    if (events.some(({ type }) => type.startsWith('schedule_') && type !== 'schedule_deleted'))
+      reload();
+  });
+  if (value) return <ScheduleForm schedule={value} changed={changed} />;
+  return (
+    <div class="edit">
+      {error === undefined ? <Loading /> : <Failure error={error} retry={reload} />}
+    </div>
+  );
+}
+
+export function ScheduleForm({ schedule, changed }: Props) {
+  const dashboard = useDashboard();
+  const [name, setName] = useState(schedule?.name ?? '');
+  const form = useForm(SCHEDULE_FIELDS, {
+    prefix: 'schedule-',
+    saved: schedule,
+    initial: { cron: '30 7 * * *', time_zone: viewerZone(), payload: {} },
+    async send(values) {
+      if (!schedule) await create(dashboard.call, name.trim(), { payload: null, ...values });
+      else if (Object.keys(values).length > 0)
+        await dashboard.call('editSchedule', { ...values, name });
+      dashboard.notify(`${name} saved.`);
+      dashboard.go(pathTo('schedules'));
+      document.querySelector('h1')?.focus();
+      changed();
+    },
+  });
+  const { problem, submit } = form;
+  return (
+    <form class="edit drawer" aria-labelledby="edit-title" onSubmit={submit}>
+      <FormHead schedule={schedule} changed={changed} />
+      {schedule?.from_code && (
+        <p class="note">
+          This schedule comes from the app's code. Your changes to its time, type and queue hold
+          until its definition there changes. If you delete it, it returns when the app starts. To
+          stop it, pause it.
+        </p>
+      )}
+      {!schedule && (
+        <Field
+          id="schedule-name"
+          label="Name"
+          value={name}
+          onInput={setName}
+          input={{ required: true, pattern: '.*\\S.*', placeholder: 'For example: daily-export' }}
+        />
+      )}
+      <ScheduleFields form={form} />
+      {schedule && form.changes.length > 0 && (
+        <p class="said">
+          <FormChanges form={form} />
+        </p>
+      )}
+      {dashboard.may('operate') && (
+        <div class="send">
+          {problem && <ProblemLine>{problem}</ProblemLine>}
+          <button type="submit" class="button primary">
+            {schedule ? 'Save' : 'Create schedule'}
+          </button>
+          <Link to={pathTo('schedules')} class="button plain">
+            Cancel
+          </Link>
+          {schedule && (
+            <Button class="plain" onClick={() => askDelete(dashboard, schedule, changed)}>
+              Delete…
+            </Button>
+          )}
+        </div>
+      )}
+    </form>
+  );
+}
+
+/** PUT would replace a schedule with the same name, so look for one first. */
+async function create(call: Call, name: string, request: object): Promise<void> {
+  const other = await orOn('not_found', undefined, call('getSchedule', { name }));
+  if (other) throw new Problem(`${name} already exists. Choose another name.`);
+  await call('putSchedule', { ...request, name } as ApiInput<'putSchedule'>);
+}
+
+function FormHead({ schedule, changed }: Props) {
+  const dashboard = useDashboard();
+  const title = useRef<HTMLHeadingElement>(null);
+  useLayoutEffect(() => title.current?.focus(), []);
+  const verb = schedule?.paused ? 'Resume' : 'Pause';
+  return (
+    <div class="section-head">
+      <Link to={pathTo('schedules')} class="button plain square back" label="Back to all schedules">
+        <Icon name="back" />
+      </Link>
+      <h2 id="edit-title" tabindex={-1} ref={title}>
+        {schedule?.name ?? 'New schedule'}
+      </h2>
+      {schedule && (
+        <div class="end">
+          {dashboard.may('enqueue') && (
+            <Button class="plain little" onClick={() => askRun(dashboard, schedule)}>
+              <Icon name="play" />
+              Run now
+            </Button>
+          )}
+          {dashboard.may('operate') && (
+            <Button
+              class="plain little"
+              label={`${verb} ${schedule.name}`}
+              onClick={() => askSwitch(dashboard, schedule, changed)}
+            >
+              <Icon name={schedule.paused ? 'play' : 'pause'} />
+              {verb}
+            </Button>
+          )}
+        </div>
+      )}
+    </div>
+  );
+}
+
+function askSwitch(
+  dashboard: Dashboard,
+  { name, type, paused }: ScheduleAnswer,
+  done: () => void,
+): void {
+  dashboard.ask({
+    title: `${paused ? 'Resume' : 'Pause'} ${name}?`,
+    effect: paused
+      ? `It adds jobs of type ${type} again. Times during the pause are skipped.`
+      : 'It adds no jobs until you resume it. Jobs that it has already added still run.',
+    confirm: paused ? 'Resume the schedule' : 'Pause the schedule',
+    async run() {
+      await dashboard.call(paused ? 'resumeSchedule' : 'pauseSchedule', { name });
+      done();
+      return `${name} ${paused ? 'resumed' : 'paused'}.`;
+    },
+  });
+}
+
+function askRun(dashboard: Dashboard, schedule: ScheduleAnswer): void {
+  // A second try after a lost response sends the same id and job, so it adds no second job.
+  const id = createIds({ now: () => dashboard.clock.peek() }).uuidv7();
+  const request = { id, ...toJob(schedule, dashboard.clock.peek()) };
+  dashboard.ask({
+    title: `Run ${schedule.name} now?`,
+    effect: `This adds one ${schedule.type} job with the saved payload, even if an earlier one is still running. The timetable stays the same.`,
+    confirm: 'Add the job',
+    async run() {
+      const job = await dashboard.call('enqueueJob', request);
+      dashboard.go(jobPath(job.id));
+      return job.id === id ? 'Job added.' : 'This job has the same dedup key, so no job was added.';
+    },
+  });
+}
+
+/** The job that the schedule would add at this time. */
+function toJob(schedule: ScheduleAnswer, atMs: number): ApiInput<'enqueueJob'> {
+  const { name, queue, type, payload } = schedule;
+  const options = Object.entries(schedule).filter(
+    ([key, value]) => key in JOB_OPTIONS && value !== null,
+  );
+  const headers = { ...schedule.headers, schedule: name };
+  return {
+    ...Object.fromEntries(options),
+    queue,
+    type,
+    payload,
+    headers,
+    slot_at: new Date(atMs).toISOString(),
+  };
+}
+
+function askDelete(dashboard: Dashboard, { name }: ScheduleAnswer, done: () => void): void {
+  dashboard.ask({
+    title: `Delete ${name}?`,
+    effect: 'You cannot undo this. Jobs that it has already added still run.',
+    confirm: 'Delete the schedule',
+    danger: true,
+    async run() {
+      await dashboard.call('deleteSchedule', { name });
+      dashboard.go(pathTo('schedules'), 'replace');
+      done();
+      return `${name} deleted.`;
+    },
+  });
+}
+
+const MORE_FIELDS: Fields = {
+  overlap: {
+    label: 'If the last job still runs',
+    options: { allow: 'Run anyway', skip: 'Skip this run' },
+  },
+  missed: {
+    label: 'Missed runs',
+    options: { latest: 'Run the latest', all: 'Run all', skip: 'Skip them' },
+  },
+  missed_limit: { label: 'Most runs to catch up', kind: 'number' },
+  ...JOB_OPTIONS,
+};
+
+export const SCHEDULE_FIELDS: Fields = {
+  cron: { label: 'When', words: cronWords },
+  time_zone: { label: 'Time zone' },
+  ...JOB_FIELDS,
+  ...MORE_FIELDS,
+};
+
+const PRESETS = {
+  '0 * * * *': 'Hourly',
+  '30 7 * * *': 'Daily',
+  '30 7 * * 1-5': 'Weekdays',
+  '30 7 * * 1': 'Weekly',
+};
+
+function ScheduleFields({ form }: { readonly form: Form }) {
+  const { may, overview } = useDashboard();
+  const disabled = !may('operate');
+  const { field } = form;
+  const code = { class: 'input mono', required: true };
+  return (
+    <fieldset class="schedule-fields" disabled={disabled}>
+      <Field {...field('cron', code)} hint="Minute, hour, day, month, weekday" />
+      {!disabled && (
+        <Choice
+          label="Common times"
+          class="presets"
+          options={PRESETS}
+          value={form.text('cron')}
+          onChange={(cron) => form.set('cron', cron)}
+        />
+      )}
+      <Preview cron={form.text('cron')} timeZone={form.text('time_zone')} />
+      <div class="pair">
+        <Field {...field('time_zone', { list: 'zones', required: true })} />
+        <Field {...field('queue', { list: 'queues' })} />
+      </div>
+      <Suggestions id="zones" values={Intl.supportedValuesOf('timeZone')} />
+      <Suggestions id="queues" values={overview.peek()?.queues.map(({ name }) => name) ?? []} />
+      <TypeField {...field('type', code)} />
+      <JsonField {...field('payload')} rows={4} />
+      <details class="fold">
+        <summary>More options</summary>
+        <div class="pair">
+          <FormFields form={form} fields={MORE_FIELDS} />
+        </div>
+      </details>
+    </fieldset>
+  );
+}
+
+function Preview({ cron, timeZone }: { readonly cron: string; readonly timeZone: string }) {
+  const runs = nextRuns({ cron, time_zone: timeZone }, useDashboard().clock.peek(), { count: 5 });
+  const inZone = zoneProblem(timeZone);
+  return (
+    <div class="said">
+      <p aria-live="polite">
+        {runs.length > 0 ? (
+          <>
+            <b>{cronWords(cron)}</b>
+            {timeZone !== viewerZone() && ` (${timeZone})`}
+          </>
+        ) : inZone ? (
+          `The time zone ${inZone}.`
+        ) : (
+          `The timetable ${cronProblem(cron) ?? 'has no more runs'}.`
+        )}
+      </p>
+      <ol aria-label="Next runs">
+        {runs.map((run) => (
+          <li key={run}>
+            <span>{dayText(run, timeZone)}</span> {minuteText(run, timeZone)}
+          </li>
+        ))}
+      </ol>
+    </div>
+  );
+}
+
+// A cron expression in words and as times. The server calculates the times with the same code.
+
+/** "30 7 * * 1" → "Every Monday at 07:30". Returns the expression itself if there are no words for it. */
+export function cronWords(cron: string): string {
+  try {
+    return cronstrue
+      .toString(cron, { use24HourTimeFormat: true })
+      .replace(/^At ([\d:]+)$/, 'Every day at $1')
+      .replace(/^At ([\d:]+), only on (\w+day)$/, 'Every $2 at $1');
+  } catch {
+    return cron;
+  }
+}
+
+/** The runs after a time, in milliseconds; none for an invalid timetable. Runs within `gapMs` after another are left out. */
+export function nextRuns(
+  { cron, time_zone }: { readonly cron: string; readonly time_zone: string },
+  afterMs: number,
+  { count = Infinity, untilMs = Infinity, gapMs = 0 },
+): readonly number[] {
+  if (cronProblem(cron) ?? zoneProblem(time_zone)) return [];
+  const times = slotTimes(cron, time_zone);
+  const runs: number[] = [];
+  let next = times.nextAfter(afterMs);
+  while (next !== null && next <= untilMs && runs.length < count) {
+    runs.push(next);
+    next = times.nextAfter(next + gapMs);
+  }
+  return runs;
+}

@@ -1,0 +1,228 @@
+import { useMemo } from 'preact/hooks';
+
+import type { ApiResult } from '../../../../../shared/client/connection.ts';
+import type { ScheduleSummary } from '../../../../../shared/schedules/api.ts';
+import { useDashboard, useReloads, useResource } from '../../hooks.ts';
+import { dayText, midnight, minuteText, plural, shortId, viewerZone } from '../../parts/format.ts';
+import { Icon } from '../../parts/icon.tsx';
+import { Answer, Head } from '../../parts/page.tsx';
+import { Ago, Button, Empty, Failure, Link, Loading } from '../../parts/parts.tsx';
+import { State } from '../../parts/state.tsx';
+import { jobPath, pathTo, type Filters } from '../../router.ts';
+import { cronWords, EditSchedule, nextRuns, ScheduleForm } from './schedule-form.tsx';
+
+type Page = ApiResult<'listSchedules'>;
+
+/** The list is sorted by name, so a row stays in its place when its schedule runs. */
+export function SchedulesView({ query }: { readonly query: Filters }) {
+  const { call, may } = useDashboard();
+  const { edit } = query;
+  const isNew = 'new' in query && edit === undefined && may('operate') && may('enqueue');
+  const { value, error, loading, reload, loadMore, isBusy } = useResource<Page>([], {
+    async load(signal, cursor, before) {
+      const page = await call('listSchedules', { limit: 200, cursor }, { signal });
+      return { ...page, schedules: [...(before?.schedules ?? []), ...page.schedules] };
+    },
+    next: (page) => page.next_cursor,
+  });
+  const { schedules = [], next_cursor: next = null } = value ?? {};
+  useReloads(
+    { reload, isBusy },
+    ({ type, actor }) => type.startsWith('schedule_') || actor.startsWith('schedule:'),
+  );
+  const nothing = loading ? (
+    <Loading />
+  ) : (
+    <Empty title="No schedules">A schedule runs a job on a timetable.</Empty>
+  );
+  return (
+    <>
+      <Head title="Schedules">
+        {may('operate') && may('enqueue') && (
+          <Link to={pathTo('schedules', { new: '1' })} class="button">
+            <Icon name="plus" />
+            New schedule
+          </Link>
+        )}
+      </Head>
+      <div class={isNew || edit ? 'plans' : ''}>
+        <div>
+          {error === undefined ? (
+            schedules.length === 0 && nothing
+          ) : (
+            <Failure error={error} retry={reload} />
+          )}
+          {schedules.length > 0 && <List schedules={schedules} open={edit} />}
+          {next !== null && (
+            <Button class="load-more" onClick={loadMore}>
+              Load more schedules
+            </Button>
+          )}
+        </div>
+        {edit && <EditSchedule key={edit} name={edit} changed={reload} />}
+        {isNew && <ScheduleForm changed={reload} />}
+      </div>
+    </>
+  );
+}
+
+function List({
+  schedules,
+  open,
+}: Pick<Page, 'schedules'> & { readonly open: string | undefined }) {
+  const [first] = schedules
+    .flatMap(({ name, paused, failure, next_slot_at: at }) =>
+      paused || failure || !at ? [] : [{ name, at }],
+    )
+    .toSorted((left, right) => left.at.localeCompare(right.at));
+  const paused = schedules.filter((schedule) => schedule.paused).length;
+  const failed = schedules.filter((schedule) => schedule.failure).length;
+  return (
+    <>
+      <Answer>
+        <strong>
+          {failed > 0 && `${plural(failed, 'schedule')} failed. `}
+          {first ? (
+            <>
+              Next: {first.name} <Ago at={first.at} />.
+            </>
+          ) : (
+            'No run is planned.'
+          )}
+        </strong>{' '}
+        {paused > 0 && `${plural(paused, 'schedule is', 'schedules are')} paused.`}
+      </Answer>
+      <table class="table schedules">
+        <caption class="unseen">Schedules by name</caption>
+        <thead>
+          <tr>
+            <th scope="col">Schedule</th>
+            <th scope="col">Job</th>
+            <th scope="col">Last job</th>
+            <th scope="col" class="num">
+              Next run
+            </th>
+          </tr>
+        </thead>
+        <tbody>
+          {schedules.map((one) => (
+            <tr key={one.name} class={one.name === open ? 'is-on' : ''}>
+              <th scope="row">
+                <Link
+                  to={pathTo('schedules', { edit: one.name })}
+                  class="name"
+                  current={one.name === open}
+                >
+                  {one.name}
+                </Link>
+                <small>
+                  {cronWords(one.cron)}
+                  {one.time_zone !== viewerZone() && ` (${one.time_zone})`}
+                </small>
+                {one.failure && <small>{one.failure.message}</small>}
+              </th>
+              <td class="s-queue">
+                {one.type}
+                <small>
+                  {[one.queue !== one.type && one.queue, one.from_code && 'from the code']
+                    .filter(Boolean)
+                    .join(' · ')}
+                </small>
+              </td>
+              <td class="s-queue">
+                {one.last_job_id ? (
+                  <Link to={jobPath(one.last_job_id)} class="mono">
+                    {shortId(one.last_job_id)}
+                  </Link>
+                ) : (
+                  <span class="quiet">–</span>
+                )}
+              </td>
+              <td class="num s-next">
+                <NextRun schedule={one} />
+              </td>
+            </tr>
+          ))}
+        </tbody>
+      </table>
+      <Week schedules={schedules} />
+    </>
+  );
+}
+
+function NextRun({ schedule }: { readonly schedule: ScheduleSummary }) {
+  const { next_slot_at: next, failure } = schedule;
+  if (schedule.paused) return <State look="paused" />;
+  if (failure)
+    return (
+      <>
+        <State look="dead">Failed</State>
+        <small>
+          next attempt <Ago at={failure.retry_at} />
+        </small>
+      </>
+    );
+  if (next === null) return <span class="quiet">–</span>;
+  return (
+    <>
+      {dayText(next)} {minuteText(next)}
+      <small>
+        <Ago at={next} />
+      </small>
+    </>
+  );
+}
+
+const HOUR_MS = 3_600_000;
+const WEEK_MS = 168 * HOUR_MS;
+/** Each row calculates up to 168 times, which keeps the browser busy. */
+const MAX_ROWS = 12;
+
+/** One row per schedule, with a mark for each hour in which it runs. */
+function Week({ schedules }: { readonly schedules: readonly ScheduleSummary[] }) {
+  const now = Math.floor(useDashboard().clock.peek() / 60_000) * 60_000;
+  const days = [1, 2, 3, 4, 5, 6, 7].map((day) => midnight(now, day));
+  return (
+    <section class="section week" aria-labelledby="week-title">
+      <div class="section-head">
+        <h2 id="week-title">Next 7 days</h2>
+        <span class="small quiet">
+          {viewerZone()}
+          {schedules.length > MAX_ROWS && `, first ${MAX_ROWS} schedules`}
+        </span>
+      </div>
+      <ol>
+        {schedules.slice(0, MAX_ROWS).map((schedule) => (
+          <Row key={schedule.name} schedule={schedule} now={now} />
+        ))}
+        <li key="" class="days" aria-hidden="true">
+          {days.map((day) => (
+            <i key={day} style={{ left: `${(100 * (day - now)) / WEEK_MS}%` }}>
+              {dayText(day).slice(0, 3)}
+            </i>
+          ))}
+        </li>
+      </ol>
+    </section>
+  );
+}
+
+function Row({ schedule, now }: { readonly schedule: ScheduleSummary; readonly now: number }) {
+  const runs = useMemo(
+    () => nextRuns(schedule, now, { untilMs: now + WEEK_MS, gapMs: HOUR_MS - 1 }),
+    [schedule.cron, schedule.time_zone, now],
+  );
+  const [look, path] = schedule.paused
+    ? ['off', 'M0 7H168']
+    : runs.length >= WEEK_MS / HOUR_MS
+      ? ['often', 'M0 4H168v6H0z']
+      : ['tick', runs.map((run) => `M${(run - now) / HOUR_MS} 1v12`).join('')];
+  return (
+    <li>
+      <span class="clip">{schedule.name}</span>
+      <svg viewBox="0 0 168 14" preserveAspectRatio="none" aria-hidden="true">
+        <path class={look} d={path} />
+      </svg>
+    </li>
+  );
+}

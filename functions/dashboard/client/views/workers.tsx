@@ -1,0 +1,150 @@
+import type { WorkerList } from '../../../../shared/stats/api.ts';
+import { getEvents, useDashboard, useLive } from '../hooks.ts';
+import { useWorkers } from '../parts/charts.tsx';
+import { plural, secondsSince, shortId, wholeNumber } from '../parts/format.ts';
+import { Answer, Head } from '../parts/page.tsx';
+import { Ago, Failure, Link, Loading, Moment } from '../parts/parts.tsx';
+import { setbackText } from '../parts/state.tsx';
+import { jobPath, pathTo, type Filters } from '../router.ts';
+
+const LATELY_SECONDS = 5 * 60;
+const MAX_LOST_JOBS = 20;
+
+type Row = WorkerList['workers'][number];
+
+/** Who ran jobs lately. Workers send no sign of life, so the page never says that one is alive or gone. */
+export function WorkersView({ query }: { readonly query: Filters }) {
+  const { queue } = query;
+  const { value, error, reload } = useWorkers(queue);
+  return (
+    <>
+      <Head title={queue ? `Workers of ${queue}` : 'Workers'}>
+        {queue && (
+          <Link to={pathTo('workers')} class="button plain">
+            Show all workers
+          </Link>
+        )}
+      </Head>
+      {error !== undefined && <Failure error={error} retry={reload} />}
+      {value ? <Lists list={value} queue={queue} /> : error === undefined && <Loading />}
+    </>
+  );
+}
+
+function Lists({ list, queue }: { readonly list: WorkerList; readonly queue: string | undefined }) {
+  const { workers, versions, left_out, complete_until } = list;
+  const now = useDashboard().clock.value;
+  const active = workers.filter(
+    ({ running, last_at }) => running > 0 || secondsSince(last_at, now) < LATELY_SECONDS,
+  ).length;
+  const count = plural(active, 'worker', 'workers', left_out > 0 && active === workers.length);
+  return (
+    <>
+      <Answer>
+        <strong>{active === 0 ? 'No worker' : count} ran jobs in the last 5 minutes.</strong> A
+        worker that has had no job is not listed.
+      </Answer>
+      <LostJobs queue={queue} />
+      <Table
+        title="Workers of the last 24 hours"
+        rows={workers.toSorted((left, right) => right.first_at.localeCompare(left.first_at))}
+      />
+      {left_out > 0 && <p class="section quiet">Not shown: {plural(left_out, 'more worker')}.</p>}
+      <Table
+        title="Versions of the last 90 days"
+        rows={versions.map((one) => ({ ...one, name: one.version, version: null }))}
+      />
+      {workers.length > 0 && versions.length === 0 && (
+        <p class="section quiet">
+          To see deployments here and in the charts, give <code>leasehold()</code> the option{' '}
+          <code>version</code>.
+        </p>
+      )}
+      {complete_until && (
+        <p class="section watch">
+          Counted up to <Moment at={complete_until} />. Later numbers are too low.
+        </p>
+      )}
+    </>
+  );
+}
+
+/** What workers were doing when they stopped reporting. */
+function LostJobs({ queue }: { readonly queue: string | undefined }) {
+  const now = useDashboard().clock.peek();
+  const { value, error, reload } = useLive(
+    'listJobs',
+    { queue, lease: 'expired', limit: MAX_LOST_JOBS },
+    getEvents(['lease_expired'], queue),
+  );
+  if (error !== undefined) return <Failure error={error} retry={reload} />;
+  if (!value?.jobs.length) return null;
+  return (
+    <section class="section" aria-labelledby="lost-title">
+      <div class="section-head">
+        <h2 id="lost-title">Jobs that have lost their worker</h2>
+        {value.next_cursor && <span class="small quiet">The newest {value.jobs.length}</span>}
+      </div>
+      <ul class="list">
+        {value.jobs.map((job) => (
+          <li key={job.id}>
+            <span class="clip">
+              <Link to={jobPath(job.id)} class="name">
+                {job.type}
+              </Link>{' '}
+              <code class="quiet">{shortId(job.id)}</code>
+              <small class="clip">{setbackText(job, now)}</small>
+            </span>
+          </li>
+        ))}
+      </ul>
+    </section>
+  );
+}
+
+function Table({ title, rows }: { readonly title: string; readonly rows: readonly Row[] }) {
+  if (rows.length === 0) return null;
+  return (
+    <table class="table workers">
+      <caption class="unseen">{title}</caption>
+      <thead>
+        <tr>
+          <th scope="col">{title}</th>
+          {['Running', 'Done', 'Failed', 'First job', 'Last seen'].map((name) => (
+            <th key={name} scope="col" class="num">
+              {name}
+            </th>
+          ))}
+        </tr>
+      </thead>
+      <tbody>
+        {rows.map(({ name, version, queues, ...row }) => (
+          <tr key={name}>
+            <td>
+              <span class="name">{version ? name.slice(0, -version.length - 1) : name}</span>
+              {version && ` · ${version}`}
+              <div class="small quiet clip" title={queues.join(', ')}>
+                {queues.join(', ')}
+              </div>
+            </td>
+            <td class="num" data-label="Running">
+              {wholeNumber(row.running)}
+            </td>
+            <td class="num" data-label="Done">
+              {wholeNumber(row.done)}
+            </td>
+            <td class="num" data-label="Failed">
+              {wholeNumber(row.failed)}
+            </td>
+            <td class="num" data-label="First job">
+              <Ago at={row.first_at} />
+            </td>
+            <td class="num" data-label="Last seen">
+              {row.running > 0 ? 'now' : <Ago at={row.last_at} />}
+            </td>
+          </tr>
+        ))}
+      </tbody>
+    </table>
+  );
+}

@@ -1,0 +1,234 @@
+import { deleteCookie, setCookie } from 'hono/cookie';
+import { html, raw } from 'hono/html';
+import type { ContentfulStatusCode } from 'hono/utils/http-status';
+
+import { LeaseholdError } from '../../shared/lib/errors.ts';
+import { isSecureUrl } from '../../shared/lib/http.ts';
+import { MAX_SESSION_SECONDS, MAX_SESSION_TOKEN_CHARS } from '../../shared/lib/limits.ts';
+import { effectiveScopes } from '../../shared/lib/names.ts';
+import { callerUrl, requireSameOrigin, sessionCookie } from '../http/auth.ts';
+import { readBody } from '../http/body.ts';
+import { toAddress, isDashboardRoute, toRoutePath } from '../http/mount.ts';
+import { PROBLEMS } from '../http/problems.ts';
+import type { HttpDeps, Route, RouteContext } from '../http/route.ts';
+import { isDevToken, verifyToken } from '../http/tokens.ts';
+import type { VerifiedToken } from '../http/tokens.ts';
+import { dashboardPage } from './page.ts';
+
+const TOKEN_COMMAND =
+  'npx leasehold token --actor your-name \\\n  --scope read,operate,enqueue,human,signal';
+const PATH = '/dashboard/sign-in';
+const FORM_TYPE = /^application\/x-www-form-urlencoded(?:;|$)/i;
+
+/**
+ * A form for a bearer token, which works without a script. `?next=` is the page to open after sign-in. `?token=` takes only
+ * the token of `leasehold dev`, because addresses get logged.
+ */
+export const signInPage: Route = {
+  method: 'GET',
+  path: PATH,
+  access: { kind: 'public' },
+  database: false,
+  handle: async (context, deps) => {
+    const { next, token = '' } = context.req.query();
+    if (!isDevToken(token, deps)) return await formPage(context, next);
+    setSession(context, deps, { ...(await verifyDashboardToken(token, deps)), token });
+    return context.redirect(toDashboardPath(context, next), 303);
+  },
+};
+
+/** Exchanges a token for a session cookie, which scripts cannot read. */
+export const signIn: Route = {
+  method: 'POST',
+  path: PATH,
+  access: { kind: 'public' },
+  database: false,
+  idempotencyKey: 'ignored',
+  handle: async (context, deps) => {
+    let next: string | undefined;
+    try {
+      // Check this first. Otherwise, a page of another site could sign the visitor in with its own token.
+      requireSameOrigin(context);
+      const form = await readForm(context);
+      next = form.get('next') ?? undefined;
+      const token = (form.get('token') ?? '').trim().replace(/^Bearer +/i, '');
+      const { expiresAtMs } = await verifyDashboardToken(token, deps);
+      setSession(context, deps, { token, expiresAtMs });
+      return context.redirect(toDashboardPath(context, next), 303);
+    } catch (error) {
+      if (!(error instanceof LeaseholdError)) throw error;
+      return formPage(context, next, error);
+    }
+  },
+};
+
+/** @throws {LeaseholdError} with a message that the sign-in page shows */
+async function verifyDashboardToken(token: string, deps: HttpDeps): Promise<VerifiedToken> {
+  if (token.length > MAX_SESSION_TOKEN_CHARS) {
+    throw new LeaseholdError(
+      'invalid_request',
+      `The token is longer than ${MAX_SESSION_TOKEN_CHARS} characters, which is too long for a cookie.`,
+    );
+  }
+  const verified = await verifyToken(token, deps);
+  if (!verified.ok) throw new LeaseholdError('unauthenticated', verified.message);
+  if (!effectiveScopes(verified.token.scopes).has('read')) {
+    throw new LeaseholdError(
+      'forbidden',
+      'The token lacks the scope "read", so the dashboard can show nothing.',
+    );
+  }
+  return verified.token;
+}
+
+async function readForm(context: RouteContext): Promise<URLSearchParams> {
+  if (!FORM_TYPE.test(context.req.header('content-type') ?? '')) {
+    throw new LeaseholdError('unsupported_media_type', 'The body must be a form.');
+  }
+  return new URLSearchParams(new TextDecoder().decode(await readBody(context)));
+}
+
+/** Returns a page of the dashboard, or its home page, relative to the sign-in page. It never leads to another site. */
+function toDashboardPath(context: RouteContext, next = ''): string {
+  const { mount } = context.env;
+  const here = new URL(toAddress(PATH, mount), context.req.url);
+  const url = URL.canParse(next, here.href) ? new URL(next, here) : here;
+  const route = toRoutePath(url.pathname, mount);
+  if (
+    url.origin !== here.origin ||
+    route === undefined ||
+    !isDashboardRoute(route) ||
+    route === PATH
+  ) {
+    return './';
+  }
+  return `.${route.slice('/dashboard'.length) || '/'}${url.search}${url.hash}`;
+}
+
+function formPage(
+  context: RouteContext,
+  next: string | undefined,
+  error?: LeaseholdError,
+): Response | Promise<Response> {
+  const { config, identify, devToken } = context.env;
+  if ((config.authSecret ?? devToken) === undefined) {
+    return closedPage(context, next);
+  }
+  const status = error === undefined ? 200 : PROBLEMS[error.code].status;
+  return dashboardPage(
+    context,
+    {
+      title: 'Sign in · Leasehold',
+      body: html`<main class="door">
+        <h1><i class="mark"></i>Sign in to Leasehold</h1>
+        ${
+          identify === undefined
+            ? raw('')
+            : html`${appSignIn(context, next)}
+                <p>Or use a token:</p>`
+        }
+        <form method="post" action="sign-in">
+          ${error === undefined ? raw('') : html`<p class="problem" role="alert">${error.message}</p>`}
+          ${isSecureUrl(callerUrl(context)) ? raw('') : html`<p class="problem">This page came without https. Others on the network can read your token.</p>`}
+          <input type="hidden" name="next" value="${next ?? './'}" />
+          <div class="field">
+            <label for="token">Access token</label>
+            <input
+              class="input mono"
+              id="token"
+              name="token"
+              type="password"
+              required
+              autofocus
+              spellcheck="false"
+              autocapitalize="off"
+              autocomplete="current-password"
+            />
+          </div>
+          <button type="submit" class="button primary">Sign in</button>
+        </form>
+        <section>
+          <h2>No token yet?</h2>
+          ${devToken === undefined ? raw('') : html`<p>Open the link that <code>leasehold dev</code> has printed, or paste the token at its end.</p>`}
+          ${
+            config.authSecret === undefined
+              ? raw('')
+              : html`<p>Run this in your project:</p>
+                  <pre class="code">${TOKEN_COMMAND}</pre>`
+          }
+          <p class="quiet">
+            A colleague who runs this dashboard can give you one. It needs the scope
+            <code>read</code>.
+          </p>
+        </section>
+      </main>`,
+    },
+    status as ContentfulStatusCode,
+  );
+}
+
+/** Without a secret for tokens, only the app around the dashboard can let people in. */
+function closedPage(context: RouteContext, next: string | undefined): Response | Promise<Response> {
+  return dashboardPage(context, {
+    title: 'Closed · Leasehold',
+    body: html`<main class="door">
+      <h1><i class="mark"></i>Leasehold</h1>
+      ${
+        context.env.identify !== undefined
+          ? appSignIn(context, next)
+          : html`<p>
+              The dashboard is closed. To open it, pass <code>access</code> to
+              <code>leasehold()</code>, or set <code>LEASEHOLD_AUTH_SECRET</code> and sign in with a
+              token.
+            </p>`
+      }
+    </main>`,
+  });
+}
+
+function appSignIn(context: RouteContext, next: string | undefined) {
+  const dashboard = toDashboardPath(context, next);
+  return html`<p>
+    <a href="/">Sign in to the app</a> first. Then
+    <a href="${dashboard}">open the dashboard again</a>.
+  </p>`;
+}
+
+/** Deletes the session cookie. The token itself stays valid until it expires. */
+export const signOut: Route = {
+  method: 'POST',
+  path: '/dashboard/sign-out',
+  access: { kind: 'public' },
+  database: false,
+  idempotencyKey: 'ignored',
+  handle: (context) => {
+    requireSameOrigin(context);
+    removeSession(context);
+    return context.redirect('sign-in', 303);
+  },
+};
+
+/**
+ * Stores a token in a cookie that scripts cannot read.
+ *
+ * @param expiresAtMs when the token ends; the session ends with it
+ */
+function setSession(
+  context: RouteContext,
+  { clock }: Pick<HttpDeps, 'clock'>,
+  { token, expiresAtMs }: { readonly token: string; readonly expiresAtMs: number },
+): void {
+  const { name, ...attributes } = sessionCookie(context);
+  const seconds = Math.floor((expiresAtMs - clock.now()) / 1000);
+  setCookie(context, name, token, {
+    ...attributes,
+    httpOnly: true,
+    sameSite: 'Strict',
+    maxAge: Math.max(0, Math.min(seconds, MAX_SESSION_SECONDS)),
+  });
+}
+
+function removeSession(context: RouteContext): void {
+  const { name, ...attributes } = sessionCookie(context);
+  deleteCookie(context, name, attributes);
+}

@@ -1,0 +1,144 @@
+/**
+ * What `ctx.signalUrl` points to. A POST answers the wait. A GET only shows a button, because mail scanners open every link.
+ * The token in the path is the only credential, so the log has only the pattern of the route.
+ */
+import { html } from 'hono/html';
+
+import { checkRate } from '../../shared/api/access.ts';
+import { callRow } from '../../shared/database/call-sql.ts';
+import { ensureSchema } from '../../shared/database/schema.ts';
+import { afterCommit } from '../../shared/dispatch/wake-ups.ts';
+import { LeaseholdError } from '../../shared/lib/errors.ts';
+import { isJsonMediaType } from '../../shared/lib/http.ts';
+import { isExactJsonNumber, parseJsonString, utf8Bytes } from '../../shared/lib/json.ts';
+import { MAX_STEP_INPUT_BYTES } from '../../shared/lib/limits.ts';
+import { takePermit } from '../../shared/lib/permits.ts';
+import { readToken } from '../../shared/output/tokens.ts';
+import type { SignalRow } from '../../shared/steps/types.ts';
+import { readBody, TOKEN_BODY } from '../http/body.ts';
+import type { Route, RouteContext } from '../http/route.ts';
+import { dashboardPage } from './page.ts';
+
+const ACTOR = 'signal URL';
+const NOT_VALID = 'This link has expired, or is not complete.';
+const USED = 'This link was used several times in the last hour. Only the first answer counts.';
+/** How often one URL may reach the database in an hour, per process. It works only once, but is valid for up to 90 days. */
+const USES = { max: 5, ms: 3_600_000 };
+
+const route = {
+  path: '/dashboard/signal/:token',
+  access: { kind: 'public' },
+  database: false,
+} as const;
+
+export const signalPage: Route = {
+  ...route,
+  method: 'GET',
+  handle: async (context, deps) => {
+    const claims = await readToken(deps, 'signal', context.req.param('token') ?? '');
+    if (claims === undefined)
+      return await showPage(context, 'Not valid', html`<p>${NOT_VALID}</p>`, 404);
+    const form = html`<p>Nothing has happened yet. Send your answer with this button.</p>
+      <form method="post">
+        <button type="submit" class="button primary">Confirm: ${claims.signal}</button>
+      </form>`;
+    return await showPage(context, 'Please confirm', form);
+  },
+};
+
+export const sendSignal: Route = {
+  ...route,
+  method: 'POST',
+  idempotencyKey: 'ignored',
+  handle: async (context, deps) => {
+    const isPerson = context.req.header('accept')?.startsWith('text/html') === true;
+    const token = context.req.param('token') ?? '';
+    const claims = await readToken(deps, 'signal', token);
+    if (claims === undefined) {
+      if (isPerson) return await showPage(context, 'Not valid', html`<p>${NOT_VALID}</p>`, 404);
+      throw new LeaseholdError('not_found', NOT_VALID);
+    }
+    await checkRate(deps, { actor: `signal:${claims.job}`, method: 'POST', route: route.path });
+    const payload = await readPayload(context);
+    await ensureSchema(deps.sql, deps.schema);
+    const giveBack = takePermit(deps.config, token, deps.clock.now(), USES);
+    // Not "ended": only the database knows that, because a retry of the job can open the wait again.
+    if (!giveBack) {
+      if (isPerson) return await showPage(context, 'Used already', html`<p>${USED}</p>`, 429);
+      throw new LeaseholdError('rate_limited', USED, { retryAfterSeconds: USES.ms / 1000 });
+    }
+    const sent = await callRow<'signal', SignalRow>(deps.sql, 'signal', {
+      job_id: claims.job,
+      step: claims.step,
+      name: claims.signal,
+      payload,
+      signal_id: deps.ids.uuidv7(),
+      actor: ACTOR,
+      autocommit: true,
+    }).catch((error: unknown) => {
+      giveBack(); // An outage must not use up the sender's retries.
+      throw error;
+    });
+    const isTaken = sent.outcome === 'woken' || sent.outcome === 'buffered';
+    if (isTaken) deps.feed.changed();
+    if (sent.is_due) afterCommit(deps, { queues: [sent.queue] });
+    // A sender repeats a callback until it gets a success. So one that comes again or late gets a 200 too.
+    if (!isPerson) return context.json({ outcome: isTaken ? 'accepted' : 'ended' });
+    return await (isTaken
+      ? showPage(context, 'Thank you', html`<p>Your answer is saved. You can close this page.</p>`)
+      : showPage(
+          context,
+          'Too late',
+          html`<p>This was answered already, or its time is over.</p>`,
+        ));
+  },
+};
+
+/** Returns the body as JSON text. Undefined without a body. */
+async function readPayload(context: RouteContext): Promise<string | undefined> {
+  context.set('bodyLimit', { ...TOKEN_BODY, maxBytes: MAX_STEP_INPUT_BYTES });
+  const bytes = await readBody(context);
+  if (bytes.length === 0) return undefined;
+  const text = new TextDecoder().decode(bytes).replaceAll('\0', '\ufffd');
+  const payload = JSON.stringify(parseCallback(text, context.req.header('content-type') ?? ''));
+  if (utf8Bytes(payload) <= MAX_STEP_INPUT_BYTES) return payload;
+  throw new LeaseholdError(
+    'body_too_large',
+    `As JSON, the body is larger than ${MAX_STEP_INPUT_BYTES} bytes.`,
+  );
+}
+
+/** The closing quote is optional, so that a text without it takes linear time. */
+const STRING_OR_NUMBER = /"(?:[^"\\]|\\.)*"?|-?\d[-+.\deE]*/gs;
+
+/**
+ * The app cannot change what a vendor sends, so nothing is rejected. A form becomes an object. In JSON, a number that would be
+ * rounded becomes a string. Anything else that cannot be stored exactly stays a text.
+ */
+function parseCallback(text: string, type: string): unknown {
+  if (type.toLowerCase().startsWith('application/x-www-form-urlencoded'))
+    return Object.fromEntries(new URLSearchParams(text.replaceAll('%00', '%EF%BF%BD')));
+  if (!isJsonMediaType(type)) return text;
+  const json = parseJsonString(
+    text.replace(STRING_OR_NUMBER, (part) =>
+      part.startsWith('"') || isExactJsonNumber(part) ? part : `"${part}"`,
+    ),
+  );
+  return json.ok ? json.value : text;
+}
+
+async function showPage(
+  context: RouteContext,
+  title: string,
+  content: ReturnType<typeof html>,
+  status: 200 | 404 | 429 = 200,
+): Promise<Response> {
+  const body = html`<main class="door">
+    <h1>${title}</h1>
+    ${content}
+  </main>`;
+  const response = await dashboardPage(context, { title, body }, status);
+  response.headers.set('referrer-policy', 'no-referrer');
+  response.headers.set('x-robots-tag', 'noindex');
+  return response;
+}

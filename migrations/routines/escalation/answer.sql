@@ -1,0 +1,45 @@
+-- leasehold.answer: answers the question that a job has asked. It takes the question and completes it, in one commit.
+--
+--   p_job_id  the job that asks
+--   p_name    the name of its step. Inside a loop, "<loop>/<round>/<name>"
+--   p_answer  up to 64 KiB; one of the choices, if the question has any
+--   p_actor   who answers
+--
+-- Returns answered, also for a repeat; taken: another person holds the question, or it has another answer; or not_found: the job
+-- does not wait for such a question. After the commit, call leasehold.wake_parents or wake the dispatcher. Raises LH001.
+-- Example: select leasehold.answer('…', 'approve', '"yes"', 'maria');
+create or replace function leasehold.answer(p_job_id uuid, p_name text, p_answer jsonb, p_actor text)
+returns text
+language plpgsql
+security definer
+set search_path = pg_catalog, pg_temp
+set enable_seqscan = off
+set jit = off
+as $$
+declare
+  v_question_id uuid;
+  v_token bigint;
+begin
+  select c.child_id into v_question_id
+  from leasehold.steps t
+  join leasehold.children c on c.parent_id = t.job_id and c.step_id = t.id
+  where t.job_id = p_job_id and t.name in (p_name, replace(p_name, '/', '%2F')) and t.kind = 'question';
+  -- A claim would skip a locked row. Wait for it, to learn what an answer at the same time has done.
+  perform from leasehold.job_state s where s.job_id = v_question_id for no key update;
+  if found then
+    select l.fencing_token into v_token from leasehold.claim_as_person(p_actor, gen_random_uuid(), null, v_question_id) l;
+  end if;
+  if v_token is not null then
+    perform leasehold.complete_as_person(v_question_id, p_actor, v_token, p_answer);
+  end if;
+  return coalesce((
+    select case
+      when c.state = 'succeeded' and c.ended_by = p_actor and c.result::jsonb = p_answer then 'answered'
+      when c.state in ('succeeded', 'open') then 'taken'
+    end
+    from leasehold.children c
+    where c.parent_id = p_job_id and c.awaited_id = v_question_id
+  ), 'not_found');
+end
+$$;
+comment on function leasehold.answer is 'roles: operator; router: job';

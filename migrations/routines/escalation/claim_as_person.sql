@@ -1,0 +1,86 @@
+-- leasehold.claim_as_person: a person takes a question or an escalated job: the longest waiting, or a certain one. The
+-- person then has a lease like a worker, and calls heartbeat, complete_as_person, release, send_back or cancel. This is a
+-- function of its own only so that the role of workers cannot call it.
+--
+--   p_owner, p_claim_id  as for leasehold.claim
+--   p_queues             a JSON array: only these queues (default: all)
+--   p_job_id             only this job. If the person has it already, they get the same lease
+--   p_lease_seconds      1 to 86400 (default 900). Heartbeats can extend it to a day
+--
+-- Returns one row as leasehold.claim does, or none. Pauses and limits of a queue do not apply to people. Of an internal job
+-- they get only the questions. Raises LH001.
+-- Example: select * from leasehold.claim_as_person('maria', gen_random_uuid(), '["refunds"]');
+create or replace function leasehold.claim_as_person(
+  p_owner text,
+  p_claim_id uuid,
+  p_queues jsonb default null,
+  p_job_id uuid default null,
+  p_lease_seconds int default null
+)
+returns setof leasehold.claimed_job
+language plpgsql
+security definer
+set search_path = pg_catalog, pg_temp
+set enable_seqscan = off
+set jit = off
+set enable_bitmapscan = off
+set enable_hashjoin = off
+set enable_mergejoin = off
+set plan_cache_mode = force_custom_plan
+as $$
+declare
+  v_problem constant text := case
+    when p_owner is null or char_length(p_owner) not between 1 and 200 then 'owner: give 1 to 200 characters'
+    when p_claim_id is null then 'claim_id: give a new UUID for each claim'
+    when p_lease_seconds not between 1 and 86400 then 'lease_seconds: must be between 1 and 86400'
+  end;
+  v_queues constant text[] := (select array_agg(q) from jsonb_array_elements_text(p_queues) q);
+  v_held leasehold.claimed_job;
+  v_next record;
+begin
+  if v_problem is not null then
+    raise exception using errcode = 'LH001', message = v_problem;
+  end if;
+  perform pg_advisory_xact_lock(uuid_hash_extended(p_claim_id, 0));
+  select l.* into v_held
+  from unnest(array[p_claim_id, (select s.claim_id from leasehold.job_state s where s.job_id = p_job_id)]) c (id),
+    leasehold.claimed_leases(c.id, p_owner, leasehold.lane('with_person')) l;
+  if v_held.job_id <> p_job_id or not p_queues ? v_held.queue then
+    raise exception using errcode = 'LH001', message = 'claim_id: is in use; give a new UUID for each claim';
+  elsif found then
+    return next v_held;
+    return;
+  end if;
+
+  perform leasehold.reap_or_quarantine(expired.s, p_owner)
+  from (
+    select s from leasehold.job_state s
+    where s.stop_reason is not null and s.lane = leasehold.lane('with_person') and s.run_at <= clock_timestamp()
+      and (p_job_id is null or s.job_id = p_job_id) and (p_queues is null or s.queue = any (v_queues))
+    limit 50
+    for no key update skip locked
+  ) expired;
+  loop
+    select s.ctid as tid, s.run_at, s.job_id into v_next
+    from leasehold.job_state s
+    where s.stop_reason is not null and s.lane = leasehold.lane('escalated')
+      and (p_job_id is null or s.job_id = p_job_id) and (p_queues is null or s.queue = any (v_queues))
+      and (s.stop_reason = 'question' or not leasehold.is_internal_queue(s.queue, true)
+        or not leasehold.is_internal_queue(s.queue) and not (select leasehold.is_on_end_job(j) from leasehold.jobs j where j.id = s.job_id))
+    order by s.run_at
+    limit 1
+    for no key update skip locked;
+    exit when not found;
+    continue when leasehold.withdraw_question(v_next.job_id);
+    return query
+    select job_id, queue, type, payload, payload_types, headers, schema_version, priority, fencing_token, attempt, max_attempts,
+      lease_seconds, lease_expires_at, lease_remaining_ms, run_deadline_at, run_remaining_ms, created_at, ordering_key, manual_retries,
+      note, recovered, origin, has_steps
+    from leasehold.start_leases(
+      array[v_next.tid], array[v_next.run_at], leasehold.lane('with_person'), p_owner, p_claim_id, coalesce(p_lease_seconds, 900), 86400
+    );
+    exit;
+  end loop;
+end
+$$;
+comment on function leasehold.claim_as_person is 'roles: operator; router: by hand';

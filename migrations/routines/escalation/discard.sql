@@ -1,0 +1,48 @@
+-- leasehold.discard: discards dead jobs. They end as cancelled, and the later jobs of an ordering key that they blocked
+-- can continue. It adds no onCancel job: their end was their death.
+--
+--   p_job_ids  a JSON array of 1 to 1,000 ids
+--   p_reason   required; the first 1,000 characters are stored
+--   p_actor    who discards them, 1 to 200 characters
+--   p_request_id  as for leasehold.retry
+--
+-- Returns one row per id: discarded, or not_dead. An escalated job is not_dead: cancel it instead.
+-- Raises LH001.
+-- Example: select * from leasehold.discard('["…"]', 'customer left', 'maria');
+create or replace function leasehold.discard(p_job_ids jsonb, p_reason text, p_actor text, p_request_id uuid default null)
+returns table (job_id uuid, outcome text)
+language plpgsql
+security definer
+set search_path = pg_catalog, pg_temp
+set enable_seqscan = off
+set jit = off
+as $$
+#variable_conflict use_column
+declare
+  v_ids uuid[];
+  v_id uuid;
+  v_discarded uuid[];
+  d leasehold.job_state;
+begin
+  perform leasehold.check_chosen('job_ids', p_job_ids, 1000, p_reason, p_actor);
+  p_reason := left(p_reason, 1000);
+  select array_agg(distinct i.id::uuid order by i.id::uuid) into v_ids from jsonb_array_elements_text(p_job_ids) i (id);
+  foreach v_id in array v_ids loop
+    d := null;
+    delete from leasehold.job_state l where l.job_id = v_id and l.lane = leasehold.lane('dead') returning l.* into d;
+    if d.job_id is null then
+      return query select v_id, case when leasehold.was_resolved_by(v_id, 'discarded', p_request_id) then 'discarded' else 'not_dead' end;
+      continue;
+    end if;
+    insert into leasehold.job_events (job_id, type, actor, fencing_token, attempt, details)
+    values (v_id, 'discarded', p_actor, d.fencing_token, d.attempt,
+      jsonb_strip_nulls(jsonb_build_object('reason', p_reason, 'request_id', p_request_id)));
+    perform leasehold.end_links(d, 'cancelled', p_actor);
+    perform leasehold.leave_keys(d, p_actor);
+    v_discarded := v_discarded || v_id;
+    return query select v_id, 'discarded';
+  end loop;
+  perform leasehold.log_job_action('discarded', v_discarded, p_actor, p_reason);
+end
+$$;
+comment on function leasehold.discard is 'roles: operator; router: by hand';

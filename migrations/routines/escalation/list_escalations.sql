@@ -1,0 +1,57 @@
+-- leasehold.list_escalations: escalated jobs in pages, the longest waiting first, with the people who have taken them.
+--   p_queue  only this queue, or null;  p_limit  1 to 200;  p_after  next_cursor of the previous page, or null
+--   p_only   a JSON array: only these queues, for a caller that may not see others (default: all)
+-- Returns {"jobs": [...], "next_cursor": text or null}.
+-- Example: select leasehold.list_escalations('refunds', 50, null);
+create or replace function leasehold.list_escalations(
+  p_queue text,
+  p_limit int,
+  p_after text,
+  p_only jsonb default null
+)
+returns jsonb
+language plpgsql
+stable
+security definer
+set search_path = pg_catalog, pg_temp
+set plan_cache_mode = force_custom_plan
+set enable_seqscan = off
+set jit = off
+set enable_sort = off
+set enable_bitmapscan = off
+as $$
+declare
+  v_after_at timestamptz := coalesce(to_timestamp(split_part(p_after, '_', 1)::numeric / 1000000), '-infinity');
+  v_after_id uuid := coalesce(nullif(split_part(p_after, '_', 2), '')::uuid, '00000000-0000-0000-0000-000000000000');
+begin
+  if p_limit is null or p_limit not between 1 and 200 then
+    raise exception using errcode = 'LH001', message = 'limit: must be between 1 and 200';
+  end if;
+  return (
+    with waiting as not materialized (
+      select * from leasehold.job_state s
+      where s.stop_reason is not null and (p_queue is null or s.queue = p_queue) and (p_only is null or p_only ? s.queue)
+        and (s.stopped_at, s.job_id) > (v_after_at, v_after_id)
+    ),
+    page as (
+      (select w.stopped_at, w.job_id from waiting w where w.lane = leasehold.lane('escalated') and w.run_at >= v_after_at
+        order by w.run_at, w.job_id limit p_limit)
+      union all
+      select w.stopped_at, w.job_id from waiting w where w.lane = leasehold.lane('with_person')
+      order by 1, 2
+      limit p_limit
+    )
+    select jsonb_build_object(
+      'jobs', coalesce(jsonb_agg(leasehold.job_document(j) order by p.stopped_at, p.job_id), '[]'),
+      'next_cursor', (array_agg(format('%s_%s', (extract(epoch from p.stopped_at) * 1000000)::bigint, p.job_id)
+        order by p.stopped_at, p.job_id))[p_limit]
+    )
+    from page p
+    join leasehold.jobs j on j.id = p.job_id
+  );
+end
+$$;
+comment on function leasehold.list_escalations is $$
+  roles: reader;
+  router: queue of p_queue or else run return leasehold_router.list_stopped(false, p_limit, p_after, p_only)
+$$;

@@ -1,0 +1,35 @@
+-- leasehold.note_dead_job: gives a dead or escalated job an owner and a note.
+--
+--   p_owner  the person who looks after it, up to 200 characters; null: unchanged
+--   p_note   the first 4,000 characters are stored; null: unchanged
+--   p_actor  who writes this, 1 to 200 characters
+--
+-- Returns whether the job is dead or escalated. Raises LH001.
+-- Example: select leasehold.note_dead_job('…', 'maria', 'asked the bank', 'maria');
+create or replace function leasehold.note_dead_job(p_job_id uuid, p_owner text, p_note text, p_actor text)
+returns boolean
+language plpgsql
+security definer
+set search_path = pg_catalog, pg_temp
+as $$
+declare
+  v_token bigint;
+begin
+  if char_length(p_owner) not between 1 and 200 then
+    raise exception using errcode = 'LH001', message = 'owner: give 1 to 200 characters';
+  end if;
+  p_note := left(p_note, 4000);
+  update leasehold.dead_jobs
+  set owner = coalesce(p_owner, owner),
+    note = coalesce(p_note, note)
+  where job_id = p_job_id
+  returning fencing_token into v_token;
+  if v_token is null then
+    return false;
+  end if;
+  insert into leasehold.job_events (job_id, type, actor, fencing_token, details)
+  values (p_job_id, 'noted', p_actor, v_token, jsonb_build_object('owner', p_owner, 'note', p_note));
+  return true;
+end
+$$;
+comment on function leasehold.note_dead_job is 'roles: operator; router: job';

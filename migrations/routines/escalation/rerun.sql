@@ -1,0 +1,104 @@
+-- leasehold.rerun: runs a dead or escalated job again as a new job, from its first step. That is the way to start again after an
+-- undo: under its old id, the job would send its old idempotency keys, and a bank would answer with the charge that was refunded.
+--
+--   p_job_id  the job. It is no question, and no other person than p_actor holds it
+--   p_reason  required; the first 1,000 characters are stored
+--   p_actor   who decides it, 1 to 200 characters
+--
+-- The new job is due at once. It has the type, payload, headers, tags and options of the old one, and takes over its dedup key, its
+-- unique key and its position in the ordering key. Steps, signals and notes stay with the old job. That ends as replaced, so
+-- whoever awaits it gets the outcome of the new one. It gets no onCancel job, as after a discard.
+--
+-- Returns one row. A repeat returns the same.
+--   added            with new_job_id, and its queue, so that the caller can wake it
+--   dedup_key_taken  another live job, named in clash, has the same dedup key. Nothing changed
+--   error_handled    its parent has got its error, and may have refunded or fallen back. Nothing changed
+--   not_dead         as for leasehold.retry
+-- Raises LH001. Example: select * from leasehold.rerun('…', 'the parcel service is back', 'maria');
+create or replace function leasehold.rerun(
+  p_job_id uuid,
+  p_reason text,
+  p_actor text,
+  out outcome text,
+  out new_job_id uuid,
+  out clash uuid,
+  out queue text
+)
+language plpgsql
+security definer
+set search_path = pg_catalog, pg_temp
+set enable_seqscan = off
+set jit = off
+as $$
+declare
+  v_now timestamptz;
+  d leasehold.job_state;
+  j leasehold.jobs;
+begin
+  perform leasehold.check_chosen('id', jsonb_build_array(p_job_id), 1, p_reason, p_actor);
+  p_reason := left(p_reason, 1000);
+  perform leasehold.lock_keys(array_remove(array[
+    case when x.dedup_key is not null then leasehold.key_lock_id('dedup', x.queue, x.dedup_key) end,
+    case when x.unique_key is not null then leasehold.unique_lock_id(x.queue, x.type, x.unique_key) end
+  ], null))
+  from leasehold.jobs x
+  where x.id = p_job_id;
+  d := leasehold.lock_stopped_job(p_job_id, p_actor);
+  select x.* into j from leasehold.jobs x where x.id = p_job_id;
+  -- A cancel that is on its way to the old job would not find the new one.
+  if d.job_id is null or d.owner <> p_actor or (leasehold.pending_cancel(p_job_id)).job_id is not null then
+    select 'added', e.details ->> 'by', j.queue into outcome, new_job_id, queue
+    from leasehold.job_events e
+    where e.job_id = p_job_id and e.type = 'discarded' and e.details ? 'by';
+    outcome := coalesce(outcome, 'not_dead');
+    return;
+  elsif leasehold.who_may_have_undone(d) = 'parent' then
+    outcome := 'error_handled';
+    return;
+  end if;
+  clash := leasehold.dedup_clash(j);
+  if clash is not null then
+    outcome := 'dedup_key_taken';
+    return;
+  end if;
+  -- The row lock has given the transaction its id before it reads the clock: low watermarks rely on this order.
+  v_now := clock_timestamp();
+  select 'added', leasehold.new_job_id(), j.queue into outcome, new_job_id, queue;
+
+  delete from leasehold.job_state s where s.job_id = p_job_id;
+  if d.lane = leasehold.lane('with_person') then
+    perform leasehold.end_attempt(d, v_now, p_actor, 'released', 'cancelled', null, null, null);
+  end if;
+  insert into leasehold.job_events (job_id, at, type, actor, fencing_token, attempt, details)
+  values (p_job_id, v_now, 'discarded', p_actor, d.fencing_token, d.attempt,
+    jsonb_build_object('reason', 'replaced', 'by', new_job_id, 'note', p_reason));
+  update leasehold.jobs x set unique_key = null where x.id = p_job_id and x.unique_key is not null;
+
+  -- The options have the names of their columns, so a new option needs no line here.
+  perform leasehold.store_jobs(
+    jsonb_build_array(
+      to_jsonb(j) - 'run_at' || jsonb_build_object('id', new_job_id, 'priority', leasehold.lane_priority(d.home_lane))
+    ),
+    array[j.queue], v_now, p_actor, j.key_seq, p_details => jsonb_build_object('rerun_of', p_job_id)
+  );
+  -- The new job of an onDead or onCancel handler may read the same steps as the old one.
+  if j.ended_job_id is not null and not leasehold.is_retried_since(j.ended_job_id, p_job_id) then
+    update leasehold.jobs x set ended_job_id = j.ended_job_id where x.id = new_job_id;
+  end if;
+  if j.ordering_key is not null then
+    perform leasehold.check_key_at_commit('ordering', j.queue, j.ordering_key, p_actor);
+  end if;
+
+  -- A cancel of the parent must reach the new job too. No step has this id, so no join counts the link.
+  insert into leasehold.children (parent_id, step_id, position, child_id, state)
+  select c.parent_id, -nextval(pg_get_serial_sequence('leasehold.steps', 'id')), c.position, new_job_id, 'detached'
+  from leasehold.children c
+  where c.child_id = p_job_id and c.is_own;
+  if found then
+    update leasehold.job_state s set is_linked = true where s.job_id = new_job_id;
+  end if;
+  perform leasehold.end_links(d, 'cancelled', p_actor);
+  perform leasehold.log_job_action('rerun', array[p_job_id], p_actor, p_reason);
+end
+$$;
+comment on function leasehold.rerun is 'roles: operator; router: job';

@@ -1,0 +1,61 @@
+-- leasehold.send_back: a person returns the escalated job that they have claimed to the workers, with all its attempts.
+--
+--   p_job_id, p_owner, p_fencing_token  the lease, not expired
+--   p_note       required; the first 4,000 characters are stored. The next workers get it with the claim
+--   p_from_step, p_anyway  as for leasehold.retry
+--
+-- Returns one row: pending; cancelled; lease_lost; dedup_key_taken: the live job in clash has the same dedup key; or error_handled,
+-- as for leasehold.retry. After the last two, the person keeps the lease. A repeat returns the same.
+-- Raises LH001, also for a question.
+-- Example: select * from leasehold.send_back('…', 'maria', 4, 'Use the address on the invoice.');
+create or replace function leasehold.send_back(
+  p_job_id uuid,
+  p_owner text,
+  p_fencing_token bigint,
+  p_note text,
+  p_from_step text default null,
+  p_anyway boolean default false,
+  out outcome text,
+  out run_at timestamptz,
+  out clash uuid
+)
+language plpgsql
+security definer
+set search_path = pg_catalog, pg_temp
+set enable_seqscan = off
+set jit = off
+as $$
+declare
+  r leasehold.job_state;
+begin
+  p_note := left(p_note, 4000);
+  if p_note is null or p_note = '' then
+    raise exception using errcode = 'LH001', message = 'note: give a text that is not empty';
+  end if;
+  perform leasehold.lock_dedup_keys(array[p_job_id]);
+  r := leasehold.take_lease(p_job_id, p_owner, p_fencing_token, leasehold.lanes('with_person'));
+  if r.job_id is null then
+    select a.next_state, a.retry_at into outcome, run_at
+    from leasehold.attempts a
+    where a.job_id = p_job_id and a.fencing_token = p_fencing_token and a.owner = p_owner
+      and (a.outcome = 'sent_back' or a.outcome = 'released' and a.next_state = 'cancelled');
+    outcome := coalesce(outcome, 'lease_lost');
+  elsif r.stop_reason = 'question' then
+    raise exception using errcode = 'LH001', message = 'id: a question cannot go to a worker; answer it or cancel it';
+  elsif r.cancel_requested_by is not null then
+    select g.outcome into outcome from leasehold.release(p_job_id, p_owner, p_fencing_token) g;
+  elsif leasehold.is_retry_refused(r, p_from_step, p_anyway) then
+    outcome := 'error_handled';
+  else
+    run_at := clock_timestamp();
+    clash := leasehold.revive(
+      r, run_at, run_at, p_owner, p_note, jsonb_build_object('reason', 'sent_back', 'note', p_note), p_from_step, p_anyway
+    );
+    outcome := case when clash is null then 'pending' else 'dedup_key_taken' end;
+    if clash is null then
+      perform leasehold.log_job_action('sent_back', array[p_job_id], p_owner, p_note);
+    end if;
+  end if;
+end
+$$;
+comment on function leasehold.send_back is 'roles: operator; router: job';

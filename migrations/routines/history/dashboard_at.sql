@@ -1,0 +1,243 @@
+-- leasehold.dashboard_at: the dashboard as it was at a given time, from the event log: jobs in pages, newest first, and which
+-- queues were paused.
+--
+--   p_at      a time in the past
+--   p_filter  a JSON object, any of: queue, queues (a list: only these), state at that time (pending, running,
+--             succeeded, dead, escalated, cancelled)
+--   p_limit   1 to 200
+--   p_before  "next_before" of the previous page, or null
+--
+-- Each call reads at most 2,000 jobs, and skips up to 100,000 that were added after p_at. So a page may be short and
+-- still have a "next_before": continue until it is null.
+-- Jobs that retention has deleted since are missing.
+-- Returns {"at", "jobs": [...], "next_before": id or null, "counts": {state: number among the jobs read}, "capped":
+-- whether there were more jobs to read, "queues": [...]}. Only the first page has the last three; later pages have
+-- null. Raises LH001.
+-- Example: select leasehold.dashboard_at(now() - interval '1 hour', '{"queue": "emails"}', 50, null);
+create or replace function leasehold.dashboard_at(p_at timestamptz, p_filter jsonb, p_limit int, p_before uuid)
+returns jsonb
+language plpgsql
+stable
+security definer
+set search_path = pg_catalog, pg_temp
+set plan_cache_mode = force_generic_plan
+set enable_seqscan = off
+set jit = off
+set enable_bitmapscan = off
+as $$
+declare
+  v_scan constant int := 2000;
+  v_skip constant int := 100000;
+  v_queue constant text := p_filter ->> 'queue';
+  v_queues constant jsonb := p_filter -> 'queues';
+  v_state constant text := p_filter ->> 'state';
+  -- The time in an id may be up to a day later than the creation of the job.
+  v_high uuid := least(p_before, leasehold.min_job_id(p_at + interval '1 day'));
+  v_jobs jsonb[] := '{}';
+  v_counts jsonb := '{}';
+  v_seen int := 0;
+  v_last uuid;
+  v_cut uuid;
+  v_document jsonb;
+  v_past_queues jsonb;
+  j leasehold.jobs;
+begin
+  if p_limit is null or p_limit not between 1 and 200 then
+    raise exception using errcode = 'LH001', message = 'limit: must be between 1 and 200';
+  end if;
+  if p_at is null or p_at > clock_timestamp() then
+    raise exception using errcode = 'LH001', message = 'at: must be a time in the past';
+  end if;
+  if v_state not in ('pending', 'running', 'succeeded', 'dead', 'escalated', 'cancelled') then
+    raise exception using
+      errcode = 'LH001',
+      message = 'state: must be pending, running, succeeded, dead, escalated or cancelled';
+  end if;
+  -- Start just above the newest job that existed at that time.
+  select coalesce(n.above, v_high) into v_high
+  from (
+    select x.created_at, lag(x.id) over w as above, lead(x.id) over w as below, row_number() over w as ord
+    from leasehold.jobs x
+    where x.id < v_high
+    window w as (order by x.id desc rows unbounded preceding)
+  ) n
+  where n.created_at <= p_at or n.ord > v_skip or n.below is null
+  limit 1;
+  for j in
+    select * from leasehold.jobs x where x.id < v_high order by x.id desc limit v_scan
+  loop
+    v_seen := v_seen + 1;
+    v_last := j.id;
+    continue when j.created_at > p_at
+      or v_queue is not null and j.queue <> v_queue
+      or v_queues is not null and not v_queues ? j.queue;
+    -- Most jobs had succeeded. If such a job is only counted, it needs no document.
+    v_document := null;
+    if cardinality(v_jobs) >= p_limit or v_state <> 'succeeded' then
+      select '{"state": "succeeded"}'::jsonb into v_document
+      from leasehold.job_events e
+      where e.job_id = j.id and e.next_state = 'succeeded' and e.at <= p_at;
+    end if;
+    v_document := coalesce(v_document, leasehold.past_job_document(j, p_at));
+    continue when v_document is null;
+    if p_before is null then
+      v_counts := v_counts || jsonb_build_object(
+        v_document ->> 'state', coalesce((v_counts ->> (v_document ->> 'state'))::int, 0) + 1
+      );
+    end if;
+    continue when v_state is not null and v_document ->> 'state' <> v_state;
+    if cardinality(v_jobs) < p_limit then
+      v_jobs := v_jobs || v_document;
+      v_cut := j.id;
+    end if;
+    -- The first page continues, to count the jobs.
+    exit when cardinality(v_jobs) >= p_limit and p_before is not null;
+  end loop;
+
+  if p_before is null then
+    -- The first 200 queues that existed at that time, and which of them were paused.
+    select coalesce(jsonb_agg(q.document order by q.name), '[]') into v_past_queues
+    from (
+      select
+        n.name,
+        jsonb_build_object(
+          'name', n.name,
+          'paused', case
+            when s.type = 'paused' then
+              jsonb_build_object('since', leasehold.iso(s.at), 'by', s.actor, 'reason', s.details ->> 'reason')
+          end
+        ) as document
+      from leasehold.queues n
+      left join lateral (
+        select e.type, e.at, e.actor, e.details
+        from leasehold.queue_events e
+        where e.queue = n.name and e.xact_id is not null and e.type in ('paused', 'resumed') and e.at <= p_at
+        order by e.id desc
+        limit 1
+      ) s on true
+      where n.created_at <= p_at
+        and (v_queue is null or n.name = v_queue)
+        and (v_queues is null or v_queues ? n.name)
+      order by n.name
+      limit 200
+    ) q;
+  end if;
+  return jsonb_build_object(
+    'at', leasehold.iso(p_at),
+    'jobs', to_jsonb(v_jobs),
+    'next_before', case
+      when cardinality(v_jobs) >= p_limit then v_cut
+      when v_seen = v_scan then v_last
+    end,
+    'counts', case when p_before is null then v_counts end,
+    'capped', case when p_before is null then v_seen = v_scan end,
+    'queues', v_past_queues
+  );
+end
+$$;
+comment on function leasehold.dashboard_at is $$
+  roles: reader;
+  router: queue of p_filter ->> 'queue' or else merge by merge_dashboards(p_limit)
+$$;
+
+-- leasehold.past_job_document: one job as it was at a given time, from the event log. The last transition before that
+-- time gives its state. Null when the job did not exist yet. Internal: it runs with the settings of dashboard_at.
+--
+-- Events that do not change the state are ignored. The same is true when a person took or released an escalated job,
+-- because it stayed escalated. A job whose lease had expired counts as pending, as it does in the present.
+create or replace function leasehold.past_job_document(j leasehold.jobs, p_at timestamptz) returns jsonb
+language plpgsql
+stable
+as $$
+declare
+  s leasehold.job_events;
+  c leasehold.job_events;
+  h leasehold.job_events;
+  v_state text;
+  v_lease_end timestamptz;
+begin
+  select e.* into s
+  from leasehold.job_events e
+  where e.job_id = j.id
+    and e.at <= p_at
+    and (
+      e.type in (
+        'created', 'completed', 'failed', 'dead', 'escalated', 'snoozed', 'suspended', 'cancelled', 'retried', 'discarded'
+      )
+      or e.type in ('claimed', 'released', 'lease_expired') and e.details ->> 'lane' is distinct from 'human'
+    )
+  order by e.id desc
+  limit 1;
+  if not found then
+    return null;
+  end if;
+  v_state := case s.type
+    when 'claimed' then 'running'
+    when 'completed' then 'succeeded'
+    when 'dead' then 'dead'
+    when 'escalated' then 'escalated'
+    when 'cancelled' then 'cancelled'
+    when 'discarded' then 'cancelled'
+    else 'pending'
+  end;
+  -- Find the claim that led to this state, unless a retry of the dead job has reset its attempts since.
+  if s.type in ('claimed', 'retried') then
+    c := s;
+  else
+    select e.* into c
+    from leasehold.job_events e
+    where e.job_id = j.id
+      and e.id < s.id
+      and (e.type = 'retried' or e.type = 'claimed' and e.details ->> 'lane' is distinct from 'human')
+    order by e.id desc
+    limit 1;
+  end if;
+  if v_state in ('running', 'escalated') then
+    -- Find out who had the job, and the progress.
+    select e.* into h
+    from leasehold.job_events e
+    where e.job_id = j.id
+      and e.id > s.id
+      and e.at <= p_at
+      and (
+        e.type in ('heartbeat', 'progressed', 'step')
+        or e.type in ('claimed', 'released', 'lease_expired') and e.details ->> 'lane' = 'human'
+      )
+    order by e.id desc
+    limit 1;
+    if h.id is null and v_state = 'running' then
+      h := s;
+    end if;
+    v_lease_end := case
+      when h.type = 'claimed' then h.at + make_interval(secs => (leasehold.event_details(h) ->> 'lease_seconds')::int)
+      else (h.details ->> 'lease_expires_at')::timestamptz
+    end;
+    if v_state = 'running' and v_lease_end <= p_at then
+      v_state := 'pending';
+    end if;
+  end if;
+  return jsonb_build_object(
+    'id', j.id,
+    'queue', j.queue,
+    'type', j.type,
+    'state', v_state,
+    'since', leasehold.iso(case when v_state = 'pending' and s.type = 'claimed' then v_lease_end else s.at end),
+    'event', s.type,
+    'reason', s.details ->> 'reason',
+    'attempt', case
+      when s.type in ('claimed', 'completed', 'failed', 'lease_expired') then s.attempt
+      when s.type in ('snoozed', 'released', 'suspended') then s.attempt - 1
+      when v_state = 'escalated' and v_lease_end is not null then case c.type when 'claimed' then c.attempt else 0 end + 1
+      when c.type = 'claimed' then c.attempt
+      else 0
+    end,
+    'fencing_token', s.fencing_token::text,
+    'owner', case when v_lease_end > p_at then h.actor end,
+    'progress', case when v_state = 'running' then h.details ->> 'progress' end,
+    'ordering_key', j.ordering_key,
+    'tags', coalesce(to_jsonb(j.tags), '[]'),
+    'created_at', leasehold.iso(j.created_at),
+    'created_by', j.created_by
+  );
+end
+$$;

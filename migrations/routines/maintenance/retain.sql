@@ -1,0 +1,382 @@
+-- Maintenance: what keeps the tables small, and one bad row from stopping a queue.
+--
+-- The tick asks begin_maintenance whether a task is due, and then calls it until it has nothing more to do. Each call is
+-- bounded. After a time-out, the next call takes a smaller page.
+--   retain             deletes old jobs and other expired rows. retention_backlog says how far it is behind
+--   quarantine_broken  finds jobs whose data makes claims fail, and postpones them. quarantined_jobs lists them
+--
+-- begin_request and end_request store the responses for Idempotency-Key, which retain deletes too.
+
+-- leasehold.retain: one bounded call of retention and maintenance. The tick calls it again while "more" is true.
+--
+-- Jobs that ended longer ago than the retention of their queue are deleted with their history (leasehold.retain_jobs).
+-- Live jobs stay, and dead ones without dead_retention_days, and so do their children.
+-- A job that cannot be deleted is quarantined, and a locked row waits.
+-- The records of leasehold.log_job_action and leasehold.note_lost_report have the retention of their queue too.
+-- Idempotency keys are deleted after p_key_hours, the slots of schedules after 30 days, starts of rate limits
+-- after two days, low watermarks after ten minutes, and launches and leases of dispatchers when they have expired.
+-- After a time-out, the call deletes nothing and asks for more. The next one takes fewer rows (leasehold.maintenance_page).
+--
+--   p_limit      1 to 10,000 rows of each kind
+--   p_key_hours  1 to 8,760
+-- Returns how many jobs and other rows were deleted, and whether there is more to do.
+-- Example: select removed, more from leasehold.retain(2000, 24);
+create or replace function leasehold.retain(p_limit int, p_key_hours int)
+returns table (removed int, more boolean)
+language plpgsql
+security definer
+set search_path = pg_catalog, pg_temp
+set lock_timeout = '200ms'
+set enable_seqscan = off
+set jit = off
+set enable_bitmapscan = off
+as $$
+declare
+  -- With a constant time, an index scan stops at the first young row.
+  v_now constant timestamptz := clock_timestamp();
+  v_page constant int := leasehold.maintenance_page('retain', least(greatest(p_limit, 1), 10000));
+  v_count int;
+  v_table regclass;
+  v_rows tid[];
+begin
+  -- The limit of the deployment may be lower now than when the queue was configured.
+  update leasehold.queues q
+  set retention_days = l.max_retention_days
+  from leasehold.installation l
+  where q.retention_days > l.max_retention_days;
+
+  select j.removed, j.more into removed, more from leasehold.retain_jobs(v_page, v_now) j;
+  delete from leasehold.quarantine a
+  where a.kind = 'job' and not leasehold.is_quarantined(a.id::uuid, a.since, a.retry_at);
+  delete from leasehold.maintenance d where d.kind = 'dispatcher' and d.at < v_now;
+
+  for v_table, v_rows in values
+    ('leasehold.launches'::regclass, array(select o.ctid from leasehold.launches o where o.expires_at < v_now limit v_page)),
+    ('leasehold.claim_watermarks', array(select o.ctid from leasehold.claim_watermarks o where o.at < v_now - interval '10 minutes' order by o.at limit v_page)),
+    ('leasehold.rate_starts', array(select o.ctid from leasehold.rate_starts o where o.at < v_now - interval '2 days' order by o.at limit v_page)),
+    ('leasehold.idempotency_keys', array(
+      select o.ctid from leasehold.idempotency_keys o
+      where o.created_at < v_now - make_interval(hours => least(greatest(p_key_hours, 1), 8760))
+      order by o.created_at limit v_page
+    )),
+    ('leasehold.queue_events', array(
+      select o.ctid from leasehold.queue_events o left join leasehold.queues q on q.name = o.queue
+      where o.xact_id is null
+        and o.at < v_now - make_interval(days => (select least(min(x.retention_days), 7) from leasehold.queues x))
+        and o.at < v_now - make_interval(days => coalesce(q.retention_days, 7))
+      limit v_page
+    )),
+    -- After a long outage, the dispatcher may not have given an event to all its waits yet.
+    ('leasehold.keyed_events', array(
+      select o.ctid from leasehold.keyed_events o
+      where not o.is_new and o.at < v_now - interval '7 days' and not exists (
+        select from leasehold.steps t join leasehold.parents_to_wake w on w.parent_id = t.job_id
+        where (t.options ->> 'topic') collate "C" = o.topic and t.state = 'open'
+        offset 0
+      )
+      order by o.at limit v_page
+    )),
+    -- The slot of the last job stays, because leasehold.put_schedule reads it.
+    ('leasehold.schedule_slots', array(
+      select old.ctid from leasehold.schedules s, lateral (
+        select o.ctid from leasehold.schedule_slots o
+        where o.schedule = s.name and o.slot_at < v_now - interval '30 days' and o.job_id <> s.last_job_id
+        order by o.slot_at limit v_page
+      ) old
+      limit v_page
+    ))
+  loop
+    continue when v_rows = '{}';
+    -- The loop's snapshot keeps vacuum from giving these places to new rows. A row that is locked, or has changed, waits.
+    execute format('delete from %1$s where ctid = any (array(select ctid from %1$s where ctid = any ($1) for update skip locked))', v_table)
+    using v_rows;
+    get diagnostics v_count = row_count;
+    removed := removed + v_count;
+    more := more or v_count > 0 and cardinality(v_rows) = v_page;
+  end loop;
+
+  if not more then
+    -- The service quarantines broken jobs when a claim fails. Workers that claim by SQL may not do this. So check queues
+    -- whose first job has been due for a long time.
+    perform leasehold.quarantine_broken(waiting.queue, 1)
+    from (
+      select live.queue
+      from leasehold.live_queues() live (queue)
+      cross join lateral leasehold.queue_heads(live.queue) h
+      where h.first_run_at < v_now - interval '10 minutes'
+      order by h.first_run_at
+      limit 100
+    ) waiting;
+  end if;
+  return next;
+exception when query_canceled then
+  if not leasehold.shrink_maintenance_page('retain', v_page) then
+    raise;
+  end if;
+  return query select 0, true;
+end
+$$;
+comment on function leasehold.retain is 'roles: service; router: retained';
+
+-- leasehold.retain_jobs: deletes the next expired jobs (leasehold.old_jobs) with their history. Internal: retain calls it.
+--
+-- A sweep goes through the old jobs in the order of their ids, and a cursor remembers where it stands. One call
+-- deletes at most p_page jobs. It reads at most ten times as many jobs, and deletes at most ten times as many rows of
+-- history, where a chunk of output or 2 kB of payload count as a row. A longer history takes several calls.
+--
+-- A sweep passes the jobs that must stay, are locked or are quarantined. The next sweep begins an hour later for every 10,000
+-- of them, and after a day at the latest. Until then, calls read only the jobs that have become old since.
+create or replace function leasehold.retain_jobs(p_page int, p_now timestamptz, out removed int, out more boolean)
+language plpgsql
+set plan_cache_mode = force_generic_plan
+set enable_seqscan = off
+set jit = off
+set enable_bitmapscan = off
+set enable_hashjoin = off
+set enable_mergejoin = off
+as $$
+declare
+  v_budget constant int := greatest(10 * p_page, 100);
+  v_settings constant text := (
+    select md5(coalesce(string_agg(format('%s %s %s', q.retention_days, q.dead_retention_days, q.name), e'\n' order by q.name), ''))
+    from leasehold.queues q
+    where q.retention_days <> 7 or q.dead_retention_days is not null
+  );
+  v_old uuid[] := '{}';
+  v_read int := 0;
+  v_rows int := 0;
+  v_job_rows int;
+  v_is_long boolean;
+  v_locked int := 0;
+  v_job_id uuid;
+  c leasehold.maintenance;
+  r record;
+begin
+  removed := 0;
+  more := false;
+  -- If the row is locked, another pass is already doing the same work.
+  select * into c from leasehold.maintenance x where x.kind = 'cursor' and x.name = 'jobs' for no key update skip locked;
+  if not found then
+    return;
+  end if;
+
+  if c.history_of is not null then
+    delete from leasehold.job_events e
+    where e.ctid = any (
+      array(select x.ctid from leasehold.job_events x where x.job_id = c.history_of order by x.id desc limit v_budget)
+    );
+    get diagnostics v_rows = row_count;
+    update leasehold.maintenance x set history_of = null where x.kind = 'cursor' and x.name = 'jobs' and v_rows < v_budget;
+    more := true;
+    return;
+  end if;
+
+  if c.restart_at <= p_now or c.settings is distinct from v_settings then
+    c.after_id := null;
+    c.passed := 0;
+    c.restart_at := null;
+  end if;
+
+  for r in select o.id, o.expires_at, o.dead_at from leasehold.old_jobs(c.after_id, v_budget, p_now) o loop
+    if r.expires_at <= p_now then
+      select
+        pg_column_size(j.payload) / 2000
+          + coalesce((select o.position from leasehold.outputs o where o.job_id = j.id), 0)
+          + (select count(*) from (select from leasehold.job_events e where e.job_id = j.id limit v_budget + 1) history)
+      into v_job_rows
+      from leasehold.jobs j
+      where j.id = r.id
+        and not exists (select from leasehold.quarantine a where a.kind = 'job' and a.id = r.id::text and a.retry_at > p_now)
+        -- A person may be retrying it.
+        and (r.dead_at is null or exists (
+          select from leasehold.job_state s
+          where s.job_id = r.id and s.lane + 0 = leasehold.lane('dead') and s.stopped_at = r.dead_at
+          for update skip locked
+        ))
+      for update of j skip locked;
+      if found then
+        more := cardinality(v_old) = p_page or (v_old <> '{}' and v_rows + v_job_rows > v_budget);
+        exit when more;
+        v_old := v_old || r.id;
+        v_rows := v_rows + v_job_rows;
+      end if;
+    end if;
+    c.after_id := r.id;
+    v_read := v_read + 1;
+  end loop;
+  -- Only a single job can exceed the budget. The next calls delete its history.
+  v_is_long := v_rows > v_budget;
+
+  begin
+    removed := leasehold.remove_jobs(v_old, not v_is_long);
+  exception
+    when lock_not_available or data_exception or integrity_constraint_violation or program_limit_exceeded
+      or plpgsql_error or internal_error
+    then
+      -- At least one job cannot be deleted. Delete them one by one, so that the others succeed.
+      foreach v_job_id in array v_old loop
+        begin
+          removed := removed + leasehold.remove_jobs(array[v_job_id], not v_is_long);
+        exception
+          when lock_not_available then
+            v_locked := v_locked + 1;
+            exit when v_locked >= 5; -- each has waited for the whole lock_timeout
+          when data_exception or integrity_constraint_violation or program_limit_exceeded or plpgsql_error
+            or internal_error
+          then
+            perform leasehold.quarantine('job', v_job_id::text, null, sqlstate, sqlerrm);
+        end;
+      end loop;
+  end;
+
+  c.history_of := case when v_is_long and removed = 1 then v_old[1] end;
+  c.passed := c.passed + v_read - removed;
+  more := more or v_read = v_budget or c.history_of is not null;
+  if not more then
+    c.restart_at := coalesce(c.restart_at, p_now + least(c.passed / 10000, 24) * interval '1 hour');
+  end if;
+  update leasehold.maintenance x
+  set after_id = c.after_id, passed = c.passed, restart_at = c.restart_at, settings = v_settings, history_of = c.history_of
+  where x.kind = 'cursor' and x.name = 'jobs';
+  -- The next page would wait for locks again, so leave it to the next pass.
+  more := more and v_locked < 5;
+end
+$$;
+
+-- leasehold.old_jobs: the next p_limit jobs after the id p_after that are older than the shortest retention of any queue.
+-- expires_at is when retention may delete the job. It is infinity while the job is unfinished, or is younger than the
+-- retention of its own queue. A child stays until its parent has finished, which may still read its result.
+-- Likewise, a job stays until its onDead or onCancel job has finished, which may still read its steps.
+-- dead_at is set for a dead job whose queue has dead_retention_days. It stays while another job waits for a person to resolve it.
+-- Jobs of a deleted queue have the default of 7 days. The planner inlines this function, so it runs with the settings of
+-- its caller. Internal.
+create or replace function leasehold.old_jobs(p_after uuid, p_limit int, p_now timestamptz)
+returns table (id uuid, expires_at timestamptz, dead_at timestamptz)
+language sql
+stable
+as $$
+  select
+    j.id,
+    -- Scalar subqueries, because the planner may evaluate "exists" by hashing the whole table.
+    case
+      when j.created_at > p_now - k.retention then 'infinity'
+      when d.dead_at is null and (select true from leasehold.job_state s where s.job_id = j.id) then 'infinity'
+      when d.dead_at is not null and leasehold.is_awaited(j.id) then 'infinity'
+      when (
+        select true from leasehold.jobs h
+        where h.ended_job_id = j.id and (select true from leasehold.job_state s where s.job_id = h.id)
+        limit 1
+      ) then 'infinity'
+      else greatest(
+        k.retention + coalesce(
+          d.dead_at,
+          (select f.finished_at from leasehold.finished_jobs f where f.job_id = j.id order by f.event_id desc limit 1),
+          j.created_at
+        ),
+        (
+          select coalesce(
+            (select 'infinity'::timestamptz from leasehold.job_state s where s.job_id = c.parent_id),
+            (select f.finished_at from leasehold.finished_jobs f where f.job_id = c.parent_id order by f.event_id desc limit 1)
+          )
+          from leasehold.children c
+          where c.child_id = j.id and c.is_own and c.state <> 'detached'
+        )
+      )
+    end,
+    d.dead_at
+  from leasehold.jobs j
+  left join leasehold.queues q on q.name = j.queue
+  cross join lateral (
+    select case when q.dead_retention_days is not null then
+      (select s.stopped_at from leasehold.job_state s where s.job_id = j.id and s.lane + 0 = leasehold.lane('dead'))
+    end
+  ) d (dead_at)
+  cross join lateral (
+    select make_interval(days => case when d.dead_at is null then coalesce(q.retention_days, 7) else q.dead_retention_days end)
+  ) k (retention)
+  where j.id > coalesce(p_after, '00000000-0000-0000-0000-000000000000')
+    and j.id < (
+      select leasehold.min_job_id(p_now - make_interval(days => coalesce(min(least(a.retention_days, a.dead_retention_days)), 7)))
+      from leasehold.queues a
+    )
+  order by j.id
+  limit p_limit
+$$;
+
+-- leasehold.remove_jobs: deletes jobs that have ended, with their tags, steps, signals, output and history. Returns how many.
+-- The caller has locked them. Internal: delete_jobs and retain_jobs call it. The latter deletes a very long history itself, in parts.
+create or replace function leasehold.remove_jobs(p_job_ids uuid[], p_with_history boolean default true)
+returns int
+language plpgsql
+set search_path = pg_catalog, pg_temp
+set enable_seqscan = off
+set jit = off
+as $$
+declare
+  v_removed int;
+  v_id uuid;
+begin
+  for v_id in select s.job_id from leasehold.job_state s where s.job_id = any (p_job_ids) loop
+    perform leasehold.discard(jsonb_build_array(v_id), 'deleted', 'leasehold');
+    -- Its onDead job has its payload and error, and may have a longer retention.
+    perform leasehold.remove_jobs(array(select h.id from leasehold.jobs h where h.ended_job_id = v_id and h.id <> all (p_job_ids)));
+  end loop;
+  delete from leasehold.job_tags t
+  using leasehold.jobs j
+  where j.id = any (p_job_ids) and t.job_id = j.id and t.tag = any (j.tags);
+  delete from leasehold.steps t where t.job_id = any (p_job_ids);
+  delete from leasehold.signals g where g.job_id = any (p_job_ids);
+  -- A cancel of an ancestor must still reach what is below these jobs. So their children pass to their parents.
+  for v_id in select distinct c.parent_id from leasehold.children c where c.parent_id = any (p_job_ids) loop
+    perform leasehold.list_children_to_cancel(l) from leasehold.jobs_to_cancel l where l.job_id = v_id;
+    update leasehold.children c
+    set (parent_id, step_id, state, awaited_id, result, result_types) = (above.parent_id, -abs(c.step_id), 'detached', null, null, null)
+    from leasehold.children above
+    where above.child_id = v_id and above.is_own and c.parent_id = v_id and c.is_own and leasehold.may_have_work(c.child_id);
+  end loop;
+  delete from leasehold.children c where c.parent_id = any (p_job_ids);
+  delete from leasehold.children c where c.child_id = any (p_job_ids) and c.is_own and c.state = 'detached';
+  delete from leasehold.outputs o where o.job_id = any (p_job_ids);
+  if found then
+    delete from leasehold.output_chunks c where c.job_id = any (p_job_ids);
+  end if;
+  delete from leasehold.jobs j where j.id = any (p_job_ids);
+  get diagnostics v_removed = row_count;
+  if p_with_history then
+    delete from leasehold.job_events e where e.job_id = any (p_job_ids);
+  end if;
+  return v_removed;
+end
+$$;
+
+-- leasehold.maintenance_page: how many rows a call of an maintenance task takes. That is p_limit, unless a call has timed out
+-- (leasehold.shrink_maintenance_page). The smaller page then doubles every minute. Internal.
+create or replace function leasehold.maintenance_page(p_task text, p_limit int) returns int
+language sql
+stable
+as $$
+  select least(p_limit, (
+    select t.page * 2 ^ least(greatest(floor(date_part('epoch', now() - t.at) / 60), 0), 16)
+    from leasehold.maintenance t
+    where t.kind = 'timeout' and t.name = p_task
+  ))::int
+$$;
+
+-- leasehold.shrink_maintenance_page: a call of an maintenance task has timed out with p_page rows, so the next one takes a quarter
+-- (leasehold.maintenance_page). The caller has caught query_canceled. It must return at once, because no time-out guards it any
+-- more. Returns false if the page cannot shrink; the caller then raises the error. Internal.
+create or replace function leasehold.shrink_maintenance_page(p_task text, p_page int) returns boolean
+language plpgsql
+set lock_timeout = '200ms'
+as $$
+begin
+  if p_page = 1 then
+    return false;
+  end if;
+  insert into leasehold.maintenance (kind, name, page, at)
+  values ('timeout', p_task, greatest(p_page / 4, 1), clock_timestamp())
+  on conflict (kind, name) do update set page = excluded.page, at = excluded.at;
+  raise warning 'leasehold.% was cancelled with a page of % rows. The next call takes fewer.', p_task, p_page;
+  return true;
+end
+$$;

@@ -1,0 +1,44 @@
+-- leasehold.retention_backlog: how far retention is behind. Returns one row for each kind of data that has expired and is
+-- still there, with the time since when: jobs, idempotency keys, event payloads, events and inbox records. An hour is
+-- normal, and for jobs up to a day (leasehold.retain_jobs).
+-- Reads at most 10,000 jobs from the start, and as many from where retention stands. Outbox and inbox are judged by the days
+-- of the last call of leasehold.retain_outbox.
+-- Example: select * from leasehold.retention_backlog();
+create or replace function leasehold.retention_backlog()
+returns table (kind text, since timestamptz)
+language sql
+stable
+security definer
+set search_path = pg_catalog, pg_temp
+set enable_seqscan = off
+set jit = off
+set enable_bitmapscan = off
+set enable_hashjoin = off
+set enable_mergejoin = off
+as $$
+  select b.kind, b.since
+  from leasehold.maintenance c
+  cross join leasehold.maintenance r
+  cross join lateral (
+    values
+      ('jobs', least(
+        (select min(o.expires_at) from leasehold.old_jobs(null, 10000, now()) o),
+        (select min(o.expires_at) from leasehold.old_jobs(c.after_id, 10000, now()) o)
+      )),
+      ('idempotency keys', (select min(k.created_at) from leasehold.idempotency_keys k) + interval '24 hours'),
+      ('event payloads', make_interval(days => r.payload_days) + (
+        select p.at
+        from leasehold.outbox_published p
+        where (p.at, p.event_id) > (r.at, r.after_id)
+        order by p.at, p.event_id
+        limit 1
+      )),
+      ('events', (select min(p.at) from leasehold.outbox_published p) + make_interval(days => r.event_days)),
+      ('inbox records', (select min(i.at) from leasehold.inbox_events i) + make_interval(days => r.inbox_days))
+  ) b (kind, since)
+  where c.kind = 'cursor' and c.name = 'jobs' and r.kind = 'cursor' and r.name = 'outbox' and b.since < now()
+$$;
+comment on function leasehold.retention_backlog is $$
+  roles: reader;
+  router: merge select (response).kind, min((response).since) from responses where not is_left_out group by 1
+$$;

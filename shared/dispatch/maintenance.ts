@@ -1,0 +1,101 @@
+import { callRow, callSql, callValue } from '../database/call-sql.ts';
+import { errorFields } from '../lib/errors.ts';
+import { MAX_RETENTION_CALLS, MAX_RETENTION_ROWS } from '../lib/limits.ts';
+import { MAX_ROLL_UP_CALLS_PER_PASS, rollUpStats } from '../stats/roll-up.ts';
+import type { DispatchDeps } from './platform.ts';
+
+/** Log lines per tick about jobs that were quarantined. */
+const MAX_QUARANTINED_LOGGED = 10;
+/** The database records successful ticks only this often, so that the row is not updated all the time. */
+const TICK_NOTED_EVERY_SECONDS = 5 * 60;
+const RETENTION_EVERY_SECONDS = 60 * 60;
+/** Responses are stored for their idempotency keys for at least this long. */
+const IDEMPOTENCY_KEY_HOURS = 24;
+
+/**
+ * The part of a tick that starts no job: it names broken jobs in the log, updates the charts, and once per hour deletes old
+ * data. Each call is bounded, and launches another one if there is more to do. If a part fails, the others still run, and
+ * the next tick tries again. Never rejects.
+ *
+ * @param isTickHealthy if the rest of the tick has succeeded too, it is recorded as `last_tick_at` (see `GET /v1/ready`)
+ */
+export async function runMaintenance(
+  deps: Pick<DispatchDeps, 'sql' | 'log' | 'config' | 'platform'>,
+  isTickHealthy?: Promise<boolean>,
+): Promise<void> {
+  const { sql, log, platform } = deps;
+  let hasFailed = false;
+  const attempt = async (part: string, run: () => Promise<unknown>): Promise<unknown> =>
+    await run().catch((error: unknown) => {
+      hasFailed = true;
+      log.error('maintenance_failed', { part, ...errorFields(error) });
+    });
+  await attempt('quarantined_jobs', async () => {
+    for (const row of await callSql(sql, 'quarantined_jobs', { limit: MAX_QUARANTINED_LOGGED })) {
+      const { job_id: job, queue, error_code: state, failures } = row;
+      log.error('job_quarantined', { job, queue, sql_state: state, failures });
+    }
+  });
+  const hasMore = [
+    await attempt('stats', async () => {
+      return !(await rollUpStats(sql, { calls: MAX_ROLL_UP_CALLS_PER_PASS })).finished;
+    }),
+    await attempt('retain', async () => !(await retainHourly(deps)).finished),
+  ];
+  if (hasMore.includes(true))
+    await attempt('launch', () => platform.launch([{ task: 'maintenance' }]));
+  if (hasFailed || !(await isTickHealthy)) return;
+  await attempt('tick', () =>
+    callSql(sql, 'begin_maintenance', { name: 'tick', every_seconds: TICK_NOTED_EVERY_SECONDS }),
+  );
+}
+
+/**
+ * Deletes data whose retention time is over, once per hour. It never deletes live jobs, dead jobs or unpublished events, and may
+ * be cut off after any call. If jobs fail, outbox and inbox are still cleaned up before the error is thrown.
+ *
+ * @returns `ran`: false if another tick has done this hour's pass. `finished`: false if the pass has reached its limit
+ */
+export async function retainHourly({
+  sql,
+  log,
+  config,
+}: Pick<DispatchDeps, 'sql' | 'log' | 'config'>) {
+  // Of all callers within one interval, only one gets true.
+  const begin = (seconds: number) =>
+    callValue(sql, 'begin_maintenance', { name: 'retention', every_seconds: seconds });
+  if (!(await begin(RETENTION_EVERY_SECONDS))) return { ran: false, removed: 0, finished: true };
+  const { payloadDays, eventDays, inboxDays } = config.eventRetention;
+  const limit = MAX_RETENTION_ROWS;
+  const kinds = [
+    () => callRow(sql, 'retain', { limit, key_hours: IDEMPOTENCY_KEY_HOURS }),
+    () =>
+      callRow(sql, 'retain_outbox', {
+        limit,
+        payload_days: payloadDays,
+        event_days: eventDays,
+        inbox_days: inboxDays,
+      }),
+  ];
+  let removed = 0;
+  let finished = true;
+  const failures: unknown[] = [];
+  for (const retainSome of kinds) {
+    try {
+      let more = true;
+      for (let call = 0; call < MAX_RETENTION_CALLS && more; call += 1) {
+        const result = await retainSome();
+        removed += result.removed ?? 0;
+        more = result.more === true;
+        // A long pass may be cut off, so let the next caller continue it.
+        if (more) await begin(0);
+      }
+      finished &&= !more;
+    } catch (error) {
+      failures.push(error);
+    }
+  }
+  if (failures.length > 0) throw failures[0];
+  log.info('old_data_deleted', { removed, finished });
+  return { ran: true, removed, finished };
+}

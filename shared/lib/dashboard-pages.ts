@@ -1,0 +1,43 @@
+/** The pages of the dashboard, and how to read their paths. The script shows them, and the server gives 404 for all others. */
+
+export const PAGE_NAMES = {
+  overview: 'Overview',
+  errors: 'Errors',
+  jobs: 'Jobs',
+  'needs-a-person': 'Needs a person',
+  schedules: 'Schedules',
+  workers: 'Workers',
+  outbox: 'Outbox',
+  history: 'History',
+  'new-job': 'New job',
+};
+export type Page = keyof typeof PAGE_NAMES;
+export const PAGES = Object.keys(PAGE_NAMES) as Page[];
+
+/** The filters of a page. */
+export type Filters = Readonly<Record<string, string>>;
+
+export type Place = { readonly query: Filters } & (
+  { readonly page: Page | 'unknown' } | { readonly page: 'job' | 'queue'; readonly id: string }
+);
+
+export function placeOf(path: string, search = ''): Place {
+  const query = Object.fromEntries(new URLSearchParams(search));
+  const parts = path.replace(/\/+$/, '').split('/').slice(1).map(decoded);
+  const [room, id] = parts;
+  if (parts.length === 0) return { page: 'overview', query };
+  if (parts.length === 2 && id !== undefined && id !== '') {
+    if (room === 'jobs') return { page: 'job', id, query };
+    if (room === 'queues') return { page: 'queue', id, query };
+  }
+  const page = PAGES.find((name) => name === room && name !== 'overview');
+  return parts.length === 1 && page !== undefined ? { page, query } : { page: 'unknown', query };
+}
+
+function decoded(part: string): string {
+  try {
+    return decodeURIComponent(part);
+  } catch {
+    return part;
+  }
+}

@@ -1,0 +1,51 @@
+import type pg from 'pg';
+
+const FILL = `with made as materialized (
+    select
+      n, at, 'queue-' || n % 6 as queue, 'type.' || n % 30 as type,
+      (left(leasehold.min_job_id(at)::text, 14) || '7' || right(gen_random_uuid()::text, 21))::uuid as id,
+      exp(2 + 6 * random()) * interval '1 ms' as wait, exp(3 + 6 * random()) * interval '1 ms' as run,
+      jsonb_build_object('code', 'code_' || n / 30 % 3, 'message', 'The provider refused order ' || n || '.') as error,
+      case n % 107 when 0 then 8 when 1 then 8 when 2 then 7 else case when n % 107 < 7 then 3 end end as lane
+    from generate_series(1, $1::int) n,
+      lateral (select now() - interval '1 min' - $2::interval * (1 - n / $1::float8) as at) t
+  ),
+  jobs as (
+    insert into leasehold.jobs (id, run_at, created_at, max_attempts, home_lane, queue, type, payload, created_by, tags)
+    select id, at, at, 15, 3, queue, type,
+      jsonb_build_object('customer_id', 'cus_' || n, 'order', jsonb_build_object('id', n, 'note', repeat(md5(n::text), 6))),
+      'shop', case when n % 10 = 0 then array['tenant:' || n % 70] end
+    from made
+    returning id, tags, queue
+  ),
+  tags as (insert into leasehold.job_tags (tag, job_id, queue) select unnest(tags), id, queue from jobs),
+  states as (
+    insert into leasehold.job_state (job_id, max_attempts, home_lane, run_at, lane, queue, stop_reason, stopped_at, error, fingerprint)
+    select id, 15, 3, case when n % 107 in (3, 4) then at + interval '8 days' else at end, lane, queue,
+      case when lane > 3 then 'attempts_used_up' end, case when lane > 3 then at end, case when lane > 3 then error end,
+      case n % 107 when 4 then error ->> 'code' end
+    from made where lane is not null
+  )
+  insert into leasehold.job_events (job_id, at, since, fencing_token, attempt, type, actor, next_state, error)
+  select m.id, m.at + e.after, m.at + e.since, e.attempt, e.attempt, e.type, 'worker', e.state,
+    case e.type when 'failed' then m.error end
+  from made m,
+    lateral (select case lane when 8 then 'dead' when 7 then 'escalated' else 'pending' end, lane > 3 or n % 107 = 4 or lane is null and n % 19 = 0) f (state, fails),
+    lateral (values
+      (1, 'created', interval '0', null::interval, null::int, null, true),
+      (2, 'claimed', wait, interval '0', 1, null, fails),
+      (3, 'failed', wait + run, wait, 1, f.state, fails),
+      (4, f.state, wait + run, null, 1, null, lane > 3),
+      (5, 'claimed', 2 * wait + run, wait + run, 2, null, lane is null),
+      (6, 'completed', 2 * (wait + run), 2 * wait + run, 2, 'succeeded', lane is null)
+    ) e (place, type, after, since, attempt, state, happens)
+  where e.happens
+  order by n, e.place`;
+
+/**
+ * Writes the history of 6 queues and 30 types, evenly over the last `span`. Per 100 finished jobs, about 5 were retried once,
+ * and there are 7 more: 2 dead, 1 that needs a person, 1 scheduled, 1 retrying and 2 waiting.
+ */
+export async function fillHistory(pool: pg.Pool, finished: number, span: string): Promise<void> {
+  await pool.query(FILL, [Math.round(finished * 1.07), span]);
+}

@@ -1,0 +1,65 @@
+/** The reads that the pages of the dashboard make, as paths below `/v1/`. */
+export function pageCalls(jobId: string): Readonly<Record<string, readonly string[]>> {
+  const yesterday = new Date(Date.now() - 86_400_000).toISOString();
+  const ranges = ['1h', '24h', '7d'];
+  const search = (words: string) => `jobs?search=${words}`;
+  return {
+    Overview: ['me', 'overview', ...ranges.map((range) => `stats?range=${range}`)],
+    Errors: ranges.map((range) => `errors?range=${range}`),
+    Queue: [
+      'queues/queue-1',
+      'queues/queue-1/blocked-keys',
+      'stats?range=7d&queue=queue-1',
+      'errors?queue=queue-1',
+      'jobs?queue=queue-1&state=running',
+    ],
+    Jobs: [
+      'jobs',
+      'jobs?include=payload_preview&limit=200',
+      'jobs?state=pending&due=now',
+      'jobs?state=pending&due=later',
+      'jobs?state=retrying',
+      'jobs?waiting_for=signal',
+      'jobs?queue=queue-1&type=type.1&past_error=expired&limit=200',
+      'jobs?state=succeeded',
+      'jobs?state=cancelled',
+      'jobs?state=dead',
+      'jobs?state=dead&queue=queue-1&type=type.1&fingerprint=code_1',
+    ],
+    Search: [
+      jobId,
+      jobId.slice(-8),
+      'pe.2',
+      'tenant:10',
+      'cus_4711',
+      'customer_id:cus_4711',
+      'order.id:1',
+      'no+match',
+      'provider+refused',
+      'refused+order+4711',
+    ].map(search),
+    Job: [
+      `jobs/${jobId}`,
+      `jobs/${jobId}/events`,
+      'errors?queue=queue-1&type=type.1&fingerprint=code_1',
+    ],
+    'New job': ['queues'],
+    'Needs a person': ['escalations'],
+    Workers: ['workers', 'workers?queue=queue-1', 'jobs?lease=expired'],
+    Schedules: ['schedules'],
+    Outbox: [
+      'outbox/events?limit=12',
+      'outbox/events?state=held',
+      'outbox/metrics',
+      'outbox/events?state=quarantined',
+    ],
+    History: [
+      'changes',
+      'events?order=newest',
+      'events?order=newest&type=paused',
+      `events?since=${yesterday}`,
+      `dashboard?at=${yesterday}`,
+      `dashboard?at=${new Date(Date.now() - 60_000).toISOString()}`,
+    ],
+  };
+}
