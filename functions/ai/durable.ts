@@ -59,7 +59,7 @@ export interface Durable {
 }
 
 /**
- * Connects the AI SDK to a job. Call it once in the handler, or once in each round of a loop.
+ * Connects the AI SDK to a job. Call it once in the handler, or once in each iteration of a loop.
  *
  * @example
  * run: async ({ payload }, ctx) => {

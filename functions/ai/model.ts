@@ -197,7 +197,7 @@ class StreamCall {
       if (isReplay || part.type === 'finish') this.#pass(part, true);
     }
     if (abort === undefined || !isReplay) return this.#sdk?.close();
-    // The app's signal does not fire again, but the handler must take the same way.
+    // The app's signal does not fire again, but the handler must replay deterministically.
     await this.#waitForReader();
     this.abort = new DOMException(abort.message, abort.name);
     this.#sdk?.error(this.abort);

@@ -7,7 +7,7 @@ import { parseJsonString, safeText, utf8Bytes } from '../../shared/lib/json.ts';
 import { MAX_NOTE_CHARS } from '../../shared/lib/limits.ts';
 import { didYouMean } from '../../shared/lib/suggest.ts';
 import type { Duration } from '../../shared/lib/time.ts';
-import { toStepResult } from '../../shared/steps/result.ts';
+import { toStepValue } from '../../shared/steps/result.ts';
 import type { StepContext } from '../../shared/steps/types.ts';
 import { stoppable } from './agent.ts';
 import type { Agent, ToolRun, WrittenPart } from './agent.ts';
@@ -129,7 +129,7 @@ async function runStep(
   run: (step: StepContext) => Promise<unknown>,
 ): Promise<unknown> {
   const { ctx, chat } = agent;
-  const toJson = (value: unknown): string => toStepResult(name, value).result ?? '';
+  const toJson = (value: unknown): string => toStepValue(name, value).result ?? '';
   /** Undefined if an earlier attempt has run it. */
   let tool: ToolRun | undefined;
   const getParts = () => (tool?.parts.size ? { '~parts': [...tool.parts.values()] } : {});

@@ -95,7 +95,7 @@ export const PROBLEMS: Readonly<Record<ErrorCode, ProblemKind>> = {
   },
   step_known: {
     status: 409,
-    title: 'The step has another outcome on record',
+    title: 'The step already has another result',
     remedy: 'To run it again, retry the job with "from_step".',
   },
   queue_in_use: {

@@ -70,7 +70,7 @@ export type {
   PersonAnswer,
   RaceResult,
   ReceivedSignal,
-  Round,
+  Iteration,
   StepContext,
   StepOptions,
 } from '../../shared/steps/types.ts';

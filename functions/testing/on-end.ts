@@ -4,7 +4,7 @@ import type { Cancellation } from '../../shared/handlers/on-end.ts';
 import { describeError } from '../../shared/jobs/attempt-error.ts';
 import type { JobInput } from '../../shared/jobs/enqueue.ts';
 import { LeaseholdError } from '../../shared/lib/errors.ts';
-import { parseResult, toStepResult } from '../../shared/steps/result.ts';
+import { parseResult, toStepValue } from '../../shared/steps/result.ts';
 import { runOnce } from './run-once.ts';
 import type { Ran, TestContext } from './run-once.ts';
 
@@ -63,7 +63,7 @@ function describeEnd(rawPayload: unknown, given: Readonly<Record<string, unknown
   const stepResults = async () => {
     const results = Object.create(null) as Record<string, unknown>;
     for (const [name, value] of Object.entries(given))
-      results[name] = parseResult(toStepResult(name, value));
+      results[name] = parseResult(toStepValue(name, value));
     return results as never;
   };
   return { hasValidPayload: true, rawPayload, stepResults };

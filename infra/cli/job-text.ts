@@ -197,12 +197,12 @@ function stepDetails({
   options,
   question_id,
   children,
-  rounds,
+  iterations,
   failures,
   result_problem,
 }: JobStep): string | null {
   const signals = options?.['signals'];
-  const counts = Object.entries({ ...children, rounds, failures }).filter(([, count]) => count);
+  const counts = Object.entries({ ...children, iterations, failures }).filter(([, count]) => count);
   const parts = [
     ...(Array.isArray(signals) ? [signals.join(' | ')] : []),
     ...(question_id === null

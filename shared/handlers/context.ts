@@ -255,7 +255,7 @@ type AppContext = Omit<JobContext, keyof AttemptContext | keyof Steps<unknown>>;
 /** How the app takes part in each attempt. Pull workers have only `runHooks`. */
 export interface Hooks {
   /**
-   * Called before the handler, and before each round of a loop.
+   * Called before the handler, and before each iteration of a loop.
    *
    * @param flush stores the job's output. Call it before a step or the end of the job commits in another way. With `isEnd`,
    * it first waits until the job may end: see `shared/steps/branch-guard.ts`. It throws if the handler may have stopped on its signal

@@ -10,7 +10,7 @@ import type { AttemptError } from '../jobs/attempt-error.ts';
 import { PermanentError } from '../jobs/errors.ts';
 import { checkPayload } from '../jobs/payload.ts';
 import { LeaseLost } from '../leases/ending.ts';
-import type { Lease, StepResult } from '../leases/store.ts';
+import type { Lease, StepValue } from '../leases/store.ts';
 import type { StandardSchema } from '../lib/standard-schema.ts';
 import type { Stored } from '../lib/values.ts';
 import { parseResult } from '../steps/result.ts';
@@ -26,9 +26,9 @@ export interface EndedJob<Payload> extends HandlerJob<Payload> {
   readonly rawPayload: unknown;
   /**
    * Loads the results of the steps that the job has finished, by name, so that you can undo them. A step that has not finished
-   * has no key, so use `in` for one that returns nothing. Waits, children and the past rounds of a loop are left out.
+   * has no key, so use `in` for one that returns nothing. Waits, children and the past iterations of a loop are left out.
    *
-   * In the current round, the name is `<loop>/<round>/<step>`.
+   * In the current iteration, the name is `<loop>/<iteration>/<step>`.
    *
    * @throws {PermanentError} `job_retried` if a person has retried the dead job, which then goes on with these steps;
    *   `result_not_stored` when you read a result that could not be stored, or that of a step with a `check` that was cut short
@@ -153,7 +153,7 @@ async function toEndedJob(
 /** A row of `leasehold.load_ended_steps`. */
 type EndedStep =
   | { readonly outcome: 'lease_lost' | 'not_found' | 'retried' }
-  | (StepResult & {
+  | (StepValue & {
       readonly outcome: 'step';
       readonly id: string;
       readonly name: string;

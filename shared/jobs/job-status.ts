@@ -54,7 +54,7 @@ export interface JobDetails<Result = unknown, Payload = unknown> extends JobStat
   readonly payload: Payload;
   readonly tags: readonly string[];
   readonly headers: Job['headers'];
-  /** The results of its finished steps, by name. Waits, children and the past rounds of a loop are left out. */
+  /** The results of its finished steps, by name. Waits, children and the past iterations of a loop are left out. */
   readonly stepResults: Readonly<Record<string, unknown>>;
   /** The finished steps that `stepResults` lacks, because it has only the newest 1 MiB, or a result could not be stored. */
   readonly omittedSteps: readonly string[];

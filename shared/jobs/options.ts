@@ -148,7 +148,7 @@ export function createOptionSchemas(array: typeof Zod.array, fields: typeof Fiel
       expires_in_seconds: duration,
       tags: array(keyText(MAX_TAG_CHARS), { error: tagsRule }).max(MAX_TAGS, tagsRule),
       headers: jobHeaders,
-      payload_types: fields.typeMarks,
+      payload_types: fields.typeAnnotations,
     },
     // Null means the setting of the queue.
     response: {

@@ -3,7 +3,7 @@
  *
  * A payload is stored as the input of its schema, and the schema runs again in each attempt. So a transform may return a
  * value that is not JSON. For each attempt to get the same value, the defaults are stored too (decision 32).
- * Dates and the other types that JSON lacks are stored as JSON with marks beside it (`shared/lib/values.ts`).
+ * Dates and the other types that JSON lacks are stored as JSON with annotations beside it (`shared/lib/values.ts`).
  */
 import { defined } from '../lib/collections.ts';
 import { LeaseholdError } from '../lib/errors.ts';
@@ -24,7 +24,7 @@ import type { findDefaults as FindDefaults } from './payload-defaults.ts';
 /** A payload as it is stored and sent. */
 interface StoredPayload {
   readonly payload: JsonValue;
-  /** Its `TypeMarks`. Null or undefined: it is plain JSON. */
+  /** Its `TypeAnnotations`. Null or undefined: it is plain JSON. */
   readonly payload_types?: JsonValue | undefined;
 }
 
@@ -56,7 +56,7 @@ type Schema = StandardSchema<unknown, unknown> | undefined;
 let findDefaults: typeof FindDefaults | undefined;
 
 /**
- * Writes what an app gives as the payload of a job or a signal: its JSON text, and its marks.
+ * Writes what an app gives as the payload of a job or a signal: its JSON text, and its type annotations.
  *
  * @param name the type of the job, or the name of the signal
  * @throws {LeaseholdError} `invalid_request`, such as with the path of a cycle
@@ -249,14 +249,14 @@ export function toStorableResult(returned: unknown, onOpaque?: OnOpaque): Storab
     why ||= ': it is too deep, is a function or a symbol, or its toJSON failed';
     return { resultProblem: `The result is not JSON${why}.` };
   }
-  const marks = types === undefined ? '' : JSON.stringify(types);
-  const bytes = utf8Bytes(text + marks);
+  const annotations = types === undefined ? '' : JSON.stringify(types);
+  const bytes = utf8Bytes(text + annotations);
   if (bytes > MAX_RESULT_BYTES) {
     return {
       resultProblem: `The result has ${bytes} bytes of JSON. The limit is ${MAX_RESULT_BYTES}.`,
     };
   }
-  const exceeded = exceededJsonBound(text + marks, MAX_PAYLOAD_DEPTH);
+  const exceeded = exceededJsonBound(text + annotations, MAX_PAYLOAD_DEPTH);
   if (exceeded !== undefined) return { resultProblem: `The result ${exceeded}.` };
   const parsed = parseJsonString(text);
   if (parsed.ok) return { result: parsed.value, ...defined({ resultTypes: types }) };

@@ -176,7 +176,7 @@ const jobStep = named(
     /** When the time of a wait is over, or when a step runs again after its own backoff. */
     until: instantText.nullable(),
     failures: count.nullable(),
-    rounds: count.nullable(),
+    iterations: count.nullable(),
     /** The options of a wait, such as `signals`, `question` and `choices`. */
     options: anyObject.nullable(),
     /** The result or the last error, as JSON text. */

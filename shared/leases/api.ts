@@ -576,7 +576,7 @@ function toReport(
   },
   call: Call,
 ) {
-  // A report is never rejected for its marks. Those that don't fit get lost here.
+  // A report is never rejected for its type annotations. Those that don't fit get lost here.
   const returned = decode(success.result, success.result_types);
   const {
     result,

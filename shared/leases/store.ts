@@ -191,19 +191,19 @@ export interface StepStore {
     /** Makes a job due whose attempt has ended too early. `leasehold.resume` explains it. */
     resume(lease: LeaseArgs, idleMs: number): void;
   };
-  loadOutputBeside?(lease: LeaseArgs): Promise<readonly OutputBeside[]>;
+  loadConcurrentOutput?(lease: LeaseArgs): Promise<readonly ConcurrentOutput[]>;
   /** Reads a page of the list of a spawn or a join, after its first `after` entries. Only if the step has no result. */
   loadChildren?(
     lease: LeaseArgs,
     page: { readonly name: string; readonly after: number },
-  ): Promise<readonly (StepResult & { readonly is_last: boolean })[]>;
+  ): Promise<readonly (StepValue & { readonly is_last: boolean })[]>;
 }
 
 export type LeaseArgs = Pick<ClaimedJob, 'job_id' | 'fencing_token' | 'claim_id' | 'seen'>;
 
-/** A routine that writes a step, and its arguments. Inside a loop, the name starts with `<loop>/<round>/`. */
+/** A routine that writes a step, and its arguments. Inside a loop, the name starts with `<loop>/<iteration>/`. */
 export type StepWrite = { readonly name: string } & (
-  | (StepResult & {
+  | (StepValue & {
       readonly routine: 'save_step';
       readonly state:
         'done' | 'failed' | 'retrying' | 'begun' | 'not_done' | 'rejected' | 'committed';
@@ -221,10 +221,10 @@ export type StepWrite = { readonly name: string } & (
       };
       readonly result_problem?: string;
     })
-  /** Ends a round of a loop, and deletes its steps. `round` comes next and starts with `value`. Null ends the loop, and so does `is_last`. */
-  | (Omit<StepResult, 'result'> & {
-      readonly routine: 'next_round';
-      readonly round: number;
+  /** Ends an iteration of a loop, and deletes its steps. `iteration` comes next and starts with `value`. Null ends the loop, and so does `is_last`. */
+  | (Omit<StepValue, 'result'> & {
+      readonly routine: 'next_iteration';
+      readonly iteration: number;
       readonly value: string | null;
       readonly is_last: boolean;
     })
@@ -259,14 +259,14 @@ export type Wait = {
   };
 };
 
-export type StepResult = {
+export type StepValue = {
   /** The result or the error, as JSON text. */
   readonly result: string | null;
-  /** Its `TypeMarks`, as JSON text. */
+  /** Its `TypeAnnotations`, as JSON text. */
   readonly result_types?: string | null;
 };
 
-export type StepRecord = StepResult & {
+export type StepRecord = StepValue & {
   readonly name: string;
   /** `begun`: it may have happened. `retrying`: it may run again. `open`: a wait or a loop that is not over. `withdrawn`: it has lost a race. */
   readonly state: 'done' | 'failed' | 'begun' | 'retrying' | 'open' | 'withdrawn';
@@ -279,7 +279,7 @@ export type StepRecord = StepResult & {
 
 export type LoadedStep = StepRecord & {
   readonly kind: 'spawn' | 'loop' | 'race' | Wait['kind'];
-  /** The failures of a step, or the round of a loop. */
+  /** The failures of a step, or the iteration of a loop. */
   readonly count: number;
   /** Whether the backoff of a step still lasts. Null if it has none. */
   readonly backs_off?: boolean | null;
@@ -291,13 +291,13 @@ export type LoadedStep = StepRecord & {
 export type LoadedRow = (LoadedStep | { readonly name: null }) & {
   readonly id?: string | null;
   readonly has_more?: boolean | null;
-  readonly has_beside?: boolean | null;
+  readonly has_concurrent_output?: boolean | null;
   readonly idle_ms?: number | null;
   readonly guard_ms?: number | null;
 };
 
 /** What code beside a step has written. The value of a log line is its message. */
-export type OutputBeside = {
+export type ConcurrentOutput = {
   readonly kind: string;
   readonly name: string;
   readonly value: JsonValue;
@@ -315,7 +315,7 @@ export type StepWritten =
   | { readonly outcome: 'suspended'; readonly run_at: Date }
   | { readonly outcome: 'cancelled' | 'cancel_requested' | 'lease_lost' }
   | {
-      readonly outcome: 'step_changed' | 'round_over' | 'withdrawn' | 'too_many_steps';
+      readonly outcome: 'step_changed' | 'iteration_over' | 'withdrawn' | 'too_many_steps';
       readonly name: string;
     };
 

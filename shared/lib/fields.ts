@@ -206,22 +206,23 @@ export function jsonWithin(maxBytes: number): z.ZodType<JsonValue, JsonValue> {
     });
 }
 
-const MARKS_RULE =
-  'must have the shape of its value, with "Date", "BigInt", "Uint8Array", "Set", "Map", "Error", "Escaped", or ["Set", "Map" or "Escaped", the marks inside]';
+const ANNOTATIONS_RULE =
+  'must have the shape of its value, with "Date", "BigInt", "Uint8Array", "Set", "Map", "Error", "Escaped", or ["Set", "Map" or "Escaped", the annotations inside]';
 
 /** Says which values in some JSON are of a type that JSON lacks. The database limits the size. */
-export const typeMarks = z
-  .custom<JsonValue>(isTypeMarks, stating(MARKS_RULE))
-  .meta({ description: MARKS_RULE });
+export const typeAnnotations = z
+  .custom<JsonValue>(isTypeAnnotations, stating(ANNOTATIONS_RULE))
+  .meta({ description: ANNOTATIONS_RULE });
 
-function isTypeMarks(marks: unknown): boolean {
-  if (typeof marks === 'string')
-    return /^(?:Date|BigInt|Uint8Array|Set|Map|Error|Escaped)$/.test(marks);
-  if (!Array.isArray(marks)) return hasFields(marks) && Object.values(marks).every(isTypeMarks);
+function isTypeAnnotations(annotations: unknown): boolean {
+  if (typeof annotations === 'string')
+    return /^(?:Date|BigInt|Uint8Array|Set|Map|Error|Escaped)$/.test(annotations);
+  if (!Array.isArray(annotations))
+    return hasFields(annotations) && Object.values(annotations).every(isTypeAnnotations);
   return (
-    marks.length === 2 &&
-    ['Set', 'Map', 'Escaped'].includes(marks[0] as string) &&
-    isTypeMarks(marks[1])
+    annotations.length === 2 &&
+    ['Set', 'Map', 'Escaped'].includes(annotations[0] as string) &&
+    isTypeAnnotations(annotations[1])
   );
 }
 
@@ -248,7 +249,7 @@ function isJobHeaders(value: unknown): boolean {
 /** The parameter `limit` of every list. */
 export const pageLimit = integerText(1, MAX_PAGE_SIZE).default(DEFAULT_PAGE_SIZE);
 
-/** The name of a step in a loop includes the loop and the round. */
+/** The name of a step in a loop includes the loop and the iteration. */
 const MAX_FULL_NAME_CHARS = 500;
 
 /** The name of a step, as its job shows it. */

@@ -1,28 +1,28 @@
 /**
  * Values that JSON has no form for: `Date`, `BigInt`, `Uint8Array`, `Set`, `Map` and `Error`.
  *
- * Each is stored as readable JSON. Marks that name the types are stored beside that JSON, never inside it. So no JSON from
+ * Each is stored as readable JSON. Type annotations that name the types are stored beside that JSON, never inside it. So no JSON from
  * outside, such as the body of a webhook, can turn into another type (docs/guides/dates-and-other-types.md).
  *
- *     value   { at: new Date(0), ids: new Set([7n]), name: 'Ada' }
- *     JSON    { "at": "1970-01-01T00:00:00.000Z", "ids": ["7"], "name": "Ada" }
- *     marks   { "at": "Date", "ids": ["Set", { "0": "BigInt" }] }
+ *     value        { at: new Date(0), ids: new Set([7n]), name: 'Ada' }
+ *     JSON         { "at": "1970-01-01T00:00:00.000Z", "ids": ["7"], "name": "Ada" }
+ *     annotations  { "at": "Date", "ids": ["Set", { "0": "BigInt" }] }
  *
  * `jsonb` holds neither U+0000 nor half of a surrogate pair. If any string or key has one, each is stored as U+FFFD followed by its
- * four hex digits, and so is U+FFFD itself. The whole value is then marked as `Escaped`.
+ * four hex digits, and so is U+FFFD itself. The whole value is then annotated as `Escaped`.
  *
- * Plain JSON has no marks. Payloads, results, steps and signals all go through `encode` and `decode`.
+ * Plain JSON has no annotations. Payloads, results, steps and signals all go through `encode` and `decode`.
  */
 import type { JsonValue } from './json.ts';
 
 type TypeName = 'Date' | 'BigInt' | 'Uint8Array' | 'Set' | 'Map' | 'Error';
 
-/** The marks of a value. They have its shape, and leave out what is plain JSON. The JSON of a `Map` is a list of pairs. */
-export type TypeMarks =
+/** The annotations of a value. They have its shape, and leave out what is plain JSON. The JSON of a `Map` is a list of pairs. */
+export type TypeAnnotations =
   | TypeName
   | 'Escaped'
-  | readonly ['Set' | 'Map' | 'Escaped', TypeMarks]
-  | { readonly [keyOrIndex: string]: TypeMarks };
+  | readonly ['Set' | 'Map' | 'Escaped', TypeAnnotations]
+  | { readonly [keyOrIndex: string]: TypeAnnotations };
 
 /**
  * A value after it was stored. `Date`, `bigint`, `Map`, `Set` and `Uint8Array` stay what they are, and a `Buffer` becomes a
@@ -92,7 +92,7 @@ type HasOpaque<Value, Depth extends 0[] = []> = unknown extends Value
             ? { [Key in keyof Value]: HasOpaque<Value[Key], [...Depth, 0]> }[keyof Value]
             : false;
 
-/** What to do with an `Opaque` value. `ignore` writes it as JSON does, and escapes no string: it is for uses without marks. */
+/** What to do with an `Opaque` value. `ignore` writes it as JSON does, and escapes no string: it is for uses without annotations. */
 export type OnOpaque = 'reject' | 'ignore';
 
 /** As `Stored`, where a value cannot be left out. */
@@ -100,7 +100,7 @@ export type StoredItem<Item> = Item extends void | symbol | ((...args: never[]) 
   ? null
   : Stored<Item>;
 
-/** The JSON of a `Stored` value, as a reader gets it who ignores the marks. */
+/** The JSON of a `Stored` value, as a reader gets it who ignores the annotations. */
 export type JsonForm<Value> = Value extends JsonValue
   ? Value
   : Value extends Date | bigint | Uint8Array
@@ -126,7 +126,7 @@ const MAX_CAUSES = 5;
 class Unstorable extends TypeError {}
 
 /**
- * Writes a value as JSON text and its marks. Without marks, the text is that of `JSON.stringify`, so it is undefined for
+ * Writes a value as JSON text and its type annotations. Without annotations, the text is that of `JSON.stringify`, so it is undefined for
  * `undefined` or a function.
  *
  * @param name begins the path in an error
@@ -137,14 +137,14 @@ export function encode(
   value: unknown,
   name = '$',
   onOpaque: OnOpaque = 'reject',
-): [text: string | undefined, types: TypeMarks | undefined] {
+): [text: string | undefined, types: TypeAnnotations | undefined] {
   const types = findTypes(value, [name], [], onOpaque);
   const text = JSON.stringify(value, types === undefined ? undefined : toJson) as
     string | undefined;
   if (onOpaque === 'ignore' || text === undefined || fitsJsonb(text)) return [text, types];
   return [
     escape(text),
-    types ? ['Escaped', JSON.parse(escape(JSON.stringify(types))) as TypeMarks] : 'Escaped',
+    types ? ['Escaped', JSON.parse(escape(JSON.stringify(types))) as TypeAnnotations] : 'Escaped',
   ];
 }
 
@@ -160,7 +160,7 @@ function escape(text: string): string {
   );
 }
 
-/** The JSON of a value, without its marks. Undefined: the value has no such form. */
+/** The JSON of a value, without its type annotations. Undefined: the value has no such form. */
 export function toComparable(value: unknown): string | undefined {
   try {
     return encode(value, '$', 'ignore')[0];
@@ -172,7 +172,7 @@ export function toComparable(value: unknown): string | undefined {
 /** A payload in a request of the HTTP API. */
 export interface PayloadFields {
   readonly payload: JsonValue;
-  readonly payload_types?: TypeMarks | undefined;
+  readonly payload_types?: TypeAnnotations | undefined;
 }
 
 /** `encode` for a request of the client. */
@@ -193,7 +193,7 @@ function findTypes(
   path: string[],
   parents: unknown[],
   onOpaque: OnOpaque,
-): TypeMarks | undefined {
+): TypeAnnotations | undefined {
   if (typeof given !== 'bigint' && !hasFields(given)) return undefined;
   const { toJSON } = given as Fields;
   const value: unknown =
@@ -205,7 +205,7 @@ function findTypes(
   if (!hasFields(value)) return undefined;
   if (parents.includes(given)) throw new Unstorable(`${path.join('.')} contains itself`);
   const fields = (type ? [...(value as unknown as Set<unknown>)] : value) as Fields;
-  let inner: Record<string, TypeMarks> | undefined;
+  let inner: Record<string, TypeAnnotations> | undefined;
   const keys = Object.keys(fields);
   if (onOpaque === 'reject' && (keys.length === 0 || ArrayBuffer.isView(fields))) {
     const tag = Object.prototype.toString.call(fields).slice(8, -1);
@@ -218,7 +218,7 @@ function findTypes(
     const found = findTypes(fields[key], path, parents, onOpaque);
     path.pop();
     // Without a prototype, `__proto__` is a key like any other.
-    if (found) (inner ??= Object.create(null) as Record<string, TypeMarks>)[key] = found;
+    if (found) (inner ??= Object.create(null) as Record<string, TypeAnnotations>)[key] = found;
   }
   parents.pop();
   return type && inner ? [type, inner] : (type ?? inner);
@@ -282,8 +282,8 @@ function plainData(this: Record<string, unknown>, key: string, value: unknown): 
 }
 
 /**
- * Gives JSON its types back, and leaves `json` as it is. Marks may come from anyone who can add a job. So this never throws:
- * it ignores a mark that is unknown, names no field, or does not fit its value.
+ * Gives JSON its types back, and leaves `json` as it is. Type annotations may come from anyone who can add a job. So this never throws:
+ * it ignores a type annotation that is unknown, names no field, or does not fit its value.
  *
  * @example decode({ total: '12' }, { total: 'BigInt' }) // { total: 12n }
  */

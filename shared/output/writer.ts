@@ -8,7 +8,7 @@
  * 1. Output is stored before its step or its job is. The journal and the attempt call `flush` first. If they cannot wait for it,
  *    it is marked as truncated.
  * 2. When an attempt ends, the database deletes what the next one will write again, and readers start over.
- * 3. A later attempt runs the code between finished steps again. What that code says is on record, so `steps/replay.ts` skips it.
+ * 3. A later attempt runs the code between finished steps again. What that code says is stored already, so `steps/replay.ts` skips it.
  *
  * Output never fails a job. tokens.ts decides who may read it, and functions/ai/ writes the answers of a model to it.
  */

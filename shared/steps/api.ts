@@ -26,7 +26,7 @@ import {
   openEnum,
   queueName,
   stepName,
-  typeMarks,
+  typeAnnotations,
   uuidText,
 } from '../lib/fields.ts';
 import { MAX_KEY_CHARS, MAX_STEP_INPUT_BYTES, MAX_TAG_CHARS } from '../lib/limits.ts';
@@ -36,7 +36,7 @@ import type { SignalRow } from './types.ts';
 const signalFields = {
   name: keyText(MAX_TAG_CHARS),
   payload: jsonWithin(MAX_STEP_INPUT_BYTES).optional(),
-  payload_types: typeMarks.optional(),
+  payload_types: typeAnnotations.optional(),
   signal_id: z.uuid(stating('must be a UUID')).optional(),
 };
 

@@ -8,7 +8,7 @@
 import type { LoadedStep } from '../leases/store.ts';
 
 export class BranchGuard {
-  /** The work that the handler has yet to reach, with the positions of its outcomes. */
+  /** The work that the handler has yet to reach, with the positions of its results. */
   readonly #ahead = new Map<string, number>();
   /** What the handler wants to do next, although no earlier attempt has. */
   readonly #held: (() => void)[] = [];

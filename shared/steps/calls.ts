@@ -1,19 +1,19 @@
 /** The open calls of one attempt, by name and by state. `next-action.ts` explains the states. */
 import type { LoadedStep, Wait } from '../leases/store.ts';
-import type { Outcome } from './journal.ts';
+import type { StepResult } from './journal.ts';
 import type { CallState } from './next-action.ts';
 
-/** How a call gets its outcome. With neither a wait nor work, the outcome is on record already. */
+/** How a call gets its result. With neither a wait nor work, the result is checkpointed already. */
 export interface Task {
   readonly wait?: Wait | undefined;
-  /** Begins when `wait` is over. It stores the outcome, or returns a backoff. What it throws is an error of the job. */
+  /** Begins when `wait` is over. It stores the result, or returns a backoff. What it throws is an error of the job. */
   readonly work?: (running: Running) => Promise<PendingRetry | void>;
-  /** The work only stores how a round or a race has ended. So it begins even in a pause, and is no decision of the handler. */
+  /** The work only stores how an iteration or a race has ended. So it begins even in a pause, and is no decision of the handler. */
   readonly isBookkeeping?: true;
   /** It is the second half of a call that the handler has made earlier, so it follows from no error that has come since. */
   readonly isContinuation?: boolean;
-  /** Converts the outcome to the value for the handler, or throws. */
-  readonly read: (outcome: Outcome) => unknown;
+  /** Converts the result to the value for the handler, or throws. */
+  readonly read: (result: StepResult) => unknown;
   /** Throws if the step may have happened, although its branch has lost a race. */
   readonly checkLoser?: () => Promise<void>;
   /** Only for a provisional step: replaces its stored result by this error. */
@@ -31,7 +31,7 @@ export interface PendingRetry {
 export interface Running {
   /** Once it is no longer `running`, it must store nothing. */
   readonly state: CallState;
-  /** The position of the last outcome that the handler had got before this call. */
+  /** The position of the last result that the handler had got before this call. */
   readonly after: number;
   /** The work sets this, to learn that it should stop. */
   onAbort?: (reason?: unknown) => void;
@@ -43,7 +43,7 @@ export interface Branch {
   hasLost: boolean;
 }
 
-export interface Call extends Running, Pick<LoadedStep, 'name' | 'kind'> {
+export interface StepCall extends Running, Pick<LoadedStep, 'name' | 'kind'> {
   state: CallState;
   readonly task: Task;
   readonly branch: Branch | undefined;
@@ -56,9 +56,9 @@ export interface Call extends Running, Pick<LoadedStep, 'name' | 'kind'> {
 }
 
 export class Calls {
-  readonly byName = new Map<string, Call>();
+  readonly byName = new Map<string, StepCall>();
   /** In the order in which they have entered the state. */
-  readonly byState: Readonly<Record<CallState, Set<Call>>> = {
+  readonly byState: Readonly<Record<CallState, Set<StepCall>>> = {
     recorded: new Set(),
     waiting: new Set(),
     ready: new Set(),
@@ -68,24 +68,24 @@ export class Calls {
     withdrawn: new Set(),
   };
 
-  add(call: Call): void {
+  add(call: StepCall): void {
     this.byName.set(call.name, call);
     this.byState[call.state].add(call);
   }
 
-  /** Does nothing for a call that was withdrawn, or whose outcome has overtaken the response of its own work. */
-  move(call: Call, state: CallState): void {
+  /** Does nothing for a call that was withdrawn, or whose result has overtaken the response of its own work. */
+  move(call: StepCall, state: CallState): void {
     if (call.state === 'withdrawn' || !this.byState[call.state].delete(call)) return;
     call.state = state;
     this.byState[state].add(call);
   }
 
-  remove(call: Call): void {
+  remove(call: StepCall): void {
     this.byName.delete(call.name);
     this.byState[call.state].delete(call);
   }
 
-  within(branches: readonly Branch[]): Call[] {
+  within(branches: readonly Branch[]): StepCall[] {
     return [...this.byName.values()].filter(({ branch }) => isWithin(branch, branches));
   }
 

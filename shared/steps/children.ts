@@ -20,7 +20,7 @@ export async function readList(journal: StepJournal, record: StepRecord): Promis
     size += page.result?.length ?? 0;
   }
   const rule =
-    'The results of its children have more than 256 MiB. Spawn fewer in each round of a loop.';
+    'The results of its children have more than 256 MiB. Spawn fewer in each iteration of a loop.';
   throw misuse('too_many_steps', name, rule);
 }
 

@@ -5,7 +5,7 @@
 
 /** A call is a promise of a step or a wait that the handler has, and that is not settled. */
 export type CallState =
-  /** Its outcome is stored, and waits for its turn. */
+  /** Its result is stored, and waits for its turn. */
   | 'recorded'
   /** A wait that is not over, or the backoff of a step that has failed in an earlier attempt. */
   | 'waiting'
@@ -16,13 +16,13 @@ export type CallState =
   | 'blocked'
   /** Its work is left to the next attempt, through no fault of its own. */
   | 'deferred'
-  /** Nobody needs it any more. It does no work, but still gets an outcome that was stored before. */
+  /** Nobody needs it any more. It does no work, but still gets a result that was stored before. */
   | 'withdrawn';
 
 /** An attempt goes through these in this order, and may skip the two in the middle. */
 export type Phase =
   | 'active'
-  /** Work was deferred. The handler gets no more outcomes, and what it is doing now may finish. */
+  /** Work was deferred. The handler gets no more results, and what it is doing now may finish. */
   | 'pausing'
   /** The handler's signal has fired. */
   | 'stopping'
@@ -37,19 +37,19 @@ export interface Situation {
   readonly hasErrorsToKeep: boolean;
   /** Whether the handler wants to do something new, and `branch-guard.ts` holds that back. */
   readonly isOffBranch: boolean;
-  /** What stands before the first outcome that the handler has asked for. */
-  readonly outcome:
+  /** What stands before the first result that the handler has asked for. */
+  readonly result:
     | 'none'
     | 'next'
-    /** An outcome of an earlier attempt, which the handler has not asked for yet. */
-    | 'after_unclaimed'
-    /** An outcome that may be in a response that is on its way. */
+    /** A result of an earlier attempt, which the handler has not asked for yet. */
+    | 'replay_gap'
+    /** A result that may be in a response that is on its way. */
     | 'after_write'
-    /** An outcome of which no response has told us. */
+    /** A result of which no response has told us. */
     | 'after_unknown';
   /** What we know of the handler's code outside of steps. */
   readonly handler:
-    /** It awaits one of our other functions, or a round of a loop does its own work. */
+    /** It awaits one of our other functions, or an iteration of a loop does its own work. */
     | 'busy'
     /** An earlier attempt has come further. */
     | 'behind'
@@ -63,16 +63,16 @@ export interface Situation {
 export type Action =
   /** Records that the handler builds on errors. */
   | 'keep_errors'
-  /** Settles one call with its outcome. */
+  /** Settles one call with its result. */
   | 'deliver'
-  /** Reads the outcomes that are missing. */
+  /** Reads the results that are missing. */
   | 'catch_up'
   /** Opens and decides the waits, and keeps the lease. */
   | 'poll'
   /** Begins the work of all calls that are ready. */
   | 'begin'
   | 'await_change'
-  /** Gives the handler some time to reach what is on record. After that, a deploy is taken to have removed it. */
+  /** Gives the handler some time to reach what is checkpointed. After that, a deploy is taken to have removed it. */
   | 'await_replay'
   /** The same, but after that the job is dead. */
   | 'await_branch'
@@ -83,23 +83,23 @@ export type Action =
   /** Ends the attempt. Unless its ending is decided, the first call that is blocked or deferred gives the reason. */
   | 'end';
 
-const FOR_OUTCOME = {
+const FOR_RESULT = {
   next: 'deliver',
-  after_unclaimed: 'await_replay',
+  replay_gap: 'await_replay',
   after_write: 'await_change',
   after_unknown: 'catch_up',
 } as const;
 
-/** Outcomes come before new work, so that a replay begins no step that has lost a race. The end of the attempt comes last. */
+/** Results come before new work, so that a replay begins no step that has lost a race. The end of the attempt comes last. */
 export function nextAction(situation: Situation): Action {
-  const { phase, calls, hasErrorsToKeep, isOffBranch, outcome, handler, poll } = situation;
+  const { phase, calls, hasErrorsToKeep, isOffBranch, result, handler, poll } = situation;
   const { recorded, waiting, ready, running, blocked, deferred } = calls;
   // Before an undo begins, so that no crash can leave it beside an error that a retry would forget.
   if (hasErrorsToKeep) return 'keep_errors';
   if (phase === 'draining') return running > 0 ? 'await_change' : 'end';
   if (isOffBranch && phase !== 'active') return running > 0 ? 'await_change' : 'end';
-  if (isOffBranch && outcome !== 'next') return 'await_branch';
-  if (phase === 'active' && outcome !== 'none') return FOR_OUTCOME[outcome];
+  if (isOffBranch && result !== 'next') return 'await_branch';
+  if (phase === 'active' && result !== 'none') return FOR_RESULT[result];
   // Without an open call, the handler is sure to be running, and ends the attempt itself.
   if (recorded + waiting + ready + running + blocked + deferred === 0) return 'await_change';
   if (phase === 'stopping') return running > 0 ? 'await_change' : 'end';

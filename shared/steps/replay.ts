@@ -1,16 +1,16 @@
 /**
  * A later attempt runs the code outside of steps again. This file keeps what that code streams or logs from appearing twice.
  *
- * 1. Until the handler has called all steps and waits that are on record, an earlier attempt has come this way. Nothing is written.
+ * 1. Until the handler has called all steps and waits that are checkpointed, an earlier attempt has come this way. Nothing is written.
  * 2. Code that runs beside a step or a wait also writes after the last such call. Its chunks are stored with a mark, the name of
- *    the call before them in their round. A later attempt loads them, and skips each once. After a hand-over, that
- *    also holds for the other log lines, because the step that follows them is not on record.
+ *    the call before them in their iteration. A later attempt loads them, and skips each once. After a hand-over, that
+ *    also holds for the other log lines, because the step that follows them is not checkpointed.
  *
  * `leasehold.drop_unfinished_streams` deletes the pieces that neither rule skips.
  *
  * Both rules rely on the order of calls. If a parallel branch awaits I/O outside of steps, a piece can be lost or doubled.
  */
-import type { LoadedStep, OutputBeside } from '../leases/store.ts';
+import type { LoadedStep, ConcurrentOutput } from '../leases/store.ts';
 import { safeText } from '../lib/json.ts';
 import type { JsonValue } from '../lib/json.ts';
 import { MAX_MESSAGE_CHARS } from '../output/writer.ts';
@@ -22,23 +22,23 @@ export class Replay {
   /** The records of earlier attempts that the handler has not reached. */
   readonly #ahead = new Set<string>();
   /** What they have written beside their steps, and this attempt has not repeated yet. */
-  readonly #beside: (OutputBeside & { text: string })[];
+  readonly #concurrent: (ConcurrentOutput & { text: string })[];
   /** Warnings and errors. They may say why this attempt never gets as far as the last one, so they wait until that is known. */
   #held: Output[] = [];
-  /** By the prefix of a round, or '' for the handler. So a mark says with which round its chunk is over. */
+  /** By the prefix of an iteration, or '' for the handler. So a mark says with which iteration its chunk is over. */
   readonly #lastCalls = new Map<string, string>();
   #isOver = false;
 
   constructor(
     steps: Iterable<LoadedStep>,
-    beside: readonly OutputBeside[],
+    concurrent: readonly ConcurrentOutput[],
     write: (output: Output) => void,
   ) {
-    // A backoff is on record like any other wait, also when it is over.
+    // A backoff is checkpointed like any other wait, also when it is over.
     for (const { name, state, position, backs_off } of steps)
       if (position !== null || state === 'open' || typeof backs_off === 'boolean')
         this.#ahead.add(name);
-    this.#beside = beside.map((chunk) => ({ ...chunk, text: toText(chunk.value) }));
+    this.#concurrent = concurrent.map((chunk) => ({ ...chunk, text: toText(chunk.value) }));
     this.#write = write;
   }
 
@@ -53,14 +53,14 @@ export class Replay {
     if (this.#ahead.delete(name)) this.#held = [];
   }
 
-  /** The handler has left a round. */
+  /** The handler has left an iteration. */
   forget(prefix: string): void {
     for (const key of this.#lastCalls.keys())
       if (key.startsWith(prefix)) this.#lastCalls.delete(key);
     for (const name of this.#ahead) if (name.startsWith(prefix)) this.#ahead.delete(name);
   }
 
-  /** The handler gets an outcome that no earlier attempt had. */
+  /** The handler gets a result that no earlier attempt had. */
   end(): void {
     this.#isOver = true;
     this.#ahead.clear();
@@ -72,28 +72,28 @@ export class Replay {
   }
 
   /** Writes output from outside of steps, unless an earlier attempt has. */
-  write(output: Output, prefix: string, isBeside: boolean): void {
+  write(output: Output, prefix: string, isConcurrent: boolean): void {
     const mark = this.#lastCalls.get(prefix) ?? prefix;
     const rest = this.#skipStored(output, mark);
     if (rest === undefined) return;
     if (this.isBehind) {
       if (rest.kind === 'log' && (rest.name === 'warn' || rest.name === 'error'))
         this.#held.push(rest);
-    } else if (isBeside) this.#write({ ...rest, after_call: mark });
+    } else if (isConcurrent) this.#write({ ...rest, after_call: mark });
     else this.#write(rest.kind === 'log' ? { ...rest, after_call: mark, is_alone: true } : rest);
   }
 
   /** Returns what is new. Texts may be stored in other pieces than those in which they come. */
   #skipStored(output: Output, mark: string): Output | undefined {
     const { kind, name, value } = output;
-    if (this.#beside.length === 0 || value === undefined) return output;
+    if (this.#concurrent.length === 0 || value === undefined) return output;
     const isText = kind === 'stream' && typeof value === 'string';
     // Branches may reach their calls in another order. So the mark need not fit where only rule 2 can skip a chunk.
     const fitsAnyMark = !this.isBehind && !this.#isOver;
     let text = kind === 'log' ? safeText(value, MAX_MESSAGE_CHARS) : toText(value);
     do {
       const rest = text;
-      const at = this.#beside.findIndex(
+      const at = this.#concurrent.findIndex(
         (chunk) =>
           chunk.kind === kind &&
           chunk.name === name &&
@@ -102,10 +102,10 @@ export class Replay {
             ? chunk.text.startsWith(rest) || rest.startsWith(chunk.text)
             : chunk.text === rest),
       );
-      const chunk = this.#beside[at];
+      const chunk = this.#concurrent[at];
       if (chunk === undefined) return isText ? { ...output, value: text } : output;
       [text, chunk.text] = [text.slice(chunk.text.length), chunk.text.slice(text.length)];
-      if (chunk.text === '') this.#beside.splice(at, 1);
+      if (chunk.text === '') this.#concurrent.splice(at, 1);
     } while (text !== '');
     return undefined;
   }

@@ -1,10 +1,10 @@
 /** How the result of a step is stored. */
-import type { StepResult } from '../leases/store.ts';
+import type { StepValue } from '../leases/store.ts';
 import { decode, encode, explainUnstorable } from '../lib/values.ts';
 import { misuse } from './errors.ts';
 
 /** Converts the result of a step to the texts that are stored. Undefined becomes null. */
-export function toStepResult(name: string, value: unknown): StepResult {
+export function toStepValue(name: string, value: unknown): StepValue {
   try {
     const [result = null, types] = encode(value, 'result');
     return types === undefined ? { result } : { result, result_types: JSON.stringify(types) };
@@ -14,6 +14,6 @@ export function toStepResult(name: string, value: unknown): StepResult {
 }
 
 /** Reads a stored result. The first attempt gets it this way too, so that all attempts see the same value. */
-export function parseResult({ result, result_types: types }: StepResult): unknown {
+export function parseResult({ result, result_types: types }: StepValue): unknown {
   return result === null ? undefined : decode(JSON.parse(result), types && JSON.parse(types));
 }

@@ -1,20 +1,20 @@
 /**
- * What the handler has seen in one attempt, and what it has built on. An outcome may be forgotten only if the handler has made no
+ * What the handler has seen in one attempt, and what it has built on. A result may be forgotten only if the handler has made no
  * call since it got it, because otherwise the next attempt could take another branch beside work that is done. Two things forget
- * outcomes: a person's retry, for errors, and an error of the handler, for provisional results.
+ * results: a person's retry, for errors, and an error of the handler, for provisional results.
  */
-import type { Call, Task } from './calls.ts';
+import type { StepCall, Task } from './calls.ts';
 import type { StepJournal } from './journal.ts';
 
 /** A handler may wrap an error several times. */
 const MAX_CAUSES = 5;
 
 export class Trail {
-  /** The position of the last outcome that the handler has got. */
+  /** The position of the last result that the handler has got. */
   position = 0;
   /** The provisional steps whose results the handler has got since its last call. */
-  provisional: Call[] = [];
-  /** Whether the handler has called no step or wait since its last outcome or side effect. */
+  provisional: StepCall[] = [];
+  /** Whether the handler has called no step or wait since its last result or side effect. */
   isSilent = false;
   /** The steps whose errors the handler has built on, as long as the database does not know that. */
   readonly errorsToKeep: string[] = [];
@@ -40,20 +40,20 @@ export class Trail {
     this.isSilent = true;
   }
 
-  /** The end of a round deletes its errors. */
+  /** The end of an iteration deletes its errors. */
   forget(prefix: string): void {
     this.#newErrors = this.#newErrors.filter((name) => !name.startsWith(prefix));
   }
 
-  noteResult(call: Call, position: number): void {
+  noteValue(call: StepCall, position: number): void {
     const journal = this.#journal;
-    this.#noteOutcome(position);
+    this.#noteResult(position);
     if (call.task.rejectResult && (position > journal.loadedUpTo || journal.hasOpenedAll))
       this.provisional.push(call);
   }
 
-  noteError({ name }: Call, position: number, error: object): void {
-    this.#noteOutcome(position);
+  noteError({ name }: StepCall, position: number, error: object): void {
+    this.#noteResult(position);
     if (this.#journal.loaded.get(name)?.is_built_on !== true) this.#newErrors.push(name);
     (this.#errors ??= new WeakMap()).set(error, name);
   }
@@ -75,7 +75,7 @@ export class Trail {
     return undefined;
   }
 
-  #noteOutcome(position: number): void {
+  #noteResult(position: number): void {
     this.position = Math.max(this.position, position);
     this.isSilent = true;
   }

@@ -8,7 +8,7 @@ import { COMMITTING, NEVER_STORED, noteSeen } from '../leases/store.ts';
 import type { Lease } from '../leases/store.ts';
 import { waitAtMost } from '../lib/async.ts';
 import { webTimer } from '../lib/web-ports.ts';
-import { toStepResult } from '../steps/result.ts';
+import { toStepValue } from '../steps/result.ts';
 import { runTransaction, runTransactionList } from './transaction.ts';
 import type { TransactionHooks, Work } from './transaction.ts';
 
@@ -17,7 +17,7 @@ const LEASE_LOST = 'LH004';
 const ALREADY_COMPLETED = 'LH005';
 const CANCEL_REQUESTED = 'LH008';
 
-const FLUSH_BESIDE_MS = 2000;
+const CONCURRENT_FLUSH_MS = 2000;
 
 /** `Hooks.extendContext` explains the functions for output. */
 interface Holder {
@@ -83,7 +83,10 @@ async function commit(
   return await runTransaction(db, work, hooks, async (tx, result) => {
     // The transaction may hold the last connection of the pool, so the wait for the output has a limit.
     const flushing = flush();
-    if (flushing && (await waitAtMost(webTimer, FLUSH_BESIDE_MS, () => flushing)).kind !== 'value')
+    if (
+      flushing &&
+      (await waitAtMost(webTimer, CONCURRENT_FLUSH_MS, () => flushing)).kind !== 'value'
+    )
       skipOutput();
     await tx.run(getLast(result));
     COMMITTING.add(job);
@@ -117,7 +120,7 @@ export function completeStatement(lease: Lease, result?: unknown): Statement {
  * cancelled, so that the whole transaction rolls back.
  */
 export function stepStatement(lease: Lease, name: string, result?: unknown): Statement {
-  const { result: text, result_types: types = null } = toStepResult(name, result);
+  const { result: text, result_types: types = null } = toStepValue(name, result);
   return {
     text: "select outcome from leasehold.save_step($1::text::uuid, $2::text, $3::text::bigint, $4::text, 'done', $5::text, 0, 0, true, $6::text, p_claim_id => $7::text::uuid, p_seen => $8::text::jsonb)",
     values: [lease.jobId, lease.owner, lease.fencingToken, name, text, types, ...toFence(lease)],

@@ -111,7 +111,7 @@ export function createSqlStore(deps: SqlStoreDeps, options: SqlStoreOptions): St
     steps: {
       load: (lease, page) => callSql(sql, 'load_steps', held(lease, page)),
       loadChildren: (lease, page) => callSql(sql, 'load_children', held(lease, page)),
-      loadOutputBeside: (lease) => callSql(sql, 'load_output_beside', held(lease, {})),
+      loadConcurrentOutput: (lease) => callSql(sql, 'load_concurrent_output', held(lease, {})),
       wait: (lease, waits, suspend, known) => {
         const args = held(lease, { waits, suspend, known });
         return callSql<'wait', StepWritten | StillOpen>(sql, 'wait', args).finally(changed);

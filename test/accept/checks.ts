@@ -13,7 +13,7 @@ import { HOSTS, MAX_CONCURRENCY } from './apps.ts';
 import type { HostName } from './apps.ts';
 
 /** No check waits longer. */
-const PATIENCE_MS = 240_000;
+const TIMEOUT_MS = 240_000;
 const POLL_MS = 1000;
 /** What "on time" allows, with a cold start of the function and of the database. */
 const LATE_MS = 10_000;
@@ -48,7 +48,7 @@ export async function connect(url: string, secret: string, isShort: boolean) {
   const add = (orders: readonly Order[], headers = {}) =>
     addJobs({ url }, orders, { 'x-secret': secret, ...headers });
   const waitForEnd = async (id = '') => {
-    for (const until = Date.now() + PATIENCE_MS; ; await sleep(POLL_MS)) {
+    for (const until = Date.now() + TIMEOUT_MS; ; await sleep(POLL_MS)) {
       const job = await api.getJob({ id });
       if (job === undefined) throw new Error(`Job ${id} is lost.`);
       const runs = job.attempts.map(({ started_at, ended_at, version }) => {
@@ -180,7 +180,7 @@ async function checkDelay({ run, host, isShort }: Shop): Promise<Finding> {
 async function checkWatching({ url, api, add }: Shop): Promise<Finding> {
   const order = { type: 'chat.answer', name: 'chat', ms: 500, failures: 1 } as const;
   const [token] = (await add([order], { 'x-watch': '1' })) as unknown as [WatchToken];
-  const options = { url: `${url}/leasehold`, signal: AbortSignal.timeout(PATIENCE_MS) };
+  const options = { url: `${url}/leasehold`, signal: AbortSignal.timeout(TIMEOUT_MS) };
   let text = '';
   for await (const job of watch(token, options)) {
     text = job.text;

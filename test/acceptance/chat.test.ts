@@ -2,7 +2,7 @@
 import { describe, expect, onTestFinished, test } from 'vitest';
 import { startModelServer, type Reply } from '../output/support/anthropic.ts';
 import { openPage } from '../output/support/page.ts';
-import { PATIENCE, useHost } from './support/deploy.ts';
+import { POLLING, useHost } from './support/deploy.ts';
 import type { Host, OtherApp } from './support/host.ts';
 import { lambdaHost } from './support/lambda/host.ts';
 import { vercelHost } from './support/vercel/host.ts';
@@ -64,7 +64,7 @@ describe.for(HOSTS.map((host) => ({ ...host, deploy: useHost(host) })))(
       await expect(openPage(`${host.url}/chat`)).rejects.toMatchObject({ status: 403 });
       const open = () => openPage(`${host.url}/chat`, { headers: { 'x-user': 'ada' } });
       const page = await open();
-      const untilStalled = () => expect.poll(() => page.texts.at(-1), PATIENCE).toBe('Wait ');
+      const untilStalled = () => expect.poll(() => page.texts.at(-1), POLLING).toBe('Wait ');
 
       await page.sendMessage({ text: 'Pay.' });
       const approved = page.approve();
@@ -77,14 +77,14 @@ describe.for(HOSTS.map((host) => ({ ...host, deploy: useHost(host) })))(
         if (promises.clock === 'coarse' && due.length > 0) await host.ringClock();
         return page.texts.at(-1);
       };
-      await expect.poll(readText, { ...PATIENCE, interval: 250 }).toBe('Paid.');
+      await expect.poll(readText, { ...POLLING, interval: 250 }).toBe('Paid.');
       await Promise.all([approved, resumed]);
       expect(reloaded.messages).toEqual(page.messages);
 
       // No clock helps a stop, also if the turn's function is gone.
       for (const isKilled of [false, true]) {
         const answered = page.sendMessage({ text: 'More.' });
-        await expect.poll(() => replies, PATIENCE).toHaveLength(isKilled ? 1 : 2);
+        await expect.poll(() => replies, POLLING).toHaveLength(isKilled ? 1 : 2);
         await untilStalled();
         if (isKilled) await host.kill();
         await Promise.all([page.stopTurn(), answered]);

@@ -1,7 +1,7 @@
 import { describe, expect, test } from 'vitest';
 import { acceptanceSuite, many } from './suite.ts';
 import { cloudflare } from './support/cloudflare/host.ts';
-import { PATIENCE, type Shop } from './support/deploy.ts';
+import { POLLING, type Shop } from './support/deploy.ts';
 
 const { deploy } = acceptanceSuite(cloudflare);
 const settings = { longTimeout: '840 s' } as const;
@@ -17,7 +17,7 @@ describe('within the limits of the free plan', { timeout: 60_000 }, () => {
     await shop.add({ type: 'email.send', name: 'polled', ms: 0, options: { delay: '100 ms' } });
     await shop.finish();
     const leaseEnd = async () => Number((await shop.host.wakeUps())[0]) - addedAt;
-    await expect.poll(leaseEnd, PATIENCE).toBeGreaterThan(30_000);
+    await expect.poll(leaseEnd, POLLING).toBeGreaterThan(30_000);
     const asked = await shop.host.wakeUps();
     expect(await leaseEnd()).toBeLessThan(60_000);
 
@@ -26,12 +26,12 @@ describe('within the limits of the free plan', { timeout: 60_000 }, () => {
       await (await fetch(`${shop.host.url}/leasehold/v1/health`)).text();
       return await shop.host.wakeUps();
     };
-    await expect.poll(afterRequest, PATIENCE).toEqual(asked);
+    await expect.poll(afterRequest, POLLING).toEqual(asked);
   });
 
   test('a request runs one short job itself, and gives the others to a runner', async () => {
     const shop = await deploy(settings);
-    await expect.poll(() => shop.host.runners(), PATIENCE).toEqual([]);
+    await expect.poll(() => shop.host.runners(), POLLING).toEqual([]);
     await shop.add({ type: 'email.send', name: 'alone' });
     await shop.observer.started('alone');
     expect(await shop.host.runners()).toEqual([]);
@@ -54,7 +54,7 @@ describe('within the limits of the free plan', { timeout: 60_000 }, () => {
     const shop = await deploy({ ...settings, variables });
     const [id] = await shop.add({ type: 'chat.answer', name: 'chat', ms: 0, count: 400 });
     const waits = `select 1 from leasehold.steps where name = 'ask' and state = 'done'`;
-    await expect.poll(() => shop.select(waits), PATIENCE).toHaveLength(1);
+    await expect.poll(() => shop.select(waits), POLLING).toHaveLength(1);
     await shop.select(`select leasehold.signal($1, 'reply', '"yes"')`, id);
     // The job may be suspended by now. Plain SQL wakes nobody, and the cron only checks the alarm.
     await shop.api.send('POST', '/v1/wake');
@@ -86,11 +86,11 @@ describe('within the limits of the free plan', { timeout: 60_000 }, () => {
     await addOneByOne(shop, 'crawl', 3, { name: 'site', count: 5, options: LATER });
     await shop.add(...many(17, { type: 'video.export', name: 'video' }));
     await shop.observer.started('', 3 * 5 + 17);
-    await expect.poll(() => shop.host.runners(), PATIENCE).toHaveLength(20);
+    await expect.poll(() => shop.host.runners(), POLLING).toHaveLength(20);
     await shop.add({ type: 'email.send', name: 'mail', ms: 0, options: LATER });
     await shop.observer.started('mail');
     const renewed = `select 1 from leasehold.job_state where queue = 'site.crawl' and step > 0`;
-    await expect.poll(() => shop.select(renewed), PATIENCE).toHaveLength(3);
+    await expect.poll(() => shop.select(renewed), POLLING).toHaveLength(3);
     await shop.finish();
     expect(shop.observer.runs().filter(({ state }) => state === 'cut')).toEqual([]);
   });
@@ -101,7 +101,7 @@ describe('within the limits of the free plan', { timeout: 60_000 }, () => {
     await shop.observer.started('mail', 3);
     await shop.host.restartRunners();
     shop.proxy.statements.length = 0;
-    await expect.poll(() => shop.proxy.statements, PATIENCE).toContain('due_queues');
+    await expect.poll(() => shop.proxy.statements, POLLING).toContain('due_queues');
     await shop.finish();
     expect(shop.observer.runs().map(({ state }) => state)).toEqual(['done', 'done', 'done']);
   });
@@ -141,9 +141,9 @@ test('B.1 with a delayed job, an hour of crons sends the database nothing', asyn
   const shop = await deploy({ variables: { LEASEHOLD_SAFETY_SWEEP_MINUTES: 'off' } });
   await shop.add({ type: 'email.send', name: 'later', options: { delay: '2 h' } });
   const nextWakeUpIn = async () => Number((await shop.host.wakeUps())[0]) - Date.now();
-  await expect.poll(nextWakeUpIn, PATIENCE).toBeGreaterThan(3_600_000);
+  await expect.poll(nextWakeUpIn, POLLING).toBeGreaterThan(3_600_000);
   await expect
-    .poll(() => shop.select(`select leasehold.last_maintenance('tick')`), PATIENCE)
+    .poll(() => shop.select(`select leasehold.last_maintenance('tick')`), POLLING)
     .not.toEqual([null]);
 
   const before = shop.host.endpoint.requests;

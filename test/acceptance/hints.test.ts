@@ -4,7 +4,7 @@ import { describe, expect, onTestFinished, test } from 'vitest';
 
 import { view } from '../history/support/viewer.ts';
 import { cloudflare } from './support/cloudflare/host.ts';
-import { PATIENCE, useHost, type Shop } from './support/deploy.ts';
+import { POLLING, useHost, type Shop } from './support/deploy.ts';
 import { startMeter, type MeteredDeployment } from './support/host.ts';
 import { vercelHost } from './support/vercel/host.ts';
 
@@ -29,7 +29,7 @@ describe('on Cloudflare', { timeout: 120_000 }, () => {
       await sleep(2000);
       return shop.host.endpoint.requests - before;
     };
-    await expect.poll(countStatements, PATIENCE).toBe(0);
+    await expect.poll(countStatements, POLLING).toBe(0);
   };
 
   test('M.1 at one job a second, a job costs at most 0.5 object requests and 0.3 writes', async () => {
@@ -64,7 +64,7 @@ describe('on Cloudflare', { timeout: 120_000 }, () => {
     async ({ plan, steps, claims }) => {
       const shop = await deploy({ options: { plan }, variables: { PLAN: plan } });
       await expect
-        .poll(() => shop.select(`select leasehold.last_maintenance('tick')`), PATIENCE)
+        .poll(() => shop.select(`select leasehold.last_maintenance('tick')`), POLLING)
         .not.toEqual([null]);
       await expectSilence(shop); // The dispatcher of that tick has left.
       const body = JSON.stringify([{ name: 'step', count: steps }]);

@@ -1,7 +1,7 @@
 import { describe, expect, test } from 'vitest';
 import { advanceClock } from '../support/clock.ts';
 import { acceptanceSuite, many } from './suite.ts';
-import { PATIENCE, type DeploySettings } from './support/deploy.ts';
+import { POLLING, type DeploySettings } from './support/deploy.ts';
 import { lambdaHost, type LambdaOptions } from './support/lambda/host.ts';
 
 const { deploy } = acceptanceSuite(lambdaHost());
@@ -17,7 +17,7 @@ describe('the limits of an account', { timeout: 60_000 }, () => {
     for (const order of many(8, { type: 'email.send', name: 'mail' })) {
       await shop.add(order);
       // The request has started a second dispatcher. How soon that leaves depends on the speed of the machine.
-      await expect.poll(() => shop.host.work.running, PATIENCE).toBeLessThanOrEqual(4 + 1);
+      await expect.poll(() => shop.host.work.running, POLLING).toBeLessThanOrEqual(4 + 1);
     }
     expect((await fetch(shop.host.url)).status).toBe(200);
     await shop.finish();
@@ -51,7 +51,7 @@ describe('the limits of an account', { timeout: 60_000 }, () => {
       if (running === 0) await shop.host.ringClock();
       return shop.observer.runs().length === 10;
     };
-    await expect.poll(isOver, { ...PATIENCE, timeout: 50_000 }).toBe(true);
+    await expect.poll(isOver, { ...POLLING, timeout: 50_000 }).toBe(true);
     await shop.finish();
     expect(cloud.deepest).toBeGreaterThanOrEqual(13);
   });

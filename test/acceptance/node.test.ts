@@ -1,6 +1,6 @@
 import { describe, expect, test } from 'vitest';
 import { acceptanceSuite, expectNoTenants, many, SLOTS } from './suite.ts';
-import { PATIENCE, type Shop } from './support/deploy.ts';
+import { POLLING, type Shop } from './support/deploy.ts';
 import { addJobs } from './support/host.ts';
 import { nodeHost } from './support/node.ts';
 
@@ -67,7 +67,7 @@ describe('a worker process', { timeout: 60_000 }, () => {
   test('W.7: a job that ignores its signal keeps its lease when stop() gives up', async () => {
     const shop = await deploy(settings);
     await shop.add({ type: 'email.send', name: 'deaf', ignoreSignal: true });
-    await expect.poll(() => shop.observer.running(), PATIENCE).toHaveLength(1);
+    await expect.poll(() => shop.observer.running(), POLLING).toHaveLength(1);
     const worker = shop.host.worker();
     worker.signal('SIGTERM');
     expect(await worker.exit).toBe(0);

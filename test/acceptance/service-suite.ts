@@ -10,7 +10,7 @@ import { startLoopbackServer } from '../support/loopback-server.ts';
 import { SIGNING_KEY } from '../support/receiver.ts';
 import { httpSuite } from './http-suite.ts';
 import type { Api } from './support/api.ts';
-import { PATIENCE } from './support/deploy.ts';
+import { POLLING } from './support/deploy.ts';
 
 export const TEST_JOB = { type: 'leasehold.test', payload: {} };
 
@@ -66,7 +66,7 @@ export function serviceSuite(
     const { api } = await deploy();
     const id = await api.enqueue(TEST_JOB);
     await expect
-      .poll(() => api.job(id), PATIENCE)
+      .poll(() => api.job(id), POLLING)
       .toMatchObject({ state: 'succeeded', attempt: 1, result: { ok: true } });
   });
 
@@ -76,7 +76,7 @@ export function serviceSuite(
     const event = { aggregate_type: 'order', aggregate_id: '订单 1', type: 'placed', payload };
     const { id } = await api.call<{ id: string }>('POST', '/v1/outbox/events', event);
     await expect
-      .poll(() => api.call('GET', `/v1/outbox/events/${id}`), PATIENCE)
+      .poll(() => api.call('GET', `/v1/outbox/events/${id}`), POLLING)
       .toMatchObject({ state: 'published' });
     expect(receiver.received).toMatchObject([{ id, body: { id, type: 'placed', data: payload } }]);
   });
@@ -89,7 +89,7 @@ export function serviceSuite(
     receiver.respond = (response) => void response.writeHead(307, { location: '/secret' }).end();
     const id = await api.enqueue({ queue: 'http', type: 'http.request', payload, max_attempts: 1 });
     await expect
-      .poll(() => api.job(id), PATIENCE)
+      .poll(() => api.job(id), POLLING)
       .toMatchObject({ state: 'dead', last_error: { code: 'http_redirect' } });
     expect(receiver.received).toEqual([{ id, body }]);
     await api.call('POST', '/v1/dead-jobs/discard', { job_ids: [id], reason: 'seen' });
@@ -112,9 +112,9 @@ export function serviceSuite(
     expect(await claim()).toEqual([]);
     await api.call('POST', '/v1/queues/operated/resume', { reason });
     expect(await claim()).toMatchObject([{ id }]);
-    const marked = { result: { at: '2030-01-31T12:00:00.000Z' }, result_types: { at: 'Date' } };
-    await api.call('POST', `/v1/leases/${id}/complete`, { fencing_token: '2', ...marked });
-    expect(await api.job(id)).toMatchObject({ state: 'succeeded', ...marked });
+    const annotated = { result: { at: '2030-01-31T12:00:00.000Z' }, result_types: { at: 'Date' } };
+    await api.call('POST', `/v1/leases/${id}/complete`, { fencing_token: '2', ...annotated });
+    expect(await api.job(id)).toMatchObject({ state: 'succeeded', ...annotated });
 
     const debounced = { ...job, debounce_key: 'k', debounce_seconds: 3600 };
     await api.enqueue(debounced);

@@ -13,7 +13,7 @@ import { leasehold } from '../../functions/package/node.ts';
 import { RecordingLog } from '../unit/support/recording-log.ts';
 import type { Order, Work } from './app/shop.ts';
 import { httpSuite } from './http-suite.ts';
-import { PATIENCE, useHost, type DeploySettings, type Shop } from './support/deploy.ts';
+import { POLLING, useHost, type DeploySettings, type Shop } from './support/deploy.ts';
 import { addJobs, AUTH_SECRET, type Deployment, type Host } from './support/host.ts';
 
 /** One more than a producer launches, so that only the dispatcher can fill them. */
@@ -52,7 +52,7 @@ export function acceptanceSuite<D extends Deployment>(host: Host<D>) {
       await ringIfDue(shop);
       return shop.observer.runs(name).map(({ attempt }) => attempt);
     };
-    await expect.poll(attempts, { ...PATIENCE, interval: 250 }).toContain(2);
+    await expect.poll(attempts, { ...POLLING, interval: 250 }).toContain(2);
     await shop.finish();
     const lateMs = await shop.select<number>(
       `select (extract(epoch from e.at - lag(e.run_at) over (order by e.id)) * 1000)::float8
@@ -72,7 +72,7 @@ export function acceptanceSuite<D extends Deployment>(host: Host<D>) {
       if (next < time && promises.clock === 'coarse') await shop.host.ringClock();
       return next >= time && next < Infinity;
     };
-    await expect.poll(isNext, { ...PATIENCE, interval: 250 }).toBe(true);
+    await expect.poll(isNext, { ...POLLING, interval: 250 }).toBe(true);
     return next;
   };
   /** Adds a job that is due in ten minutes, and returns that time. */
@@ -97,7 +97,7 @@ export function acceptanceSuite<D extends Deployment>(host: Host<D>) {
       const orders = many(8, { type: 'partner.call', name: 'first', ms: 50, failures: 9 });
       await Promise.all(orders.map((order) => shop.add(order)));
       await expect
-        .poll(() => shop.select('select 1 from leasehold.dead_jobs'), PATIENCE)
+        .poll(() => shop.select('select 1 from leasehold.dead_jobs'), POLLING)
         .toHaveLength(8);
       expect(shop.observer.runs('first')).toHaveLength(8);
       expect(shop.observer.peak('first')).toBe(1);
@@ -112,7 +112,7 @@ export function acceptanceSuite<D extends Deployment>(host: Host<D>) {
       const shop = await deploy(usual);
       // The first tick of a deployment writes its schedules.
       await expect
-        .poll(() => shop.select('select 1 from leasehold.schedules'), PATIENCE)
+        .poll(() => shop.select('select 1 from leasehold.schedules'), POLLING)
         .toEqual([1]);
       await shop.select(`update leasehold.schedules set
         decided_until = now() - interval '400 days', next_slot_at = now() - interval '1 s'`);
@@ -150,7 +150,7 @@ export function acceptanceSuite<D extends Deployment>(host: Host<D>) {
         shop.select<string>(
           `select job_id from leasehold.job_state where stop_reason = 'question'`,
         );
-      await expect.poll(questions, PATIENCE).toHaveLength(2);
+      await expect.poll(questions, POLLING).toHaveLength(2);
       for (const id of await questions()) {
         const { jobs } = await api.call<{ jobs: [{ fencing_token: string }] }>(
           'POST',
@@ -162,7 +162,7 @@ export function acceptanceSuite<D extends Deployment>(host: Host<D>) {
           result: 'yes',
         });
       }
-      await expect.poll(() => poll.state, PATIENCE).toBe('cut');
+      await expect.poll(() => poll.state, POLLING).toBe('cut');
       await retried;
       await shop.finish();
 
@@ -191,7 +191,7 @@ export function acceptanceSuite<D extends Deployment>(host: Host<D>) {
       const shop = await deploy(usual);
       const ids = await shop.add({ type: 'order.pay', name: 'saga' });
       await expect
-        .poll(() => shop.select('select 1 from leasehold.dead_jobs'), PATIENCE)
+        .poll(() => shop.select('select 1 from leasehold.dead_jobs'), POLLING)
         .toEqual([1]);
       expect(shop.observer.runs().map(({ name }) => name)).toEqual(
         ['charge', 'ship', 'ship', 'ship', 'refund'].map((part) => `saga/${part}`),
@@ -245,7 +245,7 @@ export function acceptanceSuite<D extends Deployment>(host: Host<D>) {
         for await (const job of watch(token as unknown as WatchToken, { url })) seen.push(job);
       })();
       const expectSeen = (fields: Partial<WatchedJob>) =>
-        expect.poll(() => seen.at(-1), PATIENCE).toMatchObject(fields);
+        expect.poll(() => seen.at(-1), POLLING).toMatchObject(fields);
       await expectSeen({ text: 'May I? ', waitingFor: 'signal' });
       // Who only watches may not answer.
       expect(seen.at(-1)?.texts['links']).toMatch(/lh_signal_\w{8}\*{32}/);
@@ -317,7 +317,7 @@ export function acceptanceSuite<D extends Deployment>(host: Host<D>) {
         { type: 'image.resize', name: 'urgent/image', options: { delay, priority: 'high' } },
       );
       const delayed = 'select 1 from leasehold.job_state where lane > 0 and run_at > now()';
-      await expect.poll(() => shop.select(delayed), PATIENCE).toEqual([]);
+      await expect.poll(() => shop.select(delayed), POLLING).toEqual([]);
       await refillSlots(shop);
       await refillSlots(shop);
       expect(shop.observer.runs('urgent')).toHaveLength(2);
@@ -418,12 +418,12 @@ export function acceptanceSuite<D extends Deployment>(host: Host<D>) {
         await nextWakeUpAfter(shop, runAt - 60_000);
         shop.proxy.statements.length = 0;
         await shop.add({ type: 'email.send', name: 'plain', ms: 0 });
-        await expect.poll(() => shop.proxy.statements, PATIENCE).toContain('claim');
+        await expect.poll(() => shop.proxy.statements, POLLING).toContain('claim');
         const hasRead = async (): Promise<boolean> => {
           await nextWakeUpAfter(shop, runAt - 60_000);
           return shop.proxy.statements.includes('due_queues');
         };
-        await expect.poll(hasRead, PATIENCE).toBe(true);
+        await expect.poll(hasRead, POLLING).toBe(true);
         await nextWakeUpAfter(shop, runAt - 60_000);
         const statements = shop.proxy.statements.filter((name) => !MAINTENANCE.test(name));
         expect(statements.slice(4)).toEqual([]);
@@ -460,14 +460,14 @@ export function acceptanceSuite<D extends Deployment>(host: Host<D>) {
         const dead = await shop.add({ ...job, name: 'failed', ms: 0, failures: 1 });
         await observer.started('dead/failed');
         await expect
-          .poll(() => shop.select('select 1 from leasehold.job_state'), PATIENCE)
+          .poll(() => shop.select('select 1 from leasehold.job_state'), POLLING)
           .toEqual([1]);
 
         dead.push(...(await shop.add({ ...job, name: 'crashed' })));
         await observer.started('crashed');
         await shop.host.kill();
         const countRuns = () => ringIfDue(shop).then(() => observer.runs('dead/crashed').length);
-        await expect.poll(countRuns, { ...PATIENCE, interval: 250 }).toBe(1);
+        await expect.poll(countRuns, { ...POLLING, interval: 250 }).toBe(1);
         await shop.api.call('POST', '/v1/dead-jobs/discard', { job_ids: dead, reason: 'seen' });
         await shop.finish();
       },
@@ -478,7 +478,7 @@ export function acceptanceSuite<D extends Deployment>(host: Host<D>) {
       const job = { type: 'email.send', options: { maxAttempts: 1 } } as const;
       const dead = await shop.add({ ...job, name: 'failed', ms: 0, failures: 1 });
       await expect
-        .poll(() => shop.select('select 1 from leasehold.dead_jobs'), PATIENCE)
+        .poll(() => shop.select('select 1 from leasehold.dead_jobs'), POLLING)
         .toEqual([1]);
       // A process checks once a minute, and a new one at once.
       await shop.host.kill();
@@ -486,7 +486,7 @@ export function acceptanceSuite<D extends Deployment>(host: Host<D>) {
         await shop.api.send('POST', '/v1/wake');
         return shop.observer.runs('firing/dead').length;
       };
-      await expect.poll(countRuns, { ...PATIENCE, interval: 1000 }).toBeGreaterThan(0);
+      await expect.poll(countRuns, { ...POLLING, interval: 1000 }).toBeGreaterThan(0);
       await shop.api.call('POST', '/v1/dead-jobs/discard', { job_ids: dead, reason: 'seen' });
       await shop.finish();
     });
@@ -566,7 +566,7 @@ export function acceptanceSuite<D extends Deployment>(host: Host<D>) {
       async () => {
         const shop = await deploy({ withoutClock: true });
         expect(await addLater(shop)).toBeGreaterThan(Date.now());
-        await expect.poll(() => shop.host.output(), PATIENCE).toMatch(/clock|wake_failed/i);
+        await expect.poll(() => shop.host.output(), POLLING).toMatch(/clock|wake_failed/i);
       },
     );
 
@@ -577,7 +577,7 @@ export function acceptanceSuite<D extends Deployment>(host: Host<D>) {
         await shop.add({ type: 'video.export', name: 'long' }).catch((error: unknown) => {
           throw new Error(`${String(error)}\n${shop.host.output()}`);
         });
-        await expect.poll(() => shop.host.output(), PATIENCE).toContain('video.export');
+        await expect.poll(() => shop.host.output(), POLLING).toContain('video.export');
         expect(shop.observer.runs()).toHaveLength(0);
         return shop.host.output();
       };

@@ -4,7 +4,7 @@ import type { App } from '../package/support/app.ts';
 import { addJob } from '../sql/support/lease-core.ts';
 import { createTestDatabase } from '../support/database.ts';
 import { acceptanceSuite, expectNoTenants, many, SLOTS } from './suite.ts';
-import { PATIENCE } from './support/deploy.ts';
+import { POLLING } from './support/deploy.ts';
 import { vercelHost } from './support/vercel/host.ts';
 import { OIDC_TOKEN } from './support/vercel/vercel.ts';
 
@@ -56,7 +56,7 @@ describe('with Queues', { timeout: 60_000 }, () => {
     // This sweep comes every fifth day, and its message up to 2 s early.
     const isSweep = ({ runAt }: { runAt: number }) => (runAt + 5000) % (5 * 86_400_000) < 10_000;
     await shop.add({ type: 'email.send', name: 'later', ms: 0, options: { delay: '10 min' } });
-    await expect.poll(() => vercel.isIdle(), PATIENCE).toBe(true);
+    await expect.poll(() => vercel.isIdle(), POLLING).toBe(true);
     const old = vercel.queues.delayed();
     expect(old.filter(isSweep)).toHaveLength(1);
 
@@ -65,7 +65,7 @@ describe('with Queues', { timeout: 60_000 }, () => {
     await shop.select(`select test_clock.advance('10 min')`);
     for (const message of old) await vercel.queues.deliver(message);
     await shop.finish();
-    await expect.poll(() => vercel.isIdle(), PATIENCE).toBe(true);
+    await expect.poll(() => vercel.isIdle(), POLLING).toBe(true);
     expect(await shop.select('select owner from leasehold.attempts')).toEqual([
       expect.stringMatching(/^vercel.*new/),
     ]);
@@ -78,7 +78,7 @@ describe('with Queues', { timeout: 60_000 }, () => {
     const shop = await withQueues.deploy({ cron: '0 0 29 2 *' });
     const { vercel } = shop.host;
     await shop.add({ type: 'email.send', name: 'later', options: { delay: '720 h' } });
-    await expect.poll(() => vercel.isIdle(), PATIENCE).toBe(true);
+    await expect.poll(() => vercel.isIdle(), POLLING).toBe(true);
     expect(vercel.output()).not.toContain('wake_failed');
     const days = vercel.queues.delayed().map(({ delaySeconds }) => delaySeconds / 86_400);
     expect(days.filter((count) => count > 4.9)).toHaveLength(1);
@@ -103,10 +103,10 @@ describe('with only a cron', { timeout: 90_000 }, () => {
     await observer.started('image', observer.runs('image').length + 1);
     // The function has stopped and reported the endless job itself.
     const errors = `select error ->> 'code' from leasehold.attempts where error is not null`;
-    await expect.poll(() => shop.select(errors), PATIENCE).toEqual(['run_deadline_exceeded']);
+    await expect.poll(() => shop.select(errors), POLLING).toEqual(['run_deadline_exceeded']);
 
     await shop.select('delete from leasehold.job_state where lane = 3');
-    await expect.poll(() => host.vercel.isIdle(), PATIENCE).toBe(true);
+    await expect.poll(() => host.vercel.isIdle(), POLLING).toBe(true);
     expect(await shop.select('select count(*)::int from leasehold.job_state')).toEqual([1]);
     expect(observer.runs('image').filter(({ state }) => state !== 'done')).toEqual([]);
     for (const { timeLeftMs } of observer.runs()) expect(timeLeftMs).toBeLessThan(10_000);
@@ -129,7 +129,7 @@ describe('with only a cron', { timeout: 90_000 }, () => {
     const shop = await withCron.deploy({ variables: { VERCEL_ENV: 'preview' } });
     const { vercel } = shop.host;
     const countInvocations = async (): Promise<number> => {
-      await expect.poll(() => vercel.isIdle(), PATIENCE).toBe(true);
+      await expect.poll(() => vercel.isIdle(), POLLING).toBe(true);
       const before = vercel.counts.invocations;
       await shop.add({ type: 'email.send', name: 'mail', ms: 0 });
       await shop.finish();
@@ -158,18 +158,18 @@ describe('the emulator enforces the limits of Vercel', async () => {
   test('a function is frozen after its response, unless it uses after()', async () => {
     const { vercel, probe } = await startProbe();
     await probe({ log: 'kept alive', ms: 50, inAfter: true });
-    await vi.waitFor(() => expect(vercel.output()).toContain('kept alive'), PATIENCE);
+    await vi.waitFor(() => expect(vercel.output()).toContain('kept alive'), POLLING);
     await probe({ log: 'thawed', ms: 1000 });
     await new Promise((resolve) => setTimeout(resolve, 1500));
     expect(vercel.output()).not.toContain('thawed');
     await probe({ log: '', ms: 50, inAfter: true });
-    await vi.waitFor(() => expect(vercel.output()).toContain('thawed'), PATIENCE);
+    await vi.waitFor(() => expect(vercel.output()).toContain('thawed'), POLLING);
   });
 
   test('a function is killed at its maxDuration', async () => {
     const { vercel, probe } = await startProbe({ MAX_DURATION: '3' });
     await probe({ log: 'too late', ms: 60_000, inAfter: true });
-    await vi.waitFor(() => expect(vercel.counts).toMatchObject({ timeouts: 1, open: 0 }), PATIENCE);
+    await vi.waitFor(() => expect(vercel.counts).toMatchObject({ timeouts: 1, open: 0 }), POLLING);
   });
 
   test('requests of the app to itself meet the protections against loops and strangers', async () => {
@@ -194,6 +194,6 @@ describe('the emulator enforces the limits of Vercel', async () => {
     await sendBatch('leasehold', [message, message]);
     expect(vercel.queues.delayed()).toMatchObject([{ body: '{"n":1}', delaySeconds: 60 }]);
     await send('leasehold', {});
-    await vi.waitFor(() => expect(vercel.queues.deliveries()).toBeGreaterThan(1), PATIENCE);
+    await vi.waitFor(() => expect(vercel.queues.deliveries()).toBeGreaterThan(1), POLLING);
   });
 });

@@ -18,7 +18,7 @@ import { createCliHarness } from '../cli/support/cli-harness.ts';
 import { toPublishArgs } from '../outbox/support/outbox.ts';
 import { RecordingLog } from '../unit/support/recording-log.ts';
 
-const PATIENCE = { timeout: 20_000 };
+const POLLING = { timeout: 20_000 };
 const EVENT = { aggregateType: 'order', aggregateId: '1', type: 'order.paid', payload: {} };
 const mails = defineJob({
   type: 'mails',
@@ -86,7 +86,7 @@ describe('works without', () => {
     try {
       const { id } = await jobs.enqueue(mails, 'a \\ b');
       await expect
-        .poll(() => jobs.get(id), PATIENCE)
+        .poll(() => jobs.get(id), POLLING)
         .toMatchObject({ state: 'succeeded', result: 'a \\ b' });
     } finally {
       await running.stop();

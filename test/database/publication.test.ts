@@ -9,7 +9,7 @@ import { advanceClock } from '../support/clock.ts';
 import { createTestDatabase, type TestDatabase } from '../support/database.ts';
 import { RecordingLog } from '../unit/support/recording-log.ts';
 
-const PATIENCE = { timeout: 20_000 };
+const POLLING = { timeout: 20_000 };
 const child = defineJob({ type: 'child', schema: z.null(), run: () => 1 });
 const parent = defineJob({
   type: 'parent',
@@ -31,7 +31,7 @@ async function startApp() {
   const jobs = leasehold({ jobs: [parent, child], database: db.pool, logger: log });
   const running = await jobs.start({ pollInterval: '50 ms' });
   const succeeds = (id: string) =>
-    expect.poll(async () => (await jobs.get(id))?.state, PATIENCE).toBe('succeeded');
+    expect.poll(async () => (await jobs.get(id))?.state, POLLING).toBe('succeeded');
   return { jobs, log, running, succeeds };
 }
 
@@ -77,7 +77,7 @@ test.each(['wake_parents', 'queues_to_free', 'log_end', 'quarantined_jobs', 'fre
         .map(({ fields }) => [fields['task'] ?? fields['part'], fields['sql_state']]);
     try {
       await succeeds((await jobs.enqueue(child, null, { delay: '100 ms' })).id);
-      await expect.poll(failures, PATIENCE).toContainEqual([task, '42883']);
+      await expect.poll(failures, POLLING).toContainEqual([task, '42883']);
     } finally {
       await running.stop();
     }

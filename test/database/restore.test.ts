@@ -15,7 +15,7 @@ import { readRoutines } from '../../infra/routines.ts';
 import { createTestDatabase } from '../support/database.ts';
 import { waitForStableLog } from '../support/stable-log.ts';
 
-const PATIENCE = { timeout: 20_000 };
+const POLLING = { timeout: 20_000 };
 const old = await createTestDatabase();
 const folder = mkdtempSync(join(tmpdir(), `leasehold-test-${process.pid}-`));
 let server: Postgres;
@@ -56,13 +56,13 @@ test('the new server has lower transaction ids', async () => {
 });
 
 test('the outbox feed has old and new events, and continues from a cursor of the old server', async () => {
-  await expect.poll(() => feed(moved, null), PATIENCE).toEqual(['read', 'unread', 'new']);
+  await expect.poll(() => feed(moved, null), POLLING).toEqual(['read', 'unread', 'new']);
   expect(await feed(moved, cursors.feed)).toEqual(['unread', 'new']);
 });
 
 test('the log has old and new events in both directions, and continues from a cursor of the old server', async () => {
   const since = `leasehold.job_events_since($1, '{"type": "created"}', 50)`;
-  await expect.poll(() => queues(since, null), PATIENCE).toEqual(['read', 'unread', 'new']);
+  await expect.poll(() => queues(since, null), POLLING).toEqual(['read', 'unread', 'new']);
   expect(await queues(since, cursors.log)).toEqual(['unread', 'new']);
   const before = `leasehold.job_events_before($1, '{"type": "created"}', 50)`;
   expect(await queues(before, null)).toEqual(['new', 'unread', 'read']);
@@ -77,7 +77,7 @@ test('the charts count each job once', async () => {
     .poll(async () => {
       await moved.query('select leasehold.roll_up_stats(100)');
       return await value(moved, counted);
-    }, PATIENCE)
+    }, POLLING)
     .toEqual(['new 1', 'read 1', 'unread 1']);
 });
 
@@ -102,7 +102,7 @@ test('after a second move, cursors of the second server continue too', async () 
   const again = await restore(moved, 'again');
   try {
     await work(again, 'newest');
-    await expect.poll(() => feed(again, cursor), PATIENCE).toEqual(['newest']);
+    await expect.poll(() => feed(again, cursor), POLLING).toEqual(['newest']);
     const generations = 'select (xact_id::text::bigint >> 48)::int from leasehold.outbox_events';
     expect(await value(again, `array(${generations} order by position)`)).toEqual([0, 0, 1, 2]);
   } finally {

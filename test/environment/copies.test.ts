@@ -13,7 +13,7 @@ import { createTestDatabase } from '../support/database.ts';
 import { startLoopbackServer } from '../support/loopback-server.ts';
 import { RecordingLog } from '../unit/support/recording-log.ts';
 
-const PATIENTLY = { timeout: 20_000 };
+const POLLING = { timeout: 20_000 };
 
 const cli = await createCliHarness();
 const receiver = await startLoopbackServer();
@@ -46,7 +46,7 @@ afterAll(() => Promise.all([cli.close(), receiver.close(), original.drop()]));
 test('a copy runs, schedules and publishes nothing until it is adopted', async () => {
   const copy = await createCopy();
   const { log } = await startApp(copy, 'preview');
-  await expect.poll(copy.statements, PATIENTLY).toBeGreaterThan(10);
+  await expect.poll(copy.statements, POLLING).toBeGreaterThan(10);
   expect(effects).toEqual([]);
   expect(
     await copy.value(`select count(*)::int from leasehold.job_events where type <> 'created'`),
@@ -60,7 +60,7 @@ test('a copy runs, schedules and publishes nothing until it is adopted', async (
   });
 
   expect(await adopt(copy, 'preview', '--keep')).toMatchObject({ code: 0 });
-  await expect.poll(() => effects.toSorted(), PATIENTLY).toEqual(ALL_EFFECTS);
+  await expect.poll(() => effects.toSorted(), POLLING).toEqual(ALL_EFFECTS);
   expect(await finding(copy)).toMatchObject({ status: 'ok', found: 'it belongs to "preview"' });
 });
 
@@ -113,7 +113,7 @@ test('discarding ends all inherited work, and only the first time', async () => 
   await createApp(copy, 'preview').enqueue(mail, undefined);
   expect((await adopt(copy, 'preview', '--discard')).out).toContain('already');
   await startApp(copy, 'preview');
-  await expect.poll(() => effects, PATIENTLY).toEqual(['mail']);
+  await expect.poll(() => effects, POLLING).toEqual(['mail']);
   expect(await copy.value('select array_agg(name) from leasehold.schedules')).toEqual(['report']);
 });
 
@@ -123,12 +123,12 @@ test('a process stops working when its database is replaced by a copy', async ()
   const { jobs, log } = await startApp(copy, 'staging');
   await jobs.enqueue(mail, undefined);
   await expect
-    .poll(() => copy.value('select count(*)::int from leasehold.job_state'), PATIENTLY)
+    .poll(() => copy.value('select count(*)::int from leasehold.job_state'), POLLING)
     .toBe(0);
   await copy.copyAgain();
-  await expect.poll(() => log.events, PATIENTLY).toContain('environment_mismatch');
+  await expect.poll(() => log.events, POLLING).toContain('environment_mismatch');
   // If a poll has met the outage, ticks follow, which ask for the environment instead of being rejected.
-  await expect.poll(copy.statements, PATIENTLY).toBeGreaterThan(copy.statements() + 6);
+  await expect.poll(copy.statements, POLLING).toBeGreaterThan(copy.statements() + 6);
   expect(effects).toEqual(['mail']);
 });
 
@@ -141,7 +141,7 @@ test('a preview that points at the database of production cannot take it', async
     code: 1,
     err: expect.stringMatching(/not a fresh copy: "production" has worked/) as string,
   });
-  await expect.poll(() => effects.toSorted(), PATIENTLY).toEqual(ALL_EFFECTS);
+  await expect.poll(() => effects.toSorted(), POLLING).toEqual(ALL_EFFECTS);
   expect(await finding(database)).toMatchObject({
     status: 'warn',
     found: expect.stringMatching(/the app "preview"/) as string,
@@ -154,7 +154,7 @@ test('only production names a database by itself, whoever connects first', async
   await database.pool.query('update leasehold.installation set environment = null');
   const name = () => database.value('select environment as name from leasehold.installation');
   await startApp(database, 'development');
-  await expect.poll(() => effects.toSorted(), PATIENTLY).toEqual(ALL_EFFECTS);
+  await expect.poll(() => effects.toSorted(), POLLING).toEqual(ALL_EFFECTS);
   expect(await name()).toBeNull();
   const { log } = await startApp(database, 'production');
   expect([await name(), log.events]).toEqual(['production', []]);

@@ -9,7 +9,7 @@ import { AGENT_HOSTS, connect, installAgent, killAndSkipLease } from './support/
 import { PLAIN_AGENT } from './support/plain-agent.ts';
 
 const LONG_MS = 300_000;
-const PATIENCE = { timeout: 60_000 };
+const POLLING = { timeout: 60_000 };
 vi.setConfig({ testTimeout: LONG_MS });
 
 withBrowser('a plain agent', () => {
@@ -25,9 +25,9 @@ withBrowser('a plain agent', () => {
   const read = async (page: Page, selector: string) =>
     (await page.locator(selector).allTextContents()).join('');
   const expectText = (page: Page, text: string) =>
-    expect.poll(() => read(page, '#answer'), PATIENCE).toBe(text);
+    expect.poll(() => read(page, '#answer'), POLLING).toBe(text);
   const expectStatus = (page: Page, text: string) =>
-    expect.poll(() => read(page, '[role=status]'), PATIENCE).toContain(text);
+    expect.poll(() => read(page, '[role=status]'), POLLING).toContain(text);
 
   test.for(AGENT_HOSTS)(
     'V.3 V.4 on %s, a kill in mid-answer and two reloads change nothing, and no finished call is repeated',

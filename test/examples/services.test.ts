@@ -14,7 +14,7 @@ import { openExample } from './support/example.ts';
 import type { Example } from './support/example.ts';
 
 const LONG_MS = 300_000;
-const PATIENTLY = { timeout: 60_000 };
+const POLLING = { timeout: 60_000 };
 const EXAMPLES = join(ROOT, 'docs/examples');
 const WEBHOOK_KEY = signingKey();
 const WEBHOOK_JOB = `
@@ -90,7 +90,7 @@ describe('P.9', { timeout: LONG_MS }, () => {
     await expect
       .poll(
         () => example.query(`select error ->> 'code' as code from leasehold.dead_jobs`),
-        PATIENTLY,
+        POLLING,
       )
       .toEqual([{ code: 'http_redirect' }]);
     const headers = { 'webhook-id': id, 'idempotency-key': id, 'leasehold-fencing-token': '1' };
@@ -107,7 +107,7 @@ describe('P.9', { timeout: LONG_MS }, () => {
     programs.push(receiver);
     const url = `http://127.0.0.1:${port}/`;
     const sendUnsigned = async () => (await fetch(url)).status;
-    await expect.poll(sendUnsigned, PATIENTLY).toBe(401);
+    await expect.poll(sendUnsigned, POLLING).toBe(401);
     await addRequest({ url, body: { order: 7 } });
     await receiver.until('"body":{"order":7}');
   });

@@ -11,7 +11,7 @@ import type { Program } from '../support/program.ts';
 import { openExample, type Example } from './support/example.ts';
 
 const LONG = { timeout: 600_000 };
-const PATIENCE = { timeout: 90_000, interval: 200 };
+const POLLING = { timeout: 90_000, interval: 200 };
 const MAILS = ['Welcome, ada!', 'Any questions, ada?'];
 /** What the SDK stores for an undisturbed run of the example. */
 const STEP = ['step_created', 'step_started', 'step_completed'];
@@ -71,7 +71,7 @@ test(
     const args =
       '--strict --module nodenext --types node --noEmit --skipLibCheck --allowImportingTsExtensions dev.ts workflows/welcome.ts';
     expect(await example.app.run(join(ROOT, 'node_modules/.bin/tsc'), args.split(' '))).toBe('');
-    await expect.poll(readStatus, PATIENCE).toBe('completed');
+    await expect.poll(readStatus, POLLING).toBe('completed');
     await example.app.run('npm', ['run', 'migrate'], { DATABASE_URL: example.databaseUrl });
     expect(findMails(dev?.output() ?? '')).toEqual(MAILS);
   },
@@ -118,7 +118,7 @@ test(
     ];
     for (const [at, type] of kills.entries()) {
       await expect
-        .poll(() => column(`select pid ${HELD}`), { ...PATIENCE, message: type })
+        .poll(() => column(`select pid ${HELD}`), { ...POLLING, message: type })
         .toHaveLength(1);
       await host.kill();
       await db.pool.query(`select pg_terminate_backend(pid, 60000) ${HELD}`);
@@ -126,7 +126,7 @@ test(
       await wake();
     }
 
-    await expect.poll(readStatus, PATIENCE).toBe('completed');
+    await expect.poll(readStatus, POLLING).toBe('completed');
     // Only the step whose result was lost has run again.
     expect(findMails(host.output())).toEqual([MAILS[0], ...MAILS]);
     expect(await column('select type from workflow.workflow_events order by id')).toEqual(
@@ -141,7 +141,7 @@ test('a sleep ends although its job starts early', LONG, async () => {
   const readStatus = await signUp(host.url);
   await untilAsleep();
   await wake();
-  await expect.poll(readStatus, PATIENCE).toBe('completed');
+  await expect.poll(readStatus, POLLING).toBe('completed');
   expect(await column('select type from workflow.workflow_events order by id')).toEqual(EVENTS);
 });
 
@@ -159,7 +159,7 @@ test(
     example.app.write({ [path]: source.replace('await send', `await send('New.'); await send`) });
     await example.app.run('npm', ['run', 'build']);
     await wake();
-    await expect.poll(readStatus, PATIENCE).toBe('failed');
+    await expect.poll(readStatus, POLLING).toBe('failed');
   },
 );
 
@@ -185,7 +185,7 @@ async function deploy(clock?: 'paused') {
     wake: () => advanceClock(db.pool, '2 min').then(host.cron),
     /** The run's first job has ended. */
     untilAsleep: () =>
-      expect.poll(() => column('select 1 from leasehold.finished_jobs'), PATIENCE).toContain(1),
+      expect.poll(() => column('select 1 from leasehold.finished_jobs'), POLLING).toContain(1),
   };
 }
 

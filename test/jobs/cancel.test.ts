@@ -77,14 +77,14 @@ describe('K.6 a cancel reaches all descendants', () => {
     expect(await jobs.cancel(id)).toBe('already_ended');
   });
 
-  test('the children of earlier rounds of a loop, but no duplicate', async () => {
-    const leaf = defineJob({ type: 'round.leaf', run: () => undefined });
+  test('the children of earlier iterations of a loop, but no duplicate', async () => {
+    const leaf = defineJob({ type: 'iteration.leaf', run: () => undefined });
     const root = defineJob({
-      type: 'round.root',
+      type: 'iteration.root',
       run: async (_, ctx) => {
-        await ctx.loop('pages', 0, async (page, round) => {
+        await ctx.loop('pages', 0, async (page, iteration) => {
           const later = { delay: '1 h' } as const;
-          await round.spawn('all', [
+          await iteration.spawn('all', [
             leaf.job(undefined, later),
             leaf.job(undefined, { ...later, dedupKey: 'shared' }),
           ]);
@@ -98,7 +98,7 @@ describe('K.6 a cancel reaches all descendants', () => {
     const { id } = await jobs.enqueue(root);
     await jobs.runDue();
     await jobs.cancel(id);
-    expect(await countStates('round.leaf')).toEqual({ cancelled: 3, pending: 1 });
+    expect(await countStates('iteration.leaf')).toEqual({ cancelled: 3, pending: 1 });
     expect(await jobs.get(other.id)).toMatchObject({ state: 'pending' });
   });
 

@@ -129,8 +129,8 @@ test('N.6 any string survives as a value or a key, beside other types', () => {
       };
       const [json = '', types] = encode(value);
       expect(decode(JSON.parse(json), types)).toEqual(value);
-      const [error = '', marks] = encode(new Error(text));
-      expect(decode(JSON.parse(error), marks)).toMatchObject({ message: text });
+      const [error = '', annotations] = encode(new Error(text));
+      expect(decode(JSON.parse(error), annotations)).toMatchObject({ message: text });
     }),
     { numRuns: 1000 },
   );

@@ -79,7 +79,7 @@ const flow = defineJob({
       if (count === 0n) return 1n;
       // The job waits here, so the next attempt reads all of the above from the database.
       await inner.waitFor('go');
-      if (count !== 1n) throw new Error('The value of the round has lost its type.');
+      if (count !== 1n) throw new Error('The value of the iteration has lost its type.');
       return undefined;
     });
     return { step, children, signal: (await ctx.waitFor('data'))?.payload };
@@ -301,7 +301,7 @@ describe('J.6 types survive', () => {
     expect(first).toEqual({ at: AT, now: expect.any(Date) as Date });
   });
 
-  test('in any value, and its JSON is that of JSON.stringify if it has no marks', () => {
+  test('in any value, and its JSON is that of JSON.stringify if it has no annotations', () => {
     const key = fc.oneof(fc.string(), fc.constantFrom('__proto__', 'length', 'toJSON', '0'));
     const { value } = fc.letrec<{ value: unknown }>((tie) => ({
       value: fc.oneof(
@@ -342,7 +342,7 @@ describe('J.6 others see plain JSON', () => {
     expect(await resultOf(copy.body)).toEqual(VALUE);
   });
 
-  test('a plain job has no marks, even if it looks like one with marks', async () => {
+  test('a plain job has no annotations, even if it looks like one with annotations', async () => {
     const body = { at: ISO, payload: { at: ISO }, payload_types: { at: 'Date' }, $type: 'Date' };
     const job = await jobs.enqueue(echo, body, { headers: { payload_types: '{"at":"Date"}' } });
     expect(await resultOf(job)).toEqual(body);
@@ -362,7 +362,7 @@ describe('J.6 others see plain JSON', () => {
   });
 });
 
-describe('J.6 marks from outside do no harm', () => {
+describe('J.6 annotations from outside do no harm', () => {
   test.for([
     ['a field that is missing', '{"a": 1}', '{"b": {"c": "Date"}}'],
     ['a prototype', '{"a": []}', '{"__proto__": {"x": "Date"}, "a": {"length": "BigInt"}}'],
@@ -371,7 +371,7 @@ describe('J.6 marks from outside do no harm', () => {
     ['a huge integer', `"${'9'.repeat(1001)}"`, '"BigInt"'],
     ['no base64', '"%"', '"Uint8Array"'],
     ['no pairs', '[1, 2]', '"Map"'],
-    ['no marks', '{"a": {}, "b": [1]}', '{"a": "Set", "b": [7, null], "c": 3}'],
+    ['no annotations', '{"a": {}, "b": [1]}', '{"a": "Set", "b": [7, null], "c": 3}'],
   ] as const)('the handler gets the JSON as it is: %s', async ([, payload, types]) => {
     expect(await resultOf(await addBySql('echo', payload, types))).toEqual(JSON.parse(payload));
   });

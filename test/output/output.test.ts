@@ -189,14 +189,14 @@ describe('V.3 the text ends exactly right', () => {
       await ctx.sleep('one', '20 ms');
       ctx.stream('C D');
     },
-    'if a round of a loop runs again, after the steps of earlier rounds are gone': () => {
+    'if an iteration of a loop runs again, after the steps of earlier iterations are gone': () => {
       const fail = failOnce();
       return (ctx) =>
-        ctx.loop('letters', 0, async (at, round) => {
-          round.stream(['A ', 'C '][at] ?? '');
-          await round.step('write', () => round.stream(['B ', 'D'][at] ?? ''));
+        ctx.loop('letters', 0, async (at, iteration) => {
+          iteration.stream(['A ', 'C '][at] ?? '');
+          await iteration.step('write', () => iteration.stream(['B ', 'D'][at] ?? ''));
           if (at === 0) return 1;
-          await round.step('check', fail);
+          await iteration.step('check', fail);
           return undefined;
         });
     },
@@ -291,9 +291,9 @@ describe('R.5 what code says beside steps appears once', () => {
       await Promise.all(waits);
       say('C');
     },
-    'beside the wait of each round': (ctx, say) =>
-      ctx.loop('letters', 0, async (at, round) => {
-        const rest = round.sleep('rest', '20 ms');
+    'beside the wait of each iteration': (ctx, say) =>
+      ctx.loop('letters', 0, async (at, iteration) => {
+        const rest = iteration.sleep('rest', '20 ms');
         say('ABC'.charAt(at));
         await rest;
         return at < 2 ? at + 1 : undefined;
@@ -354,8 +354,8 @@ describe('V.1 output never fails a job', () => {
   test('beyond its limit a stream is cut, and readers see that', async () => {
     const piece = `${'é'.repeat(499)}😀`;
     const job = await run(async (ctx) => {
-      for (let round = 0; round < 6; round += 1)
-        await ctx.step(`part ${round}`, () => ctx.stream(piece.repeat(1000)));
+      for (let iteration = 0; iteration < 6; iteration += 1)
+        await ctx.step(`part ${iteration}`, () => ctx.stream(piece.repeat(1000)));
       ctx.log.info('The log has a limit of its own.');
     });
     const { state, text, truncated } = await readAll(job);

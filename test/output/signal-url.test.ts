@@ -96,12 +96,15 @@ test('V.5 of many answers to one wait only the first counts, also before the wai
   ]);
 });
 
-test('V.5 the URL of a round that has timed out does not answer the next round', async () => {
+test('V.5 the URL of an iteration that has timed out does not answer the next iteration', async () => {
   const { job, urls } = await run(
     (ctx, urls) =>
-      ctx.loop('remind', 0, async (at, round) => {
-        await round.step('mail', async () => void urls.push(await round.signalUrl('reply')));
-        return (await round.waitFor('reply', { timeout: at === 0 ? '1 ms' : '1 h' }))
+      ctx.loop('remind', 0, async (at, iteration) => {
+        await iteration.step(
+          'mail',
+          async () => void urls.push(await iteration.signalUrl('reply')),
+        );
+        return (await iteration.waitFor('reply', { timeout: at === 0 ? '1 ms' : '1 h' }))
           ? undefined
           : 1;
       }),

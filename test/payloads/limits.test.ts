@@ -132,7 +132,7 @@ test('after 1,000 releases a job needs a person, and the last release is safe to
   await addJob(app, 'unwanted');
   const first = await claimJob(app, 'unwanted');
   await report(app, first, 'release');
-  // The same as 998 more rounds, which would take seconds.
+  // The same as 998 more iterations, which would take seconds.
   await pool.query(
     'update leasehold.job_state set releases = releases + 998, fencing_token = fencing_token + 998 where job_id = $1',
     [first.id],

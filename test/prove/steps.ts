@@ -2,7 +2,7 @@
  * Random handlers of steps and waits, on the real worker and the real SQL, with crashes, lost responses, hand-overs, and a person
  * who retries the job when it is dead.
  *
- * - Every attempt sees the same outcomes, so no branch changes. A Retry forgets only errors that no call has followed.
+ * - Every attempt sees the same step results, so no branch changes. A Retry forgets only errors that no call has followed.
  * - If a handler has undone work for an error outside of steps, and has failed of it, no later attempt takes the other branch.
  * - No finished step runs again, a transaction commits once, and a step that ends beside an error is recorded.
  * - A step that keeps failing or hanging runs as often as its attempts say, and the handler gets its last error.

@@ -26,7 +26,7 @@ import { watchedClient } from './upgrade/watched-client.ts';
 
 const PLAN = { history: 1_000_000, phaseMs: 30_000 };
 const SHORT_PLAN = { history: 20_000, phaseMs: 7000 };
-const SETTLE_PATIENCE_MS = 120_000;
+const SETTLE_TIMEOUT_MS = 120_000;
 
 export const upgrade: Experiment = {
   name: 'upgrade',
@@ -134,8 +134,8 @@ async function play(lab: Lab, stage: Stage): Promise<readonly string[]> {
   await pause(plan.phaseMs / 2);
   producing.abort();
   await Promise.all(produce);
-  const patience = performance.now() + SETTLE_PATIENCE_MS;
-  while (performance.now() < patience && !(await settled(stage))) await pause(250);
+  const settleBy = performance.now() + SETTLE_TIMEOUT_MS;
+  while (performance.now() < settleBy && !(await settled(stage))) await pause(250);
   working.abort();
   await Promise.all(work);
   watching.abort();

@@ -137,10 +137,10 @@ test('D.11 signals and children reach a job while it dies, and while it is retri
   expect((await lab.join(job)).state).toBe('done');
 });
 
-test('D.13 a step that arrives during the end of its round is refused', async () => {
+test('D.13 a step that arrives during the end of its iteration is refused', async () => {
   const job = await lab.start();
   await lab.overlap(
-    (sql) => callStep(sql, job, 'next_round', 'copy', 1, '1'),
+    (sql) => callStep(sql, job, 'next_iteration', 'copy', 1, '1'),
     (sql) => callStep(sql, job, 'save_step', 'copy/0/read', 'done'),
   );
   expect(await lab.steps(job)).toEqual(['copy open']);

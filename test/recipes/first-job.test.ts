@@ -18,7 +18,7 @@ import {
   createTrial,
   expectDashboard,
   expectPrinted,
-  PATIENCE,
+  POLLING,
   signIn,
   type Trial,
 } from './support/trial.ts';
@@ -54,7 +54,7 @@ test.concurrent.for(Object.entries(TEMPLATES))(
         const { jobs } = await read<{ jobs: { id: string }[] }>('jobs?queue=email.welcome');
         const { state, steps } = await read<Job>(`jobs/${jobs[0]?.id}`);
         expect(`${state}: ${steps.map(({ name }) => name).join(' ')}`).toBe(expected);
-      }, PATIENCE);
+      }, POLLING);
     const request = curl.replace(`localhost:${template.port}`, url);
     expect(await app.run('sh', ['-c', `${request} -sS`])).toBe('Check your inbox.');
     await expectTimeline('pending: welcome pause');
@@ -180,7 +180,7 @@ test.concurrent.for([
     await expectPrinted(server, 'Welcome, early@example.com!');
     await vi.waitFor(
       () => expectDashboard(trial.url, { authorization: `Bearer ${token}` }),
-      PATIENCE,
+      POLLING,
     );
     await trial.signUp('ada@example.com');
     await expectPrinted(server, 'Tips for ada@example.com.');
@@ -236,7 +236,7 @@ test.concurrent(
             ?.toSorted(),
         ).toEqual(['Reminded', 'Tips for ada', 'Tips for early', 'Welcome, ada', 'Welcome, early']);
       },
-      { ...PATIENCE, interval: 5000 },
+      { ...POLLING, interval: 5000 },
     );
   },
 );
@@ -290,7 +290,7 @@ async function expectOwnPage({ url }: Trial, { ownPath }: Template): Promise<voi
   // Nitro serves the dashboard while it still compiles the app.
   await vi.waitFor(async () => {
     expect(await (await fetch(url + ownPath)).text()).toMatch(/^Shop$|>Shop<\/h1>/);
-  }, PATIENCE);
+  }, POLLING);
 }
 
 async function interrupt(server: Program): Promise<void> {
@@ -309,6 +309,6 @@ async function expectNewGreeting(trial: Trial, server: Program, route?: string):
       await trial.signUp('bob@example.com', route);
       expect(server.output()).toContain('Hello, bob@example.com!');
     },
-    { ...PATIENCE, interval: 2000 },
+    { ...POLLING, interval: 2000 },
   );
 }

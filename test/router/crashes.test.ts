@@ -5,7 +5,7 @@ import { createAppHarness, type Answer, type AppHarness } from '../routes/suppor
 import { checkDatabases } from './support/check-databases.ts';
 import type { Cluster } from './support/cluster.ts';
 import { HttpLoad, postUntilAnswered, type Lease } from './support/http-load.ts';
-import { routerOf, PATIENTLY, startWithTwoQueues } from './support/two-queues.ts';
+import { routerOf, POLLING, startWithTwoQueues } from './support/two-queues.ts';
 import { withRouter } from './support/with-router.ts';
 
 const QUEUES = ['in-home', 'in-second'];
@@ -32,10 +32,10 @@ withRouter('X.1 crashes behind the HTTP API', () => {
     const blocker = await cluster.second.pool.connect();
     await blocker.query('begin; lock table leasehold.job_events in exclusive mode');
     const answer = postUntilAnswered(app, path, body);
-    await expect.poll(() => countInSecond('pg_locks where not granted'), PATIENTLY).toBeTruthy();
+    await expect.poll(() => countInSecond('pg_locks where not granted'), POLLING).toBeTruthy();
     cluster.router.freeze();
     blocker.release(true);
-    await expect.poll(() => countInSecond('leasehold.job_events'), PATIENTLY).toBe(events + 1);
+    await expect.poll(() => countInSecond('leasehold.job_events'), POLLING).toBe(events + 1);
     await cluster.router.kill();
     await cluster.router.start();
     return await answer;
@@ -79,7 +79,7 @@ withRouter('X.1 crashes behind the HTTP API', () => {
       const done = (name: string): number =>
         load.completed.slice(from).filter(({ queue }) => queue === name).length;
       await expect
-        .poll(() => Math.min(...queues.map(done)), { ...PATIENTLY, message })
+        .poll(() => Math.min(...queues.map(done)), { ...POLLING, message })
         .toBeGreaterThan(JOBS_BETWEEN_CRASHES);
     };
     const crashes: readonly [name: string, crash: () => unknown, unharmed: string[]][] = [
@@ -100,12 +100,12 @@ withRouter('X.1 crashes behind the HTTP API', () => {
     await load.stopProducers();
     const { accepted, completed, unexpected } = load;
     expect(unexpected).toEqual([]);
-    await expect.poll(() => completed.length, PATIENTLY).toBeGreaterThanOrEqual(accepted.length);
+    await expect.poll(() => completed.length, POLLING).toBeGreaterThanOrEqual(accepted.length);
     await load.stop();
 
     expect(completed.map(({ id }) => id).toSorted()).toEqual(accepted.toSorted());
     // A frozen server may write a report long after it has checked the lease.
-    const options = { accepted, drained: true, graceMs: PATIENTLY.timeout };
+    const options = { accepted, drained: true, graceMs: POLLING.timeout };
     expect((await checkDatabases([home, second], options)).faults).toEqual([]);
     for (const { pool } of [home, second]) {
       const { rows } = await pool.query<{ numbers: number[] }>(

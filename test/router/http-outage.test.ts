@@ -9,7 +9,7 @@ import type { CliHarness } from '../cli/support/cli-harness.ts';
 import type { AppHarness } from '../routes/support/app-harness.ts';
 import type { Cluster } from './support/cluster.ts';
 import type { Lease } from './support/http-load.ts';
-import { routerOf, PATIENTLY, startWithTwoQueues } from './support/two-queues.ts';
+import { routerOf, POLLING, startWithTwoQueues } from './support/two-queues.ts';
 import { withRouter } from './support/with-router.ts';
 
 const QUEUES = ['in-home', 'in-second'];
@@ -140,7 +140,7 @@ withRouter('X.1 the HTTP API on two databases', () => {
 
     test('X.1 the database is used again when it is back', async () => {
       await cluster.startAll();
-      await expect.poll(() => get(`queues/${stopped}`), PATIENTLY).toMatchObject({ name: stopped });
+      await expect.poll(() => get(`queues/${stopped}`), POLLING).toMatchObject({ name: stopped });
       expect(await get('overview')).not.toHaveProperty('databases_left_out');
       expect(await get(`jobs/${stranded}`)).toMatchObject({ id: stranded, queue: stopped });
     }, 90_000);

@@ -6,7 +6,7 @@ import { RecordingLog } from '../unit/support/recording-log.ts';
 import { checkDatabases } from './support/check-databases.ts';
 import type { Cluster } from './support/cluster.ts';
 import type { Server } from './support/server.ts';
-import { PATIENTLY, startWithTwoQueues } from './support/two-queues.ts';
+import { POLLING, startWithTwoQueues } from './support/two-queues.ts';
 import { withRouter } from './support/with-router.ts';
 
 let charges = 0;
@@ -78,12 +78,12 @@ withRouter('X.1 the package on two databases', () => {
     await cluster.second.stop();
     const jobs = await startProcess();
     await jobs.enqueue(mail);
-    await expect.poll(() => succeeded(cluster.home), PATIENTLY).toEqual(['mail']);
+    await expect.poll(() => succeeded(cluster.home), POLLING).toEqual(['mail']);
 
     await cluster.second.start();
-    await expect.poll(() => succeeded(cluster.second), PATIENTLY).toEqual(['pack']);
+    await expect.poll(() => succeeded(cluster.second), POLLING).toEqual(['pack']);
     // The process started during the outage, so it writes its schedule only now.
-    await expect.poll(() => schedules(cluster.second), PATIENTLY).toEqual([{ name: 'report' }]);
+    await expect.poll(() => schedules(cluster.second), POLLING).toEqual([{ name: 'report' }]);
     expect(await schedules(cluster.home)).toEqual([]);
   }, 120_000);
 
@@ -93,7 +93,7 @@ withRouter('X.1 the package on two databases', () => {
        set decided_until = now() - interval '1 year', next_slot_at = date_trunc('year', now())`,
     );
     await startProcess();
-    await expect.poll(() => succeeded(cluster.second), PATIENTLY).toContain('report');
+    await expect.poll(() => succeeded(cluster.second), POLLING).toContain('report');
   });
 
   test('X.1 a job runs its step, sleeps, gets a signal and joins its children', async () => {
@@ -101,7 +101,7 @@ withRouter('X.1 the package on two databases', () => {
     const { id } = await jobs.enqueue(order);
     await jobs.sendSignal(id, 'paid');
     await expect
-      .poll(() => jobs.get(id), PATIENTLY)
+      .poll(() => jobs.get(id), POLLING)
       .toMatchObject({ state: 'succeeded', result: ['succeeded', 'succeeded'] });
     expect(charges).toBe(1);
     const { faults } = await checkDatabases([cluster.home, cluster.second], { drained: true });

@@ -80,9 +80,9 @@ export async function checkAgainst(pool: pg.Pool, queue: string, model: Model): 
     ) {
       throw wrong(`the log says ${JSON.stringify(logged)}`);
     }
-    // Every claim has an ended attempt on record, except the one that still runs.
+    // Every claim has an ended attempt in the history, except the one that still runs.
     const open = job.state === 'running' || job.state === 'expired' || held ? 1 : 0;
-    if (row.ended !== job.token - open) throw wrong('attempts on record');
+    if (row.ended !== job.token - open) throw wrong('recorded attempts');
     if (job.key !== null && row.lane !== null && row.lane < 9) {
       openOfKey.set(job.key, (openOfKey.get(job.key) ?? 0) + 1);
     }

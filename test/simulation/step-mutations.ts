@@ -95,11 +95,15 @@ export const STEP_MUTATIONS: readonly Mutation[] = [
     faults: [{ routine: 'revive', from: "and c.state = 'dead'", to: 'and false' }],
   },
   {
-    name: 'D.13 a late step of a finished round is saved',
+    name: 'D.13 a late step of a finished iteration is saved',
     rule: 'steps_stay',
     shownBy: 24,
     faults: [
-      { routine: 'enter_step', from: ") then 'round_over'", to: ") and false then 'round_over'" },
+      {
+        routine: 'enter_step',
+        from: ") then 'iteration_over'",
+        to: ") and false then 'iteration_over'",
+      },
     ],
   },
   {

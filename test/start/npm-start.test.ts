@@ -16,7 +16,7 @@ import { npmStart } from './npm-start.ts';
 
 const READY = 'Ctrl-C stops everything';
 const LONG_MS = 180_000;
-const PATIENCE = { timeout: 60_000, interval: 250 };
+const POLLING = { timeout: 60_000, interval: 250 };
 
 let checkout: Checkout;
 let running: Program | undefined;
@@ -43,12 +43,12 @@ describe('npm start', { timeout: LONG_MS }, () => {
     const { id } = json(findCurl(run));
     const readState = async () =>
       ((await (await get(`/v1/jobs/${String(id)}`)).json()) as { state: string }).state;
-    await expect.poll(readState, PATIENCE).toBe('succeeded');
+    await expect.poll(readState, POLLING).toBe('succeeded');
     await expect
-      .poll(() => listTypes('dead'), PATIENCE)
+      .poll(() => listTypes('dead'), POLLING)
       .toEqual(['mail.send', 'stock.sync', 'stock.sync']);
     // The large order has a question.
-    await expect.poll(() => listTypes('escalated'), PATIENCE).toHaveLength(1);
+    await expect.poll(() => listTypes('escalated'), POLLING).toHaveLength(1);
     expect(await (await get('/v1/schedules')).text()).toContain('shop.take-orders');
     expect(await (await fetch(`${origin}/page.js`)).text()).toContain('Your message');
     const created = await fetch(`${origin}/chats`, { method: 'POST' });
@@ -58,7 +58,7 @@ describe('npm start', { timeout: LONG_MS }, () => {
     const message = { id: '1', role: 'user', parts: [{ type: 'text', text: 'Order 1042' }] };
     await fetch(chatUrl, { method: 'POST', headers, body: JSON.stringify(message) });
     await expect
-      .poll(async () => await (await fetch(chatUrl, { headers })).text(), PATIENCE)
+      .poll(async () => await (await fetch(chatUrl, { headers })).text(), POLLING)
       .toContain('approval-requested');
 
     expect(filesOthersCanRead(join(checkout.path, '.leasehold'))).toEqual(['.gitignore']);
@@ -81,7 +81,7 @@ describe('npm start', { timeout: LONG_MS }, () => {
     await killed.until(READY);
     json(findCurl(killed));
     const before = await signIn(killed);
-    await expect.poll(() => before.listTypes('succeeded'), PATIENCE).toEqual(['http.request']);
+    await expect.poll(() => before.listTypes('succeeded'), POLLING).toEqual(['http.request']);
     process.kill(holder().pid, 'SIGKILL');
     await killed.exit;
     expect(processesWith(checkout.path).length).toBeGreaterThan(0);
@@ -108,7 +108,7 @@ describe('npm start', { timeout: LONG_MS }, () => {
       json(findCurl(run));
       const select = async (text: string) => (await database.pool.query<object>(text)).rows;
       await expect
-        .poll(() => select('select from leasehold.finished_jobs'), PATIENCE)
+        .poll(() => select('select from leasehold.finished_jobs'), POLLING)
         .toHaveLength(1);
       expect(await select('select type from leasehold.jobs')).toEqual([{ type: 'http.request' }]);
       expect(run.output()).not.toContain(new URL(database.pgUrl).password);

@@ -35,8 +35,9 @@ describe('T.2 after a refund for an error outside of steps', () => {
     ['return', saga(() => undefined)],
     ['finish', saga((ctx) => ctx.finish(pool, async () => ran.push('finish')))],
     [
-      'end its round',
-      (ctx) => ctx.loop('l', 0, async (_, round) => round.end(await saga(() => 1)(round))),
+      'end its iteration',
+      (ctx) =>
+        ctx.loop('l', 0, async (_, iteration) => iteration.end(await saga(() => 1)(iteration))),
     ],
   ])('the next attempt does not %s', async (_, script) => {
     await add(script);

@@ -58,7 +58,7 @@ test('R.3 a step that a hand-over has put off does not wait for the backoff of a
   expect(runs).toBe(1);
 });
 
-test('R.1 the response to a commit may come after its round has ended', async () => {
+test('R.1 the response to a commit may come after its iteration has ended', async () => {
   const [committed, ended] = [Promise.withResolvers<void>(), Promise.withResolvers<void>()];
   const slow = faultyPool(pool, {
     after: () => {
@@ -68,7 +68,9 @@ test('R.1 the response to a commit may come after its round has ended', async ()
   });
   await add(async (ctx) => {
     await Promise.all([
-      ctx.loop('rows', 0, (_, round) => round.transaction('book', slow, async () => undefined)),
+      ctx.loop('rows', 0, (_, iteration) =>
+        iteration.transaction('book', slow, async () => undefined),
+      ),
       ctx.step('beside', () => committed.promise),
     ]);
     ended.resolve();
@@ -79,50 +81,50 @@ test('R.1 the response to a commit may come after its round has ended', async ()
 
 test.each<[string, Script, number?]>([
   [
-    'in a round that begins while the steps load',
+    'in an iteration that begins while the steps load',
     (ctx) =>
       Promise.all([
-        ctx.loop('loop', 0, async (_, round) => {
-          round.stream('once');
-          await round.sleep('rest', '1 hour');
+        ctx.loop('loop', 0, async (_, iteration) => {
+          iteration.stream('once');
+          await iteration.sleep('rest', '1 hour');
           return undefined;
         }),
         ctx.fencingToken !== '1' && ctx.step('added later', () => 1),
       ]),
   ],
   [
-    'beside a round that has ended since',
+    'beside an iteration that has ended since',
     async (ctx) => {
-      const loop = ctx.loop('loop', 0, async (at, round) => {
+      const loop = ctx.loop('loop', 0, async (at, iteration) => {
         if (at > 0 && ctx.fencingToken === '1') throw new TransientError('away', 'No answer.');
-        return await round.step('page', () => (at > 0 ? undefined : 1));
+        return await iteration.step('page', () => (at > 0 ? undefined : 1));
       });
       ctx.stream('once');
       await loop;
     },
   ],
   [
-    'in a round, before another loop has reached its own',
+    'in an iteration, before another loop has reached its own',
     async (ctx) => {
       const pieces = ['on', 'ce'];
       const loop = (name: string) =>
-        ctx.loop(name, 0, (at, round) => {
+        ctx.loop(name, 0, (at, iteration) => {
           if (at === 0) return 1;
           if (ctx.fencingToken === '1') throw new TransientError('away', 'No answer.');
-          round.stream(pieces.shift() ?? '');
+          iteration.stream(pieces.shift() ?? '');
           return undefined;
         });
       await Promise.all([loop('first'), loop('second')]);
     },
   ],
   [
-    'in a round that a hand-over has put off',
+    'in an iteration that a hand-over has put off',
     async (ctx) => {
       await ctx.step('first', () => 1);
-      const round = (): undefined => {
+      const iteration = (): undefined => {
         ctx.stream('once');
       };
-      await Promise.all([ctx.loop('loop', 0, round), ctx.sleep('rest', '0 s')]);
+      await Promise.all([ctx.loop('loop', 0, iteration), ctx.sleep('rest', '0 s')]);
     },
     1,
   ],

@@ -5,7 +5,7 @@ import { defineJob } from '../../functions/package/index.ts';
 import { leasehold } from '../../functions/package/node.ts';
 import { createTestDatabase } from '../support/database.ts';
 
-const PATIENCE = { timeout: 20_000 };
+const POLLING = { timeout: 20_000 };
 const ADVICE = '\n  Beside a wait, put all that you await into steps.';
 
 test('T.3 under leasehold dev, late code and a stalled branch are printed as text, with advice', async () => {
@@ -38,11 +38,11 @@ test('T.3 under leasehold dev, late code and a stalled branch are printed as tex
   const { id } = await jobs.enqueue(late);
   const countWaits = async () =>
     (await db.pool.query(`select from leasehold.steps where state = 'open'`)).rowCount;
-  await expect.poll(countWaits, PATIENCE).toBe(1);
+  await expect.poll(countWaits, POLLING).toBe(1);
   respond();
-  await expect.poll(() => lines, PATIENCE).toHaveLength(1);
+  await expect.poll(() => lines, POLLING).toHaveLength(1);
   await jobs.enqueue(stalled);
-  await expect.poll(() => lines, PATIENCE).toHaveLength(2);
+  await expect.poll(() => lines, POLLING).toHaveLength(2);
 
   expect(lines[0]).toMatch(/^leasehold warn: handler_late call="mail" .*type="offer.late"/);
   expect(lines[0]).toContain(id);

@@ -252,7 +252,7 @@ test('R.6 what cannot work gets a clear error', async () => {
   await expect(behindRouter).rejects.toThrow('several databases');
 });
 
-test.each(['job', 'round'])(
+test.each(['job', 'iteration'])(
   'R.1 the end of a %s cancels only the own child of a call that has lost',
   async (scope) => {
     await jobs.enqueue(double, 1, { dedupKey: key, tags: [key] });
@@ -265,7 +265,10 @@ test.each(['job', 'round'])(
       ]);
       return undefined;
     };
-    script = scope === 'job' ? race : (ctx) => ctx.loop('rounds', 0, (_, round) => race(round));
+    script =
+      scope === 'job'
+        ? race
+        : (ctx) => ctx.loop('iterations', 0, (_, iteration) => race(iteration));
     await add();
     await expectRun('suspended');
     await advanceAllClocks(pool, '2 min');

@@ -79,7 +79,11 @@ describe('T.1 each step counts its own errors', () => {
       (ctx) =>
         Promise.all([
           ctx.step('broken', broken),
-          ctx.loop('tick', 0, async (at, round) => (await round.sleep('rest', '1 s'), at + 1)),
+          ctx.loop(
+            'tick',
+            0,
+            async (at, iteration) => (await iteration.sleep('rest', '1 s'), at + 1),
+          ),
         ]),
       { maxAttempts: 3 },
     );
@@ -270,17 +274,17 @@ describe('T.3 code outside of steps', () => {
 });
 
 describe('T.5 loops and clean-up', () => {
-  test('a loop returns its result, also after an error in a round and after a wait', async () => {
+  test('a loop returns its result, also after an error in an iteration and after a wait', async () => {
     const id = await add(async (ctx) => {
       const total = await ctx.loop(
         'pages',
         { page: 0, items: 0 },
-        async ({ page, items }, round) => {
-          const count = await round.step('read', ({ attempt }) =>
+        async ({ page, items }, iteration) => {
+          const count = await iteration.step('read', ({ attempt }) =>
             page === 3 && attempt === 1 ? away().then(Number) : 10,
           );
           return page === 4
-            ? round.end({ items: items + count, at: new Date(0) })
+            ? iteration.end({ items: items + count, at: new Date(0) })
             : { page: page + 1, items: items + count };
         },
       );
@@ -385,9 +389,9 @@ describe('T.6 no finished work is thrown away', () => {
   });
 });
 
-test('T.5 a round that forgets to return the next value does not compile', () => {
+test('T.5 an iteration that forgets to return the next value does not compile', () => {
   const page = (ctx: JobContext) =>
     // @ts-expect-error -- it would end the loop after its first page
-    ctx.loop('pages', 0, (at, round) => (at > 9 ? round.end(at) : undefined));
+    ctx.loop('pages', 0, (at, iteration) => (at > 9 ? iteration.end(at) : undefined));
   expectTypeOf(page).toBeFunction();
 });

@@ -40,7 +40,7 @@ describe.each([
     ['save a step', (ctx) => ctx.step('next', () => 1)],
     ['wait', (ctx) => ctx.sleep('next', '1 day')],
     ['add a child', (ctx) => ctx.spawn('next', [double.job(1)])],
-    ['end a round', (ctx) => ctx.loop('next', 0, () => undefined)],
+    ['end an iteration', (ctx) => ctx.loop('next', 0, () => undefined)],
     ['end a race', (ctx) => ctx.race('next', { only: () => 1 })],
     ['succeed', () => 1],
     ['fail', () => Promise.reject(new Error('No.'))],

@@ -17,7 +17,7 @@ const QUIET = {
   phase: 'active',
   hasErrorsToKeep: false,
   isOffBranch: false,
-  outcome: 'none',
+  result: 'none',
   handler: 'idle',
   poll: 'later',
 } as const;
@@ -25,16 +25,11 @@ const QUIET = {
 test.each<[string, CallState[], Partial<Situation>, Action]>([
   ['a handler without calls ends the attempt itself', [], {}, 'await_change'],
   ['withdrawn calls do not count', ['withdrawn'], {}, 'await_change'],
-  ['an outcome comes before new work', ['recorded', 'ready'], { outcome: 'next' }, 'deliver'],
-  ['a loser gets what it has finished', ['withdrawn'], { outcome: 'next' }, 'deliver'],
-  [
-    'outcomes keep their order in a replay',
-    ['ready'],
-    { outcome: 'after_unclaimed' },
-    'await_replay',
-  ],
-  ['a response may be overtaken', ['running'], { outcome: 'after_write' }, 'await_change'],
-  ['a response may be lost', ['recorded'], { outcome: 'after_unknown' }, 'catch_up'],
+  ['a result comes before new work', ['recorded', 'ready'], { result: 'next' }, 'deliver'],
+  ['a loser gets what it has finished', ['withdrawn'], { result: 'next' }, 'deliver'],
+  ['results keep their order in a replay', ['ready'], { result: 'replay_gap' }, 'await_replay'],
+  ['a response may be overtaken', ['running'], { result: 'after_write' }, 'await_change'],
+  ['a response may be lost', ['recorded'], { result: 'after_unknown' }, 'catch_up'],
   ['an undo waits until its reason is kept', ['ready'], { hasErrorsToKeep: true }, 'keep_errors'],
   ['and so does a death', [], { phase: 'draining', hasErrorsToKeep: true }, 'keep_errors'],
   ['no step begins on another branch', ['ready'], { isOffBranch: true }, 'await_branch'],
@@ -42,7 +37,7 @@ test.each<[string, CallState[], Partial<Situation>, Action]>([
   [
     'but the replay goes on',
     ['recorded', 'ready'],
-    { isOffBranch: true, outcome: 'next' },
+    { isOffBranch: true, result: 'next' },
     'deliver',
   ],
   ['until the signal fires', [], { isOffBranch: true, phase: 'stopping' }, 'end'],
@@ -63,12 +58,12 @@ test.each<[string, CallState[], Partial<Situation>, Action]>([
   [
     'a pause delivers nothing',
     ['deferred', 'recorded'],
-    { phase: 'pausing', outcome: 'next' },
+    { phase: 'pausing', result: 'next' },
     'end',
   ],
   ['a pause polls nothing', ['deferred', 'waiting'], { phase: 'pausing', poll: 'due' }, 'end'],
   [
-    'a pause lets a round finish',
+    'a pause lets an iteration finish',
     ['deferred'],
     { phase: 'pausing', handler: 'busy' },
     'await_change',
@@ -79,8 +74,13 @@ test.each<[string, CallState[], Partial<Situation>, Action]>([
     { phase: 'pausing', handler: 'silent' },
     'await_idle',
   ],
-  ['a round may store its end in a pause', ['deferred', 'ready'], { phase: 'pausing' }, 'begin'],
-  ['nothing begins after the signal', ['ready'], { phase: 'stopping', outcome: 'next' }, 'end'],
+  [
+    'an iteration may store its end in a pause',
+    ['deferred', 'ready'],
+    { phase: 'pausing' },
+    'begin',
+  ],
+  ['nothing begins after the signal', ['ready'], { phase: 'stopping', result: 'next' }, 'end'],
   ['a step may end after the signal', ['running'], { phase: 'stopping' }, 'await_change'],
   ['and so may a handler without calls', [], { phase: 'stopping' }, 'await_change'],
   [
@@ -89,7 +89,7 @@ test.each<[string, CallState[], Partial<Situation>, Action]>([
     { phase: 'draining' },
     'await_change',
   ],
-  ['but none begins', ['ready', 'waiting'], { phase: 'draining', outcome: 'next' }, 'end'],
+  ['but none begins', ['ready', 'waiting'], { phase: 'draining', result: 'next' }, 'end'],
 ])('%s', (_, states, rest, action) => {
   const calls = { ...NO_CALLS, ...Object.fromEntries(states.map((state) => [state, 1])) };
   expect(nextAction({ ...QUIET, calls, ...rest })).toBe(action);

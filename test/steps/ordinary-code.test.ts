@@ -68,7 +68,7 @@ describe('a time that the handler computes', () => {
   });
 });
 
-describe('an error that is on record', () => {
+describe('an error that is checkpointed', () => {
   class PaymentError extends PermanentError {}
   class CardDeclined extends PaymentError {
     override readonly name = 'CardDeclined';

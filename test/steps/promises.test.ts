@@ -130,7 +130,7 @@ describe('R.1 waits', () => {
       (ctx) => ctx.finish(pool, async (tx) => void (await tx.query('select pg_sleep(1.3)'))),
     ],
     [
-      'a long round',
+      'a long iteration',
       (ctx) => ctx.loop('copy', 0, async () => void (await pool.query('select pg_sleep(1.3)'))),
     ],
   ])('a wait that has lost does not suspend the job during %s', async (what, goOn) => {
@@ -138,13 +138,13 @@ describe('R.1 waits', () => {
       await Promise.race([ctx.waitFor('paid'), ctx.step('poll', () => 1)]);
       await goOn(ctx);
     });
-    // The query need not be quick: the patience of the scheduler never ends with this timer.
+    // The query need not be quick: the idle timeout of the scheduler never ends with this timer.
     const { timer } = app.deps();
-    const patient = {
+    const endless = {
       ...timer,
       sleep: (ms: number, signal?: AbortSignal) => timer.sleep(ms === 1000 ? 20_000 : ms, signal),
     };
-    expect(await run(what === 'a query' ? { timer: patient } : {})).toMatchObject({
+    expect(await run(what === 'a query' ? { timer: endless } : {})).toMatchObject({
       outcome: 'succeeded',
     });
   });
@@ -224,14 +224,14 @@ describe('R.1 steps', () => {
     expect(await resultOf(id)).toBe('second');
   });
 
-  test('the end of a round stops its losers', async () => {
+  test('the end of an iteration stops its losers', async () => {
     const signals: AbortSignal[] = [];
     const id = await add(async (ctx) => {
-      await ctx.loop('rounds', 0, async (at, round) => {
+      await ctx.loop('iterations', 0, async (at, iteration) => {
         await Promise.race([
-          round.step('hangs', ({ signal }) => (signals.push(signal), never())),
-          round.askPerson('ask', 'Go?'),
-          round.step('wins', () => 1),
+          iteration.step('hangs', ({ signal }) => (signals.push(signal), never())),
+          iteration.askPerson('ask', 'Go?'),
+          iteration.step('wins', () => 1),
         ]);
         return at < 2 ? at + 1 : undefined;
       });

@@ -50,11 +50,11 @@ test('A.5 results that the handler has got together are rejected together', asyn
   expect(await resultOf(id)).toEqual([3, 4]);
 });
 
-test('A.5 five rejections in a round end the job, and a retry by a person asks again', async () => {
+test('A.5 five rejections in an iteration end the job, and a retry by a person asks again', async () => {
   const model = createModel();
   const id = await add((ctx) =>
-    ctx.loop('turns', 0, async (_at, round) => {
-      if ((await model.ask(round)) <= 5) throw BAD;
+    ctx.loop('turns', 0, async (_at, iteration) => {
+      if ((await model.ask(iteration)) <= 5) throw BAD;
       return undefined;
     }),
   );

@@ -320,14 +320,14 @@ describe('T.4 ctx.race', () => {
     expect(await resultOf(id)).toBe('paid');
   });
 
-  test('stops a loop and a race inside of a loser, and works in each round of a loop', async () => {
-    let rounds = 0;
+  test('stops a loop and a race inside of a loser, and works in each iteration of a loop', async () => {
+    let iterations = 0;
     const poll = (ctx: JobContext) =>
-      ctx.loop('poll', 0, async (at, round) => {
-        rounds += 1;
-        await round.race('inner', {
-          a: () => round.waitFor('a'),
-          b: () => round.sleep('b', '40 s'),
+      ctx.loop('poll', 0, async (at, iteration) => {
+        iterations += 1;
+        await iteration.race('inner', {
+          a: () => iteration.waitFor('a'),
+          b: () => iteration.sleep('b', '40 s'),
         });
         return at + 1;
       });
@@ -336,9 +336,9 @@ describe('T.4 ctx.race', () => {
         poll: () => poll(ctx),
         late: () => ctx.sleep('limit', '1 min'),
       });
-      rounds = 0;
+      iterations = 0;
       await ctx.sleep('rest', '1 day');
-      return [winner, rounds];
+      return [winner, iterations];
     });
     expect(await runToEnd()).toEqual(['suspended', 'suspended', 'suspended', 'succeeded']);
     expect(await resultOf(id)).toEqual(['late', 0]);

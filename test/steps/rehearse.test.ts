@@ -204,15 +204,15 @@ test.each<[string, (ctx: JobContext, items: number[]) => unknown]>([
 ])('T.5 rehearse finds paging into an outer array, by %s', async (_by, use) => {
   const job = jobOf(async (ctx) => {
     const items: number[] = [];
-    await ctx.loop('pages', 1, async (page, round) => {
-      items.push(...(await round.step('read', () => [page, page])));
+    await ctx.loop('pages', 1, async (page, iteration) => {
+      items.push(...(await iteration.step('read', () => [page, page])));
       return page < 3 ? page + 1 : undefined;
     });
     return await use(ctx, items);
   });
   const fakes = { reset: () => (mails = 0), observe: () => mails };
   await expect(rehearse(job, undefined, fakes)).rejects.toThrow(
-    /^Cut off after "pages\/0", .* 4 instead of 6\..* round\.end\.$/,
+    /^Cut off after "pages\/0", .* 4 instead of 6\..* iteration\.end\.$/,
   );
 });
 
@@ -311,7 +311,7 @@ test('a test finds a nested step, also after an await', async () => {
   await expect(runOnce(job)).rejects.toMatchObject({ code: 'nested_step' });
 });
 
-test('a loop beside a long step keeps no promises of finished rounds', async () => {
+test('a loop beside a long step keeps no promises of finished iterations', async () => {
   setFlagsFromString('--expose-gc');
   const collectGarbage = runInNewContext('gc') as () => void;
   const promises: WeakRef<Promise<unknown>>[] = [];

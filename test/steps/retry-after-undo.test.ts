@@ -116,7 +116,10 @@ test.each<[string, Script]>([
   ['its parent', refund],
   ['a parent that died later', (ctx) => refund(ctx).then(() => step(ctx, 'mail'))],
   ['its grandparent', (ctx) => ctx.call('pack', pack).catch(() => step(ctx, 'refund'))],
-  ['a past round', (ctx) => ctx.loop('l', 0, async (_, round) => void (await refund(round)))],
+  [
+    'a past iteration',
+    (ctx) => ctx.loop('l', 0, async (_, iteration) => void (await refund(iteration))),
+  ],
 ])('T.2 a dead child ships only "anyway" after a refund by %s', async (_, handler) => {
   await start(handler, ['ship', 'mail']);
   expect(ran).toContain('refund');

@@ -64,10 +64,10 @@ test('D.8 steps that are added, removed and reordered between attempts each run 
   expect(ran.toSorted()).toEqual([...wanted].toSorted());
 });
 
-describe('D.12 a handler only gets errors that are on record', () => {
+describe('D.12 a handler only gets errors that are checkpointed', () => {
   test.each<[string, Script]>([
     ['step', (ctx) => ctx.step('a', away).catch(codeOf)],
-    ['round', (ctx) => ctx.loop('a', '', away).catch(codeOf)],
+    ['iteration', (ctx) => ctx.loop('a', '', away).catch(codeOf)],
   ])('the error of a %s ends the attempt, and goes to onError', async (_kind, script) => {
     const after = vi.fn<(value: unknown) => void>();
     await add(async (ctx) => after(await script(ctx)));

@@ -56,7 +56,7 @@ test('T.6 a handler that has returned in time succeeds, even if loading its step
   expect(await run((ctx) => ctx.log.info(`Stopped: ${ctx.signal.aborted}`))).toBe('succeeded');
 });
 
-test('T.3 code beside a wait resumes its job if the time limit stops it during the suspension', async () => {
+test('T.3 code during a wait resumes its job if the time limit stops it during the suspension', async () => {
   const { id } = await jobs.enqueue(brief);
   using _ = delay('wait');
   await run((ctx) => Promise.race([ctx.sleep('limit', '1 day'), once(ctx.signal, 'abort')]));

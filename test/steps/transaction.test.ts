@@ -46,11 +46,11 @@ test('D.14 a worker that has lost its lease commits no rows', async () => {
   expect(await notes(pool)).toEqual([]);
 });
 
-test('D.14 over HTTP, each round of a loop commits once, although an answer is lost', async () => {
+test('D.14 over HTTP, each iteration of a loop commits once, although an answer is lost', async () => {
   const sql = neon(app.http.connectionString);
   await add((ctx) =>
-    ctx.loop('rows', 1, async (at, round) => {
-      await round.transaction('book', sql, [sql.query(INSERT, [at])]);
+    ctx.loop('rows', 1, async (at, iteration) => {
+      await iteration.transaction('book', sql, [sql.query(INSERT, [at])]);
       return at < 2 ? at + 1 : undefined;
     }),
   );
@@ -75,7 +75,7 @@ test.each<[string, Script]>([
   ],
   ['finish', (ctx) => ctx.finish(pool, async (tx) => void (await tx.query(INSERT, ['late'])))],
   ['finish with a list', (ctx) => ctx.finish(http, [http.query(INSERT, ['late'])])],
-])('%s commits no rows after a cancel is on record, and the job ends at once', async (_, write) => {
+])('%s commits no rows after a cancel is committed, and the job ends at once', async (_, write) => {
   const id = await add(async (ctx) => {
     await jobs.cancel(ctx.lease.jobId);
     await write(ctx);

@@ -88,14 +88,14 @@ test.each([
   },
 );
 
-test('a loop resumes in its round, and leaves one row', async () => {
+test('a loop resumes in its iteration, and leaves one row', async () => {
   const ran: unknown[] = [];
   const id = await add((ctx) =>
-    ctx.loop('pages', 10, async (at, round) => {
-      await round.loop('rows', 0, (row, inner) =>
+    ctx.loop('pages', 10, async (at, iteration) => {
+      await iteration.loop('rows', 0, (row, inner) =>
         inner.step('copy', ({ name }) => void ran.push([at + row, name])),
       );
-      await round.sleep('rest', '1 day');
+      await iteration.sleep('rest', '1 day');
       return at < 20 ? at + 10 : undefined;
     }),
   );

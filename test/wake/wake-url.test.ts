@@ -10,7 +10,7 @@ import { startLoopbackServer } from '../support/loopback-server.ts';
 import { RecordingLog } from '../unit/support/recording-log.ts';
 
 const SECRET = 's'.repeat(43);
-const PATIENCE = { timeout: 20_000 };
+const POLLING = { timeout: 20_000 };
 const mail = defineJob({ type: 'mail' });
 const report = defineJob({ type: 'report' });
 
@@ -37,7 +37,7 @@ async function startWeb() {
   const wakeUrl = server.url('/leasehold/');
   const jobs = leasehold({ jobs: [mail, report], database: db.pool, wakeUrl, logger: log });
   const request = async (at: number) => {
-    await expect.poll(() => requests[at], PATIENCE).toBeDefined();
+    await expect.poll(() => requests[at], POLLING).toBeDefined();
     return requests[at] as (typeof requests)[number];
   };
   return { jobs, log, request };

@@ -19,7 +19,7 @@ import { RecordingLog } from '../unit/support/recording-log.ts';
 const db = await createTestDatabase({ clock: 'running' });
 afterAll(() => db.drop());
 
-const PATIENCE = { timeout: 20_000 };
+const POLLING = { timeout: 20_000 };
 const EXHAUSTED = {
   code: 'database_unavailable',
   message: expect.stringContaining('no free connection') as string,
@@ -52,10 +52,10 @@ test('K.4 heartbeats, output, steps and reports get through, over connections li
   const select = async (text: string) => (await db.pool.query<object>(text)).rows;
 
   const beats = 'select 1 from leasehold.job_state where step > 0 and attempt = 1';
-  await expect.poll(() => select(beats), PATIENCE).toHaveLength(1);
+  await expect.poll(() => select(beats), POLLING).toHaveLength(1);
   mayEnd.resolve();
   await expect
-    .poll(() => select('select job_id, attempt from leasehold.finished_jobs'), PATIENCE)
+    .poll(() => select('select job_id, attempt from leasehold.finished_jobs'), POLLING)
     .toEqual([{ job_id: id, attempt: 1 }]);
   expect(await select(`select 1 from leasehold.output_chunks where kind = 'log'`)).toHaveLength(1);
   const sessions = await select(`select 1 from pg_stat_activity where application_name = 'shop'`);
@@ -165,18 +165,18 @@ test.each([15, 1])(
     const { job, jobs, runs, read, end } = await startJobs(`sync.${maxAttempts}`, { maxAttempts });
     const tenant = { orderingKey: 'acme' };
     const first = await jobs.enqueue(job, undefined, tenant);
-    await expect.poll(() => runs, PATIENCE).toEqual([first.id]);
+    await expect.poll(() => runs, POLLING).toEqual([first.id]);
 
     const added = await jobs.transaction(db.pool, async (_, addOne) => {
       const one = await addOne(job, undefined, tenant);
       return await jobs.transaction(db.pool, async (_other, addOther) => {
         const other = await addOther(job, undefined, tenant);
         end();
-        await expect.poll(() => read([first]), PATIENCE).toEqual(['succeeded']);
+        await expect.poll(() => read([first]), POLLING).toEqual(['succeeded']);
         return [one, other];
       });
     });
-    await expect.poll(() => read(added), PATIENCE).toEqual(['succeeded', 'succeeded']);
+    await expect.poll(() => read(added), POLLING).toEqual(['succeeded', 'succeeded']);
     expect(runs).toHaveLength(3);
   },
 );
@@ -186,17 +186,17 @@ test('W.3 K.2 a transaction that has locked running jobs delays no other report,
   const add = (key: string) =>
     jobs.enqueueAll([job.job(), job.job(), job.job(undefined, { orderingKey: key })]);
   const [held, free] = [await add('a'), await add('b')];
-  await expect.poll(() => runs, PATIENCE).toHaveLength(6);
+  await expect.poll(() => runs, POLLING).toHaveLength(6);
 
   const rolledBack = jobs.transaction(db.pool, async (tx) => {
     for (const { id } of held) await tx.query(`select leasehold.cancel($1, 'maria')`, [id]);
     end();
-    await expect.poll(() => read(free), PATIENCE).toEqual(free.map(() => 'succeeded'));
+    await expect.poll(() => read(free), POLLING).toEqual(free.map(() => 'succeeded'));
     expect(await read(held)).toEqual(held.map(() => 'running'));
     throw new Error('Maria has changed her mind.');
   });
   await expect(rolledBack).rejects.toThrow('changed her mind');
-  await expect.poll(() => read(held), PATIENCE).toEqual(held.map(() => 'succeeded'));
+  await expect.poll(() => read(held), POLLING).toEqual(held.map(() => 'succeeded'));
   expect(runs).toHaveLength(6);
 });
 
@@ -212,7 +212,7 @@ test('K.2 K.4 the output and reports of a pull worker get past a full pool and a
     signal: stop.signal,
     concurrency: 2,
   });
-  await expect.poll(() => contexts, PATIENCE).toHaveLength(2);
+  await expect.poll(() => contexts, POLLING).toHaveLength(2);
   stop.abort();
   const held = await pool.connect();
   onTestFinished(async () => {
@@ -227,12 +227,12 @@ test('K.2 K.4 the output and reports of a pull worker get past a full pool and a
 
   for (const { stream } of contexts) stream('Hello');
   const chunks = `select from leasehold.output_chunks where kind = 'stream'`;
-  await expect.poll(() => select(chunks), PATIENCE).toHaveLength(2);
+  await expect.poll(() => select(chunks), POLLING).toHaveLength(2);
   await held.query('begin');
   await held.query(`select leasehold.cancel($1, 'maria')`, [locked?.id]);
   mayEnd.resolve();
-  await expect.poll(finished, PATIENCE).toEqual([{ job_id: free?.id }]);
+  await expect.poll(finished, POLLING).toEqual([{ job_id: free?.id }]);
   await held.query('rollback');
   await working;
-  await expect.poll(finished, PATIENCE).toHaveLength(2);
+  await expect.poll(finished, POLLING).toHaveLength(2);
 });

@@ -1,7 +1,7 @@
 -- leasehold.answer: answers the question that a job has asked. It takes the question and completes it, in one commit.
 --
 --   p_job_id  the job that asks
---   p_name    the name of its step. Inside a loop, "<loop>/<round>/<name>"
+--   p_name    the name of its step. Inside a loop, "<loop>/<iteration>/<name>"
 --   p_answer  up to 64 KiB; one of the choices, if the question has any
 --   p_actor   who answers
 --

@@ -207,7 +207,7 @@ begin
   )
     when true then 'parent'
     when false then nullif(d.undone_by, 'parent')
-    -- The end of a round and retention delete the link, so only the mark of decide_join is left.
+    -- The end of an iteration and retention delete the link, so only the mark of decide_join is left.
     else d.undone_by
   end;
 end

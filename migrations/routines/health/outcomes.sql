@@ -281,7 +281,7 @@ $$;
 -- leasehold.held_keys: the ordering keys of a queue whose jobs wait behind one that runs (late), or that is dead or needs a person
 -- (blocked_key). `since` is its last sign of progress: its start, a step or output. Internal.
 create or replace function leasehold.held_keys(p_queue text, p_slas jsonb, p_cap int)
-returns table (kind text, job_id uuid, since timestamptz, patience interval)
+returns table (kind text, job_id uuid, since timestamptz, grace_period interval)
 language sql
 stable
 as $$

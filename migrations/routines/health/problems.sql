@@ -143,9 +143,9 @@ as $$
   from queues q
   where q.oldest_escalated_at is not null
   union all
-  select k.kind, q.name, min(k.since), min(k.since + k.patience),
+  select k.kind, q.name, min(k.since), min(k.since + k.grace_period),
     case k.kind when 'late' then (q.parked -> 'count')::int + (q.parked -> 'capped')::boolean::int else count(*) end,
-    jsonb_build_object('cause', case k.kind when 'late' then 'key' end, 'job_id', (array_agg(k.job_id order by k.since + k.patience))[1])
+    jsonb_build_object('cause', case k.kind when 'late' then 'key' end, 'job_id', (array_agg(k.job_id order by k.since + k.grace_period))[1])
   from queues q, leasehold.held_keys(q.name, q.slas, p_cap) k
   group by k.kind, q.name, q.parked
   union all

@@ -103,7 +103,7 @@ as $$
           'ended_at', leasehold.iso(t.ended_at),
           'until', leasehold.iso(t.until),
           'failures', case t.kind when 'step' then t.count end,
-          'rounds', case t.kind when 'loop' then t.count end,
+          'iterations', case t.kind when 'loop' then t.count end,
           'options', case when t.fits then t.options - 'spawn' end,
           'result_json', case when t.fits then t.result end,
           'result_types_json', case when t.fits and t.kind = 'step' then t.result_types end,

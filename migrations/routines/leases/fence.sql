@@ -3,7 +3,7 @@
 --
 --   p_claim_id  that of its claim
 --   p_seen      what it takes to be stored; all fields are optional
---                 {"position", "name"}  the newest outcome of a step that it knows
+--                 {"position", "name"}  the newest step result that it knows
 --                 {"stream", "log"}     "seq" of its last chunk of each kind: see leasehold.append_output
 --
 -- If the lease is of another claim, or the outcome is missing, the answer is lease_lost. The lease then expires, and the next
@@ -27,7 +27,7 @@ begin
   elsif s.claim_id is null or s.fencing_token > p_fencing_token then
     -- The attempt has ended, so this may be the repeat of its report.
     return p_fencing_token;
-  elsif s.claim_id <> p_claim_id or not leasehold.has_outcome(p_job_id, p_seen) then
+  elsif s.claim_id <> p_claim_id or not leasehold.has_step_result(p_job_id, p_seen) then
     return 0;
   elsif not leasehold.has_output(p_job_id, p_fencing_token, p_seen) then
     perform leasehold.append_output(p_job_id, p_owner, p_fencing_token, jsonb_agg(
@@ -40,9 +40,9 @@ begin
 end
 $$;
 
--- leasehold.has_outcome: whether the job has the outcome of p_seen. The name counts too, because a step that ran beside the lost
--- one may have got its position. If the end of a round has deleted the row, the loop has a later position. Internal.
-create or replace function leasehold.has_outcome(p_job_id uuid, p_seen jsonb) returns boolean
+-- leasehold.has_step_result: whether the job has the step result of p_seen. The name counts too, because a step that ran beside the lost
+-- one may have got its position. If the end of an iteration has deleted the row, the loop has a later position. Internal.
+create or replace function leasehold.has_step_result(p_job_id uuid, p_seen jsonb) returns boolean
 language plpgsql
 stable
 as $$

@@ -41,8 +41,8 @@ as $$
   end
 $$;
 
--- leasehold.types_problem: the rule that the marks of a payload or result break, or null. Null without marks. Internal.
--- Marks say which values in the JSON are a Date, a BigInt, a Uint8Array, a Set or a Map (shared/lib/values.ts). The database
+-- leasehold.types_problem: the rule that the annotations of a payload or result break, or null. Null without annotations. Internal.
+-- Type annotations say which values in the JSON are a Date, a BigInt, a Uint8Array, a Set or a Map (shared/lib/values.ts). The database
 -- only stores them, and readers ignore those that don't fit. They share the size limit of their value.
 create or replace function leasehold.types_problem(p_types jsonb, p_value jsonb, p_max_bytes int) returns text
 language sql

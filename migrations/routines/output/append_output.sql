@@ -5,7 +5,7 @@
 --
 --   append_output            the holder of the lease adds chunks. A worker calls it before it stores a step or ends the attempt
 --   drop_unfinished_streams  an attempt has ended, so what the next one will write again is deleted
---   load_output_beside       the next attempt learns what it must not write again
+--   load_concurrent_output       the next attempt learns what it must not write again
 --   watch_job, read_logs     a reader gets the chunks after its position
 --
 -- A job that writes nothing has no row here. Retention deletes the rows with the job.
@@ -106,7 +106,7 @@ begin
     v_bytes := 100 + coalesce(octet_length(c ->> 'step'), 0) + coalesce(octet_length(c ->> 'after_call'), 0)
       + coalesce(octet_length((c -> 'value')::text), 0);
     o.position := o.position + 1;
-    o.has_beside := o.has_beside or c ? 'after_call' and not c ? 'is_alone';
+    o.has_concurrent_output := o.has_concurrent_output or c ? 'after_call' and not c ? 'is_alone';
     insert into leasehold.output_chunks (job_id, kind, position, fencing_token, at, bytes, step, after_call, name, value)
     values (p_job_id, c ->> 'kind', o.position, p_fencing_token,
       o.at - case c ->> 'kind' when 'log' then coalesce((c ->> 'age_ms')::int, 0) else 0 end * interval '1 millisecond',
@@ -119,8 +119,8 @@ begin
   end loop;
 
   update leasehold.outputs x
-  set (fencing_token, seq, at, position, log_bytes, stream_bytes, progress, progress_at, has_beside)
-    = (p_fencing_token, o.seq, o.at, o.position, o.log_bytes, o.stream_bytes, o.progress, o.progress_at, o.has_beside)
+  set (fencing_token, seq, at, position, log_bytes, stream_bytes, progress, progress_at, has_concurrent_output)
+    = (p_fencing_token, o.seq, o.at, o.position, o.log_bytes, o.stream_bytes, o.progress, o.progress_at, o.has_concurrent_output)
   where x.job_id = p_job_id;
 end
 $$;
@@ -157,7 +157,7 @@ $$;
 -- leasehold.drop_unfinished_streams: deletes the pieces of streams that the next attempt will write again, and makes readers
 -- start over. Logs stay. The caller has locked the job's row. Internal: requeue and revive call it.
 --
--- The piece of a step stays if that step has ended, or its round of a loop has. A piece from outside of steps stays if a step, a
+-- The piece of a step stays if that step has ended, or its iteration of a loop has. A piece from outside of steps stays if a step, a
 -- wait or a backoff was recorded after it, or if it stands beside the waits of a suspended job. shared/steps/replay.ts skips these.
 create or replace function leasehold.drop_unfinished_streams(p_job_id uuid) returns void
 language plpgsql
@@ -186,7 +186,7 @@ begin
     except
     select t.name from leasehold.steps t where t.job_id = p_job_id and t.state in ('done', 'failed')
   );
-  v_unfinished := array(select u.name from unnest(v_unfinished) u (name) where not leasehold.is_round_over(p_job_id, u.name));
+  v_unfinished := array(select u.name from unnest(v_unfinished) u (name) where not leasehold.is_iteration_over(p_job_id, u.name));
   perform leasehold.drop_streams(p_job_id, v_unfinished, coalesce(v_recorded_at, '-infinity'));
 end
 $$;
@@ -218,13 +218,13 @@ create or replace function leasehold.hand_over_logs(p_job_id uuid) returns void
 language plpgsql
 as $$
 begin
-  update leasehold.outputs o set has_beside = true where o.job_id = p_job_id and o.log_bytes > 0 and not o.has_beside;
+  update leasehold.outputs o set has_concurrent_output = true where o.job_id = p_job_id and o.log_bytes > 0 and not o.has_concurrent_output;
 end
 $$;
 
--- leasehold.load_output_beside: the chunks with an after_call, in their order, apart from those of finished rounds. Returns no row if
--- the lease is lost. Example: select * from leasehold.load_output_beside('…', 'worker-7', 3);
-create or replace function leasehold.load_output_beside(p_job_id uuid, p_owner text, p_fencing_token bigint)
+-- leasehold.load_concurrent_output: the chunks with an after_call, in their order, apart from those of finished iterations. Returns no row if
+-- the lease is lost. Example: select * from leasehold.load_concurrent_output('…', 'worker-7', 3);
+create or replace function leasehold.load_concurrent_output(p_job_id uuid, p_owner text, p_fencing_token bigint)
 returns table (kind text, name text, value jsonb, after_call text)
 language sql
 stable
@@ -237,13 +237,13 @@ as $$
   from leasehold.job_state s
   join leasehold.output_chunks c on c.job_id = s.job_id
   where s.job_id = p_job_id and s.fencing_token = p_fencing_token and s.owner = p_owner
-    and c.after_call is not null and c.value is not null and not leasehold.is_round_over(p_job_id, c.after_call)
+    and c.after_call is not null and c.value is not null and not leasehold.is_iteration_over(p_job_id, c.after_call)
   order by c.position
 $$;
-comment on function leasehold.load_output_beside is 'roles: worker; router: job';
+comment on function leasehold.load_concurrent_output is 'roles: worker; router: job';
 
--- leasehold.is_round_over: whether the name of a step, such as "pages/7/read", belongs to a round that its loop has left. Internal.
-create or replace function leasehold.is_round_over(p_job_id uuid, p_name text) returns boolean
+-- leasehold.is_iteration_over: whether the name of a step, such as "pages/7/read", belongs to an iteration that its loop has left. Internal.
+create or replace function leasehold.is_iteration_over(p_job_id uuid, p_name text) returns boolean
 language sql
 stable
 as $$

@@ -4,7 +4,7 @@
 --   p_job_id, p_owner, p_fencing_token, p_name  as for leasehold.save_step
 --   p_claim_id, p_seen  for a failover: see leases/fence.sql
 --   p_winner  the name of the branch. It is the result of the step
---   p_losers  the open calls of the other branches: an array of up to 1,000 {"name", "kind"}. A loop stands for the steps of its round
+--   p_losers  the open calls of the other branches: an array of up to 1,000 {"name", "kind"}. A loop stands for the steps of its iteration
 --   p_has_thrown  the winner has ended with an error: see leasehold.revive
 --
 -- The outcome is saved, or a rejection by leasehold.enter_step. A call that comes again changes nothing. Raises LH001.

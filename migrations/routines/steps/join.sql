@@ -15,7 +15,7 @@
 --   p_job_id, p_owner, p_fencing_token, p_name  as for leasehold.save_step
 --   p_after  how many entries the earlier pages had
 --
--- Returns one row with about 4 MiB of the list, and its marks; no row if the lease is lost, or the job has no such step.
+-- Returns one row with about 4 MiB of the list, and its type annotations; no row if the lease is lost, or the job has no such step.
 -- Example: select * from leasehold.load_children('…', 'worker-7', 3, 'mails/joined', 0);
 create or replace function leasehold.load_children(p_job_id uuid, p_owner text, p_fencing_token bigint, p_name text, p_after int)
 returns table (result text, result_types text, is_last boolean)
@@ -214,7 +214,7 @@ as $$
 declare
   v_spawn_id constant bigint := coalesce((t.options -> 'spawn')::bigint, t.id);
   v_entries text[] := '{}';
-  v_marks text[];
+  v_annotations text[];
   v_entry text;
   v_bytes int := 0;
   c leasehold.children;
@@ -231,7 +231,7 @@ begin
       c := coalesce((select x from leasehold.children x where (x.parent_id, x.step_id, x.position) = (t.job_id, t.id, c.position)), c);
       v_entry := leasehold.child_entry(c);
       if c.result_types is not null then
-        v_marks := v_marks || format('"%s": {"result": %s}', cardinality(v_entries), c.result_types);
+        v_annotations := v_annotations || format('"%s": {"result": %s}', cardinality(v_entries), c.result_types);
         v_bytes := v_bytes + octet_length(c.result_types::text);
       end if;
     end if;
@@ -239,7 +239,7 @@ begin
     v_bytes := v_bytes + octet_length(v_entry);
   end loop;
   result := '[' || array_to_string(v_entries, ', ') || ']';
-  result_types := '{' || array_to_string(v_marks, ', ') || '}';
+  result_types := '{' || array_to_string(v_annotations, ', ') || '}';
 end
 $$;
 

@@ -73,7 +73,7 @@ begin
       select from leasehold.steps t
       where t.job_id = p_job_id and t.name = p_step and (t.state <> 'open' or t.until < clock_timestamp())
     )
-    or leasehold.is_round_over(p_job_id, p_step)
+    or leasehold.is_iteration_over(p_job_id, p_step)
   ) then
     outcome := 'ended';
     return;

@@ -38,7 +38,7 @@ export class Probe extends DurableObject {
   }
 }`;
 const SHORT_MS = 2000;
-const PATIENT = { timeout: 20_000 };
+const POLLING = { timeout: 20_000 };
 
 /** Responses that are not sent yet, by name. */
 const held: Record<string, ServerResponse[]> = { connections: [], waitUntil: [], alarm: [] };
@@ -76,24 +76,24 @@ test.concurrent.for([
   { limit: 'depth', allowed: 16 },
 ])('each request has its own limit of $limit', async ({ limit, allowed }) => {
   expect([await call(limit), await call(limit)]).toEqual([`${allowed}`, `${allowed}`]);
-  await vi.waitFor(() => expect(limitsHit(logs)).toContain(limit), PATIENT);
+  await vi.waitFor(() => expect(limitsHit(logs)).toContain(limit), POLLING);
 });
 
 test.concurrent('the depth grows when an alarm calls a Worker that calls its object', async () => {
   await call('circle');
-  await vi.waitFor(() => expect(logs).toContain('rounds: 8'), PATIENT);
+  await vi.waitFor(() => expect(logs).toContain('rounds: 8'), POLLING);
 });
 
 test.concurrent('the invocations of a request share six connections', async () => {
   const waiting = held['connections'] ?? [];
   const called = call('connections');
-  await vi.waitFor(() => expect(waiting).toHaveLength(6), PATIENT);
+  await vi.waitFor(() => expect(waiting).toHaveLength(6), POLLING);
   await call('fetch');
   expect(waiting).toHaveLength(6);
   waiting[0]?.flushHeaders();
-  await vi.waitFor(() => expect(waiting).toHaveLength(7), PATIENT);
+  await vi.waitFor(() => expect(waiting).toHaveLength(7), POLLING);
   for (const response of waiting) response.end();
-  await vi.waitFor(() => expect(waiting).toHaveLength(8), PATIENT);
+  await vi.waitFor(() => expect(waiting).toHaveLength(8), POLLING);
   waiting[7]?.end();
   await called;
 });
@@ -102,7 +102,7 @@ test.concurrent.for(['waitUntil', 'alarm'])(
   'work in %s is cut off when its time is over',
   async (route) => {
     await call(route);
-    await vi.waitFor(() => expect(held[route]?.[0]?.destroyed).toBe(true), PATIENT);
-    await vi.waitFor(() => expect(limitsHit(logs)).toContain(`${route}Ms`), PATIENT);
+    await vi.waitFor(() => expect(held[route]?.[0]?.destroyed).toBe(true), POLLING);
+    await vi.waitFor(() => expect(limitsHit(logs)).toContain(`${route}Ms`), POLLING);
   },
 );

@@ -10,7 +10,7 @@ import { findDoubleLeases } from '../../support/lease-log.ts';
 import { serviceSuite, TEST_JOB, useReceiver } from '../service-suite.ts';
 import { createApi } from '../support/api.ts';
 import { serviceOnCloudflare } from '../support/cloudflare/host.ts';
-import { PATIENCE, useHost } from '../support/deploy.ts';
+import { POLLING, useHost } from '../support/deploy.ts';
 
 /** Longer than any test. The statement waits until its sender is gone. */
 const HELD = { kind: 'delay', ms: 60_000 } as const;
@@ -109,7 +109,7 @@ describe('without pokes and without a clock', { timeout: 60_000 }, () => {
       const ids = (await appendRounds(db.sql, ['42'], 3)).get('42') ?? [];
       // The cron launches the relay at most once a second.
       const afterCron = (read: () => unknown) =>
-        expect.poll(() => host.fireCron().then(read), { ...PATIENCE, interval: 250 });
+        expect.poll(() => host.fireCron().then(read), { ...POLLING, interval: 250 });
 
       await afterCron(() => isReached).toBe(true);
       await host.kill();
@@ -148,7 +148,7 @@ describe('without pokes and without a clock', { timeout: 60_000 }, () => {
 
     await addFive(); // This also loads the schema.
     // A new feed polls until no isolate can be muted. Then an open dashboard lets the database sleep.
-    await expect.poll(() => countReads(() => sleep(1500)), PATIENCE).toBe(0);
+    await expect.poll(() => countReads(() => sleep(1500)), POLLING).toBe(0);
     const alone = await countReads(addFive);
     const join = async () =>
       viewers.push(...(await Promise.all(Array.from({ length: 199 }, (_, at) => watch(at + 1)))));
@@ -165,7 +165,7 @@ describe('without pokes and without a clock', { timeout: 60_000 }, () => {
     // The platform may tell the object late that its last viewer is gone.
     await back.leave();
     viewers.length = 0;
-    await expect.poll(() => countReads(addFive), PATIENCE).toBe(5);
+    await expect.poll(() => countReads(addFive), POLLING).toBe(5);
     // The jobs stay, so the next test gets a new deployment. It would count a late read of this feed.
   });
 
@@ -208,12 +208,12 @@ withBroker('the outbox of a Worker', () => {
     for (const payload of [1, 2, 3]) {
       await api.call('POST', '/v1/outbox/events', { ...event, payload });
     }
-    await expect.poll(() => pendingCount(db.pool), PATIENCE).toBe(0);
+    await expect.poll(() => pendingCount(db.pool), POLLING).toBe(0);
     expect((await stored(manager, 'SHOP')).map(({ text }) => text)).toEqual(['1', '2', '3']);
 
     await broker.server.kill();
     await api.call('POST', '/v1/outbox/events', { ...event, payload: 4 });
-    await expect.poll(() => host.output(), PATIENCE).toMatch(/"relayed".*"failed":1/);
+    await expect.poll(() => host.output(), POLLING).toMatch(/"relayed".*"failed":1/);
     expect(await pendingCount(db.pool)).toBe(1);
     expect(host.output()).not.toContain('hush');
   }, 60_000);

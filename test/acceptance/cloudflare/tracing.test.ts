@@ -5,7 +5,7 @@ import { expect, test } from 'vitest';
 
 import { buildWorker } from '../../support/build-worker.ts';
 import { workerOnCloudflare } from '../support/cloudflare/host.ts';
-import { PATIENCE, useHost } from '../support/deploy.ts';
+import { POLLING, useHost } from '../support/deploy.ts';
 
 const deploy = useHost({
   install: async () => {
@@ -21,7 +21,7 @@ test('J.7 on workerd, middleware carries a tenant and a trace, and flushes the s
   for (const tenant of ['/acme', '/globex']) {
     const { id } = (await (await fetch(`${host.url}${tenant}`)).json()) as { id: string };
     await expect
-      .poll(() => api.job(id), PATIENCE)
+      .poll(() => api.job(id), POLLING)
       .toMatchObject({ state: 'succeeded', result: tenant });
   }
   const traces = (name: string): string[] =>

@@ -7,7 +7,7 @@ import { addJobs, type Deployment, type Host, type Installation, type Settings }
 import { startObserver, type Observer } from './observer.ts';
 
 /** Only a failing test waits this long. */
-export const PATIENCE = { timeout: 25_000, interval: 50 };
+export const POLLING = { timeout: 25_000, interval: 50 };
 
 /** The shop or the service on a host, with a database of its own. */
 export interface Shop<D extends Deployment = Deployment> {
@@ -103,7 +103,7 @@ async function startShop<D extends Deployment>(
     add: (...orders) => addJobs(host, orders),
     finish: async () => {
       observer.release();
-      await expect.poll(() => select(UNFINISHED), PATIENCE).toEqual([]);
+      await expect.poll(() => select(UNFINISHED), POLLING).toEqual([]);
     },
   };
 }

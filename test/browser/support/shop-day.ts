@@ -44,7 +44,7 @@ export type JobName =
   | 'misspelt';
 
 const NAMES = ['ada', 'bruno', 'chen', 'dara', 'emil', 'farah', 'gus'];
-const PATIENCE = { timeout: 25_000, interval: 50 };
+const POLLING = { timeout: 25_000, interval: 50 };
 
 /** @param dashboard its own process must have the role `web` */
 export async function runShopDay(dashboard: ShopHarness, timeZone = 'UTC'): Promise<ShopDay> {
@@ -137,7 +137,7 @@ async function waitUntil({ shop }: ShopHarness, condition: string): Promise<void
   await vi.waitFor(async () => {
     const { rowCount } = await shop.database.pool.query(`select where ${condition}`);
     if (rowCount === 0) throw new Error(`This did not come true: ${condition}`);
-  }, PATIENCE);
+  }, POLLING);
 }
 
 /** Two colleagues add schedules, and change queues and schedules over several days. */

@@ -17,7 +17,7 @@ import type { AgentHost, InstalledAgent } from './agent-app.ts';
 import { readParts, send, waitUntilReady } from './chat-page.ts';
 
 const LONG_MS = 300_000;
-const PATIENCE = { timeout: 60_000 };
+const POLLING = { timeout: 60_000 };
 const PROVIDERS = { Anthropic: startModelServer, OpenAI: startOpenAiServer };
 const FILES = {
   'src/model.ts': `
@@ -202,7 +202,7 @@ async function deploy(installed: InstalledAgent, browser: Browser, [host, provid
     const page = await installed.openPage(browser, deployed.url);
     onTestFinished(() => page.close());
     const expectParts = async (...parts: string[]) =>
-      await expect.poll(() => readParts(page), PATIENCE).toEqual(parts);
+      await expect.poll(() => readParts(page), POLLING).toEqual(parts);
     return { page, expectParts };
   };
   return { script, model, pool: db.pool, deployed, openChat };
@@ -255,9 +255,9 @@ async function converse({ script, model, pool, deployed, openChat }: Stage, isDi
   const killIn = async (name: string) => {
     if (!isDisturbed) return;
     const count = () => calls.filter((call) => call.name === name).length;
-    await expect.poll(count, PATIENCE).toBe(1);
+    await expect.poll(count, POLLING).toBe(1);
     await killAndSkipLease(deployed, pool);
-    await expect.poll(count, PATIENCE).toBe(2);
+    await expect.poll(count, POLLING).toBe(2);
   };
   const countStoredTools = async () =>
     (
@@ -270,7 +270,7 @@ async function converse({ script, model, pool, deployed, openChat }: Stage, isDi
   await send(page, 'Both teapots are broken.');
   shown.push('Find order 7 | Teapot');
   await reloadAt('Find order 8 | Waiting …');
-  await expect.poll(countStoredTools, PATIENCE).toBe(1);
+  await expect.poll(countStoredTools, POLLING).toBe(1);
   await killIn('find 8');
   held.tool.resolve();
   shown.push('Find order 8 | Teapot');
@@ -293,7 +293,7 @@ async function converse({ script, model, pool, deployed, openChat }: Stage, isDi
   await page.getByRole('button', { name: 'No' }).last().click();
 
   // In the approved tool.
-  await expect.poll(() => calls.at(-1)?.name, PATIENCE).toBe('refund 7');
+  await expect.poll(() => calls.at(-1)?.name, POLLING).toBe('refund 7');
   await reloadAt(...cards('Waiting …', 'Declined'));
   await killIn('refund 7');
   held.refund.resolve();
@@ -336,7 +336,7 @@ async function askForLetter(stage: Stage, isDisturbed: boolean) {
   const { page, expectParts } = await openChat();
   const expectLetter = (text: string) =>
     expect
-      .poll(() => page.locator('h2, details p').allTextContents(), PATIENCE)
+      .poll(() => page.locator('h2, details p').allTextContents(), POLLING)
       .toEqual(['A short title', text]);
   const readPage = async () => {
     await expectParts('A letter.', 'At once.', 'Write a letter | Sorry', 'Here it is.');

@@ -37,7 +37,7 @@ export type Fact =
   | { kind: 'told'; id: string; hook: string }
   | { kind: 'cancelling' | 'rescheduling' | 'stalled'; id: string }
   | { kind: 'cancelled'; id: string; since: number; isByTag: boolean }
-  /** `copied`: a loop has done all its rounds. `looking`: code outside of steps begins beside a wait. */
+  /** `copied`: a loop has done all its iterations. `looking`: code outside of steps begins beside a wait. */
   | { kind: 'copied' | 'looking'; id: string }
   /** Old code has run a job with a field that it doesn't know. */
   | { kind: 'misread'; id: string }

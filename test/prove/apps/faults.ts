@@ -136,7 +136,7 @@ export const FAULTS: readonly Fault[] = [
     rule: 11,
     name: 'a step that has returned at the time limit counts as done',
     says: 'cut short',
-    features: ['codeBesideWaits', 'loopsUntilSignal', 'timeLimits'],
+    features: ['codeDuringWaits', 'loopsUntilSignal', 'timeLimits'],
     on: ['before insert', 'steps'],
     body: ERROR_AS_RESULT,
   },

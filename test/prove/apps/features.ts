@@ -195,7 +195,7 @@ const FEATURES = {
       type !== 'bulk' &&
       script.push({ do: 'step', name: 'receipt', ms: 0, failures: 1, isPermanent: true }),
   },
-  codeBesideWaits: {
+  codeDuringWaits: {
     share: 0.15,
     job: (job, random) => insertStep(job, random, { do: 'lookup', ms: random.between(5, 400) }),
   },
@@ -233,10 +233,10 @@ const FEATURES = {
       else job.script.unshift(sleep(), sleep());
     },
   },
-  parallelSteps: { share: 0.4, app: ({ jobs }) => runBeside(jobs, isQuietStep) },
-  outputBesideSteps: {
+  parallelSteps: { share: 0.4, app: ({ jobs }) => runConcurrently(jobs, isQuietStep) },
+  concurrentOutput: {
     share: 0.5,
-    app: ({ jobs }) => runBeside(jobs, (action) => 'text' in action),
+    app: ({ jobs }) => runConcurrently(jobs, (action) => 'text' in action),
   },
   races: {
     job: ({ script }, random) => {
@@ -506,10 +506,10 @@ export function createPlan(seed: number, features: readonly FeatureName[]): Plan
 
 /** Beside a wait, such as the loser of `Promise.race`, code outside of steps may take only as long as `suspendGrace` (T.3). */
 function putSlowCodeIntoStep({ script }: PlannedJob): void {
-  let isBesideWait = false;
+  let isDuringWait = false;
   for (const action of script) {
-    if (action.do === 'copy' && action.stalls && isBesideWait) action.isStep = true;
-    isBesideWait ||= action.do === 'lookup' || ['race', 'any'].includes(action.race?.with ?? '');
+    if (action.do === 'copy' && action.stalls && isDuringWait) action.isStep = true;
+    isDuringWait ||= action.do === 'lookup' || ['race', 'any'].includes(action.race?.with ?? '');
   }
 }
 
@@ -602,7 +602,7 @@ function isQuietStep(action: Action | undefined): boolean {
   );
 }
 
-function runBeside(jobs: readonly PlannedJob[], fits: (action: Action) => boolean): void {
+function runConcurrently(jobs: readonly PlannedJob[], fits: (action: Action) => boolean): void {
   for (const { script } of jobs)
     for (const [index, action] of script.entries())
       if (fits(action) && isQuietStep(script[index - 1])) action.isParallel = true;

@@ -175,14 +175,14 @@ function createHandlers(
         await ctx.loop(
           'parts',
           { part: 0, seen: await book('debit') },
-          async ({ part, seen }, round) => {
+          async ({ part, seen }, iteration) => {
             const next = {
               ...seen,
-              ...(await step(`price-${part}`, round)),
-              ...(await book(`part-${part}`, round)),
+              ...(await step(`price-${part}`, iteration)),
+              ...(await book(`part-${part}`, iteration)),
             };
             await work(random.below(800));
-            return part === 2 ? round.end(next) : { part: part + 1, seen: next };
+            return part === 2 ? iteration.end(next) : { part: part + 1, seen: next };
           },
         ),
       ),

@@ -12,7 +12,7 @@ import { HANDLER_QUEUE, PULL_QUEUE } from './plan.ts';
 /** Maximum number of accepted jobs that have not ended. Producers then wait for the workers. */
 const MOST_OPEN = 1500;
 const LOOK_AGAIN_MS = 50;
-const PATIENCE_MS = 20_000;
+const TIMEOUT_MS = 20_000;
 const AGGREGATES = 200;
 const ORDERING_KEYS = 60;
 
@@ -81,7 +81,7 @@ async function isKept(
       method: 'POST',
       headers: { authorization: `Bearer ${service.token}`, 'content-type': 'application/json' },
       body,
-      signal: AbortSignal.timeout(PATIENCE_MS),
+      signal: AbortSignal.timeout(TIMEOUT_MS),
     });
     await response.arrayBuffer();
     if (response.status >= 400 && response.status < 500 && response.status !== 429) {

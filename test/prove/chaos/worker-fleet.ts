@@ -7,7 +7,7 @@ import { startWorker } from '../../support/start-worker.ts';
 import type { LocalWorker } from '../../support/start-worker.ts';
 
 const CRON_EVERY_MS = 1000;
-const CRON_PATIENCE_MS = 15_000;
+const CRON_TIMEOUT_MS = 15_000;
 const POLL_MS = 10;
 const START_TRIES = 5;
 const FLAGS_VARIABLE = 'MINIFLARE_WORKERD_V8_FLAGS';
@@ -110,7 +110,7 @@ export class WorkerFleet {
           () => void (this.#ticks += 1),
           () => undefined, // the Worker was killed or has no database; the next tick follows
         );
-        await Promise.race([ticked, pause(CRON_PATIENCE_MS, undefined, { ref: false })]);
+        await Promise.race([ticked, pause(CRON_TIMEOUT_MS, undefined, { ref: false })]);
         await pause(CRON_EVERY_MS / this.#slots.length);
       }
     }

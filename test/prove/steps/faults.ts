@@ -98,7 +98,7 @@ export const FAULTS: readonly Fault[] = [
     seed: 8,
   },
   {
-    name: 'a wait takes a signal while the worker lacks an outcome',
+    name: 'a wait takes a signal while the worker lacks a step result',
     routine: 'wait',
     from: 'leasehold.next_position(p_job_id) > p_known + 1',
     to: 'false',

@@ -17,7 +17,7 @@ export const JOB_ATTEMPTS = 3;
 export const OUTAGE = 'A query outside of steps has failed.';
 /** In `pending`, the code between the root and the end of the handler. */
 const THE_END = 'the end';
-const ROUNDS = 2;
+const ITERATIONS = 2;
 /** What a step returns that was cut short by its signal. */
 const HALF_DONE = 'half done';
 
@@ -50,7 +50,7 @@ export class Trace {
   thrown: { readonly source: string | undefined; readonly message: string } | undefined;
 }
 
-/** The handler, a round of a loop, or a branch of `ctx.race`. */
+/** The handler, an iteration of a loop, or a branch of `ctx.race`. */
 interface Scope extends Scene {
   readonly trace: Trace;
   readonly ctx: JobContext;
@@ -291,9 +291,9 @@ async function runCatch({ kind, parts }: Part, scope: Scope): Promise<unknown> {
 async function runLoop(loop: Part, scope: Scope): Promise<unknown> {
   const { witness, trace } = scope;
   const name = scope.prefix + loop.name;
-  let ofLastRound: string[] = [];
-  // Once a round is on record, no attempt writes its words again.
-  const keepWords = (): void => ofLastRound.forEach((word) => witness.words.add(word));
+  let ofLastIteration: string[] = [];
+  // Once an iteration is checkpointed, no attempt writes its words again.
+  const keepWords = (): void => ofLastIteration.forEach((word) => witness.words.add(word));
   call(name, scope);
   const result = await scope.ctx.loop(loop.name, [] as unknown[], async (before, ctx) => {
     keepWords();
@@ -303,14 +303,14 @@ async function runLoop(loop: Part, scope: Scope): Promise<unknown> {
     const inner = { ...scope, ctx, prefix, words, isOver: () => isOver || scope.isOver() };
     const values = [...before, await run(loop.parts[0] as Part, inner)];
     isOver = true;
-    ofLastRound = [...words];
+    ofLastIteration = [...words];
     for (const other of trace.pending) if (other.startsWith(prefix)) trace.pending.delete(other);
-    // The end of a round is stored, so it counts as a call.
+    // The end of an iteration is stored, so it counts as a call.
     call(name, scope);
-    return values.length < ROUNDS ? values : ctx.end(values);
+    return values.length < ITERATIONS ? values : ctx.end(values);
   });
   keepWords();
-  if (!Array.isArray(result) || result.length !== ROUNDS)
+  if (!Array.isArray(result) || result.length !== ITERATIONS)
     witness.fault(`wrong result: ${name} returned ${JSON.stringify(result)}`);
   return result;
 }

@@ -70,7 +70,7 @@ export class Trial {
   /** Each signal is sent once. */
   readonly #sent = new Set<string>();
   /** Signals that are sent beside the next statement that stores a step or decides waits. */
-  readonly #besideWait: string[] = [];
+  readonly #concurrentSignals: string[] = [];
   /** Signals that are sent when the next result is stored, and its response is still on its way. */
   readonly #afterResult = new Set<string>();
   /** Ends the transactions that are open. */
@@ -343,7 +343,7 @@ export class Trial {
           await time.timer.sleep(lagMs);
           const query = () => this.#sql.query<Row>(text, values);
           const rows = await time.freeze(() =>
-            /^(wait|save_steps?)$/.test(routine ?? '') ? this.#signalBeside(query) : query(),
+            /^(wait|save_steps?)$/.test(routine ?? '') ? this.#signalConcurrently(query) : query(),
           );
           this.witness.log(`${routine} ${toText(values)} -> ${toText(rows)}`);
           this.#wake();
@@ -410,7 +410,7 @@ export class Trial {
     if (this.#requested.has(name)) return;
     this.#requested.add(name);
     if (kind === 'signal' && this.#draw(true, false, false))
-      return void this.#besideWait.push(name);
+      return void this.#concurrentSignals.push(name);
     if (kind === 'signal' && this.#draw(true, false)) this.#afterResult.add(name);
     do {
       await this.#time.timer.sleep(this.#draw(10, 200, 1000, 5000, 40_000));
@@ -423,8 +423,8 @@ export class Trial {
   }
 
   /** The signal races the statement for the job's lock. Or its transaction begins before the statement, and commits after it. */
-  async #signalBeside<Rows>(query: () => Promise<Rows>): Promise<Rows> {
-    const names = this.#besideWait.splice(0);
+  async #signalConcurrently<Rows>(query: () => Promise<Rows>): Promise<Rows> {
+    const names = this.#concurrentSignals.splice(0);
     if (names.length === 0) return await query();
     this.witness.count('signals beside a statement');
     if (this.#draw(true, false))

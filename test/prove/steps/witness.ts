@@ -1,6 +1,6 @@
 /**
  * What the attempts of one job have in common, and the rules that span them. The witness learns from the handler what that has
- * done and seen, so it does not share a mistake of the worker's own bookkeeping. Names are full names, with their rounds.
+ * done and seen, so it does not share a mistake of the worker's own bookkeeping. Names are full names, with their iterations.
  */
 export type Counts = Record<string, number>;
 
@@ -76,7 +76,7 @@ export class Witness {
     return branches.some((branch) => this.losers.has(branch));
   }
 
-  /** A person has retried the job. `failed` are the steps that had an error on record, which the handler may not have seen. */
+  /** A person has retried the job. `failed` are the steps that had a checkpointed error, which the handler may not have seen. */
   retry(failed: readonly string[]): void {
     this.isMended = true;
     this.failures.clear();

@@ -5,7 +5,7 @@ import { createApp, type App } from '../../package/support/app.ts';
 import type { TestDatabase } from '../../support/database.ts';
 
 export const LONG = { timeout: 300_000 };
-const PATIENCE = { timeout: 60_000, interval: 100 };
+const POLLING = { timeout: 60_000, interval: 100 };
 
 /**
  * Returns the files of a section, by the name in their first line, and its commands.
@@ -66,7 +66,7 @@ export async function signUp(served: Served, email: string): Promise<void> {
 }
 
 export async function expectOutput(served: Served, text: string): Promise<void> {
-  await expect.poll(served.output, PATIENCE).toContain(text);
+  await expect.poll(served.output, POLLING).toContain(text);
 }
 
 /** Adds a job over the HTTP API, which is due in a second. */
@@ -102,7 +102,7 @@ export async function expectWorkingApp(
       })
     ).rows.flat();
   await expect
-    .poll(read, PATIENCE)
+    .poll(read, POLLING)
     .toEqual(['ada@example.com 1', 'busy@example.com 2', 'late@example.com 1']);
 
   const page = await fetch(`${url}/leasehold/jobs`, { headers: { accept: 'text/html' } });

@@ -8,7 +8,7 @@ import { unlessCancelled } from '../../../shared/jobs/cancel-guard.ts';
 import { enqueueBatch } from '../../../shared/jobs/enqueue.ts';
 import { addJob, claimJob, newJob } from '../../sql/support/lease-core.ts';
 import { call, stoppedJob, useCluster } from '../support/sql-router.ts';
-import { PATIENTLY } from '../support/two-queues.ts';
+import { POLLING } from '../support/two-queues.ts';
 import { withRouter } from '../support/with-router.ts';
 
 withRouter('X.1 jobs in two databases', () => {
@@ -143,7 +143,7 @@ withRouter('X.1 jobs in two databases', () => {
       const id = await running(queue);
       const chunk = { kind: 'stream', name: 'text', value: 'Hi', after_call: 'b' };
       await call(router, 'append_output', id, 'w', 1, [{ seq: 1, ...chunk }]);
-      expect(await call(router, 'load_output_beside', id, 'w', 1)).toEqual([chunk]);
+      expect(await call(router, 'load_concurrent_output', id, 'w', 1)).toEqual([chunk]);
       const over = ['a', 'b'].map((name) => ({ name, kind: 'sleep', timeout_ms: 0 }));
       const later = { name: 'c', kind: 'sleep', timeout_ms: 3_600_000 };
       expect(await call(router, 'wait', id, 'w', 1, [...over, later])).toMatchObject([
@@ -271,7 +271,7 @@ withRouter('X.1 jobs in two databases', () => {
         expect(rows).toEqual([{ names: ['second'], is_soon: true }]);
       }
     });
-    await expect.poll(timeOuts, PATIENTLY).toBe(1);
+    await expect.poll(timeOuts, POLLING).toBe(1);
     await cluster.second.start();
     await call(cluster.router, 'has_due', 'in-second');
     expect((await call(cluster.router, 'overview'))[0]).not.toHaveProperty('databases_left_out');

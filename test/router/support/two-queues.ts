@@ -3,7 +3,7 @@ import type { TestDatabase } from '../../support/database.ts';
 import { startCluster, type Cluster } from './cluster.ts';
 
 /** For `expect.poll`: enough time for a restart, and for the shard router to notice it. */
-export const PATIENTLY = { timeout: 60_000, interval: 100 };
+export const POLLING = { timeout: 60_000, interval: 100 };
 
 /** Starts a cluster with its shard router. The queue `in-home` lives at home, and `in-second` in the second database. */
 export async function startWithTwoQueues(timeoutSeconds = 6): Promise<Cluster> {

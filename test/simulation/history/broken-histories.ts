@@ -143,7 +143,7 @@ export const BROKEN: readonly (readonly [rule: HistoryRule, what: string, sql: s
   ],
   [
     'steps_stay',
-    'a step outside of its round',
+    'a step outside of its iteration',
     log('step', 'running', 1, '0 s', '{"name": "copy/1/read", "state": "done"}'),
   ],
   [

@@ -114,10 +114,10 @@ function checkAttempts({ attempts, finished }: JobRows, replay: JobReplay, fault
     outcome: string;
   }): string => `${one.token}: attempt ${one.attempt} of ${one.owner} ${one.outcome}`;
   const ended = replay.ended.map(describeAttempt).sort();
-  const onRecord = attempts.map(describeAttempt).sort();
-  if (ended.join('\n') !== onRecord.join('\n')) {
-    const extra = onRecord.filter((one) => !ended.includes(one));
-    const missing = ended.filter((one) => !onRecord.includes(one));
+  const recorded = attempts.map(describeAttempt).sort();
+  if (ended.join('\n') !== recorded.join('\n')) {
+    const extra = recorded.filter((one) => !ended.includes(one));
+    const missing = ended.filter((one) => !recorded.includes(one));
     fault(
       'log_rebuilds_state',
       `attempts: only in the table [${extra.join('; ')}], only in the log [${missing.join('; ')}]`,

@@ -58,7 +58,7 @@ const CHECKS: readonly (readonly [rule: HistoryRule, text: string, query: string
   ],
   [
     'children_match',
-    'has another state than its parent has on record',
+    'has another state than its parent has recorded',
     `select c.child_id as job_id from leasehold.children c
      left join leasehold.job_state s on s.job_id = c.awaited_id
      left join leasehold.finished_jobs f on f.job_id = c.awaited_id

@@ -15,7 +15,7 @@ export const HISTORY_RULES = {
   aggregate_order: 'events of an aggregate are published and applied in order, and none is lost',
   shard_leases: 'a relay cannot mark events of a shard that another relay has claimed since',
   effects_once: 'an effect recorded with a job, a step or an event exists once',
-  steps_stay: 'a finished step never changes, and a finished round gets no more steps',
+  steps_stay: 'a finished step never changes, and a finished iteration gets no more steps',
   waits_end: 'a job wakes when its signal has arrived, or its last child has ended',
   signals_once: 'a signal ends at most one wait',
   children_match: 'children exist together with their step, and their parent knows their state',

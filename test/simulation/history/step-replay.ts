@@ -3,7 +3,7 @@ import type { HistoryRule } from './report.ts';
 
 interface ReplayedStep {
   readonly state: string;
-  readonly rounds: number;
+  readonly iterations: number;
   /** Whether it may have happened, although it is not done. */
   readonly uncertain: boolean;
 }
@@ -25,17 +25,17 @@ export class StepReplay {
     if (before?.state === 'done' || before?.state === 'failed') {
       this.#fault('steps_stay', `step ${name} became ${state} after it was ${before.state}`);
     }
-    const [, loop, round] = /^(.+)\/(\d+)\/[^/]+$/.exec(name) ?? [];
-    if (loop !== undefined && Number(round) !== (this.byName.get(loop)?.rounds ?? 0)) {
-      this.#fault('steps_stay', `step ${name} was recorded outside of its round`);
+    const [, loop, iteration] = /^(.+)\/(\d+)\/[^/]+$/.exec(name) ?? [];
+    if (loop !== undefined && Number(iteration) !== (this.byName.get(loop)?.iterations ?? 0)) {
+      this.#fault('steps_stay', `step ${name} was recorded outside of its iteration`);
     }
-    const endsRound = details?.['kind'] === 'loop';
-    for (const other of endsRound ? this.byName.keys() : []) {
+    const endsIteration = details?.['kind'] === 'loop';
+    for (const other of endsIteration ? this.byName.keys() : []) {
       if (other.startsWith(`${name}/`)) this.byName.delete(other);
     }
     this.byName.set(name, {
       state,
-      rounds: (before?.rounds ?? 0) + Number(endsRound),
+      iterations: (before?.iterations ?? 0) + Number(endsIteration),
       uncertain: state === 'begun' || (state === 'failed' && before?.state === 'begun'),
     });
   }

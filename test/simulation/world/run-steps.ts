@@ -57,10 +57,10 @@ class Attempt {
   }
 
   async *loop(): Steps {
-    for (let round = this.#recorded.get('copy')?.count ?? 0; round < 2; round += 1) {
-      yield* this.#step('save_step', `copy/${round}/read`, 'done', this.#lease.fencing_token);
-      if (this.#chance(0.2)) yield* this.#step('wait', `copy/${round}/rest`, 'sleep', 50);
-      yield* this.#step('next_round', 'copy', round + 1, round === 0 ? '1' : null);
+    for (let iteration = this.#recorded.get('copy')?.count ?? 0; iteration < 2; iteration += 1) {
+      yield* this.#step('save_step', `copy/${iteration}/read`, 'done', this.#lease.fencing_token);
+      if (this.#chance(0.2)) yield* this.#step('wait', `copy/${iteration}/rest`, 'sleep', 50);
+      yield* this.#step('next_iteration', 'copy', iteration + 1, iteration === 0 ? '1' : null);
       if (!this.#chance(0.2)) continue;
       const reportsOn = [this.#lease.job_id];
       yield* this.#actor.ask('pause', async (sql) => (await pause(sql, this.#lease)).outcome, {
@@ -107,7 +107,7 @@ class Attempt {
   async *#book(): Steps {
     const { job_id: jobId } = this.#lease;
     try {
-      // Sent even if the step is on record, as after a lost answer.
+      // Sent even if the step is checkpointed, as after a lost answer.
       yield* this.#actor.ask(
         `book ${short(jobId)} in a transaction`,
         async (sql) => {

@@ -107,7 +107,7 @@ async function useEverything(sql: Sql): Promise<void> {
   await sql.query('select from leasehold.load_steps($1, $2, 1)', [job.job_id, job.owner]);
   await lab.signal(job, { sql });
   await lab.waitFor(job, { name: 'copy/0/reply', sql });
-  await callStep(sql, job, 'next_round', 'copy', 1, null);
+  await callStep(sql, job, 'next_iteration', 'copy', 1, null);
   await lab.spawn(job, [{}, {}], sql);
   await lab.join(job, 'continue', sql);
   await callRow(sql, 'complete', await take());

@@ -46,7 +46,7 @@ describe('leasehold.save_step, with leasehold.enter_step, leasehold.write_step a
       const before = await lab.snapshot(old);
       expect((await lab.save(old, 'a')).outcome).toBe('lease_lost');
       expect((await lab.spawn(old, [{}])).outcome).toBe('lease_lost');
-      expect((await callStep(db.sql, old, 'next_round', 'copy', 1, '1')).outcome).toBe(
+      expect((await callStep(db.sql, old, 'next_iteration', 'copy', 1, '1')).outcome).toBe(
         'lease_lost',
       );
       await lab.ask(old);
@@ -63,10 +63,10 @@ describe('leasehold.save_step, with leasehold.enter_step, leasehold.write_step a
       () => lab.save(job, 'a', 'begun', '{}', 1),
       () => lab.save(job, 'a'),
       () => lab.save(job, 'copy/0/inner/0/read'),
-      () => callStep(db.sql, job, 'next_round', 'copy/0/inner', 1, null),
+      () => callStep(db.sql, job, 'next_iteration', 'copy/0/inner', 1, null),
       () => callStep(db.sql, job, 'wait', 'copy/0/nap', 'sleep', 0),
-      () => callStep(db.sql, job, 'next_round', 'copy', 1, '500'),
-      () => callStep(db.sql, job, 'next_round', 'copy', 2, '1000'),
+      () => callStep(db.sql, job, 'next_iteration', 'copy', 1, '500'),
+      () => callStep(db.sql, job, 'next_iteration', 'copy', 2, '1000'),
       () => lab.spawn(job, [{}]),
       () => lab.ask(job),
     ];
@@ -98,7 +98,7 @@ describe('leasehold.save_step, with leasehold.enter_step, leasehold.write_step a
     },
   );
 
-  test('a job has at most 1,000 steps, and leasehold.next_round makes room again', async () => {
+  test('a job has at most 1,000 steps, and leasehold.next_iteration makes room again', async () => {
     const job = await lab.start();
     await db.pool.query(
       `select leasehold.save_step($1, $2, 1, 'copy/0/' || i, 'done') from generate_series(1, 999) i`,
@@ -107,7 +107,7 @@ describe('leasehold.save_step, with leasehold.enter_step, leasehold.write_step a
     expect((await lab.save(job, 'copy/0/last', 'begun')).outcome).toBe('saved');
     expect((await lab.save(job, 'more')).outcome).toBe('too_many_steps');
     expect((await lab.save(job, 'copy/0/last')).outcome).toBe('saved');
-    await callStep(db.sql, job, 'next_round', 'copy', 1, '1');
+    await callStep(db.sql, job, 'next_iteration', 'copy', 1, '1');
     expect((await lab.save(job, 'more')).outcome).toBe('saved');
   });
 

@@ -42,7 +42,7 @@ const CASES: Record<string, { before?: (job: Lease) => Promise<unknown>; step?: 
   'a step that has begun': { before: (job) => lab.save(job, 'b', 'begun') },
   'a failure': { step: { state: 'failed' } },
   'a backoff': { step: { state: 'retrying', failures: 1, backoff_ms: 100 } },
-  'a round that is over': { step: { name: 'copy/7/b' } },
+  'an iteration that is over': { step: { name: 'copy/7/b' } },
   'the limit of 1,000 steps': { before: (job) => fill(job, 998, 1) },
   'the limit of 32 MiB': { before: (job) => fill(job, 2, 16 * 1024 * 1024 - 1) },
   'a later attempt': { before: change('attempt = 2') },

@@ -3,7 +3,7 @@ import type { Columns } from '../../../shared/database/call-sql.ts';
 import type { Sql } from '../../../shared/lib/ports.ts';
 import type { Lease } from './lease-core.ts';
 
-export type StepRoutine = 'save_step' | 'next_round' | 'wait' | 'spawn';
+export type StepRoutine = 'save_step' | 'next_iteration' | 'wait' | 'spawn';
 export type StepAnswer = { outcome: string; state: string | null; result: string | null };
 
 /** Calls a routine with these arguments after the lease; `wait` with those of `toWaits`. Objects and arrays are sent as JSON. */

@@ -356,12 +356,12 @@ function getResult(step: JobStep): unknown {
 }
 
 function stepSummary(step: JobStep): string {
-  const { kind, state, result_left_out, options, children, rounds } = step;
+  const { kind, state, result_left_out, options, children, iterations } = step;
   if (kind === 'spawn')
     return Object.entries(children ?? {})
       .map(([name, count]) => `${count} ${name}`)
       .join(', ');
-  if (kind === 'loop') return plural(rounds ?? 0, 'round');
+  if (kind === 'loop') return plural(iterations ?? 0, 'iteration');
   if (result_left_out) return 'Result is too large to show';
   if (step.result_problem) return `Result not kept: ${step.result_problem}`;
   if (kind === 'race' && state === 'done') return `Won by “${String(getResult(step))}”`;

@@ -1,21 +1,21 @@
--- leasehold.next_round: ends a round of a loop, and records where the next one begins. It deletes the steps of the round, so
+-- leasehold.next_iteration: ends an iteration of a loop, and records where the next one begins. It deletes the steps of the iteration, so
 -- a loop can have any length.
 --
 --   p_job_id, p_owner, p_fencing_token, p_name  as for leasehold.save_step
 --   p_claim_id, p_seen  for a failover: see leases/fence.sql
---   p_round  the round that comes next. The first round is 0, so the first call gives 1
---   p_value  JSON as text: what that round starts with; null ends the loop
---   p_result_types  the marks of p_value, as for leasehold.save_step
+--   p_iteration  the iteration that comes next. The first iteration is 0, so the first call gives 1
+--   p_value  JSON as text: what that iteration starts with; null ends the loop
+--   p_result_types  the annotations of p_value, as for leasehold.save_step
 --   p_is_last  ends the loop, with p_value as its result
 --
 -- The outcome is saved, or a rejection by leasehold.enter_step. A call that comes again or late changes nothing.
--- Example: select * from leasehold.next_round('…', 'worker-7', 3, 'copy', 1, '500');
-create or replace function leasehold.next_round(
+-- Example: select * from leasehold.next_iteration('…', 'worker-7', 3, 'copy', 1, '500');
+create or replace function leasehold.next_iteration(
   p_job_id uuid,
   p_owner text,
   p_fencing_token bigint,
   p_name text,
-  p_round int,
+  p_iteration int,
   p_value text,
   p_result_types text default null,
   p_is_last boolean default false,
@@ -39,16 +39,16 @@ begin
   e := leasehold.enter_step(p_job_id, p_owner, p_fencing_token, p_name, 'loop', p_value, p_result_types);
   r := e.job;
   t := e.step;
-  if e.rejection is not null or p_round <= t.count then
+  if e.rejection is not null or p_iteration <= t.count then
     return leasehold.to_step_result(coalesce(e.rejection, 'saved'), r, t);
-  elsif p_round is distinct from t.count + 1 then
-    raise exception using errcode = 'LH001', message = format('round: must be %s', t.count + 1);
+  elsif p_iteration is distinct from t.count + 1 then
+    raise exception using errcode = 'LH001', message = format('iteration: must be %s', t.count + 1);
   end if;
   t.state := case when p_value is null or p_is_last then 'done' else 'open' end;
   t.result := p_value;
   t.result_types := p_result_types;
-  t.count := p_round;
-  -- Write first, so that the position of the loop follows those of its round.
+  t.count := p_iteration;
+  -- Write first, so that the position of the loop follows those of its iteration.
   a := leasehold.write_step(r, t);
   if r.is_linked and leasehold.list_lost_calls(p_job_id, p_name || '/') then
     perform leasehold.cancel_page(p_job_id);
@@ -61,4 +61,4 @@ begin
   return a;
 end
 $$;
-comment on function leasehold.next_round is 'roles: worker; router: job';
+comment on function leasehold.next_iteration is 'roles: worker; router: job';
