@@ -6,10 +6,10 @@
  *    variables yet.
  * 2. The **runtime** exists once per process or isolate, from the first call on. It has the settings, the database and the handlers.
  * 3. The **platform** (`shared/dispatch/platform.ts`) exists per invocation. It has the deadline, and the ways to launch workers
- *    and to set the clock.
+ *    and to set the timer.
  *
  * `functions/platforms/<host>/leasehold.ts` calls `createCore`, creates the runtime on first use, and a platform for each
- * invocation. It passes the host's events on: requests to `serve`, tasks to `runTask`, and its clock to `wake` or `tick`.
+ * invocation. It passes the host's events on: requests to `serve`, tasks to `runTask`, and its timer to `wake` or `tick`.
  */
 import { Waits } from '../shared/api/operation.ts';
 import type { SqlPorts } from '../shared/database/driver.ts';

@@ -6,7 +6,7 @@
  */
 import * as z from 'zod';
 
-import type { Call, Handled, Operation, ResponseBody } from '../shared/api/operation.ts';
+import type { CallContext, Handled, Operation, ResponseBody } from '../shared/api/operation.ts';
 import { callValue } from '../shared/database/call-sql.ts';
 import type { DispatchDeps } from '../shared/dispatch/platform.ts';
 import type { Job } from '../shared/handlers/define-job.ts';
@@ -445,7 +445,7 @@ function toListedSchedule(schedule: ScheduleSummary): ListedSchedule {
  * @param fields its query or its body
  * @param params the parts of its path
  */
-async function run<Op extends Operation & Handled<Call>>(
+async function run<Op extends Operation & Handled<CallContext>>(
   app: App,
   operation: Op,
   fields: object,
@@ -465,8 +465,8 @@ async function run<Op extends Operation & Handled<Call>>(
 type Reply<Op extends Operation> = { readonly body: ResponseBody<Op>; readonly changed?: Changed };
 
 /** The app may do everything. Only calls that wait use `request` and `waits`, and this file runs none of them. */
-function createCall({ deps }: App): Call {
-  const call: Omit<Call, 'request' | 'waits'> = {
+function createCall({ deps }: App): CallContext {
+  const call: Omit<CallContext, 'request' | 'waits'> = {
     ...deps,
     ...APP,
     isApp: true,
@@ -475,7 +475,7 @@ function createCall({ deps }: App): Call {
     expiresAtMs: undefined,
     startedAt: deps.clock.now(),
   };
-  return call as Call;
+  return call as CallContext;
 }
 
 function hasCode(error: unknown, code: ErrorCode): boolean {

@@ -1,5 +1,5 @@
 /**
- * The worker of a process that stays alive, and its clock. The process wakes the worker for its own jobs. The clock runs the
+ * The worker of a long-running process, and its timer. The process wakes the worker for its own jobs. The timer runs the
  * dispatcher for all others: at their due times, when another process calls `POST /v1/wake`, and as a poll.
  *
  * A dev server evaluates the app's code again after each edit, and so calls `leasehold()` again in the same process. Copies with
@@ -207,7 +207,7 @@ interface ProcessWorker {
   readonly pollsOften: boolean;
 }
 
-/** `start` waits this long for the database, and then leaves it to the clock. */
+/** `start` waits this long for the database, and then leaves it to the timer. */
 const START_MS = 5000;
 const SIGN_OFF_MS = 1000;
 const TICK_MS = 60_000;
@@ -310,7 +310,7 @@ function toQueueSlots(
   return slots;
 }
 
-/** Checks the schema, and writes the schedules and limits of the code. Returns false if the clock has to try again. */
+/** Checks the schema, and writes the schedules and limits of the code. Returns false if the timer has to try again. */
 async function prepare(
   deps: DeclareDeps & WaitPorts & Pick<DispatchDeps, 'schema' | 'declared'>,
   declarer: Platform['declarer'],

@@ -34,7 +34,7 @@ begin
 end
 $$;
 
--- A dispatcher that stays polls twice a second, and needs no wake-up.
+-- A leader polls twice a second, and needs no wake-up.
 create or replace function leasehold_supabase.is_awake() returns boolean
 language sql
 set search_path = pg_catalog, pg_temp

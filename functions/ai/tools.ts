@@ -18,8 +18,8 @@ const MAX_RESULT_BYTES = 1024 * 1024;
 const MAX_TOTAL_BYTES = 24 * 1024 * 1024;
 const EXCERPT_CHARS = 1500;
 
-type Call = { toolCallId: string; abortSignal?: AbortSignal };
-type Execute = (input: unknown, call: Call) => unknown;
+type ToolCallOptions = { toolCallId: string; abortSignal?: AbortSignal };
+type Execute = (input: unknown, call: ToolCallOptions) => unknown;
 type OnResult = (result: unknown) => void;
 
 export interface DurableToolOptions<Tools> {
@@ -53,7 +53,7 @@ export function wrapTools<Tools extends ToolSet>(
   const questions = toQuestions(ask, Object.keys(tools));
   const entries = Object.entries(tools).map(([toolName, tool]) => {
     const run = tool.execute as Execute | undefined;
-    const runCall = async (input: unknown, call: Call, onResult?: OnResult) => {
+    const runCall = async (input: unknown, call: ToolCallOptions, onResult?: OnResult) => {
       const name = agent.toUnique(
         safeText(`${toolName} for ${takeCallName(agent, call.toolCallId, input)}`, 200),
       );

@@ -138,10 +138,10 @@ export async function openChat<Message extends UIMessage = UIMessage>(
 }
 
 function createCaller(url: string, { headers: common, fetch: send = fetch }: OpenChatOptions) {
-  type Call = { headers?: ChatRequestOptions['headers']; query?: string; input?: object };
+  type RequestParts = { headers?: ChatRequestOptions['headers']; query?: string; input?: object };
   return async <Result>(
     method: string,
-    { headers: own, query, input }: Call = {},
+    { headers: own, query, input }: RequestParts = {},
   ): Promise<Result> => {
     const headers: Record<string, string> = {};
     for (const given of [await resolve(common), own, { 'content-type': 'application/json' }])

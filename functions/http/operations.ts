@@ -8,7 +8,7 @@ import {
   requireQueue,
   requirePublicJob,
 } from '../../shared/api/access.ts';
-import type { Call, Handled, Method, Operation } from '../../shared/api/operation.ts';
+import type { CallContext, Handled, Method, Operation } from '../../shared/api/operation.ts';
 import { afterCommit } from '../../shared/dispatch/wake-ups.ts';
 import type { Changed } from '../../shared/jobs/changed.ts';
 import { defined } from '../../shared/lib/collections.ts';
@@ -26,7 +26,7 @@ export function toRoutes(api: Readonly<Record<string, Operation & Handled<AppCal
   return Object.values(api).map((operation) => toRoute(operation, operation.handle as Handle));
 }
 
-type AppCall = Call & HttpDeps;
+type AppCall = CallContext & HttpDeps;
 
 interface AnyReply {
   readonly body?: unknown;
@@ -38,7 +38,7 @@ interface AnyReply {
 }
 type Handle = (
   input: object,
-  call: Call,
+  call: CallContext,
 ) => AnyReply | Response | Promise<AnyReply> | Promise<Response>;
 
 function toRoute(operation: Operation, handle: Handle): Route {
@@ -78,7 +78,7 @@ async function maskResponse(response: Response): Promise<Response> {
 /** Runs cheap checks first. The check of the job's queue comes last, because it may query the database. */
 async function readInput(
   context: RouteContext,
-  call: Call,
+  call: CallContext,
   { params = {}, query, body, bodyOptional, queueCheck, isUnderLease }: Operation,
 ): Promise<object> {
   const parts = Object.fromEntries(

@@ -1,7 +1,7 @@
 /** What the HTTP app takes, and what a route is. Every other file of this folder builds on these types. */
 import type { Context } from 'hono';
 
-import type { Call, Method, Waits } from '../../shared/api/operation.ts';
+import type { CallContext, Method, Waits } from '../../shared/api/operation.ts';
 import type { DispatchDeps } from '../../shared/dispatch/platform.ts';
 import type { LiveFeed } from '../../shared/history/log.ts';
 import type { RouteScope, Scope } from '../../shared/lib/names.ts';
@@ -10,7 +10,7 @@ import type { MetricsSource } from '../../shared/metrics/metrics.ts';
 import type { Mount } from './mount.ts';
 
 /** What the HTTP app needs for one invocation. It includes the dispatcher's ports, because calls wake workers and run jobs. */
-export interface HttpDeps extends DispatchDeps, Pick<Call, 'keepPlan'> {
+export interface HttpDeps extends DispatchDeps, Pick<CallContext, 'keepPlan'> {
   /** Announces committed changes, and follows the event log. */
   readonly feed: LiveFeed;
   /** The numbers for `GET /metrics`. */

@@ -3,7 +3,7 @@ import { createJsonLogger } from '../logger.ts';
 import { leasehold } from '../package/cloudflare.ts';
 import { OPTIONS } from './options.ts';
 
-export { LeaseholdClock } from '../package/cloudflare.ts';
+export { LeaseholdTimer } from '../package/cloudflare.ts';
 
 /** Leasehold as a service of its own, on Cloudflare: nothing but the dashboard, the HTTP API and a few ready jobs. */
 const jobs = leasehold({ ...OPTIONS, logger: createJsonLogger(webClock) });

@@ -51,7 +51,7 @@ interface Document {
   };
 }
 
-type Call = Operation & { readonly route: string };
+type RoutedOperation = Operation & { readonly route: string };
 
 export function createHttpReference(json: string) {
   const document = JSON.parse(json) as Document;
@@ -105,7 +105,7 @@ export function createHttpReference(json: string) {
   };
 }
 
-function describeCall(call: Call, { components }: Document): string[] {
+function describeCall(call: RoutedOperation, { components }: Document): string[] {
   const parameters = (call.parameters ?? []).map((one) => resolve(one, components.parameters));
   const request = Object.values(call.requestBody?.content ?? {})[0];
   const responses = Object.entries(call.responses).map(([status, one]) => {
@@ -141,7 +141,7 @@ function describeCall(call: Call, { components }: Document): string[] {
   ];
 }
 
-function describeScope({ security = [] }: Call): string {
+function describeScope({ security = [] }: RoutedOperation): string {
   const scopes = security.flatMap((way) => Object.values(way).flat());
   if (scopes.length > 0) return scopes.map((scope) => `\`${scope}\``).join(' or ');
   return security.length === 0 ? 'none' : 'any';

@@ -5,13 +5,13 @@
  * 2. `leasehold.record_alerts` compares them with what the app was told, and adds a job for each change.
  * 3. A worker runs that job like any other. `toAlert` turns its payload into what `onAlert` gets.
  *
- * The clock is set only if something has happened since the last check, or if time alone can change a problem. So an idle
+ * The timer is set only if something has happened since the last check, or if time alone can change a problem. So an idle
  * database sleeps, also with a problem that lasts.
  */
 import { callRow } from '../database/call-sql.ts';
 import type { DispatchDeps, PollFacts } from '../dispatch/platform.ts';
 import { runTask } from '../dispatch/tasks.ts';
-import { setClock } from '../dispatch/wake-ups.ts';
+import { setWakeTimer } from '../dispatch/wake-ups.ts';
 import { describeProblem, readProblems, toDashboardPath } from '../health/problems.ts';
 import type { Problem } from '../health/problems.ts';
 import { roughly } from '../health/wait-reason.ts';
@@ -58,7 +58,7 @@ export function watchProblems(deps: DispatchDeps, poll: PollFacts): number {
   return Infinity;
 }
 
-/** Records the problems, and sets the clock. Never rejects. */
+/** Records the problems, and sets the timer. Never rejects. */
 async function check(deps: DispatchDeps, state: { nextAt: number }): Promise<void> {
   const { sql, clock } = deps;
   try {
@@ -66,12 +66,12 @@ async function check(deps: DispatchDeps, state: { nextAt: number }): Promise<voi
     const { has_due: hasDue, check_at: checkAt } = await callRow(sql, 'record_alerts', { report });
     const inMs = checkAt ? checkAt.getTime() - Date.parse(report.at) + 1 : Infinity;
     state.nextAt = clock.now() + Math.max(inMs, MIN_CHECK_MS);
-    if (hasDue) await setClock(deps, clock.now());
+    if (hasDue) await setWakeTimer(deps, clock.now());
   } catch (error) {
     logFailure(deps, error);
     state.nextAt = clock.now() + ALERT_CHECK_MS;
   }
-  if (state.nextAt < Infinity) await setClock(deps, state.nextAt);
+  if (state.nextAt < Infinity) await setWakeTimer(deps, state.nextAt);
 }
 
 function logFailure({ log }: DispatchDeps, error: unknown): void {

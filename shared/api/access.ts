@@ -6,7 +6,7 @@ import { ALERT_TYPE } from '../lib/names.ts';
 import type { RouteScope } from '../lib/names.ts';
 import type { Sql } from '../lib/ports.ts';
 import type { QueueDocument } from '../queues/schemas.ts';
-import type { Call } from './operation.ts';
+import type { CallContext } from './operation.ts';
 
 /** The part of a caller that queue checks need. */
 interface Caller {
@@ -96,7 +96,7 @@ export function listedQueue(
  *
  * @throws {LeaseholdError} `forbidden`
  */
-export function requirePublic({ handlers, isApp }: Call, { queue, type }: Target): void {
+export function requirePublic({ handlers, isApp }: CallContext, { queue, type }: Target): void {
   const isInternal =
     queue === ALERT_TYPE ||
     handlers.jobs.some(
@@ -108,12 +108,12 @@ export function requirePublic({ handlers, isApp }: Call, { queue, type }: Target
 type Target = { readonly queue: string; readonly type?: string };
 
 /** The same for a claim. */
-export function requireClaimable(call: Call, queue: string): void {
+export function requireClaimable(call: CallContext, queue: string): void {
   if (!isClaimable(call, queue)) throw internal();
 }
 
 /** A claim cannot choose its type, so it could also get the job of an `onDead` or `onCancel`. */
-export function isClaimable({ handlers }: Call, queue: string): boolean {
+export function isClaimable({ handlers }: CallContext, queue: string): boolean {
   return (
     queue !== ALERT_TYPE &&
     !handlers.jobs.some(
@@ -124,13 +124,13 @@ export function isClaimable({ handlers }: Call, queue: string): boolean {
 }
 
 /** The same for a call whose routine does not check the declarations. */
-export async function requirePublicInDatabase(call: Call, target: Target): Promise<void> {
+export async function requirePublicInDatabase(call: CallContext, target: Target): Promise<void> {
   requirePublic(call, target);
   if (!call.isApp && (await callValue(call.sql, 'is_internal_queue', target))) throw internal();
 }
 
 /** The same for a stored job. An unknown id passes, and so does a question, which no handler runs. */
-export async function requirePublicJob(call: Call, job_id: string): Promise<void> {
+export async function requirePublicJob(call: CallContext, job_id: string): Promise<void> {
   if (call.isApp) return;
   const job: Job | null = await callValue(call.sql, 'get_job', { job_id, explain: false });
   if (job === null || job.type === 'leasehold.question') return;
@@ -178,7 +178,7 @@ export function requireScope(
  * @throws {LeaseholdError} `forbidden`, `not_found`
  */
 export async function requireOperatorOrLease(
-  { sql, scopes, actor }: Call,
+  { sql, scopes, actor }: CallContext,
   jobId: string,
 ): Promise<void> {
   if (scopes.has('operate')) return;
@@ -198,7 +198,7 @@ export async function requireOperatorOrLease(
  *
  * @throws {LeaseholdError} `not_found`, with the most similar name
  */
-export async function requireExisting(call: Call, queue: string): Promise<QueueDocument> {
+export async function requireExisting(call: CallContext, queue: string): Promise<QueueDocument> {
   const found: QueueDocument | null = await callValue(call.sql, 'queue_document', { queue });
   return found ?? (await throwNotFound(call, 'queue', queue));
 }
@@ -209,7 +209,7 @@ export async function requireExisting(call: Call, queue: string): Promise<QueueD
  * @throws {LeaseholdError} `not_found`, always
  */
 export async function throwNotFound(
-  { sql, onlyQueues }: Call,
+  { sql, onlyQueues }: CallContext,
   kind: 'queue' | 'schedule',
   name: string,
 ): Promise<never> {

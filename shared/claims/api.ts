@@ -3,7 +3,7 @@ import * as z from 'zod';
 
 import { requireClaimable, requireJob, requireQueue, requireScope } from '../api/access.ts';
 import { operation, waitForCaller } from '../api/operation.ts';
-import type { Call } from '../api/operation.ts';
+import type { CallContext } from '../api/operation.ts';
 import { callSql, queryClaim } from '../database/call-sql.ts';
 import { isDatabaseDown } from '../database/errors.ts';
 import { checkEnvironment } from '../database/schema.ts';
@@ -233,7 +233,11 @@ export const CLAIM_API = {
  * repeats the request and gets the same leases. A running claim is not aborted when the caller disconnects, because it may
  * already be committed.
  */
-async function claimJobs(call: Call, request: ClaimRequest, queues: () => readonly string[]) {
+async function claimJobs(
+  call: CallContext,
+  request: ClaimRequest,
+  queues: () => readonly string[],
+) {
   const claimId = request.claim_id ?? call.ids.uuidv7();
   const { sql, actor: owner, environment } = call;
   const args = { ...request, owner, claim_id: claimId, environment, by_token: true };

@@ -70,9 +70,9 @@ export async function* watch<J>(
   let failures = 0;
   let isNew = false;
   let cancelTimer: (() => void) | undefined;
-  const restartTimer = (ring: () => void, ms: number): void => {
+  const restartTimer = (fire: () => void, ms: number): void => {
     cancelTimer?.();
-    cancelTimer = webTimer.after(ms, ring);
+    cancelTimer = webTimer.after(ms, fire);
   };
   try {
     while (!signal?.aborted) {

@@ -14,7 +14,7 @@ import type { Logger } from '../lib/ports.ts';
 import { milliseconds, toSeconds } from '../lib/time.ts';
 import type { Duration } from '../lib/time.ts';
 import { toHandlerJob } from '../worker/attempt.ts';
-import type { RunOutcome } from '../worker/report.ts';
+import type { ReportResult } from '../worker/report.ts';
 import { Worker } from '../worker/worker.ts';
 import { isRetryable, LeaseholdApiError, orOn } from './connection.ts';
 import type { ApiInput, Connected } from './connection.ts';
@@ -42,7 +42,7 @@ export interface WorkOptions {
   readonly signal: AbortSignal;
   /** How many handlers run at the same time, 1 to 100. Default: 1. */
   readonly concurrency?: number;
-  /** The most jobs that one request takes, 1 to 100. With 1, the worker claims no job ahead. Default: 100. */
+  /** The most jobs that one request takes, 1 to 100. With 1, the worker prefetches no job. Default: 100. */
   readonly batchSize?: number;
   /** The longest time of one attempt. Default and maximum: the setting of the queue. */
   readonly timeout?: Duration;
@@ -59,7 +59,7 @@ export interface WorkOptions {
   readonly stopTimeout?: Duration;
   readonly logger?: Logger;
   /** Called after each job, also one that was released. If it throws, the worker stops as with `signal`, and `work` throws the error. */
-  readonly onEnd?: (job: HandlerJob<unknown>, outcome: RunOutcome) => void;
+  readonly onEnd?: (job: HandlerJob<unknown>, outcome: ReportResult) => void;
 }
 
 /**

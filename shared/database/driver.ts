@@ -154,7 +154,7 @@ async function withRetry<Result>(
   }
 }
 
-type Outcome<Result> =
+type TryResult<Result> =
   | { readonly ok: true; readonly result: Result }
   | { readonly ok: false; readonly failure: DatabaseFailure };
 
@@ -164,7 +164,7 @@ async function attemptOnce<Result>(
   timer: Timer,
   timeoutMs: number,
   signal: AbortSignal | undefined,
-): Promise<Outcome<Result>> {
+): Promise<TryResult<Result>> {
   const waited = await waitAtMost(timer, timeoutMs, attempt, signal);
   if (waited.kind === 'value') return { ok: true, result: waited.value };
   signal?.throwIfAborted();

@@ -2,7 +2,7 @@ import * as z from 'zod';
 
 import { allowsQueue, requireAllQueues, requireQueue, isClaimable } from '../api/access.ts';
 import { DATABASE_ERRORS, operation } from '../api/operation.ts';
-import type { Call } from '../api/operation.ts';
+import type { CallContext } from '../api/operation.ts';
 import { callValue } from '../database/call-sql.ts';
 import { checkSchema, SCHEMA_VERSION } from '../database/schema.ts';
 import { describeProblem, readProblems } from '../health/problems.ts';
@@ -240,7 +240,7 @@ export const SERVICE_API = {
         },
       },
     },
-    async ({ queue, relay }, call: Call & DispatchDeps) => {
+    async ({ queue, relay }, call: CallContext & DispatchDeps) => {
       if (relay) {
         requireAllQueues(call);
         const pass = await runRelay(call);
@@ -292,7 +292,7 @@ export const SERVICE_API = {
       responses: { 202: { description: 'The service starts the work.' } },
     },
     // It responds before any wake-up is sent. Calls that arrive close together share one query of the database.
-    ({ queues, next_due_at: nextDueAt, events }, call: Call & DispatchDeps) => {
+    ({ queues, next_due_at: nextDueAt, events }, call: CallContext & DispatchDeps) => {
       for (const queue of queues) requireQueue(call, queue);
       if (events) requireAllQueues(call);
       call.feed.changed();
@@ -325,7 +325,7 @@ const LASTING = new Set<Problem['kind']>([
 ]);
 
 /** @throws {LeaseholdError} `work_stalled`, also if alerts don't get through; `database_unavailable` */
-async function checkWork(call: Call, signal: AbortSignal): Promise<void> {
+async function checkWork(call: CallContext, signal: AbortSignal): Promise<void> {
   // Only a write shows that the database is not read-only, full, or waiting for a standby.
   await callValue(call.sql, 'begin_maintenance', { name: 'monitor', every_seconds: 1 }, { signal });
   const alerts: Overview = await callValue(call.sql, 'overview', { queues: [ALERT_TYPE] });

@@ -1,14 +1,14 @@
 /**
  * The dispatcher starts jobs. One *pass* reads what is due and what runs, launches the workers that are missing, and says when the
  * next pass is needed. It never waits for a job. There are two ways in, and both are only hints, because the database knows what
- * is due: `wake`, which the clock calls, and `tick`, which the scheduled trigger calls.
+ * is due: `wake`, which the timer calls, and `tick`, which the scheduled trigger calls.
  *
  * What a pass finds is its `Load`:
- * - `idle`: nothing is due. It sets the clock to the next due time, and the database can sleep until then.
+ * - `idle`: nothing is due. It sets the timer to the next due time, and the database can sleep until then.
  * - `maintenance`: a schedule, an expired lease or deferred work needs a statement of the dispatcher itself.
  * - `backlog`: jobs or events wait for workers. It keeps polling, so that it soon fills a free slot.
  *
- * The *clock* is whatever lets the host call us at a given time. An exact one calls us for each pass. A coarse one, such as a cron,
+ * The *timer* is whatever lets the host call us at a given time. An exact one calls us for each pass. A coarse one, such as a cron,
  * cannot. There, one invocation becomes the *leader*, and runs passes for as long as the next one is near.
  *
  * A *task* is what one invocation is started for. The dispatcher *launches* a task and records that in the database, so that the
@@ -33,7 +33,7 @@ import type { Activity, DispatchDeps, DueQueue, Load } from './platform.ts';
 import { readPoll, runDeferredWork } from './poll.ts';
 import type { Poll } from './poll.ts';
 import { runMaintenance } from './maintenance.ts';
-import { setClock } from './wake-ups.ts';
+import { setWakeTimer } from './wake-ups.ts';
 
 /** A wake-up is a full tick if this process has had none for this long. */
 const TICK_MS = 60_000;
@@ -56,7 +56,7 @@ export function createDispatchState(): Pick<DispatchDeps, 'dispatcher' | 'sent'>
 }
 
 /**
- * What the clock calls. At most once a minute it is a full tick, and otherwise it only dispatches.
+ * What the timer calls. At most once a minute it is a full tick, and otherwise it only dispatches.
  *
  * @throws {Error} as `tick` does
  */
@@ -72,7 +72,7 @@ export async function wake(deps: DispatchDeps, signal?: AbortSignal): Promise<vo
  *
  * @param signal stops after the current transaction
  * @param onPolled called when the database has said what is due. The tick may go on for long after that
- * @throws {Error} if the database or the clock fails. The caller should try again
+ * @throws {Error} if the database or the timer fails. The caller should try again
  */
 export async function tick(
   deps: DispatchDeps,
@@ -110,25 +110,29 @@ async function declare(deps: DispatchDeps): Promise<void> {
   dispatcher.tick = { state: 'deploying', until: Math.min(until, recheckAt), recheckAt };
 }
 
-/** Runs one pass, or many as the leader, and sets the clock for the next. */
+/** Runs one pass, or many as the leader, and sets the timer for the next. */
 export async function dispatch(
   deps: DispatchDeps,
   signal?: AbortSignal,
   first?: Work,
 ): Promise<void> {
   const { clock, dispatcher, platform } = deps;
-  const { stayMs } = platform;
+  const { leaderWaitMs } = platform;
   await ensureSchema(deps.sql, deps.schema);
   const work = first ?? (await findWork(deps));
   const needsLeader =
-    stayMs !== undefined && (work.load !== 'idle' || work.nextAt <= clock.now() + stayMs);
+    leaderWaitMs !== undefined &&
+    (work.load !== 'idle' || work.nextAt <= clock.now() + leaderWaitMs);
   let nextAt = await (needsLeader
-    ? lead(deps, work, stayMs, signal)
+    ? lead(deps, work, leaderWaitMs, signal)
     : startWork(deps, work, signal));
   if (nextAt === 'follower') return;
-  // For a near time, a coarse clock starts a dispatcher at once. That one would only ask for the same recheck again.
+  // For a near time, a coarse timer starts a dispatcher at once. That one would only ask for the same recheck again.
   if (dispatcher.tick.state === 'deploying')
-    nextAt = Math.min(nextAt, Math.max(dispatcher.tick.recheckAt, clock.now() + 2 * (stayMs ?? 0)));
+    nextAt = Math.min(
+      nextAt,
+      Math.max(dispatcher.tick.recheckAt, clock.now() + 2 * (leaderWaitMs ?? 0)),
+    );
   if (nextAt < Infinity) await platform.wakeAt(nextAt);
 }
 
@@ -136,7 +140,7 @@ export async function dispatch(
 async function lead(
   deps: DispatchDeps,
   first: Work,
-  stayMs: number,
+  leaderWaitMs: number,
   signal?: AbortSignal,
 ): Promise<number | 'follower'> {
   const { sql, clock, timer, platform } = deps;
@@ -147,7 +151,7 @@ async function lead(
   deps.log.info('dispatching', { oldest_due_seconds: Math.floor(waitedMs / 1000) });
 
   const lease = { served: deps.handlers.queues, holder: deps.ids.uuidv7() };
-  const hold = (seconds: number) => callValue(sql, 'hold_dispatcher', { ...lease, seconds });
+  const elect = (seconds: number) => callValue(sql, 'elect_leader', { ...lease, seconds });
   const lastPassAt = platform.deadline() - 2 * REPORT_MARGIN_MS;
   let renewedAt = -Infinity;
   let nextAt: number;
@@ -155,18 +159,18 @@ async function lead(
     if (clock.now() >= renewedAt + (LEADER_SECONDS * 1000) / 3) {
       renewedAt = clock.now();
       // The standby wake-up replaces a leader that dies.
-      const standby = setClock(deps, renewedAt + 2 * stayMs);
-      const [isLeader] = await Promise.all([hold(LEADER_SECONDS), standby]);
+      const standby = setWakeTimer(deps, renewedAt + 2 * leaderWaitMs);
+      const [isLeader] = await Promise.all([elect(LEADER_SECONDS), standby]);
       if (!isLeader) return 'follower';
     }
     // What was read before the lease may lack the launches of the previous leader.
     work = await findWork(deps);
     nextAt = await startWork(deps, work, signal);
   } while (
-    nextAt <= Math.min(clock.now() + stayMs, lastPassAt) &&
+    nextAt <= Math.min(clock.now() + leaderWaitMs, lastPassAt) &&
     (await pause(timer, Math.min(nextAt - clock.now(), LEADER_PAUSE_MS), signal))
   );
-  await hold(0);
+  await elect(0);
   // A follower may have left since the last pass, and relies on this invocation.
   const last = await findWork(deps);
   return last.load !== 'idle' && work.load === 'idle' ? clock.now() : Math.min(nextAt, last.nextAt);

@@ -3,7 +3,7 @@
  *
  * Libraries don't tell us of the commit, so there are two ways to learn of it:
  * - The producer asks Postgres how the transaction has ended, on another connection and for about a second. That is the quick way.
- * - Each statement announces the commit (`announce_commit.sql`), and the clock is set before the call returns. So the dispatcher
+ * - Each statement announces the commit (`announce_commit.sql`), and the timer is set before the call returns. So the dispatcher
  *   finds the jobs if the transaction takes longer, or if the producer is dead or frozen by then.
  */
 import { errorWithState, resultRows, toAdapter } from '../database/transaction.ts';
@@ -20,7 +20,7 @@ import { armBeforeClaim, launchNothing } from './wake-ups.ts';
 const PAUSES_MS = [5, 10, 20, 30, 50, 75, 100, 150, 250, 400];
 /** The app's transaction waits at most this long for anything outside of it. */
 const WAIT_MS = 1000;
-/** When the deployment behind `wakeUrl` looks for the jobs. For a nearer time, a coarse clock would keep a function running. */
+/** When the deployment behind `wakeUrl` looks for the jobs. For a nearer time, a coarse timer would keep a function running. */
 const FORWARDED_ALARM_MS = 40_000;
 
 /** A shard router is another server than the one that has the transaction, so it knows nothing of that id. */

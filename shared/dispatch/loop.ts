@@ -1,9 +1,9 @@
 /**
  * The dispatcher and one worker in the same process: the loop behind `start` and `runDue`. It replaces the host's platform with
- * one that launches no invocation. A task runs here, a poke wakes the worker, and the clock is a timer.
+ * one that launches no invocation. A task runs here, a poke wakes the worker, and the timer is a timer.
  */
 import { waitAtMost } from '../lib/async.ts';
-import { MIN_POLL_MS, RING_GAP_MS } from '../lib/limits.ts';
+import { MIN_POLL_MS, TIMER_GAP_MS } from '../lib/limits.ts';
 import type { DispatchDeps, Platform, Task } from './platform.ts';
 import { createWorker, runTask } from './tasks.ts';
 import type { SqlWorkerOptions } from './tasks.ts';
@@ -13,7 +13,7 @@ interface LoopOptions extends SqlWorkerOptions {
   readonly poll: (deps: DispatchDeps, stopping: AbortSignal) => Promise<number>;
   /** While it returns false, only the dispatcher wakes the worker. */
   readonly takesPokes?: () => boolean;
-  /** Gets each time for which the dispatcher or a job sets the clock. */
+  /** Gets each time for which the dispatcher or a job sets the timer. */
   readonly onWakeAt?: (time: number) => void;
 }
 
@@ -21,14 +21,14 @@ interface Loop {
   readonly platform: Platform;
   /** Polls at once, and resolves when no job, task or poll runs. No poll may be running at the call. */
   drain(): Promise<void>;
-  /** Stops the clock and the worker, and waits for what runs. */
+  /** Stops the timer and the worker, and waits for what runs. */
   stop(timeoutMs: number): Promise<void>;
 }
 
 /** The loop begins with the first `platform.wakeAt` or `drain`. */
 export function createLoop(outer: DispatchDeps, options: LoopOptions): Loop {
   const { clock, timer } = outer;
-  const { stayMs: _coarse, ...host } = outer.platform;
+  const { leaderWaitMs: _coarse, ...host } = outer.platform;
   const { detach = (run) => run() } = host;
   const stopping = new AbortController();
 
@@ -38,7 +38,7 @@ export function createLoop(outer: DispatchDeps, options: LoopOptions): Loop {
     void task.then(() => tasks.delete(task));
   };
 
-  // The clock runs one poll at a time, at the earliest time that was asked for.
+  // The timer runs one poll at a time, at the earliest time that was asked for.
   let next = Infinity;
   /** The earliest time of the next poll. Infinity: one is running. */
   let freeAt = 0;
@@ -57,7 +57,7 @@ export function createLoop(outer: DispatchDeps, options: LoopOptions): Loop {
     cancel?.();
     next = freeAt = Infinity;
     const latest = await options.poll(deps, stopping.signal);
-    freeAt = clock.now() + RING_GAP_MS;
+    freeAt = clock.now() + TIMER_GAP_MS;
     setTimer(Math.min(next, latest));
   };
 

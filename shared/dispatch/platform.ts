@@ -19,7 +19,7 @@ export type Task =
       readonly task: 'work';
       readonly queue: string;
       readonly launch_id?: string | undefined;
-      /** When a watchdog rings that the producer knows of, in milliseconds since 1970. */
+      /** When a watchdog fires that the producer knows of, in milliseconds since 1970. */
       readonly alarm_at?: number | undefined;
     }
   /** `relay` publishes events of the outbox. `maintenance` goes on with charts and retention. */
@@ -47,18 +47,18 @@ export interface Platform {
    */
   launch(tasks: readonly Task[]): Promise<void>;
   /**
-   * Calls `wake` at this time, in local milliseconds. A clock may also ring earlier, and then forget the time: the dispatcher
+   * Calls `wake` at this time, in local milliseconds. A timer may also fire earlier, and then forget the time: the dispatcher
    * asks for the next one itself.
    *
-   * @param keep the time is for a lease that a poll can't see yet, so a clock that rings earlier must not forget it
-   * @throws {Error} if the clock may not have the time
+   * @param keep the time is for a lease that a poll can't see yet, so a timer that fires earlier must not forget it
+   * @throws {Error} if the timer may not have the time
    */
   wakeAt(time: number, keep?: boolean): Promise<void>;
   /**
-   * Only for a coarse clock. For a time within this many milliseconds, `wakeAt` starts a dispatcher at once, which stays for
-   * it. Undefined: the clock is exact, and runs one dispatcher at a time.
+   * Only for a coarse timer. For a time within this many milliseconds, `wakeAt` starts a dispatcher at once, which waits for
+   * it. Undefined: the timer is exact, and runs one dispatcher at a time.
    */
-  readonly stayMs?: number;
+  readonly leaderWaitMs?: number;
   /** The default of `maxConcurrency`, if the host can't run 100 workers. */
   readonly maxConcurrency?: number;
   /** The default of `jobsPerInvocation`, if it is not 1. */
@@ -69,7 +69,7 @@ export interface Platform {
   readonly maxSteps?: number;
   /** The slots of this process's own worker (`loop.ts`). Default: each slot is an invocation. */
   readonly worker?: Slots;
-  /** Lets concurrent calls of `jobs.enqueue` share a statement. Only for a process that stays alive. */
+  /** Lets concurrent calls of `jobs.enqueue` share a statement. Only for a long-running process. */
   readonly enqueueTogether?: EnqueueTogether;
   /** Hands all wake-ups after a commit to another deployment, which runs the jobs. Never rejects. */
   readonly forward?: ((wakeUp: WakeUp) => Promise<void>) | undefined;
@@ -176,7 +176,7 @@ export interface Activity {
 export interface SentHints {
   /** The poked workers that count against `MAX_POKED_WORKERS`, and until when. `isRunning`: in this process. */
   pokes: { until: number; isRunning?: true }[];
-  /** When the watchdogs ring that the clock has confirmed. */
+  /** When the watchdogs fire that the timer has confirmed. */
   watchdogs: readonly number[];
   /** When the dispatcher last launched the relay. */
   relayAt: number;
@@ -194,7 +194,7 @@ export type DeclareDeps = Pick<DispatchDeps, 'sql' | 'log' | 'environment' | 'bu
 
 /** The schedules and limits that stand in the code. */
 export interface Declared {
-  /** Changes when they change, so that a clock can compare without a query. */
+  /** Changes when they change, so that a timer can compare without a query. */
   readonly hash: number;
   hasSettings?(queue: string): boolean;
   /** The settings that a job copies when it is added, by its queue. */

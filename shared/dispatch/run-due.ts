@@ -4,7 +4,7 @@ import { DEFAULT_CONCURRENCY } from '../lib/limits.ts';
 import { delayMilliseconds } from '../lib/time.ts';
 import type { Duration } from '../lib/time.ts';
 import { nextPassAt, wake } from './dispatcher.ts';
-import { setClock } from './wake-ups.ts';
+import { setWakeTimer } from './wake-ups.ts';
 import { createLoop } from './loop.ts';
 import type { DispatchDeps, DispatchState } from './platform.ts';
 
@@ -79,6 +79,6 @@ export async function runDue(outer: DispatchDeps, options: RunDueOptions): Promi
   await loop.stop(0); // Don't wait for handlers that have ignored their signal.
   if (errors.length > 0) throw errors[0];
   if (nextAt === Infinity) return { ...counts, nextRunAt: undefined };
-  await setClock(outer, nextAt);
+  await setWakeTimer(outer, nextAt);
   return { ...counts, nextRunAt: new Date(nextAt) };
 }

@@ -1,11 +1,11 @@
 /**
- * The producer's half: after a commit, it pokes a few workers, and sets the clock so that the dispatcher does the rest.
+ * The producer's half: after a commit, it pokes a few workers, and sets the timer so that the dispatcher does the rest.
  *
- * If a worker dies right after its claim, the job must run again when its lease ends. The dispatcher sets the clock for the
+ * If a worker dies right after its claim, the job must run again when its lease ends. The dispatcher sets the timer for the
  * workers that it launches. Any other worker needs a *watchdog* before it claims.
  *
  * One rule serves all hosts: any alarm between the claim and the end of the lease will do, because its poll finds the lease
- * and sets the clock to that end. So a process remembers the alarms that the clock has confirmed, and its jobs share them.
+ * and sets the timer to that end. So a process remembers the alarms that the timer has confirmed, and its jobs share them.
  * Alerts share them too, because any poll after a commit plans the next check of problems.
  */
 import type { Changed } from '../jobs/changed.ts';
@@ -37,7 +37,7 @@ export type WakeDeps = Pick<
 >;
 
 /**
- * Sends the wake-ups after a commit, in the background: pokes for a few jobs that are due now, and the clock for all else.
+ * Sends the wake-ups after a commit, in the background: pokes for a few jobs that are due now, and the timer for all else.
  * Never throws.
  *
  * @example afterCommit(deps, { queues: ['emails'] });
@@ -70,7 +70,7 @@ export function afterCommit(deps: WakeDeps, changed: Changed): void {
 
   // Any commit can begin or end a problem, also in a queue whose jobs run elsewhere. The timer of a process keeps no time.
   if (deps.watchProblems && platform.worker)
-    platform.waitUntil(setClock(deps, now + ALERT_CHECK_MS, true));
+    platform.waitUntil(setWakeTimer(deps, now + ALERT_CHECK_MS, true));
   else if (deps.watchProblems && takePermit(sent, 'alerts', now, ONE_PER_BURST))
     platform.waitUntil(
       Promise.resolve(changed.watchdog).then(() => armWithin(deps, ALERT_CHECK_MS)),
@@ -86,7 +86,7 @@ export function afterCommit(deps: WakeDeps, changed: Changed): void {
 
   const wakeAt =
     changed.dispatch === true || pokes.length < wanted.length ? Math.min(now, firstAt) : firstAt;
-  if (wakeAt < Infinity) platform.waitUntil(setClock(deps, wakeAt));
+  if (wakeAt < Infinity) platform.waitUntil(setWakeTimer(deps, wakeAt));
   const { watchdog } = changed;
   if (pokes.length === 0) return watchdog && platform.waitUntil(watchdog);
   const launching =
@@ -95,7 +95,7 @@ export function afterCommit(deps: WakeDeps, changed: Changed): void {
   platform.waitUntil(
     launching.catch(async (error: unknown) => {
       log.warn('worker_start_failed', errorFields(error));
-      await setClock(deps, clock.now());
+      await setWakeTimer(deps, clock.now());
     }),
   );
 }
@@ -103,16 +103,16 @@ export function afterCommit(deps: WakeDeps, changed: Changed): void {
 /** The `launch` of a process that only adds jobs. Unless it has `forward`, it has nobody to wake. */
 export async function launchNothing(): Promise<void> {}
 
-type ClockDeps = Pick<DispatchDeps, 'log' | 'timer'> & {
+type TimerDeps = Pick<DispatchDeps, 'log' | 'timer'> & {
   readonly platform: Pick<Platform, 'wakeAt'>;
 };
 
 /**
- * Sets the clock, and logs a failure: the safety sweep then finds the work. It tries twice, because a durable object that moves
- * or gets new code fails its running calls. Returns whether the clock has the time.
+ * Sets the timer, and logs a failure: the safety sweep then finds the work. It tries twice, because a durable object that moves
+ * or gets new code fails its running calls. Returns whether the timer has the time.
  */
-export async function setClock(
-  { log, timer, platform }: ClockDeps,
+export async function setWakeTimer(
+  { log, timer, platform }: TimerDeps,
   time: number,
   keep?: boolean,
 ): Promise<boolean> {
@@ -124,17 +124,17 @@ export async function setClock(
 }
 
 const DEFAULT_LEASE_SECONDS = 30;
-/** A job waits at most this long for the clock. */
+/** A job waits at most this long for the timer. */
 const WAIT_MS = 1000;
-/** The requests of a burst don't all ask the clock. */
+/** The requests of a burst don't all ask the timer. */
 const ONE_PER_BURST = { max: 1, ms: WAIT_MS };
-/** A clock may ring this much too early. */
+/** A timer may fire this much too early. */
 const EARLY_MS = 2000;
 /** A shared alarm leaves a claim this much time, as the dispatcher does for a launch. */
 const CLAIM_MS = 10_000;
 
 /**
- * Sets the alarm while a producer stores its jobs, so that their workers need not wait for the clock. Pass the result to
+ * Sets the alarm while a producer stores its jobs, so that their workers need not wait for the timer. Pass the result to
  * `afterCommit`. It never rejects.
  */
 export function armBesideEnqueue(
@@ -150,13 +150,13 @@ export function armBesideEnqueue(
   const { time, shared } = planAlarm(deps, due.queue);
   if (shared || !takePermit(sent, 'crashes', clock.now(), ONE_PER_BURST))
     return Promise.resolve(shared);
-  return waitForClock(deps, setAlarm(deps, time));
+  return waitForTimer(deps, setAlarm(deps, time));
 }
 
 /**
- * Makes sure of an alarm for a claim that follows at once. Never rejects: the job also runs without a clock.
+ * Makes sure of an alarm for a claim that follows at once. Never rejects: the job also runs without a timer.
  *
- * @param ofProducer an alarm that the clock has confirmed to the sender of the poke
+ * @param ofProducer an alarm that the timer has confirmed to the sender of the poke
  */
 export async function armBeforeClaim(
   deps: WakeDeps,
@@ -168,7 +168,7 @@ export async function armBeforeClaim(
   if (shared) return;
   const setting = setAlarm(deps, time);
   deps.platform.waitUntil(setting);
-  await waitForClock(deps, setting);
+  await waitForTimer(deps, setting);
 }
 
 /** Sets an alarm unless one is due within `ms`. A claim may have outlasted its alarm, or got a shorter lease than the code says. */
@@ -186,9 +186,9 @@ function planAlarm(deps: WakeDeps, queue: string) {
   return { time, shared: findAlarm(deps, earliest, time + WAIT_MS) };
 }
 
-/** A crash is rare, so no dispatcher stays for it where the clock is coarse. */
+/** A crash is rare, so no leader waits for it where the timer is coarse. */
 function toAlarmTime({ clock, platform }: WakeDeps, inMs: number): number {
-  return clock.now() + Math.max(inMs, 2 * (platform.stayMs ?? 0));
+  return clock.now() + Math.max(inMs, 2 * (platform.leaderWaitMs ?? 0));
 }
 
 function findAlarm({ sent }: WakeDeps, after: number, until: number): number | undefined {
@@ -196,7 +196,7 @@ function findAlarm({ sent }: WakeDeps, after: number, until: number): number | u
 }
 
 async function setAlarm(deps: WakeDeps, time: number): Promise<number | undefined> {
-  if (!(await setClock(deps, time, true))) return undefined;
+  if (!(await setWakeTimer(deps, time, true))) return undefined;
   remember(deps, time);
   return time;
 }
@@ -206,7 +206,7 @@ function remember({ clock, sent }: WakeDeps, time: number): void {
   sent.watchdogs = [...others, time];
 }
 
-async function waitForClock({ timer }: WakeDeps, setting: Promise<number | undefined>) {
+async function waitForTimer({ timer }: WakeDeps, setting: Promise<number | undefined>) {
   const waited = await waitAtMost(timer, WAIT_MS, () => setting);
   return waited.kind === 'value' ? waited.value : undefined;
 }

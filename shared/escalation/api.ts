@@ -26,7 +26,7 @@ import {
   requirePublicJob,
 } from '../api/access.ts';
 import { operation } from '../api/operation.ts';
-import type { Call } from '../api/operation.ts';
+import type { CallContext } from '../api/operation.ts';
 import { callRow, callSql, callValue } from '../database/call-sql.ts';
 import type { Changed } from '../jobs/changed.ts';
 import { countMessages, job, jobPage, messageCounts } from '../jobs/schemas.ts';
@@ -466,7 +466,7 @@ interface Decision {
 }
 
 /** What happened to each job, and which wake-ups must follow. */
-interface Outcome {
+interface DecisionResult {
   readonly jobs: readonly Resolved['jobs'][number][];
   readonly changed: Changed;
 }
@@ -480,11 +480,15 @@ type RerunRow =
 type ResolvedRow = { job_id: string; outcome: Resolved['jobs'][number]['outcome'] };
 
 /** Retries or discards at most 1,000 jobs. */
-type Resolve = (call: Call, ids: readonly string[], decision: Decision) => Promise<Outcome>;
+type Resolve = (
+  call: CallContext,
+  ids: readonly string[],
+  decision: Decision,
+) => Promise<DecisionResult>;
 
 /** Jobs that the token may not see get the same outcome as ids that belong to no dead job. */
 async function resolveChosen(
-  call: Call,
+  call: CallContext,
   request: Decision & { readonly job_ids: readonly string[] },
   resolve: Resolve,
 ) {
@@ -505,7 +509,7 @@ async function resolveChosen(
  * cursor continues with jobs that the first call has counted.
  */
 async function resolveMatching(
-  call: Call,
+  call: CallContext,
   request: DiscardMatchingRequest & Pick<Decision, 'per_second' | 'anyway'>,
   resolve: Resolve,
 ) {
@@ -630,7 +634,7 @@ async function findMatching(sql: Sql, where: z.infer<typeof filter>, cursor: str
 type CountedError = Readonly<{ fingerprint: string; count: number; job_id: string }>;
 
 async function withMessages(
-  call: Call,
+  call: CallContext,
   errors: readonly CountedError[],
 ): Promise<DryRun['errors']> {
   return await Promise.all(
@@ -642,10 +646,10 @@ async function withMessages(
 }
 
 async function retryJobs(
-  { sql, actor, ids: newIds }: Call,
+  { sql, actor, ids: newIds }: CallContext,
   ids: readonly string[],
   decision: Decision,
-): Promise<Outcome> {
+): Promise<DecisionResult> {
   const rows: (ResolvedRow & { clash: string | null; queue: string | null })[] = await callSql(
     sql,
     'retry',
@@ -664,10 +668,10 @@ async function retryJobs(
 }
 
 async function discardJobs(
-  { sql, actor, ids: newIds }: Call,
+  { sql, actor, ids: newIds }: CallContext,
   ids: readonly string[],
   { reason }: Decision,
-): Promise<Outcome> {
+): Promise<DecisionResult> {
   const rows: ResolvedRow[] = await callSql(sql, 'discard', {
     job_ids: ids,
     reason,
@@ -681,16 +685,20 @@ async function discardJobs(
   };
 }
 
-function toResolved({ jobs, changed }: Outcome) {
+function toResolved({ jobs, changed }: DecisionResult) {
   const done = jobs.filter(({ outcome }) => outcome === 'retried' || outcome === 'discarded');
   return { body: { resolved: done.length, jobs }, changed };
 }
 
-function notDeadOutcome(id: string): Outcome['jobs'][number] {
+function notDeadOutcome(id: string): DecisionResult['jobs'][number] {
   return { id, outcome: 'not_dead' };
 }
 
-async function getDeadJob(call: Call, id: string, states: readonly JobState[]): Promise<Job> {
+async function getDeadJob(
+  call: CallContext,
+  id: string,
+  states: readonly JobState[],
+): Promise<Job> {
   const job = await getVisibleJob(call, id);
   if (job === undefined || !states.includes(job.state)) throw notDead();
   return job;

@@ -9,7 +9,7 @@ import { callSql } from '../database/call-sql.ts';
 import type { AttemptError } from '../jobs/attempt-error.ts';
 import { PermanentError } from '../jobs/errors.ts';
 import { checkPayload } from '../jobs/payload.ts';
-import { LeaseLost } from '../leases/ending.ts';
+import { LeaseLost } from '../leases/handler-result.ts';
 import type { Lease, StepValue } from '../leases/store.ts';
 import type { StandardSchema } from '../lib/standard-schema.ts';
 import type { Stored } from '../lib/values.ts';

@@ -5,7 +5,7 @@ import * as z from 'zod';
 
 import { noSuchJob, requireQueue } from '../api/access.ts';
 import { DATABASE_ERRORS, operation } from '../api/operation.ts';
-import type { Call } from '../api/operation.ts';
+import type { CallContext } from '../api/operation.ts';
 import { callValue } from '../database/call-sql.ts';
 import type { Args } from '../database/call-sql.ts';
 import { JOB_STATES, jobSummary } from '../jobs/schemas.ts';
@@ -325,7 +325,7 @@ export const LOG_API = {
       errors: [...DATABASE_ERRORS, 'feed_full'],
     },
     // The stream ends after a few minutes, or with the caller's token. The caller then reconnects with its last event id.
-    async ({ cursor, queue }, call: Call & { readonly feed: LiveFeed }) => {
+    async ({ cursor, queue }, call: CallContext & { readonly feed: LiveFeed }) => {
       if (queue !== undefined) requireQueue(call, queue);
       // EventSource always resends Last-Event-ID and cannot handle a 4xx, so a bad value resets the stream.
       const header = call.request.headers.get('last-event-id') ?? '';
@@ -379,7 +379,7 @@ export const CHANGE_API = {
 };
 
 /** Limits a filter to the queues that the caller may see. Throws if it names another queue. */
-function restrictToCaller(filter: { readonly queue?: string }, call: Call): object {
+function restrictToCaller(filter: { readonly queue?: string }, call: CallContext): object {
   if (filter.queue !== undefined) requireQueue(call, filter.queue);
   return { ...filter, queues: call.onlyQueues };
 }

@@ -28,7 +28,7 @@ import {
   requireScope,
 } from '../api/access.ts';
 import { operation, waitForCaller } from '../api/operation.ts';
-import type { Call } from '../api/operation.ts';
+import type { CallContext } from '../api/operation.ts';
 import { callValue } from '../database/call-sql.ts';
 import { defined } from '../lib/collections.ts';
 import { LeaseholdError } from '../lib/errors.ts';
@@ -680,14 +680,18 @@ export const JOB_API = {
 /** In these states no worker changes the job any more, so a caller that waits for its end gets its response. */
 const ENDED: readonly JobState[] = ['succeeded', 'dead', 'escalated', 'cancelled'];
 
-async function requireVisibleJob(call: Call, id: string): Promise<Job> {
+async function requireVisibleJob(call: CallContext, id: string): Promise<Job> {
   const job = await getVisibleJob(call, id);
   if (job === undefined) throw noSuchJob();
   return job;
 }
 
 /** @throws {LeaseholdError} `forbidden` if the caller may not use the queue; `invalid_request` as `applyDefinition` */
-async function toNewJob(request: EnqueueRequest, call: Call, inside?: JsonPath): Promise<NewJob> {
+async function toNewJob(
+  request: EnqueueRequest,
+  call: CallContext,
+  inside?: JsonPath,
+): Promise<NewJob> {
   const { delay_seconds: delay, slot_at, ...fields } = request;
   const definition = call.handlers.definition(request.type);
   const { queue = definition?.queue ?? request.type } = request;
@@ -716,13 +720,13 @@ async function toNewJob(request: EnqueueRequest, call: Call, inside?: JsonPath):
 }
 
 /** Queues that were found, per isolate. If one is deleted meanwhile, a job creates it again, which does no harm. */
-const FOUND_QUEUES = new WeakMap<Call['handlers'], Set<string>>();
+const FOUND_QUEUES = new WeakMap<CallContext['handlers'], Set<string>>();
 
 /**
  * A job creates its queue, and their number is limited. So in an app, only an operator may make up a name. A service of its own
  * knows no job types, so any job may create a queue there.
  */
-async function requireKnownQueue(call: Call, queue: string): Promise<void> {
+async function requireKnownQueue(call: CallContext, queue: string): Promise<void> {
   const { mount, scopes, onlyQueues, handlers, sql } = call;
   if (!mount || onlyQueues || scopes.has('operate') || handlers.serves(queue)) return;
   const found = FOUND_QUEUES.get(handlers) ?? new Set();

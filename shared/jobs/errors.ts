@@ -1,5 +1,5 @@
 /**
- * The errors with which a handler says how its attempt ends. `shared/leases/ending.ts` reads them.
+ * The errors with which a handler says how its attempt ends. `shared/leases/handler-result.ts` reads them.
  *
  * An app may load two copies of this package. So we recognise an error by `ERROR_KIND`, and not with `instanceof`.
  */

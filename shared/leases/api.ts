@@ -21,7 +21,7 @@ import * as z from 'zod';
 
 import { allowedJobs } from '../api/access.ts';
 import { operation } from '../api/operation.ts';
-import type { Call } from '../api/operation.ts';
+import type { CallContext } from '../api/operation.ts';
 import { callSql, callValue } from '../database/call-sql.ts';
 import { attemptError } from '../jobs/attempt-error.ts';
 import { FAILURE_CLASSES } from '../jobs/errors.ts';
@@ -561,7 +561,7 @@ type Requeued = { outcome: 'pending' | 'cancelled' | 'lease_lost'; run_at: Date 
 /** The owner of the lease is always the caller, so no request can report for another worker. */
 function withLease<Request extends { readonly id: string }>(
   { id, ...fields }: Request,
-  call: Call,
+  call: CallContext,
 ) {
   return { ...fields, job_id: id, owner: call.actor };
 }
@@ -574,7 +574,7 @@ function toReport(
     result_problem?: string | undefined;
     result_types?: unknown;
   },
-  call: Call,
+  call: CallContext,
 ) {
   // A report is never rejected for its type annotations. Those that don't fit get lost here.
   const returned = decode(success.result, success.result_types);
@@ -593,7 +593,7 @@ function toReport(
 
 /** Stores the reports of jobs that nobody has locked, and only then waits for the others. */
 async function completeAll(
-  { sql, actor: owner }: Call,
+  { sql, actor: owner }: CallContext,
   reports: readonly object[],
 ): Promise<Completed[]> {
   const ends: (Completed | { outcome: 'locked' })[] = await callSql(sql, 'complete_batch', {
@@ -607,7 +607,7 @@ async function completeAll(
 }
 
 /** A person may have the same name as a worker, but must not use that worker's lease. Workers pay nothing for this check. */
-async function guardWorkersLease(call: Call, jobId: string): Promise<void> {
+async function guardWorkersLease(call: CallContext, jobId: string): Promise<void> {
   if (call.scopes.has('work')) return;
   if (
     (await callValue<'get_job', Job | null>(call.sql, 'get_job', { job_id: jobId }))?.state ===
@@ -630,7 +630,7 @@ export function requireLease<End extends { readonly outcome: string }>([end]: re
  * After an attempt, another job may start. Workers that claim over HTTP ask for it themselves. The dispatcher starts parents,
  * and the jobs of ordering keys whose handlers run in this deployment.
  */
-function wakeNext({ handlers }: Call, ends: readonly Omit<Completed, 'outcome'>[]) {
+function wakeNext({ handlers }: CallContext, ends: readonly Omit<Completed, 'outcome'>[]) {
   return {
     dispatch: ends.some(
       (end) => end.wakes_parent === true || handlers.serves(end.keyed_queue ?? ''),

@@ -42,7 +42,7 @@ export const CORE_SETTINGS = {
   url: ['LEASEHOLD_URL', textSetting(() => true, 'must be text').optional()],
   /** The shortest pause between two writes of a job's output. Undefined: that of each kind of output. */
   outputIntervalMs: ['LEASEHOLD_OUTPUT_INTERVAL_MS', integerSetting(100, 60_000).optional()],
-  /** The clock queries an idle database this often. Undefined: only when a job is due. */
+  /** The timer queries an idle database this often. Undefined: only when a job is due. */
   safetySweepMs: [
     'LEASEHOLD_SAFETY_SWEEP_MINUTES',
     textSetting(isSweep, `must be "off" or whole minutes from 1 to ${MAX_SAFETY_SWEEP_MINUTES}`)
@@ -63,9 +63,9 @@ export interface EventRetention {
 
 /** Only tests turn these off. */
 export interface Switches {
-  /** Off: a new job starts no worker itself, and waits for the clock. */
+  /** Off: a new job starts no worker itself, and waits for the timer. */
   readonly insertPokes?: boolean;
-  /** Off: there is no clock, and only a tick runs the dispatcher. */
+  /** Off: there is no timer, and only a tick runs the dispatcher. */
   readonly timedWakes?: boolean;
 }
 

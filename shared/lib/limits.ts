@@ -82,15 +82,15 @@ export const REPORT_MARGIN_MS = 2000;
 
 /** Queues named in one wake-up. The dispatcher finds the others in the database. */
 export const MAX_WAKE_QUEUES = 32;
-/** Shortest pause between two messages from one isolate to the wake clock. Each carries the earliest due time. */
+/** Shortest pause between two messages from one isolate to the wake-up timer. Each carries the earliest due time. */
 export const WAKE_BATCH_MS = 50;
-/** Time-out for telling the wake clock about a due time. After that, the regular check of the database finds the job. */
+/** Time-out for telling the wake-up timer about a due time. After that, the regular check of the database finds the job. */
 export const WAKE_TIMEOUT_MS = 10_000;
 /** An alarm that is later than this is considered lost. Platforms may be a minute late when they move an object. */
 export const WAKE_STUCK_MS = 90_000;
-/** Shortest pause between two rings of a clock. */
-export const RING_GAP_MS = 50;
-/** A tick of the wake clock counts as failed after this time. Alarms on Workers may run for 15 minutes. */
+/** Shortest pause between two firings of a timer. */
+export const TIMER_GAP_MS = 50;
+/** A tick of the wake-up timer counts as failed after this time. Alarms on Workers may run for 15 minutes. */
 export const MAX_TICK_MS = 5 * 60 * 1000;
 /** Pause after a failed tick. It doubles with each further failure. */
 export const FAILED_TICK_MS = 2000;

@@ -14,10 +14,10 @@ export interface Timer {
   /** Resolves after `milliseconds`, or rejects with the signal's reason when it aborts first. */
   sleep(milliseconds: number, signal?: AbortSignal): Promise<void>;
   /**
-   * Calls `ring` after `milliseconds`, and returns a function that cancels the call. Use it for time-outs: nearly all of them
+   * Calls `fire` after `milliseconds`, and returns a function that cancels the call. Use it for time-outs: nearly all of them
    * are cancelled, and aborting a `sleep` takes much more processor time.
    */
-  after(milliseconds: number, ring: () => void): () => void;
+  after(milliseconds: number, fire: () => void): () => void;
   /** Resolves in the next turn of the event loop. Default: `sleep(0)`, which takes a millisecond in Node. */
   turn?(): Promise<void>;
 }

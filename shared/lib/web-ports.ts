@@ -42,9 +42,9 @@ const immediate = /* @__PURE__ */ Reflect.get(globalThis as Runtime, 'setImmedia
 
 export const webTimer: Timer = {
   turn: () => new Promise((resolve) => (immediate ?? setTimeout)(resolve)),
-  after: (milliseconds, ring) => {
+  after: (milliseconds, fire) => {
     // Node prints a warning for a time in the past.
-    const timeout = setTimeout(ring, Math.min(Math.max(0, milliseconds), MAX_TIMEOUT_MS));
+    const timeout = setTimeout(fire, Math.min(Math.max(0, milliseconds), MAX_TIMEOUT_MS));
     return () => clearTimeout(timeout);
   },
   sleep: (milliseconds, signal) =>

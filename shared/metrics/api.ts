@@ -2,7 +2,7 @@
 import * as z from 'zod';
 
 import { DATABASE_ERRORS, operation } from '../api/operation.ts';
-import type { Call } from '../api/operation.ts';
+import type { CallContext } from '../api/operation.ts';
 import { groupBy } from '../lib/collections.ts';
 import { stating } from '../lib/parse.ts';
 import type { Metrics, MetricsSource, Quantiles, QueueMetrics, RecentMetrics } from './metrics.ts';
@@ -22,7 +22,7 @@ export const METRICS_API = {
       responses: { 200: { description: 'The metrics.', mediaType: 'text/plain' } },
       errors: DATABASE_ERRORS,
     },
-    async ({ fresh }, { metrics, clock }: Call & { readonly metrics: MetricsSource }) => {
+    async ({ fresh }, { metrics, clock }: CallContext & { readonly metrics: MetricsSource }) => {
       const read = await metrics.read({ fresh: fresh !== undefined });
       return new Response(prometheusText(toSamples(read, clock.now())), {
         headers: { 'content-type': PROMETHEUS_MEDIA_TYPE },

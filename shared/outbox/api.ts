@@ -4,7 +4,7 @@
 import * as z from 'zod';
 
 import { operation } from '../api/operation.ts';
-import type { Call } from '../api/operation.ts';
+import type { CallContext } from '../api/operation.ts';
 import { callRow, callSql, callValue } from '../database/call-sql.ts';
 import { toEventError } from '../database/errors.ts';
 import { LeaseholdError } from '../lib/errors.ts';
@@ -460,7 +460,7 @@ type AppendedRow = {
 async function resolveQuarantined(
   routine: 'replay_events' | 'skip_events',
   chosen: z.infer<typeof chosenEventsRequest>,
-  { sql, actor }: Call,
+  { sql, actor }: CallContext,
 ) {
   const rows: { event_id: string; outcome: 'replayed' | 'skipped' | 'not_quarantined' }[] =
     await callSql(sql, routine, { ...chosen, actor });

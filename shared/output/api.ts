@@ -3,7 +3,7 @@ import * as z from 'zod';
 
 import { CHALLENGE, checkRate, noSuchJob } from '../api/access.ts';
 import { DATABASE_ERRORS, operation } from '../api/operation.ts';
-import type { Call } from '../api/operation.ts';
+import type { CallContext } from '../api/operation.ts';
 import { callSql, callValue } from '../database/call-sql.ts';
 import { ensureSchema } from '../database/schema.ts';
 import type { DispatchDeps } from '../dispatch/platform.ts';
@@ -132,7 +132,7 @@ export const OUTPUT_API = {
     },
     async (
       { buffered },
-      call: Call & Pick<DispatchDeps, 'platform' | 'schema' | 'devToken' | 'mount'>,
+      call: CallContext & Pick<DispatchDeps, 'platform' | 'schema' | 'devToken' | 'mount'>,
     ) => {
       const { request, platform } = call;
       const bearer = parseBearerToken(request.headers.get('authorization') ?? '');

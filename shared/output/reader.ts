@@ -177,7 +177,7 @@ async function* follow(
   yield ENCODER.encode(`retry: ${retryMs}\n\n`);
 }
 
-/** @param plannedAt a timer can ring a moment early, and must not get the page again that it has slept on */
+/** @param plannedAt a timer can fire a moment early, and must not get the page again that it has slept on */
 async function readShared(
   ports: ReaderPorts,
   jobId: string,

@@ -17,7 +17,7 @@ import * as z from 'zod';
 
 import { throwNotFound, requireExisting, requirePublicInDatabase } from '../api/access.ts';
 import { operation } from '../api/operation.ts';
-import type { Call } from '../api/operation.ts';
+import type { CallContext } from '../api/operation.ts';
 import { callSql, callValue } from '../database/call-sql.ts';
 import { invalidRequest, LeaseholdError } from '../lib/errors.ts';
 import { keyText, pageLimit, queueName } from '../lib/fields.ts';
@@ -191,7 +191,7 @@ export const QUEUE_API = {
 const wakeQueue = (queue: string) => ({ queues: [queue], dispatch: true });
 
 async function setPaused(
-  call: Call,
+  call: CallContext,
   change: { readonly queue: string; readonly paused: boolean; readonly reason: string | undefined },
 ) {
   const { queue } = change;
@@ -205,7 +205,7 @@ async function setPaused(
 }
 
 /** Handlers always serve their queue, whatever its setting says. So reject a setting that says something else. */
-function checkDelivery(call: Call, queue: string, { delivery }: QueueSettings): void {
+function checkDelivery(call: CallContext, queue: string, { delivery }: QueueSettings): void {
   if (delivery === undefined || delivery === 'handler' || !call.handlers.serves(queue)) return;
   throw invalidRequest([
     {

@@ -25,7 +25,7 @@ import {
   requirePublicInDatabase,
 } from '../api/access.ts';
 import { operation } from '../api/operation.ts';
-import type { Call } from '../api/operation.ts';
+import type { CallContext } from '../api/operation.ts';
 import { callValue } from '../database/call-sql.ts';
 import type { Changed } from '../jobs/changed.ts';
 import { PRIORITIES } from '../jobs/options.ts';
@@ -269,7 +269,7 @@ export const SCHEDULE_API = {
 
 /** Checks the job that a schedule would add after an edit, and returns its version. Edits of other fields always pass. */
 async function checkEditedJob(
-  { handlers }: Call,
+  { handlers }: CallContext,
   stored: Schedule,
   edit: Partial<Pick<Schedule, 'type' | 'payload' | 'payload_types' | 'schema_version'>>,
 ): Promise<{ readonly schema_version?: number }> {
@@ -296,7 +296,7 @@ export function wakeAtNextSlot({ next_slot_at: nextSlotAt }: Schedule): Changed 
 export async function storeSchedule<
   Fields extends { readonly cron: string; readonly time_zone: string },
 >(
-  { sql, clock, actor }: Call,
+  { sql, clock, actor }: CallContext,
   schedule: Fields,
   options?: { readonly must_exist: true },
 ): Promise<Schedule> {
@@ -314,7 +314,7 @@ export async function storeSchedule<
   return isLate ? await put(next) : stored;
 }
 
-async function setPaused(call: Call, name: string, paused: boolean): Promise<Schedule> {
+async function setPaused(call: CallContext, name: string, paused: boolean): Promise<Schedule> {
   await getAllowedSchedule(call, name);
   return requireStored(
     await callValue(call.sql, 'set_schedule_paused', { name, paused, actor: call.actor }),
@@ -322,7 +322,7 @@ async function setPaused(call: Call, name: string, paused: boolean): Promise<Sch
 }
 
 /** Adds the next slots. They are empty if plain SQL has stored a time or zone that this code does not understand. */
-function withNextSlots({ clock }: Call, schedule: Schedule) {
+function withNextSlots({ clock }: CallContext, schedule: Schedule) {
   const isKnown =
     cronProblem(schedule.cron) === undefined && zoneProblem(schedule.time_zone) === undefined;
   if (schedule.paused || !isKnown) return { ...schedule, next_slots: [] };
@@ -337,14 +337,14 @@ function withNextSlots({ clock }: Call, schedule: Schedule) {
 }
 
 /** Returns a schedule, or throws `not_found` when the token may not use its queue. */
-async function getAllowedSchedule(call: Call, name: string): Promise<Schedule> {
+async function getAllowedSchedule(call: CallContext, name: string): Promise<Schedule> {
   const schedule: Schedule | null = await callValue(call.sql, 'get_schedule', { name });
   if (schedule !== null && allowsQueue(call, schedule.queue)) return schedule;
   return await throwNotFound(call, 'schedule', name);
 }
 
 /** Stops a token from replacing the schedule of an internal queue, or of one that it may not use. */
-async function requireOwnName(call: Call, name: string): Promise<void> {
+async function requireOwnName(call: CallContext, name: string): Promise<void> {
   const existing: Schedule | null = await callValue(call.sql, 'get_schedule', { name });
   if (existing === null) return;
   requireQueue(call, existing.queue);

@@ -5,7 +5,7 @@ import * as z from 'zod';
 
 import { requireExisting, requireQueue } from '../api/access.ts';
 import { operation } from '../api/operation.ts';
-import type { Call } from '../api/operation.ts';
+import type { CallContext } from '../api/operation.ts';
 import { defined } from '../lib/collections.ts';
 import { getErrorCode, errorFields } from '../lib/errors.ts';
 import {
@@ -208,14 +208,17 @@ export const STATS_API = {
   ),
 };
 
-function visibleQueues(call: Call, queue: string | undefined): readonly string[] | undefined {
+function visibleQueues(
+  call: CallContext,
+  queue: string | undefined,
+): readonly string[] | undefined {
   if (queue === undefined) return call.onlyQueues;
   requireQueue(call, queue);
   return [queue];
 }
 
 /** The last tick may be an hour ago. If the roll-up fails, the read still works, and says what it has left out. */
-async function catchUp({ sql, log }: Call): Promise<void> {
+async function catchUp({ sql, log }: CallContext): Promise<void> {
   try {
     await rollUpStats(sql, {
       calls: MAX_ROLL_UP_CALLS_PER_READ,

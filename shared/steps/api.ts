@@ -11,7 +11,7 @@ import {
   requirePublicJob,
 } from '../api/access.ts';
 import { operation } from '../api/operation.ts';
-import type { Call } from '../api/operation.ts';
+import type { CallContext } from '../api/operation.ts';
 import { callRow, callSql, callValue } from '../database/call-sql.ts';
 import { CHILD_STATES } from '../jobs/schemas.ts';
 import type { Job } from '../jobs/schemas.ts';
@@ -200,7 +200,7 @@ export const STEP_API = {
 
 function toArgs<Signal extends z.infer<typeof signalRequest>>(
   { payload, signal_id, ...rest }: Signal,
-  { ids, actor }: Call,
+  { ids, actor }: CallContext,
 ) {
   const id = signal_id ?? ids.uuidv7();
   return { ...rest, payload: JSON.stringify(payload), signal_id: id, autocommit: true, actor };
@@ -215,7 +215,7 @@ function toSignalResponse({ outcome, job_id, queue, is_due }: SignalRow, notFoun
  * Reads a job for a response. Undefined: there is none in the caller's queues. A join has copies of the results and errors of
  * its children, so its result is left out unless the caller may use all of them.
  */
-export async function getVisibleJob(call: Call, jobId: string): Promise<Job | undefined> {
+export async function getVisibleJob(call: CallContext, jobId: string): Promise<Job | undefined> {
   const job = await callValue<'get_job', Job | null>(call.sql, 'get_job', { job_id: jobId });
   if (job === null || call.onlyQueues === undefined) return job ?? undefined;
   if (!allowsQueue(call, job.queue)) return undefined;

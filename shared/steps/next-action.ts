@@ -26,7 +26,7 @@ export type Phase =
   | 'pausing'
   /** The handler's signal has fired. */
   | 'stopping'
-  /** The ending is decided. Steps that are running may finish, so that their work is recorded. */
+  /** The result is decided. Steps that are running may finish, so that their work is recorded. */
   | 'draining';
 
 export interface Situation {
@@ -80,7 +80,7 @@ export type Action =
   | 'await_idle'
   /** Decides the waits, and ends the lease if none is over. */
   | 'suspend'
-  /** Ends the attempt. Unless its ending is decided, the first call that is blocked or deferred gives the reason. */
+  /** Ends the attempt. Unless its result is decided, the first call that is blocked or deferred gives the reason. */
   | 'end';
 
 const FOR_RESULT = {

@@ -3,7 +3,7 @@ import { errorWithState, isList } from '../database/transaction.ts';
 import type { NeonHttp, Statement } from '../database/transaction.ts';
 import { JobStopped } from '../jobs/errors.ts';
 import { toStorableResult } from '../jobs/payload.ts';
-import { LeaseLost } from '../leases/ending.ts';
+import { LeaseLost } from '../leases/handler-result.ts';
 import { COMMITTING, NEVER_STORED, noteSeen } from '../leases/store.ts';
 import type { Lease } from '../leases/store.ts';
 import { waitAtMost } from '../lib/async.ts';

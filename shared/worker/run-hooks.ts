@@ -2,9 +2,9 @@
  * The `run` hooks of middleware around one attempt.
  *
  * They cannot simply wrap the handler: when a job waits, or ignores its signal, the handler's promise never ends. So `next`
- * starts the handler, but waits for the attempt's `Ending`. The caller passes that to `close`, and reports what comes back.
+ * starts the handler, but waits for the attempt's `HandlerResult`. The caller passes that to `close`, and reports what comes back.
  *
- * A hook can keep the handler from running, and replace the error of a failure. It cannot change any other ending.
+ * A hook can keep the handler from running, and replace the error of a failure. It cannot change any other result.
  */
 import type {
   AttemptEnd,
@@ -14,15 +14,15 @@ import type {
   MiddlewareContext,
 } from '../handlers/context.ts';
 import { missingNext } from '../jobs/middleware.ts';
-import { CANCELLED, thrownEnding } from '../leases/ending.ts';
-import type { Ending } from '../leases/ending.ts';
+import { CANCELLED, resultOfThrow } from '../leases/handler-result.ts';
+import type { HandlerResult } from '../leases/handler-result.ts';
 import { errorFields, LeaseholdError } from '../lib/errors.ts';
 import type { Clock } from '../lib/ports.ts';
 import type { JobLog } from '../output/writer.ts';
 
-/** An ending, and the error behind it if code has thrown one. */
+/** A result, and the error behind it if code has thrown one. */
 export interface Ended {
-  readonly ending: Ending;
+  readonly result: HandlerResult;
   readonly thrown?: unknown;
 }
 
@@ -38,7 +38,7 @@ interface HooksInput {
   /** Starts the handler. */
   readonly begin: () => void;
   /** Called instead of `begin`, if a hook has thrown or has not called `next`. */
-  readonly onSkip: (ending: Ending) => void;
+  readonly onSkip: (result: HandlerResult) => void;
   /** Gets each error of a hook that keeps the handler from running. */
   readonly onError: (thrown: unknown) => void;
   /** Resolves after the report: whether the job will run again. */
@@ -47,9 +47,9 @@ interface HooksInput {
 
 /** No method rejects. */
 export interface OpenHooks {
-  /** Tells the hooks how the attempt has ended. Returns the ending that counts, when they are done or one waits for the report. */
+  /** Tells the hooks how the attempt has ended. Returns the result that counts, when they are done or one waits for the report. */
   close(ended: Ended): Promise<Ended>;
-  /** From now on, no hook changes the ending. Resolves when the hooks that have heard of it are done. */
+  /** From now on, no hook changes the result. Resolves when the hooks that have heard of it are done. */
   seal(): Promise<unknown> | undefined;
 }
 
@@ -101,7 +101,7 @@ export function openHooks(chain: readonly Middleware[], input: HooksInput): Open
       if (inner === undefined) throw missingNext('run');
       return await inner;
     } catch (thrown) {
-      const own = { ending: thrownEnding(thrown, clock.now()), thrown };
+      const own = { result: resultOfThrow(thrown, clock.now()), thrown };
       const before = await (inner ??= Promise.resolve(own)); // A late `next` now starts nothing.
       if (before === own) {
         input.onError(thrown);
@@ -109,21 +109,21 @@ export function openHooks(chain: readonly Middleware[], input: HooksInput): Open
       }
       if (thrown === before.thrown) return before;
       // A declined job is left to other code, so an error of this code must not fail it.
-      if (isFailed(before.ending) && before.ending.kind !== 'declined' && !isSealed) return own;
+      if (isFailed(before.result) && before.result.kind !== 'declined' && !isSealed) return own;
       log.warn('middleware_failed', errorFields(thrown));
       return before;
     }
   };
   const done = enter(0);
   void done.then((ended) => conclude(ended));
-  void counting.then(({ ending }) => hasBegun || input.onSkip(ending));
+  void counting.then(({ result }) => hasBegun || input.onSkip(result));
 
   return {
     close: async (ended) => {
-      const { ending, thrown } = ended;
+      const { result, thrown } = ended;
       // A time limit or an invalid payload fails the attempt without an error.
-      const isOurs = isFailed(ending) && thrown === undefined;
-      decide(isOurs ? { ending, thrown: toError(ending.error) } : ended);
+      const isOurs = isFailed(result) && thrown === undefined;
+      decide(isOurs ? { result, thrown: toError(result.error) } : ended);
       return hasBegun ? await counting : ended;
     },
     seal: () => {
@@ -133,17 +133,17 @@ export function openHooks(chain: readonly Middleware[], input: HooksInput): Open
   };
 }
 
-function toAttemptEnd({ ending, thrown }: Ended): AttemptEnd {
-  if (ending.kind === 'returned') return { outcome: 'returned', result: ending.value };
-  if (isFailed(ending)) throw thrown;
-  const isWaiting = ['suspended', 'snoozed', 'asked', 'paused'].includes(ending.kind);
+function toAttemptEnd({ result, thrown }: Ended): AttemptEnd {
+  if (result.kind === 'returned') return { outcome: 'returned', result: result.value };
+  if (isFailed(result)) throw thrown;
+  const isWaiting = ['suspended', 'snoozed', 'asked', 'paused'].includes(result.kind);
   return { outcome: isWaiting ? 'waiting' : 'stopped' };
 }
 
-function isFailed(ending: Ending): ending is Extract<Ending, { error: object }> {
-  return 'error' in ending && ending !== CANCELLED;
+function isFailed(result: HandlerResult): result is Extract<HandlerResult, { error: object }> {
+  return 'error' in result && result !== CANCELLED;
 }
 
-function toError({ code, message }: Extract<Ending, { kind: 'failed' }>['error']): Error {
+function toError({ code, message }: Extract<HandlerResult, { kind: 'failed' }>['error']): Error {
   return Object.assign(new Error(message), { code });
 }

@@ -15,7 +15,7 @@
 import type { JobDefinition } from '../handlers/define-job.ts';
 import type { GuardedFetch } from '../handlers/guarded-fetch.ts';
 import type { QueueJobs } from '../handlers/registry.ts';
-import { Interruption, SHUTTING_DOWN } from '../leases/ending.ts';
+import { Interruption, SHUTTING_DOWN } from '../leases/handler-result.ts';
 import { leaseAtMost } from '../leases/lease.ts';
 import type { ClaimedJob, Store } from '../leases/store.ts';
 import { inParallel, waitAtMost } from '../lib/async.ts';
@@ -28,7 +28,7 @@ import type { BatchCall } from './batch.ts';
 import { isChild, isLastAttempt, Ledger } from './ledger.ts';
 import type { LedgerOptions, Queue, QueueHints, SentClaim } from './ledger.ts';
 import { createCompleter, report } from './report.ts';
-import type { Completer, RunOutcome } from './report.ts';
+import type { Completer, ReportResult } from './report.ts';
 
 /** A job that has waited this long for a slot is released. */
 const MAX_WAIT_MS = 1000;
@@ -37,7 +37,7 @@ const RELEASES_AT_ONCE = 3;
 /** The signals of running jobs fire this long before the time of `stop` is over. */
 const STOP_NOTICE_MS = 1000;
 /** Shown in the history of a released job. */
-const NOT_STARTED = 'It was claimed ahead, and got no slot in time.';
+const NOT_STARTED = 'It was prefetched, and got no slot in time.';
 
 interface WorkerPorts extends WaitPorts {
   readonly ids: Ids;
@@ -49,7 +49,7 @@ export interface WorkerOptions extends LedgerOptions {
   /** How many steps its jobs may run together. Default: no limit. */
   readonly maxSteps?: number | undefined;
   /** Called after the report of each claimed job, also of one that never started. Must not throw. */
-  readonly onEnd: (job: ClaimedJob, outcome: RunOutcome) => void;
+  readonly onEnd: (job: ClaimedJob, outcome: ReportResult) => void;
   /** The worker leaves the queue alone until the next `wake`. Must not throw. */
   readonly onClaimError: (error: unknown, queue: string) => void;
   /** Runs a function after all that is ready to run now, as `setImmediate` does. Default: as a microtask. */
@@ -59,7 +59,7 @@ export interface WorkerOptions extends LedgerOptions {
 }
 
 /** The jobs for one call of a handler. */
-interface Call {
+interface HandlerCall {
   readonly queue: Queue;
   /** Undefined: this deployment does not know the type. */
   readonly definition: JobDefinition | undefined;
@@ -87,7 +87,7 @@ export class Worker {
   /** Not a `Set`: its outgrown tables would keep ended attempts alive until V8's next full collection. */
   readonly #attempts: Attempt[] = [];
   /** Prefetched calls, which have no slot yet. */
-  #waiting: Call[] = [];
+  #waiting: HandlerCall[] = [];
   /** Cancels the timer that releases them. */
   #cancelWait: (() => void) | undefined;
   /** The slots in use. */
@@ -195,7 +195,7 @@ export class Worker {
   }
 
   /** Starts claimed calls, and lets those wait that have no slot. */
-  #accept(calls: Call[]): void {
+  #accept(calls: HandlerCall[]): void {
     if (this.#deps.stopping.aborted) return this.#release(calls, SHUTTING_DOWN.reason);
     // A crash costs each claimed job an attempt. So a job on its last attempt starts at once, or is released.
     const last = calls.filter(({ jobs }) => jobs.some(isLastAttempt));
@@ -229,14 +229,14 @@ export class Worker {
     if (this.#waiting.length === 0 && this.#cancelWait !== undefined) this.#takeWaiting();
   }
 
-  #takeWaiting(): Call[] {
+  #takeWaiting(): HandlerCall[] {
     this.#cancelWait?.();
     this.#cancelWait = undefined;
     return this.#waiting.splice(0);
   }
 
   /** Takes a slot, and starts an attempt for each job of the call. */
-  #start(call: Call): void {
+  #start(call: HandlerCall): void {
     const { queue, definition, jobs, claimSentAt } = call;
     const { store, detach } = this.#options;
     const batchCall = definition?.runBatch && createBatchCall(jobs.map(getId), this.#deps.stopping);
@@ -264,7 +264,10 @@ export class Worker {
   }
 
   /** Returns the function that each attempt of the call runs before its report. The last one frees the slot. */
-  #takeSlot(call: Call, batchCall: BatchCall | undefined): NonNullable<AttemptInput['onHandled']> {
+  #takeSlot(
+    call: HandlerCall,
+    batchCall: BatchCall | undefined,
+  ): NonNullable<AttemptInput['onHandled']> {
     const startedAt = this.#deps.clock.now();
     let unhandled = call.jobs.length;
     /** A handler that has ignored its signal. */
@@ -290,7 +293,7 @@ export class Worker {
 
   /** A handler that goes on after its attempt keeps its slot for a grace period, or until `until` fires. */
   async #holdSlot(
-    { jobs: [job] }: Call,
+    { jobs: [job] }: HandlerCall,
     rest: Promise<unknown>,
     until?: AbortSignal,
   ): Promise<void> {
@@ -316,7 +319,7 @@ export class Worker {
   }
 
   /** Releases calls that have not started. That spends no attempt. If it fails, the job is due again when its lease ends. */
-  #release(calls: readonly Call[], reason: string): void {
+  #release(calls: readonly HandlerCall[], reason: string): void {
     if (calls.length === 0) return;
     const { store } = this.#options;
     const jobs = calls.flatMap(({ queue, jobs: ofCall }) => {
@@ -334,15 +337,15 @@ export class Worker {
   }
 
   /** Runs after the report of each job. */
-  #end(queue: Queue, job: ClaimedJob, outcome: RunOutcome): void {
+  #end(queue: Queue, job: ClaimedJob, outcome: ReportResult): void {
     this.#options.onEnd(job, outcome);
     if (this.#ledger.endReport(queue, job)) this.#claimSoon();
   }
 }
 
 /** Jobs with the same `runBatch` share a call. Every other job has its own. */
-function toCalls(queue: Queue, jobs: readonly ClaimedJob[], claimSentAt: number): Call[] {
-  const calls = new Map<object, Call>();
+function toCalls(queue: Queue, jobs: readonly ClaimedJob[], claimSentAt: number): HandlerCall[] {
+  const calls = new Map<object, HandlerCall>();
   for (const job of jobs) {
     const definition = queue.jobs.find(job.type);
     // A last retry runs alone, because its earlier attempts may have failed through another job of its batch.
@@ -358,7 +361,7 @@ function toCalls(queue: Queue, jobs: readonly ClaimedJob[], claimSentAt: number)
 }
 
 /** A claim for `runBatch` has one slot. If its jobs needed several calls, the next claim takes fewer; otherwise twice as many. */
-function adaptJobsPerCall(queue: QueueJobs, calls: readonly Call[]): void {
+function adaptJobsPerCall(queue: QueueJobs, calls: readonly HandlerCall[]): void {
   if (queue.jobsPerCall === undefined) return;
   queue.jobsPerCall =
     calls.length > 1

@@ -1,5 +1,5 @@
 /**
- * The one way from an `Ending` to its stored report. The handler's work is over by then, so nothing here may cost the job its
+ * The one way from a `HandlerResult` to its stored report. The handler's work is over by then, so nothing here may cost the job its
  * lease, or turn a success into another run:
  *
  * 1. The functions of `ctx.defer` run, middleware finishes, the rest of the output is stored, and the worker frees the slot. The report waits for these, but only
@@ -11,14 +11,14 @@
  */
 import type { OnError } from '../handlers/context.ts';
 import { AskPerson, Snooze } from '../jobs/errors.ts';
-import { Interruption, keepsLease, LeaseLost, SHUTTING_DOWN } from '../leases/ending.ts';
-import type { Ending } from '../leases/ending.ts';
+import { Interruption, keepsLease, LeaseLost, SHUTTING_DOWN } from '../leases/handler-result.ts';
+import type { HandlerResult } from '../leases/handler-result.ts';
 import { waitAtMost, waitFields } from '../lib/async.ts';
 import { errorFields, isKind } from '../lib/errors.ts';
 import { MIDDLEWARE_GRACE_MS } from '../lib/limits.ts';
 import type { OutputWriter } from '../output/writer.ts';
 import { report } from './report.ts';
-import type { ReportInput, RunOutcome } from './report.ts';
+import type { ReportInput, ReportResult } from './report.ts';
 import type { Ended, OpenHooks } from './run-hooks.ts';
 
 interface WrapUpInput extends Omit<ReportInput, 'runMs' | 'steps'> {
@@ -62,21 +62,21 @@ export class WrapUp {
     this.#input = input;
   }
 
-  async run(handled: Handled): Promise<RunOutcome> {
+  async run(handled: Handled): Promise<ReportResult> {
     const { clock, timer, log, job, store, complete, getUntil, stopping } = this.#input;
     const { deferred, hooks, runMs, graceMs, steps, minDelayMs } = handled;
     // A handler that hangs, or returns on its signal, has thrown nothing.
     if (this.#tracking === undefined && handled.stopError) this.track(handled.stopError);
     if (deferred !== undefined) await this.#delayReport(this.cleanUp(deferred), graceMs);
     const hooksEndAt = hooks && this.#getGraceEnd();
-    let { ending } = handled;
+    let { result } = handled;
     if (hooks !== undefined || handled.getOutput() !== undefined) {
-      const finishing = this.#finishHooksAndOutput(handled, (changed) => (ending = changed));
+      const finishing = this.#finishHooksAndOutput(handled, (changed) => (result = changed));
       await this.#delayReport(finishing, graceMs);
     }
     const hooksDone = hooks?.seal();
     // A pause would count against the job if it had finished no step.
-    const final = ending.kind === 'paused' && stopping.aborted ? SHUTTING_DOWN : ending;
+    const final = result.kind === 'paused' && stopping.aborted ? SHUTTING_DOWN : result;
     const leaving = handled.leave(keepsLease(final));
     await (leaving && this.#delayReport(leaving, graceMs));
 
@@ -132,14 +132,17 @@ export class WrapUp {
     (this.#tracking ??= []).push(tracking);
   }
 
-  /** @param onEnding gets the ending that counts after the middleware */
-  async #finishHooksAndOutput(handled: Handled, onEnding: (ending: Ending) => void): Promise<void> {
-    const { ending, thrown, hooks, getOutput } = handled;
-    const hasLease = keepsLease(ending);
+  /** @param onResult gets the result that counts after the middleware */
+  async #finishHooksAndOutput(
+    handled: Handled,
+    onResult: (result: HandlerResult) => void,
+  ): Promise<void> {
+    const { result, thrown, hooks, getOutput } = handled;
+    const hasLease = keepsLease(result);
     if (hooks !== undefined) {
       // A slow hook must not use up the time of the handler's output.
       if (hasLease) void getOutput()?.flush();
-      const closing = hooks.close({ ending, thrown }).then((ended) => onEnding(ended.ending));
+      const closing = hooks.close({ result, thrown }).then((ended) => onResult(ended.result));
       await this.#waitUntil(this.#getGraceEnd(), closing);
     }
     if (hasLease) await getOutput()?.flush();
@@ -171,12 +174,12 @@ export class WrapUp {
 }
 
 /** @param hasAttempts decides if the database has not taken the report */
-function runsAgain({ outcome }: RunOutcome, hasAttempts: boolean): boolean {
+function runsAgain({ outcome }: ReportResult, hasAttempts: boolean): boolean {
   if (outcome === 'lease_lost' || outcome === 'unknown') return hasAttempts;
   return !ENDS.has(outcome);
 }
 
-const ENDS = new Set<RunOutcome['outcome']>(['succeeded', 'cancelled', 'dead', 'escalated']);
+const ENDS = new Set<ReportResult['outcome']>(['succeeded', 'cancelled', 'dead', 'escalated']);
 
 /** A job that waits, asks a person or never began has not failed. */
 function isFailure(error: unknown): boolean {

@@ -39,7 +39,7 @@ function cloudflare(vars: Variables): Project {
     name: 'leasehold-accept',
     main: 'index.ts',
     compatibility_date: '2026-11-17',
-    migrations: [{ tag: 'leasehold', new_sqlite_classes: ['LeaseholdClock'] }],
+    migrations: [{ tag: 'leasehold', new_sqlite_classes: ['LeaseholdTimer'] }],
     triggers: { crons: ['0 * * * *'] },
     vars,
   };
@@ -47,7 +47,7 @@ function cloudflare(vars: Variables): Project {
 import { leasehold } from 'leasehold/cloudflare';
 import { createShop } from './shop.ts';
 
-export { LeaseholdClock } from 'leasehold/cloudflare';
+export { LeaseholdTimer } from 'leasehold/cloudflare';
 
 const shop = createShop(env);
 const jobs = leasehold(shop.options);

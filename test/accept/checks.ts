@@ -35,7 +35,7 @@ export type Shop = Awaited<ReturnType<typeof connect>>;
 /**
  * Runs a first job, which shows that the deployment works, and which host it is on.
  *
- * @param isShort waits for seconds only. That does not reach the host's clock, nor its limits of time
+ * @param isShort waits for seconds only. That does not reach the host's timer, nor its limits of time
  * @throws with a remedy, if the shop rejects the job or does not run it
  */
 export async function connect(url: string, secret: string, isShort: boolean) {
@@ -161,7 +161,7 @@ async function checkFairness({ add, waitForEnd, isShort }: Shop): Promise<Findin
 }
 
 async function checkDelay({ run, host, isShort }: Shop): Promise<Finding> {
-  // A function stays for short delays. This one needs the host's clock.
+  // A function waits for short delays. This one needs the host's timer.
   const seconds = isShort ? 2 : 45;
   const job = await run({
     type: 'email.send',

@@ -18,12 +18,12 @@ test.concurrent.for(['cloudflare', 'lambda', 'vercel'] as const)(
     onTestFinished(() => db.drop());
     const host = await installation.start(settings);
     onTestFinished(() => host.stop());
-    // The emulator for Scheduler does not ring by itself.
-    const ringIfDue = async (): Promise<void> => {
+    // The emulator for Scheduler does not fire by itself.
+    const fireIfDue = async (): Promise<void> => {
       if (name === 'lambda' && Math.min(...(await host.wakeUps())) <= Date.now())
-        await host.ringClock();
+        await host.fireTimer();
     };
-    const timer = setInterval(() => void ringIfDue(), 1000);
+    const timer = setInterval(() => void fireIfDue(), 1000);
     onTestFinished(() => clearInterval(timer));
     const { code, output } = await accept([host.url]);
     process.stdout.write(output);

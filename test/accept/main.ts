@@ -16,7 +16,7 @@ const HELP = `Checks the promises of the README against a real deployment of the
 
   npm run accept -- <url> [--short]
       adds about 130 jobs, in about five minutes. It needs the LEASEHOLD_AUTH_SECRET of the deployment.
-      --short waits only for seconds, so it does not reach the host's clock or its limits of time`;
+      --short waits only for seconds, so it does not reach the host's timer or its limits of time`;
 const WIDTH = Math.max(...CHECKS.map(({ promise }) => promise.length)) + 2;
 
 try {

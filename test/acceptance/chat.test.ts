@@ -74,14 +74,14 @@ describe.for(HOSTS.map((host) => ({ ...host, deploy: useHost(host) })))(
       const resumed = reloaded.resumeStream();
       const readText = async () => {
         const due = await select('select 1 from leasehold.job_state where run_at < now()');
-        if (promises.clock === 'coarse' && due.length > 0) await host.ringClock();
+        if (promises.timer === 'coarse' && due.length > 0) await host.fireTimer();
         return page.texts.at(-1);
       };
       await expect.poll(readText, { ...POLLING, interval: 250 }).toBe('Paid.');
       await Promise.all([approved, resumed]);
       expect(reloaded.messages).toEqual(page.messages);
 
-      // No clock helps a stop, also if the turn's function is gone.
+      // No timer helps a stop, also if the turn's function is gone.
       for (const isKilled of [false, true]) {
         const answered = page.sendMessage({ text: 'More.' });
         await expect.poll(() => replies, POLLING).toHaveLength(isKilled ? 1 : 2);

@@ -24,7 +24,7 @@ describe('the limits of an account', { timeout: 60_000 }, () => {
     expect(observer.peak()).toBe(4);
   });
 
-  test('without RecursiveLoop: Allow, a long chain of jobs goes on with the clock, and Lambda stops nothing', async () => {
+  test('without RecursiveLoop: Allow, a long chain of jobs goes on with the timer, and Lambda stops nothing', async () => {
     const shop = await deployOn({ recursiveLoop: 'Terminate' });
     const { cloud } = shop.host;
     await shop.add({ type: 'list.import', name: 'list', ms: 0, count: 19 });
@@ -32,7 +32,7 @@ describe('the limits of an account', { timeout: 60_000 }, () => {
     expect(shop.observer.runs()).toHaveLength(14);
     expect(shop.host.output()).toContain('loop_limit_reached');
     expect(Math.min(...(await shop.host.wakeUps()))).toBeLessThanOrEqual(Date.now() + 15_000);
-    await shop.host.ringClock();
+    await shop.host.fireTimer();
     await shop.finish();
     expect(shop.observer.runs()).toHaveLength(20);
   });
@@ -48,7 +48,7 @@ describe('the limits of an account', { timeout: 60_000 }, () => {
       const { running } = shop.host.work;
       const runs = shop.observer.running();
       if (running === runs.length) for (const run of runs) run.release();
-      if (running === 0) await shop.host.ringClock();
+      if (running === 0) await shop.host.fireTimer();
       return shop.observer.runs().length === 10;
     };
     await expect.poll(isOver, { ...POLLING, timeout: 50_000 }).toBe(true);

@@ -1,6 +1,6 @@
 /**
  * The promises of a host, checked on every host with the same app. Limits are small and jobs wait for the test, so
- * the tests assert order, counts and the times that were asked of the clock. `npm run bench -- burst` measures the seconds.
+ * the tests assert order, counts and the times that were asked of the timer. `npm run bench -- burst` measures the seconds.
  *
  * Each test also fails if the app runs into a limit of its host. No test fires the cron to help a job along, unless it says so.
  * What needs `start` and `stop` (W.7, W.10) is in node.test.ts.
@@ -23,7 +23,7 @@ const LEASE_MS = 2000;
 const LATE_MS = 10_000;
 /** A launch that must not happen gives no signal. So the slots stay full until the dispatcher has looked again. */
 const ONE_PASS_MS = 1200;
-/** A worker claims shorter jobs ahead, in any order, because they would hold up no other job for long. */
+/** A worker prefetches shorter jobs, in any order, because they would hold up no other job for long. */
 const NOT_SHORT_MS = 100;
 const MAINTENANCE =
   /schema_version|declarations|environment|stats|retain|begin_maintenance|quarantine/;
@@ -39,17 +39,17 @@ export function acceptanceSuite<D extends Deployment>(host: Host<D>) {
   };
   const shortLeases = { maxConcurrency: SLOTS, lease: `${LEASE_MS} ms` } as const;
 
-  /** A coarse clock would ring within a minute. The test doesn't wait for that. */
-  const ringIfDue = async (shop: Shop): Promise<void> => {
-    if (promises.clock === 'exact') return;
+  /** A coarse timer would fire within a minute. The test doesn't wait for that. */
+  const fireIfDue = async (shop: Shop): Promise<void> => {
+    if (promises.timer === 'exact') return;
     const due = await shop.select(
       'select 1 from leasehold.job_state where lane < 5 and run_at < now()',
     );
-    if (due.length > 0) await shop.host.ringClock();
+    if (due.length > 0) await shop.host.fireTimer();
   };
   const expectSecondAttempt = async (shop: Shop, name: string): Promise<void> => {
     const attempts = async (): Promise<number[]> => {
-      await ringIfDue(shop);
+      await fireIfDue(shop);
       return shop.observer.runs(name).map(({ attempt }) => attempt);
     };
     await expect.poll(attempts, { ...POLLING, interval: 250 }).toContain(2);
@@ -64,12 +64,12 @@ export function acceptanceSuite<D extends Deployment>(host: Host<D>) {
     expect(lateMs[1]).toBeGreaterThanOrEqual(0);
     expect(lateMs[1]).toBeLessThan(LATE_MS);
   };
-  /** Waits until the clock has no wake-up before this time, and returns the next one. */
+  /** Waits until the timer has no wake-up before this time, and returns the next one. */
   const nextWakeUpAfter = async (shop: Shop, time: number): Promise<number> => {
     let next = 0;
     const isNext = async (): Promise<boolean> => {
       next = Math.min(...(await shop.host.wakeUps()));
-      if (next < time && promises.clock === 'coarse') await shop.host.ringClock();
+      if (next < time && promises.timer === 'coarse') await shop.host.fireTimer();
       return next >= time && next < Infinity;
     };
     await expect.poll(isNext, { ...POLLING, interval: 250 }).toBe(true);
@@ -87,7 +87,7 @@ export function acceptanceSuite<D extends Deployment>(host: Host<D>) {
   };
   const expectWakeUpAt = async (shop: Shop, runAt: number): Promise<void> => {
     const next = await nextWakeUpAfter(shop, runAt - 60_000);
-    expect(next - runAt).toBeLessThanOrEqual(promises.clock === 'exact' ? 1000 : 60_000);
+    expect(next - runAt).toBeLessThanOrEqual(promises.timer === 'exact' ? 1000 : 60_000);
   };
 
   describe(`the shop on ${host.name}`, { timeout: 60_000 }, () => {
@@ -450,7 +450,7 @@ export function acceptanceSuite<D extends Deployment>(host: Host<D>) {
       ]);
     });
 
-    // test/jobs/on-dead.test.ts covers the hosts without a clock.
+    // test/jobs/on-dead.test.ts covers the hosts without a timer.
     test.runIf(promises.letsDatabaseSleep)(
       'J.3: onDead starts by itself, after a failure and after a crash',
       async () => {
@@ -466,7 +466,7 @@ export function acceptanceSuite<D extends Deployment>(host: Host<D>) {
         dead.push(...(await shop.add({ ...job, name: 'crashed' })));
         await observer.started('crashed');
         await shop.host.kill();
-        const countRuns = () => ringIfDue(shop).then(() => observer.runs('dead/crashed').length);
+        const countRuns = () => fireIfDue(shop).then(() => observer.runs('dead/crashed').length);
         await expect.poll(countRuns, { ...POLLING, interval: 250 }).toBe(1);
         await shop.api.call('POST', '/v1/dead-jobs/discard', { job_ids: dead, reason: 'seen' });
         await shop.finish();
@@ -504,7 +504,7 @@ export function acceptanceSuite<D extends Deployment>(host: Host<D>) {
     });
 
     test.runIf(promises.letsDatabaseSleep)(
-      'W.4, W.5: the clock is set for a delayed job, and set again if the host loses that',
+      'W.4, W.5: the timer is set for a delayed job, and set again if the host loses that',
       async () => {
         const shop = await deploy(shortLeases);
         const runAt = await addLater(shop);
@@ -536,7 +536,7 @@ export function acceptanceSuite<D extends Deployment>(host: Host<D>) {
           for (const run of poison.length > 0 ? poison : observer.running()) {
             if ((isOver || run.attempt === 2) && Date.now() - run.startedAt > 200) run.release();
           }
-          await ringIfDue(shop);
+          await fireIfDue(shop);
           return await shop.select(`select (j.payload ->> 'name') || ' ' || s.lane
             from leasehold.job_state s join leasehold.jobs j on j.id = s.job_id`);
         };
@@ -562,11 +562,11 @@ export function acceptanceSuite<D extends Deployment>(host: Host<D>) {
     });
 
     test.runIf(promises.letsDatabaseSleep)(
-      'W.9: a missing clock is reported, and the job is saved',
+      'W.9: a missing timer is reported, and the job is saved',
       async () => {
-        const shop = await deploy({ withoutClock: true });
+        const shop = await deploy({ withoutTimer: true });
         expect(await addLater(shop)).toBeGreaterThan(Date.now());
-        await expect.poll(() => shop.host.output(), POLLING).toMatch(/clock|wake_failed/i);
+        await expect.poll(() => shop.host.output(), POLLING).toMatch(/timer|wake_failed/i);
       },
     );
 

@@ -25,7 +25,7 @@ describe.for(HOSTS)('on $name', { timeout: 120_000 }, (host) => {
     await before.end();
     await after.query('commit');
     const runs = async (): Promise<string[]> => {
-      if (host.promises.clock === 'coarse') await shop.host.ringClock();
+      if (host.promises.timer === 'coarse') await shop.host.fireTimer();
       return shop.observer.runs().map(({ name }) => name);
     };
     await expect.poll(runs, { timeout: 70_000, interval: 2000 }).toEqual(['after']);

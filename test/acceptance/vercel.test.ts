@@ -49,7 +49,7 @@ test('U.2: a page that next build prerenders adds and claims nothing, and learns
 });
 
 describe('with Queues', { timeout: 60_000 }, () => {
-  test('a new deployment takes over the clock and the crons, with no request and no cron', async () => {
+  test('a new deployment takes over the timer and the crons, with no request and no cron', async () => {
     const variables = { LEASEHOLD_SAFETY_SWEEP_MINUTES: '10080' };
     const shop = await withQueues.deploy({ variables, options: { version: 'old' } });
     const { vercel } = shop.host;
@@ -74,7 +74,7 @@ describe('with Queues', { timeout: 60_000 }, () => {
     expect(vercel.queues.delayed().filter(isSweep)).toHaveLength(1);
   });
 
-  test('for a delay of a month, the clock rings within the 7 days that Vercel keeps a message', async () => {
+  test('for a delay of a month, the timer fires within the 7 days that Vercel keeps a message', async () => {
     const shop = await withQueues.deploy({ cron: '0 0 29 2 *' });
     const { vercel } = shop.host;
     await shop.add({ type: 'email.send', name: 'later', options: { delay: '720 h' } });

@@ -1,4 +1,4 @@
-/** `onAlert` in an app: retries, deployments, full slots, and the clock. Also what a monitor sees. */
+/** `onAlert` in an app: retries, deployments, full slots, and the timer. Also what a monitor sees. */
 import pg from 'pg';
 import { afterEach, beforeEach, expect, onTestFinished, test, vi } from 'vitest';
 
@@ -58,7 +58,7 @@ function monitor(
   return app.fetch(new Request(`https://app.test/leasehold/v1/ready${query}`, { headers }));
 }
 
-/** An app on a host with one alarm, which forgets all times when it rings. With `isCold`, each ring has a new process. */
+/** An app on a host with one alarm, which forgets all times when it fires. With `isCold`, each firing has a new process. */
 function createSleeper(isCold: boolean, more = {}) {
   const tasks: Promise<unknown>[] = [];
   let alarm = 0;
@@ -75,10 +75,10 @@ function createSleeper(isCold: boolean, more = {}) {
       void tasks.push(...all.map((task) => runTask(runtime.createDeps(platform), task))),
     wakeAt: async (time) => void (alarm = Math.min(alarm, time)),
   };
-  /** Rings until the alarm is off. Returns the minutes that this took, or Infinity after 20 rings. */
-  const ringAll = async (): Promise<number> => {
+  /** Fires until the alarm is off. Returns the minutes that this took, or Infinity after 20 firings. */
+  const fireAll = async (): Promise<number> => {
     const from = Date.now();
-    for (let rings = 0; rings < 20; rings += 1) {
+    for (let firings = 0; firings < 20; firings += 1) {
       while (tasks.length > 0) await tasks.shift();
       if (alarm === Infinity) return (Date.now() - from) / 60_000;
       await advanceClock(db.pool, Math.max(alarm - Date.now(), 0) + 1000);
@@ -88,26 +88,26 @@ function createSleeper(isCold: boolean, more = {}) {
     }
     return Infinity;
   };
-  return { jobs: core.jobs, ringAll, platform };
+  return { jobs: core.jobs, fireAll, platform };
 }
 
 test.for(['warm', 'cold'])(
-  'O.12 the clock of a %s host rings for alerts, and then lets the database sleep',
+  'O.12 the timer of a %s host fires for alerts, and then lets the database sleep',
   async (mode) => {
-    const { jobs, ringAll } = createSleeper(mode === 'cold');
-    expect(await ringAll()).toBeLessThan(0.1);
+    const { jobs, fireAll } = createSleeper(mode === 'cold');
+    expect(await fireAll()).toBeLessThan(0.1);
     await jobs.enqueue(plain);
-    expect(await ringAll()).toBeLessThan(1.5);
+    expect(await fireAll()).toBeLessThan(1.5);
     await advanceClock(db.pool, '1 hour');
     const dead = await jobs.enqueue(dying);
-    expect(await ringAll()).toBeLessThan(10);
+    expect(await fireAll()).toBeLessThan(10);
     expect(told.splice(0)).toEqual(['firing dead']);
     await jobs.discard(dead.id);
-    expect(await ringAll()).toBeLessThan(5);
+    expect(await fireAll()).toBeLessThan(5);
     expect(told.splice(0)).toEqual(['resolved dead']);
     // No worker of this app is poked for it.
     await jobs.enqueue(remote);
-    expect(await ringAll()).toBeLessThan(10);
+    expect(await fireAll()).toBeLessThan(10);
     expect(told).toEqual(['firing no_worker']);
   },
 );
@@ -176,7 +176,7 @@ test('O.12 in a function, an alert needs no free slot', async () => {
   await claimJob(db.sql, 'plain', 'busy', 600);
   const beside: unknown[] = [];
   const count = async () => beside.push(await web.countJobs('plain'));
-  await createSleeper(false, { maxConcurrency: 1, onAlert: count }).ringAll();
+  await createSleeper(false, { maxConcurrency: 1, onAlert: count }).fireAll();
   expect(beside).toMatchObject([{ running: 1 }]);
 });
 
@@ -257,12 +257,12 @@ test('Q.4 an alert that is put off without an error fails the monitor, and shows
   expect(await getStatus()).toBe(200);
 });
 
-test('O.12 commits share only an alarm that the clock has confirmed', async () => {
-  const { jobs, ringAll, platform } = createSleeper(false);
-  await ringAll();
-  const wakeAt = vi.spyOn(platform, 'wakeAt').mockRejectedValue(new Error('The clock is down.'));
+test('O.12 commits share only an alarm that the timer has confirmed', async () => {
+  const { jobs, fireAll, platform } = createSleeper(false);
+  await fireAll();
+  const wakeAt = vi.spyOn(platform, 'wakeAt').mockRejectedValue(new Error('The timer is down.'));
   await jobs.enqueue(remote);
-  await ringAll();
+  await fireAll();
   wakeAt.mockReset();
   for (let job = 0; job < 3; job += 1) {
     await advanceClock(db.pool, '2 s');

@@ -41,7 +41,7 @@ async function readAlerts() {
 const told = async () =>
   (await readAlerts()).map(({ status, queues }) => `${status} ${queues.join()}`);
 
-test('O.12 a problem gets one job at its begin and one at its end, and needs no clock between', async () => {
+test('O.12 a problem gets one job at its begin and one at its end, and needs no timer between', async () => {
   for (const minute of [0, 0, 1, 500])
     expect(await record(minute, ['a'])).toEqual({ has_due: true, check_at: null });
   expect((await record(501, [])).check_at).toEqual(new Date(toTime(503)));

@@ -39,7 +39,7 @@ const LOADS: readonly Load[] = [
 ];
 const JOB: Order = { type: 'image.resize', name: 'job', ms: 100 };
 
-/** A wake-up so soon after the last job belongs to the load: a lease, rounded up to the clock's period. */
+/** A wake-up so soon after the last job belongs to the load: a lease, rounded up to the timer's period. */
 const LAST_WAKE_UP_MS = { exact: 70_000, coarse: 130_000 };
 /** Light loads begin so far apart, after all deployments have started. */
 const STAGGER_MS = 350;
@@ -131,14 +131,14 @@ async function measure(
       await started.fireCron();
       return started;
     });
-    // The app remembers the wake-ups that it has set. So a clock may ring early only when no job follows.
-    const waitForRest = async (mayRingEarly: boolean): Promise<void> => {
-      const { clock } = host.promises;
-      const horizon = Date.now() + LAST_WAKE_UP_MS[clock];
+    // The app remembers the wake-ups that it has set. So a timer may fire early only when no job follows.
+    const waitForRest = async (mayFireEarly: boolean): Promise<void> => {
+      const { timer } = host.promises;
+      const horizon = Date.now() + LAST_WAKE_UP_MS[timer];
       for (;;) {
         const next = Math.min(...(await deployment.wakeUps()));
-        if (clock === 'coarse' && next <= (mayRingEarly ? horizon : Date.now()))
-          await deployment.ringClock();
+        if (timer === 'coarse' && next <= (mayFireEarly ? horizon : Date.now()))
+          await deployment.fireTimer();
         const seen = proxy.statements.length;
         await sleep(QUIET_MS);
         if (next > horizon && seen === proxy.statements.length) return;

@@ -9,7 +9,7 @@ import { interleave } from './support/rounds.ts';
 import type { Variant } from './support/rounds.ts';
 import { median, spreadText } from './support/stats.ts';
 import { openMeasuredWorker } from './worker-cost/measured-worker.ts';
-import type { Call, Cost, MeasuredWorker } from './worker-cost/measured-worker.ts';
+import type { MeasuredCall, Cost, MeasuredWorker } from './worker-cost/measured-worker.ts';
 
 const EMPTY = 'empty Worker';
 const MEASURED = 'jobs.enqueue: add and run';
@@ -19,7 +19,7 @@ const TEST_JOB = { type: 'leasehold.test', payload: {} };
 interface Subject {
   readonly name: string;
   readonly entry: string;
-  readonly calls: Readonly<Record<string, Call>>;
+  readonly calls: Readonly<Record<string, MeasuredCall>>;
 }
 
 const SUBJECTS: readonly Subject[] = [
@@ -91,7 +91,7 @@ export const workerCost: Bench<{ requests: number; warmUps: number; repeats: num
 async function build(entry: string): Promise<WorkerBuild> {
   const folder = mkdtempSync(join(tmpdir(), 'leasehold-bench-build-'));
   const built = await buildWorker(folder, entry).finally(() => rmSync(folder, { recursive: true }));
-  // The controls have no clock.
+  // The controls have no timer.
   return { ...built, classes: built.classes.filter((name) => built.code.includes(name)) };
 }
 

@@ -203,7 +203,7 @@ test('wrangler.jsonc keeps its comments and its own migrations', async () => {
   expect(text).toContain('\t// mine\n');
   expect(parse(text)).toEqual({
     main: 'src/with-jobs.js',
-    migrations: [{ tag: 'v1' }, { tag: 'leasehold', new_sqlite_classes: ['LeaseholdClock'] }],
+    migrations: [{ tag: 'v1' }, { tag: 'leasehold', new_sqlite_classes: ['LeaseholdTimer'] }],
   });
 });
 

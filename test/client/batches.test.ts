@@ -71,7 +71,7 @@ test('H.3 work repeats the report of a batch after a lost answer', async () => {
   expect(calls('/leases/complete')).toBeGreaterThan(1);
 });
 
-test('with batchSize 1, work claims no job ahead', async () => {
+test('with batchSize 1, work prefetches no job', async () => {
   await runTen('single', 1);
   expect(['/claims', '/release'].map(calls)).toEqual([10, 0]);
 });

@@ -109,7 +109,7 @@ describe('W.1: the dispatcher', () => {
   test('W.13: asks for nothing when no job waits, after one statement', async () => {
     await poll();
     const before = app.http.endpoint.requests;
-    await dispatch(app.deps({ platform: { stayMs: 5000 } }));
+    await dispatch(app.deps({ platform: { leaderWaitMs: 5000 } }));
     expect([app.http.endpoint.requests - before, app.wakes]).toEqual([1, []]);
   });
 
@@ -123,33 +123,32 @@ describe('W.1: the dispatcher', () => {
   });
 });
 
-describe('where the clock is coarse', () => {
-  const hold = async (holder: string, seconds: number) =>
-    (
-      await callSql(sql, 'hold_dispatcher', { served: app.deps().handlers.queues, holder, seconds })
-    )[0]?.hold_dispatcher;
+describe('where the timer is coarse', () => {
+  const elect = async (holder: string, seconds: number) =>
+    (await callSql(sql, 'elect_leader', { served: app.deps().handlers.queues, holder, seconds }))[0]
+      ?.elect_leader;
 
-  test('a second dispatcher launches nothing, and sets the clock in case the first one dies', async () => {
+  test('a second dispatcher launches nothing, and sets the timer in case the first one dies', async () => {
     await add('a', 3);
-    expect(await hold(webIds.uuidv7(), 60)).toBe(true);
-    await dispatch(app.deps({ platform: { stayMs: 5000 } }));
+    expect(await elect(webIds.uuidv7(), 60)).toBe(true);
+    await dispatch(app.deps({ platform: { leaderWaitMs: 5000 } }));
     expect(app.launched).toEqual([]);
     expect(Math.min(...app.wakes)).toBeGreaterThan(Date.now() + 5000);
   });
 
-  test('a dispatcher stays for a near time, and gives up its lease when it leaves', async () => {
+  test('the leader waits for a near time, and gives up its lease when it leaves', async () => {
     await add('a', 1, {}, { delay_ms: 300 });
     const launch = async (tasks: readonly Task[]) => {
       for (const task of tasks) await runTask(app.deps(), task);
     };
     const timer = { ...webTimer, sleep: (ms: number) => advanceClock(pool, ms) };
-    await dispatch(app.deps({ timer, platform: { stayMs: 5000, launch } }));
+    await dispatch(app.deps({ timer, platform: { leaderWaitMs: 5000, launch } }));
     expect((await pool.query('select from leasehold.job_state')).rowCount).toBe(0);
-    expect(await hold(webIds.uuidv7(), 60)).toBe(true);
+    expect(await elect(webIds.uuidv7(), 60)).toBe(true);
   });
 
   test('a near check of the declarations does not start one dispatcher after another', async () => {
-    const deps = app.deps({ platform: { stayMs: 50_000 } });
+    const deps = app.deps({ platform: { leaderWaitMs: 50_000 } });
     const tick = { state: 'deploying', until: 0, recheckAt: Date.now() + 1000 } as const;
     await dispatch({ ...deps, dispatcher: { ...deps.dispatcher, tick } });
     expect(app.wakes).toHaveLength(1);
@@ -158,7 +157,7 @@ describe('where the clock is coarse', () => {
 
   test('at its deadline, a dispatcher asks for the next one', async () => {
     await add('a', 30);
-    await dispatch(app.deps({ platform: { stayMs: 5000, deadline: () => Date.now() } }));
+    await dispatch(app.deps({ platform: { leaderWaitMs: 5000, deadline: () => Date.now() } }));
     expect(launchedQueues()).toHaveLength(SLOTS);
     expect(app.wakes.at(-1)).toBeLessThanOrEqual(Date.now() + 1000);
   });
@@ -176,7 +175,7 @@ describe('a producer', () => {
     expect(app.launched).toHaveLength(MAX_POKED_WORKERS);
   });
 
-  test('W.5: its worker sets the clock to the end of the lease before it claims', async () => {
+  test('W.5: its worker sets the timer to the end of the lease before it claims', async () => {
     await add('a', 1);
     const seen: unknown[] = [];
     const wakeAt = async (time: number) => {

@@ -138,7 +138,7 @@ describe('W.4 the limits of a queue', () => {
   });
 });
 
-describe('B.1 W.13 while nothing is due, a poll is one statement and sets the clock', () => {
+describe('B.1 W.13 while nothing is due, a poll is one statement and sets the timer', () => {
   test('not at all in an idle database, or for jobs of other deployments', async () => {
     await add('elsewhere');
     expect(await poll()).toEqual({ launches: {}, inMs: Infinity });
@@ -225,7 +225,7 @@ describe('a failure stops nothing else, and the dispatcher does not spin', () =>
     expect(await launched()).toEqual({});
   });
 
-  test('if the clock fails, it has launched, and throws so that the host repeats it', async () => {
+  test('if the timer fails, it has launched, and throws so that the host repeats it', async () => {
     await add('a');
     await expect(poll({ platform: { wakeAt: launch } })).rejects.toThrow('throttled');
     expect(app.launched).toHaveLength(1);

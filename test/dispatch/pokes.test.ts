@@ -117,7 +117,7 @@ describe('M.4 jobs that are added one by one', () => {
 });
 
 describe('a poked worker', () => {
-  test('W.5 claims only after the clock has the end of its lease', async () => {
+  test('W.5 claims only after the timer has the end of its lease', async () => {
     await add('a');
     const order: string[] = [];
     const { sql } = lab.deps();
@@ -127,21 +127,21 @@ describe('a poked worker', () => {
     };
     const wakeAt = async (time: number): Promise<void> => {
       await pool.query('select');
-      order.push(`clock in ${time - clock.now()} ms`);
+      order.push(`timer in ${time - clock.now()} ms`);
     };
     const overrides = { sql: { query }, timer: clock.timer, invocationMs: 60_000 };
     await runTask(lab.deps({ ...overrides, platform: { wakeAt } }), POKE);
-    expect(order).toEqual(['clock in 32000 ms', 'claim']);
+    expect(order).toEqual(['timer in 32000 ms', 'claim']);
   });
 
-  test('W.5 sets the clock again if the queue gives it a shorter lease', async () => {
+  test('W.5 sets the timer again if the queue gives it a shorter lease', async () => {
     await lab.configure('a', { lease_seconds: 10 });
     await add('a');
     await runTask(lab.deps(), POKE);
     expect(app.wakes.at(-1)).toBeLessThanOrEqual(clock.now() + 10_000);
   });
 
-  test('W.9 runs its job also if the clock fails', async () => {
+  test('W.9 runs its job also if the timer fails', async () => {
     await add('a');
     await runTask(lab.deps({ platform: { wakeAt: () => Promise.reject(new Error('no')) } }), POKE);
     expect(lab.ran).toHaveLength(1);
@@ -182,7 +182,7 @@ describe('a poked worker', () => {
     expect([lab.ran, isDispatchAsked()]).toEqual([[2], true]);
   });
 
-  test('S1.16 sets the clock to a second from now if its claim fails', async () => {
+  test('S1.16 sets the timer to a second from now if its claim fails', async () => {
     lab.breakRoutine('claim');
     await runTask(lab.deps(), POKE);
     expect(app.log.events).toEqual(['background_task_failed']);

@@ -69,7 +69,7 @@ test('M.2 W.5 a job without an alarm of its own runs again when its lease ends',
   expect((await lab.poll()).launches).toEqual({ a: 1 });
 });
 
-test('W.5 a job shares no alarm that rings after its own lease', async () => {
+test('W.5 a job shares no alarm that fires after its own lease', async () => {
   const short = defineJob({ queue: 'a', type: 't', lease: '15 s', run: () => undefined });
   await producer().enqueue(job);
   await work();
@@ -80,7 +80,7 @@ test('W.5 a job shares no alarm that rings after its own lease', async () => {
   expect(app.wakes).toEqual([clock.now() + 30_000, clock.now() + 17_000]);
 });
 
-test('W.5 nobody relies on an alarm that the clock has not confirmed', async () => {
+test('W.5 nobody relies on an alarm that the timer has not confirmed', async () => {
   await producer({ platform: { wakeAt: () => Promise.reject(new Error('no')) } }).enqueue(job);
   await work();
   expect(app.wakes).toEqual([clock.now() + 32_000]);

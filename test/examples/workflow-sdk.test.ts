@@ -35,7 +35,7 @@ import { createWorld } from '../src/world.ts';
 const flow = (request) => fetch('http://127.0.0.1:' + process.env.PORT + new URL(request.url).pathname, request);
 process.env.CRON_SECRET = 'secret';
 const { world, jobs } = await createWorld(flow, { url: false, maxDuration: 300, waitUntil: () => {} });
-// The suite kills its server after each test. If that held the dispatcher's lease, only the host's cron finds a delayed job.
+// The suite kills its server after each test. If that held the leader's lease, only the host's cron finds a delayed job.
 const headers = { authorization: 'Bearer secret' };
 setInterval(() => jobs.fetch(new Request('http://localhost/leasehold/cron', { headers })), 5000);
 export default world;`,

@@ -122,7 +122,7 @@ describe('K.6 a cancel reaches all descendants', () => {
     expect(await countStates('chain')).toEqual({ cancelled: 2, succeeded: 1 });
   });
 
-  test('a child that a worker has claimed ahead', async () => {
+  test('a child that a worker has prefetched', async () => {
     let started = 0;
     let rootId = '';
     const step: Job = defineJob({
@@ -146,7 +146,7 @@ describe('K.6 a cancel reaches all descendants', () => {
     const jobs = leasehold({ ...app, jobs: [step] });
     rootId = (await jobs.enqueue(step, 'root')).id;
     await jobs.runDue();
-    // Quick jobs come first, so that the worker claims ahead.
+    // Quick jobs come first, so that the worker prefetches.
     await jobs.enqueueAll(times(10, () => step.job('plain')));
     await advanceClock(db.pool, '2 s');
     // With a stopped clock they are quick on any machine.

@@ -83,7 +83,7 @@ test(
       main: '.svelte-kit/cloudflare/_worker.js',
       compatibility_date: '2026-11-01',
       assets: { binding: 'ASSETS', directory: '.svelte-kit/cloudflare' },
-      migrations: [{ tag: 'leasehold', new_sqlite_classes: ['LeaseholdClock'] }],
+      migrations: [{ tag: 'leasehold', new_sqlite_classes: ['LeaseholdTimer'] }],
     };
     const app = await installRecipe(
       {

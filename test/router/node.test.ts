@@ -45,7 +45,7 @@ withRouter('X.1 the package on two databases', () => {
       logger: new RecordingLog(),
     });
 
-  /** It does not poll, so only the wake clock finds work. */
+  /** It does not poll, so only the wake-up timer finds work. */
   async function startProcess() {
     const jobs = newProcess();
     const running = await jobs.start({ pollInterval: false });

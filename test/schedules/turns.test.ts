@@ -92,7 +92,7 @@ test('U.7: a task that holds its cursor blocks no dispatcher, no pass and no tim
       select from leasehold.maintenance where kind = 'cursor' for update`);
     const { rows } = await database.pool.query(
       `select set_config('lock_timeout', '1s', true), leasehold.check_environment('production') is null
-         and leasehold.hold_dispatcher('["q"]', gen_random_uuid(), 5) and leasehold.begin_maintenance('stats', 60)
+         and leasehold.elect_leader('["q"]', gen_random_uuid(), 5) and leasehold.begin_maintenance('stats', 60)
          and leasehold.shrink_maintenance_page('roll_up_stats', 8) as is_done`,
     );
     expect(rows).toMatchObject([{ is_done: true }]);

@@ -81,7 +81,7 @@ async function prepare(faults: readonly Fault[]): Promise<Ground> {
   return ground;
 }
 
-/** Returns the rules that were broken. Odd seeds have an exact clock, and even ones a coarse one. */
+/** Returns the rules that were broken. Odd seeds have an exact timer, and even ones a coarse one. */
 async function simulate(ground: Ground, seed: number): Promise<string[]> {
   const random = new SeededRandom(seed);
   const client = new pg.Client({ connectionString: ground.url });
@@ -105,7 +105,7 @@ async function simulate(ground: Ground, seed: number): Promise<string[]> {
   // Then a poll often falls between a worker's report and its next claim, and misses that worker.
   const hasSlowClaims = seed % 8 >= 6;
   const slots = hasSlowClaims ? 1 : 4;
-  const stayMs = seed % 2 === 0 ? 3000 : undefined;
+  const leaderWaitMs = seed % 2 === 0 ? 3000 : undefined;
 
   let now = start;
   let lastStatementAt = start;
@@ -154,7 +154,7 @@ async function simulate(ground: Ground, seed: number): Promise<string[]> {
     mayDie = true,
   ): Promise<unknown> => {
     let isAlive = true;
-    const after: Timer['after'] = (ms, ring) => schedule(ms, () => isAlive && ring());
+    const after: Timer['after'] = (ms, fire) => schedule(ms, () => isAlive && fire());
     const timer: Timer = {
       after,
       sleep: (ms, signal) =>
@@ -207,7 +207,7 @@ async function simulate(ground: Ground, seed: number): Promise<string[]> {
       waitUntil: () => undefined,
       jobsPerInvocation: hasSlowClaims ? 5 : random.pick([1, 5]),
       feed: { changed: () => undefined, open: () => Promise.reject(new Error('Nobody watches.')) },
-      ...(stayMs && { stayMs }),
+      ...(leaderWaitMs && { leaderWaitMs }),
       launch: async (tasks) => {
         for (const task of tasks)
           for (
@@ -242,20 +242,21 @@ async function simulate(ground: Ground, seed: number): Promise<string[]> {
     });
   };
 
-  /** An exact clock runs one dispatcher at a time. A coarse one starts one for each request, at once or up to a minute late. */
+  /** An exact timer runs one dispatcher at a time. A coarse one starts one for each request, at once or up to a minute late. */
   const alarms = new Set<number>();
-  let isRinging = false;
+  let isFiring = false;
   const setAlarm = (time: number, run = wake): void => {
     // Counted from the start, so that the seed decides the run, and not the time of day.
     const roundUp = (ms: number): number => start + Math.ceil((time - start) / ms) * ms;
-    const at = stayMs === undefined ? roundUp(50) : time <= now + stayMs ? now : roundUp(60_000);
+    const at =
+      leaderWaitMs === undefined ? roundUp(50) : time <= now + leaderWaitMs ? now : roundUp(60_000);
     if (alarms.has(at)) return;
     alarms.add(at);
     schedule(at - now + 5, () => {
       alarms.delete(at);
-      if (isRinging) return setAlarm(now + 50, run);
-      isRinging = stayMs === undefined;
-      void invoke((deps) => run(deps), !isRinging).then(() => (isRinging = false));
+      if (isFiring) return setAlarm(now + 50, run);
+      isFiring = leaderWaitMs === undefined;
+      void invoke((deps) => run(deps), !isFiring).then(() => (isFiring = false));
     });
   };
 

@@ -145,7 +145,7 @@ const SERVICE = [
   'fire_schedule',
   'roll_up_stats',
   'add_launches',
-  'hold_dispatcher',
+  'elect_leader',
   'renew_shard',
   'retain',
   'retain_outbox',

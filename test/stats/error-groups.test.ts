@@ -6,7 +6,7 @@ import { afterAll, expect, test } from 'vitest';
 
 import { callRow } from '../../shared/database/call-sql.ts';
 import { describeError } from '../../shared/jobs/attempt-error.ts';
-import { invalidPayload } from '../../shared/leases/ending.ts';
+import { invalidPayload } from '../../shared/leases/handler-result.ts';
 import { createCliHarness } from '../cli/support/cli-harness.ts';
 import { addJob, claimJob } from '../sql/support/lease-core.ts';
 import { advanceClock, shareClock } from '../support/clock.ts';
@@ -245,8 +245,8 @@ TypeError: fetch failed
   … 2 more in packages and the runtime
 Caused by: connect ECONNREFUSED
 `);
-  const ending = invalidPayload([{ path: 'to', message: 'must be a text' }]);
-  const id = await failJob('shown', 'error' in ending && ending.error);
+  const result = invalidPayload([{ path: 'to', message: 'must be a text' }]);
+  const id = await failJob('shown', 'error' in result && result.error);
   expect((await cli.run(['get', id])).out).toContain('schema.\n  to: must be a text\n');
 });
 

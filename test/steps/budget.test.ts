@@ -42,7 +42,7 @@ test.each([
   },
 );
 
-test('D.5 a job that was claimed ahead spends no attempt when the steps are used up', async () => {
+test('D.5 a job that was prefetched spends no attempt when the steps are used up', async () => {
   for (let count = 0; count < 4; count += 1) await add((ctx) => ctx.step('only', () => 1));
   const config = { ...app.deps().config, jobsPerInvocation: 10 };
   await run({ platform: { maxSteps: 2 }, config });

@@ -4,9 +4,9 @@ import type { Timer } from '../../shared/lib/ports.ts';
 export function timerOf({ sleep }: Pick<Timer, 'sleep'>): Timer {
   return {
     sleep,
-    after: (milliseconds, ring) => {
+    after: (milliseconds, fire) => {
       const cancelled = new AbortController();
-      sleep(milliseconds, cancelled.signal).then(ring, () => undefined);
+      sleep(milliseconds, cancelled.signal).then(fire, () => undefined);
       return () => cancelled.abort();
     },
   };

@@ -1,4 +1,4 @@
-/** Each change that makes work due, or due sooner, sets the wake clock after its commit. */
+/** Each change that makes work due, or due sooner, sets the wake-up timer after its commit. */
 import { afterAll, beforeAll, beforeEach, describe, expect, test, vi } from 'vitest';
 import { z } from 'zod';
 
@@ -57,7 +57,7 @@ async function work(): Promise<Record<string, unknown>> {
 }
 
 describe('B.1 S1.16 new jobs', () => {
-  test('a delayed job sets the wake clock to its time, with one statement and no poke', async () => {
+  test('a delayed job sets the wake-up timer to its time, with one statement and no poke', async () => {
     const before = app.http.endpoint.requests;
     await addJob(app, MINE, { delay_seconds: 90 });
     expect(await wakes()).toEqual([near(90)]);
@@ -71,7 +71,7 @@ describe('B.1 S1.16 new jobs', () => {
     expect(app.launched).toEqual([{ task: 'work', queue: MINE }]);
   });
 
-  test('a batch sets the wake clock once, to its earliest time', async () => {
+  test('a batch sets the wake-up timer once, to its earliest time', async () => {
     const jobs = [300, 60, 120].map((seconds) => ({
       queue: MINE,
       type: 'task',
@@ -91,7 +91,7 @@ describe('B.1 S1.16 new jobs', () => {
 });
 
 describe('B.1 S1.16 attempts', () => {
-  test('each claim sets the wake clock to the end of its lease', async () => {
+  test('each claim sets the wake-up timer to the end of its lease', async () => {
     await addJob(app, MINE);
     await forget();
     await work();
@@ -164,7 +164,7 @@ describe('B.1 S1.16 changes by people', () => {
     expect(app.launched).toHaveLength(1);
   });
 
-  test('a job with a new time sets the wake clock, or sends a poke if that time has passed', async () => {
+  test('a job with a new time sets the wake-up timer, or sends a poke if that time has passed', async () => {
     const id = await addJob(app, MINE, { delay_seconds: 5000 });
     await forget();
     const inAMinute = new Date(Date.now() + 60_000).toISOString();
@@ -183,7 +183,7 @@ describe('B.1 S1.16 changes by people', () => {
     expect(await wakes()).toEqual([near(0)]);
   });
 
-  test('a schedule that is created or resumed sets the wake clock to its next slot', async () => {
+  test('a schedule that is created or resumed sets the wake-up timer to its next slot', async () => {
     const at = new Date(Date.now() + 3 * 60_000);
     const cron = `${at.getUTCMinutes()} ${at.getUTCHours()} * * *`;
     const seconds = (new Date(at).setUTCSeconds(0, 0) - Date.now()) / 1000;
@@ -221,7 +221,7 @@ describe('B.1 S1.16 changes by people', () => {
   });
 });
 
-describe('S1.16 a wake clock that fails', () => {
+describe('S1.16 a wake-up timer that fails', () => {
   test('B.1 is asked again, so a delayed job does not wait for the sweep', async () => {
     const wakeAt = vi.fn<() => Promise<void>>(async () => undefined);
     wakeAt.mockRejectedValueOnce(new Error('Its code was updated.'));
@@ -233,7 +233,7 @@ describe('S1.16 a wake clock that fails', () => {
 
   test('again is logged, and the response stays the same', async () => {
     const deps = app.deps({
-      platform: { wakeAt: () => Promise.reject(new Error('No clock "a secret name"')) },
+      platform: { wakeAt: () => Promise.reject(new Error('No timer "a secret name"')) },
     });
     const body = { queue: MINE, type: 'task', payload: 1, delay_seconds: 60 };
     const answer = await app.callApp({ deps }, await app.request('POST', '/v1/jobs', { body }));

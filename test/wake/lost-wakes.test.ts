@@ -1,5 +1,5 @@
 /**
- * Wake-ups are only hints. They may get lost or arrive twice, and the clock may lose its storage. Still, all jobs
+ * Wake-ups are only hints. They may get lost or arrive twice, and the timer may lose its storage. Still, all jobs
  * finish, and no job is leased twice at the same time.
  */
 import { afterEach, describe, expect, test } from 'vitest';
@@ -90,7 +90,7 @@ describe('S1.16 B.1 all jobs finish, and no job has two leases at the same time'
     expect(await outcome()).toEqual(ALL_ONCE);
   });
 
-  test('when the storage of the wake clock is deleted again and again', async () => {
+  test('when the storage of the wake-up timer is deleted again and again', async () => {
     await start({ sweepMs: null });
     await enqueueAll();
     for (let wiped = 0; wiped < 10; wiped += 1) {
@@ -100,7 +100,7 @@ describe('S1.16 B.1 all jobs finish, and no job has two leases at the same time'
     expect(await outcome()).toEqual(ALL_ONCE);
   });
 
-  test('without a wake clock, because each cron run dispatches', async () => {
+  test('without a wake-up timer, because each cron run dispatches', async () => {
     await start({ wakes: 'lost', sweepMs: null });
     await enqueueAll();
     for (let minute = 0; minute < 10; minute += 1) {

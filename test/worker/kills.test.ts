@@ -16,7 +16,7 @@ test.each(['slow', 'empty', 'batched'])(
   async (kind) => {
     await pool.query('delete from leasehold.job_state');
     const names = Array.from({ length: 300 }, (_, i) => (i === 292 ? 'killer' : 'bystander'));
-    // Empty jobs are claimed ahead. The killer comes late, so that fresh jobs don't fill the slots when it runs again.
+    // Empty jobs are prefetched. The killer comes late, so that fresh jobs don't fill the slots when it runs again.
     const jobs = names.map((payload) =>
       newJob({ queue: 'task', type: 'task', payload, max_attempts: 2 }),
     );

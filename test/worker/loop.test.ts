@@ -120,7 +120,7 @@ describe('claims and reports', () => {
     ['a process', undefined],
     ['an invocation', 10],
   ])('B.6 in %s, one round trip lies between a job and the next', async (_, budget) => {
-    // Such a job is too slow to be claimed ahead, so each one needs a claim and a report of its own.
+    // Such a job is too slow to be prefetched, so each one needs a claim and a report of its own.
     const jobMs = 50;
     const starts: number[] = [];
     const run = () => {
@@ -155,9 +155,9 @@ describe('claims and reports', () => {
   });
 
   test.each([
-    ['fast jobs are claimed ahead', 0, 5, 100],
-    ['slow jobs are never claimed ahead', 100, 5, 2],
-    ['last attempts are never claimed ahead', 0, 1, 2],
+    ['fast jobs are prefetched', 0, 5, 100],
+    ['slow jobs are never prefetched', 100, 5, 2],
+    ['last attempts are never prefetched', 0, 1, 2],
   ])('%s', async (_, ms, attempts, largest) => {
     const { add, calls, finish, time } = setUp(2, {
       a: { run: () => ms > 0 && time.timer.sleep(ms) },
@@ -220,7 +220,7 @@ test.each([1, 8])('W.3: with %i slots, two backlogs take turns by their weights'
   expect(started.slice(0, 80).filter((queue) => queue === 'a').length).toBeCloseTo(20, -1);
 });
 
-test('W.3: the weights also count for jobs that are so short that they are claimed ahead', async () => {
+test('W.3: the weights also count for jobs that are so short that they are prefetched', async () => {
   const started: string[] = [];
   const run = ({ queue }: { queue: string }) => (started.push(queue), time.timer.sleep(2));
   const { add, time } = setUp(6, { a: { run }, b: { run } });
@@ -352,7 +352,7 @@ describe('runBatch', () => {
   });
 });
 
-test('W.3: a queue that was idle claims nothing ahead for the speed of its earlier jobs', async () => {
+test('W.3: a queue that was idle prefetches nothing for the speed of its earlier jobs', async () => {
   let jobMs = 1;
   const { add, calls, time } = setUp(4, { a: { run: () => time.timer.sleep(jobMs) } });
   add('a', 20);

@@ -7,7 +7,7 @@ import { metrics } from 'leasehold/metrics';
 import { chat, createRoutes } from '../support-agent/src/chat.ts';
 import { SHOP_JOBS } from './shop.ts';
 
-export { LeaseholdClock } from 'leasehold/cloudflare';
+export { LeaseholdTimer } from 'leasehold/cloudflare';
 
 const jobs = leasehold({
   name: 'shop',

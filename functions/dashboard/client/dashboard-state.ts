@@ -9,7 +9,7 @@ import { everySecond, newClaimId, nowMs, stored, wait } from './browser-ports.ts
 import { mayStall, withSwitches } from './health.ts';
 import { changeMemory, type ChangeMemory } from './job-list.ts';
 import { SharedStream, type Broadcast, type StreamState } from './live-stream.ts';
-import type { Call } from './problem.ts';
+import type { ApiCaller } from './problem.ts';
 import { placeOf, type Place } from './router.ts';
 import { goToSignIn, toHref, type PublicMount, type Session } from './session.ts';
 
@@ -26,7 +26,7 @@ interface Notice {
 }
 
 export interface Dashboard {
-  readonly call: Call;
+  readonly call: ApiCaller;
   readonly session: Session;
   readonly mount: PublicMount;
   readonly may: (scope: string) => boolean;
@@ -118,7 +118,7 @@ export function createDashboard(
     },
   });
   // A person sees a failure at once, and decides whether to try again. A caller that asks for more attempts gets a key.
-  const call: Call = async (name, input, options) =>
+  const call: ApiCaller = async (name, input, options) =>
     (
       await client.send(
         name,

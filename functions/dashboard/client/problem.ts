@@ -7,7 +7,7 @@ import {
 } from '../../../shared/client/connection.ts';
 
 /** Calls the API once, with the session's cookie. It throws a `LeaseholdApiError` for each rejection. */
-export type Call = <Name extends CallName>(
+export type ApiCaller = <Name extends CallName>(
   name: Name,
   input: ApiInput<Name>,
   options?: SendOptions,

@@ -2,10 +2,10 @@
  * How jobs start on Lambda. Each task is one asynchronous invocation of the function whose handler is `work`. IAM decides who
  * may invoke it, so the events are not signed.
  *
- * - **The clock.** EventBridge Scheduler is up to a minute late. So for a time within `STAY_MS`, a dispatcher is invoked at
- *   once and stays for it. Without Scheduler, the regular schedule finds what falls due later.
+ * - **The timer.** EventBridge Scheduler is up to a minute late. So for a time within `LEADER_WAIT_MS`, a dispatcher is invoked at
+ *   once and waits for it as the leader. Without Scheduler, the regular schedule finds what falls due later.
  * - **Loops.** Lambda drops an event after about 16 invocations in one chain, and tells only the account's owner. So each event
- *   counts its depth in the chain. Unless the function allows loops, a long chain ends here, and the clock starts the next.
+ *   counts its depth in the chain. Unless the function allows loops, a long chain ends here, and the timer starts the next.
  * - **The quota.** The app's own functions share it with the workers, so these get only a part.
  */
 import type { DispatchDeps } from '../../../shared/dispatch/platform.ts';
@@ -17,7 +17,7 @@ import type { Config } from '../../../shared/lib/config.ts';
 import { DEFAULT_MAX_CONCURRENCY } from '../../../shared/lib/limits.ts';
 import type { LambdaSettings } from './settings.ts';
 
-const STAY_MS = 10_000;
+const LEADER_WAIT_MS = 10_000;
 /** The longest chain. It leaves two to spare, because AWS says "approximately 16". */
 const MAX_DEPTH = 14;
 /** Times for Scheduler are rounded up to this, so that many requests share one schedule. */
@@ -28,7 +28,7 @@ const LEAD_MS = 5000;
 const COALESCE_MS = 250;
 /** Fewer than the 50 sockets of a client of AWS. */
 const INVOKES_AT_ONCE = 25;
-/** The workers' part of the account's quota. Dispatchers come on top: one that stays, and others for a moment. */
+/** The workers' part of the account's quota. Dispatchers come on top: the leader, and others for a moment. */
 const WORKERS_SHARE = 0.4;
 
 const depth = z.int().min(1).default(1);
@@ -72,7 +72,7 @@ export function fitIntoQuota(config: Config, quota: number): Config {
   };
 }
 
-type Launcher = Pick<Platform, 'launch' | 'wakeAt' | 'stayMs'>;
+type Launcher = Pick<Platform, 'launch' | 'wakeAt' | 'leaderWaitMs'>;
 
 /**
  * Returns the function that creates the launcher of one invocation. What the container remembers between them only spares
@@ -120,13 +120,13 @@ export function createLaunchers(
     const endChain = (time: number): Promise<void> => {
       log.warn('loop_limit_reached', {
         advice:
-          'Set RecursiveLoop and LEASEHOLD_RECURSIVE_LOOP to Allow, or the jobs wait for the clock.',
+          'Set RecursiveLoop and LEASEHOLD_RECURSIVE_LOOP to Allow, or the jobs wait for the timer.',
       });
       return askScheduler(time);
     };
 
     return {
-      stayMs: STAY_MS,
+      leaderWaitMs: LEADER_WAIT_MS,
       launch: async (tasks) => {
         if (room < 0) return await endChain(clock.now());
         const errors: unknown[] = [];
@@ -137,7 +137,7 @@ export function createLaunchers(
       },
       wakeAt: (time) => {
         if (!config.timedWakes) return Promise.resolve();
-        if (time > clock.now() + STAY_MS) return askScheduler(time);
+        if (time > clock.now() + LEADER_WAIT_MS) return askScheduler(time);
         // A dispatcher needs room for its workers.
         return room < 1 ? endChain(time) : invokeDispatcher();
       },

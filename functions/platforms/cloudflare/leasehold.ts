@@ -13,10 +13,10 @@ import type { Jobs } from '../../jobs.ts';
 import { createCore, getWorkerName } from '../../leasehold.ts';
 import type { LeaseholdOptions } from '../../options.ts';
 import { createIdlePlatform, createResident } from '../../resident.ts';
-import { CLOCK, createPlatform, getObject, mounted, TASK_HEADER, TIME_LIMIT } from './platform.ts';
+import { TIMER, createPlatform, getObject, mounted, TASK_HEADER, TIME_LIMIT } from './platform.ts';
 import type { Isolate, SelfProps, UserRequest, Workers } from './platform.ts';
 
-/** The shortest pause between two checks of the clock by one isolate: for requests to Leasehold, and for those to the app. */
+/** The shortest pause between two checks of the timer by one isolate: for requests to Leasehold, and for those to the app. */
 const OWN_CHECK_MS = 1000;
 const APP_CHECK_MS = 60_000;
 
@@ -67,7 +67,7 @@ export interface CloudflareJobs<List extends readonly Job[]> extends Jobs<List> 
  * @example
  * export const jobs = leasehold({ jobs: [sendWelcome] });
  * export default jobs.worker(app);
- * export { LeaseholdClock } from 'leasehold/cloudflare';
+ * export { LeaseholdTimer } from 'leasehold/cloudflare';
  */
 export function leasehold<const List extends readonly Job[]>(
   options: CloudflareOptions<List>,
@@ -128,18 +128,18 @@ export function leasehold<const List extends readonly Job[]>(
   };
 
   let checkedAt = -Infinity;
-  /** Lets the clock repair its alarm, and notice the schedules of a new deployment. Returns whether a clock has done so. */
-  const checkClock = async (): Promise<boolean> => {
+  /** Lets the timer repair its alarm, and notice the schedules of a new deployment. Returns whether a timer has done so. */
+  const checkTimer = async (): Promise<boolean> => {
     checkedAt = webClock.now();
     try {
       const isolate = await loadIsolate();
       const { timedWakes } = isolate.runtime.config;
-      if (timedWakes) await getObject(isolate, CLOCK).check();
+      if (timedWakes) await getObject(isolate, TIMER).check();
       return timedWakes;
     } catch (error) {
-      // A clock that gets new code fails its calls, so the next request tries again.
+      // A timer that gets new code fails its calls, so the next request tries again.
       if (!(error instanceof LeaseholdError)) checkedAt = -Infinity;
-      log.error('clock_check_failed', errorFields(error));
+      log.error('timer_check_failed', errorFields(error));
       return false;
     }
   };
@@ -165,10 +165,10 @@ export function leasehold<const List extends readonly Job[]>(
           }
           const own = mountedRequest(request, path);
           if (webClock.now() >= checkedAt + (own ? OWN_CHECK_MS : APP_CHECK_MS)) {
-            const checking = checkClock();
+            const checking = checkTimer();
             context.waitUntil?.(checking);
           }
-          // This points Neon's driver at a local database, also for the app's first statement. `checkClock` logs its errors.
+          // This points Neon's driver at a local database, also for the app's first statement. `checkTimer` logs its errors.
           if (cached === undefined) await loadIsolate().catch(() => undefined);
           const current: UserRequest = { hasTask: false };
           const respond = async (): Promise<Response> => {
@@ -183,7 +183,7 @@ export function leasehold<const List extends readonly Job[]>(
         },
         scheduled: async (...event: unknown[]) => {
           try {
-            if (!(await checkClock()))
+            if (!(await checkTimer()))
               await tick(await getDeps({ wakeAt: () => Promise.resolve() }));
           } finally {
             // The app's own crons must run even if the jobs have no database.
@@ -243,4 +243,4 @@ function copyHandlers<App extends object>(app: App): App {
 type Methods = Readonly<Record<string, (...args: unknown[]) => unknown>>;
 
 /** Stands in for the durable object where there are none, as in a test in Node. */
-export class NoClock {}
+export class NoTimer {}

@@ -4,13 +4,13 @@
  * So the question is who holds the call:
  *
  * - A request of a user holds one call for a short job that it has added, in `waitUntil`. That costs nothing, and lasts 30 s.
- * - A runner holds every other call. It is an object of the clock's class, and its alarm is a top-level request of 15 minutes.
+ * - A runner holds every other call. It is an object of the timer's class, and its alarm is a top-level request of 15 minutes.
  *   Up to five short jobs share a runner. A long job, the relay and the maintenance each get their own.
  *
  * The call goes through the runtime, because a Worker can't `fetch` its own hostname.
  */
 import type { Platform, Task } from '../../../shared/dispatch/platform.ts';
-import { setClock } from '../../../shared/dispatch/wake-ups.ts';
+import { setWakeTimer } from '../../../shared/dispatch/wake-ups.ts';
 import type { Env } from '../../../shared/handlers/context.ts';
 import { errorFields, LeaseholdError } from '../../../shared/lib/errors.ts';
 import { REPORT_MARGIN_MS, WAKE_BATCH_MS } from '../../../shared/lib/limits.ts';
@@ -28,7 +28,7 @@ export const TIME_LIMIT = {
   maxTimeoutSeconds: 14 * 60,
   defaultTimeoutSeconds: 25,
 };
-export const CLOCK = 'clock';
+export const TIMER = 'timer';
 const FEED = 'feed';
 /** An isolate that hears that the feed has no viewer sends it no hints for this long. */
 export const MUTE_MS = 10_000;
@@ -53,7 +53,7 @@ export interface Workers {
   readonly env: Env & { readonly LEASEHOLD_RATE_LIMIT?: RateLimit };
   readonly exports: {
     default(options: { readonly props: SelfProps }): Pick<Fetcher, 'fetch'>;
-    readonly LeaseholdClock?: { getByName?(name: string): ClockStub };
+    readonly LeaseholdTimer?: { getByName?(name: string): TimerStub };
   };
   waitUntil(this: void, task: Promise<unknown>): void;
 }
@@ -67,8 +67,8 @@ export interface SelfProps {
   };
 }
 
-/** The methods of `LeaseholdClock`. */
-export interface ClockStub extends Pick<Platform, 'wakeAt'> {
+/** The methods of `LeaseholdTimer`. */
+export interface TimerStub extends Pick<Platform, 'wakeAt'> {
   /** Repairs the alarm if needed, and applies the schedules of a new deployment. */
   check(): Promise<void>;
   /** Lets a runner start these tasks. False: it is busy, and has not taken them. */
@@ -110,7 +110,7 @@ export function createPlatform(isolate: Isolate, request?: UserRequest): Platfor
   const limit = env.LEASEHOLD_RATE_LIMIT;
   const deadline = (request?.respondedAt ?? clock.now()) + WAIT_UNTIL_MS;
   const send = async (time: number, keep?: boolean): Promise<void> =>
-    await getObject(isolate, CLOCK).wakeAt(time, keep);
+    await getObject(isolate, TIMER).wakeAt(time, keep);
   const isMuted = (): boolean => clock.now() < isolate.mutedUntil;
   const notify = async (): Promise<void> => {
     // Count from before the call, so that the silence ends no later than the feed expects.
@@ -219,21 +219,21 @@ export async function callWorker(
 /** Leaves a task that may be lost to the dispatcher. Never rejects. */
 export async function wakeSoon(isolate: Isolate): Promise<void> {
   const { ports } = isolate.runtime;
-  await setClock({ ...ports, platform: createPlatform(isolate) }, ports.clock.now());
+  await setWakeTimer({ ...ports, platform: createPlatform(isolate) }, ports.clock.now());
 }
 
 /**
  * Returns an object of our class. Get it for each call: a stub may stop working after a failed one.
  *
- * @throws {LeaseholdError} `config_invalid` if the clock is not set up
+ * @throws {LeaseholdError} `config_invalid` if the timer is not set up
  */
-export function getObject({ workers }: Isolate, name: string): ClockStub {
-  const objects = workers.exports.LeaseholdClock;
+export function getObject({ workers }: Isolate, name: string): TimerStub {
+  const objects = workers.exports.LeaseholdTimer;
   if (objects?.getByName !== undefined) return objects.getByName(name);
   throw notSetUp(
     objects === undefined
-      ? "The clock is missing. Add to your main file: export { LeaseholdClock } from 'leasehold/cloudflare';"
-      : 'The clock has no migration. Add to wrangler.jsonc: "migrations": [{ "tag": "leasehold", "new_sqlite_classes": ["LeaseholdClock"] }]',
+      ? "The timer is missing. Add to your main file: export { LeaseholdTimer } from 'leasehold/cloudflare';"
+      : 'The timer has no migration. Add to wrangler.jsonc: "migrations": [{ "tag": "leasehold", "new_sqlite_classes": ["LeaseholdTimer"] }]',
   );
 }
 

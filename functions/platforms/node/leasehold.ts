@@ -1,5 +1,5 @@
 /**
- * `leasehold()` for a process that stays alive. It can add jobs and serve the dashboard at once. `start` adds a worker
+ * `leasehold()` for a long-running process. It can add jobs and serve the dashboard at once. `start` adds a worker
  * (`functions/resident.ts`). A process without one can hand its wake-ups to another (`wake-url.ts`).
  */
 import { AsyncLocalStorage } from 'node:async_hooks';

@@ -4,8 +4,8 @@
  * Each worker and each dispatcher should have an invocation of its own. So the app sends itself a message, in the first way
  * that it has:
  *
- * 1. Through a message queue. That can also delay a message, so it is the clock.
- * 2. As a request to its own cron route. Then the cron is the clock, and a dispatcher stays for what is due soon.
+ * 1. Through a message queue. That can also delay a message, so it is the timer.
+ * 2. As a request to its own cron route. Then the cron is the timer, and the leader waits for what is due soon.
  * 3. Not at all, if it has neither or if sending fails. Then the current invocation does the work, in the first half of its time.
  *    Outside of a request, the work waits instead: a script or a build has code that is not deployed, and may end at any time.
  *
@@ -15,7 +15,7 @@
 import { AsyncLocalStorage } from 'node:async_hooks';
 
 import { tick, wake } from '../../../shared/dispatch/dispatcher.ts';
-import { setClock } from '../../../shared/dispatch/wake-ups.ts';
+import { setWakeTimer } from '../../../shared/dispatch/wake-ups.ts';
 import type { DispatchDeps, Platform, Task } from '../../../shared/dispatch/platform.ts';
 import { runTask } from '../../../shared/dispatch/tasks.ts';
 import type { Config } from '../../../shared/lib/config.ts';
@@ -63,10 +63,10 @@ interface FunctionHost {
 type Message = Task | { readonly task: 'wake' } | { readonly task: 'tick' };
 const WAKE = { task: 'wake' } as const;
 
-/** With a cron, a dispatcher stays long enough for a first retry. */
-const CRON_STAY_MS = 30_000;
-/** A queue's message comes up to 2 s early, and only once for each second. So the dispatcher must stay for the rest. */
-const QUEUE_STAY_MS = 3000;
+/** With a cron, the leader waits long enough for a first retry. */
+const CRON_LEADER_WAIT_MS = 30_000;
+/** A queue's message comes up to 2 s early, and only once for each second. So the leader must wait for the rest. */
+const QUEUE_LEADER_WAIT_MS = 3000;
 const RETRY_MS = 10_000;
 /** The sweep's message may come early, so the next sweep is the first one after this time. */
 const EARLY_MS = 10_000;
@@ -78,7 +78,7 @@ interface Invocation {
   readonly deadline: number;
   /** It begins no task after this time, so that each has time to end. */
   readonly halfway: number;
-  readonly stayMs: number;
+  readonly leaderWaitMs: number;
   /** Runs a function in the request's context, which has the host's `waitUntil` and credentials. */
   readonly inRequest: NonNullable<Platform['detach']>;
   /** Whether Leasehold has sent the request. Then handlers may see its context, because that has nothing of a user. */
@@ -117,11 +117,18 @@ export function createFunctionHost(settings: FunctionSettings): FunctionHost {
     const { start, deadline } = settings.getLifetime();
     const halfway = (start + deadline) / 2;
     const leftMs = Math.max(0, halfway - webClock.now());
-    const stayMs = queue ? QUEUE_STAY_MS : Math.min(CRON_STAY_MS, leftMs / 2);
+    const leaderWaitMs = queue ? QUEUE_LEADER_WAIT_MS : Math.min(CRON_LEADER_WAIT_MS, leftMs / 2);
     const snapshot = AsyncLocalStorage.snapshot();
     const inRequest: Invocation['inRequest'] = (call) =>
       invocation.tasks === 0 ? call() : snapshot(call);
-    const invocation: Invocation = { deadline, halfway, stayMs, isOurs, isRequest, inRequest };
+    const invocation: Invocation = {
+      deadline,
+      halfway,
+      leaderWaitMs,
+      isOurs,
+      isRequest,
+      inRequest,
+    };
     return invocation;
   };
 
@@ -192,7 +199,7 @@ export function createFunctionHost(settings: FunctionSettings): FunctionHost {
       );
     } catch (error) {
       log.error('poll_failed', errorFields(error));
-      await setClock(current, webClock.now() + invocation.stayMs + RETRY_MS);
+      await setWakeTimer(current, webClock.now() + invocation.leaderWaitMs + RETRY_MS);
     }
   };
 
@@ -202,7 +209,7 @@ export function createFunctionHost(settings: FunctionSettings): FunctionHost {
       current === undefined || current.tasks === 0
         ? open(false, hasRequest || settings.isInRequest())
         : current;
-    const { isRequest, inRequest, halfway, stayMs } = invocation;
+    const { isRequest, inRequest, halfway, leaderWaitMs } = invocation;
     const waitUntil: Platform['waitUntil'] = (task) =>
       isRequest && inRequest(() => keepAlive(track(invocation, task)));
     /** @param neededAt when the messages' work begins */
@@ -220,7 +227,7 @@ export function createFunctionHost(settings: FunctionSettings): FunctionHost {
       for (const message of left) waitUntil(run(invocation, message));
     };
 
-    // The first request to a deployment starts its clock, and later ones repair it. The queue drops repeats of a key.
+    // The first request to a deployment starts its timer, and later ones repair it. The queue drops repeats of a key.
     const sweepMs = settings.sweeps ? config.safetySweepMs : undefined;
     const period = Math.min(sweepMs ?? Infinity, MAX_SWEEP_MS);
     const sweepAt = Math.ceil((webClock.now() + EARLY_MS) / period) * period;
@@ -236,7 +243,7 @@ export function createFunctionHost(settings: FunctionSettings): FunctionHost {
       );
     }
     return {
-      stayMs,
+      leaderWaitMs,
       suspendGraceMs: BILLED_SUSPEND_GRACE_MS,
       waitUntil,
       deadline: () => invocation.deadline,
@@ -244,7 +251,7 @@ export function createFunctionHost(settings: FunctionSettings): FunctionHost {
         (invocation.isOurs ? inRequest : atImport)(() => invocations.run(invocation, call)),
       launch: start,
       wakeAt: async (time) => {
-        if (time <= webClock.now() + stayMs) await start([WAKE], time);
+        if (time <= webClock.now() + leaderWaitMs) await start([WAKE], time);
         else await inRequest(() => queue?.send([{ payload: WAKE, at: time }]));
       },
     };

@@ -209,7 +209,7 @@ function fitWorker(draft: Draft, route: string, block = '{}'): Change[] {
     );
     notes.push('Only the paths in run_worker_first reach your Worker. Add those of your own API.');
   }
-  notes.push('The clock is a Durable Object. With it, your Worker has no preview URLs.');
+  notes.push('The timer is a Durable Object. With it, your Worker has no preview URLs.');
   return summary === '' ? [] : [{ action: 'edit', path, text, summary }];
 }
 

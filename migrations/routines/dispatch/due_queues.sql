@@ -4,7 +4,7 @@
 --   due_queues       how many jobs can start in each queue, and how many workers it has
 --   add_launches     records workers that are on their way, so that the next poll counts them
 --   next_wake        the time for the timer
---   hold_dispatcher  lets only one dispatcher work at a time
+--   elect_leader  lets only one dispatcher work at a time
 --
 -- Before it works, an app asks whether the database belongs to its environment (check_environment; adopt changes that). It also
 -- stores the schedules and limits of its code (resolve_declarations, then apply_declarations).

@@ -77,7 +77,7 @@ describe('C.1 C.6 the service on Cloudflare', { timeout: 60_000 }, () => {
   });
 });
 
-describe('without pokes and without a clock', { timeout: 60_000 }, () => {
+describe('without pokes and without a timer', { timeout: 60_000 }, () => {
   const deployQuiet = () => deployTuned({ variables: { ...receiver.variables, ...CRON_ONLY } });
 
   test('S1.16 the cron alone starts every job, once', async () => {

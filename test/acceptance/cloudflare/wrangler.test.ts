@@ -40,11 +40,11 @@ describe.each([undefined, 'staging'])('C.6 environment %s', (env) => {
   const read: unknown = readConfig({ config: FILE, env }, { hideWarnings: true });
   const config = read as Settings;
 
-  test('is a separate Worker with a clock of its own, and needs no other binding', () => {
+  test('is a separate Worker with a timer of its own, and needs no other binding', () => {
     expect(config.name).toBe(env === undefined ? 'leasehold' : `leasehold-${env}`);
     expect([config.services, config.durable_objects.bindings]).toEqual([[], []]);
     expect(config.migrations).toEqual([
-      { tag: 'leasehold', new_sqlite_classes: ['LeaseholdClock'] },
+      { tag: 'leasehold', new_sqlite_classes: ['LeaseholdTimer'] },
     ]);
   });
 

@@ -16,10 +16,10 @@ export interface Host<D extends Deployment = Deployment> {
 /** What differs between hosts. The suite chooses its tests by this. */
 export interface Promises {
   /**
-   * `exact`: each wake-up comes on time. `coarse`: only those of the next few seconds do, because a function stays for them.
-   * Later ones come with `ringClock`.
+   * `exact`: each wake-up comes on time. `coarse`: only those of the next few seconds do, because a function waits for them.
+   * Later ones come with `fireTimer`.
    */
-  readonly clock: 'exact' | 'coarse';
+  readonly timer: 'exact' | 'coarse';
   /** An idle app asks its database nothing (W.13). False where a cron or a process polls. */
   readonly letsDatabaseSleep: boolean;
   /** The most that `timeLeftMs` may say in a job that declares no `timeout`. */
@@ -42,8 +42,8 @@ export interface Settings extends ShopSettings {
   readonly observerUrl: string;
   /** More variables of the app. */
   readonly variables?: Readonly<Record<string, string>>;
-  /** Deploys the app as if its owner had forgotten the clock: its binding, its role or its queue (W.9). */
-  readonly withoutClock?: boolean;
+  /** Deploys the app as if its owner had forgotten the timer: its binding, its role or its queue (W.9). */
+  readonly withoutTimer?: boolean;
   /** A `MeteredDeployment` delays each call to its database, a durable object, a queue or an API of AWS by this. Default: 0. */
   readonly roundTripMs?: number;
 }
@@ -57,9 +57,9 @@ export interface Deployment {
   readonly workerUrl?: string;
   /** Runs the host's scheduled trigger once, and resolves when that has responded. In Node it does nothing. */
   fireCron(): Promise<void>;
-  /** A coarse clock delivers its earliest wake-up now. Where the cron is the only clock, this fires the cron. */
-  ringClock(): Promise<void>;
-  /** When the host's clock will wake the app, in milliseconds since 1970. Empty where the app can't set a clock. */
+  /** A coarse timer delivers its earliest wake-up now. Where the cron is the only timer, this fires the cron. */
+  fireTimer(): Promise<void>;
+  /** When the host's timer will wake the app, in milliseconds since 1970. Empty where the app can't set a timer. */
   wakeUps(): Promise<number[]>;
   /** The host forgets all wake-ups that were asked of it. */
   loseWakeUps(): Promise<void>;
@@ -127,7 +127,7 @@ export function shopVariables(settings: Settings): Record<string, string> {
     databaseUrl,
     observerUrl,
     variables,
-    withoutClock: _,
+    withoutTimer: _,
     roundTripMs: __,
     ...shop
   } = settings;

@@ -12,11 +12,11 @@ export interface Instance {
     request: IncomingMessage,
     response: ServerResponse,
     maxDurationMs: number,
-  ): Promise<Outcome>;
+  ): Promise<InvocationEnd>;
   kill(): Promise<void>;
 }
 
-type Outcome = 'ended' | 'timeout' | 'crashed';
+type InvocationEnd = 'ended' | 'timeout' | 'crashed';
 
 /** @param file sends `{ port }` when it listens, and `{ ended }` with the header `x-invocation` of each invocation that is over */
 export function startInstance(
@@ -28,7 +28,7 @@ export function startInstance(
   const child = fork(file, { execArgv: [], silent: true, ...options, env });
   for (const stream of [child.stdout, child.stderr]) stream?.setEncoding('utf8').on('data', print);
   const agent = new Agent({ keepAlive: true });
-  const open = new Map<string, (outcome: Outcome) => void>();
+  const open = new Map<string, (outcome: InvocationEnd) => void>();
   const started = Promise.withResolvers<number>();
   let isAlive = true;
   child.on('message', ({ port, ended = '' }: { port?: number; ended?: string }) => {
@@ -50,7 +50,7 @@ export function startInstance(
     kill,
     invoke: async (request, response, maxDurationMs) => {
       const id = randomUUID();
-      const ended = Promise.withResolvers<Outcome>();
+      const ended = Promise.withResolvers<InvocationEnd>();
       open.set(id, ended.resolve);
       child.kill('SIGCONT');
       const fail = (): void =>

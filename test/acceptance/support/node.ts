@@ -19,7 +19,7 @@ export interface NodeDeployment extends Deployment {
 export const nodeHost: Host<NodeDeployment> = {
   name: 'Node',
   promises: {
-    clock: 'exact',
+    timer: 'exact',
     letsDatabaseSleep: false,
     defaultTimeoutMs: 900_000,
     longTimeout: { given: '7200 s' },
@@ -57,7 +57,7 @@ export const nodeHost: Host<NodeDeployment> = {
           worker: worker.current,
           killWeb: () => web.kill().then(web.ready),
           fireCron: async () => undefined,
-          ringClock: async () => undefined,
+          fireTimer: async () => undefined,
           wakeUps: async () => [],
           loseWakeUps: async () => undefined,
           violations: async () => [],

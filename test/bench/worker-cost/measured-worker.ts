@@ -14,7 +14,7 @@ import type { BenchServer } from '../support/bench-database.ts';
 /** Time after which a job counts as lost, so that the benchmark does not hang. */
 const LOST_MS = 10_000;
 
-export interface Call {
+export interface MeasuredCall {
   readonly path: string;
   readonly body?: object;
   /** The answer has the id of a job. The next request waits for its end, so that each job needs its own poke. */
@@ -29,7 +29,7 @@ export interface Cost {
 
 export interface MeasuredWorker {
   /** Sends the requests one after another. */
-  measure(call: Call, requests: number): Promise<Cost>;
+  measure(call: MeasuredCall, requests: number): Promise<Cost>;
   close(): Promise<void>;
 }
 
@@ -55,7 +55,7 @@ export async function openMeasuredWorker(
       await pause(2);
     } while ((await database.pool.query(isLive, [id])).rowCount !== 0);
   };
-  const send = async ({ path, body, runsJob }: Call): Promise<void> => {
+  const send = async ({ path, body, runsJob }: MeasuredCall): Promise<void> => {
     const response = await fetch(`${worker.url}${path}`, {
       method: 'POST',
       headers: { authorization: `Bearer ${token}`, 'content-type': 'application/json' },

@@ -77,7 +77,7 @@ export async function createLab() {
     },
     configure: (queue: string, settings: object) =>
       pool.query(`select leasehold.configure_queue($1, $2, 'test')`, [queue, settings]),
-    /** Dispatches once. Returns the number of new launches by queue, and in how many milliseconds the clock is to ring. */
+    /** Dispatches once. Returns the number of new launches by queue, and in how many milliseconds the timer is to fire. */
     poll: async (overrides?: Overrides) => {
       const [launchesBefore, wakesBefore] = [app.launched.length, app.wakes.length];
       await dispatch(deps(overrides));

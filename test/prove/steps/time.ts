@@ -12,7 +12,7 @@ export class VirtualTime implements Clock {
   readonly timer = this.createTimer(() => true);
   readonly #start = Date.now();
   readonly #pool: pg.Pool;
-  readonly #timers = new Set<{ readonly at: number; readonly ring: () => void }>();
+  readonly #timers = new Set<{ readonly at: number; readonly fire: () => void }>();
   #databaseMs = 0;
   #statements = 0;
   #last: Promise<unknown> = Promise.resolve();
@@ -25,10 +25,10 @@ export class VirtualTime implements Clock {
     return this.#start + this.elapsedMs;
   }
 
-  /** Returns the timer of a process. After a crash, it never rings. */
+  /** Returns the timer of a process. After a crash, it never fires. */
   createTimer(isAlive: () => boolean): Timer {
-    const after: Timer['after'] = (ms, ring) => {
-      const entry = { at: this.elapsedMs + Math.max(ms, 0), ring: () => isAlive() && ring() };
+    const after: Timer['after'] = (ms, fire) => {
+      const entry = { at: this.elapsedMs + Math.max(ms, 0), fire: () => isAlive() && fire() };
       this.#timers.add(entry);
       return () => void this.#timers.delete(entry);
     };
@@ -71,7 +71,7 @@ export class VirtualTime implements Clock {
       if (next === undefined || next.at > limitMs) return false;
       this.#timers.delete(next);
       this.elapsedMs = next.at;
-      next.ring();
+      next.fire();
     }
   }
 }

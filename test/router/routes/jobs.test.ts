@@ -226,11 +226,11 @@ withRouter('X.1 jobs in two databases', () => {
   });
 
   test('X.1 W.1 one dispatcher has the lease, also while the home database is down', async () => {
-    const hold = (holder: string) => call(cluster.router, 'hold_dispatcher', ['q'], holder, 600);
+    const elect = (holder: string) => call(cluster.router, 'elect_leader', ['q'], holder, 600);
     const [one, other] = [newJob().id, newJob().id];
-    expect([await hold(one), await hold(other)]).toEqual([[true], [false]]);
+    expect([await elect(one), await elect(other)]).toEqual([[true], [false]]);
     await cluster.home.stop();
-    expect([await hold(other), await hold(one)]).toEqual([[true], [false]]);
+    expect([await elect(other), await elect(one)]).toEqual([[true], [false]]);
   });
 
   test('X.1 the shard router records an alert once', async () => {

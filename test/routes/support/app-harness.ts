@@ -64,7 +64,7 @@ export interface AppHarness {
   readonly log: RecordingLog;
   /** Tasks that the app launched, in order. They are recorded only. */
   readonly launched: Task[];
-  /** Times that were given to the wake clock, in order. It never wakes anything. */
+  /** Times that were given to the wake-up timer, in order. It never wakes anything. */
   readonly wakes: number[];
   /** The ports of a new invocation. */
   deps(overrides?: Overrides): HttpDeps;

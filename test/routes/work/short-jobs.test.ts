@@ -14,7 +14,7 @@ import { expireOneLease } from '../support/counted-work.ts';
 const app = await createAppHarness({ jobsPerInvocation: 40 });
 afterAll(() => app.close());
 
-/** The first job runs alone, because the worker has not timed one yet. It claims the others ahead. */
+/** The first job runs alone, because the worker has not timed one yet. It prefetches the others. */
 const FIRST = 1;
 const SUCCEEDED = { state: 'succeeded', attempt: 1 };
 const RELEASED = { state: 'pending', attempt: 0 };
@@ -41,7 +41,7 @@ test('H.3 short jobs run in batches, in order, and within the limit of the invoc
 test.each([
   ['batchSize 1', 1, 0],
   ['slow jobs', 50, 100],
-])('no job is claimed ahead with %s', async (name, batchSize, ms) => {
+])('no job is prefetched with %s', async (name, batchSize, ms) => {
   let now = Date.now();
   const work = worker(name, () => (now += ms), batchSize);
   await work.add(5);

@@ -6,7 +6,8 @@ import type { Actor, Steps } from './actor.ts';
 import type { HeldLease } from './held-lease.ts';
 import { short, STEP_TYPES } from './producer.ts';
 
-type Call = Parameters<typeof callStep> extends [unknown, unknown, ...infer Rest] ? Rest : never;
+type StepArgs =
+  Parameters<typeof callStep> extends [unknown, unknown, ...infer Rest] ? Rest : never;
 
 /** The handler stops here: its job waits, its lease is lost, or its process ends. */
 class Stopped extends Error {}
@@ -15,7 +16,7 @@ class Stopped extends Error {}
 class Attempt {
   readonly #actor: Actor;
   readonly #lease: HeldLease;
-  readonly #sent: Call[] = [];
+  readonly #sent: StepArgs[] = [];
   #recorded = new Map<string, { state: string; count: number }>();
 
   constructor(actor: Actor, lease: HeldLease) {
@@ -124,7 +125,7 @@ class Attempt {
   }
 
   /** Makes the call unless its step is done. Afterwards, any call of this attempt may arrive once more. */
-  async *#step(...call: Call): Steps {
+  async *#step(...call: StepArgs): Steps {
     const { random, world } = this.#actor;
     if (this.#recorded.get(call[1] as string)?.state === 'done') return;
     if (this.#chance(0.08)) yield* this.#actor.pause(random.between(15, 40));
@@ -139,7 +140,7 @@ class Attempt {
     throw new Stopped();
   }
 
-  #send(call: Call, lease = this.#lease): Steps<StepAnswer> {
+  #send(call: StepArgs, lease = this.#lease): Steps<StepAnswer> {
     const [routine, name] = call;
     const what = `${routine} ${JSON.stringify(name)} of ${short(lease.job_id)} (${lease.fencing_token})`;
     // A wait commits late, so that signals and children often arrive in between.

@@ -23,8 +23,8 @@ const claim = (
   more: { limit?: number; lease_seconds?: number; launch_id?: string; worker_id?: string } = {},
 ) => callSql(sql, 'claim', { queue: 'q', owner: 'w', claim_id: randomUUID(), ...more });
 const readQueue = async () => (await callSql(sql, 'due_queues', { limit: 9, per_queue: 9 }))[0];
-const hold = async (holder: string, seconds = 600, served = ['q']) =>
-  (await callSql(sql, 'hold_dispatcher', { served, holder, seconds }))[0]?.hold_dispatcher;
+const elect = async (holder: string, seconds = 600, served = ['q']) =>
+  (await callSql(sql, 'elect_leader', { served, holder, seconds }))[0]?.elect_leader;
 const count = async (table: string) =>
   (await pool.query(`select from leasehold.${table}`)).rowCount;
 
@@ -50,7 +50,7 @@ describe('W.1 leasehold.add_launches', () => {
     await addJob(sql, { queue: 'q' });
     for (const seconds of [0, 600]) {
       await addLaunches([launch()], seconds);
-      await hold(randomUUID(), seconds, [`q${seconds}`]);
+      await elect(randomUUID(), seconds, [`q${seconds}`]);
     }
     expect(await readQueue()).toMatchObject({ launching: 1 });
     await pool.query('select leasehold.retain(100, 24)');
@@ -84,22 +84,22 @@ test('S1.16 queues of another deployment do not hide the queues that are served 
   expect(await read(9)).toMatchObject([{ queue: 'q' }, { queue: 'crashed' }]);
 });
 
-describe('W.1 leasehold.hold_dispatcher', () => {
+describe('W.1 leasehold.elect_leader', () => {
   const [one, other] = [randomUUID(), randomUUID()];
 
   test('has one holder per set of queues, and only that one can renew or end the lease', async () => {
-    expect([await hold(one), await hold(one), await hold(other)]).toEqual([true, true, false]);
-    expect([await hold(other, 0), await hold(other)]).toEqual([false, false]);
-    expect(await hold(other, 600, ['another app'])).toBe(true);
-    await hold(one, 0);
-    expect([await hold(other), await hold(one)]).toEqual([true, false]);
+    expect([await elect(one), await elect(one), await elect(other)]).toEqual([true, true, false]);
+    expect([await elect(other, 0), await elect(other)]).toEqual([false, false]);
+    expect(await elect(other, 600, ['another app'])).toBe(true);
+    await elect(one, 0);
+    expect([await elect(other), await elect(one)]).toEqual([true, false]);
   });
 
   test('of two calls at once, the second waits for the first and loses', async () => {
     const first = await pool.connect();
     try {
-      await first.query(`begin; select leasehold.hold_dispatcher('["q"]', '${one}', 600)`);
-      const second = hold(other);
+      await first.query(`begin; select leasehold.elect_leader('["q"]', '${one}', 600)`);
+      const second = elect(other);
       const waiting = `select from pg_stat_activity where datname = current_database() and wait_event_type = 'Lock'`;
       await expect
         .poll(async () => (await pool.query(waiting)).rowCount, { timeout: 20_000 })

@@ -6,7 +6,7 @@ import { PermanentError, RetryAfter, Snooze, TransientError } from '../../../sha
 import { createRegistry } from '../../../shared/handlers/registry.ts';
 import { LeaseholdError } from '../../../shared/lib/errors.ts';
 import type { Duration } from '../../../shared/lib/time.ts';
-import { thrownEnding } from '../../../shared/leases/ending.ts';
+import { resultOfThrow } from '../../../shared/leases/handler-result.ts';
 import { deferred, JOB_ID, scriptedRun } from '../support/scripted-run.ts';
 
 const NOW = Date.UTC(2030, 0, 1);
@@ -32,7 +32,7 @@ describe('S1.8 each error has a class, which decides about retries', () => {
       'handler_error',
     ],
   ])('%s', (_name, thrown: unknown, failureClass, code) => {
-    expect(thrownEnding(thrown, NOW)).toMatchObject({
+    expect(resultOfThrow(thrown, NOW)).toMatchObject({
       kind: 'failed',
       failureClass,
       error: { code },
@@ -100,7 +100,7 @@ describe('RetryAfter sets the time of the next attempt', () => {
     ['the past', new Date(NOW - 1), 0],
     ['more than the limit', '52 weeks', 30 * 86_400_000],
   ])('%s', (_name, after, retryAfterMs) => {
-    expect(thrownEnding(new RetryAfter(after), NOW)).toMatchObject({ retryAfterMs });
+    expect(resultOfThrow(new RetryAfter(after), NOW)).toMatchObject({ retryAfterMs });
   });
 
   test.each([120, '120', new Date(Number.NaN)])('%j is refused', (wrong) => {
@@ -134,7 +134,7 @@ describe('snooze', () => {
     ['the past', new Date(NOW - 1), 1000],
     ['two years', '104 weeks', 366 * 86_400_000],
   ])('of %s is changed to a valid time', (_name, after, delayMs) => {
-    expect(thrownEnding(new Snooze(after, 'x'), NOW)).toMatchObject({ kind: 'snoozed', delayMs });
+    expect(resultOfThrow(new Snooze(after, 'x'), NOW)).toMatchObject({ kind: 'snoozed', delayMs });
   });
 
   test('can return cancelled, lease_lost or unknown, like any report', async () => {

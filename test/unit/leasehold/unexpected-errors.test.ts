@@ -23,7 +23,7 @@ vi.mock('cloudflare:workers', () => ({
   env,
   exports: {
     default: () => undefined,
-    LeaseholdClock: { getByName: () => ({ check: async () => undefined }) },
+    LeaseholdTimer: { getByName: () => ({ check: async () => undefined }) },
   },
   waitUntil: () => undefined,
 }));

@@ -6,7 +6,7 @@ import type { LeaseRow } from '../../../shared/claims/api.ts';
 import type { WaitPorts } from '../../../shared/lib/ports.ts';
 import { Attempt } from '../../../shared/worker/attempt.ts';
 import { createCompleter } from '../../../shared/worker/report.ts';
-import type { RunOutcome } from '../../../shared/worker/report.ts';
+import type { ReportResult } from '../../../shared/worker/report.ts';
 import type { ClaimedJob as ClaimedRow, StepStore, Store } from '../../../shared/leases/store.ts';
 
 type CamelCase<Name> = Name extends `${infer Head}_${infer Rest}`
@@ -27,7 +27,7 @@ type Numbers<Fields> = {
 export type Input<Name extends RoutineName> = Renamed<
   Numbers<Omit<Args<Name>, 'class' | 'error'>>
 > & { readonly failureClass?: FailureClass; readonly error: AttemptError };
-export type Outcome<Name extends RoutineName> = Partial<Renamed<Numbers<Columns<Name>>>> & {
+export type ScriptedRow<Name extends RoutineName> = Partial<Renamed<Numbers<Columns<Name>>>> & {
   readonly moreDue?: boolean;
 };
 export type ClaimedJob = Renamed<Omit<LeaseRow, 'recovered' | `${string}_ms`>> & {
@@ -81,7 +81,7 @@ export function runAttempt(
   store: Store,
   queue: QueueJobs = { find: () => undefined },
   { job, claimSentAt, invocationEndsAt: deadline }: AttemptTimes,
-): Promise<RunOutcome> {
+): Promise<ReportResult> {
   const fetch = (): Promise<never> => Promise.reject(new Error('There is no network here.'));
   const stopping = new AbortController().signal;
   const complete = createCompleter(store, ports.timer, (flush) => flush());

@@ -5,25 +5,25 @@ import { defineJob } from '../../../shared/handlers/define-job.ts';
 import { createRegistry } from '../../../shared/handlers/registry.ts';
 import { defined } from '../../../shared/lib/collections.ts';
 import type { Duration } from '../../../shared/lib/time.ts';
-import type { RunOutcome } from '../../../shared/worker/report.ts';
+import type { ReportResult } from '../../../shared/worker/report.ts';
 import type { StepStore, Store } from '../../../shared/leases/store.ts';
 import { ManualClock } from './manual-clock.ts';
 import { RecordingLog } from './recording-log.ts';
 import { runAttempt, scriptedStore } from './scripted-attempt.ts';
-import type { ClaimedJob, Input, Outcome, Routines } from './scripted-attempt.ts';
+import type { ClaimedJob, Input, ScriptedRow, Routines } from './scripted-attempt.ts';
 
 export const JOB_ID = '01900000-0000-7000-8000-000000000001';
 
 /** The answers of a fake database. A test can replace each of them. They do not show what the SQL does. */
 export interface Script {
-  heartbeat: (input: Input<'heartbeat'>) => Promise<Outcome<'heartbeat'>>;
-  complete: (input: Input<'complete'>) => Promise<Outcome<'complete'>>;
-  fail: (input: Input<'fail'>) => Promise<Outcome<'fail'>>;
-  decline: (input: Input<'decline'>) => Promise<Outcome<'fail'>>;
-  escalate: (input: Input<'escalate'>) => Promise<Outcome<'escalate'>>;
-  snooze: (input: Input<'snooze'>) => Promise<Outcome<'release'>>;
-  release: (input: Input<'release'>) => Promise<Outcome<'release'>>;
-  pause: () => Promise<Outcome<'fail'>>;
+  heartbeat: (input: Input<'heartbeat'>) => Promise<ScriptedRow<'heartbeat'>>;
+  complete: (input: Input<'complete'>) => Promise<ScriptedRow<'complete'>>;
+  fail: (input: Input<'fail'>) => Promise<ScriptedRow<'fail'>>;
+  decline: (input: Input<'decline'>) => Promise<ScriptedRow<'fail'>>;
+  escalate: (input: Input<'escalate'>) => Promise<ScriptedRow<'escalate'>>;
+  snooze: (input: Input<'snooze'>) => Promise<ScriptedRow<'release'>>;
+  release: (input: Input<'release'>) => Promise<ScriptedRow<'release'>>;
+  pause: () => Promise<ScriptedRow<'fail'>>;
 }
 
 export interface ScriptedRun {
@@ -41,7 +41,7 @@ export interface ScriptedRun {
     readonly release: Input<'release'>[];
     readonly pause: object[];
   };
-  start(run: (context: JobContext) => unknown, options?: RunOptions): Promise<RunOutcome>;
+  start(run: (context: JobContext) => unknown, options?: RunOptions): Promise<ReportResult>;
 }
 
 export interface RunOptions {

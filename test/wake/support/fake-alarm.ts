@@ -1,27 +1,27 @@
-import type { AlarmStorage } from '../../../shared/dispatch/alarm-clock.ts';
+import type { AlarmStorage } from '../../../shared/dispatch/alarm-timer.ts';
 
 /** The platform calls a failing handler this many times, and then drops the alarm. */
 const MAX_TRIES = 7;
 
 export interface FakeAlarmOptions {
   readonly now: () => number;
-  /** What the object does when its alarm rings. */
-  readonly ring: (isRetry: boolean) => Promise<void>;
+  /** What the object does when its alarm fires. */
+  readonly fire: (isRetry: boolean) => Promise<void>;
 }
 
 /**
- * Storage with one alarm, as in a durable object. The alarm is removed when it rings, unless the handler sets it again.
- * It never rings twice at the same time. A handler that fails is retried six times. The test decides when the alarm
- * rings.
+ * Storage with one alarm, as in a durable object. The alarm is removed when it fires, unless the handler sets it again.
+ * It never fires twice at the same time. A handler that fails is retried six times. The test decides when the alarm
+ * fires.
  */
 export class FakeAlarm implements AlarmStorage {
   readonly #options: FakeAlarmOptions;
   readonly #values = new Map<string, unknown>();
   #alarm: number | null = null;
   #failures = 0;
-  /** How often the alarm was set, and how often it rang. */
+  /** How often the alarm was set, and how often it fired. */
   sets = 0;
-  rings = 0;
+  firings = 0;
 
   constructor(options: FakeAlarmOptions) {
     this.#options = options;
@@ -53,13 +53,13 @@ export class FakeAlarm implements AlarmStorage {
     this.#alarm = null;
   }
 
-  /** Rings the alarm if it is due. Returns true if it rang. */
-  async ringIfDue(): Promise<boolean> {
+  /** Fires the alarm if it is due. Returns true if it fired. */
+  async fireIfDue(): Promise<boolean> {
     if (this.#alarm === null || this.#alarm > this.#options.now()) return false;
     this.#alarm = null;
-    this.rings += 1;
-    const { ring } = this.#options;
-    await ring(this.#failures > 0).catch(() => this.failHandler());
+    this.firings += 1;
+    const { fire } = this.#options;
+    await fire(this.#failures > 0).catch(() => this.failHandler());
     return true;
   }
 

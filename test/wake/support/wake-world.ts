@@ -1,5 +1,5 @@
 import type { HttpDeps } from '../../../functions/http/route.ts';
-import { AlarmClock } from '../../../shared/dispatch/alarm-clock.ts';
+import { AlarmTimer } from '../../../shared/dispatch/alarm-timer.ts';
 import { wake } from '../../../shared/dispatch/dispatcher.ts';
 import type { Platform } from '../../../shared/dispatch/platform.ts';
 import { runTask } from '../../../shared/dispatch/tasks.ts';
@@ -18,14 +18,14 @@ export interface WakeWorldOptions {
   readonly config?: Readonly<Record<string, string>>;
   /** Milliseconds between two sweeps; null turns them off. Default: one hour. */
   readonly sweepMs?: number | null;
-  /** What happens to the times that a request asks of the clock. Those of the dispatcher and of workers always arrive. */
+  /** What happens to the times that a request asks of the timer. Those of the dispatcher and of workers always arrive. */
   readonly wakes?: 'arrive' | 'lost' | 'doubled';
   /** What happens to the pokes of a request. The dispatcher's launches always arrive, once or twice. */
   readonly pokes?: 'arrive' | 'lost' | 'doubled';
 }
 
 /**
- * A function host in one process, with a real database: the app that launches its own tasks, an exact clock with its alarm,
+ * A function host in one process, with a real database: the app that launches its own tasks, an exact timer with its alarm,
  * and a cron. Time passes only when the test says so, for the database and for `Date`.
  */
 export interface WakeWorld {
@@ -33,19 +33,19 @@ export interface WakeWorld {
   readonly alarm: FakeAlarm;
   /** The ports of a request. */
   readonly deps: HttpDeps;
-  /** How often the clock has run the dispatcher, and how many tasks were launched. */
+  /** How often the timer has run the dispatcher, and how many tasks were launched. */
   readonly counts: { ticks: number; launches: number };
   /** What the cron does. */
   check(): Promise<void>;
-  /** The clock loses its storage and its memory. */
+  /** The timer loses its storage and its memory. */
   wipe(): void;
   call(method: string, path: string, options?: CallOptions): Promise<Answer>;
   /**
-   * Lets time pass. Alarms ring when they are due, the cron runs each minute, and the call waits for the work that they
+   * Lets time pass. Alarms fire when they are due, the cron runs each minute, and the call waits for the work that they
    * start.
    */
   pass(milliseconds: number, options?: { readonly cron?: boolean }): Promise<void>;
-  /** Rings the alarm until nothing is due within a second. */
+  /** Fires the alarm until nothing is due within a second. */
   settle(): Promise<void>;
   /** Counts the requests to the `/sql` endpoint while `during` runs. */
   requests(during: () => Promise<void>): Promise<number>;
@@ -61,11 +61,11 @@ export async function createWakeWorld(options: WakeWorldOptions): Promise<WakeWo
   await shareClock(pool);
   const counts = { ticks: 0, launches: 0 };
   const sweepMs = options.sweepMs === undefined ? 60 * MINUTE_MS : (options.sweepMs ?? undefined);
-  const alarm = new FakeAlarm({ now: webClock.now, ring: (isRetry) => clock.ring(isRetry) });
+  const alarm = new FakeAlarm({ now: webClock.now, fire: (isRetry) => wakeTimer.fire(isRetry) });
   const createPlatform = (wakes: number, launches: number): Partial<Platform> => ({
     deadline: () => webClock.now() + 30_000,
     wakeAt: async (time) => {
-      for (let copy = 0; copy < wakes; copy += 1) await clock.wakeAt(time);
+      for (let copy = 0; copy < wakes; copy += 1) await wakeTimer.wakeAt(time);
     },
     launch: async (tasks) => {
       counts.launches += tasks.length;
@@ -76,8 +76,8 @@ export async function createWakeWorld(options: WakeWorldOptions): Promise<WakeWo
   const [wakes, pokes] = [COPIES[options.wakes ?? 'arrive'], COPIES[options.pokes ?? 'arrive']];
   const inside = app.deps({ platform: createPlatform(wakes || 1, pokes || 1) });
   const deps = app.deps({ platform: createPlatform(wakes, pokes) });
-  const newClock = (): AlarmClock =>
-    new AlarmClock({
+  const newTimer = (): AlarmTimer =>
+    new AlarmTimer({
       storage: alarm,
       clock: webClock,
       timer: webTimer,
@@ -88,8 +88,8 @@ export async function createWakeWorld(options: WakeWorldOptions): Promise<WakeWo
         await wake(inside, signal);
       },
     });
-  let clock = newClock();
-  // A real alarm rings a little late, and the database counts in microseconds.
+  let wakeTimer = newTimer();
+  // A real alarm fires a little late, and the database counts in microseconds.
   const untilAlarm = (): number => (alarm.alarm ?? Infinity) + 1 - webClock.now();
 
   const world: WakeWorld = {
@@ -97,10 +97,10 @@ export async function createWakeWorld(options: WakeWorldOptions): Promise<WakeWo
     alarm,
     deps,
     counts,
-    check: () => clock.check(),
+    check: () => wakeTimer.check(),
     wipe: () => {
       alarm.wipe();
-      clock = newClock();
+      wakeTimer = newTimer();
     },
     call: async (method, path, callOptions) =>
       await app.callApp({ deps }, await app.request(method, path, callOptions)),
@@ -109,13 +109,13 @@ export async function createWakeWorld(options: WakeWorldOptions): Promise<WakeWo
       let left = milliseconds;
       let untilCron = MINUTE_MS;
       for (;;) {
-        while (await alarm.ringIfDue()) await app.backgroundDone();
+        while (await alarm.fireIfDue()) await app.backgroundDone();
         const step = Math.min(left, Math.max(0, untilAlarm()), cron ? untilCron : Infinity);
         await advanceClock(pool, step);
         left -= step;
         untilCron -= step;
         if (cron && untilCron <= 0) {
-          await clock.check();
+          await wakeTimer.check();
           untilCron = MINUTE_MS;
         }
         if (left <= 0 && (alarm.alarm ?? Infinity) > webClock.now()) break;
@@ -126,7 +126,7 @@ export async function createWakeWorld(options: WakeWorldOptions): Promise<WakeWo
       await app.backgroundDone();
       while (alarm.alarm !== null && alarm.alarm <= webClock.now() + 1000) {
         await advanceClock(pool, Math.max(0, untilAlarm()));
-        await alarm.ringIfDue();
+        await alarm.fireIfDue();
         await app.backgroundDone();
       }
     },

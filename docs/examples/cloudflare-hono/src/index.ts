@@ -3,7 +3,7 @@ import { Hono } from 'hono';
 import { defineJob } from 'leasehold';
 import { leasehold } from 'leasehold/cloudflare';
 import { z } from 'zod';
-export { LeaseholdClock } from 'leasehold/cloudflare'; // wakes your Worker when a job is due
+export { LeaseholdTimer } from 'leasehold/cloudflare'; // wakes your Worker when a job is due
 
 const sendWelcome = defineJob({
   type: 'email.welcome',

@@ -2,7 +2,7 @@ import { leasehold } from 'leasehold/cloudflare';
 
 import { chat, createRoutes } from './chat.ts';
 
-export { LeaseholdClock } from 'leasehold/cloudflare';
+export { LeaseholdTimer } from 'leasehold/cloudflare';
 
 const jobs = leasehold({ jobs: [chat.job] });
 

@@ -2,7 +2,7 @@
 import { leasehold } from '../../../../functions/package/cloudflare.ts';
 import { defineJob } from '../../../../functions/package/index.ts';
 
-export { LeaseholdClock } from '../../../../functions/package/cloudflare.ts';
+export { LeaseholdTimer } from '../../../../functions/package/cloudflare.ts';
 
 const runsHere = defineJob({ queue: 'here', type: 'here', run: () => undefined });
 const runsElsewhere = defineJob({ queue: 'elsewhere', type: 'elsewhere', run: () => undefined });

@@ -9,7 +9,7 @@ import { defineJob } from '../../../../functions/package/index.ts';
 import type { Middleware } from '../../../../functions/package/index.ts';
 import { tracing } from '../../../../functions/package/tracing.ts';
 
-export { LeaseholdClock } from '../../../../functions/package/cloudflare.ts';
+export { LeaseholdTimer } from '../../../../functions/package/cloudflare.ts';
 
 const ended: string[] = [];
 const provider = new TracerProvider({

@@ -9,7 +9,7 @@ import { OPTIONS } from '../../../../functions/service/options.ts';
 import type { Switches } from '../../../../shared/lib/config.ts';
 import { webClock } from '../../../../shared/lib/web-ports.ts';
 
-export { LeaseholdClock } from '../../../../functions/package/cloudflare.ts';
+export { LeaseholdTimer } from '../../../../functions/package/cloudflare.ts';
 
 interface Tuning extends Switches {
   readonly jobsPerInvocation?: number;

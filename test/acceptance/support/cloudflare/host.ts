@@ -29,14 +29,14 @@ const FILES = {
     name: 'shop',
     main: 'index.ts',
     compatibility_date: '2026-11-17',
-    migrations: [{ tag: 'leasehold', new_sqlite_classes: ['LeaseholdClock'] }],
+    migrations: [{ tag: 'leasehold', new_sqlite_classes: ['LeaseholdTimer'] }],
   }),
   'index.ts': `
     import { env } from 'cloudflare:workers';
     import { defineJob, unchecked } from 'leasehold';
     import { leasehold } from 'leasehold/cloudflare';
     import { createShop } from './shop.ts';
-    export { LeaseholdClock } from 'leasehold/cloudflare';
+    export { LeaseholdTimer } from 'leasehold/cloudflare';
 
     const shop = createShop(env);
     const visit = (name) =>
@@ -81,7 +81,7 @@ export interface CloudflareDeployment extends MeteredDeployment {
 export const cloudflare: Host<CloudflareDeployment> = {
   name: 'Cloudflare',
   promises: {
-    clock: 'exact',
+    timer: 'exact',
     letsDatabaseSleep: true,
     defaultTimeoutMs: FREE_PLAN.waitUntilMs,
     longTimeout: { given: '840 s', rejected: '900 s' },
@@ -133,7 +133,7 @@ export async function deployWorker(
   const plan = env['PLAN'] === 'paid' ? PAID_PLAN : FREE_PLAN;
   const waitUntilMs = Number(env['WAIT_UNTIL_MS'] ?? plan.waitUntilMs);
   const limited = withLimits(built, { ...plan, waitUntilMs }, settings.roundTripMs);
-  const build = settings.withoutClock === true ? { ...limited, classes: [] } : limited;
+  const build = settings.withoutTimer === true ? { ...limited, classes: [] } : limited;
   const logs: string[] = [];
   const options = { build, env, storage, log: (line: string) => void logs.push(line) };
   let worker = await startWorker(options).catch(async (error: unknown) => {
@@ -147,8 +147,8 @@ export async function deployWorker(
     url,
     endpoint,
     fireCron: () => worker.runCron(),
-    ringClock: () => Promise.resolve(),
-    wakeUps: async () => (settings.withoutClock === true ? [] : await control('GET', 'alarm')),
+    fireTimer: () => Promise.resolve(),
+    wakeUps: async () => (settings.withoutTimer === true ? [] : await control('GET', 'alarm')),
     loseWakeUps: async () => void (await control('DELETE', 'alarm')),
     usage: async () => ({ ...NO_USAGE, ...(await control<Partial<Usage>>('GET', 'usage'))[0] }),
     runners: () => control('GET', 'runners'),

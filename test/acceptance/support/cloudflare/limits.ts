@@ -182,8 +182,8 @@ export function enforce(workers: any, limits: Limits, roundTripMs: number) {
   /** What tests can see and do: `/emulator/usage`, `/emulator/alarm` and `/emulator/runners`, with GET or DELETE. */
   const control = async ({ url, method }: Request): Promise<Response> => {
     if (url.endsWith('/usage')) return Response.json([usage]);
-    const objects = workers.exports.LeaseholdClock;
-    if (url.endsWith('/alarm')) return await objects.getByName('clock').emulatorAlarm(method);
+    const objects = workers.exports.LeaseholdTimer;
+    if (url.endsWith('/alarm')) return await objects.getByName('timer').emulatorAlarm(method);
     const names = [...busy];
     if (method === 'DELETE') {
       busy.clear();

@@ -109,13 +109,13 @@ const jobs = leasehold({ ...shop.options, maxDuration: Number(process.env.MAX_DU
 export default (request) =>
   new URL(request.url).pathname.startsWith('/leasehold') ? jobs.fetch(request) : shop.handle(request, jobs);`;
 
-/** The shop on Netlify in Node, or on the paid plan of Supabase in Deno. A cron is the clock. */
+/** The shop on Netlify in Node, or on the paid plan of Supabase in Deno. A cron is the timer. */
 export function functionHost(name: 'netlify' | 'supabase'): Host {
   const seconds = name === 'netlify' ? 60 : 400;
   return {
     name: name === 'netlify' ? 'Netlify, in Node' : 'Supabase, in Deno',
     promises: {
-      clock: 'coarse',
+      timer: 'coarse',
       letsDatabaseSleep: false,
       defaultTimeoutMs: seconds * 1000,
       longTimeout:
@@ -145,7 +145,7 @@ export function functionHost(name: 'netlify' | 'supabase'): Host {
               if (!hasTicked) while (counts.open > 0) await sleep(10);
               hasTicked = true;
             },
-            ringClock: cron,
+            fireTimer: cron,
             wakeUps: async () => [],
             loseWakeUps: async () => undefined,
             violations: async () =>

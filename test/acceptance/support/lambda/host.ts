@@ -68,7 +68,7 @@ export function lambdaHost(options: LambdaOptions = {}, other?: OtherApp): Host<
   return {
     name: 'AWS Lambda',
     promises: {
-      clock: 'coarse',
+      timer: 'coarse',
       letsDatabaseSleep: true,
       defaultTimeoutMs: WORK_TIMEOUT_MS,
       longTimeout: { given: '240 s', rejected: '600 s' },
@@ -120,7 +120,7 @@ async function deploy(folder: string, all: Settings & LambdaOptions): Promise<La
       LEASEHOLD_WORKER_FUNCTION: 'shop-work',
       ...(withoutScheduler !== true && {
         // Without its group, Scheduler rejects each schedule.
-        WAKE_GROUP: settings.withoutClock === true ? 'forgotten' : 'leasehold',
+        WAKE_GROUP: settings.withoutTimer === true ? 'forgotten' : 'leasehold',
         WAKE_ROLE_ARN: 'arn:aws:iam::123456789012:role/shop-scheduler',
       }),
       LEASEHOLD_ACCOUNT_CONCURRENCY: String(quota),
@@ -167,7 +167,7 @@ export async function openFunctionUrl(
     work,
     url: functionUrl.url(''),
     fireCron: async () => void (await work.invoke(SCHEDULED)),
-    ringClock: async () => cloud.runNextSchedule(),
+    fireTimer: async () => cloud.runNextSchedule(),
     wakeUps: async () => [...schedules.values()].map(({ at }) => at).toSorted((a, b) => a - b),
     loseWakeUps: async () => schedules.clear(),
     kill: async () => void (await Promise.all([web.kill(), work.kill()])),

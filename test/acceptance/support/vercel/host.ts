@@ -74,7 +74,7 @@ export function vercelHost(
   return {
     name: hasQueues ? 'Vercel with Queues' : 'Vercel with a cron',
     promises: {
-      clock: hasQueues ? 'exact' : 'coarse',
+      timer: hasQueues ? 'exact' : 'coarse',
       letsDatabaseSleep: hasQueues,
       defaultTimeoutMs: MAX_DURATION_SECONDS * 1000,
       longTimeout: { given: '240 s', rejected: '400 s' },
@@ -115,10 +115,10 @@ async function start(app: App, hasQueues: boolean, settings: Settings): Promise<
     },
   });
   const { url, queues, counts } = vercel;
-  if (settings.withoutClock === true) queues.close();
+  if (settings.withoutTimer === true) queues.close();
   let hasTicked = false;
   const fireCron = async (): Promise<void> => {
-    // With Queues, the app has no cron. Its first request starts the clock.
+    // With Queues, the app has no cron. Its first request starts the timer.
     await (hasQueues ? (await fetch(`${url}/leasehold`)).text() : vercel.cron());
     // The app responds before it ticks, and tests need the schedules of the first tick.
     const isFirst = !hasTicked;
@@ -130,7 +130,7 @@ async function start(app: App, hasQueues: boolean, settings: Settings): Promise<
     vercel,
     url,
     fireCron,
-    ringClock: async () => {
+    fireTimer: async () => {
       const [first] = queues.delayed().toSorted((one, other) => one.runAt - other.runAt);
       await (hasQueues ? first && queues.deliver(first) : vercel.cron());
     },

@@ -4,11 +4,11 @@
  */
 import type { ApiInput } from '../../../../../shared/client/connection.ts';
 import type { JobSummary } from '../../../../../shared/jobs/schemas.ts';
-import { Problem, type Call } from '../../problem.ts';
+import { Problem, type ApiCaller } from '../../problem.ts';
 
 /** The parts of the dashboard that these calls need. */
 export interface Holder {
-  readonly call: Call;
+  readonly call: ApiCaller;
   readonly session: { readonly actor: string };
   readonly newClaimId: () => string;
 }

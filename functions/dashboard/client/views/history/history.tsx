@@ -25,7 +25,7 @@ import {
 import { ActorFilter, Answer, Head, type TabProps } from '../../parts/page.tsx';
 import { Button, Empty, Failure, JobName, Link, Loading, Moment } from '../../parts/parts.tsx';
 import { getStateLook, State } from '../../parts/state.tsx';
-import type { Call } from '../../problem.ts';
+import type { ApiCaller } from '../../problem.ts';
 import { jobPath, pathTo, queuePath, type Filters, type Query } from '../../router.ts';
 import { Changes } from './changes.tsx';
 
@@ -256,7 +256,7 @@ function AllEvents({ query, change }: TabProps) {
 
 /** Reads pages until one has a matching event, but only a few. */
 async function readOlder(
-  call: Call,
+  call: ApiCaller,
   filter: LogFilter,
   from: string | undefined,
   signal: AbortSignal,

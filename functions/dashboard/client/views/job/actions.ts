@@ -26,7 +26,7 @@ import { withSteps } from './retry.ts';
 import { getAwaitedSignals, holdsUpJob } from './timeline-entries.ts';
 
 type Decision = 'retry' | 'discard';
-type Outcome = Resolved['jobs'][number];
+type ResolvedJob = Resolved['jobs'][number];
 
 /** The dialog of Retry on the page of a job, which knows its steps. */
 export function retryAction(dashboard: Dashboard, job: Job, fromStep?: string): AskedAction {
@@ -41,7 +41,7 @@ export function resolveAction(
   jobs: readonly NamedJob[],
   how: { readonly from_step?: string | undefined; readonly anyway?: true | undefined } = {},
 ): AskedAction {
-  const run = inParts<Outcome>(dashboard, jobs, MAX_RESOLVED_JOBS);
+  const run = inParts<ResolvedJob>(dashboard, jobs, MAX_RESOLVED_JOBS);
   const once = repeatable<Resolved>(dashboard);
   return {
     ...wording(decision, jobs.length, how.from_step),
@@ -250,7 +250,7 @@ function wording(decision: Decision, count: number, fromStep?: string) {
   };
 }
 
-function resultText(decision: Decision, outcomes: readonly Outcome[]): string {
+function resultText(decision: Decision, outcomes: readonly ResolvedJob[]): string {
   const count = (name: string): number => outcomes.filter(({ outcome }) => outcome === name).length;
   return (
     (decision === 'retry'

@@ -1,7 +1,7 @@
 /** The filters of the Jobs page. They have the names of `listJobs`. */
 import type { ApiInput } from '../../../../../shared/client/connection.ts';
 import type { JobSearchPage, JobSummary } from '../../../../../shared/jobs/schemas.ts';
-import type { Call } from '../../problem.ts';
+import type { ApiCaller } from '../../problem.ts';
 import { omitEmpty, type Filters } from '../../router.ts';
 
 /** What people type before a colon, the filter that it sets, and a hint. */
@@ -102,7 +102,7 @@ export const MAX_REQUESTS = 20;
 
 /** Searches from the newest job backwards, and yields all that it has found after each request. */
 export async function* findJobs(
-  call: Call,
+  call: ApiCaller,
   search: string,
   signal: AbortSignal,
 ): AsyncGenerator<FoundJobs> {

@@ -23,7 +23,7 @@ import { dayText, minuteText, viewerZone } from '../../parts/format.ts';
 import { Icon } from '../../parts/icon.tsx';
 import { JOB_FIELDS, JOB_OPTIONS, TypeField } from '../../parts/job-fields.tsx';
 import { Button, Failure, Link, Loading } from '../../parts/parts.tsx';
-import { Problem, type Call } from '../../problem.ts';
+import { Problem, type ApiCaller } from '../../problem.ts';
 import { jobPath, pathTo } from '../../router.ts';
 
 interface Props {
@@ -110,7 +110,7 @@ export function ScheduleForm({ schedule, changed }: Props) {
 }
 
 /** PUT would replace a schedule with the same name, so look for one first. */
-async function create(call: Call, name: string, request: object): Promise<void> {
+async function create(call: ApiCaller, name: string, request: object): Promise<void> {
   const other = await orOn('not_found', undefined, call('getSchedule', { name }));
   if (other) throw new Problem(`${name} already exists. Choose another name.`);
   await call('putSchedule', { ...request, name } as ApiInput<'putSchedule'>);

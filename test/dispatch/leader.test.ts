@@ -1,4 +1,4 @@
-/** Where the clock is coarse, one dispatcher stays for the next seconds, under a lease in the database. */
+/** Where the timer is coarse, one dispatcher leads for the next seconds, under a lease in the database. */
 import { describe, expect, test } from 'vitest';
 
 import { dispatch } from '../../shared/dispatch/dispatcher.ts';
@@ -11,14 +11,14 @@ import { createLab } from './support/lab.ts';
 const lab = await createLab();
 const { app, pool, clock, add } = lab;
 
-const STAY_MS = 5000;
+const LEADER_WAIT_MS = 5000;
 const isHeld = async () =>
   (await pool.query(`select from leasehold.maintenance where kind = 'dispatcher' and at > now()`))
     .rowCount === 1;
 const asked = () => app.wakes.map((time) => time - clock.now());
 
 /** Runs a dispatcher. Each of its pauses lasts as long as `duringPause` runs. Returns their lengths. */
-async function stay(duringPause: () => Promise<unknown>, overrides?: Overrides): Promise<number[]> {
+async function lead(duringPause: () => Promise<unknown>, overrides?: Overrides): Promise<number[]> {
   const pauses: number[] = [];
   const failures: unknown[] = [];
   const timer: Timer = {
@@ -30,67 +30,67 @@ async function stay(duringPause: () => Promise<unknown>, overrides?: Overrides):
       await duringPause().catch((error: unknown) => failures.push(error));
     },
   };
-  await dispatch(lab.deps({ timer, platform: { stayMs: STAY_MS }, ...overrides }));
+  await dispatch(lab.deps({ timer, platform: { leaderWaitMs: LEADER_WAIT_MS }, ...overrides }));
   expect(failures).toEqual([]);
   return pauses;
 }
 
-/** The database port, with a callback before the statement that ends the dispatcher's lease. */
+/** The database port, with a callback before the statement that ends the leader's lease. */
 function beforeLeaving(happens: () => Promise<unknown>): Overrides {
   const { sql } = lab.deps();
   const query: typeof sql.query = async (text, values, options) => {
-    if (text.includes('hold_dispatcher') && values.at(-1) === 0) await happens();
+    if (text.includes('elect_leader') && values.at(-1) === 0) await happens();
     return await sql.query(text, values, options);
   };
   return { sql: { query } };
 }
 
-describe('W.4 a dispatcher on a coarse clock', () => {
+describe('W.4 a dispatcher on a coarse timer', () => {
   test('W.13 takes no lease and leaves after one statement, if nothing is due soon', async () => {
     await add('a', 1, { delay_ms: 600_000 });
     await lab.poll();
-    expect(await lab.countStatements(() => stay(lab.work))).toBe(1);
+    expect(await lab.countStatements(() => lead(lab.work))).toBe(1);
     expect(asked().at(-1)).toBeGreaterThan(500_000);
   });
 
-  test('stays while jobs are due, and then ends its lease', async () => {
+  test('leads while jobs are due, and then ends its lease', async () => {
     await add('a', 14);
-    expect(await stay(lab.work)).toHaveLength(3);
+    expect(await lead(lab.work)).toHaveLength(3);
     expect([lab.ran.length, await isHeld()]).toEqual([14, false]);
   });
 
-  test('stays for a job that is due in a few seconds', async () => {
-    await add('a', 1, { delay_ms: STAY_MS - 1 });
-    await stay(lab.work);
+  test('waits for a job that is due in a few seconds', async () => {
+    await add('a', 1, { delay_ms: LEADER_WAIT_MS - 1 });
+    await lead(lab.work);
     expect(lab.ran).toHaveLength(1);
   });
 
   test('W.1 leaves without a launch while another one has the lease, which then starts its job', async () => {
     await add('a');
     let isFirst = true;
-    await stay(async () => {
+    await lead(async () => {
       await lab.work();
       if (!isFirst) return;
       isFirst = false;
       await add('b');
-      expect([await stay(lab.work), app.launched]).toEqual([[], []]);
+      expect([await lead(lab.work), app.launched]).toEqual([[], []]);
     });
     expect(lab.ran).toHaveLength(2);
   });
 
   test('W.5 is replaced after its lease, if it dies', async () => {
     await add('a');
-    lab.breakRoutine('hold_dispatcher');
-    await expect(stay(lab.work)).rejects.toMatchObject({ code: 'database_error' });
-    expect(asked()).toEqual([2 * STAY_MS]);
+    lab.breakRoutine('elect_leader');
+    await expect(lead(lab.work)).rejects.toMatchObject({ code: 'database_error' });
+    expect(asked()).toEqual([2 * LEADER_WAIT_MS]);
     app.http.endpoint.faults.clear();
-    await pool.query('select leasehold.hold_dispatcher($1, gen_random_uuid(), 3600)', [
+    await pool.query('select leasehold.elect_leader($1, gen_random_uuid(), 3600)', [
       JSON.stringify(lab.deps().handlers.queues),
     ]);
-    await stay(lab.work);
-    expect([lab.ran, asked()]).toEqual([[], [2 * STAY_MS, 2 * STAY_MS]]);
+    await lead(lab.work);
+    expect([lab.ran, asked()]).toEqual([[], [2 * LEADER_WAIT_MS, 2 * LEADER_WAIT_MS]]);
     await lab.pass(3_600_000);
-    await stay(lab.work);
+    await lead(lab.work);
     expect(lab.ran).toHaveLength(1);
   });
 
@@ -98,28 +98,28 @@ describe('W.4 a dispatcher on a coarse clock', () => {
     await add('a');
     const other = beforeLeaving(async () => {
       await add('b');
-      await stay(lab.work);
+      await lead(lab.work);
     });
-    await stay(lab.work, other);
+    await lead(lab.work, other);
     expect([lab.ran.length, asked().at(-1), await isHeld()]).toEqual([1, 0, false]);
   });
 
   test('renews its lease, and hands over before its deadline', async () => {
     await add('a');
     const deadline = clock.now() + 8000;
-    await stay(async () => undefined, { invocationMs: 8000 });
+    await lead(async () => undefined, { invocationMs: 8000 });
     expect(deadline - clock.now()).toBeGreaterThanOrEqual(4000);
-    expect(asked().filter((ms) => ms > STAY_MS).length).toBeGreaterThan(1);
+    expect(asked().filter((ms) => ms > LEADER_WAIT_MS).length).toBeGreaterThan(1);
     expect(asked().at(-1)).toBeLessThanOrEqual(1000);
     expect([app.launched.length, await isHeld()]).toEqual([1, false]);
   });
 
   test('stops launching when another one has taken its lease', async () => {
     await add('a');
-    const pauses = await stay(async () => {
+    const pauses = await lead(async () => {
       // The dispatcher stalls until its lease has ended.
-      await advanceClock(pool, 2 * STAY_MS);
-      await pool.query('select leasehold.hold_dispatcher($1, gen_random_uuid(), 3600)', [
+      await advanceClock(pool, 2 * LEADER_WAIT_MS);
+      await pool.query('select leasehold.elect_leader($1, gen_random_uuid(), 3600)', [
         JSON.stringify(lab.deps().handlers.queues),
       ]);
     });

@@ -1,12 +1,12 @@
 import { beforeEach, describe, expect, test } from 'vitest';
 
-import { AlarmClock } from '../../shared/dispatch/alarm-clock.ts';
+import { AlarmTimer } from '../../shared/dispatch/alarm-timer.ts';
 import { LeaseholdError } from '../../shared/lib/errors.ts';
 import {
   FAILED_TICK_MS,
   MAX_POLL_MS,
   MAX_TICK_MS,
-  RING_GAP_MS,
+  TIMER_GAP_MS,
   WAKE_STUCK_MS,
 } from '../../shared/lib/limits.ts';
 import { ManualClock } from '../unit/support/manual-clock.ts';
@@ -18,7 +18,7 @@ const HOUR_MS = 3_600_000;
 let time: ManualClock;
 let log: RecordingLog;
 let alarm: FakeAlarm;
-let clock: AlarmClock;
+let wakeTimer: AlarmTimer;
 let sweepMs: number | undefined;
 let ticks: number;
 /** What the next ticks do. */
@@ -30,13 +30,13 @@ beforeEach(() => {
   sweepMs = HOUR_MS;
   ticks = 0;
   onTick = async () => undefined;
-  alarm = new FakeAlarm({ now: () => time.now(), ring: (isRetry) => clock.ring(isRetry) });
-  clock = newClock();
+  alarm = new FakeAlarm({ now: () => time.now(), fire: (isRetry) => wakeTimer.fire(isRetry) });
+  wakeTimer = newTimer();
 });
 
 /** The object after its process died: everything in memory is lost. */
-function newClock(): AlarmClock {
-  return new AlarmClock({
+function newTimer(): AlarmTimer {
+  return new AlarmTimer({
     storage: alarm,
     clock: time,
     timer: time.timer,
@@ -49,124 +49,124 @@ function newClock(): AlarmClock {
   });
 }
 
-/** Milliseconds until the alarm rings, or null if it is not set. */
-function ringsIn(): number | null {
+/** Milliseconds until the alarm fires, or null if it is not set. */
+function firesIn(): number | null {
   return alarm.alarm === null ? null : alarm.alarm - time.now();
 }
 
-/** Lets time pass, and rings the alarm whenever it is due. */
+/** Lets time pass, and fires the alarm whenever it is due. */
 async function pass(milliseconds: number): Promise<void> {
   const until = time.now() + milliseconds;
   while (alarm.alarm !== null && alarm.alarm <= until) {
     time.jump(Math.max(0, alarm.alarm - time.now()));
-    await alarm.ringIfDue();
+    await alarm.fireIfDue();
   }
   time.jump(until - time.now());
 }
 
 describe('the alarm is set to the earliest requested time', () => {
   test('S1.16 the earlier of two times wins in either order, and a repeated request sets the alarm once', async () => {
-    await clock.wakeAt(time.now() + 5000);
-    await clock.wakeAt(time.now() + 9000);
-    await clock.wakeAt(time.now() + 5000);
-    expect(ringsIn()).toBe(5000);
+    await wakeTimer.wakeAt(time.now() + 5000);
+    await wakeTimer.wakeAt(time.now() + 9000);
+    await wakeTimer.wakeAt(time.now() + 5000);
+    expect(firesIn()).toBe(5000);
     expect(alarm.sets).toBe(1);
-    await clock.wakeAt(time.now() + 1000);
-    expect(ringsIn()).toBe(1000);
+    await wakeTimer.wakeAt(time.now() + 1000);
+    expect(firesIn()).toBe(1000);
   });
 
   test('a time in the past means now', async () => {
-    await clock.wakeAt(time.now() - 60_000);
-    expect(ringsIn()).toBe(0);
+    await wakeTimer.wakeAt(time.now() - 60_000);
+    expect(firesIn()).toBe(0);
   });
 
   test('after a tick that requests no time, only the sweep follows', async () => {
-    await clock.wakeAt(time.now());
+    await wakeTimer.wakeAt(time.now());
     await pass(0);
     expect(ticks).toBe(1);
-    expect(ringsIn()).toBe(HOUR_MS);
+    expect(firesIn()).toBe(HOUR_MS);
     await pass(3 * HOUR_MS);
     expect(ticks).toBe(4);
   });
 
   test('B.1 after a tick that requests no time, nothing follows if the sweep is off', async () => {
     sweepMs = undefined;
-    await clock.wakeAt(time.now());
+    await wakeTimer.wakeAt(time.now());
     await pass(24 * HOUR_MS);
-    await clock.check();
+    await wakeTimer.check();
     expect(ticks).toBe(1);
-    expect(ringsIn()).toBeNull();
+    expect(firesIn()).toBeNull();
   });
 
   test('the time that a tick requests is the next alarm', async () => {
-    onTick = () => clock.wakeAt(time.now() + 7000);
-    await clock.wakeAt(time.now());
+    onTick = () => wakeTimer.wakeAt(time.now() + 7000);
+    await wakeTimer.wakeAt(time.now());
     await pass(0);
-    expect(ringsIn()).toBe(7000);
+    expect(firesIn()).toBe(7000);
   });
 
   test('times requested before a tick are dropped, because the tick has read them from the database', async () => {
-    await clock.wakeAt(time.now() + 1000);
-    await clock.wakeAt(time.now() + 500);
+    await wakeTimer.wakeAt(time.now() + 1000);
+    await wakeTimer.wakeAt(time.now() + 500);
     await pass(500);
-    expect(ringsIn()).toBe(HOUR_MS);
+    expect(firesIn()).toBe(HOUR_MS);
   });
 
-  test('W.5: the times of claims outlast earlier ticks and a restart, and share one ring per second', async () => {
+  test('W.5: the times of claims outlast earlier ticks and a restart, and share one firing per second', async () => {
     time.jump(1000 - (time.now() % 1000));
-    for (const ms of [9000, 5100, 5900]) await clock.wakeAt(time.now() + ms, true);
-    clock = newClock();
-    await clock.wakeAt(time.now());
+    for (const ms of [9000, 5100, 5900]) await wakeTimer.wakeAt(time.now() + ms, true);
+    wakeTimer = newTimer();
+    await wakeTimer.wakeAt(time.now());
     await pass(0);
-    expect(ringsIn()).toBe(5000);
+    expect(firesIn()).toBe(5000);
     await pass(5000);
-    expect(ringsIn()).toBe(4000);
+    expect(firesIn()).toBe(4000);
     await pass(4000);
-    expect([ticks, ringsIn()]).toEqual([3, HOUR_MS]);
+    expect([ticks, firesIn()]).toEqual([3, HOUR_MS]);
   });
 
   test('W.5: any call sets a lost alarm to its old time', async () => {
-    await clock.wakeAt(time.now() + 5000);
+    await wakeTimer.wakeAt(time.now() + 5000);
     alarm.lose();
-    await clock.wakeAt(time.now() + 9000);
-    expect(ringsIn()).toBe(5000);
+    await wakeTimer.wakeAt(time.now() + 9000);
+    expect(firesIn()).toBe(5000);
     alarm.lose();
-    await clock.check();
-    expect(ringsIn()).toBe(5000);
+    await wakeTimer.check();
+    expect(firesIn()).toBe(5000);
   });
 
   test('times requested during a tick are kept, from the tick itself and from other callers', async () => {
     const others = Promise.withResolvers<void>();
     onTick = async () => {
-      await clock.wakeAt(time.now() + 20_000);
+      await wakeTimer.wakeAt(time.now() + 20_000);
       await others.promise;
     };
-    await clock.wakeAt(time.now());
-    const ringing = alarm.ringIfDue();
-    await clock.wakeAt(time.now() + 3000);
-    await clock.wakeAt(time.now() + 400_000);
+    await wakeTimer.wakeAt(time.now());
+    const firing = alarm.fireIfDue();
+    await wakeTimer.wakeAt(time.now() + 3000);
+    await wakeTimer.wakeAt(time.now() + 400_000);
     others.resolve();
-    await ringing;
-    expect(ringsIn()).toBe(3000);
+    await firing;
+    expect(firesIn()).toBe(3000);
   });
 
   test('constant requests for a tick run one tick at a time, with a pause between them', async () => {
-    onTick = () => clock.wakeAt(time.now());
-    await clock.wakeAt(time.now());
-    await pass(10 * RING_GAP_MS - 1);
+    onTick = () => wakeTimer.wakeAt(time.now());
+    await wakeTimer.wakeAt(time.now());
+    await pass(10 * TIMER_GAP_MS - 1);
     expect(ticks).toBe(10);
   });
 
-  test('an alarm that rings during a tick does not start a second tick', async () => {
+  test('an alarm that fires during a tick does not start a second tick', async () => {
     const going = Promise.withResolvers<void>();
     onTick = () => going.promise;
-    await clock.wakeAt(time.now());
-    const ringing = alarm.ringIfDue();
-    await clock.ring(false);
+    await wakeTimer.wakeAt(time.now());
+    const firing = alarm.fireIfDue();
+    await wakeTimer.fire(false);
     expect(ticks).toBe(1);
     going.resolve();
-    await ringing;
-    expect(ringsIn()).toBe(RING_GAP_MS);
+    await firing;
+    expect(firesIn()).toBe(TIMER_GAP_MS);
   });
 });
 
@@ -174,11 +174,11 @@ describe('the alarm is always set again', () => {
   test('a tick that keeps failing is retried at growing intervals, and never stops', async () => {
     onTick = () => Promise.reject(new LeaseholdError('database_unavailable', 'It is gone.'));
     const pauses: (number | null)[] = [];
-    await clock.wakeAt(time.now());
+    await wakeTimer.wakeAt(time.now());
     for (let tried = 0; tried < 20; tried += 1) {
       await pass(0);
-      pauses.push(ringsIn());
-      time.jump(ringsIn() ?? 0);
+      pauses.push(firesIn());
+      time.jump(firesIn() ?? 0);
     }
     expect(pauses.slice(0, 3)).toEqual([FAILED_TICK_MS, 2 * FAILED_TICK_MS, 4 * FAILED_TICK_MS]);
     expect(pauses.at(-1)).toBe(MAX_POLL_MS);
@@ -190,21 +190,21 @@ describe('the alarm is always set again', () => {
     onTick = async () => undefined;
     await pass(0);
     onTick = () => Promise.reject(new Error('again'));
-    await clock.wakeAt(time.now());
-    await pass(RING_GAP_MS);
-    expect(ringsIn()).toBe(FAILED_TICK_MS);
+    await wakeTimer.wakeAt(time.now());
+    await pass(TIMER_GAP_MS);
+    expect(firesIn()).toBe(FAILED_TICK_MS);
   });
 
   test('the cron does not bring a failing tick forward', async () => {
     onTick = () => Promise.reject(new Error('no schema'));
-    await clock.check();
+    await wakeTimer.check();
     for (let failed = 0; failed < 8; failed += 1) {
       await pass(0);
-      if (failed < 7) time.jump(ringsIn() ?? 0);
+      if (failed < 7) time.jump(firesIn() ?? 0);
     }
-    const before = ringsIn();
-    await clock.check();
-    expect(ringsIn()).toBe(before);
+    const before = firesIn();
+    await wakeTimer.check();
+    expect(firesIn()).toBe(before);
   });
 
   test('a tick that hangs is aborted and counts as failed', async () => {
@@ -215,24 +215,24 @@ describe('the alarm is always set again', () => {
           stopped = true;
         });
       });
-    await clock.wakeAt(time.now());
-    const ringing = alarm.ringIfDue();
+    await wakeTimer.wakeAt(time.now());
+    const firing = alarm.fireIfDue();
     await time.advance(MAX_TICK_MS);
-    await ringing;
+    await firing;
     expect(stopped).toBe(true);
-    expect(ringsIn()).toBe(FAILED_TICK_MS);
+    expect(firesIn()).toBe(FAILED_TICK_MS);
   });
 
   test.for([1, 20])(
     'an alarm remains when the process dies during %i ticks in a row',
     async (deaths) => {
       onTick = () => new Promise(() => undefined);
-      await clock.wakeAt(time.now());
+      await wakeTimer.wakeAt(time.now());
       for (let death = 0; death < deaths; death += 1) {
-        void alarm.ringIfDue();
+        void alarm.fireIfDue();
         await time.advance(FAILED_TICK_MS);
         alarm.failHandler();
-        clock = newClock();
+        wakeTimer = newTimer();
       }
       onTick = async () => undefined;
       await pass(WAKE_STUCK_MS);
@@ -240,53 +240,53 @@ describe('the alarm is always set again', () => {
     },
   );
 
-  test('M.1 a ring sets the alarm once', async () => {
-    await clock.wakeAt(time.now());
+  test('M.1 a firing sets the alarm once', async () => {
+    await wakeTimer.wakeAt(time.now());
     await pass(0);
     expect([ticks, alarm.sets]).toEqual([1, 2]);
   });
 
   test('B.1 an overdue alarm is set again by the next request or by the cron', async () => {
-    await clock.wakeAt(time.now() + 1000);
+    await wakeTimer.wakeAt(time.now() + 1000);
     time.jump(1000 + WAKE_STUCK_MS);
-    await clock.wakeAt(time.now() + 60_000);
+    await wakeTimer.wakeAt(time.now() + 60_000);
     expect(alarm.sets).toBe(1); // this delay is still allowed
     time.jump(1);
-    await clock.wakeAt(time.now() + 60_000);
-    expect(ringsIn()).toBe(0);
-    expect(log.events).toEqual(['clock_alarm_late']);
+    await wakeTimer.wakeAt(time.now() + 60_000);
+    expect(firesIn()).toBe(0);
+    expect(log.events).toEqual(['timer_alarm_late']);
     time.jump(WAKE_STUCK_MS + 1);
-    await clock.check();
-    expect(ringsIn()).toBe(0);
+    await wakeTimer.check();
+    expect(firesIn()).toBe(0);
   });
 
   test('S1.16 if the storage is lost, the next cron run checks the database', async () => {
-    await clock.wakeAt(time.now());
+    await wakeTimer.wakeAt(time.now());
     await pass(60_000);
-    await clock.check();
+    await wakeTimer.check();
     expect(ticks).toBe(1);
     alarm.wipe();
-    await clock.check();
-    expect(ringsIn()).toBe(0);
+    await wakeTimer.check();
+    expect(firesIn()).toBe(0);
     await pass(0);
     expect(ticks).toBe(2);
   });
 
   test('if only the alarm is lost, the sweep still runs', async () => {
-    await clock.wakeAt(time.now());
+    await wakeTimer.wakeAt(time.now());
     await pass(600_000);
     alarm.lose();
-    await clock.check();
-    expect(ringsIn()).toBe(HOUR_MS - 600_000);
+    await wakeTimer.check();
+    expect(firesIn()).toBe(HOUR_MS - 600_000);
   });
 
   test('an alarm that the platform dropped after failures is set again, with the rest of its backoff', async () => {
     onTick = () => Promise.reject(new Error('not now'));
-    await clock.wakeAt(time.now());
+    await wakeTimer.wakeAt(time.now());
     await pass(0);
     alarm.lose();
-    time.jump(RING_GAP_MS);
-    await clock.check();
-    expect(ringsIn()).toBe(FAILED_TICK_MS - RING_GAP_MS);
+    time.jump(TIMER_GAP_MS);
+    await wakeTimer.check();
+    expect(firesIn()).toBe(FAILED_TICK_MS - TIMER_GAP_MS);
   });
 });

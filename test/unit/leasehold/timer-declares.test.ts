@@ -5,13 +5,13 @@ import { SCHEMA_VERSION } from '../../../shared/database/schema.ts';
 interface Cloudflare {
   leasehold(options: { readonly jobs: []; database(): object }): { worker(): object };
 }
-interface Clock {
-  readonly LeaseholdClock: new (context: object) => { alarm(): Promise<void> };
+interface TimerModule {
+  readonly LeaseholdTimer: new (context: object) => { alarm(): Promise<void> };
 }
 
 // The types of Workers contradict those of Node, so the compiler must not follow these imports.
 const app: string = '../../../functions/platforms/cloudflare/leasehold.ts';
-const clock: string = '../../../functions/platforms/cloudflare/clock.ts';
+const timer: string = '../../../functions/platforms/cloudflare/timer.ts';
 
 vi.mock('cloudflare:workers', () => ({
   DurableObject: class {
@@ -21,14 +21,14 @@ vi.mock('cloudflare:workers', () => ({
     }
   },
   env: {},
-  exports: { default: () => undefined, LeaseholdClock: { getByName: () => undefined } },
+  exports: { default: () => undefined, LeaseholdTimer: { getByName: () => undefined } },
   waitUntil: () => undefined,
 }));
 
-test('the clock reports the schedules again after a minute, because the database may be a new one', async () => {
+test('the timer reports the schedules again after a minute, because the database may be a new one', async () => {
   vi.spyOn(console, 'error').mockReturnValue(); // nothing else of the tick works here
   const { leasehold } = (await import(app)) as Cloudflare;
-  const { LeaseholdClock } = (await import(clock)) as Clock;
+  const { LeaseholdTimer } = (await import(timer)) as TimerModule;
   let declared = 0;
   const query = async (text: string): Promise<object[]> => {
     if (text.includes('due_queues')) return [{ queue: null, next_at: null, now: new Date() }];
@@ -48,13 +48,13 @@ test('the clock reports the schedules again after a minute, because the database
     setAlarm: async () => undefined,
     deleteAlarm: async () => undefined,
   };
-  const context = { storage, id: { name: 'clock' } };
+  const context = { storage, id: { name: 'timer' } };
   vi.useFakeTimers({ toFake: ['Date'] });
   onTestFinished(() => void vi.useRealTimers());
-  await new LeaseholdClock(context).alarm();
-  await new LeaseholdClock(context).alarm();
+  await new LeaseholdTimer(context).alarm();
+  await new LeaseholdTimer(context).alarm();
   expect(declared).toBe(1);
   vi.advanceTimersByTime(60_000);
-  await new LeaseholdClock(context).alarm();
+  await new LeaseholdTimer(context).alarm();
   expect(declared).toBe(2);
 });

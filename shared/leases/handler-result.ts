@@ -2,8 +2,8 @@
  * The ways in which an attempt can end. Three words follow each other:
  *
  * - A `StopReason` says why the worker tells a running handler to stop. Most attempts have none.
- * - An `Ending` is what the worker has seen: the handler returned, threw, or had to stop. `worker/attempt.ts` decides it.
- * - A `RunOutcome` is what the database made of that: `failed` becomes `retrying` or `dead`. `worker/report.ts` returns it.
+ * - A `HandlerResult` is what the worker has seen: the handler returned, threw, or had to stop. `worker/attempt.ts` decides it.
+ * - A `ReportResult` is what the database made of that: `failed` becomes `retrying` or `dead`. `worker/report.ts` returns it.
  */
 import { describeError } from '../jobs/attempt-error.ts';
 import type { AttemptError } from '../jobs/attempt-error.ts';
@@ -22,7 +22,7 @@ import { MAX_DELAY_SECONDS, MAX_RETRY_AFTER_SECONDS, MIN_SNOOZE_SECONDS } from '
 import type { Duration } from '../lib/time.ts';
 
 /** How an attempt ended, before it is reported to the database. */
-export type Ending =
+export type HandlerResult =
   | { readonly kind: 'returned'; readonly value: unknown }
   | {
       readonly kind: 'failed';
@@ -56,12 +56,12 @@ export const CANCELLED = failed('cancelled', 'The job was cancelled while it ran
 export const SHUTTING_DOWN = { kind: 'released', reason: 'The worker is shutting down.' } as const;
 
 /** Creates a failure with one of our own codes. */
-export function failed(code: string, message: string, failureClass: FailureClass): Ending {
+export function failed(code: string, message: string, failureClass: FailureClass): HandlerResult {
   return { kind: 'failed', error: { code, message }, failureClass };
 }
 
 /** Only the database knows whether another build runs, which might accept the payload. Otherwise the failure is permanent. */
-export function invalidPayload(problems: readonly FieldProblem[]): Ending {
+export function invalidPayload(problems: readonly FieldProblem[]): HandlerResult {
   const listed = problems.map(({ path, message }) => ({
     path: safeText(path, 200),
     message: safeText(message, 200),
@@ -80,9 +80,9 @@ export function invalidPayload(problems: readonly FieldProblem[]): Ending {
  * Decides how an attempt ends after its handler threw. Errors without a failure class are `unknown`. This function never throws.
  *
  * @param nowMs local milliseconds, to convert dates to delays
- * @example thrownEnding(new PermanentError('card_declined', 'no'), clock.now()) // failed, permanent
+ * @example resultOfThrow(new PermanentError('card_declined', 'no'), clock.now()) // failed, permanent
  */
-export function thrownEnding(thrown: unknown, nowMs: number): Ending {
+export function resultOfThrow(thrown: unknown, nowMs: number): HandlerResult {
   try {
     return classify(thrown, nowMs);
   } catch {
@@ -91,7 +91,7 @@ export function thrownEnding(thrown: unknown, nowMs: number): Ending {
   }
 }
 
-function classify(thrown: unknown, nowMs: number): Ending {
+function classify(thrown: unknown, nowMs: number): HandlerResult {
   if (isKind(thrown, LeaseLost)) return { kind: 'lease_lost' };
   if (isKind(thrown, Snooze)) {
     const delayMs = millisecondsUntil(thrown.after, nowMs);
@@ -139,11 +139,11 @@ export class LeaseLost extends Error {
 
 /** Our own code throws this to end the attempt in a certain way, such as from inside a step. A user's handler never sees it. */
 export class Interruption extends Error {
-  readonly ending: Ending;
+  readonly result: HandlerResult;
 
-  constructor(ending: Ending) {
-    super(ending.kind);
-    this.ending = ending;
+  constructor(result: HandlerResult) {
+    super(result.kind);
+    this.result = result;
   }
 
   get [ERROR_KIND]() {
@@ -151,7 +151,7 @@ export class Interruption extends Error {
   }
 }
 
-/** Whether the worker still holds the lease after this ending, and has to report. */
-export function keepsLease({ kind }: Ending): boolean {
+/** Whether the worker still holds the lease after this result, and has to report. */
+export function keepsLease({ kind }: HandlerResult): boolean {
   return kind !== 'suspended' && kind !== 'cancelled' && kind !== 'lease_lost';
 }

@@ -14,12 +14,12 @@ const file: string = '../../../functions/platforms/cloudflare/leasehold.ts';
 const check = vi.hoisted(() => vi.fn<(declared: string) => Promise<void>>());
 vi.mock('cloudflare:workers', () => ({
   env: { DATABASE_URL: 'postgres://app:secret@db.example.com/app' },
-  exports: { default: () => undefined, LeaseholdClock: { getByName: () => ({ check }) } },
+  exports: { default: () => undefined, LeaseholdTimer: { getByName: () => ({ check }) } },
   waitUntil: () => undefined,
 }));
 beforeEach(() => check.mockReset());
 
-test('the first request lets the clock compare the schedules, and the next one if that failed', async () => {
+test('the first request lets the timer compare the schedules, and the next one if that failed', async () => {
   const { leasehold } = (await import(file)) as Module;
   const worker = leasehold({ jobs: [] }).worker({ fetch: () => new Response('app') });
   check.mockRejectedValueOnce(new Error('Its code was updated.')).mockResolvedValue();

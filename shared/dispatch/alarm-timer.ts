@@ -3,7 +3,7 @@ import {
   FAILED_TICK_MS,
   MAX_POLL_MS,
   MAX_TICK_MS,
-  RING_GAP_MS,
+  TIMER_GAP_MS,
   WAKE_STUCK_MS,
 } from '../lib/limits.ts';
 import type { WaitPorts } from '../lib/ports.ts';
@@ -12,23 +12,23 @@ import type { WaitPorts } from '../lib/ports.ts';
 export interface AlarmStorage {
   get<Value = unknown>(key: string): Promise<Value | undefined>;
   put<Value>(key: string, value: Value): Promise<void>;
-  /** When the alarm will ring. Null: it is not set, or it is ringing now. */
+  /** When the alarm will fire. Null: it is not set, or it is firing now. */
   getAlarm(): Promise<number | null>;
   setAlarm(at: number): Promise<void>;
   deleteAlarm(): Promise<void>;
 }
 
-interface AlarmClockOptions extends WaitPorts {
+interface AlarmTimerOptions extends WaitPorts {
   readonly storage: AlarmStorage;
-  /** Runs the tick. Before it ends, the tick requests the next time from this clock. */
+  /** Runs the tick. Before it ends, the tick requests the next time from this timer. */
   readonly tick: (signal: AbortSignal) => Promise<void>;
   /** Milliseconds until the next tick, even if no one requests one. Undefined: no such tick. */
   readonly sweepMs: () => number | undefined;
 }
 
-/** What the clock stores beside its alarm. */
+/** What the timer stores beside its alarm. */
 interface State {
-  /** When the alarm must ring. */
+  /** When the alarm must fire. */
   readonly at: number;
   /** Times that no earlier tick may drop. */
   readonly kept: readonly number[];
@@ -36,31 +36,31 @@ interface State {
   readonly failed: number;
 }
 
-const STATE = 'clock';
+const STATE = 'timer';
 const NEVER = Number.POSITIVE_INFINITY;
 
 /**
- * The clock, for storage with one alarm. The alarm is set to the earliest requested time. When it rings, the tick runs here,
+ * The timer, for storage with one alarm. The alarm is set to the earliest requested time. When it fires, the tick runs here,
  * never twice at a time.
  *
  * A tick drops the times that were requested before it. Their work was committed earlier, so the tick sees it in the database
  * and requests the next time itself. That is not true of a claim that is still on its way, so its worker asks to `keep` its time.
  *
- * Durable objects repeat an alarm whose handler fails or dies, but only six times. So a repeated ring sets a new alarm before
- * anything can go wrong. A first ring saves that write. If an alarm is lost or stuck all the same, any call sets it again.
+ * Durable objects repeat an alarm whose handler fails or dies, but only six times. So a repeated firing sets a new alarm before
+ * anything can go wrong. A first firing saves that write. If an alarm is lost or stuck all the same, any call sets it again.
  */
-export class AlarmClock {
-  readonly #options: AlarmClockOptions;
+export class AlarmTimer {
+  readonly #options: AlarmTimerOptions;
   /** The earliest time requested since the running tick began. Undefined: no tick is running. */
   #askedMeanwhile: number | undefined;
   #endedAt = -NEVER;
   #updating: Promise<unknown> = Promise.resolve();
 
-  constructor(options: AlarmClockOptions) {
+  constructor(options: AlarmTimerOptions) {
     this.#options = options;
   }
 
-  /** @param keep rings within the second before `time`, also if other ticks come first. So one ring serves many claims */
+  /** @param keep fires within the second before `time`, also if other ticks come first. So one firing serves many claims */
   async wakeAt(time: number, keep = false): Promise<void> {
     const at = keep ? time - (time % 1000) : time;
     if (this.#askedMeanwhile !== undefined) {
@@ -74,15 +74,15 @@ export class AlarmClock {
     });
   }
 
-  /** Repairs the alarm, without a query of the database. A clock that has stored nothing runs a tick now. */
+  /** Repairs the alarm, without a query of the database. A timer that has stored nothing runs a tick now. */
   async check(): Promise<void> {
     const { storage, clock, sweepMs } = this.#options;
     const isNew = (await storage.get(STATE)) === undefined;
     await this.wakeAt(clock.now() + (isNew ? 0 : (sweepMs() ?? NEVER)));
   }
 
-  /** Handles the alarm. Rejects only when the storage fails; then the platform rings again. */
-  async ring(isRetry: boolean): Promise<void> {
+  /** Handles the alarm. Rejects only when the storage fails; then the platform fires again. */
+  async fire(isRetry: boolean): Promise<void> {
     const { storage, clock, timer, log, tick, sweepMs } = this.#options;
     const startedAt = clock.now();
     if (this.#askedMeanwhile !== undefined) return await this.wakeAt(startedAt);
@@ -116,9 +116,9 @@ export class AlarmClock {
       if (state !== stored) await storage.put(STATE, state);
       if (this.#askedMeanwhile !== undefined) return;
       const now = clock.now();
-      const at = Math.max(state.at, now, this.#endedAt + RING_GAP_MS);
+      const at = Math.max(state.at, now, this.#endedAt + TIMER_GAP_MS);
       const isStuck = alarm < now - WAKE_STUCK_MS;
-      if (isStuck) log.warn('clock_alarm_late', { late_ms: now - alarm });
+      if (isStuck) log.warn('timer_alarm_late', { late_ms: now - alarm });
       if (at < alarm || isStuck) await storage.setAlarm(at);
       else if (mayPostpone) await storage.deleteAlarm();
     });

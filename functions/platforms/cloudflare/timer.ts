@@ -1,7 +1,7 @@
 import * as workers from 'cloudflare:workers';
 
-import { AlarmClock } from '../../../shared/dispatch/alarm-clock.ts';
-import type { AlarmStorage } from '../../../shared/dispatch/alarm-clock.ts';
+import { AlarmTimer } from '../../../shared/dispatch/alarm-timer.ts';
+import type { AlarmStorage } from '../../../shared/dispatch/alarm-timer.ts';
 import { tick, wake } from '../../../shared/dispatch/dispatcher.ts';
 import type { Task } from '../../../shared/dispatch/platform.ts';
 import type { FeedHub } from '../../../shared/history/feed.ts';
@@ -14,14 +14,14 @@ import type { WatchRequest } from '../../../shared/output/reader.ts';
 import { createJsonLogger } from '../../logger.ts';
 import {
   callWorker,
-  CLOCK,
+  TIMER,
   createPlatform,
   mounted,
   MUTE_MS,
   wakeSoon,
   WATCH_URL,
 } from './platform.ts';
-import type { ClockStub, Isolate, Workers } from './platform.ts';
+import type { TimerStub, Isolate, Workers } from './platform.ts';
 import { FEED_FULL_STATUS, parseViewerUrl, toMetricsResult } from './remote.ts';
 import type { MetricsResult } from './remote.ts';
 
@@ -42,20 +42,20 @@ const MUTED_POLL_MS = 500;
  *
  * An object has one of four roles, by its name. One class for all of them spares you three exports and migrations.
  *
- * @example export { LeaseholdClock } from 'leasehold/cloudflare';
+ * @example export { LeaseholdTimer } from 'leasehold/cloudflare';
  */
-export class LeaseholdClock extends DurableObject implements ClockStub {
-  readonly #clock = new Clock(this.ctx.storage);
+export class LeaseholdTimer extends DurableObject implements TimerStub {
+  readonly #timer = new WakeTimer(this.ctx.storage);
   readonly #runner = new Runner(this.ctx.storage);
   readonly #feed = new Feed(this.ctx.storage);
   readonly #watch = new Watch();
 
   wakeAt(time: number, keep?: boolean): Promise<void> {
-    return this.#clock.wakeAt(time, keep);
+    return this.#timer.wakeAt(time, keep);
   }
 
   check(): Promise<void> {
-    return this.#clock.check();
+    return this.#timer.check();
   }
 
   run(tasks: readonly Task[]): Promise<boolean> {
@@ -71,9 +71,9 @@ export class LeaseholdClock extends DurableObject implements ClockStub {
   }
 
   override alarm(info?: { readonly isRetry: boolean }): Promise<void> {
-    if (this.ctx.id.name !== CLOCK) return this.#runner.alarm();
+    if (this.ctx.id.name !== TIMER) return this.#runner.alarm();
     // A wrapper around this class may not pass the argument on.
-    return this.#clock.alarm(info?.isRetry ?? true);
+    return this.#timer.alarm(info?.isRetry ?? true);
   }
 
   /** Opens a stream for a viewer. Only the Worker can call this, after it has checked the viewer's access. */
@@ -83,18 +83,18 @@ export class LeaseholdClock extends DurableObject implements ClockStub {
 }
 
 /**
- * `clock` keeps the time. Each alarm is one poll of the dispatcher. It usually rings to the millisecond, but up to a minute
+ * `timer` keeps the time. Each alarm is one poll of the dispatcher. It usually fires to the millisecond, but up to a minute
  * late when the object moves.
  */
-class Clock {
+class WakeTimer {
   readonly #storage: AlarmStorage;
-  readonly #clock: AlarmClock;
-  /** Unknown while the settings are invalid. The clock must go on all the same. */
+  readonly #timer: AlarmTimer;
+  /** Unknown while the settings are invalid. The timer must go on all the same. */
   #sweepMs: number | undefined;
 
   constructor(storage: AlarmStorage) {
     this.#storage = storage;
-    this.#clock = new AlarmClock({
+    this.#timer = new AlarmTimer({
       storage,
       clock: webClock,
       timer: webTimer,
@@ -105,23 +105,23 @@ class Clock {
   }
 
   async wakeAt(time: number, keep?: boolean): Promise<void> {
-    await this.#clock.wakeAt(time, keep);
+    await this.#timer.wakeAt(time, keep);
   }
 
   async check(): Promise<void> {
-    await ((await this.#hasNewCode()) ? this.#clock.wakeAt(webClock.now()) : this.#clock.check());
+    await ((await this.#hasNewCode()) ? this.#timer.wakeAt(webClock.now()) : this.#timer.check());
   }
 
   async alarm(isRetry: boolean): Promise<void> {
-    await this.#clock.ring(isRetry);
+    await this.#timer.fire(isRetry);
   }
 
   async #tick(signal: AbortSignal): Promise<void> {
     const isolate = getIsolate();
     const deps = isolate.runtime.createDeps({
       ...createPlatform(isolate),
-      wakeAt: (time) => this.#clock.wakeAt(time),
-      // Only one clock runs at a time, so its version of the code replaces all others at once.
+      wakeAt: (time) => this.#timer.wakeAt(time),
+      // Only one timer runs at a time, so its version of the code replaces all others at once.
       declarer: { seconds: 0 },
     });
     if (!(await this.#hasNewCode())) return await wake(deps, signal);
@@ -140,7 +140,7 @@ class Clock {
 /** `runner-0`, `runner-1` and so on hold calls of the Worker open while they run jobs. They store only their alarm. */
 class Runner {
   readonly #storage: AlarmStorage;
-  /** What this runner holds, or will hold when its alarm rings. */
+  /** What this runner holds, or will hold when its alarm fires. */
   #tasks: readonly Task[] = [];
 
   constructor(storage: AlarmStorage) {
@@ -161,7 +161,7 @@ class Runner {
       // All calls begin now. A later one would count as part of the runner's newest request, and add to that one's depth.
       const share = { deadline: webClock.now() + RUNNER_MS, lanes: tasks.length };
       await Promise.all(tasks.map((task) => callWorker(isolate, task, share)));
-      // Without tasks, the alarm rings a second time, or the runner has restarted. The dispatcher finds what is left to do.
+      // Without tasks, the alarm fires a second time, or the runner has restarted. The dispatcher finds what is left to do.
       if (tasks.length === 0) await wakeSoon(isolate);
     } finally {
       if (this.#tasks === tasks) this.#tasks = [];
@@ -256,6 +256,6 @@ function getIsolate(): Isolate {
   if (mounted.getIsolate !== undefined) return mounted.getIsolate(workers as unknown as Workers);
   throw new LeaseholdError(
     'config_invalid',
-    'The clock knows no jobs. Make this the default export of your main file: jobs.worker(app)',
+    'The timer knows no jobs. Make this the default export of your main file: jobs.worker(app)',
   );
 }

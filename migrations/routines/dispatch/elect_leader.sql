@@ -1,13 +1,13 @@
--- leasehold.hold_dispatcher: takes or renews the lease of the one dispatcher that may launch workers for these queues.
--- Two at once would each launch what is missing. A host whose clock runs one dispatcher at a time needs no such lease.
+-- leasehold.elect_leader: takes or renews the lease of the one dispatcher that may launch workers for these queues.
+-- Two at once would each launch what is missing. A host whose timer runs one dispatcher at a time needs no such lease.
 --
 --   p_served   a JSON array with the queues that the caller has handlers for
 --   p_holder   a new UUID for each run of a dispatcher
 --   p_seconds  the length of the lease. 0 ends it
 --
 -- Returns false if another dispatcher has the lease. Safe to repeat.
--- Example: select leasehold.hold_dispatcher('["emails"]', gen_random_uuid(), 5);
-create or replace function leasehold.hold_dispatcher(p_served jsonb, p_holder uuid, p_seconds int)
+-- Example: select leasehold.elect_leader('["emails"]', gen_random_uuid(), 5);
+create or replace function leasehold.elect_leader(p_served jsonb, p_holder uuid, p_seconds int)
 returns boolean
 language sql
 security definer
@@ -22,4 +22,4 @@ as $$
   )
   select exists (select from held)
 $$;
-comment on function leasehold.hold_dispatcher is 'roles: service; router: home or next';
+comment on function leasehold.elect_leader is 'roles: service; router: home or next';
