@@ -7,7 +7,7 @@
  *
  * `leasehold router` runs `setUpRouter`. It checks the addresses, prepares each database, and then writes the shard router:
  * - `signatures.ts` reads the routines of a database, `routes.ts` says where each runs, and `generate.ts` writes the functions.
- * - `sql/router/` has the shard router's own helpers, and `sql/part/` those that each database gets.
+ * - `sql/router/` has the shard router's own helpers, and `sql/shard/` those that each database gets.
  * - `guard.ts` makes a database reject writes to a queue that is moving, or that lives elsewhere.
  *
  * `move/move-queues.ts` moves queues between databases while they run. Decisions 0023 and 0024 give the reasons.
@@ -154,10 +154,10 @@ async function prepareDatabase(
   name: string,
   placed: readonly Placement[],
 ): Promise<void> {
-  await client.query(`${readSqlFolder('part')}
+  await client.query(`${readSqlFolder('shard')}
     ${name === 'home' ? '' : readSqlFile('no-outbox.sql')}
-    revoke all on all functions in schema leasehold_part from public;
-    comment on schema leasehold_part is ${client.escapeLiteral(name)};`);
+    revoke all on all functions in schema leasehold_shard from public;
+    comment on schema leasehold_shard is ${client.escapeLiteral(name)};`);
   await client.query(guardSql(name));
   await client.query('select leasehold.apply_grants()');
   for (const { queue, database } of placed) {
@@ -189,8 +189,8 @@ async function createLogin(router: pg.Client, client: pg.Client, name: string): 
       ${exists.rows.length === 0 ? 'create' : 'alter'} role ${role} login password ${client.escapeLiteral(password)};
       grant leasehold_service to ${role};
       grant connect on database ${client.escapeIdentifier(client.database ?? '')} to ${role};
-      grant usage on schema leasehold_part to ${role};
-      grant execute on all functions in schema leasehold_part to ${role};`);
+      grant usage on schema leasehold_shard to ${role};
+      grant execute on all functions in schema leasehold_shard to ${role};`);
   } catch (error) {
     if (errorCode(error) !== INSUFFICIENT_PRIVILEGE) throw error;
     const user = client.escapeIdentifier(client.user ?? '');
@@ -248,7 +248,7 @@ export async function checkDatabase(
   }
   const ownName = await selectValue(
     client,
-    `obj_description(to_regnamespace('leasehold_part'), 'pg_namespace')`,
+    `obj_description(to_regnamespace('leasehold_shard'), 'pg_namespace')`,
   );
   if (ownName === name) return;
   if (ownName !== undefined)

@@ -46,14 +46,14 @@ const SIGNATURES = `
     join pg_attribute a on a.attrelid = t.typrelid and a.attnum > 0 and not a.attisdropped
     where t.oid = p.prorettype
   ) composite (columns)
-  where n.nspname in ('leasehold', 'leasehold_part') and not starts_with(p.proname, 'retired_')
+  where n.nspname in ('leasehold', 'leasehold_shard') and not starts_with(p.proname, 'retired_')
   order by p.proname, pg_get_function_identity_arguments(p.oid) collate "C"`;
 
 /** Reads the routines of a migrated database, with those that a shard router adds to it. Changes nothing. */
 export async function readSignatures(client: pg.ClientBase): Promise<Signature[]> {
   await client.query('begin');
   try {
-    await client.query(readSqlFolder('part'));
+    await client.query(readSqlFolder('shard'));
     return (await client.query<Signature>(SIGNATURES)).rows;
   } finally {
     await client.query('rollback');
@@ -79,7 +79,7 @@ export function readSqlFile(path: string): string {
 }
 
 /** Reads all SQL for the shard router, or all SQL for a database behind it. */
-export function readSqlFolder(folder: 'router' | 'part'): string {
+export function readSqlFolder(folder: 'router' | 'shard'): string {
   return readdirSync(join(SQL, folder))
     .toSorted()
     .map((file) => readSqlFile(`${folder}/${file}`))

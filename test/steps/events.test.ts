@@ -246,7 +246,7 @@ test('R.6 what cannot work gets a clear error', async () => {
   script = (ctx) => ctx.waitFor(defineEvent({ type: 'plain' }), { key });
   await expect(runOnce(flow)).rejects.toThrow('missing in defineEvent');
   const behindRouter = jobs.transaction(pool, async (tx, _add, publish) => {
-    await tx.query('create schema leasehold_part');
+    await tx.query('create schema leasehold_shard');
     await publish(paid, { key });
   });
   await expect(behindRouter).rejects.toThrow('several databases');

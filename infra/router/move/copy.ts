@@ -132,7 +132,7 @@ export async function copyQueues(move: Move, slotsSince: string): Promise<void> 
     rate_starts: [RECENT_STARTS],
     schedule_slots: [`${SLOTS} and slot_at >= $2`, slotsSince],
   };
-  // Schedules must not appear in the middle of `leasehold_part.declare_share`.
+  // Schedules must not appear in the middle of `leasehold_shard.declare_share`.
   await target.value(`pg_advisory_xact_lock(hashtextextended('leasehold.apply_declarations', 0))`);
   await source.transaction(async () => {
     for (const [table, rows] of Object.entries(QUEUE_TABLES)) {

@@ -43,7 +43,7 @@ declare
   v_app constant text := coalesce(p_app, '');
   v_hash constant bigint := hashtextextended(p_schedules::text || p_queues::text || p_types::text, 0);
   -- Behind a shard router, this database has only some of the queues, and apply_declarations commits apart.
-  v_is_whole constant boolean := to_regnamespace('leasehold_part') is null;
+  v_is_whole constant boolean := to_regnamespace('leasehold_shard') is null;
   v_now timestamptz;
   v_newest timestamptz;
   v_before text[];

@@ -49,7 +49,7 @@ declare
 begin
   if v_first is not null then
     return v_first;
-  elsif to_regnamespace('leasehold_part') is not null then
+  elsif to_regnamespace('leasehold_shard') is not null then
     raise exception using errcode = 'LH001', message = 'delete: cannot reach several databases. Shorten the retention instead';
   elsif num_nonnulls(p_job_ids, p_tag) <> 1 then
     raise exception using errcode = 'LH001', message = 'job_ids: give either ids or a tag';

@@ -30,7 +30,7 @@ declare
   v_there int := 0;
   v_schema name;
 begin
-  -- A shard router has more schemas, such as leasehold_part.
+  -- A shard router has more schemas, such as leasehold_shard.
   for v_schema, v_role in
     select distinct n.nspname, case a.grantee when 0 then 'public' else a.grantee::regrole::text end
     from pg_namespace n

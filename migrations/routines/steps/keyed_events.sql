@@ -28,7 +28,7 @@ declare
 begin
   if jsonb_typeof(p_events) is distinct from 'array' then
     raise exception using errcode = 'LH001', message = 'events: give an array';
-  elsif to_regnamespace('leasehold_part') is not null then
+  elsif to_regnamespace('leasehold_shard') is not null then
     raise exception using errcode = 'LH001',
       message = 'key: an event with a key cannot reach several databases. Remove its key, and use sendSignal or cancelAll';
   end if;

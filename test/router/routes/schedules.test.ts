@@ -24,10 +24,10 @@ withRouter('X.1 schedules in two databases', () => {
   const sendOnly = async (name: string): Promise<Row> => {
     await put(name, 'in-home');
     const { pool } = cluster.home;
-    await pool.query(`select leasehold_part.send_schedule($1, now(), 'maria')`, [
+    await pool.query(`select leasehold_shard.send_schedule($1, now(), 'maria')`, [
       { name, queue: 'in-second' },
     ]);
-    return (await pool.query<Row>('select * from leasehold_part.sent_schedules()')).rows[0] ?? {};
+    return (await pool.query<Row>('select * from leasehold_shard.sent_schedules()')).rows[0] ?? {};
   };
 
   test('X.1 a schedule follows its queue with its settings, its pause and its decided slots', async () => {
@@ -95,7 +95,7 @@ withRouter('X.1 schedules in two databases', () => {
 
   test('X.1 a repeated delivery does not bring a deleted schedule back', async () => {
     const { id, schedule } = await sendOnly('deleted');
-    await cluster.second.pool.query(`select leasehold_part.receive_schedule($1, $2, 'maria')`, [
+    await cluster.second.pool.query(`select leasehold_shard.receive_schedule($1, $2, 'maria')`, [
       id,
       schedule,
     ]);

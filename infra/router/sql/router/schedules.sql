@@ -1,4 +1,4 @@
--- Delivers the schedules that have left one database for another (see part/schedules.sql). A delivery that fails stays for
+-- Delivers the schedules that have left one database for another (see shard/schedules.sql). A delivery that fails stays for
 -- the next call. Its error is raised only for the schedules in p_needed.
 create or replace function leasehold_router.deliver_schedules(p_needed text[] default '{}')
 returns void language plpgsql as $$

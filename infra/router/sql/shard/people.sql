@@ -1,5 +1,5 @@
 -- A page of dead jobs, or of jobs that need a person, with the cursor of each job. The times in a job are too coarse for that.
-create or replace function leasehold_part.stopped_page(p_dead boolean, p_limit int, p_after text, p_only jsonb)
+create or replace function leasehold_shard.stopped_page(p_dead boolean, p_limit int, p_after text, p_only jsonb)
 returns jsonb language plpgsql stable
 security definer set search_path = pg_catalog, pg_temp as $$
 declare
@@ -16,7 +16,7 @@ begin
 end $$;
 
 -- The queues in which a person could take a job, and since when it waits. "since" is null if this claim has a job there already.
-create or replace function leasehold_part.queues_for_person(p_owner text, p_claim_id uuid, p_queues jsonb)
+create or replace function leasehold_shard.queues_for_person(p_owner text, p_claim_id uuid, p_queues jsonb)
 returns table (queue text, since timestamptz) language sql
 security definer set search_path = pg_catalog, pg_temp as $$
   -- Wait for an earlier try of this claim that is still running.

@@ -1,11 +1,11 @@
--- The schema leasehold_part has what the shard router needs from a database besides the public routines. Only the shard router may use it.
-create schema if not exists leasehold_part;
+-- The schema leasehold_shard has what the shard router needs from a database besides the public routines. Only the shard router may use it.
+create schema if not exists leasehold_shard;
 
 -- The two steps of leasehold_router.end_killed_move in a database. A move holds the lock that they try, in each of its
 -- sessions (MOVE_LOCK in move/session.ts). Once it is free, no statement of the move can still commit here.
 
 -- For the target: whether the move has committed. Null while a move is connected.
-create or replace function leasehold_part.has_arrived(p_queues text[])
+create or replace function leasehold_shard.has_arrived(p_queues text[])
 returns boolean language plpgsql
 security definer set search_path = pg_catalog, pg_temp as $$
 begin
@@ -17,7 +17,7 @@ end $$;
 
 -- For the source. If the queues have not arrived, they accept writes again. Otherwise they stay frozen, so that a call
 -- with the old placement tries again.
-create or replace function leasehold_part.release_queues(p_queues text[], p_has_arrived boolean)
+create or replace function leasehold_shard.release_queues(p_queues text[], p_has_arrived boolean)
 returns void language plpgsql
 security definer set search_path = pg_catalog, pg_temp as $$
 declare
