@@ -26,12 +26,14 @@ const QUICK = inFolders(
   'routes/work',
   'unit',
 );
-/** Hosts, installations, kills and storms. They mostly wait. */
+/** Hosts, installations, kills, storms and exhaustive searches. */
 const SLOW = [
   ...inFolders('acceptance', 'apps', 'examples', 'package', 'recipes', 'start'),
   'test/router/node.test.ts',
   'test/outbox/{late-commits,racing-relays}.test.ts',
   'test/races/racing-claimers.test.ts',
+  'test/routes/access/marked-data.test.ts',
+  'test/steps/fuzz.test.ts',
   'test/{steps,worker}/kills.test.ts',
   'test/wake/lost-wakes.test.ts',
 ];

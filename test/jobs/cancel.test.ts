@@ -5,14 +5,14 @@ import { z } from 'zod';
 import { defineEvent, defineJob, PermanentError } from '../../functions/package/index.ts';
 import type { Job, JobContext } from '../../functions/package/index.ts';
 import { leasehold } from '../../functions/package/node.ts';
-import { advanceAllClocks, advanceClock } from '../support/clock.ts';
+import { advanceAllClocks, advanceClock, NO_GRACE } from '../support/clock.ts';
 import { createTestDatabase } from '../support/database.ts';
 import { RecordingLog } from '../unit/support/recording-log.ts';
 
 const db = await createTestDatabase();
 afterAll(() => db.drop());
 
-const app = { database: db.pool, logger: new RecordingLog() };
+const app = { database: db.pool, logger: new RecordingLog(), ...NO_GRACE };
 
 function times<Value>(length: number, create: (index: number) => Value): Value[] {
   return Array.from({ length }, (_, index) => create(index));

@@ -11,12 +11,13 @@ import type { DeadJobError } from '../../functions/package/index.ts';
 import { leasehold } from '../../functions/package/node.ts';
 import { callRow } from '../../shared/database/call-sql.ts';
 import { claimJob } from '../sql/support/lease-core.ts';
+import { NO_GRACE } from '../support/clock.ts';
 import { createTestDatabase } from '../support/database.ts';
 import { RecordingLog } from '../unit/support/recording-log.ts';
 
 const db = await createTestDatabase();
 afterAll(() => db.drop());
-const app = { database: db.pool, logger: new RecordingLog() };
+const app = { database: db.pool, logger: new RecordingLog(), ...NO_GRACE };
 
 const CONSTRUCTORS = [
   (code: string) => new PermanentError(code, 'No.'),

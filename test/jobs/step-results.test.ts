@@ -7,7 +7,7 @@ import { leasehold } from '../../functions/package/node.ts';
 import { runOnCancelOnce, runOnDeadOnce } from '../../functions/package/testing.ts';
 import { callRow, callSql } from '../../shared/database/call-sql.ts';
 import { addJob, claimJob } from '../sql/support/lease-core.ts';
-import { advanceAllClocks } from '../support/clock.ts';
+import { advanceAllClocks, NO_GRACE } from '../support/clock.ts';
 import { createTestDatabase } from '../support/database.ts';
 import { RecordingLog } from '../unit/support/recording-log.ts';
 
@@ -35,7 +35,12 @@ function createApp(type: string, run: (ctx: JobContext) => Promise<unknown>, wai
     );
   };
   const job = defineJob({ type, run: (_job, ctx) => run(ctx), onDead: undo, onCancel: undo });
-  const jobs = leasehold({ database: db.pool, logger: new RecordingLog(), jobs: [job] });
+  const jobs = leasehold({
+    database: db.pool,
+    logger: new RecordingLog(),
+    jobs: [job],
+    ...NO_GRACE,
+  });
   const start = async (): Promise<string> => {
     const { id } = await jobs.enqueue(job);
     await jobs.runDue();
@@ -166,7 +171,12 @@ test('an onDead job that runs again as a new job reads the same steps', async ()
     run: (_job, ctx) => chargeAndDie(ctx),
     onDead: async (dead) => await refund(await dead.stepResults()),
   });
-  const jobs = leasehold({ database: db.pool, logger: new RecordingLog(), jobs: [job] });
+  const jobs = leasehold({
+    database: db.pool,
+    logger: new RecordingLog(),
+    jobs: [job],
+    ...NO_GRACE,
+  });
   await jobs.enqueue(job);
   await jobs.runDue();
   const { rows } = await db.pool.query<{ id: string }>(

@@ -11,7 +11,7 @@ import type { NodeOptions } from '../../functions/package/node.ts';
 import { hashCode } from '../../shared/dispatch/declarations.ts';
 import { slotJobId } from '../../shared/schedules/slots.ts';
 import { addJob } from '../sql/support/lease-core.ts';
-import { advanceClock } from '../support/clock.ts';
+import { advanceClock, NO_GRACE } from '../support/clock.ts';
 import { createTestDatabase } from '../support/database.ts';
 import { RecordingLog } from '../unit/support/recording-log.ts';
 
@@ -26,7 +26,7 @@ beforeEach(async () => {
 });
 
 const deploy = (jobs: Job[], options?: Partial<NodeOptions>) =>
-  leasehold({ database: pool, logger: log, jobs, ...options });
+  leasehold({ database: pool, logger: log, jobs, ...NO_GRACE, ...options });
 /** A version that has called `runDue` counts as running for three minutes. */
 const endOtherVersions = () => advanceClock(pool, '4 min');
 const getState = async (id: string) => (await deploy([]).get(id))?.state;

@@ -4,6 +4,7 @@ import { afterAll, beforeEach, expect, test } from 'vitest';
 import { defineJob, PermanentError } from '../../functions/package/index.ts';
 import type { JobContext } from '../../functions/package/index.ts';
 import { leasehold } from '../../functions/package/node.ts';
+import { NO_GRACE } from '../support/clock.ts';
 import { createTestDatabase } from '../support/database.ts';
 import { RecordingLog } from '../unit/support/recording-log.ts';
 
@@ -33,6 +34,7 @@ const jobs = leasehold({
   database: db.pool,
   logger: new RecordingLog(),
   jobs: [ship, pack, order, insured],
+  ...NO_GRACE,
 });
 
 async function run(failing: string[] = []): Promise<string[]> {

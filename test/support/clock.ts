@@ -221,3 +221,6 @@ export async function setRandom(database: Database, value: number | 'real'): Pro
     value === 'real' ? REAL_RANDOM : Math.round(value * MILLION),
   ]);
 }
+
+/** An option of `leasehold()` for tests without code outside of steps. Otherwise `runDue` idles for 3 s after each suspension. */
+export const NO_GRACE = { suspendGrace: '0 s' } as const;
