@@ -11,7 +11,7 @@ import type { JournalInput, StepJournal } from './journal.ts';
 export const MIN_IDLE_MS = 1000;
 const BRIEF_TRIES = 10;
 
-const ADVICE = 'Beside a wait, put all that you await into steps.';
+const ADVICE = 'During a wait, put all that you await into steps.';
 
 export interface LateCodeInput extends JournalInput {
   /** The signal of the handler. */
@@ -63,12 +63,12 @@ export class LateCode {
     const fields = { ...activity, advice: ADVICE };
     // Code that waits for the signal goes on in each attempt, however long we wait. So resuming it would never end.
     // That holds only for the signal at the end of the grace: a time limit may just have met the suspension.
-    const mayBeResponse =
+    const mayBeDueToAbort =
       hasReadSignal() && (signal.reason as JobStopped | undefined)?.why === 'interrupted';
     // Under a short time limit, one slow query can make even brief code late. So that gets a few tries, which `idleMs` counts.
     const leastMs = fields.after_ms < MIN_IDLE_MS ? BRIEF_TRIES * MIN_IDLE_MS : 0;
     const fitsNoAttempt = !hasProgress && idleMs > Math.max((deadlineAt - startedAt) / 2, leastMs);
-    if (mayBeResponse || fitsNoAttempt) return log.error('branch_stalled', fields);
+    if (mayBeDueToAbort || fitsNoAttempt) return log.error('branch_stalled', fields);
     log.warn('handler_late', fields);
     store.lateCode?.resume(
       lease,

@@ -73,23 +73,24 @@ export class Replay {
 
   /** Writes output from outside of steps, unless an earlier attempt has. */
   write(output: Output, prefix: string, isConcurrent: boolean): void {
-    const mark = this.#lastCalls.get(prefix) ?? prefix;
-    const rest = this.#skipStored(output, mark);
+    const lastCall = this.#lastCalls.get(prefix) ?? prefix;
+    const rest = this.#skipStored(output, lastCall);
     if (rest === undefined) return;
     if (this.isBehind) {
       if (rest.kind === 'log' && (rest.name === 'warn' || rest.name === 'error'))
         this.#held.push(rest);
-    } else if (isConcurrent) this.#write({ ...rest, after_call: mark });
-    else this.#write(rest.kind === 'log' ? { ...rest, after_call: mark, is_alone: true } : rest);
+    } else if (isConcurrent) this.#write({ ...rest, after_call: lastCall });
+    else
+      this.#write(rest.kind === 'log' ? { ...rest, after_call: lastCall, is_alone: true } : rest);
   }
 
   /** Returns what is new. Texts may be stored in other pieces than those in which they come. */
-  #skipStored(output: Output, mark: string): Output | undefined {
+  #skipStored(output: Output, lastCall: string): Output | undefined {
     const { kind, name, value } = output;
     if (this.#concurrent.length === 0 || value === undefined) return output;
     const isText = kind === 'stream' && typeof value === 'string';
     // Branches may reach their calls in another order. So the mark need not fit where only rule 2 can skip a chunk.
-    const fitsAnyMark = !this.isBehind && !this.#isOver;
+    const fitsAnyCall = !this.isBehind && !this.#isOver;
     let text = kind === 'log' ? safeText(value, MAX_MESSAGE_CHARS) : toText(value);
     do {
       const rest = text;
@@ -97,7 +98,7 @@ export class Replay {
         (chunk) =>
           chunk.kind === kind &&
           chunk.name === name &&
-          (fitsAnyMark || chunk.after_call === mark) &&
+          (fitsAnyCall || chunk.after_call === lastCall) &&
           (isText && typeof chunk.value === 'string'
             ? chunk.text.startsWith(rest) || rest.startsWith(chunk.text)
             : chunk.text === rest),
