@@ -7,7 +7,7 @@ import { isUuid } from '../shared/lib/names.ts';
 import type { Sql, Timer } from '../shared/lib/ports.ts';
 import { getPauseMs, readPage } from '../shared/output/reader.ts';
 
-/** No user returns to a tab here, which ends a browser's long pause. */
+/** Shorter than in a browser, where a long pause ends when the user returns to the tab. */
 const MAX_PAUSE_MS = 5000;
 
 export async function* watchJob(

@@ -6,7 +6,7 @@
  *
  *     origin               its line belongs to   a later attempt
  *     the model            the model's step      gets it from the stored answer, and does not show it
- *     `writer` in a tool   the tool's step       gets it from the tool's stored outcome, and does not show it
+ *     `writer` in a tool   the tool's step       gets it from the tool's stored result, and does not show it
  *     the result of a tool the model's step      shows it again under the same name, because it comes after the step is stored
  *     `writer` elsewhere   no step               runs that code again, and shows it under the same name
  */
@@ -117,7 +117,7 @@ export class AnswerWriter {
     if (!isTransient(chunk)) this.#keep(chunk, key, tool);
     if (tool)
       this.#show(tool.step, this.#toSource(`${tool.step.name} ${key ?? chunk.type}`), chunk, true);
-    // An update does no harm twice, and a later attempt may write fewer of them.
+    // Updates are idempotent, and a replay may write fewer. So they get a source per attempt, and are not deduplicated.
     else this.#show(this.#ctx, key ? this.#toSource(key) : chunk.type, chunk);
   }
 

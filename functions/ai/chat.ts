@@ -89,7 +89,7 @@ export interface ChatOptions<
    * default. Metadata must be an object, and its keys `turn` and `ended` are taken.
    */
   readonly ui?: (turn: TurnInfo<Context>) => UiOptions<NoInfer<Message>>;
-  /** Returns the user, 1 to 200 characters. Users take turns, each with up to 10 answers at once (docs/guides/fair-share.md). */
+  /** Returns the user for fair scheduling, 1 to 200 characters. Each gets up to 10 answers at once (docs/guides/fair-share.md). */
   readonly fairShare?: (turn: TurnInfo<Context>) => string;
   /** Gets each finished answer. If it throws, the last call of the model is repeated. The user has seen its words, and they vanish. */
   readonly check?: (message: Message) => unknown;
@@ -222,7 +222,7 @@ function toResult(finishReason: FinishReason, messages: readonly UIMessage[]): T
   return { finishReason, metadata: JSON.parse(json) as unknown };
 }
 
-/** A `save` without its condition works until a worker stalls. So each new chat tries an old version once. */
+/** A `save` that ignores the version seems to work, until a stalled worker overwrites newer messages. So new chats test it. */
 async function checkFence(store: ChatStore, old: Parameters<ChatStore['save']>[0]): Promise<void> {
   await store.save(old);
   const { version } = (await store.load(old)) ?? NEW_CHAT;

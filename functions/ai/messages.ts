@@ -37,7 +37,7 @@ export function getMessageId(jobId: string, input: Input): string {
   return 'approvals' in input ? input.id : jobId;
 }
 
-/** Twice is like once. A known message is an edit, or asks for a new answer, so all after it goes. */
+/** Idempotent. A message with a known id is an edit, or asks for a new answer, so all messages after it are dropped. */
 export function addInput(history: readonly UIMessage[], input: Input): UIMessage[] {
   const at = history.findIndex(({ id }) => id === input.id);
   if (!('approvals' in input)) return [...(at < 0 ? history : history.slice(0, at)), input];

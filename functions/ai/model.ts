@@ -45,7 +45,7 @@ export function wrapModel(
   model: LanguageModel,
   { name = 'model', stream = true, fallback }: DurableModelOptions = {},
 ): Model {
-  // Numbers would follow the order of these calls, which may differ in the next attempt.
+  // We cannot number models that share a name, because a replay may create them in another order.
   if (!agent.tool && agent.count(name) > 1) {
     const message = `Two models are named "${name}". Give each its own: ai.model(model, { name: 'reviewer' }).`;
     throw new LeaseholdError('invalid_request', message);
@@ -57,7 +57,7 @@ export function wrapModel(
     model: first,
     middleware: {
       specificationVersion: 'v4',
-      // A later attempt skips a finished tool. So calls in there must not count.
+      // A replay skips a finished tool, so a model call inside one must not take a step number.
       wrapGenerate: async ({ params, doGenerate }) => {
         if (agent.tool) return await doGenerate();
         return await runStep(agent, name, params, (step) =>
@@ -197,7 +197,7 @@ class StreamCall {
       if (isReplay || part.type === 'finish') this.#pass(part, true);
     }
     if (abort === undefined || !isReplay) return this.#sdk?.close();
-    // The app's signal does not fire again, but the handler must replay deterministically.
+    // The app's abort signal does not fire in a replay, so repeat the stored abort to keep the handler deterministic.
     await this.#waitForReader();
     this.abort = new DOMException(abort.message, abort.name);
     this.#sdk?.error(this.abort);
@@ -209,7 +209,7 @@ class StreamCall {
     this.#sdk?.enqueue(part);
   }
 
-  /** No later attempt shows a stored answer. When a ping has passed through the SDK, the reader has shown all before it. */
+  /** Waits until the reader has shown all parts, because a replay will not show them. A ping through the SDK marks their end. */
   async #waitForReader(): Promise<void> {
     if (this.#agent.readers === 0 || this.#sdk === undefined) return;
     const caughtUp = new Promise<void>((resolve) => (this.#onCaughtUp = resolve));

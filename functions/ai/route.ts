@@ -21,7 +21,7 @@ import { readTurn, toStartChunk } from './turn.ts';
 import type { Turn } from './turn.ts';
 
 const MAX_HISTORY_BYTES = 16_000_000;
-/** A token cannot be taken back. So it is short, and the page passes `access` again for the next one. */
+/** A token cannot be revoked. So it is short-lived, and the page passes `access` again for the next one. */
 const TOKEN_LIFE = '1 min';
 const CANCEL_AGAIN_MS = 3000;
 /** Each request loads the whole history, and one that stops a turn polls its job. So one user must not fill the pool. */

@@ -111,7 +111,7 @@ function takeCallName({ openToolCalls }: Agent, id: string, input: unknown): str
   return call?.name ?? id;
 }
 
-/** The same for the same value, in whatever order its keys are. */
+/** A canonical text of the value, whatever the order of its keys. */
 function toKey(value: unknown): string {
   if (typeof value !== 'object' || value === null) return String(value);
   const entries = Object.entries(value).map(([name, one]) => `${name}:${toKey(one)}`);

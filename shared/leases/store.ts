@@ -270,7 +270,7 @@ export type StepRecord = StepValue & {
   readonly name: string;
   /** `begun`: it may have happened. `retrying`: it may run again. `open`: a wait or a loop that is not over. `withdrawn`: it has lost a race. */
   readonly state: 'done' | 'failed' | 'begun' | 'retrying' | 'open' | 'withdrawn';
-  /** Numbers the outcomes of a job. Null: this is none yet. */
+  /** Numbers the step results of a job in commit order. Null: the step has no result yet. */
   readonly position: number | null;
   readonly result_problem?: string | null;
   /** In the response to an error or a snooze: the milliseconds until the step runs again. */
@@ -296,7 +296,7 @@ export type LoadedRow = (LoadedStep | { readonly name: null }) & {
   readonly guard_ms?: number | null;
 };
 
-/** What code beside a step has written. The value of a log line is its message. */
+/** Output that was written concurrently with a step. The value of a log line is its message. */
 export type ConcurrentOutput = {
   readonly kind: string;
   readonly name: string;

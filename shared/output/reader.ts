@@ -1,14 +1,15 @@
 /**
  * Streams the output of a job to those who watch it, as server-sent events. See writer.ts for an overview.
  *
- * A reader polls: ten times per second while the job speaks, and less often the longer it is quiet. Nobody tells it of a change,
- * so it works in the same way on every host. Readers at the same position of a job share each read, and then keep the same pace.
+ * A reader polls: ten times per second while the job writes, and less often the longer it is quiet. Nobody tells it of a
+ * change, so it works in the same way on every host. Readers at the same position of a job share each read, and then keep the
+ * same pace.
  *
  * A response is short, because some hosts never notice that a browser has gone. It ends with a `retry`, and the browser comes
  * back with the id of its last event. So a job that waits holds no function, and soon lets the database sleep.
  *
- * End users choose the cursor, so sharing alone bounds nothing. Readers normally stand at the start, at a page that follows from
- * there, or at the end. A read anywhere else is a seek, and each job has only a few. A reader that gets none comes back later.
+ * End users choose the cursor, so they could force a separate read each. Readers are normally at the start, at a page that
+ * follows from there, or at the end. A read anywhere else is a "seek", and is rate-limited per job.
  */
 import { callValue } from '../database/call-sql.ts';
 import type { Job } from '../jobs/schemas.ts';
@@ -36,7 +37,7 @@ const MAX_SEEKS = 5;
 const SEEK_EVERY_MS = 2000;
 /** Of all jobs together, so that seeks cannot fill the pool. */
 const OPEN_SEEKS = { max: 4, ms: MAX_RESPONSE_MS };
-/** Readers of a job that speaks are a few reads apart. */
+/** How many recent end cursors are not seeks. Several, because the readers of an active job are a few reads apart. */
 const KNOWN_ENDS = 4;
 /** A page with more bytes than this is shared for all of `MAX_SHARED_MS`. */
 const LARGE_PAGE_BYTES = 32_768;
@@ -124,7 +125,7 @@ export async function openWatch(
   if (first === undefined) return undefined;
   const gone = new AbortController();
   const events = follow(ports, request, first, gone.signal);
-  // The next read waits until the host has taken the last event, so a slow browser needs no memory here.
+  // Backpressure: the next read waits until the host has taken the last event, so a slow browser needs no memory here.
   return new ReadableStream({
     pull: async (controller) => {
       const next = await events.next();
@@ -177,7 +178,7 @@ async function* follow(
   yield ENCODER.encode(`retry: ${retryMs}\n\n`);
 }
 
-/** @param plannedAt a timer can fire a moment early, and must not get the page again that it has slept on */
+/** @param plannedAt when the read was due. A timer can fire early, and its reader must not get the same cached page again */
 async function readShared(
   ports: ReaderPorts,
   jobId: string,
@@ -228,7 +229,7 @@ function getBudget(budgets: Shared['budgets'], jobId: string, now: number): Budg
   return budget;
 }
 
-/** Learns only cursors that a reader cannot choose. */
+/** Exempts the next cursor from the limit on seeks, unless a reader could have chosen it. */
 function addCursor(budget: Budget, from: string, { cursor, update }: Read): void {
   if (update.more) {
     if (update.reset || budget.pages.has(from)) budget.pages.add(cursor);
@@ -284,7 +285,7 @@ export function getPauseMs(
   return Math.max(MIN_PAUSE_MS, Math.min(wantedMs, longestMs, page.due_ms ?? Infinity));
 }
 
-/** Also forgets what is over, at most once per second. */
+/** Also evicts stale entries, at most once per second. */
 function getShared({ sql, clock }: ReaderPorts): Shared {
   const shared = SHARED.get(sql) ?? { reads: new Map(), budgets: new Map(), sweptAt: 0 };
   SHARED.set(sql, shared);

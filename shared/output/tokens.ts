@@ -1,8 +1,8 @@
 /**
  * Watch tokens and signal URLs. Each lets someone without an account do one thing with one job, until it expires.
  *
- * Both are signed with a key that is derived from `LEASEHOLD_AUTH_SECRET` and their purpose. So neither can pass for the other,
- * or for a bearer token. Nothing is stored, and only a new secret takes them back early. The app loads this file on first use.
+ * Both are signed with a key that is derived from `LEASEHOLD_AUTH_SECRET` and their purpose. So neither can pass for the
+ * other, or for a bearer token. Nothing is stored, and only a new secret revokes them. The app loads this file on first use.
  */
 import type { Config } from '../lib/config.ts';
 import { LeaseholdError } from '../lib/errors.ts';

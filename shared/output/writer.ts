@@ -1,5 +1,5 @@
 /**
- * Output is what a job says while it runs: log lines for operators, and progress and streams for the user who waits.
+ * Output is what a job writes while it runs: log lines for operators, and progress and streams for the user who waits.
  *
  *     ctx.stream('Hello ')  ─▶  buffer  ─▶  append_output  ─▶  watch_job  ─▶  GET /v1/watch  ─▶  watch()  ─▶  useJob()
  *                               this file   under the lease    reader.ts      api.ts             shared/client/
@@ -8,7 +8,7 @@
  * 1. Output is stored before its step or its job is. The journal and the attempt call `flush` first. If they cannot wait for it,
  *    it is marked as truncated.
  * 2. When an attempt ends, the database deletes what the next one will write again, and readers start over.
- * 3. A later attempt runs the code between finished steps again. What that code says is stored already, so `steps/replay.ts` skips it.
+ * 3. A replay runs the code between finished steps again. Its output is stored already, so `steps/replay.ts` skips it.
  *
  * Output never fails a job. tokens.ts decides who may read it, and functions/ai/ writes the answers of a model to it.
  */
@@ -29,9 +29,9 @@ import type { LogFields, Logger, WaitPorts } from '../lib/ports.ts';
 import { hasFields } from '../lib/values.ts';
 
 /**
- * Adds to a stream of the job, and returns at once. Readers join the strings of each `name`, which may have any length. Of other
- * values they get a list: any JSON up to 256 KiB each. A job keeps 4 MiB; readers are told if more was dropped. If a step or an attempt runs
- * again, readers drop what it has written before.
+ * Adds to a stream of the job, and returns at once. Readers join the strings of each `name`, which may have any length. Of
+ * other values they get a list: any JSON up to 256 KiB each. A job keeps 4 MiB; readers are told if more was dropped. If a
+ * step or an attempt runs again, readers drop what it has written before.
  *
  * @example
  * ctx.stream('Hello ');
@@ -43,8 +43,8 @@ export interface Stream {
 }
 
 /**
- * The log of a job. Each level takes a message and details, in either order. Details are an object of any depth, or an error, which
- * keeps its name, message, stack, cause and fields such as `code`. No call throws.
+ * The log of a job. Each level takes a message and details, in either order. Details are an object of up to 10 levels, or an
+ * error, which keeps its name, message, stack, cause and fields such as `code`. No call throws.
  *
  * @example
  * ctx.log.info('Imported the file', { rows: 120 });
@@ -52,7 +52,7 @@ export interface Stream {
  */
 export type JobLog = Readonly<Record<keyof Logger, (message: unknown, details?: unknown) => void>>;
 
-/** How long a chunk waits for others at least, in milliseconds. Streams wait only if they have just been sent. */
+/** How long chunks are buffered. For streams it counts from the last send, so that the first words go out at once. */
 const PAUSE_MS = { stream: 120, progress: 500, log: 1000 };
 const LIMITS = { stream: MAX_STREAM_BYTES, progress: Infinity, log: MAX_LOG_BYTES };
 const MAX_TEXT_CHARS = 32_000;
@@ -120,7 +120,7 @@ export class OutputWriter {
   #buffer: Buffered[] = [];
   #seq = 0;
   readonly #last: Partial<Record<Chunk['kind'], Buffered>> = {};
-  /** Counts no more than the database does, so that the buffer has a limit too. */
+  /** Bounds the buffer. It never exceeds the database's own count, so we drop nothing that the database would store. */
   readonly #used = { log: 0, stream: 0, progress: 0 };
   /** By stream: the first half of a surrogate pair, with which its last text has ended. */
   readonly #halves = new Map<unknown, string>();
@@ -165,7 +165,7 @@ export class OutputWriter {
     this.expect();
   }
 
-  /** The next write under the lease does not wait for these chunks. If the database lacks them then, it marks the output as truncated. */
+  /** Makes the next write under the lease name these chunks. If the database lacks them, it marks the output as truncated. */
   expect(chunks = this.#buffer): void {
     for (const chunk of chunks) {
       chunk.seq ??= this.#seq += 1;
@@ -211,7 +211,7 @@ export class OutputWriter {
   async #send(): Promise<void> {
     const { clock, log, append, getUntil, onCancel } = this.#input;
     this.#sentAt = clock.now();
-    // What comes meanwhile waits for its own time. Otherwise a steady stream would be sent as fast as the database responds.
+    // Later chunks wait for their own timer. Otherwise a steady stream would be sent as fast as the database responds.
     const due = [...this.#buffer];
     for (const chunk of due) chunk.seq ??= this.#seq += 1;
     while (due.length > 0) {

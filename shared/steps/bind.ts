@@ -7,7 +7,7 @@ type WithSteps<Context> = <Value>(use: (steps: Steps<Context>) => Promise<Value>
 export function bindSteps<Context>(withSteps: WithSteps<Context>): Steps<Context> {
   const call: WithSteps<Context> = (use) => {
     const promise = withSteps(use);
-    // The handler may await another step first. A stored error must not end the process meanwhile, in each attempt again.
+    // The handler may await another step first. An unhandled rejection would then crash the process, in every replay.
     promise.catch(() => undefined);
     return promise;
   };

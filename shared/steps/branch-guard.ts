@@ -1,16 +1,17 @@
 /**
- * An error outside of steps is not stored, so a replay may not get it again. If `catch` has refunded an order, the replay would
- * then pass the `try`, and ship. So after such an error, and after a person's retry, the handler must reach the work that is on
- * record before it begins new work or ends the job. It may leave out a step if it reaches a later one, as when a list has shrunk.
+ * Detects a non-deterministic replay. An error outside of steps is not checkpointed, so a replay may not get it again. If
+ * `catch` has refunded an order, the replay would then pass the `try`, and ship. So after such an error, and after a manual
+ * retry, the handler must reach its checkpointed steps before it begins new work or ends the job. It may skip a step if it
+ * reaches a later one, as when a list has shrunk.
  *
- * Other attempts have no guard, because there the same thing is usually a deploy that has added or renamed a step.
+ * Other attempts have no guard, because a divergence there usually means that a deploy has added or renamed a step.
  */
 import type { LoadedStep } from '../leases/store.ts';
 
 export class BranchGuard {
   /** The work that the handler has yet to reach, with the positions of its results. */
   readonly #ahead = new Map<string, number>();
-  /** What the handler wants to do next, although no earlier attempt has. */
+  /** Releases the new work that waits for `#ahead` to be empty. */
   readonly #held: (() => void)[] = [];
 
   constructor(steps: Iterable<LoadedStep>) {

@@ -6,11 +6,11 @@ import type { CallState } from './next-action.ts';
 /** How a call gets its result. With neither a wait nor work, the result is checkpointed already. */
 export interface Task {
   readonly wait?: Wait | undefined;
-  /** Begins when `wait` is over. It stores the result, or returns a backoff. What it throws is an error of the job. */
+  /** Runs after `wait`, and checkpoints the result or returns a pending retry. The handler cannot catch what it throws. */
   readonly work?: (running: Running) => Promise<PendingRetry | void>;
-  /** The work only stores how an iteration or a race has ended. So it begins even in a pause, and is no decision of the handler. */
+  /** The work only checkpoints the end of an iteration or a race. So it runs even in a pause, and is no reaction to an error. */
   readonly isBookkeeping?: true;
-  /** It is the second half of a call that the handler has made earlier, so it follows from no error that has come since. */
+  /** The join of a `ctx.call`. The handler asked for it with the spawn, so it is not a reaction to any error since then. */
   readonly isContinuation?: boolean;
   /** Converts the result to the value for the handler, or throws. */
   readonly read: (result: StepResult) => unknown;
@@ -51,7 +51,7 @@ export interface StepCall extends Running, Pick<LoadedStep, 'name' | 'kind'> {
   readonly resolve: (value: unknown) => void;
   readonly reject: (error: unknown) => void;
   begin?: () => void;
-  /** Why it is blocked. Without `dueAt`, no step has counted that, so it is an error of the job. */
+  /** Why it is blocked. With `dueAt`, the step has stored its own retry. Without, the error counts against the job. */
   reason?: { readonly thrown: unknown; readonly dueAt?: number };
 }
 
@@ -73,7 +73,7 @@ export class Calls {
     this.byState[call.state].add(call);
   }
 
-  /** Does nothing for a call that was withdrawn, or whose result has overtaken the response of its own work. */
+  /** Ignores a call that is withdrawn or gone: its result can be delivered before the work that stored it has returned. */
   move(call: StepCall, state: CallState): void {
     if (call.state === 'withdrawn' || !this.byState[call.state].delete(call)) return;
     call.state = state;

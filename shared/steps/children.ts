@@ -5,7 +5,7 @@ import type { ErrorRecord } from './errors.ts';
 import type { StepJournal } from './journal.ts';
 import { parseResult } from './result.ts';
 
-/** A join holds all results in memory, beside the other jobs of its process. */
+/** A join holds all results in memory, which it shares with the other jobs of its process. */
 const MAX_JOINED_BYTES = 256 * 1024 * 1024;
 
 /** Returns the list of a spawn or a join. If it was too long for the row of its step, it comes in pages. */

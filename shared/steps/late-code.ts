@@ -1,20 +1,23 @@
 /**
- * Nobody can see whether a handler is still busy outside of steps, as with a query beside a wait. So when an attempt ends for its
- * waits, a backoff or a hand-over, the invocation stays for `suspendGrace`, without a slot. If the handler goes on, the job resumes, and from
- * then on gives it twice that time before an attempt ends. A process that lives on also notices code that comes later.
+ * Recovers from an attempt that has ended too early. In `Promise.all([ctx.sleep(…), query().then(…)])`, the scheduler sees
+ * only the sleep, and suspends the job while the query is pending. What runs after the query is "late code".
+ *
+ * So after a suspension, a step's backoff or a pause, the invocation stays alive for `suspendGrace`, without using a
+ * concurrency slot. If the handler continues, we make the job due again, and raise its idle timeout to over twice the
+ * observed delay. A long-lived process also notices code that continues after the grace period.
  */
 import type { JobStopped } from '../jobs/errors.ts';
 import { waitAtMost } from '../lib/async.ts';
 import type { JournalInput, StepJournal } from './journal.ts';
 
-/** The time that a handler gets under its lease, if there is a reason to think that it is busy. */
+/** The shortest idle timeout for a handler that is likely to be busy outside of steps. */
 export const MIN_IDLE_MS = 1000;
 const BRIEF_TRIES = 10;
 
 const ADVICE = 'During a wait, put all that you await into steps.';
 
 export interface LateCodeInput extends JournalInput {
-  /** The signal of the handler. */
+  /** The handler's abort signal. */
   readonly signal: AbortSignal;
   readonly hasReadSignal: () => boolean;
 }
@@ -37,14 +40,15 @@ export class LateCode {
     this.#input = input;
     this.#journal = journal;
     const since = input.clock.now() - silentMs;
-    // Timed at once, because otherwise a slow report would make brief code look too long for any attempt.
+    // Measure here, not in `#resume`, which waits for the report. A slow report would make brief code look too long to
+    // resume.
     this.#activity = new Promise((resolve) => {
       this.note = (activity) => resolve({ ...activity, after_ms: input.clock.now() - since });
     });
   }
 
   /**
-   * Call this after the report, because only then the job can resume.
+   * Call this after the attempt is reported, because a job that is still leased cannot be resumed.
    *
    * @param leftMs how long the invocation can stay
    * @param fireSignal is called when the grace is over, or the handler has gone on
@@ -61,11 +65,13 @@ export class LateCode {
     const { log, store, lease, signal, hasReadSignal, startedAt, deadlineAt } = this.#input;
     const { idleMs, hasProgress } = this.#journal;
     const fields = { ...activity, advice: ADVICE };
-    // Code that waits for the signal goes on in each attempt, however long we wait. So resuming it would never end.
-    // That holds only for the signal at the end of the grace: a time limit may just have met the suspension.
+    // We fire the abort signal (`interrupted`) when the grace period ends. Code that reacts to it is late in every attempt,
+    // so resuming would loop forever. Other reasons don't count, because a time limit may merely coincide with the
+    // suspension.
     const mayBeDueToAbort =
       hasReadSignal() && (signal.reason as JobStopped | undefined)?.why === 'interrupted';
-    // Under a short time limit, one slow query can make even brief code late. So that gets a few tries, which `idleMs` counts.
+    // Also give up once the idle timeout exceeds half an attempt, the most that the scheduler waits. Under a short time
+    // limit, one slow query could cause that, so brief code gets `BRIEF_TRIES`, each of which adds `MIN_IDLE_MS` to `idleMs`.
     const leastMs = fields.after_ms < MIN_IDLE_MS ? BRIEF_TRIES * MIN_IDLE_MS : 0;
     const fitsNoAttempt = !hasProgress && idleMs > Math.max((deadlineAt - startedAt) / 2, leastMs);
     if (mayBeDueToAbort || fitsNoAttempt) return log.error('branch_stalled', fields);

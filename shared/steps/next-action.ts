@@ -3,20 +3,20 @@
  * states, and carries out the actions.
  */
 
-/** A call is a promise of a step or a wait that the handler has, and that is not settled. */
+/** A call is a step or a wait that the handler has requested, and whose promise is still pending. */
 export type CallState =
-  /** Its result is stored, and waits for its turn. */
+  /** Its result is checkpointed, but not delivered yet. */
   | 'recorded'
   /** A wait that is not over, or the backoff of a step that has failed in an earlier attempt. */
   | 'waiting'
   /** Its work may begin. */
   | 'ready'
   | 'running'
-  /** It has failed, snoozes or asks for a person. It stays pending, so that the handler never sees an error that a retry may mend. */
+  /** It has failed, snoozed or escalated. It stays pending, so that the handler never sees an error that a retry may fix. */
   | 'blocked'
-  /** Its work is left to the next attempt, through no fault of its own. */
+  /** Its work is left to the next attempt, because this one is pausing or was aborted. That is not a failure of the step. */
   | 'deferred'
-  /** Nobody needs it any more. It does no work, but still gets a result that was stored before. */
+  /** It is cancelled, usually as the loser of a race. It does no work, but still gets a result that was checkpointed earlier. */
   | 'withdrawn';
 
 /** An attempt goes through these in this order, and may skip the two in the middle. */
@@ -24,63 +24,63 @@ export type Phase =
   | 'active'
   /** Work was deferred. The handler gets no more results, and what it is doing now may finish. */
   | 'pausing'
-  /** The handler's signal has fired. */
+  /** The handler's abort signal has fired, as for a cancel, a shutdown or the time limit. */
   | 'stopping'
-  /** The result is decided. Steps that are running may finish, so that their work is recorded. */
+  /** How the attempt ends is decided. Running steps may finish, so that their work is checkpointed. */
   | 'draining';
 
 export interface Situation {
   readonly phase: Phase;
   /** How many calls are in each state. */
   readonly calls: Readonly<Record<CallState, number>>;
-  /** Whether the handler has made a call after an error, and the database does not know that yet. */
+  /** Whether the handler has caught a step's error and continued, which the database has yet to record (`trail.ts`). */
   readonly hasErrorsToKeep: boolean;
-  /** Whether the handler wants to do something new, and `branch-guard.ts` holds that back. */
+  /** Whether the handler has asked for new work before replaying its checkpoints, and `branch-guard.ts` holds that back. */
   readonly isOffBranch: boolean;
-  /** What stands before the first result that the handler has asked for. */
+  /** The earliest result that has an open call: there is `none`, it is `next` in order, or another one must come first. */
   readonly result:
     | 'none'
     | 'next'
-    /** A result of an earlier attempt, which the handler has not asked for yet. */
+    /** An earlier attempt has checkpointed a result before it, whose step the handler has not called yet. */
     | 'replay_gap'
-    /** A result that may be in a response that is on its way. */
+    /** An earlier position is missing, and may arrive with the response to a write in flight. */
     | 'after_write'
-    /** A result of which no response has told us. */
+    /** An earlier position is missing, and no write is in flight. */
     | 'after_unknown';
   /** What we know of the handler's code outside of steps. */
   readonly handler:
-    /** It awaits one of our other functions, or an iteration of a loop does its own work. */
+    /** It awaits a function such as `ctx.fetch`, or a loop iteration is running its own code. */
     | 'busy'
-    /** An earlier attempt has come further. */
+    /** It is replaying, and has not reached all checkpointed steps. */
     | 'behind'
-    /** It may be at work, and has not had its time yet. */
+    /** It shows no activity, but the idle timeout has not expired. */
     | 'silent'
     | 'idle';
-  /** `again`: the last poll has found a wait that is over, and may have left others for the next one. */
+  /** When to poll the waits. `again`: the last poll has ended a wait, and may have left others that are over too. */
   readonly poll: 'due' | 'again' | 'later';
 }
 
 export type Action =
-  /** Records that the handler builds on errors. */
+  /** Records which errors the handler has caught, so that a manual retry replays them. */
   | 'keep_errors'
   /** Settles one call with its result. */
   | 'deliver'
   /** Reads the results that are missing. */
   | 'catch_up'
-  /** Opens and decides the waits, and keeps the lease. */
+  /** Stores new waits and asks which are over, keeping the lease. */
   | 'poll'
   /** Begins the work of all calls that are ready. */
   | 'begin'
   | 'await_change'
-  /** Gives the handler some time to reach what is checkpointed. After that, a deploy is taken to have removed it. */
+  /** Waits for the handler to close a replay gap. On timeout, we assume that a deploy has removed the step. */
   | 'await_replay'
-  /** The same, but after that the job is dead. */
+  /** The same under a branch guard, where a timeout fails the job with `branch_changed`. */
   | 'await_branch'
-  /** Gives the handler some time to go on. */
+  /** Waits for activity until the idle timeout. */
   | 'await_idle'
-  /** Decides the waits, and ends the lease if none is over. */
+  /** Like `poll`, but ends the lease if no wait is over. */
   | 'suspend'
-  /** Ends the attempt. Unless its result is decided, the first call that is blocked or deferred gives the reason. */
+  /** Ends the attempt. Unless already decided, it ends with the error of the first blocked call, or else pauses. */
   | 'end';
 
 const FOR_RESULT = {
@@ -94,24 +94,25 @@ const FOR_RESULT = {
 export function nextAction(situation: Situation): Action {
   const { phase, calls, hasErrorsToKeep, isOffBranch, result, handler, poll } = situation;
   const { recorded, waiting, ready, running, blocked, deferred } = calls;
-  // Before an undo begins, so that no crash can leave it beside an error that a retry would forget.
+  // This must precede the compensation that a `catch` starts. Otherwise, after a crash, a manual retry could forget the error
+  // and run the failed step again, although it has been compensated.
   if (hasErrorsToKeep) return 'keep_errors';
   if (phase === 'draining') return running > 0 ? 'await_change' : 'end';
   if (isOffBranch && phase !== 'active') return running > 0 ? 'await_change' : 'end';
   if (isOffBranch && result !== 'next') return 'await_branch';
   if (phase === 'active' && result !== 'none') return FOR_RESULT[result];
-  // Without an open call, the handler is sure to be running, and ends the attempt itself.
+  // Without an open call, the handler cannot be waiting for us, so it will make a call or end by itself.
   if (recorded + waiting + ready + running + blocked + deferred === 0) return 'await_change';
   if (phase === 'stopping') return running > 0 ? 'await_change' : 'end';
 
   const isBusy = ready + running > 0 || handler === 'busy';
-  // The deferred work may have lost a race, and then the handler is on its way without it.
+  // A deferred or blocked call may have lost a `Promise.race`, so give the handler its idle timeout to continue without it.
   const awaitOrEnd = handler === 'silent' ? 'await_idle' : 'end';
   if (phase === 'pausing') return ready > 0 ? 'begin' : isBusy ? 'await_change' : awaitOrEnd;
 
-  // A suspension decides the waits too, so a lone wait costs one statement.
+  // Checked before `poll`, because `suspend` includes a poll. So a lone wait costs one statement.
   if (!isBusy && handler === 'idle' && blocked === 0) return 'suspend';
-  // Waits come before steps, so that they are open before a step asks for their answer.
+  // A step may trigger the signal for a concurrent wait, so store the wait before the step begins.
   if (waiting > 0 && (poll === 'due' || (poll === 'again' && !isBusy))) return 'poll';
   if (ready > 0) return 'begin';
   if (isBusy) return 'await_change';

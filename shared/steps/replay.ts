@@ -1,10 +1,10 @@
 /**
- * A later attempt runs the code outside of steps again. This file keeps what that code streams or logs from appearing twice.
+ * A replay runs the code outside of steps again. This file keeps what that code streams or logs from appearing twice.
  *
- * 1. Until the handler has called all steps and waits that are checkpointed, an earlier attempt has come this way. Nothing is written.
- * 2. Code that runs beside a step or a wait also writes after the last such call. Its chunks are stored with a mark, the name of
- *    the call before them in their iteration. A later attempt loads them, and skips each once. After a hand-over, that
- *    also holds for the other log lines, because the step that follows them is not checkpointed.
+ * 1. Until the handler has called all checkpointed steps and waits, it repeats an earlier attempt, so its output is dropped.
+ * 2. Code that runs concurrently with a step or a wait can also write after the last such call. This concurrent output is
+ *    stored with `after_call`, the name of the preceding call in its scope. A replay loads it, and skips each chunk once.
+ *    After a pause or a release, other log lines are matched like this too, because the step after them has no checkpoint.
  *
  * `leasehold.drop_unfinished_streams` deletes the pieces that neither rule skips.
  *
@@ -21,11 +21,11 @@ export class Replay {
   readonly #write: (output: Output) => void;
   /** The records of earlier attempts that the handler has not reached. */
   readonly #ahead = new Set<string>();
-  /** What they have written beside their steps, and this attempt has not repeated yet. */
+  /** Their concurrent output that this attempt has not repeated yet. */
   readonly #concurrent: (ConcurrentOutput & { text: string })[];
-  /** Warnings and errors. They may say why this attempt never gets as far as the last one, so they wait until that is known. */
+  /** Warnings and errors under rule 1. They may explain why the replay fails, so they are kept until it reaches its next step. */
   #held: Output[] = [];
-  /** By the prefix of an iteration, or '' for the handler. So a mark says with which iteration its chunk is over. */
+  /** The latest call of each scope, by prefix. Its name includes the iteration, so chunks of finished ones can be left out. */
   readonly #lastCalls = new Map<string, string>();
   #isOver = false;
 
@@ -42,7 +42,7 @@ export class Replay {
     this.#write = write;
   }
 
-  /** Whether an earlier attempt has come further. */
+  /** Whether the handler has yet to reach a checkpoint of an earlier attempt. */
   get isBehind(): boolean {
     return this.#ahead.size > 0;
   }
@@ -84,12 +84,13 @@ export class Replay {
       this.#write(rest.kind === 'log' ? { ...rest, after_call: lastCall, is_alone: true } : rest);
   }
 
-  /** Returns what is new. Texts may be stored in other pieces than those in which they come. */
+  /** Returns the part that is not stored yet. Streamed text is matched by prefix, because the writer joins and splits it. */
   #skipStored(output: Output, lastCall: string): Output | undefined {
     const { kind, name, value } = output;
     if (this.#concurrent.length === 0 || value === undefined) return output;
     const isText = kind === 'stream' && typeof value === 'string';
-    // Branches may reach their calls in another order. So the mark need not fit where only rule 2 can skip a chunk.
+    // Concurrent branches may make their calls in another order in a replay. So from the last checkpoint to the first new
+    // result, where rule 1 no longer catches a repeat, match by content alone.
     const fitsAnyCall = !this.isBehind && !this.#isOver;
     let text = kind === 'log' ? safeText(value, MAX_MESSAGE_CHARS) : toText(value);
     do {
@@ -112,7 +113,7 @@ export class Replay {
   }
 }
 
-/** The same for the same value, although Postgres changes the order of keys. */
+/** Canonical JSON with sorted keys, because `jsonb` does not keep their order. */
 function toText(value: JsonValue): string {
   if (typeof value === 'string') return value;
   return JSON.stringify(value, (_key, part: unknown) =>

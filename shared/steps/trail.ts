@@ -1,7 +1,9 @@
 /**
- * What the handler has seen in one attempt, and what it has built on. A result may be forgotten only if the handler has made no
- * call since it got it, because otherwise the next attempt could take another branch beside work that is done. Two things forget
- * results: a person's retry, for errors, and an error of the handler, for provisional results.
+ * Tracks which step results the handler has acted on ("built on"), by making another call after receiving them.
+ *
+ * Two things can discard a checkpoint: a manual retry discards errors, and a handler that throws discards provisional
+ * results. Neither may discard one that the handler has acted on. If a card was declined and `catch` has charged the wallet,
+ * forgetting that error would let the replay charge the card too.
  */
 import type { StepCall, Task } from './calls.ts';
 import type { StepJournal } from './journal.ts';
@@ -10,13 +12,13 @@ import type { StepJournal } from './journal.ts';
 const MAX_CAUSES = 5;
 
 export class Trail {
-  /** The position of the last result that the handler has got. */
+  /** The highest position among the results that the handler has received. */
   position = 0;
   /** The provisional steps whose results the handler has got since its last call. */
   provisional: StepCall[] = [];
   /** Whether the handler has called no step or wait since its last result or side effect. */
   isSilent = false;
-  /** The steps whose errors the handler has built on, as long as the database does not know that. */
+  /** The steps whose errors the handler has acted on, until `keep_errors` has recorded that. */
   readonly errorsToKeep: string[] = [];
   readonly #journal: StepJournal;
   /** The steps whose errors the handler has got since its last call. */
@@ -40,7 +42,7 @@ export class Trail {
     this.isSilent = true;
   }
 
-  /** The end of an iteration deletes its errors. */
+  /** A finished iteration's steps are deleted, so their errors need not be kept. */
   forget(prefix: string): void {
     this.#newErrors = this.#newErrors.filter((name) => !name.startsWith(prefix));
   }
@@ -48,6 +50,7 @@ export class Trail {
   noteValue(call: StepCall, position: number): void {
     const journal = this.#journal;
     this.#noteResult(position);
+    // If the replay has more checkpoints ahead, an earlier attempt has continued after this result, so it is final.
     if (call.task.rejectResult && (position > journal.loadedUpTo || journal.hasOpenedAll))
       this.provisional.push(call);
   }

@@ -75,6 +75,7 @@ test('a backoff that ends during an attempt leaves the budget to its step', asyn
 test('a hand-over for the loser of a race lets the handler finish', async () => {
   await add(async (ctx) => {
     await Promise.race(['winner', 'second', 'third'].map((name) => ctx.step(name, () => name)));
+    // Work outside of steps, shorter than the idle timeout of 1 s. The attempt must wait for it before it pauses for a loser.
     await setTimeout(300);
   });
   await run({ platform: { maxSteps: 1 } });

@@ -1,11 +1,11 @@
--- Output: what a job says while it runs. Logs are for operators. Progress and streams are for the user who waits for the job.
+-- Output: what a job writes while it runs. Logs are for operators. Progress and streams are for the user who waits for the job.
 --
 --   outputs        one row per job that has written something: its newest progress, and counters
 --   output_chunks  its log lines and the pieces of its streams, numbered in the order of their commits
 --
 --   append_output            the holder of the lease adds chunks. A worker calls it before it stores a step or ends the attempt
 --   drop_unfinished_streams  an attempt has ended, so what the next one will write again is deleted
---   load_concurrent_output       the next attempt learns what it must not write again
+--   load_concurrent_output   the next attempt learns what it must not write again
 --   watch_job, read_logs     a reader gets the chunks after its position
 --
 -- A job that writes nothing has no row here. Retention deletes the rows with the job.
@@ -22,9 +22,9 @@
 --     value   up to 256 KiB. log: {"message", "fields"}. stream: any JSON. progress: {"fraction", "text"}. Without a value, the
 --             chunk tells readers that something was dropped here. So does one whose value is too large or too deep
 --     step    the step that wrote it, if any
---     after_call  for a log line outside of steps, and for all that code beside an unfinished step or wait wrote: the name that
+--     after_call  for a log line outside of steps, and for output concurrent with an unfinished step or wait: the name that
 --             the handler had called last
---     is_alone  nothing was unfinished beside it, so a later attempt needs it only after a hand-over
+--     is_alone  no step or wait was open, so a replay needs the chunk only after leasehold.hand_over_logs
 --     age_ms  log: how long ago it was written
 --
 -- A job keeps 1 MiB of logs and 4 MiB of streams, where each chunk counts 100 bytes more. The first chunk beyond that is
@@ -157,8 +157,9 @@ $$;
 -- leasehold.drop_unfinished_streams: deletes the pieces of streams that the next attempt will write again, and makes readers
 -- start over. Logs stay. The caller has locked the job's row. Internal: requeue and revive call it.
 --
--- The piece of a step stays if that step has ended, or its iteration of a loop has. A piece from outside of steps stays if a step, a
--- wait or a backoff was recorded after it, or if it stands beside the waits of a suspended job. shared/steps/replay.ts skips these.
+-- The piece of a step stays if that step has ended, or its iteration of a loop has. A piece from outside of steps stays if a
+-- step, a wait or a backoff was recorded after it, or if it is concurrent with the waits of a suspended job.
+-- shared/steps/replay.ts skips these.
 create or replace function leasehold.drop_unfinished_streams(p_job_id uuid) returns void
 language plpgsql
 set enable_seqscan = off
@@ -222,8 +223,8 @@ begin
 end
 $$;
 
--- leasehold.load_concurrent_output: the chunks with an after_call, in their order, apart from those of finished iterations. Returns no row if
--- the lease is lost. Example: select * from leasehold.load_concurrent_output('…', 'worker-7', 3);
+-- leasehold.load_concurrent_output: the chunks that a replay must not write again, in their order. Returns no row if the
+-- lease is lost. Example: select * from leasehold.load_concurrent_output('…', 'worker-7', 3);
 create or replace function leasehold.load_concurrent_output(p_job_id uuid, p_owner text, p_fencing_token bigint)
 returns table (kind text, name text, value jsonb, after_call text)
 language sql
@@ -242,7 +243,7 @@ as $$
 $$;
 comment on function leasehold.load_concurrent_output is 'roles: worker; router: job';
 
--- leasehold.is_iteration_over: whether the name of a step, such as "pages/7/read", belongs to an iteration that its loop has left. Internal.
+-- leasehold.is_iteration_over: whether the name of a step, such as "pages/7/read", belongs to a finished iteration. Internal.
 create or replace function leasehold.is_iteration_over(p_job_id uuid, p_name text) returns boolean
 language sql
 stable

@@ -4,7 +4,7 @@
 --   p_job_id, p_owner, p_fencing_token, p_name  as for leasehold.save_step
 --   p_claim_id, p_seen  for a failover: see leases/fence.sql
 --   p_winner  the name of the branch. It is the result of the step
---   p_losers  the open calls of the other branches: an array of up to 1,000 {"name", "kind"}. A loop stands for the steps of its iteration
+--   p_losers  the open calls of the other branches: an array of up to 1,000 {"name", "kind"}. A loop stands for its steps
 --   p_has_thrown  the winner has ended with an error: see leasehold.revive
 --
 -- The outcome is saved, or a rejection by leasehold.enter_step. A call that comes again changes nothing. Raises LH001.
@@ -52,7 +52,7 @@ begin
   if e.rejection is not null and (e.rejection <> 'exists' or t.position is not null) then
     return leasehold.to_step_result(e.rejection, r, t);
   end if;
-  -- A running step has no row yet. It gets one, so that a result that is on its way finds it.
+  -- A running step has no row yet. Insert it as withdrawn, so that enter_step rejects a result that is still in flight.
   with losers as (
     select l.name, l.kind from jsonb_to_recordset(p_losers) l (name text, kind text) where l.kind <> 'loop'
     union all

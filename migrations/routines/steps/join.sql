@@ -43,7 +43,8 @@ declare
   v_spawn_id constant bigint := t.options -> 'spawn';
   v_max_step_bytes constant int := 65536;
 begin
-  -- The handler is about to get the error of these children, and may refund or fall back. The lock keeps a retry from slipping in.
+  -- The parent is about to get the error of these children, and may compensate or fall back. So mark them as handled, which
+  -- lets leasehold.retry refuse them. The lock keeps a concurrent retry from slipping in.
   if t.options ->> 'on_dead_child' = 'fail' then
     update leasehold.job_state s set undone_by = coalesce(s.undone_by, 'parent')
     where s.job_id = any (array(
@@ -56,8 +57,8 @@ begin
       for no key update
     ));
   end if;
-  -- One statement, so that all fits together, even while a person retries a dead child. Only the outcome of a dead child can
-  -- still change, so the join keeps a copy of it.
+  -- One statement, and so one snapshot, because a person may retry a dead child meanwhile. For the same reason the join keeps
+  -- a copy of each dead child's outcome: every replay must get the same list.
   with decided as materialized (
     select leasehold.join_state(t) as state
   ),

@@ -1,6 +1,6 @@
--- leasehold.keep_errors: records that the handler builds on the stored errors of these steps, so that a person's retry keeps them.
--- A worker calls it when the handler makes its first call after an error, before the work of that call begins. So it holds after a
--- crash too, and in whatever order a later attempt makes its calls.
+-- leasehold.keep_errors: records that the handler has acted on the errors of these steps, so that a manual retry replays
+-- them. Otherwise the retry would run a step again that a catch block has compensated. A worker calls it before the first
+-- work that follows an error, so that the record survives a crash during that work.
 --
 --   p_job_id, p_owner, p_fencing_token  the lease, not expired
 --   p_claim_id, p_seen  for a failover: see leases/fence.sql

@@ -90,7 +90,7 @@ declare
   e record;
 begin
   for e in select x.id, x.topic from leasehold.keyed_events x where x.is_new order by x.at limit 500 for update skip locked loop
-    -- A wait that is opening has this lock. It may have missed the event, and we cannot see it yet. So leave that to the next call.
+    -- An uncommitted wait holds this lock. It may have missed the event, and we cannot see it yet, so retry the event later.
     continue when not pg_try_advisory_xact_lock(leasehold.topic_lock(e.topic));
     insert into leasehold.parents_to_wake (parent_id)
     select t.job_id from leasehold.steps t where (t.options ->> 'topic') collate "C" = e.topic and t.state = 'open';

@@ -1,11 +1,11 @@
--- leasehold.next_iteration: ends an iteration of a loop, and records where the next one begins. It deletes the steps of the iteration, so
--- a loop can have any length.
+-- leasehold.next_iteration: ends an iteration of a loop, and records where the next one begins. It deletes the iteration's
+-- steps, so a loop can have any length.
 --
 --   p_job_id, p_owner, p_fencing_token, p_name  as for leasehold.save_step
 --   p_claim_id, p_seen  for a failover: see leases/fence.sql
 --   p_iteration  the iteration that comes next. The first iteration is 0, so the first call gives 1
 --   p_value  JSON as text: what that iteration starts with; null ends the loop
---   p_result_types  the annotations of p_value, as for leasehold.save_step
+--   p_result_types  the type annotations of p_value, as for leasehold.save_step
 --   p_is_last  ends the loop, with p_value as its result
 --
 -- The outcome is saved, or a rejection by leasehold.enter_step. A call that comes again or late changes nothing.
@@ -48,12 +48,12 @@ begin
   t.result := p_value;
   t.result_types := p_result_types;
   t.count := p_iteration;
-  -- Write first, so that the position of the loop follows those of its iteration.
+  -- Write before deleting: the next position comes from the existing rows, and must follow those of the iteration.
   a := leasehold.write_step(r, t);
   if r.is_linked and leasehold.list_lost_calls(p_job_id, p_name || '/') then
     perform leasehold.cancel_page(p_job_id);
   end if;
-  -- "0" is the character after "/".
+  -- A range scan for the prefix "<name>/": "0" is the character after "/".
   delete from leasehold.steps x where x.job_id = p_job_id and x.name > p_name || '/' and x.name < p_name || '0';
   if found then
     perform leasehold.drop_children(p_job_id);

@@ -1,6 +1,6 @@
--- leasehold.pause: releases a job between two steps, because the worker's time is nearly over. If the attempt has recorded
--- a step or its backoff, the job is due at once and the attempt does not count. Otherwise the attempt fails with the code no_progress, so
--- that a step that never fits into a function does not repeat forever.
+-- leasehold.pause: releases a job between two steps, because the worker's time is nearly over. If the attempt has recorded a
+-- step or its backoff, the job is due at once and the attempt does not count. Otherwise the attempt fails with the code
+-- no_progress, so that a step that never fits into a function does not repeat forever.
 --
 --   p_job_id, p_owner, p_fencing_token  the lease, not expired
 --   p_claim_id, p_seen  for a failover: see leases/fence.sql

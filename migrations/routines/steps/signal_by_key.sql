@@ -22,7 +22,7 @@ set jit = off
 as $$
 begin
   if p_autocommit then
-    -- Wait for a transaction that is adding the job just now. A longer transaction would keep this lock from others.
+    -- Wait for a transaction that is adding the job. Only in autocommit, because a longer transaction would block producers.
     perform leasehold.lock_keys(array[leasehold.key_lock_id('dedup', p_queue, p_dedup_key)]);
   end if;
   return query
