@@ -89,7 +89,7 @@ export interface ChatOptions<
    * default. Metadata must be an object, and its keys `turn` and `ended` are taken.
    */
   readonly ui?: (turn: TurnInfo<Context>) => UiOptions<NoInfer<Message>>;
-  /** Returns the user for fair scheduling, 1 to 200 characters. Each gets up to 10 answers at once (docs/guides/fair-share.md). */
+  /** Returns the user for fair scheduling, 1 to 200 characters. Each gets up to 10 answers at once (docs/guides/fair-scheduling.md). */
   readonly fairShare?: (turn: TurnInfo<Context>) => string;
   /** Gets each finished answer. If it throws, the last call of the model is repeated. The user has seen its words, and they vanish. */
   readonly check?: (message: Message) => unknown;
@@ -113,7 +113,7 @@ export interface Chat {
 }
 
 /**
- * Defines a chat whose answers survive a reload and a crash (docs/guides/run-an-ai-agent.md). The page opens it with `openChat`
+ * Defines a chat whose answers survive a reload and a crash (docs/guides/ai-agents.md). The page opens it with `openChat`
  * from `leasehold/chat`.
  *
  * @throws {LeaseholdError} `config_invalid` without `access`, `load`, `save` or `answer`

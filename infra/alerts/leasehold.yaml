@@ -1,4 +1,4 @@
-# Alert rules for Prometheus, based on GET /metrics (docs/run/be-told-when-something-is-wrong.md). The first two pass on
+# Alert rules for Prometheus, based on GET /metrics (docs/run/alerts.md). The first two pass on
 # the problems that the dashboard names. The others warn before work suffers.
 groups:
   - name: leasehold

@@ -1,5 +1,5 @@
 # Leasehold on AWS Lambda. `sam build` bundles functions/service/lambda.ts, and `sam deploy` creates the stack.
-# docs/run/a-service-of-its-own.md is the guide.
+# docs/run/standalone-service.md is the guide.
 #
 # Two functions run the same bundle. The API answers requests at a function URL. The worker finds due jobs and runs them. The API
 # starts the worker with asynchronous invocations, and EventBridge Scheduler starts it at due times. Invocations that fail on every

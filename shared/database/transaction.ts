@@ -36,7 +36,7 @@ export interface Transaction {
   run(statement: Statement): PromiseLike<unknown>;
 }
 
-/** Adds jobs or events in a transaction that your app has opened (docs/guides/save-jobs-with-your-data.md). */
+/** Adds jobs or events in a transaction that your app has opened (docs/guides/transactions.md). */
 export interface TxOption {
   /**
    * The open transaction of postgres, Drizzle, Kysely, Prisma, Knex, TypeORM, Sequelize or MikroORM, or a `pg` client after `begin`.

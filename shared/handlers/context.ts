@@ -47,7 +47,7 @@ export interface AttemptContext {
   readonly signal: AbortSignal;
   /**
    * Says how far the job is: a fraction from 0 to 1, a text of up to 200 characters, or both. Any other number counts as a text.
-   * The dashboard shows it, and so can the user who waits (docs/guides/show-progress-and-stream.md). Call it as often as you like.
+   * The dashboard shows it, and so can the user who waits (docs/guides/progress-and-streaming.md). Call it as often as you like.
    * A job with `progressEvery` must call it with a new value that often, or the attempt ends.
    *
    * @example ctx.progress(done / total, `${done} of ${total} rows`);
@@ -59,7 +59,7 @@ export interface AttemptContext {
   readonly idempotencyKey: string;
   /** Grows each time a worker takes the job. Pass it to your own storage, and let that reject a smaller number. */
   readonly fencingToken: string;
-  /** The note of the person who sent the job back to its queue (docs/guides/ask-a-person.md); null if there is none. */
+  /** The note of the person who sent the job back to its queue (docs/guides/human-in-the-loop.md); null if there is none. */
   readonly note: string | null;
   /** The lease, for your own SQL. To save changes and the end of the job together, use `finish`. */
   readonly lease: Lease;

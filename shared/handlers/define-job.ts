@@ -66,7 +66,7 @@ export interface JobOptions<
   readonly backoff?: Backoff;
   /** A job is reported as late if it has not ended this long after it was first due. It still runs. Default: it is late after 4 minutes without a slot. */
   readonly sla?: Duration;
-  /** Adds the job whenever one of these events is published, with its data as the payload (docs/guides/start-jobs-with-events.md). */
+  /** Adds the job whenever one of these events is published, with its data as the payload (docs/guides/events.md). */
   readonly on?: [EventInput<On>] extends [NoInfer<Input>]
     ? readonly On[]
     : 'The data of an event does not fit the `schema` of this job';

@@ -18,7 +18,7 @@ export interface EventOptions<Type extends string, Input, Output> {
   /** Says what the event is about, such as the id of an order, for `ctx.waitFor` and `cancelOn`. Type and key may have 92 characters together. */
   readonly key?: (data: Output) => string;
   /**
-   * Also sends the event to other services (docs/guides/send-events.md). Events about the same aggregate, such as order 42, go out
+   * Also sends the event to other services (docs/guides/outbox.md). Events about the same aggregate, such as order 42, go out
    * in order. `schemaVersion` tells receivers the version of the data. Default: the event stays in the app.
    */
   readonly outbox?: {

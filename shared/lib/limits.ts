@@ -94,7 +94,7 @@ export const TIMER_GAP_MS = 50;
 export const MAX_TICK_MS = 5 * 60 * 1000;
 /** Pause after a failed tick. It doubles with each further failure. */
 export const FAILED_TICK_MS = 2000;
-/** Time between regular checks of an idle database. Each check wakes a serverless database for five minutes (docs/run/what-it-costs.md). */
+/** Time between regular checks of an idle database. Each check wakes a serverless database for five minutes (docs/run/costs.md). */
 export const DEFAULT_SAFETY_SWEEP_MINUTES = 60;
 export const MAX_SAFETY_SWEEP_MINUTES = 7 * 24 * 60;
 /** Bounds for the pause between two polls while work is due. The pause grows while nothing happens. */

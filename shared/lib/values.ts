@@ -2,7 +2,7 @@
  * Values that JSON has no form for: `Date`, `BigInt`, `Uint8Array`, `Set`, `Map` and `Error`.
  *
  * Each is stored as readable JSON. Type annotations that name the types are stored beside that JSON, never inside it. So no JSON from
- * outside, such as the body of a webhook, can turn into another type (docs/guides/dates-and-other-types.md).
+ * outside, such as the body of a webhook, can turn into another type (docs/guides/serialization.md).
  *
  *     value        { at: new Date(0), ids: new Set([7n]), name: 'Ada' }
  *     JSON         { "at": "1970-01-01T00:00:00.000Z", "ids": ["7"], "name": "Ada" }

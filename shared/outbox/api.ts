@@ -270,7 +270,7 @@ export const OUTBOX_API = {
       route: 'POST /v1/outbox/events',
       summary: 'Append an event',
       description:
-        'Use this call when your data is in another database. If it is in the same database, append the event in the transaction of your data instead (docs/guides/send-events.md). Repeating the call with the same id and content changes nothing. If `version` is not the next one, the call is rejected and the error has `expected_version`.',
+        'Use this call when your data is in another database. If it is in the same database, append the event in the transaction of your data instead (docs/guides/outbox.md). Repeating the call with the same id and content changes nothing. If `version` is not the next one, the call is rejected and the error has `expected_version`.',
       access: 'enqueue',
       queueCheck: 'all',
       body: appendEventRequest,

@@ -55,13 +55,13 @@ export interface QueueOptions {
   readonly sla?: Duration | null;
   /** No retry starts later than this after the job was first due. Default: 7 days. */
   readonly retryBudget?: Duration;
-  /** Whether a job that keeps failing is `'dead'`, or goes to a person: `'escalate'` (docs/guides/ask-a-person.md). Default: `'dead'`. */
+  /** Whether a job that keeps failing is `'dead'`, or goes to a person: `'escalate'` (docs/guides/human-in-the-loop.md). Default: `'dead'`. */
   readonly onExhausted?: 'dead' | 'escalate';
   /** With `'escalate'`, a job goes to a person after this many failed attempts, 1 to 100. Default: 3. */
   readonly escalateAfter?: number;
   /** How often one job may be snoozed, 1 to 100,000. Default: 1,000. */
   readonly maxSnoozes?: number;
-  /** Who runs the jobs: your app (`'handler'`), or workers of your own: `'pull'` (docs/guides/use-another-language.md). Default: `'handler'`. */
+  /** Who runs the jobs: your app (`'handler'`), or workers of your own: `'pull'` (docs/guides/other-languages.md). Default: `'handler'`. */
   readonly delivery?: Delivery;
   /** How long finished jobs are kept. More than 365 days need a higher limit of the deployment (docs/reference/limits.md). Default: 7 days. */
   readonly retention?: Duration;

@@ -1,4 +1,4 @@
-/** Checks docs/guides/stream-events-from-the-log.md on a real Postgres: what a reader of change data capture gets from the table. */
+/** Checks docs/guides/change-data-capture.md on a real Postgres: what a reader of change data capture gets from the table. */
 import { chmodSync, mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
@@ -15,7 +15,7 @@ import { readIfPresent } from '../tidy/source-files.ts';
 import { decodePgoutput } from './support/decode-pgoutput.ts';
 import type { InsertedRow } from './support/decode-pgoutput.ts';
 
-const PAGE = readIfPresent('docs/guides/stream-events-from-the-log.md') ?? '';
+const PAGE = readIfPresent('docs/guides/change-data-capture.md') ?? '';
 
 let folder: string;
 let postgres: Postgres;

@@ -3,7 +3,7 @@ import { expect, test } from 'vitest';
 import { readIfPresent } from '../tidy/source-files.ts';
 import { pages } from './support/pages.ts';
 
-const FOR_USERS = /^README|^docs\/(?:README|compare|how-it-works|start|guides\/|run\/|reference\/)/;
+const FOR_USERS = /^README|^docs\/(?:README|compare|concepts|start|guides\/|run\/|reference\/)/;
 /** What they had on 2026-12-26, rounded. To pay for a new page, remove what another one repeats. */
 const MAX_WORDS = 50_700;
 const DATE = /^\d{4}-\d\d-\d\d$/;

@@ -76,8 +76,8 @@ describe('B.5 descriptions of the tools', () => {
     expect(unknown).toEqual([]);
   });
 
-  test('docs/guides/let-agents-work.md lists the tools with their scopes', () => {
-    const page = readIfPresent('docs/guides/let-agents-work.md') ?? '';
+  test('docs/guides/mcp.md lists the tools with their scopes', () => {
+    const page = readIfPresent('docs/guides/mcp.md') ?? '';
     const rows = [...page.matchAll(/^\| `(\w+)` +\| (`\w+`(?: or `\w+`)?) +\|/gm)].map(
       ([, name, scope]) => ({
         name,

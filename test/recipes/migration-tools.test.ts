@@ -1,4 +1,4 @@
-/** The recipes of docs/run/use-your-migration-tool.md, as the page prints them. */
+/** The recipes of docs/run/migrations.md, as the page prints them. */
 import { expect, onTestFinished, test } from 'vitest';
 import { leasehold } from '../../functions/package/node.ts';
 import { describeSchema } from '../migrations/support/schema-facts.ts';
@@ -53,7 +53,7 @@ test.for(TOOLS)('E.5 $name installs the schema that migrate does', LONG, async (
   await db.pool.query('drop schema leasehold cascade');
   const env = { DATABASE_URL: db.pgUrl, CHECKPOINT_DISABLE: '1' };
   for (const command of [
-    ...readRecipe('run/use-your-migration-tool.md', tool.name).commands,
+    ...readRecipe('run/migrations.md', tool.name).commands,
     ...tool.push,
   ]) {
     await app.run('sh', ['-c', command], env);

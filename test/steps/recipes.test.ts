@@ -1,4 +1,4 @@
-/** The recipes of docs/guides/work-in-steps.md, as the page prints them, on a real database. All errors are ordinary ones. */
+/** The recipes of docs/guides/workflows.md, as the page prints them, on a real database. All errors are ordinary ones. */
 import { runInThisContext } from 'node:vm';
 import { describe, expect, test } from 'vitest';
 import { defineJob } from '../../functions/package/index.ts';
@@ -9,7 +9,7 @@ import { readIfPresent } from '../tidy/source-files.ts';
 import { createStepsHarness } from './support/steps-harness.ts';
 import type { Script } from './support/steps-harness.ts';
 
-const PAGE = 'docs/guides/work-in-steps.md';
+const PAGE = 'docs/guides/workflows.md';
 const steps = await createStepsHarness();
 
 /**
@@ -84,7 +84,7 @@ describe('the saga', () => {
 
 describe('the time-out with a fallback', () => {
   const withQuote = (quote: (orderId: string, signal: AbortSignal) => unknown) =>
-    readRecipe('A time-out with a fallback', { shop: { quote } }, 'cents');
+    readRecipe('Race with a fallback', { shop: { quote } }, 'cents');
 
   test('T.4 takes the quote that comes in time', async () => {
     expect(await finish(await steps.add(withQuote(() => 350)))).toMatchObject({ result: 350 });
@@ -116,7 +116,7 @@ test('T.5 paging counts all 50 items, although one page responds with a 503', as
     if (pages.length === 4) throw new Error('503 Service Unavailable');
     return page <= 5 ? 10 : 0;
   };
-  const script = readRecipe('Loop without a limit', { shop: { importPage } }, 'imported');
+  const script = readRecipe('Loops', { shop: { importPage } }, 'imported');
   expect(await finish(await steps.add(script))).toMatchObject({ result: 50 });
   expect(pages).toEqual([1, 2, 3, 4, 4, 5, 6]);
   expect((await rehearseRecipe(script, { reset: () => pages.splice(0) })).result).toBe(50);

@@ -1,4 +1,4 @@
-/** The SQL in docs/guides/use-another-language.md for producers in any language: one select in their own transaction. */
+/** The SQL in docs/guides/other-languages.md for producers in any language: one select in their own transaction. */
 import { afterAll, beforeAll, beforeEach, describe, expect, test } from 'vitest';
 import { callValue } from '../../shared/database/call-sql.ts';
 import { createTestDatabase, type TestDatabase } from '../support/database.ts';

@@ -87,7 +87,7 @@ describe('a job that was added by plain SQL', () => {
 
 describe('the examples for producers in other languages work as documented', () => {
   const page = readFileSync(
-    new URL('../../docs/guides/use-another-language.md', import.meta.url),
+    new URL('../../docs/guides/other-languages.md', import.meta.url),
     'utf8',
   );
   const block = (language: string): string =>

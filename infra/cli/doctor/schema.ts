@@ -92,7 +92,7 @@ async function settingsFinding(query: DoctorDatabase['query']): Promise<Finding>
   return ok(check, `DateStyle, isolation level and encoding fit${lossy}`);
 }
 
-/** What docs/run/database-needs.md advises. The defaults of Postgres work, so they get a remark, and no warning. */
+/** What docs/run/database-requirements.md advises. The defaults of Postgres work, so they get a remark, and no warning. */
 async function operationFindings(query: Query): Promise<Finding[]> {
   // `reset_val`, because the doctor sets its own time-outs.
   const rows = await query<{ name: string; value: string }>(

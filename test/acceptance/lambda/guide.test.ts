@@ -3,7 +3,7 @@ import { describe, expect, test } from 'vitest';
 import { readIfPresent } from '../../tidy/source-files.ts';
 import { readTemplate } from '../support/lambda/template.ts';
 
-const GUIDE = 'docs/run/a-service-of-its-own.md';
+const GUIDE = 'docs/run/standalone-service.md';
 const guide = readIfPresent(GUIDE) ?? '';
 const { Outputs: outputs, Parameters: parameters, Resources: resources } = readTemplate();
 

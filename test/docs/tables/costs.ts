@@ -1,4 +1,4 @@
-/** The tables of docs/run/what-it-costs.md: the counts of `npm run bench -- bill`, times list prices. */
+/** The tables of docs/run/costs.md: the counts of `npm run bench -- bill`, times list prices. */
 import { readFileSync } from 'node:fs';
 import { markdownTable } from '../../../infra/site/markdown.ts';
 import type { Table } from '../../bench/support/bench.ts';

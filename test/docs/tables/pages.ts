@@ -36,7 +36,7 @@ export interface ReferencePage {
 export function referencePages(): readonly ReferencePage[] {
   return readdirSync(FOLDER)
     .filter((name) => name.endsWith('.md'))
-    .concat('../guides/manage-jobs-in-code.md', '../run/what-it-costs.md', '../requirements.md')
+    .concat('../guides/manage-jobs-in-code.md', '../run/costs.md', '../requirements.md')
     .map((name) => join(FOLDER, name))
     .map((file) => ({ file, text: readFileSync(file, 'utf8') }));
 }

@@ -1,4 +1,4 @@
-/** Runs the recipes of docs/run/who-may-open-the-dashboard.md as they stand there. Only the address of the keys is replaced. */
+/** Runs the recipes of docs/run/authentication.md as they stand there. Only the address of the keys is replaced. */
 import { mkdtempSync, readFileSync, rmSync, symlinkSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
@@ -29,7 +29,7 @@ afterAll(async () => {
 });
 
 async function loadRecipe(name: string, keysUrl: string): Promise<Identify> {
-  const page = readFileSync(join(ROOT, 'docs/run/who-may-open-the-dashboard.md'), 'utf8');
+  const page = readFileSync(join(ROOT, 'docs/run/authentication.md'), 'utf8');
   const code = page.split('```').find((block) => block.startsWith(`ts\n// src/${name}\n`)) ?? '';
   const path = join(folder, `${crypto.randomUUID()}.ts`);
   writeFileSync(path, code.slice(3).replace(/new URL\([^)]*\)/, `new URL('${keysUrl}')`));
