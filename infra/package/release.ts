@@ -6,6 +6,7 @@ import { globSync, readFileSync, writeFileSync } from 'node:fs';
 
 /** The pages say this until the first release. In a published package, it would be false. */
 const UNPUBLISHED = /^> \*\*Not on npm yet\.\*\*.*\n\n/gm;
+const FROM_CLONE = /^npm pack \.\.\/leasehold\nnpm i \S+/gm;
 
 const [tag] = process.argv.slice(2);
 const { GITHUB_SERVER_URL: server, GITHUB_REPOSITORY: repository } = process.env;
@@ -17,8 +18,10 @@ if (tag !== `v${version}`)
 if (!readFileSync('CHANGELOG.md', 'utf8').includes(`\n## [${version}]`))
   stop(`CHANGELOG.md has no section "## [${version}]".`);
 
-for (const page of globSync(['README.md', 'docs/{*,*/*,examples/*/*}.md']))
-  writeFileSync(page, readFileSync(page, 'utf8').replace(UNPUBLISHED, ''));
+for (const page of globSync(['README.md', 'docs/{*,*/*,examples/*/*}.md'])) {
+  const text = readFileSync(page, 'utf8');
+  writeFileSync(page, text.replace(UNPUBLISHED, '').replace(FROM_CLONE, 'npm i leasehold'));
+}
 
 // npm rejects provenance unless the package names the repository that has built it.
 if (server && repository) {

@@ -20,15 +20,15 @@ const LANGUAGES: Readonly<Record<string, string>> = { cjs: 'js', mjs: 'js', txt:
 const HERO = `---
 layout: home
 title: Leasehold
-titleTemplate: Background jobs in your Postgres
+titleTemplate: Durable jobs and workflows in your Postgres
 hero:
   name: Leasehold
-  text: Background jobs for serverless apps
-  tagline: Jobs, durable steps and AI agents, in the Postgres you already have. No Redis, and no worker to keep alive.
+  text: Durable jobs and workflows
+  tagline: For serverless TypeScript, in your own Postgres. No Redis, and no worker to keep alive.
   image: { light: /dashboard-light.png, dark: /dashboard-dark.png, alt: A job with its steps on the dashboard }
   actions:
     - { theme: brand, text: Start in five minutes, link: /start }
-    - { theme: alt, text: 'Is it right for me?', link: /compare }
+    - { theme: alt, text: Comparison, link: /compare }
 ---
 `;
 
@@ -89,7 +89,7 @@ export function readContents() {
     .map((section) => ({
       title: section.slice(0, section.indexOf('\n')),
       pages: [...section.matchAll(/^\| \[(.+?)\]\((.+?)\) +\| (.+?) +\|$/gm)].map(
-        ([, title = '', path = '', question = '']) => ({ title, path, question }),
+        ([, title = '', path = '', topics = '']) => ({ title, path, topics }),
       ),
     }))
     .filter(({ pages }) => pages.length > 0);

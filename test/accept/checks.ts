@@ -92,7 +92,7 @@ export const CHECKS: readonly Check[] = [
     },
   },
   {
-    promise: 'remember what is done',
+    promise: 'checkpointed steps',
     run: async ({ run }) => {
       const order = { type: 'order.fulfil', name: 'order', ms: 0, count: 5, sleep: '2 s' } as const;
       const { state, steps, runs } = await run(order);
@@ -105,7 +105,7 @@ export const CHECKS: readonly Check[] = [
       };
     },
   },
-  { promise: 'Users can watch', run: checkWatching },
+  { promise: 'Resumable streams', run: checkWatching },
   {
     promise: 'the longest attempt',
     run: async ({ run, isShort }) => {
@@ -119,9 +119,9 @@ export const CHECKS: readonly Check[] = [
       };
     },
   },
-  { promise: 'A crash is not an incident', run: checkCrash },
+  { promise: 'Crash recovery', run: checkCrash },
   {
-    promise: 'Your database can sleep',
+    promise: 'Scale to zero',
     run: async () => ({
       holds: undefined,
       seen: "asking would wake it. Leave the app alone for two hours, and look at your provider's chart",

@@ -67,7 +67,7 @@ withBrowser('the site', () => {
       };
 
       await open('');
-      await expectPage(/Background jobs/);
+      await expectPage(/Durable jobs and workflows/);
       expect(await page.locator('html.dark').count()).toBe(colorScheme === 'dark' ? 1 : 0);
       await page.locator('.VPHero').getByRole('link', { name: 'Start in five minutes' }).click();
       await expectPage(/^1\. Choose your stack/);
@@ -87,6 +87,22 @@ withBrowser('the site', () => {
 
   test('the first hit for a plain word is the page that explains it', async () => {
     const expected = {
+      'durable execution': 'guides/workflows',
+      'transactional outbox': 'guides/outbox',
+      'graceful shutdown': 'run/docker',
+      versioning: 'run/versioning',
+      timeout: 'guides/retries',
+      Docker: 'run/docker',
+      saga: 'guides/sagas',
+      idempotency: 'guides/idempotency',
+      'human in the loop': 'guides/human-in-the-loop',
+      TypeORM: 'guides/transactions',
+      GDPR: 'guides/personal-data',
+      'dead-letter queue': 'guides/retries',
+      retries: 'guides/retries',
+      'fan-out': 'guides/workflows',
+      Prisma: 'guides/transactions',
+      Kubernetes: 'run/docker',
       cron: 'guides/delays-and-cron',
       sleep: 'guides/workflows',
       priority: 'guides/concurrency',

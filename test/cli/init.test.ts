@@ -106,7 +106,8 @@ test('all recipes have the same job, and the start page shows the commands that 
     readIfPresent(`docs/${PAGE}`) ?? '',
   )?.[0];
   expect(job).toContain('ctx.sleep');
-  for (const { page } of STACKS) expect(readIfPresent(`docs/${page}`)).toContain(job);
+  for (const { page } of [...STACKS, { page: 'start.md' }])
+    expect(readIfPresent(`docs/${page}`)).toContain(job);
   const { output } = await createFolder(['next']).init();
   expect(output.match(/(?<=^ {2})(?:npx|curl) .*/gm)).toEqual(
     findRecipe('start.md', '3. Run it')?.commands,

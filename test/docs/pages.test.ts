@@ -1,5 +1,6 @@
 /** What the pages for users must keep to, beside their links and samples. */
 import { expect, test } from 'vitest';
+import { readContents } from '../../infra/site/pages.ts';
 import { readIfPresent } from '../tidy/source-files.ts';
 import { pages } from './support/pages.ts';
 
@@ -37,33 +38,9 @@ test('each cell of the comparison links to a source, and its row or column ends 
   expect(bare).toEqual([]);
 });
 
-test('the README gives the ranges that the benchmarks have measured', () => {
-  const readme = readIfPresent('README.md');
-  const toRange = (bench: string, names: RegExp, factor = 1): string => {
-    const { targets } = JSON.parse(readIfPresent(`docs/benchmarks/${bench}.json`) ?? '') as {
-      targets: { name: string; measured: number }[];
-    };
-    const values = targets
-      .filter(({ name }) => names.test(name))
-      .map(({ measured }) => measured * factor);
-    const ends = [Math.min(...values), Math.max(...values)].map((one) => one.toPrecision(2));
-    return [...new Set(ends)].join(' to ');
-  };
-  // `mixed` would be a best case: a batch of pg-boss waits for its slowest job.
-  expect(readme).toContain(`${toRange('package', /^(?!mixed).*second.*pg-boss/)} times as many`);
-  // Our worst loads have no target against graphile-worker, so this range comes from the rates themselves.
-  const { tables } = JSON.parse(readIfPresent('docs/benchmarks/package.json') ?? '') as {
-    tables: { rows: string[][] }[];
-  };
-  const [ours = [], theirs = []] = ['Leasehold', 'graphile-worker, batched'].map((system) =>
-    tables[0]?.rows
-      .find(([name]) => name === system)
-      ?.map((cell) => Number.parseFloat(cell.replace(',', ''))),
+test('each page of the contents counts as a page for users', () => {
+  const paths = readContents().flatMap((section) =>
+    section.pages.map(({ path }) => `docs/${path}`),
   );
-  const ratios = ours.map((rate, at) => rate / Number(theirs[at])).filter((ratio) => ratio > 0);
-  expect(readme).toContain(
-    `${Math.min(...ratios).toPrecision(2)} to ${Math.max(...ratios).toPrecision(2)} of its rate`,
-  );
-  expect(readme).toContain(`${toRange('package', /DBOS/)} times as fast`);
-  expect(readme).toContain(`${toRange('burst', /the ideal/, 100)} % of the ideal`);
+  expect(paths.filter((path) => !FOR_USERS.test(path))).toEqual([]);
 });

@@ -73,5 +73,6 @@ test('the package has each page of llms.txt and the skill, and no longer says th
   expect(paths).toEqual(expect.arrayContaining(['docs/llms.txt', ...listed]));
   expect(paths.filter((path) => /^(?:test|infra\/site)\//.test(path))).toEqual([]);
   const pages = paths.filter((path) => path.endsWith('.md'));
-  expect(pages.filter((path) => /not on npm/i.test(read(path)))).toEqual([]);
+  expect(pages.filter((path) => /not on npm|npm pack \.\./i.test(read(path)))).toEqual([]);
+  expect(read('README.md')).toContain('```sh\nnpm i leasehold zod\n');
 });

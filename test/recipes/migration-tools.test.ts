@@ -52,10 +52,7 @@ test.for(TOOLS)('E.5 $name installs the schema that migrate does', LONG, async (
   onTestFinished(async () => void (await Promise.all([migrated.drop(), db.drop()])));
   await db.pool.query('drop schema leasehold cascade');
   const env = { DATABASE_URL: db.pgUrl, CHECKPOINT_DISABLE: '1' };
-  for (const command of [
-    ...readRecipe('run/migrations.md', tool.name).commands,
-    ...tool.push,
-  ]) {
+  for (const command of [...readRecipe('run/migrations.md', tool.name).commands, ...tool.push]) {
     await app.run('sh', ['-c', command], env);
   }
   if (tool.push.length > 0) await db.pool.query('select from users');

@@ -17,13 +17,14 @@ test.for([
   ['Fastify', 'fastify@5.12.10'],
   ['Deno', DENO],
   ['Bun', 'bun@1.5.0'],
+  ['Hono', 'bun@1.5.0', 'hono'],
 ] as const)(
   'E.3 E.4 %s runs a job, a retry and a delay, and serves the dashboard',
   LONG,
-  async ([name, framework]) => {
+  async ([name, ...packages]) => {
     const { files, commands } = readRecipe(PAGE, name);
     const source = readJobsFile(PAGE);
-    const app = await installRecipe({ ...files, 'src/jobs.js': source }, [framework]);
+    const app = await installRecipe({ ...files, 'src/jobs.js': source }, packages);
     const { served, db } = await startDevServer(app, commands[0]);
     await expectWorkingApp(served, db);
 

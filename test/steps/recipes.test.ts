@@ -1,15 +1,18 @@
-/** The recipes of docs/guides/workflows.md, as the page prints them, on a real database. All errors are ordinary ones. */
+/** The recipes of the guides to workflows and sagas, as the pages print them, on a real database. All errors are ordinary ones. */
+import { stripTypeScriptTypes } from 'node:module';
 import { runInThisContext } from 'node:vm';
 import { describe, expect, test } from 'vitest';
 import { defineJob } from '../../functions/package/index.ts';
-import { rehearse } from '../../functions/package/testing.ts';
+import { rehearse, runOnDeadOnce } from '../../functions/package/testing.ts';
 import { samplesOf } from '../docs/support/pages.ts';
 import { advanceClock } from '../support/clock.ts';
 import { readIfPresent } from '../tidy/source-files.ts';
 import { createStepsHarness } from './support/steps-harness.ts';
 import type { Script } from './support/steps-harness.ts';
 
-const PAGE = 'docs/guides/workflows.md';
+const GUIDES = ['workflows', 'sagas']
+  .map((name) => readIfPresent(`docs/guides/${name}.md`))
+  .join('');
 const steps = await createStepsHarness();
 
 /**
@@ -19,9 +22,9 @@ const steps = await createStepsHarness();
  * @param result the variable of the sample that the handler returns
  */
 function readRecipe(heading: string, app: object, result = 'undefined'): Script {
-  const [, text = ''] = (readIfPresent(PAGE) ?? '').split(`# ${heading}\n`);
-  const [sample] = samplesOf({ path: PAGE, text }, 'ts');
-  if (sample === undefined) throw new Error(`${PAGE} has no sample below "${heading}".`);
+  const [, text = ''] = GUIDES.split(`# ${heading}\n`);
+  const [sample] = samplesOf({ text }, 'ts');
+  if (sample === undefined) throw new Error(`The guides have no sample below "${heading}".`);
   const run = runInThisContext(
     `async ({ ctx, payload, bank, shop }) => { ${sample.text}; return ${result}; }`,
   ) as (names: object) => Promise<unknown>;
@@ -54,7 +57,7 @@ describe('the saga', () => {
       calls.push('ship');
       if (calls.length <= failures + 1) throw new Error('The carrier is down.');
     };
-    return { calls, script: readRecipe('Undo: a saga', { bank, shop: { ship } }) };
+    return { calls, script: readRecipe('Sagas and compensation', { bank, shop: { ship } }) };
   }
 
   test('T.1 refunds once after the last attempt of its job, and the job is dead', async () => {
@@ -71,6 +74,23 @@ describe('the saga', () => {
       state: 'succeeded',
     });
     expect(calls).toEqual(['charge', 'ship', 'ship', 'ship']);
+  });
+
+  test('the sample of onDead refunds only a charge that has finished', async () => {
+    const sample = samplesOf({ text: GUIDES }, 'ts').find(({ text }) => text.includes('onDead:'));
+    const define = runInThisContext(
+      `({ defineJob, refund }) => { ${stripTypeScriptTypes(sample?.text ?? '')}; return placeOrder; }`,
+    ) as (names: object) => Parameters<typeof runOnDeadOnce>[0];
+    const refunds: string[] = [];
+    const job = define({ defineJob, refund: (id: string) => refunds.push(id) });
+    for (const stepResults of [{}, { charge: { id: 'ch_1' } }])
+      await runOnDeadOnce(
+        job,
+        undefined,
+        { code: 'lease_expired', message: 'Crashed.' },
+        { stepResults },
+      );
+    expect(refunds).toEqual(['ch_1']);
   });
 
   test('T.1 does the same in rehearse', async () => {

@@ -7,7 +7,7 @@ const SHORT_CELL = 35;
 
 export default {
   title: 'Leasehold',
-  description: 'Background jobs for serverless apps, in the Postgres you already have.',
+  description: 'Durable jobs and workflows for serverless TypeScript, in your own Postgres.',
   lang: 'en',
   srcDir: 'dist/pages',
   outDir: 'dist/site',

@@ -16,7 +16,7 @@ export function pages(): SourceFile[] {
 }
 
 /** The code blocks of a page in one language. */
-export function samplesOf({ text }: SourceFile, language: string): Sample[] {
+export function samplesOf({ text }: Pick<SourceFile, 'text'>, language: string): Sample[] {
   const block = new RegExp(`^( *)\`\`\`${language}\\n([^]*?)^\\1\`\`\`$`, 'gm');
   return [...text.matchAll(block)].map(({ index, 2: sample = '' }) => ({
     line: text.slice(0, index).split('\n').length + 1,

@@ -1,7 +1,6 @@
 /** The tables of docs/run/costs.md: the counts of `npm run bench -- bill`, times list prices. */
-import { readFileSync } from 'node:fs';
 import { markdownTable } from '../../../infra/site/markdown.ts';
-import type { Table } from '../../bench/support/bench.ts';
+import { readBenchTable } from './table.ts';
 
 const NOTED = 'December 2026';
 const SECOND_HAND = 'second hand';
@@ -81,35 +80,39 @@ function neonTable(): string {
   );
 }
 
+// Cloudflare does not bill a Worker's calls of itself.
+const BILLED = {
+  Cloudflare: {
+    'object requests': price('objectRequest'),
+    'storage writes': price('storageWrite'),
+  },
+  'Vercel with Queues': {
+    invocations: price('vercelInvocation'),
+    messages: OPERATIONS_PER_MESSAGE * price('queueOperation'),
+  },
+  'AWS Lambda': { invocations: price('lambdaInvocation'), 'Scheduler calls': price('schedule') },
+};
+
+/** What one job uses under a load of the benchmark, and what a million of them cost. */
+export function readBill(host: string, load: string) {
+  const { columns, rows } = readBenchTable('bill');
+  const row = rows.find((one) => one[0] === host && one[1] === load && one[2] === ROUND_TRIP_MS);
+  if (row === undefined) throw new Error(`bill.json has no row for ${load} on ${host}.`);
+  const count = (column: string): number => Number(row[columns.indexOf(column)]);
+  const dollars = Object.entries(BILLED[host as keyof typeof BILLED]).reduce(
+    (sum, [column, each]) => sum + count(column) * each,
+    0,
+  );
+  return { count, perMillion: `$${dollars.toFixed(2)}` };
+}
+
 function jobTable(): string {
-  const text = readFileSync(new URL('../../../docs/benchmarks/bill.json', import.meta.url), 'utf8');
-  const [{ columns, rows }] = (JSON.parse(text) as { tables: [Table] }).tables;
-  // Cloudflare does not bill a Worker's calls of itself.
-  const hosts = {
-    Cloudflare: {
-      'object requests': price('objectRequest'),
-      'storage writes': price('storageWrite'),
-    },
-    'Vercel with Queues': {
-      invocations: price('vercelInvocation'),
-      messages: OPERATIONS_PER_MESSAGE * price('queueOperation'),
-    },
-    'AWS Lambda': { invocations: price('lambdaInvocation'), 'Scheduler calls': price('schedule') },
-  };
   return markdownTable(
     ['jobs', 'statements', 'billed calls', 'a million jobs', 'free jobs a day'],
-    Object.entries(hosts).flatMap(([host, billed]) => [
+    Object.entries(BILLED).flatMap(([host, billed]) => [
       [`**${host}**`, '', Object.keys(billed).join(' + '), '', ''],
       ...Object.entries(LOADS).map(([load, label]) => {
-        const row = rows.find(
-          (one) => one[0] === host && one[1] === load && one[2] === ROUND_TRIP_MS,
-        );
-        if (row === undefined) throw new Error(`bill.json has no row for ${load} on ${host}.`);
-        const count = (column: string): number => Number(row[columns.indexOf(column)]);
-        const dollars = Object.entries(billed).reduce(
-          (sum, [column, each]) => sum + count(column) * each,
-          0,
-        );
+        const { count, perMillion } = readBill(host, load);
         const freeJobs = Math.min(
           FREE.objectsPerDay / Math.max(count('object requests'), count('storage writes')),
           FREE.queueOperationsPerMonth / MONTH_DAYS / OPERATIONS_PER_MESSAGE / count('messages'),
@@ -118,7 +121,7 @@ function jobTable(): string {
           label,
           round(count('statements')),
           Object.keys(billed).map(count).map(round).join(' + '),
-          `$${dollars.toFixed(2)}`,
+          perMillion,
           freeJobs < Infinity ? round(freeJobs) : '',
         ];
       }),

@@ -3,12 +3,12 @@ import { readContents } from '../../../infra/site/pages.ts';
 /** The text of docs/llms.txt (llmstxt.org). Its links work in the repository, in the package and on the site. */
 export function createLlmsText(): string {
   const sections = readContents().map(({ title, pages }) => {
-    const lines = pages.map((page) => `- [${page.title}](${page.path}): ${page.question}\n`);
+    const lines = pages.map((page) => `- [${page.title}](${page.path}): ${page.topics}\n`);
     return `\n## ${title}\n\n${lines.join('')}`;
   });
   return `# Leasehold
 
-> A Postgres job queue for TypeScript apps on Cloudflare Workers, AWS Lambda, Vercel, Netlify, Supabase or Node. Jobs are rows. It has durable steps, schedules, AI chats, an outbox, alerts and a dashboard. It has not run on a real cloud yet.
+> Durable jobs and workflows for serverless TypeScript, in your own Postgres: on Cloudflare Workers, AWS Lambda, Vercel, Netlify, Supabase or Node. Jobs commit in your transaction, and run at least once. It has checkpointed steps, sagas, cron, AI chats, a transactional outbox, alerts and a dashboard. It has not run on a real cloud yet.
 
 Read [the skill](skills/leasehold/SKILL.md) before you write a job. [The OpenAPI document](openapi.json) has each HTTP call.
 ${sections.join('')}`;

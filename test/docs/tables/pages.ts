@@ -10,6 +10,7 @@ import { limitTables } from './limits.ts';
 import { metricTable } from './metrics.ts';
 import { missedTargetTable } from './missed-targets.ts';
 import { OPTION_TABLES } from './options.ts';
+import { README_TABLES } from './readme.ts';
 import { sqlFunctionTables } from './sql-functions.ts';
 
 const FOLDER = fileURLToPath(new URL('../../../docs/reference/', import.meta.url));
@@ -25,6 +26,7 @@ export const TABLES: Readonly<Record<string, () => string>> = {
   metrics: metricTable,
   'missed-targets': missedTargetTable,
   ...OPTION_TABLES,
+  ...README_TABLES,
   'sql-functions': sqlFunctionTables,
 };
 
@@ -36,7 +38,12 @@ export interface ReferencePage {
 export function referencePages(): readonly ReferencePage[] {
   return readdirSync(FOLDER)
     .filter((name) => name.endsWith('.md'))
-    .concat('../guides/manage-jobs-in-code.md', '../run/costs.md', '../requirements.md')
+    .concat(
+      '../guides/manage-jobs-in-code.md',
+      '../run/costs.md',
+      '../requirements.md',
+      '../../README.md',
+    )
     .map((name) => join(FOLDER, name))
     .map((file) => ({ file, text: readFileSync(file, 'utf8') }));
 }

@@ -1,0 +1,52 @@
+/** What the README says first, on the packed package. */
+import { afterAll, expect, test } from 'vitest';
+import { samplesOf } from '../docs/support/pages.ts';
+import { advanceClock } from '../support/clock.ts';
+import { createTestDatabase } from '../support/database.ts';
+import { readIfPresent } from '../tidy/source-files.ts';
+import { installRecipe, LONG } from './support/recipe.ts';
+
+const readme = readIfPresent('README.md') ?? '';
+const db = await createTestDatabase();
+afterAll(() => db.drop());
+
+const SHOP = `
+import { drizzle } from 'drizzle-orm/node-postgres';
+import { pgTable, text } from 'drizzle-orm/pg-core';
+const db = drizzle(process.env.DATABASE_URL);
+const orders = pgTable('orders', { id: text() });
+const order = { id: process.argv[2] };
+const bank = { charge: ({ orderId }) => console.log('charge', orderId) };
+const shop = { ship: (orderId) => console.log('ship', orderId) };
+`;
+
+test(
+  'the first sample charges once, and another process ships three days later',
+  LONG,
+  async () => {
+    await db.pool.query('create table orders (id text unique deferrable initially deferred)');
+    const main = `${SHOP}${samplesOf({ text: readme }, 'ts')[0]?.text}await jobs.runDue(); process.exit();`;
+    const app = await installRecipe({ 'main.js': main }, ['drizzle-orm', 'pg']);
+    const order = async (id: string) =>
+      (await app.run('node', ['main.js', id], { DATABASE_URL: db.pgUrl }))
+        .trim()
+        .split('\n')
+        .toSorted();
+
+    expect(await order('a')).toEqual(['charge a']);
+    // The constraint is deferred, so this transaction fails after it has enqueued its job.
+    await expect(order('a')).rejects.toThrow('duplicate key');
+    await advanceClock(db.pool, '3 days');
+    expect(await order('b')).toEqual(['charge b', 'ship a']);
+  },
+);
+
+test('migrate installs as much as the README says, and no extension', async () => {
+  const { rows } = await db.pool.query<{ tables: string; functions: string; extensions: string }>(
+    `select (select round(count(*)::numeric, -1) from pg_tables where schemaname = 'leasehold') as tables,
+      (select round(count(*)::numeric, -2) from pg_proc where pronamespace = 'leasehold'::regnamespace) as functions,
+      (select count(*) from pg_extension where extname <> 'plpgsql') as extensions`,
+  );
+  expect(readme).toContain(`about ${rows[0]?.tables} tables and ${rows[0]?.functions} functions`);
+  expect(rows[0]?.extensions).toBe('0');
+});
