@@ -1,7 +1,8 @@
 /**
  * Builds script and style of the dashboard from functions/dashboard/client into a module that the server imports.
  *
- * Git ignores that module. The npm scripts, the tests and wrangler build it first. `npm run dashboard` builds only the dashboard.
+ * Git ignores that module. The npm scripts, the tests and wrangler build it first. `npm run dashboard` builds only the
+ * dashboard.
  */
 import { createHash } from 'node:crypto';
 import { existsSync, readFileSync, writeFileSync } from 'node:fs';

@@ -2,7 +2,7 @@
  * What all pages of the dashboard share. A proxy may serve them under another path, which no header reliably tells. So pages,
  * forms and redirects name only relative addresses.
  */
-import { html, raw } from 'hono/html';
+import { html } from 'hono/html';
 import type { ContentfulStatusCode } from 'hono/utils/http-status';
 
 import type { RouteContext } from '../http/route.ts';
@@ -42,7 +42,7 @@ export function dashboardPage(
           <title>${page.title}</title>
           <link rel="icon" href="data:," />
           <link rel="stylesheet" href="${toAssetAddress(context, 'dashboard.css')}" />
-          ${page.head ?? raw('')}
+          ${page.head}
         </head>
         <body>
           ${page.body}

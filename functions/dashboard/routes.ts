@@ -11,8 +11,8 @@ import { signIn, signInPage, signOut } from './sign-in.ts';
 import { sendSignal, signalPage } from './signal-url.ts';
 
 /**
- * The HTML page of the dashboard. It contains no data, so it is public. It must be, because browsers send no session cookie with
- * links from other sites. The page's own requests do send it.
+ * The HTML page of the dashboard. It contains no data, so it is public. It must be, because browsers send no session cookie
+ * with links from other sites. The page's own requests do send it.
  */
 const dashboardHome: Route = {
   method: 'GET',
@@ -68,8 +68,8 @@ function shell(context: RouteContext, { mount = AT_ROOT }: HttpDeps): Response |
 }
 
 /**
- * Serves script and style of the dashboard. Browsers cache them, and check for a new version each time. Compression is left to the
- * platform.
+ * Serves script and style of the dashboard. Browsers cache them, and check for a new version each time. Compression is left
+ * to the platform.
  */
 const dashboardAsset: Route = {
   method: 'GET',

@@ -1,5 +1,5 @@
 import { deleteCookie, setCookie } from 'hono/cookie';
-import { html, raw } from 'hono/html';
+import { html } from 'hono/html';
 import type { ContentfulStatusCode } from 'hono/utils/http-status';
 
 import { LeaseholdError } from '../../shared/lib/errors.ts';
@@ -11,8 +11,7 @@ import { readBody } from '../http/body.ts';
 import { toAddress, isDashboardRoute, toRoutePath } from '../http/mount.ts';
 import { PROBLEMS } from '../http/problems.ts';
 import type { HttpDeps, Route, RouteContext } from '../http/route.ts';
-import { isDevToken, verifyToken } from '../http/tokens.ts';
-import type { VerifiedToken } from '../http/tokens.ts';
+import { isDevToken, verifyToken, type VerifiedToken } from '../http/tokens.ts';
 import { dashboardPage } from './page.ts';
 
 const TOKEN_COMMAND =
@@ -32,7 +31,7 @@ export const signInPage: Route = {
   handle: async (context, deps) => {
     const { next, token = '' } = context.req.query();
     if (!isDevToken(token, deps)) return await formPage(context, next);
-    setSession(context, deps, { ...(await verifyDashboardToken(token, deps)), token });
+    await startSession(context, deps, token);
     return context.redirect(toDashboardPath(context, next), 303);
   },
 };
@@ -52,8 +51,7 @@ export const signIn: Route = {
       const form = await readForm(context);
       next = form.get('next') ?? undefined;
       const token = (form.get('token') ?? '').trim().replace(/^Bearer +/i, '');
-      const { expiresAtMs } = await verifyDashboardToken(token, deps);
-      setSession(context, deps, { token, expiresAtMs });
+      await startSession(context, deps, token);
       return context.redirect(toDashboardPath(context, next), 303);
     } catch (error) {
       if (!(error instanceof LeaseholdError)) throw error;
@@ -123,13 +121,13 @@ function formPage(
         <h1><i class="mark"></i>Sign in to Leasehold</h1>
         ${
           identify === undefined
-            ? raw('')
+            ? ''
             : html`${appSignIn(context, next)}
                 <p>Or use a token:</p>`
         }
         <form method="post" action="sign-in">
-          ${error === undefined ? raw('') : html`<p class="problem" role="alert">${error.message}</p>`}
-          ${isSecureUrl(callerUrl(context)) ? raw('') : html`<p class="problem">This page came without https. Others on the network can read your token.</p>`}
+          ${error === undefined ? '' : html`<p class="problem" role="alert">${error.message}</p>`}
+          ${isSecureUrl(callerUrl(context)) ? '' : html`<p class="problem">This page came without https. Others on the network can read your token.</p>`}
           <input type="hidden" name="next" value="${next ?? './'}" />
           <div class="field">
             <label for="token">Access token</label>
@@ -149,10 +147,10 @@ function formPage(
         </form>
         <section>
           <h2>No token yet?</h2>
-          ${devToken === undefined ? raw('') : html`<p>Open the link that <code>leasehold dev</code> has printed, or paste the token at its end.</p>`}
+          ${devToken === undefined ? '' : html`<p>Open the link that <code>leasehold dev</code> has printed, or paste the token at its end.</p>`}
           ${
             config.authSecret === undefined
-              ? raw('')
+              ? ''
               : html`<p>Run this in your project:</p>
                   <pre class="code">${TOKEN_COMMAND}</pre>`
           }
@@ -203,32 +201,21 @@ export const signOut: Route = {
   idempotencyKey: 'ignored',
   handle: (context) => {
     requireSameOrigin(context);
-    removeSession(context);
+    const { name, ...attributes } = sessionCookie(context);
+    deleteCookie(context, name, attributes);
     return context.redirect('sign-in', 303);
   },
 };
 
-/**
- * Stores a token in a cookie that scripts cannot read.
- *
- * @param expiresAtMs when the token ends; the session ends with it
- */
-function setSession(
-  context: RouteContext,
-  { clock }: Pick<HttpDeps, 'clock'>,
-  { token, expiresAtMs }: { readonly token: string; readonly expiresAtMs: number },
-): void {
+/** Verifies a token, and stores it in a cookie that scripts cannot read. The session ends with the token. */
+async function startSession(context: RouteContext, deps: HttpDeps, token: string): Promise<void> {
+  const { expiresAtMs } = await verifyDashboardToken(token, deps);
   const { name, ...attributes } = sessionCookie(context);
-  const seconds = Math.floor((expiresAtMs - clock.now()) / 1000);
+  const seconds = Math.floor((expiresAtMs - deps.clock.now()) / 1000);
   setCookie(context, name, token, {
     ...attributes,
     httpOnly: true,
     sameSite: 'Strict',
     maxAge: Math.max(0, Math.min(seconds, MAX_SESSION_SECONDS)),
   });
-}
-
-function removeSession(context: RouteContext): void {
-  const { name, ...attributes } = sessionCookie(context);
-  deleteCookie(context, name, attributes);
 }

@@ -60,8 +60,7 @@ describe('the health of a queue', () => {
   });
 
   test('counts are added, and the sum still shows when there are more', () => {
-    const both = [queue(1, { dead: count(2) }), queue(1, { dead: count(1000, true) })];
-    expect(total(both, ({ dead }) => dead)).toEqual({ count: 1002, capped: true });
+    expect(total([count(2), count(1000, true)])).toEqual({ count: 1002, capped: true });
   });
 
   test('a pause appears with its event, and other events do not change the overview', () => {

@@ -1,6 +1,6 @@
 /** The changes that people can make to jobs and queues. Each dialog says beforehand what will happen. */
 import type { Job, JobSummary } from '../../../shared/jobs/schemas.ts';
-import type { Dashboard } from './dashboard-state.ts';
+import { ask, call, session } from './dashboard-state.ts';
 import { plural, shortId, stepTitle } from './parts/format.ts';
 
 export const REASON = { name: 'reason', label: 'Reason', required: true, lines: 2, max: 1000 };
@@ -11,7 +11,7 @@ export function nameOfJob(job: NamedJob): string {
   return `${job.type} ${shortId(job.id)}`;
 }
 
-export function askCancel(dashboard: Dashboard, job: JobSummary & Partial<Job>): void {
+export function askCancel(job: JobSummary & Partial<Job>): void {
   const runs = job.state === 'running';
   const hasEnded = job.state === 'succeeded' || job.state === 'dead';
   const own = runs
@@ -19,7 +19,7 @@ export function askCancel(dashboard: Dashboard, job: JobSummary & Partial<Job>):
     : hasEnded
       ? 'The job itself stays as it is.'
       : 'The job ends as cancelled and will not run.';
-  dashboard.ask({
+  ask({
     title: `Cancel ${nameOfJob(job)}?`,
     effect: hasChildren(job)
       ? `${own} Its unfinished children are cancelled, and so are theirs.`
@@ -28,10 +28,7 @@ export function askCancel(dashboard: Dashboard, job: JobSummary & Partial<Job>):
     danger: true,
     fields: [{ ...REASON, required: false }],
     async run({ reason }) {
-      const { outcome } = await dashboard.call('cancelJob', {
-        id: job.id,
-        reason: reason || undefined,
-      });
+      const { outcome } = await call('cancelJob', { id: job.id, reason: reason || undefined });
       return {
         cancelled: 'The job is cancelled.',
         cancel_requested: 'The worker is asked to stop.',
@@ -52,9 +49,9 @@ export function stepsAfterRetry(fromStep: string | undefined): string {
     : `“${stepTitle(fromStep)}” and all later steps run again, even if they have finished.`;
 }
 
-export function askAssign(dashboard: Dashboard, job: JobSummary): void {
+export function askAssign(job: JobSummary): void {
   const now = job.dead ?? job.escalated;
-  dashboard.ask({
+  ask({
     title: `Who takes care of ${nameOfJob(job)}?`,
     effect:
       'The owner and the note are shown with the job, and stored in its history. The job does not run.',
@@ -63,7 +60,7 @@ export function askAssign(dashboard: Dashboard, job: JobSummary): void {
       {
         name: 'owner',
         label: 'Owner',
-        initial: now?.owner ?? dashboard.session.actor,
+        initial: now?.owner ?? session.actor,
         max: 200,
         required: true,
       },
@@ -71,7 +68,7 @@ export function askAssign(dashboard: Dashboard, job: JobSummary): void {
     ],
     async run({ owner, note }) {
       if (owner === now?.owner && note === (now?.note ?? '')) return '';
-      await dashboard.call('noteDeadJob', {
+      await call('noteDeadJob', {
         id: job.id,
         // Send only what the person has changed, so that a colleague's change of the other field stays.
         ...(owner !== now?.owner && { owner }),

@@ -1,13 +1,13 @@
 import { useEffect, useErrorBoundary, useLayoutEffect, useRef } from 'preact/hooks';
 
-import type { Dashboard } from './dashboard-state.ts';
+import { currentPlace, notices, overlay, overview, reloadAll } from './dashboard-state.ts';
 import { ShortcutHelp, SideBar, useShortcuts } from './frame.tsx';
-import { DashboardContext, useDashboard } from './hooks.ts';
 import { Head } from './parts/page.tsx';
 import { Button, Empty, Link } from './parts/parts.tsx';
 import { PAGE_NAMES, pathTo, type Page, type Place } from './router.ts';
 import { ActionDialog } from './views/action-dialog.tsx';
 import { ErrorsView } from './views/errors.tsx';
+import { EscalationsView } from './views/escalation/escalations.tsx';
 import { HistoryView } from './views/history/history.tsx';
 import { JobView } from './views/job/job.tsx';
 import { JobsView } from './views/jobs/jobs.tsx';
@@ -15,14 +15,13 @@ import { NewJobView } from './views/new-job.tsx';
 import { OutboxView } from './views/outbox.tsx';
 import { OverviewView } from './views/overview.tsx';
 import { Palette } from './views/palette.tsx';
-import { EscalationsView } from './views/escalation/escalations.tsx';
 import { QueueView } from './views/queue/queue.tsx';
 import { SchedulesView } from './views/schedules/schedules.tsx';
 import { WorkersView } from './views/workers.tsx';
 
-export function App({ dashboard }: { readonly dashboard: Dashboard }) {
+export function App() {
   return (
-    <DashboardContext.Provider value={dashboard}>
+    <>
       <a class="skip" href="#main">
         Skip to content
       </a>
@@ -33,12 +32,12 @@ export function App({ dashboard }: { readonly dashboard: Dashboard }) {
       <Overlay />
       <ActionDialog />
       <Notices />
-    </DashboardContext.Provider>
+    </>
   );
 }
 
 function Sheet() {
-  const here = useDashboard().place.value;
+  const here = currentPlace.value;
   const where = 'id' in here ? `${here.page} ${here.id}` : here.page;
   const seen = useRef(where);
   useEffect(() => document.querySelector<HTMLElement>(':popover-open')?.hidePopover(), [here]);
@@ -105,17 +104,16 @@ function View({ place }: { readonly place: Place }) {
 }
 
 function Overlay() {
-  const open = useDashboard().overlay.value;
+  const open = overlay.value;
   useShortcuts();
   if (open === undefined) return null;
   return open === 'search' ? <Palette /> : <ShortcutHelp />;
 }
 
 function Notices() {
-  const all = useDashboard().notices.value;
   return (
     <div class="notices" role="status" aria-live="polite">
-      {all.map(({ id, text, bad }) => (
+      {notices.value.map(({ id, text, bad }) => (
         <p key={id} class={bad ? 'notice bad' : 'notice'}>
           {text}
         </p>
@@ -126,14 +124,13 @@ function Notices() {
 
 /** With several databases: says which one is live, and which are down. */
 function RouterNote() {
-  const { overview, reload } = useDashboard();
   const { live_database: live, databases_left_out: down } = overview.value ?? {};
   return live === undefined ? null : (
     <p class={down ? 'note watch' : 'note'} role="status">
       <span>
         {down && <b>Down and left out: {down.join(', ')}. </b>}
         Live updates, event log and outbox cover only the database “{live}”.{' '}
-        <Button class="link" onClick={reload}>
+        <Button class="link" onClick={reloadAll}>
           Refresh all databases
         </Button>
       </span>

@@ -1,6 +1,6 @@
+/** The browser's clock, timers, random numbers and storage. */
 import { signal, type Signal } from '@preact/signals';
 
-/** The only place that uses the browser's clock, timers and random numbers. */
 export function nowMs(): number {
   return Date.now();
 }
@@ -15,27 +15,8 @@ export function newClaimId(): string {
 // The client makes job ids and idempotency keys with it.
 if (!('randomUUID' in crypto)) Object.assign(crypto, { randomUUID: newClaimId });
 
-/** Resolves after this time, or as soon as the signal fires. */
-export function wait(ms: number, signal?: AbortSignal): Promise<void> {
-  return new Promise((resolve) => {
-    if (signal?.aborted === true) return resolve();
-    const timer = setTimeout(resolve, ms);
-    signal?.addEventListener(
-      'abort',
-      () => {
-        clearTimeout(timer);
-        resolve();
-      },
-      { once: true },
-    );
-    return undefined;
-  });
-}
-
-/** @returns a function that stops the timer */
-export function everySecond(tick: () => void): () => void {
-  const timer = setInterval(tick, 1000);
-  return () => clearInterval(timer);
+export function everySecond(run: () => void): void {
+  setInterval(run, 1000);
 }
 
 /** One signal per name, because each listens to the window for as long as the page is open. */

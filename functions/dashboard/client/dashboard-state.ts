@@ -1,17 +1,21 @@
-/** The state that all views of a page share: the session, live data and the current place. Created when the page opens. */
-import { computed, signal, type ReadonlySignal, type Signal } from '@preact/signals';
+/**
+ * The state that all views share: the session, live data and the current place. A page has one dashboard, so views import these
+ * signals directly. A component that reads a signal's `value` renders again when it changes.
+ */
+import { computed, signal } from '@preact/signals';
 
 import { connect } from '../../../shared/client/connection.ts';
 import type { LogChanges, LogEvent } from '../../../shared/history/api.ts';
 import type { JobSummary } from '../../../shared/jobs/schemas.ts';
+import { webTimer } from '../../../shared/lib/web-ports.ts';
 import type { Overview } from '../../../shared/queues/schemas.ts';
-import { everySecond, newClaimId, nowMs, stored, wait } from './browser-ports.ts';
+import { everySecond, newClaimId, nowMs, stored } from './browser-ports.ts';
 import { mayStall, withSwitches } from './health.ts';
-import { changeMemory, type ChangeMemory } from './job-list.ts';
+import { changeMemory } from './job-list.ts';
 import { SharedStream, type Broadcast, type StreamState } from './live-stream.ts';
-import type { ApiCaller } from './problem.ts';
+import { describe, type ApiCaller } from './problem.ts';
 import { placeOf, type Place } from './router.ts';
-import { goToSignIn, toHref, type PublicMount, type Session } from './session.ts';
+import { findMount, goToSignIn, readSession, toHref, type Session } from './session.ts';
 
 export interface FreshChange {
   /** Contains each event once, even if the stream sends it twice. */
@@ -20,46 +24,9 @@ export interface FreshChange {
 }
 
 interface Notice {
-  readonly id: number;
+  readonly id: string;
   readonly text: string;
   readonly bad: boolean;
-}
-
-export interface Dashboard {
-  readonly call: ApiCaller;
-  readonly session: Session;
-  readonly mount: PublicMount;
-  readonly may: (scope: string) => boolean;
-  readonly memory: ChangeMemory;
-  readonly overview: ReadonlySignal<Overview | undefined>;
-  /** Why the overview could not be loaded. */
-  readonly overviewFailure: Signal<unknown>;
-  /** Loads the overview and the data of all views again. */
-  readonly reload: () => void;
-  readonly connection: Signal<StreamState>;
-  /** Grows when loaded data may have missed a change; views then load again. 0: wait a moment before the first load. */
-  readonly generation: Signal<number>;
-  /** Milliseconds of the server's clock, updated every second. */
-  readonly clock: Signal<number>;
-  /** Events since the page opened, newest first, at most a thousand. */
-  readonly latest: Signal<readonly LogEvent[]>;
-  readonly place: Signal<Place>;
-  readonly notices: Signal<readonly Notice[]>;
-  readonly asked: Signal<AskedAction | undefined>;
-  /** Opens the dialog of an action. */
-  readonly ask: (action: AskedAction) => void;
-  readonly overlay: Signal<'search' | 'shortcuts' | undefined>;
-  /** The pinned filters; see `usePins`. */
-  readonly pins: Signal<string>;
-  /** `light`, `dark`, or empty to follow the system. */
-  readonly theme: Signal<string>;
-  /** Not empty if the person has turned the single-key shortcuts off. */
-  readonly keysOff: Signal<string>;
-  /** Opens a place of the dashboard; see `router.ts`. */
-  readonly go: (path: string, how?: 'push' | 'replace') => void;
-  readonly notify: (text: string, bad?: boolean) => void;
-  readonly onChange: (listener: (change: FreshChange) => void) => () => void;
-  readonly newClaimId: () => string;
 }
 
 /** If the stream takes longer to open, views load without it, and load again when it is open. */
@@ -70,83 +37,69 @@ const LATEST_EVENTS = 1000;
 /** How often the overview is loaded while jobs should start, and no event comes. */
 const POLL_MS = 10_000;
 
-export function createDashboard(
-  session: Session,
-  mount: PublicMount,
-  theme: Signal<string>,
-): Dashboard {
-  const listeners = new Set<(change: FreshChange) => void>();
-  const memory = changeMemory();
-  const snapshot = signal<Overview | undefined>(undefined);
-  const overviewFailure = signal<unknown>(undefined);
-  const connection = signal<StreamState>('connecting');
-  const generation = signal(0);
-  const clock = signal(nowMs());
-  const latest = signal<readonly LogEvent[]>([]);
-  const overview = computed(() => {
-    const seen = snapshot.value;
-    if (seen === undefined) return undefined;
-    const later = latest.value.filter(({ at }) => Date.parse(at) >= Date.parse(seen.at));
-    return withSwitches(seen, later.toReversed());
-  });
-  const here = (): Place =>
-    placeOf(location.pathname.slice(mount.dashboard.length), location.search);
-  const place = signal(here());
-  const notices = signal<readonly Notice[]>([]);
-  const asked = signal<AskedAction | undefined>(undefined);
-  const overlay = signal<'search' | 'shortcuts' | undefined>(undefined);
-  let aheadMs = 0;
-  let lastNotice = 0;
-  let hasSent = false;
-  let polledAt = 0;
-  const signedOut = (): void => goToSignIn(mount);
+export const mount = findMount(document.getElementById('dashboard')?.dataset ?? {});
+export const apiUrl = location.origin + mount.api;
+/** `startDashboard` sets it before the first view renders. */
+export let session: Session;
+export const memory = changeMemory();
+export const connection = signal<StreamState>('connecting');
+/** Grows when loaded data may have missed a change; views then load again. 0: wait a moment before the first load. */
+export const generation = signal(0);
+/** Milliseconds of the server's clock, updated every second. */
+export const clock = signal(nowMs());
+/** Events since the page opened, newest first, at most a thousand. */
+export const latestEvents = signal<readonly LogEvent[]>([]);
 
-  const takeOverview = (seen: Overview): void => {
-    // Overviews come from requests and from the stream, in any order.
-    if (Date.parse(seen.at) < Date.parse(snapshot.peek()?.at ?? '')) return;
-    aheadMs = Date.parse(seen.at) - nowMs();
-    clock.value = nowMs() + aheadMs;
-    snapshot.value = seen;
-    overviewFailure.value = undefined;
-  };
-  const client = connect({
-    url: location.origin + mount.api,
-    async fetch(request) {
-      const response = await fetch(request).finally(() => (hasSent ||= request.method !== 'GET'));
-      if (response.status === 401) signedOut();
-      return response;
-    },
-  });
-  // A person sees a failure at once, and decides whether to try again. A caller that asks for more attempts gets a key.
-  const call: ApiCaller = async (name, input, options) =>
-    (
-      await client.send(
-        name,
-        input,
-        options?.maxAttempts ? options : { ...options, maxAttempts: 1, keyed: false },
-      )
-    ).value;
-  const loadOverview = (): void =>
-    void call('readOverview', {}).then(
-      takeOverview,
-      (error: unknown) => void (overviewFailure.value = error),
-    );
-  const renew = (): void => {
-    generation.value = generation.peek() + 1;
-    loadOverview();
-  };
-  const applyChange = (change: LogChanges): void => {
-    const events = memory.take(change);
-    if (events.length > 0)
-      latest.value = [...events.toReversed(), ...latest.peek()].slice(0, LATEST_EVENTS);
-    for (const listener of listeners) listener({ events, jobs: change.jobs });
-  };
+const snapshot = signal<Overview>();
+export const overview = computed(() => {
+  const seen = snapshot.value;
+  if (seen === undefined) return undefined;
+  const later = latestEvents.value.filter(({ at }) => Date.parse(at) >= Date.parse(seen.at));
+  return withSwitches(seen, later.toReversed());
+});
+/** Why the overview could not be loaded. */
+export const overviewFailure = signal<unknown>();
 
+export const currentPlace = signal(readPlace());
+export const notices = signal<readonly Notice[]>([]);
+/** The action whose dialog is open. */
+export const asked = signal<AskedAction>();
+export const overlay = signal<'search' | 'shortcuts'>();
+/** `light`, `dark`, or empty to follow the system. */
+export const theme = stored('theme');
+
+const listeners = new Set<(change: FreshChange) => void>();
+/** How far the server's clock is ahead of the browser's. */
+let aheadMs = 0;
+/** Whether this page has sent a write in the current second. */
+let hasSent = false;
+
+const client = connect({
+  url: apiUrl,
+  async fetch(request) {
+    const response = await fetch(request).finally(() => (hasSent ||= request.method !== 'GET'));
+    if (response.status === 401) goToSignIn(mount);
+    return response;
+  },
+});
+
+/** A person sees a failure at once, and decides whether to try again. */
+export const call: ApiCaller = async (name, input, options) =>
+  (await client.send(name, input, { ...options, maxAttempts: 1, keyed: false })).value;
+
+/** Reads the session, and from then on keeps the signals above up to date. */
+export async function startDashboard(): Promise<void> {
+  addEventListener('popstate', () => {
+    asked.value = undefined;
+    overlay.value = undefined;
+    currentPlace.value = readPlace();
+  });
+  session = await readSession(mount);
   // A tab that was opened with another session may see other queues.
   const channel = new BroadcastChannel(JSON.stringify([mount.api, session.actor, session.queues]));
   const stream = new SharedStream(client, {
     message(message) {
-      if (message.kind === 'reset') renew();
+      if (message.kind === 'reset') reloadAll();
       else if (message.kind === 'change') applyChange(message);
       else if (message.kind === 'overview') takeOverview(message.overview);
     },
@@ -160,15 +113,16 @@ export function createDashboard(
   for (const name of SIGNS_OF_USE)
     addEventListener(name, () => stream.touch(), { capture: true, passive: true });
   showOrHide();
-  void wait(STREAM_HEAD_START_MS).then(() => {
-    if (generation.peek() === 0) renew();
+  webTimer.after(STREAM_HEAD_START_MS, () => {
+    if (generation.peek() === 0) reloadAll();
   });
   // Behind a shard router, the stream covers only one database. So load again after each action, and on each new page.
-  place.subscribe(() => overview.peek()?.live_database && loadOverview());
+  currentPlace.subscribe(() => overview.peek()?.live_database && loadOverview());
+  let polledAt = 0;
   everySecond(() => {
     clock.value = nowMs() + aheadMs;
     stream.checkLeader();
-    if (hasSent && overview.peek()?.live_database) renew();
+    if (hasSent && overview.peek()?.live_database) reloadAll();
     // The outbox writes no event into the stream.
     else if (hasSent && overview.peek()?.problems.some(({ queue }) => queue === null))
       loadOverview();
@@ -181,53 +135,66 @@ export function createDashboard(
     if (Date.parse(seen.check_at ?? '') <= now || seen.queues.some((queue) => mayStall(queue, now)))
       loadOverview();
   });
-  addEventListener('popstate', () => {
-    asked.value = undefined;
-    overlay.value = undefined;
-    place.value = here();
-  });
+}
 
-  return {
-    call,
-    session,
-    mount,
-    may: (scope) => session.scopes.includes(scope),
-    memory,
-    overview,
-    overviewFailure,
-    reload: renew,
-    connection,
-    generation,
-    clock,
-    latest,
-    place,
-    notices,
-    asked,
-    ask: (action) => void (asked.value = action),
-    overlay,
-    pins: stored('pins'),
-    theme,
-    keysOff: stored('keys_off'),
-    go(path, how = 'push') {
-      const address = toHref(mount, path);
-      if (how === 'push') history.pushState(null, '', address);
-      else history.replaceState(null, '', address);
-      place.value = here();
-    },
-    notify(text, bad = false) {
-      lastNotice += 1;
-      const notice = { id: lastNotice, text, bad };
-      notices.value = [...notices.peek(), notice];
-      void wait(NOTICE_MS).then(
-        () => (notices.value = notices.peek().filter(({ id }) => id !== notice.id)),
-      );
-    },
-    onChange(listener) {
-      listeners.add(listener);
-      return () => listeners.delete(listener);
-    },
-    newClaimId,
-  };
+/** Loads the overview and the data of all views again. */
+export function reloadAll(): void {
+  generation.value = generation.peek() + 1;
+  loadOverview();
+}
+
+function loadOverview(): void {
+  call('readOverview', {}).then(takeOverview, (error: unknown) => (overviewFailure.value = error));
+}
+
+function takeOverview(seen: Overview): void {
+  // Overviews come from requests and from the stream, in any order.
+  if (Date.parse(seen.at) < Date.parse(snapshot.peek()?.at ?? '')) return;
+  aheadMs = Date.parse(seen.at) - nowMs();
+  clock.value = nowMs() + aheadMs;
+  snapshot.value = seen;
+  overviewFailure.value = undefined;
+}
+
+function applyChange(change: LogChanges): void {
+  const events = memory.take(change);
+  if (events.length > 0)
+    latestEvents.value = [...events.toReversed(), ...latestEvents.peek()].slice(0, LATEST_EVENTS);
+  for (const listener of listeners) listener({ events, jobs: change.jobs });
+}
+
+export function onChange(listener: (change: FreshChange) => void): () => void {
+  listeners.add(listener);
+  return () => listeners.delete(listener);
+}
+
+export function may(scope: string): boolean {
+  return session.scopes.includes(scope);
+}
+
+/** Opens a place of the dashboard; see `router.ts`. */
+export function go(path: string, how: 'push' | 'replace' = 'push'): void {
+  history[`${how}State`](null, '', toHref(mount, path));
+  currentPlace.value = readPlace();
+}
+
+function readPlace(): Place {
+  return placeOf(location.pathname.slice(mount.dashboard.length), location.search);
+}
+
+export function notify(text: string, bad = false): void {
+  const notice = { id: newClaimId(), text, bad };
+  notices.value = [...notices.peek(), notice];
+  webTimer.after(NOTICE_MS, () => (notices.value = notices.peek().filter((one) => one !== notice)));
+}
+
+export function notifyError(error: unknown): void {
+  notify(describe(error).what, true);
+}
+
+/** Opens the dialog of an action. */
+export function ask(action: AskedAction): void {
+  asked.value = action;
 }
 
 export interface ActionField {

@@ -1,5 +1,6 @@
 /** The event log from the newest event down to a certain place. New events are added. */
 import type { LogEvent } from '../../../shared/history/api.ts';
+import { compare } from './job-list.ts';
 import { dayText, minuteText, stepTitle, words } from './parts/format.ts';
 
 export interface LogList {
@@ -67,12 +68,11 @@ function byPlace(left: string, right: string): number {
       .map((part) => part.replace(/\d+/, (digits) => digits.padStart(20, '0')))
       .join('_'),
   );
-  if (ours === theirs) return 0;
-  return ours < theirs ? -1 : 1;
+  return compare(ours, theirs);
 }
 
 function newestFirst(left: LogEvent, right: LogEvent): number {
-  if (left.at !== right.at) return left.at < right.at ? 1 : -1;
+  if (left.at !== right.at) return compare(right.at, left.at);
   if (left.id.charAt(0) !== right.id.charAt(0)) return 0;
   return Number(right.id.slice(1)) - Number(left.id.slice(1));
 }
@@ -80,12 +80,6 @@ function newestFirst(left: LogEvent, right: LogEvent): number {
 // Describes an event in words: what happened, and the most useful details.
 
 type Tone = 'plain' | 'good' | 'bad' | 'warn' | 'active';
-
-interface EventText {
-  readonly what: string;
-  readonly detail: string;
-  readonly tone: Tone;
-}
 
 type Details = Readonly<Record<string, unknown>>;
 
@@ -125,7 +119,7 @@ const PHRASES: Readonly<Record<string, readonly [what: string, tone: Tone]>> = {
   signalled: ['Signal', 'active'],
 };
 
-export function describeEvent({ type, details }: Pick<LogEvent, 'type' | 'details'>): EventText {
+export function describeEvent({ type, details }: Pick<LogEvent, 'type' | 'details'>) {
   const [what, tone] = (Object.hasOwn(PHRASES, type) ? PHRASES[type] : undefined) ?? [
     words(type),
     'plain',
@@ -144,26 +138,24 @@ function isObject(value: unknown): value is Details {
 }
 
 function getDetail(type: string, given: Details): string {
-  const parts =
-    type === 'configured' || type === 'created'
-      ? []
-      : [
-          number(given, 'attempt', 'attempt '),
-          text(given, 'progress'),
-          // These two stand for any error without a code.
-          /^(?:handler_error|unknown)$/.test(text(given, 'code')) ? '' : nameAsWords(given, 'code'),
-          nameAsWords(given, 'reason'),
-          text(given, 'question'),
-          text(given, 'note'),
-          text(given, 'owner', 'owner '),
-          stepTitle(text(given, 'name')),
-          text(given, 'schedule'),
-          text(given, 'from_step', 'from step '),
-          nameAsWords(given, 'state'),
-          type === 'edited' ? dueText(text(given, 'run_at')) : '',
-          type === 'edited' ? text(given, 'queue', 'queue ') : '',
-          text(given, 'priority', 'priority '),
-        ];
+  if (type === 'configured' || type === 'created') return '';
+  const parts = [
+    typeof given['attempt'] === 'number' ? `attempt ${given['attempt']}` : '',
+    text(given, 'progress'),
+    // These two stand for any error without a code.
+    /^(?:handler_error|unknown)$/.test(text(given, 'code')) ? '' : nameAsWords(given, 'code'),
+    nameAsWords(given, 'reason'),
+    text(given, 'question'),
+    text(given, 'note'),
+    text(given, 'owner', 'owner '),
+    stepTitle(text(given, 'name')),
+    text(given, 'schedule'),
+    text(given, 'from_step', 'from step '),
+    nameAsWords(given, 'state'),
+    type === 'edited' ? dueText(text(given, 'run_at')) : '',
+    type === 'edited' ? text(given, 'queue', 'queue ') : '',
+    text(given, 'priority', 'priority '),
+  ];
   return parts.filter((part) => part !== '').join(' · ');
 }
 
@@ -180,9 +172,4 @@ function text(given: Details, name: string, before = ''): string {
 function nameAsWords(given: Details, name: string): string {
   const value = text(given, name);
   return /^[a-z0-9_]+$/.test(value) ? words(value) : value;
-}
-
-function number(given: Details, name: string, before: string): string {
-  const value = given[name];
-  return typeof value === 'number' ? `${before}${value}` : '';
 }

@@ -1,15 +1,26 @@
 /** What surrounds every page: the side bar, its menu and the keyboard shortcuts. */
 import { useLayoutEffect } from 'preact/hooks';
 
+import { stored } from './browser-ports.ts';
+import {
+  connection,
+  currentPlace,
+  go,
+  mount,
+  notify,
+  overlay,
+  overview,
+  session,
+  theme,
+} from './dashboard-state.ts';
 import { total } from './health.ts';
-import { useDashboard } from './hooks.ts';
 import { counted } from './parts/format.ts';
 import { Icon, type IconName } from './parts/icon.tsx';
-import { Modal, usePins } from './parts/page.tsx';
+import { Modal, Terms, usePins } from './parts/page.tsx';
 import { Button, Link } from './parts/parts.tsx';
 import { Face } from './parts/state.tsx';
 import { PAGE_NAMES, pathTo, type Page } from './router.ts';
-import { signOut, type Session } from './session.ts';
+import { signOut } from './session.ts';
 
 /** The bottom bar of a phone has room for this many pages. The rest are behind "More". */
 const PHONE_PAGES = 4;
@@ -32,10 +43,9 @@ const THEMES = [
 
 /** The side bar. On phones it becomes the top and bottom bars. */
 export function SideBar() {
-  const { session, overlay, connection, overview } = useDashboard();
   const state = connection.value;
   const isPartlyLive = overview.value?.live_database !== undefined && state === 'live';
-  const menu = menuFor(session);
+  const menu = getMenu();
   return (
     <header class="side">
       <Link to={pathTo('overview')} class="brand" label="Leasehold">
@@ -97,10 +107,9 @@ export function SideBar() {
 }
 
 function PageLink({ page, icon, count }: MenuEntry) {
-  const { overview, place } = useDashboard();
-  const here = place.value.page;
+  const here = currentPlace.value.page;
   const queues = overview.value?.queues ?? [];
-  const jobs = count && total(queues, (queue) => queue[count]);
+  const jobs = count && total(queues.map((queue) => queue[count]));
   return (
     <Link to={pathTo(page)} current={(PARENTS[here] ?? here) === page}>
       <Icon name={icon} />
@@ -135,8 +144,6 @@ function Pins() {
 }
 
 function ThemeSwitch() {
-  const { theme } = useDashboard();
-  const chosen = theme.value;
   return (
     <fieldset class="theme" aria-label="Theme">
       {THEMES.map(({ value, label, icon }) => (
@@ -145,7 +152,7 @@ function ThemeSwitch() {
           type="button"
           title={label}
           aria-label={label}
-          aria-pressed={value === chosen}
+          aria-pressed={value === theme.value}
           onClick={() => (theme.value = value)}
         >
           <Icon name={icon} />
@@ -156,7 +163,6 @@ function ThemeSwitch() {
 }
 
 function SignOut() {
-  const { session, mount, notify } = useDashboard();
   if (session.expires_at === null) return null;
   const failed = (): void => notify('Signing out did not work. Try again.', true);
   return (
@@ -186,15 +192,16 @@ const MENU: readonly MenuEntry[] = [
 ];
 
 /** The outbox belongs to no queue, so people who may only see certain queues don't get it. */
-export function menuFor({ queues }: Session): readonly MenuEntry[] {
-  return MENU.filter(({ page }) => page !== 'outbox' || queues === null);
+export function getMenu(): readonly MenuEntry[] {
+  return MENU.filter(({ page }) => page !== 'outbox' || session.queues === null);
 }
 
+/** Not empty if the person has turned the single-key shortcuts off. */
+const keysOff = stored('keys_off');
 const TEXT_INPUTS = 'input:not([type=checkbox],[type=radio]),textarea,select';
 
 /** Shortcuts for every page. Single keys do nothing while the person types, or when they are turned off. */
 export function useShortcuts(): void {
-  const { go, session, keysOff, overlay } = useDashboard();
   useLayoutEffect(() => {
     let afterG = false;
     const handle = ({ key, metaKey, ctrlKey, altKey, target }: KeyboardEvent): boolean => {
@@ -204,7 +211,7 @@ export function useShortcuts(): void {
       }
       const typing = (target as Element).matches(TEXT_INPUTS);
       if (typing || metaKey || ctrlKey || altKey || keysOff.peek() !== '') return false;
-      const entry = menuFor(session).find(({ letter }) => afterG && letter === key);
+      const entry = getMenu().find(({ letter }) => afterG && letter === key);
       afterG = key === 'g';
       if (entry !== undefined) go(pathTo(entry.page));
       else if (key === '?') overlay.value = 'shortcuts';
@@ -223,34 +230,25 @@ export function useShortcuts(): void {
 }
 
 export function ShortcutHelp() {
-  const { session, keysOff, overlay } = useDashboard();
   const on = keysOff.value === '';
   const close = (): void => void (overlay.value = undefined);
-  const rows = [
-    ['Search or jump to', '/', 'Ctrl K'],
-    ['Move in a list', '↑', '↓', 'j', 'k'],
-    ['Open a job', 'Enter'],
-    ['Select a job', 'Space'],
-    ['Read a chart', '←', '→'],
-    ...menuFor(session).map(({ page, letter }) => [PAGE_NAMES[page], `g then ${letter}`]),
-    ['Show this help', '?'],
-  ];
+  const keys = (...names: string[]) => names.map((key) => <kbd key={key}>{key}</kbd>);
+  const rows = {
+    'Search or jump to': keys('/', 'Ctrl K'),
+    'Move in a list': keys('↑', '↓', 'j', 'k'),
+    'Open a job': keys('Enter'),
+    'Select a job': keys('Space'),
+    'Read a chart': keys('←', '→'),
+    ...Object.fromEntries(
+      getMenu().map(({ page, letter }) => [PAGE_NAMES[page], keys(`g then ${letter}`)]),
+    ),
+    'Show this help': keys('?'),
+  };
   return (
     <Modal label="Shortcuts" light onClose={close}>
       <div class="dialog-body">
         <h2>Shortcuts</h2>
-        <dl class="keys">
-          {rows.map(([name, ...keys]) => (
-            <div key={name}>
-              <dt>{name}</dt>
-              <dd>
-                {keys.map((key) => (
-                  <kbd key={key}>{key}</kbd>
-                ))}
-              </dd>
-            </div>
-          ))}
-        </dl>
+        <Terms class="keys" of={rows} />
         <label class="option">
           <input
             type="checkbox"

@@ -44,17 +44,11 @@ export function byNeed(
     left.name.localeCompare(right.name);
 }
 
-export function total(
-  queues: readonly QueueOverview[],
-  pick: (queue: QueueOverview) => CappedCount,
-): CappedCount {
-  return queues.reduce<CappedCount>(
-    (sum, queue) => ({
-      count: sum.count + pick(queue).count,
-      capped: sum.capped || pick(queue).capped,
-    }),
-    { count: 0, capped: false },
-  );
+export function total(counts: readonly CappedCount[]): CappedCount {
+  return {
+    count: counts.reduce((sum, { count }) => sum + count, 0),
+    capped: counts.some(({ capped }) => capped),
+  };
 }
 
 /** Applies pauses from the event stream at once, without waiting for the next overview. They explain why nothing moves. */
@@ -73,9 +67,6 @@ export function withSwitches(seen: Overview, events: readonly LogEvent[]): Overv
 
 function toPause({ type, at, actor, details }: LogEvent): QueueOverview['paused'] {
   if (type === 'resumed') return null;
-  const reason =
-    typeof details === 'object' && details !== null && 'reason' in details
-      ? (details['reason'] as unknown)
-      : null;
+  const { reason } = (details ?? {}) as { readonly reason?: unknown };
   return { since: at, by: actor, reason: typeof reason === 'string' ? reason : null };
 }

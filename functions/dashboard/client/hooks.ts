@@ -1,42 +1,25 @@
-/** Hooks with which views read the dashboard's state and load their data. */
+/** Hooks with which views load their data and keep it up to date. */
 import { signal } from '@preact/signals';
-import { createContext } from 'preact';
-import { useContext, useLayoutEffect, useMemo, useRef } from 'preact/hooks';
+import { useLayoutEffect, useMemo, useRef } from 'preact/hooks';
 
 import type { CallName } from '../../../shared/api/calls.ts';
 import type { ApiInput, ApiResult } from '../../../shared/client/connection.ts';
 import type { LogEvent } from '../../../shared/history/api.ts';
-import type { Dashboard, FreshChange } from './dashboard-state.ts';
 import { nowMs } from './browser-ports.ts';
-
-export const DashboardContext = createContext<Dashboard | undefined>(undefined);
-
-export function useDashboard(): Dashboard {
-  const dashboard = useContext(DashboardContext);
-  if (dashboard === undefined) throw new Error('This view is not inside a DashboardContext.');
-  return dashboard;
-}
+import { call, clock, generation, onChange, type FreshChange } from './dashboard-state.ts';
 
 /** Calls the listener with each change while the view is shown. It always calls the newest listener. */
 export function useChanges(listener: (change: FreshChange) => void): void {
-  const { onChange } = useDashboard();
   const latest = useRef(listener);
   latest.current = listener;
-  useLayoutEffect(() => onChange((change) => latest.current(change)), [onChange]);
+  useLayoutEffect(() => onChange((change) => latest.current(change)), []);
 }
 
 /** Calls the listener once per second while the view is shown in a visible tab. */
 export function useTicks(listener: () => void): void {
-  const { clock } = useDashboard();
   const latest = useRef(listener);
   latest.current = listener;
-  useLayoutEffect(
-    () =>
-      clock.subscribe(() => {
-        if (!document.hidden) latest.current();
-      }),
-    [clock],
-  );
+  useLayoutEffect(() => clock.subscribe(() => !document.hidden && latest.current()), []);
 }
 
 export interface Loaded<T> {
@@ -56,7 +39,6 @@ export function useLoaded<Name extends CallName>(
   name: Name,
   input: ApiInput<Name>,
 ): Loaded<ApiResult<Name>> {
-  const { call } = useDashboard();
   return useResource([name, input], { load: (signal) => call(name, input, { signal }) });
 }
 
@@ -77,14 +59,14 @@ interface Source<T> {
  * are applied to its response too.
  */
 export function useResource<T>(inputs: readonly unknown[], source: Source<T>): Loaded<T> {
-  const generation = useDashboard().generation.value;
+  const era = generation.value;
   const latest = useRef(source);
   latest.current = source;
   const resource = useMemo(() => createResource(latest), [JSON.stringify(inputs)]);
   useLayoutEffect(() => {
-    if (generation > 0) resource.actions.reload();
+    if (era > 0) resource.actions.reload();
     return resource.abort;
-  }, [resource, generation]);
+  }, [resource, era]);
   useChanges(resource.apply);
   return { ...resource.state.value, ...resource.actions };
 }

@@ -21,7 +21,7 @@ export const EMPTY_LIST: JobList = { rows: [], next: null };
 export function withPage(kind: ListKind, list: JobList, page: JobList): JobList {
   const known = new Set(page.rows.map(({ id }) => id));
   const kept = list.rows.filter(({ id }) => !known.has(id));
-  return { rows: merge(kept, page.rows.filter(kind.holds), kind), next: page.next };
+  return { rows: [...kept, ...page.rows.filter(kind.holds)].toSorted(kind.order), next: page.next };
 }
 
 /**
@@ -36,27 +36,7 @@ export function withChanges(kind: ListKind, list: JobList, jobs: readonly JobSum
   );
   const kept = list.rows.filter(({ id }) => !changed.has(id));
   if (coming.length === 0 && kept.length === list.rows.length) return list;
-  return { rows: merge(kept, coming, kind), next: list.next };
-}
-
-function merge(
-  left: readonly JobSummary[],
-  right: readonly JobSummary[],
-  { order }: ListKind,
-): readonly JobSummary[] {
-  const sorted = right.toSorted(order);
-  const merged: JobSummary[] = [];
-  let taken = 0;
-  for (const row of left) {
-    let next = sorted[taken];
-    while (next !== undefined && order(next, row) < 0) {
-      merged.push(next);
-      taken += 1;
-      next = sorted[taken];
-    }
-    merged.push(row);
-  }
-  return [...merged, ...sorted.slice(taken)];
+  return { rows: [...kept, ...coming].toSorted(kind.order), next: list.next };
 }
 
 /** A list of jobs that wait for a decision, longest waiting first. */
@@ -65,46 +45,32 @@ export function waitingJobs(
   queue: string | undefined,
 ): ListKind {
   return {
-    holds: (job) => since(job) !== undefined && fits(queue, job.queue),
+    holds: (job) => since(job) !== undefined && (queue === undefined || queue === job.queue),
     order: (left, right) =>
       compare(since(left) ?? '', since(right) ?? '') || compare(left.id, right.id),
   };
 }
 
-function fits(wanted: string | undefined, actual: string | null): boolean {
-  return wanted === undefined || wanted === actual;
-}
-
-function compare(left: string, right: string): number {
+export function compare(left: string, right: string): number {
   if (left === right) return 0;
   return left < right ? -1 : 1;
 }
 
-// Remembers what the stream has sent: the ids of its events, and the newest state of each job. A list that was requested before
-// a change arrived must not undo that change. An event that comes twice, first early and then settled, counts once.
-
-export interface ChangeMemory {
-  /** Grows with each change. Read it before sending a request. */
-  readonly mark: () => number;
-  /** Stores a change, and returns its events that are new. */
-  readonly take: (change: LogChanges) => readonly LogEvent[];
-  /** The current state of all jobs that changed since a mark. The answer to a request from that time may be older. */
-  readonly changedSince: (mark: number) => readonly JobSummary[];
-}
-
-interface ChangedJob {
-  readonly job: JobSummary;
-  readonly mark: number;
-}
-
-/** @param capacity maximum number of events, and of jobs; the oldest are forgotten first */
-export function changeMemory(capacity = 5000): ChangeMemory {
+/**
+ * Remembers what the stream has sent: the ids of its events, and the newest state of each job. A list that was requested before
+ * a change arrived must not undo that change. An event that comes twice, first early and then settled, counts once.
+ *
+ * @param capacity maximum number of events, and of jobs; the oldest are forgotten first
+ */
+export function changeMemory(capacity = 5000) {
   const events = new Set<string>();
-  const jobs = new Map<string, ChangedJob>();
+  const jobs = new Map<string, { readonly job: JobSummary; readonly mark: number }>();
   let mark = 0;
   return {
+    /** Grows with each change. Read it before sending a request. */
     mark: () => mark,
-    take(change) {
+    /** Stores a change, and returns its events that are new. */
+    take(change: LogChanges): readonly LogEvent[] {
       mark += 1;
       for (const job of change.jobs) {
         jobs.delete(job.id); // so that the job moves to the end
@@ -116,7 +82,8 @@ export function changeMemory(capacity = 5000): ChangeMemory {
       forget(jobs, capacity);
       return fresh;
     },
-    changedSince: (from) =>
+    /** The current state of all jobs that changed since a mark. The response to a request from that time may be older. */
+    changedSince: (from: number) =>
       [...jobs.values()].filter((changed) => changed.mark > from).map(({ job }) => job),
   };
 }

@@ -2,10 +2,11 @@
  * The tabs of a browser share one stream of changes. Over HTTP/1.1 a browser has only six connections per host, and the app
  * around the dashboard needs them too.
  *
- * The tab that was opened or shown last leads: it follows the log, and broadcasts all that it gets to the other visible tabs. Each
- * leader has a higher rank than the one before, which then stops. When a leader is hidden or closed, or falls silent, a visible tab
- * takes over. A hidden tab takes no part, and continues at its own cursor when it is shown. A tab loads its data again if a new leader
- * starts at another cursor. This needs no Web Locks, which pages over plain http don't have.
+ * The tab that was opened or shown last leads: it follows the log, and broadcasts all that it gets to the other visible
+ * tabs. Each leader has a higher rank than the one before, which then stops. When a leader is hidden or closed, or falls
+ * silent, a visible tab takes over. A hidden tab takes no part, and continues at its own cursor when it is shown. A tab
+ * loads its data again if a new leader starts at another cursor. This needs no Web Locks, which pages over plain http don't
+ * have.
  *
  * On some platforms, an open stream makes the server poll the database. There, a quiet and unused leader pauses the stream, and
  * the next tab that a person uses takes over.

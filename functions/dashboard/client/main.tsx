@@ -1,9 +1,7 @@
 import { options, render } from 'preact';
 
 import { App } from './app.tsx';
-import { createDashboard } from './dashboard-state.ts';
-import { stored } from './browser-ports.ts';
-import { findMount, readSession } from './session.ts';
+import { mount, startDashboard, theme } from './dashboard-state.ts';
 
 const DIRECTION_MARKS = /[\u061c\u200e\u200f\u202a-\u202e\u2066-\u2069]/g;
 
@@ -44,11 +42,10 @@ if (root !== null) {
 async function start(page: HTMLElement): Promise<void> {
   if (!CSS.supports('color', 'light-dark(red, red)') || !('popover' in page))
     throw new Error('This browser is too old. Use Chrome 123, Firefox 125, Safari 17.5 or later.');
-  const mount = findMount(page.dataset);
   if (page.dataset['depth'] === '0')
     history.replaceState(null, '', mount.home + location.search + location.hash);
   // Apply the theme before the first request, so that the page does not flash.
-  const theme = stored('theme');
   theme.subscribe((name) => document.documentElement.setAttribute('data-theme', name));
-  render(<App dashboard={createDashboard(await readSession(mount), mount, theme)} />, page);
+  await startDashboard();
+  render(<App />, page);
 }

@@ -1,18 +1,11 @@
 /**
- * The places of the dashboard. Their paths begin after the address of the dashboard itself. Filters are part of the path, so a shared link
- * shows the same view.
+ * The places of the dashboard. Their paths begin after the address of the dashboard itself. Filters are part of the path, so
+ * a shared link shows the same view.
  */
 
 import type { Filters, Page } from '../../../shared/lib/dashboard-pages.ts';
 
-export {
-  PAGE_NAMES,
-  PAGES,
-  placeOf,
-  type Filters,
-  type Page,
-  type Place,
-} from '../../../shared/lib/dashboard-pages.ts';
+export * from '../../../shared/lib/dashboard-pages.ts';
 
 export type Query = Readonly<Record<string, string | undefined>>;
 

@@ -1,6 +1,7 @@
 import type { ComponentChildren } from 'preact';
 import { useMemo, useState } from 'preact/hooks';
 
+import type { ApiInput } from '../../../../shared/client/connection.ts';
 import type {
   ErrorGroup,
   ErrorGroups,
@@ -9,9 +10,9 @@ import type {
   WorkerList,
 } from '../../../../shared/stats/api.ts';
 import { getEvents, useLive, type Loaded } from '../hooks.ts';
-import { RANGE_WORDS, RangeChoice, type Range } from './filters.tsx';
+import { Choice, RANGE_WORDS, RANGES, type Range } from './filters.tsx';
 import { dayText, millis, minuteText, namedCounts, span, wholeNumber } from './format.ts';
-import { Empty, Failure, Loading, Moment } from './parts.tsx';
+import { Empty, LoadStatus, Moment } from './parts.tsx';
 
 const RANGE_BEFORE = { '1h': 'the hour before', '24h': 'yesterday', '7d': 'last week' };
 
@@ -25,7 +26,7 @@ export function Charts(props: {
   readonly subject: string;
 }) {
   const { range, queue } = props;
-  const { value: stats, error, reload } = props.stats;
+  const stats = props.stats.value;
   const [step, setStep] = useState<number | undefined>(undefined);
   const isEmpty = stats !== undefined && !Object.values(stats.total).some(Boolean);
   return (
@@ -36,11 +37,10 @@ export function Charts(props: {
           {stats && step !== undefined ? stepName(stats, step) : props.subject}
         </span>
         <div class="end">
-          <RangeChoice value={range} onChange={props.onRange} />
+          <Choice label="Time range" options={RANGES} value={range} onChange={props.onRange} />
         </div>
       </div>
-      {error === undefined ? null : <Failure error={error} retry={reload} />}
-      {error === undefined && stats === undefined ? <Loading /> : null}
+      <LoadStatus of={props.stats} />
       {isEmpty ? <Empty title={`No jobs ran in the last ${RANGE_WORDS[range]}`} /> : null}
       {stats && !isEmpty ? (
         <Figure stats={stats} range={range} queue={queue} step={step} onStep={setStep} />
@@ -126,14 +126,10 @@ function Marks({ stats, queue }: { readonly stats: Stats; readonly queue: string
     getEvents(['paused'], queue),
   );
   const pauses = value?.changes.filter(({ type }) => type === 'paused') ?? [];
-  const versions = useWorkers().value?.versions ?? [];
+  const versions = useVersions(queue).filter(({ at }) => at >= stats.from);
   const marks = [
     ...pauses.map(({ id, at, queue: name }) => ({ id, at, text: `${name} paused` })),
-    ...versions
-      .filter(
-        ({ first_at, queues }) => first_at >= stats.from && (!queue || queues.includes(queue)),
-      )
-      .map(({ version, first_at: at }) => ({ id: version, at, text: `Version ${version}` })),
+    ...versions.map(({ version, at }) => ({ id: version, at, text: `Version ${version}` })),
   ].toSorted((left, right) => right.at.localeCompare(left.at));
   // In percent of the plot. A label ends at its mark, in the first of two rows with room. The newest marks choose first.
   const width = 30;
@@ -226,12 +222,8 @@ function Lanes({ series, shown, note }: Numbers & { readonly note: string }) {
 }
 
 /** The median as a line, and the 95th percentile as a band. */
-function TimeLane({
-  name,
-  kind,
-  series,
-  shown,
-}: Numbers & { readonly name: string; readonly kind: 'wait' | 'run' }) {
+function TimeLane(props: Numbers & { readonly name: string; readonly kind: 'wait' | 'run' }) {
+  const { name, kind, series, shown } = props;
   const p50 = `${kind}_p50_ms` as const;
   const p95 = `${kind}_p95_ms` as const;
   const top = getTop(series[p95]);
@@ -342,7 +334,7 @@ export function Spark(props: {
   );
 }
 
-/** SVG paths for charts. Each value is 1 wide; the chart is 100 high, and `top` is the value at its upper edge. */
+// SVG paths for charts. Each value is 1 wide; the chart is 100 high, and `top` is the value at its upper edge.
 
 /** Null: nothing was measured at that time. */
 type Values = readonly (number | null)[];
@@ -403,17 +395,16 @@ export function useWorkers(queue?: string): Loaded<WorkerList> {
   return useLive('listWorkers', { queue }, getEvents(['claimed', ...OUTCOMES], queue));
 }
 
-export function useErrors(
-  range: Range,
-  queue?: string,
-  type?: string,
-  fingerprint?: string,
-): Loaded<ErrorGroups> {
-  return useLive(
-    'listErrors',
-    { range, queue, type, fingerprint },
-    getEvents(['retried', 'discarded', 'edited', ...OUTCOMES], queue),
-  );
+/** When each version that has served the queue ran its first job, in any queue. */
+export function useVersions(queue: string | undefined) {
+  return (useWorkers().value?.versions ?? [])
+    .filter(({ queues }) => !queue || queues.includes(queue))
+    .map(({ version, first_at }) => ({ version, at: first_at }));
+}
+
+export function useErrors(filter: ApiInput<'listErrors'>): Loaded<ErrorGroups> {
+  const matters = getEvents(['retried', 'discarded', 'edited', ...OUTCOMES], filter.queue);
+  return useLive('listErrors', filter, matters);
 }
 
 /** The message of a group. It is missing if the job was deleted. */

@@ -1,6 +1,6 @@
 /** Choices above a list. They are part of the address. */
 import { nowMs } from '../browser-ports.ts';
-import { useDashboard } from '../hooks.ts';
+import { overview } from '../dashboard-state.ts';
 import type { Query } from '../router.ts';
 import { sentence } from './format.ts';
 
@@ -36,9 +36,7 @@ export function FilterSelect({ textOf = optionText, ...props }: SelectProps) {
       <select
         class="input"
         value={props.value ?? ''}
-        onChange={(event: Event) =>
-          props.change({ [props.name]: (event.target as HTMLSelectElement).value || undefined })
-        }
+        onChange={(event) => props.change({ [props.name]: event.currentTarget.value || undefined })}
       >
         <option value="">{props.all}</option>
         {props.options.map((option) => (
@@ -52,7 +50,7 @@ export function FilterSelect({ textOf = optionText, ...props }: SelectProps) {
 }
 
 export function QueueSelect({ value, change }: FilterProps) {
-  const seen = useDashboard().overview.value;
+  const seen = overview.value;
   const names = (seen?.queues ?? []).map(({ name }) => name).toSorted();
   return (
     <FilterSelect
@@ -114,11 +112,4 @@ export function getRange(
       ({ created_at }) => created_at !== null && nowMs() - Date.parse(created_at) < 3_600_000,
     );
   return isNew ? '1h' : '24h';
-}
-
-export function RangeChoice(props: {
-  readonly value: Range;
-  readonly onChange: (range: Range) => void;
-}) {
-  return <Choice label="Time range" options={RANGES} {...props} />;
 }

@@ -1,9 +1,9 @@
 /**
- * The forms of jobs, schedules and queues. A table describes the fields by their names in the API: how a value reads, and how a
- * text becomes a value. A form stores only the texts that the person has changed, and sends only those. All other fields show the
- * newest saved value, so a colleague's change of another field stays.
+ * The forms of jobs, schedules and queues. A table describes the fields by their names in the API: how a value reads, and
+ * how a text becomes a value. A form stores only the texts that the person has changed, and sends only those. All other
+ * fields show the newest saved value, so a colleague's change of another field stays.
  */
-import type { ComponentChildren } from 'preact';
+import type { ComponentChildren, ComponentProps } from 'preact';
 import { useRef, useState } from 'preact/hooks';
 
 import type { JsonValue } from '../../../../shared/lib/json.ts';
@@ -34,26 +34,18 @@ export const UNITS = { d: 86_400_000, h: 3_600_000, min: 60_000, s: 1000, ms: 1 
 
 export type Form = ReturnType<typeof useForm>;
 
-/**
- * @param options.prefix starts the ids of the inputs
- * @param options.saved the values on the server; missing if the form creates something
- * @param options.initial the values with which such a form starts
- * @param options.send gets the changed values. An emptied field is null
- */
-export function useForm(
-  fields: Fields,
-  {
-    prefix,
-    saved,
-    initial,
-    send,
-  }: {
-    readonly prefix: string;
-    readonly saved?: Values | undefined;
-    readonly initial?: Values;
-    readonly send: (values: Values) => Promise<void>;
-  },
-) {
+interface FormOptions {
+  /** Starts the ids of the inputs. */
+  readonly prefix: string;
+  /** The values on the server; missing if the form creates something. */
+  readonly saved?: Values | undefined;
+  /** The values with which such a form starts. */
+  readonly initial?: Values;
+  /** Gets the changed values. An emptied field is null. */
+  readonly send: (values: Values) => Promise<void>;
+}
+
+export function useForm(fields: Fields, { prefix, saved, initial, send }: FormOptions) {
   const [typed, setTyped] = useState<Readonly<Record<string, string | undefined>>>({});
   const [submitted, setSubmitted] = useState(false);
   const getSpec = (name: string): FieldSpec => fields[name] ?? { label: name };
@@ -115,10 +107,7 @@ export function useForm(
 }
 
 /** Submits a form once at a time. `problem` says why the last try failed. */
-export function useSubmit(send: () => Promise<void>): {
-  readonly problem: string;
-  readonly submit: (event: Event) => void;
-} {
+export function useSubmit(send: () => Promise<void>) {
   const busy = useRef(false);
   const [problem, setProblem] = useState('');
   const submit = (event: Event): void => {
@@ -186,33 +175,22 @@ export function describeValue(spec: FieldSpec, value: unknown): string {
 
 /** The inputs of some fields of a form. */
 export function FormFields({ form, fields }: { readonly form: Form; readonly fields: Fields }) {
-  return (
-    <>
-      {Object.entries(fields).map(([name, { kind }]) =>
-        kind === 'json' ? (
-          <JsonField key={name} {...form.field(name)} />
-        ) : (
-          <Field key={name} {...form.field(name)} />
-        ),
-      )}
-    </>
-  );
+  return Object.entries(fields).map(([name, { kind }]) => {
+    const Input = kind === 'json' ? JsonField : Field;
+    return <Input key={name} {...form.field(name)} />;
+  });
 }
 
 /** What a form will change. */
 export function FormChanges({ form }: { readonly form: Form }) {
-  return (
-    <>
-      {form.changes.map(({ name, spec, old, value, problem }) => (
-        <OldAndNew
-          key={name}
-          label={spec.label}
-          old={spec.kind === 'json' ? undefined : describeValue(spec, old)}
-          new={problem ? '?' : describeValue(spec, value)}
-        />
-      ))}
-    </>
-  );
+  return form.changes.map(({ name, spec, old, value, problem }) => (
+    <OldAndNew
+      key={name}
+      label={spec.label}
+      old={spec.kind === 'json' ? undefined : describeValue(spec, old)}
+      new={problem ? '?' : describeValue(spec, value)}
+    />
+  ));
 }
 
 /** A changed value, as in "Jobs at once 8 → 12". Without `old`, it only says that the value has changed. */
@@ -223,7 +201,7 @@ export function OldAndNew(props: {
 }) {
   return (
     <span class="was">
-      {props.label} {props.old !== undefined && <span>{props.old} →</span>}{' '}
+      {props.label} {props.old !== undefined && <span class="quiet">{props.old} →</span>}{' '}
       <b>{props.old === undefined ? 'changed' : props.new}</b>
     </span>
   );
@@ -256,13 +234,7 @@ export function Field(props: {
     <div class="field">
       <label for={id}>{props.label}</label>
       {options ? (
-        <select {...shared}>
-          {Object.entries(options).map(([key, label]) => (
-            <option key={key} value={key} selected={key === value}>
-              {label}
-            </option>
-          ))}
-        </select>
+        <select {...shared}>{toOptions(options, value)}</select>
       ) : rows > 1 ? (
         <textarea {...shared} rows={rows} value={value} />
       ) : (
@@ -276,6 +248,14 @@ export function Field(props: {
       ) : null}
     </div>
   );
+}
+
+export function toOptions(labels: Readonly<Record<string, string>>, chosen: string) {
+  return Object.entries(labels).map(([value, label]) => (
+    <option key={value} value={value} selected={value === chosen}>
+      {label}
+    </option>
+  ));
 }
 
 /** What is wrong with a field or a form. */
@@ -292,13 +272,8 @@ export function ProblemLine(props: {
 }
 
 /** The values that an input with `list={id}` offers. */
-export function Suggestions({
-  id,
-  values,
-}: {
-  readonly id: string;
-  readonly values: readonly string[];
-}) {
+export function Suggestions(props: { readonly id: string; readonly values: readonly string[] }) {
+  const { id, values } = props;
   return (
     <datalist id={id}>
       {values.map((value) => (
@@ -309,14 +284,7 @@ export function Suggestions({
 }
 
 /** A text area for JSON that shows a mistake while the person types. */
-export function JsonField(props: {
-  readonly id: string;
-  readonly label: string;
-  readonly value: string;
-  readonly onInput: (text: string) => void;
-  readonly rows?: number;
-  readonly problem?: string | undefined;
-}) {
+export function JsonField(props: Omit<ComponentProps<typeof Field>, 'options' | 'input'>) {
   const { id, value } = props;
   const problem = value.trim() === '' ? props.problem : readJson(value).problem;
   return (
@@ -332,7 +300,7 @@ export function JsonField(props: {
         aria-describedby={`${id}-problem`}
         aria-invalid={problem ? 'true' : 'false'}
         value={value}
-        onInput={(event: Event) => props.onInput((event.target as HTMLTextAreaElement).value)}
+        onInput={(event) => props.onInput(event.currentTarget.value)}
       />
       <p class="problem" id={`${id}-problem`} role="status">
         {problem && <Icon name="errors" />}

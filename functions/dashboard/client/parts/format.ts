@@ -126,7 +126,7 @@ export function quoted(message: string): string {
   return `“${message.length > 80 ? `${message.slice(0, 79).toWellFormed()}…` : message}”`;
 }
 
-/** Days and times of day, in the given time zone or the viewer's. */
+// Days and times of day, in the given time zone or the viewer's.
 
 /** "Mon 21 Dec". */
 export function dayText(at: number | string, timeZone?: string): string {

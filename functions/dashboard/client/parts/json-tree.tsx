@@ -106,7 +106,7 @@ function Entries({ value, searchable, top = false }: Props & { readonly top?: bo
 function Entry({ name, top, ...props }: Props & { readonly name: string; readonly top: boolean }) {
   const size = toEntries(props.value).length;
   const [open, setOpen] = useState(top && size <= MAX_OPEN_ENTRIES);
-  const key = <span class="key">{cut(name)}</span>;
+  const key = <span class="quiet">{cut(name)}</span>;
   if (size === 0) {
     return (
       <li class="leaf">
@@ -116,10 +116,7 @@ function Entry({ name, top, ...props }: Props & { readonly name: string; readonl
   }
   return (
     <li>
-      <details
-        open={open}
-        onToggle={(event: Event) => setOpen((event.target as HTMLDetailsElement).open)}
-      >
+      <details open={open} onToggle={(event) => setOpen(event.currentTarget.open)}>
         <summary>
           {key} <span class="quiet">{Array.isArray(props.value) ? `[${size}]` : `{${size}}`}</span>
         </summary>

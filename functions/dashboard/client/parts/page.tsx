@@ -1,8 +1,9 @@
-/** What pages are built from: heads, tabs, dialogs and pins. */
+/** What pages are built from: heads, tables, tabs, dialogs and pins. */
 import type { ComponentChildren } from 'preact';
 import { useLayoutEffect, useRef, useState } from 'preact/hooks';
 
-import { useDashboard } from '../hooks.ts';
+import { stored } from '../browser-ports.ts';
+import { overview } from '../dashboard-state.ts';
 import type { Filters, Query } from '../router.ts';
 import { Icon } from './icon.tsx';
 import { Button, Link } from './parts.tsx';
@@ -19,10 +20,10 @@ export function Head(props: {
     <header class="head">
       {crumb && (
         <>
-          <Link to={crumb.to} class="crumb">
+          <Link to={crumb.to} class="quiet">
             {crumb.name}
           </Link>
-          <span class="crumb" aria-hidden="true">
+          <span class="quiet" aria-hidden="true">
             /
           </span>
         </>
@@ -36,6 +37,33 @@ export function Head(props: {
 /** The sentence that opens a page. Put its main point in `<strong>`. */
 export function Answer({ children }: { readonly children?: ComponentChildren }) {
   return <p class="answer">{children}</p>;
+}
+
+/** Column headings of a table. Those of `numbers` are aligned to the right. */
+export function Columns({ texts = [], numbers = [] }: { texts?: string[]; numbers?: string[] }) {
+  return [...texts, ...numbers].map((name, at) => (
+    <th key={name} scope="col" class={at < texts.length ? undefined : 'num'}>
+      {name}
+    </th>
+  ));
+}
+
+/** A list of names and values. Names without a value are left out. */
+export function Terms(props: {
+  readonly class?: string;
+  readonly of: Readonly<Record<string, ComponentChildren>>;
+}) {
+  const terms = Object.entries(props.of).filter(([, value]) => Boolean(value));
+  return (
+    <dl class={props.class}>
+      {terms.map(([name, value]) => (
+        <div key={name}>
+          <dt>{name}</dt>
+          <dd>{value}</dd>
+        </div>
+      ))}
+    </dl>
+  );
 }
 
 // What the tabs of the history share.
@@ -63,7 +91,7 @@ export function ActorFilter({ query, change }: TabProps) {
         placeholder="Name, such as sam@acme.test"
         spellcheck={false}
         value={text}
-        onInput={(event: Event) => setText((event.target as HTMLInputElement).value)}
+        onInput={(event) => setText(event.currentTarget.value)}
       />
       <button type="submit" class="button">
         Filter
@@ -118,7 +146,7 @@ export function Fresh(props: {
   readonly calm: string;
   readonly show: () => void;
 }) {
-  const calm = useDashboard().overview.value?.live_database ? 'May be out of date' : props.calm;
+  const calm = overview.value?.live_database ? 'May be out of date' : props.calm;
   return (
     <button type="button" class={props.news ? 'fresh' : 'fresh calm'} onClick={props.show}>
       {props.news || `${calm} · Refresh`}
@@ -137,7 +165,7 @@ const MAX_PINS = 12;
 
 /** Returns the pins, and a function that adds or removes one. */
 export function usePins(): readonly [readonly Pin[], (pin: Pin) => void] {
-  const { pins } = useDashboard();
+  const pins = stored('pins');
   const all = new URLSearchParams(pins.value);
   const toggle = ({ name, to }: Pin): void => {
     if (all.has(to)) all.delete(to);

@@ -1,15 +1,14 @@
 /** Small components that all views use. */
 import type { ComponentChildren } from 'preact';
 
-import type { JobSummary } from '../../../../shared/jobs/schemas.ts';
-import { useDashboard } from '../hooks.ts';
+import { clock, go, mount, notify } from '../dashboard-state.ts';
+import type { Loaded } from '../hooks.ts';
 import { describe } from '../problem.ts';
-import { jobPath } from '../router.ts';
 import { toHref } from '../session.ts';
-import { clockTime, relative, secondsSince, sentence, shortId, span } from './format.ts';
+import { clockTime, relative, sentence } from './format.ts';
 import { Icon } from './icon.tsx';
 
-/** A link within the dashboard. It changes the view without loading the page. Other clicks, such as "new tab", work as usual. */
+/** A link within the dashboard. A plain click changes the view without loading the page; "new tab" works as usual. */
 export function Link(props: {
   /** A place of the dashboard; see `router.ts`. */
   readonly to: string;
@@ -19,7 +18,6 @@ export function Link(props: {
   readonly label?: string;
   readonly tabindex?: number | undefined;
 }) {
-  const { go, mount } = useDashboard();
   return (
     <a
       href={toHref(mount, props.to)}
@@ -60,37 +58,18 @@ export function Button(props: {
   );
 }
 
-/** A job in a list: its type as a link, its queue and the end of its id. */
-export function JobName(props: {
-  readonly job: Pick<JobSummary, 'id' | 'type' | 'queue'>;
-  readonly tabindex?: number;
-}) {
-  const { id, type, queue } = props.job;
-  return (
-    <>
-      <Link to={jobPath(id)} class="name" tabindex={props.tabindex}>
-        {type}
-      </Link>{' '}
-      <span class="quiet">
-        {queue} · <span class="mono">{shortId(id)}</span>
-      </span>
-    </>
-  );
-}
-
 /** A time as "5 min ago" or "in 5 min". It is updated every second. */
-export function Ago({ at, plain }: { readonly at: string; readonly plain?: boolean }) {
-  const now = useDashboard().clock.value;
+export function Ago({ at }: { readonly at: string }) {
+  const now = clock.value;
   return (
     <time datetime={at} title={clockTime(at, now)}>
-      {plain === true ? span(secondsSince(at, now)) : relative(at, now)}
+      {relative(at, now)}
     </time>
   );
 }
 
 /** A time of day. Its title shows the exact time and the age. */
 export function Moment({ at }: { readonly at: string }) {
-  const { clock } = useDashboard();
   const now = clock.peek();
   return (
     <time datetime={at} title={`${at}, ${relative(at, now)}`}>
@@ -116,19 +95,12 @@ export function isQuestion(reason: string): boolean {
 export function endedWhy(ended: { readonly reason: string; readonly error: unknown }): string {
   const { reason, error } = ended;
   if (!isQuestion(reason)) return errorText(error) || sentence(reason);
-  const question = typeof error === 'object' && error !== null ? { ...error } : {};
-  return 'message' in question && typeof question.message === 'string'
-    ? question.message
-    : errorText(error);
+  const { message } = (error ?? {}) as { readonly message?: unknown };
+  return typeof message === 'string' ? message : errorText(error);
 }
 
-export function Empty({
-  title,
-  children,
-}: {
-  readonly title: string;
-  readonly children?: ComponentChildren;
-}) {
+export function Empty(props: { readonly title: string; readonly children?: ComponentChildren }) {
+  const { title, children } = props;
   return (
     <div class="empty">
       <b>{title}</b>
@@ -137,15 +109,23 @@ export function Empty({
   );
 }
 
+/** Why a call has failed. Without an error, it renders nothing. */
 export function Failure(props: { readonly error: unknown; readonly retry: () => void }) {
+  if (props.error === undefined) return null;
   const { what, remedy } = describe(props.error);
   return (
     <div class="failure" role="alert">
-      <b>{what}</b>
+      <b class="act">{what}</b>
       <p>{remedy}</p>
       <Button onClick={props.retry}>Try again</Button>
     </div>
   );
+}
+
+/** The failure of a call, or else "Loading" until its first value is there. */
+export function LoadStatus({ of: { value, error, reload } }: { readonly of: Loaded<unknown> }) {
+  if (error !== undefined) return <Failure error={error} retry={reload} />;
+  return value === undefined ? <Loading /> : null;
 }
 
 export function Loading() {
@@ -162,15 +142,11 @@ export function CopyButton(props: {
   readonly class?: string;
   readonly children?: ComponentChildren;
 }) {
-  const { notify } = useDashboard();
-  const copy = async (): Promise<void> => {
-    try {
-      await copyText(props.text);
-      notify('Copied.');
-    } catch {
-      notify('The browser does not allow copying here.', true);
-    }
-  };
+  const copy = (): Promise<void> =>
+    copyText(props.text).then(
+      () => notify('Copied.'),
+      () => notify('The browser does not allow copying here.', true),
+    );
   return (
     <Button class={props.class ?? 'little plain'} label={props.label} onClick={() => void copy()}>
       {props.children ?? (

@@ -1,7 +1,7 @@
 import { useMemo, useState } from 'preact/hooks';
 
-import type { ActionField, AskedAction } from '../dashboard-state.ts';
-import { useDashboard } from '../hooks.ts';
+import { newClaimId } from '../browser-ports.ts';
+import { asked, notify, type ActionField, type AskedAction } from '../dashboard-state.ts';
 import { Field, ProblemLine } from '../parts/form.tsx';
 import { Icon } from '../parts/icon.tsx';
 import { Modal } from '../parts/page.tsx';
@@ -10,14 +10,12 @@ import { describe } from '../problem.ts';
 
 /** Shows the dialog for the current action. There is one at a time. */
 export function ActionDialog() {
-  const { asked, newClaimId } = useDashboard();
   const action = asked.value;
   const key = useMemo(newClaimId, [action]);
   return action === undefined ? null : <OpenDialog key={key} action={action} />;
 }
 
 function OpenDialog({ action }: { readonly action: AskedAction }) {
-  const { asked, notify } = useDashboard();
   const { fields = [], instead = [] } = action;
   const [values, setValues] = useState(
     Object.fromEntries(fields.map(({ name, initial = '' }) => [name, initial])),
@@ -74,7 +72,7 @@ function OpenDialog({ action }: { readonly action: AskedAction }) {
             {action.effect}
           </p>
           {action.list && (
-            <div class="messages">
+            <div>
               <p>{action.list.title}</p>
               {action.list.items.map((item) => (
                 <p key={item} class="small quiet">

@@ -2,9 +2,10 @@ import { useEffect, useState } from 'preact/hooks';
 
 import { MAX_STATS_GROUPS } from '../../../../shared/lib/limits.ts';
 import type { ErrorGroup, ErrorGroups } from '../../../../shared/stats/api.ts';
-import { useDashboard, useLoaded } from '../hooks.ts';
+import { go, may } from '../dashboard-state.ts';
+import { useLoaded } from '../hooks.ts';
 import { getTitle, OTHER, Spark, useErrors } from '../parts/charts.tsx';
-import { getRange, RANGE_WORDS, RangeChoice } from '../parts/filters.tsx';
+import { Choice, getRange, RANGE_WORDS, RANGES } from '../parts/filters.tsx';
 import {
   distinctNames,
   namedCounts,
@@ -15,35 +16,34 @@ import {
 } from '../parts/format.ts';
 import { Icon } from '../parts/icon.tsx';
 import { Answer, Fresh, Head } from '../parts/page.tsx';
-import { Ago, Button, Failure, Link, Loading, Moment } from '../parts/parts.tsx';
+import { Ago, Button, Failure, Link, LoadStatus, Moment } from '../parts/parts.tsx';
 import { jobPath, pathTo, type Filters } from '../router.ts';
 import { askResolveGroup, askRunRetries } from './job/actions.ts';
 
 export function ErrorsView({ query }: { readonly query: Filters }) {
-  const { go } = useDashboard();
   const range = getRange(query['range']);
   const { queue, type, fingerprint } = query;
-  const { value, error, reload } = useErrors(range, queue, type, fingerprint);
+  const errors = useErrors({ range, queue, type, fingerprint });
   const only = [...new Set([queue, type])].filter(Boolean).join(' · ');
   return (
     <>
       <Head title={only ? `Errors in ${only}` : 'Errors'}>
-        <RangeChoice
+        <Choice
+          label="Time range"
+          options={RANGES}
           value={range}
           onChange={(next) => go(pathTo('errors', { ...query, range: next }), 'replace')}
         />
       </Head>
-      {value ? (
+      {errors.value && (
         <Groups
           key={[range, only, fingerprint].join()}
-          answer={value}
+          answer={errors.value}
           period={RANGE_WORDS[range]}
-          reload={reload}
+          reload={errors.reload}
         />
-      ) : (
-        error === undefined && <Loading />
       )}
-      {error !== undefined && <Failure error={error} retry={reload} />}
+      <LoadStatus of={errors} />
       {(only || fingerprint) && (
         <p class="older quiet">
           <Link to={pathTo('errors', { range })}>Show all errors</Link>
@@ -91,6 +91,7 @@ function Groups(props: {
         <div class="band-head">
           <h2>{title}</h2>
           <span class="quiet">{members.length}</span>
+          {title === BANDS[0] && <span class="quiet">· dead-letter queue</span>}
           <span class="cols" aria-hidden="true">
             <span>Last {props.period}</span>
             <span>Jobs</span>
@@ -111,7 +112,7 @@ function Groups(props: {
     );
   return (
     <div class="errors">
-      <Summary groups={groups} period={props.period} isCut={left_out > 0} />
+      <Summary answer={props.answer} period={props.period} />
       {shown.length > 0 && (
         <Fresh
           news={fresh > 0 && plural(fresh, 'new error')}
@@ -133,16 +134,9 @@ function Groups(props: {
   );
 }
 
-function Summary({
-  groups,
-  period,
-  isCut,
-}: {
-  readonly groups: readonly ErrorGroup[];
-  readonly period: string;
-  /** Whether smaller groups are left out. */
-  readonly isCut: boolean;
-}) {
+function Summary({ answer, period }: { readonly answer: ErrorGroups; readonly period: string }) {
+  const { groups } = answer;
+  const isCut = answer.left_out > 0;
   const sum = (name: keyof typeof GONE): number =>
     groups.reduce((all, group) => all + group[name], 0);
   const reasons = groups
@@ -190,7 +184,6 @@ export function Group(props: {
   /** The largest value of all trends in the list. */
   readonly top?: number;
 }) {
-  const dashboard = useDashboard();
   const { group } = props;
   const { dead, retrying, retried, expired, caught } = group;
   const [open, setOpen] = useState(props.open === true);
@@ -199,13 +192,8 @@ export function Group(props: {
   const kind = /^[0-9a-f]{12}$/.test(group.fingerprint)
     ? group.sample.name?.replace(/^Error$/, '')
     : group.fingerprint;
-  const [count = 'none dead', ...others] = namedCounts({
-    dead,
-    expired,
-    caught,
-    retrying,
-    retried,
-  });
+  const counts = { dead, expired, caught, retrying, retried };
+  const [count = 'none dead', ...others] = namedCounts(counts);
   return (
     <li class={open ? 'group is-open' : 'group'}>
       <div class="group-row">
@@ -253,14 +241,14 @@ export function Group(props: {
               {group.has_recovered ? 'No action needed' : 'No success yet'}
             </span>
           )}
-          {dead > 0 && dashboard.may('operate') && (
-            <Button onClick={() => void askResolveGroup(dashboard, 'retry', group)}>
+          {dead > 0 && may('operate') && (
+            <Button onClick={() => void askResolveGroup('retry', group)}>
               <Icon name="retry" />
               Retry {wholeNumber(dead)}
             </Button>
           )}
-          {retrying > 0 && dashboard.may('operate') && (
-            <Button onClick={() => void askRunRetries(dashboard, group)}>
+          {retrying > 0 && may('operate') && (
+            <Button onClick={() => void askRunRetries(group)}>
               Run {wholeNumber(retrying)} now
             </Button>
           )}
@@ -272,7 +260,6 @@ export function Group(props: {
 }
 
 function Details({ group }: { readonly group: ErrorGroup }) {
-  const dashboard = useDashboard();
   const { queue, type, fingerprint, dead, retrying } = group;
   const filter = toJobFilter(group);
   const isPast = 'past_error' in filter;
@@ -282,7 +269,7 @@ function Details({ group }: { readonly group: ErrorGroup }) {
   }, [group.last_at, dead, retrying, group.has_recovered]);
   return (
     <div class="group-open">
-      {error !== undefined && <Failure error={error} retry={reload} />}
+      <Failure error={error} retry={reload} />
       <ul class="latest" aria-label="Latest jobs">
         {value?.jobs.map((job) => (
           <li key={job.id}>
@@ -309,8 +296,8 @@ function Details({ group }: { readonly group: ErrorGroup }) {
           </Link>
         )}
         <Link to={jobPath(group.sample.job_id)}>Open the latest job</Link>
-        {dead > 0 && dashboard.may('operate') && (
-          <Button class="link" onClick={() => void askResolveGroup(dashboard, 'discard', group)}>
+        {dead > 0 && may('operate') && (
+          <Button class="link" onClick={() => void askResolveGroup('discard', group)}>
             Discard {wholeNumber(dead)}
           </Button>
         )}

@@ -1,59 +1,59 @@
 import type { JobSummary } from '../../../../shared/jobs/schemas.ts';
-import { useDashboard, useChanges, useLoaded } from '../hooks.ts';
+import { apiUrl, call, may, notifyError, session } from '../dashboard-state.ts';
+import { useChanges, useLoaded } from '../hooks.ts';
 import { duration } from '../parts/format.ts';
 import { Icon } from '../parts/icon.tsx';
 import { Answer } from '../parts/page.tsx';
 import { Button, CopyButton, Link } from '../parts/parts.tsx';
 import { getStateLook, State } from '../parts/state.tsx';
-import { describe } from '../problem.ts';
 import { jobPath, pathTo } from '../router.ts';
 
 /** Every deployment has a handler for this type. Its queue has the same name. */
 export const TEST_TYPE = 'leasehold.test';
 
-/** Three ways to add a test job to the deployment at this address. */
-function snippetsFor(url: string) {
-  return [
-    {
-      title: 'From any language',
-      about: 'One HTTP request.',
-      code: curlCommand(url, JSON.stringify({ type: TEST_TYPE, payload: { from: 'curl' } })),
-    },
-    {
-      title: 'From TypeScript',
-      about: 'Runs wherever fetch does.',
-      code: `import { createClient } from 'leasehold/client';
+/** How to get a token, and three ways to add a test job to this deployment. */
+const SNIPPETS = [
+  {
+    title: 'Get a token',
+    about:
+      'For HTTP and TypeScript. Set the same LEASEHOLD_AUTH_SECRET in your app and your shell.',
+    code: 'export LEASEHOLD_TOKEN=$(npx leasehold token \\\n  --scope enqueue --actor my-app)',
+  },
+  {
+    title: 'From any language',
+    about: 'One HTTP request.',
+    code: curlCommand(JSON.stringify({ type: TEST_TYPE, payload: { from: 'curl' } })),
+  },
+  {
+    title: 'From TypeScript',
+    about: 'Runs wherever fetch does.',
+    code: `import { createClient } from 'leasehold/client';
 
 const client = createClient({
-  url: '${url}',
+  url: '${apiUrl}',
   token: process.env['LEASEHOLD_TOKEN'],
 });
 await client.enqueue('${TEST_TYPE}', { from: 'TypeScript' });`,
-    },
-    {
-      title: 'In your own transaction',
-      about: 'The job exists only if you commit. It starts when your app next wakes up.',
-      code: `select leasehold.enqueue(
+  },
+  {
+    title: 'In your own transaction',
+    about: 'The job exists only if you commit. It starts when your app next wakes up.',
+    code: `select leasehold.enqueue(
   leasehold.new_job_id(), '${TEST_TYPE}', '${TEST_TYPE}',
   '{"from":"SQL"}');`,
-    },
-  ] as const;
-}
+  },
+];
 
 /** A shell command that adds the job with this JSON. */
-export function curlCommand(url: string, json: string): string {
-  return `curl ${url}/v1/jobs \\
+export function curlCommand(json: string): string {
+  return `curl ${apiUrl}/v1/jobs \\
   -H "authorization: Bearer $LEASEHOLD_TOKEN" \\
   -H "content-type: application/json" \\
   -d '${json.replaceAll("'", String.raw`\u0027`)}'`;
 }
 
-const TOKEN_COMMAND =
-  'export LEASEHOLD_TOKEN=$(npx leasehold token \\\n  --scope enqueue --actor my-app)';
-
 /** What an empty dashboard shows: how to add the first job. */
 export function FirstRun() {
-  const { mount, may, session } = useDashboard();
   const maySend = may('enqueue') && (session.queues?.includes(TEST_TYPE) ?? true);
   return (
     <div class="first">
@@ -62,12 +62,7 @@ export function FirstRun() {
         {maySend ? 'Send one now and watch it run, or copy' : 'Copy'} a snippet into your code.
       </Answer>
       <TestJob maySend={maySend} />
-      <Snippet
-        title="Get a token"
-        about="For HTTP and TypeScript. Set the same LEASEHOLD_AUTH_SECRET in your app and your shell."
-        code={TOKEN_COMMAND}
-      />
-      {snippetsFor(location.origin + mount.api).map((snippet) => (
+      {SNIPPETS.map((snippet) => (
         <Snippet key={snippet.title} {...snippet} />
       ))}
       <p class="section quiet">
@@ -78,15 +73,7 @@ export function FirstRun() {
   );
 }
 
-function Snippet({
-  title,
-  about,
-  code,
-}: {
-  readonly title: string;
-  readonly about: string;
-  readonly code: string;
-}) {
+function Snippet({ title, about, code }: (typeof SNIPPETS)[number]) {
   return (
     <section class="way" aria-label={title}>
       <div>
@@ -95,15 +82,9 @@ function Snippet({
       </div>
       <div class="code-box">
         <pre class="code wrapped">
-          {code.split(/('[^']*'|"[^"]*")/).map((part, at) =>
-            at % 2 === 0 ? (
-              part
-            ) : (
-              <span key={at} class="s">
-                {part}
-              </span>
-            ),
-          )}
+          {code
+            .split(/('[^']*'|"[^"]*")/)
+            .map((part, at) => (at % 2 === 0 ? part : <span class="s">{part}</span>))}
         </pre>
         <CopyButton class="little" label={`Copy: ${title}`} text={code} />
       </div>
@@ -119,7 +100,6 @@ const STEPS = [
 
 /** Follows the newest test job, whether the button or a snippet has added it. */
 function TestJob({ maySend }: { readonly maySend: boolean }) {
-  const { call, notify, session } = useDashboard();
   const { value, reload } = useLoaded('listJobs', { type: TEST_TYPE, limit: 1 });
   useChanges(({ jobs }) => {
     if (jobs.some(({ type }) => type === TEST_TYPE)) reload();
@@ -128,7 +108,7 @@ function TestJob({ maySend }: { readonly maySend: boolean }) {
   const send = (): void => {
     call('enqueueJob', { type: TEST_TYPE, payload: { from: session.actor } }).then(
       reload,
-      (error: unknown) => notify(describe(error).what, true),
+      notifyError,
     );
   };
   return (

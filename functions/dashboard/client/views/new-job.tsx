@@ -5,7 +5,8 @@ import type { Job } from '../../../../shared/jobs/schemas.ts';
 import { createIds } from '../../../../shared/lib/web-ports.ts';
 import type { QueueOverview } from '../../../../shared/queues/schemas.ts';
 import { nameOfJob } from '../actions.ts';
-import { useDashboard, useLoaded } from '../hooks.ts';
+import { call, clock, go, may, notify, overview } from '../dashboard-state.ts';
+import { useLoaded } from '../hooks.ts';
 import { Choice } from '../parts/filters.tsx';
 import {
   Field,
@@ -20,7 +21,7 @@ import {
 import { jsonText, shortId } from '../parts/format.ts';
 import { JOB_FIELDS, JOB_OPTIONS, TypeField } from '../parts/job-fields.tsx';
 import { Answer, Head } from '../parts/page.tsx';
-import { CopyButton, Empty, Failure, Link, Loading } from '../parts/parts.tsx';
+import { CopyButton, Empty, Link, LoadStatus } from '../parts/parts.tsx';
 import { Problem } from '../problem.ts';
 import { jobPath, pathTo, type Filters } from '../router.ts';
 import { curlCommand } from './first-run.tsx';
@@ -31,7 +32,7 @@ export function NewJobView({ query }: { readonly query: Filters }) {
   return (
     <>
       <Head title="New job" crumb={{ name: 'Jobs', to: pathTo('jobs') }} />
-      {useDashboard().may('enqueue') ? (
+      {may('enqueue') ? (
         form
       ) : (
         <Empty title="You may not add jobs">You need the scope “enqueue”.</Empty>
@@ -41,9 +42,8 @@ export function NewJobView({ query }: { readonly query: Filters }) {
 }
 
 function CopyOf({ id }: { readonly id: string }) {
-  const { value, error, reload } = useLoaded('getJob', { id });
-  if (value) return <JobForm source={value} />;
-  return error === undefined ? <Loading /> : <Failure error={error} retry={reload} />;
+  const source = useLoaded('getJob', { id });
+  return source.value ? <JobForm source={source.value} /> : <LoadStatus of={source} />;
 }
 
 const WHEN = { '0': 'Now', '600': 'In 10 min', '3600': 'In 1 h', at: 'Other time' };
@@ -51,14 +51,8 @@ const RUN_AT: Fields = { run_at: { label: 'Run at', kind: 'time', required: true
 /** These headers tie a job to its trace, to which a copy does not belong. */
 const UNCOPIED_HEADERS = new Set(['traceparent', 'tracestate']);
 
-function JobForm({
-  source,
-  queue,
-}: {
-  readonly source?: Job;
-  readonly queue?: string | undefined;
-}) {
-  const { overview, mount } = useDashboard();
+function JobForm(props: { readonly source?: Job; readonly queue?: string | undefined }) {
+  const { source, queue } = props;
   const queues = overview.value?.queues;
   const [when, setWhen] = useState('0');
   const add = useAddJob();
@@ -74,7 +68,7 @@ function JobForm({
     send: (values) => add(toRequest(values)),
   });
   const { field, problem, submit } = form;
-  const code = curlCommand(location.origin + mount.api, jsonText(toRequest(form.values)));
+  const code = curlCommand(jsonText(toRequest(form.values)));
   return (
     <form class="plans" noValidate onSubmit={submit}>
       <div>
@@ -94,13 +88,12 @@ function JobForm({
           <div class="pair">
             <Field
               {...field('queue')}
-              label="Queue"
               input={{ list: 'queues', placeholder: 'The default of its type' }}
             />
             <TypeField {...field('type')} />
             <Suggestions id="queues" values={queues?.map(({ name }) => name) ?? []} />
           </div>
-          <JsonField {...field('payload')} label="Payload" rows={12} />
+          <JsonField {...field('payload')} rows={12} />
           <fieldset class="field">
             <legend>When</legend>
             <Choice class="presets" label="Start" options={WHEN} value={when} onChange={setWhen} />
@@ -156,7 +149,6 @@ function toCopy(source: Job): Readonly<Record<string, unknown>> {
 
 /** All requests of a form have the same job id. So a double click, or a second try after a lost answer, adds one job. */
 function useAddJob() {
-  const { call, clock, go, notify } = useDashboard();
   const id = useRef<string | null>(null);
   return async (request: ApiInput<'enqueueJob'>): Promise<void> => {
     const ours = (id.current ??= createIds({ now: () => clock.peek() }).uuidv7());

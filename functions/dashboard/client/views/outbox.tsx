@@ -2,11 +2,12 @@ import { useEffect, useState } from 'preact/hooks';
 
 import type { OutboxEventSummary, OutboxMetrics } from '../../../../shared/outbox/api.ts';
 import { REASON } from '../actions.ts';
-import type { Dashboard } from '../dashboard-state.ts';
-import { useDashboard, useLoaded } from '../hooks.ts';
+import { ask, call, may } from '../dashboard-state.ts';
+import { total } from '../health.ts';
+import { useLoaded } from '../hooks.ts';
 import { counted, plural, span, wholeNumber } from '../parts/format.ts';
 import { JsonSection } from '../parts/json-tree.tsx';
-import { Answer, Head } from '../parts/page.tsx';
+import { Answer, Head, Terms } from '../parts/page.tsx';
 import { Ago, Button, errorText, Failure, Loading, Moment } from '../parts/parts.tsx';
 import { State, type Look } from '../parts/state.tsx';
 
@@ -31,7 +32,7 @@ export function OutboxView() {
       <Head title="Outbox">
         <Button onClick={reload}>Refresh</Button>
       </Head>
-      {error !== undefined && <Failure error={error} retry={reload} />}
+      <Failure error={error} retry={reload} />
       {metrics.value && stopped.value && waiting && latest.value ? (
         <div class="split outbox">
           <div>
@@ -67,10 +68,8 @@ export function OutboxView() {
 }
 
 function Summary({ metrics }: { readonly metrics: OutboxMetrics }) {
-  const {
-    quarantined: { count, capped },
-    oldest_unpublished_seconds: oldest,
-  } = metrics;
+  const { count, capped } = metrics.quarantined;
+  const oldest = metrics.oldest_unpublished_seconds;
   const calm = metrics.retention.oldest_event_at
     ? 'None is waiting.'
     : 'Events that your app adds to the outbox appear here.';
@@ -85,34 +84,18 @@ function Summary({ metrics }: { readonly metrics: OutboxMetrics }) {
 }
 
 function Numbers({ metrics }: { readonly metrics: OutboxMetrics }) {
+  const bold = (text: string) => (text === '0' ? text : <b>{text}</b>);
   const numbers = {
     // One number, because an event counts as held only after the relay has seen it.
-    Waiting: counted({
-      count: metrics.pending.count + metrics.held.count,
-      capped: metrics.pending.capped || metrics.held.capped,
-    }),
-    'Published (last 5 min)': wholeNumber(metrics.last_minutes.published),
-    'Failed (last 5 min)': wholeNumber(metrics.last_minutes.failures),
+    Waiting: bold(counted(total([metrics.pending, metrics.held]))),
+    'Published (last 5 min)': bold(wholeNumber(metrics.last_minutes.published)),
+    'Failed (last 5 min)': bold(wholeNumber(metrics.last_minutes.failures)),
   };
-  return (
-    <dl class="outbox-numbers">
-      {Object.entries(numbers).map(([name, text]) => (
-        <div key={name}>
-          <dt>{name}</dt>
-          <dd>{text === '0' ? text : <b>{text}</b>}</dd>
-        </div>
-      ))}
-    </dl>
-  );
+  return <Terms class="outbox-numbers" of={numbers} />;
 }
 
-function Feed({
-  title,
-  events,
-}: {
-  readonly title: string;
-  readonly events: readonly OutboxEventSummary[];
-}) {
+function Feed(props: { readonly title: string; readonly events: readonly OutboxEventSummary[] }) {
+  const { title, events } = props;
   if (events.length === 0) return null;
   return (
     <section class="now" aria-label={title}>
@@ -154,7 +137,6 @@ function Quarantined(props: {
   readonly changed: () => void;
 }) {
   const { event, changed } = props;
-  const dashboard = useDashboard();
   const [isOpen, setOpen] = useState(props.isFirst);
   const { aggregate_type, aggregate_id } = event;
   const line = useLoaded('listEvents', { aggregate_type, aggregate_id, limit: 200 });
@@ -186,7 +168,7 @@ function Quarantined(props: {
         </div>
         <span class="runs group-trend" aria-hidden="true">
           {behind.slice(0, 14).map(({ id }) => (
-            <i key={id} class="none" />
+            <i key={id} />
           ))}
         </span>
         <p class="group-count">
@@ -198,10 +180,8 @@ function Quarantined(props: {
           <small>{plural(event.attempts, 'attempt')}</small>
         </p>
         <div class="group-do">
-          {dashboard.may('operate') && (
-            <Button onClick={() => askResolve(dashboard, 'replay', event, changed)}>
-              Send again
-            </Button>
+          {may('operate') && (
+            <Button onClick={() => askResolve('replay', event, changed)}>Send again</Button>
           )}
         </div>
       </div>
@@ -220,9 +200,9 @@ function Quarantined(props: {
             </section>
           )}
           <Payload id={event.id} />
-          {dashboard.may('operate') && (
+          {may('operate') && (
             <p class="group-more">
-              <Button class="link" onClick={() => askResolve(dashboard, 'skip', event, changed)}>
+              <Button class="link" onClick={() => askResolve('skip', event, changed)}>
                 Skip it…
               </Button>
             </p>
@@ -239,22 +219,17 @@ function Payload({ id }: { readonly id: string }) {
   return value ? <JsonSection title="Payload" value={value.payload} personal /> : <Loading />;
 }
 
-function askResolve(
-  dashboard: Dashboard,
-  verb: 'replay' | 'skip',
-  event: OutboxEventSummary,
-  done: () => void,
-): void {
+function askResolve(verb: 'replay' | 'skip', event: OutboxEventSummary, done: () => void): void {
   const behind = `Later events of ${event.aggregate_type} ${event.aggregate_id} can then be published.`;
   const replay = verb === 'replay';
-  dashboard.ask({
+  ask({
     title: replay ? `Send ${event.type} again?` : `Skip ${event.type}?`,
     effect: `${replay ? 'It keeps its id, so the receiver can recognise a repeat.' : 'The event is never published.'} ${behind}`,
     confirm: replay ? 'Send again' : 'Skip the event',
     danger: !replay,
     fields: [{ ...REASON, hint: 'Saved in the event’s history.' }],
     async run({ reason = '' }) {
-      const { resolved } = await dashboard.call(`${verb}Events`, { event_ids: [event.id], reason });
+      const { resolved } = await call(`${verb}Events`, { event_ids: [event.id], reason });
       done();
       if (resolved === 0) return 'The event is no longer quarantined. Nothing changed.';
       return replay ? 'The event will be sent again.' : 'The event is skipped.';

@@ -5,9 +5,18 @@ import type { LogEvent } from '../../../../shared/history/api.ts';
 import type { CappedCount } from '../../../../shared/lib/fields.ts';
 import type { Overview, QueueOverview } from '../../../../shared/queues/schemas.ts';
 import type { Stats } from '../../../../shared/stats/api.ts';
+import {
+  clock,
+  go,
+  latestEvents,
+  may,
+  overview,
+  overviewFailure,
+  reloadAll,
+} from '../dashboard-state.ts';
 import { describeEvent } from '../event-log.ts';
 import { BUSY_SECONDS, byNeed, getProblems, hasFinishedLately, total } from '../health.ts';
-import { useDashboard, useLive, useLoaded } from '../hooks.ts';
+import { useLive, useLoaded } from '../hooks.ts';
 import { Charts, Spark, useErrors, useStats } from '../parts/charts.tsx';
 import { getRange, RANGES, type Range } from '../parts/filters.tsx';
 import {
@@ -19,7 +28,7 @@ import {
   wholeNumber,
 } from '../parts/format.ts';
 import { Icon } from '../parts/icon.tsx';
-import { Answer, Head } from '../parts/page.tsx';
+import { Answer, Columns, Head } from '../parts/page.tsx';
 import { Failure, Link, Loading, Moment } from '../parts/parts.tsx';
 import { State, type Look } from '../parts/state.tsx';
 import { jobPath, pathTo, queuePath, type Filters } from '../router.ts';
@@ -37,9 +46,8 @@ import {
 const FIRST_JOBS = 20;
 
 export function OverviewView({ query }: { readonly query: Filters }) {
-  const dashboard = useDashboard();
-  const seen = dashboard.overview.value;
-  const failure = dashboard.overviewFailure.value;
+  const seen = overview.value;
+  const failure = overviewFailure.value;
   let isNew = true;
   const newest = useLive(
     'listJobs',
@@ -55,7 +63,7 @@ export function OverviewView({ query }: { readonly query: Filters }) {
   return (
     <>
       <Head title="Overview">
-        {dashboard.may('enqueue') && (
+        {may('enqueue') && (
           <Link to={pathTo('new-job')} class="button">
             <Icon name="plus" />
             New job
@@ -63,7 +71,7 @@ export function OverviewView({ query }: { readonly query: Filters }) {
         )}
       </Head>
       {error !== undefined ? (
-        <Failure error={error} retry={dashboard.reload} />
+        <Failure error={error} retry={reloadAll} />
       ) : seen === undefined || newest.value === undefined ? (
         <Loading />
       ) : isNew ? (
@@ -75,14 +83,13 @@ export function OverviewView({ query }: { readonly query: Filters }) {
           )}
         </>
       ) : (
-        <Dashboard seen={seen} range={range} />
+        <Activity seen={seen} range={range} />
       )}
     </>
   );
 }
 
-function Dashboard({ seen, range }: { readonly seen: Overview; readonly range: Range }) {
-  const { go } = useDashboard();
+function Activity({ seen, range }: { readonly seen: Overview; readonly range: Range }) {
   const stats = useStats(range);
   return (
     <div class="split">
@@ -114,8 +121,8 @@ function Summary({ seen: { queues, problems, left_out } }: { readonly seen: Over
   const outages = OUTAGES.map((kind) => problems.find((problem) => problem.kind === kind));
   const named = problems.filter((problem) => [problems[0], unlisted, ...outages].includes(problem));
   const paused = queues.filter((queue) => queue.paused !== null).length;
-  const { count, capped } = total(queues, (queue) => queue.escalated);
-  const retrying = total(queues, (queue) => queue.retrying);
+  const { count, capped } = total(queues.map((queue) => queue.escalated));
+  const retrying = total(queues.map((queue) => queue.retrying));
   const isNamed = named.some((each) => each.kind === 'unanswered' && each.count === count);
   return (
     <Answer>
@@ -151,8 +158,8 @@ function QueueTable(props: {
   readonly range: Range;
   readonly stats: Stats | undefined;
 }) {
-  const now = useDashboard().clock.value;
-  const groups = useErrors('1h').value?.groups ?? [];
+  const now = clock.value;
+  const groups = useErrors({ range: '1h' }).value?.groups ?? [];
   const hour = useStats('1h').value;
   const parts = props.stats?.parts ?? [];
   const table = useRef<HTMLTableElement>(null);
@@ -180,11 +187,7 @@ function QueueTable(props: {
           <th scope="col">
             <span class="unseen">Status</span>
           </th>
-          {['Oldest', 'Waiting', 'Retrying', 'Later', 'Running', 'Success'].map((name) => (
-            <th key={name} scope="col" class="num">
-              {name}
-            </th>
-          ))}
+          <Columns numbers={['Oldest', 'Waiting', 'Retrying', 'Later', 'Running', 'Success']} />
           <th scope="col" class="num total" colspan={2}>
             Done in {RANGES[props.range]}
           </th>
@@ -242,6 +245,20 @@ function Row(props: {
       {name}
     </Link>
   );
+  const countCell = (label: string, jobs: CappedCount, filter: Filters) => (
+    <td class={jobs.count === 0 ? 'num zero' : 'num'} data-label={label}>
+      {jobs.count === 0 ? (
+        '0'
+      ) : (
+        <Link
+          to={pathTo('jobs', { queue: name, ...filter })}
+          label={`${counted(jobs)} ${label.toLowerCase()} in ${name}`}
+        >
+          {counted(jobs)}
+        </Link>
+      )}
+    </td>
+  );
   // The last step is still running, and would look like a drop.
   const trend = part?.done.slice(0, -1) ?? [];
   const healthy = status.look === 'running' || status.look === 'waiting';
@@ -267,22 +284,10 @@ function Row(props: {
           '–'
         )}
       </td>
-      <CountCell
-        label="Waiting"
-        jobs={{ count: due.count + parked.count, capped: due.capped || parked.capped }}
-        filter={{ queue: name, state: 'pending', due: 'now' }}
-      />
-      <CountCell
-        label="Retrying"
-        jobs={queue.retrying}
-        filter={{ queue: name, state: 'retrying' }}
-      />
-      <CountCell
-        label="Later"
-        jobs={queue.delayed}
-        filter={{ queue: name, state: 'pending', due: 'later' }}
-      />
-      <CountCell label="Running" jobs={queue.running} filter={{ queue: name, state: 'running' }} />
+      {countCell('Waiting', total([due, parked]), { state: 'pending', due: 'now' })}
+      {countCell('Retrying', queue.retrying, { state: 'retrying' })}
+      {countCell('Later', queue.delayed, { state: 'pending', due: 'later' })}
+      {countCell('Running', queue.running, { state: 'running' })}
       <td class={rate === null ? 'num zero' : 'num'} data-label="Success">
         {percent(rate)}
       </td>
@@ -310,31 +315,6 @@ function Row(props: {
   );
 }
 
-function CountCell({
-  label,
-  jobs,
-  filter,
-}: {
-  readonly label: string;
-  readonly jobs: CappedCount;
-  readonly filter: Filters;
-}) {
-  return (
-    <td class={jobs.count === 0 ? 'num zero' : 'num'} data-label={label}>
-      {jobs.count === 0 ? (
-        '0'
-      ) : (
-        <Link
-          to={pathTo('jobs', filter)}
-          label={`${counted(jobs)} ${label.toLowerCase()} in ${filter['queue']}`}
-        >
-          {counted(jobs)}
-        </Link>
-      )}
-    </td>
-  );
-}
-
 const SHOWN_EVENTS = 10;
 /** The shape of an event, and the words after the name of its job or queue. */
 const LINES: Readonly<Record<string, readonly [Look, string]>> = {
@@ -358,8 +338,7 @@ const LINES: Readonly<Record<string, readonly [Look, string]>> = {
 
 /** The latest event of each job or queue, without repeats. The list holds still while the pointer or the focus is in it. */
 function Feed() {
-  const { latest, clock } = useDashboard();
-  const live = latest.value;
+  const live = latestEvents.value;
   void clock.value; // to catch up after the pointer has left
   const { value, error, reload } = useLoaded('readEventLog', { order: 'newest', limit: 50 });
   const list = useRef<HTMLOListElement>(null);
@@ -374,7 +353,7 @@ function Feed() {
           All events
         </Link>
       </div>
-      {error === undefined ? null : <Failure error={error} retry={reload} />}
+      <Failure error={error} retry={reload} />
       {shown.current.length === 0 && <p class="quiet">New events appear here automatically.</p>}
       <ol class="feed" ref={list}>
         {shown.current.map((event) => (
@@ -386,19 +365,17 @@ function Feed() {
 }
 
 function getNewest(events: readonly LogEvent[]): readonly LogEvent[] {
-  const bySubject = new Map<string | null, LogEvent>();
-  for (const event of events.toSorted(
-    (left, right) => Date.parse(right.at) - Date.parse(left.at),
-  )) {
-    const subject = event.job_id ?? event.queue;
-    if (event.type !== 'heartbeat' && !bySubject.has(subject)) bySubject.set(subject, event);
-  }
-  const byKind = new Map<string, LogEvent>();
-  for (const event of bySubject.values()) {
-    const kind = `${event.type} ${event.queue} ${event.job_type}`;
-    if (!byKind.has(kind)) byKind.set(kind, event);
-  }
-  return [...byKind.values()].slice(0, SHOWN_EVENTS);
+  const firstOfEach = (all: readonly LogEvent[], key: (event: LogEvent) => unknown) =>
+    [...Map.groupBy(all, key).values()].flatMap((group) => group.slice(0, 1));
+  const sorted = events
+    .filter(({ type }) => type !== 'heartbeat')
+    .toSorted((left, right) => Date.parse(right.at) - Date.parse(left.at));
+  const bySubject = firstOfEach(sorted, ({ job_id, queue }) => job_id ?? queue);
+  const byKind = firstOfEach(
+    bySubject,
+    (event) => `${event.type} ${event.queue} ${event.job_type}`,
+  );
+  return byKind.slice(0, SHOWN_EVENTS);
 }
 
 function Line({ event }: { readonly event: LogEvent }) {

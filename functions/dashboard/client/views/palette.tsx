@@ -1,10 +1,9 @@
 import { useEffect, useLayoutEffect, useState } from 'preact/hooks';
 
 import type { JobSummary } from '../../../../shared/jobs/schemas.ts';
-import type { Dashboard } from '../dashboard-state.ts';
-import { wait } from '../browser-ports.ts';
-import { menuFor } from '../frame.tsx';
-import { useDashboard } from '../hooks.ts';
+import { webTimer } from '../../../../shared/lib/web-ports.ts';
+import { call, clock, go, may, mount, overlay, overview } from '../dashboard-state.ts';
+import { getMenu } from '../frame.tsx';
 import { clockTime, shortId } from '../parts/format.ts';
 import { Icon, type IconName } from '../parts/icon.tsx';
 import { Modal, usePins } from '../parts/page.tsx';
@@ -26,7 +25,6 @@ interface Search extends FoundJobs {
 
 /** The search box of every page. It finds jobs, queues, pages and actions. */
 export function Palette() {
-  const { overlay, go, clock } = useDashboard();
   const [text, setText] = useState('');
   const [chosenKey, setChosenKey] = useState('');
   const [entered, setEntered] = useState(false);
@@ -117,13 +115,12 @@ export function Palette() {
 }
 
 function useSearch(text: string): Search {
-  const { call } = useDashboard();
   const nothing = { text, jobs: [], backTo: null, done: text === '' };
   const [search, setSearch] = useState<Search>(nothing);
   useLayoutEffect(() => {
     const gone = new AbortController();
     const run = async (): Promise<void> => {
-      await wait(TYPING_PAUSE_MS, gone.signal);
+      await webTimer.sleep(TYPING_PAUSE_MS, gone.signal);
       for await (const found of findJobs(call, text, gone.signal)) setSearch({ text, ...found });
     };
     const failed = (error: unknown): void => {
@@ -137,7 +134,6 @@ function useSearch(text: string): Search {
 
 /** Jobs come last, so that their late arrival does not move the other rows. */
 function useGroups({ text, jobs, backTo, done }: Search): [string, readonly Option[]][] {
-  const dashboard = useDashboard();
   const [pins, togglePin] = usePins();
   const to = pathTo('jobs', { search: text });
   const found = jobs.map((job): Option => ({
@@ -153,9 +149,9 @@ function useGroups({ text, jobs, backTo, done }: Search): [string, readonly Opti
   }
   return Object.entries({
     Pinned: text === '' ? pins.map((pin): Option => ({ ...pin, icon: 'pin' })) : [],
-    Pages: matching(pageOptions(dashboard), text),
-    Queues: matching(queueOptions(dashboard), text),
-    Actions: matching(actionOptions(dashboard), text),
+    Pages: matching(pageOptions(), text),
+    Queues: matching(queueOptions(), text),
+    Actions: matching(actionOptions(), text),
     Jobs: found,
   }).filter(([, members]) => members.length > 0);
 }
@@ -178,7 +174,6 @@ function Row(props: {
   readonly selected: boolean;
   readonly open: (option: Option) => void;
 }) {
-  const { mount } = useDashboard();
   const { name, icon, to, job } = props.option;
   return (
     // oxlint-disable-next-line jsx-a11y/click-events-have-key-events -- The combobox keeps the focus and handles the keys.
@@ -207,7 +202,6 @@ function Row(props: {
 }
 
 function FoundJob({ job }: { readonly job: JobSummary }) {
-  const { clock } = useDashboard();
   const error = job.last_error;
   return (
     <>
@@ -244,9 +238,9 @@ function matching(options: readonly Option[], text: string): readonly Option[] {
     .slice(0, MAX_PER_GROUP);
 }
 
-function pageOptions({ session }: Dashboard): readonly Option[] {
+function pageOptions(): readonly Option[] {
   return [
-    ...menuFor(session).map(({ page, icon }) => ({
+    ...getMenu().map(({ page, icon }) => ({
       name: PAGE_NAMES[page],
       icon,
       to: pathTo(page),
@@ -255,7 +249,7 @@ function pageOptions({ session }: Dashboard): readonly Option[] {
   ];
 }
 
-function queueOptions({ overview }: Dashboard): readonly Option[] {
+function queueOptions(): readonly Option[] {
   return (overview.value?.queues ?? []).map(({ name }) => ({
     name,
     icon: 'overview',
@@ -264,23 +258,22 @@ function queueOptions({ overview }: Dashboard): readonly Option[] {
 }
 
 /** The actions that this person may use. */
-function actionOptions(dashboard: Dashboard): readonly Option[] {
+function actionOptions(): readonly Option[] {
   const options: Option[] = [];
-  if (dashboard.may('enqueue'))
-    options.push({ name: 'New job', icon: 'plus', to: pathTo('new-job') });
-  if (!dashboard.may('operate')) return options;
+  if (may('enqueue')) options.push({ name: 'New job', icon: 'plus', to: pathTo('new-job') });
+  if (!may('operate')) return options;
   options.push({ name: 'New schedule', icon: 'plus', to: pathTo('schedules', { new: '1' }) });
-  for (const { name, paused, dead } of dashboard.overview.value?.queues ?? []) {
+  for (const { name, paused, dead } of overview.value?.queues ?? []) {
     options.push(
       paused === null
-        ? { name: `Pause ${name}`, icon: 'pause', run: () => askPause(dashboard, name) }
-        : { name: `Resume ${name}`, icon: 'play', run: () => askResume(dashboard, name) },
+        ? { name: `Pause ${name}`, icon: 'pause', run: () => askPause(name) }
+        : { name: `Resume ${name}`, icon: 'play', run: () => askResume(name) },
     );
     if (dead.count > 0)
       options.push({
         name: `Retry the dead jobs of ${name}`,
         icon: 'retry',
-        run: () => void askResolveGroup(dashboard, 'retry', { queue: name }),
+        run: () => void askResolveGroup('retry', { queue: name }),
       });
   }
   return options;

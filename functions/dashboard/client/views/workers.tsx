@@ -1,9 +1,12 @@
+import type { ComponentChild } from 'preact';
+
 import type { WorkerList } from '../../../../shared/stats/api.ts';
-import { getEvents, useDashboard, useLive } from '../hooks.ts';
+import { clock } from '../dashboard-state.ts';
+import { getEvents, useLive } from '../hooks.ts';
 import { useWorkers } from '../parts/charts.tsx';
 import { plural, secondsSince, shortId, wholeNumber } from '../parts/format.ts';
-import { Answer, Head } from '../parts/page.tsx';
-import { Ago, Failure, Link, Loading, Moment } from '../parts/parts.tsx';
+import { Answer, Columns, Head } from '../parts/page.tsx';
+import { Ago, Failure, Link, LoadStatus, Moment } from '../parts/parts.tsx';
 import { setbackText } from '../parts/state.tsx';
 import { jobPath, pathTo, type Filters } from '../router.ts';
 
@@ -15,7 +18,7 @@ type Row = WorkerList['workers'][number];
 /** Who ran jobs lately. Workers send no sign of life, so the page never says that one is alive or gone. */
 export function WorkersView({ query }: { readonly query: Filters }) {
   const { queue } = query;
-  const { value, error, reload } = useWorkers(queue);
+  const workers = useWorkers(queue);
   return (
     <>
       <Head title={queue ? `Workers of ${queue}` : 'Workers'}>
@@ -25,15 +28,15 @@ export function WorkersView({ query }: { readonly query: Filters }) {
           </Link>
         )}
       </Head>
-      {error !== undefined && <Failure error={error} retry={reload} />}
-      {value ? <Lists list={value} queue={queue} /> : error === undefined && <Loading />}
+      <LoadStatus of={workers} />
+      {workers.value && <Lists list={workers.value} queue={queue} />}
     </>
   );
 }
 
 function Lists({ list, queue }: { readonly list: WorkerList; readonly queue: string | undefined }) {
   const { workers, versions, left_out, complete_until } = list;
-  const now = useDashboard().clock.value;
+  const now = clock.value;
   const active = workers.filter(
     ({ running, last_at }) => running > 0 || secondsSince(last_at, now) < LATELY_SECONDS,
   ).length;
@@ -71,7 +74,7 @@ function Lists({ list, queue }: { readonly list: WorkerList; readonly queue: str
 
 /** What workers were doing when they stopped reporting. */
 function LostJobs({ queue }: { readonly queue: string | undefined }) {
-  const now = useDashboard().clock.peek();
+  const now = clock.peek();
   const { value, error, reload } = useLive(
     'listJobs',
     { queue, lease: 'expired', limit: MAX_LOST_JOBS },
@@ -102,6 +105,14 @@ function LostJobs({ queue }: { readonly queue: string | undefined }) {
   );
 }
 
+const COLUMNS: Record<string, (row: Omit<Row, 'name' | 'version' | 'queues'>) => ComponentChild> = {
+  Running: (row) => wholeNumber(row.running),
+  Done: (row) => wholeNumber(row.done),
+  Failed: (row) => wholeNumber(row.failed),
+  'First job': (row) => <Ago at={row.first_at} />,
+  'Last seen': (row) => (row.running > 0 ? 'now' : <Ago at={row.last_at} />),
+};
+
 function Table({ title, rows }: { readonly title: string; readonly rows: readonly Row[] }) {
   if (rows.length === 0) return null;
   return (
@@ -109,12 +120,7 @@ function Table({ title, rows }: { readonly title: string; readonly rows: readonl
       <caption class="unseen">{title}</caption>
       <thead>
         <tr>
-          <th scope="col">{title}</th>
-          {['Running', 'Done', 'Failed', 'First job', 'Last seen'].map((name) => (
-            <th key={name} scope="col" class="num">
-              {name}
-            </th>
-          ))}
+          <Columns texts={[title]} numbers={Object.keys(COLUMNS)} />
         </tr>
       </thead>
       <tbody>
@@ -127,21 +133,11 @@ function Table({ title, rows }: { readonly title: string; readonly rows: readonl
                 {queues.join(', ')}
               </div>
             </td>
-            <td class="num" data-label="Running">
-              {wholeNumber(row.running)}
-            </td>
-            <td class="num" data-label="Done">
-              {wholeNumber(row.done)}
-            </td>
-            <td class="num" data-label="Failed">
-              {wholeNumber(row.failed)}
-            </td>
-            <td class="num" data-label="First job">
-              <Ago at={row.first_at} />
-            </td>
-            <td class="num" data-label="Last seen">
-              {row.running > 0 ? 'now' : <Ago at={row.last_at} />}
-            </td>
+            {Object.entries(COLUMNS).map(([label, show]) => (
+              <td key={label} class="num" data-label={label}>
+                {show(row)}
+              </td>
+            ))}
           </tr>
         ))}
       </tbody>

@@ -2,14 +2,22 @@
 import type { Job, JobSummary } from '../../../../../shared/jobs/schemas.ts';
 import type { JsonValue } from '../../../../../shared/lib/json.ts';
 import { askAssign, askCancel, nameOfJob, stepsAfterRetry } from '../../actions.ts';
-import type { AskedAction, Dashboard } from '../../dashboard-state.ts';
-import { useDashboard } from '../../hooks.ts';
+import { newClaimId } from '../../browser-ports.ts';
+import {
+  ask,
+  call,
+  clock,
+  may,
+  notify,
+  notifyError,
+  session,
+  type AskedAction,
+} from '../../dashboard-state.ts';
 import { readJson, secondsSince, span } from '../../parts/format.ts';
 import { Button } from '../../parts/parts.tsx';
 import { Ring } from '../../parts/state.tsx';
-import { describe } from '../../problem.ts';
 import { withSteps } from '../job/retry.ts';
-import { getHolder, LEASE_SECONDS, report, takeJob } from './lease-calls.ts';
+import { getHolder, LEASE_SECONDS, report, takeJob, type Holder } from './lease-calls.ts';
 
 const RESULT = {
   name: 'result',
@@ -24,14 +32,17 @@ interface Question {
   readonly choices?: readonly string[];
 }
 
+/** The person who is signed in, as the holder of a lease. */
+export const me = (): Holder => ({ call, session, newClaimId });
+
 /** The question of a step, if this job is one. */
 export function getQuestion({ escalated }: JobSummary): Question | undefined {
   return escalated?.reason === 'question' ? (escalated.error as unknown as Question) : undefined;
 }
 
 /** Without a `choice`, the person writes the answer. */
-function askAnswer(dashboard: Dashboard, id: string, question: string, choice?: string): void {
-  dashboard.ask({
+function askAnswer(id: string, question: string, choice?: string): void {
+  ask({
     title: choice === undefined ? 'Answer' : `Answer “${choice}”?`,
     effect: question,
     confirm: 'Send the answer',
@@ -41,20 +52,20 @@ function askAnswer(dashboard: Dashboard, id: string, question: string, choice?: 
         : [],
     async run({ answer }) {
       // A question never changes, so it is safe to take it again. A person who has it gets the same lease.
-      await report(dashboard, { id, lease: null }, 'complete', { result: choice ?? answer });
+      await report(me(), { id, lease: null }, 'complete', { result: choice ?? answer });
       return 'The answer is saved.';
     },
   });
 }
 
-export function askComplete(dashboard: Dashboard, job: JobSummary): void {
-  dashboard.ask({
+export function askComplete(job: JobSummary): void {
+  ask({
     title: `Complete ${nameOfJob(job)}?`,
     effect: 'Use this if you did the work yourself. The job counts as done and does not run again.',
     confirm: 'Complete the job',
     fields: [RESULT],
     async run({ result }) {
-      await report(dashboard, job, 'complete', { result: jsonOrText(result) });
+      await report(me(), job, 'complete', { result: jsonOrText(result) });
       return 'The job is complete.';
     },
   });
@@ -62,7 +73,6 @@ export function askComplete(dashboard: Dashboard, job: JobSummary): void {
 
 /** @param typed the note from the form before */
 export function askSendBack(
-  dashboard: Dashboard,
   job: JobSummary & Partial<Job>,
   { fromStep, typed = '' }: { readonly fromStep?: string; readonly typed?: string } = {},
 ): void {
@@ -82,22 +92,17 @@ export function askSendBack(
       },
     ],
     async run({ note = '' }) {
-      await report(dashboard, job, 'sendBack', { note, from_step: fromStep, anyway });
+      await report(me(), job, 'sendBack', { note, from_step: fromStep, anyway });
       return 'The job is back in its queue.';
     },
   });
-  dashboard.ask(withSteps(dashboard, job, fromStep, createAction));
+  ask(withSteps(job, fromStep, createAction));
 }
 
 /** Records whether a step with an unknown outcome has happened. */
-export function askResolveStep(
-  dashboard: Dashboard,
-  id: string,
-  name: string,
-  happened: boolean,
-): void {
+export function askResolveStep(id: string, name: string, happened: boolean): void {
   const state = happened ? 'done' : 'not done';
-  dashboard.ask({
+  ask({
     title: `Mark “${name}” as ${state}?`,
     effect: happened
       ? 'First check that it really happened. The next attempt will not do it again.'
@@ -106,7 +111,7 @@ export function askResolveStep(
     danger: !happened,
     fields: happened ? [RESULT] : [],
     async run({ result }) {
-      await dashboard.call('resolveStep', { id, name, happened, result: jsonOrText(result) });
+      await call('resolveStep', { id, name, happened, result: jsonOrText(result) });
       return `${name} is marked as ${state}.`;
     },
   });
@@ -120,23 +125,20 @@ function jsonOrText(text = ''): JsonValue | undefined {
 
 /** What this person may do with a job that needs a person. They can answer a question without taking it first. */
 export function EscalationActions({ job }: { readonly job: JobSummary }) {
-  const dashboard = useDashboard();
   const { mine, mayAct } = useHolder(job);
-  const assign = dashboard.may('operate') ? (
-    <Button onClick={() => askAssign(dashboard, job)}>Assign</Button>
-  ) : null;
+  const assign = may('operate') ? <Button onClick={() => askAssign(job)}>Assign</Button> : null;
   if (!mayAct) return assign;
   const question = getQuestion(job);
   return (
     <>
-      {mine ? <Button onClick={() => askCancel(dashboard, job)}>Cancel</Button> : assign}
+      {mine ? <Button onClick={() => askCancel(job)}>Cancel</Button> : assign}
       <HoldButtons job={job} class={mine || question ? '' : 'primary'} />
       {question ? (
         <Answers id={job.id} text={question.message} choices={question.choices} />
       ) : mine ? (
         <>
-          <Button onClick={() => askSendBack(dashboard, job)}>Send back</Button>
-          <Button class="primary" onClick={() => askComplete(dashboard, job)}>
+          <Button onClick={() => askSendBack(job)}>Send back</Button>
+          <Button class="primary" onClick={() => askComplete(job)}>
             Complete
           </Button>
         </>
@@ -151,11 +153,10 @@ export function Answers(props: {
   readonly text: string;
   readonly choices: readonly string[] | undefined;
 }) {
-  const dashboard = useDashboard();
   return (
     <span class="actions" role="group" aria-label="Answer">
       {(props.choices ?? [undefined]).map((choice) => (
-        <Button class="primary" onClick={() => askAnswer(dashboard, props.id, props.text, choice)}>
+        <Button class="primary" onClick={() => askAnswer(props.id, props.text, choice)}>
           {choice ?? 'Answer'}
         </Button>
       ))}
@@ -195,22 +196,17 @@ export function HolderBar({ job }: { readonly job: JobSummary }) {
 
 function HoldButtons(props: { readonly job: JobSummary; readonly class: string }) {
   const { job } = props;
-  const dashboard = useDashboard();
   const { mine, mayAct, now } = useHolder(job);
-  const notify = (work: Promise<unknown>, message: string): void => {
-    work.then(
-      () => dashboard.notify(message),
-      (error: unknown) => dashboard.notify(describe(error).what, true),
-    );
-  };
+  const announce = (work: Promise<unknown>, message: string): void =>
+    void work.then(() => notify(message), notifyError);
   const take = (): void =>
-    notify(takeJob(dashboard, { job_id: job.id }), 'You have the job for an hour.');
+    announce(takeJob(me(), { job_id: job.id }), 'You have the job for an hour.');
   const release = (): void =>
-    notify(report(dashboard, job, 'release', {}), 'Released. Others can take it.');
+    announce(report(me(), job, 'release', {}), 'Released. Others can take it.');
   // Only a higher step renews a lease, so the time serves as the step.
   const renewal = { step: Math.floor(now), lease_seconds: LEASE_SECONDS };
   const keep = (): void =>
-    notify(report(dashboard, job, 'heartbeat', renewal), 'You keep the job longer.');
+    announce(report(me(), job, 'heartbeat', renewal), 'You keep the job longer.');
   if (!mayAct) return null;
   return (
     <>
@@ -227,7 +223,6 @@ function HoldButtons(props: { readonly job: JobSummary; readonly class: string }
 }
 
 export function useHolder(job: JobSummary) {
-  const { clock, session, may } = useDashboard();
   const now = clock.value;
   const holder = getHolder(job, now);
   const mine = holder === session.actor;

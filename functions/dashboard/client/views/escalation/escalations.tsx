@@ -2,25 +2,16 @@ import { useEffect, useMemo, useState } from 'preact/hooks';
 
 import type { Job, JobSummary } from '../../../../../shared/jobs/schemas.ts';
 import { askAssign, askCancel, stepsAfterRetry } from '../../actions.ts';
-import { useDashboard, useChanges, useLoaded, useResource, type Loaded } from '../../hooks.ts';
+import { call, go, may, notify, notifyError, session } from '../../dashboard-state.ts';
+import { useChanges, useLoaded, useResource, type Loaded } from '../../hooks.ts';
 import { EMPTY_LIST, waitingJobs, withChanges, withPage, type JobList } from '../../job-list.ts';
 import { QueueSelect } from '../../parts/filters.tsx';
 import { Field, ProblemLine, useSubmit } from '../../parts/form.tsx';
 import { distinctNames, plural, shortId } from '../../parts/format.ts';
 import { JsonSection } from '../../parts/json-tree.tsx';
-import { Head } from '../../parts/page.tsx';
-import {
-  Ago,
-  Button,
-  Empty,
-  endedWhy,
-  Failure,
-  isQuestion,
-  Link,
-  Loading,
-} from '../../parts/parts.tsx';
+import { Head, Terms } from '../../parts/page.tsx';
+import { Ago, Button, Empty, endedWhy, isQuestion, Link, LoadStatus } from '../../parts/parts.tsx';
 import { Face } from '../../parts/state.tsx';
-import { describe } from '../../problem.ts';
 import { jobPath, pathTo, queuePath, type Filters } from '../../router.ts';
 import {
   askComplete,
@@ -28,22 +19,18 @@ import {
   getQuestion,
   HolderBar,
   HolderLine,
+  me,
   useHolder,
 } from './decisions.tsx';
 import { report, takeJob } from './lease-calls.ts';
 
 /** The jobs that need a person, with one of them open. */
 export function EscalationsView({ query }: { readonly query: Filters }) {
-  const dashboard = useDashboard();
   const { queue } = query;
   const kind = waitingJobs((job) => job.escalated?.since, queue);
   const live = useResource<JobList>([queue], {
     async load(signal, cursor, before = EMPTY_LIST) {
-      const page = await dashboard.call(
-        'listEscalations',
-        { queue, limit: 50, cursor },
-        { signal },
-      );
+      const page = await call('listEscalations', { queue, limit: 50, cursor }, { signal });
       return withPage(kind, before, { rows: page.jobs, next: page.next_cursor });
     },
     next: (list) => list.next,
@@ -54,25 +41,18 @@ export function EscalationsView({ query }: { readonly query: Filters }) {
   const [oldest] = rows;
   const pathOf = (job: string): string => pathTo('needs-a-person', { queue, job });
   const takeOldest = (): void => {
-    takeJob(dashboard, queue === undefined ? {} : { queues: [queue] }).then(
-      ({ id }) => dashboard.go(pathOf(id)),
-      (error: unknown) => dashboard.notify(describe(error).what, true),
+    takeJob(me(), queue === undefined ? {} : { queues: [queue] }).then(
+      ({ id }) => go(pathOf(id)),
+      notifyError,
     );
   };
   return (
     <>
       <Head title="Needs a person">
-        <QueueSelect
-          value={queue}
-          change={(to) => dashboard.go(pathTo('needs-a-person', to), 'replace')}
-        />
-        {dashboard.may('human') && oldest && <Button onClick={takeOldest}>Take the oldest</Button>}
+        <QueueSelect value={queue} change={(to) => go(pathTo('needs-a-person', to), 'replace')} />
+        {may('human') && oldest && <Button onClick={takeOldest}>Take the oldest</Button>}
       </Head>
-      {live.error === undefined ? (
-        !live.value && <Loading />
-      ) : (
-        <Failure error={live.error} retry={live.reload} />
-      )}
+      <LoadStatus of={live} />
       {live.value && !oldest && (
         <Empty title="No job needs a person">
           A job waits here when its worker has a question, or when its queue hands failed jobs to
@@ -123,7 +103,6 @@ export function EscalationsView({ query }: { readonly query: Filters }) {
  */
 function useOpenJob(live: Loaded<JobList>, query: Filters) {
   const { rows, next } = live.value ?? EMPTY_LIST;
-  const { session } = useDashboard();
   const visit = useMemo(() => ({ id: undefined as string | undefined, lastActor: '' }), [query]);
   const [, setTurn] = useState(0);
   useChanges(({ events }) => {
@@ -153,7 +132,8 @@ function Question({ job }: { readonly job: JobSummary }) {
   // The question of a step is a job of its own. The facts are in the job that asked.
   const isStep = escalated?.reason === 'question';
   const id = (isStep && job.parent_id) || job.id;
-  const { value: source, error, reload } = useLoaded('getJob', { id });
+  const loaded = useLoaded('getJob', { id });
+  const source = loaded.value;
   if (escalated === null) return null;
   const worker = isStep ? job.created_by : lastWorker(source);
   const asker = source?.type ?? shortId(id);
@@ -178,8 +158,8 @@ function Question({ job }: { readonly job: JobSummary }) {
         <AnswerForm job={job} retry={isStep ? null : (source?.retry ?? null)} />
       </article>
       <div class="evidence">
-        {error !== undefined && <Failure error={error} retry={reload} />}
-        {source ? <Evidence job={job} source={source} /> : error === undefined && <Loading />}
+        <LoadStatus of={loaded} />
+        {source && <Evidence job={job} source={source} />}
       </div>
     </>
   );
@@ -192,34 +172,17 @@ function lastWorker(job: Job | undefined): string | undefined {
 
 function Evidence({ job, source }: { readonly job: JobSummary; readonly source: Job }) {
   const until = source.steps.find((step) => step.question_id === job.id)?.until;
+  const facts = {
+    Queue: <Link to={queuePath(job.queue)}>{job.queue}</Link>,
+    'Created by': source.created_by,
+    Owner: job.escalated?.owner ?? '–',
+    'Question expires': until && <Ago at={until} />,
+  };
   return (
     <>
       <section>
         <h2>About this job</h2>
-        <dl>
-          <div>
-            <dt>Queue</dt>
-            <dd>
-              <Link to={queuePath(job.queue)}>{job.queue}</Link>
-            </dd>
-          </div>
-          <div>
-            <dt>Created by</dt>
-            <dd>{source.created_by}</dd>
-          </div>
-          <div>
-            <dt>Owner</dt>
-            <dd>{job.escalated?.owner ?? '–'}</dd>
-          </div>
-          {until && (
-            <div>
-              <dt>Question expires</dt>
-              <dd>
-                <Ago at={until} />
-              </dd>
-            </div>
-          )}
-        </dl>
+        <Terms of={facts} />
       </section>
       <JsonSection title="Payload" value={source.payload} personal />
     </>
@@ -228,7 +191,6 @@ function Evidence({ job, source }: { readonly job: JobSummary; readonly source: 
 
 /** Answers a question, or sends a job back with a note. Sending takes the job, if it is still free. */
 function AnswerForm({ job, retry }: { readonly job: JobSummary; readonly retry: Job['retry'] }) {
-  const dashboard = useDashboard();
   const [text, setText] = useState('');
   const question = getQuestion(job);
   const choices = question?.choices;
@@ -237,15 +199,13 @@ function AnswerForm({ job, retry }: { readonly job: JobSummary; readonly retry: 
     const free = { id: job.id, lease: null };
     // The dialog explains which errors stay, and offers the other ways.
     if (retry?.refused || retry?.kept_errors.length)
-      return askSendBack(dashboard, { ...job, ...free, retry }, { typed: text });
-    if (question) await report(dashboard, free, 'complete', { result: text });
-    else await report(dashboard, free, 'sendBack', { note: text });
-    dashboard.notify(
-      question ? 'Answer sent. The job continues.' : 'The job is back in its queue.',
-    );
+      return askSendBack({ ...job, ...free, retry }, { typed: text });
+    if (question) await report(me(), free, 'complete', { result: text });
+    else await report(me(), free, 'sendBack', { note: text });
+    notify(question ? 'Answer sent. The job continues.' : 'The job is back in its queue.');
     document.querySelector('h1')?.focus();
   });
-  const mayAnswer = dashboard.may('human');
+  const mayAnswer = may('human');
   const answer = choices && text ? `Send “${text}”` : 'Send the answer';
   return (
     <form onSubmit={submit}>
@@ -295,22 +255,21 @@ function AnswerForm({ job, retry }: { readonly job: JobSummary; readonly retry: 
 }
 
 function OtherActions({ job }: { readonly job: JobSummary }) {
-  const dashboard = useDashboard();
   const { mine, mayAct } = useHolder(job);
   return (
     <>
       {mayAct && !getQuestion(job) && (
-        <Button key="complete" class="plain" onClick={() => askComplete(dashboard, job)}>
+        <Button key="complete" class="plain" onClick={() => askComplete(job)}>
           I did it myself…
         </Button>
       )}
-      {dashboard.may('operate') && (
-        <Button key="assign" class="plain" onClick={() => askAssign(dashboard, job)}>
+      {may('operate') && (
+        <Button key="assign" class="plain" onClick={() => askAssign(job)}>
           Assign…
         </Button>
       )}
       {mine && (
-        <Button key="cancel" class="plain" onClick={() => askCancel(dashboard, job)}>
+        <Button key="cancel" class="plain" onClick={() => askCancel(job)}>
           Cancel…
         </Button>
       )}

@@ -2,12 +2,11 @@ import { useRef, useState } from 'preact/hooks';
 
 import type { Change, ChangePage, LogEvent } from '../../../../../shared/history/api.ts';
 import { CHANGE_TYPES } from '../../../../../shared/history/log.ts';
-import type { WorkerList } from '../../../../../shared/stats/api.ts';
-import type { Dashboard } from '../../dashboard-state.ts';
 import { stored } from '../../browser-ports.ts';
+import { ask, call, clock, may, session } from '../../dashboard-state.ts';
 import { fitsLog } from '../../event-log.ts';
-import { useDashboard, useChanges, useLoaded, useResource } from '../../hooks.ts';
-import { useWorkers } from '../../parts/charts.tsx';
+import { useChanges, useLoaded, useResource } from '../../hooks.ts';
+import { useVersions } from '../../parts/charts.tsx';
 import { QueueSelect } from '../../parts/filters.tsx';
 import { describeValue, OldAndNew, type Fields } from '../../parts/form.tsx';
 import {
@@ -29,14 +28,13 @@ import { SETTINGS } from '../queue/settings.tsx';
 import { SCHEDULE_FIELDS } from '../schedules/schedule-form.tsx';
 
 /** A change, or the first job of a new version. */
-type Line = Change | (WorkerList['versions'][number] & { readonly at: string });
+type Line = Change | { readonly version: string; readonly at: string };
 
 const DAY_MS = 86_400_000;
 const lastVisit = stored('history_visit');
 
 /** What people changed, by day. New changes wait behind a button, so that no row moves under the pointer. */
 export function Changes({ query, change }: TabProps) {
-  const { call, clock } = useDashboard();
   const { queue, actor } = query;
   const [visit] = useState(Number(lastVisit.peek()));
   const [hasNews, setHasNews] = useState(false);
@@ -60,19 +58,14 @@ export function Changes({ query, change }: TabProps) {
     if (events.some((event) => isChange(event) && fitsLog({ queue, actor }, event)))
       setHasNews(true);
   });
-  const versions = useWorkers().value?.versions ?? [];
+  const versions = useVersions(queue);
   const failure = error !== undefined && <Failure error={error} retry={reload} />;
   if (list === undefined) return failure || <Loading />;
   const { next_cursor: next } = list;
   const loadedFrom = next === null ? '' : (list.changes.at(-1)?.at ?? '');
   const changes: readonly Line[] = [
     ...list.changes,
-    ...versions
-      .filter(
-        ({ first_at, queues }) =>
-          !actor && first_at >= loadedFrom && (!queue || queues.includes(queue)),
-      )
-      .map((version) => ({ ...version, at: version.first_at })),
+    ...versions.filter(({ at }) => !actor && at >= loadedFrom),
   ].toSorted((left, right) => Date.parse(right.at) - Date.parse(left.at));
   const recent = changes.filter(
     ({ at }) => Date.parse(at) > (visit || clock.peek() - DAY_MS),
@@ -126,35 +119,31 @@ function Days(props: {
   readonly changed: () => void;
 }) {
   const { changes, visit } = props;
-  const now = useDashboard().clock.peek();
+  const now = clock.peek();
   const names = { [midnight(now)]: 'Today', [midnight(now, -1)]: 'Yesterday' };
-  return (
-    <>
-      {[...new Set(changes.map(({ at }) => midnight(at)))].map((day) => (
-        <section key={day}>
-          <h2 class="band-head">
-            {names[day]} <span class={names[day] && 'quiet'}>{dayText(day)}</span>
-          </h2>
-          <ol class="log">
-            {changes
-              .filter(({ at }) => midnight(at) === day)
-              .flatMap((change) => [
-                change === props.firstSeen && (
-                  <li key="seen" class="seen">
-                    You were last here on {dayText(visit)} at {minuteText(visit)}
-                  </li>
-                ),
-                'version' in change ? (
-                  <VersionLine key={change.version} {...change} />
-                ) : (
-                  <ChangeLine key={change.id} change={change} changed={props.changed} />
-                ),
-              ])}
-          </ol>
-        </section>
-      ))}
-    </>
-  );
+  return [...new Set(changes.map(({ at }) => midnight(at)))].map((day) => (
+    <section key={day}>
+      <h2 class="band-head">
+        {names[day]} <span class={names[day] && 'quiet'}>{dayText(day)}</span>
+      </h2>
+      <ol class="log">
+        {changes
+          .filter(({ at }) => midnight(at) === day)
+          .flatMap((change) => [
+            change === props.firstSeen && (
+              <li key="seen" class="seen">
+                You were last here on {dayText(visit)} at {minuteText(visit)}
+              </li>
+            ),
+            'version' in change ? (
+              <VersionLine key={change.version} {...change} />
+            ) : (
+              <ChangeLine key={change.id} change={change} changed={props.changed} />
+            ),
+          ])}
+      </ol>
+    </section>
+  ));
 }
 
 const VERBS: Readonly<Record<string, string>> = { configured: 'changed', edited: 'changed' };
@@ -163,14 +152,13 @@ const VERBS: Readonly<Record<string, string>> = { configured: 'changed', edited:
 function ChangeLine(props: { readonly change: Change; readonly changed: () => void }) {
   const { change } = props;
   const { actor, at, reason } = change;
-  const dashboard = useDashboard();
   const verb = change.type.replace(/^(?:schedule|jobs)_/, '');
   const fields = verb === 'created' || verb === 'deleted' ? [] : change.fields;
   return (
     <li>
       <Face name={actor} agent={/^code(:|$)/.test(actor)} />
       <p>
-        <b>{actor === dashboard.session.actor ? 'You' : actor}</b> {VERBS[verb] ?? words(verb)}{' '}
+        <b>{actor === session.actor ? 'You' : actor}</b> {VERBS[verb] ?? words(verb)}{' '}
         <Subject change={change} />
         {change.type === 'answered' && change.job_id !== null && <GivenAnswer id={change.job_id} />}
         {fields.map((field) => {
@@ -181,11 +169,8 @@ function ChangeLine(props: { readonly change: Change; readonly changed: () => vo
         })}
         {reason && <small>“{reason}”</small>}
       </p>
-      {dashboard.may('operate') && canSetBack(change) && (
-        <Button
-          class="little plain on-hover"
-          onClick={() => askSetBack(dashboard, change, props.changed)}
-        >
+      {may('operate') && canSetBack(change) && (
+        <Button class="little plain on-hover" onClick={() => askSetBack(change, props.changed)}>
           Set back
         </Button>
       )}
@@ -219,11 +204,7 @@ function VersionLine({ version, at }: { readonly version: string; readonly at: s
 function Subject({ change }: { readonly change: Change }) {
   const { type, queue, schedule, count, job_id: id, job_type: jobType } = change;
   if (type.endsWith('deleted') && count === null)
-    return (
-      <>
-        the {schedule ? 'schedule' : 'queue'} {schedule ?? queue}
-      </>
-    );
+    return `the ${schedule ? 'schedule' : 'queue'} ${schedule ?? queue}`;
   if (schedule)
     return (
       <>
@@ -285,9 +266,9 @@ function canSetBack({ type, fields }: Change): boolean {
   );
 }
 
-function askSetBack(dashboard: Dashboard, change: Change, done: () => void): void {
+function askSetBack(change: Change, done: () => void): void {
   const { schedule, queue, fields } = change;
-  dashboard.ask({
+  ask({
     title: `Set ${schedule ?? queue} back?`,
     effect: fields
       .map((field) => describeField(change, field))
@@ -296,15 +277,15 @@ function askSetBack(dashboard: Dashboard, change: Change, done: () => void): voi
     confirm: 'Set back',
     async run() {
       const values: Values = await (schedule
-        ? dashboard.call('getSchedule', { name: schedule })
-        : dashboard.call('getQueue', { queue }));
+        ? call('getSchedule', { name: schedule })
+        : call('getQueue', { queue }));
       if (fields.some((field) => plain(values[field.name]) !== plain(field.new))) {
         throw new Problem('These settings have changed again since then. Nothing was set back.');
       }
       const old = Object.fromEntries(fields.map((field) => [field.name, field.old]));
       await (schedule
-        ? dashboard.call('editSchedule', { ...old, name: schedule })
-        : dashboard.call('putQueue', { ...old, queue }));
+        ? call('editSchedule', { ...old, name: schedule })
+        : call('putQueue', { ...old, queue }));
       done();
       return `${schedule ?? queue} is set back.`;
     },

@@ -3,6 +3,7 @@ import { useMemo, useState } from 'preact/hooks';
 import type { ApiInput } from '../../../../../shared/client/connection.ts';
 import type { LogEvent, PastDashboard } from '../../../../../shared/history/api.ts';
 import { LOG_EVENT_TYPES } from '../../../../../shared/history/log.ts';
+import { call, clock, go } from '../../dashboard-state.ts';
 import {
   describeEvent,
   fitsLog,
@@ -12,7 +13,7 @@ import {
   type LogFilter,
   type LogList,
 } from '../../event-log.ts';
-import { useDashboard, useResource, type Loaded } from '../../hooks.ts';
+import { useResource, type Loaded } from '../../hooks.ts';
 import { FilterSelect, QueueSelect, STATES } from '../../parts/filters.tsx';
 import {
   clockTime,
@@ -22,10 +23,9 @@ import {
   shortId,
   wholeNumber,
 } from '../../parts/format.ts';
-import { ActorFilter, Answer, Head, type TabProps } from '../../parts/page.tsx';
-import { Button, Empty, Failure, JobName, Link, Loading, Moment } from '../../parts/parts.tsx';
+import { ActorFilter, Answer, Columns, Head, type TabProps } from '../../parts/page.tsx';
+import { Button, Empty, Failure, Link, Loading, Moment } from '../../parts/parts.tsx';
 import { getStateLook, State } from '../../parts/state.tsx';
-import type { ApiCaller } from '../../problem.ts';
 import { jobPath, pathTo, queuePath, type Filters, type Query } from '../../router.ts';
 import { Changes } from './changes.tsx';
 
@@ -36,7 +36,6 @@ const TABS = [
 ] as const;
 
 export function HistoryView({ query }: { readonly query: Filters }) {
-  const { go } = useDashboard();
   const open = TABS.find(({ view }) => view === query['view']) ?? TABS[0];
   const change = (next: Query): void => go(pathTo('history', { ...query, ...next }), 'replace');
   return (
@@ -69,10 +68,9 @@ const STEPS = [
 
 /** The dashboard as it was at a chosen time, reconstructed from the event log. */
 function PastJobs({ query, change }: TabProps) {
-  const dashboard = useDashboard();
-  const [anHourAgo] = useState(new Date(dashboard.clock.peek() - HOUR_MS).toISOString());
+  const [anHourAgo] = useState(new Date(clock.peek() - HOUR_MS).toISOString());
   const { at = anHourAgo, queue, state } = query;
-  const now = dashboard.clock.peek();
+  const now = clock.peek();
   const choose = (ms: number): void => change({ at: new Date(ms).toISOString() });
   return (
     <>
@@ -85,11 +83,8 @@ function PastJobs({ query, change }: TabProps) {
             step={1}
             max={localInput(now)}
             value={localInput(Date.parse(at))}
-            onChange={(event: Event) => {
-              const chosen = parseLocalInput(
-                (event.target as HTMLInputElement).value,
-                Date.parse(at),
-              );
+            onChange={(event) => {
+              const chosen = parseLocalInput(event.currentTarget.value, Date.parse(at));
               if (!Number.isNaN(chosen)) choose(chosen);
             }}
           />
@@ -104,7 +99,7 @@ function PastJobs({ query, change }: TabProps) {
           change={change}
         />
         {STEPS.map(([name, ms]) => (
-          <Button key={name} onClick={() => choose(dashboard.clock.peek() - ms)}>
+          <Button key={name} onClick={() => choose(clock.peek() - ms)}>
             {name}
           </Button>
         ))}
@@ -119,7 +114,6 @@ function Past(filter: {
   readonly queue: string | undefined;
   readonly state: string | undefined;
 }) {
-  const { call, clock } = useDashboard();
   const input = { ...filter, limit: 100 } as ApiInput<'readPastDashboard'>;
   const { value, error, reload, loadMore } = useResource<PastDashboard>([input], {
     async load(signal, before, first) {
@@ -150,17 +144,19 @@ function Past(filter: {
           <caption class="unseen">Jobs as they were</caption>
           <thead>
             <tr>
-              <th scope="col">Job</th>
-              <th scope="col">State then</th>
-              <th scope="col">Attempt</th>
-              <th scope="col">Worker or reason</th>
+              <Columns texts={['Job', 'State then', 'Attempt', 'Worker or reason']} />
             </tr>
           </thead>
           <tbody>
             {jobs.map((job) => (
               <tr key={job.id}>
                 <th scope="row">
-                  <JobName job={job} />
+                  <Link to={jobPath(job.id)} class="name">
+                    {job.type}
+                  </Link>{' '}
+                  <span class="quiet">
+                    {job.queue} · <span class="mono">{shortId(job.id)}</span>
+                  </span>
                 </th>
                 <td>
                   <State look={getStateLook(job.state)} />
@@ -187,27 +183,25 @@ function Past(filter: {
 
 /** How many jobs were in each state, and which queues were paused. */
 function Then({ first }: { readonly first: PastDashboard }) {
-  const counts = STATES.flatMap((state) => {
+  const counts = STATES.map((state) => {
     const count = first.counts?.[state as keyof typeof first.counts] ?? 0;
-    return count === 0
-      ? []
-      : [
-          <span key={state}>
-            <State look={getStateLook(state)} /> <b>{wholeNumber(count)}</b>
-          </span>,
-        ];
+    return (
+      count > 0 && (
+        <span key={state}>
+          <State look={getStateLook(state)} /> <b>{wholeNumber(count)}</b>
+        </span>
+      )
+    );
   });
-  const paused = (first.queues ?? []).filter((queue) => queue.paused !== null);
+  const pauses = first.queues?.map(
+    ({ name, paused }) =>
+      paused && `${name} was paused${paused.reason ? `: ${paused.reason}` : ''}. `,
+  );
   return (
     <p class="then">
       {counts}
       {first.capped === true && <span class="quiet">among the newest 2,000 jobs</span>}
-      {paused
-        .map(
-          (queue) =>
-            `${queue.name} was paused${queue.paused?.reason ? `: ${queue.paused.reason}` : ''}. `,
-        )
-        .join('')}
+      {pauses?.join('')}
     </p>
   );
 }
@@ -220,10 +214,9 @@ const NO_EVENTS: LogList = { events: [], older: null };
 function AllEvents({ query, change }: TabProps) {
   const { queue, actor, type } = query;
   const filter = { queue, actor, type };
-  const { call } = useDashboard();
   const log = useResource<LogList>([filter], {
     load: async (signal, cursor, before = NO_EVENTS) =>
-      withOlder(before, await readOlder(call, filter, cursor, signal)),
+      withOlder(before, await readOlder(filter, cursor, signal)),
     next: (list) => list.older,
     update: (list, { events }) =>
       // Keep everything that the person has loaded, even if it is more than the usual maximum.
@@ -248,7 +241,7 @@ function AllEvents({ query, change }: TabProps) {
         />
         <ActorFilter query={query} change={change} />
       </div>
-      {log.error === undefined ? null : <Failure error={log.error} retry={log.reload} />}
+      <Failure error={log.error} retry={log.reload} />
       <Events key={JSON.stringify(query)} log={log} isFiltered={isFiltered} />
     </>
   );
@@ -256,7 +249,6 @@ function AllEvents({ query, change }: TabProps) {
 
 /** Reads pages until one has a matching event, but only a few. */
 async function readOlder(
-  call: ApiCaller,
   filter: LogFilter,
   from: string | undefined,
   signal: AbortSignal,
@@ -270,19 +262,14 @@ async function readOlder(
   }
 }
 
-function Events({
-  log,
-  isFiltered,
-}: {
-  readonly log: Loaded<LogList>;
-  readonly isFiltered: boolean;
-}) {
+function Events(props: { readonly log: Loaded<LogList>; readonly isFiltered: boolean }) {
+  const { log, isFiltered } = props;
   const { value: list = NO_EVENTS, loading, error } = log;
   const [held, setHeld] = useState<typeof list | undefined>(undefined);
   return (
     <>
       {list.events.length === 0 && error === undefined ? (
-        <Nothing loading={loading} isFiltered={isFiltered} mayBeOlder={list.older !== null} />
+        <Nothing log={log} isFiltered={isFiltered} />
       ) : (
         <ol
           class="events"
@@ -303,15 +290,10 @@ function Events({
   );
 }
 
-function Nothing(props: {
-  readonly loading: boolean;
-  readonly isFiltered: boolean;
-  readonly mayBeOlder: boolean;
-}) {
-  if (props.loading) return <Loading />;
-  if (props.mayBeOlder) {
+function Nothing(props: { readonly log: Loaded<LogList>; readonly isFiltered: boolean }) {
+  if (props.log.loading) return <Loading />;
+  if (props.log.value?.older)
     return <Empty title="No recent matches">Load older events to keep searching.</Empty>;
-  }
   return (
     <Empty title={props.isFiltered ? 'No events match these filters' : 'Nothing has happened yet'}>
       {props.isFiltered ? (
@@ -329,16 +311,16 @@ function EventLine({ event }: { readonly event: LogEvent }) {
   // A list has up to a thousand of these lines, and only the new ones need work.
   return useMemo(
     () => (
-      <li class={`event tone-${tone}`}>
+      <li class="event">
         <span class="event-time quiet">
           <Moment at={event.at} />
         </span>
         <span class={`event-what tone-${tone}`}>{what}</span>
-        <span class="event-job">
+        <span>
           <Subject event={event} />
         </span>
-        <span class="event-detail">{detail}</span>
-        <span class="event-actor quiet">{event.actor}</span>
+        <span>{detail}</span>
+        <span class="quiet">{event.actor}</span>
       </li>
     ),
     [event],

@@ -1,13 +1,23 @@
 /** The dialogs that change jobs: one job, the selected ones, or a whole group of errors. */
 import type { SendOptions } from '../../../../../shared/client/connection.ts';
 import { resolveMatching } from '../../../../../shared/client/resolve-matching.ts';
-import type { RetriesRun } from '../../../../../shared/jobs/api.ts';
-import type { Job, JobSummary, MessageCounts } from '../../../../../shared/jobs/schemas.ts';
-import { MAX_RESOLVED_JOBS } from '../../../../../shared/lib/limits.ts';
 import type { DryRun, Resolved } from '../../../../../shared/escalation/api.ts';
+import type { RetriesRun } from '../../../../../shared/jobs/api.ts';
+import type { Job, JobSummary } from '../../../../../shared/jobs/schemas.ts';
+import { MAX_RESOLVED_JOBS } from '../../../../../shared/lib/limits.ts';
 import type { ErrorGroup } from '../../../../../shared/stats/api.ts';
 import { nameOfJobs, REASON, stepsAfterRetry, theJobs, type NamedJob } from '../../actions.ts';
-import type { AskedAction, Dashboard } from '../../dashboard-state.ts';
+import { newClaimId } from '../../browser-ports.ts';
+import {
+  ask,
+  asked,
+  call,
+  clock,
+  go,
+  notify,
+  notifyError,
+  type AskedAction,
+} from '../../dashboard-state.ts';
 import {
   localInput,
   parseLocalInput,
@@ -20,7 +30,7 @@ import {
 } from '../../parts/format.ts';
 import { PRIORITY_NAMES } from '../../parts/job-fields.tsx';
 import { waitsInStep } from '../../parts/state.tsx';
-import { describe, isRejected, Problem } from '../../problem.ts';
+import { isRejected, Problem } from '../../problem.ts';
 import { jobPath } from '../../router.ts';
 import { withSteps } from './retry.ts';
 import { getAwaitedSignals, holdsUpJob } from './timeline-entries.ts';
@@ -29,27 +39,26 @@ type Decision = 'retry' | 'discard';
 type ResolvedJob = Resolved['jobs'][number];
 
 /** The dialog of Retry on the page of a job, which knows its steps. */
-export function retryAction(dashboard: Dashboard, job: Job, fromStep?: string): AskedAction {
-  return withSteps(dashboard, job, fromStep, (anyway) =>
-    resolveAction(dashboard, 'retry', [job], { from_step: fromStep, anyway }),
+export function retryAction(job: Job, fromStep?: string): AskedAction {
+  return withSteps(job, fromStep, (anyway) =>
+    resolveAction('retry', [job], { from_step: fromStep, anyway }),
   );
 }
 
 export function resolveAction(
-  dashboard: Dashboard,
   decision: Decision,
   jobs: readonly NamedJob[],
   how: { readonly from_step?: string | undefined; readonly anyway?: true | undefined } = {},
 ): AskedAction {
-  const run = inParts<ResolvedJob>(dashboard, jobs, MAX_RESOLVED_JOBS);
-  const once = repeatable<Resolved>(dashboard);
+  const run = inParts<ResolvedJob>(jobs, MAX_RESOLVED_JOBS);
+  const once = idempotent<Resolved>();
   return {
     ...wording(decision, jobs.length, how.from_step),
     title: `${sentence(decision)} ${nameOfJobs(jobs)}?`,
     async run({ reason = '' }, progress) {
       const outcomes = await run(async (part) => {
         const body = { job_ids: part.map(({ id }) => id), reason, ...how };
-        return (await once((options) => dashboard.call(`${decision}DeadJobs`, body, options))).jobs;
+        return (await once((options) => call(`${decision}DeadJobs`, body, options))).jobs;
       }, progress);
       return resultText(decision, outcomes);
     },
@@ -62,38 +71,25 @@ export function resolveAction(
  * @param typed the reason from the dialog before
  */
 export async function askResolveGroup(
-  dashboard: Dashboard,
   decision: Decision,
-  {
-    queue,
-    type,
-    fingerprint,
-  }: {
-    readonly queue: string;
-    readonly type?: string | undefined;
-    readonly fingerprint?: string | undefined;
-  },
+  group: Pick<ErrorGroup, 'queue'> & Partial<ErrorGroup>,
   typed?: string,
 ): Promise<void> {
+  const { queue, type, fingerprint } = group;
+  const filter = { queue, type, fingerprint };
   const send = <T>(body: object, options?: SendOptions): Promise<T> =>
-    dashboard.call(
-      `${decision}Matching`,
-      { filter: { queue, type, fingerprint }, ...body },
-      options,
-    ) as Promise<T>;
-  const found = await send<DryRun>({ dry_run: true }).catch((error: unknown) =>
-    dashboard.notify(describe(error).what, true),
-  );
+    call(`${decision}Matching`, { filter, ...body }, options) as Promise<T>;
+  const found = await send<DryRun>({ dry_run: true }).catch(notifyError);
   if (!found) return;
   const { count, more } = found;
-  if (count === 0) return dashboard.notify('These jobs are no longer dead.');
+  if (count === 0) return notify('These jobs are no longer dead.');
   if (more)
-    return dashboard.notify(
+    return notify(
       `This group has more than ${plural(count, 'job')}. Select some of them in Jobs.`,
       true,
     );
   const words = wording(decision, count);
-  const once = repeatable<Resolved>(dashboard);
+  const once = idempotent<Resolved>();
   const total: Resolved = { resolved: 0, jobs: [] };
   const action: AskedAction = {
     ...words,
@@ -104,11 +100,9 @@ export async function askResolveGroup(
       typed && 'The number has changed, so nothing has happened yet. Confirm the new number.',
     fields: [{ ...words.fields[0], initial: typed ?? '' }],
     instead:
-      decision === 'retry' && count > 1
-        ? [{ label: 'Try one first', run: tryOne(dashboard, found) }]
-        : [],
+      decision === 'retry' && count > 1 ? [{ label: 'Try one first', run: tryOne(found) }] : [],
     async run({ reason = '' }, progress) {
-      const isOpen = (): boolean => dashboard.asked.peek() === action;
+      const isOpen = (): boolean => asked.peek() === action;
       try {
         await resolveMatching(
           total,
@@ -120,28 +114,24 @@ export async function askResolveGroup(
         );
       } catch (error) {
         if (!isRejected(error, 'count_mismatch') || total.next_cursor || !isOpen()) throw error;
-        await askResolveGroup(dashboard, decision, { queue, type, fingerprint }, reason);
+        await askResolveGroup(decision, group, reason);
         return '';
       }
       return resultText(decision, total.jobs);
     },
   };
-  dashboard.ask(action);
+  ask(action);
 }
 
 /** Counts the retrying jobs of a group first. Jobs that fail while the dialog is open are left alone. */
-export async function askRunRetries(
-  dashboard: Dashboard,
-  { queue, type, fingerprint, sample }: ErrorGroup,
-): Promise<void> {
+export async function askRunRetries(group: ErrorGroup): Promise<void> {
+  const { queue, type, fingerprint, sample } = group;
   const filter = { queue, type, fingerprint };
-  const found = await dashboard
-    .call('runRetries', { ...filter, dry_run: true })
-    .catch((error: unknown) => dashboard.notify(describe(error).what, true));
+  const found = await call('runRetries', { ...filter, dry_run: true }).catch(notifyError);
   if (!found) return;
   const { count, more, failed_before } = found;
-  if (count === 0) return dashboard.notify('These jobs are no longer retrying.');
-  const once = repeatable<RetriesRun>(dashboard);
+  if (count === 0) return notify('These jobs are no longer retrying.');
+  const once = idempotent<RetriesRun>();
   let done = 0;
   const action: AskedAction = {
     title: `Run ${plural(count, 'retrying job', 'retrying jobs', more)} now?`,
@@ -149,9 +139,9 @@ export async function askRunRetries(
     list: listMessages(found),
     confirm: `Run ${more ? 'all' : theJobs(count)} now`,
     async run(_values, progress) {
-      while (dashboard.asked.peek() === action) {
+      while (asked.peek() === action) {
         const page = await once((options) =>
-          dashboard.call('runRetries', { ...filter, failed_before }, options),
+          call('runRetries', { ...filter, failed_before }, options),
         );
         done += page.count;
         if (!page.more)
@@ -161,20 +151,14 @@ export async function askRunRetries(
       return `${plural(done, 'job')} can start now.`;
     },
   };
-  dashboard.ask(action);
+  ask(action);
 }
 
 function onlyType(type: string, queue: string | undefined): string {
   return type === queue ? `Only ${type}` : `Only ${type} in ${queue}`;
 }
 
-function listMessages({
-  count,
-  messages,
-}: {
-  readonly count: number;
-  readonly messages?: MessageCounts | undefined;
-}): AskedAction['list'] {
+function listMessages({ count, messages }: DryRun | RetriesRun): AskedAction['list'] {
   if (!messages || count === 1) return undefined;
   const { different, most_common } = messages;
   const jobs =
@@ -187,23 +171,19 @@ function listMessages({
 }
 
 /** Retries or discards the dead children that a job waits for. */
-export async function askResolveChildren(
-  dashboard: Dashboard,
-  decision: Decision,
-  job: Job,
-): Promise<void> {
+export async function askResolveChildren(decision: Decision, job: Job): Promise<void> {
   const lists = await Promise.all(
     job.steps
       .filter((step) => holdsUpJob(job, step))
-      .map(({ name }) => dashboard.call('listChildren', { id: job.id, step: name, state: 'dead' })),
-  ).catch((error: unknown) => dashboard.notify(describe(error).what, true));
+      .map(({ name }) => call('listChildren', { id: job.id, step: name, state: 'dead' })),
+  ).catch(notifyError);
   if (!lists) return;
   const dead = lists.flatMap(({ children }) => children);
-  if (dead.length === 0) return dashboard.notify('None of its children in your queues is dead.');
+  if (dead.length === 0) return notify('None of its children in your queues is dead.');
   // Children with the same key are one job.
   const jobs = new Map(dead.map(({ id, type }) => [id, { id, type: type ?? '' }]));
-  dashboard.ask({
-    ...resolveAction(dashboard, decision, [...jobs.values()]),
+  ask({
+    ...resolveAction(decision, [...jobs.values()]),
     warning:
       dead.length < job.dead_children
         ? `These are ${wholeNumber(dead.length)} of ${wholeNumber(job.dead_children)}. The job still waits for the others.`
@@ -219,13 +199,13 @@ function errorsText({ errors }: DryRun): string {
 }
 
 /** Retries one job and opens it, so that the person can watch it run. */
-function tryOne(dashboard: Dashboard, { sample: [id = ''] }: DryRun): AskedAction['run'] {
-  const once = repeatable<Resolved>(dashboard);
+function tryOne({ sample: [id = ''] }: DryRun): AskedAction['run'] {
+  const once = idempotent<Resolved>();
   return async ({ reason = '' }) => {
     const { jobs } = await once((options) =>
-      dashboard.call('retryDeadJobs', { job_ids: [id], reason }, options),
+      call('retryDeadJobs', { job_ids: [id], reason }, options),
     );
-    dashboard.go(jobPath(id));
+    go(jobPath(id));
     return resultText('retry', jobs);
   };
 }
@@ -271,7 +251,7 @@ type Jobs = readonly JobSummary[];
 
 const HOUR_MS = 3_600_000;
 
-export function runNowAction(dashboard: Dashboard, jobs: Jobs): AskedAction {
+export function runNowAction(jobs: Jobs): AskedAction {
   const planned = jobs.filter(({ retrying }) => !retrying).length;
   return {
     title: `Run ${nameOfJobs(jobs)} now?`,
@@ -281,15 +261,15 @@ export function runNowAction(dashboard: Dashboard, jobs: Jobs): AskedAction {
         ? `${plural(planned, 'job is', 'jobs are')} not retrying, but scheduled for later.`
         : undefined,
     confirm: `Run ${theJobs(jobs.length)} now`,
-    run: edit(dashboard, jobs, 'can start now', () => ({
-      run_at: new Date(dashboard.clock.peek()).toISOString(),
+    run: edit(jobs, 'can start now', () => ({
+      run_at: new Date(clock.peek()).toISOString(),
     })),
   };
 }
 
-export function rescheduleAction(dashboard: Dashboard, jobs: Jobs): AskedAction {
+export function rescheduleAction(jobs: Jobs): AskedAction {
   const due = jobs[0]?.run_at ?? '';
-  const now = dashboard.clock.peek();
+  const now = clock.peek();
   const shown = Date.parse(due) > now ? due : new Date(now + HOUR_MS).toISOString();
   const initial = localInput(Date.parse(shown)).slice(0, 16);
   return {
@@ -300,14 +280,14 @@ export function rescheduleAction(dashboard: Dashboard, jobs: Jobs): AskedAction 
       : undefined,
     confirm: `Reschedule ${theJobs(jobs.length)}`,
     fields: [{ name: 'at', label: 'Run at', type: 'datetime-local', required: true, initial }],
-    run: edit(dashboard, jobs, 'rescheduled', ({ at = '' }) => ({
+    run: edit(jobs, 'rescheduled', ({ at = '' }) => ({
       run_at:
         at === initial ? shown : new Date(parseLocalInput(at, Date.parse(shown))).toISOString(),
     })),
   };
 }
 
-export function priorityAction(dashboard: Dashboard, jobs: Jobs): AskedAction {
+export function priorityAction(jobs: Jobs): AskedAction {
   const [first = '', ...others] = new Set(jobs.map(({ priority }) => priority));
   const initial = others.length === 0 ? first : '';
   return {
@@ -317,18 +297,17 @@ export function priorityAction(dashboard: Dashboard, jobs: Jobs): AskedAction {
     fields: [
       { name: 'priority', label: 'Priority', choices: PRIORITY_NAMES, required: true, initial },
     ],
-    run: edit(dashboard, jobs, 'changed', ({ priority }) => ({ priority })),
+    run: edit(jobs, 'changed', ({ priority }) => ({ priority })),
   };
 }
 
 /** Skips jobs that had the value already. A request would undo a colleague's change, and cost a due job its place in the queue. */
 function edit(
-  dashboard: Dashboard,
   jobs: Jobs,
   done: string,
   bodyOf: (values: Readonly<Record<string, string>>) => object,
 ): AskedAction['run'] {
-  const run = oneByOne(dashboard, jobs, done);
+  const run = oneByOne(jobs, done);
   return async (values, progress) => {
     const body = bodyOf(values);
     const differs = (job: JobSummary): boolean =>
@@ -336,14 +315,14 @@ function edit(
     const ids = new Set(jobs.filter(differs).map(({ id }) => id));
     if (ids.size === 0) return 'Nothing was changed.';
     return await run(
-      async (id) => ids.has(id) && (await dashboard.call('editJob', { id, ...body })),
+      async (id) => ids.has(id) && (await call('editJob', { id, ...body })),
       progress,
     );
   };
 }
 
-export function cancelAction(dashboard: Dashboard, jobs: Jobs): AskedAction {
-  const run = oneByOne(dashboard, jobs, 'cancelled');
+export function cancelAction(jobs: Jobs): AskedAction {
+  const run = oneByOne(jobs, 'cancelled');
   return {
     title: `Cancel ${nameOfJobs(jobs)}?`,
     effect:
@@ -352,7 +331,7 @@ export function cancelAction(dashboard: Dashboard, jobs: Jobs): AskedAction {
     danger: true,
     fields: [{ ...REASON, required: false }],
     run: ({ reason }, progress) =>
-      run((id) => dashboard.call('cancelJob', { id, reason: reason || undefined }), progress),
+      run((id) => call('cancelJob', { id, reason: reason || undefined }), progress),
   };
 }
 
@@ -362,9 +341,9 @@ const SIGNAL_OUTCOMES: Readonly<Record<string, string>> = {
 };
 
 /** @param chosen the name that the dialog starts with */
-export function signalAction(dashboard: Dashboard, job: Job, chosen?: string): AskedAction {
+export function signalAction(job: Job, chosen?: string): AskedAction {
   const names = [...new Set(job.steps.flatMap(getAwaitedSignals))];
-  const signal_id = dashboard.newClaimId();
+  const signal_id = newClaimId();
   return {
     title: `Send a signal to ${nameOfJobs([job])}?`,
     effect:
@@ -384,12 +363,7 @@ export function signalAction(dashboard: Dashboard, job: Job, chosen?: string): A
     async run({ name = '', data }) {
       const { value: payload, problem } = readJson(data || 'null');
       if (problem) throw new Problem(problem);
-      const { outcome } = await dashboard.call('signalJob', {
-        id: job.id,
-        name,
-        payload,
-        signal_id,
-      });
+      const { outcome } = await call('signalJob', { id: job.id, name, payload, signal_id });
       return SIGNAL_OUTCOMES[outcome] ?? 'The job got the signal.';
     },
   };
@@ -405,14 +379,14 @@ type Progress = (text: string) => void;
  * Returns a function that calls `change` for each part of the jobs. It stops when the person closes the dialog. After an
  * error, the next call continues with the part that failed.
  */
-function inParts<T>(dashboard: Dashboard, jobs: readonly NamedJob[], size: number) {
+function inParts<T>(jobs: readonly NamedJob[], size: number) {
   const results: T[] = [];
   return async (
     change: (part: readonly NamedJob[]) => Promise<readonly T[]>,
     progress: Progress,
   ) => {
-    const dialog = dashboard.asked.peek();
-    while (results.length < jobs.length && dashboard.asked.peek() === dialog) {
+    const dialog = asked.peek();
+    while (results.length < jobs.length && asked.peek() === dialog) {
       if (jobs.length > size) progress(progressText(results.length, jobs.length));
       results.push(...(await change(jobs.slice(results.length, results.length + size))));
     }
@@ -424,10 +398,10 @@ function inParts<T>(dashboard: Dashboard, jobs: readonly NamedJob[], size: numbe
  * Returns a function that sends one request of a dialog. If nobody knows whether the last one was carried out, it sends that
  * one again instead, with the same `Idempotency-Key`. So nothing happens twice, and the response has the true count.
  */
-function repeatable<T>(dashboard: Dashboard) {
+function idempotent<T>() {
   let open: (() => Promise<T>) | undefined;
   return async (send: (options: SendOptions) => Promise<T>): Promise<T> => {
-    const idempotencyKey = dashboard.newClaimId();
+    const idempotencyKey = newClaimId();
     open ??= () => send({ idempotencyKey });
     try {
       const result = await open();
@@ -445,8 +419,8 @@ function progressText(done: number, all: number): string {
 }
 
 /** Like `inParts`, with one request per job. The result is a message that ends with `done`. */
-function oneByOne(dashboard: Dashboard, jobs: readonly JobSummary[], done: string) {
-  const run = inParts<boolean>(dashboard, jobs, CALLS_AT_ONCE);
+function oneByOne(jobs: readonly JobSummary[], done: string) {
+  const run = inParts<boolean>(jobs, CALLS_AT_ONCE);
   const skip = (error: unknown): false => {
     if (jobs.length > 1 && isRejected(error, 404, 409)) return false;
     throw error;

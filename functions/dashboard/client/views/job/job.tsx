@@ -6,14 +6,8 @@ import type { Job } from '../../../../../shared/jobs/schemas.ts';
 import { isReservedType } from '../../../../../shared/lib/names.ts';
 import { getTypeWarning } from '../../../../../shared/lib/suggest.ts';
 import { askAssign, askCancel, canRetry, hasChildren } from '../../actions.ts';
-import {
-  useDashboard,
-  useChanges,
-  useLoaded,
-  useResource,
-  useTicks,
-  type Loaded,
-} from '../../hooks.ts';
+import { ask, call, clock, may } from '../../dashboard-state.ts';
+import { useChanges, useLoaded, useResource, useTicks, type Loaded } from '../../hooks.ts';
 import {
   plural,
   relative,
@@ -25,16 +19,15 @@ import {
 } from '../../parts/format.ts';
 import { Icon } from '../../parts/icon.tsx';
 import { ErrorTrace, JsonSection } from '../../parts/json-tree.tsx';
-import { Answer, Head } from '../../parts/page.tsx';
+import { Answer, Head, Terms } from '../../parts/page.tsx';
 import {
   Button,
   CopyButton,
   Empty,
   endedWhy,
-  Failure,
   isQuestion,
   Link,
-  Loading,
+  LoadStatus,
   Moment,
 } from '../../parts/parts.tsx';
 import { setbackText, waitingFor, waitsForTime, waitsInStep } from '../../parts/state.tsx';
@@ -54,8 +47,9 @@ import { getAwaitedSignals, isWaiting } from './timeline-entries.ts';
 import { Timeline } from './timeline.tsx';
 
 export function JobView({ id }: { readonly id: string }) {
-  const { value: job, error, reload } = useJob(id);
-  const isUnknown = isRejected(error, 404, 400);
+  const loaded = useJob(id);
+  const job = loaded.value;
+  const isUnknown = isRejected(loaded.error, 404, 400);
   return (
     <div class="job">
       <Head crumb={{ name: 'Jobs', to: pathTo('jobs') }} title={job?.type ?? 'Job'}>
@@ -74,17 +68,15 @@ export function JobView({ id }: { readonly id: string }) {
           <Link to={pathTo('jobs')}>All jobs</Link>
         </Empty>
       ) : (
-        error !== undefined && <Failure error={error} retry={reload} />
+        <LoadStatus of={loaded} />
       )}
-      {job ? (
+      {job && (
         <>
           <JobAnswer job={job} />
           <Facts job={job} />
           <Timeline job={job} />
           <Data job={job} />
         </>
-      ) : (
-        error === undefined && <Loading />
       )}
     </div>
   );
@@ -146,18 +138,7 @@ function Facts({ job }: { readonly job: Job }) {
     ),
     Result: job.result_problem && `Not kept: ${words(job.result_problem)}`,
   };
-  return (
-    <dl class="facts">
-      {Object.entries(facts)
-        .filter(([, value]) => Boolean(value))
-        .map(([name, value]) => (
-          <div key={name}>
-            <dt>{name}</dt>
-            <dd>{value}</dd>
-          </div>
-        ))}
-    </dl>
-  );
+  return <Terms class="facts" of={facts} />;
 }
 
 /** The job that runs `onDead` or `onCancel`, with its state as it changes. */
@@ -213,7 +194,6 @@ const QUIET = new Set([
 
 /** Loads a job, and keeps it up to date from the stream. */
 function useJob(id: string): Loaded<Job> {
-  const { call, clock } = useDashboard();
   const loaded = useResource<Job>([id], {
     load: (signal) => call('getJob', { id }, { signal }),
     update(job, { jobs }) {
@@ -266,8 +246,8 @@ function JobAnswer({ job }: { readonly job: Job }) {
   // A worker declines an unknown type only in a queue that it serves. In any other, the database sees just that none comes.
   const isLeftAlone = !job.lost_worker && /^(?:no_)?worker$/.test(job.wait_reason?.cause ?? '');
   const warning = isLeftAlone && getTypeWarning(type.replace(/\.on(?:Dead|Cancel)$/, ''), known);
-  const [first, ...rest] = [...toSentences(job, useDashboard().clock.value), warning].flatMap(
-    (text) => (text ? text.replace(/[^.!?]$/, '$&.') : []),
+  const [first, ...rest] = [...toSentences(job, clock.value), warning].flatMap((text) =>
+    text ? text.replace(/[^.!?]$/, '$&.') : [],
   );
   const replacedBy = getReplacement(job);
   const note = (dead ?? job.escalated)?.note ?? job.note;
@@ -372,9 +352,7 @@ function Others({ group }: { readonly group: Record<'queue' | 'type' | 'fingerpr
 
 /** Everything that this person may do with the job in its present state. */
 function JobActions({ job }: { readonly job: Job }) {
-  const dashboard = useDashboard();
-  const { ask } = dashboard;
-  const state = dashboard.may('operate') ? job.state : undefined;
+  const state = may('operate') ? job.state : undefined;
   const isLive = job.state === 'pending' || job.state === 'running';
   // The database rejects an edit while the job has its expired lease. With dead children, an edit would not help.
   const mayEdit = state === 'pending' && !job.lost_worker && job.dead_children === 0;
@@ -385,61 +363,56 @@ function JobActions({ job }: { readonly job: Job }) {
   return (
     <>
       {state && mayCancel && !job.cancel_requested && (
-        <Button class="plain" onClick={() => askCancel(dashboard, job)}>
+        <Button class="plain" onClick={() => askCancel(job)}>
           Cancel
         </Button>
       )}
       {state === 'dead' && (
-        <Button class="plain" onClick={() => askAssign(dashboard, job)}>
+        <Button class="plain" onClick={() => askAssign(job)}>
           Assign
         </Button>
       )}
       {state === 'dead' && (
-        <Button class="plain" onClick={() => ask(resolveAction(dashboard, 'discard', [job]))}>
+        <Button class="plain" onClick={() => ask(resolveAction('discard', [job]))}>
           Discard
         </Button>
       )}
       {mayEdit && (
-        <Button class="plain" onClick={() => ask(priorityAction(dashboard, [job]))}>
+        <Button class="plain" onClick={() => ask(priorityAction([job]))}>
           Priority
         </Button>
       )}
-      {dashboard.may('signal') && (isLive || (!job.finished_at && job.steps.length > 0)) && (
+      {may('signal') && (isLive || (!job.finished_at && job.steps.length > 0)) && (
         <Button
           class={isLive && job.steps.flatMap(getAwaitedSignals).length > 0 ? 'primary' : 'plain'}
-          onClick={() => ask(signalAction(dashboard, job))}
+          onClick={() => ask(signalAction(job))}
         >
           Send signal
         </Button>
       )}
-      {dashboard.may('enqueue') && !isReservedType(job.type) && (
+      {may('enqueue') && !isReservedType(job.type) && (
         <Link class="button" to={pathTo('new-job', { from: job.id })}>
           Copy and edit
         </Link>
       )}
-      {mayEdit && (
-        <Button onClick={() => ask(rescheduleAction(dashboard, [job]))}>Reschedule</Button>
-      )}
+      {mayEdit && <Button onClick={() => ask(rescheduleAction([job]))}>Reschedule</Button>}
       {state && waitsForTime(job) && (
-        <Button class="primary" onClick={() => ask(runNowAction(dashboard, [job]))}>
+        <Button class="primary" onClick={() => ask(runNowAction([job]))}>
           Run now
         </Button>
       )}
       {state && canRetry(job) && (
-        <Button
-          class={state === 'dead' ? 'primary' : ''}
-          onClick={() => ask(retryAction(dashboard, job))}
-        >
+        <Button class={state === 'dead' ? 'primary' : ''} onClick={() => ask(retryAction(job))}>
           <Icon name="retry" />
           Retry
         </Button>
       )}
       {state && job.dead_children > 0 && (
         <>
-          <Button onClick={() => void askResolveChildren(dashboard, 'discard', job)}>
+          <Button onClick={() => void askResolveChildren('discard', job)}>
             Discard {deadChildren}
           </Button>
-          <Button class="primary" onClick={() => void askResolveChildren(dashboard, 'retry', job)}>
+          <Button class="primary" onClick={() => void askResolveChildren('retry', job)}>
             <Icon name="retry" />
             Retry {deadChildren}
           </Button>

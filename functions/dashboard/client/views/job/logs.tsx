@@ -5,18 +5,19 @@ import type { ApiResult } from '../../../../../shared/client/connection.ts';
 import { describeStandstill } from '../../../../../shared/health/wait-reason.ts';
 import type { Job } from '../../../../../shared/jobs/schemas.ts';
 import type { LogLine } from '../../../../../shared/output/api.ts';
-import { useDashboard, useResource, useTicks, type Loaded } from '../../hooks.ts';
+import { call, clock } from '../../dashboard-state.ts';
+import { useResource, useTicks, type Loaded } from '../../hooks.ts';
 import { plural, sentence } from '../../parts/format.ts';
 import { Button, Moment } from '../../parts/parts.tsx';
 import type { Entry } from './timeline-entries.ts';
 
 const SHOWN_LINES = 12;
+const LEVEL_CLASSES: Readonly<Record<string, string>> = { warn: 'watch', error: 'act' };
 
 type Logs = ApiResult<'getJobLogs'>;
 
 /** Loads all lines. No event announces a new one, so it asks every second while the job runs, and after each attempt. */
 export function useLogs({ id, state, attempts }: Job): Loaded<Logs> {
-  const { call } = useDashboard();
   const logs = useResource<Logs>([id], {
     async load(signal, after, before) {
       const page = await call('getJobLogs', { id, after: Number(after ?? 0) }, { signal });
@@ -63,10 +64,10 @@ export function LogLines(props: {
         </Button>
       )}
       {lines.slice(hidden).map((line, at) => (
-        <p key={hidden + at} class={`log-${line.level}`}>
+        <p key={hidden + at}>
           <time dateTime={line.at}>{new Date(line.at).toLocaleTimeString('en-GB')}</time>
           <span>
-            {line.level !== 'info' && <b>{line.level} </b>}
+            {line.level !== 'info' && <b class={LEVEL_CLASSES[line.level]}>{line.level} </b>}
             {line.step !== null && line.step !== step && <i>{line.step}: </i>}
             {line.message ?? 'Dropped here. A line can have 256 KiB, and a job keeps 1 MiB.'}{' '}
             <i>{toFieldsText(line.fields)}</i>
@@ -84,7 +85,7 @@ function toFieldsText(fields: unknown): string {
 }
 
 export function JobProgress({ progress, progress_at }: Logs) {
-  const standstill = describeStandstill(progress_at, useDashboard().clock.value);
+  const standstill = describeStandstill(progress_at, clock.value);
   if (progress === null) return null;
   const { fraction, text } = progress;
   return (

@@ -1,11 +1,11 @@
 /**
- * What the dialogs of Retry and of sending back say about one job, and what they offer if its handler has built on the error that
- * ended it. The database decides which steps run again (`job.retry`); this file only puts that into words.
+ * What the dialogs of Retry and of sending back say about one job, and what they offer if its handler has built on the error
+ * that ended it. The database decides which steps run again (`job.retry`); this file only puts that into words.
  */
 import { UNDONE_BY } from '../../../../../shared/health/wait-reason.ts';
 import type { Job, JobSummary } from '../../../../../shared/jobs/schemas.ts';
 import { nameOfJob } from '../../actions.ts';
-import type { AskedAction, Dashboard } from '../../dashboard-state.ts';
+import { call, go, may, type AskedAction } from '../../dashboard-state.ts';
 import { stepTitle, wholeNumber } from '../../parts/format.ts';
 import { jobPath } from '../../router.ts';
 
@@ -17,7 +17,6 @@ const MAX_NAMES = 5;
  * @param createAction the dialog, with or without `anyway`. Its first field is the reason
  */
 export function withSteps(
-  dashboard: Dashboard,
   job: JobSummary & Partial<Job>,
   fromStep: string | undefined,
   createAction: (anyway?: true) => AskedAction,
@@ -46,8 +45,8 @@ export function withSteps(
 
   const failed = failed_step === null ? 'the step that failed last' : listSteps([failed_step]);
   const anyway = { label: 'Retry anyway', run: createAction(true).run };
-  const rerun = { label: 'Run again as a new job', run: runAsNewJob(dashboard, job) };
-  const mayRerun = dashboard.may('operate') && undone_by !== 'parent';
+  const rerun = { label: 'Run again as a new job', run: runAsNewJob(job) };
+  const mayRerun = may('operate') && undone_by !== 'parent';
   const isUndone = undone_by !== null;
   const why = isUndone
     ? `${UNDONE_BY[undone_by]}.`
@@ -80,10 +79,10 @@ function warnOfLostResults({ steps = [] }: Partial<Job>): string | undefined {
 }
 
 /** A repeat of the call returns the same new job. */
-function runAsNewJob(dashboard: Dashboard, job: JobSummary): AskedAction['run'] {
+function runAsNewJob(job: JobSummary): AskedAction['run'] {
   return async ({ reason, note = '' }) => {
-    const { id } = await dashboard.call('rerunJob', { id: job.id, reason: reason ?? note });
-    dashboard.go(jobPath(id));
+    const { id } = await call('rerunJob', { id: job.id, reason: reason ?? note });
+    go(jobPath(id));
     return 'This new job has taken the place of the old one.';
   };
 }

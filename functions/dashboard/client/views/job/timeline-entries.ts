@@ -146,28 +146,19 @@ function attemptName(number: number, before: JobAttempt | undefined): string {
   return wasQueued && number <= before.attempt ? 'Continued' : `Attempt ${number}`;
 }
 
-/** The axis of the waterfall. Time is linear while work runs. A wait that is longer than all the work is shortened. */
 interface Period {
   readonly from: number;
   readonly to: number;
 }
 
-interface Stretch extends Period {
-  readonly shortened: boolean;
-  /** In percent of the axis. */
-  readonly left: number;
-  readonly width: number;
-}
+export type Axis = ReturnType<typeof createAxis>;
 
-export interface Axis {
-  readonly stretches: readonly Stretch[];
-  readonly workMs: number;
-  /** The position of a time, from 0 to 100. */
-  readonly place: (ms: number) => number;
-}
-
-/** @param work the attempts, oldest first */
-export function createAxis(whole: Period, work: readonly Period[]): Axis {
+/**
+ * The axis of the waterfall. Time is linear while work runs. A wait that is longer than all the work is shortened.
+ *
+ * @param work the attempts, oldest first
+ */
+export function createAxis(whole: Period, work: readonly Period[]) {
   const workMs = work.reduce((sum, { from, to }) => sum + Math.max(0, to - from), 0);
   const shortMs = workMs / Math.max(3, work.length);
   let end = whole.from;
@@ -180,17 +171,17 @@ export function createAxis(whole: Period, work: readonly Period[]): Axis {
     length += part.width;
     return part;
   });
-  const stretches = parts.map(({ from, to, shortened, left, width }) => ({
-    from,
-    to,
-    shortened,
-    left: (100 * left) / length,
-    width: (100 * width) / length,
+  const stretches = parts.map((part) => ({
+    ...part,
+    left: (100 * part.left) / length,
+    width: (100 * part.width) / length,
   }));
   return {
+    /** Their `left` and `width` are in percent of the axis. */
     stretches,
     workMs,
-    place(ms) {
+    /** The position of a time, from 0 to 100. */
+    place(ms: number): number {
       const part = stretches.find(({ to }) => ms <= to);
       if (part === undefined) return 100;
       return part.left + (part.width * Math.max(0, ms - part.from)) / (part.to - part.from);

@@ -4,7 +4,8 @@ import type { ApiResult } from '../../../../../shared/client/connection.ts';
 import type { LogEvent } from '../../../../../shared/history/api.ts';
 import type { Job, JobStep } from '../../../../../shared/jobs/schemas.ts';
 import type { LogLine } from '../../../../../shared/output/api.ts';
-import { useDashboard, useLoaded, useResource } from '../../hooks.ts';
+import { ask, call, clock, may, session } from '../../dashboard-state.ts';
+import { useLoaded, useResource } from '../../hooks.ts';
 import {
   answerText,
   clockTime,
@@ -41,7 +42,6 @@ type History = ApiResult<'getJobHistory'>;
 /** Attempts, steps, waits, signals, children and questions, oldest first. All other events show on demand. */
 export function Timeline({ job }: { readonly job: Job }) {
   const { id } = job;
-  const { call, clock } = useDashboard();
   const now = new Date(clock.value).toISOString();
   const [allEvents, setAllEvents] = useState(false);
   const history = useResource<History>([id], {
@@ -61,27 +61,18 @@ export function Timeline({ job }: { readonly job: Job }) {
   const previewed = job.steps.filter(({ kind }) => kind === 'spawn').slice(-PREVIEW.spawns);
   const logs = useLogs(job);
   const lines = groupLines(logs.value?.lines ?? [], entries);
-  const periods = entries
-    .filter(({ state }) => state)
-    .map((entry) => ({
-      from: Date.parse(entry.started_at),
-      to: Date.parse(entry.ended_at ?? now),
-      isWork: entry.waited_from !== undefined && !entry.byPerson,
-    }));
+  const toPeriod = ({ started_at, ended_at }: Entry) => ({
+    from: Date.parse(started_at),
+    to: Date.parse(ended_at ?? now),
+  });
+  const work = entries.filter(({ waited_from, byPerson }) => waited_from && !byPerson);
   const from = Date.parse(job.created_at);
-  const to = Math.max(from, ...periods.map((period) => period.to));
-  const axis = createAxis(
-    { from, to },
-    periods.filter(({ isWork }) => isWork),
-  );
+  const to = Math.max(from, ...entries.filter(({ state }) => state).map((one) => toPeriod(one).to));
+  const axis = createAxis({ from, to }, work.map(toPeriod));
   // From claim to report, a short job mostly waits for the others of its batch.
-  const workMs = entries
-    .filter(({ waited_from, byPerson }) => waited_from !== undefined && !byPerson)
-    .reduce(
-      (sum, { attempt, started_at }) =>
-        sum + (attempt?.run_ms ?? Math.max(0, Date.parse(now) - Date.parse(started_at))),
-      0,
-    );
+  const workMs = work
+    .map((one) => one.attempt?.run_ms ?? Math.max(0, Date.parse(now) - Date.parse(one.started_at)))
+    .reduce((sum, ms) => sum + ms, 0);
   return (
     <section class="section fall-section" aria-label="Timeline">
       <div class="section-head">
@@ -101,10 +92,8 @@ export function Timeline({ job }: { readonly job: Job }) {
           </Button>
         </span>
       </div>
-      {history.error === undefined ? null : (
-        <Failure error={history.error} retry={history.reload} />
-      )}
-      {logs.error === undefined ? null : <Failure error={logs.error} retry={logs.reload} />}
+      <Failure error={history.error} retry={history.reload} />
+      <Failure error={logs.error} retry={logs.reload} />
       {job.finished_at === null && logs.value && <JobProgress {...logs.value} />}
       {job.earlier_attempts && (
         <p class="quiet">Only the last {job.attempts.length} attempts have a bar.</p>
@@ -210,7 +199,7 @@ function BarRow(props: {
         {waited_from && bar('idle', waited_from, started_at)}
         {bar(tone, started_at, ended_at)}
       </div>
-      <span class="dur">
+      <span class="dur num">
         {attempt && !entry.byPerson ? millis(attempt.run_ms) : duration(started_at, ended_at)}
       </span>
       <span class={`outcome clip ${tone === 'ok' && !outcome ? 'is-plain' : ''}`} title={outcome}>
@@ -286,9 +275,8 @@ interface WaitOptions {
 
 /** What a step waits for, and the buttons with which a person lets it continue. */
 function StepNeeds({ job, step }: Props) {
-  const dashboard = useDashboard();
   const { name, state, question_id } = step;
-  const mayDecide = dashboard.may('operate') || job.lease?.owner === dashboard.session.actor;
+  const mayDecide = may('operate') || job.lease?.owner === session.actor;
   const { question = 'Question', choices } = (step.options ?? {}) as WaitOptions;
   const waits = isWaiting(step);
   const isNote = (question_id && state !== 'withdrawn') || state === 'uncertain';
@@ -304,23 +292,20 @@ function StepNeeds({ job, step }: Props) {
           {step.kind === 'step' ? 'Runs again' : 'Ends'} <Ago at={step.until} />
         </span>
       )}
-      {dashboard.may('signal') &&
+      {may('signal') &&
         getAwaitedSignals(step).map((signal) => (
-          <Button
-            class="little"
-            onClick={() => dashboard.ask(signalAction(dashboard, job, signal))}
-          >
+          <Button class="little" onClick={() => ask(signalAction(job, signal))}>
             <span class="clip">Send “{signal}”</span>
           </Button>
         ))}
-      {waits && question_id && step.children?.['open'] === 1 && dashboard.may('human') && (
+      {waits && question_id && step.children?.['open'] === 1 && may('human') && (
         <Answers id={question_id} text={question} choices={choices} />
       )}
       {state === 'uncertain' && <p>The step started, but did not report its end.</p>}
       {state === 'uncertain' &&
         mayDecide &&
         [true, false].map((happened) => (
-          <Button class="little" onClick={() => askResolveStep(dashboard, job.id, name, happened)}>
+          <Button class="little" onClick={() => askResolveStep(job.id, name, happened)}>
             {happened ? 'It was done' : 'It was not done'}
           </Button>
         ))}
@@ -330,19 +315,16 @@ function StepNeeds({ job, step }: Props) {
 
 /** The result of a step, and the retry from it. */
 function StepDetails({ job, step }: Props) {
-  const dashboard = useDashboard();
   const result = useMemo(() => getResult(step), [step]);
   const retry = (): void =>
-    job.dead
-      ? dashboard.ask(retryAction(dashboard, job, step.name))
-      : askSendBack(dashboard, job, { fromStep: step.name });
+    job.dead ? ask(retryAction(job, step.name)) : askSendBack(job, { fromStep: step.name });
   return (
     <>
       {step.caught && (
         <p class="quiet">The code has gone on after this error, so a retry keeps it.</p>
       )}
       {step.kind !== 'spawn' && result !== null && <JsonTree value={result} />}
-      {(job.dead ? dashboard.may('operate') : job.escalated && dashboard.may('human')) && (
+      {(job.dead ? may('operate') : job.escalated && may('human')) && (
         <Button class="little" onClick={retry}>
           Retry from this step
         </Button>
@@ -390,7 +372,7 @@ function Children({ job, step }: Props) {
   const shown = isWhole ? all : all.slice(0, PREVIEW.children);
   return (
     <div class="entry-children">
-      {error !== undefined && <Failure error={error} retry={reload} />}
+      <Failure error={error} retry={reload} />
       <ul class="latest">
         {shown.map(({ id, type, state }) => (
           <li key={id}>

@@ -2,9 +2,10 @@ import { useEffect, useLayoutEffect, useRef, useState } from 'preact/hooks';
 
 import type { JobSummary, WaitReason } from '../../../../../shared/jobs/schemas.ts';
 import { stored } from '../../browser-ports.ts';
-import { useDashboard } from '../../hooks.ts';
+import { clock, go, may, overview } from '../../dashboard-state.ts';
 import { rowAfterKey, rowWindow } from '../../job-list.ts';
 import { clockTime, secondsSince, shortId, span } from '../../parts/format.ts';
+import { Columns } from '../../parts/page.tsx';
 import { endedWhy, isQuestion, Link } from '../../parts/parts.tsx';
 import {
   getLook,
@@ -25,7 +26,6 @@ const BAR_PX = 130;
 
 /** Draws only the visible rows. Arrow keys (or j and k), Page Up, Page Down, Home and End move; Enter opens; Space selects. */
 export function JobTable({ list, state }: { readonly list: StillList; readonly state: ListState }) {
-  const { go, may } = useDashboard();
   const { rows, selected } = state;
   const { place } = list;
   const maySelect = may('operate');
@@ -98,22 +98,19 @@ export function JobTable({ list, state }: { readonly list: StillList; readonly s
         <tr aria-rowindex={1}>
           <td class="j-check">
             {maySelect && (
-              <Check
-                label="Select all rows"
-                checked={hasAll}
-                tabindex={0}
-                onClick={() => list.select(hasAll ? [] : rows.map(({ id }) => id))}
-              />
+              <label class="hit">
+                <input
+                  class="check"
+                  type="checkbox"
+                  aria-label="Select all rows"
+                  checked={hasAll}
+                  tabindex={0}
+                  onClick={() => list.select(hasAll ? [] : rows.map(({ id }) => id))}
+                />
+              </label>
             )}
           </td>
-          {['State', 'Job', 'Latest', 'Queue'].map((name) => (
-            <th scope="col">{name}</th>
-          ))}
-          {['Attempt', 'Age'].map((name) => (
-            <th scope="col" class="num">
-              {name}
-            </th>
-          ))}
+          <Columns texts={['State', 'Job', 'Latest', 'Queue']} numbers={['Attempt', 'Age']} />
         </tr>
       </thead>
       <tbody ref={body}>
@@ -135,12 +132,16 @@ export function JobTable({ list, state }: { readonly list: StillList; readonly s
           >
             <td class="j-check">
               {maySelect && (
-                <Check
-                  label={`Select ${shortId(job.id)}`}
-                  checked={selected.has(job.id)}
-                  tabindex={-1}
-                  onClick={(event) => toggle(job.id, event.shiftKey)}
-                />
+                <label class="hit">
+                  <input
+                    class="check"
+                    type="checkbox"
+                    aria-label={`Select ${shortId(job.id)}`}
+                    checked={selected.has(job.id)}
+                    tabindex={-1}
+                    onClick={(event) => toggle(job.id, event.shiftKey)}
+                  />
+                </label>
               )}
             </td>
             <JobCells job={job} />
@@ -149,22 +150,6 @@ export function JobTable({ list, state }: { readonly list: StillList; readonly s
         {gap('below', rows.length - end)}
       </tbody>
     </table>
-  );
-}
-
-function Check({
-  label,
-  ...input
-}: {
-  readonly label: string;
-  readonly checked: boolean;
-  readonly tabindex: number;
-  readonly onClick: (event: MouseEvent) => void;
-}) {
-  return (
-    <label class="hit">
-      <input class="check" type="checkbox" aria-label={label} {...input} />
-    </label>
   );
 }
 
@@ -197,7 +182,6 @@ function JobCells({ job }: { readonly job: JobSummary }) {
     !lacksHandler(job) &&
     !waitsInStep(job) &&
     !isQuestion(job.escalated?.reason ?? '');
-  const { clock, overview } = useDashboard();
   const now = clock.value;
   // Only the largest unit, so that the column does not change every second.
   const age = span(secondsSince(job.created_at, now)).split(' ', 2).join(' ');
@@ -222,7 +206,7 @@ function JobCells({ job }: { readonly job: JobSummary }) {
           {job.type}
         </Link>{' '}
         <code class="quiet">{shortId(job.id)}</code>{' '}
-        {preview && <small class="j-payload quiet clip">{preview}</small>}
+        {preview && <small class="quiet clip">{preview}</small>}
       </th>
       <td class="j-what clip" title={text}>
         {hasCode && !setback && <code>{job.last_error?.code}</code>}{' '}

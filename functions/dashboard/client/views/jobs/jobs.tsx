@@ -2,9 +2,9 @@ import { useEffect, useMemo, useRef, useState } from 'preact/hooks';
 
 import type { JobSummary } from '../../../../../shared/jobs/schemas.ts';
 import { canRetry } from '../../actions.ts';
-import type { AskedAction, Dashboard } from '../../dashboard-state.ts';
+import { newClaimId } from '../../browser-ports.ts';
+import { ask, clock, go, may, overview, type AskedAction } from '../../dashboard-state.ts';
 import { total } from '../../health.ts';
-import { useDashboard } from '../../hooks.ts';
 import { clockTime, counted, plural, wholeNumber } from '../../parts/format.ts';
 import { Icon } from '../../parts/icon.tsx';
 import { Fresh, Head, PinButton } from '../../parts/page.tsx';
@@ -37,7 +37,6 @@ const TABS = [
 ] as const;
 
 export function JobsView({ query }: { readonly query: Filters }) {
-  const { may, newClaimId } = useDashboard();
   const filter = toFilter(query);
   const path = pathTo('jobs', filter);
   // Each visit has a list of its own, even with the same filter.
@@ -70,7 +69,7 @@ function getTab({ due = '', state = due && 'pending' }: Filters): string {
 
 function Tabs({ tokens, current }: { readonly tokens: Filters; readonly current: string }) {
   const { queue, ...others } = tokens;
-  const all = useDashboard().overview.value?.queues ?? [];
+  const all = overview.value?.queues ?? [];
   // The overview counts whole queues, so its numbers are wrong for any other filter.
   const queues =
     Object.keys(others).length > 0 ? [] : all.filter(({ name }) => !queue || name === queue);
@@ -82,16 +81,11 @@ function Tabs({ tokens, current }: { readonly tokens: Filters; readonly current:
   return (
     <nav class="tabs" aria-label="State">
       {TABS.map(([name, state, due, fields]) => {
-        const counts = fields.map((field) => total(queues, (one) => one[field]));
-        const count = counts.reduce((sum, one) => sum + one.count, 0);
+        const jobs = total(queues.flatMap((one) => fields.map((field) => one[field])));
         return (
           <Link to={pathTo('jobs', { ...tokens, state, due })} current={name === current}>
             {name}{' '}
-            {count > 0 && (
-              <span class={state === 'dead' ? 'act' : ''}>
-                {counted({ count, capped: counts.some((one) => one.capped) })}
-              </span>
-            )}
+            {jobs.count > 0 && <span class={state === 'dead' ? 'act' : ''}>{counted(jobs)}</span>}
           </Link>
         );
       })}
@@ -112,7 +106,7 @@ function Results({ filter }: { readonly filter: Filters }) {
     <div>
       {rows.length > 0 && <Fresh news={news} calm="No new jobs" show={list.reload} />}
       {rows.length > 0 && <JobTable list={list} state={state} />}
-      {error !== undefined && <Failure error={error} retry={list.reload} />}
+      <Failure error={error} retry={list.reload} />
       {loading && !page && <Loading />}
       {page && rows.length === 0 && (
         <Empty
@@ -141,7 +135,6 @@ function Results({ filter }: { readonly filter: Filters }) {
 
 /** Shows each filter as a token. Enter adds one, and Backspace removes the last. */
 function SearchBox({ filter }: { readonly filter: Filters }) {
-  const { go, clock } = useDashboard();
   const input = useRef<HTMLInputElement>(null);
   const [hints, setHints] = useState(false);
   const tokens = toTokens(filter, clock.peek());
@@ -238,23 +231,15 @@ function toTokens(filter: Filters, now: number) {
 interface BulkAction {
   readonly name: string;
   readonly applies: (job: JobSummary) => boolean;
-  readonly dialog: (dashboard: Dashboard, jobs: readonly JobSummary[]) => AskedAction;
+  readonly dialog: (jobs: readonly JobSummary[]) => AskedAction;
 }
 
 const isDead = (job: JobSummary): boolean => job.state === 'dead';
 const isPending = (job: JobSummary): boolean => job.state === 'pending';
 
 const ACTIONS: readonly BulkAction[] = [
-  {
-    name: 'Retry',
-    applies: canRetry,
-    dialog: (dashboard, jobs) => resolveAction(dashboard, 'retry', jobs),
-  },
-  {
-    name: 'Discard',
-    applies: isDead,
-    dialog: (dashboard, jobs) => resolveAction(dashboard, 'discard', jobs),
-  },
+  { name: 'Retry', applies: canRetry, dialog: (jobs) => resolveAction('retry', jobs) },
+  { name: 'Discard', applies: isDead, dialog: (jobs) => resolveAction('discard', jobs) },
   { name: 'Run now', applies: waitsForTime, dialog: runNowAction },
   { name: 'Run later', applies: isPending, dialog: rescheduleAction },
   { name: 'Priority', applies: isPending, dialog: priorityAction },
@@ -267,7 +252,6 @@ const ACTIONS: readonly BulkAction[] = [
 
 /** Offers the actions that apply to at least one selected job. */
 function BulkBar({ list, state }: { readonly list: StillList; readonly state: ListState }) {
-  const dashboard = useDashboard();
   const jobs = selectedJobs(state);
   if (jobs.length === 0) return null;
   const hasAllRows = jobs.length === state.rows.length;
@@ -290,7 +274,7 @@ function BulkBar({ list, state }: { readonly list: StillList; readonly state: Li
           <Button
             key={action.name}
             class={action.name === 'Retry' ? 'little primary' : 'little'}
-            onClick={() => ask(dashboard, list, action)}
+            onClick={() => askForSelected(list, action)}
           >
             {action.name}
           </Button>
@@ -311,13 +295,13 @@ function selectedJobs({ rows, selected }: ListState): JobSummary[] {
  * Only the jobs that the dialog has counted are changed. If fewer are dead by then, another person is working on them, so
  * nothing happens. Waiting jobs start all the time, so those are only skipped.
  */
-function ask(dashboard: Dashboard, list: StillList, { applies, dialog }: BulkAction): void {
+function askForSelected(list: StillList, { applies, dialog }: BulkAction): void {
   const all = selectedJobs(list.state.peek());
   const jobs = all.filter(applies);
   const others = all.length - jobs.length;
-  const action = dialog(dashboard, jobs);
+  const action = dialog(jobs);
   let mustCheck = applies === isDead;
-  dashboard.ask({
+  ask({
     ...action,
     effect:
       action.effect +

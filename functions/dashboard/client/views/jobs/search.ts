@@ -1,6 +1,7 @@
 /** The filters of the Jobs page. They have the names of `listJobs`. */
 import type { ApiInput } from '../../../../../shared/client/connection.ts';
 import type { JobSearchPage, JobSummary } from '../../../../../shared/jobs/schemas.ts';
+import { midnight } from '../../parts/format.ts';
 import type { ApiCaller } from '../../problem.ts';
 import { omitEmpty, type Filters } from '../../router.ts';
 
@@ -48,11 +49,8 @@ export function withTyped(filter: Filters, text: string, now: number): Filters {
 
 /** A text that is not a time stays unchanged, so that the API explains the mistake. */
 function toInstant(text: string, now: number): string {
-  if (text === 'today' || text === 'yesterday') {
-    const day = new Date(now);
-    day.setHours(text === 'today' ? 0 : -24, 0, 0, 0);
-    return day.toISOString();
-  }
+  if (text === 'today') return new Date(midnight(now)).toISOString();
+  if (text === 'yesterday') return new Date(midnight(now, -1)).toISOString();
   const [, count, unit = ''] = /^(\d{1,4})([mhd])$/.exec(text) ?? [];
   const today = /^\d\d?:\d\d$/.test(text) ? `${new Date(now).toDateString()} ` : '';
   // JavaScript reads a date without a time as UTC, but the person means their own day.
@@ -63,15 +61,8 @@ function toInstant(text: string, now: number): string {
 
 /** Tests everything but `search` and `past_error`, for which the server must read payloads or histories. */
 export function matches(filter: Filters, job: JobSummary, now: number): boolean {
-  const {
-    state,
-    tag,
-    fingerprint,
-    waiting_for,
-    due = waiting_for && 'later',
-    from,
-    until,
-  } = filter;
+  const { state, tag, fingerprint, waiting_for, from, until } = filter;
+  const due = filter['due'] ?? (waiting_for && 'later');
   const created = Date.parse(job.created_at);
   const isLater = job.waiting_for !== null && Date.parse(job.run_at) > now;
   const isRetrying = isLater && job.retrying;

@@ -1,10 +1,11 @@
-import { signal, type Signal } from '@preact/signals';
+import { signal } from '@preact/signals';
 import { useEffect, useLayoutEffect, useMemo, useRef } from 'preact/hooks';
 
 import type { JobSearchPage, JobSummary } from '../../../../../shared/jobs/schemas.ts';
 import { MAX_PAGE_SIZE } from '../../../../../shared/lib/limits.ts';
-import type { Dashboard } from '../../dashboard-state.ts';
-import { useDashboard, useTicks } from '../../hooks.ts';
+import { newClaimId } from '../../browser-ports.ts';
+import { call, clock, generation, memory, onChange, overview } from '../../dashboard-state.ts';
+import { useTicks } from '../../hooks.ts';
 import type { Filters } from '../../router.ts';
 import { matches } from './search.ts';
 
@@ -15,8 +16,7 @@ const kept = new Map<unknown, StillList>();
 
 /** The list of this entry of the browser's history. Back returns to the same rows, selection and scroll position. */
 export function useStillList(filter: Filters): StillList {
-  const dashboard = useDashboard();
-  const list = useMemo(() => kept.get(history.state) ?? keepNewList(dashboard, filter), []);
+  const list = useMemo(() => kept.get(history.state) ?? keepNewList(filter), []);
   const top = useMemo(() => list.place.scrollY, [list]);
   useEffect(() => {
     // Wait one frame, because the app first scrolls each new page to the top.
@@ -37,9 +37,9 @@ export function useStillList(filter: Filters): StillList {
   return list;
 }
 
-function keepNewList(dashboard: Dashboard, filter: Filters): StillList {
-  const list = createStillList(dashboard, filter);
-  history.replaceState(dashboard.newClaimId(), '');
+function keepNewList(filter: Filters): StillList {
+  const list = createStillList(filter);
+  history.replaceState(newClaimId(), '');
   kept.set(history.state, list);
   for (const [key, old] of [...kept].slice(0, -MAX_KEPT_LISTS)) {
     old.close();
@@ -70,21 +70,9 @@ export interface ListState {
   readonly error?: unknown;
 }
 
-export interface StillList {
-  readonly state: Signal<ListState>;
-  /** Where the person was, for Back. */
-  readonly place: { scrollY: number; jobId?: string };
-  readonly reload: () => void;
-  readonly loadMore: () => void;
-  readonly select: (ids: Iterable<string>) => void;
-  readonly selectAll: () => Promise<void>;
-  /** Asks the server for new jobs, but only if the stream has reported one that the search may match. */
-  readonly check: () => void;
-  readonly close: () => void;
-}
+export type StillList = ReturnType<typeof createStillList>;
 
-function createStillList(dashboard: Dashboard, filter: Filters): StillList {
-  const { call, memory, generation, clock } = dashboard;
+function createStillList(filter: Filters) {
   const state = signal<ListState>({
     rows: [],
     fresh: new Set(),
@@ -170,20 +158,21 @@ function createStillList(dashboard: Dashboard, filter: Filters): StillList {
   }
 
   function onStreamStart(): void {
-    if (!state.peek().page || dashboard.overview.peek()?.live_database) return void load();
+    if (!state.peek().page || overview.peek()?.live_database) return void load();
     // The first page cannot show that a job has left its state, or what happened further down.
     set({ stale: state.peek().rows.length > (filter['state'] ? 0 : MAX_PAGE_SIZE) });
     void compareWithServer();
   }
 
   const stops = [
-    dashboard.onChange(({ jobs }) => apply(jobs)),
+    onChange(({ jobs }) => apply(jobs)),
     generation.subscribe((era) => era > 0 && onStreamStart()),
   ];
   const select = (ids: Iterable<string>): void => set({ selected: new Set(ids) });
   return {
     state,
-    place: { scrollY: 0 },
+    /** Where the person was, for Back. */
+    place: { scrollY: 0, jobId: undefined as string | undefined },
     select,
     reload() {
       // Read far enough to keep the selection.
@@ -198,6 +187,7 @@ function createStillList(dashboard: Dashboard, filter: Filters): StillList {
     async selectAll() {
       if (await load(undefined, MAX_SELECTED_PAGES)) select(state.peek().rows.map(({ id }) => id));
     },
+    /** Asks the server for new jobs, but only if the stream has reported one that the search may match. */
     check() {
       if (mustCheck) void compareWithServer();
     },

@@ -1,11 +1,11 @@
 import { useRef, useState } from 'preact/hooks';
 
 import { DELAY_WORDS } from '../../../../../shared/health/wait-reason.ts';
-import { groupBy } from '../../../../../shared/lib/collections.ts';
 import type { QueueDocument, QueueOverview } from '../../../../../shared/queues/schemas.ts';
 import type { ErrorGroup, Stats } from '../../../../../shared/stats/api.ts';
+import { call, clock, go, may, overview } from '../../dashboard-state.ts';
 import { getProblems } from '../../health.ts';
-import { getEvents, useDashboard, useLive, useResource } from '../../hooks.ts';
+import { getEvents, useLive, useResource } from '../../hooks.ts';
 import { Charts, getTitle, OTHER, useErrors, useStats } from '../../parts/charts.tsx';
 import { getRange, type Range } from '../../parts/filters.tsx';
 import {
@@ -19,8 +19,8 @@ import {
   wholeNumber,
 } from '../../parts/format.ts';
 import { Icon } from '../../parts/icon.tsx';
-import { Answer, Head } from '../../parts/page.tsx';
-import { Ago, Button, Empty, Failure, Link, Loading } from '../../parts/parts.tsx';
+import { Answer, Columns, Head } from '../../parts/page.tsx';
+import { Ago, Button, Empty, Failure, Link, Loading, LoadStatus } from '../../parts/parts.tsx';
 import { getStateLook, Ring, State } from '../../parts/state.tsx';
 import { isRejected } from '../../problem.ts';
 import { jobPath, pathTo, queuePath, withQuery, type Filters, type Query } from '../../router.ts';
@@ -38,19 +38,12 @@ import {
 const SHOWN_GROUPS = 3;
 
 export function QueueView({ name, query }: { readonly name: string; readonly query: Filters }) {
-  const dashboard = useDashboard();
-  const health = dashboard.overview.value?.queues.find((each) => each.name === name);
-  const {
-    value: queue,
-    error,
-    reload,
-  } = useLive(
-    'getQueue',
-    { queue: name },
-    getEvents(['configured', 'paused', 'resumed', 'deleted'], name),
-  );
-  const range = getRange(query['range'], dashboard.overview.value?.queues);
-  const errors = useErrors('24h', name);
+  const health = overview.value?.queues.find((each) => each.name === name);
+  const matters = getEvents(['configured', 'paused', 'resumed', 'deleted'], name);
+  const loaded = useLive('getQueue', { queue: name }, matters);
+  const { value: queue, error, reload } = loaded;
+  const range = getRange(query['range'], overview.value?.queues);
+  const errors = useErrors({ range: '24h', queue: name });
   const groups = errors.value?.groups ?? [];
   const isMissing = isRejected(error, 404);
   const current = health ?? queue;
@@ -63,7 +56,7 @@ export function QueueView({ name, query }: { readonly name: string; readonly que
           </a>
         )}
         {current && <PauseButton queue={current} class={current.paused ? 'primary' : ''} />}
-        {dashboard.may('enqueue') && (
+        {may('enqueue') && (
           <Link to={pathTo('new-job', { queue: name })} class="button not-phone">
             <Icon name="plus" />
             New job
@@ -75,13 +68,12 @@ export function QueueView({ name, query }: { readonly name: string; readonly que
           <Link to={pathTo('overview')}>All queues</Link>
         </Empty>
       )}
-      {error !== undefined && !isMissing && <Failure error={error} retry={reload} />}
-      {error === undefined && queue === undefined && <Loading />}
+      {!isMissing && <LoadStatus of={loaded} />}
       {queue && !isMissing && (
         <div class="split">
           <div>
             {health && <Summary queue={health} groups={groups} />}
-            {errors.error !== undefined && <Failure error={errors.error} retry={errors.reload} />}
+            <Failure error={errors.error} retry={errors.reload} />
             {groups.length > 0 && <Errors queue={name} groups={groups} />}
             <TypeCharts queue={name} range={range} type={query['type']} />
             <Running queue={queue} />
@@ -99,14 +91,8 @@ export function QueueView({ name, query }: { readonly name: string; readonly que
   );
 }
 
-function Summary({
-  queue,
-  groups,
-}: {
-  readonly queue: QueueOverview;
-  readonly groups: readonly ErrorGroup[];
-}) {
-  const { clock, overview } = useDashboard();
+function Summary(props: { readonly queue: QueueOverview; readonly groups: readonly ErrorGroup[] }) {
+  const { queue, groups } = props;
   const now = clock.value;
   const problems = getProblems(overview.value, queue.name);
   const status = getStatus(queue, problems, groups, now);
@@ -131,13 +117,8 @@ function Summary({
   );
 }
 
-function Errors({
-  queue,
-  groups,
-}: {
-  readonly queue: string;
-  readonly groups: readonly ErrorGroup[];
-}) {
+function Errors(props: { readonly queue: string; readonly groups: readonly ErrorGroup[] }) {
+  const { queue, groups } = props;
   const [byKey, setByKey] = useState(false);
   const top = Math.max(...groups.map(({ trend }) => Math.max(...trend)));
   return (
@@ -166,7 +147,6 @@ function Errors({
 
 /** The ordering keys or tenants with the most errors. The stats have no keys, so this counts the newest jobs of each group. */
 function Keys({ queue, groups }: Parameters<typeof Errors>[0]) {
-  const { call } = useDashboard();
   const read = async (group: ErrorGroup, signal: AbortSignal) => {
     const { jobs } = await call('listJobs', { ...toJobFilter(group), limit: 200 }, { signal });
     return jobs.map(({ ordering_key: key }) => ({ key: key ?? '', title: getTitle(group) }));
@@ -176,7 +156,9 @@ function Keys({ queue, groups }: Parameters<typeof Errors>[0]) {
     load: async (signal) => (await Promise.all(largest.map((one) => read(one, signal)))).flat(),
   });
   if (!value) return error === undefined ? <Loading /> : <Failure error={error} retry={reload} />;
-  const keys = [...groupBy(value, ({ key }) => key)].toSorted((a, b) => b[1].length - a[1].length);
+  const keys = [...Map.groupBy(value, ({ key }) => key)].toSorted(
+    (a, b) => b[1].length - a[1].length,
+  );
   return (
     <ul class="list section" aria-label="Errors by key">
       {keys.slice(0, 10).map(([key, jobs]) => (
@@ -273,7 +255,7 @@ function Blocked({ queue }: { readonly queue: string }) {
         <h2 id="blocked-title">Blocked keys</h2>
         {value?.next_cursor && <span class="small quiet">the first {value.keys.length}</span>}
       </div>
-      {error !== undefined && <Failure error={error} retry={reload} />}
+      <Failure error={error} retry={reload} />
       <ul class="list">
         {value?.keys.map(({ ordering_key, waiting, blocked_by, blocked_by_state: state }) => (
           <li key={ordering_key}>
@@ -301,7 +283,7 @@ function Blocked({ queue }: { readonly queue: string }) {
 
 /** The newest running jobs of a queue, with their progress and leases. */
 function Running({ queue }: { readonly queue: QueueDocument }) {
-  const now = useDashboard().clock.value;
+  const now = clock.value;
   const filter = { queue: queue.name, state: 'running' } as const;
   const { value, error, reload } = useLive(
     'listJobs',
@@ -345,16 +327,12 @@ function Running({ queue }: { readonly queue: QueueDocument }) {
 }
 
 /** The charts of a queue, and its job types. Choosing a type narrows the charts to it. */
-function TypeCharts({
-  queue,
-  range,
-  type,
-}: {
+function TypeCharts(props: {
   readonly queue: string;
   readonly range: Range;
   readonly type: string | undefined;
 }) {
-  const { go } = useDashboard();
+  const { queue, range, type } = props;
   const stats = useStats(range, queue, type);
   const pathWith = (query: Query): string => withQuery(queuePath(queue), { range, type, ...query });
   // Keep the rows while new numbers load, so that the chosen link keeps the focus.
@@ -376,12 +354,10 @@ function TypeCharts({
         <table class="short" aria-label="Job types" hidden={parts.current.length === 0}>
           <thead>
             <tr>
-              <th scope="col">Job type</th>
-              {['Done', 'Failed', 'Success', 'Median wait', 'Median run'].map((name) => (
-                <th key={name} scope="col" class="num">
-                  {name}
-                </th>
-              ))}
+              <Columns
+                texts={['Job type']}
+                numbers={['Done', 'Failed', 'Success', 'Median wait', 'Median run']}
+              />
             </tr>
           </thead>
           <tbody>

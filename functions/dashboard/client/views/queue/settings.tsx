@@ -1,10 +1,11 @@
 import type { QueueDocument } from '../../../../../shared/queues/schemas.ts';
 import type { QueueSettings } from '../../../../../shared/queues/settings.ts';
-import { useDashboard } from '../../hooks.ts';
+import { call, may, notify } from '../../dashboard-state.ts';
 import {
   describeValue,
   FormChanges,
   ProblemLine,
+  toOptions,
   UNITS,
   useForm,
   type FieldSpec,
@@ -69,7 +70,7 @@ export const SETTINGS: Readonly<Record<keyof QueueSettings, FieldSpec>> = {
   escalate_after: { label: 'Failures until it needs a person', kind: 'number', required: true },
   key_mode: {
     label: 'Ordering keys',
-    options: { ordered: 'keep an order', fair: 'are tenants that take turns' },
+    options: { ordered: 'keep an order', fair: 'are tenants (fair scheduling)' },
   },
   key_concurrency: {
     label: 'Open jobs per ordering key',
@@ -97,15 +98,8 @@ export const SETTINGS: Readonly<Record<keyof QueueSettings, FieldSpec>> = {
 /** The others are behind "More settings". */
 const COMMON_SETTINGS = 7;
 
-/** The settings of a queue. */
-export function Settings({
-  queue,
-  onSaved,
-}: {
-  readonly queue: QueueDocument;
-  readonly onSaved: () => void;
-}) {
-  const { call, notify } = useDashboard();
+export function Settings(props: { readonly queue: QueueDocument; readonly onSaved: () => void }) {
+  const { queue, onSaved } = props;
   const reset = (): void => {
     form.reset();
     document.getElementById('settings-title')?.focus({ preventScroll: true }); // the buttons disappear
@@ -178,7 +172,7 @@ function Row(props: {
   const text = form.text(name);
   const setting = SETTINGS[name];
   const { label, hint, options } = setting;
-  if (!useDashboard().may('operate'))
+  if (!may('operate'))
     return (
       <li>
         <span>{label}</span>
@@ -196,13 +190,7 @@ function Row(props: {
     <li>
       <label for={name}>{label}</label>
       {options ? (
-        <select {...shared}>
-          {Object.entries(options).map(([value, word]) => (
-            <option key={value} value={value} selected={value === text}>
-              {word}
-            </option>
-          ))}
-        </select>
+        <select {...shared}>{toOptions(options, text)}</select>
       ) : (
         <input {...shared} placeholder={setting.none} autocomplete="off" />
       )}

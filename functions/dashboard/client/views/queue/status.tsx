@@ -8,14 +8,12 @@ import {
 import { describeDelays, describeWait } from '../../../../../shared/health/wait-reason.ts';
 import type { QueueOverview } from '../../../../../shared/queues/schemas.ts';
 import type { ErrorGroup } from '../../../../../shared/stats/api.ts';
-import type { Dashboard } from '../../dashboard-state.ts';
-import { useDashboard } from '../../hooks.ts';
+import { ask, call, clock, may, notify, notifyError } from '../../dashboard-state.ts';
 import { getTitle } from '../../parts/charts.tsx';
 import { counted, plural, quoted, secondsSince, span } from '../../parts/format.ts';
 import { Icon } from '../../parts/icon.tsx';
 import { Button, Link } from '../../parts/parts.tsx';
 import type { Look } from '../../parts/state.tsx';
-import { describe } from '../../problem.ts';
 import { pathTo } from '../../router.ts';
 
 /** A job that has only just become due says nothing about the workers. */
@@ -113,7 +111,7 @@ export function describeHeld({ retrying, parked, delayed_by }: QueueOverview): s
 
 /** A problem as a sentence of a headline, which leads to the page where a person can act. */
 export function ProblemLink({ problem }: { readonly problem: Problem }) {
-  const now = useDashboard().clock.value;
+  const now = clock.value;
   return (
     <>
       <strong class={problem.kind === 'unanswered' ? undefined : 'act'}>
@@ -145,22 +143,21 @@ export function PauseButton(props: {
   /** An icon instead of the word. */
   readonly compact?: boolean;
 }) {
-  const dashboard = useDashboard();
   const { name, paused } = props.queue;
-  if (!dashboard.may('operate')) return null;
+  if (!may('operate')) return null;
   const verb = paused ? 'Resume' : 'Pause';
   return (
     <Button
       class={props.class}
       label={`${verb} ${name}`}
-      onClick={() => (paused ? resume : askPause)(dashboard, name)}
+      onClick={() => (paused ? void sendResume(name).then(notify, notifyError) : askPause(name))}
     >
       {props.compact ? <Icon name={paused ? 'play' : 'pause'} /> : verb}
     </Button>
   );
 }
 
-export function askPause({ ask, call }: Dashboard, queue: string): void {
+export function askPause(queue: string): void {
   ask({
     title: `Pause ${queue}?`,
     effect: 'No new jobs start until you resume. Running jobs finish.',
@@ -174,22 +171,16 @@ export function askPause({ ask, call }: Dashboard, queue: string): void {
 }
 
 /** The search box asks first, because Enter after "res" may have been meant for `image.resize`. */
-export function askResume(dashboard: Dashboard, queue: string): void {
-  dashboard.ask({
+export function askResume(queue: string): void {
+  ask({
     title: `Resume ${queue}?`,
     effect: 'Its waiting jobs can start at once.',
     confirm: `Resume ${queue}`,
-    run: () => sendResume(dashboard, queue),
+    run: () => sendResume(queue),
   });
 }
 
-function resume(dashboard: Dashboard, queue: string): void {
-  sendResume(dashboard, queue).then(dashboard.notify, (error: unknown) =>
-    dashboard.notify(describe(error).what, true),
-  );
-}
-
-async function sendResume({ call }: Dashboard, queue: string): Promise<string> {
+async function sendResume(queue: string): Promise<string> {
   await call('resumeQueue', { queue });
   return `${queue} resumed.`;
 }

@@ -5,8 +5,8 @@ import { orOn, type ApiInput } from '../../../../../shared/client/connection.ts'
 import { createIds } from '../../../../../shared/lib/web-ports.ts';
 import type { ScheduleAnswer } from '../../../../../shared/schedules/api.ts';
 import { cronProblem, slotTimes, zoneProblem } from '../../../../../shared/schedules/slots.ts';
-import type { Dashboard } from '../../dashboard-state.ts';
-import { useDashboard, useChanges, useLoaded } from '../../hooks.ts';
+import { ask, call, clock, go, may, notify, overview } from '../../dashboard-state.ts';
+import { useChanges, useLoaded } from '../../hooks.ts';
 import { Choice } from '../../parts/filters.tsx';
 import {
   Field,
@@ -23,7 +23,7 @@ import { dayText, minuteText, viewerZone } from '../../parts/format.ts';
 import { Icon } from '../../parts/icon.tsx';
 import { JOB_FIELDS, JOB_OPTIONS, TypeField } from '../../parts/job-fields.tsx';
 import { Button, Failure, Link, Loading } from '../../parts/parts.tsx';
-import { Problem, type ApiCaller } from '../../problem.ts';
+import { Problem } from '../../problem.ts';
 import { jobPath, pathTo } from '../../router.ts';
 
 interface Props {
@@ -47,18 +47,16 @@ export function EditSchedule({ name, changed }: Props & { readonly name: string 
 }
 
 export function ScheduleForm({ schedule, changed }: Props) {
-  const dashboard = useDashboard();
   const [name, setName] = useState(schedule?.name ?? '');
   const form = useForm(SCHEDULE_FIELDS, {
     prefix: 'schedule-',
     saved: schedule,
     initial: { cron: '30 7 * * *', time_zone: viewerZone(), payload: {} },
     async send(values) {
-      if (!schedule) await create(dashboard.call, name.trim(), { payload: null, ...values });
-      else if (Object.keys(values).length > 0)
-        await dashboard.call('editSchedule', { ...values, name });
-      dashboard.notify(`${name} saved.`);
-      dashboard.go(pathTo('schedules'));
+      if (!schedule) await create(name.trim(), { payload: null, ...values });
+      else if (Object.keys(values).length > 0) await call('editSchedule', { ...values, name });
+      notify(`${name} saved.`);
+      go(pathTo('schedules'));
       document.querySelector('h1')?.focus();
       changed();
     },
@@ -89,7 +87,7 @@ export function ScheduleForm({ schedule, changed }: Props) {
           <FormChanges form={form} />
         </p>
       )}
-      {dashboard.may('operate') && (
+      {may('operate') && (
         <div class="send">
           {problem && <ProblemLine>{problem}</ProblemLine>}
           <button type="submit" class="button primary">
@@ -99,7 +97,7 @@ export function ScheduleForm({ schedule, changed }: Props) {
             Cancel
           </Link>
           {schedule && (
-            <Button class="plain" onClick={() => askDelete(dashboard, schedule, changed)}>
+            <Button class="plain" onClick={() => askDelete(schedule, changed)}>
               Delete…
             </Button>
           )}
@@ -110,14 +108,13 @@ export function ScheduleForm({ schedule, changed }: Props) {
 }
 
 /** PUT would replace a schedule with the same name, so look for one first. */
-async function create(call: ApiCaller, name: string, request: object): Promise<void> {
+async function create(name: string, request: object): Promise<void> {
   const other = await orOn('not_found', undefined, call('getSchedule', { name }));
   if (other) throw new Problem(`${name} already exists. Choose another name.`);
   await call('putSchedule', { ...request, name } as ApiInput<'putSchedule'>);
 }
 
 function FormHead({ schedule, changed }: Props) {
-  const dashboard = useDashboard();
   const title = useRef<HTMLHeadingElement>(null);
   useLayoutEffect(() => title.current?.focus(), []);
   const verb = schedule?.paused ? 'Resume' : 'Pause';
@@ -131,17 +128,17 @@ function FormHead({ schedule, changed }: Props) {
       </h2>
       {schedule && (
         <div class="end">
-          {dashboard.may('enqueue') && (
-            <Button class="plain little" onClick={() => askRun(dashboard, schedule)}>
+          {may('enqueue') && (
+            <Button class="plain little" onClick={() => askRun(schedule)}>
               <Icon name="play" />
               Run now
             </Button>
           )}
-          {dashboard.may('operate') && (
+          {may('operate') && (
             <Button
               class="plain little"
               label={`${verb} ${schedule.name}`}
-              onClick={() => askSwitch(dashboard, schedule, changed)}
+              onClick={() => askSwitch(schedule, changed)}
             >
               <Icon name={schedule.paused ? 'play' : 'pause'} />
               {verb}
@@ -153,36 +150,32 @@ function FormHead({ schedule, changed }: Props) {
   );
 }
 
-function askSwitch(
-  dashboard: Dashboard,
-  { name, type, paused }: ScheduleAnswer,
-  done: () => void,
-): void {
-  dashboard.ask({
+function askSwitch({ name, type, paused }: ScheduleAnswer, done: () => void): void {
+  ask({
     title: `${paused ? 'Resume' : 'Pause'} ${name}?`,
     effect: paused
       ? `It adds jobs of type ${type} again. Times during the pause are skipped.`
       : 'It adds no jobs until you resume it. Jobs that it has already added still run.',
     confirm: paused ? 'Resume the schedule' : 'Pause the schedule',
     async run() {
-      await dashboard.call(paused ? 'resumeSchedule' : 'pauseSchedule', { name });
+      await call(paused ? 'resumeSchedule' : 'pauseSchedule', { name });
       done();
       return `${name} ${paused ? 'resumed' : 'paused'}.`;
     },
   });
 }
 
-function askRun(dashboard: Dashboard, schedule: ScheduleAnswer): void {
+function askRun(schedule: ScheduleAnswer): void {
   // A second try after a lost response sends the same id and job, so it adds no second job.
-  const id = createIds({ now: () => dashboard.clock.peek() }).uuidv7();
-  const request = { id, ...toJob(schedule, dashboard.clock.peek()) };
-  dashboard.ask({
+  const id = createIds({ now: () => clock.peek() }).uuidv7();
+  const request = { id, ...toJob(schedule, clock.peek()) };
+  ask({
     title: `Run ${schedule.name} now?`,
     effect: `This adds one ${schedule.type} job with the saved payload, even if an earlier one is still running. The timetable stays the same.`,
     confirm: 'Add the job',
     async run() {
-      const job = await dashboard.call('enqueueJob', request);
-      dashboard.go(jobPath(job.id));
+      const job = await call('enqueueJob', request);
+      go(jobPath(job.id));
       return job.id === id ? 'Job added.' : 'This job has the same dedup key, so no job was added.';
     },
   });
@@ -205,15 +198,15 @@ function toJob(schedule: ScheduleAnswer, atMs: number): ApiInput<'enqueueJob'> {
   };
 }
 
-function askDelete(dashboard: Dashboard, { name }: ScheduleAnswer, done: () => void): void {
-  dashboard.ask({
+function askDelete({ name }: ScheduleAnswer, done: () => void): void {
+  ask({
     title: `Delete ${name}?`,
     effect: 'You cannot undo this. Jobs that it has already added still run.',
     confirm: 'Delete the schedule',
     danger: true,
     async run() {
-      await dashboard.call('deleteSchedule', { name });
-      dashboard.go(pathTo('schedules'), 'replace');
+      await call('deleteSchedule', { name });
+      go(pathTo('schedules'), 'replace');
       done();
       return `${name} deleted.`;
     },
@@ -248,7 +241,6 @@ const PRESETS = {
 };
 
 function ScheduleFields({ form }: { readonly form: Form }) {
-  const { may, overview } = useDashboard();
   const disabled = !may('operate');
   const { field } = form;
   const code = { class: 'input mono', required: true };
@@ -284,7 +276,7 @@ function ScheduleFields({ form }: { readonly form: Form }) {
 }
 
 function Preview({ cron, timeZone }: { readonly cron: string; readonly timeZone: string }) {
-  const runs = nextRuns({ cron, time_zone: timeZone }, useDashboard().clock.peek(), { count: 5 });
+  const runs = nextRuns({ cron, time_zone: timeZone }, clock.peek(), { count: 5 });
   const inZone = zoneProblem(timeZone);
   return (
     <div class="said">

@@ -2,10 +2,11 @@ import { useMemo } from 'preact/hooks';
 
 import type { ApiResult } from '../../../../../shared/client/connection.ts';
 import type { ScheduleSummary } from '../../../../../shared/schedules/api.ts';
-import { useDashboard, useReloads, useResource } from '../../hooks.ts';
+import { call, clock, may } from '../../dashboard-state.ts';
+import { useReloads, useResource } from '../../hooks.ts';
 import { dayText, midnight, minuteText, plural, shortId, viewerZone } from '../../parts/format.ts';
 import { Icon } from '../../parts/icon.tsx';
-import { Answer, Head } from '../../parts/page.tsx';
+import { Answer, Columns, Head } from '../../parts/page.tsx';
 import { Ago, Button, Empty, Failure, Link, Loading } from '../../parts/parts.tsx';
 import { State } from '../../parts/state.tsx';
 import { jobPath, pathTo, type Filters } from '../../router.ts';
@@ -15,7 +16,6 @@ type Page = ApiResult<'listSchedules'>;
 
 /** The list is sorted by name, so a row stays in its place when its schedule runs. */
 export function SchedulesView({ query }: { readonly query: Filters }) {
-  const { call, may } = useDashboard();
   const { edit } = query;
   const isNew = 'new' in query && edit === undefined && may('operate') && may('enqueue');
   const { value, error, loading, reload, loadMore, isBusy } = useResource<Page>([], {
@@ -66,10 +66,8 @@ export function SchedulesView({ query }: { readonly query: Filters }) {
   );
 }
 
-function List({
-  schedules,
-  open,
-}: Pick<Page, 'schedules'> & { readonly open: string | undefined }) {
+function List(props: Pick<Page, 'schedules'> & { readonly open: string | undefined }) {
+  const { schedules, open } = props;
   const [first] = schedules
     .flatMap(({ name, paused, failure, next_slot_at: at }) =>
       paused || failure || !at ? [] : [{ name, at }],
@@ -96,12 +94,7 @@ function List({
         <caption class="unseen">Schedules by name</caption>
         <thead>
           <tr>
-            <th scope="col">Schedule</th>
-            <th scope="col">Job</th>
-            <th scope="col">Last job</th>
-            <th scope="col" class="num">
-              Next run
-            </th>
+            <Columns texts={['Schedule', 'Job', 'Last job']} numbers={['Next run']} />
           </tr>
         </thead>
         <tbody>
@@ -180,7 +173,7 @@ const MAX_ROWS = 12;
 
 /** One row per schedule, with a mark for each hour in which it runs. */
 function Week({ schedules }: { readonly schedules: readonly ScheduleSummary[] }) {
-  const now = Math.floor(useDashboard().clock.peek() / 60_000) * 60_000;
+  const now = Math.floor(clock.peek() / 60_000) * 60_000;
   const days = [1, 2, 3, 4, 5, 6, 7].map((day) => midnight(now, day));
   return (
     <section class="section week" aria-labelledby="week-title">
