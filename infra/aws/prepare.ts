@@ -2,17 +2,13 @@
  * `npm run service`: writes `dist/service/`, the folder from which `sam build` builds the service. SAM installs only
  * `dependencies`. The service also needs esbuild and the optional peers, which our own `package.json` must not give to apps.
  */
-import { cpSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import { cpSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 
-import { ROOT } from '../dev/state-folder.ts';
-
-type Versions = Readonly<Record<string, string>>;
+import { readManifest, ROOT } from '../dev/state-folder.ts';
 
 const folder = join(ROOT, 'dist/service');
-const { dependencies, devDependencies, peerDependencies } = JSON.parse(
-  readFileSync(join(ROOT, 'package.json'), 'utf8'),
-) as Record<'dependencies' | 'devDependencies' | 'peerDependencies', Versions>;
+const { dependencies, devDependencies, peerDependencies } = readManifest();
 const more = Object.entries(devDependencies).filter(
   ([name]) => name in peerDependencies || name === 'esbuild',
 );

@@ -1,13 +1,15 @@
 /** The database of `npm start` and of `leasehold dev`: a built-in Postgres, or the database in `DATABASE_URL`. */
+import { appendFileSync } from 'node:fs';
 import pg from 'pg';
 
+import { errorMessage } from '../cli/errors.ts';
 import { migrate } from '../migrate.ts';
 import type { PostgresPackage } from './postgres-programs.ts';
 import { startPostgres } from './postgres.ts';
 import type { Postgres } from './postgres.ts';
 import type { Shutdown } from './processes.ts';
 import { startSqlEndpoint } from './sql-endpoint/endpoint.ts';
-import { startLog, writePrivateFile } from './state-folder.ts';
+import { writePrivateFile } from './state-folder.ts';
 import type { StateFolder } from './state-folder.ts';
 
 const NEON_DOMAIN = '.neon.tech';
@@ -24,7 +26,6 @@ export interface LocalDatabase {
   readonly dataFolder: string | undefined;
   /** Resolves if the built-in Postgres ends. Never resolves for another database. */
   readonly ended: Promise<void>;
-  stop(): Promise<void>;
 }
 
 export interface OpenOptions {
@@ -34,7 +35,7 @@ export interface OpenOptions {
   /** The database in the built-in Postgres. Default: `leasehold`. */
   readonly name?: string | undefined;
   /** The Postgres programs. Default: those that are installed here. */
-  readonly programs?: PostgresPackage;
+  readonly programs: PostgresPackage | undefined;
   /** Stops the database later, also if this function throws. */
   readonly running: Shutdown;
   readonly print: (line: string) => void;
@@ -48,8 +49,7 @@ export interface OpenOptions {
 export async function openLocalDatabase(options: OpenOptions): Promise<LocalDatabase> {
   const { state, url, running, print } = options;
   print(url === undefined ? 'starting Postgres' : 'using the database in DATABASE_URL');
-  const database = await (url === undefined ? startBuiltIn(options) : useExisting(url));
-  running.add('database', () => database.stop());
+  const database = await (url === undefined ? startBuiltIn(options) : useExisting(url, running));
   try {
     await migrate({ connectionString: database.url, log: print });
   } catch (error) {
@@ -57,44 +57,33 @@ export async function openLocalDatabase(options: OpenOptions): Promise<LocalData
       url === undefined
         ? `See ${state.postgresLog}`
         : 'Check the host, port, user, password and database name in DATABASE_URL, and whether the user may create a schema';
-    const reason = error instanceof Error ? error.message : String(error);
+    const reason = errorMessage(error);
     throw new Error(`Migrating the database failed: ${reason}. ${hint}.`, { cause: error });
   }
   return database;
 }
 
-async function startBuiltIn({
-  state,
-  programs,
-  name = 'leasehold',
-}: OpenOptions): Promise<LocalDatabase> {
-  const postgres = await startPostgres({
-    dataDir: state.postgres,
-    log: startLog(state.postgresLog),
-    ...(programs === undefined ? {} : { programs }),
-  });
-  try {
-    await createDatabase(postgres, name);
-    const endpoint = await startSqlEndpoint({ upstream: postgres });
-    const { user, password } = postgres;
-    writePrivateFile(
-      state.databaseService,
-      `[leasehold]\nhost=127.0.0.1\nport=${endpoint.port}\nuser=${user}\npassword=${password}\ndbname=${name}\n`,
-    );
-    return {
-      url: `postgres://${user}:${password}@127.0.0.1:${endpoint.port}/${name}`,
-      description: `Postgres on port ${endpoint.port}; PGSERVICEFILE='${state.databaseService}' psql service=leasehold`,
-      dataFolder: postgres.cluster,
-      ended: postgres.ended,
-      stop: async () => {
-        await endpoint.close();
-        await postgres.stop();
-      },
-    };
-  } catch (error) {
-    await postgres.stop();
-    throw error;
-  }
+async function startBuiltIn(options: OpenOptions): Promise<LocalDatabase> {
+  const { state, programs, running, name = 'leasehold' } = options;
+  // The log is private, because it contains error messages and names.
+  writePrivateFile(state.postgresLog, '');
+  const log = (line: string): void => appendFileSync(state.postgresLog, `${line}\n`);
+  const postgres = await startPostgres({ dataDir: state.postgres, programs, log });
+  running.add('database', postgres.stop);
+  await createDatabase(postgres, name);
+  const endpoint = await startSqlEndpoint({ upstream: postgres });
+  running.add('SQL endpoint', endpoint.close);
+  const { user, password } = postgres;
+  writePrivateFile(
+    state.databaseService,
+    `[leasehold]\nhost=127.0.0.1\nport=${endpoint.port}\nuser=${user}\npassword=${password}\ndbname=${name}\n`,
+  );
+  return {
+    url: `postgres://${user}:${password}@127.0.0.1:${endpoint.port}/${name}`,
+    description: `Postgres on port ${endpoint.port}; PGSERVICEFILE='${state.databaseService}' psql service=leasehold`,
+    dataFolder: postgres.cluster,
+    ended: postgres.ended,
+  };
 }
 
 async function createDatabase(
@@ -112,7 +101,7 @@ async function createDatabase(
 }
 
 /** Only Neon speaks HTTP itself. Any other database gets a local port that does, if its URL has a password. */
-async function useExisting(connectionString: string): Promise<LocalDatabase> {
+async function useExisting(connectionString: string, running: Shutdown): Promise<LocalDatabase> {
   const url = new URL(connectionString);
   const existing = {
     description: `DATABASE_URL: ${url.pathname.slice(1)} at ${url.host}`,
@@ -120,7 +109,7 @@ async function useExisting(connectionString: string): Promise<LocalDatabase> {
     ended: new Promise<void>(() => undefined),
   };
   if (url.hostname.endsWith(NEON_DOMAIN) || url.password === '') {
-    return { ...existing, url: url.href, stop: () => Promise.resolve() };
+    return { ...existing, url: url.href };
   }
   if (!NO_TLS.has(url.searchParams.get('sslmode') ?? 'disable')) {
     throw new Error(
@@ -130,6 +119,7 @@ async function useExisting(connectionString: string): Promise<LocalDatabase> {
   const endpoint = await startSqlEndpoint({
     upstream: { host: url.hostname, port: Number(url.port || DEFAULT_PORT) },
   });
+  running.add('SQL endpoint', endpoint.close);
   url.host = `127.0.0.1:${endpoint.port}`;
-  return { ...existing, url: url.href, stop: () => endpoint.close() };
+  return { ...existing, url: url.href };
 }

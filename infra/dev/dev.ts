@@ -96,7 +96,7 @@ async function runApp(options: DevOptions, stateIn: string): Promise<number> {
         // By default, Turborepo gives a task only the variables that turbo.json lists.
         TURBO_ENV_MODE: env['TURBO_ENV_MODE'] ?? 'loose',
       },
-      beside: async (_, ended) => {
+      whileRunning: async (_, ended) => {
         const app = { databaseUrl: database.url, url, token, print };
         // A fresh run often has no server, and would find the developer's own one, which has another token.
         await Promise.all([watchDueWork(app, ended), !isFresh && checkVariables(app, ended)]);
@@ -145,8 +145,8 @@ export interface Launch {
   readonly variables: Readonly<Record<string, string>>;
   /** The descriptor of a file for the command's output. Default: the command uses the terminal. */
   readonly output?: number;
-  /** Runs beside the command, and `ended` aborts when that ends. If this function throws earlier, the launcher stops the command. */
-  readonly beside?: (pid: number, ended: AbortSignal) => Promise<void>;
+  /** `ended` aborts when the command ends. If this function throws earlier, the launcher stops the command. */
+  readonly whileRunning?: (pid: number, ended: AbortSignal) => Promise<void>;
 }
 
 /**
@@ -175,12 +175,12 @@ export async function runWithDatabase(
     if (first)
       print(`sharing the database of "leasehold dev" in process ${first.pid}, until that ends`);
     const url = env['DATABASE_URL'] || first?.databaseUrl;
-    const programs = url === undefined && { programs: findOrInstallPostgres(folder, env, print) };
+    const programs = url === undefined ? findOrInstallPostgres(folder, env, print) : undefined;
     const database = await openLocalDatabase({
       state,
       url,
       name,
-      ...programs,
+      programs,
       running,
       print,
     }).catch((cause: unknown) => {
@@ -268,7 +268,7 @@ const PARENT_CHECK_MS = 500;
  * @returns its exit code; if a signal ended it, 128 and the number of the signal, as in a shell
  */
 async function runCommand(
-  { command, folder, env, output, beside }: DevOptions & Omit<Launch, 'variables'>,
+  { command, folder, env, output, whileRunning }: DevOptions & Omit<Launch, 'variables'>,
   stop: AbortSignal,
 ): Promise<number> {
   const [program = '', ...args] = command;
@@ -293,7 +293,7 @@ async function runCommand(
   const ended = new AbortController();
   let failure: Error | undefined;
   if (child.pid !== undefined) {
-    beside?.(child.pid, ended.signal).catch((error: Error) => {
+    whileRunning?.(child.pid, ended.signal).catch((error: Error) => {
       failure = error;
       if (!ended.signal.aborted) end();
     });

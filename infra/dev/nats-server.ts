@@ -5,10 +5,7 @@ import { once } from 'node:events';
 import { existsSync, mkdirSync, writeFileSync } from 'node:fs';
 import { delimiter, join } from 'node:path';
 
-import { freePort } from './processes.ts';
-
-const READY = 'Server is ready';
-const LOG_TAIL_CHARS = 4000;
+import { freePort, untilReady } from './processes.ts';
 
 export const NO_NATS_SERVER =
   'The program nats-server is not installed. On Debian: apt-get install nats-server';
@@ -18,7 +15,6 @@ export interface NatsServer {
   readonly address: string;
   /** For a connection over a WebSocket: `ws://127.0.0.1:<port>`. */
   readonly webSocketUrl: string;
-  readonly pid: number;
   /** Stops the server cleanly. */
   stop(): Promise<void>;
   /** Kills the server with SIGKILL. */
@@ -79,9 +75,6 @@ export async function startNatsServer({
   return {
     address: `127.0.0.1:${port}`,
     webSocketUrl: `ws://127.0.0.1:${webSocketPort}`,
-    get pid() {
-      return running.pid ?? 0;
-    },
     stop: () => end('SIGTERM'),
     kill: () => end('SIGKILL'),
     restart: async () => {
@@ -92,16 +85,6 @@ export async function startNatsServer({
 
 async function launch(binary: string, file: string): Promise<ChildProcess> {
   const child = spawn(binary, ['--config', file], { stdio: ['ignore', 'ignore', 'pipe'] });
-  let tail = '';
-  await new Promise<void>((resolve, reject) => {
-    child.once('error', reject);
-    child.once('exit', (code, signal) =>
-      reject(new Error(`nats-server did not start (${signal ?? code}):\n${tail}`)),
-    );
-    child.stderr.setEncoding('utf8').on('data', (text: string) => {
-      tail = (tail + text).slice(-LOG_TAIL_CHARS);
-      if (tail.includes(READY)) resolve();
-    });
-  });
+  await untilReady('nats-server', child, 'Server is ready');
   return child;
 }

@@ -4,7 +4,6 @@
  * cannot recover after the parent was killed.
  */
 import { spawn, spawnSync } from 'node:child_process';
-import type { ChildProcess } from 'node:child_process';
 import { randomBytes } from 'node:crypto';
 import {
   chownSync,
@@ -16,16 +15,16 @@ import {
   writeFileSync,
 } from 'node:fs';
 import { join } from 'node:path';
+import { createInterface } from 'node:readline';
 import { setTimeout as pause } from 'node:timers/promises';
 
 import { clusterFolder, postgresBinaries, postgresUser } from './postgres-programs.ts';
 import type { PostgresPackage, PostgresUser } from './postgres-programs.ts';
-import { commandLine, freePort } from './processes.ts';
+import { commandLine, freePort, untilReady } from './processes.ts';
 
 /** This must not be the name of our schema. Otherwise "$user" in search_path would hide missing schema names in our SQL. */
 const USER = 'postgres';
 const READY = 'database system is ready to accept connections';
-const LOG_TAIL_CHARS = 4000;
 /** The same on every machine. Postgres has it since version 17. */
 const BUILTIN_LOCALE = ['--locale=C', '--locale-provider=builtin', '--builtin-locale=C.UTF-8'];
 
@@ -33,7 +32,7 @@ interface PostgresOptions {
   /** Folder for the data. It is created if it is missing, and stays after the end. */
   readonly dataDir: string;
   /** The Postgres programs. Default: those that are installed here. */
-  readonly programs?: PostgresPackage;
+  readonly programs?: PostgresPackage | undefined;
   /** Instead of `programs`: the folder above the `bin/` of another Postgres on this machine. */
   readonly binaries?: string;
   /** TCP port on 127.0.0.1. Default: a free port. */
@@ -78,18 +77,19 @@ export async function startPostgres(options: PostgresOptions): Promise<Postgres>
   const locale = options.binaries === undefined ? BUILTIN_LOCALE : ['--locale=C'];
   const password = createCluster({ binaries, cluster, user, dataDir: options.dataDir, locale });
   const port = options.port ?? (await freePort());
-  const child = spawnServer({ binaries, cluster, user, port, settings: options.settings ?? {} });
+  const child = spawnServer({ binaries, cluster, user }, port, options.settings);
   const ended = new Promise<void>((resolve) => child.once('exit', () => resolve()));
   const stopWithParent = (): void => void child.kill('SIGINT');
   process.once('exit', stopWithParent);
   void ended.then(() => process.off('exit', stopWithParent));
-  const pid = await untilReady(child, options.log);
+  if (options.log) createInterface(child.stderr).on('line', options.log);
+  await untilReady('Postgres', child, READY);
   return {
     host: '127.0.0.1',
     port,
     user: USER,
     password,
-    pid,
+    pid: child.pid as number,
     cluster,
     ended,
     stop: async () => {
@@ -114,7 +114,11 @@ function createCluster(
   if (existsSync(join(cluster, 'PG_VERSION')) && existsSync(passwordFile)) {
     return readFileSync(passwordFile, 'utf8').trim();
   }
-  if (existsSync(cluster)) quarantine(cluster);
+  if (existsSync(cluster)) {
+    // Its password was deleted together with `dataDir`, so nobody can sign in to it any more.
+    rmSync(`${cluster}.abandoned`, { recursive: true, force: true });
+    renameSync(cluster, `${cluster}.abandoned`);
+  }
   const password = randomBytes(18).toString('base64url');
   const partial = `${cluster}.partial`;
   rmSync(partial, { recursive: true, force: true });
@@ -149,19 +153,7 @@ function createCluster(
   return password;
 }
 
-/** Renames a data folder without a password file. Its `dataDir` was deleted and created again, so it is useless. */
-function quarantine(cluster: string): void {
-  const aside = `${cluster}.abandoned`;
-  rmSync(aside, { recursive: true, force: true });
-  renameSync(cluster, aside);
-}
-
-interface Server extends Installation {
-  readonly port: number;
-  readonly settings: Readonly<Record<string, string>>;
-}
-
-function spawnServer({ binaries, cluster, user, port, settings }: Server): ChildProcess {
+function spawnServer({ binaries, cluster, user }: Installation, port: number, settings = {}) {
   const all = {
     listen_addresses: '127.0.0.1',
     unix_socket_directories: '',
@@ -182,24 +174,6 @@ function spawnServer({ binaries, cluster, user, port, settings }: Server): Child
 /** Don't pass on the caller's environment, because variables such as PGPORT and PGDATA would change the server. */
 function environment(): NodeJS.ProcessEnv {
   return { PATH: process.env['PATH'], TZ: 'UTC' };
-}
-
-function untilReady(child: ChildProcess, log: PostgresOptions['log']): Promise<number> {
-  return new Promise((resolve, reject) => {
-    let tail = '';
-    let rest = '';
-    child.once('error', reject);
-    child.once('exit', (code, signal) => {
-      reject(new Error(`Postgres did not start (${signal ?? code}):\n${tail}`));
-    });
-    child.stderr?.setEncoding('utf8').on('data', (text: string) => {
-      tail = (tail + text).slice(-LOG_TAIL_CHARS);
-      const lines = (rest + text).split('\n');
-      rest = lines.pop() ?? '';
-      for (const line of lines) log?.(line);
-      if (tail.includes(READY) && child.pid !== undefined) resolve(child.pid);
-    });
-  });
 }
 
 const STOP_POLL_MS = 50;

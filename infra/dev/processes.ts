@@ -1,7 +1,13 @@
 /** Finds and stops processes on this machine, and finds free ports for them. */
 import { spawnSync } from 'node:child_process';
+import type { ChildProcess } from 'node:child_process';
+import { once } from 'node:events';
 import { existsSync, readdirSync, readFileSync } from 'node:fs';
 import { createServer } from 'node:net';
+import type { AddressInfo } from 'node:net';
+
+import { waitAtMost } from '../../shared/lib/async.ts';
+import { webTimer } from '../../shared/lib/web-ports.ts';
 
 /** The command line of a running process, with spaces between its words, or `''` if there is no such process. */
 export function commandLine(pid: number): string {
@@ -64,24 +70,34 @@ function ps(args: readonly string[]): string {
  *
  * @param wanted check only this port, and reject if it is taken
  */
-export function freePort(wanted = 0): Promise<number> {
+export async function freePort(wanted = 0): Promise<number> {
+  const server = createServer().listen(wanted, '127.0.0.1');
+  await once(server, 'listening');
+  const { port } = server.address() as AddressInfo;
+  await once(server.close(), 'close');
+  return port;
+}
+
+const LOG_TAIL_CHARS = 4000;
+
+/** Resolves when a server has written `ready` to standard error. If it exits first, rejects with the end of that output. */
+export function untilReady(name: string, child: ChildProcess, ready: string): Promise<void> {
   return new Promise((resolve, reject) => {
-    const server = createServer();
-    server.once('error', reject);
-    server.listen(wanted, '127.0.0.1', () => {
-      const address = server.address();
-      server.close(() => {
-        if (address === null || typeof address === 'string')
-          reject(new Error('No port was given.'));
-        else resolve(address.port);
-      });
+    let tail = '';
+    child.once('error', reject);
+    child.once('exit', (code, signal) => {
+      reject(new Error(`${name} did not start (${signal ?? code}):\n${tail}`));
+    });
+    child.stderr?.setEncoding('utf8').on('data', (text: string) => {
+      tail = (tail + text).slice(-LOG_TAIL_CHARS);
+      if (tail.includes(ready)) resolve();
     });
   });
 }
 
 type Stop = () => Promise<void> | void;
 
-/** Stops everything that was started, in reverse order, after Ctrl-C, a signal or an error. */
+/** Graceful shutdown: stops everything that was started, in reverse order, after Ctrl-C, a signal or an error. */
 export interface Shutdown {
   /** Registers how to stop something that was started. */
   add(name: string, stop: Stop): void;
@@ -97,30 +113,13 @@ export function createShutdown(onFailure: (name: string, error: unknown) => void
   let running: Promise<void> | undefined;
   const stopAll = async (): Promise<void> => {
     for (const [name, stop] of stops.toReversed()) {
-      try {
-        await withTimeout(STOP_TIMEOUT_MS, stop());
-      } catch (error) {
-        onFailure(name, error);
-      }
+      const outcome = await waitAtMost(webTimer, STOP_TIMEOUT_MS, async () => await stop());
+      if (outcome.kind === 'error') onFailure(name, outcome.error);
+      if (outcome.kind === 'timeout') onFailure(name, `did not stop within ${STOP_TIMEOUT_MS} ms`);
     }
   };
   return {
     add: (name, stop) => void stops.push([name, stop]),
     run: () => (running ??= stopAll()),
   };
-}
-
-async function withTimeout(milliseconds: number, work: Promise<void> | void): Promise<void> {
-  let timer: NodeJS.Timeout | undefined;
-  const late = new Promise<never>((_, reject) => {
-    timer = setTimeout(
-      () => reject(new Error(`did not stop within ${milliseconds} ms`)),
-      milliseconds,
-    );
-  });
-  try {
-    await Promise.race([work, late]);
-  } finally {
-    clearTimeout(timer);
-  }
 }

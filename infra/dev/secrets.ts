@@ -1,6 +1,8 @@
 import { randomBytes } from 'node:crypto';
 import { existsSync, readFileSync, writeFileSync } from 'node:fs';
 
+import { signJwt } from '../../shared/lib/jwt.ts';
+
 interface LocalSecrets {
   /** Signs bearer tokens (HS256). */
   readonly authSecret: string;
@@ -31,8 +33,6 @@ export function localSecrets(file: string): LocalSecrets {
 export function signingKey(): string {
   return `whsec_${randomBytes(SECRET_BYTES).toString('base64')}`;
 }
-
-import { signJwt } from '../../shared/lib/jwt.ts';
 
 export interface TokenClaims {
   /** Name of the user or worker in the event log. */

@@ -1,6 +1,6 @@
 /**
- * `npm start`: runs the shop of docs/examples/tea-shop/ on this machine, or the service without it. It is `wrangler dev` under the launcher
- * of `leasehold dev`, with secrets.
+ * `npm start`: runs the shop of docs/examples/tea-shop/ on this machine, or the service without it. It is `wrangler dev`
+ * under the launcher of `leasehold dev`, with secrets.
  */
 import { cpSync, openSync, rmSync } from 'node:fs';
 import { join } from 'node:path';
@@ -158,7 +158,7 @@ function prepareWorker(local: Local, origin: string, app: App): Launch {
   const lines = settings.map(([name, value]) => `${name}='${value}'\n`);
   writePrivateFile(state.workerVariables, lines.join(''));
   writePrivateFile(state.workerLog, '');
-  // The clock of the last run may belong to another database.
+  // The timer of the last run may belong to another database.
   rmSync(state.workerStorage, { recursive: true, force: true });
   return {
     // Wrangler stays offline, and keeps its own settings and logs in this checkout.
@@ -171,7 +171,7 @@ function prepareWorker(local: Local, origin: string, app: App): Launch {
       XDG_CONFIG_HOME: join(state.path, 'config'),
     },
     output: openSync(state.workerLog, 'a'),
-    beside: async (pid, signal) => {
+    whileRunning: async (pid, signal) => {
       const claims = { subject: 'local-developer', scopes: SCOPES, days: 1 };
       const token = await localToken(secrets.authSecret, claims);
       writePrivateFile(state.authorization, `authorization: Bearer ${token}\n`);
@@ -180,7 +180,11 @@ function prepareWorker(local: Local, origin: string, app: App): Launch {
       // `wrangler dev` does not run cron triggers by itself.
       const runCron = () => fetch(`${origin}/cdn-cgi/handler/scheduled`).catch(() => undefined);
       setInterval(() => void runCron(), CRON_MS).unref();
-      if (app === SHOP) await openShop(url, token);
+      if (app === SHOP) {
+        // The unique key makes this idempotent, so a restart does not open the shop again.
+        const client = createClient({ url, token });
+        await client.enqueue('shop.open', {}, { queue: 'shop', uniqueKey: 'open' });
+      }
       console.log(banner(app, origin, secrets.devToken, local));
     },
   };
@@ -218,12 +222,6 @@ function prepareShop({ path }: StateFolder): string[] {
     `--tsconfig=${tsconfig}`,
     `--assets=${assets}`,
   ];
-}
-
-/** The key lets the shop open once, however often it starts. */
-async function openShop(url: string, token: string): Promise<void> {
-  const client = createClient({ url, token });
-  await client.enqueue('shop.open', {}, { queue: 'shop', uniqueKey: 'open' });
 }
 
 /** The text that `npm start` prints when everything is ready. The `curl` command can be pasted into a shell. */

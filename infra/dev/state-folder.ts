@@ -1,6 +1,5 @@
 /** The folder `.leasehold/`, with the files of a local run and the lock that allows only one. */
 import {
-  appendFileSync,
   existsSync,
   linkSync,
   mkdirSync,
@@ -18,31 +17,16 @@ import { commandLine, signalTree } from './processes.ts';
 /** The top of this repository, or of the installed package. */
 export const ROOT = fileURLToPath(new URL('../..', import.meta.url));
 
-/** Reads the `package.json` of Leasehold. */
-export function readManifest(): {
-  readonly version: string;
-  readonly devDependencies: Readonly<Record<string, string>>;
-} {
-  return JSON.parse(readFileSync(join(ROOT, 'package.json'), 'utf8')) as never;
-}
+type Versions = Readonly<Record<string, string>>;
 
-/** The files and folders of `npm start` in this repository, or of `leasehold dev` in an app. */
-export interface StateFolder {
-  readonly path: string;
-  /** Ids of the running processes. With them, the next run can clean up after a run that was killed. */
-  readonly lock: string;
-  readonly secrets: string;
-  /** The bearer token of this run as a header line, for `curl -H @file`. Mode 600. */
-  readonly authorization: string;
-  /** The connection settings for `psql`, with the password, so that it is not on a command line. Mode 600. */
-  readonly databaseService: string;
-  readonly postgres: string;
-  readonly postgresLog: string;
-  /** The settings and secrets of the service, for wrangler. Mode 600. */
-  readonly workerVariables: string;
-  /** Where wrangler stores the service's clock. */
-  readonly workerStorage: string;
-  readonly workerLog: string;
+/** Reads a `package.json`, by default that of Leasehold. */
+export function readManifest(folder = ROOT): {
+  readonly version: string;
+  readonly dependencies: Versions;
+  readonly devDependencies: Versions;
+  readonly peerDependencies: Versions;
+} {
+  return JSON.parse(readFileSync(join(folder, 'package.json'), 'utf8')) as never;
 }
 
 /** Returns the top of the monorepo that the app is in, or else the app's own folder. */
@@ -69,20 +53,28 @@ export function isWorkspace(folder: string): boolean {
   return existsSync(manifest) && /"workspaces"\s*:\s*[[{]/.test(readFileSync(manifest, 'utf8'));
 }
 
+/** The files and folders of `npm start` in this repository, or of `leasehold dev` in an app. */
+export type StateFolder = ReturnType<typeof openStateFolder>;
+
 /** Creates `.leasehold/`, which git ignores. Other users can open it, because one may run Postgres. Secrets are private. */
-export function openStateFolder(root: string = ROOT): StateFolder {
+export function openStateFolder(root = ROOT) {
   const path = join(root, '.leasehold');
   mkdirSync(path, { recursive: true, mode: 0o755 });
   writeFileSync(join(path, '.gitignore'), '*\n');
   return {
     path,
+    /** Ids of the running processes. With them, the next run can clean up after a run that was killed. */
     lock: join(path, 'running.json'),
     secrets: join(path, 'secrets.json'),
+    /** The bearer token of this run as a header line, for `curl -H @file`. Mode 600. */
     authorization: join(path, 'authorization'),
+    /** The connection settings for `psql`, with the password, so that it is not on a command line. Mode 600. */
     databaseService: join(path, 'pg_service.conf'),
     postgres: join(path, 'postgres'),
     postgresLog: join(path, 'postgres.log'),
+    /** The settings and secrets of the service, for wrangler. Mode 600. */
     workerVariables: join(path, 'worker.env'),
+    /** Where wrangler stores the service's timer. */
     workerStorage: join(path, 'worker'),
     workerLog: join(path, 'worker.log'),
   };
@@ -94,16 +86,6 @@ export function readDevToken(root: string): string | undefined {
   if (!existsSync(file)) return undefined;
   // `npm start` writes a JWT to the same file.
   return /^authorization: Bearer ([\w-]{43})$/m.exec(readFileSync(file, 'utf8'))?.[1];
-}
-
-/**
- * Starts an empty log file. Only its owner can read it, because it contains error messages and names.
- *
- * @returns a function that appends a line
- */
-export function startLog(file: string): (line: string) => void {
-  writePrivateFile(file, '');
-  return (line) => appendFileSync(file, `${line}\n`);
 }
 
 /** Writes a file with mode 600. It deletes an old file first, because that would keep its mode. */
@@ -151,9 +133,10 @@ export async function joinOrLock(file: string, print: (line: string) => void): P
       return takeRunLock(file, print);
     } catch (error) {
       // `npm start` shares nothing.
-      if (!(error instanceof LockedError) || read(file)?.url !== undefined) throw error;
+      if (!(error instanceof LockedError) || readJsonFile<Holder>(file)?.url !== undefined)
+        throw error;
     }
-    const holder = read(file);
+    const holder = readJsonFile<Holder>(file);
     if (holder?.databaseUrl === undefined) continue;
     let timer: NodeJS.Timeout | undefined;
     const ended = new Promise<void>((resolve) => {
@@ -175,7 +158,7 @@ export function takeRunLock(file: string, print: (line: string) => void): RunLoc
   for (;;) {
     const mine: Holder = { pid: process.pid, command: commandLine(process.pid) };
     if (create(file, mine)) return lockOn(file, mine);
-    const holder = read(file);
+    const holder = readJsonFile<Holder>(file);
     if (holder !== undefined && holder.pid !== process.pid && isRunning(holder)) {
       const where = holder.url === undefined ? '' : ` at ${holder.url}`;
       throw new LockedError(
@@ -228,9 +211,9 @@ function write(file: string, holder: Holder, publish: (draft: string, file: stri
 }
 
 /** Returns `undefined` if the file is missing or incomplete. */
-function read(file: string): Holder | undefined {
+export function readJsonFile<Shape>(file: string): Shape | undefined {
   try {
-    return JSON.parse(readFileSync(file, 'utf8')) as Holder;
+    return JSON.parse(readFileSync(file, 'utf8')) as Shape;
   } catch {
     return undefined;
   }

@@ -97,11 +97,7 @@ export async function checkVariables(
   ended: AbortSignal,
 ): Promise<void> {
   const headers = { authorization: `Bearer ${token}` };
-  for (
-    await pause(webTimer, PAUSE_MS, ended);
-    !ended.aborted;
-    await pause(webTimer, PAUSE_MS, ended)
-  ) {
+  while (await pause(webTimer, PAUSE_MS, ended)) {
     const body = await fetch(`${url}/session`, { headers, redirect: 'manual', signal: ended })
       .then((response) => response.text())
       .catch(() => undefined);

@@ -8,7 +8,7 @@ import type { Plugin } from 'esbuild';
 import { publint } from 'publint';
 import { formatMessage } from 'publint/utils';
 
-import { ROOT } from '../dev/state-folder.ts';
+import { readManifest, ROOT } from '../dev/state-folder.ts';
 
 const KB = 1024;
 const ESM = join(ROOT, 'dist/esm');
@@ -22,10 +22,7 @@ const LIMITS: Readonly<Record<string, number>> = {
   node: 70,
   serverless: 72,
 };
-const manifest = JSON.parse(readFileSync(join(ROOT, 'package.json'), 'utf8')) as {
-  readonly version: string;
-  readonly peerDependencies: object;
-};
+const manifest = readManifest();
 const withoutLazyParts: Plugin = {
   name: 'without what loads on first use',
   setup: (builder) =>

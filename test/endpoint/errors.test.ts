@@ -197,9 +197,11 @@ describe('errors before a statement', () => {
   });
 
   test('the endpoint listens only on loopback', async () => {
-    const host = '0.0.0.0' as '127.0.0.1';
-    const upstream = { host: '127.0.0.1', port: 1 };
-    await expect(startSqlEndpoint({ host, upstream })).rejects.toThrow('loopback only');
+    // A server that listens on all interfaces would also respond at this address.
+    const other = `http://127.0.0.2:${driver.endpoint.port}/sql`;
+    await expect(fetch(other, { signal: AbortSignal.timeout(1000) })).rejects.toThrow(
+      /failed|timeout/,
+    );
   });
 });
 

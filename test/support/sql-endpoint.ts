@@ -3,7 +3,7 @@ import type { ServerResponse } from 'node:http';
 import { setTimeout as pause } from 'node:timers/promises';
 
 import * as plain from '../../infra/dev/sql-endpoint/endpoint.ts';
-import { sqlStateError } from '../../infra/dev/sql-endpoint/errors.ts';
+import { EndpointError } from '../../infra/dev/sql-endpoint/errors.ts';
 import { ClientGoneError } from '../../infra/dev/sql-endpoint/statements.ts';
 
 export type SqlEndpointOptions = Omit<plain.SqlEndpointOptions, 'intercept'>;
@@ -133,7 +133,10 @@ async function failBefore(
     return 'responded';
   }
   if (fault?.kind === 'sql_error') {
-    throw sqlStateError(fault.code, fault.message ?? 'fault injected');
+    throw new EndpointError(400, fault.message ?? 'fault injected', {
+      code: fault.code,
+      severity: 'ERROR',
+    });
   }
   if (fault?.kind === 'delay') {
     await pause(fault.ms, undefined, { signal: gone }).catch(() => {

@@ -11,25 +11,25 @@
  * - It resets the session before it sends the response. The proxy does that before the next use of the connection.
  */
 import { randomUUID } from 'node:crypto';
+import { once } from 'node:events';
 import { createServer } from 'node:http';
 import type { IncomingMessage, Server as HttpServer, ServerResponse } from 'node:http';
 import { connect, createServer as createTcpServer } from 'node:net';
-import type { Socket } from 'node:net';
+import type { AddressInfo, Socket } from 'node:net';
 import { pipeline } from 'node:stream';
 import pg from 'pg';
 
-import { connectError, EndpointError, uncodedError } from './errors.ts';
-import { readCredentials, readOutputMode, readPayload, readTransactionMode } from './request.ts';
-import type { Credentials, Payload } from './request.ts';
+import { connectError, EndpointError } from './errors.ts';
+import { readCredentials, readMode, readPayload } from './request.ts';
+import type { Credentials } from './request.ts';
 import { ClientGoneError, runPayload } from './statements.ts';
 
 export interface SqlEndpointOptions {
-  readonly host?: '127.0.0.1' | '::1' | 'localhost';
   /** Default: a free port. */
   readonly port?: number;
   /** The Postgres to connect to, or a PgBouncer in transaction mode. */
-  readonly upstream: Upstream;
-  /** Maximum number of connections per user and database. Default: 20. */
+  readonly upstream: { readonly host: string; readonly port: number };
+  /** Connections per user and database. The proxy has no such limit, but a Postgres on a laptop needs one. Default: 20. */
   readonly poolSize?: number;
   /** How long a request waits for a connection before the response is 500. Default: 10 s. */
   readonly connectionWaitMs?: number;
@@ -56,14 +56,9 @@ export interface SqlEndpoint {
   close(): Promise<void>;
 }
 
-/** Connections per user and database. The proxy has no such limit, but a Postgres on a laptop needs one. */
-const DEFAULT_POOL_SIZE = 20;
 const IDLE_CONNECTION_MS = 10_000;
-/** How long a request waits for a connection before the response is 500. */
-const DEFAULT_CONNECTION_WAIT_MS = 10_000;
 /** Clients close idle sockets earlier than this. So the server never closes one just as a client uses it. */
 const KEEP_ALIVE_MS = 75_000;
-const LOOPBACK_HOSTS: readonly string[] = ['127.0.0.1', '::1', 'localhost'];
 
 /**
  * Starts the endpoint. Each request has the user, password and database in its `Neon-Connection-String` header.
@@ -73,14 +68,7 @@ const LOOPBACK_HOSTS: readonly string[] = ['127.0.0.1', '::1', 'localhost'];
  * const url = `postgres://user:password@127.0.0.1:${endpoint.port}/database`; // a DATABASE_URL
  */
 export async function startSqlEndpoint(options: SqlEndpointOptions): Promise<SqlEndpoint> {
-  const host = options.host ?? '127.0.0.1';
-  if (!LOOPBACK_HOSTS.includes(host)) {
-    throw new RangeError('The SQL endpoint speaks plain http: it listens on loopback only.');
-  }
-  const pools = createPools(options.upstream, {
-    poolSize: options.poolSize ?? DEFAULT_POOL_SIZE,
-    connectionWaitMs: options.connectionWaitMs ?? DEFAULT_CONNECTION_WAIT_MS,
-  });
+  const pools = createPools(options);
   const context: Context = { pools, intercept: options.intercept ?? ((_, run) => run()) };
   const inFlight = new Set<Promise<void>>();
   const server = createServer((request, response) => {
@@ -88,10 +76,9 @@ export async function startSqlEndpoint(options: SqlEndpointOptions): Promise<Sql
     inFlight.add(served);
   });
   server.keepAliveTimeout = KEEP_ALIVE_MS;
-  const { upstream, port: wanted = 0 } = options;
-  const { port, close } = await listenForBoth({ http: server, upstream, host, port: wanted });
+  const { port, close } = await listenForBoth(server, options);
   return {
-    url: `http://${host === '::1' ? '[::1]' : host}:${port}/sql`,
+    url: `http://127.0.0.1:${port}/sql`,
     port,
     close: async () => {
       await close();
@@ -114,19 +101,19 @@ async function serve(
 ): Promise<void> {
   response.setHeader('neon-request-id', randomUUID());
   try {
-    if (request.url?.split('?')[0] !== '/sql') throw uncodedError(404, 'not found');
+    if (request.url?.split('?')[0] !== '/sql') throw new EndpointError(404, 'not found');
     if (request.method === 'OPTIONS') {
       response.writeHead(204, { allow: 'POST, OPTIONS' }).end();
     } else if (request.method === 'POST') {
       await servePost(request, response, context);
     } else {
       response.setHeader('allow', 'POST, OPTIONS');
-      throw uncodedError(405, 'method not allowed');
+      throw new EndpointError(405, 'method not allowed');
     }
   } catch (error) {
     if (response.destroyed || error instanceof ClientGoneError) return;
     const { status, body } =
-      error instanceof EndpointError ? error : uncodedError(500, 'internal error');
+      error instanceof EndpointError ? error : new EndpointError(500, 'internal error');
     request.resume();
     sendJson(response, status, JSON.stringify(body));
   }
@@ -142,64 +129,36 @@ async function servePost(
     if (!response.writableFinished) gone.abort();
   });
   if (request.headers.authorization !== undefined) {
-    throw uncodedError(400, 'the local endpoint accepts passwords, not bearer tokens');
+    throw new EndpointError(400, 'the local endpoint accepts passwords, not bearer tokens');
   }
   const credentials = readCredentials(request.headers['neon-connection-string']);
-  const output = readOutputMode(request.headers);
-  const transaction = readTransactionMode(request.headers);
+  const mode = readMode(request.headers);
   const payload = await readPayload(request);
-  const statements = statementTexts(payload);
+  const statements = ('queries' in payload ? payload.queries : [payload]).map(({ query }) => query);
   const body = await context.intercept({ statements, response, gone: gone.signal }, async () => {
     const client = await context.pools.acquire(credentials);
-    return await runPayload(payload, { client, output, transaction, gone: gone.signal });
+    return await runPayload(payload, { ...mode, client, gone: gone.signal });
   });
   if (body === undefined) return;
-  if (payload.kind === 'batch') echoTransactionMode(request, response);
+  if ('queries' in payload) echoTransactionMode(request, response);
   sendJson(response, 200, body);
 }
 
-function statementTexts(payload: Payload): string[] {
-  return payload.kind === 'single'
-    ? [payload.statement.text]
-    : payload.statements.map((statement) => statement.text);
-}
-
-const ECHOED_HEADERS = [
-  'neon-batch-isolation-level',
-  'neon-batch-read-only',
-  'neon-batch-deferrable',
-];
-
-function echoTransactionMode(request: IncomingMessage, response: ServerResponse): void {
-  for (const name of ECHOED_HEADERS) {
-    const value = request.headers[name];
-    // The last two headers are sent back only if their value is `true`.
-    if (typeof value === 'string' && (name === ECHOED_HEADERS[0] || value === 'true')) {
-      response.setHeader(name, value);
-    }
+function echoTransactionMode({ headers }: IncomingMessage, response: ServerResponse): void {
+  const level = headers['neon-batch-isolation-level'];
+  if (level !== undefined) response.setHeader('neon-batch-isolation-level', level);
+  for (const name of ['neon-batch-read-only', 'neon-batch-deferrable']) {
+    if (headers[name] === 'true') response.setHeader(name, 'true');
   }
-}
-
-interface Listener {
-  readonly port: number;
-  /** Rejects new connections, and breaks the open ones. */
-  close(): Promise<void>;
 }
 
 /**
  * Opens one port for HTTP and for Postgres. The first byte tells which: a Postgres client begins with the length of its
  * message, and so with a zero. An HTTP client begins with a letter.
  *
- * @param options.http gets the HTTP connections; it must not listen itself
- * @param options.upstream gets the Postgres connections
+ * @param http gets the HTTP connections; it must not listen itself
  */
-async function listenForBoth(options: {
-  readonly http: HttpServer;
-  readonly upstream: Upstream;
-  readonly host: string;
-  readonly port: number;
-}): Promise<Listener> {
-  const { http, upstream, host, port } = options;
+async function listenForBoth(http: HttpServer, { upstream, port = 0 }: SqlEndpointOptions) {
   const sockets = new Set<Socket>();
   const server = createTcpServer({ noDelay: true }, (socket) => {
     sockets.add(socket);
@@ -208,46 +167,29 @@ async function listenForBoth(options: {
     socket.once('data', (first) => {
       socket.pause();
       socket.unshift(first);
-      if (first[0] === 0) passOn(socket, upstream);
+      if (first[0] === 0) proxyToPostgres(socket, upstream);
       else http.emit('connection', socket);
       socket.resume();
     });
   });
-  await new Promise<void>((resolve, reject) => {
-    server.once('error', reject);
-    server.listen(port, host, resolve);
-  });
-  const address = server.address();
-  if (address === null || typeof address === 'string') throw new TypeError('no TCP address');
+  await once(server.listen(port, '127.0.0.1'), 'listening');
   return {
-    port: address.port,
+    port: (server.address() as AddressInfo).port,
     close: async () => {
-      const closed = new Promise<void>((resolve) => {
-        server.close(() => resolve());
-      });
+      const closed = new Promise((resolve) => server.close(resolve));
       for (const socket of sockets) socket.destroy();
       await closed;
     },
   };
 }
 
-function passOn(socket: Socket, upstream: Upstream): void {
+function proxyToPostgres(socket: Socket, upstream: SqlEndpointOptions['upstream']): void {
   const postgres = connect({ ...upstream, noDelay: true });
   // When one side ends or breaks, so does the other.
   pipeline(socket, postgres, socket, () => {
     socket.destroy();
     postgres.destroy();
   });
-}
-
-interface Upstream {
-  readonly host: string;
-  readonly port: number;
-}
-
-interface PoolLimits {
-  readonly poolSize: number;
-  readonly connectionWaitMs: number;
 }
 
 interface Pools {
@@ -261,17 +203,16 @@ interface Pools {
  * Keeps one pool of connections per user, password and database, and removes it when its last connection closes. The password
  * is part of the key, so that a caller with a wrong password cannot get the connection of another caller.
  */
-function createPools(upstream: Upstream, { poolSize, connectionWaitMs }: PoolLimits): Pools {
+function createPools(options: SqlEndpointOptions): Pools {
+  const { upstream, poolSize = 20, connectionWaitMs = 10_000 } = options;
   const pools = new Map<string, pg.Pool>();
 
-  const poolFor = (key: string, { user, password, database }: Credentials): pg.Pool => {
+  const poolFor = (key: string, credentials: Credentials): pg.Pool => {
     const existing = pools.get(key);
     if (existing) return existing;
     const pool = new pg.Pool({
       ...upstream,
-      user,
-      password,
-      database,
+      ...credentials,
       ssl: false,
       application_name: 'leasehold-sql-endpoint',
       max: poolSize,
@@ -291,14 +232,13 @@ function createPools(upstream: Upstream, { poolSize, connectionWaitMs }: PoolLim
 
   return {
     acquire: async (credentials) => {
-      const { user, password, database } = credentials;
-      const key = JSON.stringify([user, password, database]);
+      const key = JSON.stringify(credentials);
       const pool = poolFor(key, credentials);
       try {
         return await pool.connect();
       } catch (error) {
         forgetIfEmpty(key, pool);
-        throw connectError(error, user);
+        throw connectError(error, credentials.user);
       }
     },
     end: async () => {

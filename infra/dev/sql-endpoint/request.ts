@@ -1,77 +1,55 @@
 /** Parses a request in Neon's HTTP protocol: headers, body, parameters and credentials. */
 import type { IncomingHttpHeaders, IncomingMessage } from 'node:http';
+import * as z from 'zod';
 
-import { uncodedError } from './errors.ts';
+import { EndpointError } from './errors.ts';
 
 /** Size of a request body. Above it, as with Neon's proxy, the response is 413. */
 const MAX_REQUEST_BYTES = 10 * 1024 * 1024;
 
-export interface Statement {
-  readonly text: string;
-  readonly values: readonly (string | null)[];
+const STATEMENT = z.object({
+  query: z.string(),
+  params: z.array(z.unknown().transform(parameterText)).nullish(),
   /** Whether rows are arrays instead of objects. Default: as the header says. */
-  readonly arrayMode: boolean | undefined;
-}
+  arrayMode: z.boolean().nullish(),
+});
+const PAYLOAD = z.union([STATEMENT, z.object({ queries: z.array(STATEMENT) })]);
 
-export type Payload =
-  | { readonly kind: 'single'; readonly statement: Statement }
-  | { readonly kind: 'batch'; readonly statements: readonly Statement[] };
+export type Statement = z.output<typeof STATEMENT>;
+export type Payload = z.output<typeof PAYLOAD>;
 
-export interface OutputMode {
+export interface Mode {
   /** Whether each cell is the text from Postgres. The client then parses it by its type. */
   readonly rawText: boolean;
   readonly arrayMode: boolean;
+  /** The statement that begins the transaction of a batch. */
+  readonly begin: string;
 }
 
-export interface TransactionMode {
-  readonly isolationLevel: IsolationLevel | undefined;
-  readonly readOnly: boolean;
-  readonly deferrable: boolean;
-}
+const ISOLATION_LEVELS = new Map<unknown, string>([
+  ['ReadUncommitted', 'read uncommitted'],
+  ['ReadCommitted', 'read committed'],
+  ['RepeatableRead', 'repeatable read'],
+  ['Serializable', 'serializable'],
+]);
 
-const ISOLATION_LEVELS = {
-  ReadUncommitted: 'read uncommitted',
-  ReadCommitted: 'read committed',
-  RepeatableRead: 'repeatable read',
-  Serializable: 'serializable',
-} as const;
-
-type IsolationLevel = keyof typeof ISOLATION_LEVELS;
-
-/** The statement that begins the transaction of a batch. */
-export function beginStatement(mode: TransactionMode): string {
-  return [
+/** Only the exact value `true` turns an option on. */
+export function readMode(headers: IncomingHttpHeaders): Mode {
+  const level = headers['neon-batch-isolation-level'];
+  if (level !== undefined && !ISOLATION_LEVELS.has(level)) {
+    throw new EndpointError(400, 'invalid isolation level');
+  }
+  const begin = [
     'begin',
-    mode.isolationLevel && `isolation level ${ISOLATION_LEVELS[mode.isolationLevel]}`,
-    mode.readOnly && 'read only',
-    mode.deferrable && 'deferrable',
-  ]
-    .filter(Boolean)
-    .join(' ');
-}
-
-/** Reads the output options from the headers. Only the exact value `true` turns an option on. */
-export function readOutputMode(headers: IncomingHttpHeaders): OutputMode {
+    level && `isolation level ${ISOLATION_LEVELS.get(level)}`,
+    headers['neon-batch-read-only'] === 'true' && 'read only',
+    headers['neon-batch-deferrable'] === 'true' && 'deferrable',
+  ];
   return {
     rawText: headers['neon-raw-text-output'] === 'true',
     arrayMode: headers['neon-array-mode'] === 'true',
+    begin: begin.filter(Boolean).join(' '),
   };
-}
-
-export function readTransactionMode(headers: IncomingHttpHeaders): TransactionMode {
-  const level = headers['neon-batch-isolation-level'];
-  if (level !== undefined && !isIsolationLevel(level)) {
-    throw uncodedError(400, 'invalid isolation level');
-  }
-  return {
-    isolationLevel: level,
-    readOnly: headers['neon-batch-read-only'] === 'true',
-    deferrable: headers['neon-batch-deferrable'] === 'true',
-  };
-}
-
-function isIsolationLevel(level: string | string[]): level is IsolationLevel {
-  return typeof level === 'string' && Object.hasOwn(ISOLATION_LEVELS, level);
 }
 
 /**
@@ -87,42 +65,16 @@ export async function readPayload(request: IncomingMessage): Promise<Payload> {
     if (bytes <= MAX_REQUEST_BYTES) chunks.push(chunk);
   }
   if (bytes > MAX_REQUEST_BYTES) {
-    throw uncodedError(413, `request is too large (max is ${MAX_REQUEST_BYTES} bytes)`);
+    throw new EndpointError(413, `request is too large (max is ${MAX_REQUEST_BYTES} bytes)`);
   }
-  let body: unknown;
   try {
-    body = JSON.parse(Buffer.concat(chunks).toString('utf8'));
+    return PAYLOAD.parse(JSON.parse(Buffer.concat(chunks).toString('utf8')));
   } catch {
-    throw unparsable();
+    throw new EndpointError(
+      400,
+      'could not parse the HTTP request body: data did not match any variant of untagged enum Payload',
+    );
   }
-  return toPayload(body);
-}
-
-function toPayload(body: unknown): Payload {
-  if (!isRecord(body)) throw unparsable();
-  if (typeof body['query'] === 'string') return { kind: 'single', statement: toStatement(body) };
-  if (!Array.isArray(body['queries'])) throw unparsable();
-  return { kind: 'batch', statements: body['queries'].map(toStatement) };
-}
-
-function toStatement(value: unknown): Statement {
-  if (!isRecord(value) || typeof value['query'] !== 'string') throw unparsable();
-  const params = value['params'] ?? [];
-  const arrayMode = value['arrayMode'] ?? undefined;
-  if (!Array.isArray(params)) throw unparsable();
-  if (arrayMode !== undefined && typeof arrayMode !== 'boolean') throw unparsable();
-  return { text: value['query'], values: params.map(parameterText), arrayMode };
-}
-
-function isRecord(value: unknown): value is Record<string, unknown> {
-  return typeof value === 'object' && value !== null && !Array.isArray(value);
-}
-
-function unparsable(): Error {
-  return uncodedError(
-    400,
-    'could not parse the HTTP request body: data did not match any variant of untagged enum Payload',
-  );
 }
 
 /**
@@ -132,28 +84,18 @@ function unparsable(): Error {
  * @example parameterText([1, null, 'a"b']) // {1,NULL,"a\"b"}
  */
 function parameterText(value: unknown): string | null {
-  if (value === null || value === undefined) return null;
-  if (typeof value === 'string') return value;
-  return Array.isArray(value) ? arrayLiteral(value) : JSON.stringify(value);
+  if (value === null || typeof value === 'string') return value;
+  return Array.isArray(value) ? `{${value.map(arrayElement).join(',')}}` : JSON.stringify(value);
 }
 
-function arrayLiteral(values: readonly unknown[]): string {
-  return `{${values.map(element).join(',')}}`;
-}
-
-function element(value: unknown): string {
-  if (value === null || value === undefined) return 'NULL';
-  if (Array.isArray(value)) return arrayLiteral(value);
+function arrayElement(value: unknown): string {
+  const text = parameterText(value);
+  if (text === null) return 'NULL';
+  if (Array.isArray(value) || typeof value === 'number' || typeof value === 'boolean') return text;
   // Inside an array literal, Postgres knows only the escapes \" and \\. So `JSON.stringify` would not work here.
-  if (typeof value === 'string') return quoted(value);
-  return typeof value === 'object' ? quoted(JSON.stringify(value)) : JSON.stringify(value);
+  return `"${text.replaceAll(/["\\]/g, '\\$&')}"`;
 }
 
-function quoted(text: string): string {
-  return `"${text.replaceAll('\\', '\\\\').replaceAll('"', '\\"')}"`;
-}
-
-/** User, password and database from the header. Its host and port are ignored, because the endpoint has only one Postgres. */
 export interface Credentials {
   readonly user: string;
   readonly password: string;
@@ -168,24 +110,21 @@ export interface Credentials {
  * pooler would reject them. Error messages never contain the header, because it has a password.
  */
 export function readCredentials(header: string | string[] | undefined): Credentials {
-  if (typeof header !== 'string') throw uncodedError(400, 'invalid header: neon-connection-string');
-  let url: URL;
-  try {
-    url = new URL(header);
-  } catch {
-    throw uncodedError(400, 'invalid connection string');
-  }
+  if (typeof header !== 'string')
+    throw new EndpointError(400, 'invalid header: neon-connection-string');
+  const url = URL.parse(header);
+  if (url === null) throw new EndpointError(400, 'invalid connection string');
   if (url.protocol !== 'postgres:' && url.protocol !== 'postgresql:') {
-    throw uncodedError(400, 'incorrect scheme');
+    throw new EndpointError(400, 'incorrect scheme');
   }
   const database = decode(url.pathname.slice(1), 'invalid database name');
-  if (database === '') throw uncodedError(400, 'missing database name');
-  if (database.includes('/')) throw uncodedError(400, 'invalid database name');
+  if (database === '') throw new EndpointError(400, 'missing database name');
+  if (database.includes('/')) throw new EndpointError(400, 'invalid database name');
   const user = decode(url.username, 'invalid username');
-  if (user === '') throw uncodedError(400, 'missing username');
+  if (user === '') throw new EndpointError(400, 'missing username');
   const password = decode(url.password, 'invalid password');
   if (password === '') {
-    throw uncodedError(400, 'missing authentication credentials: required password');
+    throw new EndpointError(400, 'missing authentication credentials: required password');
   }
   return { user, password, database };
 }
@@ -194,6 +133,6 @@ function decode(text: string, message: string): string {
   try {
     return decodeURIComponent(text);
   } catch {
-    throw uncodedError(400, message);
+    throw new EndpointError(400, message);
   }
 }

@@ -1,41 +1,49 @@
 /** Runs the statements of a request, and writes their rows as JSON in the same way as Neon's proxy. */
 import pg from 'pg';
-import { types } from 'pg';
 
 import { cancelStatement } from '../../../functions/platforms/node/pg.ts';
-import { EndpointError, sqlStateError, statementError, uncodedError } from './errors.ts';
-import { beginStatement } from './request.ts';
-import type { OutputMode, Payload, Statement, TransactionMode } from './request.ts';
+import { waitAtMost } from '../../../shared/lib/async.ts';
+import { webTimer } from '../../../shared/lib/web-ports.ts';
+import { EndpointError, statementError } from './errors.ts';
+import type { Mode, Payload, Statement } from './request.ts';
 
 /** Size of the rows in a response, as JSON text. Above it, as with Neon's proxy, the response is 507. */
 const MAX_RESPONSE_BYTES = 10 * 1024 * 1024;
 /** How long a cancelled statement may take to stop. Then its connection is closed. */
 const CANCEL_GRACE_MS = 1_000;
 
-interface PayloadRun {
+interface Run extends Mode {
   readonly client: pg.PoolClient;
-  readonly output: OutputMode;
-  readonly transaction: TransactionMode;
+  /** Aborts when the HTTP client has disconnected. */
   readonly gone: AbortSignal;
 }
+
+interface RunContext extends Run {
+  /** How many more bytes of rows the response can have. The statements of a batch share them. */
+  bytesLeft: number;
+}
+
+/** Thrown when the client has disconnected. No response is sent, and the session is not used again. */
+export class ClientGoneError extends Error {}
 
 /**
  * Runs the statements of a request and returns the response body. When the promise settles, the session is reset and back in
  * its pool. The proxy resets it later. Doing it at once makes sure that no session state ever survives.
  */
-export async function runPayload(payload: Payload, run: PayloadRun): Promise<string> {
-  const context: RunContext = { ...run, budget: newResponseBudget() };
+export async function runPayload(payload: Payload, run: Run): Promise<string> {
+  const context: RunContext = { ...run, bytesLeft: MAX_RESPONSE_BYTES };
   let reusable = true;
   try {
-    return payload.kind === 'single'
-      ? await runStatement(payload.statement, context)
-      : await runBatch(payload.statements, run.transaction, context);
+    return await ('queries' in payload
+      ? runBatch(payload.queries, context)
+      : runStatement(payload, context));
   } catch (error) {
     // Don't reuse the connection after a cancel request, because that may arrive late and cancel the next statement.
     reusable = !(error instanceof ClientGoneError);
     throw error;
   } finally {
-    await releaseClient(run.client, reusable);
+    if (reusable) await run.client.query(RESET_SESSION).catch(() => (reusable = false));
+    run.client.release(!reusable);
   }
 }
 
@@ -43,14 +51,10 @@ export async function runPayload(payload: Payload, run: PayloadRun): Promise<str
  * Runs a batch in one transaction. It rolls back at the first error, or if the client leaves before the commit. If the client
  * leaves during the commit, everything may still be committed.
  */
-async function runBatch(
-  statements: readonly Statement[],
-  mode: TransactionMode,
-  context: RunContext,
-): Promise<string> {
+async function runBatch(statements: readonly Statement[], context: RunContext): Promise<string> {
   const { client } = context;
   const results: string[] = [];
-  await command(client, beginStatement(mode));
+  await command(client, context.begin);
   try {
     for (const statement of statements) results.push(await runStatement(statement, context));
     if (context.gone.aborted) throw new ClientGoneError();
@@ -71,33 +75,6 @@ async function command(client: pg.PoolClient, text: string): Promise<void> {
   }
 }
 
-/** How many more bytes of rows the response can have. The statements of a batch share it. */
-interface ResponseBudget {
-  bytesLeft: number;
-}
-
-function newResponseBudget(): ResponseBudget {
-  return { bytesLeft: MAX_RESPONSE_BYTES };
-}
-
-interface RunContext {
-  readonly client: pg.PoolClient;
-  readonly output: OutputMode;
-  readonly budget: ResponseBudget;
-  /** Aborts when the HTTP client has disconnected. */
-  readonly gone: AbortSignal;
-}
-
-/** Thrown when the client has disconnected. No response is sent, and the session is not used again. */
-export class ClientGoneError extends EndpointError {
-  constructor() {
-    super(400, {
-      ...sqlStateError('08P01', 'Query cancelled, connection was terminated').body,
-      severity: '',
-    });
-  }
-}
-
 /**
  * Runs one statement and returns its result as JSON text. It uses the extended protocol, with text parameters without types.
  * Postgres rejects a text with two statements (42601).
@@ -105,21 +82,21 @@ export class ClientGoneError extends EndpointError {
  * If the rows are too large, the response is 507. By then a single statement has already committed, as with Neon.
  */
 async function runStatement(statement: Statement, context: RunContext): Promise<string> {
-  const { client, gone, budget } = context;
+  const { client, gone } = context;
   if (gone.aborted) throw new ClientGoneError();
   const rows: string[] = [];
-  const arrayMode = statement.arrayMode ?? context.output.arrayMode;
+  const arrayMode = statement.arrayMode ?? context.arrayMode;
   const query = new pg.Query<(string | null)[]>({
-    text: statement.text,
-    values: [...statement.values],
+    text: statement.query,
+    values: statement.params ?? [],
     rowMode: 'array',
     queryMode: 'extended',
     types: AS_TEXT,
   } as pg.QueryConfig);
   query.on('row', (cells, result) => {
-    if (budget.bytesLeft < 0) return;
-    const row = rowJson(cells, result?.fields ?? [], context.output.rawText, arrayMode);
-    budget.bytesLeft -= Buffer.byteLength(row) + 1;
+    if (context.bytesLeft < 0) return;
+    const row = rowJson(cells, result?.fields ?? [], context.rawText, arrayMode);
+    context.bytesLeft -= Buffer.byteLength(row) + 1;
     rows.push(row);
   });
   const done = new Promise<pg.ResultBuilder>((resolve, reject) => {
@@ -127,9 +104,9 @@ async function runStatement(statement: Statement, context: RunContext): Promise<
     query.on('error', reject);
   });
   client.query(query);
-  const result = await untilDoneOrGone(done, gone, () => cancelStatement(client));
-  if (budget.bytesLeft < 0) {
-    throw uncodedError(507, `response is too large (max is ${MAX_RESPONSE_BYTES} bytes)`);
+  const result = await untilDoneOrGone(done, context);
+  if (context.bytesLeft < 0) {
+    throw new EndpointError(507, `response is too large (max is ${MAX_RESPONSE_BYTES} bytes)`);
   }
   return resultJson(result, rows, arrayMode);
 }
@@ -139,32 +116,19 @@ const AS_TEXT: pg.CustomTypesConfig = { getTypeParser: () => (text: unknown) => 
 /** Waits for the statement. If the client disconnects first, cancels it and gives it a short time to stop. */
 async function untilDoneOrGone<Result>(
   done: Promise<Result>,
-  gone: AbortSignal,
-  cancel: () => Promise<void>,
+  { client, gone }: Run,
 ): Promise<Result> {
-  const outcome = done.then(
-    (value) => ({ kind: 'done', value }) as const,
-    (error: unknown) => ({ kind: 'failed', error }) as const,
-  );
-  let stopListening = (): void => undefined;
-  const left = new Promise<{ readonly kind: 'gone' }>((resolve) => {
-    const listener = (): void => resolve({ kind: 'gone' });
-    gone.addEventListener('abort', listener, { once: true });
-    stopListening = () => gone.removeEventListener('abort', listener);
+  const result = await new Promise<Result | undefined>((resolve, reject) => {
+    const leave = (): void => resolve(undefined);
+    gone.addEventListener('abort', leave);
+    void done
+      .then(resolve, (error: unknown) => reject(statementError(error)))
+      .finally(() => gone.removeEventListener('abort', leave));
   });
-  const first = await Promise.race([outcome, left]);
-  stopListening();
-  if (first.kind === 'done') return first.value;
-  if (first.kind === 'failed') throw statementError(first.error);
-  await cancel();
-  await Promise.race([outcome, pause(CANCEL_GRACE_MS)]);
+  if (result !== undefined) return result;
+  await cancelStatement(client);
+  await waitAtMost(webTimer, CANCEL_GRACE_MS, () => done);
   throw new ClientGoneError();
-}
-
-function pause(milliseconds: number): Promise<void> {
-  return new Promise((resolve) => {
-    setTimeout(resolve, milliseconds).unref();
-  });
 }
 
 function rowJson(
@@ -181,18 +145,9 @@ function rowJson(
 }
 
 function resultJson(result: pg.ResultBuilder, rows: readonly string[], arrayMode: boolean): string {
-  const fields = (result.fields ?? []).map((field) => ({
-    name: field.name,
-    dataTypeID: field.dataTypeID,
-    tableID: field.tableID,
-    columnID: field.columnID,
-    dataTypeSize: field.dataTypeSize,
-    dataTypeModifier: field.dataTypeModifier,
-    format: 'text',
-  }));
   const head = JSON.stringify({
     rowAsArray: arrayMode,
-    fields,
+    fields: result.fields ?? [],
     command: result.command ?? '',
     rowCount: result.rowCount,
   });
@@ -220,21 +175,7 @@ export const RESET_SESSION = [
   'discard sequences',
 ].join('; ');
 
-/** Resets the connection and returns it to its pool, or closes it if it cannot be reset safely. */
-async function releaseClient(client: pg.PoolClient, reusable: boolean): Promise<void> {
-  if (!reusable) {
-    client.release(true);
-    return;
-  }
-  try {
-    await client.query(RESET_SESSION);
-    client.release();
-  } catch {
-    client.release(true);
-  }
-}
-
-const { BOOL, INT2, INT4, FLOAT4, FLOAT8, JSON: JSON_OID, JSONB } = types.builtins;
+const { BOOL, INT2, INT4, FLOAT4, FLOAT8, JSON: JSON_OID, JSONB } = pg.types.builtins;
 
 /** The element type of each known array type. */
 const ARRAY_ELEMENTS: ReadonlyMap<number, number> = new Map<number, number>([
@@ -248,7 +189,7 @@ const ARRAY_ELEMENTS: ReadonlyMap<number, number> = new Map<number, number>([
   // Elements of these types stay text: text, varchar, bpchar, name, int8, numeric, uuid, timestamptz, timestamp, date.
   ...[1009, 1015, 1014, 1003, 1016, 1231, 2951, 1185, 1115, 1182].map((oid): [number, number] => [
     oid,
-    types.builtins.TEXT,
+    pg.types.builtins.TEXT,
   ]),
 ]);
 
@@ -261,7 +202,7 @@ const ARRAY_ELEMENTS: ReadonlyMap<number, number> = new Map<number, number>([
 function cellJson(text: string | null, typeOid: number): string {
   if (text === null) return 'null';
   const elementOid = ARRAY_ELEMENTS.get(typeOid);
-  if (elementOid !== undefined) return arrayJson(text, elementOid);
+  if (elementOid !== undefined) return arrayJson(parseTextArray(text), elementOid);
   switch (typeOid) {
     case BOOL:
       return text === 't' ? 'true' : 'false';
@@ -279,35 +220,12 @@ function cellJson(text: string | null, typeOid: number): string {
   }
 }
 
-/** Converts a Postgres array literal, such as `[0:1]={{1,NULL},{"a,b",2}}`. */
-function arrayJson(literal: string, elementOid: number): string {
-  let at = literal.startsWith('[') ? literal.indexOf('=') + 1 : 0;
-  const list = (): string => {
-    const items: string[] = [];
-    at += 1; // {
-    while (literal[at] !== '}') {
-      items.push(item());
-      if (literal[at] === ',') at += 1;
-    }
-    at += 1; // }
-    return `[${items.join(',')}]`;
-  };
-  const item = (): string => {
-    if (literal[at] === '{') return list();
-    if (literal[at] === '"') return cellJson(quotedText(), elementOid);
-    const end = literal.slice(at).search(/[,}]/) + at;
-    const text = literal.slice(at, end);
-    at = end;
-    return text === 'NULL' ? 'null' : cellJson(text, elementOid);
-  };
-  const quotedText = (): string => {
-    let text = '';
-    for (at += 1; literal[at] !== '"'; at += 1) {
-      if (literal[at] === '\\') at += 1;
-      text += literal[at];
-    }
-    at += 1;
-    return text;
-  };
-  return list();
+type Element = string | null | Element[];
+
+const TEXT_ARRAY: number = 1009;
+const parseTextArray = pg.types.getTypeParser(TEXT_ARRAY) as (literal: string) => Element[];
+
+function arrayJson(element: Element, typeOid: number): string {
+  if (!Array.isArray(element)) return cellJson(element, typeOid);
+  return `[${element.map((inner) => arrayJson(inner, typeOid)).join(',')}]`;
 }
