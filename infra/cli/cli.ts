@@ -52,12 +52,11 @@ export function openCli(
   const json = options.json === true;
   const write = (value: unknown): void => terminal.out(`${printableJson(value)}\n`);
   const connection = (): Connection => findConnection(terminal, options);
-  const note = (text: string): void => {
-    if (!json) terminal.err(`${text}\n`);
-  };
   let noted = '';
   return {
-    note,
+    note: (text) => {
+      if (!json) terminal.err(`${text}\n`);
+    },
     noteCoverage: ({ databases_left_out: down = [], covers_database: only }) => {
       let text = down.map((name) => `Database "${name}" is down and left out.\n`).join('');
       if (only !== undefined) text += `This covers only the database "${only}".\n`;
@@ -138,15 +137,10 @@ interface Page<Item> {
 
 /** Reads pages until it has as many items as requested. A short page is not always the last one. */
 export async function readPages<Item>(
-  {
-    limit = DEFAULT_PAGE_SIZE,
-    cursor: from,
-    all,
-    maxRequests = Number.POSITIVE_INFINITY,
-  }: PageOptions,
+  { limit = DEFAULT_PAGE_SIZE, cursor: from, all, maxRequests = Infinity }: PageOptions,
   read: (limit: number, cursor: string | undefined) => Promise<Page<Item>>,
 ): Promise<Page<Item>> {
-  const wanted = all === true ? Number.POSITIVE_INFINITY : limit;
+  const wanted = all === true ? Infinity : limit;
   const items: Item[] = [];
   let cursor: string | null | undefined = from;
   let requests = 0;

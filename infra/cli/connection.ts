@@ -7,7 +7,7 @@ import { isLoopback, isSecureUrl } from '../../shared/lib/http.ts';
 import { MIN_AUTH_SECRET_BYTES } from '../../shared/lib/limits.ts';
 import { SCOPES } from '../../shared/lib/names.ts';
 import { localToken } from '../dev/secrets.ts';
-import { readDevToken, ROOT } from '../dev/state-folder.ts';
+import { readDevToken, readJsonFile, ROOT } from '../dev/state-folder.ts';
 import { errorCode, usageError } from './errors.ts';
 import type { Terminal } from './terminal.ts';
 
@@ -96,19 +96,10 @@ function checkedUrl(text: string): string {
 
 /** Undefined unless `npm start` is running. After it was killed, its files remain, and this still returns the old service. */
 function localService() {
-  const { url } = readRecord(join(ROOT, '.leasehold', 'running.json'));
+  const url = readJsonFile<{ url?: string }>(join(ROOT, '.leasehold/running.json'))?.url;
   const authSecret = readLocalSecret();
   if (typeof url !== 'string' || authSecret === undefined) return undefined;
   return { url: url.replace(/\/+$/, ''), authSecret };
-}
-
-/** Returns an empty record if the file is missing or incomplete. */
-function readRecord(file: string): Readonly<Record<string, unknown>> {
-  try {
-    return JSON.parse(readFileSync(file, 'utf8')) as Readonly<Record<string, unknown>>;
-  } catch {
-    return {};
-  }
 }
 
 export type Settings = Readonly<Record<string, string | undefined>>;
@@ -131,22 +122,21 @@ export function readSettings({ env, folder }: Terminal, envFile: string | undefi
 /**
  * Finds the secret that signs bearer tokens: `LEASEHOLD_AUTH_SECRET`, or the secret that `npm start` has created in this checkout.
  *
- * @throws with a message for the person at the terminal, if there is no secret or it is too short
+ * @throws {CliError} if there is no secret or it is too short
  */
-export function signingSecret(env: Readonly<Record<string, string | undefined>>): string {
+export function signingSecret(env: Settings): string {
   const value = env['LEASEHOLD_AUTH_SECRET'] || readLocalSecret();
   if (value === undefined) {
-    throw new Error(
+    throw usageError(
       'LEASEHOLD_AUTH_SECRET is not set. Set it to the same text here and in your app. To create one: openssl rand -hex 32',
     );
   }
   if (Buffer.byteLength(value) < MIN_AUTH_SECRET_BYTES) {
-    throw new Error(`LEASEHOLD_AUTH_SECRET must be at least ${MIN_AUTH_SECRET_BYTES} bytes.`);
+    throw usageError(`LEASEHOLD_AUTH_SECRET must be at least ${MIN_AUTH_SECRET_BYTES} bytes.`);
   }
   return value;
 }
 
 function readLocalSecret(): string | undefined {
-  const { authSecret } = readRecord(join(ROOT, '.leasehold', 'secrets.json'));
-  return typeof authSecret === 'string' ? authSecret : undefined;
+  return readJsonFile<{ authSecret?: string }>(join(ROOT, '.leasehold/secrets.json'))?.authSecret;
 }

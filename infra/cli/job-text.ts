@@ -31,9 +31,8 @@ export function jobText(cli: Cli, job: Job, withPayload = false): string {
   const { terminal, paint } = cli;
   const when = (instant: string | null | undefined): string | undefined =>
     instant == null ? undefined : `${instant} (${relativeText(instant, terminal.now())})`;
-  const ifSet = (text: string | null | undefined): string | undefined => text ?? undefined;
   const { lease, escalated, cancel_requested: cancel } = job;
-  const aside = job.dead ?? escalated;
+  const stopped = job.dead ?? escalated;
   const head = facts([
     ['id', job.id],
     ['queue', job.queue],
@@ -41,39 +40,36 @@ export function jobText(cli: Cli, job: Job, withPayload = false): string {
     ['problem', setbackText(job, terminal.now())],
     ['not starting', whyNotStarting(job, terminal.now())],
     ['earlier job', job.wait_reason?.job_id],
-    ['parent', ifSet(job.parent_id)],
-    ['onDead job', ifSet(job.on_dead_job_id)],
-    ['dead job', ifSet(job.dead_job_id)],
-    ['onCancel job', ifSet(job.on_cancel_job_id)],
-    ['cancelled job', ifSet(job.cancelled_job_id)],
+    ['parent', job.parent_id],
+    ['onDead job', job.on_dead_job_id],
+    ['dead job', job.dead_job_id],
+    ['onCancel job', job.on_cancel_job_id],
+    ['cancelled job', job.cancelled_job_id],
     ['priority', job.priority],
     ['attempt', `${job.attempt} of ${job.max_attempts}`],
     ['due', DUE_AFTER[job.waiting_for ?? ''] ?? when(job.run_at)],
     ['created', `${when(job.created_at)} by ${job.created_by}`],
-    ['ordering key', ifSet(job.ordering_key)],
-    ['dedup key', ifSet(job.dedup_key)],
-    ['unique key', ifSet(job.unique_key)],
+    ['ordering key', job.ordering_key],
+    ['dedup key', job.dedup_key],
+    ['unique key', job.unique_key],
     ['debounced until', when(job.debounce?.latest_at)],
     ['expires', when(job.expires_at)],
     ['tags', job.tags.length === 0 ? undefined : job.tags.join(', ')],
-    [
-      'retried when dead',
-      job.manual_retries === null || job.manual_retries === 0 ? undefined : job.manual_retries,
-    ],
-    ['snoozes', job.snoozes === null || job.snoozes === 0 ? undefined : job.snoozes],
-    ['leased by', ifSet(lease?.owner)],
+    ['retried when dead', job.manual_retries || undefined],
+    ['snoozes', job.snoozes || undefined],
+    ['leased by', lease?.owner],
     ['lease ends', when(lease?.expires_at)],
     ['progress', progressText(job, terminal.now())],
     ['cancel requested', cancel === null ? undefined : `${when(cancel.at)} by ${cancel.by}`],
     ['ended', when(job.finished_at)],
-    ['ended by', ifSet(job.finished_by)],
-    ['reason', job.reason ?? (aside === null ? undefined : inWords(aside.reason))],
-    ['error', errorText(aside?.error) ?? job.last_error?.message],
+    ['ended by', job.finished_by],
+    ['reason', job.reason ?? (stopped === null ? undefined : inWords(stopped.reason))],
+    ['error', errorText(stopped?.error) ?? job.last_error?.message],
     ['error id', job.last_error?.fingerprint],
-    [`${inWords(job.state)} since`, when(aside?.since)],
-    ['owner', ifSet(aside?.owner)],
-    ['note', ifSet(aside?.note ?? job.note)],
-    ['no result', ifSet(job.result_problem)],
+    [`${inWords(job.state)} since`, when(stopped?.since)],
+    ['owner', stopped?.owner],
+    ['note', stopped?.note ?? job.note],
+    ['no result', job.result_problem],
     ['a retry', retryText(job)],
   ]);
   const state = `${paint(printable(job.type), 'bold')}  ${paintState(paint, job.state, printable(stateText(job)))}\n\n`;
@@ -191,28 +187,20 @@ function stepsText({ steps }: Job, withResults: boolean): string {
   return `\nSteps\n${table(columns, steps, undefined)}`;
 }
 
-function stepDetails({
-  state,
-  until,
-  options,
-  question_id,
-  children,
-  iterations,
-  failures,
-  result_problem,
-}: JobStep): string | null {
+function stepDetails(step: JobStep): string {
+  const { state, until, options, children, iterations, failures } = step;
   const signals = options?.['signals'];
   const counts = Object.entries({ ...children, iterations, failures }).filter(([, count]) => count);
   const parts = [
-    ...(Array.isArray(signals) ? [signals.join(' | ')] : []),
-    ...(question_id === null
-      ? counts.map(([name, count]) => `${name} ${count}`)
-      : [`question ${question_id}`]),
-    ...(state === 'open' && until !== null ? [`until ${until}`] : []),
-    ...(state === 'retrying' && until !== null ? [`runs again ${until}`] : []),
-    ...(result_problem === null ? [] : [`no result: ${result_problem}`]),
+    Array.isArray(signals) && signals.join(' | '),
+    step.question_id === null
+      ? counts.map(([name, count]) => `${name} ${count}`).join(', ')
+      : `question ${step.question_id}`,
+    state === 'open' && until !== null && `until ${until}`,
+    state === 'retrying' && until !== null && `runs again ${until}`,
+    step.result_problem !== null && `no result: ${step.result_problem}`,
   ];
-  return parts.join(', ') || null;
+  return parts.filter(Boolean).join(', ');
 }
 
 function bodyText(job: Job, withPayload: boolean): string {
@@ -227,7 +215,6 @@ function bodyText(job: Job, withPayload: boolean): string {
     .join('');
 }
 
-/** The columns for lists of jobs. */
 export function jobColumns({ terminal, paint }: Cli): readonly Column<JobSummary>[] {
   return [
     { title: 'ID', value: ({ id }) => id },
@@ -280,7 +267,6 @@ function moreText(job: JobSummary): string | null {
   return reason ?? finished_by;
 }
 
-/** The columns for the log of this job. */
 export function logColumns({ attempts, attempt, lease }: Job): readonly Column<LogLine>[] {
   const numbers = new Map(attempts.map((one) => [one.fencing_token, one.attempt]));
   if (lease !== null) numbers.set(lease.fencing_token, attempt);

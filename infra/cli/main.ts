@@ -13,12 +13,10 @@ if (process.getBuiltinModule === undefined || URL.parse === undefined) {
 }
 const { runCommandLine } = await import('./program.ts');
 
-const BROKEN_PIPE = 'EPIPE';
-
 for (const stream of [process.stdout, process.stderr]) {
   // The reader closed the pipe, such as `| head`. That is not an error.
   stream.on('error', (error: NodeJS.ErrnoException) => {
-    process.exit(error.code === BROKEN_PIPE ? 0 : 1);
+    process.exit(error.code === 'EPIPE' ? 0 : 1);
   });
 }
 

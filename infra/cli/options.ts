@@ -19,7 +19,6 @@ const SECONDS: Readonly<Record<string, number>> = {
   d: 86_400,
 };
 
-/** Creates a parser for a whole number from `min` to `max`. */
 export function wholeNumber(min: number, max: number): (text: string) => number {
   return (text) => {
     const value = Number(text);
@@ -69,7 +68,6 @@ export function namedValues(
   return { ...before, [text.slice(0, at)]: text.slice(at + 1) };
 }
 
-/** Parses an option that is JSON. */
 export function jsonValue(text: string): JsonValue {
   const parsed = parseJsonString(text);
   if (!parsed.ok) throw new InvalidArgumentError('It must be JSON.');
@@ -122,7 +120,6 @@ export async function readJsonInput(
   throw new CliError(message, EXIT.usage, 'invalid_json', parsed.problems);
 }
 
-/** Reads the bytes of an argument: the text itself, `@file`, or `-` for standard input. */
 async function readInput(terminal: Terminal, argument: string): Promise<Uint8Array> {
   if (argument === '-') return await terminal.readStdin();
   if (!argument.startsWith('@')) return new TextEncoder().encode(argument);

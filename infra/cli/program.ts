@@ -8,10 +8,10 @@
  * 3. The command's action gets a `Cli` (cli.ts): a client for the HTTP API (connection.ts), and functions that print text or JSON.
  * 4. An action throws to fail. `reportError` prints the error and chooses the exit code (errors.ts).
  *
- * Most commands only call the HTTP API. `dashboard`, `migrate`, `adopt`, `doctor` and `router` connect to Postgres, and `dev` starts one. These
- * load their code on use, so that the command line starts fast.
+ * Most commands only call the HTTP API. `dashboard`, `migrate`, `adopt`, `doctor` and `router` connect to Postgres, and `dev`
+ * starts one. These load their code on use, so that the command line starts fast.
  *
- * Texts of jobs come from strangers. Print them only through `printable` or a table (terminal.ts), which escape control characters.
+ * Texts of jobs are untrusted. Print them only through `printable` or a table (terminal.ts), which escape control characters.
  */
 import { CommanderError } from 'commander';
 
@@ -26,17 +26,8 @@ import { enqueueCommand } from './commands/enqueue.ts';
 import { jobCommands } from './commands/jobs.ts';
 import { queueCommands } from './commands/queues.ts';
 import { retryCommands } from './commands/retry.ts';
-import {
-  adoptCommand,
-  dashboardCommand,
-  devCommand,
-  doctorCommand,
-  initCommand,
-  migrateCommand,
-  supabaseCommand,
-  tokenCommand,
-} from './commands/setup.ts';
-import { CliError, EXIT, usageError } from './errors.ts';
+import { setupCommands } from './commands/setup.ts';
+import { CliError, errorCode, errorMessage, EXIT, usageError } from './errors.ts';
 import type { ExitCode } from './errors.ts';
 import { painter, printable, printableJson } from './terminal.ts';
 import type { Terminal } from './terminal.ts';
@@ -45,20 +36,7 @@ const GROUPS: readonly (readonly [heading: string, commands: readonly Register[]
   ['Jobs:', [enqueueCommand, jobCommands, retryCommands]],
   ['Queues:', [queueCommands]],
   ['Everything else:', [apiCommand]],
-  [
-    'Your app:',
-    [
-      initCommand,
-      devCommand,
-      dashboardCommand,
-      migrateCommand,
-      supabaseCommand,
-      adoptCommand,
-      tokenCommand,
-      doctorCommand,
-      routerCommands,
-    ],
-  ],
+  ['Your app:', [setupCommands, routerCommands]],
 ];
 
 const HELP = `
@@ -81,12 +59,7 @@ Examples
 /** Widest line of the help. Longer lines are hard to read. */
 const HELP_COLUMNS = 100;
 
-/**
- * Runs one command.
- *
- * @param args the arguments, without the name of the program
- * @returns the exit code
- */
+/** Runs one command, and returns its exit code. `args` does not include the name of the program. */
 export async function runCommandLine(args: readonly string[], terminal: Terminal): Promise<number> {
   let code: number = EXIT.done;
   // What comes after -- belongs to another program.
@@ -168,13 +141,13 @@ function apiCommand(program: CliCommand): void {
 
 /** Prints an error and returns the exit code for it. */
 function reportError(terminal: Terminal, options: GlobalOptions, error: unknown): ExitCode {
-  const known = knownError(error);
+  const { exitCode, ...document } = describeError(error);
   if (options.json === true) {
-    terminal.err(`${printableJson({ error: known.document })}\n`);
-    return known.exitCode;
+    terminal.err(`${printableJson({ error: document })}\n`);
+    return exitCode;
   }
   const paint = painter(usesColour(terminal, options, 'err'));
-  const { message, code, problems, stack, request_id: requestId } = known.document;
+  const { message, code, problems, stack, request_id: requestId } = document;
   const lines = [
     `${paint('error', 'red')} ${printable(message)}`,
     ...problems.map(({ path, message: text }) => `  ${printable(path)}: ${printable(text)}`),
@@ -182,47 +155,33 @@ function reportError(terminal: Terminal, options: GlobalOptions, error: unknown)
     ...(requestId === undefined ? [] : [`  code ${code}, request ${printable(requestId)}`]),
   ];
   terminal.err(lines.map((line) => `${line}\n`).join(''));
-  return known.exitCode;
+  return exitCode;
 }
 
-interface KnownError {
+interface ErrorReport {
   readonly exitCode: ExitCode;
-  readonly document: {
-    readonly code: string;
-    readonly message: string;
-    /** Of an unexpected error. */
-    readonly stack?: string;
-    readonly status?: number;
-    readonly request_id?: string | undefined;
-    readonly problems: readonly FieldProblem[];
-  };
+  readonly code: string;
+  readonly message: string;
+  /** Of an unexpected error. */
+  readonly stack?: string;
+  readonly status?: number;
+  readonly request_id?: string | undefined;
+  readonly problems: readonly FieldProblem[];
 }
 
-function knownError(error: unknown): KnownError {
+function describeError(error: unknown): ErrorReport {
+  let message = errorMessage(error);
   if (error instanceof LeaseholdApiError) {
-    const { code, message, status, requestId, problems } = error;
-    return {
-      exitCode: toExitCode(error),
-      document: {
-        code,
-        message: code === 'no_response' ? `${message}${causeText(error)}` : message,
-        status,
-        request_id: requestId,
-        problems,
-      },
-    };
+    const { code, status, requestId, problems } = error;
+    if (code === 'no_response') message += causeText(error);
+    return { exitCode: toExitCode(error), code, message, status, request_id: requestId, problems };
   }
   if (error instanceof CliError || error instanceof LeaseholdError) {
-    const { code, message, problems } = error;
     const exitCode = error instanceof CliError ? error.exitCode : EXIT.failed;
-    return { exitCode, document: { code, message, problems } };
+    return { exitCode, code: error.code, message, problems: error.problems };
   }
-  const message = error instanceof Error ? error.message : String(error);
   const stack = String(errorFields(error)['stack'] ?? '');
-  return {
-    exitCode: EXIT.failed,
-    document: { code: 'internal_error', message, stack, problems: [] },
-  };
+  return { exitCode: EXIT.failed, code: 'internal_error', message, stack, problems: [] };
 }
 
 function toExitCode({ code }: LeaseholdApiError): ExitCode {
@@ -233,7 +192,5 @@ function toExitCode({ code }: LeaseholdApiError): ExitCode {
 /** The reason why there was no response, such as ` (ECONNREFUSED)`. */
 function causeText({ cause }: Error): string {
   const inner = cause instanceof Error && cause.cause instanceof Error ? cause.cause : cause;
-  if (!(inner instanceof Error)) return '';
-  const code = 'code' in inner ? String(inner.code) : inner.message;
-  return ` (${code})`;
+  return inner instanceof Error ? ` (${errorCode(inner) ?? inner.message})` : '';
 }

@@ -115,56 +115,40 @@ export function table<Row>(
   width: number | undefined,
 ): string {
   const cells = rows.map((row) => columns.map((column) => cellText(column.value(row))));
-  const widths = columns.map((column, at) =>
-    Math.max(length(column.title), ...cells.map((line) => length(line[at] ?? ''))),
-  );
-  const fitting = width === undefined ? widths : shrunk(columns, widths, width);
-  const titles = columns.map(({ title }, at) => fit(title, fitting[at] ?? 0)).join(GAP);
+  const layout = columns.map((column, at) => ({
+    ...column,
+    width: Math.max(length(column.title), ...cells.map((line) => length(line[at] ?? ''))),
+  }));
+  if (width !== undefined) shrink(layout, width);
+  const titles = layout.map((column) => fit(column.title, column.width));
   const lines = rows.map((row, index) =>
-    columns
-      .map((column, at) => {
-        const cell = fit(cells[index]?.[at] ?? '', fitting[at] ?? 0);
-        return column.paint === undefined ? cell : column.paint(cell, row);
-      })
-      .join(GAP)
-      .trimEnd(),
+    layout.map((column, at) => {
+      const cell = fit(cells[index]?.[at] ?? '', column.width);
+      return column.paint?.(cell, row) ?? cell;
+    }),
   );
-  return [titles.trimEnd(), ...lines].map((line) => `${line}\n`).join('');
+  return [titles, ...lines].map((line) => `${line.join(GAP).trimEnd()}\n`).join('');
 }
 
-/** Formats names and values, one pair per line. Undefined values are left out. */
+/** Formats names and values, one pair per line. Null and undefined values are left out. */
 export function facts(entries: readonly (readonly [name: string, value: Fact])[]): string {
-  const shown = entries.filter(([, value]) => value !== undefined);
+  const shown = entries.filter(([, value]) => value != null);
   const width = Math.max(0, ...shown.map(([name]) => length(name)));
   return shown.map(([name, value]) => `${fit(name, width)}${GAP}${cellText(value)}\n`).join('');
 }
 
 function cellText(value: Fact): string {
-  const text = value === null || value === undefined ? '' : printable(String(value));
-  return text === '' ? NOTHING : text;
+  return printable(String(value ?? '')) || NOTHING;
 }
 
 /** Cuts the widest columns first, until the table fits or no column can be cut further. */
-function shrunk<Row>(
-  columns: readonly Column<Row>[],
-  widths: readonly number[],
-  width: number,
-): number[] {
-  const fitting = [...widths];
-  const total = (): number =>
-    fitting.reduce((sum, one) => sum + one, 0) + GAP.length * (fitting.length - 1);
-  for (let over = total() - width; over > 0; over -= 1) {
-    const widest = fitting.reduce(
-      (best, one, at) =>
-        columns[at]?.canShrink === true && one > LEAST_CHARS && one > (fitting[best] ?? 0)
-          ? at
-          : best,
-      -1,
-    );
-    if (widest === -1) break;
-    fitting[widest] = (fitting[widest] ?? 0) - 1;
+function shrink(columns: { width: number; canShrink?: boolean }[], width: number): void {
+  const total = columns.reduce((sum, column) => sum + GAP.length + column.width, -GAP.length);
+  for (let over = total - width; over > 0; over -= 1) {
+    const [widest] = columns.filter((one) => one.canShrink).toSorted((a, b) => b.width - a.width);
+    if (widest === undefined || widest.width <= LEAST_CHARS) return;
+    widest.width -= 1;
   }
-  return fitting;
 }
 
 function fit(text: string, width: number): string {

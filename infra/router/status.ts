@@ -1,6 +1,6 @@
 import type pg from 'pg';
 
-import type { DoctorDatabase } from '../cli/doctor/database.ts';
+import type { Query } from '../cli/doctor/database.ts';
 import { fail, ok, skipped } from '../cli/doctor/finding.ts';
 import type { Finding } from '../cli/doctor/finding.ts';
 import { facts } from '../cli/terminal.ts';
@@ -14,7 +14,7 @@ interface RouterStatus {
   readonly unfinished_moves: readonly UnfinishedMove[];
 }
 
-/** Reads the placements, and calls each database from the shard router. Needs the rights of the shard router's owner. */
+/** Reads the placements, and calls each shard from the router. Needs the rights of the router's owner. */
 export async function readStatus(router: pg.Client): Promise<RouterStatus> {
   if (!(await hasTable(router, 'leasehold_router.databases'))) {
     throw new Error('DATABASE_URL names no shard router. To create one, run: npx leasehold router');
@@ -57,7 +57,7 @@ export function statusText({ databases, unfinished_moves: moves }: RouterStatus)
 }
 
 /** The doctor's checks for a shard router. They need only the rights of `leasehold_reader`. */
-export async function checkRouterDatabases({ query }: DoctorDatabase): Promise<Finding[]> {
+export async function checkRouterDatabases(query: Query): Promise<Finding[]> {
   const [row] = await query<{ down: string[] | null }>(
     `select leasehold.list_queues(null, 1, '[]') -> 'databases_left_out' as down`,
   );

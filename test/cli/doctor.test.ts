@@ -274,7 +274,7 @@ describe('doctor', () => {
         await writer.query('update leasehold.queues set weight = $1', [weight]);
       }
       await writer.query('select pg_stat_force_next_flush()');
-      const findings = await checkVacuum(database, { deadRows: 0, snapshotSeconds: -1 });
+      const findings = await checkVacuum(database.query, { deadRows: 0, snapshotSeconds: -1 });
       const snapshots = findings.find(({ check }) => check === 'database.old_snapshots');
       expect(snapshots?.status).toBe('warn');
       const dead = findings.find(({ check }) => check === 'database.dead_rows');

@@ -1,7 +1,7 @@
 /** One release follows another: versions and hashes, locks, and indexes. */
 import pg from 'pg';
 import { afterAll, afterEach, beforeEach, describe, expect, onTestFinished, test } from 'vitest';
-import type { DoctorDatabase } from '../../infra/cli/doctor/database.ts';
+import type { Query } from '../../infra/cli/doctor/database.ts';
 import { checkSchema as examine } from '../../infra/cli/doctor/schema.ts';
 import { migrate, migrationSql } from '../../infra/migrate.ts';
 import { readRelease } from '../../infra/migration-sql.ts';
@@ -35,7 +35,7 @@ const rows = async (text: string) => (await db.pool.query<Record<string, unknown
 const until = (text: string, count = 1) =>
   expect.poll(() => rows(text), { timeout: 30_000, interval: 10 }).toHaveLength(count);
 const complaints = async () =>
-  (await examine({ query: rows } as unknown as DoctorDatabase))
+  (await examine(rows as Query))
     .filter(({ status }) => status !== 'ok')
     .map(({ status, check }) => `${status} ${check}`);
 

@@ -1,7 +1,7 @@
 /** Some databases give a role such as `anon` rights on everything new, with `alter default privileges`. */
 import { afterAll, expect, test } from 'vitest';
 
-import type { DoctorDatabase } from '../../infra/cli/doctor/database.ts';
+import type { Query } from '../../infra/cli/doctor/database.ts';
 import { checkRoles } from '../../infra/cli/doctor/schema.ts';
 import { migrate } from '../../infra/migrate.ts';
 import { createTestDatabase } from '../support/database.ts';
@@ -23,7 +23,7 @@ afterAll(async () => {
 async function closedFinding() {
   const query = async (text: string, values?: unknown[]) =>
     (await db.pool.query<object>(text, values)).rows;
-  const findings = await checkRoles({ query } as DoctorDatabase);
+  const findings = await checkRoles(query as Query);
   return JSON.stringify(findings.find(({ check }) => check === 'database.closed'));
 }
 

@@ -217,7 +217,7 @@ function checkPath({ params = {} }: DescribedCall, path: Readonly<Record<string,
   }
 }
 
-/** Sends a call with the client's repeats and idempotency key, and prints its response. */
+/** Sends a call with the client's retries and idempotency key, and prints its response. */
 async function sendJson(cli: Cli, call: DescribedCall, input: object): Promise<void> {
   const { signal, columns } = cli.terminal;
   const { value } = await connect(cli.connection()).send(call.id as CallName, input as never, {
@@ -309,7 +309,7 @@ function listText(items: readonly JsonObject[], width: number): string {
 }
 
 /**
- * Lists the fields of an object with their values as text. The keys of a payload come from strangers, so names are escaped.
+ * Lists the fields of an object with their values as text. The keys of a payload are untrusted, so names are escaped.
  *
  * @example flatten({ dead: { count: 2 }, tags: ['a', 'b'] }) // [['dead.count', '2'], ['tags', 'a, b']]
  */

@@ -8,7 +8,6 @@ import { createOptionSchemas } from '../../../shared/jobs/options.ts';
 import { defined } from '../../../shared/lib/collections.ts';
 import { getTypeWarning } from '../../../shared/lib/suggest.ts';
 import type { Cli, Register } from '../cli.ts';
-import { jobText } from '../job-text.ts';
 import {
   jsonValue,
   namedValues,
@@ -19,7 +18,7 @@ import {
   wholeNumber,
 } from '../options.ts';
 import { printable, relativeText } from '../terminal.ts';
-import { exitCodeAfterWait, MAX_WAIT, waitForEnd } from './jobs.ts';
+import { MAX_WAIT, printWhenEnded } from './jobs.ts';
 
 interface EnqueueOptions {
   readonly queue?: string;
@@ -75,7 +74,7 @@ export const enqueueCommand: Register = (program) => {
     .argument('<type>')
     .argument('[payload]', 'JSON, @file, or - for standard input', 'null')
     .option('--queue <queue>', 'default: the queue of the type')
-    .option('--id <uuid>', 'the id of the new job, to make repeats safe')
+    .option('--id <uuid>', 'the id of the new job, which makes the command idempotent')
     .option('--delay <duration>', 'start after this time, such as 90s, 15m or 2h', seconds)
     .option('--run-at <time>', 'start at this time, such as 2030-01-31T12:00:00Z')
     .option('--wait <duration>', 'wait this long for the job to end', secondsWithin(1, MAX_WAIT))
@@ -91,22 +90,16 @@ async function enqueue(
   options: EnqueueOptions,
 ): Promise<void> {
   const payload = await readJsonInput(cli.terminal, 'The payload', input);
-  const client = cli.client();
   const { queue, id, delay, runAt } = options;
-  const stored = await client.api.enqueueJob({
+  const stored = await cli.client().api.enqueueJob({
     type,
     payload,
     ...defined({ queue, id, delay_seconds: delay, run_at: runAt }),
     ...toJobFields(options),
   });
   await warnOfUnknownType(cli, type);
-  if (options.wait === undefined) {
-    cli.print(stored, () => storedText(cli, stored));
-    return;
-  }
-  const ended = await waitForEnd(client, cli.terminal, stored.id, options.wait);
-  cli.print(ended, () => jobText(cli, ended));
-  cli.endWith(exitCodeAfterWait(ended));
+  if (options.wait === undefined) cli.print(stored, () => storedText(cli, stored));
+  else await printWhenEnded(cli, stored.id, options.wait);
 }
 
 /** Picks the options of a job from the values of the command. */
@@ -120,10 +113,8 @@ function toJobFields(options: object): JobFields {
 async function warnOfUnknownType(cli: Cli, type: string): Promise<void> {
   if (cli.json) return;
   // The job is stored by now, so the command must not fail.
-  const known = await cli
-    .client()
-    .api.listJobTypes({})
-    .catch(() => undefined);
+  const { api } = cli.client();
+  const known = await api.listJobTypes({}).catch(() => undefined);
   const warning = getTypeWarning(type, known?.types ?? []);
   if (warning !== undefined) cli.note(printable(`${type}: ${warning}`));
 }

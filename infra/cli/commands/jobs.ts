@@ -1,18 +1,14 @@
 /** The commands that find, show and cancel jobs: `get`, `list`, `logs` and `cancel`. */
 import { Option } from 'commander';
 
-import type { Client } from '../../../shared/client/client.ts';
-import type { Job } from '../../../shared/jobs/schemas.ts';
 import { defined } from '../../../shared/lib/collections.ts';
 import { DEFAULT_PAGE_SIZE, MAX_WAIT_SECONDS } from '../../../shared/lib/limits.ts';
 import type { LogLine } from '../../../shared/output/api.ts';
 import { ERROR_HELP, findFingerprint, readPages, rejectTypos } from '../cli.ts';
 import type { Cli, PageOptions, Register } from '../cli.ts';
 import { EXIT, notFound, rejected, usageError } from '../errors.ts';
-import type { ExitCode } from '../errors.ts';
 import { jobColumns, jobText, logColumns } from '../job-text.ts';
 import { pastTime, secondsWithin, SINCE_HELP, wholeNumber } from '../options.ts';
-import type { Terminal } from '../terminal.ts';
 
 /** The values of `--state`, and their filters. */
 const STATE_FILTERS = {
@@ -68,18 +64,12 @@ Exit codes with --wait: ${EXIT.done} if the job succeeded, ${EXIT.failed} if it 
 Example
   leasehold get 0193a1b2-c3d4-7e5f-8a6b-0123456789ab --wait 2m`,
     )
-    .runs(
-      async (cli, id: string, options: { readonly payload?: boolean; readonly wait?: number }) => {
-        const client = cli.client();
-        const job =
-          options.wait === undefined
-            ? await client.api.getJob({ id })
-            : await waitForEnd(client, cli.terminal, id, options.wait);
-        if (job === undefined) throw notFound(`job ${id}`);
-        cli.print(job, () => jobText(cli, job, options.payload));
-        if (options.wait !== undefined) cli.endWith(exitCodeAfterWait(job));
-      },
-    );
+    .runs(async (cli, id: string, { payload, wait }: { payload?: boolean; wait?: number }) => {
+      if (wait !== undefined) return await printWhenEnded(cli, id, wait, payload);
+      const job = await cli.client().api.getJob({ id });
+      if (job === undefined) throw notFound(`job ${id}`);
+      cli.print(job, () => jobText(cli, job, payload));
+    });
 
   program
     .command('list')
@@ -142,7 +132,7 @@ Example
 type CancelFilter = Readonly<Record<'queue' | 'type' | 'tag', string | undefined>>;
 type CancelOptions = CancelFilter & { readonly reason?: string };
 
-async function cancelOne(cli: Cli, id: string, reason: string | undefined): Promise<void> {
+async function cancelOne(cli: Cli, id: string, reason?: string): Promise<void> {
   const outcome = await cli.client().cancel(id, defined({ reason }));
   if (outcome === 'not_found') throw notFound(`job ${id}`);
   if (outcome === 'already_ended') throw rejected('job_ended', 'The job has already ended.');
@@ -155,11 +145,7 @@ async function cancelOne(cli: Cli, id: string, reason: string | undefined): Prom
   cli.print({ id, outcome }, () => `${text}\n`);
 }
 
-async function cancelAll(
-  cli: Cli,
-  filter: CancelFilter,
-  reason: string | undefined,
-): Promise<void> {
+async function cancelAll(cli: Cli, filter: CancelFilter, reason?: string): Promise<void> {
   const { api } = cli.client();
   let count = 0;
   for (let more = true; more;) {
@@ -205,25 +191,24 @@ async function listJobs(cli: Cli, words: readonly string[], options: ListOptions
 /** Wait only for jobs in these states. A job that needs a person may take days, so don't wait for it. */
 const UNENDED = ['pending', 'running'];
 
-/** Waits until a job has ended or the time is up, with long polls to the service. */
-export async function waitForEnd(
-  client: Client,
-  { now, signal }: Terminal,
+/** Long-polls until a job has ended or the time is up. Then prints the job, and sets the exit code by its state. */
+export async function printWhenEnded(
+  cli: Cli,
   id: string,
   waitSeconds: number,
-): Promise<Job> {
+  withPayload = false,
+): Promise<void> {
+  const { now, signal } = cli.terminal;
+  const client = cli.client();
   const until = now() + waitSeconds * 1000;
   for (;;) {
     const left = Math.max(0, Math.ceil((until - now()) / 1000));
     const wait = Math.min(left, MAX_WAIT_SECONDS);
     const job = await client.api.getJob({ id, wait }, { signal });
     if (job === undefined) throw notFound(`job ${id}`);
-    if (!UNENDED.includes(job.state) || now() >= until) return job;
+    const hasEnded = !UNENDED.includes(job.state);
+    if (!hasEnded && now() < until) continue;
+    if (job.state !== 'succeeded') cli.endWith(hasEnded ? EXIT.failed : EXIT.timeUp);
+    return cli.print(job, () => jobText(cli, job, withPayload));
   }
-}
-
-/** The exit code after waiting for a job. */
-export function exitCodeAfterWait({ state }: Job): ExitCode {
-  if (state === 'succeeded') return EXIT.done;
-  return UNENDED.includes(state) ? EXIT.timeUp : EXIT.failed;
 }

@@ -144,11 +144,11 @@ async function retry(cli: Cli, ids: readonly string[], options: RetryOptions): P
 
 async function rerun(cli: Cli, id: string, options: { readonly reason?: string }): Promise<void> {
   const reason = requireReason(options);
-  const added = await cli.client().api.rerunJob({ id: await wholeId(cli, id), reason });
+  const added = await cli.client().api.rerunJob({ id, reason });
   cli.print(added, () => `Added the job ${added.id}, which replaces ${added.rerun_of}.\n`);
 }
 
-/** These two options are exempt from the rule that a retry changes no branch. */
+/** An ordinary retry replays the branch that the handler has taken. These two options can change it. */
 function warn(cli: Cli, { anyway, fromStep }: RetryOptions): void {
   if (anyway === true)
     cli.note('Warning: with --anyway, steps after the error stay done. A refunded order may ship.');

@@ -1,4 +1,4 @@
-/** The commands that set an app up and check it: `init`, `dev`, `dashboard`, `migrate`, `supabase`, `adopt`, `token` and `doctor`. */
+/** The commands that set an app up and check it, from `init` to `doctor`. */
 import { once } from 'node:events';
 import { readFile } from 'node:fs/promises';
 import { join } from 'node:path';
@@ -10,10 +10,9 @@ import {
   MAX_TOKEN_QUEUES,
 } from '../../../shared/lib/limits.ts';
 import { isValidName, nameRule, QUEUE_NAME_RULE, SCOPES } from '../../../shared/lib/names.ts';
-import type { Scope } from '../../../shared/lib/names.ts';
 import { localToken } from '../../dev/secrets.ts';
 import { ROOT } from '../../dev/state-folder.ts';
-import type { Register } from '../cli.ts';
+import type { Cli, Register } from '../cli.ts';
 import { readSettings, signingSecret } from '../connection.ts';
 import type { Settings } from '../connection.ts';
 import type { Finding } from '../doctor/finding.ts';
@@ -21,7 +20,10 @@ import { errorCode, EXIT, rejected, usageError } from '../errors.ts';
 import { several, wholeNumber } from '../options.ts';
 import { paintState, printable } from '../terminal.ts';
 
-export const initCommand: Register = (program) => {
+const DEFAULT_TOKEN_DAYS = 30;
+const MAX_TOKEN_DAYS = 3650;
+
+export const setupCommands: Register = (program) => {
   program
     .command('init')
     .description('add a first job to your app')
@@ -39,9 +41,7 @@ Example
       const { init } = await import('../init/init.ts');
       await init(cli, options);
     });
-};
 
-export const devCommand: Register = (program) => {
   program
     .command('dev')
     .description('run your dev server with a local database')
@@ -61,18 +61,16 @@ Examples
   leasehold dev -- wrangler dev
   leasehold dev --fresh -- vitest run`,
     )
-    .runs(async (cli, command: readonly string[], { fresh }: { readonly fresh?: boolean }) => {
-      const { env, err } = cli.terminal;
-      const { dev } = await import('../../dev/dev.ts');
-      const print = (line: string): void => err(`· ${line}\n`);
-      // Not `terminal.folder`: `npm run` calls scripts in the top folder of the app, wherever the person is.
-      cli.endWith(
-        await dev({ command, folder: process.cwd(), env, print, isFresh: fresh === true }),
-      );
-    });
-};
+    .runs(
+      async (cli, command: readonly string[], { fresh = false }: { readonly fresh?: boolean }) => {
+        const { env, err } = cli.terminal;
+        const { dev } = await import('../../dev/dev.ts');
+        const print = (line: string): void => err(`· ${line}\n`);
+        // Not `terminal.folder`: `npm run` calls scripts in the top folder of the app, wherever the person is.
+        cli.endWith(await dev({ command, folder: process.cwd(), env, print, isFresh: fresh }));
+      },
+    );
 
-export const dashboardCommand: Register = (program) => {
   program
     .command('dashboard')
     .description('open the dashboard for a database, on this machine')
@@ -111,20 +109,7 @@ Example
       await once(cli.terminal.signal, 'abort');
       stop();
     });
-};
 
-function getDatabaseUrl(settings: Settings, command: string): string {
-  const url = settings['DATABASE_URL'];
-  if (!url) {
-    throw usageError(
-      `DATABASE_URL is not set. Set it to the connection string of your database, or name a file that does: leasehold ${command} --env-file .env`,
-    );
-  }
-  if (/^postgres(ql)?:\/\//.test(url)) return url;
-  throw usageError('DATABASE_URL must start with postgres:// or postgresql://.');
-}
-
-export const supabaseCommand: Register = (program) => {
   program
     .command('supabase')
     .description('print the SQL by which a database at Supabase wakes your function')
@@ -153,9 +138,7 @@ Example
       const sql = text.replace('{{url}}', url.replace(/\/$/, ''));
       cli.print({ sql }, () => sql);
     });
-};
 
-export const migrateCommand: Register = (program) => {
   program
     .command('migrate')
     .description('create or update the tables in your database')
@@ -194,25 +177,7 @@ Examples
         throw rejected('migration_failed', `The migration failed: ${text}`);
       }
     });
-};
 
-interface Options {
-  readonly keep?: boolean;
-  readonly discard?: boolean;
-  readonly force?: boolean;
-  readonly envFile?: string;
-}
-
-/** A row of `leasehold.adopt`. */
-interface Adoption {
-  readonly outcome: 'adopted' | 'more' | 'unchanged' | 'in_use';
-  readonly previous: string | null;
-  readonly jobs: number;
-  readonly events: number;
-  readonly schedules: number;
-}
-
-export const adoptCommand: Register = (program) => {
   program
     .command('adopt')
     .description('give a copy of your database to another environment, such as a preview')
@@ -230,7 +195,7 @@ nothing changes. If the command is interrupted, run it again.
 Example
   leasehold adopt preview --discard --env-file .env.preview`,
     )
-    .runs(async (cli, environment: string, options: Options) => {
+    .runs(async (cli, environment: string, options: AdoptOptions) => {
       if (options.keep === options.discard) {
         throw usageError(
           'Pass either --discard or --keep. With --keep, the app runs the jobs and publishes the events that the database has now.',
@@ -252,9 +217,85 @@ Example
         return `The database belongs to "${environment}" now. ${options.discard ? discarded : 'Its work was kept.'}\n`;
       });
     });
+
+  program
+    .command('token')
+    .description('create a bearer token, and print nothing else')
+    .option('--scope <scope>', `${SCOPES.join(', ')}; repeat it for more`, several)
+    .option('--actor <name>', 'name of the user or worker in the event log')
+    .option('--queue <queue>', 'allow only this queue; repeat it for more. Default: all', several)
+    .option(
+      '--days <n>',
+      `days until the token expires, 1 to ${MAX_TOKEN_DAYS}`,
+      wholeNumber(1, MAX_TOKEN_DAYS),
+      DEFAULT_TOKEN_DAYS,
+    )
+    .addHelpText(
+      'after',
+      `
+This machine signs the token, without a request to your app. LEASEHOLD_AUTH_SECRET must be the same here and in your app.
+
+Example
+  leasehold token --scope work --scope read --actor agent-7 --queue emails`,
+    )
+    .runs(createToken);
+
+  program
+    .command('doctor')
+    .description('check a deployment and say what to do')
+    .option('--env-file <file>', 'file with the variables of the deployment, such as .dev.vars')
+    .option('--strict', `exit with ${EXIT.failed} also for warnings`)
+    .addHelpText(
+      'after',
+      `
+It checks the variables of the deployment, the service (LEASEHOLD_URL, LEASEHOLD_TOKEN) and the database (DATABASE_URL): schema,
+settings, roles, replication, restores, clocks, query plans, dead rows, old snapshots and waiting jobs. It changes nothing, but wakes a database that sleeps.
+
+Examples
+  leasehold doctor
+  leasehold doctor --env-file .dev.vars --strict --json`,
+    )
+    .runs(async (cli, options: { readonly envFile?: string; readonly strict?: boolean }) => {
+      const { runChecks } = await import('../doctor/doctor.ts');
+      const findings = await runChecks(cli, options.envFile);
+      const bad = findings.some(
+        ({ status }) => status === 'fail' || (status === 'warn' && options.strict === true),
+      );
+      cli.print({ ok: !bad, findings }, () =>
+        findings.map((finding) => findingText(finding, cli)).join(''),
+      );
+      if (bad) cli.endWith(EXIT.failed);
+    });
 };
 
-async function adopt(url: string, environment: string, options: Options): Promise<Adoption> {
+function getDatabaseUrl(settings: Settings, command: string): string {
+  const url = settings['DATABASE_URL'];
+  if (!url) {
+    throw usageError(
+      `DATABASE_URL is not set. Set it to the connection string of your database, or name a file that does: leasehold ${command} --env-file .env`,
+    );
+  }
+  if (/^postgres(ql)?:\/\//.test(url)) return url;
+  throw usageError('DATABASE_URL must start with postgres:// or postgresql://.');
+}
+
+interface AdoptOptions {
+  readonly keep?: boolean;
+  readonly discard?: boolean;
+  readonly force?: boolean;
+  readonly envFile?: string;
+}
+
+/** A row of `leasehold.adopt`. */
+interface Adoption {
+  readonly outcome: 'adopted' | 'more' | 'unchanged' | 'in_use';
+  readonly previous: string | null;
+  readonly jobs: number;
+  readonly events: number;
+  readonly schedules: number;
+}
+
+async function adopt(url: string, environment: string, options: AdoptOptions): Promise<Adoption> {
   const { withClient } = await import('../../router/addresses.ts');
   const { IS_ROUTER } = await import('../../migration-sql.ts');
   return await withClient(url, async (client) => {
@@ -286,154 +327,37 @@ const REMEDIES: Readonly<Record<string, string>> = {
 };
 
 interface TokenOptions {
+  /** Each entry is one scope, or several with spaces or commas between them. */
   readonly scope?: readonly string[];
   readonly actor?: string;
   readonly queue?: readonly string[];
-  readonly days: string;
-}
-
-export const tokenCommand: Register = (program) => {
-  program
-    .command('token')
-    .description('create a bearer token, and print nothing else')
-    .option('--scope <scope>', `${SCOPES.join(', ')}; repeat it for more`, several)
-    .option('--actor <name>', 'name of the user or worker in the event log')
-    .option('--queue <queue>', 'allow only this queue; repeat it for more. Default: all', several)
-    .option(
-      '--days <n>',
-      `days until the token expires, 1 to ${MAX_TOKEN_DAYS}`,
-      String(DEFAULT_TOKEN_DAYS),
-    )
-    .addHelpText(
-      'after',
-      `
-This machine signs the token, without a request to your app. LEASEHOLD_AUTH_SECRET must be the same here and in your app.
-
-Example
-  leasehold token --scope work --scope read --actor agent-7 --queue emails`,
-    )
-    .runs(async (cli, options: TokenOptions) => {
-      const { env } = cli.terminal;
-      const input = orUsage(() =>
-        checkTokenInput({
-          scopes: options.scope ?? [],
-          actor: options.actor ?? '',
-          queues: options.queue,
-          days: options.days,
-        }),
-      );
-      const secret = orUsage(() => signingSecret(env));
-      const { scopes, actor, queues, days } = input;
-      const token = await localToken(secret, {
-        subject: actor,
-        scopes,
-        queues,
-        days,
-      });
-      cli.print({ token, actor, scopes, queues: queues ?? null, days }, () => `${token}\n`);
-    });
-};
-
-/** Turns any error into a usage error, because the cause is an option or a variable. */
-function orUsage<Value>(make: () => Value): Value {
-  try {
-    return make();
-  } catch (error) {
-    throw usageError(error instanceof Error ? error.message : String(error));
-  }
-}
-
-const DEFAULT_TOKEN_DAYS = 30;
-const MAX_TOKEN_DAYS = 3650;
-
-/** The contents of a token, as typed. */
-interface TokenInput {
-  /** Each entry is one scope, or several with spaces or commas between them. */
-  readonly scopes: readonly string[];
-  readonly actor: string;
-  readonly queues: readonly string[] | undefined;
-  readonly days: string;
-}
-
-/** The contents of a token, after checking. */
-interface CheckedTokenInput {
-  readonly scopes: readonly Scope[];
-  readonly actor: string;
-  readonly queues: readonly string[] | undefined;
   readonly days: number;
 }
 
-/**
- * Checks the contents of a token.
- *
- * @throws with a message for the person at the terminal, if something is missing or invalid
- */
-function checkTokenInput(input: TokenInput): CheckedTokenInput {
-  const { actor, queues } = input;
-  const scopes = input.scopes.flatMap((text) => text.split(/[\s,]+/)).filter((name) => name !== '');
-  if (scopes.length === 0) throw new Error(`Use --scope with one of these: ${SCOPES.join(', ')}.`);
+async function createToken(cli: Cli, options: TokenOptions): Promise<void> {
+  const { scope = [], actor = '', queue: queues, days } = options;
+  const scopes = [...new Set(scope.join(' ').match(/[^\s,]+/g))];
+  if (scopes.length === 0) throw usageError(`Use --scope with one of these: ${SCOPES.join(', ')}.`);
+  const unknown = scopes.find((name) => !SCOPES.some((known) => known === name));
+  if (unknown) throw usageError(`"${unknown}" is not a scope. Use ${SCOPES.join(', ')}.`);
   if (!isValidName(actor, MAX_OWNER_CHARS)) {
-    throw new Error(`Use --actor. The name ${nameRule(MAX_OWNER_CHARS)}.`);
+    throw usageError(`Use --actor. The name ${nameRule(MAX_OWNER_CHARS)}.`);
   }
-  for (const queue of queues ?? []) {
-    if (!isValidName(queue, MAX_QUEUE_NAME_CHARS)) throw new Error(`--queue ${QUEUE_NAME_RULE}.`);
+  if (queues?.some((queue) => !isValidName(queue, MAX_QUEUE_NAME_CHARS))) {
+    throw usageError(`--queue ${QUEUE_NAME_RULE}.`);
   }
-  if ((queues ?? []).length > MAX_TOKEN_QUEUES) {
-    throw new Error(`A token can have at most ${MAX_TOKEN_QUEUES} queues.`);
+  if (queues && queues.length > MAX_TOKEN_QUEUES) {
+    throw usageError(`A token can have at most ${MAX_TOKEN_QUEUES} queues.`);
   }
-  const days = Number(input.days);
-  if (!Number.isInteger(days) || days < 1 || days > MAX_TOKEN_DAYS) {
-    throw new Error(
-      `--days must be a whole number from 1 to ${MAX_TOKEN_DAYS}, not "${input.days}".`,
-    );
-  }
-  return { scopes: [...new Set(scopes.map(knownScope))], actor, queues, days };
-}
-
-function knownScope(name: string): Scope {
-  const scope = SCOPES.find((known) => known === name);
-  if (scope === undefined) {
-    throw new Error(`"${name}" is not a scope. Use ${SCOPES.join(', ')}.`);
-  }
-  return scope;
+  const secret = signingSecret(cli.terminal.env);
+  const token = await localToken(secret, { subject: actor, scopes, queues, days });
+  cli.print({ token, actor, scopes, queues: queues ?? null, days }, () => `${token}\n`);
 }
 
 const STATUS_CHARS = 8;
 const CHECK_CHARS = 26;
 
-export const doctorCommand: Register = (program) => {
-  program
-    .command('doctor')
-    .description('check a deployment and say what to do')
-    .option('--env-file <file>', 'file with the variables of the deployment, such as .dev.vars')
-    .option('--strict', `exit with ${EXIT.failed} also for warnings`)
-    .addHelpText(
-      'after',
-      `
-It checks the variables of the deployment, the service (LEASEHOLD_URL, LEASEHOLD_TOKEN) and the database (DATABASE_URL): schema,
-settings, roles, replication, restores, clocks, query plans, dead rows, old snapshots and waiting jobs. It changes nothing, but wakes a database that sleeps.
-
-Examples
-  leasehold doctor
-  leasehold doctor --env-file .dev.vars --strict --json`,
-    )
-    .runs(async (cli, options: { readonly envFile?: string; readonly strict?: boolean }) => {
-      const { runChecks } = await import('../doctor/doctor.ts');
-      const findings = await runChecks(cli, options.envFile);
-      const bad = findings.some(
-        ({ status }) => status === 'fail' || (status === 'warn' && options.strict === true),
-      );
-      cli.print({ ok: !bad, findings }, () =>
-        findings.map((finding) => findingText(finding, cli.paint)).join(''),
-      );
-      if (bad) cli.endWith(EXIT.failed);
-    });
-};
-
-function findingText(
-  { check, status, found, todo }: Finding,
-  paint: Parameters<typeof paintState>[0],
-): string {
+function findingText({ check, status, found, todo }: Finding, { paint }: Cli): string {
   const word = paintState(paint, status, status.padEnd(STATUS_CHARS));
   const line = `${word}${check.padEnd(CHECK_CHARS)}${printable(found)}\n`;
   return todo === undefined ? line : `${line}${' '.repeat(STATUS_CHARS)}→ ${printable(todo)}\n`;

@@ -1,10 +1,10 @@
 import { existsSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
+import { parseEnv } from 'node:util';
 import pg from 'pg';
 
 import { createRedactor, DatabaseFailure } from '../../../shared/database/errors.ts';
 import { ROOT } from '../../dev/state-folder.ts';
-import type { Settings } from '../connection.ts';
 
 const CONNECT_TIMEOUT_MS = 20_000;
 const STATEMENT_TIMEOUT_MS = 30_000;
@@ -29,11 +29,6 @@ export interface DoctorDatabase {
   readonly description: string;
   readonly query: Query;
   readonly close: () => Promise<void>;
-}
-
-/** Returns `DATABASE_URL`. Without it, and if the service is `npm start` of this checkout, returns its local database. */
-export function findDatabaseUrl(settings: Settings, isLocal: boolean): string | undefined {
-  return settings['DATABASE_URL'] || (isLocal ? localDatabaseUrl() : undefined);
 }
 
 /**
@@ -66,18 +61,14 @@ export async function openDatabase(connectionString: string): Promise<DoctorData
     return opened;
   });
   // Behind a pooler, a setting of the session would stay for the app. So each query has a transaction with local settings.
-  const query: Query = <Row extends pg.QueryResultRow>(
-    text: string,
-    values: readonly unknown[] = [],
-    settings = {},
-  ) =>
+  const query: Query = (text, values = [], settings = {}) =>
     safely(async () => {
       await client.query('begin');
       try {
         await client.query('select set_config(key, value, true) from json_each_text($1)', [
           { statement_timeout: STATEMENT_TIMEOUT_MS, lock_timeout: LOCK_TIMEOUT_MS, ...settings },
         ]);
-        return (await client.query<Row>(text, [...values])).rows;
+        return (await client.query<never>(text, [...values])).rows;
       } finally {
         await client.query('rollback').catch(() => undefined);
       }
@@ -90,17 +81,11 @@ export async function openDatabase(connectionString: string): Promise<DoctorData
 }
 
 /** Reads the connection from the file that `npm start` writes for `psql`. */
-function localDatabaseUrl(): string | undefined {
+export function localDatabaseUrl(): string | undefined {
   const file = join(ROOT, '.leasehold', 'pg_service.conf');
   if (!existsSync(file)) return undefined;
-  const { host, port, user, password, dbname } = Object.fromEntries(
-    readFileSync(file, 'utf8')
-      .split('\n')
-      .flatMap((line) => {
-        const at = line.indexOf('=');
-        return at < 1 ? [] : [[line.slice(0, at), line.slice(at + 1)]];
-      }),
-  ) as Record<string, string | undefined>;
+  const lines = readFileSync(file, 'utf8').replace('[leasehold]\n', '');
+  const { host, port, user, password, dbname } = parseEnv(lines);
   if (!host || !user || !password || !dbname) return undefined;
   const url = new URL(`postgres://${host}:${port ?? '5432'}/${dbname}`);
   url.username = user;

@@ -1,11 +1,9 @@
-/** `skipped`: the check did not run, and `found` says why. */
-type FindingStatus = 'ok' | 'warn' | 'fail' | 'skipped';
-
 /** The result of one check. */
 export interface Finding {
   /** Name of the check, such as `service.reachable`. These names are public, because scripts depend on them. */
   readonly check: string;
-  readonly status: FindingStatus;
+  /** `skipped`: the check did not run, and `found` says why. */
+  readonly status: 'ok' | 'warn' | 'fail' | 'skipped';
   readonly found: string;
   /** What to do; undefined if there is nothing to do. */
   readonly todo?: string;

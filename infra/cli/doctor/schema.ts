@@ -4,7 +4,7 @@ import type { Routines } from '../../../shared/database/routines.ts';
 import { CATALOG_HASH, OLDEST_POSTGRES, readRelease, START_AGAIN } from '../../migration-sql.ts';
 import type { Release } from '../../migration-sql.ts';
 import { getSqlState } from './database.ts';
-import type { DoctorDatabase, Query } from './database.ts';
+import type { Query } from './database.ts';
 import { fail, ok, skipped, warn } from './finding.ts';
 import type { Finding } from './finding.ts';
 
@@ -20,7 +20,7 @@ const MIN_TIMEOUT_MS = 5000;
 type Installed = Routines['schema_version']['row'];
 
 /** Checks whether the schema of the database fits this code. */
-export async function checkSchema({ query }: DoctorDatabase): Promise<readonly Finding[]> {
+export async function checkSchema(query: Query): Promise<Finding[]> {
   const [server] = await query<{
     number: number;
     name: string;
@@ -78,7 +78,7 @@ export async function checkSchema({ query }: DoctorDatabase): Promise<readonly F
 }
 
 /** The settings that `leasehold.schema_version` does not reject, because they may be temporary or deliberate. */
-async function settingsFinding(query: DoctorDatabase['query']): Promise<Finding> {
+async function settingsFinding(query: Query): Promise<Finding> {
   const check = 'database.settings';
   const [row] = await query<{ is_read_only: boolean; lossy: string | null }>(
     `select current_setting('transaction_read_only')::bool as is_read_only,
@@ -194,7 +194,7 @@ async function indexFinding(query: Query, wanted: readonly string[]): Promise<Fi
 }
 
 /** Triggers protect the event log: each of its tables must reject update, delete and truncate. */
-async function logFinding(query: DoctorDatabase['query']): Promise<Finding> {
+async function logFinding(query: Query): Promise<Finding> {
   const check = 'database.event_log';
   const rows = await query<{ name: string }>(
     `select c.relname::text as name
@@ -228,14 +228,14 @@ const ROLES = [
 const RESTORE_RIGHTS = 'Run "npx leasehold migrate". It restores the rights of each role.';
 
 /** Checks the database roles: their rights on two sample functions, and that the tables are closed. */
-export async function checkRoles({ query }: DoctorDatabase): Promise<readonly Finding[]> {
+export async function checkRoles(query: Query): Promise<Finding[]> {
   return [await rolesFinding(query), await closedFinding(query), await ownFinding(query)];
 }
 
 async function rolesFinding(query: Query): Promise<Finding> {
   const check = 'database.roles';
   const rows = await query<{ name: string; may_claim: boolean; may_read: boolean }>(
-    `select r.rolname::text as name, r.rolcanlogin, r.rolsuper,
+    `select r.rolname::text as name,
        exists (select from pg_proc p where p.pronamespace = 'leasehold'::regnamespace and p.proname = 'claim'
          and has_function_privilege(r.oid, p.oid, 'execute')) as may_claim,
        exists (select from pg_proc p where p.pronamespace = 'leasehold'::regnamespace and p.proname = 'get_job'
@@ -328,10 +328,8 @@ async function ownFinding(query: Query): Promise<Finding> {
   return ok(check, `${name} is ${as}`);
 }
 
-// Checks for what replication and restores can do to the tables.
-
 /** Postgres rejects updates and deletes in a published table that has no replica identity, such as a primary key. */
-export async function checkReplication({ query }: DoctorDatabase): Promise<readonly Finding[]> {
+export async function checkReplication(query: Query): Promise<Finding> {
   const check = 'database.replication';
   const tables = await query<{ name: string; is_published: boolean }>(
     `select c.relname::text as name, exists (
@@ -343,19 +341,17 @@ export async function checkReplication({ query }: DoctorDatabase): Promise<reado
        and pg_get_replica_identity_index(c.oid) is null
      order by 1`,
   );
-  if (tables.length === 0) return [ok(check, 'every table can be in a publication')];
+  if (tables.length === 0) return ok(check, 'every table can be in a publication');
   const names = tables.map(({ name }) => name);
-  return [
-    (tables.some(({ is_published }) => is_published) ? fail : warn)(
-      check,
-      `no replica identity, so a publication stops updates and deletes: ${names.join(', ')}`,
-      names.map((name) => `alter table leasehold.${name} replica identity full;`).join(' '),
-    ),
-  ];
+  return (tables.some(({ is_published }) => is_published) ? fail : warn)(
+    check,
+    `no replica identity, so a publication stops updates and deletes: ${names.join(', ')}`,
+    names.map((name) => `alter table leasehold.${name} replica identity full;`).join(' '),
+  );
 }
 
 /** Checks that new events come after the stored ones. Otherwise readers with a cursor skip them. */
-export async function checkRestore({ query }: DoctorDatabase): Promise<readonly Finding[]> {
+export async function checkRestore(query: Query): Promise<Finding[]> {
   const check = 'database.restore';
   const canRead = await query(
     `select where has_function_privilege('leasehold.log_offset()', 'execute')`,

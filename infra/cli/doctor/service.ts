@@ -1,4 +1,5 @@
 /** Checks whether the service responds, whether jobs and schedules run, and whether the clocks agree. */
+import type { Routines } from '../../../shared/database/routines.ts';
 import { SERVICE_API } from '../../../shared/dispatch/api.ts';
 import { decodeJwt } from '../../../shared/lib/jwt.ts';
 import { SIGNATURE_TOLERANCE_SECONDS } from '../../../shared/lib/limits.ts';
@@ -7,7 +8,7 @@ import { describeProblem, PROBLEM_ADVICE } from '../../../shared/health/problems
 import type { Problems } from '../../../shared/health/problems.ts';
 import type { Connection } from '../connection.ts';
 import { durationText } from '../terminal.ts';
-import type { DoctorDatabase } from './database.ts';
+import type { Query } from './database.ts';
 import { fail, ok, skipped, warn } from './finding.ts';
 import type { Finding } from './finding.ts';
 
@@ -26,7 +27,7 @@ const DATE_ERROR_MS = 1000;
 export async function checkService(
   { url, token, isDev }: Connection,
   now: () => number,
-): Promise<readonly Finding[]> {
+): Promise<Finding[]> {
   const began = now();
   const health = await tryFetch(`${url}/v1/health`, {});
   if (health === undefined || health.status !== 200) {
@@ -45,13 +46,13 @@ export async function checkService(
     ok(HEALTH, `${url} responds in ${tookMs} ms`),
     bearer === undefined || isDev === true
       ? skipped(TOKEN, 'LEASEHOLD_TOKEN is not needed in the folder where "leasehold dev" runs')
-      : await tokenFinding(bearer, now()),
+      : tokenFinding(bearer, now()),
     dateFinding(health, began + tookMs / 2, tookMs),
     ...(await readyFindings(url, bearer, now)),
   ];
 }
 
-async function tokenFinding(token: string, nowMs: number): Promise<Finding> {
+function tokenFinding(token: string, nowMs: number): Finding {
   const claims = decodeJwt(token);
   if (claims === undefined) {
     return fail(
@@ -99,7 +100,7 @@ async function readyFindings(
   url: string,
   bearer: string | undefined,
   now: () => number,
-): Promise<readonly Finding[]> {
+): Promise<Finding[]> {
   const headers = bearer === undefined ? {} : { authorization: `Bearer ${bearer}` };
   const response = await tryFetch(`${url}/v1/ready`, headers);
   const body: unknown = await response?.json().catch(() => undefined);
@@ -138,28 +139,15 @@ function parseProblem(body: unknown): { readonly detail: string; readonly code: 
   };
 }
 
-async function tryFetch(
-  url: string,
-  headers: Readonly<Record<string, string>>,
-): Promise<Response | undefined> {
-  try {
-    return await fetch(url, {
-      headers,
-      redirect: 'manual',
-      signal: AbortSignal.timeout(TIMEOUT_MS),
-    });
-  } catch {
-    return undefined;
-  }
+function tryFetch(url: string, headers: Record<string, string>): Promise<Response | undefined> {
+  const signal = AbortSignal.timeout(TIMEOUT_MS);
+  return fetch(url, { headers, redirect: 'manual', signal }).catch(() => undefined);
 }
 
 const MAX_JOBS = 20;
 
 /** Compares the clock of the database with the clock of this machine. */
-export async function checkDatabaseClock(
-  { query }: DoctorDatabase,
-  now: () => number,
-): Promise<readonly Finding[]> {
+export async function checkDatabaseClock(query: Query, now: () => number): Promise<Finding> {
   const before = now();
   const [row] = await query<{ ms: string }>(
     'select extract(epoch from clock_timestamp()) * 1000 as ms',
@@ -167,21 +155,16 @@ export async function checkDatabaseClock(
   const after = now();
   const middle = (before + after) / 2;
   const ahead = Number(row?.ms ?? middle) - middle;
-  return [clockFinding('database.clock', 'the database', ahead, (after - before) / 2)];
+  return clockFinding('database.clock', 'the database', ahead, (after - before) / 2);
 }
 
 /** Checks for ticks that stopped, and for rows on which Postgres fails. */
-export async function checkWork({ query }: DoctorDatabase): Promise<readonly Finding[]> {
+export async function checkWork(query: Query): Promise<Finding[]> {
   const [tick] = await query<{ at: Date | null; now: Date }>(
     `select leasehold.last_maintenance('tick') as at, clock_timestamp() as now`,
   );
   const nowMs = tick?.now.getTime() ?? 0;
-  const broken = await query<{
-    job_id: string;
-    error_code: string;
-    message: string;
-    retry_at: Date;
-  }>(
+  const broken = await query<Routines['quarantined_jobs']['row']>(
     // Jobs that no worker knows have no SQLSTATE. `checkHealth` names them.
     'select job_id, error_code, message, retry_at from leasehold.quarantined_jobs(1000) where length(error_code) = 5 limit $1',
     [MAX_JOBS],
@@ -201,7 +184,7 @@ export async function checkWork({ query }: DoctorDatabase): Promise<readonly Fin
 }
 
 /** Reports the problems that the dashboard names. */
-export async function checkHealth({ query }: DoctorDatabase): Promise<readonly Finding[]> {
+export async function checkHealth(query: Query): Promise<Finding[]> {
   const rows = await query<{ problems: Problems }>('select leasehold.problems()');
   return rows.flatMap(({ problems }) => toFindings('database.health', problems));
 }

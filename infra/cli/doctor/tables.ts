@@ -1,7 +1,7 @@
 /** Checks the health of the tables: query plans, vacuum, retention and space. */
 import { durationText } from '../terminal.ts';
 import { getSqlState } from './database.ts';
-import type { DoctorDatabase, Query } from './database.ts';
+import type { Query } from './database.ts';
 import { fail, ok, skipped, warn } from './finding.ts';
 import type { Finding } from './finding.ts';
 
@@ -18,7 +18,7 @@ const NO_PARAMETER = '42P02';
 const SMALL_TABLE_ROWS = 5000;
 
 /** Samples of the reads that become slow in long queues without an index. Each comes with its index. */
-const WALKS: readonly (readonly [what: string, index: string, statement: string])[] = [
+const SAMPLES: readonly (readonly [what: string, index: string, statement: string])[] = [
   [
     'a sample of a claim',
     'job_state_claim',
@@ -37,17 +37,19 @@ const WALKS: readonly (readonly [what: string, index: string, statement: string]
 const PINNED = ['plan_cache_mode', 'enable_seqscan', 'enable_bitmapscan'];
 
 /** Explains sample queries with the settings of `leasehold.claim`. To see the claim's own plans, we would have to claim a job. */
-export async function checkPlans({ query }: DoctorDatabase): Promise<readonly Finding[]> {
-  const settings = await claimSettings(query);
-  const lost = PINNED.filter((name) => !settings.some(([known]) => known === name));
+export async function checkPlans(query: Query): Promise<Finding> {
+  const rows = await query<{ name: string; value: string }>(
+    `select name, value from pg_proc, pg_options_to_table(proconfig) o (name, value)
+     where pronamespace = 'leasehold'::regnamespace and proname = 'claim' and name <> 'search_path'`,
+  );
+  const settings = Object.fromEntries(rows.map(({ name, value }) => [name, value]));
+  const lost = PINNED.filter((name) => !(name in settings));
   if (lost.length > 0) {
-    return [
-      fail(
-        CHECK,
-        `the function leasehold.claim has lost its settings ${lost.join(', ')}`,
-        'Run: npx leasehold migrate',
-      ),
-    ];
+    return fail(
+      CHECK,
+      `the function leasehold.claim has lost its settings ${lost.join(', ')}`,
+      'Run: npx leasehold migrate',
+    );
   }
   try {
     // In a small table, sorting a few rows is rightly the cheapest plan. So ask only whether the index could be used.
@@ -55,59 +57,36 @@ export async function checkPlans({ query }: DoctorDatabase): Promise<readonly Fi
       `select from pg_class where oid = 'leasehold.job_state'::regclass and reltuples < $1`,
       [SMALL_TABLE_ROWS],
     );
-    const planner = {
-      ...Object.fromEntries(settings),
-      ...(small.length > 0 && { enable_sort: 'off' }),
-    };
+    if (small.length > 0) settings['enable_sort'] = 'off';
     const wrong: string[] = [];
-    for (const walk of WALKS) wrong.push(...(await findPlanFaults(query, walk, planner)));
+    for (const sample of SAMPLES) wrong.push(...(await findPlanFaults(query, sample, settings)));
     if (wrong.length === 0)
-      return [ok(CHECK, 'sample queries can use the indexes for claims and ordering keys')];
-    return [
-      fail(
-        CHECK,
-        wrong.join('; '),
-        'Check database.indexes first. Then run: analyze leasehold.job_state;',
-      ),
-    ];
+      return ok(CHECK, 'sample queries can use the indexes for claims and ordering keys');
+    return fail(
+      CHECK,
+      wrong.join('; '),
+      'Check database.indexes first. Then run: analyze leasehold.job_state;',
+    );
   } catch (error) {
     if (getSqlState(error) === NO_PARAMETER) {
-      return [
-        skipped(
-          CHECK,
-          'Postgres 15 cannot explain a statement without its values',
-          'To check plans, upgrade to Postgres 16 or later.',
-        ),
-      ];
+      return skipped(
+        CHECK,
+        'Postgres 15 cannot explain a statement without its values',
+        'To check plans, upgrade to Postgres 16 or later.',
+      );
     }
     if (getSqlState(error) !== FORBIDDEN) throw error;
-    return [
-      skipped(
-        CHECK,
-        'this user has no access to the tables',
-        'To check plans, connect as the owner of the schema.',
-      ),
-    ];
-  }
-}
-
-async function claimSettings(query: Query): Promise<readonly (readonly [string, string])[]> {
-  const rows = await query<{ setting: string }>(
-    `select unnest(proconfig) as setting from pg_proc
-     where pronamespace = 'leasehold'::regnamespace and proname = 'claim'`,
-  );
-  return rows
-    .map(({ setting }) => setting.split('=', 2))
-    .flatMap(([name, value]) =>
-      name !== undefined && value !== undefined && name !== 'search_path'
-        ? [[name, value] as const]
-        : [],
+    return skipped(
+      CHECK,
+      'this user has no access to the tables',
+      'To check plans, connect as the owner of the schema.',
     );
+  }
 }
 
 async function findPlanFaults(
   query: Query,
-  [what, index, statement]: (typeof WALKS)[number],
+  [what, index, statement]: (typeof SAMPLES)[number],
   settings: Readonly<Record<string, string>>,
 ): Promise<readonly string[]> {
   const [row] = await query<{ 'QUERY PLAN': readonly { readonly Plan: PlanNode }[] }>(
@@ -130,29 +109,21 @@ function nodes(plan: PlanNode | undefined): readonly PlanNode[] {
 }
 
 /** Limits above which the checks warn. */
-interface VacuumBounds {
-  readonly deadRows: number;
-  readonly snapshotSeconds: number;
-}
-
-const BOUNDS: VacuumBounds = { deadRows: 100_000, snapshotSeconds: 10 * 60 };
+const BOUNDS = { deadRows: 100_000, snapshotSeconds: 10 * 60 };
 /** At about 2 billion, Postgres accepts no more writes. */
 const OLD_TRANSACTION_IDS = 1_000_000_000;
 
 /** Checks whether vacuum removes dead rows, and what prevents it. */
-export async function checkVacuum(
-  { query }: DoctorDatabase,
-  bounds: VacuumBounds = BOUNDS,
-): Promise<readonly Finding[]> {
+export async function checkVacuum(query: Query, bounds = BOUNDS): Promise<Finding[]> {
   return [
-    await deadRows(query, bounds),
+    await deadRows(query, bounds.deadRows),
     await autovacuum(query),
-    await oldSnapshots(query, bounds),
+    await oldSnapshots(query, bounds.snapshotSeconds),
     await oldIds(query),
   ];
 }
 
-async function deadRows(query: Query, { deadRows: many }: VacuumBounds): Promise<Finding> {
+async function deadRows(query: Query, many: number): Promise<Finding> {
   const check = 'database.dead_rows';
   const rows = await query<{ name: string; dead: string; live: string; seconds: number | null }>(
     `select relname::text as name, n_dead_tup::text as dead, n_live_tup::text as live,
@@ -210,7 +181,7 @@ interface Holder {
 }
 
 /** Vacuum cannot remove rows that an open snapshot may still need. Claims stay fast, but the tables grow. */
-async function oldSnapshots(query: Query, { snapshotSeconds }: VacuumBounds): Promise<Finding> {
+async function oldSnapshots(query: Query, snapshotSeconds: number): Promise<Finding> {
   const check = 'database.old_snapshots';
   const rows = await query<Holder & Record<string, unknown>>(
     `select 'session' as kind, pid::text as name, concat_ws(', ', usename, nullif(application_name, ''), state) as who,
@@ -264,27 +235,25 @@ const LATE_MS = 2 * 24 * 60 * 60 * 1000;
 const SHOWN_TABLES = 3;
 
 /** Checks how long expired data has been waiting to be deleted. */
-export async function checkRetention({ query }: DoctorDatabase): Promise<readonly Finding[]> {
+export async function checkRetention(query: Query): Promise<Finding> {
   const check = 'database.retention';
   const backlog = await query<{ kind: string; ms: number }>(
     `select kind, date_part('epoch', now() - since) * 1000 as ms
      from leasehold.retention_backlog() order by since`,
   );
-  if (backlog.length === 0) return [ok(check, 'no expired data waits to be deleted')];
+  if (backlog.length === 0) return ok(check, 'no expired data waits to be deleted');
   const ages = backlog.map(({ kind, ms }) => `${kind} for ${durationText(ms)}`);
   const found = `expired data waits to be deleted: ${ages.join(', ')}`;
-  if (backlog.every(({ ms }) => ms <= LATE_MS)) return [ok(check, found)];
-  return [
-    warn(
-      check,
-      found,
-      'Check that ticks run, and search their log for maintenance_failed with the part "retain". Then check database.quarantine. If you have just shortened a retention time, wait for the next pass.',
-    ),
-  ];
+  if (backlog.every(({ ms }) => ms <= LATE_MS)) return ok(check, found);
+  return warn(
+    check,
+    found,
+    'Check that ticks run, and search their log for maintenance_failed with the part "retain". Then check database.quarantine. If you have just shortened a retention time, wait for the next tick.',
+  );
 }
 
 /** Says how much disk the tables take, with their indexes. Only the owner knows how much is too much, so it never warns. */
-export async function checkSpace({ query }: DoctorDatabase): Promise<readonly Finding[]> {
+export async function checkSpace(query: Query): Promise<Finding> {
   const tables = await query<{ name: string; size: string; total: string; database: string }>(
     `select relname::text as name, pg_size_pretty(bytes) as size, pg_size_pretty(sum(bytes) over ()) as total,
        (select pg_size_pretty(pg_database_size(current_database()))) as database
@@ -294,12 +263,7 @@ export async function checkSpace({ query }: DoctorDatabase): Promise<readonly Fi
     [SHOWN_TABLES],
   );
   const largest = tables.map(({ name, size }) => `${name} ${size}`).join(', ');
-  return tables
-    .slice(0, 1)
-    .map(({ total, database }) =>
-      ok(
-        'database.space',
-        `Leasehold takes ${total} of the database's ${database}; largest: ${largest}`,
-      ),
-    );
+  const { total, database } = tables[0] ?? {};
+  const found = `Leasehold takes ${total} of the database's ${database}; largest: ${largest}`;
+  return ok('database.space', found);
 }
