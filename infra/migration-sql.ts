@@ -104,7 +104,7 @@ const LOCK_TABLES = `-- Claims and enqueues begin with the queues, so that lock 
 
 /**
  * Returns what `migrate` does as one SQL statement, for a migration tool of your own. It installs the schema, or updates it
- * from any earlier release, with the grants. It is safe to repeat, and leaves a newer schema alone. It builds no new index on a
+ * from any earlier release, with the grants. It is idempotent, and leaves a newer schema alone. It builds no new index on a
  * table above 1 MB, because that would block the app: it warns, and `migrate` builds the index.
  *
  * @example await db.query(await migrationSql());

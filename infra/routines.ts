@@ -10,7 +10,7 @@ const BETWEEN_FUNCTIONS = /\n(?=\n(?:--|create or replace function))/;
 const ACCESS =
   /^comment on function .* is (?:'|\$\$)\s*roles: (.*);\s+router: ([^]*?)(?:'|\s\$\$);$/m;
 
-/** Who may run a public routine, and where it runs behind a shard router. The `comment on function` after the routine says both. */
+/** Who may run a public routine, and where it runs behind a shard router. Its `comment on function` says both. */
 export interface RoutineAccess {
   /** Without `leasehold_`. The role `service` may run every public routine, and `operator` those of `reader`. */
   readonly roles: readonly string[];

@@ -1,5 +1,5 @@
 -- Lets the database wake the function that runs your jobs: after an insert, and from pg_cron when something is due.
--- Written by: npx leasehold supabase. It is safe to repeat, and holds no secret. Store the function's CRON_SECRET once:
+-- Written by: npx leasehold supabase. It is idempotent, and holds no secret. Store the function's CRON_SECRET once:
 --   select vault.create_secret('…', 'leasehold_cron_secret');
 -- To undo it: drop schema leasehold_supabase cascade; select cron.unschedule('leasehold');
 create extension if not exists pg_cron;

@@ -2,7 +2,7 @@
 import { createRedactor } from '../../shared/database/errors.ts';
 import { isLoopback } from '../../shared/lib/http.ts';
 import type { Register } from '../cli/cli.ts';
-import { CliError, errorCode, EXIT, rejected } from '../cli/errors.ts';
+import { CliError, errorCode, errorMessage, EXIT, rejected } from '../cli/errors.ts';
 import { secondsWithin } from '../cli/options.ts';
 import type { Terminal } from '../cli/terminal.ts';
 import type { MoveResult } from './move/move-queues.ts';
@@ -19,7 +19,7 @@ const ENV_FILE = [
   'file that sets DATABASE_URL and DATABASE_URL_<NAME>',
 ] as const;
 const HELP = `
-DATABASE_URL is the shard router: an empty database on a server with PL/Proxy. DATABASE_URL_HOME is your first database, and
+DATABASE_URL is the shard router: an empty database on a server with PL/Proxy. DATABASE_URL_HOME is your first shard, and
 DATABASE_URL_<NAME> is each further one. Migrate them first. Run this again after each migration; the queues stay where they are.
 
 Example
@@ -33,7 +33,7 @@ export const routerCommands: Register = (program) => {
     .option(...ENV_FILE)
     .option(
       '--timeout <duration>',
-      'how long the shard router waits for a database (default: 15s)',
+      'time-out of a call to a shard (default: 15s)',
       secondsWithin(2, 19),
     )
     .option('--print', 'change nothing, and print the SQL of the shard router, without passwords')
@@ -76,25 +76,13 @@ export const routerCommands: Register = (program) => {
       cli.print(status, () => statusText(status));
       if (status.databases.some(({ problem }) => problem !== null)) cli.endWith(EXIT.failed);
     });
-  moveCommand(router);
-};
 
-function failRouter(error: unknown): never {
-  throw rejected('router_failed', error instanceof Error ? error.message : String(error));
-}
-
-interface MoveCommandOptions {
-  readonly to: string;
-  readonly envFile?: string;
-}
-
-const moveCommand: Register = (router) => {
-  const command = router.command('move');
-  command
+  router
+    .command('move')
     .description('move queues to another database, or choose the database of a new queue')
     .argument('<queues...>', 'names of the queues')
     .requiredOption('--to <database>', 'name of the database')
-    .option('--env-file <file>', 'file that sets DATABASE_URL and DATABASE_URL_<NAME>')
+    .option(...ENV_FILE)
     .addHelpText(
       'after',
       `
@@ -104,8 +92,7 @@ old database. Use direct connections, not pooled ones.
 Example
   leasehold router move emails --to second --env-file router.env`,
     )
-    .runs(async (cli, queues: string[]) => {
-      const { to, envFile } = command.optsWithGlobals<MoveCommandOptions>();
+    .runs(async (cli, queues: string[], { to, envFile }: Options & { to: string }) => {
       const { readAddresses } = await import('./addresses.ts');
       const { moveQueues } = await import('./move/move-queues.ts');
       const addresses = readAddresses(cli.terminal, envFile);
@@ -145,6 +132,10 @@ Example
       }
     });
 };
+
+function failRouter(error: unknown): never {
+  throw rejected('router_failed', errorMessage(error));
+}
 
 const PHASE_TEXTS: Record<Phase, string> = {
   history: 'Copying finished jobs',

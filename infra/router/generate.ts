@@ -1,11 +1,11 @@
 /**
- * Writes the SQL of a shard router. For each public routine, the shard router has a function of the same name, whose body comes from the
- * routine's route (`routes.ts`). That body calls the databases in one of four ways. Each way is a schema:
+ * Writes the SQL of a shard router. For each public routine, the router has a function of the same name, whose body comes
+ * from the routine's route (`routes.ts`). That body calls the shards in one of four ways. Each way is a schema:
  *
  * - `leasehold_proxy.claim(database, …)` is the bare call by PL/Proxy.
  * - `leasehold_one.claim(database, …)` also handles errors. It returns the rows as an array.
- * - `leasehold_queue.claim(queue, …)` calls the database of a queue, and follows a move. A null queue means home.
- * - `leasehold_all.claim(…)` calls each database. For one that is down, it returns one row with `is_left_out`.
+ * - `leasehold_queue.claim(queue, …)` calls the shard of a queue, and follows a move. A null queue means home.
+ * - `leasehold_all.claim(…)` calls each shard (scatter-gather). For one that is down, it returns one row with `is_left_out`.
  */
 import pg from 'pg';
 

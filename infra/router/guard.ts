@@ -19,7 +19,7 @@ const GUARDED_WRITES = {
 
 /**
  * The SQL of the guard for the database with this name. The guard rejects writes to a queue that is moving (LH0M1) or
- * lives elsewhere (LH001). Run it as the owner of the tables. It can be run again at any time.
+ * lives elsewhere (LH001). Run it as the owner of the tables. It is idempotent.
  *
  * @example
  * await client.query(guardSql('home'));
@@ -72,7 +72,7 @@ begin
   if v_state in ('here', 'copying') then
     return v_state;
   elsif p_is_retention then
-    -- Retention leaves a locked job for its next pass.
+    -- Retention leaves a locked job for its next run.
     raise lock_not_available;
   elsif v_state = 'frozen' then
     raise exception using

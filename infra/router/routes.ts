@@ -1,5 +1,5 @@
 /**
- * Where a routine runs if there are several databases. Each public routine names its route in the comment after it:
+ * Where a routine runs behind a shard router. Each public routine names its route in the comment after it:
  *
  *     comment on function leasehold.cancel is 'roles: operator; router: job';
  *
@@ -18,8 +18,8 @@ import type { Signature } from './signatures.ts';
 
 export const LOCAL = 'local';
 
-/** Writes a body in PL/pgSQL. `parts` are the groups of the route's pattern. */
-type Writer = (routine: Signature, ...parts: string[]) => string;
+/** Writes a body in PL/pgSQL. `groups` are those of the route's pattern. */
+type Writer = (routine: Signature, ...groups: string[]) => string;
 
 const JOB_QUEUE = 'leasehold_router.queue_of_job(p_job_id)';
 
@@ -86,7 +86,7 @@ function jobInAutocommit(routine: Signature): string {
   return `if p_raise then perform leasehold_router.reject_transaction(${JOB_QUEUE}); end if;\n${byQueue(routine, JOB_QUEUE)}`;
 }
 
-/** Calls the home database. While it is down, the next one stands in. Only for routines where a second "yes" does no harm. */
+/** Calls the home shard, or the next one while it is down. Only for routines where a second "yes" does no harm. */
 function homeOrNext(routine: Signature): string {
   return `declare
   v_database text;

@@ -1,16 +1,16 @@
 /**
- * The shard router: several databases that look like one.
+ * The shard router makes several databases, its shards, look like one. The shard key is the queue.
  *
- * A shard router is a Postgres of its own with PL/Proxy. It has no jobs. It has a function for each public routine, with the same name
- * and parameters, which calls the database of the queue. So apps connect to it as to any database of Leasehold. A queue lives
- * in the database "home", unless the table `placements` names another.
+ * The router is a Postgres of its own with PL/Proxy, and stores no jobs. For each public routine, it has a function with the
+ * same name and parameters, which calls the shard of the queue. So apps connect to it as to any database of Leasehold. A queue
+ * lives in the shard "home", unless the table `placements` names another.
  *
- * `leasehold router` runs `setUpRouter`. It checks the addresses, prepares each database, and then writes the shard router:
- * - `signatures.ts` reads the routines of a database, `routes.ts` says where each runs, and `generate.ts` writes the functions.
- * - `sql/router/` has the shard router's own helpers, and `sql/shard/` those that each database gets.
- * - `guard.ts` makes a database reject writes to a queue that is moving, or that lives elsewhere.
+ * `leasehold router` runs `setUpRouter`. It checks the addresses, prepares each shard, and writes the router's functions:
+ * - `signatures.ts` reads the routines of a shard, `routes.ts` says where each runs, and `generate.ts` writes the functions.
+ * - `sql/router/` has the router's own helpers, and `sql/shard/` those that each shard gets.
+ * - `guard.ts` makes a shard reject writes to a queue that is moving, or that lives elsewhere.
  *
- * `move/move-queues.ts` moves queues between databases while they run. Decisions 0023 and 0024 give the reasons.
+ * `move/move-queues.ts` moves queues between shards while they run. Decisions 0023 and 0024 give the reasons.
  */
 import { randomBytes } from 'node:crypto';
 import type pg from 'pg';
@@ -36,7 +36,7 @@ interface RouterOptions extends Addresses {
 }
 
 /**
- * Creates or updates a shard router, and prepares its migrated databases. You can run it again at any time; placements stay.
+ * Creates or updates a shard router, and prepares its migrated shards. It is idempotent, and keeps existing placements.
  *
  * @example await setUpRouter({ router, databases: { home, second } });
  */
@@ -52,8 +52,8 @@ export async function setUpRouter(options: RouterOptions): Promise<void> {
     for (const [name, url] of databases) {
       await withClient(url, async (client) => {
         // Again, because two variables may name the same database.
-        await checkDatabase(client, name, known);
-        await prepareDatabase(client, name, placed);
+        await checkShard(client, name, known);
+        await prepareShard(client, name, placed);
         await createLogin(router, client, name);
       });
     }
@@ -80,7 +80,7 @@ export async function routerSql(
   const texts = new Set<string>();
   for (const [name, url] of Object.entries(databases)) {
     await withClient(url, async (client) => {
-      await checkDatabase(client, name, known);
+      await checkShard(client, name, known);
       texts.add(routinesSql(await readSignatures(client)));
     });
   }
@@ -122,7 +122,7 @@ async function placeQueues(router: pg.Client, place: RouterOptions['place']): Pr
   return rows;
 }
 
-/** Learns from the guards where the queues live. Otherwise a shard router that replaces a lost one would search for all of them at home. */
+/** Reads the placements from the shards. Otherwise a router that replaces a lost one would look for all queues in "home". */
 async function restorePlacements(
   router: pg.Client,
   databases: Addresses['databases'],
@@ -149,7 +149,7 @@ async function restorePlacements(
   }
 }
 
-async function prepareDatabase(
+async function prepareShard(
   client: pg.Client,
   name: string,
   placed: readonly Placement[],
@@ -167,8 +167,8 @@ async function prepareDatabase(
 }
 
 /**
- * Gives the shard router a role of its own in this database, which can run only the routines that the shard router calls. Each shard router has
- * its own role and keeps its password, so neither another run nor another shard router can lock it out.
+ * Creates the role with which the router signs in to this shard, and which can run only the routines that the router calls.
+ * Each router has its own role and keeps its password, so neither another run nor another router can lock it out.
  */
 async function createLogin(router: pg.Client, client: pg.Client, name: string): Promise<void> {
   const { rows } = await router.query<{ role: string; password: string | null }>(
@@ -235,7 +235,7 @@ async function checkRouter(router: pg.Client, names: readonly string[]): Promise
 }
 
 /** Rejects a wrong address, which would hide queues and their jobs. */
-export async function checkDatabase(
+async function checkShard(
   client: pg.Client,
   name: string,
   known: readonly string[],

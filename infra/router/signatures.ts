@@ -1,9 +1,9 @@
 /** Reads the routines of a database from its catalogue, and the SQL of the shard router from its files. */
 import { readdirSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
+import type pg from 'pg';
 
 import { ROOT } from '../dev/state-folder.ts';
-import type pg from 'pg';
 
 /** A routine of a database, as `pg_proc` describes it. */
 export interface Signature {
@@ -78,7 +78,7 @@ export function readSqlFile(path: string): string {
   return readFileSync(join(SQL, path), 'utf8');
 }
 
-/** Reads all SQL for the shard router, or all SQL for a database behind it. */
+/** Reads all SQL for the router, or all SQL for a shard. */
 export function readSqlFolder(folder: 'router' | 'shard'): string {
   return readdirSync(join(SQL, folder))
     .toSorted()

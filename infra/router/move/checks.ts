@@ -1,5 +1,5 @@
-import { rejected } from '../../cli/errors.ts';
 import { connectionInfo } from '../generate.ts';
+import { refusal } from './session.ts';
 import type { Move, Session } from './session.ts';
 import { JOB_TABLES, QUEUE_TABLES, STAYING_TABLES } from './tables.ts';
 
@@ -14,15 +14,14 @@ export async function checkMove(move: Move): Promise<void> {
   await checkLinks(move, null);
 }
 
-/** Throws if the shard router has another address for this database. The jobs would go where the shard router never searches. */
+/** Throws if the router has another address for this shard, because the jobs would go where the router never looks. */
 export async function checkAddress(router: Session, name: string, url: string): Promise<void> {
   const differs = await router.value<boolean>(
     'exists (select from pg_foreign_server where srvname = $1 and $2 <> all (srvoptions))',
     [`leasehold_${name}`, `p0=${connectionInfo(url)}`],
   );
   if (differs) {
-    throw rejected(
-      'move_refused',
+    throw refusal(
       `DATABASE_URL_${name.toUpperCase()} differs from the address that the shard router uses. Correct it, or run "leasehold router" if the database has a new address.`,
     );
   }
@@ -45,8 +44,7 @@ export async function checkSchemas({ source, target }: Move): Promise<void> {
     from pg_class c join pg_attribute a on a.attrelid = c.oid
     where c.relnamespace = 'leasehold'::regnamespace and c.relkind = 'r' and a.attnum > 0 and not a.attisdropped`;
   if ((await source.value(shape)) !== (await target.value(shape))) {
-    throw rejected(
-      'move_refused',
+    throw refusal(
       `"${source.name}" and "${target.name}" have different versions of the tables. Run "leasehold migrate" for both.`,
     );
   }
@@ -59,8 +57,7 @@ async function checkClocks({ source, target }: Move): Promise<void> {
   const after = await source.value<number>(clock);
   const difference = Math.round(Math.max(before - time, time - after));
   if (difference > MAX_CLOCK_DIFFERENCE_MS) {
-    throw rejected(
-      'move_refused',
+    throw refusal(
       `The clocks of "${source.name}" and "${target.name}" differ by ${difference} ms, so leases would end at the wrong time. Synchronize the clocks.`,
     );
   }
@@ -71,7 +68,7 @@ async function checkSource({ source, queues }: Move): Promise<void> {
     `select min(leasehold.name_problem(format('queue "%s"', q), q)) from unnest($1::text[]) q`,
     [queues],
   );
-  if (problem !== null) throw rejected('move_refused', problem);
+  if (problem !== null) throw refusal(problem);
   // These queues would then accept jobs in two databases.
   rejectAny(
     await source.value(
@@ -148,6 +145,5 @@ export async function checkJobIds({ target, queues }: Move, ids: readonly string
 }
 
 function rejectAny(names: readonly string[], problem: string, remedy: string): void {
-  if (names.length > 0)
-    throw rejected('move_refused', `${problem}: ${names.join(', ')}. ${remedy}`);
+  if (names.length > 0) throw refusal(`${problem}: ${names.join(', ')}. ${remedy}`);
 }

@@ -20,12 +20,8 @@ export async function copyHistory(move: Move): Promise<void> {
          select unnest($1::uuid[]) as id except select job_id from live`,
         [ids],
       );
-      await target.transaction(() =>
-        copyJobs(
-          move,
-          finished.map(({ id }) => id),
-        ),
-      );
+      const finishedIds = finished.map(({ id }) => id);
+      await target.transaction(() => copyJobs(move, finishedIds));
       count += finished.length;
     }, 'repeatable read');
     await move.report('history', count);
@@ -208,7 +204,7 @@ async function copyRows(
   await source.rows('close chunks');
 }
 
-/** Deletes queues from a database in which they do not live. It can be repeated. */
+/** Deletes queues from a database in which they do not live. It is idempotent. */
 export async function deleteQueues(
   database: Session,
   queues: readonly string[],

@@ -1,4 +1,4 @@
-import { rejected, usageError } from '../../cli/errors.ts';
+import { usageError } from '../../cli/errors.ts';
 import type { Addresses } from '../addresses.ts';
 import { WRITER_LOCKS } from '../guard.ts';
 import { checkAddress, checkMove, checkSchemas } from './checks.ts';
@@ -10,7 +10,7 @@ import {
   deleteQueues,
   rollUpStats,
 } from './copy.ts';
-import { Session, setState } from './session.ts';
+import { refusal, Session, setState } from './session.ts';
 import type { Move, OnProgress } from './session.ts';
 
 const OLD_CALLS_WAIT_MS = 60_000;
@@ -31,7 +31,7 @@ export interface MoveResult {
 }
 
 /**
- * Moves queues from one database behind the shard router to another, while producers and workers run. If an earlier move was
+ * Moves queues from one shard to another, while producers and workers run. If an earlier move was
  * interrupted, it first finishes or undoes that one. Decision 0024 explains the phases.
  *
  * @example
@@ -104,7 +104,7 @@ async function planMove(
   );
   if (plans.length > 1) {
     const sources = plans.map((plan) => `${plan.queues.join(', ')} in "${plan.source}"`);
-    throw rejected('move_refused', `Use one command per database: ${sources.join('; ')}.`);
+    throw refusal(`Use one command per database: ${sources.join('; ')}.`);
   }
   return plans[0];
 }
@@ -126,7 +126,8 @@ async function run(move: Move): Promise<MoveResult> {
     await undo(move).catch(() => undefined); // the next run tries again
     throw error;
   });
-  // This commit moves the queues. If its response is lost, the source must stay frozen until the shard router or the next run has asked the target.
+  // This commit moves the queues. If its response is lost, the source must stay frozen until the router or the next run has
+  // asked the target.
   await target.rows('commit');
   await move.report('committed', 0);
   await switchRouter(move);
@@ -251,8 +252,7 @@ function waitForWriters({ source, queues }: Move, timeoutMs: number): Promise<bo
 }
 
 function openTransaction({ source }: Move): Error {
-  return rejected(
-    'move_refused',
+  return refusal(
     `A transaction in "${source.name}" has written to a queue and stays open. End it, and try again.`,
   );
 }

@@ -22,7 +22,12 @@ export interface Move {
 
 export const JOBS_PER_PAGE = 1000;
 
-/** Tells the guard of a database what to do with writes to these queues. */
+/** The error for a move that cannot be done safely. Its queues stay in the source. */
+export function refusal(message: string): Error {
+  return rejected('move_refused', message);
+}
+
+/** Tells the guard of a shard what to do with writes to these queues. */
 export async function setState(
   database: Session,
   queues: readonly string[],
@@ -50,7 +55,7 @@ export async function* jobPages(
 const MOVE_LOCK = `${WRITER_LOCKS + 1}, 0`;
 const STATEMENT_TIMEOUT_MS = 600_000;
 
-/** The connection of a move to the shard router or to one database. */
+/** The connection of a move to the router or to one shard. */
 export class Session {
   readonly name: string;
   /** Statements that have no response at this time of `performance.now()` fail. */
@@ -93,7 +98,7 @@ export class Session {
       await this.rows(`set lock_timeout = '60s'`);
     } catch (error) {
       if (errorCode(error) !== '55P03') throw error;
-      throw rejected('move_refused', 'Another move is running. Wait until it has ended.');
+      throw refusal('Another move is running. Wait until it has ended.');
     }
   }
 

@@ -18,7 +18,7 @@ begin
   execute format('create unlogged sequence if not exists leasehold_router.%I minvalue 0', 'hanging_' || p_name);
 end $$;
 
--- Stores how the shard router signs in to a database. Only the owner of the shard router and superusers can read it.
+-- Stores how the router signs in to a shard. Only the owner of the router and superusers can read it.
 create or replace function leasehold_router.put_password(p_name text, p_user text, p_password text)
 returns void language plpgsql as $$
 declare

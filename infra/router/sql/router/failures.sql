@@ -28,7 +28,7 @@ returns timestamptz language sql as $$
   select to_timestamp(nullif(pg_sequence_last_value(('leasehold_router.hanging_' || p_database)::regclass), 0))
 $$;
 
--- After a time-out, claims and calls over all databases leave that database out for a while.
+-- A circuit breaker: after a time-out, claims and calls over all shards leave that shard out for 30 seconds.
 create or replace function leasehold_router.reject_if_hanging(p_database text)
 returns void language plpgsql as $$
 begin
@@ -116,7 +116,7 @@ begin
 end $$;
 
 -- If the command of a move has died, lets its queues work again: in the target if that has committed, otherwise in the
--- source. Safe to repeat. The rows in the other database stay until the command runs again.
+-- source. Idempotent. The rows in the other database stay until the command runs again.
 create or replace function leasehold_router.end_killed_move()
 returns void language plpgsql as $$
 declare

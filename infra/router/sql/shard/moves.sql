@@ -1,6 +1,3 @@
--- The schema leasehold_shard has what the shard router needs from a database besides the public routines. Only the shard router may use it.
-create schema if not exists leasehold_shard;
-
 -- The two steps of leasehold_router.end_killed_move in a database. A move holds the lock that they try, in each of its
 -- sessions (MOVE_LOCK in move/session.ts). Once it is free, no statement of the move can still commit here.
 

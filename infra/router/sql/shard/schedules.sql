@@ -1,6 +1,6 @@
--- When a schedule gets a queue of another database, it travels like an event of the outbox. One transaction deletes it here and
--- stores it as sent. The shard router delivers it until that has worked, and the other database accepts each delivery once.
--- So the schedule never runs in two indexes, and a crash cannot lose it.
+-- When a schedule gets a queue of another shard, it travels through a transactional outbox. One transaction deletes it here
+-- and stores it as sent. The router delivers it at least once, and the other shard ignores duplicates. So the schedule never
+-- runs in two shards, and a crash cannot lose it.
 create table if not exists leasehold_shard.schedule_outbox (
   id uuid primary key default gen_random_uuid(),
   schedule jsonb not null,
