@@ -111,35 +111,6 @@ Example
     });
 
   program
-    .command('supabase')
-    .description('print the SQL by which a database at Supabase wakes your function')
-    .argument('<url>', 'address of the function')
-    .addHelpText(
-      'after',
-      `
-The database then calls the function after an insert, and from pg_cron when something is due. Run the SQL after that of
-"leasehold migrate". It holds no secret.
-
-Example
-  leasehold supabase https://abc.supabase.co/functions/v1/leasehold > supabase/migrations/20270101000001_wake.sql`,
-    )
-    .runs(async (cli, url: string) => {
-      // The address becomes a literal in SQL, so it may only have plain characters.
-      if (!/^https?:\/\/[\w.-]+(?::\d+)?(?:\/[\w.~-]+)+\/?$/.test(url))
-        throw usageError(
-          'Pass the address of the function, such as https://abc.supabase.co/functions/v1/leasehold.',
-        );
-      // The request has the secret. Plain http is only for the names of a local Supabase.
-      if (/^http:\/\/(?!(?:127\.0\.0\.1|localhost|host\.docker\.internal|kong)[:/])/.test(url))
-        throw usageError(
-          'The address must begin with https://, because each request has your CRON_SECRET.',
-        );
-      const text = await readFile(join(ROOT, 'infra/supabase.sql'), 'utf8');
-      const sql = text.replace('{{url}}', url.replace(/\/$/, ''));
-      cli.print({ sql }, () => sql);
-    });
-
-  program
     .command('migrate')
     .description('create or update the tables in your database')
     .option('--env-file <file>', 'file that sets DATABASE_URL, such as .env')
@@ -176,6 +147,35 @@ Examples
         const text = remedy === undefined ? failure.message : `${failure.message}. ${remedy}`;
         throw rejected('migration_failed', `The migration failed: ${text}`);
       }
+    });
+
+  program
+    .command('supabase')
+    .description('print the SQL by which a database at Supabase wakes your function')
+    .argument('<url>', 'address of the function')
+    .addHelpText(
+      'after',
+      `
+The database then calls the function after an insert, and from pg_cron when something is due. Run the SQL after that of
+"leasehold migrate". It holds no secret.
+
+Example
+  leasehold supabase https://abc.supabase.co/functions/v1/leasehold > supabase/migrations/20270101000001_wake.sql`,
+    )
+    .runs(async (cli, url: string) => {
+      // The address becomes a literal in SQL, so it may only have plain characters.
+      if (!/^https?:\/\/[\w.-]+(?::\d+)?(?:\/[\w.~-]+)+\/?$/.test(url))
+        throw usageError(
+          'Pass the address of the function, such as https://abc.supabase.co/functions/v1/leasehold.',
+        );
+      // The request has the secret. Plain http is only for the names of a local Supabase.
+      if (/^http:\/\/(?!(?:127\.0\.0\.1|localhost|host\.docker\.internal|kong)[:/])/.test(url))
+        throw usageError(
+          'The address must begin with https://, because each request has your CRON_SECRET.',
+        );
+      const text = await readFile(join(ROOT, 'infra/supabase.sql'), 'utf8');
+      const sql = text.replace('{{url}}', url.replace(/\/$/, ''));
+      cli.print({ sql }, () => sql);
     });
 
   program
