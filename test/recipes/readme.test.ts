@@ -15,7 +15,7 @@ import { drizzle } from 'drizzle-orm/node-postgres';
 import { pgTable, text } from 'drizzle-orm/pg-core';
 const db = drizzle(process.env.DATABASE_URL);
 const orders = pgTable('orders', { id: text() });
-const order = { id: process.argv[2] };
+const order = { id: 'a' };
 const bank = { charge: ({ orderId }) => console.log('charge', orderId) };
 const shop = { ship: (orderId) => console.log('ship', orderId) };
 `;
@@ -25,19 +25,20 @@ test(
   LONG,
   async () => {
     await db.pool.query('create table orders (id text unique deferrable initially deferred)');
-    const main = `${SHOP}${samplesOf({ text: readme }, 'ts')[0]?.text}await jobs.runDue(); process.exit();`;
-    const app = await installRecipe({ 'main.js': main }, ['drizzle-orm', 'pg']);
-    const order = async (id: string) =>
-      (await app.run('node', ['main.js', id], { DATABASE_URL: db.pgUrl }))
-        .trim()
-        .split('\n')
-        .toSorted();
+    const sample = samplesOf({ text: readme }, 'ts')[0]?.text ?? '';
+    const toScript = (code: string) => `${SHOP}${code}await jobs.runDue(); process.exit();`;
+    const files = {
+      'order.js': toScript(sample),
+      'work.js': toScript(sample.replace(/^await db[^]*/m, '')),
+    };
+    const app = await installRecipe(files, ['drizzle-orm', 'pg']);
+    const run = (file: string) => app.run('node', [file], { DATABASE_URL: db.pgUrl });
 
-    expect(await order('a')).toEqual(['charge a']);
+    expect(await run('order.js')).toBe('charge a\n');
     // The constraint is deferred, so this transaction fails after it has enqueued its job.
-    await expect(order('a')).rejects.toThrow('duplicate key');
+    await expect(run('order.js')).rejects.toThrow('duplicate key');
     await advanceClock(db.pool, '3 days');
-    expect(await order('b')).toEqual(['charge b', 'ship a']);
+    expect(await run('work.js')).toBe('ship a\n');
   },
 );
 
