@@ -367,7 +367,7 @@ export function getDevToken(variables: Variables): string | undefined {
   return isUsable ? token : undefined;
 }
 
-/** A second lock: with a real database, the variable alone opens nothing. */
+/** Defence in depth: if `LEASEHOLD_DEV` is set by mistake in a deployment with a remote database, it grants no access. */
 function hasLocalDatabase({ DATABASE_URL: url }: Variables): boolean {
   const host = typeof url === 'string' ? URL.parse(url)?.hostname : undefined;
   return host !== undefined && isLoopback(host);

@@ -1,6 +1,6 @@
 /**
- * The worker of a long-running process, and its timer. The process wakes the worker for its own jobs. The timer runs the
- * dispatcher for all others: at their due times, when another process calls `POST /v1/wake`, and as a poll.
+ * The *resident* worker is that of a long-running process. The process wakes it for the jobs that it adds itself. The
+ * dispatcher finds all others: at their due times, when another process calls `POST /v1/wake`, and by polling.
  *
  * A dev server evaluates the app's code again after each edit, and so calls `leasehold()` again in the same process. Copies with
  * the same `name` and a common job type count as versions of one app. Only the newest runs a worker, and older ones use that.
@@ -52,8 +52,9 @@ export interface StartOptions {
 
 export interface Running {
   /**
-   * Begins no further job or step, and waits for running handlers. Their `signal` fires 1 s before `timeout` is over (default:
-   * `'10 s'`). A job whose handler then ends goes back without spending an attempt. One that still runs keeps its lease.
+   * Graceful shutdown: starts no further job or step, and waits for running handlers. Their `signal` fires 1 s before `timeout`
+   * (default: `'10 s'`). A job whose handler then ends is released without spending an attempt. One that still runs keeps its
+   * lease.
    */
   stop(options?: { readonly timeout?: Duration }): Promise<void>;
 }
@@ -62,7 +63,7 @@ interface ResidentHost {
   /** The ports of this process, with a platform that starts nothing. */
   readonly getIdleDeps: () => Promise<DispatchDeps>;
   readonly log: Logger;
-  /** Whether a dev server runs the app, which may load it again, or end it without a word. */
+  /** Whether a dev server runs the app, which may reload it, or kill it without a shutdown. */
   readonly isDev: boolean;
   /** Runs a function after all that is ready to run now. */
   readonly defer: (run: () => void) => void;
@@ -92,7 +93,7 @@ interface Versions {
   options?: StartOptions | undefined;
 }
 
-/** Jobs that have begun end with their old code. */
+/** After a hot reload, running jobs get this long to finish with their old code. */
 const RELOAD_STOP_MS = 15 * 60_000;
 const VERSIONS = Symbol.for('leasehold.v1.versions');
 
@@ -233,10 +234,10 @@ async function createProcessWorker(
   const tickMs = TICK_MS + (pollMs ?? config.safetySweepMs ?? DAY_MS);
   const declarer = {
     process: idle.ids.uuidv7(),
-    // In development, each edit ends the old process without a word.
+    // A dev server kills the old process after each edit, without a sign-off. So the next version replaces this one at once.
     seconds: isDev ? 0 : Math.ceil(tickMs / 1000) + GONE_AFTER_SECONDS,
   };
-  // The first claims need not wait for the first tick. Claims of all queues would offer slots to empty ones.
+  // Find the due queues now, so that claims need not wait for the first tick. Waking all would reserve slots for empty ones.
   const finding = callSql(idle.sql, 'due_queues', {
     limit: served.length,
     per_queue: 1,

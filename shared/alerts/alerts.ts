@@ -40,7 +40,7 @@ export function watchProblems(deps: DispatchDeps, poll: PollFacts): number {
   const state = WATCHES.get(sent) ?? { checkedAt: 0, nextAt: 0, pushedAt: 0, activity: '' };
   WATCHES.set(sent, state);
 
-  // The problem may be that long jobs hold all slots.
+  // The alert may be about jobs that occupy all slots, so after a while it runs without one.
   const waiting = poll.queues.find(({ queue, startable }) => queue === ALERT_TYPE && startable > 0);
   const waitedMs = Number(poll.now) - Number(waiting?.oldest_due_at ?? poll.now);
   if (Math.min(waitedMs, now - state.pushedAt) >= SLOT_WAIT_MS) {
@@ -98,7 +98,8 @@ export function toAlert(
   }: Pick<DispatchDeps, 'config' | 'mount' | 'handlers' | 'declared'>,
 ): Alert {
   const { status, queues, problem, is_repeat: isRepeat, seconds, outcomes } = payload as Payload;
-  // Any producer can choose a name, and the message may go to a chat that shows mentions and links. So it quotes only the code.
+  // A producer could put mentions or links into a name, and the message may go to a chat. So quote only names from the app's
+  // code.
   const isOurs = (name: string | null | undefined) =>
     handlers.jobs.some(({ type, queue }) => name === type || name === queue) ||
     declared?.hasSettings?.(name ?? '');

@@ -40,14 +40,14 @@ const STATE = 'timer';
 const NEVER = Number.POSITIVE_INFINITY;
 
 /**
- * The timer, for storage with one alarm. The alarm is set to the earliest requested time. When it fires, the tick runs here,
- * never twice at a time.
+ * The wake-up timer, on storage with one alarm. The alarm is set to the earliest requested time. When it fires, the tick runs
+ * here, never twice at a time.
  *
  * A tick drops the times that were requested before it. Their work was committed earlier, so the tick sees it in the database
- * and requests the next time itself. That is not true of a claim that is still on its way, so its worker asks to `keep` its time.
+ * and requests the next time itself. It cannot see a claim that is still in flight, so a watchdog asks to `keep` its time.
  *
- * Durable objects repeat an alarm whose handler fails or dies, but only six times. So a repeated firing sets a new alarm before
- * anything can go wrong. A first firing saves that write. If an alarm is lost or stuck all the same, any call sets it again.
+ * Durable Objects retry an alarm whose handler fails or dies, but only six times. So a retry first sets a new alarm, while a
+ * first try relies on those retries and saves the write. If an alarm is lost or stuck all the same, any call sets it again.
  */
 export class AlarmTimer {
   readonly #options: AlarmTimerOptions;
@@ -60,7 +60,7 @@ export class AlarmTimer {
     this.#options = options;
   }
 
-  /** @param keep fires within the second before `time`, also if other ticks come first. So one firing serves many claims */
+  /** @param keep also fires if other ticks come first. The time is rounded down to a second, so that many claims share it */
   async wakeAt(time: number, keep = false): Promise<void> {
     const at = keep ? time - (time % 1000) : time;
     if (this.#askedMeanwhile !== undefined) {
@@ -106,7 +106,7 @@ export class AlarmTimer {
     }
   }
 
-  /** Changes the state, one caller at a time, and makes the alarm agree. While a tick runs, its end does that. */
+  /** Changes the state, one caller at a time, and sets the alarm to match. During a tick, the alarm is only set at its end. */
   #update(change: (state: State) => State, mayPostpone = false): Promise<void> {
     const { storage, clock, log } = this.#options;
     const updated = this.#updating.then(async () => {

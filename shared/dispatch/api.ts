@@ -249,10 +249,11 @@ export const SERVICE_API = {
         return { body: { outcome: 'relayed', queue, published, failed, quarantined, ended } };
       }
       requireQueue(call, queue);
-      // Only the worker of a process knows whether it has a free slot.
+      // In a long-running process, running the job here would bypass the worker's slots. So only wake that worker.
       if (call.platform.worker)
         return { body: { outcome: 'woken', queue }, changed: { queues: [queue] } };
-      // The owner of a lease could report on it while the handler runs.
+      // The owner of a lease can report on it over HTTP. So the caller becomes the owner only if it could have claimed the job
+      // too.
       const owner = isClaimable(call, queue) ? call.actor : call.platform.workerName;
       const ended = await runWork(call, { queue, owner });
       const last = ended.at(-1);
@@ -333,7 +334,7 @@ async function checkWork(call: CallContext, signal: AbortSignal): Promise<void> 
     throw new LeaseholdError('work_stalled', `An alert is undelivered in ${ALERT_TYPE}.`);
   const report = await readProblems(call.sql);
   if (report.databases_left_out?.length) throw notReady(undefined);
-  // While most jobs of a type succeed, work is possible.
+  // If only some jobs of a type fail, the queue still makes progress, so that is no outage.
   const isPartial = ({ cause, count, total = 0 }: Problem) =>
     cause === 'some_jobs' || 2 * count < total;
   const stalled = report.problems.filter(

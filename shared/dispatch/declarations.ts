@@ -1,7 +1,7 @@
 /**
- * The schedules and the settings of queues that stand in an app's code. `createDeclared` collects them from the options of
- * `leasehold()`, and a process's first claim and each tick call its `apply`. The database merges what all running versions of the code declare
- * (`resolve_declarations`), and writes only what has changed (`apply_declarations`).
+ * *Declarations* are the schedules and queue settings in an app's code. `createDeclared` collects them from the options of
+ * `leasehold()`. They are applied before a process's first claim, and at each tick. During a deploy several versions run at
+ * once, so the database merges theirs (`resolve_declarations`), and writes only what has changed (`apply_declarations`).
  */
 import { isDatabaseDown } from '../database/errors.ts';
 import type { CronOptions, Job } from '../handlers/define-job.ts';
@@ -20,7 +20,7 @@ import type { DeclareDeps, Declared, Declarer } from './platform.ts';
 
 /** A version of the code counts as gone when its next tick is this late. */
 export const GONE_AFTER_SECONDS = 120;
-/** A function has a tick every minute. */
+/** A serverless function cannot report its end, so it counts as running until its tick, expected every minute, is overdue. */
 const FUNCTION: Declarer = { seconds: 60 + GONE_AFTER_SECONDS };
 const LEFT_OVER =
   'No running code has these. Remove them on the dashboard, and give each app a "name".';
@@ -28,7 +28,7 @@ const MAX_HASHED_OBJECTS = 20_000;
 /** The pause between two pages of jobs that move to another queue. */
 const NEXT_MOVE_MS = 1000;
 
-/** It only adds keys, and records no version of the code. So a script that adds a job changes no schedule and no limit. */
+/** Stores only the `onCancel` flags, and records no code version, so that a script that adds a job changes no schedule or limit. */
 const APPLY_ON_CANCEL = `select from leasehold.apply_declarations(null, '{}',
   case when $2::text is null or leasehold.check_environment($2::text) is null then $1::jsonb else '{}' end)`;
 
@@ -96,9 +96,9 @@ export function createDeclared(app: App): Declared {
     applyBeforeClaim: async (deps, queue, declarer = FUNCTION) => {
       if (applied !== undefined) return false;
       const done = await apply(deps, { ...declarer, ifNew: true }).catch((error: unknown) => {
-        // The claim would throw the same, and its caller logs that only once a minute.
+        // The claim would fail in the same way, so leave the error to its caller, which logs it only once a minute.
         if (getErrorCode(error) === 'environment_mismatch') throw error;
-        // Behind a shard router, the databases that are up have got their share.
+        // A queue must not run without its limits. But if only one shard is down, the others have stored theirs.
         if (hasSettings(queue) && !isDatabaseDown(error)) throw error;
         deps.log.error('maintenance_failed', { part: 'declarations', ...errorFields(error) });
       });
@@ -108,7 +108,7 @@ export function createDeclared(app: App): Declared {
       if (applied !== undefined || onCancel.length === 0) return;
       const keys = JSON.stringify(Object.fromEntries(onCancel));
       await sql.query(APPLY_ON_CANCEL, [keys, environment]).catch((error: unknown) => {
-        // In an outage, the caller's own statement would only wait as long again.
+        // In an outage, fail now. Otherwise the caller's own statement would go through the same retries again.
         if (getErrorCode(error) === 'database_unavailable' && !isDatabaseDown(error)) throw error;
         log.error('maintenance_failed', { part: 'declarations', ...errorFields(error) });
       });
@@ -231,7 +231,8 @@ function getSchedules({ type, queue, '~options': options }: Job): [name: string,
     const checked = schema?.['~standard'].validate(
       readPayload({ payload: JSON.parse(text) as JsonValue, payload_types: payloadTypes }),
     );
-    // The start can't wait for an asynchronous schema. Its first job shows the problem instead.
+    // `leasehold()` is synchronous, and cannot await an asynchronous schema. A wrong payload then fails the schedule's first
+    // job.
     if (checked instanceof Promise) checked.catch(() => undefined);
     else if (checked?.issues !== undefined) {
       const list = toFieldProblems(checked.issues, ['payload']).map(
@@ -257,7 +258,10 @@ interface Caller extends Declarer {
   readonly environment?: string | undefined;
   readonly build?: number | undefined;
   readonly ifNew?: boolean;
-  /** The `fingerprint` of its last call. While that stays the same, what people have deleted stays deleted. */
+  /**
+   * The `fingerprint` of its last call. While it is unchanged, nothing is applied, so a schedule deleted by hand does not
+   * return.
+   */
   readonly applied?: string | undefined;
 }
 
@@ -272,7 +276,7 @@ type Applied = Partial<{
   done: { changed: boolean; not_applied: readonly string[] } | null;
 }>;
 
-/** Writes what has changed in the code, in one round trip. It is safe to repeat, also from several processes. */
+/** Writes what has changed in the code, in one round trip. It is idempotent, also across processes. */
 export async function applyDeclared(
   sql: Sql,
   { app, schedules, queues, types }: Declarations,

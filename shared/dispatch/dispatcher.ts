@@ -1,23 +1,25 @@
 /**
- * The dispatcher starts jobs. One *pass* reads what is due and what runs, launches the workers that are missing, and says when the
- * next pass is needed. It never waits for a job. There are two ways in, and both are only hints, because the database knows what
- * is due: `wake`, which the timer calls, and `tick`, which the scheduled trigger calls.
+ * The dispatcher starts workers. One *pass* polls what is due and what runs, launches the workers that are missing, and says
+ * when the next pass is needed. It never waits for a job. The wake-up timer calls `wake`, and the host's cron calls `tick`.
+ * Either call may be lost or duplicated, because only the database says what is due.
  *
  * What a pass finds is its `Load`:
  * - `idle`: nothing is due. It sets the timer to the next due time, and the database can sleep until then.
  * - `maintenance`: a schedule, an expired lease or deferred work needs a statement of the dispatcher itself.
  * - `backlog`: jobs or events wait for workers. It keeps polling, so that it soon fills a free slot.
  *
- * The *timer* is whatever lets the host call us at a given time. An exact one calls us for each pass. A coarse one, such as a cron,
- * cannot. There, one invocation becomes the *leader*, and runs passes for as long as the next one is near.
+ * The *wake-up timer* is whatever lets the host call us at a given time. An exact one fires for each pass. A coarse one, such
+ * as a cron, would be too late. There, one invocation takes a lease as the *leader*, and runs passes while the next one is
+ * near.
  *
- * A *task* is what one invocation is started for. The dispatcher *launches* a task and records that in the database, so that the
- * next pass counts it. A producer's *poke* is the same task without a record.
+ * A *task* is what one invocation is started for. The dispatcher *launches* a task and records that in the database, so that
+ * the next pass counts it. A *poke* is the same task without a record: a producer sends it, so that a new job need not wait for
+ * a pass.
  *
  * - `platform.ts`: what a host provides, above all `launch` and `wakeAt`. The hosts are in `functions/platforms/`.
  * - `poll.ts`: the statements of a pass. `launches.ts` shares the slots, and `tasks.ts` is what a launched invocation does.
- * - `wake-ups.ts`: the producer's half, and the alarm that finds the job of a poked worker that has died.
- * - `join.ts`: the same for `{ tx }`, where the app commits.
+ * - `wake-ups.ts`: what a producer does after its commit, and the watchdog that recovers the job of a poked worker that dies.
+ * - `app-transaction.ts`: the same for `{ tx }`, where the app commits.
  * - `loop.ts`: the platform of a process that runs its jobs itself, for `start` and `runDue`.
  * - `declarations.ts` and `maintenance.ts`: the rest of a tick. It writes the code's schedules and limits, and deletes old data.
  */
@@ -39,7 +41,10 @@ import { setWakeTimer } from './wake-ups.ts';
 const TICK_MS = 60_000;
 /** The longest pause between two passes. */
 const MAX_PAUSE_MS = { backlog: 1000, maintenance: MAX_POLL_MS };
-/** The lease of a leader, and its longest pause, which is short because others leave their wake-ups to it. */
+/**
+ * The leader's lease, and its longest pause. Followers exit at once, so the jobs that woke them wait for the leader's next
+ * pass.
+ */
 const LEADER_SECONDS = 5;
 const LEADER_PAUSE_MS = 500;
 /** Per pass: queues that it reads, queues whose leases it reaps or whose keys it frees, and rows for each of those. */
@@ -127,7 +132,8 @@ export async function dispatch(
     ? lead(deps, work, leaderWaitMs, signal)
     : startWork(deps, work, signal));
   if (nextAt === 'follower') return;
-  // For a near time, a coarse timer starts a dispatcher at once. That one would only ask for the same recheck again.
+  // During a deploy, wake up for the recheck of the declarations. Keep it beyond `leaderWaitMs`, or a coarse timer would start
+  // a dispatcher at once, which would ask for the same time again, in a busy loop.
   if (dispatcher.tick.state === 'deploying')
     nextAt = Math.min(
       nextAt,
@@ -136,7 +142,7 @@ export async function dispatch(
   if (nextAt < Infinity) await platform.wakeAt(nextAt);
 }
 
-/** Runs passes under the leader's lease, and returns the time of the next one. If another invocation has the lease, that does all. */
+/** Runs passes under the leader's lease, and returns the time of the next one, or `follower` if another invocation leads. */
 async function lead(
   deps: DispatchDeps,
   first: Work,
@@ -145,7 +151,7 @@ async function lead(
 ): Promise<number | 'follower'> {
   const { sql, clock, timer, platform } = deps;
   let work = first;
-  // For an alarm on the log. While a backlog lasts, the standby wake-up below brings a dispatcher here again and again.
+  // Monitoring can alert on this line. It repeats while a backlog lasts, because each standby wake-up (below) comes here.
   const runAt = work.ours.map(({ due, oldest_due_at: at }) => Number((due > 0 && at) || work.now));
   const waitedMs = Number(work.now) - Math.min(Number(work.now), ...runAt);
   deps.log.info('dispatching', { oldest_due_seconds: Math.floor(waitedMs / 1000) });
@@ -158,12 +164,12 @@ async function lead(
   do {
     if (clock.now() >= renewedAt + (LEADER_SECONDS * 1000) / 3) {
       renewedAt = clock.now();
-      // The standby wake-up replaces a leader that dies.
+      // If the leader dies, nothing else would run the next pass. So keep a standby wake-up set.
       const standby = setWakeTimer(deps, renewedAt + 2 * leaderWaitMs);
       const [isLeader] = await Promise.all([elect(LEADER_SECONDS), standby]);
       if (!isLeader) return 'follower';
     }
-    // What was read before the lease may lack the launches of the previous leader.
+    // Poll again even the first time, because the previous leader may have launched workers since `first` was read.
     work = await findWork(deps);
     nextAt = await startWork(deps, work, signal);
   } while (
@@ -171,7 +177,7 @@ async function lead(
     (await pause(timer, Math.min(nextAt - clock.now(), LEADER_PAUSE_MS), signal))
   );
   await elect(0);
-  // A follower may have left since the last pass, and relies on this invocation.
+  // A follower may have found new work after our last pass, and left it to us. So look once more after giving up the lease.
   const last = await findWork(deps);
   return last.load !== 'idle' && work.load === 'idle' ? clock.now() : Math.min(nextAt, last.nextAt);
 }
@@ -208,7 +214,7 @@ async function findWork(deps: DispatchDeps): Promise<Work> {
   );
   const isRelayDue = Boolean(poll.outbox_at && poll.outbox_at <= poll.now);
   const hasChanged = Boolean(deferred.woken || deferred.cancelled);
-  // A part that has failed may hide due work.
+  // If a part of the poll has failed, we cannot know that nothing is due, so keep polling.
   const needsPass =
     hasChanged ||
     deferred.keys_to_free ||
@@ -230,7 +236,7 @@ async function findWork(deps: DispatchDeps): Promise<Work> {
     minPauseMs: (readAt - sentAt) * slots.pauseFactor,
   };
 
-  // Add one, because the times were cut to whole milliseconds.
+  // A `Date` drops the microseconds of Postgres. Add a millisecond, so that we don't wake just before the job is due.
   const toLocal = (time: Date | null | undefined): number =>
     time ? readAt + time.getTime() - poll.now.getTime() + 1 : Infinity;
   const nextAt = Math.min(
@@ -293,7 +299,7 @@ async function maintain(deps: DispatchDeps, work: Work, signal?: AbortSignal): P
   });
 }
 
-/** The pause is a tenth of the time in which nothing has happened. So a slot that a job frees stays empty for a tenth of its time at most. */
+/** Backs off to a tenth of the time since the last activity. So a freed slot idles for about a tenth of its job's run time. */
 export function nextPassAt(
   { changedAt, minPauseMs }: Activity,
   now: number,

@@ -16,14 +16,14 @@ import type { Start } from '../transaction/transaction.ts';
 import type { DispatchDeps } from './platform.ts';
 import { armBeforeClaim, launchNothing } from './wake-ups.ts';
 
-/** The pauses before each question. They are few, because a Worker may have only 50 subrequests. */
+/** The pauses between polls of the transaction's status. They are few, because a Worker may have only 50 subrequests. */
 const PAUSES_MS = [5, 10, 20, 30, 50, 75, 100, 150, 250, 400];
 /** The app's transaction waits at most this long for anything outside of it. */
 const WAIT_MS = 1000;
 /** When the deployment behind `wakeUrl` looks for the jobs. For a nearer time, a coarse timer would keep a function running. */
 const FORWARDED_ALARM_MS = 40_000;
 
-/** A shard router is another server than the one that has the transaction, so it knows nothing of that id. */
+/** A shard router is not the server that runs the transaction, so there the id means nothing, and the status is null. */
 const STATUS = `select case when pg_catalog.to_regnamespace('leasehold_router') is null
   then pg_catalog.pg_xact_status($1::text::xid8) end as status`;
 
@@ -44,7 +44,7 @@ export async function joinTransaction(
 ): Promise<{ sql: Sql; start: Start }> {
   const { platform, timer } = deps;
   const adapter = toAdapter(tx);
-  // This needs another connection, and the transaction may hold the last one of the pool. Then it follows the commit.
+  // This needs a second connection, and `tx` may hold the pool's last one. So limit the wait; it then runs after the commit.
   await waitAtMost(timer, WAIT_MS, async () => await deps.declared?.applyOnCancel?.(deps));
   const xid = await selectText(
     adapter,
@@ -127,7 +127,7 @@ async function startAfterCommit(
   await armed;
 }
 
-/** Makes sure of one poll that needs nothing more from this process. A worker's own timer would die with it, but its restart polls. */
+/** Ensures a poll even if this process dies. A process with its own worker needs none, because it polls when it restarts. */
 async function setAlarm(deps: DispatchDeps): Promise<void> {
   const { platform, clock, timer } = deps;
   if (platform.forward) {

@@ -4,7 +4,7 @@ import { weightedOrder } from '../lib/collections.ts';
 import { DEFAULT_MAX_CONCURRENCY, MAX_POKED_WORKERS, MAX_POKES_PER_COMMIT } from '../lib/limits.ts';
 import type { DispatchDeps, DueQueue, Slots } from './platform.ts';
 
-/** A poke counts for this long, unless this process sees its worker run. */
+/** A producer does not learn when a poked worker elsewhere ends, so the poke counts against `MAX_POKED_WORKERS` for this long. */
 const POKE_MS = 1000;
 /** A launch that has not claimed within this time counts as lost. */
 const LAUNCH_SECONDS = 10;
@@ -45,14 +45,14 @@ function getMaxConcurrency({ config, platform }: DispatchDeps): number {
 export function trackPoke({ sent, platform }: DispatchDeps): () => void {
   const poke = sent.pokes.find(({ isRunning }) => !isRunning) ?? { until: 0 };
   poke.isRunning = true;
-  // The host may cancel the invocation without a word.
+  // If the host cancels the invocation, the function below is never called, so the poke must also expire by itself.
   poke.until = platform.deadline();
   return () => void (poke.until = 0);
 }
 
 /**
  * Returns one queue name for each worker to launch. Each free slot goes to the queue that has the fewest slots for its weight.
- * Between equal queues, a weighted lot decides.
+ * Ties are broken at random, by weight.
  */
 function shareSlots(
   { config, handlers, random }: Pick<DispatchDeps, 'config' | 'handlers' | 'random'>,
@@ -72,7 +72,8 @@ function shareSlots(
   );
   let free = shares.reduce((left, { slots }) => left - slots, maxConcurrency);
   if (free < 0 && config.maxConcurrency === undefined) {
-    // Claims don't enforce the default, so producers may keep the slots overfilled. Then a few waiting queues still get one worker each.
+    // Claims don't enforce the default limit, so the pokes of a busy queue can exceed it for good. To prevent starvation, a few
+    // queues without any worker still get one each.
     const served = shares.filter(({ slots, isDue }) => slots > 0 && isDue).length;
     const starved = byLot
       .filter(({ slots, missing }) => slots === 0 && missing > 0)

@@ -1,6 +1,6 @@
 /**
  * The dispatcher and one worker in the same process: the loop behind `start` and `runDue`. It replaces the host's platform with
- * one that launches no invocation. A task runs here, a poke wakes the worker, and the timer is a timer.
+ * one that launches no invocation: a task runs here, a poke wakes the worker, and the wake-up timer is a `setTimeout`.
  */
 import { waitAtMost } from '../lib/async.ts';
 import { MIN_POLL_MS, TIMER_GAP_MS } from '../lib/limits.ts';
@@ -77,7 +77,7 @@ export function createLoop(outer: DispatchDeps, options: LoopOptions): Loop {
       if (task.task !== 'work') waitUntil(runAlone(task));
       else if (options.takesPokes?.() !== false) worker.wake(task.queue);
     }
-    // A limit of the queue may hold its jobs back, and only the dispatcher knows until when.
+    // If a rate limit rejects the claim, the worker does not learn when to try again. A poll finds that out.
     wakeAt(clock.now() + MIN_POLL_MS);
   };
 
@@ -85,7 +85,7 @@ export function createLoop(outer: DispatchDeps, options: LoopOptions): Loop {
     ...host,
     forward: undefined,
     waitUntil,
-    // The worker fills its slots itself. It only needs to know where to claim, and spends at most a tenth of its time on polls.
+    // The worker fills its slots itself, so one poke or one due job per queue is enough. Polls get at most a tenth of the time.
     worker: {
       pauseFactor: 10,
       countPokes: () => 1,

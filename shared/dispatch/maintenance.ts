@@ -87,7 +87,7 @@ export async function retainHourly({
         const result = await retainSome();
         removed += result.removed ?? 0;
         more = result.more === true;
-        // A long pass may be cut off, so let the next caller continue it.
+        // Mark retention as due again, so that the next caller continues if this pass is cut off.
         if (more) await begin(0);
       }
       finished &&= !more;

@@ -19,7 +19,7 @@ export type Task =
       readonly task: 'work';
       readonly queue: string;
       readonly launch_id?: string | undefined;
-      /** When a watchdog fires that the producer knows of, in milliseconds since 1970. */
+      /** The time of a watchdog that the producer has set, in milliseconds since 1970. The worker then needs none of its own. */
       readonly alarm_at?: number | undefined;
     }
   /** `relay` publishes events of the outbox. `maintenance` goes on with charts and retention. */
@@ -51,12 +51,12 @@ export interface Platform {
    * asks for the next one itself.
    *
    * @param keep the time is for a lease that a poll can't see yet, so a timer that fires earlier must not forget it
-   * @throws {Error} if the timer may not have the time
+   * @throws {Error} if the timer may not have been set
    */
   wakeAt(time: number, keep?: boolean): Promise<void>;
   /**
-   * Only for a coarse timer. For a time within this many milliseconds, `wakeAt` starts a dispatcher at once, which waits for
-   * it. Undefined: the timer is exact, and runs one dispatcher at a time.
+   * Only for a coarse timer. For a time within this many milliseconds, `wakeAt` starts a dispatcher at once, which waits for it
+   * as the leader. Undefined: the timer is exact, and runs one dispatcher at a time.
    */
   readonly leaderWaitMs?: number;
   /** The default of `maxConcurrency`, if the host can't run 100 workers. */
@@ -73,7 +73,7 @@ export interface Platform {
   readonly enqueueTogether?: EnqueueTogether;
   /** Hands all wake-ups after a commit to another deployment, which runs the jobs. Never rejects. */
   readonly forward?: ((wakeUp: WakeUp) => Promise<void>) | undefined;
-  /** One object for all workers of a process. Not for a host that can cancel an invocation, which would then count for ever. */
+  /** Shared by the workers of a process. Not for a host that can cancel one invocation, whose jobs would never be subtracted. */
   readonly recovered?: RecoveredJobs;
   /** Runs a function outside of the request's asynchronous context, where a job can start in the process of a request. */
   readonly detach?: <Value>(run: () => Value) => Value;
@@ -172,11 +172,11 @@ export interface Activity {
   readonly minPauseMs: number;
 }
 
-/** The hints that a process has sent lately, so that it does not repeat them for each job. All of it may be lost. */
+/** The wake-ups that a process has sent lately, so that it does not repeat them for each job. All of it may be lost. */
 export interface SentHints {
   /** The poked workers that count against `MAX_POKED_WORKERS`, and until when. `isRunning`: in this process. */
   pokes: { until: number; isRunning?: true }[];
-  /** When the watchdogs fire that the timer has confirmed. */
+  /** The times of the watchdogs that are known to be set. */
   watchdogs: readonly number[];
   /** When the dispatcher last launched the relay. */
   relayAt: number;
@@ -192,15 +192,15 @@ export interface Declarer {
 
 export type DeclareDeps = Pick<DispatchDeps, 'sql' | 'log' | 'environment' | 'build'>;
 
-/** The schedules and limits that stand in the code. */
+/** The schedules and limits that the app's code declares (`declarations.ts`). */
 export interface Declared {
-  /** Changes when they change, so that a timer can compare without a query. */
+  /** A hash of the declarations, so that the wake-up timer notices a deploy without a query. */
   readonly hash: number;
   hasSettings?(queue: string): boolean;
   /** The settings that a job copies when it is added, by its queue. */
   readonly forJobs?: ReadonlyMap<string | undefined, object>;
   /**
-   * Calls `apply` unless this process has, so that the limits hold from the first job on. Returns whether that leaves work for the dispatcher.
+   * Calls `apply` once per process, so that the limits apply to its first job. Returns whether the dispatcher has work now.
    *
    * @throws {LeaseholdError} if that fails, and the code has settings for this queue
    */

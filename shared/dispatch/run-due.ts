@@ -26,7 +26,7 @@ export interface RunDueResult {
   readonly nextRunAt: Date | undefined;
 }
 
-/** A poll may only make jobs due, by firing a schedule or waking a parent. The next one then runs them. */
+/** One poll without a job is not enough to stop: it may have fired a schedule or woken a parent, which the next one runs. */
 const QUIET_POLLS = 2;
 /** The longest pause between two polls while jobs run. */
 const POLL_MS = 2000;
@@ -55,7 +55,7 @@ export async function runDue(outer: DispatchDeps, options: RunDueOptions): Promi
       claimsUntil,
       poll: async (deps) => {
         nextAt = Infinity;
-        // Also after a failed poll, no handler may outlive this call.
+        // Throw only after the loop has stopped, so that no handler outlives this call.
         await wake(deps).catch((error: unknown) => errors.push(error));
         return nextPassAt(dispatcher.activity, clock.now(), POLL_MS);
       },
@@ -70,7 +70,7 @@ export async function runDue(outer: DispatchDeps, options: RunDueOptions): Promi
   );
   while (quietPolls < QUIET_POLLS && errors.length === 0) {
     quietPolls += 1;
-    // `nextRunAt` is about jobs, and not about another version of the code.
+    // Skip the recheck of a deploy, because its time would otherwise be returned as `nextRunAt`.
     if (dispatcher.tick.state === 'deploying')
       dispatcher.tick = { ...dispatcher.tick, state: 'done' };
     outer.sent.relayAt = 0;

@@ -1,12 +1,14 @@
 /**
- * The producer's half: after a commit, it pokes a few workers, and sets the timer so that the dispatcher does the rest.
+ * What a producer does after its commit: it pokes a few workers, and sets the wake-up timer so that the dispatcher does the
+ * rest.
  *
- * If a worker dies right after its claim, the job must run again when its lease ends. The dispatcher sets the timer for the
- * workers that it launches. Any other worker needs a *watchdog* before it claims.
+ * If a worker dies right after its claim, something must poll when the lease expires. The dispatcher sees to that for the
+ * workers that it launches. It does not know of poked workers, so these need a *watchdog*: a wake-up that is set before the
+ * claim.
  *
- * One rule serves all hosts: any alarm between the claim and the end of the lease will do, because its poll finds the lease
- * and sets the timer to that end. So a process remembers the alarms that the timer has confirmed, and its jobs share them.
- * Alerts share them too, because any poll after a commit plans the next check of problems.
+ * Any wake-up between the claim and the end of the lease will do, because its poll finds the lease and sets the timer to its
+ * end. So a process remembers the watchdogs that it has set, and its jobs share them. Alerts share them too, because any poll
+ * after a commit schedules the next health check.
  */
 import type { Changed } from '../jobs/changed.ts';
 import type { EnqueuedJob } from '../jobs/enqueue.ts';
@@ -48,7 +50,8 @@ export function afterCommit(deps: WakeDeps, changed: Changed): void {
   const isOurs = (queue: string): boolean =>
     handlers.serves(queue) || platform.forward !== undefined;
   const added = (changed.added ?? []).filter(({ queue }) => isOurs(queue));
-  // The time by the database's clock. Take the latest, because a job that existed already may be older.
+  // `run_at` must be compared with the database's clock. Use the latest `created_at`, because a deduplicated job has an old
+  // one.
   const addedAt = added.reduce((last, job) => Math.max(last, job.created_at.getTime()), -Infinity);
   const isDue = ({ run_at }: EnqueuedJob): boolean => run_at.getTime() - addedAt <= DUE_AT_ONCE_MS;
   const later = added.filter((job) => !isDue(job)).map(({ run_at }) => run_at);
@@ -56,7 +59,7 @@ export function afterCommit(deps: WakeDeps, changed: Changed): void {
     (first, time) => Math.min(first, time.getTime()),
     Infinity,
   );
-  // A job for later may have replaced another one, whose `onCancel` is due now.
+  // A delayed job may have replaced another one, whose `onCancel` is due now.
   const needsPoke = (job: EnqueuedJob): boolean =>
     isDue(job) || Boolean(handlers.getQueue(job.queue)?.find(job.type)?.onCancel);
   const due = [...(changed.queues ?? []), ...added.filter(needsPoke).map(({ queue }) => queue)];
@@ -68,7 +71,8 @@ export function afterCommit(deps: WakeDeps, changed: Changed): void {
     return;
   }
 
-  // Any commit can begin or end a problem, also in a queue whose jobs run elsewhere. The timer of a process keeps no time.
+  // Any commit can begin or end a problem, also in a queue whose jobs run elsewhere, so a health check must follow. The timer
+  // of `loop.ts` ignores `keep`, so there an earlier watchdog may be gone, and cannot be shared.
   if (deps.watchProblems && platform.worker)
     platform.waitUntil(setWakeTimer(deps, now + ALERT_CHECK_MS, true));
   else if (deps.watchProblems && takePermit(sent, 'alerts', now, ONE_PER_BURST))
@@ -108,8 +112,8 @@ type TimerDeps = Pick<DispatchDeps, 'log' | 'timer'> & {
 };
 
 /**
- * Sets the timer, and logs a failure: the safety sweep then finds the work. It tries twice, because a durable object that moves
- * or gets new code fails its running calls. Returns whether the timer has the time.
+ * Sets the wake-up timer, and returns whether that has succeeded. It tries twice, because a Durable Object fails its running
+ * calls when it moves or gets new code. A failure is only logged, because the periodic tick finds the work later.
  */
 export async function setWakeTimer(
   { log, timer, platform }: TimerDeps,
@@ -124,17 +128,17 @@ export async function setWakeTimer(
 }
 
 const DEFAULT_LEASE_SECONDS = 30;
-/** A job waits at most this long for the timer. */
+/** A claim waits at most this long for its watchdog to be set. */
 const WAIT_MS = 1000;
-/** The requests of a burst don't all ask the timer. */
+/** Concurrent requests cannot share a watchdog that is still being set, so only one per second sets it. */
 const ONE_PER_BURST = { max: 1, ms: WAIT_MS };
 /** A timer may fire this much too early. */
 const EARLY_MS = 2000;
-/** A shared alarm leaves a claim this much time, as the dispatcher does for a launch. */
+/** A watchdog that fires before the claim finds no lease. So one is shared only if it leaves the claim this much time. */
 const CLAIM_MS = 10_000;
 
 /**
- * Sets the alarm while a producer stores its jobs, so that their workers need not wait for the timer. Pass the result to
+ * Sets the watchdog while a producer stores its jobs, so that their workers need not wait for that. Pass the result to
  * `afterCommit`. It never rejects.
  */
 export function armBesideEnqueue(
@@ -154,9 +158,9 @@ export function armBesideEnqueue(
 }
 
 /**
- * Makes sure of an alarm for a claim that follows at once. Never rejects: the job also runs without a timer.
+ * Ensures a watchdog for a claim that follows at once. Never rejects, because the job should run even if the timer fails.
  *
- * @param ofProducer an alarm that the timer has confirmed to the sender of the poke
+ * @param ofProducer the time of a watchdog that the sender of the poke has set
  */
 export async function armBeforeClaim(
   deps: WakeDeps,
@@ -171,14 +175,14 @@ export async function armBeforeClaim(
   await waitForTimer(deps, setting);
 }
 
-/** Sets an alarm unless one is due within `ms`. A claim may have outlasted its alarm, or got a shorter lease than the code says. */
+/** Sets a watchdog unless one fires within `ms`. A claim may have outlasted its own, or got a shorter lease than expected. */
 export function armWithin(deps: WakeDeps, ms: number): void {
   const time = toAlarmTime(deps, ms);
   if (!findAlarm(deps, deps.clock.now() + EARLY_MS, time + EARLY_MS + WAIT_MS))
     deps.platform.waitUntil(setAlarm(deps, time));
 }
 
-/** Returns the time of a new alarm for a claim, and a known alarm that does as well. */
+/** Returns the time for a claim's new watchdog, and that of an existing one that it can share instead. */
 function planAlarm(deps: WakeDeps, queue: string) {
   const leaseSeconds = deps.handlers.getQueue(queue)?.leaseSeconds ?? DEFAULT_LEASE_SECONDS;
   const time = toAlarmTime(deps, leaseSeconds * 1000 + EARLY_MS);
@@ -186,7 +190,7 @@ function planAlarm(deps: WakeDeps, queue: string) {
   return { time, shared: findAlarm(deps, earliest, time + WAIT_MS) };
 }
 
-/** A crash is rare, so no leader waits for it where the timer is coarse. */
+/** Keeps the time beyond `leaderWaitMs`. Otherwise each job would keep a leader running, for a crash that rarely happens. */
 function toAlarmTime({ clock, platform }: WakeDeps, inMs: number): number {
   return clock.now() + Math.max(inMs, 2 * (platform.leaderWaitMs ?? 0));
 }

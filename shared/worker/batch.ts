@@ -18,7 +18,8 @@ export interface BatchCall {
   /**
    * Waits until the job has an outcome, or the call ends. Then it returns or throws, as `run` would for this job.
    *
-   * @param signal that of the context. The attempt notes who reads it there, and only the handler should count
+   * @param signal the context's signal. It is passed separately, because reading `context.signal` counts as a read by the
+   *   handler
    */
   join(
     runBatch: RunBatch<unknown>,
@@ -71,7 +72,7 @@ export function createBatchCall(jobIds: readonly string[], stopping?: AbortSigna
       timeLeftMs,
       progress,
       get signal() {
-        // This counts as reading the signal of each job.
+        // The handler may now return early because of a signal, and each job's attempt must know that.
         for (const job of jobs) void job.context.signal;
         return stop.signal;
       },

@@ -1,13 +1,13 @@
-/** Keeps the state from which `policy.ts` decides. The worker tells it each event, in the order of the methods below. */
+/** The worker's bookkeeping, from which `policy.ts` decides what to claim. The methods are in the order of a job's life. */
 import type { QueueJobs } from '../handlers/registry.ts';
 import type { ClaimedJob } from '../leases/store.ts';
 import type { Clock } from '../lib/ports.ts';
 import { MAX_UNREPORTED, nextClaim } from './policy.ts';
 import type { Claim, Mode, QueueState, RecoveredJobs } from './policy.ts';
 
-/** An invocation claims for this long after its first job. */
+/** An invocation claims only for this long after its first job, so that the dispatcher can give its slot to another queue. */
 const CLAIMING_MS = 1000;
-/** The dispatcher polls at least once a second while jobs are due. What it has seen holds for this long. */
+/** The dispatcher polls at least once a second while jobs are due, so a queue that it has not reported for this long has none. */
 const SEEN_DUE_MS = 2000;
 const AVERAGED_CALLS = 8;
 
@@ -25,7 +25,7 @@ export interface LedgerOptions {
   /** The worker claims for at most this many calls, and nothing from this time on. Default: no limits. */
   readonly maxCalls?: number;
   readonly claimsUntil?: number;
-  /** For workers that share a process. Default: this worker has its own. */
+  /** Shared by all workers of a process, because a crash hits them all. Default: this worker counts alone. */
   readonly recovered?: RecoveredJobs | undefined;
 }
 
@@ -37,7 +37,7 @@ export interface Queue extends QueueState {
   readonly jobs: QueueJobs;
   /** Undefined until the dispatcher sees jobs that could start. */
   polled?: { readonly at: number; readonly isLimited: boolean };
-  /** Counts wake-ups, so that a short claim does not hide one that came while it was in flight. */
+  /** Counts wake-ups. A claim that is not filled shows that the queue is empty only if no wake-up came while it was in flight. */
   wakes: number;
   /** How many calls `callMs` is the average of. */
   samples: number;
@@ -51,7 +51,7 @@ export class Ledger {
   readonly #queues = new Map<string, Queue>();
   readonly #state;
   #claimsUntil: number;
-  /** That of the queue that claimed last. */
+  /** The virtual time of the queue that claimed last. */
   #virtualTime = 0;
 
   constructor(clock: Clock, options: LedgerOptions) {
@@ -81,13 +81,14 @@ export class Ledger {
       queue.polled = { at: this.#clock.now(), isLimited: hints.is_limited };
     }
     queue.wakes += 1;
-    // Otherwise one slow report would hold up the claims of all queues.
+    // While this flag is set, `nextClaim` waits for pending reports. Clear it, or one slow report would block all queues.
     if (this.#state.mode === 'shared') this.#state.hasReturnedSlots = false;
     if (this.#state.due.includes(queue)) return;
     this.#state.due.push(queue);
     // An idle queue rejoins at the current virtual time. Otherwise it would win every tie until it had caught up.
     queue.virtualTime = Math.max(queue.virtualTime, this.#virtualTime);
-    // Its next jobs may be slow, and prefetched ones would then take the slots of other queues.
+    // The new jobs of an idle queue may be slower than its last ones. Measure again, or its prefetch could crowd out other
+    // queues.
     if (queue.calls === 0) queue.callMs = undefined;
   }
 
@@ -116,14 +117,14 @@ export class Ledger {
     state.inFlight = state.inFlight.filter((other) => other !== claim);
     this.#reserve(claim, -1);
     this.#reserve({ queue, calls, recovered: 'none' }, 1);
-    // Large payloads shorten a claim too. Then the dispatcher, which polls while jobs are due, wakes the queue again.
+    // Fewer jobs than requested usually mean an empty queue. If the cause was large payloads, the next poll wakes it again.
     const isShort = (jobs?.length ?? 0) < claim.limit;
     if (jobs === undefined || (isShort && queue.wakes === claim.wakes)) {
       state.due = state.due.filter((other) => other !== queue);
       state.hasReturnedSlots = state.due.length > 0;
     }
     queue.mayHaveRecovered = isShort && claim.recovered !== 'any';
-    // A queue that got no shared slot stays first in line.
+    // An empty claim may only mean that `maxConcurrency` was reached. The queue is not charged for it, and so keeps its turn.
     if (calls === 0 && state.mode === 'shared') return;
     this.#virtualTime = queue.virtualTime;
     queue.virtualTime += 1 / queue.weight;
@@ -148,7 +149,7 @@ export class Ledger {
     this.#state.unreported += 1;
   }
 
-  /** A call needs its slot no more. @param tookMs undefined if it never got one, which shows that `callMs` is wrong */
+  /** Updates the average call time. Without `tookMs`, the call was released before it got a slot, so the average is reset. */
   endCall(queue: Queue, tookMs?: number): void {
     queue.calls -= 1;
     this.#state.calls -= 1;
@@ -166,7 +167,8 @@ export class Ledger {
     if (wasLimiting) this.wake(queue.name);
     if (job.recovered && (recovered[getKind(job)] -= 1) === 0)
       this.#wakeAll(({ mayHaveRecovered }) => mayHaveRecovered);
-    // All waiting queues compete for a shared slot, also those whose claims the database has rejected.
+    // The report has freed a slot of `maxConcurrency`. Queues whose claims failed at that limit look empty, but must compete
+    // for it.
     if (mode === 'shared')
       this.#wakeAll(({ polled }) => polled && polled.at > this.#clock.now() - SEEN_DUE_MS);
     return wasLimiting || mode === 'shared' || unreported > MAX_UNREPORTED;
@@ -189,7 +191,10 @@ export class Ledger {
     return queue;
   }
 
-  /** A claim in flight counts as one recovered job of the worst kind that it may take. */
+  /**
+   * We don't know yet what a claim in flight returns, so assume the worst: all its calls, and a recovered job if it may take
+   * one.
+   */
   #reserve({ queue, calls, recovered }: Claim<Queue>, sign: 1 | -1): void {
     queue.calls += sign * calls;
     this.#state.calls += sign * calls;

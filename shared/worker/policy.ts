@@ -1,6 +1,7 @@
 /**
- * The policy of the worker: from which queue it claims next, and how many jobs. `nextClaim` is a pure function of the state that
- * `ledger.ts` keeps. It counts in *calls* of a handler. A call has one job, or many with `runBatch`, and needs one slot.
+ * The worker's scheduling policy: from which queue it claims next, and how many jobs. `nextClaim` is a pure function of the
+ * state that `ledger.ts` keeps. It counts *calls* of a handler. A call has one job, or many with `runBatch`, and needs one
+ * *slot*, which is one unit of concurrency.
  *
  * - Fairness. The next claim is for the queue that has the fewest calls for its weight, so no backlog starves another queue.
  * - Slots per queue. A queue that has its own never has more calls than those, so it takes no slot of another queue.
@@ -15,9 +16,9 @@ import { MAX_CLAIM_BATCH, REPORT_MARGIN_MS } from '../lib/limits.ts';
 
 const PREFETCH_MS = 25;
 const MAX_CLAIMS_IN_FLIGHT = 3;
-/** A second claim from the same queue at the same time must be worth its round trip. */
+/** While a claim from a queue is in flight, a second one is sent only for at least this many jobs, to keep batches large. */
 const MIN_SECOND_CLAIM = 30;
-/** Otherwise a database that takes claims but no reports would let finished work pile up. */
+/** Backpressure: with more pending reports, the worker stops claiming. Otherwise they would pile up while only reports fail. */
 export const MAX_UNREPORTED = 1000;
 
 /**
@@ -25,7 +26,7 @@ export const MAX_UNREPORTED = 1000;
  * - `own`: those of its process.
  * - `shared`: those of `maxConcurrency`, which the database counts by leases. So a slot is free only after the report, and a
  *   prefetched job would take one. The worker sends one claim at a time, so that the right queue gets a scarce slot.
- * - `invocation`: one slot of the dispatcher, for a few calls and a short time. Then it can go to the queue that is next.
+ * - `invocation`: one slot that the dispatcher has granted, for a few calls and a short time, so that other queues get a turn.
  */
 export type Mode = 'own' | 'shared' | 'invocation';
 
@@ -43,9 +44,9 @@ export interface QueueState {
   virtualTime: number;
   /** The moving average of the time of a call. Undefined: not known yet. */
   callMs: number | undefined;
-  /** What its latest jobs were like. The next ones are probably alike. */
+  /** The kind of jobs in its latest claim. Prefetch assumes that the next ones are alike. */
   lastJobs: 'plain' | 'children' | 'last_attempts';
-  /** Whether its latest claim was short, and had to leave recovered jobs out. */
+  /** Whether its latest claim was not filled, and had excluded recovered jobs, so that some may still be due. */
   mayHaveRecovered: boolean;
 }
 
@@ -81,7 +82,8 @@ export function nextClaim<Queue extends QueueState>(
   const { mode, inFlight, unreported, recovered } = state;
   if (inFlight.length >= (mode === 'shared' ? 1 : MAX_CLAIMS_IN_FLIGHT)) return undefined;
   if (unreported > MAX_UNREPORTED) return undefined;
-  // The queue that is first in line may just have got no slot. The next one must not take the slot that this report frees.
+  // The last claim may have found `maxConcurrency` reached, and a pending report will free a slot. Wait for that report, or the
+  // next queue would take the slot from the one whose turn it is.
   if (mode === 'shared' && state.hasReturnedSlots && unreported > 0) return undefined;
 
   const candidates = state.due.filter((queue) => mayClaimFrom(queue, state));
@@ -97,7 +99,7 @@ export function nextClaim<Queue extends QueueState>(
     jobsPerCall === undefined ? batchSize : 1,
     state.callsLeft,
   );
-  // Slots that an empty queue has returned have waited for one round trip already.
+  // A small claim can wait for the one in flight, unless its slots have already idled during a claim from an empty queue.
   const canWait = !state.hasReturnedSlots && inFlight.some((claim) => claim.queue === queue);
   if (calls < (canWait ? Math.min(MIN_SECOND_CLAIM, batchSize) : 1)) return undefined;
   return {
@@ -139,7 +141,8 @@ function countPrefetch(
   { mode, due, slots }: State,
 ): number {
   if (mode === 'shared' || callMs === undefined || jobs.batchSize === 1) return 0;
-  // A child that has waited must check for a cancel, which costs more than a claim. A last attempt needs its slot at once.
+  // A prefetched child needs its own heartbeat to check for a cancel, which costs more than prefetch saves. A job on its last
+  // attempt is released unless a slot is free at once, and prefetched jobs would keep all slots busy.
   if (lastJobs === 'children' || due.some((other) => other.lastJobs === 'last_attempts')) return 0;
   // How many calls the slots finish in that time, beyond those that they run now.
   const soon = Math.floor((slots * PREFETCH_MS) / callMs) - slots;

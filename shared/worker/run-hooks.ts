@@ -28,7 +28,7 @@ export interface Ended {
 
 interface HooksInput {
   readonly job: HandlerJob<unknown>;
-  /** That of the handler. Middleware gets no steps, because they belong to the handler. */
+  /** The handler's context. Middleware gets only some of its fields, and no steps. */
   readonly context: JobContext;
   /** Writes in each attempt, because middleware is not replayed. */
   readonly log: JobLog;
@@ -47,9 +47,9 @@ interface HooksInput {
 
 /** No method rejects. */
 export interface OpenHooks {
-  /** Tells the hooks how the attempt has ended. Returns the result that counts, when they are done or one waits for the report. */
+  /** Resolves `next` with the handler's result. Returns the final result, once the hooks are done or one awaits `willRetry`. */
   close(ended: Ended): Promise<Ended>;
-  /** From now on, no hook changes the result. Resolves when the hooks that have heard of it are done. */
+  /** From now on, no hook can change the result. If a `next` has resolved, it returns a promise for the end of the hooks. */
   seal(): Promise<unknown> | undefined;
 }
 
@@ -59,7 +59,7 @@ export function openHooks(chain: readonly Middleware[], input: HooksInput): Open
   let decide: (ended: Ended) => void;
   const decided = new Promise<Ended>((resolve) => (decide = resolve));
   let { begin } = input;
-  // A continuation runs in the context in which it was registered.
+  // A `then` callback runs in the asynchronous context in which it was registered, which here is outside of all hooks.
   if (input.isBatch) void new Promise<void>((resolve) => (begin = resolve)).then(input.begin);
   let hasBegun = false;
   /** What the latest `next` has given to its hook. */
@@ -77,7 +77,7 @@ export function openHooks(chain: readonly Middleware[], input: HooksInput): Open
     willRetry: async () => {
       if (seen === undefined)
         throw new LeaseholdError('config_invalid', 'Call ctx.willRetry() after next() has ended.');
-      // Only the database knows, so the report cannot wait for the hooks any longer.
+      // The answer comes with the response to the report. If the report still waited for this hook, the two would deadlock.
       isSealed = true;
       conclude(seen);
       return await input.willRetry();
@@ -108,7 +108,7 @@ export function openHooks(chain: readonly Middleware[], input: HooksInput): Open
         return own;
       }
       if (thrown === before.thrown) return before;
-      // A declined job is left to other code, so an error of this code must not fail it.
+      // A hook may replace the error of a failure. That excludes a declined job, which another deployment may still run.
       if (isFailed(before.result) && before.result.kind !== 'declined' && !isSealed) return own;
       log.warn('middleware_failed', errorFields(thrown));
       return before;
@@ -121,7 +121,8 @@ export function openHooks(chain: readonly Middleware[], input: HooksInput): Open
   return {
     close: async (ended) => {
       const { result, thrown } = ended;
-      // A time limit or an invalid payload fails the attempt without an error.
+      // A timeout or an invalid payload fails the attempt although nothing was thrown, but `next` needs an error to reject
+      // with.
       const isOurs = isFailed(result) && thrown === undefined;
       decide(isOurs ? { result, thrown: toError(result.error) } : ended);
       return hasBegun ? await counting : ended;

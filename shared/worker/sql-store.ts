@@ -34,7 +34,7 @@ export interface SqlStoreDeps extends WaitPorts {
 
 interface SqlStoreOptions {
   readonly owner: string;
-  /** Undefined in a resident process. */
+  /** Undefined in a long-running process. */
   readonly invocationId: string | undefined;
   readonly launchId: string | undefined;
   readonly suspendGraceMs: number;
@@ -56,24 +56,26 @@ export function createSqlStore(deps: SqlStoreDeps, options: SqlStoreOptions): St
   return {
     owner,
     claim: async (request) => {
-      // New settings may free ordering keys, and new schedules need their first time.
+      // Changed settings may unblock ordering keys, and new schedules need their first run time. The dispatcher does both.
       if (await options.declare(request.queue)) wake({ dispatch: true });
-      // All leases of an invocation take one slot, and so do those of one `runBatch`.
+      // Leases with the same `worker_id` count as one slot: those of an invocation, and those of one `runBatch`.
       const isBatch = deps.handlers.getQueue(request.queue)?.jobsPerCall !== undefined;
       const worker_id = invocationId ?? (isBatch ? request.claim_id : undefined);
       const { maxConcurrency } = deps.config;
-      // An alert may be about the jobs that hold all slots.
+      // Alerts are exempt from `maxConcurrency`, because the problem that they report may be that all slots are stuck.
       const slots = maxConcurrency !== undefined &&
         request.queue !== ALERT_TYPE && {
           max_concurrency: maxConcurrency,
           served: deps.handlers.queues,
-          // The dispatcher shares scarce slots. Otherwise the pokes of a busy queue would take each one first.
+          // A poked worker takes only a slot that no other queue needs. Otherwise a busy queue would take each before the next
+          // poll.
           spare_only: invocationId !== undefined && launchId === undefined,
         };
       const args = { ...request, ...slots, owner, environment, worker_id, launch_id: launchId };
       const sentAt = clock.now();
       launchId = undefined;
-      // A full pool should slow claims down. Behind a shard router, a database that is down must not hold the slots of other queues.
+      // Unlike writes under a lease, claims get no spare connection, so that a full pool is backpressure. If their shard is
+      // down, they fail at once, because retries would keep slots reserved that other queues could use.
       const claim = (): Promise<ClaimedJob[]> =>
         callSql(deps.sql, 'claim', args, { failIfDown: true });
       const jobs = await queryClaim(deps.sql, args.queue, claim);
@@ -145,7 +147,7 @@ export function createSqlStore(deps: SqlStoreDeps, options: SqlStoreOptions): St
           );
           wake({ queues, dispatch: true });
         }
-        // A child that was cancelled may have an `onCancel`, or hold up its ordering key.
+        // The losers' children were cancelled, which may have added `onCancel` jobs or unblocked ordering keys.
         if (
           write.routine === 'end_race' &&
           write.losers.some(({ kind }) => ['spawn', 'join', 'loop'].includes(kind))

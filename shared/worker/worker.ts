@@ -2,15 +2,16 @@
  * The worker claims jobs, runs them and reports them. It is the one loop for every platform, and for the HTTP
  * client's `work`. It never polls: its owner calls `wake` when a queue may have due jobs.
  *
- * The way of one job:
+ * The life of one job:
  * 1. `wake` marks its queue as due. The worker claims from it until a claim returns fewer jobs than it asked for.
- * 2. `#sendClaims` asks the ledger what to claim. `#claim` gets those jobs from the store (`store.ts`), each with a lease.
- * 3. `toCalls` groups them, and `#accept` starts them. A call is one job, or many with `runBatch` (`batch.ts`). Each call needs one slot.
- * 4. `#start` creates an `Attempt` for each job (`attempt.ts`). It runs the handler, and renews the lease (`lease.ts`).
+ * 2. `#sendClaims` asks the ledger what to claim. `#claim` gets those jobs from the store (`leases/store.ts`), each with a
+ *    lease.
+ * 3. `toCalls` groups them into calls of one job, or of many with `runBatch` (`batch.ts`). `#accept` gives each call a slot.
+ * 4. `#start` creates an `Attempt` for each job (`attempt.ts`), which runs the handler and renews the lease.
  * 5. When the handler ends, `#free` gives the slot to the next call. Meanwhile the attempt reports (`wrap-up.ts`).
  *
  * This file is the mechanism. Which queue, and how many jobs, is decided in `policy.ts`, from the counts of `ledger.ts`.
- * A long-lived process has one worker with many slots. A serverless invocation has its own, with one slot and a deadline.
+ * A long-running process has one worker with many slots. A serverless invocation has its own, with one slot and a deadline.
  */
 import type { JobDefinition } from '../handlers/define-job.ts';
 import type { GuardedFetch } from '../handlers/guarded-fetch.ts';
@@ -120,8 +121,8 @@ export class Worker {
   }
 
   /**
-   * Begins no further job or step, and waits for running handlers. Shortly before the time is over, their signals fire. A job
-   * whose handler then ends is released. One that still runs keeps its lease until that expires.
+   * Graceful shutdown: starts no further job or step, and waits for running handlers. Shortly before the timeout, their signals
+   * fire. A job whose handler then ends is released. One that still runs keeps its lease until that expires.
    */
   async stop(timeoutMs: number): Promise<void> {
     const { timer, stepBudget } = this.#deps;
@@ -181,7 +182,8 @@ export class Worker {
       limit,
       lease_seconds: queue.jobs.leaseSeconds,
       lease_at_most: deadline < Infinity ? leaseAtMost(clock.now(), deadline) : undefined,
-      // The jobs run side by side, or within a moment. So they need not fit into the lease one after another.
+      // `claim` returns only as many jobs as fit into the lease one after another. Ours run concurrently, so ask for the
+      // minimum.
       seconds_per_job: MIN_SECONDS_PER_JOB,
       recovered,
     };
@@ -197,7 +199,8 @@ export class Worker {
   /** Starts claimed calls, and lets those wait that have no slot. */
   #accept(calls: HandlerCall[]): void {
     if (this.#deps.stopping.aborted) return this.#release(calls, SHUTTING_DOWN.reason);
-    // A crash costs each claimed job an attempt. So a job on its last attempt starts at once, or is released.
+    // A crash costs each claimed job an attempt, and could kill a prefetched one that is on its last. So such a job never
+    // waits.
     const last = calls.filter(({ jobs }) => jobs.some(isLastAttempt));
     const others = last.length === 0 ? calls : calls.filter((call) => !last.includes(call));
     const freeSlots = this.#options.concurrency - this.#running;
@@ -205,7 +208,7 @@ export class Worker {
     this.#release(last.slice(freeSlots), NOT_STARTED);
     this.#waiting.push(...others);
     this.#fillSlots();
-    // Calls that have started by now never read it.
+    // `#start` has read this flag already for calls that got a slot, so it only affects those that wait.
     for (const call of others) call.hasWaited = true;
     if (this.#waiting.length > 0 && this.#cancelWait === undefined) this.#watchWaiting(MAX_WAIT_MS);
   }
@@ -275,7 +278,7 @@ export class Worker {
     this.#running += 1;
     return (stillRunning, hasLease) => {
       this.#ledger.beginReport();
-      // The dispatcher no longer counts this worker, and may have launched another one.
+      // The dispatcher counts invocations by their leases, so it may have given the slot of one without a lease to another.
       if (!hasLease) this.#ledger.stopClaiming();
       runaway ??= stillRunning;
       unhandled -= 1;
@@ -298,7 +301,7 @@ export class Worker {
     until?: AbortSignal,
   ): Promise<void> {
     const { timer, log } = this.#deps;
-    // An invocation can't wait for such a handler, so it must not start another one beside it.
+    // An invocation may end before such a handler does, so it takes no further job.
     this.#ledger.stopClaiming();
     const waited = await waitAtMost(timer, HANDLER_GRACE_MS, () => rest, until);
     if (waited.kind === 'timeout' && job) createJobLog(log, job).error('handler_abandoned');
@@ -313,7 +316,7 @@ export class Worker {
       this.#claimSoon();
       return undefined;
     }
-    // The dispatcher counts workers by their leases. So take the next lease before the last one ends.
+    // The dispatcher counts invocations by their leases. Claim before the report, or a poll in between would see a free slot.
     this.#sendClaims();
     return this.#claims.size > 0 ? Promise.all(this.#claims) : undefined;
   }

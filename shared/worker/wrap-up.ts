@@ -1,9 +1,9 @@
 /**
- * The one way from a `HandlerResult` to its stored report. The handler's work is over by then, so nothing here may cost the job its
- * lease, or turn a success into another run:
+ * Every `HandlerResult` reaches the database through this file. The handler's work is done by then, so nothing here may take so
+ * long that the lease expires, or turn a success into a retry:
  *
- * 1. The functions of `ctx.defer` run, middleware finishes, the rest of the output is stored, and the worker frees the slot. The report waits for these, but only
- *    a moment once time is short: the attempt reaches its limit, heartbeats fail, or the process stops.
+ * 1. The functions of `ctx.defer` run, middleware finishes, buffered output is stored, and the worker frees the slot. The
+ *    report waits for these, but only briefly once time is short: at the time limit, when heartbeats fail, or at a shutdown.
  * 2. The report is sent, and repeated until the database has it (`report.ts`).
  * 3. `onError`, and middleware that has asked, learn whether the job will run again.
  *
@@ -38,7 +38,7 @@ interface Handled extends Ended, Pick<ReportInput, 'steps' | 'minDelayMs'> {
   readonly graceMs: number;
   readonly deferred: (() => unknown)[] | undefined;
   readonly hooks: OpenHooks | undefined;
-  /** Middleware may write the first output. */
+  /** A function, because middleware may create the writer after the handler has ended. */
   readonly getOutput: () => OutputWriter | undefined;
   /** Ends the output, and frees the slot. Returns what the report should wait for. */
   readonly leave: (hasLease: boolean) => Promise<unknown> | undefined;
@@ -65,7 +65,8 @@ export class WrapUp {
   async run(handled: Handled): Promise<ReportResult> {
     const { clock, timer, log, job, store, complete, getUntil, stopping } = this.#input;
     const { deferred, hooks, runMs, graceMs, steps, minDelayMs } = handled;
-    // A handler that hangs, or returns on its signal, has thrown nothing.
+    // A handler that hangs, or returns on its signal, has thrown nothing. So `onError` gets the reason for which it was
+    // stopped.
     if (this.#tracking === undefined && handled.stopError) this.track(handled.stopError);
     if (deferred !== undefined) await this.#delayReport(this.cleanUp(deferred), graceMs);
     const hooksEndAt = hooks && this.#getGraceEnd();
@@ -75,7 +76,7 @@ export class WrapUp {
       await this.#delayReport(finishing, graceMs);
     }
     const hooksDone = hooks?.seal();
-    // A pause would count against the job if it had finished no step.
+    // A pause without a finished step costs an attempt. If a shutdown has caused it, release the job instead, which is free.
     const final = result.kind === 'paused' && stopping.aborted ? SHUTTING_DOWN : result;
     const leaving = handled.leave(keepsLease(final));
     await (leaving && this.#delayReport(leaving, graceMs));
@@ -86,7 +87,7 @@ export class WrapUp {
 
     const willRetry = (this.#willRetry = runsAgain(outcome, job.attempt < job.max_attempts));
     for (const resolve of this.#whenReported ?? []) resolve(willRetry);
-    // A function may be frozen when its last attempt has ended.
+    // A serverless host may freeze the process once this attempt returns, so wait for `onError` and the middleware.
     const tracking =
       this.#tracking && this.#waitUntil(this.#getGraceEnd(), Promise.all(this.#tracking));
     if (hooksDone && !(await this.#waitUntil(hooksEndAt ?? 0, hooksDone)))
@@ -105,7 +106,7 @@ export class WrapUp {
     }
   }
 
-  /** Says that time is short. */
+  /** From now on, the report waits at most `graceMs` for each thing that should precede it. */
   hurry(): void {
     this.#isHurried = true;
     this.#onHurry?.();
@@ -140,7 +141,7 @@ export class WrapUp {
     const { result, thrown, hooks, getOutput } = handled;
     const hasLease = keepsLease(result);
     if (hooks !== undefined) {
-      // A slow hook must not use up the time of the handler's output.
+      // Start storing the handler's output now, because a slow hook may leave no time for that.
       if (hasLease) void getOutput()?.flush();
       const closing = hooks.close({ result, thrown }).then((ended) => onResult(ended.result));
       await this.#waitUntil(this.#getGraceEnd(), closing);
@@ -173,7 +174,7 @@ export class WrapUp {
   }
 }
 
-/** @param hasAttempts decides if the database has not taken the report */
+/** @param hasAttempts whether attempts are left, which is the best guess if the report may not have been stored */
 function runsAgain({ outcome }: ReportResult, hasAttempts: boolean): boolean {
   if (outcome === 'lease_lost' || outcome === 'unknown') return hasAttempts;
   return !ENDS.has(outcome);

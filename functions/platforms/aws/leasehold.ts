@@ -84,7 +84,7 @@ interface Invocation {
 
 /**
  * Writes one line of JSON per event. It does not use the console, because the runtime would put time, request id and level in
- * router. Metric filters only read lines that are JSON from the first character.
+ * front. Metric filters only read lines that are JSON from the first character.
  */
 export const lambdaLogger = createJsonLogger(webClock, (_level, line) => {
   process.stdout.write(`${line}\n`);

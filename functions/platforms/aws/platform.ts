@@ -90,7 +90,7 @@ export function createLaunchers(
   return (event) => {
     const next = (event?.depth ?? 0) + 1;
     const room = allowsLoops ? Infinity : MAX_DEPTH - next;
-    // A dispatcher relies on no older request, and so replaces a schedule that got lost.
+    // A dispatcher always asks Scheduler again, so that it replaces a schedule that got lost.
     if (event?.leasehold === 'wake' || event?.leasehold === 'tick') scheduledAt = 0;
 
     const invoke = async (fields: object): Promise<void> => {
@@ -138,7 +138,7 @@ export function createLaunchers(
       wakeAt: (time) => {
         if (!config.timedWakes) return Promise.resolve();
         if (time > clock.now() + LEADER_WAIT_MS) return askScheduler(time);
-        // A dispatcher needs room for its workers.
+        // The dispatcher's workers are one level deeper in the chain, so it needs room for one more.
         return room < 1 ? endChain(time) : invokeDispatcher();
       },
     };

@@ -1,5 +1,6 @@
 /**
- * On Cloudflare, the live feed and the cache of the metrics run in a durable object (clock.ts). This file has the Worker's side,
+ * On Cloudflare, the live feed and the cache of the metrics run in a Durable Object (`timer.ts`). This file has the Worker's
+ * side,
  * and the formats that both sides share.
  */
 import type { LiveFeed, ViewerRequest } from '../../../shared/history/log.ts';

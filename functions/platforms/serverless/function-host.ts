@@ -189,7 +189,7 @@ export function createFunctionHost(settings: FunctionSettings): FunctionHost {
     }
     const { task } = message;
     if (task === 'relay' || task === 'maintenance') return await runTask(current, { task });
-    // The dispatcher leaves halfway, because it may have to run its workers here.
+    // The leader must stop halfway through the invocation, because if sending fails, its workers run here and need the rest.
     const deadline = (): number => invocation.halfway + 2 * REPORT_MARGIN_MS;
     try {
       await (task === 'tick' ? tick : wake)(

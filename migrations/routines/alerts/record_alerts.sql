@@ -28,7 +28,7 @@ begin
     raise exception using errcode = 'LH001', message = 'report: give the result of leasehold.problems()';
   end if;
   check_at := least((p_report ->> 'check_at')::timestamptz, case when v_is_partial then v_at + v_gap end);
-  -- This row is also the lock.
+  -- Updating this row serialises concurrent callers, and finds nothing if the report is outdated.
   insert into leasehold.maintenance as t (kind, name, at) values ('run', 'alerts', v_at)
   on conflict (kind, name) do update set at = v_at where t.at <= v_at;
 
@@ -62,7 +62,8 @@ begin
         repeat_after = case when a.status = r.status and a.sent_at > v_at - interval '2 hours' then least(a.repeat_after * 4, '1 hour') else v_gap end,
         told_errors = a.errors
       where a.kind = r.kind and a.queue = any (r.queues);
-      -- With "declared", the queue fits even above the limit of queues. One key keeps the order, so retries must not take long.
+      -- A queue with "declared" is exempt from the limit on queues. Alerts share one ordering key, so a long backoff would
+      -- delay all.
       insert into leasehold.queues (name, declared, key_after_death, max_attempts, backoff_max_ms)
       values ('leasehold.alert', '{}', 'continue', 30, 300000)
       on conflict do nothing;
@@ -81,7 +82,7 @@ begin
     end loop;
   end if;
   check_at := least(check_at, (select min(c.send_at) from leasehold.pending_alerts(v_gap) c));
-  -- Also after a lost response, or if the caller that added the job has crashed.
+  -- Also look for older jobs: the caller that added one may have crashed, or lost the response, before it woke a worker.
   has_due := v_has_added or leasehold.has_due('leasehold.alert');
   return next;
 end

@@ -1,7 +1,7 @@
 -- A dispatcher launches as many workers as are missing. A function needs a moment to start, and meanwhile it has no lease
 -- that the next poll could count. So the dispatcher records each launch, and the worker's first claim deletes the record in
--- the transaction that starts its lease. These rows are hints: if one is lost, a worker too many starts. If a launch is lost,
--- its row expires.
+-- the transaction that starts its lease. Correctness does not depend on these rows: if one is lost, one worker too many starts.
+-- If a launch is lost, its row expires.
 
 -- leasehold.add_launches: records workers that are on their way. leasehold.due_queues counts them.
 --

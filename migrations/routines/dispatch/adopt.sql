@@ -48,7 +48,7 @@ begin
 
   if p_discard then
     v_ids := array(select s.job_id from leasehold.job_state s limit 200);
-    -- Their workers report to the original.
+    -- The workers of running jobs report to the original database, never to this copy. So end their leases.
     update leasehold.job_state s set run_at = clock_timestamp() where s.job_id = any (v_ids)
       and s.lane = any (leasehold.lanes('leased', 'with_person'));
     foreach v_id in array v_ids loop
@@ -57,7 +57,7 @@ begin
       perform leasehold.log_job_action('cancelled', array[v_id], v_actor, v_reason) where r.lane <> leasehold.lane('dead');
       perform leasehold.cancel_locked(r, v_actor, v_reason);
     end loop;
-    -- A row whose job was deleted by hand would keep this from ending.
+    -- The loop skips a state whose job was deleted by hand. If it remained, every call would return 'more'.
     delete from leasehold.job_state s where s.job_id = any (v_ids) and not exists (select from leasehold.jobs j where j.id = s.job_id);
     jobs := cardinality(v_ids);
     -- A cancel may have added an onCancel job, which must not run here either.
@@ -75,7 +75,7 @@ begin
     perform leasehold.delete_schedule(s.name, v_actor) from leasehold.schedules s;
     get diagnostics schedules = row_count;
   end if;
-  -- The processes of the original don't run here.
+  -- The recorded processes use the original database, so their declarations must not count in this copy.
   update leasehold.code_versions v set processes = '{}' where v.processes <> '{}';
   update leasehold.installation x set environment = p_environment, used_on = null, rejected = null, rejected_at = null where x.only_row;
   outcome := 'adopted';

@@ -32,19 +32,19 @@ declare
 begin
   begin
     if not pg_try_advisory_xact_lock(leasehold.announcement_lock(null)) then
-      -- A transaction that the app has forgotten must not keep a function running.
+      -- Poll quickly only after a recent announcement, or a transaction that the app leaves open would keep a function running.
       v_wait := case
         when pg_try_advisory_xact_lock(leasehold.announcement_lock(clock_timestamp()))
           and pg_try_advisory_xact_lock(leasehold.announcement_lock(clock_timestamp() - interval '30 seconds'))
         then interval '1 minute' else v_soon end;
     end if;
-    -- Only an error gives the locks back.
+    -- Our exclusive locks would block producers. Rolling back this block is the only way to release them before the commit.
     raise object_in_use;
   exception
     when object_in_use then null;
   end;
 
-  -- A transaction that has committed during the poll is in neither its snapshot nor the locks.
+  -- A transaction that has committed during the poll is in neither its snapshot nor the locks, so look for its rows.
   if leasehold.log_snapshot()::text = p_seen::text then
     return v_wait;
   elsif leasehold.has_deferred_work()

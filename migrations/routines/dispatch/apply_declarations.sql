@@ -32,11 +32,12 @@ begin
     select p.key, p.value
     from jsonb_each(p_schedules) p
     left join leasehold.schedules s on s.name = p.key
-    -- "declared" is null if a person has created the schedule. Then this is not true.
+    -- "declared" is null for a schedule that a person has created, so the comparison leaves that one alone.
     where s.name is null or s.declared <> p.value
     order by p.key
   loop
-    -- With "declared", the queue fits even above the limit of queues. put_schedule rejects an invalid name.
+    -- Create the queue here, because one with "declared" is exempt from the limit on queues. put_schedule rejects an invalid
+    -- name.
     insert into leasehold.queues (name, declared)
     select v_declared ->> 'queue', '{}' where leasehold.name_problem('queue', v_declared ->> 'queue') is null
     on conflict do nothing;
@@ -96,8 +97,8 @@ end
 $$;
 comment on function leasehold.apply_declarations is 'roles: service; router: by hand';
 
--- leasehold.copy_settings_to_jobs: the code has declared a setting that jobs copy, for the first time. Plain SQL and other apps may have
--- added jobs before, so up to 10,000 that have not started copy them again. Internal.
+-- leasehold.copy_settings_to_jobs: a job copies its queue's retry settings when it is added. Plain SQL or another app may have
+-- added jobs before the code first declared these, so up to 10,000 that have not started copy them again. Internal.
 create or replace function leasehold.copy_settings_to_jobs(q leasehold.queues) returns void
 language sql
 as $$

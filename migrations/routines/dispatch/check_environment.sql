@@ -49,7 +49,7 @@ begin
   return v_problem;
 end
 $$;
--- Each pass begins with this call. So a killed move also ends if only direct connections write to its queues.
+-- Each pass calls this, so the shard router uses it to clean up after a killed move, even if no other call passes through it.
 comment on function leasehold.check_environment is $$
   roles: service;
   router: after end_killed_move(): merge select min(response) from responses

@@ -1,10 +1,10 @@
 -- Dispatch: which workers to launch, and when to wake up next.
 --
--- No process waits at the database. A dispatcher asks, launches workers, sets one timer, and ends.
+-- No process listens to the database. A dispatcher polls, launches workers, sets the wake-up timer, and exits.
 --   due_queues       how many jobs can start in each queue, and how many workers it has
 --   add_launches     records workers that are on their way, so that the next poll counts them
 --   next_wake        the time for the timer
---   elect_leader  lets only one dispatcher work at a time
+--   elect_leader     lets only one dispatcher work at a time
 --
 -- Before it works, an app asks whether the database belongs to its environment (check_environment; adopt changes that). It also
 -- stores the schedules and limits of its code (resolve_declarations, then apply_declarations).
@@ -17,7 +17,7 @@
 --
 -- Queues that the caller serves come first. Other queues are included only if they have expired leases.
 -- Otherwise a thousand queues that wait for other workers could fill the response and hide the caller's own. Queues whose
--- settings were deleted are always included, because leasehold.reap must move their jobs to the dead ones.
+-- settings were deleted are always included, because leasehold.reap must move their jobs to the dead-letter queue.
 --
 -- Walks the claim index from queue to queue, so the cost grows with the number of queues that have live jobs, not with
 -- the number of jobs. Returns for each queue with due jobs or with workers:

@@ -1,5 +1,5 @@
--- leasehold.elect_leader: takes or renews the lease of the one dispatcher that may launch workers for these queues.
--- Two at once would each launch what is missing. A host whose timer runs one dispatcher at a time needs no such lease.
+-- leasehold.elect_leader: takes or renews the lease of the leader, the one dispatcher that may launch workers for these queues.
+-- Two at once would each launch what is missing. A host whose timer runs one dispatcher at a time needs no leader.
 --
 --   p_served   a JSON array with the queues that the caller has handlers for
 --   p_holder   a new UUID for each run of a dispatcher

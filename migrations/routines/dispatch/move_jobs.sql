@@ -95,11 +95,11 @@ begin
   set queue = p_to,
     lane = case
       when r.ordering_key is null or r.lane not between leasehold.lane('urgent') and leasehold.lane('low') then r.lane
-      -- It keeps its place in an ordering key. A tenant's places count per queue, so there it must get one again.
+      -- A job that has begun keeps its turn in an ordering key. Fair scheduling counts per queue, so there it must wait again.
       when leasehold.has_begun(r) and (select q.key_mode from leasehold.queues q where q.name = p_to) = 'ordered' then r.lane
       else leasehold.lane('parked')
     end,
-    -- An earlier time could lie below a low watermark of the new queue.
+    -- Claims don't look below the low watermark of the new queue, and a time in the past could lie there.
     run_at = case when r.stop_reason is null then greatest(r.run_at, clock_timestamp()) else r.run_at end
   where s.job_id = r.job_id;
   perform leasehold.leave_keys(r, 'code');
@@ -145,7 +145,8 @@ begin
     insert into leasehold.queues (name, declared, shares_keys_with, free_keys_after) values (c.name, '{}', c.others, '')
     on conflict (name) do update set shares_keys_with = c.others, free_keys_after = '';
     continue when c.others is null;
-    -- Producers of the new code have released jobs before this call, or are doing so now. Those go back behind their key.
+    -- Producers of the new code may have made jobs due whose key still has older jobs in the other queue. Wait for the commits
+    -- that are doing so now, and park those jobs again.
     perform pg_advisory_xact_lock(hashtextextended('leasehold.ordering', 0) # i) from generate_series(0, 255) i;
     update leasehold.job_state s set lane = leasehold.lane('parked')
     where s.job_id = any (array(

@@ -9,7 +9,7 @@
 --   - when a lease ends, in any queue
 --   - when a queue that has reached its rate limit may start its due jobs
 --   - in a moment, while leasehold.has_deferred_work, or while a commit is expected (announce_commit.sql)
---   - when a child expires, and then at growing intervals until it has ended. The claim that ends it wakes nobody
+--   - when a child expires, and then at growing intervals until it has ended, because the claim that ends it sends no wake-up
 --   - when the watermarks of a queue are a minute old. The next poll then reads without them, so they hide no job for longer
 --   - the next slot of a schedule, and the next try of a schedule that failed
 -- Paused queues do not count, because they wait for a person. Walks the claim index as due_queues does, so the cost
@@ -92,7 +92,7 @@ $$;
 comment on function leasehold.next_wake is 'roles: reader; router: by hand';
 
 -- leasehold.has_deferred_work: whether a commit has left work to the dispatcher, because doing it at once would have waited for a
--- lock, or taken too long. Each list names the routine that works it off.
+-- lock, or taken too long. The comments below name the routine that does each kind.
 -- Example: select leasehold.has_deferred_work();
 create or replace function leasehold.has_deferred_work() returns boolean
 language plpgsql

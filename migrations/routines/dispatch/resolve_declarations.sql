@@ -3,9 +3,9 @@
 -- lock covers both. A version is what it declares: equal declarations are one version.
 --
 -- - Where versions disagree, the one that the database saw later wins. After a rollback, it loses when it is gone.
--- - A version that starts again while a newer one runs has been replaced, and brings no schedule back. Its limits hold,
---   because it runs jobs.
--- - A limit that only versions that are gone declared returns to its default, unless the app has left its queue.
+-- - If an old version starts again while a newer one runs, it counts as replaced, and does not restore its schedules. Its
+--   limits still apply, because it runs jobs.
+-- - If no running version declares a limit any more, it returns to its default, unless the app no longer uses that queue.
 -- The last two need the name of the app. Without one, the versions may be different apps.
 --
 --   p_app, p_schedules, p_queues  as for leasehold.apply_declarations
@@ -42,7 +42,7 @@ as $$
 declare
   v_app constant text := coalesce(p_app, '');
   v_hash constant bigint := hashtextextended(p_schedules::text || p_queues::text || p_types::text, 0);
-  -- Behind a shard router, this database has only some of the queues, and apply_declarations commits apart.
+  -- Behind a shard router, this database has only some of the queues, and apply_declarations runs in separate transactions.
   v_is_whole constant boolean := to_regnamespace('leasehold_shard') is null;
   v_now timestamptz;
   v_newest timestamptz;
@@ -130,8 +130,8 @@ begin
     where v.app = p_app and v.processes = '{}'
       and not exists (select from leasehold.code_versions o where o.app <> p_app and o.queues -> q.key ? k)
     union all
-    -- These belong to a type, so they also hold for its jobs that have not moved yet. "internal" closes the whole queue to tokens,
-    -- so it ends with the last of them.
+    -- These flags belong to a type, so the old queue needs them for jobs that have not moved yet. "internal" closes the whole
+    -- queue to tokens, so it is dropped once the last such job has left.
     select m ->> 'from', jsonb_build_object(k, case when h <> 'internal:' or not v_is_whole or exists (
         select from leasehold.job_state s join leasehold.jobs j on j.id = s.job_id where s.queue = m ->> 'from' and j.type = m ->> 'type'
       ) then v.queues -> (m ->> 'to') -> k end), v.first_seen_at
@@ -149,7 +149,7 @@ begin
     left join jsonb_each(l.settings) s on true
     group by l.queue
   ) m;
-  -- Their limits are reset only once.
+  -- The limits of versions that are gone were reset above. Forget them, so that this happens only once.
   update leasehold.code_versions v set queues = v.queues - array(select jsonb_object_keys(v.queues - v_left))
   where v.app = p_app and v.processes = '{}' and v.queues - v_left <> '{}';
 
@@ -158,7 +158,7 @@ begin
     left_over := leasehold.drop_undeclared(p_types);
   end if;
 
-  -- A version may have come and gone since the caller's last call, so each start counts.
+  -- Another version may have started, changed settings and stopped since the caller's last call. So hash the latest start too.
   select hashtextextended(resolve_declarations.schedules::text || resolve_declarations.queues::text || extract(epoch from max(v.started_at)), 0)
   into fingerprint
   from leasehold.code_versions v
@@ -176,7 +176,8 @@ begin
       group by v.hash
     ) o;
   end if;
-  -- Nothing announces that a job can move: its lock or its dedup key becomes free, or an old producer has added it.
+  -- No wake-up comes when a job becomes movable: when its lock or dedup key is freed, or an old producer adds it. So poll for a
+  -- while after a deploy that has changed the queue of a type.
   if v_newest > v_now - interval '10 minutes' and exists (
     select from leasehold.code_versions v, jsonb_each(v.types) t where v.app = v_app and t.value <> p_types -> t.key and v.seen_at > v_now - interval '1 day'
   ) then
@@ -195,9 +196,9 @@ as $$
   select array(select v.hash || ' ' || jsonb_object_keys(v.processes) from leasehold.code_versions v where v.app = p_app order by 1)
 $$;
 
--- leasehold.drop_undeclared: deals with what code without a name has declared, and no running version declares. A cron line
--- belongs to its type, so its schedule is deleted if a running version has that type. All else may belong to another app that sleeps,
--- and is only returned, as a list of texts. Internal.
+-- leasehold.drop_undeclared: cleans up what an app without a name once declared, and no running version declares. If a running
+-- version has a schedule's job type, it has removed that cron, so the schedule is deleted. All else may belong to another
+-- unnamed app that is idle, and is only returned, as a list of texts. Internal.
 create or replace function leasehold.drop_undeclared(p_types jsonb) returns jsonb
 language plpgsql
 as $$
