@@ -132,7 +132,7 @@ export function createCore<List extends readonly Job[]>(
   options: LeaseholdOptions<List>,
   host: Host,
 ): Core<List> {
-  const log = guardLogger(options.logger, host.defaultLogger ?? createJsonLogger(webClock));
+  const log = guardLogger(options.logger, host.defaultLogger ?? createJsonLogger());
   checkOptionNames(options, host.options);
   for (const job of options.jobs) checkFormat(job);
   checkQueueNames(options);
@@ -145,37 +145,20 @@ export function createCore<List extends readonly Job[]>(
     const { runtime, platform } = await getInvocation(purpose);
     return runtime.createDeps(platform);
   };
-  const jobsPorts = {
-    deps: getDeps,
-    ...defined({ flush: host.flush }),
-  };
+  const jobsPorts = { deps: getDeps, ...defined({ flush: host.flush }) };
   const replaceHost: ReplaceHost = (create) => void (replaced = create?.(core.createRuntime));
   const jobs = { ...createJobs<List>(jobsPorts), [REPLACE_HOST]: replaceHost };
   const core: Core<List> = {
     jobs,
     log,
     getDeps,
-    createRuntime: (given) =>
-      createRuntime(options, {
-        ...given,
-        declared,
-        mount: host.mount,
-        // Without a logger of the app, show only problems of Leasehold itself. What jobs write is shown in any case.
-        log:
-          options.logger === undefined
-            ? {
-                ...(isDevelopment(given.env) ? createTerminalLogger() : log),
-                info: () => undefined,
-              }
-            : log,
-        hooks: {
-          ...createJobHooks({
-            ...jobsPorts,
-            env: given.env,
-          }),
-          handlerLog: log,
-        },
-      }),
+    createRuntime: (given) => {
+      const hooks = { ...createJobHooks({ ...jobsPorts, env: given.env }), handlerLog: log };
+      // Without a logger of the app, show only problems of Leasehold itself. What jobs write is shown in any case.
+      const byDefault = isDevelopment(given.env) ? createTerminalLogger() : log;
+      const ownLog = options.logger === undefined ? { ...byDefault, info: () => undefined } : log;
+      return createRuntime(options, { ...given, declared, mount: host.mount, log: ownLog, hooks });
+    },
     serve: async (request, mount) => {
       if (request === undefined) return new Response('Not found', { status: 404 });
       try {
@@ -223,10 +206,8 @@ function createRuntime(options: LeaseholdOptions, parts: RuntimeOptions & CorePa
   };
   const middleware = { enqueueHooks, runHooks: pickChain(use, 'run') };
   const handlers = createRegistry(jobs, defined({ timeLimit, onError, ...middleware, ...hooks }));
-  const wanted = parseConfig(variables, {
-    ...options,
-    ...use.find((part) => part.switches)?.switches,
-  });
+  const switches = use.find((part) => part.switches)?.switches;
+  const wanted = parseConfig(variables, { ...options, ...switches });
   const config = parts.limitConfig?.(wanted) ?? wanted;
   const named = options.environment || config.environment || getHostEnvironment(variables);
 
@@ -274,9 +255,8 @@ function createRuntime(options: LeaseholdOptions, parts: RuntimeOptions & CorePa
     serve: async (request, platform, mount = parts.mount) => {
       const { createApp } = await import('./http/app.ts');
       const metrics = platform.metrics ?? ownMetrics;
-      return await createApp({ ...createDeps(platform), ...forHttp, metrics, mount }).fetch(
-        request,
-      );
+      const app = createApp({ ...createDeps(platform), ...forHttp, metrics, mount });
+      return await app.fetch(request);
     },
   };
 }
@@ -385,13 +365,9 @@ function logErrors(log: Logger): OnError {
  */
 export function lazy<Value>(create: () => Promise<Value>): () => Promise<Value> {
   let cached: Promise<Value> | undefined;
-  return async () => {
-    cached ??= create();
-    try {
-      return await cached;
-    } catch (error) {
+  return () =>
+    (cached ??= create().catch((error: unknown) => {
       cached = undefined;
       throw error;
-    }
-  };
+    }));
 }

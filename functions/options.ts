@@ -4,7 +4,7 @@ import type { Job } from '../shared/handlers/define-job.ts';
 import type { EventRetention } from '../shared/lib/config.ts';
 import { LeaseholdError } from '../shared/lib/errors.ts';
 import type { Logger } from '../shared/lib/ports.ts';
-import { configError } from '../shared/lib/settings.ts';
+import { settingError } from '../shared/lib/settings.ts';
 import { didYouMean } from '../shared/lib/suggest.ts';
 import type { Duration } from '../shared/lib/time.ts';
 import type { QueueOptions } from '../shared/queues/settings.ts';
@@ -104,33 +104,24 @@ const NAMES: Readonly<Record<keyof LeaseholdOptions, true>> = {
 export function checkOptionNames(options: LeaseholdOptions, ofHost: readonly string[]): void {
   // Other frameworks take a function, which would do nothing here.
   if (options.use?.some((part) => typeof part !== 'object' || part === null))
-    throw configError([
-      {
-        path: 'use',
-        message: 'takes only objects, such as { enqueue, run } or relay({ url, secrets })',
-      },
-    ]);
+    throw settingError(
+      'use',
+      'takes only objects, such as { enqueue, run } or relay({ url, secrets })',
+    );
   if ((options.use ?? []).filter((part) => part.createPublisher).length > 1)
-    throw configError([
-      {
-        path: 'use',
-        message:
-          'has more than one target for events: keep only one of relay, nats, sns, eventBridge and changeDataCapture',
-      },
-    ]);
+    throw settingError(
+      'use',
+      'has more than one target for events: keep only one of relay, nats, sns, eventBridge and changeDataCapture',
+    );
   const { watchOrigins: origins = [] } = options;
   if (!Array.isArray(origins) || origins.some((one: string) => !/^\w+:\/\/[^/*A-Z]+$/.test(one)))
-    throw configError([
-      { path: 'watchOrigins', message: "takes a list such as ['https://app.example.com']" },
-    ]);
+    throw settingError('watchOrigins', "takes a list such as ['https://app.example.com']");
   if (options.onAlert && typeof options.onAlert !== 'function')
-    throw configError([{ path: 'onAlert', message: 'must be a function' }]);
+    throw settingError('onAlert', 'must be a function');
   const known = [...Object.keys(NAMES), ...ofHost];
   const path = Object.keys(options).find((name) => !known.includes(name));
   if (path === undefined) return;
-  throw configError([
-    { path, message: `is no option of this leasehold(): use ${known.join(', ')}` },
-  ]);
+  throw settingError(path, `is no option of this leasehold(): use ${known.join(', ')}`);
 }
 
 /** Limits under a misspelt name would limit nothing. @throws {LeaseholdError} `config_invalid` */

@@ -11,8 +11,7 @@ import { ensureSchema, reportMismatch } from '../shared/database/schema.ts';
 import { GONE_AFTER_SECONDS } from '../shared/dispatch/declarations.ts';
 import { nextPassAt, wake } from '../shared/dispatch/dispatcher.ts';
 import { createLoop } from '../shared/dispatch/loop.ts';
-import type { DeclareDeps, DispatchDeps, Platform } from '../shared/dispatch/platform.ts';
-import { launchNothing } from '../shared/dispatch/wake-ups.ts';
+import type { DispatchDeps, Platform } from '../shared/dispatch/platform.ts';
 import { createLazyFeed } from '../shared/history/log.ts';
 import { createEnqueueTogether } from '../shared/jobs/enqueue-together.ts';
 import { explainMissingTables } from '../shared/jobs/enqueue.ts';
@@ -24,8 +23,8 @@ import {
   FEED_PACE_MS,
   MAX_CONCURRENCY,
 } from '../shared/lib/limits.ts';
-import type { Logger, WaitPorts } from '../shared/lib/ports.ts';
-import { checkCount, configError } from '../shared/lib/settings.ts';
+import type { Logger } from '../shared/lib/ports.ts';
+import { checkCount, settingError } from '../shared/lib/settings.ts';
 import { milliseconds } from '../shared/lib/time.ts';
 import type { Duration } from '../shared/lib/time.ts';
 import { webTimer } from '../shared/lib/web-ports.ts';
@@ -163,12 +162,10 @@ export function createResident({ name, jobs }: LeaseholdOptions, host: ResidentH
       const asked = JSON.stringify(options?.queues ?? null);
       if (starting === undefined || firstQueues === undefined) firstQueues = asked;
       else if (asked !== firstQueues)
-        throw configError([
-          {
-            path: 'queues',
-            message: 'differs from the first call of start: name all queues in one call',
-          },
-        ]);
+        throw settingError(
+          'queues',
+          'differs from the first call of start: name all queues in one call',
+        );
       return await versions.newest.start(options);
     },
     startSoon: () => versions.newest.startSoon(),
@@ -191,7 +188,8 @@ export function createIdlePlatform(
     deadline: () => Infinity,
     recovered: { last: 0, others: 0 },
     waitUntil: () => undefined,
-    launch: launchNothing,
+    isProducerOnly: true,
+    launch: async () => undefined,
     wakeAt: async () => undefined,
     feed: createLazyFeed(
       async () => (await import('../shared/history/feed.ts')).createFeedHub(ports, { polls }),
@@ -304,7 +302,7 @@ function toQueueSlots(
   if (given.length === 0 || unknown !== undefined) {
     const names = served.filter((name) => !slots.has(name)).join(', ');
     const message = `must give slots to queues that have a handler in this app, as in { mail: 10 }: use ${names}`;
-    throw configError([{ path: unknown === undefined ? 'queues' : `queues.${unknown}`, message }]);
+    throw settingError(unknown === undefined ? 'queues' : `queues.${unknown}`, message);
   }
   for (const [name, count] of given)
     slots.set(name, checkCount(`queues.${name}`, count ?? 0, MAX_CONCURRENCY) as number);
@@ -312,10 +310,7 @@ function toQueueSlots(
 }
 
 /** Checks the schema, and writes the schedules and limits of the code. Returns false if the timer has to try again. */
-async function prepare(
-  deps: DeclareDeps & WaitPorts & Pick<DispatchDeps, 'schema' | 'declared'>,
-  declarer: Platform['declarer'],
-): Promise<boolean> {
+async function prepare(deps: DispatchDeps, declarer: Platform['declarer']): Promise<boolean> {
   const done = await waitAtMost(deps.timer, START_MS, async () => {
     await explainMissingTables(ensureSchema(deps.sql, deps.schema));
     await deps.declared?.apply(deps, declarer);

@@ -6,7 +6,7 @@ import { plainUrl } from '../../shared/lib/http.ts';
 import { safeText } from '../../shared/lib/json.ts';
 import {
   booleanSetting,
-  configError,
+  settingError,
   parseArguments,
   secretSetting,
   textSetting,
@@ -70,11 +70,11 @@ function parseOptions(options: NatsOptions) {
     allowHttp: booleanSetting().default(false),
   });
   if (target.url.protocol === 'ws:' && !target.allowHttp) {
-    throw configError([{ path: 'nats.url', message: 'must be wss://, or set allowHttp: true' }]);
+    throw settingError('nats.url', 'must be wss://, or set allowHttp: true');
   }
   if (target.token !== undefined && target.credentials !== undefined) {
     const message = 'cannot be set together with nats.token: remove one of them';
-    throw configError([{ path: 'nats.credentials', message }]);
+    throw settingError('nats.credentials', message);
   }
   return target;
 }
@@ -85,23 +85,20 @@ function overWebSocket(target: ReturnType<typeof parseOptions>): Promise<NatsCon
     servers: url.href,
     reconnect: false,
     timeout: NATS_TIMEOUT_MS,
-    ...(token === undefined ? {} : { token: token.reveal() }),
-    ...(credentials === undefined
-      ? {}
-      : { authenticator: credsAuthenticator(new TextEncoder().encode(credentials.reveal())) }),
+    ...(token && { token: token.reveal() }),
+    ...(credentials && {
+      authenticator: credsAuthenticator(new TextEncoder().encode(credentials.reveal())),
+    }),
   });
 }
 
-export interface NatsPublisherOptions {
+interface NatsPublisherOptions {
   /**
-   * Opens a connection: `connect` of `@nats-io/transport-node` over TCP, or `wsconnect` of `@nats-io/nats-core` over a
-   * WebSocket, which also works on Workers. Set `reconnect: false`. After a lost connection, the next event opens a new one. A
-   * client that reconnects by itself could later send events that the relay has already given up.
+   * Must set `reconnect: false`, because a client that reconnects could later send events that the relay has given up. After a
+   * lost connection, the next event opens a new one.
    */
   readonly connect: () => Promise<NatsConnection>;
-  /** Start of every subject, one or more tokens. The stream must accept `<prefix>.>`. */
   readonly prefix: string;
-  /** `source` of the CloudEvents: a URI, or a relative one such as `/orders`. */
   readonly source: string;
 }
 
@@ -111,11 +108,6 @@ export interface NatsPublisherOptions {
  * as published when the stream acknowledges it.
  *
  * You create the stream, with subjects `<prefix>.>`, because you choose its retention, replicas and duplicate window.
- *
- * @example
- * const publisher = createNatsPublisher({
- *   connect: () => connect({ servers: 'nats.example.com', reconnect: false }), prefix: 'events', source: '/orders',
- * });
  */
 export function createNatsPublisher(options: NatsPublisherOptions): Publisher {
   let opened: Promise<NatsConnection> | undefined;
@@ -155,11 +147,8 @@ async function send(
   event: PublishedEvent,
 ): Promise<void> {
   const headers = natsHeaders();
-  for (const [name, value] of Object.entries(
-    cloudEventHeaders(cloudEventAttributes(event, source)),
-  )) {
-    headers.set(name, value);
-  }
+  const fields = cloudEventHeaders(cloudEventAttributes(event, source));
+  for (const [name, value] of Object.entries(fields)) headers.set(name, value);
   await jetstream(connection).publish(natsSubject(prefix, event), event.payloadJson ?? '', {
     msgID: event.id,
     headers,
@@ -178,9 +167,10 @@ function toPublishOutcome(error: unknown, prefix: string): PublishOutcome {
   if (error instanceof JetStreamApiError) {
     const code = `nats_${error.code}`;
     const message = `The stream rejected the event: ${safeText(error.message, MAX_SERVER_MESSAGE_CHARS)}`;
-    return REJECTIONS.has(error.code)
-      ? { outcome: 'rejected', error: { code, message } }
-      : { outcome: 'failed', error: { code, message } };
+    return {
+      outcome: REJECTIONS.has(error.code) ? 'rejected' : 'failed',
+      error: { code, message },
+    };
   }
   if (error instanceof errors.InvalidArgumentError && error.message.includes('max_payload')) {
     const message =
@@ -239,10 +229,6 @@ export function natsSubject(
 const RESERVED = /[^!-$&-)+,\-/-=?-~\u{80}-\u{10ffff}]/gu;
 
 function toToken(text: string): string {
-  return text
-    .toWellFormed()
-    .replaceAll(
-      RESERVED,
-      (char) => `%${char.charCodeAt(0).toString(16).toUpperCase().padStart(2, '0')}`,
-    );
+  const toHex = (char: string) => char.charCodeAt(0).toString(16).toUpperCase().padStart(2, '0');
+  return text.toWellFormed().replaceAll(RESERVED, (char) => `%${toHex(char)}`);
 }

@@ -1,7 +1,7 @@
 import { plainUrl } from '../../shared/lib/http.ts';
 import {
   booleanSetting,
-  configError,
+  settingError,
   parseArguments,
   signingKeyListSetting,
   textSetting,
@@ -54,7 +54,7 @@ function parseOptions(options: RelayOptions) {
     allowHttp: booleanSetting().default(false),
   });
   if (target.url.protocol === 'http:' && !target.allowHttp) {
-    throw configError([{ path: 'relay.url', message: 'must be https://, or set allowHttp: true' }]);
+    throw settingError('relay.url', 'must be https://, or set allowHttp: true');
   }
   return target;
 }

@@ -1,4 +1,3 @@
-import { webClock } from '../../shared/lib/web-ports.ts';
 import { createJsonLogger } from '../logger.ts';
 import { leasehold } from '../package/cloudflare.ts';
 import { OPTIONS } from './options.ts';
@@ -6,6 +5,6 @@ import { OPTIONS } from './options.ts';
 export { LeaseholdTimer } from '../package/cloudflare.ts';
 
 /** Leasehold as a service of its own, on Cloudflare: nothing but the dashboard, the HTTP API and a few ready jobs. */
-const jobs = leasehold({ ...OPTIONS, logger: createJsonLogger(webClock) });
+const jobs = leasehold({ ...OPTIONS, logger: createJsonLogger() });
 
 export default jobs.worker();

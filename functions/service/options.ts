@@ -1,5 +1,5 @@
 import { isLoopback, plainUrl } from '../../shared/lib/http.ts';
-import { configError } from '../../shared/lib/settings.ts';
+import { settingError } from '../../shared/lib/settings.ts';
 import { apiDocs } from '../package/api-docs.ts';
 import { mcp } from '../package/mcp.ts';
 import { metrics } from '../package/metrics.ts';
@@ -14,9 +14,7 @@ const eventTarget = relay((env) => {
   const secrets = env['EVENTS_SECRETS']?.split(' ') ?? [];
   // Whoever can add an `http.request` chooses what its keys sign, and could forge an event.
   if (env['WEBHOOK_SECRETS']?.split(' ').some((key) => secrets.includes(key)))
-    throw configError([
-      { path: 'EVENTS_SECRETS', message: 'must share no key with WEBHOOK_SECRETS' },
-    ]);
+    throw settingError('EVENTS_SECRETS', 'must share no key with WEBHOOK_SECRETS');
   return { url, secrets, allowHttp };
 });
 

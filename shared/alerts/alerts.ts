@@ -90,13 +90,9 @@ interface Payload extends Pick<Alert, 'status' | 'queues'> {
 /** Returns what `onAlert` gets for a job. */
 export function toAlert(
   { id, payload }: { readonly id: string; readonly payload: unknown },
-  {
-    config,
-    mount,
-    handlers,
-    declared,
-  }: Pick<DispatchDeps, 'config' | 'mount' | 'handlers' | 'declared'>,
+  deps: Pick<DispatchDeps, 'config' | 'mount' | 'handlers' | 'declared'>,
 ): Alert {
+  const { config, mount, handlers, declared } = deps;
   const { status, queues, problem, is_repeat: isRepeat, seconds, outcomes } = payload as Payload;
   // A producer could put mentions or links into a name, and the message may go to a chat. So quote only names from the app's
   // code.

@@ -37,7 +37,6 @@ interface State {
 }
 
 const STATE = 'timer';
-const NEVER = Number.POSITIVE_INFINITY;
 
 /**
  * The wake-up timer, on storage with one alarm. The alarm is set to the earliest requested time. When it fires, the tick runs
@@ -53,7 +52,7 @@ export class AlarmTimer {
   readonly #options: AlarmTimerOptions;
   /** The earliest time requested since the running tick began. Undefined: no tick is running. */
   #askedMeanwhile: number | undefined;
-  #endedAt = -NEVER;
+  #endedAt = -Infinity;
   #updating: Promise<unknown> = Promise.resolve();
 
   constructor(options: AlarmTimerOptions) {
@@ -78,7 +77,7 @@ export class AlarmTimer {
   async check(): Promise<void> {
     const { storage, clock, sweepMs } = this.#options;
     const isNew = (await storage.get(STATE)) === undefined;
-    await this.wakeAt(clock.now() + (isNew ? 0 : (sweepMs() ?? NEVER)));
+    await this.wakeAt(clock.now() + (isNew ? 0 : (sweepMs() ?? Infinity)));
   }
 
   /** Handles the alarm. Rejects only when the storage fails; then the platform fires again. */
@@ -86,7 +85,7 @@ export class AlarmTimer {
     const { storage, clock, timer, log, tick, sweepMs } = this.#options;
     const startedAt = clock.now();
     if (this.#askedMeanwhile !== undefined) return await this.wakeAt(startedAt);
-    this.#askedMeanwhile = NEVER;
+    this.#askedMeanwhile = Infinity;
     try {
       if (isRetry) await storage.setAlarm(startedAt + FAILED_TICK_MS);
       const ticked = await waitAtMost(timer, MAX_TICK_MS, tick);
@@ -95,9 +94,9 @@ export class AlarmTimer {
         this.#endedAt = clock.now();
         const failed = ticked.kind === 'value' ? 0 : state.failed + 1;
         const backoffMs = Math.min(FAILED_TICK_MS * 2 ** state.failed, sweepMs() ?? MAX_POLL_MS);
-        const next = failed > 0 ? this.#endedAt + backoffMs : startedAt + (sweepMs() ?? NEVER);
+        const next = failed > 0 ? this.#endedAt + backoffMs : startedAt + (sweepMs() ?? Infinity);
         const kept = state.kept.filter((time) => time > startedAt);
-        const at = Math.min(next, this.#askedMeanwhile ?? NEVER, ...kept);
+        const at = Math.min(next, this.#askedMeanwhile ?? Infinity, ...kept);
         this.#askedMeanwhile = undefined;
         return { at, kept, failed };
       }, true);
@@ -110,8 +109,8 @@ export class AlarmTimer {
   #update(change: (state: State) => State, mayPostpone = false): Promise<void> {
     const { storage, clock, log } = this.#options;
     const updated = this.#updating.then(async () => {
-      const stored = (await storage.get<State>(STATE)) ?? { at: NEVER, kept: [], failed: 0 };
-      const alarm = mayPostpone ? NEVER : ((await storage.getAlarm()) ?? NEVER);
+      const stored = (await storage.get<State>(STATE)) ?? { at: Infinity, kept: [], failed: 0 };
+      const alarm = mayPostpone ? Infinity : ((await storage.getAlarm()) ?? Infinity);
       const state = change(stored);
       if (state !== stored) await storage.put(STATE, state);
       if (this.#askedMeanwhile !== undefined) return;

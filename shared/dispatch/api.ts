@@ -137,14 +137,13 @@ export const problem = named(
   }),
 );
 
-/** A call that needs neither a token nor the database. */
-const open = { access: 'public', queueCheck: 'none', database: false } as const;
-
 export const SERVICE_API = {
   health: operation(
     {
       route: 'GET /v1/health',
-      ...open,
+      access: 'public',
+      queueCheck: 'none',
+      database: false,
       summary: 'Check that the service runs',
       description: 'Does not use the database, so a monitor does not keep it awake.',
       responses: {
@@ -172,23 +171,18 @@ export const SERVICE_API = {
         const { version } = await checkSchema(sql, { signal });
         const lastTickAt = await callValue(sql, 'last_maintenance', { name: 'tick' }, { signal });
         if (check === 'work') await checkWork(call, signal);
-        return { version, lastTickAt };
-      });
-      if (checked.kind !== 'value') {
-        const cause = checked.kind === 'error' ? checked.error : undefined;
-        const error = notReady(cause);
-        log.warn('not_ready', errorFields(cause ?? error));
-        throw error;
-      }
-      const { version, lastTickAt } = checked.value;
-      return {
-        body: {
-          status: 'ready',
+        return {
+          status: 'ready' as const,
           schema_version: version,
           code_schema_version: SCHEMA_VERSION,
           last_tick_at: lastTickAt?.toISOString() ?? null,
-        },
-      };
+        };
+      });
+      if (checked.kind === 'value') return { body: checked.value };
+      const cause = checked.kind === 'error' ? checked.error : undefined;
+      const error = notReady(cause);
+      log.warn('not_ready', errorFields(cause ?? error));
+      throw error;
     },
   ),
   readCaller: operation(
@@ -258,10 +252,7 @@ export const SERVICE_API = {
       const ended = await runWork(call, { queue, owner });
       const last = ended.at(-1);
       if (last === undefined)
-        return {
-          body: { outcome: explainIdle(call, queue), queue },
-          changed: { dispatch: true },
-        };
+        return { body: { outcome: explainIdle(call, queue), queue }, changed: { dispatch: true } };
       const { job, outcome, code, runAt, resultProblem } = last;
       const moreDue = (await callValue(call.sql, 'has_due', { queue }).catch(() => true)) === true;
       const body = {
@@ -298,11 +289,8 @@ export const SERVICE_API = {
       if (events) requireAllQueues(call);
       call.feed.changed();
       // A named queue may have many new jobs, and only the dispatcher can count them.
-      const changed = {
-        queues,
-        relay: events,
-        dispatch: queues.length > 0 || nextDueAt === undefined,
-      };
+      const dispatch = queues.length > 0 || nextDueAt === undefined;
+      const changed = { queues, relay: events, dispatch };
       if (!nextDueAt) return { changed };
       const latest = call.clock.now() + MAX_DELAY_SECONDS * 1000;
       const runAt = [new Date(Math.min(Date.parse(nextDueAt), latest))];

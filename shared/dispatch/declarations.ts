@@ -33,7 +33,6 @@ const APPLY_ON_CANCEL = `select from leasehold.apply_declarations(null, '{}',
   case when $2::text is null or leasehold.check_environment($2::text) is null then $1::jsonb else '{}' end)`;
 
 type Queues = Readonly<Record<string, QueueOptions>>;
-type ByName<Value> = Readonly<Record<string, Value>>;
 
 interface App {
   readonly name?: string;
@@ -42,12 +41,7 @@ interface App {
 }
 
 /** What the code of an app says, as `leasehold.resolve_declarations` takes it. */
-interface Declarations {
-  readonly app: string | null;
-  readonly schedules: ByName<object>;
-  readonly queues: ByName<object>;
-  readonly types: ByName<string>;
-}
+type Declarations = ReturnType<typeof collectDeclarations>;
 
 /** @throws {LeaseholdError} `config_invalid` naming the schedule or limit that is wrong */
 export function createDeclared(app: App): Declared {
@@ -66,12 +60,8 @@ export function createDeclared(app: App): Declared {
   let applied: string | undefined;
 
   const apply = async ({ sql, log, environment, build }: DeclareDeps, declarer: Caller) => {
-    const row = await applyDeclared(sql, declarations, {
-      ...declarer,
-      environment,
-      applied,
-      build,
-    });
+    const caller = { ...declarer, environment, applied, build };
+    const row = await applyDeclared(sql, declarations, caller);
     if (row.done && row.left_over)
       log.warn('declaration_left_over', { what: row.left_over.join(', '), advice: LEFT_OVER });
     const leftOut = (row.done && declarer.seconds !== null && row.left_out) || [];
@@ -118,7 +108,7 @@ export function createDeclared(app: App): Declared {
 }
 
 /** @throws {LeaseholdError} as `createDeclared` */
-export function collectDeclarations({ name, jobs, queues = {} }: App): Declarations {
+export function collectDeclarations({ name, jobs, queues = {} }: App) {
   const own = jobs.filter(({ '~options': { run, runBatch } }) => run ?? runBatch);
   checkQueues(queues, own);
   const limits = withTimeouts(withFairShare(withDefinedLimits(queues, jobs), jobs), own);
@@ -127,11 +117,12 @@ export function collectDeclarations({ name, jobs, queues = {} }: App): Declarati
   );
   // These belong to a type, but are stored, merged and removed like the limits of its queue.
   for (const { type, queue, '~options': options } of own) {
+    const { onDead, onCancel, internal, sla } = options;
     const flags = {
-      on_dead: options.onDead,
-      on_cancel: options.onCancel,
-      internal: options.internal,
-      sla: toSettings(queue, defined({ sla: options.sla })).sla_seconds,
+      on_dead: onDead,
+      on_cancel: onCancel,
+      internal,
+      sla: sla === undefined ? undefined : toSettings(queue, { sla }).sla_seconds,
     };
     for (const [flag, value] of Object.entries(defined(flags)))
       settings.set(queue, {
@@ -223,10 +214,9 @@ function getSchedules({ type, queue, '~options': options }: Job): [name: string,
   return [cron].flat().map((entry, index) => {
     const one: CronOptions<unknown> = typeof entry === 'string' ? { pattern: entry } : entry;
     const { name = index === 0 ? type : `${type}:${index + 1}` } = one;
-    const unknown = Object.keys(one).find(
-      (key) => !/^(?:pattern|payload|timeZone|name)$/.test(key),
-    );
-    if (unknown) throw invalid(`cron of "${name}"`, `has the unknown option "${unknown}"`);
+    const what = `cron of "${name}"`;
+    const unknown = Object.keys(one).find((key) => !/^(pattern|payload|timeZone|name)$/.test(key));
+    if (unknown) throw invalid(what, `has the unknown option "${unknown}"`);
     const [text, payloadTypes] = encodePayload(type, one.payload);
     const checked = schema?.['~standard'].validate(
       readPayload({ payload: JSON.parse(text) as JsonValue, payload_types: payloadTypes }),
@@ -235,17 +225,13 @@ function getSchedules({ type, queue, '~options': options }: Job): [name: string,
     // job.
     if (checked instanceof Promise) checked.catch(() => undefined);
     else if (checked?.issues !== undefined) {
-      const list = toFieldProblems(checked.issues, ['payload']).map(
-        ({ path, message }) => `${path}: ${message}`,
-      );
-      throw invalid(
-        `cron of "${name}"`,
-        `has a payload that does not fit the schema: ${list.join('; ')}`,
-      );
+      const problems = toFieldProblems(checked.issues, ['payload']);
+      const list = problems.map(({ path, message }) => `${path}: ${message}`).join('; ');
+      throw invalid(what, `has a payload that does not fit the schema: ${list}`);
     }
     const { pattern, timeZone = options.timeZone ?? 'UTC' } = one;
     const [wrongCron, wrongZone] = [cronProblem(pattern), zoneProblem(timeZone)];
-    if (wrongCron !== undefined) throw invalid(`cron of "${name}"`, wrongCron);
+    if (wrongCron !== undefined) throw invalid(what, wrongCron);
     if (wrongZone !== undefined) throw invalid(`timeZone of "${name}"`, wrongZone);
     const payload = { payload: JSON.parse(text) as JsonValue, payload_types: payloadTypes ?? null };
     const job = { max_attempts: maxAttempts, schema_version: newestVersion(options) ?? null };

@@ -128,18 +128,15 @@ export async function dispatch(
   const needsLeader =
     leaderWaitMs !== undefined &&
     (work.load !== 'idle' || work.nextAt <= clock.now() + leaderWaitMs);
-  let nextAt = await (needsLeader
+  const nextAt = await (needsLeader
     ? lead(deps, work, leaderWaitMs, signal)
     : startWork(deps, work, signal));
   if (nextAt === 'follower') return;
   // During a deploy, wake up for the recheck of the declarations. Keep it beyond `leaderWaitMs`, or a coarse timer would start
   // a dispatcher at once, which would ask for the same time again, in a busy loop.
-  if (dispatcher.tick.state === 'deploying')
-    nextAt = Math.min(
-      nextAt,
-      Math.max(dispatcher.tick.recheckAt, clock.now() + 2 * (leaderWaitMs ?? 0)),
-    );
-  if (nextAt < Infinity) await platform.wakeAt(nextAt);
+  const recheckAt = dispatcher.tick.state === 'deploying' ? dispatcher.tick.recheckAt : Infinity;
+  const wakeAt = Math.min(nextAt, Math.max(recheckAt, clock.now() + 2 * (leaderWaitMs ?? 0)));
+  if (wakeAt < Infinity) await platform.wakeAt(wakeAt);
 }
 
 /** Runs passes under the leader's lease, and returns the time of the next one, or `follower` if another invocation leads. */
@@ -229,12 +226,8 @@ async function findWork(deps: DispatchDeps): Promise<Work> {
   const isActive =
     hasChanged || logEnd !== before.logEnd || (load !== 'idle' && before.load === 'idle');
   const changedAt = isActive ? readAt : before.changedAt;
-  dispatcher.activity = {
-    load,
-    logEnd,
-    changedAt,
-    minPauseMs: (readAt - sentAt) * slots.pauseFactor,
-  };
+  const minPauseMs = (readAt - sentAt) * slots.pauseFactor;
+  dispatcher.activity = { load, logEnd, changedAt, minPauseMs };
 
   // A `Date` drops the microseconds of Postgres. Add a millisecond, so that we don't wake just before the job is due.
   const toLocal = (time: Date | null | undefined): number =>
@@ -244,15 +237,8 @@ async function findWork(deps: DispatchDeps): Promise<Work> {
     isRelayDue ? Infinity : toLocal(poll.outbox_at),
     (await deps.watchProblems?.(deps, poll)) ?? Infinity,
   );
-  return {
-    ...poll,
-    failed,
-    load,
-    ours,
-    keysToFree: deferred.keys_to_free ?? [],
-    isRelayDue,
-    nextAt,
-  };
+  const keysToFree = deferred.keys_to_free ?? [];
+  return { ...poll, failed, load, ours, keysToFree, isRelayDue, nextAt };
 }
 
 /** The second half of a pass. Returns when the next one is needed, in local milliseconds. */
@@ -268,10 +254,8 @@ async function startWork(deps: DispatchDeps, work: Work, signal?: AbortSignal): 
   }
   if (tasks.length > 0) await platform.launch(tasks).catch(logLaunch);
   await maintain(deps, work, signal);
-  return Math.min(
-    work.nextAt,
-    nextPassAt(dispatcher.activity, clock.now(), MAX_PAUSE_MS[work.load]),
-  );
+  const passAt = nextPassAt(dispatcher.activity, clock.now(), MAX_PAUSE_MS[work.load]);
+  return Math.min(work.nextAt, passAt);
 }
 
 async function maintain(deps: DispatchDeps, work: Work, signal?: AbortSignal): Promise<void> {

@@ -14,7 +14,7 @@ import { LeaseholdError } from '../lib/errors.ts';
 import type { Sql } from '../lib/ports.ts';
 import type { Start } from '../transaction/transaction.ts';
 import type { DispatchDeps } from './platform.ts';
-import { armBeforeClaim, launchNothing } from './wake-ups.ts';
+import { armBeforeClaim } from './wake-ups.ts';
 
 /** The pauses between polls of the transaction's status. They are few, because a Worker may have only 50 subrequests. */
 const PAUSES_MS = [5, 10, 20, 30, 50, 75, 100, 150, 250, 400];
@@ -46,15 +46,11 @@ export async function joinTransaction(
   const adapter = toAdapter(tx);
   // This needs a second connection, and `tx` may hold the pool's last one. So limit the wait; it then runs after the commit.
   await waitAtMost(timer, WAIT_MS, async () => await deps.declared?.applyOnCancel?.(deps));
-  const xid = await selectText(
-    adapter,
-    'select pg_catalog.pg_current_xact_id()::text as value',
-    [],
-  );
+  const xid = await selectText(adapter, 'select pg_catalog.pg_current_xact_id()::text as value');
   return {
     sql: createJoinedSql(adapter, xid),
     start: async (changed) => {
-      if (platform.launch === launchNothing && !platform.forward) await start(changed);
+      if (platform.isProducerOnly && !platform.forward) await start(changed);
       else if (freezes) await start({ dispatch: true, watchdog: changed.watchdog });
       else await startAfterCommit(deps, xid, changed, start);
     },
@@ -80,11 +76,7 @@ function createJoinedSql(adapter: Transaction, xid: string): Sql {
   };
 }
 
-async function selectText(
-  adapter: Transaction,
-  text: string,
-  values: (string | null)[],
-): Promise<string> {
+async function selectText(adapter: Transaction, text: string, values: (string | null)[] = []) {
   try {
     const [row] = resultRows(await adapter.run({ text, values }), ['value']);
     if (row) return row.text('value');

@@ -26,9 +26,10 @@ const INVOCATIONS: Slots = {
     return pokes;
   },
   // Enough to fill all slots, also with calls of `runBatch`.
-  countWanted: (deps) => getMaxConcurrency(deps) * deps.handlers.maxJobsPerCall,
+  countWanted: ({ config, handlers }) =>
+    (config.maxConcurrency ?? DEFAULT_MAX_CONCURRENCY) * handlers.maxJobsPerCall,
   fill: async (deps, queues) => {
-    const launches = shareSlots(deps, queues, getMaxConcurrency(deps)).map(
+    const launches = shareSlots(deps, queues).map(
       (queue) => ({ task: 'work', queue, launch_id: deps.ids.uuidv7() }) as const,
     );
     if (launches.length > 0)
@@ -36,10 +37,6 @@ const INVOCATIONS: Slots = {
     return launches;
   },
 };
-
-function getMaxConcurrency({ config, platform }: DispatchDeps): number {
-  return config.maxConcurrency ?? platform.maxConcurrency ?? DEFAULT_MAX_CONCURRENCY;
-}
 
 /** Counts a poke for as long as its worker runs in this process. Returns the function to call at its end. */
 export function trackPoke({ sent, platform }: DispatchDeps): () => void {
@@ -54,11 +51,8 @@ export function trackPoke({ sent, platform }: DispatchDeps): () => void {
  * Returns one queue name for each worker to launch. Each free slot goes to the queue that has the fewest slots for its weight.
  * Ties are broken at random, by weight.
  */
-function shareSlots(
-  { config, handlers, random }: Pick<DispatchDeps, 'config' | 'handlers' | 'random'>,
-  queues: readonly DueQueue[],
-  maxConcurrency: number,
-): string[] {
+function shareSlots({ config, handlers, random }: DispatchDeps, queues: readonly DueQueue[]) {
+  const { maxConcurrency = DEFAULT_MAX_CONCURRENCY } = config;
   const shares = queues.map(({ queue: name, weight, startable, workers, launching }) => ({
     name,
     weight,

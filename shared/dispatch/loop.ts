@@ -17,16 +17,8 @@ interface LoopOptions extends SqlWorkerOptions {
   readonly onWakeAt?: (time: number) => void;
 }
 
-interface Loop {
-  readonly platform: Platform;
-  /** Polls at once, and resolves when no job, task or poll runs. No poll may be running at the call. */
-  drain(): Promise<void>;
-  /** Stops the timer and the worker, and waits for what runs. */
-  stop(timeoutMs: number): Promise<void>;
-}
-
 /** The loop begins with the first `platform.wakeAt` or `drain`. */
-export function createLoop(outer: DispatchDeps, options: LoopOptions): Loop {
+export function createLoop(outer: DispatchDeps, options: LoopOptions) {
   const { clock, timer } = outer;
   const { leaderWaitMs: _coarse, ...host } = outer.platform;
   const { detach = (run) => run() } = host;
@@ -83,6 +75,7 @@ export function createLoop(outer: DispatchDeps, options: LoopOptions): Loop {
 
   const platform: Platform = {
     ...host,
+    isProducerOnly: false,
     forward: undefined,
     waitUntil,
     // The worker fills its slots itself, so one poke or one due job per queue is enough. Polls get at most a tenth of the time.
@@ -107,12 +100,14 @@ export function createLoop(outer: DispatchDeps, options: LoopOptions): Loop {
 
   return {
     platform,
+    /** Polls at once, and resolves when no job, task or poll runs. No poll may be running at the call. */
     drain: async () => {
       await poll();
       do await Promise.all(tasks).then(() => worker.idle());
       while (tasks.size > 0);
     },
-    stop: async (timeoutMs) => {
+    /** Stops the timer and the worker, and waits for what runs. */
+    stop: async (timeoutMs: number) => {
       const endsAt = clock.now() + timeoutMs;
       stopping.abort();
       cancel?.();

@@ -56,26 +56,18 @@ export async function runMaintenance(
  *
  * @returns `ran`: false if another tick has done this hour's pass. `finished`: false if the pass has reached its limit
  */
-export async function retainHourly({
-  sql,
-  log,
-  config,
-}: Pick<DispatchDeps, 'sql' | 'log' | 'config'>) {
+export async function retainHourly(deps: Pick<DispatchDeps, 'sql' | 'log' | 'config'>) {
+  const { sql, log, config } = deps;
   // Of all callers within one interval, only one gets true.
   const begin = (seconds: number) =>
     callValue(sql, 'begin_maintenance', { name: 'retention', every_seconds: seconds });
   if (!(await begin(RETENTION_EVERY_SECONDS))) return { ran: false, removed: 0, finished: true };
   const { payloadDays, eventDays, inboxDays } = config.eventRetention;
   const limit = MAX_RETENTION_ROWS;
+  const days = { payload_days: payloadDays, event_days: eventDays, inbox_days: inboxDays };
   const kinds = [
     () => callRow(sql, 'retain', { limit, key_hours: IDEMPOTENCY_KEY_HOURS }),
-    () =>
-      callRow(sql, 'retain_outbox', {
-        limit,
-        payload_days: payloadDays,
-        event_days: eventDays,
-        inbox_days: inboxDays,
-      }),
+    () => callRow(sql, 'retain_outbox', { limit, ...days }),
   ];
   let removed = 0;
   let finished = true;

@@ -1,3 +1,4 @@
+import type { Routines } from '../database/routines.ts';
 import type { SchemaGate } from '../database/schema.ts';
 import type { LiveFeed } from '../history/log.ts';
 import type { EnqueueTogether } from '../jobs/enqueue-together.ts';
@@ -8,7 +9,6 @@ import type { Publisher } from '../outbox/publish.ts';
 import type { relayPass } from '../outbox/relay.ts';
 import type { WatchRequest } from '../output/reader.ts';
 import type { TokenDeps } from '../output/tokens.ts';
-import type { Delivery } from '../queues/settings.ts';
 import type { RecoveredJobs } from '../worker/policy.ts';
 import type { SqlStoreDeps } from '../worker/sql-store.ts';
 
@@ -59,10 +59,8 @@ export interface Platform {
    * as the leader. Undefined: the timer is exact, and runs one dispatcher at a time.
    */
   readonly leaderWaitMs?: number;
-  /** The default of `maxConcurrency`, if the host can't run 100 workers. */
-  readonly maxConcurrency?: number;
-  /** The default of `jobsPerInvocation`, if it is not 1. */
-  readonly jobsPerInvocation?: number;
+  /** This process only adds jobs, so `launch` and `wakeAt` do nothing. Unless it has `forward`, it has nobody to wake. */
+  readonly isProducerOnly?: boolean;
   /** The default of `suspendGrace`, on a host that bills the time for which an invocation waits. */
   readonly suspendGraceMs?: number;
   /** How many steps one invocation may run, on a host that limits subrequests. */
@@ -106,17 +104,8 @@ export interface Slots {
 }
 
 /** A row of `leasehold.due_queues`, which explains the columns. */
-export type DueQueue = {
-  readonly queue: string;
-  readonly due: number;
-  readonly expired: number;
-  readonly startable: number;
-  readonly workers: number;
-  readonly launching: number;
-  readonly is_limited: boolean;
+export type DueQueue = Omit<Routines['due_queues']['row'], 'oldest_due_at'> & {
   readonly oldest_due_at: Date | null;
-  readonly weight: number;
-  readonly delivery: Delivery;
 };
 
 /** What the alerts need of a poll. */

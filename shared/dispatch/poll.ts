@@ -25,11 +25,7 @@ export interface Poll extends PollFacts, Failures {
   readonly has_deferred_work?: boolean;
 }
 
-/**
- * Reads the queues with work, and when more work is due. It changes no job.
- *
- * @example const { queues, next_at } = await readPoll(sql, { limit: 100, perQueue: 10, served: ['emails'] });
- */
+/** Reads the queues with work, and when more work is due. It changes no job. */
 export async function readPoll(sql: Sql, input: DueQuery): Promise<Poll> {
   const { limit, perQueue, served, environment = null } = input;
   const optional = [

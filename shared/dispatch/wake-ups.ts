@@ -104,9 +104,6 @@ export function afterCommit(deps: WakeDeps, changed: Changed): void {
   );
 }
 
-/** The `launch` of a process that only adds jobs. Unless it has `forward`, it has nobody to wake. */
-export async function launchNothing(): Promise<void> {}
-
 type TimerDeps = Pick<DispatchDeps, 'log' | 'timer'> & {
   readonly platform: Pick<Platform, 'wakeAt'>;
 };

@@ -83,6 +83,10 @@ export function configError(problems: readonly FieldProblem[]): LeaseholdError {
   });
 }
 
+export function settingError(path: string, message: string): LeaseholdError {
+  return configError([{ path, message }]);
+}
+
 /** @throws {LeaseholdError} `config_invalid` unless the option is left out, or is an integer from 1 to `most` */
 export function checkCount(
   path: string,

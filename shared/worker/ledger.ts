@@ -178,15 +178,9 @@ export class Ledger {
     const { getQueue, queueSlots } = this.#options;
     const [jobs, slots] = [getQueue(name), queueSlots ? queueSlots.get(name) : Infinity];
     if (jobs === undefined || slots === undefined) return undefined;
-    const counts = { weight: 1, calls: 0, virtualTime: 0, wakes: 0, samples: 0, callMs: undefined };
-    const queue: Queue = {
-      name,
-      jobs,
-      slots,
-      lastJobs: 'plain',
-      mayHaveRecovered: false,
-      ...counts,
-    };
+    const counts = { weight: 1, calls: 0, virtualTime: 0, wakes: 0, samples: 0 };
+    const latest = { callMs: undefined, lastJobs: 'plain', mayHaveRecovered: false } as const;
+    const queue: Queue = { name, jobs, slots, ...counts, ...latest };
     this.#queues.set(name, queue);
     return queue;
   }

@@ -86,12 +86,8 @@ export function createSqlStore(deps: SqlStoreDeps, options: SqlStoreOptions): St
       return { jobs, sentAt };
     },
     heartbeat: async (request, signal) => {
-      const beat = callSql<'heartbeat', Heartbeat>(
-        sql,
-        'heartbeat',
-        { ...request, owner },
-        signal && { signal },
-      );
+      const args = { ...request, owner };
+      const beat: Promise<Heartbeat[]> = callSql(sql, 'heartbeat', args, signal && { signal });
       return (await beat.finally(changed))[0] ?? (LEASE_LOST as Heartbeat);
     },
     complete: (reports, mayWait) => {
@@ -141,11 +137,8 @@ export function createSqlStore(deps: SqlStoreDeps, options: SqlStoreOptions): St
         const [written = LEASE_LOST] = await rows.finally(changed);
         if (write.routine === 'spawn') {
           reportUnlisted(deps, write.jobs);
-          const queues = [...new Set(write.jobs.map(({ queue }) => queue))].slice(
-            0,
-            MAX_WAKE_QUEUES,
-          );
-          wake({ queues, dispatch: true });
+          const queues = [...new Set(write.jobs.map(({ queue }) => queue))];
+          wake({ queues: queues.slice(0, MAX_WAKE_QUEUES), dispatch: true });
         }
         // The losers' children were cancelled, which may have added `onCancel` jobs or unblocked ordering keys.
         if (

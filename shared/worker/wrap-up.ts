@@ -182,7 +182,7 @@ function runsAgain({ outcome }: ReportResult, hasAttempts: boolean): boolean {
 
 const ENDS = new Set<ReportResult['outcome']>(['succeeded', 'cancelled', 'dead', 'escalated']);
 
-/** A job that waits, asks a person or never began has not failed. */
+/** These only control the flow: a job that waits, asks a person or never began has not failed. */
 function isFailure(error: unknown): boolean {
   return !(
     isKind(error, Snooze) ||

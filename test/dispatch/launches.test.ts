@@ -4,7 +4,7 @@ import { describe, expect, test } from 'vitest';
 import { callValue } from '../../shared/database/call-sql.ts';
 import { tick } from '../../shared/dispatch/dispatcher.ts';
 import type { JobPage } from '../../shared/jobs/schemas.ts';
-import { MIN_POLL_MS } from '../../shared/lib/limits.ts';
+import { DEFAULT_MAX_CONCURRENCY, MIN_POLL_MS } from '../../shared/lib/limits.ts';
 import type { Metrics } from '../../shared/metrics/metrics.ts';
 import { claimJob } from '../sql/support/lease-core.ts';
 import { advanceClock, advanceClockTo } from '../support/clock.ts';
@@ -86,16 +86,15 @@ describe('W.3 S1.15 no queue starves', () => {
   });
 
   test('while the workers of producers exceed the default of maxConcurrency, a queue without a worker gets one', async () => {
-    await add('a', MAX_CONCURRENCY + 2);
-    for (let poke = 0; poke <= MAX_CONCURRENCY; poke += 1)
+    await add('a', DEFAULT_MAX_CONCURRENCY + 2);
+    for (let poke = 0; poke <= DEFAULT_MAX_CONCURRENCY; poke += 1)
       await pool.query(`select from leasehold.claim('a', 'poked', gen_random_uuid())`);
     await add('b', 3);
     // Claims would reject a worker beyond a limit that the app has set.
     expect(await launched()).toEqual({});
     const config = { ...lab.deps().config, maxConcurrency: undefined };
-    const byDefault = { config, platform: { maxConcurrency: MAX_CONCURRENCY } };
-    expect((await poll(byDefault)).launches).toEqual({ b: 1 });
-    expect((await poll(byDefault)).launches).toEqual({});
+    expect((await poll({ config })).launches).toEqual({ b: 1 });
+    expect((await poll({ config })).launches).toEqual({});
   });
 
   test('with fewer slots than queues, a weighted lot decides', async () => {

@@ -3,7 +3,7 @@ import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 import { z } from 'zod';
 
 import { createApp } from '../../functions/http/app.ts';
-import { createRemoteFeed, parseViewerUrl } from '../../functions/platforms/cloudflare/remote.ts';
+import { createRemoteFeed, parseObjectUrl } from '../../functions/platforms/cloudflare/remote.ts';
 import { dispatch } from '../../shared/dispatch/dispatcher.ts';
 import { createStreamResponse } from '../../shared/history/log.ts';
 import type { LogEvent } from '../../shared/history/api.ts';
@@ -245,7 +245,7 @@ describe('feeds on other platforms', () => {
   test('B.1 if another object reads the log, a stream does not query the database, not even at its start', async () => {
     const asked: ViewerRequest[] = [];
     const feed = createRemoteFeed(app.deps().feed, async (address) => {
-      asked.push(parseViewerUrl(new URL(address)));
+      asked.push(parseObjectUrl(address) as ViewerRequest);
       return createStreamResponse(new ReadableStream());
     });
     const deps = app.deps({ feed, schema: { verified: false } });
@@ -266,7 +266,7 @@ describe('feeds on other platforms', () => {
     ];
     const seen: ViewerRequest[] = [];
     const feed = createRemoteFeed({ changed: () => undefined }, async (address) => {
-      seen.push(parseViewerUrl(new URL(address)));
+      seen.push(parseObjectUrl(address) as ViewerRequest);
       return createStreamResponse(new ReadableStream());
     });
     for (const viewer of viewers) await feed.open(viewer);

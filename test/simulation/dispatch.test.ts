@@ -205,7 +205,6 @@ async function simulate(ground: Ground, seed: number): Promise<string[]> {
       workerName: `function/${random.below(1e9)}`,
       deadline: () => deadline,
       waitUntil: () => undefined,
-      jobsPerInvocation: hasSlowClaims ? 5 : random.pick([1, 5]),
       feed: { changed: () => undefined, open: () => Promise.reject(new Error('Nobody watches.')) },
       ...(leaderWaitMs && { leaderWaitMs }),
       launch: async (tasks) => {
@@ -219,13 +218,14 @@ async function simulate(ground: Ground, seed: number): Promise<string[]> {
       },
       wakeAt: async (time) => void (happens(0.03) || setAlarm(time)),
     };
+    const jobsPerInvocation = hasSlowClaims ? 5 : random.pick([1, 5]);
     const deps: DispatchDeps = {
       sql,
       log,
       timer,
       platform,
       feed: platform.feed,
-      config: parseConfig({}, { maxConcurrency: slots, insertPokes: hasPokes }),
+      config: parseConfig({}, { maxConcurrency: slots, insertPokes: hasPokes, jobsPerInvocation }),
       handlers: createRegistry(Object.values(jobs)),
       clock: { now: () => now },
       schema: { verified: true },

@@ -76,11 +76,8 @@ function getPath({ rawPath, requestContext: { stage = DEFAULT_STAGE } }: HttpEve
 
 /** Encodes only characters that no encoded path contains, so a path that is already encoded stays unchanged. */
 function encodePath(path: string): string {
-  return path
-    .toWellFormed()
-    .replace(/%(?![\da-f]{2})|[^\x21-\x7e]|[?#"<>\\^`{|}]/gi, (character) =>
-      encodeURIComponent(character),
-    );
+  const unencoded = /%(?![\da-f]{2})|[^\x21-\x7e]|[?#"<>\\^`{|}]/gi;
+  return path.toWellFormed().replace(unencoded, encodeURIComponent);
 }
 
 function toHeaders({ headers, cookies = [] }: HttpEvent): Headers {
@@ -97,21 +94,8 @@ function toBody({ body, isBase64Encoded }: HttpEvent): Uint8Array<ArrayBuffer> |
   return body == null ? null : Buffer.from(body, isBase64Encoded ? 'base64' : 'utf8');
 }
 
-/** Status and headers of a response, as payload format 2.0 wants them. */
-interface ResponseHead {
-  readonly statusCode: number;
-  readonly headers: Readonly<Record<string, string>>;
-  readonly cookies: readonly string[];
-}
-
-/** A response that the function returns as a whole. */
-interface BufferedResponse extends ResponseHead {
-  readonly body: string;
-  readonly isBase64Encoded: boolean;
-}
-
 /** The body is sent as text if its bytes are text, and otherwise in base64. */
-export async function toBufferedResponse(response: Response): Promise<BufferedResponse> {
+export async function toBufferedResponse(response: Response) {
   const bytes = Buffer.from(await response.arrayBuffer());
   const isText = isUtf8(bytes);
   return {
@@ -129,7 +113,7 @@ export async function streamResponse(response: Response, stream: Writable): Prom
   await pipeline(response.body ?? [], output);
 }
 
-function toHead({ status, headers }: Response): ResponseHead {
+function toHead({ status, headers }: Response) {
   return {
     statusCode: status,
     headers: Object.fromEntries([...headers].filter(([name]) => name !== 'set-cookie')),

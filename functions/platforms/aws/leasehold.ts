@@ -11,12 +11,12 @@ import { createLazyFeed } from '../../../shared/history/log.ts';
 import { pause, waitAtMost, waitFields } from '../../../shared/lib/async.ts';
 import { errorFields, LeaseholdError } from '../../../shared/lib/errors.ts';
 import { BILLED_SUSPEND_GRACE_MS, OVERHEAD_SECONDS } from '../../../shared/lib/limits.ts';
-import { configError } from '../../../shared/lib/settings.ts';
+import { settingError } from '../../../shared/lib/settings.ts';
 import { webClock, webIds, webTimer } from '../../../shared/lib/web-ports.ts';
 import { mountedRequest, parseMount } from '../../http/mount.ts';
 import type { Jobs } from '../../jobs.ts';
 import { createCore, getWorkerName, lazy } from '../../leasehold.ts';
-import type { Runtime } from '../../leasehold.ts';
+import type { Invocation } from '../../leasehold.ts';
 import { createJsonLogger } from '../../logger.ts';
 import type { LeaseholdOptions } from '../../options.ts';
 import { rejectWriteInBuild } from '../node/build.ts';
@@ -68,15 +68,8 @@ const TIME_OUT_SECONDS = { least: 10, most: 900 };
 /** Few, because Lambda may start hundreds of containers, and a Postgres accepts only some hundred connections. */
 const CONNECTIONS_PER_CONTAINER = 2;
 
-/** What the invocations of one container share. */
-interface Container {
-  readonly runtime: Runtime;
-  readonly createLauncher: ReturnType<typeof createLaunchers>;
-  readonly workerName: string;
-}
-
 /** A call of one of our handlers. */
-interface Invocation {
+interface HandlerRun {
   readonly deadline: number;
   readonly event?: WorkEvent;
   readonly streams?: boolean;
@@ -86,7 +79,7 @@ interface Invocation {
  * Writes one line of JSON per event. It does not use the console, because the runtime would put time, request id and level in
  * front. Metric filters only read lines that are JSON from the first character.
  */
-export const lambdaLogger = createJsonLogger(webClock, (_level, line) => {
+export const lambdaLogger = createJsonLogger((_level, line) => {
   process.stdout.write(`${line}\n`);
 });
 
@@ -104,7 +97,7 @@ export function leasehold<const List extends readonly Job[]>(
   const { path = '/leasehold' } = options;
   const background = new Set<Promise<unknown>>();
   /** A container runs one invocation at a time. Undefined: it runs a handler of the app, which only adds jobs. */
-  let current: Invocation | undefined;
+  let current: HandlerRun | undefined;
   let hasTime = false;
 
   const waitUntil = (task: Promise<unknown>): void => {
@@ -119,7 +112,7 @@ export function leasehold<const List extends readonly Job[]>(
     options: ['database'],
     defaultLogger: lambdaLogger,
     flush,
-    getInvocation: async (purpose) => {
+    getInvocation: async (purpose): Promise<Invocation> => {
       rejectWriteInBuild(purpose);
       const { event, streams, deadline = Infinity } = current ?? {};
       const { runtime, createLauncher, workerName } = await getContainer();
@@ -140,12 +133,14 @@ export function leasehold<const List extends readonly Job[]>(
         waitUntil,
         buffersResponses: !streams,
         suspendGraceMs: BILLED_SUSPEND_GRACE_MS,
+        deadline: () => deadline,
       };
-      return { runtime, platform: { ...platform, deadline: () => deadline } };
+      return { runtime, platform };
     },
   });
   const { log } = core;
-  const getContainer = lazy(async (): Promise<Container> => {
+  /** What the invocations of one container share. */
+  const getContainer = lazy(async () => {
     const settings = await readSettings(options.use ?? []);
     const { env } = settings;
     const runtime = core.createRuntime({
@@ -235,7 +230,7 @@ export function checkTimeOut(jobs: readonly Job[], remainingMs: number): void {
   const seconds = Math.ceil(remainingMs / 1000);
   if (seconds < TIME_OUT_SECONDS.least) {
     const message = `is ${seconds} s. Set it to at least ${TIME_OUT_SECONDS.least} s, or better to 15 minutes`;
-    throw configError([{ path: 'The time-out of the function that runs jobs', message }]);
+    throw settingError('The time-out of the function that runs jobs', message);
   }
   createRegistry(jobs, { timeLimit: toTimeLimit(seconds) });
 }

@@ -8,10 +8,9 @@
  *   counts its depth in the chain. Unless the function allows loops, a long chain ends here, and the timer starts the next.
  * - **The quota.** The app's own functions share it with the workers, so these get only a part.
  */
-import type { DispatchDeps } from '../../../shared/dispatch/platform.ts';
 import * as z from 'zod';
 
-import type { Platform } from '../../../shared/dispatch/platform.ts';
+import type { DispatchDeps, Platform } from '../../../shared/dispatch/platform.ts';
 import { inParallel } from '../../../shared/lib/async.ts';
 import type { Config } from '../../../shared/lib/config.ts';
 import { DEFAULT_MAX_CONCURRENCY } from '../../../shared/lib/limits.ts';

@@ -1,4 +1,5 @@
 /** What the clients of AWS share: their options, and the meaning of their errors. */
+import { valueAt } from '../../../shared/lib/json.ts';
 import type { PublishOutcome } from '../../../shared/outbox/publish.ts';
 
 /** Options of all AWS clients. Their calls are small and safe to repeat. */
@@ -43,7 +44,7 @@ const AWAY = new Set([
  */
 export function awsFailure(service: string, thrown: unknown, remedy: string): PublishOutcome {
   const name = thrown instanceof Error ? thrown.name : '';
-  const responded = getStatus(thrown) !== undefined;
+  const responded = typeof valueAt(thrown, ['$metadata', 'httpStatusCode']) === 'number';
   return toAwsFailure(service, responded || AWAY.has(name) ? name : undefined, remedy);
 }
 
@@ -60,23 +61,12 @@ export function toAwsFailure(
   const word = /^[A-Za-z][A-Za-z0-9]{0,63}$/.test(name) ? name : 'UnknownError';
   const code = `${service}_${snakeCase(word)}`;
   if (REJECTIONS.has(name)) {
-    return {
-      outcome: 'rejected',
-      error: { code, message: `The service rejected the event: ${word}.` },
-    };
+    const message = `The service rejected the event: ${word}.`;
+    return { outcome: 'rejected', error: { code, message } };
   }
   return AWAY.has(name)
     ? { outcome: 'failed', error: { code, message: `${word}: ${remedy}` }, away: true }
     : { outcome: 'failed', error: { code, message: `The service responded with ${word}.` } };
-}
-
-function getStatus(thrown: unknown): number | undefined {
-  if (typeof thrown !== 'object' || thrown === null || !('$metadata' in thrown)) return undefined;
-  const { $metadata: metadata } = thrown;
-  if (typeof metadata !== 'object' || metadata === null) return undefined;
-  return 'httpStatusCode' in metadata && typeof metadata.httpStatusCode === 'number'
-    ? metadata.httpStatusCode
-    : undefined;
 }
 
 /** Turns `ThrottlingException` into `throttling_exception`, and `KMSAccessDenied` into `kms_access_denied`. */

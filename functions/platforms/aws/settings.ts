@@ -2,7 +2,7 @@
 import process from 'node:process';
 
 import { LeaseholdError } from '../../../shared/lib/errors.ts';
-import { configError, parseSettings, textSetting } from '../../../shared/lib/settings.ts';
+import { settingError, parseSettings, textSetting } from '../../../shared/lib/settings.ts';
 import type { Extension } from '../../extension.ts';
 
 export type Variables = Readonly<Record<string, string | undefined>>;
@@ -24,18 +24,11 @@ export interface LambdaSettings {
 
 /** An optional part for Lambda. Each needs its own client of AWS, so each has its own sub-path. */
 export interface LambdaExtension extends Extension {
-  /** @internal Reads names and values like those of environment variables. Undefined: it is for another store. */
-  readonly secrets?: (ref: SecretsRef) => Promise<Variables> | undefined;
+  /** @internal Reads variables from the secret or the path that `LEASEHOLD_SECRETS` names after this store's prefix. */
+  readonly secrets?: { readonly [store: string]: (name: string) => Promise<Variables> };
   /** @internal It may throw `config_invalid`. */
   readonly createScheduler?: (env: Variables, workerFunction: string) => Schedule | undefined;
 }
-
-/** Where the secrets of a deployment are stored. */
-type SecretsRef =
-  /** One secret in Secrets Manager. Its value is a JSON object with names and values of variables. */
-  | { readonly store: 'secretsmanager'; readonly id: string }
-  /** Parameters in Systems Manager, directly under a path. Each one is named after its variable. */
-  | { readonly store: 'ssm'; readonly path: string };
 
 const matching = (pattern: RegExp, rule: string) => textSetting(pattern, rule).optional();
 
@@ -73,7 +66,7 @@ export async function readSettings(
   const workerFunction = values.workerFunction ?? variables['AWS_LAMBDA_FUNCTION_NAME'];
   if (workerFunction === undefined) {
     const message = 'is not set. Set it to the name of the function whose handler is `work`';
-    throw configError([{ path: 'LEASEHOLD_WORKER_FUNCTION', message }]);
+    throw settingError('LEASEHOLD_WORKER_FUNCTION', message);
   }
   const secrets = values.secrets === undefined ? {} : await readSecrets(values.secrets, use);
   const withSecrets = { ...secrets, ...variables };
@@ -88,24 +81,19 @@ export async function readSettings(
 }
 
 async function readSecrets(text: string, use: readonly LambdaExtension[]): Promise<Variables> {
-  const name = text.slice(text.indexOf(':') + 1);
-  const ref: SecretsRef = text.startsWith('ssm:')
-    ? { store: 'ssm', path: name }
-    : { store: 'secretsmanager', id: name };
+  const store = text.slice(0, text.indexOf(':'));
+  const read = use.find((part) => part.secrets?.[store])?.secrets?.[store];
   const path = 'LEASEHOLD_SECRETS';
   try {
-    for (const { secrets } of use) {
-      const found = await secrets?.(ref);
-      if (found !== undefined) return found;
-    }
+    if (read) return await read(text.slice(store.length + 1));
   } catch (error) {
     if (error instanceof LeaseholdError) throw error;
     // Only the name, such as AccessDeniedException, because the text may contain the account number.
     const reason = error instanceof Error ? error.name : 'unknown';
-    throw configError([{ path, message: `cannot be read: ${reason}` }]);
+    throw settingError(path, `cannot be read: ${reason}`);
   }
   const [part, subPath] =
-    ref.store === 'ssm' ? ['ssm', 'aws-ssm'] : ['secretsManager', 'aws-secrets-manager'];
+    store === 'ssm' ? ['ssm', 'aws-ssm'] : ['secretsManager', 'aws-secrets-manager'];
   const message = `needs this option of leasehold(): use: [${part}], with ${part} from 'leasehold/${subPath}'`;
-  throw configError([{ path, message }]);
+  throw settingError(path, message);
 }

@@ -26,7 +26,7 @@ export function hyperdrive({ connectionString }: { readonly connectionString: st
     cancel: () => Promise.resolve(),
     redact: createRedactor(connectionString),
   };
-  const log = createJsonLogger(webClock);
+  const log = createJsonLogger();
   const ports = { clock: webClock, timer: webTimer, random: webRandom, log };
   const sql = createClientSql(source, ports);
   return { query: (text, values, options) => sql.query(`${UNCACHED}${text}`, values, options) };

@@ -6,7 +6,7 @@ import type { Env } from '../../../shared/handlers/context.ts';
 import type { Job } from '../../../shared/handlers/define-job.ts';
 import { errorFields, LeaseholdError } from '../../../shared/lib/errors.ts';
 import type { Sql } from '../../../shared/lib/ports.ts';
-import { configError } from '../../../shared/lib/settings.ts';
+import { settingError } from '../../../shared/lib/settings.ts';
 import { createAsyncStorage, webClock, webIds, webTimer } from '../../../shared/lib/web-ports.ts';
 import { mountedRequest, parseMount } from '../../http/mount.ts';
 import type { Jobs } from '../../jobs.ts';
@@ -73,8 +73,7 @@ export function leasehold<const List extends readonly Job[]>(
   options: CloudflareOptions<List>,
 ): CloudflareJobs<List> {
   const { path = '/leasehold', plan = 'free' } = options;
-  if (plan !== 'free' && plan !== 'paid')
-    throw configError([{ path: 'plan', message: "must be 'free' or 'paid'" }]);
+  if (plan !== 'free' && plan !== 'paid') throw settingError('plan', "must be 'free' or 'paid'");
   const requests = createAsyncStorage<UserRequest>();
   const core = createCore(options, {
     mount: parseMount(path),
@@ -86,10 +85,8 @@ export function leasehold<const List extends readonly Job[]>(
         return { runtime, platform: createPlatform(isolate, requests?.getStore()) };
       // A build may prerender pages with the same stub as the dev server.
       if (globals['process']?.env['NODE_ENV'] !== 'production') resident.startSoon();
-      return {
-        runtime,
-        platform: resident.getWorker()?.platform ?? createIdlePlatform(runtime, isolate.workerName),
-      };
+      const platform = resident.getWorker()?.platform;
+      return { runtime, platform: platform ?? createIdlePlatform(runtime, isolate.workerName) };
     },
   });
   const { log } = core;
@@ -114,8 +111,8 @@ export function leasehold<const List extends readonly Job[]>(
         timeLimit: TIME_LIMIT,
       }),
       workerName: getWorkerName(`cloudflare/${webIds.uuidv7().slice(-8)}`, options, env),
-      wakes: { waiting: undefined, sentAt: undefined },
-      hints: { waiting: undefined, sentAt: undefined },
+      wakes: {},
+      hints: {},
       plan,
       mutedUntil: 0,
     };

@@ -20,6 +20,7 @@ import {
   createRemoteFeed,
   createRemoteMetrics,
   sendBatched,
+  toObjectUrl,
 } from './remote.ts';
 import type { Batch, MetricsResult } from './remote.ts';
 
@@ -153,10 +154,8 @@ export function createPlatform(isolate: Isolate, request?: UserRequest): Platfor
       async (address) => await getObject(isolate, FEED).fetch(new Request(address)),
     ),
     openWatch: async (watch) => {
-      const address = `${WATCH_URL}?${encodeURIComponent(JSON.stringify(watch))}`;
-      const { status, body } = await getObject(isolate, `watch-${watch.jobId}`).fetch(
-        new Request(address),
-      );
+      const opening = new Request(toObjectUrl(WATCH_URL, watch));
+      const { status, body } = await getObject(isolate, `watch-${watch.jobId}`).fetch(opening);
       if (status !== 503) return body ?? undefined;
       throw new LeaseholdError('database_unavailable', 'The job could not be read.');
     },
@@ -177,10 +176,8 @@ export function createPlatform(isolate: Isolate, request?: UserRequest): Platfor
 async function startRunner(isolate: Isolate, tasks: readonly Task[]): Promise<void> {
   let failure: unknown = new Error('All runners are busy.');
   for (const count of RUNNERS) {
-    const runner = getObject(
-      isolate,
-      `runner-${Math.floor(isolate.runtime.ports.random.next() * count)}`,
-    );
+    const number = Math.floor(isolate.runtime.ports.random.next() * count);
+    const runner = getObject(isolate, `runner-${number}`);
     try {
       if (await runner.run(tasks)) return;
     } catch (error) {

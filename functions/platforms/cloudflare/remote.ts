@@ -3,12 +3,11 @@
  * side,
  * and the formats that both sides share.
  */
-import type { LiveFeed, ViewerRequest } from '../../../shared/history/log.ts';
+import type { LiveFeed } from '../../../shared/history/log.ts';
 import { feedFull } from '../../../shared/history/viewers.ts';
 import { waitAtMost } from '../../../shared/lib/async.ts';
 import { defined } from '../../../shared/lib/collections.ts';
 import { LeaseholdError } from '../../../shared/lib/errors.ts';
-import type { ErrorCode } from '../../../shared/lib/errors.ts';
 import { FEED_BATCH_MS, FEED_HINT_TIMEOUT_MS } from '../../../shared/lib/limits.ts';
 import type { Clock, EventFeed, Timer } from '../../../shared/lib/ports.ts';
 import type { Metrics, MetricsSource } from '../../../shared/metrics/metrics.ts';
@@ -27,7 +26,7 @@ export function createRemoteFeed(
   return {
     changed: () => hints.changed(),
     open: async (viewer) => {
-      const { ok, status, body } = await fetch(toViewerUrl(viewer));
+      const { ok, status, body } = await fetch(toObjectUrl(FEED_URL, viewer));
       if (status === FEED_FULL_STATUS) throw feedFull();
       if (!ok || body === null) throw new Error('The live feed returned no stream.');
       return body;
@@ -35,45 +34,21 @@ export function createRemoteFeed(
   };
 }
 
-const INTERNAL_URL = 'https://leasehold.internal/stream';
+const FEED_URL = 'https://leasehold.internal/stream';
 
-/** Encodes a viewer's request as a URL. A Worker sends it to the object that runs the feed. */
-function toViewerUrl({ actor, cursor, lost, queue, queues, endsAt }: ViewerRequest): string {
-  const url = new URL(INTERNAL_URL);
-  if (actor !== undefined) url.searchParams.set('actor', actor);
-  if (cursor !== undefined) url.searchParams.set('cursor', cursor);
-  if (lost === true) url.searchParams.set('lost', 'true');
-  if (queue !== undefined) url.searchParams.set('queue', queue);
-  if (queues !== undefined) url.searchParams.set('limited', 'true');
-  for (const name of queues ?? []) url.searchParams.append('only', name);
-  if (endsAt !== undefined) url.searchParams.set('ends_at', String(endsAt));
-  return url.href;
+/** A Worker opens a stream of an object with `fetch`, so the arguments travel as JSON in the URL. */
+export function toObjectUrl(base: string, request: object): string {
+  return `${base}?${encodeURIComponent(JSON.stringify(request))}`;
 }
 
-/** Decodes a URL of `toViewerUrl`. */
-export function parseViewerUrl({ searchParams }: URL): ViewerRequest {
-  const [actor, cursor, queue, endsAt] = ['actor', 'cursor', 'queue', 'ends_at'].map((name) =>
-    searchParams.get(name),
-  );
-  return {
-    ...(typeof actor === 'string' ? { actor } : {}),
-    ...(typeof cursor === 'string' ? { cursor } : {}),
-    ...(searchParams.has('lost') ? { lost: true } : {}),
-    ...(typeof queue === 'string' ? { queue } : {}),
-    ...(searchParams.has('limited') ? { queues: searchParams.getAll('only') } : {}),
-    ...(typeof endsAt === 'string' ? { endsAt: Number(endsAt) } : {}),
-  };
+export function parseObjectUrl(url: string): unknown {
+  return JSON.parse(decodeURIComponent(new URL(url).search.slice(1)));
 }
 
 /** The result of a durable object to a query for metrics. Errors are values here, because thrown ones lose their class. */
 export type MetricsResult =
   | { readonly ok: true; readonly metrics: Metrics }
-  | {
-      readonly ok: false;
-      readonly code: ErrorCode;
-      readonly message: string;
-      readonly retryAfterSeconds?: number;
-    };
+  | ({ readonly ok: false } & Pick<LeaseholdError, 'code' | 'message' | 'retryAfterSeconds'>);
 
 /** Reads the metrics inside the durable object. */
 export async function toMetricsResult(read: () => Promise<Metrics>): Promise<MetricsResult> {
@@ -83,7 +58,7 @@ export async function toMetricsResult(read: () => Promise<Metrics>): Promise<Met
     // An unexpected error reaches the Worker with its message, and is logged there.
     if (!(thrown instanceof LeaseholdError)) throw thrown;
     const { code, message, retryAfterSeconds } = thrown;
-    return { ok: false, ...defined({ code, message, retryAfterSeconds }) };
+    return { ok: false, code, message, retryAfterSeconds };
   }
 }
 
@@ -131,9 +106,9 @@ export function createBatchedEventFeed(options: BatchedEventFeedOptions): EventF
 /** What an isolate keeps between requests. These values may be lost. */
 export interface Batch<Value> {
   /** What was not sent yet. */
-  waiting: Value | undefined;
+  waiting?: Value | undefined;
   /** When the sending request last sent something. Undefined: no request is sending. */
-  sentAt: number | undefined;
+  sentAt?: number | undefined;
 }
 
 interface SendBatchedOptions<Value> {

@@ -6,6 +6,7 @@ import { tick, wake } from '../../../shared/dispatch/dispatcher.ts';
 import type { Task } from '../../../shared/dispatch/platform.ts';
 import type { FeedHub } from '../../../shared/history/feed.ts';
 import { createStreamResponse } from '../../../shared/history/log.ts';
+import type { ViewerRequest } from '../../../shared/history/log.ts';
 import { errorFields, LeaseholdError } from '../../../shared/lib/errors.ts';
 import { webClock, webTimer } from '../../../shared/lib/web-ports.ts';
 import { createStoredMetrics } from '../../../shared/metrics/metrics.ts';
@@ -22,7 +23,7 @@ import {
   WATCH_URL,
 } from './platform.ts';
 import type { TimerStub, Isolate, Workers } from './platform.ts';
-import { FEED_FULL_STATUS, parseViewerUrl, toMetricsResult } from './remote.ts';
+import { FEED_FULL_STATUS, parseObjectUrl, toMetricsResult } from './remote.ts';
 import type { MetricsResult } from './remote.ts';
 
 /** The dev server of a framework may run the app in Node, with a stub for the module that has no such class. */
@@ -48,7 +49,6 @@ export class LeaseholdTimer extends DurableObject implements TimerStub {
   readonly #timer = new WakeTimer(this.ctx.storage);
   readonly #runner = new Runner(this.ctx.storage);
   readonly #feed = new Feed(this.ctx.storage);
-  readonly #watch = new Watch();
 
   wakeAt(time: number, keep?: boolean): Promise<void> {
     return this.#timer.wakeAt(time, keep);
@@ -73,12 +73,14 @@ export class LeaseholdTimer extends DurableObject implements TimerStub {
   override alarm(info?: { readonly isRetry: boolean }): Promise<void> {
     if (this.ctx.id.name !== TIMER) return this.#runner.alarm();
     // A wrapper around this class may not pass the argument on.
-    return this.#timer.alarm(info?.isRetry ?? true);
+    return this.#timer.fire(info?.isRetry ?? true);
   }
 
   /** Opens a stream for a viewer. Only the Worker can call this, after it has checked the viewer's access. */
   override fetch({ url }: Request): Promise<Response> {
-    return (url.startsWith(WATCH_URL) ? this.#watch : this.#feed).open(new URL(url));
+    const request = parseObjectUrl(url);
+    if (url.startsWith(WATCH_URL)) return watchJob(request as WatchRequest);
+    return this.#feed.open(request as ViewerRequest);
   }
 }
 
@@ -86,41 +88,32 @@ export class LeaseholdTimer extends DurableObject implements TimerStub {
  * `timer` keeps the time. Each alarm is one poll of the dispatcher. It usually fires to the millisecond, but up to a minute
  * late when the object moves.
  */
-class WakeTimer {
+class WakeTimer extends AlarmTimer {
   readonly #storage: AlarmStorage;
-  readonly #timer: AlarmTimer;
   /** Unknown while the settings are invalid. The timer must go on all the same. */
   #sweepMs: number | undefined;
 
   constructor(storage: AlarmStorage) {
-    this.#storage = storage;
-    this.#timer = new AlarmTimer({
+    super({
       storage,
       clock: webClock,
       timer: webTimer,
-      log: createJsonLogger(webClock),
+      log: createJsonLogger(),
       tick: (signal) => this.#tick(signal),
       sweepMs: () => this.#sweepMs,
     });
+    this.#storage = storage;
   }
 
-  async wakeAt(time: number, keep?: boolean): Promise<void> {
-    await this.#timer.wakeAt(time, keep);
-  }
-
-  async check(): Promise<void> {
-    await ((await this.#hasNewCode()) ? this.#timer.wakeAt(webClock.now()) : this.#timer.check());
-  }
-
-  async alarm(isRetry: boolean): Promise<void> {
-    await this.#timer.fire(isRetry);
+  override async check(): Promise<void> {
+    await ((await this.#hasNewCode()) ? this.wakeAt(webClock.now()) : super.check());
   }
 
   async #tick(signal: AbortSignal): Promise<void> {
     const isolate = getIsolate();
     const deps = isolate.runtime.createDeps({
       ...createPlatform(isolate),
-      wakeAt: (time) => this.#timer.wakeAt(time),
+      wakeAt: (time) => this.wakeAt(time),
       // Only one timer runs at a time, so its version of the code replaces all others at once.
       declarer: { seconds: 0 },
     });
@@ -202,11 +195,11 @@ class Feed {
     return result;
   }
 
-  async open(url: URL): Promise<Response> {
+  async open(viewer: ViewerRequest): Promise<Response> {
     const { createFeedHub } = await import('../../../shared/history/feed.ts');
     this.#hub ??= createFeedHub(getIsolate().runtime.ports);
     try {
-      const stream = await this.#hub.open(parseViewerUrl(url));
+      const stream = await this.#hub.open(viewer);
       if (!this.#isPolling) void this.#pollWhileMuted(this.#hub);
       return createStreamResponse(stream);
     } catch (error) {
@@ -234,20 +227,16 @@ class Feed {
   }
 }
 
-/** `watch-<job id>` reads the output of one job for all who watch it. It stores nothing. */
-class Watch {
-  /** Responds without a body if there is no such job. */
-  async open({ search }: URL): Promise<Response> {
-    const { ports } = getIsolate().runtime;
-    const watch = JSON.parse(decodeURIComponent(search.slice(1))) as WatchRequest;
-    const { openWatch } = await import('../../../shared/output/reader.ts');
-    try {
-      const stream = await openWatch(ports, { ...watch, maxReads: watch.maxReads ?? WATCH_READS });
-      return stream ? createStreamResponse(stream) : new Response(null, { status: 204 });
-    } catch (error) {
-      ports.log.warn('watch_failed', { job_id: watch.jobId, ...errorFields(error) });
-      return new Response(null, { status: 503 });
-    }
+/** `watch-<job id>` reads the output of one job for all who watch it, and stores nothing. For an unknown job, there is no body. */
+async function watchJob(watch: WatchRequest): Promise<Response> {
+  const { ports } = getIsolate().runtime;
+  const { openWatch } = await import('../../../shared/output/reader.ts');
+  try {
+    const stream = await openWatch(ports, { ...watch, maxReads: watch.maxReads ?? WATCH_READS });
+    return stream ? createStreamResponse(stream) : new Response(null, { status: 204 });
+  } catch (error) {
+    ports.log.warn('watch_failed', { job_id: watch.jobId, ...errorFields(error) });
+    return new Response(null, { status: 503 });
   }
 }
 

@@ -35,12 +35,8 @@ interface DashboardOptions {
  * @returns the link that signs in, and the function that stops the server
  * @throws {LeaseholdError} if the database is away or not migrated
  */
-export async function startDashboard({
-  connectionString,
-  port,
-  isReadOnly,
-  app,
-}: DashboardOptions) {
+export async function startDashboard(options: DashboardOptions) {
+  const { connectionString, port, isReadOnly, app } = options;
   const token = randomBytes(32).toString('base64url');
   const tokenHash = hash(token);
   // Comparing hashes tells a caller nothing by its time.

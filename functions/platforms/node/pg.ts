@@ -6,7 +6,6 @@
  * - A statement that is aborted is also cancelled on the server.
  */
 import { createConnection } from 'node:net';
-import type { NetConnectOpts } from 'node:net';
 
 import { createClientSql, FIRST_TRY_TIMEOUT_MS } from '../../../shared/database/driver.ts';
 import type { SqlClient, SqlPorts } from '../../../shared/database/driver.ts';
@@ -24,7 +23,7 @@ import {
 } from '../../../shared/database/pool.ts';
 import type { PoolClients } from '../../../shared/database/pool.ts';
 import type { Logger, Sql, Timer } from '../../../shared/lib/ports.ts';
-import { configError } from '../../../shared/lib/settings.ts';
+import { settingError } from '../../../shared/lib/settings.ts';
 import { webClock, webIds, webRandom, webTimer } from '../../../shared/lib/web-ports.ts';
 
 type Variables = Readonly<Record<string, string | undefined>>;
@@ -60,7 +59,7 @@ export async function openDatabase(
     if (typeof chosen === 'object' && typeof chosen.connect === 'function')
       return createPgSql(chosen, ports);
     const message = "must be a Pool of pg. For PGlite, use createTestQueue from 'leasehold/pglite'";
-    throw configError([{ path: 'database', message }]);
+    throw settingError('database', message);
   }
   const connectionString = env['DATABASE_URL'];
   if (!connectionString) throw databaseMissing();
@@ -261,38 +260,23 @@ const CANCEL_REQUEST_CODE = 80_877_102;
  * Resolves when the server has closed that connection, even if the statement was not cancelled.
  */
 export function cancelStatement(client: object): Promise<void> {
-  const target = getCancelTarget(client);
-  if (target === undefined) return Promise.resolve();
+  // `pg` stores all of this in the client, but its types don't include the keys.
+  const { processID, secretKey, host, port } = client as Record<string, unknown>;
+  if (typeof processID !== 'number' || typeof secretKey !== 'number') return Promise.resolve();
+  if (typeof host !== 'string' || typeof port !== 'number') return Promise.resolve();
+  // A path is the folder of a Unix socket.
+  const address = host.startsWith('/') ? { path: `${host}/.s.PGSQL.${port}` } : { host, port };
   const message = Buffer.alloc(16);
   message.writeInt32BE(16, 0);
   message.writeInt32BE(CANCEL_REQUEST_CODE, 4);
-  message.writeInt32BE(target.processId, 8);
-  message.writeInt32BE(target.secretKey, 12);
+  message.writeInt32BE(processID, 8);
+  message.writeInt32BE(secretKey, 12);
   return new Promise((resolve) => {
     // Wait until the server closes the connection. If we closed it first, PgBouncer would drop the request.
-    const socket = createConnection(target.address, () => socket.write(message));
+    const socket = createConnection(address, () => socket.write(message));
     socket.setTimeout(CANCEL_GRACE_MS, () => socket.destroy());
     socket.on('error', () => undefined);
     socket.on('close', () => resolve());
     socket.resume();
   });
-}
-
-interface Target {
-  readonly processId: number;
-  readonly secretKey: number;
-  readonly address: NetConnectOpts;
-}
-
-/** `pg` stores all of this in the client, but its types don't include the keys. */
-function getCancelTarget(client: object): Target | undefined {
-  if (!('processID' in client && 'secretKey' in client && 'host' in client && 'port' in client)) {
-    return undefined;
-  }
-  const { processID: processId, secretKey, host, port } = client;
-  if (typeof processId !== 'number' || typeof secretKey !== 'number') return undefined;
-  if (typeof host !== 'string' || typeof port !== 'number') return undefined;
-  // A path is the folder of a Unix socket.
-  const address = host.startsWith('/') ? { path: `${host}/.s.PGSQL.${port}` } : { host, port };
-  return { processId, secretKey, address };
 }

@@ -5,7 +5,7 @@ import { errorFields } from '../../../shared/lib/errors.ts';
 import { signJwt } from '../../../shared/lib/jwt.ts';
 import { MAX_WAKE_QUEUES, WAKE_TIMEOUT_MS } from '../../../shared/lib/limits.ts';
 import type { Logger } from '../../../shared/lib/ports.ts';
-import { configError } from '../../../shared/lib/settings.ts';
+import { settingError } from '../../../shared/lib/settings.ts';
 import { webClock } from '../../../shared/lib/web-ports.ts';
 import { getDevToken } from '../../leasehold.ts';
 
@@ -29,7 +29,7 @@ export function createForward(
   const url = URL.parse(wakeUrl);
   if (url === null || !/^https?:$/.test(url.protocol) || url.username + url.password !== '') {
     const message = 'must be a URL without a login, such as https://worker.example.com/leasehold';
-    throw configError([{ path: 'wakeUrl', message }]);
+    throw settingError('wakeUrl', message);
   }
   url.pathname = url.pathname.replace(/\/?$/, '/v1/wake');
   const devToken = getDevToken(process.env);

@@ -32,7 +32,7 @@ import { webClock } from '../../../shared/lib/web-ports.ts';
 import type { MessageQueue, QueueMessage } from '../../extension.ts';
 
 interface FunctionSettings {
-  /** Creates the ports for the current invocation, with `FunctionHost.platform`. */
+  /** Creates the ports for the current invocation, with this host's `platform`. */
   readonly deps: () => Promise<DispatchDeps>;
   readonly log: Logger;
   /** Keeps the current request's invocation alive. Undefined: the host has no way. */
@@ -48,16 +48,6 @@ interface FunctionSettings {
   readonly queue: MessageQueue | undefined;
   /** Whether the queue wakes an idle app for the safety sweep. */
   readonly sweeps: boolean;
-}
-
-interface FunctionHost {
-  readonly isInRequest: () => boolean;
-  /** @param hasRequest the caller serves a request, whatever the host says */
-  readonly platform: (config: Config, hasRequest: boolean) => Partial<Platform>;
-  /** Serves the cron, and the app's own requests. It responds with 202 or 401. The cron gets 503 if its tick cannot poll. */
-  readonly serveCron: (request: Request) => Promise<Response>;
-  /** Serves a delivery of the queue. Without the secret, the queue is not used. */
-  readonly serveQueue: (request: Request) => Promise<Response>;
 }
 
 type Message = Task | { readonly task: 'wake' } | { readonly task: 'tick' };
@@ -92,7 +82,7 @@ interface Invocation {
   tasks?: number;
 }
 
-export function createFunctionHost(settings: FunctionSettings): FunctionHost {
+export function createFunctionHost(settings: FunctionSettings) {
   const { deps, log, secret } = settings;
   const queue = settings.queue && secret ? withSignatures(settings.queue, secret) : undefined;
   const invocations = new AsyncLocalStorage<Invocation>();
@@ -121,14 +111,8 @@ export function createFunctionHost(settings: FunctionSettings): FunctionHost {
     const snapshot = AsyncLocalStorage.snapshot();
     const inRequest: Invocation['inRequest'] = (call) =>
       invocation.tasks === 0 ? call() : snapshot(call);
-    const invocation: Invocation = {
-      deadline,
-      halfway,
-      leaderWaitMs,
-      isOurs,
-      isRequest,
-      inRequest,
-    };
+    const times = { deadline, halfway, leaderWaitMs };
+    const invocation: Invocation = { ...times, isOurs, isRequest, inRequest };
     return invocation;
   };
 
@@ -191,19 +175,17 @@ export function createFunctionHost(settings: FunctionSettings): FunctionHost {
     if (task === 'relay' || task === 'maintenance') return await runTask(current, { task });
     // The leader must stop halfway through the invocation, because if sending fails, its workers run here and need the rest.
     const deadline = (): number => invocation.halfway + 2 * REPORT_MARGIN_MS;
+    const shortened = { ...current, platform: { ...platform, deadline } };
     try {
-      await (task === 'tick' ? tick : wake)(
-        { ...current, platform: { ...platform, deadline } },
-        undefined,
-        onPolled,
-      );
+      await (task === 'tick' ? tick(shortened, undefined, onPolled) : wake(shortened));
     } catch (error) {
       log.error('poll_failed', errorFields(error));
       await setWakeTimer(current, webClock.now() + invocation.leaderWaitMs + RETRY_MS);
     }
   };
 
-  const platform: FunctionHost['platform'] = (config, hasRequest) => {
+  /** @param hasRequest the caller serves a request, whatever the host says */
+  const platform = (config: Config, hasRequest: boolean): Partial<Platform> => {
     const current = invocations.getStore();
     const invocation =
       current === undefined || current.tasks === 0
@@ -243,6 +225,7 @@ export function createFunctionHost(settings: FunctionSettings): FunctionHost {
       );
     }
     return {
+      isProducerOnly: false,
       leaderWaitMs,
       suspendGraceMs: BILLED_SUSPEND_GRACE_MS,
       waitUntil,
@@ -260,11 +243,10 @@ export function createFunctionHost(settings: FunctionSettings): FunctionHost {
   return {
     platform,
     isInRequest: () => invocations.getStore()?.isRequest === true || settings.isInRequest(),
-    serveCron: async (request) => {
-      if (
-        !secret ||
-        !isSameSecret(request.headers.get('authorization') ?? '', `Bearer ${secret}`)
-      ) {
+    /** Serves the cron, and the app's own requests. It responds with 202 or 401. The cron gets 503 if its tick cannot poll. */
+    serveCron: async (request: Request): Promise<Response> => {
+      const authorization = request.headers.get('authorization') ?? '';
+      if (!secret || !isSameSecret(authorization, `Bearer ${secret}`)) {
         const text = 'CRON_SECRET is not set, or differs from the one in the request.';
         return new Response(text, { status: 401 });
       }
@@ -275,18 +257,14 @@ export function createFunctionHost(settings: FunctionSettings): FunctionHost {
       if (webClock.now() > invocation.halfway) return new Response(null, { status: 202 });
       const message = parseMessage(body) ?? { task: 'tick' };
       const status = await new Promise<number>((respond) => {
-        const running = run(invocation, message, () => respond(202));
-        keepAlive(
-          track(
-            invocation,
-            running.finally(() => respond(503)),
-          ),
-        );
+        const running = run(invocation, message, () => respond(202)).finally(() => respond(503));
+        keepAlive(track(invocation, running));
         if (message.task !== 'tick') respond(202);
       });
       return new Response(null, { status });
     },
-    serveQueue: async (request) => {
+    /** Serves a delivery of the queue. Without the secret, the queue is not used. */
+    serveQueue: async (request: Request): Promise<Response> => {
       if (queue === undefined) return new Response('Not found', { status: 404 });
       const invocation = open(true);
       return await queue.receive(request, async (payload) => {

@@ -9,7 +9,7 @@ import type { Platform } from '../../../shared/dispatch/platform.ts';
 import type { Job } from '../../../shared/handlers/define-job.ts';
 import { guardLogger } from '../../../shared/lib/guard-logger.ts';
 import { OVERHEAD_SECONDS } from '../../../shared/lib/limits.ts';
-import { checkCount, configError } from '../../../shared/lib/settings.ts';
+import { checkCount, settingError } from '../../../shared/lib/settings.ts';
 import { webClock, webIds } from '../../../shared/lib/web-ports.ts';
 import type { RecoveredJobs } from '../../../shared/worker/policy.ts';
 import { parseMount } from '../../http/mount.ts';
@@ -82,22 +82,18 @@ export function createServerlessJobs<const List extends readonly Job[]>(
     checkCount('maxDuration', options.maxDuration, 86_400) ?? host?.seconds ?? Infinity;
   if (options.waitUntil !== undefined && seconds === Infinity) {
     const message = 'is required with waitUntil: the seconds after which your host ends a function';
-    throw configError([{ path: 'maxDuration', message }]);
+    throw settingError('maxDuration', message);
   }
   // A process begins jobs only in the first half of its life.
   const usable = host?.startedAt === undefined ? seconds : Math.floor(seconds / 2);
   if (usable <= OVERHEAD_SECONDS)
-    throw configError([
-      { path: 'maxDuration', message: 'is too short for any job. Give the function at least 12 s' },
-    ]);
+    throw settingError('maxDuration', 'is too short for any job. Give the function at least 12 s');
   if (options.url && !/^https?:$/.test(URL.parse(options.url)?.protocol ?? ''))
-    throw configError([
-      { path: 'url', message: 'must be a URL such as https://www.example.com, or false' },
-    ]);
+    throw settingError('url', 'must be a URL such as https://www.example.com, or false');
   const toCron = (path = '/leasehold'): string => `${parseMount(path)?.api ?? ''}/cron`;
   const functions = createFunctionHost({
     deps: () => getDeps(),
-    log: guardLogger(options.logger, createJsonLogger(webClock)),
+    log: guardLogger(options.logger, createJsonLogger()),
     waitUntil:
       options.waitUntil ??
       (ofFramework

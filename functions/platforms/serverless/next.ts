@@ -9,13 +9,10 @@ export interface NextJobs<
   List extends readonly Job[] = readonly Job[],
 > extends ServerlessJobs<List> {
   /** The exports of `app/leasehold/[[...path]]/route.ts`: the dashboard, the HTTP API and `/leasehold/cron`. Only `watchOrigins` needs `OPTIONS`. */
-  readonly route: Readonly<
-    Record<
-      'GET' | 'POST' | 'PUT' | 'PATCH' | 'DELETE' | 'OPTIONS',
-      (request: Request) => Promise<Response>
-    >
-  >;
+  readonly route: Readonly<Record<Method, (request: Request) => Promise<Response>>>;
 }
+
+type Method = 'GET' | 'POST' | 'PUT' | 'PATCH' | 'DELETE' | 'OPTIONS';
 
 /**
  * Runs jobs in a Next.js app. On your own server, call `jobs.start()` in `instrumentation.ts`. On Vercel, set `CRON_SECRET`, and

@@ -36,7 +36,6 @@ function parseOptions(options: EventBridgeOptions) {
 
 interface EventBridgePublisherOptions {
   readonly client: Pick<EventBridgeClient, 'send'>;
-  /** Name or ARN of the bus. */
   readonly bus: string;
   /** `source` of the CloudEvents and `Source` of the entries. It must not start with `aws.`, which is reserved. */
   readonly source: string;
@@ -47,8 +46,6 @@ interface EventBridgePublisherOptions {
  * can match `detail-type`, `detail.aggregatetype` and `detail.data`.
  *
  * EventBridge may deliver an event twice and in any order. So consumers need the inbox, with a policy if the order matters.
- *
- * @example createEventBridgePublisher({ client: new EventBridgeClient({}), bus: 'orders', source: 'shop.orders' })
  */
 export function createEventBridgePublisher(options: EventBridgePublisherOptions): Publisher {
   const { client, bus, source } = options;

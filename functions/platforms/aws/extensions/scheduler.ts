@@ -1,8 +1,6 @@
 import {
-  ActionAfterCompletion,
   ConflictException,
   CreateScheduleCommand,
-  FlexibleTimeWindowMode,
   SchedulerClient,
 } from '@aws-sdk/client-scheduler';
 
@@ -74,8 +72,8 @@ async function createSchedule(target: WakeTarget, time: number): Promise<void> {
     GroupName: target.group,
     ScheduleExpression: `at(${text})`,
     ScheduleExpressionTimezone: 'UTC',
-    FlexibleTimeWindow: { Mode: FlexibleTimeWindowMode.OFF },
-    ActionAfterCompletion: ActionAfterCompletion.DELETE,
+    FlexibleTimeWindow: { Mode: 'OFF' },
+    ActionAfterCompletion: 'DELETE',
     Target: {
       Arn: target.functionArn,
       RoleArn: target.roleArn,

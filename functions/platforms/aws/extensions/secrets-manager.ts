@@ -1,6 +1,7 @@
 import { GetSecretValueCommand, SecretsManagerClient } from '@aws-sdk/client-secrets-manager';
+import * as z from 'zod';
 
-import { configError } from '../../../../shared/lib/settings.ts';
+import { settingError } from '../../../../shared/lib/settings.ts';
 import { CLIENT_OPTIONS } from '../sdk.ts';
 import type { LambdaExtension } from '../settings.ts';
 
@@ -10,29 +11,16 @@ import type { LambdaExtension } from '../settings.ts';
  *
  * @example leasehold({ jobs, use: [secretsManager] });
  */
-export const secretsManager: LambdaExtension = {
-  secrets: (ref) => (ref.store === 'secretsmanager' ? readSecret(ref.id) : undefined),
-};
+export const secretsManager: LambdaExtension = { secrets: { secretsmanager: readSecret } };
 
 async function readSecret(id: string): Promise<Record<string, string>> {
   const client = new SecretsManagerClient(CLIENT_OPTIONS);
   const { SecretString: text } = await client.send(new GetSecretValueCommand({ SecretId: id }));
-  const record = parseRecord(text ?? '');
-  if (record !== undefined) return record;
-  const message = 'names a secret whose value is not a JSON object with text values';
-  throw configError([{ path: 'LEASEHOLD_SECRETS', message }]);
-}
-
-function parseRecord(text: string): Record<string, string> | undefined {
-  let value: unknown;
   try {
-    value = JSON.parse(text);
+    return z.record(z.string(), z.string()).parse(JSON.parse(text ?? ''));
   } catch {
-    return undefined;
+    // The parser's own error could quote the secret.
+    const message = 'names a secret whose value is not a JSON object with text values';
+    throw settingError('LEASEHOLD_SECRETS', message);
   }
-  if (typeof value !== 'object' || value === null || Array.isArray(value)) return undefined;
-  const entries = Object.entries(value);
-  return entries.every((entry): entry is [string, string] => typeof entry[1] === 'string')
-    ? Object.fromEntries(entries)
-    : undefined;
 }

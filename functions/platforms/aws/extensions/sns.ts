@@ -45,15 +45,12 @@ interface SnsPublisherOptions {
   readonly client: Pick<SNSClient, 'send'>;
   /** A topic that ends in `.fifo` keeps the order of each aggregate and drops repeats within five minutes. */
   readonly topicArn: string;
-  /** `source` of the CloudEvents. */
   readonly source: string;
 }
 
 /**
  * Publishes to an SNS topic. The message is the event as CloudEvents JSON. Filter policies can use the attributes `type` and
  * `aggregatetype`. On a FIFO topic, the message group is the aggregate and the deduplication id is the event's id.
- *
- * @example createSnsPublisher({ client: new SNSClient({}), topicArn: 'arn:aws:sns:…:orders.fifo', source: '/orders' })
  */
 export function createSnsPublisher({ client, topicArn, source }: SnsPublisherOptions): Publisher {
   const remedy = 'check the ARN of the topic, the credentials and the permission sns:Publish.';
@@ -68,12 +65,10 @@ export function createSnsPublisher({ client, topicArn, source }: SnsPublisherOpt
           type: { DataType: 'String', StringValue: event.type },
           aggregatetype: { DataType: 'String', StringValue: event.aggregateType },
         },
-        ...(fifo
-          ? {
-              MessageGroupId: await messageGroup(getSubject(event)),
-              MessageDeduplicationId: event.id,
-            }
-          : {}),
+        ...(fifo && {
+          MessageGroupId: await messageGroup(getSubject(event)),
+          MessageDeduplicationId: event.id,
+        }),
       });
       try {
         await client.send(command, { abortSignal: signal });

@@ -9,17 +9,13 @@ import type { LambdaExtension } from '../settings.ts';
  *
  * @example leasehold({ jobs, use: [ssm] });
  */
-export const ssm: LambdaExtension = {
-  secrets: (ref) => (ref.store === 'ssm' ? readParameters(ref.path) : undefined),
-};
+export const ssm: LambdaExtension = { secrets: { ssm: readParameters } };
 
 async function readParameters(path: string): Promise<Record<string, string>> {
   const client = new SSMClient(CLIENT_OPTIONS);
   const found: Record<string, string> = {};
-  for await (const page of paginateGetParametersByPath(
-    { client },
-    { Path: path, WithDecryption: true },
-  )) {
+  const pages = paginateGetParametersByPath({ client }, { Path: path, WithDecryption: true });
+  for await (const page of pages) {
     for (const { Name: name, Value: value } of page.Parameters ?? []) {
       if (name !== undefined && value !== undefined) {
         found[name.slice(name.lastIndexOf('/') + 1)] = value;

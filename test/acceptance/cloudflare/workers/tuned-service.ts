@@ -7,7 +7,6 @@ import { leasehold } from '../../../../functions/package/cloudflare.ts';
 import { nats } from '../../../../functions/package/nats.ts';
 import { OPTIONS } from '../../../../functions/service/options.ts';
 import type { Switches } from '../../../../shared/lib/config.ts';
-import { webClock } from '../../../../shared/lib/web-ports.ts';
 
 export { LeaseholdTimer } from '../../../../functions/package/cloudflare.ts';
 
@@ -24,7 +23,7 @@ const jobs = leasehold({
   ...OPTIONS,
   use: [...parts, { switches }],
   jobsPerInvocation,
-  logger: createJsonLogger(webClock),
+  logger: createJsonLogger(),
 });
 
 export default jobs.worker();
