@@ -20,7 +20,7 @@ export type Task =
       readonly queue: string;
       readonly launch_id?: string | undefined;
       /** The time of a watchdog that the producer has set, in milliseconds since 1970. The worker then needs none of its own. */
-      readonly alarm_at?: number | undefined;
+      readonly watchdog_at?: number | undefined;
     }
   /** `relay` publishes events of the outbox. `maintenance` goes on with charts and retention. */
   | { readonly task: 'relay' | 'maintenance' };

@@ -94,8 +94,9 @@ export function afterCommit(deps: WakeDeps, changed: Changed): void {
   const { watchdog } = changed;
   if (pokes.length === 0) return watchdog && platform.waitUntil(watchdog);
   const launching =
-    watchdog?.then((alarm_at) => platform.launch(pokes.map((poke) => ({ ...poke, alarm_at })))) ??
-    platform.launch(pokes);
+    watchdog?.then((watchdog_at) =>
+      platform.launch(pokes.map((poke) => ({ ...poke, watchdog_at }))),
+    ) ?? platform.launch(pokes);
   platform.waitUntil(
     launching.catch(async (error: unknown) => {
       log.warn('worker_start_failed', errorFields(error));
@@ -138,7 +139,7 @@ const CLAIM_MS = 10_000;
  * Sets the watchdog while a producer stores its jobs, so that their workers need not wait for that. Pass the result to
  * `afterCommit`. It never rejects.
  */
-export function armBesideEnqueue(
+export function armDuringEnqueue(
   deps: WakeDeps,
   jobs: readonly NewJob[],
 ): Promise<number | undefined> | undefined {
@@ -148,10 +149,10 @@ export function armBesideEnqueue(
     (job) => handlers.serves(job.queue) && !job.delay_ms && !job.run_at && !job.debounce_key,
   );
   if (due === undefined) return undefined;
-  const { time, shared } = planAlarm(deps, due.queue);
+  const { time, shared } = planWatchdog(deps, due.queue);
   if (shared || !takePermit(sent, 'crashes', clock.now(), ONE_PER_BURST))
     return Promise.resolve(shared);
-  return waitForTimer(deps, setAlarm(deps, time));
+  return waitForTimer(deps, setWatchdog(deps, time));
 }
 
 /**
@@ -165,38 +166,38 @@ export async function armBeforeClaim(
   ofProducer?: number,
 ): Promise<void> {
   if (ofProducer !== undefined) remember(deps, ofProducer);
-  const { time, shared } = planAlarm(deps, queue);
+  const { time, shared } = planWatchdog(deps, queue);
   if (shared) return;
-  const setting = setAlarm(deps, time);
+  const setting = setWatchdog(deps, time);
   deps.platform.waitUntil(setting);
   await waitForTimer(deps, setting);
 }
 
 /** Sets a watchdog unless one fires within `ms`. A claim may have outlasted its own, or got a shorter lease than expected. */
 export function armWithin(deps: WakeDeps, ms: number): void {
-  const time = toAlarmTime(deps, ms);
-  if (!findAlarm(deps, deps.clock.now() + EARLY_MS, time + EARLY_MS + WAIT_MS))
-    deps.platform.waitUntil(setAlarm(deps, time));
+  const time = toWatchdogTime(deps, ms);
+  if (!findWatchdog(deps, deps.clock.now() + EARLY_MS, time + EARLY_MS + WAIT_MS))
+    deps.platform.waitUntil(setWatchdog(deps, time));
 }
 
 /** Returns the time for a claim's new watchdog, and that of an existing one that it can share instead. */
-function planAlarm(deps: WakeDeps, queue: string) {
+function planWatchdog(deps: WakeDeps, queue: string) {
   const leaseSeconds = deps.handlers.getQueue(queue)?.leaseSeconds ?? DEFAULT_LEASE_SECONDS;
-  const time = toAlarmTime(deps, leaseSeconds * 1000 + EARLY_MS);
+  const time = toWatchdogTime(deps, leaseSeconds * 1000 + EARLY_MS);
   const earliest = Math.min(deps.clock.now() + CLAIM_MS, time - WAIT_MS);
-  return { time, shared: findAlarm(deps, earliest, time + WAIT_MS) };
+  return { time, shared: findWatchdog(deps, earliest, time + WAIT_MS) };
 }
 
 /** Keeps the time beyond `leaderWaitMs`. Otherwise each job would keep a leader running, for a crash that rarely happens. */
-function toAlarmTime({ clock, platform }: WakeDeps, inMs: number): number {
+function toWatchdogTime({ clock, platform }: WakeDeps, inMs: number): number {
   return clock.now() + Math.max(inMs, 2 * (platform.leaderWaitMs ?? 0));
 }
 
-function findAlarm({ sent }: WakeDeps, after: number, until: number): number | undefined {
+function findWatchdog({ sent }: WakeDeps, after: number, until: number): number | undefined {
   return sent.watchdogs.findLast((time) => time > after && time <= until);
 }
 
-async function setAlarm(deps: WakeDeps, time: number): Promise<number | undefined> {
+async function setWatchdog(deps: WakeDeps, time: number): Promise<number | undefined> {
   if (!(await setWakeTimer(deps, time, true))) return undefined;
   remember(deps, time);
   return time;

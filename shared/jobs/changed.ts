@@ -12,6 +12,6 @@ export interface Changed {
   readonly dispatch?: boolean;
   /** The outbox has new events for the relay. */
   readonly relay?: boolean;
-  /** From `armBesideEnqueue`. The pokes wait for it, and tell their workers its time. */
+  /** From `armDuringEnqueue`. The pokes wait for it, and tell their workers its time. */
   readonly watchdog?: Promise<number | undefined> | undefined;
 }

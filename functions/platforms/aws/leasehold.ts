@@ -195,8 +195,8 @@ export function leasehold<const List extends readonly Job[]>(
       const deps = await core.getDeps();
       const { leasehold: task } = event;
       if (task === 'work') {
-        const { queue, launch_id, alarm_at } = event;
-        return await runTask(deps, { task, queue, launch_id, alarm_at });
+        const { queue, launch_id, watchdog_at } = event;
+        return await runTask(deps, { task, queue, launch_id, watchdog_at });
       }
       if (task === 'relay' || task === 'maintenance') return await runTask(deps, { task });
       await pause(webTimer, event.delay_ms);

@@ -36,7 +36,7 @@ const ownEvent = z.union([
     leasehold: z.literal('work'),
     queue: z.string(),
     launch_id: z.uuid().optional(),
-    alarm_at: z.number().optional(),
+    watchdog_at: z.number().optional(),
     depth,
   }),
   z.object({

@@ -39,7 +39,7 @@ export const TASK_HEADER = 'leasehold-task';
 
 const WAIT_UNTIL_MS = 30_000;
 /** The calls that share a runner. One of its six connections stays free. */
-const LANES = 5;
+const CALLS_PER_RUNNER = 5;
 /** The steps that fit into a plan's subrequests, for all calls of a top-level request. A Worker can't ask for its plan. */
 const STEPS = { free: 10, paid: 2000 };
 /** A launch asks a runner out of so many. If that one is busy, it asks one out of four times as many. */
@@ -137,9 +137,11 @@ export function createPlatform(isolate: Isolate, request?: UserRequest): Platfor
       ) {
         request.hasTask = true;
         short.shift();
-        waitUntil(callWorker(isolate, first, { deadline: clock.now() + leftMs, lanes: LANES }));
+        waitUntil(
+          callWorker(isolate, first, { deadline: clock.now() + leftMs, calls: CALLS_PER_RUNNER }),
+        );
       }
-      while (short.length > 0) groups.push(short.splice(0, LANES));
+      while (short.length > 0) groups.push(short.splice(0, CALLS_PER_RUNNER));
       await Promise.all(groups.map((group) => startRunner(isolate, group)));
     },
     wakeAt: async (time, keep) => {
@@ -190,15 +192,15 @@ async function startRunner(isolate: Isolate, tasks: readonly Task[]): Promise<vo
 /**
  * Runs a task in an invocation of its own, and waits for its end. Never rejects.
  *
- * @param share.lanes how many calls share the budgets of this top-level request
+ * @param share.calls how many calls share the budgets of this top-level request
  */
 export async function callWorker(
   isolate: Isolate,
   task: Task,
-  { deadline, lanes }: { readonly deadline: number; readonly lanes: number },
+  { deadline, calls }: { readonly deadline: number; readonly calls: number },
 ): Promise<void> {
   const { ports } = isolate.runtime;
-  const maxSteps = Math.floor(STEPS[isolate.plan] / lanes);
+  const maxSteps = Math.floor(STEPS[isolate.plan] / calls);
   try {
     const { headers } = await isolate.workers.exports
       .default({ props: { leasehold: { task, deadline, maxSteps } } })

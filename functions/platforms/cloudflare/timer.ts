@@ -152,7 +152,7 @@ class Runner {
     try {
       const isolate = getIsolate();
       // All calls begin now. A later one would count as part of the runner's newest request, and add to that one's depth.
-      const share = { deadline: webClock.now() + RUNNER_MS, lanes: tasks.length };
+      const share = { deadline: webClock.now() + RUNNER_MS, calls: tasks.length };
       await Promise.all(tasks.map((task) => callWorker(isolate, task, share)));
       // Without tasks, the alarm fires a second time, or the runner has restarted. The dispatcher finds what is left to do.
       if (tasks.length === 0) await wakeSoon(isolate);

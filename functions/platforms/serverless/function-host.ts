@@ -284,7 +284,7 @@ function track(invocation: Invocation, task: Promise<unknown>): Promise<unknown>
 }
 
 function parseMessage(body: unknown): Message | undefined {
-  const { task, queue, launch_id: id, alarm_at: at } = Object(body) as Record<string, unknown>;
+  const { task, queue, launch_id: id, watchdog_at: at } = Object(body) as Record<string, unknown>;
   if (task === 'relay' || task === 'maintenance' || task === 'wake' || task === 'tick')
     return { task };
   if (task !== 'work' || typeof queue !== 'string') return undefined;
@@ -292,7 +292,7 @@ function parseMessage(body: unknown): Message | undefined {
     task,
     queue,
     launch_id: typeof id === 'string' && isUuid(id) ? id : undefined,
-    alarm_at: typeof at === 'number' ? at : undefined,
+    watchdog_at: typeof at === 'number' ? at : undefined,
   };
 }
 

@@ -52,7 +52,7 @@ export const FAULTS: readonly Fault[] = [
   },
   {
     rule: 4,
-    name: 'a sleep ends too late for the function that stays',
+    name: 'a sleep ends too late for the leader',
     says: 'cron',
     features: ['functions', 'sleeps'],
     on: ['before update', 'job_state'],

@@ -21,7 +21,7 @@ const PAUSES_MS = [5, 10, 20, 30, 50, 75, 100, 150, 250, 400];
 /** The app's transaction waits at most this long for anything outside of it. */
 const WAIT_MS = 1000;
 /** When the deployment behind `wakeUrl` looks for the jobs. For a nearer time, a coarse timer would keep a function running. */
-const FORWARDED_ALARM_MS = 40_000;
+const FORWARDED_WATCHDOG_MS = 40_000;
 
 /** A shard router is not the server that runs the transaction, so there the id means nothing, and the status is null. */
 const STATUS = `select case when pg_catalog.to_regnamespace('leasehold_router') is null
@@ -36,7 +36,7 @@ const WATCHED = new WeakMap<DispatchDeps['sent'], Map<string, Changed[]>>();
  * @param freezes the host stops the process with the app's response, so nothing can watch in the background
  * @throws {LeaseholdError} `invalid_request` if `tx` is no open transaction
  */
-export async function joinTransaction(
+export async function useAppTransaction(
   deps: DispatchDeps,
   tx: object,
   start: Start,
@@ -48,7 +48,7 @@ export async function joinTransaction(
   await waitAtMost(timer, WAIT_MS, async () => await deps.declared?.applyOnCancel?.(deps));
   const xid = await selectText(adapter, 'select pg_catalog.pg_current_xact_id()::text as value');
   return {
-    sql: createJoinedSql(adapter, xid),
+    sql: createTransactionSql(adapter, xid),
     start: async (changed) => {
       if (platform.isProducerOnly && !platform.forward) await start(changed);
       else if (freezes) await start({ dispatch: true, watchdog: changed.watchdog });
@@ -61,13 +61,13 @@ export async function joinTransaction(
  * A statement runs only in the transaction `xid`. On a pool, or after the commit, each statement has another id, so nothing is
  * written. Values and rows travel as text, because libraries differ in how they encode other types and name columns.
  */
-function createJoinedSql(adapter: Transaction, xid: string): Sql {
+function createTransactionSql(adapter: Transaction, xid: string): Sql {
   return {
     query: async (text, values) => {
       const inner = text.replaceAll(/\$\d+/g, '$&::text');
       const rows = await selectText(
         adapter,
-        `select (select coalesce(json_agg(joined), '[]')::text from (${inner}) joined) as value
+        `select (select coalesce(json_agg(added), '[]')::text from (${inner}) added) as value
          where pg_catalog.pg_current_xact_id()::text = $${values.length + 1}::text and (select leasehold.announce_commit())`,
         [...values.map((value) => (value === null ? null : String(value))), xid],
       );
@@ -102,7 +102,7 @@ async function startAfterCommit(
   if (earlier) return void earlier.push(changed);
   const changes = [changed];
   watched.set(xid, changes);
-  const armed = Promise.resolve(changed.watchdog).then(() => setAlarm(deps));
+  const armed = Promise.resolve(changed.watchdog).then(() => setWatchdog(deps));
   const starting = armed.then(async () => {
     const status = await watch(deps, xid);
     watched.delete(xid);
@@ -120,14 +120,14 @@ async function startAfterCommit(
 }
 
 /** Ensures a poll even if this process dies. A process with its own worker needs none, because it polls when it restarts. */
-async function setAlarm(deps: DispatchDeps): Promise<void> {
+async function setWatchdog(deps: DispatchDeps): Promise<void> {
   const { platform, clock, timer } = deps;
   if (platform.forward) {
-    const time = clock.now() + FORWARDED_ALARM_MS;
+    const time = clock.now() + FORWARDED_WATCHDOG_MS;
     const sending = platform.forward({ queues: [], time, relay: false });
     await waitAtMost(timer, WAIT_MS, () => sending);
   } else if (!platform.worker) {
-    // Without a queue, the alarm has the time of the default lease.
+    // Without a queue, the watchdog has the time of the default lease.
     await armBeforeClaim(deps, '');
   }
 }
