@@ -24,23 +24,21 @@ set search_path = pg_catalog, pg_temp
 set enable_seqscan = off
 set jit = off
 set enable_bitmapscan = off
+-- Otherwise the planner may join by reading a whole index: 2,081 pages for one claim, in a test.
 set enable_hashjoin = off
 set enable_mergejoin = off
 set plan_cache_mode = force_custom_plan
 as $$
 declare
-  v_problem constant text := case
-    when p_owner is null or char_length(p_owner) not between 1 and 200 then 'owner: give 1 to 200 characters'
-    when p_claim_id is null then 'claim_id: give a new UUID for each claim'
-    when p_lease_seconds not between 1 and 86400 then 'lease_seconds: must be between 1 and 86400'
-  end;
   v_queues constant text[] := (select array_agg(q) from jsonb_array_elements_text(p_queues) q);
   v_held leasehold.claimed_job;
   v_next record;
 begin
-  if v_problem is not null then
-    raise exception using errcode = 'LH001', message = v_problem;
-  end if;
+  perform leasehold.reject_if(case
+    when p_owner is null or char_length(p_owner) not between 1 and 200 then 'owner: give 1 to 200 characters'
+    when p_claim_id is null then 'claim_id: give a new UUID for each claim'
+    when p_lease_seconds not between 1 and 86400 then 'lease_seconds: must be between 1 and 86400'
+  end);
   perform pg_advisory_xact_lock(uuid_hash_extended(p_claim_id, 0));
   select l.* into v_held
   from unnest(array[p_claim_id, (select s.claim_id from leasehold.job_state s where s.job_id = p_job_id)]) c (id),

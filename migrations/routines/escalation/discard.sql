@@ -1,5 +1,5 @@
 -- leasehold.discard: discards dead jobs. They end as cancelled, and the later jobs of an ordering key that they blocked
--- can continue. It adds no onCancel job: their end was their death.
+-- can continue. It adds no onCancel job, because onDead is the hook for a job that has died.
 --
 --   p_job_ids  a JSON array of 1 to 1,000 ids
 --   p_reason   required; the first 1,000 characters are stored
@@ -28,7 +28,6 @@ begin
   p_reason := left(p_reason, 1000);
   select array_agg(distinct i.id::uuid order by i.id::uuid) into v_ids from jsonb_array_elements_text(p_job_ids) i (id);
   foreach v_id in array v_ids loop
-    d := null;
     delete from leasehold.job_state l where l.job_id = v_id and l.lane = leasehold.lane('dead') returning l.* into d;
     if d.job_id is null then
       return query select v_id, case when leasehold.was_resolved_by(v_id, 'discarded', p_request_id) then 'discarded' else 'not_dead' end;

@@ -12,28 +12,22 @@ as $$
 declare
   v_after_at timestamptz := coalesce(to_timestamp(split_part(p_after, '_', 1)::numeric / 1000000), '-infinity');
   v_after_id uuid := coalesce(nullif(split_part(p_after, '_', 2), '')::uuid, '00000000-0000-0000-0000-000000000000');
-  v_jobs jsonb;
-  v_count int;
-  v_cursor text;
 begin
-  if p_limit is null or p_limit not between 1 and 200 then
-    raise exception using errcode = 'LH001', message = 'limit: must be between 1 and 200';
-  end if;
-  select
-    coalesce(jsonb_agg(leasehold.job_document(j) order by d.dead_at, d.job_id), '[]'),
-    count(*),
-    (array_agg(format('%s_%s', (extract(epoch from d.dead_at) * 1000000)::bigint, d.job_id)
-      order by d.dead_at desc, d.job_id desc))[1]
-  into v_jobs, v_count, v_cursor
-  from (
-    select l.job_id, l.dead_at
-    from leasehold.dead_jobs l
-    where l.lane = leasehold.lane('dead') and (p_queue is null or l.queue = p_queue) and (l.dead_at, l.job_id) > (v_after_at, v_after_id)
-    order by l.dead_at, l.job_id
-    limit p_limit
-  ) d
-  join leasehold.jobs j on j.id = d.job_id;
-  return jsonb_build_object('jobs', v_jobs, 'next_cursor', case when v_count = p_limit then v_cursor end);
+  perform leasehold.check_range('limit', p_limit, 1, 200);
+  return (
+    select jsonb_build_object(
+      'jobs', coalesce(jsonb_agg(leasehold.job_document(j) order by d.dead_at, d.job_id), '[]'),
+      'next_cursor', (array_agg(leasehold.time_cursor(d.dead_at, d.job_id) order by d.dead_at, d.job_id))[p_limit]
+    )
+    from (
+      select l.job_id, l.dead_at
+      from leasehold.dead_jobs l
+      where l.lane = leasehold.lane('dead') and (p_queue is null or l.queue = p_queue) and (l.dead_at, l.job_id) > (v_after_at, v_after_id)
+      order by l.dead_at, l.job_id
+      limit p_limit
+    ) d
+    join leasehold.jobs j on j.id = d.job_id
+  );
 end
 $$;
 comment on function leasehold.list_dead_jobs is $$

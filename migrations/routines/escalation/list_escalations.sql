@@ -24,9 +24,7 @@ declare
   v_after_at timestamptz := coalesce(to_timestamp(split_part(p_after, '_', 1)::numeric / 1000000), '-infinity');
   v_after_id uuid := coalesce(nullif(split_part(p_after, '_', 2), '')::uuid, '00000000-0000-0000-0000-000000000000');
 begin
-  if p_limit is null or p_limit not between 1 and 200 then
-    raise exception using errcode = 'LH001', message = 'limit: must be between 1 and 200';
-  end if;
+  perform leasehold.check_range('limit', p_limit, 1, 200);
   return (
     with waiting as not materialized (
       select * from leasehold.job_state s
@@ -43,8 +41,7 @@ begin
     )
     select jsonb_build_object(
       'jobs', coalesce(jsonb_agg(leasehold.job_document(j) order by p.stopped_at, p.job_id), '[]'),
-      'next_cursor', (array_agg(format('%s_%s', (extract(epoch from p.stopped_at) * 1000000)::bigint, p.job_id)
-        order by p.stopped_at, p.job_id))[p_limit]
+      'next_cursor', (array_agg(leasehold.time_cursor(p.stopped_at, p.job_id) order by p.stopped_at, p.job_id))[p_limit]
     )
     from page p
     join leasehold.jobs j on j.id = p.job_id

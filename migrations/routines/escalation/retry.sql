@@ -1,4 +1,4 @@
--- People: jobs that no worker will take, and what a person can do with them.
+-- Escalation: the dead-letter queue, and jobs that wait for a human in the loop. No worker takes either kind.
 --
 -- These jobs stay in job_state, in three lanes. Their stop_reason says why they are there. The view dead_jobs shows them.
 --   dead         its attempts are used up, or it has failed for good. A person calls retry, rerun or discard
@@ -21,7 +21,7 @@
 --   p_per_second  1 to 1,000: how many jobs become due per second (default: all at once)
 --   p_from_step   this step and all later ones run again. By default, only failed steps that the handler has not built on do
 --   p_ahead       with p_per_second: how many jobs of earlier calls become due before these
---   p_request_id  makes the call safe to repeat: a job that a call with this id has retried is left alone, and has the
+--   p_request_id  makes the call idempotent: a job that a call with this id has retried is left alone, and has the
 --                 same outcome again, even if it has died since
 --   p_anyway      also runs the step again whose error has ended the job, although the handler has built on that error
 --
@@ -356,7 +356,7 @@ $$;
 create or replace function leasehold.check_chosen(p_field text, p_ids jsonb, p_most int, p_reason text, p_actor text)
 returns void
 language plpgsql
-immutable
+stable
 as $$
 begin
   if jsonb_typeof(p_ids) is distinct from 'array' or jsonb_array_length(p_ids) not between 1 and p_most then
@@ -368,8 +368,6 @@ begin
   if p_reason is null or p_reason = '' then
     raise exception using errcode = 'LH001', message = 'reason: give a text that is not empty';
   end if;
-  if p_actor is null or char_length(p_actor) not between 1 and 200 then
-    raise exception using errcode = 'LH001', message = 'actor: give 1 to 200 characters';
-  end if;
+  perform leasehold.check_length('actor', p_actor, 200);
 end
 $$;

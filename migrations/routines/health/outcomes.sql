@@ -88,20 +88,23 @@ as $$
     group by 1, 2, 3, 4, 5, 6
   ),
   attempts as materialized (
+    -- "unlikely" is the k for which n * p^k = 0.001. The estimate of p starts from 1 failure in 12 attempts, so that it is never
+    -- 0, and a few attempts move it little. It stops at 0.8, because k grows without bound as p nears 1.
     select s.*, t.jobs, greatest(3, ln(0.001 / greatest(s.all_good, 1)) / ln(least(0.8, (n.mended + 1) / (n.mended + s.all_good + 12)))) as unlikely
     from streaks s
     join types t on (t.queue, t.type) = (s.queue, s.type)
-    -- Without a success, nothing was mended.
+    -- Failures of jobs that no longer retry count as mended, but at most 4 per success, which is again a share of 0.8.
     cross join lateral (select least(greatest(s.all_bad - t.failures, 0), 4 * s.all_good)) n (mended)
     where s.cause = 'attempts'
   ),
-  loners as materialized (
+  repeat_failures as materialized (
+    -- Ordering keys, and single jobs without a key, whose own failures are too many for chance.
     select a.queue, a.type, f.key, f.job_id, f.jobs, f.first_at,
-      -- After an outage, jobs that still back off have not failed beside a success.
+      -- Others must have succeeded between its failures. Otherwise each job that still backs off after an outage would count.
       exists (
         select from minutes m
         where (m.queue, m.type, m.cause) = (a.queue, a.type, a.cause) and m.good > 0 and m.at > f.first_at and m.at + interval '1 minute' <= f.last_at
-      ) as is_beside_successes
+      ) as is_among_successes
     from attempts a
     cross join lateral (
       select x.key, min(x.job_id::text)::uuid as job_id, count(distinct x.job_id) as jobs, min(x.at) as first_at, max(x.at) as last_at
@@ -117,11 +120,12 @@ as $$
     jsonb_build_object('cause', c.cause, 'type', a.type, 'key', l.key, 'keys', nullif(l.keys, 0), 'job_id', c.job_id)
   from attempts a
   cross join lateral (
-    select min(x.first_at) filter (where x.is_beside_successes) as since, sum(x.jobs)::bigint as jobs, count(x.key) as keys, min(x.key) as key,
+    select min(x.first_at) filter (where x.is_among_successes) as since, sum(x.jobs)::bigint as jobs, count(x.key) as keys, min(x.key) as key,
       (array_agg(x.job_id order by x.key, x.first_at))[1] as job_id
-    from loners x where (x.queue, x.type) = (a.queue, a.type)
+    from repeat_failures x where (x.queue, x.type) = (a.queue, a.type)
   ) l
   cross join lateral (values
+    -- A bad minute may have a few successes. Each offsets two failures, because the formula assumes an unbroken streak.
     ('attempts', case when a.last_bad_at > a.last_good_at and a.bad - 2 * a.good >= a.unlikely
       then least(a.own_at, a.first_at + interval '1 minute') end, a.jobs, null),
     ('some_jobs', l.since, l.jobs, l.job_id)
@@ -171,6 +175,7 @@ as $$
   )
   select m.* from minutes m where (table queues) <> '{}' and m.fingerprint = '' and m.queue = any ((table queues)::text[])
   union all
+  -- An older step of two hours that went mostly well becomes one success in its last minute, 119 minutes after its start.
   select (r).*
   from leasehold.stats s, jsonb_populate_record(s, jsonb_build_object(
     'at', least(s.at + interval '119 minutes', statement_timestamp() - interval '3 hours'), 'done', 1, 'retried', 0, 'dead', 0, 'expired', 0, 'late', 0
@@ -262,7 +267,7 @@ as $$
   cross join lateral (select x.type, x.run_at from leasehold.jobs x where x.id = s.job_id offset 0) j
 $$;
 
--- leasehold.first_due_at: when a job that was added for p_run_at has first become due. Until then, a new time replaces that. Internal.
+-- leasehold.first_due_at: when a job that was added for p_run_at first became due. An edit before then moves that time. Internal.
 create or replace function leasehold.first_due_at(p_job_id uuid, p_run_at timestamptz) returns timestamptz
 language plpgsql
 stable
@@ -318,28 +323,7 @@ as $$
   order by 1, s.ordering_key, 4, 3 desc
 $$;
 
--- leasehold.held_until: when the latest pause of a queue has ended, or its rate limit allows the next start. Internal.
-create or replace function leasehold.held_until(p_queue text) returns timestamptz
-language sql
-stable
-as $$
-  select greatest(
-    (
-      select max(e.at)
-      from (select x.at, x.type from leasehold.queue_events x where x.queue = q.name and x.xact_id is not null order by x.id desc limit 20) e
-      where e.type = 'resumed'
-    ),
-    (
-      select r.at + make_interval(secs => q.rate_limit_per_ms / 1000.0) from leasehold.rate_starts r
-      where q.rate_limit_jobs is not null and r.queue = q.name and r.key = ''
-      order by r.at desc offset q.rate_limit_jobs - 1 limit 1
-    )
-  )
-  from leasehold.queues q
-  where q.name = p_queue
-$$;
-
--- leasehold.slas: {queue: {"sla:": seconds, "sla:<type>": seconds}} for the queues that have any. leasehold.sla reads one. Internal.
+-- leasehold.slas: {queue: {"sla:": seconds, "sla:<type>": seconds}} for the queues that have any. Internal.
 create or replace function leasehold.slas() returns jsonb
 language sql
 stable
@@ -349,6 +333,7 @@ as $$
   where q.sla_seconds is not null or exists (select from jsonb_each(q.declared) d where starts_with(d.key, 'sla:') and d.value <> 'null')
 $$;
 
+-- leasehold.sla: the SLA of a type, or else that of its queue, or null. p_slas is the queue's entry in leasehold.slas. Internal.
 create or replace function leasehold.sla(p_slas jsonb, p_type text) returns interval
 language sql
 immutable

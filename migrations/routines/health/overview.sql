@@ -26,21 +26,14 @@ as $$
 declare
   v_most_events constant int := 10000;
   v_now timestamptz := statement_timestamp();
-  v_there bigint;
+  v_total constant bigint := (select count(*) from leasehold.known_queues() q where p_queues is null or p_queues ? q.name);
   v_claimed text[];
   v_sample int;
   v_queues jsonb;
 begin
-  if p_limit is null or p_limit not between 1 and 200 then
-    raise exception using errcode = 'LH001', message = 'limit: must be between 1 and 200';
-  end if;
+  perform leasehold.check_range('limit', p_limit, 1, 200);
 
-  select count(*)
-  into v_there
-  from leasehold.known_queues() q
-  where p_queues is null or p_queues ? q.name;
-
-  if v_there > p_limit then
+  if v_total > p_limit then
     v_claimed := array(
       select distinct j.queue
       from leasehold.newest_events(v_now - interval '1 hour', v_most_events) e
@@ -81,7 +74,7 @@ begin
       )
       from jsonb_array_elements(v_queues) q, jsonb_to_record(q) n (name text)
     ),
-    'left_out', v_there - jsonb_array_length(v_queues)
+    'left_out', v_total - jsonb_array_length(v_queues)
   );
 end
 $$;
@@ -332,51 +325,18 @@ begin
   return query
   select
     (
-      select least(count(*), p_cap + 1)
+      select least(sum(n), p_cap + 1)::bigint
       from unnest(leasehold.lanes('urgent', 'high', 'normal', 'low')) l (lane)
-      cross join lateral (
-        select 1
-        from leasehold.job_state s
-        where s.queue = p_queue and s.lane = l.lane and s.run_at between coalesce(f.watermarks[l.lane + 1], '-infinity') and p_now
-        order by s.run_at
-        limit p_cap + 1
-      ) one
+      cross join lateral leasehold.count_lane(p_queue, l.lane, f.watermarks[l.lane + 1], p_now, p_cap) n
     ),
     least(later.delayed, p_cap + 1)::bigint,
     least(later.retrying, p_cap + 1)::bigint,
     later.is_cut,
-    (
-      select count(*)
-      from (
-        select 1
-        from leasehold.job_state s
-        where s.queue = p_queue and s.lane = leasehold.lane('parked') and s.run_at between coalesce(f.watermarks[6], '-infinity') and p_now
-        order by s.run_at
-        limit p_cap + 1
-      ) one
-    ),
+    (select * from leasehold.count_lane(p_queue, leasehold.lane('parked'), f.watermarks[6], p_now, p_cap)),
     leased.running,
     leased.close_to_expiry,
-    (
-      select count(*)
-      from (
-        select 1
-        from leasehold.job_state s
-        where s.queue = p_queue and s.lane = leasehold.lane('leased') and s.run_at between coalesce(f.watermarks[1], '-infinity') and p_now
-        order by s.run_at
-        limit p_cap + 1
-      ) one
-    ),
-    (
-      select count(*)
-      from (
-        select 1
-        from leasehold.job_state s
-        where s.queue = p_queue and s.lane = leasehold.lane('dead')
-        order by s.run_at
-        limit p_cap + 1
-      ) one
-    ),
+    (select * from leasehold.count_lane(p_queue, leasehold.lane('leased'), f.watermarks[1], p_now, p_cap)),
+    (select * from leasehold.count_lane(p_queue, leasehold.lane('dead'), null, 'infinity', p_cap)),
     (
       select count(*)
       from (
@@ -408,9 +368,31 @@ begin
 end
 $$;
 
+-- leasehold.count_lane: counts up to p_cap + 1 jobs of a lane, from its low watermark to p_until. It returns a set, so that the
+-- planner inlines it. Internal.
+create or replace function leasehold.count_lane(p_queue text, p_lane int, p_watermark timestamptz, p_until timestamptz, p_cap int)
+returns setof bigint
+language sql
+stable
+as $$
+  select count(*)
+  from (
+    select from leasehold.job_state s
+    where s.queue = p_queue and s.lane = p_lane and s.run_at between coalesce(p_watermark, '-infinity') and p_until
+    order by s.run_at
+    limit p_cap + 1
+  ) one
+$$;
+
 -- leasehold.capped: a count that was stopped at p_cap + 1, or cut short, as the API shows it. Internal.
 -- Example: select leasehold.capped(1001, 1000); -- {"count": 1000, "capped": true}
 create or replace function leasehold.capped(p_count bigint, p_cap int, p_is_cut boolean default false) returns jsonb
 language sql
 immutable
 return jsonb_build_object('count', least(p_count, p_cap), 'capped', p_count > p_cap or p_is_cut);
+
+-- leasehold.uncapped: the inverse of leasehold.capped: one more than the cap if there are more. Internal.
+create or replace function leasehold.uncapped(p_count jsonb) returns int
+language sql
+immutable
+return (p_count -> 'count')::int + (p_count -> 'capped')::boolean::int;

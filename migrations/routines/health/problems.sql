@@ -97,6 +97,7 @@ as $$
   select 'dead', q.name, q.oldest_dead_at, q.oldest_dead_at, null, q.dead || jsonb_build_object('errors', array(
     select distinct hashtext(d.fingerprint || (select j.type from leasehold.jobs j where j.id = d.job_id))
     from (
+      -- Not through the view dead_jobs, whose condition would allow a plan that reads the dead jobs of all queues.
       select s.job_id, coalesce(s.fingerprint, s.error ->> 'code', s.stop_reason) as fingerprint
       from leasehold.job_state s where s.queue = q.name and s.lane = leasehold.lane('dead') order by s.run_at desc limit 200
     ) d
@@ -130,8 +131,10 @@ as $$
   group by j.queue, j.type, j.sla
   union all
   -- Waiting for a pause or a rate limit is intended, so the time counts from their end.
-  select 'late', q.name, d.since, greatest(d.since, leasehold.held_until(q.name)) + interval '4 minutes',
-    (q.due -> 'count')::int + (q.due -> 'capped')::boolean::int + (q.expired -> 'count')::int, null
+  select 'late', q.name, d.since, interval '4 minutes' + greatest(d.since, (
+      select greatest(leasehold.last_event_at(x.name, '{resumed}'), leasehold.rate_start_at(x)) from leasehold.queues x where x.name = q.name
+    )),
+    leasehold.uncapped(q.due) + (q.expired -> 'count')::int, null
   from queues q
   cross join lateral (
     select case when q.slas is null then least(q.oldest_due_at, q.oldest_expired_at)
@@ -144,7 +147,7 @@ as $$
   where q.oldest_escalated_at is not null
   union all
   select k.kind, q.name, min(k.since), min(k.since + k.grace_period),
-    case k.kind when 'late' then (q.parked -> 'count')::int + (q.parked -> 'capped')::boolean::int else count(*) end,
+    case k.kind when 'late' then leasehold.uncapped(q.parked) else count(*) end,
     jsonb_build_object('cause', case k.kind when 'late' then 'key' end, 'job_id', (array_agg(k.job_id order by k.since + k.grace_period))[1])
   from queues q, leasehold.held_keys(q.name, q.slas, p_cap) k
   group by k.kind, q.name, q.parked
@@ -216,7 +219,7 @@ as $$
   select case when w.cause in ('worker', 'no_worker') then 'no_worker' end, q.name, w.since,
     case when w.cause in ('worker', 'no_worker') then w.since + interval '2 minutes'
       else greatest(coalesce(w.until, q.first_at) + interval '2 minutes', statement_timestamp() + interval '1 minute') end,
-    (q.due -> 'count')::int + (q.due -> 'capped')::boolean::int + (q.expired -> 'count')::int, null
+    leasehold.uncapped(q.due) + (q.expired -> 'count')::int, null
   from jsonb_to_recordset(p_read) q (name text, paused jsonb, due jsonb, expired jsonb, wait_reason jsonb, first_at timestamptz)
   cross join jsonb_to_record(coalesce(q.wait_reason, '{}')) w (cause text, since timestamptz, until timestamptz)
   where q.paused is null and q.first_at is not null

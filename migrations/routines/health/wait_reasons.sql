@@ -11,7 +11,7 @@
 --   no_worker          the same for two minutes or more
 --
 -- `since` is the latest of these times: the oldest job became due, a worker was last seen, a pause or a rate limit ended, the
--- settings changed. So a queue that was only just set free raises no alarm.
+-- settings changed. So a queue that was only just resumed raises no alarm.
 -- Example: select * from leasehold.wait_reasons('{emails}');
 create or replace function leasehold.wait_reasons(p_queues text[])
 returns table (queue text, reason jsonb)
@@ -68,14 +68,7 @@ begin
     from leasehold.running_leases(q.name, v_now, f) l
     cross join lateral (select x.started_at from leasehold.job_state x where x.job_id = l.job_id offset 0) s
     where l.claim_id is not null; -- without one, the job was quarantined and does not run
-    v_rate_at := case when q.rate_limit_jobs is not null then (
-      select r.at + make_interval(secs => q.rate_limit_per_ms / 1000.0)
-      from leasehold.rate_starts r
-      where r.queue = q.name and r.key = ''
-      order by r.at desc
-      offset q.rate_limit_jobs - 1
-      limit 1
-    ) end;
+    v_rate_at := leasehold.rate_start_at(q);
     reason := case
       when q.paused_at is not null then '{"cause": "pause"}'
       when v_leases.jobs >= q.concurrency then jsonb_build_object('cause', 'concurrency_limit', 'limit', q.concurrency)
@@ -92,11 +85,7 @@ begin
         (select max(w.last_at) from leasehold.worker_stats w where w.queue = q.name and w.worker = ''),
         (select max(w.value::timestamptz) from jsonb_each_text(v_recent.seen -> q.name) w)
       );
-      v_since := greatest(v_due_at, v_seen_at, v_recent.known_from, v_rate_at, (
-        select max(e.at)
-        from (select x.at, x.type from leasehold.queue_events x where x.queue = q.name and x.xact_id is not null order by x.id desc limit 20) e
-        where e.type in ('resumed', 'configured')
-      ));
+      v_since := greatest(v_due_at, v_seen_at, v_recent.known_from, v_rate_at, leasehold.last_event_at(q.name, '{resumed,configured}'));
       if v_seen_at > v_now - v_lately then
         reason := '{"cause": "backlog"}';
       else
@@ -112,6 +101,26 @@ begin
     return next;
   end loop;
 end
+$$;
+
+-- leasehold.rate_start_at: from when the rate limit of a queue allows the next start; null: nothing limits it. Internal.
+create or replace function leasehold.rate_start_at(q leasehold.queues) returns timestamptz
+language sql
+stable
+as $$
+  select r.at + make_interval(secs => q.rate_limit_per_ms / 1000.0) from leasehold.rate_starts r
+  where q.rate_limit_jobs is not null and r.queue = q.name and r.key = ''
+  order by r.at desc offset q.rate_limit_jobs - 1 limit 1
+$$;
+
+-- leasehold.last_event_at: when a queue last had an event of these types, among its newest 20. Internal.
+create or replace function leasehold.last_event_at(p_queue text, p_types text[]) returns timestamptz
+language sql
+stable
+as $$
+  select max(e.at)
+  from (select x.at, x.type from leasehold.queue_events x where x.queue = p_queue and x.xact_id is not null order by x.id desc limit 20) e
+  where e.type = any (p_types)
 $$;
 
 -- leasehold.recent_workers: what leasehold.worker_stats does not know yet, from at most the newest 5,000 events. Internal.

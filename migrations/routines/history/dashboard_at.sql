@@ -39,12 +39,9 @@ declare
   v_last uuid;
   v_cut uuid;
   v_document jsonb;
-  v_past_queues jsonb;
   j leasehold.jobs;
 begin
-  if p_limit is null or p_limit not between 1 and 200 then
-    raise exception using errcode = 'LH001', message = 'limit: must be between 1 and 200';
-  end if;
+  perform leasehold.check_range('limit', p_limit, 1, 200);
   if p_at is null or p_at > clock_timestamp() then
     raise exception using errcode = 'LH001', message = 'at: must be a time in the past';
   end if;
@@ -94,34 +91,6 @@ begin
     exit when cardinality(v_jobs) >= p_limit and p_before is not null;
   end loop;
 
-  if p_before is null then
-    -- The first 200 queues that existed at that time, and which of them were paused.
-    select coalesce(jsonb_agg(q.document order by q.name), '[]') into v_past_queues
-    from (
-      select
-        n.name,
-        jsonb_build_object(
-          'name', n.name,
-          'paused', case
-            when s.type = 'paused' then
-              jsonb_build_object('since', leasehold.iso(s.at), 'by', s.actor, 'reason', s.details ->> 'reason')
-          end
-        ) as document
-      from leasehold.queues n
-      left join lateral (
-        select e.type, e.at, e.actor, e.details
-        from leasehold.queue_events e
-        where e.queue = n.name and e.xact_id is not null and e.type in ('paused', 'resumed') and e.at <= p_at
-        order by e.id desc
-        limit 1
-      ) s on true
-      where n.created_at <= p_at
-        and (v_queue is null or n.name = v_queue)
-        and (v_queues is null or v_queues ? n.name)
-      order by n.name
-      limit 200
-    ) q;
-  end if;
   return jsonb_build_object(
     'at', leasehold.iso(p_at),
     'jobs', to_jsonb(v_jobs),
@@ -131,7 +100,22 @@ begin
     end,
     'counts', case when p_before is null then v_counts end,
     'capped', case when p_before is null then v_seen = v_scan end,
-    'queues', v_past_queues
+    -- The first 200 queues that existed at that time, and which of them were paused.
+    'queues', case when p_before is null then array(
+      select jsonb_build_object('name', n.name, 'paused', (
+        select case e.type when 'paused' then jsonb_build_object('since', leasehold.iso(e.at), 'by', e.actor, 'reason', e.details ->> 'reason') end
+        from leasehold.queue_events e
+        where e.queue = n.name and e.xact_id is not null and e.type in ('paused', 'resumed') and e.at <= p_at
+        order by e.id desc
+        limit 1
+      ))
+      from leasehold.queues n
+      where n.created_at <= p_at
+        and (v_queue is null or n.name = v_queue)
+        and (v_queues is null or v_queues ? n.name)
+      order by n.name
+      limit 200
+    ) end
   );
 end
 $$;

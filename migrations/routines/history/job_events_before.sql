@@ -2,12 +2,8 @@
 -- while an older transaction is still running; their cursor is null.
 --
 --   p_cursor  next_cursor of the previous page, or null for the newest
---   p_filter  a JSON object, any of: queue, queues (a list: only events of these), actor, type, since (a time;
---             events of a transaction that began before it may be left out)
---   p_limit   1 to 200
+--   p_filter, p_limit  as for leasehold.job_events_since. A page may be short or empty: continue until next_cursor is null
 --
--- With a filter, each call reads at most 2,000 events. So a page may be short or empty and still not be the last:
--- continue until next_cursor is null.
 -- Returns {"events": [...], "next_cursor": text or null}. Raises LH001.
 -- Example: select leasehold.job_events_before(null, '{"queue": "emails", "type": "dead"}', 50);
 create or replace function leasehold.job_events_before(p_cursor text, p_filter jsonb, p_limit int)

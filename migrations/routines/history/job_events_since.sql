@@ -10,7 +10,7 @@
 --   job_events_before  all events, newest first
 --   log_changes        stable and early events with their jobs, for the live feed. log_end says whether to call it
 --   job_history        the events of one job
---   dashboard_at           the state of jobs at a time in the past
+--   dashboard_at       the state of jobs at a time in the past
 --   list_changes       what people have changed
 --
 -- log_offset.sql keeps transaction ids in order when the database moves to another server.
@@ -116,9 +116,8 @@ declare
   v_job_event bigint := 0;
   v_queue_event bigint := 0;
 begin
-  if p_limit is null or p_limit not between 1 and 200 then
-    raise exception using errcode = 'LH001', message = 'limit: must be between 1 and 200';
-  elsif p_cursor !~ '^[0-9]{1,19}_[jq][0-9]{1,18}$' then
+  perform leasehold.check_range('limit', p_limit, 1, 200);
+  if p_cursor !~ '^[0-9]{1,19}_[jq][0-9]{1,18}$' then
     raise exception using errcode = 'LH001', message = 'cursor: must be the cursor of an event';
   elsif p_cursor is not null then
     v_xact := split_part(p_cursor, '_', 1)::xid8;

@@ -21,39 +21,30 @@ set enable_bitmapscan = off
 as $$
 declare
   v_horizon constant xid8 := pg_snapshot_xmin(leasehold.log_snapshot());
-  v_after bigint := 0;
-  v_page jsonb;
+  v_after bigint;
+  v_events jsonb[];
+  j record;
 begin
-  if p_limit is null or p_limit not between 1 and 200 then
-    raise exception using errcode = 'LH001', message = 'limit: must be between 1 and 200';
+  perform leasehold.check_range('limit', p_limit, 1, 200);
+  if p_after !~ '^j[0-9]{1,18}$' then
+    raise exception using errcode = 'LH001', message = 'after: must be the id of an event of this job';
   end if;
-  if p_after is not null then
-    if p_after !~ '^j[0-9]{1,18}$' then
-      raise exception using errcode = 'LH001', message = 'after: must be the id of an event of this job';
-    end if;
-    v_after := substr(p_after, 2)::bigint;
+  v_after := coalesce(substr(p_after, 2)::bigint, 0);
+  select x.queue, x.type into j from leasehold.jobs x where x.id = p_job_id;
+  if not found then
+    return null;
   end if;
-  select jsonb_build_object(
-    'events', coalesce(
-      jsonb_agg(
-        leasehold.log_event(
-          'j', e.id, e.xact_id, e.xact_id < v_horizon, e.job_id, j.queue, j.type, e.type, e.actor, e.at, e.fencing_token,
-          leasehold.event_details(e)
-        )
-        order by e.id
-      ) filter (where e.id is not null),
-      '[]'
-    ),
-    'next_after', case when count(e.id) = p_limit then 'j' || max(e.id) end
-  )
-  into v_page
-  from leasehold.jobs j
-  left join lateral (
-    select * from leasehold.job_events x where x.job_id = j.id and x.id > v_after order by x.id limit p_limit
-  ) e on true
-  where j.id = p_job_id
-  group by j.id;
-  return v_page;
+  v_events := array(
+    select leasehold.log_event(
+      'j', e.id, e.xact_id, e.xact_id < v_horizon, e.job_id, j.queue, j.type, e.type, e.actor, e.at, e.fencing_token,
+      leasehold.event_details(e)
+    )
+    from leasehold.job_events e
+    where e.job_id = p_job_id and e.id > v_after
+    order by e.id
+    limit p_limit
+  );
+  return jsonb_build_object('events', v_events, 'next_after', v_events[p_limit] -> 'id');
 end
 $$;
 comment on function leasehold.job_history is 'roles: reader; router: job';

@@ -24,9 +24,8 @@ declare
   v_at timestamptz := 'infinity';
   v_id bigint := 0;
 begin
-  if p_limit is null or p_limit not between 1 and 200 then
-    raise exception using errcode = 'LH001', message = 'limit: must be between 1 and 200';
-  elsif p_cursor !~ '^[0-9]{1,16}_[0-9]{1,18}$' then
+  perform leasehold.check_range('limit', p_limit, 1, 200);
+  if p_cursor !~ '^[0-9]{1,16}_[0-9]{1,18}$' then
     raise exception using errcode = 'LH001', message = 'cursor: must be the next_cursor of an earlier response';
   elsif p_cursor is not null then
     v_at := timestamptz 'epoch' + split_part(p_cursor, '_', 1)::bigint * interval '1 microsecond';
@@ -55,7 +54,7 @@ begin
     order by x.at desc, x.id desc
     limit v_scan
   ) e
-  cross join lateral (select format('%s_%s', (extract(epoch from e.at) * 1000000)::bigint, e.id)) c (cursor)
+  cross join lateral (select leasehold.time_cursor(e.at, e.id)) c (cursor)
   where e.matches or e.seen = v_scan
   order by e.at desc, e.id desc
   limit p_limit;
@@ -122,9 +121,7 @@ declare
     when v_fields <> '[]' then 'schedule_edited'
   end;
 begin
-  if p_actor is null or char_length(p_actor) not between 1 and 200 then
-    raise exception using errcode = 'LH001', message = 'actor: give 1 to 200 characters';
-  end if;
+  perform leasehold.check_length('actor', p_actor, 200);
   if p_old.queue <> p_new.queue then
     -- One event per queue, because a token for one of them must learn nothing about the other.
     perform leasehold.log_schedule_change(p_old, null, p_actor, 'Moved to another queue.');
@@ -143,17 +140,14 @@ create or replace function leasehold.changed_fields(p_old jsonb, p_new jsonb) re
 language sql
 stable
 as $$
-  select coalesce(
-    jsonb_agg(
-      case
-        when key in ('payload', 'payload_types', 'headers') then jsonb_build_object('name', key, 'old', null, 'new', null)
-        else jsonb_build_object('name', key, 'old', o.value, 'new', n.value)
-      end
-      order by key collate "C"
-    ),
-    '[]'
-  )
-  from jsonb_each(p_old) o
-  full join jsonb_each(p_new) n using (key)
-  where coalesce(o.value, 'null') <> coalesce(n.value, 'null')
+  select to_jsonb(array(
+    select case
+      when key in ('payload', 'payload_types', 'headers') then jsonb_build_object('name', key, 'old', null, 'new', null)
+      else jsonb_build_object('name', key, 'old', o.value, 'new', n.value)
+    end
+    from jsonb_each(p_old) o
+    full join jsonb_each(p_new) n using (key)
+    where coalesce(o.value, 'null') <> coalesce(n.value, 'null')
+    order by key collate "C"
+  ))
 $$;

@@ -30,7 +30,6 @@ declare
   v_now constant pg_snapshot := leasehold.log_snapshot();
   v_horizon constant xid8 := pg_snapshot_xmin(v_now);
   v_cursor text := p_cursor;
-  -- Without p_seen, no early event was returned yet.
   v_seen text := coalesce(p_seen, format('%s:%s:', v_horizon, v_horizon));
   v_stable jsonb := '[]';
   v_early jsonb := '[]';
@@ -38,11 +37,8 @@ declare
   v_from xid8;
   v_first xid8;
   v_last xid8;
-  v_has_early boolean;
 begin
-  if p_limit is null or p_limit not between 1 and 200 then
-    raise exception using errcode = 'LH001', message = 'limit: must be between 1 and 200';
-  end if;
+  perform leasehold.check_range('limit', p_limit, 1, 200);
   if p_cursor is null then
     v_cursor := format('%s_j0', v_horizon);
     v_seen := v_now::text;
@@ -117,8 +113,6 @@ begin
     end if;
   end if;
 
-  v_has_early := exists (select 1 from leasehold.job_events e where e.xact_id >= v_horizon)
-    or exists (select 1 from leasehold.queue_events q where q.xact_id >= v_horizon);
   return jsonb_build_object(
     'events', v_stable || v_early,
     'jobs', (
@@ -131,7 +125,8 @@ begin
     'cursor', v_cursor,
     'seen', v_seen,
     'more', v_more,
-    'has_early', v_has_early
+    'has_early', exists (select 1 from leasehold.job_events e where e.xact_id >= v_horizon)
+      or exists (select 1 from leasehold.queue_events q where q.xact_id >= v_horizon)
   );
 end
 $$;

@@ -25,9 +25,7 @@ declare
   v_created_at timestamptz;
   k leasehold.idempotency_keys;
 begin
-  if p_key is null or char_length(p_key) not between 1 and 255 then
-    raise exception using errcode = 'LH001', message = 'idempotency_key: give 1 to 255 characters';
-  end if;
+  perform leasehold.check_length('idempotency_key', p_key, 255);
   insert into leasehold.idempotency_keys (actor, key, fingerprint, seed, claimed_until)
   values (p_actor, p_key, p_fingerprint, p_seed, clock_timestamp() + v_hold)
   on conflict (actor, key) do nothing

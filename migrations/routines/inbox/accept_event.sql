@@ -1,4 +1,4 @@
--- Inbox: a consumer applies each event once, however often it is delivered.
+-- Inbox: an idempotent consumer applies each event once, however often it is delivered.
 --
 -- The consumer calls accept_event in the transaction that applies the event. The row in inbox_events commits with the consumer's
 -- own rows, so a second delivery finds it. inbox_versions has the newest applied version of each aggregate.

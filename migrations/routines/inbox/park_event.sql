@@ -22,10 +22,8 @@ set search_path = pg_catalog, pg_temp
 as $$
 declare
   v_applied bigint;
-  v_missing bigint;
-  v_problem text;
 begin
-  v_problem := coalesce(
+  perform leasehold.reject_if(coalesce(
     leasehold.new_receipt_problem(
       p_consumer, p_sender, p_event_id, p_aggregate_type, p_aggregate_id, p_version, 'strict'
     ),
@@ -33,10 +31,7 @@ begin
       when p_event is null or pg_column_size(p_event) > 4194304
         then 'event: must be JSON of at most 4194304 bytes as jsonb'
     end
-  );
-  if v_problem is not null then
-    raise exception using errcode = 'LH001', message = v_problem;
-  end if;
+  ));
 
   -- With this lock, no other transaction can apply the missing version at the same time, and miss the event that is
   -- parked here.

@@ -1,5 +1,5 @@
--- A statement whose response is lost is sent again. Most routines then find their first outcome in what they have written. Those
--- that cannot, such as cancel, take a p_request_id, and keep their response beside the idempotency keys of HTTP requests.
+-- A statement whose response is lost is sent again, so routines must be idempotent. Most find their first outcome in what they
+-- have written. Those that cannot, such as cancel, take a p_request_id, and store their response in idempotency_keys.
 
 -- leasehold.first_response: what an earlier call with this id has returned, or null. It waits if that call still runs. Internal.
 create or replace function leasehold.first_response(p_request_id uuid) returns jsonb

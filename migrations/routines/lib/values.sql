@@ -4,6 +4,14 @@ language sql
 stable
 return to_char(p_at at time zone 'UTC', 'YYYY-MM-DD"T"HH24:MI:SS.MS"Z"');
 
+-- leasehold.time_cursor: the cursor of a list that is sorted by time and id: "<microseconds since 1970>_<id>". Internal.
+create or replace function leasehold.time_cursor(p_at timestamptz, p_id anyelement) returns text
+language sql
+stable
+as $$
+  select format('%s_%s', (extract(epoch from p_at) * 1000000)::bigint, p_id)
+$$;
+
 -- leasehold.is_uuid: whether a text is a UUID in its usual form. Postgres 15 has no pg_input_is_valid. Internal.
 create or replace function leasehold.is_uuid(p_text text)
 returns boolean
@@ -41,9 +49,9 @@ as $$
   end
 $$;
 
--- leasehold.types_problem: the rule that the annotations of a payload or result break, or null. Null without annotations. Internal.
--- Type annotations say which values in the JSON are a Date, a BigInt, a Uint8Array, a Set or a Map (shared/lib/values.ts). The database
--- only stores them, and readers ignore those that don't fit. They share the size limit of their value.
+-- leasehold.types_problem: the rule that the type annotations of a payload or result break, or null. Internal.
+-- Type annotations say which values in the JSON are a Date, a BigInt, a Uint8Array, a Set or a Map (shared/lib/values.ts).
+-- The database only stores them, and readers ignore those that don't fit. They share the size limit of their value.
 create or replace function leasehold.types_problem(p_types jsonb, p_value jsonb, p_max_bytes int) returns text
 language sql
 stable

@@ -1,10 +1,10 @@
--- leasehold.begin_maintenance: whether the caller should run a periodic pass now. Several ticks may ask at the same
+-- leasehold.begin_maintenance: whether the caller should run a periodic task now. Several ticks may ask at the same
 -- time: only one per interval gets true. If it is too early, the call costs one read and no lock.
 --
---   p_name           the periodic pass, 1 to 128 characters
---   p_every_seconds  1 to 86,400. 0 forgets the last run, so that the next caller continues the pass
+--   p_name           the periodic task, 1 to 128 characters
+--   p_every_seconds  1 to 86,400. 0 forgets the last run, so that the next caller continues the task
 --
--- Raises LH001. Safe to repeat: after a lost response, the repeat returns false, and the pass runs after the next interval.
+-- Raises LH001. Safe to repeat: after a lost response, the repeat returns false, and the task runs after the next interval.
 -- Example: select leasehold.begin_maintenance('retention', 3600);
 create or replace function leasehold.begin_maintenance(p_name text, p_every_seconds int)
 returns boolean
@@ -15,12 +15,9 @@ as $$
 declare
   v_before timestamptz := clock_timestamp() - make_interval(secs => p_every_seconds);
 begin
-  if p_name is null or char_length(p_name) not between 1 and 128 then
-    raise exception using errcode = 'LH001', message = 'name: give 1 to 128 characters';
-  end if;
-  if p_every_seconds is null or p_every_seconds not between 0 and 86400 then
-    raise exception using errcode = 'LH001', message = 'every_seconds: must be between 0 and 86400';
-  elsif p_every_seconds = 0 then
+  perform leasehold.check_length('name', p_name, 128);
+  perform leasehold.check_range('every_seconds', p_every_seconds, 0, 86400);
+  if p_every_seconds = 0 then
     delete from leasehold.maintenance t where t.kind = 'run' and t.name = p_name;
     return false;
   end if;

@@ -1,4 +1,4 @@
--- leasehold.last_maintenance: when a periodic pass last began (leasehold.begin_maintenance); null: never.
+-- leasehold.last_maintenance: when a periodic task last began (leasehold.begin_maintenance); null: never.
 -- Example: select leasehold.last_maintenance('tick');
 create or replace function leasehold.last_maintenance(p_name text)
 returns timestamptz

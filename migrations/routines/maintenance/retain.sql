@@ -124,7 +124,7 @@ comment on function leasehold.retain is 'roles: service; router: retained';
 -- deletes at most p_page jobs. It reads at most ten times as many jobs, and deletes at most ten times as many rows of
 -- history, where a chunk of output or 2 kB of payload count as a row. A longer history takes several calls.
 --
--- A sweep passes the jobs that must stay, are locked or are quarantined. The next sweep begins an hour later for every 10,000
+-- A sweep skips the jobs that must stay, are locked or are quarantined. The next sweep begins an hour later for every 10,000
 -- of them, and after a day at the latest. Until then, calls read only the jobs that have become old since.
 create or replace function leasehold.retain_jobs(p_page int, p_now timestamptz, out removed int, out more boolean)
 language plpgsql
@@ -154,7 +154,7 @@ declare
 begin
   removed := 0;
   more := false;
-  -- If the row is locked, another pass is already doing the same work.
+  -- If the row is locked, another tick is already doing the same work.
   select * into c from leasehold.maintenance x where x.kind = 'cursor' and x.name = 'jobs' for no key update skip locked;
   if not found then
     return;
@@ -238,7 +238,7 @@ begin
   update leasehold.maintenance x
   set after_id = c.after_id, passed = c.passed, restart_at = c.restart_at, settings = v_settings, history_of = c.history_of
   where x.kind = 'cursor' and x.name = 'jobs';
-  -- The next page would wait for locks again, so leave it to the next pass.
+  -- The next page would wait for locks again, so leave it to the next tick.
   more := more and v_locked < 5;
 end
 $$;
@@ -349,7 +349,7 @@ begin
 end
 $$;
 
--- leasehold.maintenance_page: how many rows a call of an maintenance task takes. That is p_limit, unless a call has timed out
+-- leasehold.maintenance_page: how many rows a call of a maintenance task takes. That is p_limit, unless a call has timed out
 -- (leasehold.shrink_maintenance_page). The smaller page then doubles every minute. Internal.
 create or replace function leasehold.maintenance_page(p_task text, p_limit int) returns int
 language sql
@@ -362,7 +362,7 @@ as $$
   ))::int
 $$;
 
--- leasehold.shrink_maintenance_page: a call of an maintenance task has timed out with p_page rows, so the next one takes a quarter
+-- leasehold.shrink_maintenance_page: a call of a maintenance task has timed out with p_page rows, so the next one takes a quarter
 -- (leasehold.maintenance_page). The caller has caught query_canceled. It must return at once, because no time-out guards it any
 -- more. Returns false if the page cannot shrink; the caller then raises the error. Internal.
 create or replace function leasehold.shrink_maintenance_page(p_task text, p_page int) returns boolean

@@ -31,96 +31,58 @@ declare
   v_window constant interval := interval '5 minutes';
   v_began timestamptz := clock_timestamp();
   v_now timestamptz := statement_timestamp();
-  v_there bigint;
-  v_cap int;
-  v_queues jsonb[] := '{}';
+  v_total constant bigint := (select count(*) from leasehold.known_queues());
+  v_cap constant int := greatest(100, least(1000, 100000 / greatest(v_total, 1)));
   v_recent jsonb := leasehold.recent_transitions(v_now - v_window, v_most_events);
   v_claimed text[] := array(select r.key from jsonb_each(v_recent -> 'queues') r where r.value -> 'transitions' ? 'claimed');
-  v_lost jsonb;
-  v_database jsonb;
-  v_outbox jsonb;
-  q leasehold.queues;
-  v_heads record;
-  v_counts record;
 begin
-  select count(*) into v_there from leasehold.known_queues();
-  v_cap := greatest(100, least(1000, 100000 / greatest(v_there, 1)));
-  -- The first call in a session includes planning, which a busy session does not pay. So call it once and ignore the
-  -- result.
+  -- The first call in a session includes planning, which a busy session does not pay. So call it once and ignore the result.
   perform leasehold.peek_ms('');
-  for q in
-    select (c.queue).* from leasehold.chosen_queues(null, v_claimed, v_most_queues) c order by (c.queue).name
-  loop
-    select * into v_heads from leasehold.queue_heads(q.name);
-    select * into v_counts from leasehold.queue_counts(q.name, v_now, v_cap);
-    v_queues := v_queues || (
-      jsonb_build_object(
+  return leasehold.problems() || jsonb_build_object(
+    'at', leasehold.iso(v_now),
+    'counted_up_to', v_cap,
+    'queues', array(
+      select to_jsonb(counts) - 'has_more_later' || jsonb_build_object(
         'name', q.name,
         'paused', q.paused_at is not null,
         'delivery', q.delivery,
         'concurrency', q.concurrency,
-        'first_run_at', leasehold.iso(v_heads.first_run_at),
-        'first_lease_end_at', leasehold.iso(v_heads.first_lease_end_at),
-        'oldest_dead_at', leasehold.iso(v_heads.oldest_dead_at),
-        'oldest_escalated_at', leasehold.iso(v_heads.oldest_escalated_at),
+        'first_run_at', leasehold.iso(h.first_run_at),
+        'first_lease_end_at', leasehold.iso(h.first_lease_end_at),
+        'oldest_dead_at', leasehold.iso(h.oldest_dead_at),
+        'oldest_escalated_at', leasehold.iso(h.oldest_escalated_at),
         'peek_ms', case when q.name = any (v_claimed) then leasehold.peek_ms(q.name) end
       )
-      || to_jsonb(v_counts) - 'has_more_later'
-    );
-  end loop;
-
-  select coalesce(jsonb_agg(jsonb_build_object('queue', l.queue, 'kind', l.kind, 'count', l.n) order by l.queue, l.kind), '[]')
-  into v_lost
-  from (
-    select r.queue, r.kind, count(*) as n
-    from (
-      select x.queue, x.details ->> 'kind' as kind
-      from leasehold.queue_events x
-      where x.type = 'lost_report' and x.at >= v_now - v_window
-      order by x.at desc
-      limit v_most_events
-    ) r
-    group by r.queue, r.kind
-  ) l;
-
-  v_database := jsonb_build_object(
-    'connections', (select sum(d.numbackends) from pg_stat_database d),
-    'max_connections', current_setting('max_connections')::int,
-    'lock_waits', (select count(*) from pg_locks l where not l.granted),
-    'dead_rows', pg_stat_get_dead_tuples('leasehold.job_state'::regclass),
-    'live_rows', pg_stat_get_live_tuples('leasehold.job_state'::regclass)
-  );
-
-  select jsonb_build_object(
-    'oldest_unpublished_at', leasehold.iso(min(head.due_since)),
-    'oldest_quarantined_at', (
-      select leasehold.iso(h.quarantined_at)
-      from leasehold.outbox_holds h
-      where h.quarantined_at is not null
-      order by h.quarantined_at
-      limit 1
-    )
-  )
-  into v_outbox
-  from leasehold.outbox_shards s
-  cross join unnest(leasehold.lanes('publishable', 'held')) l (lane)
-  cross join lateral (
-    select p.due_since
-    from leasehold.outbox_pending p
-    where p.shard = s.shard and p.lane = l.lane and (l.lane = leasehold.lane('held') or p.position >= s.watermark)
-    order by p.position
-    limit 1
-  ) head;
-
-  return leasehold.problems() || jsonb_build_object(
-    'at', leasehold.iso(v_now),
-    'counted_up_to', v_cap,
-    'queues', to_jsonb(v_queues),
-    'left_out', greatest(v_there - v_most_queues, 0),
+      from (select (c.queue).* from leasehold.chosen_queues(null, v_claimed, v_most_queues) c) q
+      cross join lateral leasehold.queue_heads(q.name) h
+      cross join lateral leasehold.queue_counts(q.name, v_now, v_cap) counts
+      order by q.name
+    ),
+    'left_out', greatest(v_total - v_most_queues, 0),
     'recent', v_recent,
-    'lost', v_lost,
-    'database', v_database,
-    'outbox', v_outbox,
+    'lost', array(
+      select jsonb_build_object('queue', r.queue, 'kind', r.kind, 'count', count(*))
+      from (
+        select x.queue, x.details ->> 'kind' as kind
+        from leasehold.queue_events x
+        where x.type = 'lost_report' and x.at >= v_now - v_window
+        order by x.at desc
+        limit v_most_events
+      ) r
+      group by r.queue, r.kind
+      order by r.queue, r.kind
+    ),
+    'database', jsonb_build_object(
+      'connections', (select sum(d.numbackends) from pg_stat_database d),
+      'max_connections', current_setting('max_connections')::int,
+      'lock_waits', (select count(*) from pg_locks l where not l.granted),
+      'dead_rows', pg_stat_get_dead_tuples('leasehold.job_state'::regclass),
+      'live_rows', pg_stat_get_live_tuples('leasehold.job_state'::regclass)
+    ),
+    'outbox', jsonb_build_object(
+      'oldest_unpublished_at', leasehold.iso(leasehold.oldest_unpublished_at()),
+      'oldest_quarantined_at', (select leasehold.iso(min(h.quarantined_at)) from leasehold.outbox_holds h)
+    ),
     'last_tick_at', (select leasehold.iso(t.at) from leasehold.maintenance t where t.kind = 'run' and t.name = 'tick'),
     'read_ms', round(extract(epoch from clock_timestamp() - v_began) * 1000, 3)
   );
@@ -145,13 +107,9 @@ set enable_bitmapscan = off
 as $$
 declare
   v_pairs constant int := 20;
-  v_from timestamptz := p_since;
   v_events leasehold.job_events[] := array(select e from leasehold.newest_events(p_since, p_cap) e);
   v_queues jsonb;
 begin
-  if cardinality(v_events) = p_cap then
-    v_from := v_events[p_cap].at;
-  end if;
   with happened as materialized (
     select
       j.queue, e.type, e.attempt, e.next_state, e.error ->> 'code' as error_code,
@@ -167,22 +125,15 @@ begin
     from (select h.queue, h.type, count(*) as n from happened h group by h.queue, h.type) t
     group by t.queue
   ),
-  claims as (
+  times as (
     select
-      h.queue, count(*) as n,
-      percentile_cont(array[0.5, 0.95, 0.99]) within group (order by floor(h.took_ms)) as at
+      h.queue,
+      leasehold.quantiles(array_agg(floor(h.took_ms)) filter (where h.type = 'claimed')) as claim_ms,
+      leasehold.quantiles(array_agg(h.took_ms) filter (where h.type = 'completed')) as run_ms,
+      leasehold.quantiles(array_agg(h.total_ms) filter (where h.type = 'completed')) as total_ms
     from happened h
-    where h.type = 'claimed' and h.took_ms is not null
+    where h.took_ms is not null
     group by h.queue
-  ),
-  completions as (
-    select
-      e.queue, count(*) as n,
-      percentile_cont(array[0.5, 0.95, 0.99]) within group (order by e.took_ms) as run,
-      percentile_cont(array[0.5, 0.95, 0.99]) within group (order by e.total_ms) as total
-    from happened e
-    where e.type = 'completed' and e.took_ms is not null
-    group by e.queue
   ),
   pairs as (
     select
@@ -205,34 +156,28 @@ begin
   )
   select jsonb_object_agg(t.queue, jsonb_build_object(
     'transitions', t.counts,
-    'claim_ms', leasehold.quantiles(c.n, c.at),
-    'run_ms', leasehold.quantiles(d.n, d.run),
-    'total_ms', leasehold.quantiles(d.n, d.total),
+    'claim_ms', m.claim_ms,
+    'run_ms', m.run_ms,
+    'total_ms', m.total_ms,
     'retries', coalesce(r.list, '[]')
   ))
   into v_queues
   from types t
-  left join claims c on c.queue = t.queue
-  left join completions d on d.queue = t.queue
+  left join times m on m.queue = t.queue
   left join retries r on r.queue = t.queue;
-  return jsonb_build_object('from', leasehold.iso(v_from), 'queues', coalesce(v_queues, '{}'));
+  return jsonb_build_object('from', leasehold.iso(coalesce(v_events[p_cap].at, p_since)), 'queues', coalesce(v_queues, '{}'));
 end
 $$;
 
--- leasehold.quantiles: the quantiles 0.5, 0.95 and 0.99 of some times in milliseconds, as metrics show them; null if
--- there were no times. Internal. Example: select leasehold.quantiles(3, array[1, 2, 2.5]);
-create or replace function leasehold.quantiles(p_count bigint, p_at double precision[]) returns jsonb
+-- leasehold.quantiles: the quantiles 0.5, 0.95 and 0.99 of some times in milliseconds; null for null. Internal.
+create or replace function leasehold.quantiles(p_ms double precision[]) returns jsonb
 language sql
 immutable
-return case
-  when p_count > 0 then
-    jsonb_build_object(
-      'count', p_count,
-      'p50', round(p_at[1]::numeric, 1),
-      'p95', round(p_at[2]::numeric, 1),
-      'p99', round(p_at[3]::numeric, 1)
-    )
-end;
+strict
+as $$
+  select jsonb_build_object('count', cardinality(p_ms), 'p50', round(q.at[1], 1), 'p95', round(q.at[2], 1), 'p99', round(q.at[3], 1))
+  from (select (percentile_cont(array[0.5, 0.95, 0.99]) within group (order by ms))::numeric[] from unnest(p_ms) ms) q (at)
+$$;
 
 -- leasehold.peek_ms: how many milliseconds a claim needs to find the first due jobs of a queue. Like a claim, it reads
 -- each lane from its watermark on (leasehold.usable_watermarks), so that dead rows that claims skip do not count. Internal:

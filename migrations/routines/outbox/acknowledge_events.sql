@@ -17,10 +17,10 @@
 --   p_max_attempts   tries of one event before it is quarantined, 1 to 100 (default 10)
 --
 -- Returns one row: acknowledged, with how many events this call published, failed and quarantined; or lease_lost. Then
--- nothing changed, and the events will be sent again with the same ids. A repeat changes nothing more: it ignores
+-- nothing changed, and the events will be sent again with the same ids. The call is idempotent: it ignores
 -- events that are already published, and failures that are already counted.
 -- A failed event holds back only its own aggregate. It is tried again after a delay with full jitter (1 s, doubling to
--- 5 min). A quarantined event waits for a person. If the receiver is away, the event is probably not the cause. So it
+-- 5 min). A quarantined event waits for a person. If the receiver is down, the event is probably not the cause. So it
 -- is quarantined after ten times as many tries, or after p_max_attempts if other events were published in the meantime.
 -- Raises LH001. Example:
 --   select * from leasehold.acknowledge_events(3::smallint, 'relay-1', 7, '[{"id": "…", "outcome": "published"}]');
@@ -48,16 +48,15 @@ declare
   v_published int := 0;
   v_failed int := 0;
   v_quarantined int := 0;
-  v_problem text;
   v_result record;
   v_positions bigint[];
-  v_is_out boolean;
+  v_is_quarantined boolean;
   s leasehold.outbox_shards;
 begin
   if jsonb_typeof(p_results) is distinct from 'array' or jsonb_array_length(p_results) > 500 then
     raise exception using errcode = 'LH001', message = 'results: give an array of up to 500 results';
   end if;
-  v_problem := coalesce(
+  perform leasehold.reject_if(coalesce(
     (
       select format('results[%s]%s', r.ord - 1, broken.rule)
       from jsonb_array_elements(p_results) with ordinality r (result, ord)
@@ -81,10 +80,7 @@ begin
         then 'lease_seconds: must be between 1 and 3600'
       when p_max_attempts is null or p_max_attempts not between 1 and 100 then 'max_attempts: must be between 1 and 100'
     end
-  );
-  if v_problem is not null then
-    raise exception using errcode = 'LH001', message = v_problem;
-  end if;
+  ));
 
   select h.* into s
   from leasehold.outbox_shards h
@@ -147,7 +143,7 @@ begin
     where r.outcome in ('failed', 'rejected') and r.attempt = coalesce(o.attempt, 0) + 1
     order by r.ord
   loop
-    v_is_out := v_result.outcome = 'rejected' or v_result.attempt >= p_max_attempts and (
+    v_is_quarantined := v_result.outcome = 'rejected' or v_result.attempt >= p_max_attempts and (
       not v_result.is_away
       or v_result.attempt >= 10 * p_max_attempts
       or exists (
@@ -162,12 +158,12 @@ begin
       v_result.aggregate_type, v_result.aggregate_id, p_shard, v_result.event_id, v_result.position, v_result.attempt,
       v_result.error, v_result.first_failed_at,
       case
-        when not v_is_out then v_now + greatest(
+        when not v_is_quarantined then v_now + greatest(
           leasehold.retry_delay(v_result.attempt, 1000, 300000, random()),
           make_interval(secs => v_result.retry_after_ms / 1000.0)
         )
       end,
-      case when v_is_out then v_now end
+      case when v_is_quarantined then v_now end
     )
     on conflict (aggregate_type, aggregate_id) do update
     set event_id = excluded.event_id,
@@ -182,10 +178,10 @@ begin
     set lane = leasehold.lane('held')
     where q.shard = p_shard and q.lane = leasehold.lane('publishable') and q.position = v_result.position;
     insert into leasehold.outbox_log (event_id, at, type, actor, details)
-    values (v_result.event_id, v_now, case when v_is_out then 'quarantined' else 'failed' end, p_owner,
+    values (v_result.event_id, v_now, case when v_is_quarantined then 'quarantined' else 'failed' end, p_owner,
       jsonb_build_object('attempt', v_result.attempt, 'error', v_result.error));
-    v_failed := v_failed + (not v_is_out)::int;
-    v_quarantined := v_quarantined + v_is_out::int;
+    v_failed := v_failed + (not v_is_quarantined)::int;
+    v_quarantined := v_quarantined + v_is_quarantined::int;
   end loop;
 
   update leasehold.outbox_shards h

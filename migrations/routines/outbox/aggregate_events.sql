@@ -36,11 +36,10 @@ as $$
 declare
   v_bytes int := 0;
   v_any boolean := false;
-  r record;
 begin
-  for r in
+  for event_id, version, type, schema_version, payload, headers, occurred_at, created_at, payload_dropped_at, state in
     select
-      e.*,
+      e.id, e.version, e.type, e.schema_version, e.payload, e.headers, e.occurred_at, e.created_at, e.payload_dropped_at,
       case
         when exists (select 1 from leasehold.outbox_pending q
           where q.shard = leasehold.outbox_shard(p_aggregate_type, p_aggregate_id)
@@ -54,19 +53,9 @@ begin
     order by e.version
     limit least(greatest(p_limit, 1), 500)
   loop
-    v_bytes := v_bytes + leasehold.response_bytes(jsonb_build_array(r.payload, r.headers));
+    v_bytes := v_bytes + leasehold.response_bytes(jsonb_build_array(payload, headers));
     exit when v_any and v_bytes > leasehold.response_limit();
     v_any := true;
-    event_id := r.id;
-    version := r.version;
-    type := r.type;
-    schema_version := r.schema_version;
-    payload := r.payload;
-    headers := r.headers;
-    occurred_at := r.occurred_at;
-    created_at := r.created_at;
-    payload_dropped_at := r.payload_dropped_at;
-    state := r.state;
     return next;
   end loop;
 end

@@ -1,4 +1,4 @@
--- Outbox: events that commit with your own rows, and that a relay publishes at least once, in order per aggregate.
+-- Transactional outbox: events that commit with your own rows, and that a relay publishes at least once, in order per aggregate.
 --
 -- Follow one event. append_event locks its aggregate, gives it the next version, and writes it to outbox_events. It also adds
 -- a small row to outbox_pending, in one of 16 shards. An aggregate always belongs to the same shard.
@@ -26,7 +26,7 @@
 --   p_schema_version   of the payload, 1 and up (default 1)
 --   p_headers          a small JSON object, e.g. {"traceparent": "…"} (default {})
 --   p_occurred_at      when it happened (default: now)
---   p_nonce           a random integer. A repeat with the same id and nonce has the outcome appended again
+--   p_nonce            a random integer. A repeat with the same id and nonce has the outcome appended again
 --   p_actor            who adds it, 1 to 200 characters
 --
 -- Returns one row: appended, or exists when the same event is already stored. The aggregate's row stays locked until

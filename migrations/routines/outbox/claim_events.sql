@@ -51,7 +51,6 @@ as $$
 #variable_conflict use_column
 declare
   v_now timestamptz;
-  v_problem text;
   v_base bigint;
   -- Start at a random shard, so that relays do not all try the same one first.
   v_next int := floor(random() * 16)::int;
@@ -62,15 +61,12 @@ declare
   v_attempts int[];
   s leasehold.outbox_shards;
 begin
-  v_problem := case
+  perform leasehold.reject_if(case
     when p_owner is null or char_length(p_owner) not between 1 and 200 then 'owner: give 1 to 200 characters'
     when p_claim_id is null then 'claim_id: give a new UUID for each claim'
     when p_lease_seconds is null or p_lease_seconds not between 1 and 3600 then 'lease_seconds: must be between 1 and 3600'
     when p_limit is null or p_limit not between 1 and 500 then 'limit: must be between 1 and 500'
-  end;
-  if v_problem is not null then
-    raise exception using errcode = 'LH001', message = v_problem;
-  end if;
+  end);
 
   perform leasehold.check_environment(p_environment, true) where p_environment is not null;
 
@@ -190,7 +186,7 @@ $$;
 -- claim reads from the watermark on, and so skips them. The rule is that of leasehold.refresh_claim_watermarks, with positions
 -- instead of times. A producer gets its transaction id before its position, and p_base is the newest position from
 -- before this transaction had an id. So a producer with an id from next_xid on has a position above watermark_base. Older
--- producers that are still writing are in-flight transactions, until a read from position 0 has found their events.
+-- producers that are still writing stay in in_flight_xids, until a read from position 0 has found their events.
 -- (The end of a snapshot would not work as next_xid, because it may lie below ids that are already assigned.)
 -- A read from position 0 happens when an in-flight transaction has ended, and otherwise at most every ten seconds.
 create or replace function leasehold.raise_outbox_watermark(s leasehold.outbox_shards, p_now timestamptz, p_base bigint)
@@ -231,9 +227,9 @@ $$;
 -- caller has locked the shard's row. Internal: claim_events calls it.
 --
 -- Returns:
---   watermark    the current watermark. Events that come back lie below the old watermark, so they lower it
---   is_free  whether the first p_limit + 1 publishable events are free of holds. It is false if more than 20,000 events
---            before them had to be moved. The next call continues
+--   watermark  the current watermark. Events that come back lie below the old watermark, so they lower it
+--   is_free    whether the first p_limit + 1 publishable events are free of holds. It is false if more than 20,000 events
+--              before them had to be moved. The next call continues
 create or replace function leasehold.sort_held_events(s leasehold.outbox_shards, p_limit int)
 returns table (watermark bigint, is_free boolean)
 language plpgsql

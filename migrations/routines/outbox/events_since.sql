@@ -41,9 +41,7 @@ declare
   v_bytes int := 0;
   e leasehold.outbox_events;
 begin
-  if p_limit is null or p_limit not between 1 and 500 then
-    raise exception using errcode = 'LH001', message = 'limit: must be between 1 and 500';
-  end if;
+  perform leasehold.check_range('limit', p_limit, 1, 500);
   if p_cursor !~ '^[0-9]{1,19}_[0-9]{1,18}$' then
     raise exception using errcode = 'LH001', message = 'cursor: must be the cursor of an event';
   end if;
@@ -62,18 +60,9 @@ begin
     v_bytes := v_bytes + leasehold.response_bytes(jsonb_build_array(e.payload, e.headers));
     exit when cursor is not null and v_bytes > leasehold.response_limit();
     cursor := format('%s_%s', e.xact_id, e.position);
-    event_id := e.id;
-    aggregate_type := e.aggregate_type;
-    aggregate_id := e.aggregate_id;
-    version := e.version;
-    type := e.type;
-    schema_version := e.schema_version;
-    payload := e.payload;
-    headers := e.headers;
-    occurred_at := e.occurred_at;
-    created_at := e.created_at;
-    payload_dropped_at := e.payload_dropped_at;
-    return next;
+    return query
+    select cursor, e.id, e.aggregate_type, e.aggregate_id, e.version, e.type, e.schema_version, e.payload, e.headers, e.occurred_at,
+      e.created_at, e.payload_dropped_at;
   end loop;
 end
 $$;

@@ -13,15 +13,10 @@ as $$
       'has_payload', e.payload is not null,
       'payload', e.payload,
       'headers', e.headers,
-      'log', (
-        select coalesce(
-          jsonb_agg(
-            jsonb_build_object('at', leasehold.iso(l.at), 'type', l.type, 'actor', l.actor, 'details', l.details)
-            order by l.id
-          ),
-          '[]'
-        )
+      'log', array(
+        select jsonb_build_object('at', leasehold.iso(l.at), 'type', l.type, 'actor', l.actor, 'details', l.details)
         from (select * from leasehold.outbox_log g where g.event_id = e.id order by g.id desc limit 200) l
+        order by l.id
       )
     )
   from leasehold.outbox_events e

@@ -22,7 +22,6 @@ declare
   v_state text := p_filter ->> 'state';
   v_type text := p_filter ->> 'aggregate_type';
   v_id text := p_filter ->> 'aggregate_id';
-  v_problem text;
   v_at numeric;
   v_after uuid;
   v_time timestamptz;
@@ -33,16 +32,13 @@ declare
   v_last_cursor text;
   v_document jsonb;
 begin
-  v_problem := case
+  perform leasehold.reject_if(case
     when p_limit is null or p_limit not between 1 and 200 then 'limit: must be between 1 and 200'
     when v_state not in ('pending', 'held', 'quarantined', 'published', 'skipped')
       then 'state: must be pending, held, quarantined, published or skipped'
     when (v_type is null) <> (v_id is null) then 'aggregate_id: give aggregate_type and aggregate_id together'
     when p_cursor !~ '^[0-9]{1,19}(_[0-9a-f-]{36})?$' then 'cursor: must be the next_cursor of an earlier response'
-  end;
-  if v_problem is not null then
-    raise exception using errcode = 'LH001', message = v_problem;
-  end if;
+  end);
   v_at := split_part(p_cursor, '_', 1)::numeric;
   v_after := nullif(split_part(p_cursor, '_', 2), '')::uuid;
 
@@ -76,7 +72,7 @@ begin
   elsif v_state = 'quarantined' then
     v_time := coalesce(to_timestamp(v_at / 1000000), '-infinity');
     open v_rows no scroll for
-      select e as event, format('%s_%s', (extract(epoch from h.quarantined_at) * 1000000)::bigint, h.event_id) as cursor
+      select e as event, leasehold.time_cursor(h.quarantined_at, h.event_id) as cursor
       from leasehold.outbox_holds h
       join leasehold.outbox_events e on e.id = h.event_id
       where h.quarantined_at is not null
@@ -86,7 +82,7 @@ begin
   elsif v_state in ('published', 'skipped') then
     v_time := coalesce(to_timestamp(v_at / 1000000), 'infinity');
     open v_rows no scroll for
-      select e as event, format('%s_%s', (extract(epoch from d.at) * 1000000)::bigint, d.event_id) as cursor
+      select e as event, leasehold.time_cursor(d.at, d.event_id) as cursor
       from (
         (select p.at, p.event_id
           from leasehold.outbox_published p

@@ -30,28 +30,11 @@ declare
   v_metrics jsonb;
   v_consumers jsonb;
 begin
-  select jsonb_build_object(
-    'oldest_unpublished_seconds', (extract(epoch from v_now - min(head.due_since)))::bigint
-  )
+  select jsonb_object_agg(l.name, leasehold.capped(w.n, v_cap))
   into v_metrics
-  from leasehold.outbox_shards s
-  cross join unnest(leasehold.lanes('publishable', 'held')) l (lane)
+  from unnest(leasehold.lanes('publishable', 'held'), array['pending', 'held']) l (lane, name)
   cross join lateral (
-    select p.due_since
-    from leasehold.outbox_pending p
-    where p.shard = s.shard and p.lane = l.lane and (l.lane = leasehold.lane('held') or p.position >= s.watermark)
-    order by p.position
-    limit 1
-  ) head;
-
-  select v_metrics || jsonb_object_agg(
-    case w.lane when leasehold.lane('publishable') then 'pending'
-      else 'held' end, jsonb_build_object('count', least(w.n, v_cap), 'capped', w.n > v_cap)
-  )
-  into v_metrics
-  from unnest(leasehold.lanes('publishable', 'held')) l (lane)
-  cross join lateral (
-    select l.lane, count(*) as n
+    select count(*) as n
     from (
       select 1
       from leasehold.outbox_shards s
@@ -64,12 +47,6 @@ begin
       limit v_cap + 1
     ) counted
   ) w;
-
-  select v_metrics || jsonb_build_object(
-    'quarantined', jsonb_build_object('count', least(count(*), v_cap), 'capped', count(*) > v_cap)
-  )
-  into v_metrics
-  from (select 1 from leasehold.outbox_holds h where h.quarantined_at is not null limit v_cap + 1) counted;
 
   select v_metrics || jsonb_build_object('last_minutes', jsonb_build_object(
     'published', p.n,
@@ -130,26 +107,20 @@ begin
     from (select p.consumer from leasehold.inbox_parked p limit v_cap) k
     group by k.consumer
   )
-  select coalesce(
-    jsonb_agg(
-      jsonb_build_object(
-        'consumer', coalesce(r.consumer, k.consumer),
-        'accepted', coalesce(r.accepted, 0),
-        'duplicates', coalesce(r.duplicates, 0),
-        'last_at', leasehold.iso(r.last_at),
-        'mean_lag_ms', r.mean_lag_ms,
-        'longest_lag_ms', r.longest_lag_ms,
-        'parked', coalesce(k.parked, 0)
-      )
-      order by coalesce(r.consumer, k.consumer)
-    ),
-    '[]'
-  )
+  select coalesce(jsonb_agg(c order by c.consumer), '[]')
   into v_consumers
-  from recorded r
-  full join parked k on k.consumer = r.consumer;
+  from (
+    select consumer, coalesce(r.accepted, 0) as accepted, coalesce(r.duplicates, 0) as duplicates, leasehold.iso(r.last_at) as last_at,
+      r.mean_lag_ms, r.longest_lag_ms, coalesce(k.parked, 0) as parked
+    from recorded r
+    full join parked k using (consumer)
+  ) c;
 
   return v_metrics || jsonb_build_object(
+    'oldest_unpublished_seconds', extract(epoch from v_now - leasehold.oldest_unpublished_at())::bigint,
+    'quarantined', (
+      select leasehold.capped(count(*), v_cap) from (select from leasehold.outbox_holds h where h.quarantined_at is not null limit v_cap + 1) one
+    ),
     'consumers', v_consumers,
     'tables', (
       select jsonb_agg(
@@ -172,3 +143,20 @@ begin
 end
 $$;
 comment on function leasehold.outbox_metrics is 'roles: reader; router: log of null';
+
+-- leasehold.oldest_unpublished_at: since when the oldest event waits, also if it is held or quarantined; null: none. Internal.
+create or replace function leasehold.oldest_unpublished_at() returns timestamptz
+language sql
+stable
+as $$
+  select min(head.due_since)
+  from leasehold.outbox_shards s
+  cross join unnest(leasehold.lanes('publishable', 'held')) l (lane)
+  cross join lateral (
+    select p.due_since
+    from leasehold.outbox_pending p
+    where p.shard = s.shard and p.lane = l.lane and (l.lane = leasehold.lane('held') or p.position >= s.watermark)
+    order by p.position
+    limit 1
+  ) head
+$$;

@@ -18,9 +18,7 @@ set search_path = pg_catalog, pg_temp
 as $$
 #variable_conflict use_column
 begin
-  if p_lease_seconds is null or p_lease_seconds not between 1 and 3600 then
-    raise exception using errcode = 'LH001', message = 'lease_seconds: must be between 1 and 3600';
-  end if;
+  perform leasehold.check_range('lease_seconds', p_lease_seconds, 1, 3600);
   return query
   update leasehold.outbox_shards h
   set leased_until = greatest(h.leased_until, clock_timestamp() + make_interval(secs => p_lease_seconds))

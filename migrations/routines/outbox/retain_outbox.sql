@@ -1,5 +1,5 @@
 -- leasehold.retain_outbox: one bounded call of retention over the outbox and the inbox. The tick calls it again
--- while "more" is true. Only events that are published or skipped are touched. A locked row waits for the next pass, and
+-- while "more" is true. Only events that are published or skipped are touched. A locked row waits for the next tick, and
 -- an event stays until its last log entry is a day old.
 -- After a time-out, the call changes nothing and asks for more. The next one takes fewer rows (leasehold.maintenance_page).
 --
@@ -26,21 +26,17 @@ declare
   v_now timestamptz := clock_timestamp();
   v_page constant int := leasehold.maintenance_page('retain_outbox', least(greatest(p_limit, 1), 10000));
   v_before timestamptz;
-  v_problem text;
   v_counts int[];
   v_count int;
   r leasehold.maintenance;
 begin
-  v_problem := case
+  perform leasehold.reject_if(case
     when p_payload_days < 1 then 'payload_days: must be 1 or more'
     when p_event_days < 2 or p_event_days < p_payload_days then 'event_days: must be 2 or more, and no less than payload_days'
     when p_inbox_days < 1 then 'inbox_days: must be 1 or more'
-  end;
-  if v_problem is not null then
-    raise exception using errcode = 'LH001', message = v_problem;
-  end if;
+  end);
 
-  -- If the row is locked, another pass is already doing the same work.
+  -- If the row is locked, another tick is already doing the same work.
   select * into r from leasehold.maintenance where kind = 'cursor' and name = 'outbox' for no key update skip locked;
   if not found then
     return query select 0, false;

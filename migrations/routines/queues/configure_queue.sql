@@ -9,7 +9,7 @@
 --
 -- Jobs with the same ordering key run one after another. The later ones wait in the lane "parked", and each job that ends
 -- releases the next (keys.sql). blocked_keys shows who waits for whom. If new settings let more jobs of a key start,
--- free_keys releases them in bounded steps. With key_mode = fair, the keys are tenants that take turns (fair_share.sql).
+-- free_keys releases them in bounded steps. With key_mode = fair, the keys are tenants, for fair scheduling (fair_share.sql).
 
 -- leasehold.configure_queue: creates a queue or changes its settings. Settings that are left out stay as they are. A
 -- null removes a limit.
@@ -59,17 +59,17 @@ declare
     'dead_retention_days', 'sla_seconds'];
   v_name text;
   v_value jsonb;
-  v_problem text := leasehold.name_problem('queue', p_queue);
   v_most_days int := (select l.max_retention_days from leasehold.installation l);
   v_is_new boolean;
   v_before leasehold.queues;
   q leasehold.queues;
 begin
-  if v_problem is null and jsonb_typeof(p_settings) is distinct from 'object' then
-    v_problem := 'settings: give an object';
+  perform leasehold.reject_if(leasehold.name_problem('queue', p_queue));
+  if jsonb_typeof(p_settings) is distinct from 'object' then
+    raise exception using errcode = 'LH001', message = 'settings: give an object';
   end if;
-  for v_name, v_value in select e.key, e.value from jsonb_each(case when v_problem is null then p_settings end) e loop
-    v_problem := v_name || ': ' || case
+  for v_name, v_value in select e.key, e.value from jsonb_each(p_settings) e loop
+    perform leasehold.reject_if(v_name || ': ' || case
       when v_value = 'null' then case when v_name <> all (v_removable) then 'cannot be null' end
       when v_ranges ? v_name then case
         when jsonb_typeof(v_value) <> 'number' or v_value::text !~ e'^-?\\d+$'
@@ -82,23 +82,16 @@ begin
       when v_name = 'on_exhausted' then case when v_value #>> '{}' not in ('dead', 'escalate') then 'must be dead or escalate' end
       when v_name = 'delivery' then case when v_value #>> '{}' not in ('handler', 'pull') then 'must be handler or pull' end
       else 'is not a queue setting'
-    end;
-    exit when v_problem is not null;
+    end);
   end loop;
-  -- Only within one call: what a person has stored must not make the declarations of a deployment fail.
-  if v_problem is null and p_settings -> 'backoff_initial_ms' > p_settings -> 'backoff_max_ms' then
-    v_problem := 'backoff_initial_ms: must be at most backoff_max_ms';
-  end if;
-  if v_problem is null and (p_settings ->> 'retention_days')::int > v_most_days then
-    v_problem := format('retention_days: must be at most %s in this deployment. Ask the owner of the database to raise '
-      'max_retention_days in leasehold.installation', v_most_days);
-  end if;
-  if v_problem is not null then
-    raise exception using errcode = 'LH001', message = v_problem;
-  end if;
-  if p_actor is null or char_length(p_actor) not between 1 and 200 then
-    raise exception using errcode = 'LH001', message = 'actor: give 1 to 200 characters';
-  end if;
+  perform leasehold.reject_if(case
+    -- Only within one call: what a person has stored must not make the declarations of a deployment fail.
+    when p_settings -> 'backoff_initial_ms' > p_settings -> 'backoff_max_ms' then 'backoff_initial_ms: must be at most backoff_max_ms'
+    when (p_settings ->> 'retention_days')::int > v_most_days
+      then format('retention_days: must be at most %s in this deployment. Ask the owner of the database to raise '
+        'max_retention_days in leasehold.installation', v_most_days)
+  end);
+  perform leasehold.check_length('actor', p_actor, 200);
   insert into leasehold.queues (name) values (p_queue) on conflict do nothing;
   v_is_new := found;
   select * into v_before from leasehold.queues where name = p_queue for no key update;

@@ -1,4 +1,4 @@
--- Fair share: in a queue with key_mode = fair, each ordering key is a tenant, and has key_concurrency places.
+-- Fair scheduling: in a queue with key_mode = fair, each ordering key is a tenant, and has key_concurrency places.
 --
 -- Only a job with a place is in a lane from which claims take jobs. All others are parked. So a tenant never has more jobs
 -- ahead of another tenant than it has places, even if 100,000 fall due together. Claims need not know who has a place.
@@ -10,7 +10,7 @@
 -- The history has no rows for these moves, because a job that sleeps may be moved for each other job of its tenant.
 
 -- leasehold.share_places: gives the places of a tenant to its jobs that can start first. Returns how many jobs have got one, or
--- null if other transactions have locked jobs that should have moved. It passes these jobs, and those that wait for the job that
+-- null if other transactions have locked jobs that should have moved. It skips these jobs, and those that wait for the job that
 -- they replace. The caller has locked the key. Internal: unpark calls it.
 --
 --   p_free  how many places no job has; negative after key_concurrency was lowered
@@ -50,7 +50,7 @@ begin
 end
 $$;
 
--- leasehold.next_parked: the parked job of a tenant that can start first, and when; or nulls. It passes the jobs in p_skipped.
+-- leasehold.next_parked: the parked job of a tenant that can start first, and when; or nulls. It skips the jobs in p_skipped.
 -- That time is now or later, so the job goes behind all jobs of other tenants that are due already. The tenant's rate limit holds
 -- back new starts, but no job that resumes after a wait. Internal.
 create or replace function leasehold.next_parked(
@@ -85,7 +85,7 @@ end
 $$;
 
 -- leasehold.last_borrower: of the jobs that have a place of this tenant and are due after p_start, the one that is due last; or
--- null. It passes the jobs in p_skipped. Internal.
+-- null. It skips the jobs in p_skipped. Internal.
 -- "offset 0" keeps Postgres from reading all delayed jobs of the queue in the claim index.
 create or replace function leasehold.last_borrower(p_queue text, p_key text, p_start timestamptz, p_skipped uuid[])
 returns leasehold.job_state

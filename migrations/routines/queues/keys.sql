@@ -1,4 +1,4 @@
--- Keys: who starts next.
+-- Ordering and dedup keys: how the next job of a key is released.
 --
 -- A job that must wait for another is in the lane "parked". Whoever adds such a job, or ends the one before it, only notes the
 -- key (check_key_at_commit). The commit then checks all keys of its transaction (check_keys), and releases what may start. So an

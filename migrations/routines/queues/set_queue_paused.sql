@@ -22,19 +22,14 @@ security definer
 set search_path = pg_catalog, pg_temp
 as $$
 declare
-  v_problem text := leasehold.name_problem('queue', p_queue);
   v_meant text;
   v_first constant jsonb := leasehold.first_response(p_request_id);
 begin
   if v_first is not null then
     return v_first;
   end if;
-  if v_problem is not null then
-    raise exception using errcode = 'LH001', message = v_problem;
-  end if;
-  if p_actor is null or char_length(p_actor) not between 1 and 200 then
-    raise exception using errcode = 'LH001', message = 'actor: give 1 to 200 characters';
-  end if;
+  perform leasehold.reject_if(leasehold.name_problem('queue', p_queue));
+  perform leasehold.check_length('actor', p_actor, 200);
   perform leasehold.create_noted_queues();
   if not exists (select from leasehold.queues where name = p_queue) then
     v_meant := leasehold.suggest_name('queue', p_queue);

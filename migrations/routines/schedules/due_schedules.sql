@@ -11,11 +11,10 @@ security definer
 set search_path = pg_catalog, pg_temp
 as $$
   select
-    leasehold.schedule_document(s) - array['payload', 'payload_types', 'headers'] || jsonb_build_object('pauses', (
-      select coalesce(
-        jsonb_agg(jsonb_build_object('after', leasehold.iso(lower(p)), 'until', leasehold.iso(upper(p))) order by p), '[]'
-      )
+    leasehold.schedule_document(s) - array['payload', 'payload_types', 'headers'] || jsonb_build_object('pauses', array(
+      select jsonb_build_object('after', leasehold.iso(lower(p)), 'until', leasehold.iso(upper(p)))
       from unnest(s.pauses) p
+      order by p
     )),
     statement_timestamp()
   from leasehold.schedules s

@@ -4,7 +4,7 @@
 -- The table schedules says up to when slots are decided, and when the next one comes. schedule_slots has the job of each slot.
 --
 -- A tick reads due_schedules, computes the slots since decided_until, and calls fire_schedule. If that fails, the
--- pass calls quarantine_schedule, so that the other schedules continue.
+-- tick calls quarantine_schedule, so that the other schedules continue.
 -- People use put_schedule, set_schedule_paused and delete_schedule. Schedules in the code of an app come through
 -- dispatch/apply_declarations.sql.
 
@@ -13,7 +13,7 @@
 -- slots already decided.
 --
 --   p_name             the schedule
---   p_decided_until    decided_until as the caller read it. If it has changed, another pass has decided the slots
+--   p_decided_until    decided_until as the caller read it. If it has changed, another tick has decided the slots
 --   p_slots            a JSON array of {"at": time, "job_id": UUID version 7}: the slots that create jobs, oldest first.
 --                      A slot may have "defaults" (see leasehold.with_defaults), "options" from the definition of the job,
 --                      which count where the schedule has none, and the schedule's "updated_at" that both belong to. If
@@ -21,7 +21,7 @@
 --   p_until            slots up to this time are now decided
 --   p_next_slot_at     the next slot after that, or null
 --
--- Returns how many jobs were created, or null when another pass was first, or the schedule is paused or deleted. With
+-- Returns how many jobs were created, or null when another tick was first, or the schedule is paused or deleted. With
 -- overlap "skip", a slot creates no job while the job of the previous slot is unfinished. Raises LH001 when the queue
 -- was deleted.
 -- Example: select leasehold.fire_schedule('nightly', '…', '[{"at": "…", "job_id": "…"}]', '…', '…');

@@ -36,13 +36,10 @@ declare
     select o from unnest(leasehold.new_job_options()) o
     where o not in ('id', 'delay_ms', 'run_at', 'defaults', 'origin', 'cancel_on', 'nonce', 'by_token', 'build', 'declared')
   );
-  v_problem text := leasehold.unknown_name(p_schedule, v_fields || v_options);
   v_old leasehold.schedules;
   s leasehold.schedules;
 begin
-  if v_problem is not null then
-    raise exception using errcode = 'LH001', message = v_problem;
-  end if;
+  perform leasehold.reject_if(leasehold.unknown_name(p_schedule, v_fields || v_options));
   select * into s from leasehold.schedules where name = p_schedule ->> 'name' for update;
   if s.name is null and p_must_exist then
     return null;
@@ -50,16 +47,13 @@ begin
   v_old := s;
   s := jsonb_populate_record(s, p_schedule);
   s.options := coalesce(s.options, '{}') || (p_schedule - v_fields);
-  v_problem := coalesce(
+  perform leasehold.reject_if(coalesce(
     leasehold.name_problem('name', s.name),
     leasehold.name_problem('queue', s.queue),
     leasehold.name_problem('type', s.type),
     'payload: ' || leasehold.json_problem(p_schedule -> 'payload', 1048576),
     'payload_types: ' || leasehold.types_problem(nullif(s.options -> 'payload_types', 'null'), s.payload, 1048576)
-  );
-  if v_problem is not null then
-    raise exception using errcode = 'LH001', message = v_problem;
-  end if;
+  ));
   if s.queue is distinct from v_old.queue then
     insert into leasehold.queues (name) values (s.queue) on conflict do nothing;
   end if;

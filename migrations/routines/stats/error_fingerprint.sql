@@ -51,7 +51,7 @@ as $$
 $$;
 
 -- leasehold.message_kind: the constant words of a message, and the names and numbers that say what went wrong.
--- An HTTP status counts because 401 needs a new key, and 503 only patience. Internal.
+-- An HTTP status counts because 401 needs a new key, and 503 only a retry. Internal.
 create or replace function leasehold.message_kind(p_message text) returns text
 language plpgsql
 stable

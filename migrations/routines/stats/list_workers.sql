@@ -1,5 +1,5 @@
 -- leasehold.list_workers: the workers that ran jobs in the last 24 hours, and the versions of the last 90 days. They come
--- from the history, so no worker has to send a sign of life. Reads at most 20,000 stored rows of each kind.
+-- from the history, so no worker has to register or send heartbeats for this. Reads at most 20,000 stored rows of each kind.
 --
 --   p_queues  a JSON array: only these queues; null: all
 --

@@ -39,9 +39,7 @@ declare
   v_page constant int := leasehold.maintenance_page('roll_up_stats', p_limit);
   v_read record;
 begin
-  if p_limit is null or p_limit not between 1 and 50000 then
-    raise exception using errcode = 'LH001', message = 'limit: must be between 1 and 50000';
-  end if;
+  perform leasehold.check_range('limit', p_limit, 1, 50000);
   perform leasehold.record_generation();
 
   if (select count(*) from leasehold.uncounted_events(v_horizon, p_least)) < p_least then

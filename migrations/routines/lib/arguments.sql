@@ -1,0 +1,34 @@
+-- Checks of arguments. Each raises LH001 with the message "field: rule". All are internal.
+-- Routines that run for every job or event raise the error themselves, to save the call.
+
+-- leasehold.reject_if: raises p_problem, unless it is null.
+create or replace function leasehold.reject_if(p_problem text) returns void
+language plpgsql
+stable
+as $$
+begin
+  if p_problem is not null then
+    raise exception using errcode = 'LH001', message = p_problem;
+  end if;
+end
+$$;
+
+-- leasehold.check_range: requires a number from p_min to p_max.
+create or replace function leasehold.check_range(p_field text, p_value int, p_min int, p_max int) returns void
+language sql
+stable
+as $$
+  select leasehold.reject_if(
+    case when p_value is null or p_value not between p_min and p_max then format('%s: must be between %s and %s', p_field, p_min, p_max) end
+  )
+$$;
+
+-- leasehold.check_length: requires a text of 1 to p_max characters.
+create or replace function leasehold.check_length(p_field text, p_text text, p_max int) returns void
+language sql
+stable
+as $$
+  select leasehold.reject_if(
+    case when p_text is null or char_length(p_text) not between 1 and p_max then format('%s: give 1 to %s characters', p_field, p_max) end
+  )
+$$;
