@@ -1,5 +1,5 @@
 /**
- * Jobs that wait for a person: dead jobs and escalated jobs.
+ * The dead-letter queue, and jobs that are escalated to a human in the loop.
  *
  * A job is dead when it has no attempts left, or when its failure is permanent. It stays in the dead-letter queue until an
  * operator resolves it, in one of three ways:
@@ -42,6 +42,7 @@ import {
   keyText,
   named,
   openEnum,
+  pageCursor,
   pageLimit,
   queueName,
   reportedTextFilter,
@@ -68,7 +69,6 @@ const MAX_SAMPLE_IDS = 20;
 /** Kinds of errors in the response to a dry run. */
 const MAX_SAMPLE_ERRORS = 5;
 
-/** Sets who takes care of a dead job, and a note about it. */
 const noteDeadJobRequest = named(
   'NoteDeadJobRequest',
   z
@@ -95,7 +95,6 @@ const perSecond = integer(1, MAX_RETRIES_PER_SECOND).meta({
 
 const anyway = z.boolean(stating('must be true or false'));
 
-/** Retries chosen dead or escalated jobs. */
 const retryRequest = named(
   'RetryRequest',
   z.strictObject(
@@ -110,7 +109,6 @@ const retryRequest = named(
   ),
 );
 
-/** Runs a dead or escalated job again as a new job. */
 const rerunRequest = named(
   'RerunRequest',
   z.strictObject({ reason }, stating('must be an object with "reason"')),
@@ -119,7 +117,6 @@ const rerunRequest = named(
 /** `id` is the new job, and `rerun_of` the one that it has replaced. */
 const rerun = named('Rerun', z.object({ id: uuidText, rerun_of: uuidText }));
 
-/** Discards chosen dead jobs. */
 const discardRequest = named(
   'DiscardRequest',
   z.strictObject(
@@ -148,7 +145,6 @@ const filter = z
   .refine((parts) => Object.values(parts).some((part) => part !== undefined), FILTER_RULE)
   .meta({ minProperties: 1, description: FILTER_RULE });
 
-const CURSOR_RULE = 'must be the next_cursor of an earlier response';
 const BULK_CURSOR =
   /^[0-9]{1,6}_[0-9]{1,16}_[0-9]{1,16}_[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}$/;
 
@@ -156,7 +152,7 @@ const BULK_CURSOR =
 const matchingFields = {
   filter,
   expected_count: integer(0, MAX_MATCHING_JOBS).optional(),
-  cursor: z.string(stating(CURSOR_RULE)).regex(BULK_CURSOR, CURSOR_RULE).optional(),
+  cursor: pageCursor(BULK_CURSOR),
   reason: reason.optional(),
   dry_run: z.boolean(stating('must be true or false')).optional(),
 };
@@ -172,7 +168,6 @@ const COUNT_AND_REASON = {
   },
 };
 
-/** Retries the dead jobs that match a filter, if there are as many as expected. */
 const retryMatchingRequest = named(
   'RetryMatchingRequest',
   z
@@ -184,7 +179,6 @@ const retryMatchingRequest = named(
     .meta(COUNT_AND_REASON),
 );
 
-/** Discards the dead jobs that match a filter, if there are as many as expected. */
 const discardMatchingRequest = named(
   'DiscardMatchingRequest',
   z
@@ -193,14 +187,7 @@ const discardMatchingRequest = named(
     .meta(COUNT_AND_REASON),
 );
 
-function requireCountAndReason(
-  request: {
-    readonly expected_count?: number | undefined;
-    readonly reason?: string | undefined;
-    readonly dry_run?: boolean | undefined;
-  },
-  context: z.RefinementCtx,
-): void {
+function requireCountAndReason(request: MatchingRequest, context: z.RefinementCtx): void {
   if (request.dry_run === true) return;
   for (const field of ['expected_count', 'reason'] as const) {
     if (request[field] !== undefined) continue;
@@ -250,17 +237,14 @@ const dryRun = named(
 /** What a bulk call did or, in a dry run, would do. */
 const matchingOutcome = named('MatchingOutcome', z.union([dryRun, resolved]));
 
-export type DiscardMatchingRequest = z.infer<typeof discardMatchingRequest>;
+type MatchingRequest = z.infer<z.ZodObject<typeof matchingFields>>;
 export type Resolved = z.infer<typeof resolved>;
 export type DryRun = z.infer<typeof dryRun>;
 
-const CURSOR = /^[0-9]{1,17}_[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}$/;
-
-/** The query of the lists of dead jobs and of jobs that need a person. */
 const listQuery = z.strictObject({
   queue: queueName.optional(),
   limit: pageLimit,
-  cursor: z.string(stating(CURSOR_RULE)).regex(CURSOR, CURSOR_RULE).optional(),
+  cursor: pageCursor(/^[0-9]{1,17}_[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}$/),
 });
 
 const BULK_RULES =
@@ -465,26 +449,21 @@ interface Decision {
   readonly ahead?: number;
 }
 
-/** What happened to each job, and which wake-ups must follow. */
-interface DecisionResult {
-  readonly jobs: readonly Resolved['jobs'][number][];
-  readonly changed: Changed;
-}
-
 type RerunRow =
   | { outcome: 'added'; new_job_id: string; queue: string }
   | { outcome: 'dedup_key_taken'; clash: string }
   | { outcome: 'error_handled' }
   | { outcome: 'not_dead' };
 
-type ResolvedRow = { job_id: string; outcome: Resolved['jobs'][number]['outcome'] };
+type ResolvedJob = Resolved['jobs'][number];
+type ResolvedRow = { job_id: string; outcome: ResolvedJob['outcome'] };
 
-/** Retries or discards at most 1,000 jobs. */
+/** Retries or discards at most 1,000 jobs. Returns what happened to each, and which wake-ups must follow. */
 type Resolve = (
   call: CallContext,
   ids: readonly string[],
   decision: Decision,
-) => Promise<DecisionResult>;
+) => Promise<{ jobs: ResolvedJob[]; changed: Changed }>;
 
 /** Jobs that the token may not see get the same outcome as ids that belong to no dead job. */
 async function resolveChosen(
@@ -494,13 +473,10 @@ async function resolveChosen(
 ) {
   const requested = [...new Set(request.job_ids)];
   const allowed = await allowedJobs(call, requested);
-  if (allowed.length === 0) return toResolved({ jobs: requested.map(notDeadOutcome), changed: {} });
-  const { jobs, changed } = await resolve(call, allowed, request);
-  const outcomes = new Map(jobs.map((one) => [one.id, one]));
-  return toResolved({
-    jobs: requested.map((id) => outcomes.get(id) ?? notDeadOutcome(id)),
-    changed,
-  });
+  const result = allowed.length === 0 ? undefined : await resolve(call, allowed, request);
+  const outcomes = new Map(result?.jobs.map((one) => [one.id, one]));
+  const jobs = requested.map((id) => outcomes.get(id) ?? { id, outcome: 'not_dead' as const });
+  return { body: toResolved(jobs), changed: result?.changed ?? {} };
 }
 
 /**
@@ -510,11 +486,11 @@ async function resolveChosen(
  */
 async function resolveMatching(
   call: CallContext,
-  request: DiscardMatchingRequest & Pick<Decision, 'per_second' | 'anyway'>,
+  request: MatchingRequest & Pick<Decision, 'per_second' | 'anyway'>,
   resolve: Resolve,
 ) {
   const queue = listedQueue(call, request.filter.queue, 'filter.queue');
-  const { expected_count: expected, reason, dry_run: dryRun = false } = request;
+  const { expected_count: expected, reason, dry_run: dryRun = false, per_second, anyway } = request;
   const cursor = dryRun ? undefined : request.cursor;
   const { errors, messages, ...page } = await findMatching(
     call.sql,
@@ -549,15 +525,9 @@ async function resolveMatching(
       { facts: { actual_count: count, more, expected_count: expected } },
     );
   }
-  if (ids.length === 0) return toResolved({ jobs: [], changed: {} });
-  const outcome = await resolve(call, ids, {
-    reason,
-    per_second: request.per_second,
-    anyway: request.anyway,
-    ahead,
-  });
-  const { body, changed } = toResolved(outcome);
-  return { body: { ...body, ...defined({ next_cursor: found.nextCursor ?? undefined }) }, changed };
+  if (ids.length === 0) return { body: toResolved([]), changed: {} };
+  const { jobs, changed } = await resolve(call, ids, { reason, per_second, anyway, ahead });
+  return { body: toResolved(jobs, found.nextCursor ?? undefined), changed };
 }
 
 // Times in cursors are microseconds since 1970.
@@ -594,49 +564,25 @@ async function findMatching(sql: Sql, where: z.infer<typeof filter>, cursor: str
   const limit = MAX_RESOLVED_JOBS;
   const [earlier, end, afterAt, afterId] = cursor?.split('_') ?? [];
   const most = (cursor === undefined ? MAX_MATCHING_JOBS : limit) + 1;
-  const values = [
-    queue,
-    type,
-    reason,
-    from,
-    until,
-    most,
-    fingerprint,
-    end,
-    afterAt,
-    afterId,
-    limit,
-    MAX_SAMPLE_ERRORS,
-  ];
-  const [row] = await sql.query<{
-    ids: string[];
-    count: number;
-    errors: CountedError[];
-    messages: string[];
-    rest: string;
-  }>(
-    MATCHING_JOBS,
-    values.map((value) => value ?? null),
-  );
+  const matching = [queue, type, reason, from, until, most, fingerprint];
+  const paging = [end, afterAt, afterId, limit, MAX_SAMPLE_ERRORS];
+  const values = [...matching, ...paging].map((value) => value ?? null);
+  const [row] = await sql.query<MatchingRow>(MATCHING_JOBS, values);
   if (row === undefined) throw new TypeError('leasehold.matching_dead_jobs returned no row');
-  const { ids, count, errors, messages, rest } = row;
+  const { rest, ...page } = row;
   const ahead = Number(earlier ?? 0);
-  return {
-    ids,
-    count,
-    errors,
-    messages,
-    ahead,
-    nextCursor: count > limit ? `${ahead + limit}_${rest}` : null,
-  };
+  return { ...page, ahead, nextCursor: page.count > limit ? `${ahead + limit}_${rest}` : null };
 }
 
-type CountedError = Readonly<{ fingerprint: string; count: number; job_id: string }>;
+type MatchingRow = {
+  ids: string[];
+  count: number;
+  errors: { fingerprint: string; count: number; job_id: string }[];
+  messages: string[];
+  rest: string;
+};
 
-async function withMessages(
-  call: CallContext,
-  errors: readonly CountedError[],
-): Promise<DryRun['errors']> {
+async function withMessages(call: CallContext, errors: MatchingRow['errors']) {
   return await Promise.all(
     errors.map(async ({ job_id: id, ...error }) => ({
       ...error,
@@ -645,16 +591,10 @@ async function withMessages(
   );
 }
 
-async function retryJobs(
-  { sql, actor, ids: newIds }: CallContext,
-  ids: readonly string[],
-  decision: Decision,
-): Promise<DecisionResult> {
-  const rows: (ResolvedRow & { clash: string | null; queue: string | null })[] = await callSql(
-    sql,
-    'retry',
-    { ...decision, job_ids: ids, actor, request_id: newIds.uuidv7() },
-  );
+async function retryJobs(call: CallContext, job_ids: readonly string[], how: Decision) {
+  type Row = ResolvedRow & { clash: string | null; queue: string | null };
+  const args = { ...how, job_ids, actor: call.actor, request_id: call.ids.uuidv7() };
+  const rows: Row[] = await callSql(call.sql, 'retry', args);
   const queues = rows.flatMap(({ queue }) => queue ?? []);
   return {
     jobs: rows.map(({ job_id, outcome, clash }) => ({
@@ -667,17 +607,9 @@ async function retryJobs(
   };
 }
 
-async function discardJobs(
-  { sql, actor, ids: newIds }: CallContext,
-  ids: readonly string[],
-  { reason }: Decision,
-): Promise<DecisionResult> {
-  const rows: ResolvedRow[] = await callSql(sql, 'discard', {
-    job_ids: ids,
-    reason,
-    actor,
-    request_id: newIds.uuidv7(),
-  });
+async function discardJobs(call: CallContext, job_ids: readonly string[], how: Decision) {
+  const args = { job_ids, reason: how.reason, actor: call.actor, request_id: call.ids.uuidv7() };
+  const rows: ResolvedRow[] = await callSql(call.sql, 'discard', args);
   return {
     jobs: rows.map(({ job_id, outcome }) => ({ id: job_id, outcome })),
     // The next job of an ordering key, or a parent, may start now.
@@ -685,13 +617,9 @@ async function discardJobs(
   };
 }
 
-function toResolved({ jobs, changed }: DecisionResult) {
+function toResolved(jobs: ResolvedJob[], next_cursor?: string) {
   const done = jobs.filter(({ outcome }) => outcome === 'retried' || outcome === 'discarded');
-  return { body: { resolved: done.length, jobs }, changed };
-}
-
-function notDeadOutcome(id: string): DecisionResult['jobs'][number] {
-  return { id, outcome: 'not_dead' };
+  return defined({ resolved: done.length, jobs, next_cursor });
 }
 
 async function getDeadJob(

@@ -78,23 +78,10 @@ export async function readProblems(sql: Sql, queues?: readonly string[]): Promis
  * @example describeProblem(problem, Date.now()) // 'email.send has been failing for 10 min: 200 jobs are retrying'
  */
 export function describeProblem(problem: Problem, nowMs: number): string {
-  const {
-    kind,
-    queue,
-    count,
-    capped,
-    type,
-    schedule,
-    error,
-    cause,
-    total,
-    step,
-    key,
-    keys = 0,
-  } = problem;
+  const { kind, queue, count, type, schedule, error, total, step, key, keys = 0 } = problem;
   const age = roughly(nowMs - Date.parse(problem.since));
   const some = (one: string, many: string): string =>
-    `${count.toLocaleString('en-US')}${capped ? '+' : ''} ${count === 1 ? one : many}`;
+    `${count.toLocaleString('en-US')}${problem.capped ? '+' : ''} ${count === 1 ? one : many}`;
   const jobsAre = some('job is', 'jobs are');
   const typeInQueue = type === queue ? type : `${type} in ${queue}`;
   const failing = `${typeInQueue} has been failing for ${age}`;
@@ -104,7 +91,7 @@ export function describeProblem(problem: Problem, nowMs: number): string {
       ? `${keys} ${keys === 1 ? 'key' : 'keys'}`
       : `the key "${key}"${keys > 1 ? ` and of ${keys - 1} more` : ''}`;
   const ofKeys = keys > 0 ? `. All jobs of ${whose} fail` : '';
-  switch (cause ?? kind) {
+  switch (problem.cause ?? kind) {
     case 'failing':
     case 'attempts':
       return `${failing}: ${jobsAre} retrying${ofKeys}`;

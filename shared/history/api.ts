@@ -24,6 +24,7 @@ import {
   nextCursor,
   oneOf,
   openEnum,
+  pageCursor,
   pageLimit,
   queueName,
   uuidText,
@@ -31,21 +32,11 @@ import {
 import { MAX_OWNER_CHARS } from '../lib/limits.ts';
 import { stating } from '../lib/parse.ts';
 import type { Sql } from '../lib/ports.ts';
-import { CHANGE_TYPES, createStreamResponse, LOG_EVENT_TYPES, LOG_ORDERS } from './log.ts';
+import { CHANGE_TYPES, createStreamResponse, LOG_EVENT_TYPES } from './log.ts';
 import type { LiveFeed } from './log.ts';
 
-const CURSOR_RULE = 'must be the cursor of an event';
-const AFTER_RULE = 'must be the id of an event of this job';
-const BEFORE_RULE = 'must be the next_before of an earlier response';
-const TYPE_RULE = 'must be a type of event';
-const ORDER_RULE = 'must be "oldest" or "newest"';
-
-const CHANGE_CURSOR_RULE = 'must be the next_cursor of an earlier response';
-
 /** The position in the log of the last event that was read. */
-const logCursor = z
-  .string(stating(CURSOR_RULE))
-  .regex(/^[0-9]{1,19}_[jq][0-9]{1,18}$/, CURSOR_RULE);
+const logCursor = pageCursor(/^[0-9]{1,19}_[jq][0-9]{1,18}$/, 'must be the cursor of an event');
 
 /** One row of the event log. */
 const logEvent = named(
@@ -218,10 +209,7 @@ export const LOG_API = {
       queueCheck: 'job',
       params: { id: jobId },
       query: z.strictObject({
-        after: z
-          .string(stating(AFTER_RULE))
-          .regex(/^j[0-9]{1,18}$/, AFTER_RULE)
-          .optional(),
+        after: pageCursor(/^j[0-9]{1,18}$/, 'must be the id of an event of this job'),
         limit: pageLimit,
       }),
       responses: {
@@ -233,12 +221,8 @@ export const LOG_API = {
       },
       errors: ['not_found'],
     },
-    async ({ id, after = null, limit }, { sql }) => {
-      const body: JobHistory | null = await callValue(sql, 'job_history', {
-        job_id: id,
-        after,
-        limit,
-      });
+    async ({ id: job_id, after = null, limit }, { sql }) => {
+      const body: JobHistory | null = await callValue(sql, 'job_history', { job_id, after, limit });
       if (body === null) throw noSuchJob();
       return { body };
     },
@@ -252,12 +236,14 @@ export const LOG_API = {
       access: 'read',
       queueCheck: 'handler',
       query: z.strictObject({
-        order: z.enum(LOG_ORDERS, stating(ORDER_RULE)).default('oldest'),
-        cursor: logCursor.optional(),
+        order: z
+          .enum(['oldest', 'newest'], stating('must be "oldest" or "newest"'))
+          .default('oldest'),
+        cursor: logCursor,
         since: instant.optional(),
         queue: queueName.optional(),
         actor: keyText(MAX_OWNER_CHARS).optional(),
-        type: z.enum(LOG_EVENT_TYPES, stating(TYPE_RULE)).optional(),
+        type: z.enum(LOG_EVENT_TYPES, stating('must be a type of event')).optional(),
         limit: pageLimit,
       }),
       responses: {
@@ -271,11 +257,7 @@ export const LOG_API = {
     async ({ order, cursor = null, limit, ...query }, call) => {
       const args = { cursor, limit, filter: restrictToCaller(query, call) };
       if (order === 'newest') {
-        const page: Omit<LogEventPage, 'more'> = await callValue(
-          call.sql,
-          'job_events_before',
-          args,
-        );
+        const page = (await callValue(call.sql, 'job_events_before', args)) as LogEventPage;
         return { body: { ...page, more: page.next_cursor !== null } };
       }
       const body: LogEventPage = await callValue(call.sql, 'job_events_since', args);
@@ -294,20 +276,14 @@ export const LOG_API = {
         at: instant,
         queue: queueName.optional(),
         state: oneOf(JOB_STATES).optional(),
-        before: z.uuid(stating(BEFORE_RULE)).optional(),
+        before: z.uuid(stating('must be the next_before of an earlier response')).optional(),
         limit: pageLimit,
       }),
       responses: { 200: { description: 'The dashboard as it was.', body: pastDashboard } },
     },
     async ({ at, before = null, limit, ...query }, call) => {
-      const filter = restrictToCaller(query, call);
-      const body: PastDashboard = await callValue(call.sql, 'dashboard_at', {
-        at,
-        filter,
-        limit,
-        before,
-      });
-      return { body };
+      const args = { at, before, limit, filter: restrictToCaller(query, call) };
+      return { body: (await callValue(call.sql, 'dashboard_at', args)) as PastDashboard };
     },
   ),
   followEventLog: operation(
@@ -320,7 +296,7 @@ export const LOG_API = {
       queueCheck: 'handler',
       // On some platforms one shared object reads the log for all viewers. Then a resumed stream does not query the database.
       database: false,
-      query: z.strictObject({ cursor: logCursor.optional(), queue: queueName.optional() }),
+      query: z.strictObject({ cursor: logCursor, queue: queueName.optional() }),
       responses: { 200: { description: 'The stream.', mediaType: 'text/event-stream' } },
       errors: [...DATABASE_ERRORS, 'feed_full'],
     },
@@ -359,10 +335,7 @@ export const CHANGE_API = {
         queue: queueName.optional(),
         actor: keyText(MAX_OWNER_CHARS).optional(),
         limit: pageLimit,
-        cursor: z
-          .string(stating(CHANGE_CURSOR_RULE))
-          .regex(/^[0-9]{1,16}_[0-9]{1,18}$/, CHANGE_CURSOR_RULE)
-          .optional(),
+        cursor: pageCursor(/^[0-9]{1,16}_[0-9]{1,18}$/),
       }),
       responses: {
         200: {

@@ -17,7 +17,6 @@ import { callValue } from '../database/call-sql.ts';
 import { ensureSchema } from '../database/schema.ts';
 import type { SchemaGate } from '../database/schema.ts';
 import { pause } from '../lib/async.ts';
-import { defined } from '../lib/collections.ts';
 import { errorFields, LeaseholdError } from '../lib/errors.ts';
 import type { JsonObject } from '../lib/json.ts';
 import {
@@ -51,7 +50,6 @@ interface FeedPorts extends WaitPorts {
   readonly random: Random;
 }
 
-/** Creates a feed that reads the event log of this database. */
 export function createFeedHub(
   { sql, ...ports }: FeedPorts,
   options: Pick<FeedHubOptions, 'polls' | 'maxStreamMs'> = {},
@@ -88,13 +86,7 @@ export function createPacedFeed(
  * Creates a feed for platforms that send a response only when it is complete. Each stream returns the events since the
  * reader's cursor and ends at once. The reader reconnects a moment later.
  */
-export function createSingleBatchFeed({
-  sql,
-  schema,
-}: {
-  readonly sql: Sql;
-  readonly schema: SchemaGate;
-}): LiveFeed {
+export function createSingleBatchFeed({ sql, schema }: { sql: Sql; schema: SchemaGate }): LiveFeed {
   return {
     polls: true,
     changed: () => undefined,
@@ -109,8 +101,7 @@ export function createSingleBatchFeed({
       try {
         await sendBatch(sql, viewer);
       } catch (error) {
-        if (!(error instanceof LeaseholdError) || error.code !== 'invalid_request') throw error;
-        // The cursor belongs to another database.
+        if (!isUnknownCursor(error)) throw error;
         await sendBatch(sql, viewer, true);
       }
       if (request.cursor !== undefined && viewer.at !== request.cursor) {
@@ -126,10 +117,7 @@ async function sendBatch(sql: Sql, viewer: Viewer, reset = viewer.isLost): Promi
   let seen: string | undefined;
   for (let pages = 1; pages <= MAX_SINGLE_BATCH_PAGES; pages += 1) {
     const at = reset ? undefined : viewer.at;
-    const page = await readChanges(
-      sql,
-      at === undefined ? undefined : defined({ cursor: at, seen }),
-    );
+    const page = await readChanges(sql, at === undefined ? undefined : { cursor: at, seen });
     if (reset) viewer.sendReset(page.cursor);
     else if (at === undefined) viewer.sendStart(page.cursor);
     else {
@@ -150,7 +138,7 @@ export interface LogPosition {
   readonly seen: string;
 }
 
-type StartPosition = Pick<LogPosition, 'cursor'> & Partial<LogPosition>;
+type StartPosition = { readonly cursor: string; readonly seen?: string | undefined };
 
 /** The result of `leasehold.log_changes`. */
 export interface LogChangesPage extends LogChanges, LogPosition {
@@ -210,14 +198,13 @@ export class FeedHub implements LiveFeed {
   #beatPause: AbortController | undefined;
   #isReading = false;
   #isBeating = false;
-  readonly #waiting = new Set<() => void>();
+  readonly #waiting: (() => void)[] = [];
   readonly #pages = new Map<string, Promise<LogChangesPage>>();
 
   constructor(options: FeedHubOptions) {
     this.#options = options;
   }
 
-  /** Number of viewers. */
   get viewers(): number {
     return this.#viewers.size;
   }
@@ -270,7 +257,8 @@ export class FeedHub implements LiveFeed {
       },
     });
     this.#startReading();
-    this.#startHeartbeats();
+    if (this.#isBeating) this.#beatPause?.abort();
+    else void this.#heartbeatLoop();
     return viewer.stream;
   }
 
@@ -286,14 +274,12 @@ export class FeedHub implements LiveFeed {
 
   async #waitForPosition(viewer: Viewer): Promise<void> {
     while (this.#position === undefined && !viewer.gone) {
-      await new Promise<void>((resolve) => this.#waiting.add(resolve));
+      await new Promise<void>((resolve) => this.#waiting.push(resolve));
     }
   }
 
   #wakeWaiting(): void {
-    const waiting = [...this.#waiting];
-    this.#waiting.clear();
-    for (const wake of waiting) wake();
+    for (const wake of this.#waiting.splice(0)) wake();
   }
 
   async #page(position: StartPosition): Promise<LogChangesPage> {
@@ -366,7 +352,10 @@ export class FeedHub implements LiveFeed {
       this.#failures += 1;
       this.#readBy(clock.now() + Math.min(FEED_GAP_MS * 2 ** this.#failures, MAX_FEED_RETRY_MS));
       // The database does not know the cursor, so it is another database now. Viewers notice when they reconnect.
-      if (isUnknownCursor(error)) this.#restart();
+      if (isUnknownCursor(error)) {
+        for (const viewer of this.#viewers) viewer.handOver(MIN_RECONNECT_MS);
+        this.#position = undefined;
+      }
     }
     this.#wakeWaiting();
   }
@@ -409,16 +398,6 @@ export class FeedHub implements LiveFeed {
     }
   }
 
-  #restart(): void {
-    for (const viewer of this.#viewers) viewer.handOver(MIN_RECONNECT_MS);
-    this.#position = undefined;
-  }
-
-  #startHeartbeats(): void {
-    if (this.#isBeating) this.#beatPause?.abort();
-    else void this.#heartbeatLoop();
-  }
-
   /** Sends heartbeats, and ends each stream when its time is up. */
   async #heartbeatLoop(): Promise<void> {
     const { clock, timer, random } = this.#options;
@@ -444,6 +423,7 @@ function earlyPollMs(polls: number): number {
   return Math.min(MIN_EARLY_POLL_MS * 2 ** Math.min(polls - 1, 20), MAX_EARLY_POLL_MS);
 }
 
+/** The cursor belongs to another database. */
 function isUnknownCursor(error: unknown): boolean {
   return error instanceof LeaseholdError && error.code === 'invalid_request';
 }
@@ -462,7 +442,7 @@ interface CatchUpSource {
 }
 
 /**
- * Sends a viewer everything between its cursor and the feed's position, page by page and no faster than the viewer reads. Then
+ * Sends a viewer everything between its cursor and the feed's position, page by page and with backpressure. Then
  * it switches the viewer to live changes. Recent pages come from memory. Nothing is skipped, because that memory also keeps
  * what the feed reads meanwhile.
  */
@@ -499,25 +479,19 @@ export async function catchUp(viewer: Viewer, source: CatchUpSource): Promise<vo
       return;
     }
     try {
-      const page: LogChangesPage = await source.page({ cursor: at, ...seenIn(last) });
+      // Early events fill a page but do not move its cursor. So the next read must also say which of them were sent.
+      const from: StartPosition = last?.more ? { cursor: at, seen: last.seen } : { cursor: at };
+      const page = await source.page(from);
       last = page;
       // This page is newer than `now`, so it covers everything that the feed had read by then.
       const cursor = page.more ? page.cursor : laterCursor(page.cursor, now.cursor);
       viewer.sendChanges({ events: page.events.filter(isAfter(at)), jobs: page.jobs }, cursor);
     } catch (error) {
-      if (error instanceof LeaseholdError && error.code === 'invalid_request') {
-        viewer.sendReset(now.cursor);
-      } else {
-        await source.backOff(error);
-      }
+      if (isUnknownCursor(error)) viewer.sendReset(now.cursor);
+      else await source.backOff(error);
     }
     await viewer.drained();
   }
-}
-
-/** Early events fill a page but do not move its cursor. So the next read must also say which of them were sent. */
-function seenIn(page: LogChangesPage | undefined): Partial<LogPosition> {
-  return page?.more === true ? { seen: page.seen } : {};
 }
 
 interface CachedChanges extends LogChanges {
@@ -594,26 +568,15 @@ function isAfter(cursor: string): (event: LogEvent) => boolean {
 
 /** Compares two cursors: by transaction, then job events before queue events, then by number. Returns -1, 0 or 1. */
 export function compareCursors(a: string, b: string): number {
-  const [left, right] = [parseCursor(a), parseCursor(b)];
-  return (
-    compare(left.xact, right.xact) || compare(left.kind, right.kind) || compare(left.id, right.id)
-  );
+  const [left, right] = [sortKey(a), sortKey(b)];
+  return left === right ? 0 : left < right ? -1 : 1;
 }
 
 export function laterCursor(a: string, b: string): string {
   return compareCursors(a, b) >= 0 ? a : b;
 }
 
-function parseCursor(cursor: string): { xact: bigint; kind: string; id: bigint } {
-  const split = cursor.indexOf('_');
-  return {
-    xact: BigInt(cursor.slice(0, split)),
-    kind: cursor.slice(split + 1, split + 2),
-    id: BigInt(cursor.slice(split + 2)),
-  };
-}
-
-function compare<Value extends bigint | string>(a: Value, b: Value): number {
-  if (a === b) return 0;
-  return a < b ? -1 : 1;
+/** Both numbers of a cursor have 64 bits, so with 20 digits each they sort as text. */
+function sortKey(cursor: string): string {
+  return cursor.replaceAll(/\d+/g, (digits) => digits.padStart(20, '0'));
 }

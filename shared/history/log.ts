@@ -70,9 +70,6 @@ export const LOG_EVENT_TYPES = [
   'jobs_deleted',
 ] as const;
 
-/** Whether the log starts with the oldest or the newest events. */
-export const LOG_ORDERS = ['oldest', 'newest'] as const;
-
 /** A request to follow the event log. */
 export interface ViewerRequest {
   /** The caller. The number of streams per actor is limited, so that one actor cannot take them all. */

@@ -57,11 +57,10 @@ export class Viewer {
   #drained: (() => void) | undefined;
 
   constructor({ request, endsAt, endReason, onGone }: ViewerOptions) {
-    const { cursor, lost = false } = request;
     this.filter = createQueueFilter(request);
     this.actor = request.actor;
-    this.at = cursor;
-    this.isLost = lost;
+    this.at = request.cursor;
+    this.isLost = request.lost ?? false;
     this.endsAt = endsAt;
     this.endReason = endReason;
     this.#onGone = onGone;
@@ -84,44 +83,39 @@ export class Viewer {
    * @param cursor this message completes all stable events up to here
    * @param texts shared by all viewers that get the same changes
    */
-  sendChanges(changes: LogChanges, cursor: string, texts?: SharedTexts): void {
-    const text = sharedText(texts, this.filter.key, () => {
+  sendChanges(changes: LogChanges, cursor: string, texts: SharedTexts = new Map()): void {
+    this.at = cursor;
+    this.#sendShared(texts, () => {
       const visible = filterChanges(this.filter, changes);
       if (visible.events.length === 0) return undefined;
-      return sseMessage({ event: 'change', data: visible, id: cursor });
+      return sseMessage('change', visible, `id: ${cursor}`);
     });
-    this.at = cursor;
-    if (text !== undefined) this.#send(text);
   }
 
   /** Tells a new viewer its first cursor, unless an earlier message has done so. It will miss nothing after that cursor. */
   sendStart(cursor: string): void {
     this.at = cursor;
     if (this.#hasSent) return;
-    this.#send(sseMessage({ event: 'change', data: { events: [], jobs: [] }, id: cursor }));
+    this.#send(sseMessage('change', { events: [], jobs: [] }, `id: ${cursor}`));
   }
 
   /** Tells the viewer that its data belongs to another log. It must load everything again, and continue from this cursor. */
   sendReset(cursor: string): void {
-    this.#send(sseMessage({ event: 'reset', data: {}, id: cursor }));
+    this.#send(sseMessage('reset', {}, `id: ${cursor}`));
     this.at = cursor;
   }
 
   sendOverview(overview: JsonObject, texts: SharedTexts): void {
-    const text = sharedText(texts, this.filter.key, () =>
-      sseMessage({ event: 'overview', data: filterOverview(this.filter, overview) }),
-    );
-    if (text !== undefined) this.#send(text);
+    this.#sendShared(texts, () => sseMessage('overview', filterOverview(this.filter, overview)));
   }
 
   sendHeartbeat(): void {
     if (this.#hasSent) this.#send(sseHeartbeat(this.live ? this.at : undefined));
   }
 
-  /** Ends the stream in order: the reader reconnects with its last cursor. */
+  /** Ends the stream gracefully: the reader reconnects with its last cursor. */
   handOver(retryMs: number, reason: HandOverReason = this.endReason): void {
-    const data = { reason };
-    this.#send(sseMessage({ event: 'hand_over', data, retryMs }));
+    this.#send(sseMessage('hand_over', { reason }, `retry: ${retryMs}`));
     this.#close();
   }
 
@@ -150,6 +144,12 @@ export class Viewer {
         this.#drained = resolve;
       });
     }
+  }
+
+  #sendShared(texts: SharedTexts, encode: () => Uint8Array | undefined): void {
+    if (!texts.has(this.filter.key)) texts.set(this.filter.key, encode());
+    const text = texts.get(this.filter.key);
+    if (text !== undefined) this.#send(text);
   }
 
   #send(chunk: Uint8Array): void {
@@ -190,16 +190,6 @@ export class Viewer {
     this.#drained?.();
     this.#onGone(this);
   }
-}
-
-function sharedText(
-  texts: SharedTexts | undefined,
-  key: string,
-  make: () => Uint8Array | undefined,
-): Uint8Array | undefined {
-  if (texts === undefined) return make();
-  if (!texts.has(key)) texts.set(key, make());
-  return texts.get(key);
 }
 
 /** The open streams, with limits for their number and their memory. */
@@ -263,7 +253,6 @@ export class Viewers extends Set<Viewer> {
   }
 }
 
-/** The error for a feed with the maximum number of viewers. */
 export function feedFull(): LeaseholdError {
   return new LeaseholdError(
     'feed_full',
@@ -310,22 +299,10 @@ function filterOverview(filter: QueueFilter, overview: JsonObject): JsonObject {
 
 const ENCODER = new TextEncoder();
 
-interface ServerSentEvent {
-  readonly event: string;
-  /** Any JSON value. Its JSON text has no line breaks. */
-  readonly data: unknown;
-  /** The browser sends it as `Last-Event-ID` when it reconnects. */
-  readonly id?: string;
-  /** Milliseconds to wait before reconnecting. */
-  readonly retryMs?: number;
-}
-
-/** Formats one server-sent event. */
-function sseMessage({ event, data, id, retryMs }: ServerSentEvent): Uint8Array {
-  const lines = [`event: ${event}`];
-  if (id !== undefined) lines.push(`id: ${id}`);
-  if (retryMs !== undefined) lines.push(`retry: ${retryMs}`);
-  return ENCODER.encode(`${lines.join('\n')}\ndata: ${maskTokens(JSON.stringify(data))}\n\n`);
+/** @param fields `id: …`, which the browser sends as `Last-Event-ID` when it reconnects, or `retry: …` in milliseconds */
+function sseMessage(event: string, data: unknown, ...fields: string[]): Uint8Array {
+  const lines = [`event: ${event}`, ...fields, `data: ${maskTokens(JSON.stringify(data))}`];
+  return ENCODER.encode(`${lines.join('\n')}\n\n`);
 }
 
 /** Formats a heartbeat: a comment, and the reader's current cursor. Without data, browsers dispatch no event. */

@@ -1,5 +1,5 @@
 /**
- * The inbox applies each event of another service once, although the sender delivers it at least once.
+ * The inbox makes a consumer idempotent: it applies each event once, although the sender delivers it at least once.
  *
  * `accept_event` records the event in `inbox_events`, in the consumer's own transaction. So the record and the consumer's
  * changes commit together or not at all, and a repeated delivery finds the record. There are three ways to use it:
@@ -11,12 +11,11 @@
  *
  * A transaction cannot undo effects outside the database, such as an email. The consumer adds a job for those.
  *
- * receive.ts reads an event from a request. functions/inbox.ts wraps both files for the drivers that apps use.
+ * receive.ts reads an event from a request. functions/inbox.ts has the public functions, for the drivers that apps use.
  */
 import { errorWithState, resultRows } from '../database/transaction.ts';
 import type { Statement, Transaction } from '../database/transaction.ts';
 import { LeaseholdError } from '../lib/errors.ts';
-import type { JsonObject } from '../lib/json.ts';
 
 /**
  * How a consumer handles versions. Each consumer must always use the same policy.
@@ -71,58 +70,41 @@ type NotApplied =
   | { readonly outcome: 'gap'; readonly expectedVersion: number };
 
 /**
- * Applies an event once, in your own transaction. `effects` runs only if the event is new. Its changes and the
- * record of the event are committed together or not at all. Acknowledge the delivery after the commit, not before.
+ * Records an event in an open transaction, and runs `effects` only if it is new. If the same event is delivered twice at the same
+ * time, the second call waits for the first transaction.
  *
- * @param effects makes your changes. If it throws, do not catch the error: the transaction must roll back, and the event is
- * delivered again
- * @example
- * const end = await createOpener(db)((tx, transaction) =>
- *   processOnceIn(transaction, { consumer: 'inventory', event, policy: 'strict' }, () =>
- *     tx.update(stock).set({ reserved: quantity }).where(eq(stock.sku, sku)),
- *   ),
- * );
- * message.ack();
+ * @throws the error of the driver or of `effects`. The transaction must then roll back, so that the event can come again
  */
 export async function processOnceIn<Value>(
   transaction: Transaction,
   receipt: Receipt,
   effects: () => PromiseLike<Value> | Value,
 ): Promise<ProcessOutcome<Value>> {
-  const result = await acceptIn(transaction, receipt);
-  return result.outcome === 'accepted' ? { outcome: 'applied', value: await effects() } : result;
+  const result = await transaction.run(acceptStatement(receipt, { raise: false }));
+  const [row] = resultRows(result, ['outcome', 'expected_version']);
+  const outcome = row?.text('outcome');
+  if (outcome === 'accepted') return { outcome: 'applied', value: await effects() };
+  if (outcome === 'duplicate' || outcome === 'stale') return { outcome };
+  if (row === undefined || outcome !== 'gap') {
+    throw new LeaseholdError('database_error', 'The database returned no outcome for the event.');
+  }
+  return { outcome, expectedVersion: row.integer('expected_version') };
 }
 
 /**
- * Applies an event once, for drivers that send a transaction as one list. The first statement records the event,
- * and the others are your changes. For a duplicate, the first statement fails, your changes are rolled back, and the
- * outcome is `duplicate`. Acknowledge the delivery after every outcome except `gap`.
+ * The same for drivers that send a transaction as one list, and so cannot check the outcome in between.
  *
- * @param send runs the given statement first, then your changes, in one transaction. Resolves after the commit
- * @param options.counting a connection to count duplicates. It runs one statement after the rollback
- * @throws any other error of the list. Do not acknowledge the delivery then. It is safe to deliver the event again, or to call
- * this again after a lost response
- * @example
- * await processListOnce({ consumer: 'inventory', event, policy: 'apply-newer-only' }, (accept) =>
- *   sql.transaction([sql.query(accept.text, [...accept.values]), sql`update stock set reserved = reserved + ${quantity} where sku = ${sku}`]),
- * );
+ * @param send runs the given statement first, then the consumer's changes, in one transaction. Resolves after the commit
  */
 export async function processListOnce<Value>(
   receipt: Receipt,
   send: (accept: Statement) => PromiseLike<Value>,
-  { counting }: { readonly counting?: Transaction } = {},
 ): Promise<ProcessOutcome<Value>> {
   try {
-    return {
-      outcome: 'applied',
-      value: await send(acceptStatement(receipt, { raise: true })),
-    };
+    return { outcome: 'applied', value: await send(acceptStatement(receipt, { raise: true })) };
   } catch (thrown) {
     const result = parseNotApplied(thrown);
     if (result === undefined) throw thrown;
-    if (result.outcome === 'duplicate' && counting !== undefined) {
-      await acceptIn(counting, receipt);
-    }
     return result;
   }
 }
@@ -147,28 +129,10 @@ function getMessage(error: object): string {
     .join(' ');
 }
 
-type AcceptOutcome = { readonly outcome: 'accepted' } | NotApplied;
-
-/**
- * Records an event in your transaction and returns whether to apply it. If the same event is delivered twice at the same
- * time, the second call waits for the first transaction. `processOnceIn` calls this and then applies the event.
- *
- * @throws the error of the driver; the transaction is then aborted. The SQLSTATE is LH001 when the event breaks a rule, for
- * example with an id of more than 200 characters
- */
-async function acceptIn(transaction: Transaction, receipt: Receipt): Promise<AcceptOutcome> {
-  return readAccepted(await transaction.run(acceptStatement(receipt)));
-}
-
-/**
- * Creates only the statement of `acceptIn`. Run it first in its transaction.
- *
- * @param options.raise for transactions that are sent as one list, so that you cannot check the outcome in between. Every
- * outcome except `accepted` then raises SQLSTATE LH006, and the whole transaction rolls back
- */
+/** With `raise`, every outcome except `accepted` raises `NOT_APPLIED`, and the whole transaction rolls back. */
 function acceptStatement(
   { consumer, event, policy = 'any', sender = '' }: Receipt,
-  { raise = false }: { readonly raise?: boolean } = {},
+  { raise }: { readonly raise: boolean },
 ): Statement {
   return {
     text: `select outcome, coalesce(expected_version, 0) as expected_version from leasehold.accept_event($1::text, $2::text, $3::text, $4::text, $5::text::bigint, $6::text, $7::text::boolean, $8::text)`,
@@ -185,33 +149,11 @@ function acceptStatement(
   };
 }
 
-/**
- * Reads the result of `acceptStatement`.
- *
- * @param result the rows from the driver, or its object with `rows`
- * @throws {LeaseholdError} `database_error` when it is the result of another statement
- */
-function readAccepted(result: unknown): AcceptOutcome {
-  const [row] = resultRows(result, ['outcome', 'expected_version']);
-  const outcome = row?.text('outcome');
-  if (outcome === 'accepted' || outcome === 'duplicate' || outcome === 'stale') return { outcome };
-  if (row === undefined || outcome !== 'gap') {
-    throw new LeaseholdError('database_error', 'The database returned no outcome for the event.');
-  }
-  return { outcome, expectedVersion: row.integer('expected_version') };
-}
-
-export interface OrderedConsumer<Event extends OrderedEvent> {
-  readonly consumer: string;
-  readonly sender?: string | undefined;
+export interface OrderedConsumer<Event> extends Pick<Receipt, 'consumer' | 'sender'> {
   /** Runs single statements, each in its own transaction. */
   readonly connection: Transaction;
-  /**
-   * Calls `processOnceIn` or `processListOnce` with the policy `strict` and this consumer and sender. Resolves after the
-   * commit.
-   */
+  /** Applies the event once, with the policy `strict` and this consumer and sender. Resolves after the commit. */
   apply(event: Event): Promise<ProcessOutcome<unknown>>;
-  readonly signal?: AbortSignal | undefined;
 }
 
 export type OrderedOutcome =
@@ -220,88 +162,50 @@ export type OrderedOutcome =
   | { readonly outcome: 'parked'; readonly missingVersion: number };
 
 /**
- * Applies events in the order of their versions, even if they arrive in another order. An event that comes too early is
- * parked in the database. When the missing events have been delivered and applied, the parked event follows.
- * Each event is applied once, in its own transaction.
- *
- * Acknowledge the delivery when this resolves: the event is then applied or parked.
- *
- * @param event must be storable as JSON
- * @throws the errors of `apply`. Do not acknowledge the delivery then: the next one continues where this one
- * ended
- * @example
- * await processInOrder({ consumer: 'inventory', connection, apply }, event);
- * message.ack();
+ * Applies an event, or parks it if an earlier version is missing. Then applies the parked events that come next. If `apply`
+ * throws, the next delivery continues where this one ended.
  */
 export async function processInOrder<Event extends OrderedEvent>(
   consumer: OrderedConsumer<Event>,
   event: Event,
 ): Promise<OrderedOutcome> {
-  let missingVersion: number | undefined;
-  let { outcome } = await consumer.apply(event);
-  while (outcome === 'gap') {
-    consumer.signal?.throwIfAborted();
-    missingVersion = await parkIn(consumer.connection, toReceipt(consumer, event));
-    if (missingVersion !== undefined) break;
-    ({ outcome } = await consumer.apply(event)); // the missing event was applied in between
+  for (;;) {
+    const { outcome } = await consumer.apply(event);
+    if (outcome !== 'gap') {
+      await applyParked(consumer, event);
+      return { outcome };
+    }
+    const missing = await park(consumer, event);
+    if (missing === undefined) continue; // The missing event was applied in between.
+    const applied = await applyParked(consumer, event);
+    if (applied.has(event.version)) return { outcome: 'applied' };
+    return { outcome: 'parked', missingVersion: Math.max(missing, Math.max(...applied) + 1) };
   }
-  if (outcome !== 'gap') {
-    await applyParked(consumer, event);
-    return { outcome };
-  }
-  const next = missingVersion ?? event.version;
-  const applied = await applyParked(consumer, event);
-  return applied.has(event.version)
-    ? { outcome: 'applied' }
-    : {
-        outcome: 'parked',
-        missingVersion: Math.max(next, ...[...applied].map((version) => version + 1)),
-      };
 }
 
 /** Applies the parked events that come next, one after another. Returns their versions. */
 async function applyParked<Event extends OrderedEvent>(
-  consumer: OrderedConsumer<Event>,
-  { aggregateType, aggregateId }: OrderedEvent,
+  { connection, consumer, sender = '', apply }: OrderedConsumer<Event>,
+  { aggregateType, aggregateId }: Event,
 ): Promise<Set<number>> {
-  const aggregate = { ...consumer, aggregateType, aggregateId };
   const applied = new Set<number>();
   for (;;) {
-    consumer.signal?.throwIfAborted();
-    const parked = await nextParkedIn(consumer.connection, aggregate);
-    if (parked === undefined) return applied;
-    const event = parked as unknown as Event; // as this consumer parked it
-    if (applied.has(event.version)) return applied;
-    if ((await consumer.apply(event)).outcome === 'gap') return applied;
+    const result = await connection.run({
+      text: `select event::text as event from leasehold.parked_event($1::text, $2::text, $3::text, $4::text)`,
+      values: [consumer, aggregateType, aggregateId, sender],
+    });
+    const [row] = resultRows(result, ['event']);
+    if (row === undefined) return applied;
+    const event = JSON.parse(row.text('event')) as Event; // as this consumer parked it
+    if (applied.has(event.version) || (await apply(event)).outcome === 'gap') return applied;
     applied.add(event.version);
   }
 }
 
-function toReceipt<Event extends OrderedEvent>(
-  { consumer, sender }: OrderedConsumer<Event>,
+/** Stores an early event, up to 4 MiB as JSON. Returns the first missing version, or undefined if none is missing any more. */
+async function park<Event extends OrderedEvent>(
+  { connection, consumer, sender = '' }: OrderedConsumer<Event>,
   event: Event,
-): Receipt & { readonly event: Event } {
-  return { consumer, sender, event, policy: 'strict' };
-}
-
-/** Identifies one aggregate of one consumer. */
-interface ConsumedAggregate {
-  readonly consumer: string;
-  readonly sender?: string | undefined;
-  readonly aggregateType: string;
-  readonly aggregateId: string;
-}
-
-/**
- * Stores an event that arrived before earlier events of its aggregate. After this, you can acknowledge the delivery.
- *
- * @param connection any connection, because the statement runs in its own transaction
- * @param receipt.event the whole event, up to 4 MiB as JSON. `nextParkedIn` returns it
- * @returns the first missing version. Undefined when none is missing any more: then apply the event now
- */
-async function parkIn(
-  connection: Transaction,
-  { consumer, sender = '', event }: Receipt & { readonly event: OrderedEvent },
 ): Promise<number | undefined> {
   const result = await connection.run({
     text: `select coalesce(leasehold.park_event($1::text, $2::text, $3::text, $4::text, $5::text::bigint, $6::text::jsonb, $7::text), 0) as missing_version`,
@@ -316,20 +220,4 @@ async function parkIn(
     ],
   });
   return resultRows(result, ['missing_version'])[0]?.integer('missing_version') || undefined;
-}
-
-/**
- * Returns the parked event that can be applied next, as it was passed to `parkIn`. Undefined when there is none, or when an
- * earlier event is still missing. Accepting the event removes it from the parked ones.
- */
-async function nextParkedIn(
-  connection: Transaction,
-  { consumer, sender = '', aggregateType, aggregateId }: ConsumedAggregate,
-): Promise<JsonObject | undefined> {
-  const result = await connection.run({
-    text: `select event::text as event from leasehold.parked_event($1::text, $2::text, $3::text, $4::text)`,
-    values: [consumer, aggregateType, aggregateId, sender],
-  });
-  const [row] = resultRows(result, ['event']);
-  return row === undefined ? undefined : (JSON.parse(row.text('event')) as JsonObject);
 }

@@ -32,34 +32,24 @@ export type SignedEventOutcome =
  *
  * Give each sender its own endpoint and keys, and pass its name as `sender` of the receipt. In binary mode the `ce-`
  * headers are not signed. If you do not trust a proxy in between, let the sender use structured mode.
- *
- * @example
- * const received = await receiveSignedEvent({ header, body, keys, nowMs: clock.now() });
- * if (received.outcome === 'rejected') return new Response(received.reason, { status: received.status });
- * await processListOnce({ consumer: 'inventory', sender: 'shop', event: received.event }, batch);
  */
 export async function receiveSignedEvent(input: SignedEventInput): Promise<SignedEventOutcome> {
   const { header, body, keys, nowMs } = input;
-  if (!isMessageId(header('webhook-id'))) return rejected(400, 'bad_id');
+  if (!isMessageId(header('webhook-id')))
+    return { outcome: 'rejected', status: 400, reason: 'bad_id' };
   const verified = await verifyWebhook(keys, { headers: header, body, nowMs });
-  if (verified.outcome === 'rejected') return rejected(401, verified.reason);
+  if (verified.outcome === 'rejected')
+    return { outcome: 'rejected', status: 401, reason: verified.reason };
   const read = readCloudEvent(input);
-  if (read.outcome === 'invalid') return rejected(400, 'bad_event');
+  if (read.outcome === 'invalid') return { outcome: 'rejected', status: 400, reason: 'bad_event' };
   return read.event.id === verified.id
     ? { outcome: 'event', event: read.event }
-    : rejected(400, 'id_mismatch');
+    : { outcome: 'rejected', status: 400, reason: 'id_mismatch' };
 }
 
 /** Up to 128 printable characters. A dot is not allowed, because it separates the signed parts. */
 function isMessageId(id: string | undefined): boolean {
   return id !== undefined && /^[!-\-/-~]{1,128}$/.test(id);
-}
-
-function rejected(
-  status: 400 | 401,
-  reason: Extract<SignedEventOutcome, { outcome: 'rejected' }>['reason'],
-): SignedEventOutcome {
-  return { outcome: 'rejected', status, reason };
 }
 
 /** An event as it arrived. It can be stored as JSON. */
@@ -96,11 +86,12 @@ interface CloudEventMessage {
  * @example readCloudEvent({ header: (name) => request.headers.get(name) ?? undefined, body: await request.text() })
  */
 export function readCloudEvent(message: CloudEventMessage): ReadOutcome {
+  const exceeded = exceededJsonBound(message.body);
+  if (exceeded !== undefined) return invalid(`The body ${exceeded}.`);
   const contentType = message.header('content-type') ?? '';
-  const read = /^application\/cloudevents\+json\b/i.test(contentType)
+  return /^application\/cloudevents\+json\b/i.test(contentType)
     ? structured(message.body)
     : binary(message);
-  return typeof read === 'string' ? invalid(read) : toReceivedEvent(read);
 }
 
 /** Whether an event has an aggregate and a version. Every event of an outbox has them. */
@@ -111,24 +102,15 @@ export function isOrdered<Event extends DeliveredEvent>(
   return aggregateType !== undefined && aggregateId !== undefined && version !== undefined;
 }
 
-interface RawEvent {
-  readonly attribute: (name: string) => string | undefined;
-  readonly payloadJson: string | undefined;
-}
-
-function structured(body: string): RawEvent | string {
-  const exceeded = exceededJsonBound(body);
-  if (exceeded !== undefined) return `The body ${exceeded}.`;
+function structured(body: string): ReadOutcome {
   const envelope = tryParse(body);
-  if (envelope === undefined || !isJsonObject(envelope)) return 'The body is not a JSON object.';
-  if ('data_base64' in envelope) return 'The data is not JSON.';
-  return {
-    attribute: (name) => {
-      const value = Object.hasOwn(envelope, name) ? envelope[name] : undefined;
-      return typeof value === 'string' || typeof value === 'number' ? String(value) : undefined;
-    },
-    payloadJson: 'data' in envelope ? getDataText(body, envelope) : undefined,
-  };
+  if (envelope === undefined || !isJsonObject(envelope))
+    return invalid('The body is not a JSON object.');
+  if ('data_base64' in envelope) return invalid('The data is not JSON.');
+  return toReceivedEvent('data' in envelope ? getDataText(body, envelope) : undefined, (name) => {
+    const value = Object.hasOwn(envelope, name) ? envelope[name] : undefined;
+    return typeof value === 'string' || typeof value === 'number' ? String(value) : undefined;
+  });
 }
 
 /** Returns the original text of `data`, because `JSON.parse` rounds large numbers. */
@@ -140,21 +122,19 @@ function getDataText(body: string, envelope: JsonObject): string {
     : body.slice(data.offset, data.offset + data.length);
 }
 
-function binary({ header, body }: CloudEventMessage): RawEvent | string {
-  const exceeded = exceededJsonBound(body);
-  if (exceeded !== undefined) return `The body ${exceeded}.`;
-  if (body !== '' && tryParse(body) === undefined) return 'The body is not JSON.';
-  return {
-    attribute: (name) => {
-      const value = header(`ce-${name}`);
-      // Headers contain percent-encoded UTF-8. Keep a percent sign that encodes nothing.
-      return value === undefined ? undefined : (percentDecode(value) ?? value);
-    },
-    payloadJson: body === '' ? undefined : body,
-  };
+function binary({ header, body }: CloudEventMessage): ReadOutcome {
+  if (body !== '' && tryParse(body) === undefined) return invalid('The body is not JSON.');
+  return toReceivedEvent(body === '' ? undefined : body, (name) => {
+    const value = header(`ce-${name}`);
+    // Headers contain percent-encoded UTF-8. Keep a percent sign that encodes nothing.
+    return value === undefined ? undefined : (percentDecode(value) ?? value);
+  });
 }
 
-function toReceivedEvent({ attribute, payloadJson }: RawEvent): ReadOutcome {
+function toReceivedEvent(
+  payloadJson: string | undefined,
+  attribute: (name: string) => string | undefined,
+): ReadOutcome {
   if (attribute('specversion') !== '1.0') return invalid('specversion: must be 1.0');
   const [id, type, source] = [attribute('id'), attribute('type'), attribute('source')];
   if (!isName(id)) return invalid('id: give 1 to 200 characters, no control characters');

@@ -246,6 +246,14 @@ function isJobHeaders(value: unknown): boolean {
   );
 }
 
+/** The optional parameter with which a list continues. Each list has its own pattern. */
+export function pageCursor(
+  pattern: RegExp,
+  rule = 'must be the next_cursor of an earlier response',
+) {
+  return z.string(stating(rule)).regex(pattern, rule).optional();
+}
+
 /** The parameter `limit` of every list. */
 export const pageLimit = integerText(1, MAX_PAGE_SIZE).default(DEFAULT_PAGE_SIZE);
 

@@ -7,7 +7,6 @@ import { groupBy } from '../lib/collections.ts';
 import { stating } from '../lib/parse.ts';
 import type { Metrics, MetricsSource, Quantiles, QueueMetrics, RecentMetrics } from './metrics.ts';
 
-/** The numbers of this deployment, for a monitoring system. */
 export const METRICS_API = {
   readMetrics: operation(
     {
@@ -25,7 +24,7 @@ export const METRICS_API = {
     async ({ fresh }, { metrics, clock }: CallContext & { readonly metrics: MetricsSource }) => {
       const read = await metrics.read({ fresh: fresh !== undefined });
       return new Response(prometheusText(toSamples(read, clock.now())), {
-        headers: { 'content-type': PROMETHEUS_MEDIA_TYPE },
+        headers: { 'content-type': 'text/plain; version=0.0.4; charset=utf-8' },
       });
     },
   ),
@@ -146,7 +145,6 @@ export const MEASURES = {
 
 type MeasureName = keyof typeof MEASURES;
 
-/** One value of a metric. */
 export interface Sample {
   readonly name: MeasureName;
   readonly labels: Readonly<Record<string, string>>;
@@ -172,8 +170,6 @@ type Labels = Readonly<Record<string, string>>;
 /**
  * Converts metrics to samples as of now. Ages keep growing while the metrics are cached. Rates and latencies are dropped
  * after five minutes: the metrics would have been read again if anything had happened.
- *
- * @example prometheusText(toSamples(metrics, clock.now()))
  */
 export function toSamples(metrics: Metrics, nowMs: number): readonly Sample[] {
   const readMs = Date.parse(metrics.at);
@@ -196,7 +192,11 @@ export function toSamples(metrics: Metrics, nowMs: number): readonly Sample[] {
     sample('leasehold_window_seconds', windowSeconds),
     sample('leasehold_queues_left_out', metrics.left_out),
     sample('leasehold_databases_left_out', metrics.databases_left_out?.length ?? 0),
-    ...databaseSamples(metrics.database),
+    sample('leasehold_lock_waits', metrics.database.lock_waits),
+    sample('leasehold_connections', metrics.database.connections),
+    sample('leasehold_connections_limit', metrics.database.max_connections),
+    sample('leasehold_state_rows', metrics.database.live_rows, { kind: 'live' }),
+    sample('leasehold_state_rows', metrics.database.dead_rows, { kind: 'dead' }),
     sample(
       'leasehold_outbox_oldest_unpublished_age_seconds',
       age(metrics.outbox.oldest_unpublished_at, nowMs),
@@ -214,9 +214,8 @@ export function toSamples(metrics: Metrics, nowMs: number): readonly Sample[] {
 }
 
 function queueSamples(queue: QueueMetrics, nowMs: number): Sample[] {
-  const labels = { queue: queue.name };
   const one = (name: MeasureName, value: number, more: Labels = {}): Sample =>
-    sample(name, value, { ...labels, ...more });
+    sample(name, value, { queue: queue.name, ...more });
   const leased = queue.running + queue.expired;
   return [
     one('leasehold_oldest_due_age_seconds', age(queue.first_run_at, nowMs)),
@@ -238,44 +237,25 @@ function recentSamples(
   recent: RecentMetrics | undefined,
   seconds: number,
 ): Sample[] {
+  const quantiles = (name: MeasureName, ms?: Quantiles | null) =>
+    Object.entries(ms ? { '0.5': ms.p50, '0.95': ms.p95, '0.99': ms.p99 } : {}).map(
+      ([quantile, value]) => sample(name, value / 1000, { queue, quantile }),
+    );
   const zeros = Object.fromEntries(ALWAYS_REPORTED.map((type) => [type, 0]));
   return [
     ...Object.entries({ ...zeros, ...recent?.transitions }).map(([type, count]) =>
       sample('leasehold_transitions_per_second', count / seconds, { queue, type }),
     ),
-    ...quantileSamples('leasehold_claim_latency_seconds', queue, recent?.claim_ms),
-    ...quantileSamples('leasehold_run_seconds', queue, recent?.run_ms),
-    ...quantileSamples('leasehold_completion_latency_seconds', queue, recent?.total_ms),
+    ...quantiles('leasehold_claim_latency_seconds', recent?.claim_ms),
+    ...quantiles('leasehold_run_seconds', recent?.run_ms),
+    ...quantiles('leasehold_completion_latency_seconds', recent?.total_ms),
     ...(recent?.retries ?? []).map(({ code, attempt, count }) =>
       sample('leasehold_retries', count, {
         queue,
         code: code ?? 'other',
-        attempt: attempt === null ? 'other' : String(attempt),
+        attempt: String(attempt ?? 'other'),
       }),
     ),
-  ];
-}
-
-function quantileSamples(
-  name: MeasureName,
-  queue: string,
-  quantiles: Quantiles | null | undefined,
-): Sample[] {
-  if (!quantiles) return [];
-  return [
-    sample(name, quantiles.p50 / 1000, { queue, quantile: '0.5' }),
-    sample(name, quantiles.p95 / 1000, { queue, quantile: '0.95' }),
-    sample(name, quantiles.p99 / 1000, { queue, quantile: '0.99' }),
-  ];
-}
-
-function databaseSamples(database: Metrics['database']): Sample[] {
-  return [
-    sample('leasehold_lock_waits', database.lock_waits),
-    sample('leasehold_connections', database.connections),
-    sample('leasehold_connections_limit', database.max_connections),
-    sample('leasehold_state_rows', database.live_rows, { kind: 'live' }),
-    sample('leasehold_state_rows', database.dead_rows, { kind: 'dead' }),
   ];
 }
 
@@ -288,25 +268,17 @@ function sample(name: MeasureName, value: number, labels: Labels = {}): Sample {
   return { name, labels, value };
 }
 
-/** Content type of `prometheusText`. */
-const PROMETHEUS_MEDIA_TYPE = 'text/plain; version=0.0.4; charset=utf-8';
-
-/**
- * Formats samples as Prometheus text, grouped by metric.
- *
- * @example prometheusText([{ name: 'leasehold_lock_waits', labels: {}, value: 0 }])
- */
+/** The format requires that the samples of one metric stand together. */
 export function prometheusText(samples: readonly Sample[]): string {
-  const byName = groupBy(samples, ({ name }) => name);
-  const lines: string[] = [];
-  for (const [name, group] of byName) {
-    lines.push(`# HELP ${name} ${MEASURES[name].help}`, `# TYPE ${name} gauge`);
-    lines.push(...group.map(({ labels, value }) => line(name, labels, value)));
-  }
+  const lines = [...groupBy(samples, ({ name }) => name)].flatMap(([name, group]) => [
+    `# HELP ${name} ${MEASURES[name].help}`,
+    `# TYPE ${name} gauge`,
+    ...group.map(line),
+  ]);
   return `${lines.join('\n')}\n`;
 }
 
-function line(name: MeasureName, labels: Sample['labels'], value: number): string {
+function line({ name, labels, value }: Sample): string {
   const pairs = Object.entries(labels).map(([label, text]) => `${label}="${escaped(text)}"`);
   return `${name}${pairs.length === 0 ? '' : `{${pairs.join(',')}}`} ${value}`;
 }

@@ -9,7 +9,6 @@ import { MAX_METRICS_CACHE_MS, METRICS_CACHE_MS } from '../lib/limits.ts';
 import type { Clock, Sql } from '../lib/ports.ts';
 import type { Delivery } from '../queues/settings.ts';
 
-/** Provides the metrics. */
 export interface MetricsSource {
   /** @param options.fresh query the database, even if there are cached metrics */
   read(options: { readonly fresh: boolean }): Promise<Metrics>;
@@ -71,10 +70,8 @@ const CHANGED = 'metrics_changed';
 /**
  * Caches metrics until something changes. So a monitor can ask every few seconds without waking a sleeping database.
  *
- * If a change was not reported, the metrics stay old until the next change is. Each scheduled check of the database counts as
+ * If a change was not reported, the metrics stay old until the next change is. Each tick counts as
  * a change, and so does the time at which a problem can begin.
- *
- * @example const source = new MetricsCache({ store: state.storage, clock, read });
  */
 export class MetricsCache implements MetricsSource {
   readonly #options: MetricsCacheOptions;
@@ -128,7 +125,6 @@ export class MetricsCache implements MetricsSource {
   }
 }
 
-/** Creates a store in the memory of this process. */
 export function createMemoryStore(): MetricsStore {
   const values = new Map<string, unknown>();
   return {

@@ -7,6 +7,7 @@ import { operation } from '../api/operation.ts';
 import type { CallContext } from '../api/operation.ts';
 import { callRow, callSql, callValue } from '../database/call-sql.ts';
 import { toEventError } from '../database/errors.ts';
+import type { Routines } from '../database/routines.ts';
 import { LeaseholdError } from '../lib/errors.ts';
 import {
   anyJson,
@@ -27,6 +28,7 @@ import {
   nextCursor,
   oneOf,
   openEnum,
+  pageCursor,
   pageLimit,
   textForPeople,
   typeName,
@@ -80,14 +82,18 @@ const appendedEvent = named(
   }),
 );
 
-const summaryFields = {
-  id: uuidText,
-  state: openEnum(OUTBOX_STATES),
+const envelope = {
   aggregate_type: z.string(),
   aggregate_id: z.string(),
   version: count,
   type: z.string(),
   schema_version: count,
+};
+
+const summaryFields = {
+  id: uuidText,
+  state: openEnum(OUTBOX_STATES),
+  ...envelope,
   occurred_at: instantText,
   created_at: instantText,
   created_by: z.string(),
@@ -106,7 +112,6 @@ const summaryFields = {
 /** An event as lists show it, without payload. */
 const eventSummary = named('EventSummary', z.object(summaryFields));
 
-/** Everything about one event. */
 const event = named(
   'Event',
   z.object({
@@ -134,11 +139,7 @@ const eventPage = named(
 
 const feedFields = {
   id: uuidText,
-  aggregate_type: z.string(),
-  aggregate_id: z.string(),
-  version: count,
-  type: z.string(),
-  schema_version: count,
+  ...envelope,
   has_payload: z.boolean(),
   payload: anyJson,
   headers: anyObject,
@@ -168,7 +169,6 @@ const aggregateEvents = named(
 
 const IDS_RULE = `must be an array of 1 to ${MAX_CHOSEN_EVENTS} event ids`;
 
-/** A person's decision about quarantined events. */
 const chosenEventsRequest = named(
   'ChosenEventsRequest',
   z.strictObject(
@@ -183,7 +183,6 @@ const chosenEventsRequest = named(
   ),
 );
 
-/** The outcome for each event of the request. */
 const chosenEvents = named(
   'ChosenEvents',
   z.object({
@@ -251,9 +250,6 @@ export type OutboxEventSummary = z.infer<typeof eventSummary>;
 export type OutboxEventPage = z.infer<typeof eventPage>;
 export type OutboxEventDetails = z.infer<typeof event>;
 
-const CURSOR_RULE = 'must be the next_cursor of an earlier response';
-const cursor = (pattern: RegExp) =>
-  z.string(stating(CURSOR_RULE)).regex(pattern, CURSOR_RULE).optional();
 const CHOSEN = { event_ids: [JOB_ID], reason: 'The receiver knows version 2 now.' };
 const reading = { access: 'read', queueCheck: 'all' } as const;
 const chosenResponse = (outcome: string) => ({
@@ -289,13 +285,8 @@ export const OUTBOX_API = {
     async (event, { sql, ids, trace, actor }) => {
       const id = event.id ?? ids.uuidv7();
       const headers = { ...trace, ...event.headers };
-      const appending: Promise<AppendedRow> = callRow(sql, 'append_event', {
-        ...event,
-        id,
-        headers,
-        actor,
-        nonce: createNonce(),
-      });
+      const args = { ...event, id, headers, actor, nonce: createNonce() };
+      const appending: Promise<AppendedRow> = callRow(sql, 'append_event', args);
       const row = await appending.catch((error: unknown) => {
         throw toEventError(error);
       });
@@ -327,7 +318,7 @@ export const OUTBOX_API = {
           aggregate_type: aggregateType.optional(),
           aggregate_id: aggregateId.optional(),
           limit: pageLimit,
-          cursor: cursor(/^[0-9]{1,19}(_[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12})?$/),
+          cursor: pageCursor(/^[0-9]{1,19}(_[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12})?$/),
         })
         .refine(
           (query) => (query.aggregate_type === undefined) === (query.aggregate_id === undefined),
@@ -339,12 +330,8 @@ export const OUTBOX_API = {
       responses: { 200: { description: 'A page of events.', body: eventPage } },
     },
     async ({ limit, cursor = null, ...filter }, { sql }) => {
-      const body: OutboxEventPage = await callValue(sql, 'list_outbox_events', {
-        filter,
-        limit,
-        cursor,
-      });
-      return { body };
+      const args = { filter, limit, cursor };
+      return { body: (await callValue(sql, 'list_outbox_events', args)) as OutboxEventPage };
     },
   ),
   getEvent: operation(
@@ -401,14 +388,13 @@ export const OUTBOX_API = {
       summary: 'Read events after a cursor',
       description:
         'All events after the cursor, published or not. Call again later with `next_cursor`. You never miss an event, because the feed ends before the oldest transaction that is still running; a long transaction therefore delays the events after it. Within an aggregate, use the versions for the order.',
-      query: z.strictObject({ limit: pageLimit, cursor: cursor(/^[0-9]{1,19}_[0-9]{1,18}$/) }),
+      query: z.strictObject({ limit: pageLimit, cursor: pageCursor(/^[0-9]{1,19}_[0-9]{1,18}$/) }),
       responses: { 200: { description: 'A page of events. It may be empty.', body: eventFeed } },
     },
     async ({ cursor = null, limit }, { sql }) => {
-      const rows = await sql.query<
-        EventRow & { cursor: string; aggregate_type: string; aggregate_id: string }
-      >(`${SELECT_EVENTS} from leasehold.events_since($1::text, $2::int)`, [cursor, limit]);
-      const events = rows.map((row) => toEvent(row, row));
+      const text = `${SELECT_EVENTS} from leasehold.events_since($1::text, $2::int)`;
+      const rows = await sql.query<EventRow & { cursor: string }>(text, [cursor, limit]);
+      const events = rows.map(toEvent);
       return { body: { events, next_cursor: rows.at(-1)?.cursor ?? cursor } };
     },
   ),
@@ -431,7 +417,7 @@ export const OUTBOX_API = {
         `${SELECT_EVENTS} from leasehold.aggregate_events($1::text, $2::text, $3::bigint, $4::int)`,
         [query.aggregate_type, query.aggregate_id, query.after_version, query.limit],
       );
-      const events = rows.map((row) => ({ ...toEvent(row, query), state: row.state }));
+      const events = rows.map((row) => ({ ...toEvent({ ...query, ...row }), state: row.state }));
       return { body: { events } };
     },
   ),
@@ -450,12 +436,7 @@ export const OUTBOX_API = {
   ),
 };
 
-type AppendedRow = {
-  outcome: 'appended' | 'exists';
-  event_id: string;
-  version: string;
-  created_at: Date;
-};
+type AppendedRow = Routines['append_event']['row'] & { outcome: 'appended' | 'exists' };
 
 async function resolveQuarantined(
   routine: 'replay_events' | 'skip_events',
@@ -474,24 +455,18 @@ async function resolveQuarantined(
 /** `callSql` won't do here: a driver returns null both for an event without a payload and for the payload `null`. */
 const SELECT_EVENTS = 'select *, payload is not null as has_payload';
 
-type EventRow = {
-  event_id: string;
-  version: string;
-  type: string;
-  schema_version: number;
+type EventRow = Omit<Routines['events_since']['row'], 'cursor' | 'payload_dropped_at'> & {
   has_payload: boolean;
   payload: JsonValue;
   headers: JsonObject;
-  occurred_at: Date;
-  created_at: Date;
   payload_dropped_at: Date | null;
 };
 
-function toEvent(row: EventRow, aggregate: { aggregate_type: string; aggregate_id: string }) {
+function toEvent(row: EventRow) {
   return {
     id: row.event_id,
-    aggregate_type: aggregate.aggregate_type,
-    aggregate_id: aggregate.aggregate_id,
+    aggregate_type: row.aggregate_type,
+    aggregate_id: row.aggregate_id,
     version: Number(row.version),
     type: row.type,
     schema_version: row.schema_version,

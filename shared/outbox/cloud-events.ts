@@ -4,27 +4,12 @@
 import type { PublishedEvent } from './events.ts';
 
 /** The attributes of an event in CloudEvents 1.0, by name. The standard allows texts and 32-bit integers. */
-export type CloudEventAttributes = Readonly<Record<string, string | number>>;
+type CloudEventAttributes = Readonly<Record<string, string | number>>;
 
 /** Names of extension attributes, with the characters and the length that the standard recommends. */
 const EXTENSION_NAME = /^[a-z0-9]{1,20}$/;
-/** Names that the standard or Leasehold already uses. */
-const RESERVED = new Set([
-  'aggregateid',
-  'aggregatetype',
-  'aggregateversion',
-  'data',
-  'datacontenttype',
-  'dataschema',
-  'id',
-  'partitionkey',
-  'schemaversion',
-  'source',
-  'specversion',
-  'subject',
-  'time',
-  'type',
-]);
+/** Names of the standard that no header may take. Those that every event has simply replace a header of their name. */
+const RESERVED = new Set(['data', 'datacontenttype', 'dataschema']);
 
 /**
  * Converts an event to CloudEvents attributes, without its payload. Headers of the event become extension attributes if the
@@ -98,12 +83,5 @@ export function cloudEventHeaders({
 
 /** Percent-encodes spaces, quotes, percent signs and all characters that are not printable ASCII. */
 function headerValue(text: string): string {
-  return text
-    .toWellFormed()
-    .replaceAll(/[^\x21\x23\x24\x26-\x7e]+/gu, (run) =>
-      Array.from(
-        new TextEncoder().encode(run),
-        (byte) => `%${byte.toString(16).toUpperCase().padStart(2, '0')}`,
-      ).join(''),
-    );
+  return text.toWellFormed().replaceAll(/[^\x21\x23\x24\x26-\x7e]+/gu, encodeURIComponent);
 }

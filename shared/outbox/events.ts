@@ -1,6 +1,6 @@
 /**
- * The outbox. An app appends an event in the transaction of its own change, so Postgres saves both or neither. A relay publishes
- * the event after the commit, at least once.
+ * The transactional outbox. An app appends an event in the transaction of its own change, so Postgres saves both or neither. A
+ * relay publishes the event after the commit, at least once.
  *
  * An event is about an aggregate, such as order 42. It gets the next version of that aggregate, and the relay publishes the
  * events of one aggregate in the order of their versions. The life of an event:

@@ -23,7 +23,6 @@ import type { Secret } from '../lib/secret.ts';
 import { traceHeaders } from '../lib/tracing.ts';
 import { signWebhookWithAll } from '../lib/webhook.ts';
 import { cloudEventAttributes, cloudEventHeaders, cloudEventJson } from './cloud-events.ts';
-import type { CloudEventAttributes } from './cloud-events.ts';
 import type { PublishedEvent } from './events.ts';
 
 /** Sends events for the relay. An event may be sent more than once, always with the same id. */
@@ -90,22 +89,14 @@ interface HttpPublisherOptions {
  * Creates a publisher that sends each event as a signed POST request: a CloudEvent, signed by Standard Webhooks. A 2xx
  * response means that the receiver has the event. Unless the receiver rejects it, any other result leads to a retry with the
  * same id.
- *
- * @example const publisher = createHttpPublisher({ url, format: 'structured', source: '/orders', keys, outbound, clock, timer });
  */
 export function createHttpPublisher(options: HttpPublisherOptions): Publisher {
   const { clock, timer } = options;
   return {
     publish: async (event, { signal }) => {
-      const startedAt = clock.now();
+      const nowMs = clock.now();
       const keys = options.keys.map((key) => key.reveal());
-      const request = await createEventRequest({
-        ...options,
-        event,
-        keys,
-        nowMs: startedAt,
-        signal,
-      });
+      const request = await createEventRequest({ ...options, event, keys, nowMs, signal });
       let response: Response;
       try {
         response = await options.outbound.fetch(request);
@@ -119,7 +110,7 @@ export function createHttpPublisher(options: HttpPublisherOptions): Publisher {
         void response.body?.cancel().catch(() => undefined);
         return toPublishOutcome({ status, headers, text: '' }, clock.now());
       }
-      const leftMs = startedAt + PUBLISH_TIMEOUT_MS - clock.now();
+      const leftMs = nowMs + PUBLISH_TIMEOUT_MS - clock.now();
       const { text } = await readStart(response, MAX_FAILED_RESPONSE_CHARS, { timer, leftMs });
       return toPublishOutcome({ status, headers, text }, clock.now());
     },
@@ -133,12 +124,8 @@ export function createHttpPublisher(options: HttpPublisherOptions): Publisher {
  */
 export type HttpFormat = 'structured' | 'binary';
 
-interface EventRequestInput {
-  readonly url: URL;
+interface EventRequestInput extends Pick<HttpPublisherOptions, 'url' | 'format' | 'source'> {
   readonly event: PublishedEvent;
-  readonly format: HttpFormat;
-  readonly source: string;
-  /** One or two `whsec_…` keys. With two, both sign, so that receivers can change theirs. */
   readonly keys: readonly string[];
   /** Milliseconds since the Unix epoch. Each attempt has its own timestamp. */
   readonly nowMs: number;
@@ -152,10 +139,13 @@ interface EventRequestInput {
 export async function createEventRequest(input: EventRequestInput): Promise<Request> {
   const { event, keys, nowMs } = input;
   const attributes = cloudEventAttributes(event, input.source);
-  const { headers, body } =
-    input.format === 'structured'
-      ? structured(attributes, event.payloadJson)
-      : binary(attributes, event.payloadJson);
+  const isStructured = input.format === 'structured';
+  const body = isStructured
+    ? cloudEventJson(attributes, event.payloadJson)
+    : (event.payloadJson ?? '');
+  const headers = isStructured
+    ? { 'content-type': 'application/cloudevents+json; charset=utf-8' }
+    : cloudEventHeaders(attributes);
   return new Request(input.url, {
     method: 'POST',
     headers: {
@@ -172,26 +162,10 @@ export async function createEventRequest(input: EventRequestInput): Promise<Requ
   });
 }
 
-interface Content {
-  readonly headers: Readonly<Record<string, string>>;
-  readonly body: string;
-}
-
-function structured(attributes: CloudEventAttributes, payload: string | undefined): Content {
-  return {
-    headers: { 'content-type': 'application/cloudevents+json; charset=utf-8' },
-    body: cloudEventJson(attributes, payload),
-  };
-}
-
-function binary(attributes: CloudEventAttributes, payload: string | undefined): Content {
-  return { headers: cloudEventHeaders(attributes), body: payload ?? '' };
-}
-
 /** Statuses that mean that the event itself is the problem, so a retry would fail too. */
 const REJECTIONS = new Set([400, 413, 415, 422]);
 /** Statuses that mean that the receiver is not available: a proxy sends them, or the receiver while it starts or stops. */
-const AWAY = new Set([502, 503, 504]);
+const UNAVAILABLE = new Set([502, 503, 504]);
 
 /**
  * Decides from the receiver's response whether an event is published:
@@ -204,11 +178,7 @@ const AWAY = new Set([502, 503, 504]);
  * @param nowMs milliseconds since the Unix epoch
  */
 export function toPublishOutcome(
-  response: {
-    readonly status: number;
-    readonly headers: Pick<Headers, 'get'>;
-    readonly text: string;
-  },
+  response: { status: number; headers: Pick<Headers, 'get'>; text: string },
   nowMs: number,
 ): PublishOutcome {
   const { status } = response;
@@ -225,7 +195,7 @@ export function toPublishOutcome(
   return {
     outcome: 'failed',
     error,
-    ...(AWAY.has(status) ? { away: true } : {}),
+    ...(UNAVAILABLE.has(status) ? { away: true } : {}),
     ...(seconds === undefined
       ? {}
       : { retryAfterMs: Math.min(seconds, MAX_RETRY_AFTER_SECONDS, 86_400) * 1000 }),

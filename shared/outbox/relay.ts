@@ -10,6 +10,8 @@
  *    changes nothing.
  */
 import { callRow } from '../database/call-sql.ts';
+import type { Args } from '../database/call-sql.ts';
+import type { Routines } from '../database/routines.ts';
 import { attemptError } from '../jobs/attempt-error.ts';
 import { confirmLease, leaseAtMost, LocalLease } from '../leases/lease.ts';
 import { inParallel, pause, waitAtMost, waitFields } from '../lib/async.ts';
@@ -35,7 +37,8 @@ const MAX_CONCURRENT_PUBLISHES = 5;
 /** A relay stops if it cannot reach the receiver this many times in a row. */
 const MAX_AWAY_IN_A_ROW = 5;
 
-export interface RelayPassDeps extends PublishBatchDeps {
+export interface RelayPassDeps extends WaitPorts {
+  readonly publisher: Publisher;
   readonly sql: Sql;
   readonly ids: Ids;
   readonly environment?: string;
@@ -50,7 +53,6 @@ interface RelayPassInput {
   readonly signal?: AbortSignal;
 }
 
-/** The result of one pass. */
 export interface RelayReport {
   readonly batches: number;
   readonly published: number;
@@ -61,8 +63,7 @@ export interface RelayReport {
 }
 
 /**
- * One bounded pass of the relay. It leases a shard of the outbox, publishes the events of each aggregate in order, and marks
- * them. It repeats this while there are more events and time is left. Several passes may run at once; they share the shards.
+ * One bounded pass of the relay. Several passes may run at once; they share the shards.
  *
  * Delivery is at least once. After a crash between the receiver's acknowledgement and the mark, the event is sent again with
  * the same id. A crash repeats at most one batch, and a batch lasts at most 5 seconds.
@@ -80,16 +81,18 @@ export async function relayPass(deps: RelayPassDeps, input: RelayPassInput): Pro
 async function publishShards(deps: RelayPassDeps, input: RelayPassInput): Promise<RelayReport> {
   const { sql, clock, ids, log } = deps;
   const startedAt = clock.now();
+  const stopAt = Math.min(startedAt + MAX_RELAY_MS, input.invocationEndsAt - REPORT_MARGIN_MS);
+  const hasTimeLeft = () => input.signal?.aborted !== true && clock.now() < stopAt;
   const owner = `relay-${ids.uuidv7()}`;
-  const receiver = new ReceiverState();
+  const breaker = new CircuitBreaker();
   const done = { batches: 0, published: 0, failed: 0, quarantined: 0 };
-  let ended: RelayReport['ended'] | undefined;
+  const finish = (ended: RelayReport['ended']): RelayReport => {
+    const report = { ...done, ended };
+    if (done.batches > 0) log.info('relayed', { ...report, duration_ms: clock.now() - startedAt });
+    return report;
+  };
   let claimId = ids.uuidv7();
-  while (ended === undefined) {
-    if (!hasTimeLeft(deps, input, startedAt)) {
-      ended = 'time_up';
-      break;
-    }
+  while (hasTimeLeft()) {
     const claimSentAt = clock.now();
     const leaseSeconds = Math.min(
       RELAY_LEASE_SECONDS,
@@ -102,17 +105,14 @@ async function publishShards(deps: RelayPassDeps, input: RelayPassInput): Promis
       limit: RELAY_BATCH_EVENTS,
       environment: deps.environment,
     });
-    if (batch === undefined) {
-      ended = 'empty';
-      break;
-    }
+    if (batch === undefined) return finish('empty');
     const results = await publishUnderLease(deps, input, {
       batch,
-      receiver,
+      breaker,
       claimSentAt,
       leaseSeconds,
     });
-    const more = batch.moreDue && !receiver.isAway && hasTimeLeft(deps, input, startedAt);
+    const more = batch.moreDue && !breaker.isOpen && hasTimeLeft();
     const acknowledged = await callRow(sql, 'acknowledge_events', {
       ...batch.lease,
       results,
@@ -123,43 +123,23 @@ async function publishShards(deps: RelayPassDeps, input: RelayPassInput): Promis
     done.batches += 1;
     if (acknowledged.outcome === 'lease_lost') {
       log.warn('relay_lease_lost', { shard: batch.lease.shard, sent: results.length });
-      ended = 'lease_lost';
-      break;
+      return finish('lease_lost');
     }
     done.published += acknowledged.published ?? 0;
     done.failed += acknowledged.failed ?? 0;
     done.quarantined += acknowledged.quarantined ?? 0;
-    if (receiver.isAway) ended = 'receiver_away';
+    if (breaker.isOpen) return finish('receiver_away');
     if (!more) claimId = ids.uuidv7();
   }
-  if (done.batches > 0) {
-    log.info('relayed', { ...done, ended, duration_ms: clock.now() - startedAt });
-  }
-  return { ...done, ended };
+  return finish('time_up');
 }
 
-function hasTimeLeft(
-  { clock }: RelayPassDeps,
-  { signal, invocationEndsAt }: RelayPassInput,
-  startedAt: number,
-): boolean {
-  const now = clock.now();
-  return (
-    signal?.aborted !== true &&
-    now - startedAt < MAX_RELAY_MS &&
-    invocationEndsAt - now > REPORT_MARGIN_MS
-  );
-}
+export type EventClaim = Args<'claim_events'> & {
+  lease_seconds: number;
+  limit: number;
+  owner: string;
+};
 
-export interface EventClaim {
-  readonly owner: string;
-  readonly claim_id: string;
-  readonly lease_seconds: number;
-  readonly limit: number;
-  readonly environment?: string | undefined;
-}
-
-/** A lease on one shard of the outbox. */
 interface ShardLease {
   readonly shard: number;
   readonly owner: string;
@@ -205,22 +185,9 @@ export async function claimEvents(sql: Sql, claim: EventClaim): Promise<ClaimedE
   };
 }
 
-type ClaimedRow = {
-  shard: number;
-  fencing_token: string;
-  lease_remaining_ms: string;
-  event_id: string;
-  aggregate_type: string;
-  aggregate_id: string;
-  version: string;
-  type: string;
-  schema_version: number;
+type ClaimedRow = Omit<Routines['claim_events']['row'], 'leased_until' | 'payload'> & {
   payload_json: string | null;
   headers: JsonObject;
-  occurred_at: Date;
-  created_at: Date;
-  attempt: number;
-  more_due: boolean;
 };
 
 function toPublishedEvent(row: ClaimedRow): PublishedEvent {
@@ -242,7 +209,7 @@ function toPublishedEvent(row: ClaimedRow): PublishedEvent {
 
 interface BatchUnderLease {
   readonly batch: ClaimedEvents;
-  readonly receiver: ReceiverState;
+  readonly breaker: CircuitBreaker;
   readonly claimSentAt: number;
   readonly leaseSeconds: number;
 }
@@ -251,39 +218,25 @@ interface BatchUnderLease {
 async function publishUnderLease(
   deps: RelayPassDeps,
   input: RelayPassInput,
-  { batch, receiver, claimSentAt, leaseSeconds }: BatchUnderLease,
+  { batch, breaker, claimSentAt, leaseSeconds }: BatchUnderLease,
 ): Promise<PublishResult[]> {
   const { sql, clock, log } = deps;
   const { lease } = batch;
   const local = new LocalLease(claimSentAt, batch.leaseRemainingMs);
-  const deadlineAt = input.invocationEndsAt - REPORT_MARGIN_MS;
-  if (clock.now() >= local.nextBeatAt) {
-    const renew = async (signal: AbortSignal): Promise<number | undefined> => {
-      const { outcome } = await callRow(
-        sql,
-        'renew_shard',
-        { ...lease, lease_seconds: leaseSeconds },
-        { signal },
-      );
-      return outcome === 'lease_lost' ? undefined : leaseSeconds * 1000;
-    };
-    if (!(await confirmLease({ ...deps, local, until: deadlineAt, renew }))) return [];
-  }
+  const renew = async (signal: AbortSignal) => {
+    const args = { ...lease, lease_seconds: leaseSeconds };
+    const { outcome } = await callRow(sql, 'renew_shard', args, { signal });
+    return outcome === 'lease_lost' ? undefined : leaseSeconds * 1000;
+  };
+  const until = input.invocationEndsAt - REPORT_MARGIN_MS;
+  const renewal = { ...deps, lease, local, renew, until };
+  if (clock.now() >= local.nextBeatAt && !(await confirmLease(renewal))) return [];
   const stop = new AbortController();
   const ended = new AbortController();
   const end = (): void => stop.abort();
   input.signal?.addEventListener('abort', end, { once: true });
   if (input.signal?.aborted === true) end();
-  const renewing = renewShardLease(
-    {
-      ...deps,
-      lease,
-      local,
-      leaseSeconds,
-      deadlineAt,
-    },
-    ended.signal,
-  ).then((why) => {
+  const renewing = renewShardLease(renewal, ended.signal).then((why) => {
     if (why === undefined) return;
     log.warn('relay_stopped', { shard: lease.shard, reason: why });
     stop.abort();
@@ -291,7 +244,7 @@ async function publishUnderLease(
   try {
     return await publishBatch(deps, {
       events: batch.events,
-      receiver,
+      breaker,
       startUntil: clock.now() + RELAY_BATCH_MS,
       signal: stop.signal,
     });
@@ -303,13 +256,12 @@ async function publishUnderLease(
 }
 
 interface ShardRenewal extends WaitPorts {
-  readonly sql: Sql;
   readonly lease: ShardLease;
   readonly local: LocalLease;
-  /** Lease to request at each renewal, in seconds. */
-  readonly leaseSeconds: number;
+  /** Returns the length of the new lease in milliseconds, or undefined if it is lost. */
+  readonly renew: (signal: AbortSignal) => Promise<number | undefined>;
   /** When publishing must end, even if the lease is still valid. In local milliseconds. */
-  readonly deadlineAt: number;
+  readonly until: number;
 }
 
 /**
@@ -320,34 +272,22 @@ interface ShardRenewal extends WaitPorts {
  * @returns why publishing must stop, or undefined when `ended` fired first
  */
 async function renewShardLease(
-  input: ShardRenewal,
+  { clock, timer, log, lease, local, renew, until }: ShardRenewal,
   ended: AbortSignal,
 ): Promise<'lease_lost' | 'lease_expired' | 'time_up' | undefined> {
-  const { clock, timer, local, log, lease } = input;
   let renewAt = local.nextBeatAt;
   while (!ended.aborted) {
-    const wakeAt = Math.min(renewAt, local.stopAt, input.deadlineAt);
+    const wakeAt = Math.min(renewAt, local.stopAt, until);
     if (!(await pause(timer, wakeAt - clock.now(), ended))) return undefined;
     const now = clock.now();
-    if (now >= input.deadlineAt) return 'time_up';
+    if (now >= until) return 'time_up';
     if (now >= local.stopAt) return 'lease_expired';
     if (now < renewAt) continue;
-    const result = await waitAtMost(
-      timer,
-      Math.min(local.stopAt, input.deadlineAt) - now,
-      (signal) =>
-        callRow(
-          input.sql,
-          'renew_shard',
-          { ...lease, lease_seconds: input.leaseSeconds },
-          { signal },
-        ),
-      ended,
-    );
+    const result = await waitAtMost(timer, Math.min(local.stopAt, until) - now, renew, ended);
     if (result.kind === 'aborted') return undefined;
     if (result.kind === 'value') {
-      if (result.value.outcome === 'lease_lost') return 'lease_lost';
-      local.renew(now, input.leaseSeconds * 1000);
+      if (result.value === undefined) return 'lease_lost';
+      local.renew(now, result.value);
       renewAt = local.nextBeatAt;
     } else {
       log.warn('relay_heartbeat_failed', { shard: lease.shard, ...waitFields(result) });
@@ -373,14 +313,10 @@ export type PublishResult =
       readonly retry_after_ms?: number | undefined;
     };
 
-interface PublishBatchDeps extends WaitPorts {
-  readonly publisher: Publisher;
-}
-
 interface PublishBatchInput {
   /** Events of one aggregate must be in the order of their versions. */
   readonly events: readonly PublishedEvent[];
-  readonly receiver: ReceiverState;
+  readonly breaker: CircuitBreaker;
   /** No further event is started after this time, in local milliseconds. */
   readonly startUntil: number;
   /** Fires when the lease is lost or the time is up. Events that are being sent then have an unknown outcome. */
@@ -394,20 +330,20 @@ interface PublishBatchInput {
  * @returns the outcome of each event that got a response; the others are published later
  */
 async function publishBatch(
-  deps: PublishBatchDeps,
-  input: PublishBatchInput,
+  deps: RelayPassDeps,
+  { events: claimed, breaker, startUntil, signal }: PublishBatchInput,
 ): Promise<PublishResult[]> {
   const results: PublishResult[] = [];
-  const aggregates = groupBy(input.events, (event) =>
+  const aggregates = groupBy(claimed, (event) =>
     JSON.stringify([event.aggregateType, event.aggregateId]),
   );
   await inParallel([...aggregates.values()], MAX_CONCURRENT_PUBLISHES, async (events) => {
     for (const event of events) {
-      if (mustStop(deps, input)) return;
-      const outcome = await publishOne(deps, event, input.signal);
+      if (signal.aborted || breaker.isOpen || deps.clock.now() >= startUntil) return;
+      const outcome = await publishOne(deps, event, signal);
       // After an abort, a failure may come from the abort itself, and the event may still be out. So record only successes.
-      if (outcome.outcome !== 'published' && input.signal.aborted) return;
-      input.receiver.note(outcome);
+      if (outcome.outcome !== 'published' && signal.aborted) return;
+      breaker.note(outcome);
       results.push(toResult(event, outcome));
       if (outcome.outcome !== 'published') return;
     }
@@ -415,13 +351,9 @@ async function publishBatch(
   return results;
 }
 
-function mustStop({ clock }: PublishBatchDeps, input: PublishBatchInput): boolean {
-  return input.signal.aborted || input.receiver.isAway || clock.now() >= input.startUntil;
-}
-
 /** Sends one event. Never rejects, and always ends in time. */
 async function publishOne(
-  { publisher, timer, log }: PublishBatchDeps,
+  { publisher, timer, log }: RelayPassDeps,
   event: PublishedEvent,
   signal: AbortSignal,
 ): Promise<PublishOutcome> {
@@ -461,14 +393,9 @@ function failed(code: string, message: string): PublishOutcome & { outcome: 'fai
   return { outcome: 'failed', error: { code, message } };
 }
 
-function toResult(event: PublishedEvent, outcome: PublishOutcome): PublishResult {
-  if (outcome.outcome === 'published') return { id: event.id, outcome: 'published' };
-  const failure = {
-    id: event.id,
-    outcome: outcome.outcome,
-    attempt: event.attempt,
-    error: outcome.error,
-  };
+function toResult({ id, attempt }: PublishedEvent, outcome: PublishOutcome): PublishResult {
+  if (outcome.outcome === 'published') return { id, outcome: 'published' };
+  const failure = { id, outcome: outcome.outcome, attempt, error: outcome.error };
   return outcome.outcome === 'rejected'
     ? failure
     : { ...failure, away: outcome.away, retry_after_ms: outcome.retryAfterMs };
@@ -478,7 +405,7 @@ function toResult(event: PublishedEvent, outcome: PublishOutcome): PublishResult
  * Counts how often in a row the receiver could not be reached. After several times, the relay stops until its next pass.
  * Otherwise each further event would fail too, and would have to wait for its next attempt.
  */
-class ReceiverState {
+class CircuitBreaker {
   #awayInARow = 0;
 
   note(outcome: PublishOutcome): void {
@@ -486,7 +413,7 @@ class ReceiverState {
     else this.#awayInARow = 0; // The receiver has responded.
   }
 
-  get isAway(): boolean {
+  get isOpen(): boolean {
     return this.#awayInARow >= MAX_AWAY_IN_A_ROW;
   }
 }

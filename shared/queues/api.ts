@@ -11,7 +11,7 @@
  * The routines in `migrations/routines/queues/` check the ranges and write the log. The handlers here add a check that needs
  * this deployment: `delivery` must agree with its handlers. After a change that may let jobs start, they wake the queue.
  *
- * `schemas.ts` has the settings with their ranges and defaults, and the counts of the overview.
+ * `settings.ts` has the settings with their ranges and defaults, and `schemas.ts` the counts of the overview.
  */
 import * as z from 'zod';
 

@@ -204,10 +204,8 @@ function toUnit(duration: unknown, unit: keyof typeof UNIT_MS): number | undefin
 
 function describeRule(rule: SettingRule): string {
   if ('words' in rule) return `must be ${rule.words.map((word) => `"${word}"`).join(' or ')}`;
-  const {
-    range: [least, most],
-    unit,
-  } = rule;
+  const { range, unit } = rule;
+  const [least, most] = range;
   return unit === undefined
     ? `must be an integer from ${least} to ${most}`
     : `must be a duration from "${least} ${unit}" to "${most} ${unit}"`;

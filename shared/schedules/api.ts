@@ -185,14 +185,8 @@ export const SCHEDULE_API = {
       await requirePublicInDatabase(call, { queue, type: request.type });
       await requireOwnName(call, name);
       // The defaults are not stored here: each job of the schedule gets its own.
-      const { schemaVersion = null } = await applyDefinition(definition, request);
-      const schedule = await storeSchedule(call, {
-        ...request,
-        name,
-        queue,
-        schema_version: schemaVersion,
-      });
-      return { body: withNextSlots(call, schedule), changed: wakeAtNextSlot(schedule) };
+      const { schemaVersion: schema_version = null } = await applyDefinition(definition, request);
+      return toReply(call, await storeSchedule(call, { ...request, name, queue, schema_version }));
     },
   ),
   editSchedule: operation(
@@ -220,12 +214,8 @@ export const SCHEDULE_API = {
       const version = await checkEditedJob(call, stored, edit);
       // Store both together. Then the next slot fits them, even if another request changes one of them meanwhile.
       const times = { cron: edit.cron ?? cron, time_zone: edit.time_zone ?? time_zone };
-      const schedule = await storeSchedule(
-        call,
-        { ...edit, ...version, ...times, name },
-        { must_exist: true },
-      );
-      return { body: withNextSlots(call, schedule), changed: wakeAtNextSlot(schedule) };
+      const edited = { ...edit, ...version, ...times, name };
+      return toReply(call, await storeSchedule(call, edited, { must_exist: true }));
     },
   ),
   deleteSchedule: operation(
@@ -260,10 +250,7 @@ export const SCHEDULE_API = {
       description:
         'If a time had come before the pause and was not handled yet, its job is added now. A schedule that failed is retried immediately.',
     },
-    async ({ name }, call) => {
-      const resumed = await setPaused(call, name, false);
-      return { body: withNextSlots(call, resumed), changed: wakeAtNextSlot(resumed) };
-    },
+    async ({ name }, call) => toReply(call, await setPaused(call, name, false)),
   ),
 };
 
@@ -277,12 +264,13 @@ async function checkEditedJob(
     return {};
   const { type = stored.type, payload = stored.payload, schema_version } = edit;
   const { payload_types = stored.payload_types } = edit;
-  const checked = await applyDefinition(handlers.definition(type), {
-    payload,
-    payload_types,
-    schema_version,
-  });
+  const job = { payload, payload_types, schema_version };
+  const checked = await applyDefinition(handlers.definition(type), job);
   return defined({ schema_version: checked.schemaVersion });
+}
+
+function toReply(call: CallContext, schedule: Schedule) {
+  return { body: withNextSlots(call, schedule), changed: wakeAtNextSlot(schedule) };
 }
 
 export function wakeAtNextSlot({ next_slot_at: nextSlotAt }: Schedule): Changed {

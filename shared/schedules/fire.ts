@@ -64,29 +64,22 @@ export async function fireSchedules(
   const { sql, log, random } = deps;
   const report = { decided: 0, jobs: 0, elsewhere: 0, failed: 0 };
   let quarantined = 0;
+  const fire = async (one: DueSchedule) => {
+    signal?.throwIfAborted();
+    try {
+      const jobs = await fireOne(deps, one);
+      report[jobs === null ? 'elsewhere' : 'decided'] += 1;
+      report.jobs += jobs ?? 0;
+    } catch (error) {
+      log.error('schedule_failed', { schedule: one.schedule.name, ...errorFields(error) });
+      if (!isFaultOfSchedule(error) || !(await tryQuarantine(sql, one, error))) throw error;
+      quarantined += 1;
+    }
+  };
   for (let read = 0; read < MAX_TICK_READS; read += 1) {
     signal?.throwIfAborted();
     const due: DueSchedule[] = await callSql(sql, 'due_schedules', { limit: MAX_TICK_SCHEDULES });
-    const fired = await inParallel(
-      rotated(due, random.next()),
-      MAX_CONCURRENT_FIRINGS,
-      async (one) => {
-        signal?.throwIfAborted();
-        try {
-          const jobs = await fireOne(deps, one);
-          report.decided += jobs === undefined ? 0 : 1;
-          report.elsewhere += jobs === undefined ? 1 : 0;
-          report.jobs += jobs ?? 0;
-        } catch (error) {
-          log.error('schedule_failed', { schedule: one.schedule.name, ...errorFields(error) });
-          if (isFaultOfSchedule(error) && (await tryQuarantine(sql, one, error))) {
-            quarantined += 1;
-            return;
-          }
-          throw error;
-        }
-      },
-    );
+    const fired = await inParallel(rotated(due, random.next()), MAX_CONCURRENT_FIRINGS, fire);
     report.failed = quarantined + fired.rejected;
     // A short page is the last one. If nothing succeeded, the next page would be the same.
     if (due.length < MAX_TICK_SCHEDULES || fired.fulfilled === 0) break;
@@ -127,11 +120,11 @@ async function tryQuarantine(
   );
 }
 
-/** @returns the number of new jobs, or undefined when another tick has handled the schedule */
+/** @returns the number of new jobs, or null when the schedule was handled, paused or deleted meanwhile */
 async function fireOne(
   { sql, log, handlers }: FireDeps,
   { schedule, now }: DueSchedule,
-): Promise<number | undefined> {
+): Promise<number | null> {
   const times = slotTimes(schedule.cron, schedule.time_zone);
   const { slots, dropped } = slotsToFire(times, {
     decidedUntil: Date.parse(schedule.decided_until),
@@ -147,8 +140,7 @@ async function fireOne(
     times.nextAfter(now.getTime()),
     await defaultsPerJob(sql, handlers.definition(schedule.type), schedule.name, slots.length),
   );
-  if (jobs === null) return undefined;
-  if (dropped) {
+  if (jobs !== null && dropped) {
     log.warn('schedule_slots_missed', {
       schedule: schedule.name,
       policy: schedule.missed,
@@ -184,7 +176,6 @@ async function defaultsPerJob(
   });
 }
 
-/** @returns the number of new jobs, or null when the schedule was handled, paused or deleted meanwhile */
 async function fireWithFreshIds(
   sql: Sql,
   { schedule, now }: DueSchedule,

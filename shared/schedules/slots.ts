@@ -1,7 +1,7 @@
 /** Calculates the times (slots) of a cron expression, which of them get a job, and that job's id. See `api.ts` for an overview. */
 import { Cron } from 'croner';
 
-import { LeaseholdError } from '../lib/errors.ts';
+import { invalidRequest } from '../lib/errors.ts';
 import { ON_TIME_SECONDS } from '../lib/limits.ts';
 
 /** Which missed times still get a job, for example after an outage: none, the latest, or all up to a limit. */
@@ -87,7 +87,7 @@ export function cronProblem(expression: string): string | undefined {
 export function zoneProblem(timeZone: string): string | undefined {
   if (timeZone.length > MAX_ZONE_CHARS || !ZONE_CHARS.test(timeZone)) return ZONE_RULE;
   try {
-    new Intl.DateTimeFormat('en', { timeZone: timeZone });
+    new Intl.DateTimeFormat('en', { timeZone });
     return undefined;
   } catch {
     return ZONE_RULE;
@@ -127,10 +127,7 @@ export function slotTimes(expression: string, timeZone: string): SlotTimes {
 }
 
 function reject(path: string, message: string | undefined): void {
-  if (message === undefined) return;
-  throw new LeaseholdError('invalid_request', `${path} ${message}`, {
-    problems: [{ path, message }],
-  });
+  if (message !== undefined) throw invalidRequest([{ path, message }]);
 }
 
 function splitFields(expression: string): string[] {
@@ -222,7 +219,9 @@ export function slotsToFire(
   const onTime = times
     .between(Math.max(decidedUntil, missedUntil), now, MAX_ON_TIME_SLOTS)
     .filter((slot) => !pauses.some(({ after, until }) => slot > after && slot <= until));
-  const wanted = missedWanted(input.missed, input.missedLimit, onTime.length > 0);
+  const wanted = { skip: 0, latest: onTime.length > 0 ? 0 : 1, all: input.missedLimit }[
+    input.missed
+  ];
   const found = newestOutside(
     times,
     pauses,
@@ -250,22 +249,11 @@ function newestOutside(
   return slots;
 }
 
-function missedWanted(policy: MissedPolicy, limit: number, isOnTime: boolean): number {
-  switch (policy) {
-    case 'skip':
-      return 0;
-    case 'latest':
-      return isOnTime ? 0 : 1;
-    case 'all':
-      return limit;
-  }
-}
-
 /** The database accepts ids whose time is within a day of its clock. One hour less leaves room for clocks that differ. */
 const OWN_TIME_MS = 23 * 60 * 60 * 1000;
 
 /**
- * Calculates the id of the job for a scheduled time (slot). Two ticks get the same id, so they add only one job.
+ * Calculates the id of the job for a scheduled time (slot). It is deterministic, so two ticks add only one job.
  *
  * The id is a UUID version 7 with the time of the slot. For slots that are about a day old or older, it has the current time,
  * because the database requires that. Then only the stored slot prevents a second job.

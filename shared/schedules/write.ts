@@ -36,10 +36,7 @@ export interface ScheduleTimes {
 
 /** A whole schedule: its times, the payload of its jobs, and their options as for `enqueue`. */
 export type ScheduleOptions<Input> = ScheduleTimes &
-  Pick<
-    EnqueueOptions,
-    'priority' | 'maxAttempts' | 'orderingKey' | 'dedupKey' | 'onDuplicate' | 'tags' | 'headers'
-  > &
+  Pick<EnqueueOptions, (typeof JOB_OPTIONS)[number]> &
   ([Input] extends [undefined] ? { readonly payload?: Input } : { readonly payload: Input });
 
 /** The payload's type follows from the job alone, so the compiler points at the wrong field. */
@@ -116,7 +113,7 @@ export async function parseSchedule(
   options: ScheduleTimes & { readonly payload?: unknown },
 ) {
   const { cron, timeZone = 'UTC', missed, missedLimit, overlap, payload, ...rest } = options;
-  const unknown = Object.keys(rest).filter((option) => !JOB_OPTIONS.includes(option));
+  const unknown = Object.keys(rest).filter((key) => !JOB_OPTIONS.some((known) => known === key));
   if (unknown.length > 0)
     throw invalidRequest(unknown.map((path) => ({ path, message: 'is no option of a schedule' })));
   const newJob = await createNewJob(job, [payload, rest]);
@@ -146,7 +143,7 @@ const JOB_OPTIONS = [
   'onDuplicate',
   'tags',
   'headers',
-];
+] as const;
 
 /** Each job of a schedule gets defaults of its own, such as a new id or the current time. */
 function withoutDefaults({ payload, defaults = [] }: NewJob): unknown {

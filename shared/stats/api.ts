@@ -155,8 +155,7 @@ export const STATS_API = {
       errors: ['not_found'],
     },
     async ({ range = '24h', queue, type }, call) => {
-      const queues = visibleQueues(call, queue);
-      await catchUp(call);
+      const queues = await prepareRead(call, queue);
       const byType = queue !== undefined;
       const body = await readStats(call.sql, defined({ range, queues, type, byType }));
       if (body.parts.length === 0 && queue !== undefined) await requireExisting(call, queue);
@@ -179,8 +178,7 @@ export const STATS_API = {
       errors: ['not_found'],
     },
     async ({ range = '24h', queue, type, fingerprint }, call) => {
-      const queues = visibleQueues(call, queue);
-      await catchUp(call);
+      const queues = await prepareRead(call, queue);
       const body = await listErrors(call.sql, defined({ range, queues, type, fingerprint }));
       if (body.groups.length === 0 && queue !== undefined) await requireExisting(call, queue);
       return { body };
@@ -199,8 +197,7 @@ export const STATS_API = {
       errors: ['not_found'],
     },
     async ({ queue }, call) => {
-      const queues = visibleQueues(call, queue);
-      await catchUp(call);
+      const queues = await prepareRead(call, queue);
       const body = await listWorkers(call.sql, queues);
       if (body.workers.length === 0 && queue !== undefined) await requireExisting(call, queue);
       return { body };
@@ -208,24 +205,20 @@ export const STATS_API = {
   ),
 };
 
-function visibleQueues(
-  call: CallContext,
-  queue: string | undefined,
-): readonly string[] | undefined {
-  if (queue === undefined) return call.onlyQueues;
-  requireQueue(call, queue);
-  return [queue];
-}
-
-/** The last tick may be an hour ago. If the roll-up fails, the read still works, and says what it has left out. */
-async function catchUp({ sql, log }: CallContext): Promise<void> {
+/**
+ * Returns the queues that the call may read, and rolls up new events first, because the last tick may be an hour ago. If the
+ * roll-up fails, the read still works, and says what it has left out.
+ */
+async function prepareRead(call: CallContext, queue: string | undefined) {
+  if (queue !== undefined) requireQueue(call, queue);
   try {
-    await rollUpStats(sql, {
+    await rollUpStats(call.sql, {
       calls: MAX_ROLL_UP_CALLS_PER_READ,
       least: MIN_ROLL_UP_EVENTS_PER_READ,
     });
   } catch (error) {
     if (getErrorCode(error) === 'database_unavailable') throw error;
-    log.warn('stats_update_failed', errorFields(error));
+    call.log.warn('stats_update_failed', errorFields(error));
   }
+  return queue === undefined ? call.onlyQueues : [queue];
 }

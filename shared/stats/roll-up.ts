@@ -10,11 +10,10 @@ export const MAX_ROLL_UP_CALLS_PER_READ = 5;
 export const MIN_ROLL_UP_EVENTS_PER_READ = 1000;
 
 /**
- * Adds new events to the numbers behind the charts. Safe to repeat, and to run several times at once.
+ * Adds new events to the numbers behind the charts. Idempotent, and safe to run several times at once.
  *
  * @param input.calls stop after this many transactions of `MAX_ROLL_UP_EVENTS` events
  * @param input.least do nothing if there are fewer new events (default 1)
- * @example const { finished } = await rollUpStats(sql, { calls: 5 });
  */
 export async function rollUpStats(
   sql: Sql,

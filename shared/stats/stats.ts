@@ -35,17 +35,8 @@ const WITH_PERIOD = `with period as (
     now() as at
 )`;
 
-type Sums = Record<'done' | 'retried' | 'dead' | 'expired' | 'caught', number> &
-  Record<'waits' | 'runs', string>;
-const NOTHING: Sums = {
-  done: 0,
-  retried: 0,
-  dead: 0,
-  expired: 0,
-  caught: 0,
-  waits: '0',
-  runs: '0',
-};
+const NOTHING = { done: 0, retried: 0, dead: 0, expired: 0, caught: 0, waits: '0', runs: '0' };
+type Sums = typeof NOTHING;
 
 // Only a part of the last step has passed, so the same part of step -1 counts towards the range before.
 const READ_STATS = `${WITH_PERIOD},
@@ -84,7 +75,6 @@ const READ_STATS = `${WITH_PERIOD},
  * Reads throughput, waiting time and run time, per step and in total.
  *
  * @param input.byType whether the parts are types or queues
- * @example const { total } = await readStats(sql, { range: '24h', byType: false });
  */
 export async function readStats(sql: Sql, input: StatsFilter & { readonly byType: boolean }) {
   const [row] = await sql.query<
@@ -164,11 +154,7 @@ const LIST_ERRORS = `${WITH_PERIOD},
     (select coalesce(sum(1 + left_out), 0)::int from found) as count
   from period p`;
 
-/**
- * Groups bad outcomes by queue, type and fingerprint. The group with the most dead jobs comes first.
- *
- * @example const { groups } = await listErrors(sql, { range: '24h' });
- */
+/** Groups bad outcomes by queue, type and fingerprint. The group with the most dead jobs comes first. */
 export async function listErrors(sql: Sql, input: StatsFilter & { readonly fingerprint?: string }) {
   const [row] = await sql.query<
     PeriodRow & {

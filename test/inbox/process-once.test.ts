@@ -2,7 +2,6 @@
 import { randomUUID } from 'node:crypto';
 import { afterAll, beforeAll, beforeEach, describe, expect, test } from 'vitest';
 
-import type { Transaction } from '../../shared/database/transaction.ts';
 import { processListOnce, processOnceIn } from '../../shared/inbox/inbox.ts';
 import type { Receipt } from '../../shared/inbox/inbox.ts';
 import { officialDriver } from '../endpoint/support/official-driver.ts';
@@ -93,18 +92,12 @@ describe('in one batch over HTTP', () => {
   });
   afterAll(() => driver.close());
 
-  const connection = (): Transaction => ({
-    run: ({ text, values }) => driver.sql.query(text, [...values]),
-  });
-  const apply = (one: Receipt, note: string, counting?: Transaction): Promise<unknown> =>
-    processListOnce(
-      one,
-      (accept) =>
-        driver.sql.transaction([
-          driver.sql.query(accept.text, [...accept.values]),
-          driver.sql`insert into notes (note) values (${note}) returning note`,
-        ]),
-      counting === undefined ? {} : { counting },
+  const apply = (one: Receipt, note: string): Promise<unknown> =>
+    processListOnce(one, (accept) =>
+      driver.sql.transaction([
+        driver.sql.query(accept.text, [...accept.values]),
+        driver.sql`insert into notes (note) values (${note}) returning note`,
+      ]),
     );
 
   test('S4.5 an event needs one round trip, and a duplicate changes nothing', async () => {
@@ -119,13 +112,11 @@ describe('in one batch over HTTP', () => {
     expect(await notes(db.pool)).toEqual(['first']);
   });
 
-  test('duplicates are counted if the caller gives a connection for it', async () => {
+  test('a duplicate is not counted, because its whole list rolls back', async () => {
     const one = receipt();
     await apply(one, 'first');
     await apply(one, 'uncounted');
     expect(await duplicatesOf(one)).toBe(0);
-    expect(await apply(one, 'counted', connection())).toEqual({ outcome: 'duplicate' });
-    expect(await duplicatesOf(one)).toBe(1);
     expect(await notes(db.pool)).toEqual(['first']);
   });
 
