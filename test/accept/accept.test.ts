@@ -42,7 +42,7 @@ test('it reports what holds, and what does not', { timeout: 300_000 }, async () 
     `select leasehold.configure_queue('image.resize', '{"concurrency": 7}', 'test')`,
   );
   const { code, output } = await accept([host.url, '--short']);
-  expect(output).toMatch(/Bursts fan out +FAILS: 20 jobs in 20 attempts, 7 at once/);
+  expect(output).toMatch(/Bursts scale up +FAILS: 20 jobs in 20 attempts, 7 at once/);
   expect(output).toContain('7 hold, 1 fail, 2 not checked.');
   expect([code, await host.violations()]).toEqual([1, []]);
 });

@@ -74,13 +74,13 @@ export async function connect(url: string, secret: string, isShort: boolean) {
 
 export const CHECKS: readonly Check[] = [
   {
-    promise: 'A function runs each job',
+    promise: 'serverless invocations',
     run: async ({ first }) => ({
       holds: first.state === 'succeeded' && first.startedAt - first.addedAt < LATE_MS,
       seen: `the first job started after ${toSeconds(first.startedAt - first.addedAt)}`,
     }),
   },
-  { promise: 'Bursts fan out', run: checkBurst },
+  { promise: 'Bursts scale up', run: checkBurst },
   { promise: 'no queue starves another', run: checkFairness },
   { promise: 'delayed jobs start', run: checkDelay },
   {

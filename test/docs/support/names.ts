@@ -96,6 +96,7 @@ declare global {
     generateAndSaveTitle(id: string, messages: object[]): Promise<string>;
   };
   const mails: string[];
+  const addresses: string[];
 
   // Another service
   const client: leaseholdClient.Client;

@@ -23,7 +23,7 @@ function throughputTable(): string {
     ]),
   );
   const latency = (system: string) => readMedian('package', system, 'other-process');
-  return `${table}\n\nA job from another process starts after ${latency('Leasehold')} ms, or ${latency('Leasehold with wakeUrl')} ms with \`wakeUrl\` (graphile-worker: ${latency('graphile-worker')} ms).\n`;
+  return `${table}\n\nMedian latency from enqueue to start, across processes: ${latency('Leasehold')} ms, or ${latency('Leasehold with wakeUrl')} ms with an HTTP wake-up (graphile-worker: ${latency('graphile-worker')} ms).\n`;
 }
 
 function hostTable(): string {
@@ -36,10 +36,10 @@ function hostTable(): string {
   const table = markdownTable(
     [
       'host',
-      'burst rate, of the ideal',
+      'burst throughput ÷ ideal',
       'ramp-up to 90 % concurrency',
       'a million jobs, 1 a second',
-      'a million isolated jobs',
+      'a million that each wake an idle app',
     ],
     Object.entries(hosts).map(([host, inBurst]) => [
       host,
