@@ -266,7 +266,7 @@ export async function setQueuePaused(
   } catch (error) {
     const isOurs = app.deps.handlers.jobs.some((job) => job.queue === queue);
     if (!isOurs || !hasCode(error, 'not_found')) throw error;
-    // The queue of one of the app's jobs is no misspelling. It has only had no job yet.
+    // The app defines this queue, so the name is right, but no job has created it yet.
     await run(app, QUEUE_API.putQueue, {}, { queue });
     return await send();
   }

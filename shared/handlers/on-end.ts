@@ -204,7 +204,7 @@ function toLoadError(outcome: string): Error {
       );
 }
 
-/** A caller may give any text as the reason, also "expired" or "replaced". So the text alone decides nothing. */
+/** A caller may give any text as the reason, also "expired" or "replaced". So we check `actor` and `by` too. */
 function toCancellation({ reason, actor, by: replacedBy }: Cancel): Cancellation {
   if (replacedBy !== undefined) return { reason: 'replaced', by: actor, replacedBy };
   if (actor === 'leasehold' && reason === 'expired') return { reason, by: actor };

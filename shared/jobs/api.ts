@@ -6,13 +6,12 @@
  *
  * The other files of this folder:
  *
- * - define-job.ts, context.ts, errors.ts: what an app writes. registry.ts finds the definition of a type.
+ * - errors.ts, attempt-error.ts: what a handler throws, and how that is stored.
  * - options.ts, payload.ts: what a new job consists of, and how it is checked.
- * - enqueue.ts, transaction.ts: how it is stored, alone or with the app's own changes.
- * - cancel.ts, on-end.ts: how it is cancelled, and what runs after a cancel or a death.
+ * - enqueue.ts, cancel.ts, result.ts: how a job is added, cancelled and awaited.
  * - schemas.ts: a stored job as the API shows it. job-status.ts: the part that `jobs.get` returns.
  *
- * `shared/worker/` runs jobs, and `shared/escalation/` resolves the dead and escalated ones.
+ * `shared/handlers/` defines jobs, `shared/worker/` runs them, and `shared/escalation/` resolves the dead and escalated ones.
  */
 import * as z from 'zod';
 
@@ -176,7 +175,6 @@ const enqueuedJob = named(
 /** The jobs in the order of the request. */
 const enqueuedJobs = named('EnqueuedJobs', z.object({ jobs: z.array(enqueuedJob) }));
 
-/** Cancels a job. */
 const cancelRequest = named(
   'CancelRequest',
   z.strictObject(
@@ -267,7 +265,6 @@ const deletedJobs = named(
   }),
 );
 
-/** Changes a pending job. */
 const editJobRequest = named(
   'EditJobRequest',
   z
@@ -523,7 +520,7 @@ export const JOB_API = {
       const due = new Date(job.run_at);
       const isDue = due.getTime() <= call.clock.now();
       if (isDue) return { body: job, changed: { queues: [job.queue] } };
-      // With fair share, the next job of its tenant may start now.
+      // With fair scheduling, a postponed job frees its tenant's slot, so the next one may start now.
       const queues = job.ordering_key === null ? [] : [job.queue];
       return { body: job, changed: { queues, runAt: [due] } };
     },
@@ -638,7 +635,7 @@ export const JOB_API = {
         reason,
         only: call.onlyQueues,
       });
-      // A misspelt queue would look like a success. One of the app's own may only have had no job yet.
+      // Reject an unknown queue, or a typo would look like a success. One that the app serves may not have been created yet.
       if (body.count === 0 && filter.queue !== undefined && !call.handlers.serves(filter.queue))
         await requireExisting(call, filter.queue);
       return { body, changed: { dispatch: true } };
@@ -671,7 +668,7 @@ export const JOB_API = {
         internal: call.isApp ? undefined : internal.map((job) => job.queue),
         request_id: call.ids.uuidv7(),
       });
-      // A job may have been added behind a dead one meanwhile.
+      // A deleted dead job no longer blocks its ordering key, where another job may have been added meanwhile.
       return { body, changed: { dispatch: body.deleted > 0 } };
     },
   ),
@@ -723,8 +720,8 @@ async function toNewJob(
 const FOUND_QUEUES = new WeakMap<CallContext['handlers'], Set<string>>();
 
 /**
- * A job creates its queue, and their number is limited. So in an app, only an operator may make up a name. A service of its own
- * knows no job types, so any job may create a queue there.
+ * Adding a job creates its queue, and a caller could use up the limited number of queues. So in an app, a new name needs the
+ * scope `operate`, or a token for that queue. A standalone service knows no job types, so there any job may create its queue.
  */
 async function requireKnownQueue(call: CallContext, queue: string): Promise<void> {
   const { mount, scopes, onlyQueues, handlers, sql } = call;

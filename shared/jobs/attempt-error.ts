@@ -48,8 +48,8 @@ export function describeError(thrown: unknown): AttemptError {
 }
 
 /**
- * Errors are grouped by `code`. That of a library says too little for this, because all services that are down have the same
- * `ECONNRESET`. So it stands beside `code`, and the message decides about the group.
+ * Errors are grouped by `code`. A library's code is too coarse for that: every service that is down gives `ECONNRESET`. So it
+ * is stored as `own_code`, and such errors are grouped by their message.
  */
 function readCodes(thrown: unknown): { code: string; own_code?: string | number } {
   if (!isObject(thrown)) return { code: NO_CODE };

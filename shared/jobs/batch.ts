@@ -3,9 +3,9 @@ import { utf8Bytes } from '../lib/json.ts';
 import { MAX_COMMIT_BYTES, MAX_COMMIT_JOBS } from '../lib/limits.ts';
 import { createNonce } from '../lib/web-ports.ts';
 
-/** A unit of a JavaScript string takes at most this many bytes. So only a long text needs the exact count. */
+/** A UTF-16 code unit takes at most this many bytes in UTF-8. So only a long text needs the exact count. */
 const MAX_UNIT_BYTES = 3;
-/** This many jobs share their nonce and build. Otherwise 100,000 would not fit into a request to Neon. */
+/** From this size on, a batch sends nonce and build only once. Otherwise 100,000 jobs would not fit into a request to Neon. */
 const SHARED_FROM = 10_000;
 
 /**
@@ -23,7 +23,7 @@ export function toBatchJson(items: readonly unknown[], field = 'jobs'): string {
   return text;
 }
 
-/** The same with a nonce for each job. By it, the database tells the repeat of a lost statement from a second call with that id. */
+/** Adds a nonce to each job, so that the database can tell a retry by the driver (`created`) from a second call (`exists`). */
 export function toJobsJson(jobs: readonly object[]): string {
   if (jobs.length < SHARED_FROM)
     return toBatchJson(jobs.map((job) => ({ nonce: createNonce(), ...job })));

@@ -1,10 +1,10 @@
-/** Apart from `cancel.ts`, because every cold start loads this part. */
+/** This is not in `cancel.ts`, because every cold start loads it, while that file loads on first use. */
 import { AUTOCOMMIT } from '../database/call-sql.ts';
 import type { Sql, SqlOptions, SqlRow, SqlValue } from '../lib/ports.ts';
 
 /**
- * Returns the database as a running job uses it to add jobs: a statement runs only if that job was not cancelled. Each statement
- * must return a row.
+ * Wraps the database for a running job that adds jobs, so that a statement runs only if that job was not cancelled. Each
+ * statement must return a row, because an empty result is taken to mean a cancel.
  *
  * @param onCancelled throws
  */
@@ -15,7 +15,7 @@ export function unlessCancelled(sql: Sql, jobId: string, onCancelled: () => neve
       values: readonly SqlValue[],
       options?: SqlOptions,
     ) => {
-      // Postgres evaluates a condition without columns once, before it reads the first row.
+      // Postgres evaluates a condition without columns before it reads any row, so after a cancel the statement never runs.
       const check = `(select leasehold.check_cancelled($${values.length + 1}::uuid))`;
       const guarded = `select * from (${text}) added where not ${check} ${AUTOCOMMIT}`;
       const rows = await sql.query<Row>(guarded, [...values, jobId], options);

@@ -1,7 +1,7 @@
 /**
  * Cancels, for the app's code and for HTTP. `migrations/routines/jobs/cancel.sql` explains how they work.
  *
- * One statement ends at most 1,000 jobs. So a call repeats it for a while. What is left then, the dispatcher finishes.
+ * One statement ends at most 1,000 jobs. So a call repeats it up to the limits below, and the dispatcher finishes the rest.
  */
 import { callRow, callValue } from '../database/call-sql.ts';
 import type { Args } from '../database/call-sql.ts';
@@ -37,7 +37,7 @@ export async function cancelJob(ports: Ports, args: Args<'cancel'>): Promise<Can
   return outcome;
 }
 
-/** Cancels the jobs of an id or a key. If a key has two, the outcome is that of the one that goes on longer. */
+/** Cancels the jobs of an id or a key. If a key has two jobs, the outcome of one that has not ended yet wins. */
 export async function cancelTarget(
   ports: Ports,
   start: (changed: Changed) => Promise<void>,
@@ -52,7 +52,7 @@ export async function cancelTarget(
     unless_started: unlessStarted,
   };
   let result: CancelOutcome = 'not_found';
-  // The newest first, because the end of the other one would start it.
+  // The newer job of a key waits for the older one. Cancel it first, or the end of the older one would start it.
   for (const job_id of await findIds(ports.sql, target)) {
     const outcome = await cancelJob(ports, { ...args, job_id });
     // An `onCancel`, its parent, or the next job of its ordering key may start now.

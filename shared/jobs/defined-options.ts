@@ -1,5 +1,5 @@
 /**
- * The options that the definition of a job decides for each new job. Every way in that knows the definition calls
+ * The options that the definition of a job decides for each new job. Every entry point that knows the definition calls
  * `withDefinedOptions`: the app's code, `spawn`, events, the HTTP API and schedules. Plain SQL does not know it.
  */
 import { defined } from '../lib/collections.ts';
@@ -69,7 +69,8 @@ export function withDefinedOptions(
     const message = `The ${option} of "${definition.type}" must return a text without control characters.`;
     throw new LeaseholdError('invalid_request', message, { cause });
   };
-  // A debounce is a dedup key too, so the call's choice of one turns off the definition's other one.
+  // A debounce key is stored as the dedup key, so a job cannot have both. If the call sets one, the definition's other is
+  // ignored.
   const debounce = call.dedup_key === undefined ? definition.debounce : undefined;
   const debounceKey = call.debounce_key ?? key('debounce.key', debounce?.key);
   const waits = debounceKey === undefined ? undefined : debounce;

@@ -10,7 +10,7 @@ import { APP, enqueue, enqueueBatch } from './enqueue.ts';
 import type { EnqueuedJob } from './enqueue.ts';
 import type { NewJob } from './options.ts';
 
-/** A job with one of these goes alone. A key can wait for another transaction, and a batch adds microseconds to `run_at`. */
+/** Not batched: a wait for a key's lock would delay the other jobs, and a batch shifts each `run_at` by microseconds. */
 const ALONE = ['ordering_key', 'dedup_key', 'unique_key', 'debounce_key', 'run_at'] as const;
 
 /** Adds a job as `enqueue` does. Its id must be new, because an open transaction with the same id would block the batch. */
@@ -21,7 +21,7 @@ export function createEnqueueTogether(
   { sql, timer }: { readonly sql: Sql; readonly timer: Timer },
   defer: (run: () => void) => void,
 ): EnqueueTogether {
-  /** Those of this turn, by queue. Behind a shard router, the database of another queue may be down. */
+  /** One batch per queue, because behind a shard router, one database that is down must not fail the jobs of the others. */
   const batchers = new Map<string, Batcher<NewJob, EnqueuedJob>>();
   const endTurn = (flush: () => void): void =>
     defer(() => {

@@ -8,7 +8,7 @@
  * own, and transaction.ts in the app's transaction. After the commit, `afterCommit` starts workers for the rows. The app gets an
  * `Enqueued`.
  *
- * The caller creates the id of a job. So a call whose response was lost can be repeated, and adds the job only once.
+ * The caller creates the id of a job, which makes the call idempotent: it can be retried after a lost response.
  */
 import { AUTOCOMMIT, selectList } from '../database/call-sql.ts';
 import { NO_GRANT, toEventError } from '../database/errors.ts';
@@ -33,7 +33,10 @@ export interface Enqueued<J = unknown> {
   readonly '~job'?: J;
 }
 
-/** Jobs without a payload need no argument. `any` takes that branch too, and must stay `any` for jobs of another copy to fit. */
+/**
+ * Jobs without a payload need no argument. `any` takes that branch too, so it says `Input` and not `undefined`. Otherwise jobs
+ * from another copy of the package would not be assignable.
+ */
 export type PayloadArgs<Input, Options = EnqueueOptions> = [Input] extends [undefined]
   ? [payload?: Input, options?: Options]
   : [payload: Input, options?: Options];
@@ -182,8 +185,9 @@ export async function enqueueBatch(
 const CALL = 'leasehold.enqueue_batch($1::jsonb, $2::text)';
 
 /**
- * In a large batch, most rows differ only in id and times, and reading each takes a fifth of the whole time. So they share a
- * row, and 100,000 fit into a response of Neon. For a small batch, planning this statement would cost more than it saves.
+ * In a large batch, most rows differ only in id and times, and parsing them takes a fifth of the whole time. So we group them
+ * by the other columns, which also lets 100,000 fit into a response of Neon. For a small batch, planning this statement would
+ * cost more than it saves.
  */
 const GROUPED_FROM = 20;
 const toMs = (time: string) =>
@@ -232,7 +236,7 @@ export async function explainMissingTables<Value>(writing: PromiseLike<Value>): 
   }
 }
 
-/** In the app's transaction, a rule of our SQL functions comes as an error of its driver. Give it the code that it has elsewhere. */
+/** In the app's transaction, our SQL errors come from the app's driver. Converts them to the errors that our driver throws. */
 function toOwnError(error: unknown): unknown {
   const invalid = errorWithState(error, 'LH001');
   const found = (invalid ?? errorWithState(error, 'LH002')) as Error | undefined;

@@ -46,7 +46,7 @@ export abstract class ClassedError extends Error {
 /** Stands for the code of an error that has none. */
 export const NO_CODE = 'handler_error';
 
-/** A code has no spaces, so that a message in its place, with data of the job, reaches no log and no metric. */
+/** Codes go into logs and metrics. Spaces are rejected, so that a message passed by mistake cannot leak job data there. */
 export function isErrorCode(code: unknown): code is string {
   return (
     typeof code === 'string' && code.length <= MAX_ERROR_CODE_CHARS && /^[\w.:/-]+$/.test(code)
@@ -77,7 +77,10 @@ export class PermanentError extends ClassedError {
   override readonly name: string = 'PermanentError';
   readonly failureClass = 'permanent';
 
-  /** The error of a step is rebuilt from JSON, and gets its subclass back here: only `instanceof` tells us the class. */
+  /**
+   * A replayed error is rebuilt from JSON, which has only the names of its classes. We first see the app's subclass when the
+   * app uses `instanceof`, so this is where the error gets its prototype back.
+   */
   static override [Symbol.hasInstance](value: unknown): boolean {
     if (super[Symbol.hasInstance](value)) return true;
     const recorded = value as { [RECORDED_CLASSES]?: readonly string[] } | undefined;
@@ -100,8 +103,8 @@ export class TransientError extends ClassedError {
 }
 
 /**
- * Says that the problem is temporary, and when to retry. The retry never comes earlier than the queue's backoff, and never
- * later than its longest backoff.
+ * Says that the problem is temporary, and when to retry. The retry never comes earlier than the queue's backoff, and `after`
+ * counts up to an hour, or up to the queue's longest backoff if that is longer.
  *
  * @param after how long from now, or a date; a date in the past means now
  * @throws {LeaseholdError} `invalid_request` when it is not a duration or a valid date, or for an invalid `code`

@@ -48,7 +48,7 @@ export interface JobStatus<Result = unknown> {
   readonly finishedAt: Date | undefined;
 }
 
-/** What `get` returns. Unlike the `job` of an error, which apps log, it has the job's input. */
+/** What `get` returns. The `job` of an error is only a `JobStatus`, because apps log errors, and payloads may be private. */
 export interface JobDetails<Result = unknown, Payload = unknown> extends JobStatus<Result> {
   /** As it was added, with the defaults of its schema. */
   readonly payload: Payload;

@@ -45,6 +45,6 @@ export async function findIds(sql: Sql, target: string | JobKey): Promise<string
     debounce_key: debounceKey,
     unique_key: uniqueKey,
   });
-  // The types of a queue share its dedup keys.
+  // A dedup key is unique per queue, so a job of another type may hold it.
   return rows.filter(({ type }) => type === (job?.type ?? type)).map((row) => row.job_id);
 }

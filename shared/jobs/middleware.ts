@@ -2,8 +2,8 @@
  * Middleware: the app's own code around adding a job, and around each attempt. It usually carries something from a request to
  * the handler, such as a tenant or a trace, in the headers of the job.
  *
- * Every way to add a job from code calls `addThrough`. `shared/worker/run-hooks.ts` has the other half, and context.ts the type
- * `Middleware`.
+ * Every way to add a job from code calls `addThrough`. `shared/worker/run-hooks.ts` has the other half, and
+ * `shared/handlers/context.ts` the type `Middleware`.
  */
 import { errorFields, LeaseholdError } from '../lib/errors.ts';
 import type { Logger } from '../lib/ports.ts';
@@ -81,7 +81,7 @@ async function addWithHooks<Job extends Addable, Stored>(
         const enter = async (at: number): Promise<void> => {
           if (at === chain.length) {
             arrive({ ...job, headers: { ...adding.headers } });
-            // `stored` exists one tick later.
+            // This may run synchronously, before `stored` is assigned below, so yield first.
             await Promise.resolve();
             return void (await stored);
           }
@@ -100,11 +100,11 @@ async function addWithHooks<Job extends Addable, Stored>(
               ))
             )
               throw error;
-            // The job is written. A caller that got this error would add it again.
+            // The job is written, so only log the error. A caller that got it would add the job again.
             log?.warn('middleware_failed', { job_id: id, type, ...errorFields(error) });
           }
           if (inner === undefined) throw missingNext('enqueue');
-          // A hook cannot hide that the job was not added.
+          // If the write failed and the hook caught the error, the caller must still get it.
           await inner;
         };
         const running = enter(0);
@@ -112,7 +112,7 @@ async function addWithHooks<Job extends Addable, Stored>(
         hooks.push(running);
       }),
   );
-  // This runs in the caller's asynchronous context, and not in that of some job's hooks.
+  // All jobs share one write. It starts here, so that it has the caller's async context, and not that of one job's hooks.
   const stored: Promise<Stored> = Promise.all(arrivals).then(store);
   await Promise.allSettled([stored, ...hooks]);
   await Promise.all(hooks);

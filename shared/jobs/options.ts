@@ -60,7 +60,7 @@ export interface EnqueueOptions {
   readonly headers?: Readonly<Record<string, string>>;
 }
 
-/** In JavaScript, any other name could be lost, such as `run_at`, or replace a field of the job, such as `payload`. */
+/** For rejecting other names from untyped callers: `run_at` would be ignored, and `payload` would overwrite the real one. */
 export const ENQUEUE_OPTIONS: Readonly<Record<keyof EnqueueOptions, true>> = {
   id: true,
   delay: true,

@@ -54,7 +54,7 @@ export async function findDefaults({
   for (const name of [...new Set(all.map(({ path }) => path.at(-1)))].slice(0, MAX_DEFAULT_NAMES)) {
     let named = all.filter(({ path }) => path.at(-1) === name);
     let result = await runWith(named);
-    // A schema that turns text into a date takes only the text.
+    // A schema that parses text into a date rejects a `Date` as input, so try the JSON form of the default.
     if (result === undefined && encode(named)[1] !== undefined)
       result = await runWith((named = named.map(toJsonDefault)));
     const output: unknown = JSON.parse(result ?? 'null');
@@ -71,7 +71,8 @@ export async function findDefaults({
   }
   if (valid.length > 0 && (await runWith(valid)) === first) return stored(valid);
   const second = await runAgain(copy());
-  // One difference proves little: a clock may have ticked between two runs.
+  // No default explains the output, so the schema must be deterministic. The time may have changed between two runs, so a
+  // third one decides.
   if (second === first || second === (await runAgain(copy()))) return undefined;
   throw reject({
     path: formatJsonPath(inside),

@@ -64,7 +64,7 @@ let findDefaults: typeof FindDefaults | undefined;
 export function encodePayload(name: string, payload: unknown): EncodedPayload {
   try {
     const [text, types] = encode(payload ?? null, 'payload');
-    // A function or a symbol gives undefined, which has no `trim`.
+    // For a function or a symbol, `text` is undefined. Then `trim` throws, which gives the error below.
     return [(text as string).trim(), types];
   } catch (error) {
     const message = `The payload of "${name}" cannot be written as JSON${explainUnstorable(error)}.`;
@@ -86,13 +86,13 @@ export async function checkPayload(
   if (schema === undefined) return { ok: true, value: stored ?? undefined };
   const checked = await schema['~standard'].validate(stored);
   if (checked.issues === undefined) return { ok: true, value: checked.value };
-  // Most payloads fit, so a module that only defines jobs does not carry this code.
+  // Only an invalid payload needs this code, so it is kept out of the bundle that defines jobs.
   const { toFieldProblems } = await import('../lib/parse.ts');
   return { ok: false, problems: toFieldProblems(checked.issues, inside) };
 }
 
 /**
- * Checks the payload of a new job, and fills in its defaults. Every way in that knows the schema calls this.
+ * Checks the payload of a new job, and fills in its defaults. Every entry point that knows the schema calls this.
  *
  * @param encoded from `encodePayload`. Each run of the schema gets a copy of its own, because a schema may change its input
  * @param inside the path of the payload in the request
@@ -142,7 +142,7 @@ export async function applyDefinition(
   const schemaVersion = job.schema_version ?? newest;
   const types = job.payload_types ?? undefined;
   if (rules === undefined || (schemaVersion ?? 1) > (newest ?? 1)) {
-    // Key functions need a payload that they know.
+    // This code cannot read the payload, so only the options that don't depend on it apply.
     const always = defined({
       type: '',
       priority: rules?.priority,

@@ -1,5 +1,6 @@
 /**
- * `get` and `result` of the app, and `result` of the client. Each says how it reads a job. The app loads this file on first use.
+ * `get` and `result` of the app, and `result` of the client. Each passes its own `ReadJob`. The app loads this file on first
+ * use.
  *
  * Waiting is polling, and holds no connection between two reads. The app reads the database. The client sends requests that
  * wait on the server. The pauses grow, so a short job is seen soon, and a long wait fits into the 50 subrequests of a Worker.
@@ -50,7 +51,7 @@ export async function getDetails(
   const isKey = typeof first === 'object' && first !== null && !('id' in first || 'type' in first);
   const named = isKey ? (await findIds(sql, first as JobKey)).slice(0, 1) : args;
   const job = await findJob(read, parseTarget(named), 0);
-  // It was replaced between the two reads.
+  // A newer job has taken the key between the two reads, so return that one.
   if (isKey && job?.replaced_by) return await getDetails({ sql }, read, [job.replaced_by]);
   return job && toJobDetails(job, decode);
 }

@@ -17,7 +17,7 @@ export function toTopic(
   throw new LeaseholdError('invalid_request', `The key of "${event.type}" ${rule}.`);
 }
 
-/** The same without checks, for which the entry `leasehold` has no room. The database checks them. */
+/** Leaves the checks to the database, because the bundle of `leasehold` imports this, and has a size limit. */
 export function formatTopic(event: { readonly type: string }, key: string): string {
   return `${event.type}=${key}`;
 }

@@ -1,9 +1,9 @@
 /**
  * Leases over HTTP: how a worker in another process, or a person, holds a job and reports its end.
  *
- * A claim (`shared/claims/api.ts`) gives the caller a lease: the right to work on one job until a certain time. Job, owner and fencing token
- * name the lease. The owner is always the caller, and the token grows with each claim of the job. So a worker whose lease has
- * expired cannot overwrite the work of the next one: it gets `lease_lost`, and nothing changes.
+ * A claim (`shared/claims/api.ts`) gives the caller a lease: the right to work on one job until a certain time. Job, owner and
+ * fencing token name the lease. The owner is always the caller, and the token grows with each claim of the job. So a worker
+ * whose lease has expired cannot overwrite the work of the next one: it gets `lease_lost`, and nothing changes.
  *
  * The holder renews the lease with `heartbeat`, and ends it with one report:
  *
@@ -14,7 +14,7 @@
  *   escalate    the job waits for a person
  *   send-back   a person returns the job to the workers
  *
- * Each report is one routine of `migrations/routines/`, which holds the rules and is safe to repeat. A handler here calls it, and
+ * Each report is one routine of `migrations/routines/`, which holds the rules and is idempotent. A handler here calls it, and
  * says in `changed` who must wake up. Workers of this deployment call the same routines directly: see `shared/worker/`.
  */
 import * as z from 'zod';
@@ -254,7 +254,6 @@ const report = withResultOrProblem(
   ),
 );
 
-/** Reports the success of many jobs. */
 const completeBatchRequest = named(
   'CompleteBatchRequest',
   z.strictObject(
@@ -457,7 +456,7 @@ export const LEASE_API = {
       const end = requireLease<Requeued | { outcome: 'escalated' }>(
         await callSql(call.sql, 'release', withLease(request, call)),
       );
-      // The time of a question may have ended while the person had it.
+      // A question may have passed its timeout while the person held it, so the job that asked may be due now.
       if (end.outcome === 'escalated')
         return { body: { outcome: end.outcome }, changed: { dispatch: true } };
       return toRequeueResponse(end);
@@ -576,7 +575,7 @@ function toReport(
   },
   call: CallContext,
 ) {
-  // A report is never rejected for its type annotations. Those that don't fit get lost here.
+  // Rejecting the report would run the job again. So decoding and encoding drops type annotations that don't fit the result.
   const returned = decode(success.result, success.result_types);
   const {
     result,
@@ -602,11 +601,11 @@ async function completeAll(
     wait: false,
   });
   if (ends.every(({ outcome }) => outcome !== 'locked')) return ends as Completed[];
-  // A report that is stored already gets the same outcome again.
+  // Reports are idempotent, so we can send the whole batch again, this time waiting for locks.
   return await callSql(sql, 'complete_batch', { owner, reports });
 }
 
-/** A person may have the same name as a worker, but must not use that worker's lease. Workers pay nothing for this check. */
+/** A person may have the same name as a worker, but must not use that worker's lease. Only people need the extra query. */
 async function guardWorkersLease(call: CallContext, jobId: string): Promise<void> {
   if (call.scopes.has('work')) return;
   if (

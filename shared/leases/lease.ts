@@ -71,15 +71,15 @@ export class LocalLease {
   }
 }
 
-/** The longest lease, in seconds, that ends with the invocation. A killed function then blocks its job no longer. */
+/** The longest lease, in seconds, that ends with the invocation. If the host kills the function, its job is due at once. */
 export function leaseAtMost(now: number, deadline: number): number {
   const secondsLeft = Math.floor((deadline - now) / 1000);
   return Math.min(Math.max(secondsLeft, MIN_LEASE_SECONDS), MAX_LEASE_SECONDS);
 }
 
 /**
- * What shows the database that a job moves: a higher `step`, or another `progress`. It renews a lease only then, so a repeated
- * heartbeat changes nothing. `step` only numbers the heartbeats; it has nothing to do with `shared/steps/`.
+ * The proof of progress in a heartbeat: a higher `step`, or another `progress`. The database renews a lease only with one of
+ * them, which makes heartbeats idempotent. `step` only numbers the heartbeats; it has nothing to do with `shared/steps/`.
  */
 export interface Evidence {
   readonly step: number;
@@ -113,7 +113,7 @@ export class Heartbeats {
     this.#input = input;
   }
 
-  /** Starts them, or moves their end to a later time, in local milliseconds. */
+  /** Starts the heartbeats, or moves their end to a later time, in local milliseconds. */
   keepUntil(deadlineAt: number): void {
     const { clock, timer, local, onStop } = this.#input;
     this.#deadlineAt = deadlineAt;
@@ -214,8 +214,8 @@ async function beat(
 }
 
 /**
- * A connection can go silent without closing, and the driver would wait longer than the lease lasts. So a renewal is sent again
- * after each quarter of its time. Earlier tries go on, because the database may only be slow.
+ * A connection can go silent without closing, and the driver would wait longer than the lease lasts. So the request is hedged:
+ * it is sent again after each quarter of `timeoutMs`. Earlier tries go on, because the database may only be slow.
  */
 function sendHedged<Value>(
   timer: Timer,
@@ -310,7 +310,7 @@ export class Progress {
     this.#moves += 1;
   }
 
-  /** The handler has ended, so the lease needs no more progress. */
+  /** An ended handler reports no progress, but the lease must last until the report is stored. So lift the limit. */
   end(): void {
     this.#everyMs = Infinity;
   }
@@ -328,8 +328,8 @@ export class Progress {
 }
 
 /**
- * Sends a report or a call of a step, and repeats it while its outcome is unknown. The outcome `unknown` means that no response came, so the
- * database may or may not have stored the report.
+ * Sends a report or a checkpoint, and retries it while its outcome is unknown. The outcome `unknown` means that no response
+ * came, so the database may or may not have stored the report.
  *
  * @param getUntil returns the local milliseconds after which it is not repeated. Heartbeats may move them
  * @throws {LeaseholdError} if the database rejects the report

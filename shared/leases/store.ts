@@ -18,7 +18,7 @@ export interface Lease {
   readonly '~getJob'?: () => ClaimedJob;
 }
 
-/** What a holder takes to be stored. `migrations/routines/leases/fence.sql` explains the fields. */
+/** The worker's last acknowledged writes, by which the database detects a failover: see `migrations/routines/leases/fence.sql`. */
 export type Seen = Readonly<{
   position?: number | undefined;
   name?: string;
@@ -26,14 +26,14 @@ export type Seen = Readonly<{
   log?: number;
 }>;
 
-/** No job has this outcome. So if the lease still exists, it takes no further write. */
+/** Matches no step. A worker that sends it gets `lease_lost` for every write under a lease that still exists. */
 export const NEVER_STORED: Seen = { position: 0, name: '' };
 
 export function noteSeen(lease: LeaseArgs, seen: Seen): void {
   if (lease.seen?.name !== '') lease.seen = { ...lease.seen, ...seen };
 }
 
-/** What each write of a holder sends. */
+/** Picks the fields that each write under a lease sends. */
 export function toLeaseArgs({ job_id, fencing_token, claim_id, seen }: LeaseArgs): LeaseArgs {
   return { job_id, fencing_token, claim_id, seen };
 }
@@ -52,7 +52,7 @@ export type ClaimedJob = {
   readonly attempt: number;
   readonly max_attempts: number;
   readonly lease_seconds: number;
-  /** Milliseconds that were left when the database responded, as text. They hold on any clock. */
+  /** Milliseconds that were left when the database responded, as text. Unlike a time, they don't depend on clock skew. */
   readonly lease_remaining_ms: string;
   readonly run_remaining_ms: string;
   readonly run_deadline_at: Date;
@@ -127,7 +127,7 @@ export type OutputStored = {
 
 /**
  * Where a worker claims jobs and reports on them: the SQL functions, or the HTTP API. Any call may reject with its outcome
- * unknown, and each is safe to repeat.
+ * unknown, so each is idempotent.
  */
 export interface Store {
   /** The owner of its leases. */
@@ -161,7 +161,7 @@ export interface Store {
   readonly steps?: StepStore;
 }
 
-/** The routines of steps: in the database, or in memory for `leasehold/testing`. Each call is safe to repeat. */
+/** The routines of steps: in the database, or in memory for `leasehold/testing`. Each call is idempotent. */
 export interface StepStore {
   /** Reads a page of what the job has recorded. `leasehold.load_steps` explains the rows. */
   load(
@@ -319,7 +319,7 @@ export type StepWritten =
       readonly name: string;
     };
 
-/** No wait is over. The first time ends in `due_ms`. */
+/** No wait is over. The earliest timeout is in `due_ms`. */
 export type StillOpen = { readonly outcome: 'open'; readonly due_ms: string | null };
 
 /** The jobs whose handler waits for the `commit` of `ctx.transaction` or `ctx.finish`. */

@@ -61,7 +61,7 @@ export async function finish(
     if (errorWithState(error, CANCEL_REQUESTED)) throw new JobStopped('cancelled');
     const isCompleted = errorWithState(error, ALREADY_COMPLETED) !== undefined;
     if (!isCompleted && !errorWithState(error, LEASE_LOST)) throw error;
-    // In a repeat, an earlier call has committed, and only its response was lost.
+    // If the handler has retried `finish`, "already completed" is a success: the first call committed, but lost its response.
     if (!isCompleted || !isRepeat)
       throw new LeaseLost('Another worker may have this job. Your changes were rolled back.');
   }

@@ -19,8 +19,8 @@ const PUBLISH_ALL = `select
      leasehold.append_event((v ->> 0)::uuid, v ->> 1, v ->> 2, v ->> 3, (v ->> 4)::jsonb, (v ->> 5)::bigint, (v ->> 6)::int,
        (v ->> 7)::jsonb, (v ->> 8)::timestamptz, v ->> 9, (v ->> 10)::int) a) as appended`;
 /**
- * It comes last, so that an event can cancel the jobs of an earlier one. The empty call comes first, so that a shard router rejects the
- * statement before it has committed a job.
+ * Keyed events are stored last, so that one can cancel the jobs of an earlier event in the list. A shard router rejects them.
+ * So an empty call runs first, and fails there before a job is committed.
  */
 const KEYED = `, leasehold.publish_keyed_events($4::jsonb, $2::text) from leasehold.publish_keyed_events('[]', $2::text)`;
 

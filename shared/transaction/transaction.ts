@@ -152,7 +152,7 @@ export async function runTransaction<Db, Value>(
   }
 }
 
-/** Code that is handed an `enqueue` may pass `{ tx }` to it, whichever one it has got. */
+/** Shared code may not know whether it has this `enqueue` or `jobs.enqueue`, so `{ tx }` is allowed if it is this transaction. */
 function withoutTx<Args extends readonly unknown[]>(given: Args, own: unknown): Args {
   const [tx, args] = splitTx(given);
   if (!tx || tx === own) return args;

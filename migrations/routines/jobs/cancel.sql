@@ -7,8 +7,8 @@
 -- and continue_cancel works through that list in pages: it cancels a job, and lists its children in its place. It never waits for
 -- a lock, so it cannot deadlock. The caller repeats it, and so does the dispatcher, in case the caller is gone.
 --
--- The cancel holds from its first commit on, however long the list takes: each descendant that is left is in the list, or has an
--- ancestor there (pending_cancel). No claim starts such a job, and it can add no jobs.
+-- The cancel is in effect from its first commit on, however long the list takes: each descendant that is left is in the list,
+-- or has an ancestor there (pending_cancel). No claim starts such a job, and it can add no jobs.
 --
 --   cancel           one job and its descendants
 --   cancel_matching  lists all unfinished jobs of a tag, a type or a queue
@@ -128,7 +128,7 @@ set plan_cache_mode = force_custom_plan
 as $$
 declare
   v_most constant int := 100000;
-  -- A repeat has the same id, and so continues the list of the first call.
+  -- The id is a hash of the filter, so that the next call with this filter continues the same list.
   v_id constant uuid := encode(substr(sha256(convert_to(jsonb_build_array(p_queue, p_type, p_tag, p_only)::text, 'utf8')), 1, 16), 'hex');
   c constant leasehold.jobs_to_cancel := leasehold.new_cancel(v_id, p_actor, p_reason, p_only);
   v_found uuid[];
@@ -163,7 +163,8 @@ begin
     perform leasehold.log_job_action('cancelled', v_found, c.actor, c.reason);
   end if;
   select p.count, p.more into count, more from leasehold.cancel_page(v_id) p;
-  -- A job that has run may have added another one since the search. So only a search without such jobs is the last.
+  -- A job that has run may have added another one since the search. So the caller must search again until no match has ever
+  -- been claimed.
   more := more or v_found is null or cardinality(v_found) = v_most
     or exists (select from leasehold.job_events e where e.job_id = any (v_found) and e.type = 'claimed');
   perform leasehold.keep_response(p_request_id, jsonb_build_array(count, more));
@@ -194,7 +195,7 @@ comment on function leasehold.continue_cancel is $$
     or else merge select coalesce(sum((response).count), 0)::int, coalesce(bool_or((response).more), false) from responses
 $$;
 
--- leasehold.check_cancelled: whether a job was cancelled. If not, no cancel passes it before this transaction ends.
+-- leasehold.check_cancelled: whether a job was cancelled. If not, a row lock holds off cancels until this transaction ends.
 -- Call it before a running job adds other jobs. Then leasehold.cancel_matching finds those too. Heartbeats do not wait for it.
 -- Example: select leasehold.check_cancelled('…');
 create or replace function leasehold.check_cancelled(p_job_id uuid) returns boolean
@@ -218,7 +219,8 @@ begin
   if c.job_id is null then
     return false;
   end if;
-  -- Mark it now. Otherwise its worker would stop, and the report would count as a failure.
+  -- A cancel has yet to reach this job. Its worker is about to stop, so mark the job now, or the report would count as a
+  -- failure.
   select s.* into r from leasehold.job_state s where s.job_id = p_job_id for no key update;
   perform leasehold.cancel_locked(r, c.actor, c.reason);
   return true;
@@ -274,7 +276,7 @@ begin
     limit 1
     for update skip locked;
     exit when not found;
-    -- While a job is locked, it may be adding jobs.
+    -- A locked job may be adding children that we cannot see yet, so it stays in the list for a later page.
     select s.* into r from leasehold.job_state s where s.job_id = c.job_id for update skip locked;
     continue when not found and exists (select from leasehold.job_state s where s.job_id = c.job_id);
     if r.job_id is not null and (c.only_queues is null or c.only_queues ? r.queue) then
@@ -343,7 +345,7 @@ begin
 end
 $$;
 
--- leasehold.pending_cancel: the cancel that is on its way to this job, or nulls. Internal.
+-- leasehold.pending_cancel: the entry of jobs_to_cancel for this job or one of its ancestors, or nulls. Internal.
 create or replace function leasehold.pending_cancel(p_job_id uuid) returns leasehold.jobs_to_cancel
 language plpgsql
 stable

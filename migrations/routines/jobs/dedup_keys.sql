@@ -30,7 +30,7 @@ begin
     n.on_duplicate := 'replace';
   end if;
 
-  -- 1. Is it a duplicate? A repeat of an earlier call is none, and replaces nothing.
+  -- 1. Is it a duplicate? If its id exists, this is a retry of an earlier call, which must not replace anything.
   if not exists (select from leasehold.jobs j where j.id = n.id) then
     if n.unique_key is not null then
       -- The lock keeps retention from deleting the job before the caller has read it.
@@ -53,7 +53,7 @@ begin
     return v_stored;
   end if;
 
-  -- 2. Make room.
+  -- 2. End the job that has the key, or wait behind it if it has begun.
   if r.job_id is null then
     null;
   elsif leasehold.has_begun(r) then
@@ -68,7 +68,7 @@ begin
     if r.ordering_key = n.ordering_key then
       p_key_seq := r.key_seq;
     end if;
-    -- The longest wait begins again once a job has been claimed.
+    -- Inherit the deadline of max_wait_seconds, unless the replaced job has already had an attempt.
     if n.debounce_key is not null and r.fencing_token = 0 then
       v_debounce_until := (select j.debounce_until from leasehold.jobs j where j.id = r.job_id);
       v_is_overdue := v_debounce_until <= p_now and r.run_at <= p_now;
@@ -97,9 +97,10 @@ $$;
 
 -- leasehold.job_of_dedup_key: the newest live job with a dedup key, or null. Internal.
 -- A job that has not begun is locked, so it starts after the caller's commit, and sees the caller's rows.
--- The job may start while this waits for it, and only a subtransaction can give a lock back. But Postgres caches only 64 of those
--- that stay. So after 16, the lock is always given back, and taken again without a wait. If a whole claim fits into that gap,
--- the job's heartbeats and report wait for the caller's commit.
+-- If the job starts while we wait for its lock, we must release the lock, or it would block the worker. That takes a
+-- subtransaction, but Postgres caches only 64 committed ones per transaction, and more slow down all sessions. So after 16, we
+-- always roll back, and lock again without waiting. If a whole claim fits into that gap, the job's heartbeats and report wait
+-- for the caller's commit.
 create or replace function leasehold.job_of_dedup_key(p_queue text, p_key text) returns leasehold.job_state
 language plpgsql
 as $$
@@ -148,8 +149,8 @@ as $$
   select exists (select from leasehold.steps t where t.job_id = p_job_id and t.state not in ('begun', 'retrying'))
 $$;
 
--- leasehold.take_position: a debounced job whose longest wait is over takes the position of the job r that it has replaced. At
--- the end of a busy queue, steady input would never let it start. Internal.
+-- leasehold.take_position: a debounced job that is past max_wait_seconds takes the queue position of the job r that it has
+-- replaced. Otherwise each replacement would go to the back of a busy queue, and with steady input none would start. Internal.
 -- Low watermarks and ordering keys stay right, because one commit swaps two rows with the same lane, time and key.
 create or replace function leasehold.take_position(p_job_id uuid, r leasehold.job_state, p_actor text) returns void
 language plpgsql
@@ -192,7 +193,8 @@ begin
   end if;
 
   if leasehold.has_begun(v_first) then
-    -- From now on, its end checks this key. Without cancel_requested_at, its worker is not asked to stop.
+    -- With replaced_by, the end of the first job checks this key again. cancel_requested_by prevents its retry, but without
+    -- cancel_requested_at, its worker is not asked to stop.
     if v_first.cancel_requested_by is null and not leasehold.has_progress(v_first.job_id) then
       v_first.cancel_requested_by := p_actor;
       v_first.cancel_reason := 'replaced';

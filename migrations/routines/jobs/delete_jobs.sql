@@ -75,7 +75,8 @@ begin
     v_events := v_events + (select count(*) from (select from leasehold.job_events e where e.job_id = v_id limit v_most_events) h);
   end loop;
 
-  -- A dead parent keeps its children until it is deleted itself, so repeat while that frees more.
+  -- The children of a dead parent are in use until it is deleted, and it may come later in the page. So repeat until a pass
+  -- deletes nothing.
   loop
     v_kept := '{}';
     v_count := cardinality(v_deleted);
@@ -126,7 +127,7 @@ begin
   job_ids := array[p_job_id];
   while i < cardinality(job_ids) loop
     i := i + 1;
-    -- The lock keeps a retry out. A question that no person holds is withdrawn with its dead job.
+    -- Lock a dead job, so that nobody retries it meanwhile. A question that no person holds is withdrawn with its dead job.
     perform from leasehold.job_state s
     where s.job_id = job_ids[i]
       and (s.lane + 0 = leasehold.lane('dead') or i > 1 and s.stop_reason = 'question' and s.lane + 0 = leasehold.lane('escalated'))
@@ -164,7 +165,8 @@ begin
     select from (
       select c.parent_id from leasehold.children c where c.awaited_id = p_job_id
       union all
-      -- These parents have yet to follow a replaced job to this one: see leasehold.link_children.
+      -- Parents that still await a job which this one has replaced: see leasehold.link_children. The test for 'succeeded' is
+      -- redundant, but Postgres needs it to use the partial index children_by_state.
       select c.parent_id
       from leasehold.children c
       where c.parent_id = any (array(select w.parent_id from leasehold.parents_to_wake w))
@@ -195,7 +197,7 @@ begin
   for c in
     select x.* from leasehold.children x
     where (x.awaited_id = any (p_job_ids) or x.child_id = any (p_job_ids) and x.is_own)
-      -- An unfinished parent awaits the rerun of this job, and must replay what it has seen.
+      -- A parent that is still unfinished awaits a rerun of this job. It keeps its copy, so that it replays deterministically.
       and (select true from leasehold.job_state s where s.job_id = x.parent_id) is null
   loop
     with erased as (
@@ -207,7 +209,8 @@ begin
     update leasehold.children x set (result, result_types, result_problem) = (null, null, v_problem)
     where x.parent_id = c.parent_id and x.step_id = any (v_steps) and x.position = c.position;
   end loop;
-  -- A repeat of such a request runs again with the same seed, as if its response had been too long to store.
+  -- Erase the responses stored for Idempotency-Keys. A retry then runs with the same seed, as if its response had been too
+  -- long to store.
   update leasehold.idempotency_keys k set (status, headers, body, job_ids, claimed_until) = (null, null, null, null, '-infinity')
   where k.job_ids && (p_job_ids || uuid '00000000-0000-0000-0000-000000000000');
   delete from leasehold.quarantine a where a.kind = 'job' and a.id = any (p_job_ids::text[]);

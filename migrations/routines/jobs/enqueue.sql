@@ -9,14 +9,13 @@
 -- its priority until run_at. A worker claims it and reports on it (leases/). When it succeeds, its row in job_state goes, and
 -- the last event holds the result. get_job puts the three rows together again. Days later, retention deletes them (maintenance/).
 --
--- The producer chooses the id, so a repeated call adds no second job. A plain job pays for none of the keys:
+-- The producer chooses the id, which makes the call idempotent. Four keys are optional, and cost nothing unless used:
 --   ordering_key  the job starts in the lane "parked", until the earlier jobs of its key have ended (queues/keys.sql)
 --   dedup_key     at most one live job has the key (dedup_keys.sql)
 --   unique_key    at most one stored job of a type has the key, live or not
 --   debounce_key  becomes a dedup key with "replace", and a delay
 --
--- A new option is a field of the type leasehold.new_job and a column of jobs (in a migration), a rule in new_job.sql, a value
--- in this file, and a field in get_job.sql. Schedules then take it too.
+-- CONTRIBUTING.md has the recipe for a new option.
 
 -- leasehold.enqueue: adds one job. Call it in your own transaction, from any language, and the job commits together
 -- with your rows.
@@ -213,7 +212,8 @@ begin
   end if;
 
   -- Above read committed, only an insert finds a dedup key that was added after the snapshot. Catching its error takes a
-  -- subtransaction, and more than 64 that stay would slow down all sessions. So this is a trial, which is always rolled back.
+  -- subtransaction, and more than 64 committed ones in a transaction slow down all sessions. So we first insert in a dry run,
+  -- which is always rolled back.
   if current_setting('transaction_isolation') <> 'read committed' then
     begin
       perform leasehold.add_job_with_keys(p_jobs -> i, i, v_now, p_actor, v_key_seq + i) from generate_series(0, jsonb_array_length(p_jobs) - 1) i;
@@ -259,7 +259,7 @@ returns setof leasehold.enqueued_job
 language plpgsql
 as $$
 declare
-  -- The events of this call have higher ids.
+  -- This call's events get higher ids, by which repeated_jobs tells new jobs from existing ones.
   v_event_id constant bigint := nextval('leasehold.job_event_id');
   -- The settings of the queues. Arrays are cheaper than a join per job.
   q record;

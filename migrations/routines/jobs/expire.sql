@@ -3,7 +3,7 @@
 -- An attempt that runs may finish. A job that has recorded a step or a wait no longer expires, because its work is half done.
 -- Nor does a job that a person has retried or sent back.
 --
--- No timer ends a late job. It ends where its lateness matters:
+-- Expiry is lazy. A late job ends when one of these routines meets it:
 --   claim    would start it
 --   fail     would retry it too late
 --   enqueue  would return it as the duplicate of a new job

@@ -138,9 +138,9 @@ as $$
 $$;
 comment on function leasehold.get_job is 'roles: reader; router: job';
 
--- leasehold.job_attempts: the newest p_limit attempts in the history of a job, and one whose lease has expired since. The history
--- learns of that one only when a worker comes, which may be hours later. So any attempt that has lost its lease ends with its last
--- report. Internal.
+-- leasehold.job_attempts: the newest p_limit attempts in the history of a job, and one whose lease has expired since. The
+-- history records an expiry only when the lease is reaped, which may be hours later. So an attempt that has lost its lease is
+-- shown as ending at its last sign of life. Internal.
 create or replace function leasehold.job_attempts(p_job_id uuid, p_limit int) returns setof leasehold.attempts
 language plpgsql
 stable
@@ -172,7 +172,7 @@ begin
 end
 $$;
 
--- leasehold.is_lease_lost: whether a lease has expired, and the history does not know it yet. Internal.
+-- leasehold.is_lease_lost: whether a lease has expired, but has not been reaped yet. Internal.
 create or replace function leasehold.is_lease_lost(s leasehold.job_state) returns boolean
 language sql
 as $$
@@ -287,7 +287,8 @@ as $$
   ) a (side)
 $$;
 
--- leasehold.delay_kind: what a job waits for that is not due yet. It returns one row, so that the planner inlines it. Internal.
+-- leasehold.delay_kind: what a job waits for that is not due yet. It returns a set of one row, because the planner does not
+-- inline a scalar function with a subquery. Internal.
 create or replace function leasehold.delay_kind(s leasehold.job_state) returns setof text
 language sql
 stable
@@ -306,7 +307,8 @@ language plpgsql
 stable
 as $$
 begin
-  -- A job can have thousands of steps, so look for a dead child first.
+  -- A job can have thousands of steps, so look for a dead child first. The redundant test for 'succeeded' lets Postgres use
+  -- the partial index children_by_state.
   if not exists (
     select from leasehold.children c where c.parent_id = p_job_id and c.state is distinct from 'succeeded' and c.state = 'dead'
   ) then

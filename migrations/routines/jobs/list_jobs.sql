@@ -139,7 +139,8 @@ begin
               where s.job_id = x.id
             )
           end as matches,
-        -- Even a busy database examines 1,000 jobs per call, unless it has to search histories or large payloads.
+        -- The deadline applies only after 1,000 jobs, so that a search advances on a busy database too. Histories and large
+        -- payloads are slow to search, so there it applies at once.
         x.seen = v_scan or x.id is not distinct from v_messages_end or clock_timestamp() > v_deadline and (
           x.seen >= 1000 or v_past_error is not null
           or v_words <> '{}' and (pg_column_size(x.payload) > 2000 or pg_column_compression(x.payload) is not null)

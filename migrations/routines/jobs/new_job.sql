@@ -88,9 +88,9 @@ as $$
   select jsonb_agg((p_options || i.job) - 'for_all' order by i.ord) from jsonb_array_elements(p_jobs) with ordinality i (job, ord)
 $$;
 
--- leasehold.with_declared: a job copies some settings of its queue, but may come before any worker has stored those of a new
--- deployment. So it brings them along, and they count as its own. Those that are stored are left out, because a person may have
--- changed them since. Internal.
+-- leasehold.with_declared: a new job copies some settings from its queue. After a deploy, it may be added before any worker
+-- has stored the new settings. So the producer sends them in "declared", and they become options of the job. A setting that is
+-- already in queues.declared is ignored, because a person may have changed the queue since. Internal.
 create or replace function leasehold.with_declared(p_jobs jsonb) returns jsonb
 language plpgsql
 stable
@@ -98,7 +98,7 @@ as $$
 begin
   return (
     select jsonb_agg(i.job || (
-      -- Only max_unknown_attempts can be null, for no limit of its own. In a job, null would mean the queue's.
+      -- A declared max_unknown_attempts of null means no limit. In a job, null means the queue's setting, so use the maximum.
       select coalesce(jsonb_object_agg(d.key, case d.value when 'null' then '100' else d.value end), '{}')
       from jsonb_each(i.job -> 'declared') d
       where i.job ->> d.key is null and d.value is distinct from q.declared -> d.key
@@ -184,7 +184,7 @@ declare
   d record;
 begin
   for d in select * from jsonb_to_recordset(p_defaults) as x (path text[], value jsonb) loop
-    -- The payload of another job may have any shape.
+    -- If the id belongs to another job, its payload may have any shape, on which jsonb_set could fail.
     if jsonb_typeof(p_payload #> trim_array(d.path, 1)) = 'object' then
       p_payload := jsonb_set(p_payload, d.path, coalesce(d.value, 'null'));
     end if;

@@ -46,7 +46,8 @@ begin
     leasehold.response_bytes(j.payload) + leasehold.response_bytes(j.payload_types) + leasehold.response_bytes(j.headers)
       + leasehold.response_bytes(j.origin));
   insert into leasehold.job_events (job_id, at, type, actor) values (j.id, v_now, 'created', p_actor);
-  -- We cannot see what the handler does, so a plain retry must not build on steps that it may undo.
+  -- The handler may compensate the job's steps, and we cannot see whether it does. So mark the job, and a plain retry is
+  -- refused.
   update leasehold.job_state s set undone_by = 'on_dead'
   where s.job_id = r.job_id and exists (
     select from leasehold.steps t where t.job_id = r.job_id and t.kind in ('step', 'spawn', 'loop') and t.state in ('done', 'open', 'begun')

@@ -79,7 +79,7 @@ $$;
 comment on function leasehold.run_retries is 'roles: operator; router: queue';
 
 -- leasehold.is_retrying: whether a job waits in a backoff: after a failed attempt, a crash, or a failure of one of its steps. A
--- delay, a sleep or a snooze is none, whatever came before it. The planner inlines it. Internal.
+-- delay, a sleep or a snooze does not count, even after a failure. The planner inlines it. Internal.
 create or replace function leasehold.is_retrying(s leasehold.job_state, p_now timestamptz) returns boolean
 language sql
 immutable

@@ -1,7 +1,7 @@
 -- Leases: how a worker gets a job, and how its attempt ends.
 --
--- A lease is no row of its own. A claim moves the job's row in job_state to the lane "leased", and sets run_at to the end of the
--- lease. So an expired lease is simply a due job, and the next claim finds it in the same index as all others.
+-- A lease has no row of its own. A claim moves the job's row in job_state to the lane "leased", and sets run_at to the end of
+-- the lease. So an expired lease is simply a due job, and the next claim finds it in the same index as all others.
 --
 -- Each claim raises the job's fencing token. Every later call of the worker names job, owner and token, and changes nothing
 -- unless all three match and the lease has not expired. So a worker that was too slow cannot overwrite the next one.
@@ -14,18 +14,19 @@
 --   escalate                         the worker asks for a person (escalation/)
 --   reap                             ends expired leases in a queue from which no worker claims
 --
--- Every report is safe to repeat: it finds its first outcome in the history. end_attempt.sql has the parts that reports share.
+-- A report is a call that ends an attempt. Reports are idempotent: a retry finds the first call's outcome in the history.
+-- end_attempt.sql has the parts that reports share.
 --
--- A claim locks due jobs, gives each a lease, and logs that. This file has the lock of plain work: the oldest due jobs of normal
--- priority. Each special case stands apart:
---   lock_by_lane.sql    locks one job after another, and may pass over each, if the queue has more than plain work
+-- A claim locks due jobs, gives each a lease, and logs that. This file has the fast path for "plain" work: jobs of normal
+-- priority in a queue without limits. Each special case has its own file:
+--   lock_by_lane.sql    the slow path: locks and checks one job after another
 --   priorities.sql      which lane goes first
 --   expired_leases.sql  when an expired lease goes first, and which recovered jobs a worker may take
 --   queues/limits.sql   how many jobs may start: concurrency and rate limits, and the app's maxConcurrency
 --   queues/keys.sql     how many per ordering key or tenant. The others are "parked", a lane that no claim reads
---   jobs/expire.sql     jobs that are too late
+--   jobs/expire.sql     jobs whose expires_at has passed
 --   jobs/cancel.sql     children whose ancestor was cancelled
---   claim_watermarks.sql    keeps claims fast while vacuum cannot clean the index. A healthy database never needs it
+--   claim_watermarks.sql  keeps claims fast while vacuum cannot clean the index. A healthy database never needs it
 
 -- leasehold.claim: takes one or more due jobs of a queue, and gives the worker a lease on each.
 --
@@ -37,7 +38,7 @@
 --   p_limit            1 to 100 jobs (default 1); fewer when their payloads fill the response (leasehold.response_limit)
 --   p_seconds_per_job  0.001 to 3600 (default 1): run time per job. The lease must be long enough to run all jobs one after another
 --   p_environment      the environment of the caller. Raises LH0E1 if the database belongs to another one (default: no check)
---   p_launch_id        the launch that has started this worker. It has arrived now: see leasehold.add_launches
+--   p_launch_id        the launch that has started this worker. The claim deletes it: see leasehold.add_launches
 --   p_recovered        which recovered jobs (a lease of theirs has expired) the caller can take: none, not_last (not on their last
 --                      attempt) or any (default). See leasehold.may_take
 --   p_worker_id        a UUID for a worker that runs one handler at a time. All its leases take one slot (default: one each)
@@ -97,7 +98,7 @@ begin
   if p_launch_id is not null then
     delete from leasehold.launches l where l.id = p_launch_id;
   end if;
-  -- An earlier call with this claim id may still be running, so wait for it.
+  -- A retry may arrive while the first call is still running. It waits for that commit, so that it finds the leases below.
   if not pg_try_advisory_xact_lock(uuid_hash_extended(p_claim_id, 0)) then
     perform pg_advisory_xact_lock(uuid_hash_extended(p_claim_id, 0));
   end if;
@@ -105,10 +106,10 @@ begin
     v_slots := leasehold.slots_left(p_queue, p_worker_id, p_max_concurrency, p_served, p_spare_only);
   end if;
   v_now := clock_timestamp();
-  -- A migration locks queues before job_state. In the other order, each would wait for the other.
+  -- Read queues before job_state, because a migration locks them in this order. Otherwise the two could deadlock.
   select * into q from leasehold.queues x where x.name = p_queue;
   if leasehold.is_repeated_claim(p_claim_id, p_owner) then
-    -- Leases of another queue give no row, because a caller that tries several queues must not get a second job.
+    -- A caller may try several queues with one claim id. If it has leases in another queue, it gets no more jobs here.
     return query
     select job_id, queue, type, payload, payload_types, headers, schema_version, priority, fencing_token, attempt, max_attempts,
       lease_seconds, lease_expires_at, lease_remaining_ms, run_deadline_at, run_remaining_ms, created_at, ordering_key, manual_retries,
@@ -134,7 +135,7 @@ begin
   v_lease_seconds := least(coalesce(p_lease_seconds, q.lease_seconds), q.timeout_seconds, p_lease_at_most);
   p_limit := least(p_limit, greatest(1, floor(v_lease_seconds / coalesce(p_seconds_per_job, 1))));
 
-  -- Lock. This is no part of the update, which could evaluate its limit again and take too many rows.
+  -- Lock in a separate statement. As a subquery of the update, the limit could be evaluated again and take too many rows.
   v_entries_read := leasehold.claim_entries_read();
   if q.key_mode = 'fair' and leasehold.check_deferred_tenants(p_queue, p_owner) then
     v_now := clock_timestamp(); -- it has made parked jobs due
@@ -144,7 +145,8 @@ begin
     select l.ctids, l.run_ats into v_locked.ctids, v_locked.run_ats from leasehold.lock_by_lane(p_queue, p_owner, p_limit, p_recovered) l;
   end if;
 
-  -- Lease and log. The columns are named, because a call that has waited for a migration goes on with the new release's helpers.
+  -- Lease and log. A call that has waited for a migration continues with the new release's helpers, which may return more
+  -- columns. So we name ours.
   if v_locked.ctids is not null then
     return query
     select job_id, queue, type, payload, payload_types, headers, schema_version, priority, fencing_token, attempt, max_attempts,
@@ -158,7 +160,8 @@ begin
     end if;
   end if;
 
-  -- In a queue with limits, this claim may have waited for one that has switched watermarks on. Then q.has_watermarks is out of date.
+  -- In a queue with limits, this claim may have waited for one that switched watermarks on. So the slow path cannot trust
+  -- q.has_watermarks.
   if q.has_watermarks or not v_locked.is_plain or leasehold.has_met_dead_entries(v_entries_read, p_limit) then
     perform leasehold.maintain_watermarks(q, leasehold.has_met_dead_entries(v_entries_read, p_limit), v_lease_seconds,
       case when v_locked.ctids is not null then v_now end);
@@ -167,8 +170,8 @@ end
 $$;
 comment on function leasehold.claim is 'roles: worker; router: by hand';
 
--- leasehold.lock_oldest: locks the oldest due jobs of normal priority. Returns where their rows are and since when they are due.
--- Without is_plain, those are not the right jobs, and leasehold.lock_by_lane must choose. Internal.
+-- leasehold.lock_oldest: locks the oldest due jobs of normal priority. Returns their ctids and due times. If is_plain is
+-- false, the fast path does not apply, and the caller must use leasehold.lock_by_lane instead. Internal.
 create or replace function leasehold.lock_oldest(
   q leasehold.queues, p_now timestamptz, p_limit int, p_recovered text, out ctids tid[], out run_ats timestamptz[], out is_plain boolean
 )
@@ -206,7 +209,7 @@ begin
     limit p_limit
     for no key update skip locked
   loop
-    -- Such a job must run alone, is too late, or may have a cancelled ancestor.
+    -- Only the slow path handles a recovered job's last attempt, an expired job, and one that a cancel has yet to reach.
     if r.is_last_recovery or r.expires_at <= clock_timestamp() or r.is_linked is true and leasehold.is_cancel_pending() then
       is_plain := false;
       return;
@@ -220,7 +223,8 @@ end
 $$;
 
 -- leasehold.start_leases: gives a worker (p_lane leased) or a person (with_person) a lease on each of these rows, logs that,
--- and returns the jobs. It reads the clock again, because the lock has assigned a transaction id: watermarks rely on this order.
+-- and returns the jobs. It reads the clock again, because low watermarks need a time from after the row lock assigned the
+-- transaction id.
 -- The caller has locked the rows, so they keep their ctids. Internal: claim and claim_as_person call it.
 create or replace function leasehold.start_leases(
   p_ctids tid[],
@@ -249,7 +253,7 @@ begin
       claim_id = p_claim_id, started_at = v_now, run_deadline_at = v_deadline, lease_seconds = p_lease_seconds,
       worker_id = p_worker_id
     from (select unnest(p_ctids), unnest(p_run_ats)) l (tid, run_at)
-    -- A cancel that locks no job may have committed since the lock. Whoever continues it ends this job.
+    -- Cancels skip locked rows, so one may have committed since our lock. Its job gets no lease, and continue_cancel ends it.
     where s.ctid = l.tid and (s.is_linked is not true or (leasehold.pending_cancel(s.job_id)).job_id is null)
     returning s.job_id, s.fencing_token, s.attempt, s.home_lane, s.manual_retries, s.note, s.lease_expiries, s.has_steps, l.run_at as since
   ),
@@ -293,7 +297,7 @@ create or replace function leasehold.is_repeated_claim(p_claim_id uuid, p_owner 
 language plpgsql
 as $$
 begin
-  -- With another condition beside the claim id, old statistics could make Postgres read every lease.
+  -- Search by the claim id alone. With more conditions, stale statistics could make Postgres scan every lease.
   perform from leasehold.job_state s where s.claim_id = p_claim_id;
   if found then
     perform from leasehold.claimed_leases(p_claim_id, p_owner, leasehold.lane('leased'));

@@ -20,7 +20,7 @@
 --     Each writer gets its transaction id before it reads the clock, and sets run_at to that clock or later. So a
 --     writer with an id >= next_xid of row i - 1 cannot go below the clock of row i - 1.
 --   * That leaves writers with an older id that are still running at snapshot i. They are the in-flight transactions, and the row
---     lists them. Once an in-flight transaction has ended, a read without watermarks finds its jobs. This happens at the next refresh, or
+--     lists them. Once one has ended, a read without watermarks finds its jobs. This happens at the next refresh, or
 --     at once if a claim would otherwise return "nothing due".
 -- So a job that commits late waits for at most one refresh, and a claim that finds no other job always finds it.
 --
@@ -28,10 +28,10 @@
 -- rows. If there is no claim until the clock has caught up, jobs that were added in the meantime wait for the next read
 -- without watermarks.
 --
--- A read without watermarks happens at most every ten seconds, or earlier when an in-flight transaction has ended. The time between two of
--- them is at least 50 times as long as the read takes, at a microsecond per entry. If such a read walks few entries
--- and few pages, vacuum has run, and watermarks are no longer used. Entries alone would not show that: once the old snapshot is
--- gone, a read skips the dead ones without counting them, but it still visits their pages.
+-- A read without watermarks happens at most every ten seconds, or earlier when an in-flight transaction has ended. The time
+-- between two of them is at least 50 times as long as the read takes, at a microsecond per entry. If such a read walks few
+-- entries and few pages, vacuum has run, and watermarks are no longer used. Entries alone would not show that: once the old
+-- snapshot is gone, a read skips the dead ones without counting them, but it still visits their pages.
 --
 -- One caller per queue refreshes at a time; the others use the existing watermarks. Nothing is written from inside a long
 -- transaction, because its row would appear late and be outdated. The same is true at other isolation levels, whose
@@ -109,7 +109,8 @@ begin
   if v_full and v_entries < v_many and v_pages < v_many_pages then
     v_watermarks := null;
   end if;
-  -- Switch and row change together. Otherwise claims would not notice when the clock steps back behind the row.
+  -- queues.has_watermarks and the newest row must change in one commit. Otherwise claims would not notice when the clock steps
+  -- back behind the row.
   if not leasehold.switch_watermarks(p_queue, v_watermarks is not null) or v_watermarks is null and p.watermarks is null then
     return;
   end if;
@@ -160,7 +161,8 @@ create or replace function leasehold.claim_entries_read() returns bigint
 language sql
 as $$ select pg_stat_get_xact_tuples_returned('leasehold.job_state_claim'::regclass) $$;
 
--- leasehold.has_met_dead_entries: whether a claim has read many more since p_before than the four per job of a clean index. Internal.
+-- leasehold.has_met_dead_entries: whether a claim has read far more index entries since p_before than it would in a vacuumed
+-- index, which takes four per job. Internal.
 create or replace function leasehold.has_met_dead_entries(p_before bigint, p_jobs int) returns boolean
 language sql
 as $$ select leasehold.claim_entries_read() - p_before - 4 * p_jobs > leasehold.many_entries() $$;
@@ -177,7 +179,7 @@ declare
   v_now constant timestamptz := clock_timestamp();
   v_until constant timestamptz := p_leased_at + p_lease_seconds * interval '1 second';
 begin
-  -- Its leases must not end before the lease watermark: see leasehold.running_leases.
+  -- running_leases misses unlisted leases that end before the lease watermark. So lower that if this claim's leases would.
   insert into leasehold.claim_watermarks
     (queue, at, watermarks, next_xid, in_flight_xids, full_at, full_entries, lease_seconds, lease_watermark, early_leases)
   select n.queue, n.at, n.watermarks, n.next_xid, n.in_flight_xids, n.full_at, n.full_entries, least(n.lease_seconds, p_lease_seconds),
@@ -192,7 +194,7 @@ end
 $$;
 
 -- leasehold.switch_watermarks: tells the claims of a queue whether to read its watermarks. Returns false if another transaction has
--- locked the queue, because a claim must not wait. The row changes only twice per old snapshot. Internal.
+-- locked the queue, because a claim must not wait. It updates the queue only when watermarks go on or off. Internal.
 create or replace function leasehold.switch_watermarks(p_queue text, p_on boolean) returns boolean
 language plpgsql
 as $$
@@ -223,8 +225,8 @@ as $$
   where n.at > p_now or n.at >= p_now - interval '1 minute' and n.watermarks is not null
 $$;
 
--- leasehold.trusted_watermarks: the watermarks for a reader that must see every job. Returns no row if an in-flight transaction has ended, because it
--- may have committed a job below them. The planner inlines it. Internal.
+-- leasehold.trusted_watermarks: the watermarks for a reader that must see every job. Returns no row if an in-flight
+-- transaction has ended, because it may have committed a job below them. The planner inlines it. Internal.
 create or replace function leasehold.trusted_watermarks(p_queue text, p_now timestamptz)
 returns setof leasehold.claim_watermarks
 language sql
@@ -245,7 +247,8 @@ as $$
   select coalesce(p_watermarks.watermarks, array_fill('-infinity'::timestamptz, array[leasehold.lane('low') + 1]))
 $$;
 
--- leasehold.may_hide_jobs: whether an in-flight transaction of these watermarks has ended. It may have committed a job below them. Internal.
+-- leasehold.may_hide_jobs: whether a transaction that these watermarks list as in flight has ended. It may have committed a
+-- job below them. Internal.
 create or replace function leasehold.may_hide_jobs(p_watermarks leasehold.claim_watermarks) returns boolean
 language plpgsql
 as $$
@@ -254,8 +257,8 @@ begin
 end
 $$;
 
--- leasehold.replace_watermarks: for a claim that has found nothing above watermarks that may hide jobs. Returns newer watermarks without
--- in-flight transactions, or null: the claim then reads without watermarks. Internal.
+-- leasehold.replace_watermarks: called when a claim has found no job, but leasehold.may_hide_jobs is true. Returns newer
+-- watermarks without in-flight transactions, or null: the claim then reads without watermarks. Internal.
 create or replace function leasehold.replace_watermarks(p_watermarks leasehold.claim_watermarks) returns leasehold.claim_watermarks
 language plpgsql
 as $$

@@ -17,8 +17,8 @@
 -- A repeat returns the same outcome. With p_raise, lease_lost is raised as LH004, cancelled as LH008, and a repeat as LH005:
 -- the first call has committed the handler's writes, and they must not be made twice. A result above the limit is left out,
 -- and result_problem says so. The job still ends, because the work is done.
--- keyed_queue is the queue if the job had an ordering key or a parent, or was cancelled or replaced; else null. Another job
--- may start now, and nothing else announces it.
+-- keyed_queue is the queue if the job had an ordering key or a parent, or was cancelled or replaced; else null. The end of
+-- such a job may unblock another one, so the caller should wake that queue.
 -- wakes_parent is true if a parent may wait for the job, else null: see leasehold.wake_parents.
 -- Example: select * from leasehold.complete('…', 'worker-7', 3, '{"sent": true}');
 create or replace function leasehold.complete(
@@ -64,7 +64,8 @@ begin
     p_result_types := null;
   end if;
 
-  -- With a condition on the lane instead of the stop_reason, Postgres 18 could read all leases in the claim index.
+  -- The fast path, for a job whose end affects no other. It excludes the leases of people by stop_reason, because with a
+  -- condition on the lane, Postgres 18 could scan all leases in the claim index.
   delete from leasehold.job_state s
   where s.job_id = p_job_id
     and s.fencing_token = p_fencing_token

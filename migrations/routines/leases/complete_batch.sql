@@ -26,7 +26,7 @@ declare
   v_ids uuid[];
   v_tokens bigint[];
   v_claim_ids uuid[];
-  -- Null for a report whose result breaks a rule, or that has seen more than is stored. leasehold.complete takes that one.
+  -- Null if the result is invalid, or a failover has lost what "seen" names. Such a report goes through leasehold.complete.
   v_plain_tokens bigint[];
   v_ended int[];
   v_locked uuid[];
@@ -55,7 +55,7 @@ begin
   -- All plain jobs at once, with the conditions of leasehold.complete. The primary key locks them in the order of their ids.
   begin
     if not p_wait then
-      -- "skip locked" would cost each job a second write.
+      -- Use a short timeout, because "skip locked" needs a select for update, which would write each row once more.
       v_lock_timeout := current_setting('lock_timeout');
       perform set_config('lock_timeout', '10ms', true);
     end if;

@@ -63,7 +63,7 @@ begin
     );
   v_waited := coalesce(clock_timestamp() - v_first_at, interval '0');
 
-  -- A repeated call must do the same as the first one.
+  -- A time limit may pass between a call and its retry. So if the attempt has already ended, its outcome chooses the branch.
   select a.outcome into v_ended_as
   from leasehold.attempts a
   where a.job_id = p_job_id and a.fencing_token = p_fencing_token;
@@ -111,8 +111,9 @@ end
 $$;
 comment on function leasehold.decline is 'roles: worker; router: job';
 
--- leasehold.has_other_build: whether other code might understand the job's payload. A producer declares nothing, and its workers
--- may start later. So its build counts as running for ten minutes after it has added the job. Internal.
+-- leasehold.has_other_build: whether other code might understand the job's payload. A process that only adds jobs is not in
+-- code_versions, and the workers of its build may start later. So the build that added the job counts as running for ten
+-- minutes. Internal.
 create or replace function leasehold.has_other_build(p_job_id uuid, p_build int) returns boolean
 language sql
 as $$

@@ -68,7 +68,8 @@ $$;
 
 -- leasehold.requeue: ends the lease of a live job and returns the job to its lane, due at p_run_at. The caller has
 -- locked the row. A job with an ordering key keeps its position, so the later jobs of the key still wait for it. With fair
--- share, it gives up its place unless it is due at once. With p_fingerprint, it is retrying until then. Internal.
+-- share, it frees its tenant's slot unless it is due at once. With p_fingerprint, the job is shown as retrying until p_run_at.
+-- Internal.
 create or replace function leasehold.requeue(
   p_job_id uuid,
   p_run_at timestamptz,
@@ -218,8 +219,8 @@ as $$
 $$;
 
 -- leasehold.note_lost_report: records that a report or heartbeat came after its lease had expired, once per lease and
--- kind. Only metrics show these: such a call changes nothing, so its row has no xact_id. Leases that never existed,
--- or that their worker has ended, are not recorded. Internal.
+-- kind. Such a call changes nothing, so only metrics count it: without an xact_id, the row stays out of the event log. Leases
+-- that never existed, or that their worker has ended, are not recorded. Internal.
 --   p_kind  heartbeat, complete, fail, snooze, release or escalate
 create or replace function leasehold.note_lost_report(
   p_job_id uuid,

@@ -1,9 +1,10 @@
 -- Expired leases in a claim. An expired lease is a due job in the lane "leased". The claim that meets it ends the attempt
 -- (reap.sql), and takes the job if it may restart at once.
 --
--- A job is recovered if a lease of it has expired since its last step. It may be the job that kills its process, so a recovered
--- job on its last attempt must not share a process with another recovered job. One claim never returns such a pair. A worker
--- that claims while it has jobs says which recovered jobs it can take:
+-- A job is recovered if a lease of it has expired since its last step. Such a job may be a poison pill that crashes its
+-- process, which costs every job there an attempt. So a recovered job on its last attempt must not share a process with
+-- another recovered job. One claim never returns such a pair. A worker that claims while it has jobs says which recovered jobs
+-- it can take:
 --   any       it has no recovered job. Null means the same
 --   not_last  those that are not on their last attempt, because it has a recovered job
 --   none      it has a recovered job on its last attempt
@@ -19,7 +20,8 @@
 --   p_lane, p_since  the next pending job; null: there is none
 --   p_expired_first  whether expired leases of its class go before it
 --
--- Leases of normal priority are not in job_state_lease_priority. The search for them steps over expired leases of low priority.
+-- The index job_state_lease_priority leaves out normal priority. So those leases are read from the claim index, where the scan
+-- has to step over expired leases of low priority.
 create or replace function leasehold.next_expired_lease(
   p_queue text,
   p_from timestamptz,
@@ -83,7 +85,7 @@ begin
 end
 $$;
 
--- leasehold.may_take: whether a worker that can take these recovered jobs can take this pending job. The planner inlines it.
+-- leasehold.may_take: whether a claim with this p_recovered (see above) may take this pending job. The planner inlines it.
 -- Internal.
 create or replace function leasehold.may_take(s leasehold.job_state, p_recovered text) returns boolean
 language sql

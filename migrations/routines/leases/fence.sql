@@ -1,15 +1,16 @@
 -- Failover: a standby that is promoted may lack commits that a worker has already built on. It may even lack the worker's claim,
--- and then gives the same fencing token out again. So each write of a holder can take two more arguments:
+-- and then gives the same fencing token out again. So each write under a lease can take two more arguments:
 --
---   p_claim_id  that of its claim
---   p_seen      what it takes to be stored; all fields are optional
+--   p_claim_id  the id of the claim that gave the worker its lease
+--   p_seen      the worker's last acknowledged writes; all fields are optional
 --                 {"position", "name"}  the newest step result that it knows
 --                 {"stream", "log"}     "seq" of its last chunk of each kind: see leasehold.append_output
 --
 -- If the lease is of another claim, or the outcome is missing, the answer is lease_lost. The lease then expires, and the next
 -- attempt runs the missing steps again. Missing output fails no job: it is marked as truncated.
 
--- leasehold.fence: returns the fencing token, or 0, which no lease has. Each write of a holder calls it first. Internal.
+-- leasehold.fence: returns the fencing token, or 0 if a failover has lost the claim or a step. No lease has the token 0, so
+-- the caller then returns lease_lost. Each write under a lease calls it first. Internal.
 create or replace function leasehold.fence(p_job_id uuid, p_owner text, p_fencing_token bigint, p_claim_id uuid, p_seen jsonb)
 returns bigint
 language plpgsql
@@ -22,7 +23,7 @@ begin
   end if;
   select x.fencing_token, x.claim_id into s from leasehold.job_state x where x.job_id = p_job_id;
   if s.fencing_token < p_fencing_token then
-    -- Another claim could get this token before the caller has its lock.
+    -- A failover has lost the claim. Reject now, because a new claim could get this token before the caller locks the row.
     return 0;
   elsif s.claim_id is null or s.fencing_token > p_fencing_token then
     -- The attempt has ended, so this may be the repeat of its report.
@@ -40,8 +41,9 @@ begin
 end
 $$;
 
--- leasehold.has_step_result: whether the job has the step result of p_seen. The name counts too, because a step that ran beside the lost
--- one may have got its position. If the end of an iteration has deleted the row, the loop has a later position. Internal.
+-- leasehold.has_step_result: whether the job has the step result of p_seen. The name counts too, because a step that ran
+-- concurrently with the lost one may have got its position. If the end of an iteration has deleted the row, the loop has a
+-- later position. Internal.
 create or replace function leasehold.has_step_result(p_job_id uuid, p_seen jsonb) returns boolean
 language plpgsql
 stable
@@ -75,8 +77,9 @@ begin
 end
 $$;
 
--- leasehold.limit_idle_time: the app's transaction is about to lock the job, and then only has to commit. If the network swallows
--- that commit, Postgres ends the session after one lease, and not when TCP gives up. Internal.
+-- leasehold.limit_idle_time: the app's transaction is about to lock the job, and then only has to commit. If the network drops
+-- that commit, the lock would stay until TCP gives up. So Postgres is told to end the session after one lease length.
+-- Internal.
 create or replace function leasehold.limit_idle_time(p_job_id uuid) returns void
 language plpgsql
 as $$

@@ -18,7 +18,7 @@ declare
   v_xact_id xid8;
   f timestamptz[];
 begin
-  -- Only a transaction that has written can have noted a key. Others must not get an id.
+  -- log_xact_id would assign a transaction id. A transaction without one has no rows in keys_to_check, so it skips the call.
   if pg_current_xact_id_if_assigned() is not null then
     v_xact_id := leasehold.log_xact_id();
   end if;

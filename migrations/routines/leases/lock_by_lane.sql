@@ -1,6 +1,6 @@
 -- leasehold.lock_by_lane: chooses and locks the jobs of a claim, if the queue has more than plain work: other priorities,
--- recovered jobs, limits or a pause. Returns where their rows are and since when they are due, or nulls. The caller must claim
--- all of them, because their starts count towards rate limits. Internal: claim calls it, with its own arguments.
+-- recovered jobs, limits or a pause. Returns their ctids and due times, or nulls. The caller must claim all of them, because
+-- their starts count towards rate limits. Internal: claim calls it, with its own arguments.
 --
 -- Each round locks one job: an expired lease if one goes first, or else the oldest job of the best lane. The claim takes that
 -- job, unless it is too late or its key has reached its rate limit. The work on jobs that it cannot take is bounded.
@@ -20,7 +20,8 @@ declare
   v_max_late constant int := 1000;
   -- A late job with an ordering key counts as this many, because its end releases the next one.
   v_late_with_key constant int := 10;
-  -- Only every second claim takes expired leases before fresh jobs of their priority, so that they cannot hold those up.
+  -- If expired leases always went first, many of them would starve the pending jobs of their priority. So half of the claims
+  -- take the pending jobs first.
   v_expired_first constant boolean := random() < 0.5;
   v_now timestamptz := clock_timestamp();
   v_watermarks leasehold.claim_watermarks;
@@ -81,7 +82,7 @@ begin
       end if;
       continue when v_verdict <> 'claim';
       r.lease_expiries := 1;
-      r.is_resuming := null; -- a start after a crash is no resume
+      r.is_resuming := null; -- a restart after a crash counts towards rate limits
     elsif v_next.lane is not null then
       v_pending := leasehold.next_pending_job(p_queue, v_next.lane, v_next.since, v_next.until, v_seen, p_recovered);
       v_ctid := v_pending.tid;
@@ -125,7 +126,7 @@ begin
       continue;
     end if;
 
-    -- 3. Skip it if its key has reached its rate limit. A job that resumes after a wait is no new start.
+    -- 3. Skip it if its key has reached its rate limit. Resuming after a wait does not count as a start.
     v_seen := v_seen || r.job_id;
     if q.key_rate_limit_jobs is not null and r.is_resuming is null and not leasehold.take_key_start(q, r, clock_timestamp()) then
       v_throttled := v_throttled + 1;
@@ -156,7 +157,7 @@ end
 $$;
 
 -- leasehold.next_pending_job: locks the oldest job of a lane that fell due from p_since to p_until, and is not in p_seen.
--- Returns where its row is, and the row; or nulls. Internal.
+-- Returns its ctid and its row, or nulls. Internal.
 create or replace function leasehold.next_pending_job(
   p_queue text,
   p_lane smallint,
@@ -184,8 +185,8 @@ begin
 end
 $$;
 
--- leasehold.reread_taken: where the rows of these locked jobs are now, because ending a lease moves rows. It leaves a job that
--- has become late during the search to the next claim. Internal.
+-- leasehold.reread_taken: reads the ctids of these locked jobs again, because ending an expired lease updates the row. It
+-- leaves a job that has become late during the search to the next claim. Internal.
 create or replace function leasehold.reread_taken(
   p_job_ids uuid[],
   p_run_ats timestamptz[],

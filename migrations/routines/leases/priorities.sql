@@ -55,7 +55,7 @@ begin
 end
 $$;
 
--- leasehold.ageing: how much waiting one priority class is worth. Internal.
+-- leasehold.ageing: the head start that each priority class has over the next lower one. Internal.
 create or replace function leasehold.ageing() returns interval
 language sql
 immutable

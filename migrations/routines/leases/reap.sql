@@ -85,14 +85,15 @@ declare
   q leasehold.queues;
   v_error jsonb := leasehold.expired_lease_error(r);
 begin
-  -- This happens only if the row was restored from a backup. Running the job again could double its work.
+  -- The history has the end of this attempt only if job_state was restored from a backup. Running the job again could repeat
+  -- its work, so we raise an error, for which reap_or_quarantine quarantines it.
   if r.fencing_token <= (
     select a.fencing_token from leasehold.attempts a where a.job_id = r.job_id order by a.event_id desc limit 1
   ) then
     raise unique_violation using message = 'The history says that this attempt has ended, but the job still has its lease.';
   end if;
   if r.owner = 'quarantined' then
-    -- Only the history still names the worker: see leasehold.quarantine_job.
+    -- leasehold.quarantine_job has overwritten the owner, so read the worker's name from the history.
     r.owner := coalesce((
       select e.actor from leasehold.job_events e
       where e.job_id = r.job_id and e.type = 'claimed' and e.fencing_token = r.fencing_token

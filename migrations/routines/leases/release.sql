@@ -1,5 +1,5 @@
 -- leasehold.release: returns a job to its queue at once, so that any worker can take it. The attempt does not count.
--- Workers can release a job 1,000 times. At the next release it needs a person, who starts the count again.
+-- Workers can release a job 1,000 times. The next release escalates it, and a person's retry resets the count.
 --
 --   p_job_id, p_owner, p_fencing_token  the lease, not expired
 --   p_claim_id, p_seen  for a failover: see leases/fence.sql
@@ -25,7 +25,8 @@ declare
   v_question constant text := 'Workers have released this job 1,000 times. Its history has their reasons.';
 begin
   p_fencing_token := leasehold.fence(p_job_id, p_owner, p_fencing_token, p_claim_id, p_seen);
-  -- The count changes only when a lease ends, and leasehold.escalate checks the lease. The second case is a repeated call.
+  -- This read needs no lock, because the count changes only when a lease ends, and leasehold.escalate checks the lease. The
+  -- second "exists" recognises the retry of a call that has escalated.
   if p_fencing_token > 1000 and (
     exists (select from leasehold.job_state s where s.job_id = p_job_id and s.fencing_token = p_fencing_token
       and s.owner is not null and s.releases >= 1000)
@@ -71,7 +72,7 @@ declare
   v_state text := 'pending';
   r leasehold.job_state;
 begin
-  -- A person can only release.
+  -- A person may release a job, but not snooze or decline it. Only those two have a delay.
   r := leasehold.take_lease(p_job_id, p_owner, p_fencing_token,
     case when p_delay_ms = 0 then leasehold.lanes('leased', 'with_person') else leasehold.lanes('leased') end);
   v_now := clock_timestamp();
@@ -89,7 +90,7 @@ begin
     v_state := 'cancelled';
   elsif r.lane = leasehold.lane('with_person') then
     v_state := 'escalated';
-    -- The job that asked may be past its timeout, and wait only for this person.
+    -- A question does not time out while a person holds it. Its timeout may have passed since, so wake the job that asked.
     insert into leasehold.parents_to_wake (parent_id)
     select c.parent_id from leasehold.children c where c.awaited_id = r.job_id and c.state = 'open' and r.stop_reason = 'question';
   else

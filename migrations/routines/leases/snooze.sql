@@ -3,7 +3,7 @@
 --
 --   p_job_id, p_owner, p_fencing_token  the lease, not expired
 --   p_claim_id, p_seen  for a failover: see leases/fence.sql
---   p_delay_ms  1 to 366 days in milliseconds
+--   p_delay_ms  from 1 ms to 366 days
 --   p_reason    for people, up to 1,000 characters
 --   p_step, p_has_work  if only this step snoozes; as for leasehold.fail
 --
