@@ -6,6 +6,7 @@ import type { OperationResponse } from '../../shared/api/operation.ts';
 import { OPERATIONS } from '../../shared/api/operations.ts';
 import type { DescribedCall } from '../../shared/api/operations.ts';
 import { CONTRACT_VERSION } from '../../shared/api/subjects.ts';
+import type { JobOptionName } from '../../shared/jobs/options.ts';
 import { groupBy } from '../../shared/lib/collections.ts';
 import { ERROR_CODES } from '../../shared/lib/errors.ts';
 import type { ErrorCode } from '../../shared/lib/errors.ts';
@@ -389,7 +390,7 @@ function notedProperty(name: string, { description, ...rest }: JsonObject): Json
 }
 
 /** Descriptions of fields by name. A name has the same meaning in the whole API. */
-export const FIELD_NOTES: Readonly<Record<string, string>> = {
+export const FIELD_NOTES: Readonly<Record<string, string> & Record<JobOptionName, string>> = {
   payload: 'The data of the job, event or signal.',
   priority:
     'Jobs with a higher priority usually start first. Each step counts like five minutes of waiting, so old jobs with a low priority also start. Default: `normal`.',

@@ -6,7 +6,7 @@ import { defined } from '../lib/collections.ts';
 import { LeaseholdError } from '../lib/errors.ts';
 import type { Duration } from '../lib/time.ts';
 import { exactSeconds } from './options.ts';
-import type { Debounce, NewJob, Priority } from './options.ts';
+import type { AppOptionName, Debounce, NewJob, Priority } from './options.ts';
 import { formatTopic } from './topic.ts';
 
 /** Returns a key of 1 to 200 characters for a payload, or undefined for a job without this key. */
@@ -36,6 +36,9 @@ export interface DefinedOptions<Payload> {
     readonly key: KeyFunction<Payload>;
   }[];
 }
+
+/** The options of `enqueue` that `defineJob` does not have. */
+type CallOnly = 'on_duplicate' | 'tags' | 'headers';
 
 /** The options of a new job, by their SQL names. */
 export type JobFields = {
@@ -98,5 +101,5 @@ export function withDefinedOptions(
       call.max_wait_seconds ??
       (call.debounce_seconds === undefined ? exactSeconds(waits?.maxWait) : undefined),
     expires_in_seconds: call.expires_in_seconds ?? exactSeconds(definition.expiresIn),
-  });
+  } satisfies Record<Exclude<AppOptionName, CallOnly> | 'cancel_on', unknown>);
 }

@@ -5,6 +5,8 @@
  * - `createOptionSchemas` checks the same options in the HTTP API, for single jobs, batches and schedules.
  * - `NewJob` is what `leasehold.enqueue_batch` reads. Its options derive from those schemas.
  *
+ * Every other list of options is checked against `JobOptionName`. CONTRIBUTING.md has the recipe for a new one.
+ *
  * The client and the dashboard import this file, so it imports only the types of zod.
  */
 import type * as Zod from 'zod';
@@ -107,7 +109,10 @@ export function toJobFields(options: EnqueueOptions) {
     ...same
   } = options;
   return defined({
-    ...same,
+    // Fails to compile if an option with another name in SQL is not taken out above.
+    ...(same satisfies {
+      [Name in keyof typeof same]: Name extends keyof NewJob ? unknown : never;
+    }),
     delay_ms: delay === undefined ? undefined : delayMilliseconds(delay),
     run_at: runAt?.toISOString(),
     max_attempts: maxAttempts,
@@ -119,7 +124,7 @@ export function toJobFields(options: EnqueueOptions) {
     debounce_seconds: exactSeconds(debounce?.wait),
     max_wait_seconds: exactSeconds(debounce?.maxWait),
     expires_in_seconds: exactSeconds(expiresIn),
-  });
+  } satisfies Record<Exclude<AppOptionName, keyof typeof same> | 'delay_ms' | 'run_at', unknown>);
 }
 
 /** Creates the schemas of the options. `request`: what a caller may send. `response`: what a whole job or a schedule shows too. */
@@ -161,6 +166,19 @@ export function createOptionSchemas(array: typeof Zod.array, fields: typeof Fiel
 
 type Schemas = ReturnType<typeof createOptionSchemas>['request'];
 type Options = { readonly [Name in keyof Schemas]?: Readonly<Zod.output<Schemas[Name]>> };
+
+/** The options of a job, by their names in SQL and the HTTP API. */
+export type JobOptionName = keyof Schemas;
+
+/** The options that an app passes to `enqueue`. The others come from the job's queue, definition or payload. */
+export type AppOptionName = Exclude<
+  JobOptionName,
+  | 'max_unknown_attempts'
+  | 'escalate_after'
+  | 'retry_budget_seconds'
+  | 'schema_version'
+  | 'payload_types'
+>;
 
 /** One job to add. `leasehold.enqueue_batch` describes each field. */
 export interface NewJob extends Options {

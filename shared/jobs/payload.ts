@@ -50,6 +50,7 @@ export interface PayloadRules extends DefinedOptions<never> {
   readonly schemaVersions?: readonly number[];
 }
 
+type NeedsPayload = `${string}Key` | 'debounce' | 'fairShare' | 'cancelOn';
 type EncodedPayload = readonly [text: string, types: JsonValue | undefined];
 type Schema = StandardSchema<unknown, unknown> | undefined;
 
@@ -148,7 +149,7 @@ export async function applyDefinition(
       priority: rules?.priority,
       maxAttempts: rules?.maxAttempts,
       expiresIn: rules?.expiresIn,
-    });
+    } satisfies Record<Exclude<keyof DefinedOptions<never>, NeedsPayload> | 'type', unknown>);
     return {
       payload: job.payload,
       ...defined({ payload_types: types }),

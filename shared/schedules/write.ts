@@ -10,7 +10,7 @@ import type { Statement } from '../database/transaction.ts';
 import type { Changed } from '../jobs/changed.ts';
 import { createNewJob } from '../jobs/enqueue.ts';
 import type { AnyJob, JobInput } from '../jobs/enqueue.ts';
-import { toJobFields } from '../jobs/options.ts';
+import { ENQUEUE_OPTIONS, toJobFields } from '../jobs/options.ts';
 import type { EnqueueOptions, NewJob } from '../jobs/options.ts';
 import { invalidRequest } from '../lib/errors.ts';
 import { scheduleName } from '../lib/fields.ts';
@@ -36,7 +36,7 @@ export interface ScheduleTimes {
 
 /** A whole schedule: its times, the payload of its jobs, and their options as for `enqueue`. */
 export type ScheduleOptions<Input> = ScheduleTimes &
-  Pick<EnqueueOptions, (typeof JOB_OPTIONS)[number]> &
+  Omit<EnqueueOptions, (typeof NOT_FOR_SCHEDULES)[number]> &
   ([Input] extends [undefined] ? { readonly payload?: Input } : { readonly payload: Input });
 
 /** The payload's type follows from the job alone, so the compiler points at the wrong field. */
@@ -135,15 +135,10 @@ export async function parseSchedule(
 /** Keys and the other options are not stored: `fire.ts` asks the definition for each job, so a new deployment changes them. */
 const FROM_DEFINITION = ['type', 'queue', 'priority', 'schema_version', 'payload_types'];
 
-const JOB_OPTIONS = [
-  'priority',
-  'maxAttempts',
-  'orderingKey',
-  'dedupKey',
-  'onDuplicate',
-  'tags',
-  'headers',
-] as const;
+const NOT_FOR_SCHEDULES = ['id', 'delay', 'runAt', 'uniqueKey', 'debounce', 'expiresIn'] as const;
+const JOB_OPTIONS = Object.keys(ENQUEUE_OPTIONS).filter(
+  (name) => !NOT_FOR_SCHEDULES.some((other) => other === name),
+);
 
 /** Each job of a schedule gets defaults of its own, such as a new id or the current time. */
 function withoutDefaults({ payload, defaults = [] }: NewJob): unknown {

@@ -1,10 +1,11 @@
 /** Every way to create a job accepts the same list of job options. */
+import { readFileSync } from 'node:fs';
 import { uuidv7 } from 'uuidv7';
-import { afterAll, beforeAll, expect, test } from 'vitest';
+import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 
 import { toJobFields } from '../../shared/jobs/options.ts';
-import type { EnqueueOptions } from '../../shared/jobs/options.ts';
-import { jobOptions } from '../../shared/jobs/schemas.ts';
+import type { EnqueueOptions, JobOptionName } from '../../shared/jobs/options.ts';
+import { job as jobSchema, jobOptions } from '../../shared/jobs/schemas.ts';
 import { fireSchedules } from '../../shared/schedules/fire.ts';
 import { createTickWorld } from './support/tick-world.ts';
 import type { TickWorld } from './support/tick-world.ts';
@@ -30,7 +31,7 @@ const OPTIONS = {
   tags: ['night'],
   headers: { tenant: 'acme' },
   payload_types: { at: 'Date' },
-} as const;
+} as const satisfies Record<Exclude<JobOptionName, keyof typeof DEBOUNCE>, unknown>;
 /** These exclude a dedup key. */
 const DEBOUNCE = { debounce_key: 'k', debounce_seconds: 5, max_wait_seconds: 60 };
 
@@ -47,9 +48,7 @@ test('a schedule can set every job option', async () => {
   await world.pass(61);
   expect(await fireSchedules(world.deps())).toMatchObject({ decided: 1, failed: 0 });
   const { rows } = await world.database.pool.query(
-    `select leasehold.lane_priority(home_lane) as priority, max_attempts, max_unknown_attempts, escalate_after,
-       retry_budget_seconds, schema_version, ordering_key, dedup_key, unique_key, expires_in_seconds, tags, headers, payload_types
-     from leasehold.jobs where queue = 'served'`,
+    `select *, leasehold.lane_priority(home_lane) as priority from leasehold.jobs where queue = 'served'`,
   );
   const { on_duplicate: _, headers, ...columns } = OPTIONS;
   expect(rows[0]).toMatchObject({ ...columns, headers: { ...headers, schedule: 'full' } });
@@ -105,3 +104,52 @@ test('the database refuses a misspelt job option in a transaction', async () => 
     message: expect.stringContaining('delaySeconds: is not a known option') as string,
   });
 });
+
+// The compiler does not see SQL, so each title names the place that a new option needs.
+describe.each(Object.entries({ ...OPTIONS, ...DEBOUNCE }))('the option %s', (name, value) => {
+  const others = name in DEBOUNCE ? DEBOUNCE : {};
+  const source = readFileSync(
+    new URL('../../migrations/routines/jobs/enqueue.sql', import.meta.url),
+    'utf8',
+  );
+
+  test('is a field of the type leasehold.new_job, in a migration', async () => {
+    expect(await selectValue('leasehold.new_job_options()')).toContain(name);
+  });
+
+  test('is an argument that leasehold.enqueue passes on, in jobs/enqueue.sql', () => {
+    expect(new RegExp(`'${name}', (to_jsonb\\()?p_${name}\\b`).test(source)).toBe(true);
+  });
+
+  test('is described above leasehold.enqueue_batch, in jobs/enqueue.sql', () => {
+    expect(new RegExp(`^-- {14}(\\w+, )?${name}\\b`, 'm').test(source)).toBe(true);
+  });
+
+  test('has a rule in leasehold.check_new_jobs, in jobs/new_job.sql', async () => {
+    const invalid = typeof value === 'number' ? -1 : 'x'.repeat(1_100_000);
+    await expect(enqueueBySql({ ...others, payload: {}, [name]: invalid })).rejects.toThrow(
+      new RegExp(`\\.${name}: (?!is not a known)`),
+    );
+  });
+
+  // These only decide how a job is added, and are not stored.
+  if (name in DEBOUNCE || name === 'on_duplicate') return;
+
+  test('is stored by leasehold.store_jobs, and shown by jobs/get_job.sql', async () => {
+    const id = uuidv7();
+    await enqueueBySql({ id, [name]: value });
+    expect(await selectValue('leasehold.get_job($1)', id)).toHaveProperty(name, value);
+  });
+
+  test('is in the schema of a job, by `response` in shared/jobs/options.ts', () => {
+    expect(Object.keys(jobSchema.shape)).toContain(name);
+  });
+});
+
+async function selectValue(expression: string, ...values: string[]): Promise<unknown> {
+  const { rows } = await world.database.pool.query<{ value: unknown }>(
+    `select ${expression} as value`,
+    values,
+  );
+  return rows[0]?.value;
+}

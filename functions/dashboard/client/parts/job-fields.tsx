@@ -1,7 +1,7 @@
 /** The fields of a job, in the forms of jobs and schedules. */
 import type { ComponentProps } from 'preact';
 
-import { PRIORITIES } from '../../../../shared/jobs/options.ts';
+import { PRIORITIES, type JobOptionName } from '../../../../shared/jobs/options.ts';
 import { getTypeWarning } from '../../../../shared/lib/suggest.ts';
 import { useLoaded } from '../hooks.ts';
 import { Field, Suggestions, type Fields } from './form.tsx';
@@ -54,7 +54,7 @@ export const JOB_OPTIONS = {
   escalate_after: { label: 'Failures until it needs a person', kind: 'number' },
   retry_budget_seconds: { label: 'Stop retrying after (seconds)', kind: 'number' },
   schema_version: { label: 'Schema version', kind: 'number' },
-} satisfies Fields;
+} satisfies Record<JobOptionName, Fields[string]>;
 
 export const JOB_FIELDS = {
   queue: { label: 'Queue' },
