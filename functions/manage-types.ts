@@ -1,6 +1,7 @@
 /** The types of `jobs.list`, `jobs.retry`, `jobs.schedules` and the other calls that do in code what the dashboard can. */
 import type { Job } from '../shared/handlers/define-job.ts';
 import type { JobInput } from '../shared/jobs/enqueue.ts';
+import type { JobStatus } from '../shared/jobs/job-status.ts';
 import type { Stored } from '../shared/lib/values.ts';
 import type { Priority } from '../shared/jobs/options.ts';
 import type { JobState } from '../shared/jobs/schemas.ts';
@@ -42,24 +43,17 @@ export interface JobFilter extends PageOptions {
 }
 
 /** A job in a list. `jobs.get` also has its result. */
-export interface ListedJob<Type extends string = string> {
-  readonly id: string;
+export interface ListedJob<Type extends string = string> extends Omit<
+  JobStatus,
+  'result' | 'progress'
+> {
   readonly type: Type;
-  readonly queue: string;
-  readonly state: JobState;
   readonly priority: Priority;
-  /** How often it was tried, with the running attempt. */
-  readonly attempts: number;
   /** The newest error, with the first 200 characters of its message. Undefined after a success. */
   readonly error: { readonly code: string; readonly message: string } | undefined;
   readonly tags: readonly string[];
   readonly orderingKey: string | undefined;
   readonly dedupKey: string | undefined;
-  readonly createdAt: Date;
-  /** When it starts, at the earliest. */
-  readonly runAt: Date;
-  /** When it succeeded or was cancelled. */
-  readonly finishedAt: Date | undefined;
 }
 
 export interface JobList<Item = ListedJob> {

@@ -277,17 +277,11 @@ export async function countJobs({ deps }: App, target: QueueTarget): Promise<Job
     queues: [toQueueName(target)],
   });
   const [queue] = (await explainMissingTables(reading)).queues;
-  const states = [
-    'due',
-    'expired',
-    'delayed',
-    'retrying',
-    'parked',
-    'running',
-    'dead',
-    'escalated',
-  ] as const;
-  const count = (state: (typeof states)[number]): number => queue?.[state].count ?? 0;
+  let capped = false;
+  const count = (state: Exclude<keyof JobCounts, 'capped'> | 'expired'): number => {
+    capped ||= queue?.[state].capped ?? false;
+    return queue?.[state].count ?? 0;
+  };
   return {
     due: count('due') + count('expired'),
     delayed: count('delayed'),
@@ -296,17 +290,13 @@ export async function countJobs({ deps }: App, target: QueueTarget): Promise<Job
     running: count('running'),
     dead: count('dead'),
     escalated: count('escalated'),
-    capped: states.some((state) => queue?.[state].capped),
+    capped,
   };
 }
 
 export async function getQueue(app: App, target: QueueTarget): Promise<QueueStatus | undefined> {
-  try {
-    return toQueueStatus(await run(app, QUEUE_API.getQueue, {}, { queue: toQueueName(target) }));
-  } catch (error) {
-    if (hasCode(error, 'not_found')) return undefined;
-    throw error;
-  }
+  const reading = run(app, QUEUE_API.getQueue, {}, { queue: toQueueName(target) });
+  return await reading.then(toQueueStatus, ifNotFound(undefined));
 }
 
 export async function listQueues(app: App, options: PageOptions = {}): Promise<QueueList> {
@@ -371,12 +361,8 @@ export async function upsertSchedule(
 }
 
 export async function getSchedule(app: App, name: string): Promise<ScheduleStatus | undefined> {
-  try {
-    return toScheduleStatus(await run(app, SCHEDULE_API.getSchedule, {}, { name }));
-  } catch (error) {
-    if (hasCode(error, 'not_found')) return undefined;
-    throw error;
-  }
+  const reading = run(app, SCHEDULE_API.getSchedule, {}, { name });
+  return await reading.then(toScheduleStatus, ifNotFound(undefined));
 }
 
 export async function listSchedules(app: App, options: PageOptions = {}): Promise<ScheduleList> {
@@ -399,13 +385,8 @@ export async function setSchedulePaused(
 
 export async function deleteSchedule(app: App, name: string): Promise<boolean> {
   warnInTransaction(app);
-  try {
-    await run(app, SCHEDULE_API.deleteSchedule, {}, { name });
-    return true;
-  } catch (error) {
-    if (hasCode(error, 'not_found')) return false;
-    throw error;
-  }
+  const deleting = run(app, SCHEDULE_API.deleteSchedule, {}, { name });
+  return await deleting.then(() => true, ifNotFound(false));
 }
 
 function warnInTransaction({ deps }: App): void {
@@ -476,6 +457,13 @@ function createCall({ deps }: App): CallContext {
     startedAt: deps.clock.now(),
   };
   return call as CallContext;
+}
+
+function ifNotFound<Value>(value: Value) {
+  return (error: unknown): Value => {
+    if (hasCode(error, 'not_found')) return value;
+    throw error;
+  };
 }
 
 function hasCode(error: unknown, code: ErrorCode): boolean {

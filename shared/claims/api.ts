@@ -216,11 +216,7 @@ export const CLAIM_API = {
         job_id: jobId,
       };
       const job = await waitForCaller(call, request.wait ?? 0, async () => {
-        const [row] = await callSql<'claim_as_person', LeaseRow>(
-          call.sql,
-          'claim_as_person',
-          claim,
-        );
+        const [row]: LeaseRow[] = await callSql(call.sql, 'claim_as_person', claim);
         return row;
       });
       return toClaimResponse(claimId, job === undefined ? [] : [job]);

@@ -1,11 +1,9 @@
 /** The client of `leasehold/worker`: that of client.ts, with the parts that do not fit into its 5 KB. */
 import type { Middleware } from '../handlers/context.ts';
 import type { Enqueued } from '../jobs/enqueue.ts';
-import { toJobDetails } from '../jobs/job-status.ts';
-import { decode } from '../lib/values.ts';
 import type { JobResult, ResultOptions } from '../jobs/job-status.ts';
 import { addThrough, pickChain } from '../jobs/middleware.ts';
-import { waitForResult } from '../jobs/result.ts';
+import { toJobDetails, waitForResult } from '../jobs/result.ts';
 import type { ReadJob } from '../jobs/result.ts';
 import { guardLogger } from '../lib/guard-logger.ts';
 import type { Logger } from '../lib/ports.ts';
@@ -55,7 +53,7 @@ export function createFullClient<App = AnyApp>(options: FullClientOptions): Full
   return {
     ...buildClient<App, 'stored'>(connection, {
       encode: encodeFields,
-      toStatus: (job) => toJobDetails(job, decode),
+      toStatus: toJobDetails,
       add: (jobs, store) => addThrough(hooks, jobs, store),
     }),
     result: (...args: unknown[]) => waitForResult(connection, read, args) as never,

@@ -14,8 +14,7 @@ import { isValidName, QUEUE_NAME_RULE, TYPE_NAME_RULE } from '../lib/names.ts';
 import type { Logger } from '../lib/ports.ts';
 import { toSeconds } from '../lib/time.ts';
 import type { Hooks } from './context.ts';
-import { defineJob } from './define-job.ts';
-import { JOB_FORMAT } from './define-job.ts';
+import { defineJob, JOB_FORMAT } from './define-job.ts';
 import type { Job, JobDefinition } from './define-job.ts';
 
 /** Jobs for one call of `runBatch`, if it declares no `batchSize`. */
@@ -222,7 +221,7 @@ const FUNCTIONS = [
 
 /** Returns what is wrong with a job, as the rest of a sentence that begins with its name. */
 function findProblem(definition: JobDefinition, limit: TimeLimit | undefined): string | undefined {
-  const { type, queue = type, schemaVersions = [1], batchSize = 1 } = definition;
+  const { type, queue = type, schemaVersions = [1], batchSize = 1, debounce } = definition;
   const wrong = FUNCTIONS.find(
     (name) => definition[name] && typeof definition[name] !== 'function',
   );
@@ -232,16 +231,11 @@ function findProblem(definition: JobDefinition, limit: TimeLimit | undefined): s
     return 'has both run and runBatch: remove one of them';
   if (definition.fairShare !== undefined && definition.orderingKey !== undefined)
     return 'has both fairShare and orderingKey: remove one of them';
-  if (definition.debounce !== undefined && definition.dedupKey !== undefined)
+  if (debounce !== undefined && definition.dedupKey !== undefined)
     return 'has both debounce and dedupKey: remove one of them';
-  if (
-    definition.debounce &&
-    (typeof definition.debounce.key !== 'function' || !definition.debounce.wait)
-  )
+  if (debounce && (typeof debounce.key !== 'function' || !debounce.wait))
     return `has an incomplete debounce: write { key: (payload) => payload.id, wait: '5 s' }`;
-  const other = Object.keys(definition.debounce ?? {}).find(
-    (name) => !/^(?:key|wait|maxWait)$/.test(name),
-  );
+  const other = Object.keys(debounce ?? {}).find((name) => !/^(?:key|wait|maxWait)$/.test(name));
   if (other) return `has the unknown option "debounce.${other}": use key, wait, maxWait`;
   if (!isValidName(queue, MAX_QUEUE_NAME_CHARS)) return `has a queue that ${QUEUE_NAME_RULE}`;
   if (!isValidName(type, MAX_TYPE_NAME_CHARS)) return `has a type that ${TYPE_NAME_RULE}`;

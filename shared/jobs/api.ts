@@ -598,13 +598,8 @@ export const JOB_API = {
       }
       // An `onCancel`, the next job of an ordering key, or a parent may start now.
       const changed = { dispatch: true };
-      return end === 'cancel_requested'
-        ? { status: 202, body: { id, outcome: end }, changed }
-        : {
-            status: 200,
-            body: { id, outcome: end === 'already_ended' ? 'cancelled' : end },
-            changed,
-          };
+      const body = { id, outcome: end === 'already_ended' ? 'cancelled' : end } as const;
+      return { status: end === 'cancel_requested' ? 202 : 200, body, changed };
     },
   ),
   cancelMatching: operation(

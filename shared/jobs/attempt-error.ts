@@ -38,12 +38,14 @@ export type AttemptError = JsonObject & {
  * @example describeError(new Error('boom')) // { code: 'handler_error', name: 'Error', message: 'boom', … }
  */
 export function describeError(thrown: unknown): AttemptError {
+  const causes = describeCauses(thrown);
+  const stack = toText(read(thrown, 'stack'), MAX_STACK_CHARS);
   return attemptError({
     ...readCodes(thrown),
     ...describeOne(thrown, MAX_ERROR_MESSAGE_CHARS),
-    ...listed('causes', describeCauses(thrown)),
+    ...(causes.length > 0 && { causes }),
     ...describeMembers(thrown),
-    ...describeStack(thrown),
+    ...(stack !== undefined && { stack }),
   });
 }
 
@@ -86,35 +88,25 @@ function describePrimitive(thrown: unknown, maxChars: number): string {
 function describeCauses(thrown: unknown): JsonValue[] {
   const causes: JsonValue[] = [];
   const seen = new Set<unknown>([thrown]);
-  let cause = isObject(thrown) ? read(thrown, 'cause') : undefined;
+  let cause = read(thrown, 'cause');
   while (cause !== undefined && causes.length < MAX_CAUSES && !seen.has(cause)) {
     seen.add(cause);
     causes.push(describeOne(cause, MAX_INNER_MESSAGE_CHARS));
-    cause = isObject(cause) ? read(cause, 'cause') : undefined;
+    cause = read(cause, 'cause');
   }
   return causes;
 }
 
 /** The number of errors in an AggregateError, and the first few of them. */
 function describeMembers(thrown: unknown): { errors?: JsonValue[]; error_count?: number } {
-  const members = isObject(thrown) ? read(thrown, 'errors') : undefined;
+  const members = read(thrown, 'errors');
   if (!isArray(members)) return {};
   const count = read(members, 'length');
   if (typeof count !== 'number' || count === 0) return {};
-  const errors: JsonValue[] = [];
-  for (let at = 0; at < Math.min(count, MAX_MEMBERS); at += 1) {
-    errors.push(describeOne(read(members, String(at)), MAX_INNER_MESSAGE_CHARS));
-  }
+  const errors = Array.from({ length: Math.min(count, MAX_MEMBERS) }, (_, at) =>
+    describeOne(read(members, String(at)), MAX_INNER_MESSAGE_CHARS),
+  );
   return { errors, error_count: count };
-}
-
-function describeStack(thrown: unknown): { stack?: string } {
-  const stack = isObject(thrown) ? toText(read(thrown, 'stack'), MAX_STACK_CHARS) : undefined;
-  return stack === undefined ? {} : { stack };
-}
-
-function listed(name: string, values: JsonValue[]): Record<string, JsonValue> {
-  return values.length === 0 ? {} : { [name]: values };
 }
 
 function toText(value: unknown, maxChars: number): string | undefined {
@@ -135,9 +127,9 @@ function isArray(value: unknown): value is readonly unknown[] {
 }
 
 /** A getter or a proxy may throw. Then the property counts as missing. */
-function read(object: object, key: string | symbol): unknown {
+function read(value: unknown, key: string | symbol): unknown {
   try {
-    return Reflect.get(object, key);
+    return isObject(value) ? Reflect.get(value, key) : undefined;
   } catch {
     return undefined;
   }

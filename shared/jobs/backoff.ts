@@ -40,7 +40,8 @@ export function parseBackoff(
   } = isFixed ? { initial: backoff, max: backoff, jitter: 0 } : backoff;
   const toMs = (member: string, duration: Duration): number => {
     try {
-      if (milliseconds(duration) <= MAX_BACKOFF_MS) return Math.ceil(milliseconds(duration));
+      const ms = milliseconds(duration);
+      if (ms <= MAX_BACKOFF_MS) return Math.ceil(ms);
     } catch {
       // The error below names the option.
     }

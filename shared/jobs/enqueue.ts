@@ -108,11 +108,7 @@ export function toEnqueued<J>({ job_id, outcome, run_at }: EnqueuedJob): Enqueue
 /** The row of `leasehold.enqueue_batch` for one job. */
 export type EnqueuedJob<Time = Date> = {
   readonly job_id: string;
-  /**
-   * `exists`: the same job was added before, and nothing has changed. `duplicate`: no job was added, because another job has
-   * the unique key, or waits or runs with the dedup key. This is that other job.
-   */
-  readonly outcome: 'created' | 'exists' | 'duplicate';
+  readonly outcome: Enqueued['outcome'];
   readonly queue: string;
   readonly type: string;
   readonly priority: Priority;

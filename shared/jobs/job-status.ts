@@ -86,26 +86,6 @@ export type CancelOutcome =
 /** Restores dates and other types. `leasehold/client` leaves values as plain JSON. */
 type Decode = (value: unknown, types: unknown) => unknown;
 
-export function toJobDetails(job: Job, decode: Decode): JobDetails {
-  const results: [string, unknown][] = [];
-  const omittedSteps: string[] = [];
-  for (const step of job.steps) {
-    const { name, result_json: json, result_types_json: types } = step;
-    if (step.kind !== 'step' || step.state !== 'done') continue;
-    if (step.result_left_out || step.result_problem) omittedSteps.push(name);
-    else
-      results.push([name, json ? decode(JSON.parse(json), types && JSON.parse(types)) : undefined]);
-  }
-  return {
-    ...toJobStatus(job, decode),
-    payload: decode(job.payload, job.payload_types) ?? undefined,
-    tags: job.tags,
-    headers: job.headers,
-    stepResults: Object.fromEntries(results),
-    omittedSteps,
-  };
-}
-
 /** Picks from the document of a job what an app needs. */
 export function toJobStatus(job: Job, decode: Decode): JobStatus {
   const { id, type, queue, state } = job;

@@ -93,13 +93,8 @@ async function addWithHooks<Job extends Addable, Stored>(
               return inner;
             });
           } catch (error) {
-            if (
-              !(await inner?.then(
-                () => true,
-                () => false,
-              ))
-            )
-              throw error;
+            const isWritten = await inner?.then(() => true).catch(() => false);
+            if (!isWritten) throw error;
             // The job is written, so only log the error. A caller that got it would add the job again.
             log?.warn('middleware_failed', { job_id: id, type, ...errorFields(error) });
           }

@@ -44,6 +44,7 @@ export async function findDefaults({
   const all = [...found];
   const stored = (defaults: Default[]) => ({
     payload: withDefaults(copy(), defaults),
+    // The database compares these with the stored payload, so they need the same escapes for what `jsonb` cannot hold.
     defaults: JSON.parse(encode(defaults.map(toJsonDefault))[0] as string) as PayloadDefault[],
   });
   if (all.length > 0 && (await runWith(all)) === first) return stored(all);

@@ -104,7 +104,7 @@ export async function parseNewPayload(
   encoded: EncodedPayload,
   inside: JsonPath = ['payload'],
 ): Promise<NewPayload> {
-  const copy = () => parse(encoded);
+  const copy = () => readPayload(toStored(encoded));
   const checked = await checkPayload(schema, copy(), inside);
   if (!checked.ok) throw invalidPayload(type, 'does not fit its schema', checked.problems);
   const { value } = checked;
@@ -204,10 +204,6 @@ function storageProblem(field: string, value: unknown): string | undefined {
   return fitsJsonb(toComparable(value) ?? '')
     ? undefined
     : 'contains U+0000 or half of a surrogate pair, which cannot be stored';
-}
-
-function parse([text, types]: EncodedPayload): unknown {
-  return decode(JSON.parse(text), types);
 }
 
 function toStored([text, types]: EncodedPayload): Omit<NewPayload, 'value'> {

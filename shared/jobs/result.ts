@@ -13,7 +13,7 @@ import { milliseconds } from '../lib/time.ts';
 import { decode } from '../lib/values.ts';
 import { findIds } from './keys.ts';
 import type { JobKey } from './keys.ts';
-import { toJobDetails, toJobStatus } from './job-status.ts';
+import { toJobStatus } from './job-status.ts';
 import type { JobDetails, ResultOptions } from './job-status.ts';
 import { JobFailedError, ResultTimeoutError } from './result-errors.ts';
 import type { NoResultReason } from './result-errors.ts';
@@ -53,7 +53,27 @@ export async function getDetails(
   const job = await findJob(read, parseTarget(named), 0);
   // A newer job has taken the key between the two reads, so return that one.
   if (isKey && job?.replaced_by) return await getDetails({ sql }, read, [job.replaced_by]);
-  return job && toJobDetails(job, decode);
+  return job && toJobDetails(job);
+}
+
+export function toJobDetails(job: Job): JobDetails {
+  const results: [string, unknown][] = [];
+  const omittedSteps: string[] = [];
+  for (const step of job.steps) {
+    const { name, result_json: json, result_types_json: types } = step;
+    if (step.kind !== 'step' || step.state !== 'done') continue;
+    if (step.result_left_out || step.result_problem) omittedSteps.push(name);
+    else
+      results.push([name, json ? decode(JSON.parse(json), types && JSON.parse(types)) : undefined]);
+  }
+  return {
+    ...toJobStatus(job, decode),
+    payload: decode(job.payload, job.payload_types) ?? undefined,
+    tags: job.tags,
+    headers: job.headers,
+    stepResults: Object.fromEntries(results),
+    omittedSteps,
+  };
 }
 
 /**
@@ -84,12 +104,8 @@ export async function waitForResult(
       async () => {
         do {
           const id = seen?.replaced_by ?? seen?.id ?? target.id;
-          seen = await findJob(
-            read,
-            { ...target, id },
-            Math.max(0, deadlineMs - ports.clock.now()),
-            stop,
-          );
+          const waitMs = Math.max(0, deadlineMs - ports.clock.now());
+          seen = await findJob(read, { ...target, id }, waitMs, stop);
           if (seen === undefined) throw noSuchJob(target);
         } while (seen.replaced_by && !stop.aborted);
         return seen.state === 'pending' || seen.state === 'running' ? undefined : seen;

@@ -52,7 +52,7 @@ export const DELAYS = ['time', 'snooze', ...WAITS] as const;
 export const CHILD_STATES = ['open', 'succeeded', 'dead', 'cancelled', 'duplicate'] as const;
 
 /** Why a job is dead or needs a person, and who takes care of it. */
-const quarantineFields = {
+const stoppedFields = {
   reason: z.string(),
   error: anyJson,
   since: instantText,
@@ -67,8 +67,7 @@ const summaryFields = {
   queue: z.string(),
   type: z.string(),
   state: openEnum(JOB_STATES),
-  /** Why a pending job cannot start yet, or null when it can. */
-  /** Of several open waits, this names one; `steps` has all. A step's own backoff counts as `sleep`. */
+  /** Why a pending job cannot start yet, or null. Of several open waits, it names one. A step's backoff counts as `sleep`. */
   waiting_for: openEnum([...DELAYS, 'ordering_key', 'dedup_key', 'pause']).nullable(),
   retrying: z.boolean().meta({
     description:
@@ -117,9 +116,9 @@ const summaryFields = {
   last_error: z
     .object({ code: z.string(), fingerprint: z.string(), message: z.string() })
     .nullable(),
-  dead: z.object(quarantineFields).nullable(),
+  dead: z.object(stoppedFields).nullable(),
   /** Set when the job needs a person; `lease` says who has it. With the reason `question`, `error` has `message` and `choices`. */
-  escalated: z.object(quarantineFields).nullable(),
+  escalated: z.object(stoppedFields).nullable(),
   /** The job that added this one as a child or a question. */
   parent_id: uuidText.nullable(),
 };

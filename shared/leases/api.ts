@@ -304,6 +304,10 @@ const example = <Body extends JsonObject>(body: Body) => ({ fencing_token: '7', 
 const newState = <Body extends z.ZodType>(body: Body, sample: JsonObject) => ({
   200: { description: 'The state of the job now.', body, example: sample },
 });
+const requeued = newState(requeueOutcome, {
+  outcome: 'pending',
+  run_at: '2030-01-31T13:00:00.000Z',
+});
 
 export const LEASE_API = {
   heartbeatLease: operation(
@@ -424,11 +428,8 @@ export const LEASE_API = {
         ...withLease(failure, call),
         retry_after_ms: after && Math.round(after * 1000),
       };
-      const {
-        outcome,
-        run_at: runAt,
-        more_due,
-      } = requireLease<Failed>(await callSql(call.sql, 'fail', args));
+      const end = requireLease<Failed>(await callSql(call.sql, 'fail', args));
+      const { outcome, run_at: runAt, more_due } = end;
       const changed = wakeNext(call, [
         { wakes_parent: outcome === 'dead' || outcome === 'cancelled' },
       ]);
@@ -493,10 +494,7 @@ export const LEASE_API = {
         'The job waits for `delay_seconds` and is then due again. This does not count as an attempt. A job can be snoozed `max_snoozes` times, a setting of its queue; after that the call is rejected.',
       body: snoozeRequest,
       example: example({ delay_seconds: 3600, reason: 'The shop opens at nine.' }),
-      responses: newState(requeueOutcome, {
-        outcome: 'pending',
-        run_at: '2030-01-31T13:00:00.000Z',
-      }),
+      responses: requeued,
     },
     async ({ delay_seconds: delay, ...request }, call) => {
       const args = { ...withLease(request, call), delay_ms: Math.round(delay * 1000) };
@@ -513,10 +511,7 @@ export const LEASE_API = {
         'For a job that you have claimed as a person. It gets all its attempts again, and the worker gets your note. The same steps run again as after `retryDeadJobs`.',
       body: sendBackRequest,
       example: example({ note: 'Use the address on the invoice.' }),
-      responses: newState(requeueOutcome, {
-        outcome: 'pending',
-        run_at: '2030-01-31T13:00:00.000Z',
-      }),
+      responses: requeued,
       errors: [...lease.errors, 'dedup_key_taken', 'error_handled'],
     },
     async (request, call) => {
@@ -565,28 +560,15 @@ function withLease<Request extends { readonly id: string }>(
   return { ...fields, job_id: id, owner: call.actor };
 }
 
-function toReport(
-  success: {
-    id: string;
-    fencing_token: string;
-    result?: unknown;
-    result_problem?: string | undefined;
-    result_types?: unknown;
-  },
-  call: CallContext,
-) {
+function toReport(success: z.infer<typeof report>, call: CallContext) {
   // Rejecting the report would run the job again. So decoding and encoding drops type annotations that don't fit the result.
   const returned = decode(success.result, success.result_types);
-  const {
-    result,
-    resultTypes,
-    resultProblem = success.result_problem,
-  } = toStorableResult(returned);
+  const { result, resultTypes, resultProblem } = toStorableResult(returned);
   return {
     ...withLease(success, call),
     result,
     result_types: resultTypes,
-    result_problem: resultProblem,
+    result_problem: resultProblem ?? success.result_problem,
   };
 }
 
@@ -608,11 +590,8 @@ async function completeAll(
 /** A person may have the same name as a worker, but must not use that worker's lease. Only people need the extra query. */
 async function guardWorkersLease(call: CallContext, jobId: string): Promise<void> {
   if (call.scopes.has('work')) return;
-  if (
-    (await callValue<'get_job', Job | null>(call.sql, 'get_job', { job_id: jobId }))?.state ===
-    'running'
-  )
-    requireLease([]);
+  const job = await callValue<'get_job', Job | null>(call.sql, 'get_job', { job_id: jobId });
+  if (job?.state === 'running') requireLease([]);
 }
 
 /** Throws `lease_lost`, an error code of its own: it tells the worker to stop, while other errors can be retried. */

@@ -40,13 +40,10 @@ export async function publishAll(
   const dispatch = events.some(({ keyed }) => keyed);
   const [row] = await addThrough(hooks.enqueueHooks, newJobs, async (jobs) => {
     const values = [toJobsJson(jobs), APP.actor, toBatchJson(toAppend, 'events')];
-    if (dispatch)
-      values.push(
-        toBatchJson(
-          events.map(({ id, keyed }) => keyed ?? { id }),
-          'events',
-        ),
-      );
+    if (dispatch) {
+      const entries = events.map(({ id, keyed }) => keyed ?? { id });
+      values.push(toBatchJson(entries, 'events'));
+    }
     const text = `${PUBLISH_ALL}${dispatch ? KEYED : ''} ${AUTOCOMMIT}`;
     return await explainMissingTables(sql.query<Row>(text, values));
   }).catch((error: unknown) => {

@@ -60,8 +60,9 @@ export async function createPublication(
   // Defaults are filled in once, so that all listeners get the same data.
   const checked = await parseNewPayload(definition, encodePayload(type, data));
   const { payload, defaults = [], value } = checked;
+  const withDefaults = readPayload(checked);
   // Other services get only the JSON, so they could not read an escaped string.
-  if (outbox) checkStorable({ payload: readPayload(checked) });
+  if (outbox) checkStorable({ payload: withDefaults });
   const eventId = id.toLowerCase();
   const cancels = jobs.some((job) =>
     job['~options'].cancelOn?.some((on) => on.event.type === type),
@@ -76,14 +77,11 @@ export async function createPublication(
           defaults: defaults.length > 0,
         }
       : undefined;
-  const link = {
-    tags: [`event:${eventId}`].concat(tags),
-    ...defined({ headers }),
-  };
+  const link = defined({ tags: [`event:${eventId}`].concat(tags), headers });
   const listeners = jobs.filter((job) => job['~options'].on?.some((one) => one.type === type));
   const newJobs = listeners.map(async (listener) => {
     const jobId = await toJobId(eventId, listener.type);
-    const job = await listener.job(readPayload(checked), { id: jobId, ...link })['~newJob']();
+    const job = await listener.job(withDefaults, { id: jobId, ...link })['~newJob']();
     return {
       ...job,
       origin: { event: { type, id: eventId } },
@@ -101,7 +99,7 @@ export async function createPublication(
         values: [...values, JSON.stringify([keyed]), actor],
       };
     },
-    data: readPayload(checked),
+    data: withDefaults,
     jobs: await Promise.all(newJobs),
     outbox:
       outbox &&

@@ -98,11 +98,8 @@ export async function runTransaction<Db, Value>(
   let dispatch = false;
   let mayHaveCommitted = false;
   try {
-    return await createOpener(
-      db,
-      poolLimit,
-      hooks.options,
-    )(async (tx, adapter) => {
+    const open = createOpener(db, poolLimit, hooks.options);
+    return await open(async (tx, adapter) => {
       const { call, close, flush } = trackCalls(adapter);
       const enqueue: Enqueue = (job, ...args) =>
         call(async (inside) => {
@@ -115,12 +112,8 @@ export async function runTransaction<Db, Value>(
         });
       const publish: Publish = (event, ...args) =>
         call(async (inside) => {
-          const published = await publishIn(
-            inside,
-            event.event(...withoutTx(args, tx)),
-            hooks,
-            added,
-          );
+          const request = event.event(...withoutTx(args, tx));
+          const published = await publishIn(inside, request, hooks, added);
           relay ||= published.outbox !== undefined;
           dispatch ||= !!event['~options'].key;
           return published;
@@ -162,19 +155,8 @@ function withoutTx<Args extends readonly unknown[]>(given: Args, own: unknown): 
   );
 }
 
-interface Calls {
-  /** Runs one call of the caller. */
-  call<Value>(run: (inside: Transaction) => Promise<Value>): Promise<Value>;
-  /** Waits for all calls, also for those that the caller did not await. Throws if one has failed. */
-  flush(): Promise<void>;
-  /**
-   * From now on, nothing is sent. A call that comes late would otherwise use the connection after the rollback, and its job
-   * would exist.
-   */
-  close(): void;
-}
-
-function trackCalls(adapter: Transaction): Calls {
+/** Tracks the calls of a callback, because it may not await all of them. */
+function trackCalls(adapter: Transaction) {
   const calls: Promise<unknown>[] = [];
   let isOpen = true;
   const inside: Transaction = {
@@ -184,16 +166,17 @@ function trackCalls(adapter: Transaction): Calls {
     },
   };
   return {
-    call: (run) => {
+    call: <Value>(run: (inside: Transaction) => Promise<Value>): Promise<Value> => {
       const running = isOpen ? run(inside) : Promise.reject(hasEnded());
       running.catch(() => undefined); // `flush` reports it, even if the caller does not await the call.
       calls.push(running);
       return running;
     },
     flush: async () => {
-      // While it waits, the list can grow.
+      // Not `Promise.all`, because the list can grow while we wait.
       for (const running of calls) await running;
     },
+    // A late call would otherwise use the connection after the rollback, and its job would exist.
     close: () => {
       isOpen = false;
     },
@@ -425,7 +408,7 @@ function oneOf<Word extends string>(row: ResultRow, column: string, words: reado
  * Creates the statement that appends one event to the outbox. Other producers of the same aggregate wait until the commit, so
  * that its events stay in order.
  */
-export function appendStatement(event: NewEvent, producer: { readonly actor: string }): Statement {
+export function appendStatement(event: NewEvent, producer: Producer): Statement {
   return {
     text: `select ${selectList(COLUMNS)} from leasehold.append_event($1::text::uuid, $2::text, $3::text, $4::text, $5::text::jsonb, $6::text::bigint, $7::text::int, $8::text::jsonb, $9::text::timestamptz, $10::text, $11::text::int)`,
     values: newEventValues(event, producer.actor),

@@ -89,7 +89,7 @@ begin
     end if;
   end loop;
   v_paths := array(select leasehold.payload_path(w, true) from unnest(v_words) w);
-  v_ids := coalesce(v_ids, leasehold.candidate_jobs(p_filter, v_low, v_high, v_most_candidates));
+  v_ids := coalesce(v_ids, leasehold.candidate_jobs(p_filter, v_due, v_low, v_high, v_most_candidates));
   v_scan := case when v_ids is null then 100000 else v_most_candidates end;
   if v_words <> '{}' and coalesce(v_state, '') not in ('succeeded', 'cancelled') then
     select m.messages, m.last_id into v_messages, v_messages_end
@@ -200,7 +200,7 @@ $$;
 
 -- leasehold.candidate_jobs: the ids that leasehold.list_jobs has to examine, if an index can narrow them down; else null.
 -- Newest first, from p_low up to but not including p_high. With p_limit ids, more may follow. Internal.
-create or replace function leasehold.candidate_jobs(p_filter jsonb, p_low uuid, p_high uuid, p_limit int)
+create or replace function leasehold.candidate_jobs(p_filter jsonb, p_due text, p_low uuid, p_high uuid, p_limit int)
 returns uuid[]
 language plpgsql
 stable
@@ -208,15 +208,14 @@ as $$
 declare
   v_now constant timestamptz := clock_timestamp();
   v_state text := p_filter ->> 'state';
-  v_due text := coalesce(p_filter ->> 'due', case when p_filter ->> 'waiting_for' is not null then 'later' end);
   v_queue text := p_filter ->> 'queue';
-  v_due_after timestamptz := case when v_due = 'later' then v_now else '-infinity' end;
-  v_due_until timestamptz := case when v_due = 'now' then v_now else 'infinity' end;
+  v_due_after timestamptz := case when p_due = 'later' then v_now else '-infinity' end;
+  v_due_until timestamptz := case when p_due = 'now' then v_now else 'infinity' end;
   v_lanes smallint[] := case
     when v_state = 'running' or p_filter ->> 'lease' is not null then leasehold.lanes('leased')
     when v_state = 'escalated' then leasehold.lanes('with_person', 'escalated')
     when v_state = 'dead' then leasehold.lanes('dead')
-    when v_state = 'pending' or v_due is not null then leasehold.lanes('leased', 'urgent', 'high', 'normal', 'low', 'parked')
+    when v_state = 'pending' or p_due is not null then leasehold.lanes('leased', 'urgent', 'high', 'normal', 'low', 'parked')
     when p_filter ->> 'fingerprint' is not null
       then leasehold.lanes('leased', 'urgent', 'high', 'normal', 'low', 'with_person', 'escalated', 'dead', 'parked')
   end;
@@ -247,7 +246,7 @@ begin
           and x.run_at <= case when l.lane = leasehold.lane('leased') then v_now else v_due_until end
         union all
         select r.job_id from leasehold.running_leases(q.name, v_now, f) r where l.lane = leasehold.lane('leased')
-          and v_due is distinct from 'now'
+          and p_due is distinct from 'now'
         limit p_limit
       ) s
       limit p_limit
