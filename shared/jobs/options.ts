@@ -5,7 +5,7 @@
  * - `createOptionSchemas` checks the same options in the HTTP API, for single jobs, batches and schedules.
  * - `NewJob` is what `leasehold.enqueue_batch` reads. Its options derive from those schemas.
  *
- * Every other list of options is checked against `JobOptionName`. CONTRIBUTING.md has the recipe for a new one.
+ * The compiler checks other lists against `JobOptionName`. CONTRIBUTING.md has the recipe for a new one.
  *
  * The client and the dashboard import this file, so it imports only the types of zod.
  */
