@@ -5,6 +5,7 @@ import { waitAtMost } from '../../shared/lib/async.ts';
 import { isJsonMediaType } from '../../shared/lib/http.ts';
 import { parseJsonString, utf8Bytes } from '../../shared/lib/json.ts';
 import { BODY_TIMEOUT_MS, MAX_KEY_CHARS, MAX_REASON_CHARS } from '../../shared/lib/limits.ts';
+import { toFieldProblems } from '../../shared/lib/parse.ts';
 import type { StandardSchema } from '../../shared/lib/standard-schema.ts';
 import { webTimer } from '../../shared/lib/web-ports.ts';
 import type { Input, TurnPayload } from './messages.ts';
@@ -58,9 +59,10 @@ export async function readPost(request: Request, options: InputOptions): Promise
   const schema: StandardSchema = options.body ?? NO_BODY;
   const parsed = await schema['~standard'].validate(body);
   if (parsed.issues === undefined) return { input, version, body: parsed.value };
+  // Without the issue's code, for which `toFieldProblems` would replace the advice of `NO_BODY`.
   const { path = [], message = '' } = parsed.issues[0] ?? {};
-  const keys = path.map((key) => String(typeof key === 'object' ? key.key : key));
-  throw new Rejection(400, `${['body', ...keys].join('.')}: ${message}`);
+  const [problem] = toFieldProblems([{ path, message }], ['body']);
+  throw new Rejection(400, `${problem?.path}: ${message}`);
 }
 
 /** Counts the bytes that arrive, so the limit also holds without a `Content-Length`. */

@@ -31,12 +31,9 @@ interface ModelRequest {
 }
 
 export async function generateAnswer(request: ModelRequest): Promise<GenerateResult> {
+  const result = await tryModels(request, (model) => model.doGenerate(request.params));
   // The raw request and response would repeat the whole conversation in each step.
-  const {
-    request: _,
-    response,
-    ...answer
-  } = await tryModels(request, (model) => model.doGenerate(request.params));
+  const { request: _, response, ...answer } = result;
   const { body: _body, headers: _headers, ...metadata } = response ?? {};
   return { ...answer, response: metadata };
 }

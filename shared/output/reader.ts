@@ -259,11 +259,8 @@ export async function readPage(
   sql: Sql,
   from: { readonly job_id: string; readonly resets: number; readonly after: number },
 ): Promise<WatchPage | undefined> {
-  const found: (WatchPage & { readonly before: Record<string, string> }) | null = await callValue(
-    sql,
-    'watch_job',
-    from,
-  );
+  type Row = WatchPage & { readonly before: Record<string, string> };
+  const found: Row | null = await callValue(sql, 'watch_job', from);
   if (found === null) return undefined;
   const { before, ...page } = found;
   const mask = createStreamMask(before);

@@ -254,7 +254,7 @@ function toLogLine(first: unknown, second: unknown): { value: string; fields: Lo
     for (const one of [first, second]) {
       if (one === undefined || one === message) continue;
       if (one instanceof Error) value ||= String(one);
-      const plain = toPlain(one, new Set());
+      const plain = toPlain(one, []);
       const isRecord = hasFields(plain) && !Array.isArray(plain);
       Object.assign(
         fields,
@@ -267,12 +267,13 @@ function toLogLine(first: unknown, second: unknown): { value: string; fields: Lo
   }
 }
 
-function toPlain(given: unknown, parents: Set<unknown>, budget = { values: 10_000 }): unknown {
+function toPlain(given: unknown, parents: unknown[], budget = { values: 10_000 }): unknown {
   if (typeof given === 'string') return given.toWellFormed().replaceAll('\0', '\ufffd');
   if (!hasFields(given)) return typeof given === 'bigint' ? String(given) : given;
-  if (parents.has(given) || parents.size >= MAX_LOG_DEPTH || (budget.values -= 1) < 0)
+  if (parents.includes(given) || parents.length >= MAX_LOG_DEPTH || (budget.values -= 1) < 0)
     return '[left out]';
-  const inner = (value: unknown) => toPlain(value, new Set(parents).add(given), budget);
+  const path = [...parents, given];
+  const inner = (value: unknown) => toPlain(value, path, budget);
   if (given instanceof Error) {
     // No nested fields, because the error of an HTTP client has the credentials of its request there.
     const { name, message, stack, cause } = given;

@@ -91,6 +91,7 @@ const resolvedStep = named(
   z.object({ job_id: uuidText, name: z.string(), happened: z.boolean() }),
 );
 
+type Resolution = 'resolved' | 'running' | 'known' | 'not_found';
 export type JobChild = z.infer<typeof jobChild>;
 
 const ofJob = { queueCheck: 'job', params: { id: jobId }, errors: ['not_found'] } as const;
@@ -119,11 +120,8 @@ export const STEP_API = {
       example: { name: 'accepted', payload: { by: 'ada' } },
     },
     async ({ id: job_id, ...signal }, call) => {
-      const sent: SignalRow = await callRow(
-        call.sql,
-        'signal',
-        toArgs({ ...signal, job_id }, call),
-      );
+      const args = toArgs({ ...signal, job_id }, call);
+      const sent: SignalRow = await callRow(call.sql, 'signal', args);
       return toSignalResponse(sent, 'No job has this id.');
     },
   ),
@@ -175,15 +173,9 @@ export const STEP_API = {
       await requireOperatorOrLease(call, job_id);
       if (result !== undefined) await requirePublicJob(call, job_id);
       const step = { job_id, name, happened };
-      const outcome: 'resolved' | 'running' | 'known' | 'not_found' = await callValue(
-        call.sql,
-        'resolve_step',
-        {
-          ...step,
-          result: result === undefined ? null : JSON.stringify(result),
-          actor: call.actor,
-        },
-      );
+      const json = result === undefined ? null : JSON.stringify(result);
+      const args = { ...step, result: json, actor: call.actor };
+      const outcome: Resolution = await callValue(call.sql, 'resolve_step', args);
       switch (outcome) {
         case 'resolved':
           return { body: step };

@@ -3,6 +3,8 @@ import type { LoadedStep, Wait } from '../leases/store.ts';
 import type { StepResult } from './journal.ts';
 import type { CallState } from './next-action.ts';
 
+export type StepKey = Pick<LoadedStep, 'name' | 'kind'>;
+
 /** How a call gets its result. With neither a wait nor work, the result is checkpointed already. */
 export interface Task {
   readonly wait?: Wait | undefined;
@@ -43,7 +45,7 @@ export interface Branch {
   hasLost: boolean;
 }
 
-export interface StepCall extends Running, Pick<LoadedStep, 'name' | 'kind'> {
+export interface StepCall extends Running, StepKey {
   state: CallState;
   readonly task: Task;
   readonly branch: Branch | undefined;
