@@ -1,6 +1,5 @@
 /** Two deliveries of one event at the same time, in a forced order. */
 import { randomUUID } from 'node:crypto';
-import { setTimeout as pause } from 'node:timers/promises';
 import pg from 'pg';
 import { afterAll, afterEach, beforeAll, beforeEach, describe, expect, test } from 'vitest';
 
@@ -8,6 +7,7 @@ import { processOnceIn } from '../../shared/inbox/inbox.ts';
 import type { ProcessOutcome, Receipt } from '../../shared/inbox/inbox.ts';
 import { createTestDatabase } from '../support/database.ts';
 import type { TestDatabase } from '../support/database.ts';
+import { untilBlocked } from '../support/locks.ts';
 import { pgTransaction } from '../support/pg-transaction.ts';
 import { createNotes, notes } from '../transaction/support/notes.ts';
 
@@ -20,7 +20,6 @@ beforeEach(() => db.pool.query('truncate notes'));
 afterAll(() => db.drop());
 
 interface Delivery {
-  readonly pid: number;
   process(receipt: Receipt): Promise<ProcessOutcome<void>>;
   end(how: 'commit' | 'rollback'): Promise<void>;
 }
@@ -50,28 +49,13 @@ async function endSession(client: pg.Client, how: 'commit' | 'rollback'): Promis
 
 async function delivery(note: string): Promise<Delivery> {
   const client = await session();
-  const { rows } = await client.query<{ pid: number }>('select pg_backend_pid() as pid');
   return {
-    pid: rows[0]?.pid ?? 0,
     process: (receipt) =>
       processOnceIn(pgTransaction(client), receipt, async () => {
         await client.query('insert into notes (note) values ($1)', [note]);
       }),
     end: (how) => endSession(client, how),
   };
-}
-
-/** Resolves when the session waits for a lock. */
-async function untilBlocked({ pid }: Delivery): Promise<void> {
-  for (let look = 0; look < 1000; look += 1) {
-    const { rows } = await db.pool.query<{ blocked: boolean }>(
-      'select cardinality(pg_blocking_pids($1)) > 0 as blocked',
-      [pid],
-    );
-    if (rows[0]?.blocked) return;
-    await pause(5);
-  }
-  throw new Error('the session does not wait for anybody');
 }
 
 describe.each(['any', 'apply-newer-only', 'strict'] as const)('policy %s', (policy) => {
@@ -86,7 +70,7 @@ describe.each(['any', 'apply-newer-only', 'strict'] as const)('policy %s', (poli
     const event = receipt();
     expect(await first.process(event)).toMatchObject({ outcome: 'applied' });
     const waiting = second.process(event);
-    await untilBlocked(second);
+    await untilBlocked(db.pool);
     await first.end('commit');
     expect(await waiting).toEqual({ outcome: 'duplicate' });
     await second.end('commit');
@@ -98,7 +82,7 @@ describe.each(['any', 'apply-newer-only', 'strict'] as const)('policy %s', (poli
     const event = receipt();
     expect(await first.process(event)).toMatchObject({ outcome: 'applied' });
     const waiting = second.process(event);
-    await untilBlocked(second);
+    await untilBlocked(db.pool);
     await first.end('rollback');
     expect(await waiting).toMatchObject({ outcome: 'applied' });
     await second.end('commit');
@@ -146,7 +130,7 @@ describe('leasehold.lock_inbox_version', () => {
       outcome: 'applied',
     });
     const waiting = second.process(at(versions[1], aggregateId, policy));
-    await untilBlocked(second);
+    await untilBlocked(db.pool);
     await first.end(end);
     const outcome = await waiting;
     await second.end('commit');
@@ -175,7 +159,7 @@ describe('leasehold.lock_inbox_version', () => {
     ]);
     const two = await delivery('two');
     const waiting = two.process(at(2, aggregateId, 'strict'));
-    await untilBlocked(two);
+    await untilBlocked(db.pool);
     await endSession(parking, 'commit');
     expect(await waiting).toMatchObject({ outcome: 'applied' });
     await two.end('commit');
@@ -205,7 +189,7 @@ describe('leasehold.lock_inbox_version', () => {
     ]);
     const second = await delivery('two');
     const waiting = second.process(at(2, aggregateId, 'strict'));
-    await untilBlocked(second);
+    await untilBlocked(db.pool);
     await endSession(looking, 'commit');
     expect(await waiting).toMatchObject({ outcome: 'applied' });
     await second.end('commit');

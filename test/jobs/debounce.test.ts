@@ -8,6 +8,7 @@ import { enqueueBatch } from '../../shared/jobs/enqueue.ts';
 import { addJob, claimJob, makeDue, newJob } from '../sql/support/lease-core.ts';
 import { callStep } from '../sql/support/step-calls.ts';
 import { advanceClock } from '../support/clock.ts';
+import { untilBlocked } from '../support/locks.ts';
 import { createJobsHarness } from '../transaction/support/jobs-harness.ts';
 
 const schema = z.object({ id: z.string(), n: z.number() });
@@ -100,8 +101,7 @@ test('J.5 an add that waits for an open transaction replaces its job, and keeps 
          p_debounce_key => 'race', p_debounce_seconds => 60, p_max_wait_seconds => 60)`,
     );
     const adding = jobs.enqueue(sync, { id: 'race', n: 2 });
-    const waiting = `select from pg_stat_activity where datname = current_database() and wait_event_type = 'Lock'`;
-    await expect.poll(async () => (await pool.query(waiting)).rowCount).toBe(1);
+    await untilBlocked(pool);
     await other.query('commit');
     const { runAt } = await adding;
     expect(await read(rows[0]?.job_id)).toMatchObject({

@@ -9,6 +9,7 @@ import type { Middleware } from '../../functions/package/index.ts';
 import { leasehold } from '../../functions/package/node.ts';
 import { runOnce } from '../../functions/package/testing.ts';
 import { createCliHarness } from '../cli/support/cli-harness.ts';
+import { untilBlocked } from '../support/locks.ts';
 import { RecordingLog } from '../unit/support/recording-log.ts';
 
 const schema = z.object({ user: z.string(), ref: z.string().default(() => crypto.randomUUID()) });
@@ -100,8 +101,7 @@ test('J.8 a repeat with the same id adds nothing twice, also while the first is 
   const { again } = await jobs.transaction(pool, async (_tx, _add, publish) => {
     await publish(signedUp, { user: 'twice' }, { id });
     const repeat = jobs.publish(signedUp, { user: 'twice' }, { id });
-    const waiting = `select from pg_stat_activity where datname = current_database() and wait_event_type = 'Lock'`;
-    await expect.poll(async () => (await pool.query(waiting)).rowCount).toBe(1);
+    await untilBlocked(pool);
     return { again: repeat };
   });
   expect((await again).jobs).toMatchObject([{ outcome: 'exists' }, { outcome: 'exists' }]);

@@ -3,10 +3,11 @@ import { Console } from 'node:console';
 import { PassThrough } from 'node:stream';
 import fc from 'fast-check';
 import { pino } from 'pino';
-import { afterAll, beforeEach, expect, onTestFinished, test } from 'vitest';
+import { afterAll, beforeEach, expect, onTestFinished, test, vi } from 'vitest';
 import winston from 'winston';
 import { z } from 'zod';
 
+import { createJsonLogger } from '../../functions/logger.ts';
 import { defineEvent, defineJob, RetryAfter, unchecked } from '../../functions/package/index.ts';
 import type { Backoff, Job, JobContext, Logger } from '../../functions/package/index.ts';
 import { leasehold } from '../../functions/package/node.ts';
@@ -215,6 +216,22 @@ test.each<[string, (stream: PassThrough) => Logger]>([
   }
   expect(text.split(id).length).toBeGreaterThan(4);
 });
+
+test.each(['info', 'warn', 'error'] as const)(
+  'the default logger writes one line of JSON to console.%s',
+  (level) => {
+    const print = vi.spyOn(console, level).mockReturnValue();
+    onTestFinished(() => print.mockRestore());
+    const log = createJsonLogger({ now: () => 0 });
+    log[level]('job_failed', { attempt: 2, error: 'one\ntwo', cause: undefined });
+    log[level]('stopped');
+    const start = `{"time":"1970-01-01T00:00:00.000Z","level":"${level}"`;
+    expect(print.mock.calls).toEqual([
+      [`${start},"event":"job_failed","attempt":2,"error":"one\\ntwo"}`],
+      [`${start},"event":"stopped"}`],
+    ]);
+  },
+);
 
 test('an option that a call would ignore is an error, and so is a filter that would match too much', async () => {
   const job = defineJob({ type: 'job' });

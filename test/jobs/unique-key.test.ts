@@ -5,6 +5,7 @@ import { defineJob } from '../../functions/package/index.ts';
 import { enqueueBatch } from '../../shared/jobs/enqueue.ts';
 import type { NewJob } from '../../shared/jobs/options.ts';
 import { newJob } from '../sql/support/lease-core.ts';
+import { untilBlocked } from '../support/locks.ts';
 import { createJobsHarness } from '../transaction/support/jobs-harness.ts';
 
 const schema = z.object({ event: z.string(), cents: z.number().optional() });
@@ -99,8 +100,7 @@ test.each([
         await tx.query('select 1');
         return added;
       });
-      const waiting = `select from pg_stat_activity where datname = current_database() and wait_event_type = 'Lock'`;
-      await expect.poll(async () => (await pool.query(waiting)).rowCount).toBe(1);
+      await untilBlocked(pool);
       await other.query(end);
       const added = await second;
       expect([added.outcome, added.id === first?.job_id]).toEqual([outcome, end === 'commit']);

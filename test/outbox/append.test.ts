@@ -2,6 +2,7 @@ import type pg from 'pg';
 import { uuidv7 } from 'uuidv7';
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 
+import { untilBlocked } from '../support/locks.ts';
 import { appendIn } from './support/append-in.ts';
 import { createTestDatabase } from '../support/database.ts';
 import type { TestDatabase } from '../support/database.ts';
@@ -139,23 +140,13 @@ describe('versions of an aggregate', () => {
       isThrough = true;
       return event;
     });
-    await untilBlocked();
+    await untilBlocked(db.pool);
     expect(isThrough).toBe(false);
     await client.query('commit');
     client.release();
     expect((await waiting).version).toBe(2);
     expect(await versionsOf('slow')).toEqual([1, 2]);
   });
-
-  async function untilBlocked(): Promise<void> {
-    for (;;) {
-      const { rows } = await db.pool.query(
-        `select 1 from pg_stat_activity where wait_event_type = 'Lock' and query like '%append_event%'
-           and datname = current_database()`,
-      );
-      if (rows.length > 0) return;
-    }
-  }
 });
 
 describe('an event that is appended twice', () => {

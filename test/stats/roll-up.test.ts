@@ -5,6 +5,7 @@ import { listErrors, readStats } from '../../shared/stats/stats.ts';
 import { addJob } from '../sql/support/lease-core.ts';
 import { advanceClock, shareClock } from '../support/clock.ts';
 import { createTestDatabase } from '../support/database.ts';
+import { untilBlocked } from '../support/locks.ts';
 import { waitForStableLog } from '../support/stable-log.ts';
 import { addCompletions, rollUpAll } from './support/history.ts';
 
@@ -79,8 +80,7 @@ test.each(['commit', 'rollback'])(
     await waitForStableLog(db.sql);
     await session.query('begin; select leasehold.roll_up_stats(100)');
     const second = rollUpStats(db.sql, { calls: 1 });
-    const blocked = `select from pg_stat_activity where datname = current_database() and wait_event_type = 'Lock'`;
-    await expect.poll(() => rows(blocked), { timeout: 20_000 }).toHaveLength(1);
+    await untilBlocked(db.pool);
     await session.query(end);
     await second;
     expect(await done(end)).toBe(5);

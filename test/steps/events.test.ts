@@ -8,6 +8,7 @@ import { defineEvent, defineJob, unchecked } from '../../functions/package/index
 import { rehearse, runOnce } from '../../functions/package/testing.ts';
 import { wakeParents } from '../sql/support/step-calls.ts';
 import { advanceAllClocks } from '../support/clock.ts';
+import { untilBlocked } from '../support/locks.ts';
 import { createJobsHarness } from '../transaction/support/jobs-harness.ts';
 import { double } from './support/steps-harness.ts';
 import type { Script } from './support/steps-harness.ts';
@@ -291,8 +292,7 @@ test('R.6 a cancel that commits between the lock and the lease of a claim starts
     const claim = pool.query(
       `select job_id from leasehold.claim('draft', 'worker', gen_random_uuid())`,
     );
-    const waiting = `select from pg_locks where relation = 'leasehold.job_events'::regclass and not granted`;
-    await expect.poll(async () => (await pool.query(waiting)).rowCount).not.toBe(0);
+    await untilBlocked(pool);
     const list = `insert into leasehold.jobs_to_cancel (cancel_id, job_id, actor) values ($1, $1, 'app')`;
     await gate.query(list, [id]);
     await gate.query('commit');

@@ -5,6 +5,7 @@ import { AskPerson, defineJob, PermanentError, unchecked } from '../../functions
 import type { EnqueueOptions, JobContext, StepContext } from '../../functions/package/index.ts';
 import { claimJob } from '../sql/support/lease-core.ts';
 import { advanceAllClocks } from '../support/clock.ts';
+import { untilBlocked } from '../support/locks.ts';
 import { createJobsHarness } from '../transaction/support/jobs-harness.ts';
 import { ManualClock } from '../unit/support/manual-clock.ts';
 
@@ -400,8 +401,7 @@ describe('T.2 a job runs again as a new job', () => {
       [old],
     );
     const second = jobs.rerun(old);
-    const waiting = `select from pg_stat_activity where datname = current_database() and wait_event_type = 'Lock'`;
-    await expect.poll(async () => (await pool.query(waiting)).rowCount).toBe(1);
+    await untilBlocked(pool);
     await first.query('commit');
     first.release();
     expect(await second).toEqual({ outcome: 'added', ...added.rows[0] });

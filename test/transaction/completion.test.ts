@@ -13,6 +13,7 @@ import {
   tryClaim,
 } from '../sql/support/lease-core.ts';
 import type { TestDatabase } from '../support/database.ts';
+import { untilBlocked } from '../support/locks.ts';
 import { faultyPool } from './support/faulty-pool.ts';
 import type { AroundCommit } from './support/faulty-pool.ts';
 import { heldLease } from './support/held-lease.ts';
@@ -178,14 +179,4 @@ async function finish(lease: HeldLease, note: string, around: AroundCommit = {})
     await tx.query('insert into notes (note) values ($1)', [note]);
     return note;
   });
-}
-
-/** Waits until a statement in this database waits for a lock. */
-async function untilBlocked(pool: pg.Pool): Promise<void> {
-  for (;;) {
-    const { rowCount } = await pool.query(
-      `select 1 from pg_stat_activity where datname = current_database() and wait_event_type = 'Lock'`,
-    );
-    if (rowCount !== 0) return;
-  }
 }

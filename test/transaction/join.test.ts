@@ -9,6 +9,7 @@ import type { JobContext } from '../../functions/package/index.ts';
 import { runOnce } from '../../functions/package/testing.ts';
 import { advanceClock } from '../support/clock.ts';
 import { createTestDatabase } from '../support/database.ts';
+import { untilBlocked } from '../support/locks.ts';
 import { DRIVERS, openDriver } from './support/drivers.ts';
 import type { Driver } from './support/drivers.ts';
 import { HOSTS } from './support/hosts.ts';
@@ -236,9 +237,7 @@ test('N.1 leasehold.announce_commit, leasehold.wait_for_commits and leasehold.an
   expect(await nextIn()).toBeCloseTo(60);
   // This poll has its snapshot from before the commit, and tries the locks after it.
   const polling = nextIn('from pg_advisory_xact_lock(1)');
-  await expect
-    .poll(() => db.pool.query('select from pg_locks where not granted'))
-    .toMatchObject({ rowCount: 1 });
+  await untilBlocked(db.pool);
   await tx.query('commit');
   expect(await polling).toBeCloseTo(0.5);
   expect(await nextIn()).toBeNull();

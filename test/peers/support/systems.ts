@@ -9,7 +9,7 @@ import type { TestDatabase } from '../../support/database.ts';
 import { RecordingLog } from '../../unit/support/recording-log.ts';
 
 /** The peers are not installed with the project, so the compiler does not know them. */
-export type Untyped = any; // oxlint-disable-line typescript/no-explicit-any -- see above
+export type Untyped = any; // oxlint-disable-line typescript/no-explicit-any -- the peers' types are not installed
 
 /** One side of a row of a "Coming from" table. */
 export interface Side {

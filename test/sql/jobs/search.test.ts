@@ -5,6 +5,7 @@ import { callRow, callValue } from '../../../shared/database/call-sql.ts';
 import type { JobSearchPage } from '../../../shared/jobs/schemas.ts';
 import { advanceClock } from '../../support/clock.ts';
 import { createTestDatabase } from '../../support/database.ts';
+import { untilBlocked } from '../../support/locks.ts';
 import { addJob, claimJob } from '../support/lease-core.ts';
 
 const db = await createTestDatabase();
@@ -109,8 +110,7 @@ describe('behind many newer jobs', () => {
     const gate = await db.pool.connect();
     await gate.query('begin; lock leasehold.jobs');
     const searching = pages({ search: 'id:cus_4711' });
-    const waiting = `select from pg_stat_activity where datname = current_database() and wait_event_type = 'Lock'`;
-    await expect.poll(async () => (await db.pool.query(waiting)).rowCount).toBe(1);
+    await untilBlocked(db.pool);
     await advanceClock(db.pool, '101 ms');
     await gate.query('commit');
     gate.release();

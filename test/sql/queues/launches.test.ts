@@ -4,6 +4,7 @@ import { afterAll, beforeEach, describe, expect, test } from 'vitest';
 
 import { callSql } from '../../../shared/database/call-sql.ts';
 import { createTestDatabase } from '../../support/database.ts';
+import { untilBlocked } from '../../support/locks.ts';
 import { addJob, claimJob, expireLease } from '../support/lease-core.ts';
 
 const db = await createTestDatabase();
@@ -100,10 +101,7 @@ describe('W.1 leasehold.elect_leader', () => {
     try {
       await first.query(`begin; select leasehold.elect_leader('["q"]', '${one}', 600)`);
       const second = elect(other);
-      const waiting = `select from pg_stat_activity where datname = current_database() and wait_event_type = 'Lock'`;
-      await expect
-        .poll(async () => (await pool.query(waiting)).rowCount, { timeout: 20_000 })
-        .toBe(1);
+      await untilBlocked(pool);
       await first.query('commit');
       expect(await second).toBe(false);
     } finally {

@@ -5,6 +5,7 @@ import { afterAll, beforeEach, describe, expect, test } from 'vitest';
 import { callSql } from '../../../shared/database/call-sql.ts';
 import type { Args } from '../../../shared/database/call-sql.ts';
 import { createTestDatabase } from '../../support/database.ts';
+import { untilBlocked } from '../../support/locks.ts';
 import { addJob, claimJob, expireLease } from '../support/lease-core.ts';
 
 const db = await createTestDatabase();
@@ -65,10 +66,7 @@ describe('M.4 leasehold.claim with leasehold.slots_left', () => {
         `begin; select leasehold.claim('a', 'w', gen_random_uuid(), p_limit => 2, p_max_concurrency => 2)`,
       );
       const second = claim('b');
-      const waiting = `select from pg_stat_activity where datname = current_database() and wait_event_type = 'Lock'`;
-      await expect
-        .poll(async () => (await pool.query(waiting)).rowCount, { timeout: 20_000 })
-        .toBe(1);
+      await untilBlocked(pool);
       await claimJob(sql, 'c');
       await first.query('commit');
       expect(await second).toBe(0);

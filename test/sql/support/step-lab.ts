@@ -1,5 +1,5 @@
 import { uuidv7 } from 'uuidv7';
-import { afterAll, beforeEach, vi } from 'vitest';
+import { afterAll, beforeEach } from 'vitest';
 
 import { callRow, callValue } from '../../../shared/database/call-sql.ts';
 import type { NewJob } from '../../../shared/jobs/options.ts';
@@ -8,6 +8,7 @@ import type { QueueSettings } from '../../../shared/queues/settings.ts';
 import { advanceClockTo } from '../../support/clock.ts';
 import { createTestDatabase } from '../../support/database.ts';
 import type { TestDatabase } from '../../support/database.ts';
+import { untilBlocked } from '../../support/locks.ts';
 import { addJob, claimJob, snapshot, tryClaimAsPerson } from './lease-core.ts';
 import type { Lease } from './lease-core.ts';
 import { callStep, sendSignal } from './step-calls.ts';
@@ -180,11 +181,7 @@ class StepLab {
 
   /** Resolves when this many connections wait for a lock. */
   async untilBlocked(count: () => number): Promise<void> {
-    const blocked = `select count(*)::int from pg_stat_activity where datname = current_database() and wait_event_type = 'Lock'`;
-    await vi.waitUntil(async () => (await this.value(blocked)) === count(), {
-      interval: 2,
-      timeout: 20_000,
-    });
+    await untilBlocked(this.db.pool, count);
   }
 
   async inTransaction<Result>(run: (sql: Sql) => Promise<Result>): Promise<Result> {
