@@ -31,7 +31,7 @@ export const CHANGES: ToolAnnotations = {
 };
 
 /** A call that changes something, and that agents can safely repeat. */
-export const REPEATABLE: ToolAnnotations = { ...CHANGES, idempotentHint: true };
+export const IDEMPOTENT: ToolAnnotations = { ...CHANGES, idempotentHint: true };
 
 interface ToolTexts {
   /** In snake_case. */

@@ -20,7 +20,7 @@ import {
   leaseOutput,
   pick,
   READ_ONLY,
-  REPEATABLE,
+  IDEMPOTENT,
   requestOfJob,
   tool,
 } from './tool.ts';
@@ -253,7 +253,7 @@ const resolveStep = tool({
     'Records the outcome of a step that `get_job` shows as uncertain. Never guess: ask the person, or look in the other system. ' +
     'Then continue the job with `send_back` or `retry`. For a person, take the job with `claim_as_person` first.',
   scope: ['operate', 'human'],
-  hints: REPEATABLE,
+  hints: IDEMPOTENT,
   input: z.strictObject({
     job_id: job,
     ...pick(STEP_API.resolveStep.body, {
@@ -297,7 +297,7 @@ const rerun = tool({
     'Replaces a dead or escalated job by a new one with the same payload and keys. All steps run again, with new idempotency keys, ' +
     'so use it only if the old job has undone its work. Returns the `id` of the new job.',
   scope: 'operate',
-  hints: { ...REPEATABLE, destructiveHint: true },
+  hints: { ...IDEMPOTENT, destructiveHint: true },
   input: z.strictObject({ job_id: job, reason }),
   output: DEAD_JOB_API.rerunJob.responses[200].body,
   request: (input) => requestOfJob('rerunJob', input),
@@ -310,7 +310,7 @@ const cancel = tool({
     'Ends a job and its descendants for good. A running job stops at its next write or heartbeat. For a person, take the job with ' +
     '`claim_as_person` first.',
   scope: ['operate', 'human'],
-  hints: { ...REPEATABLE, destructiveHint: true },
+  hints: { ...IDEMPOTENT, destructiveHint: true },
   input: z.strictObject({
     job_id: job,
     reason,
@@ -370,7 +370,7 @@ const sendBack = tool({
     'Sends a job that waited for a person back to its queue, with new attempts. The next worker gets the note with the job. ' +
     `Use it to answer the question of an agent. Take the job with \`claim_as_person\` first. ${FOR_A_PERSON}`,
   scope: 'human',
-  hints: REPEATABLE,
+  hints: IDEMPOTENT,
   input: z.strictObject({
     ...leaseFields,
     note: LEASE_API.sendBackLease.body.shape.note.describe("The person's answer or advice."),

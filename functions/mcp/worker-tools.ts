@@ -20,7 +20,7 @@ import {
   leaseFields,
   leaseOutput,
   pick,
-  REPEATABLE,
+  IDEMPOTENT,
   requestOfJob,
   tool,
 } from './tool.ts';
@@ -156,7 +156,7 @@ const complete = tool({
     '`fail` or `ask_a_human`. You can safely repeat the call if you lost its response. ' +
     `The outcome \`cancelled\` means that someone had cancelled the job; there is nothing left to do. ${LOST}`,
   scope: ['work', 'human'],
-  hints: REPEATABLE,
+  hints: IDEMPOTENT,
   input: z.strictObject({
     ...leaseFields,
     ...pick(completeLease.body, {
@@ -177,7 +177,7 @@ const fail = tool({
     '`run_at`), `escalated` (people have the job now), `dead` (no more retries) or `cancelled`. ' +
     `If only a person can help, use \`ask_a_human\`. If you just do not want the job, use \`release\`. ${LOST}`,
   scope: 'work',
-  hints: REPEATABLE,
+  hints: IDEMPOTENT,
   input: z.strictObject({
     ...leaseFields,
     code: reportedText(MAX_ERROR_CODE_CHARS).describe(
@@ -209,7 +209,7 @@ const release = tool({
     'Returns the job at once, so that any worker can take it. It uses up no attempt. Use it for a job that is not for you, or when ' +
     `you have to stop. After 1,000 releases, the job goes to people. For failures, use \`fail\`. ${LOST}`,
   scope: ['work', 'human'],
-  hints: REPEATABLE,
+  hints: IDEMPOTENT,
   input: z.strictObject({
     ...leaseFields,
     ...pick(releaseLease.body, { reason: 'Why you return it, for people.' }),
@@ -226,7 +226,7 @@ const snooze = tool({
     'wait for something else. The number of snoozes per job is limited. If you reach the limit, use `fail` or `ask_a_human`. ' +
     LOST,
   scope: 'work',
-  hints: REPEATABLE,
+  hints: IDEMPOTENT,
   input: z.strictObject({
     ...leaseFields,
     ...pick(snoozeLease.body, {
@@ -248,7 +248,7 @@ const askAHuman = tool({
     'The outcome is `escalated`, or `cancelled` if the job was cancelled before. The outcome `lease_lost` means that the job ' +
     'was no longer yours.',
   scope: 'work',
-  hints: REPEATABLE,
+  hints: IDEMPOTENT,
   input: z.strictObject({
     ...leaseFields,
     ...pick(escalateLease.body, {
