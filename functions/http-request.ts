@@ -29,7 +29,7 @@ import {
 import { isHostList } from '../shared/lib/targets.ts';
 import { traceHeaders } from '../shared/lib/tracing.ts';
 import { webTimer } from '../shared/lib/web-ports.ts';
-import { signWebhookWithAll } from '../shared/lib/webhook.ts';
+import { signWebhook } from '../shared/lib/webhook.ts';
 import { readOptions } from './extension.ts';
 import type { PartOptions } from './extension.ts';
 
@@ -117,7 +117,7 @@ export function httpRequest<const Type extends string = 'http.request'>(
       timer: webTimer,
       leftMs: context.timeLeftMs(),
     });
-    const text = safeText(start.text, MAX_RESPONSE_BYTES);
+    const text = safeText(start, MAX_RESPONSE_BYTES);
     if (isSuccessStatus(response.status)) return { status: response.status, body: text };
     throw toFailure(response, text, context.clock.now());
   };
@@ -146,17 +146,22 @@ async function send(
   context: JobContext,
   { secrets, ...policy }: ReturnType<typeof parseOptions>,
 ): Promise<Response> {
-  const { url, method = 'POST', body: value } = job.payload;
+  const { url, method = 'POST', headers: requested = {}, body: value } = job.payload;
   const body = method === 'GET' || value === undefined ? '' : JSON.stringify(value);
   const keys = secrets.map((key) => key.reveal());
   const id = context.idempotencyKey;
-  const headers = toHeaders(job.payload.headers ?? {}, {
+  const own = {
     ...traceHeaders(job.headers),
-    ...(await signWebhookWithAll(keys, { id, body, nowMs: context.clock.now() })),
+    ...(await signWebhook(keys, { id, body, nowMs: context.clock.now() })),
     'idempotency-key': id,
     'leasehold-fencing-token': context.fencingToken,
     'leasehold-attempt': String(job.attempt),
-  });
+  };
+  const headers = new Headers({ 'content-type': 'application/json', 'user-agent': 'Leasehold' });
+  // Our own headers come last, so that they replace those of the payload.
+  for (const [name, text] of [...Object.entries(requested), ...Object.entries(own)]) {
+    if (!RESERVED_HEADERS.has(name.toLowerCase())) headers.set(name, text);
+  }
   try {
     return await context.fetch(url, { method, headers, ...(body !== '' && { body }) }, policy);
   } catch (cause) {
@@ -165,18 +170,6 @@ async function send(
     const message = `The receiver did not respond${networkReason(cause)}.`;
     throw new TransientError('http_unreachable', message, { cause });
   }
-}
-
-/** Our own headers come last, so that they replace those of the payload. */
-function toHeaders(
-  requested: Readonly<Record<string, string>>,
-  own: Readonly<Record<string, string>>,
-): Headers {
-  const headers = new Headers({ 'content-type': 'application/json', 'user-agent': 'Leasehold' });
-  for (const [name, value] of [...Object.entries(requested), ...Object.entries(own)]) {
-    if (!RESERVED_HEADERS.has(name.toLowerCase())) headers.set(name, value);
-  }
-  return headers;
 }
 
 function toFailure(response: Response, text: string, nowMs: number): Error {

@@ -17,7 +17,7 @@ import { sendSignal, signalPage } from './signal-url.ts';
 const dashboardHome: Route = {
   method: 'GET',
   path: '/dashboard',
-  access: { kind: 'public' },
+  access: 'public',
   database: false,
   handle: shell,
 };
@@ -74,7 +74,7 @@ function shell(context: RouteContext, { mount = AT_ROOT }: HttpDeps): Response |
 const dashboardAsset: Route = {
   method: 'GET',
   path: '/dashboard/assets/:name',
-  access: { kind: 'public' },
+  access: 'public',
   database: false,
   handle: (context) => serveAsset(context, context.req.param('name') ?? ''),
 };
@@ -100,7 +100,7 @@ function isAmong(etag: string, list = ''): boolean {
 const readSession: Route = {
   method: 'GET',
   path: '/dashboard/session',
-  access: { kind: 'any_token' },
+  access: 'any_token',
   database: false,
   handle: (context) => {
     const queues = context.get('queues');

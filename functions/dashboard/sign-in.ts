@@ -2,6 +2,7 @@ import { deleteCookie, setCookie } from 'hono/cookie';
 import { html } from 'hono/html';
 import type { ContentfulStatusCode } from 'hono/utils/http-status';
 
+import { PROBLEMS } from '../../shared/lib/error-codes.ts';
 import { LeaseholdError } from '../../shared/lib/errors.ts';
 import { isSecureUrl } from '../../shared/lib/http.ts';
 import { MAX_SESSION_SECONDS, MAX_SESSION_TOKEN_CHARS } from '../../shared/lib/limits.ts';
@@ -9,7 +10,6 @@ import { effectiveScopes } from '../../shared/lib/names.ts';
 import { callerUrl, requireSameOrigin, sessionCookie } from '../http/auth.ts';
 import { readBody } from '../http/body.ts';
 import { toAddress, isDashboardRoute, toRoutePath } from '../http/mount.ts';
-import { PROBLEMS } from '../http/problems.ts';
 import type { HttpDeps, Route, RouteContext } from '../http/route.ts';
 import { isDevToken, verifyToken, type VerifiedToken } from '../http/tokens.ts';
 import { dashboardPage } from './page.ts';
@@ -26,7 +26,7 @@ const FORM_TYPE = /^application\/x-www-form-urlencoded(?:;|$)/i;
 export const signInPage: Route = {
   method: 'GET',
   path: PATH,
-  access: { kind: 'public' },
+  access: 'public',
   database: false,
   handle: async (context, deps) => {
     const { next, token = '' } = context.req.query();
@@ -40,7 +40,7 @@ export const signInPage: Route = {
 export const signIn: Route = {
   method: 'POST',
   path: PATH,
-  access: { kind: 'public' },
+  access: 'public',
   database: false,
   idempotencyKey: 'ignored',
   handle: async (context, deps) => {
@@ -196,7 +196,7 @@ function appSignIn(context: RouteContext, next: string | undefined) {
 export const signOut: Route = {
   method: 'POST',
   path: '/dashboard/sign-out',
-  access: { kind: 'public' },
+  access: 'public',
   database: false,
   idempotencyKey: 'ignored',
   handle: (context) => {

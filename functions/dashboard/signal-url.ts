@@ -27,7 +27,7 @@ const USES = { max: 5, ms: 3_600_000 };
 
 const route = {
   path: '/dashboard/signal/:token',
-  access: { kind: 'public' },
+  access: 'public',
   database: false,
 } as const;
 

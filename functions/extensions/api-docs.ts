@@ -14,7 +14,7 @@ export const apiDocs: Extension = {
     {
       method: 'GET',
       path: '/openapi.json',
-      access: { kind: 'public' },
+      access: 'public',
       database: false,
       handle: (_, { mount }) => {
         const url = mount?.api || '/';

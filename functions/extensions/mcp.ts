@@ -15,7 +15,7 @@ const anyMessage = z.custom<JsonValue>((value) => value !== undefined);
 const messages: Route = {
   method: 'POST',
   path: '/mcp',
-  access: { kind: 'any_token' },
+  access: 'any_token',
   database: false, // it calls the API, and those calls check the schema
   idempotencyKey: 'ignored',
   handle: async (context, deps) => {

@@ -3,7 +3,7 @@
  *
  * A request takes these steps:
  *
- * 1. It gets a request id, and its trace context is read. A service of its own insists on https.
+ * 1. It gets a request id. A service of its own insists on https.
  * 2. The router finds its route. auth.ts identifies the caller, and checks the route's scopes.
  * 3. A known caller may send a larger body, and counts against the rate limit.
  * 4. If the route uses the database, the version of the schema is checked.
@@ -26,11 +26,12 @@ import { groupBy } from '../../shared/lib/collections.ts';
 import { HttpError, LeaseholdError } from '../../shared/lib/errors.ts';
 import { isSecureUrl } from '../../shared/lib/http.ts';
 import type { Ids } from '../../shared/lib/ports.ts';
-import { logWith, readTraceContext } from '../../shared/lib/tracing.ts';
+import { logWith } from '../../shared/lib/tracing.ts';
 import { DASHBOARD_ROUTES } from '../dashboard/routes.ts';
 import { authorise } from './auth.ts';
 import { OPEN_BODY, TOKEN_BODY } from './body.ts';
 import { withIdempotencyKey } from './idempotency.ts';
+import { isDashboardRoute } from './mount.ts';
 import { toRoutes } from './operations.ts';
 import { failureResponse, problemResponse } from './problems.ts';
 import type { AppEnv, HttpDeps, Route, RouteContext } from './route.ts';
@@ -81,14 +82,12 @@ function buildApp(routes: readonly Route[]): HonoBase<AppEnv> {
   const app = new HonoBase<AppEnv>({ router: new TrieRouter() });
 
   app.use(async (context, next) => {
-    const deps = context.env;
+    const { env: deps, req } = context;
     const startedAt = deps.clock.now();
-    context.set('requestId', getRequestId(context.req.header('x-request-id'), deps.ids));
+    context.set('requestId', getRequestId(req.header('x-request-id'), deps.ids));
     context.set('startedAt', startedAt);
     context.set('bodyLimit', OPEN_BODY);
     context.set('callApp', async (request) => await app.fetch(request, deps));
-    const { req } = context;
-    context.set('trace', readTraceContext(req.header('traceparent'), req.header('tracestate')));
     await next();
     // Not `context.header`, which copies the response for each header, and turns its body into a stream.
     const { headers } = context.res;
@@ -98,12 +97,14 @@ function buildApp(routes: readonly Route[]): HonoBase<AppEnv> {
     headers.set('cross-origin-resource-policy', 'same-origin');
     if (!headers.has('content-security-policy'))
       headers.set('content-security-policy', "frame-ancestors 'none'");
-    setTransportSecurity(context);
+    // HSTS for one year, and for this host only, because we do not control other hosts of the domain.
+    if (deps.mount === undefined && req.url.startsWith('https:'))
+      headers.set('strict-transport-security', 'max-age=31536000');
     // A HEAD response has no reader. Cancel the body, or a stream would run to its end.
-    if (context.req.method === 'HEAD') await context.res.body?.cancel();
+    if (req.method === 'HEAD') await context.res.body?.cancel();
     deps.log.info('request_served', {
       request_id: context.get('requestId'),
-      method: context.req.method,
+      method: req.method,
       route: context.get('route'),
       actor: context.get('actor'),
       status: context.res.status,
@@ -127,7 +128,7 @@ function buildApp(routes: readonly Route[]): HonoBase<AppEnv> {
         context.set('queues', caller.queues);
         context.set('expiresAtMs', caller.expiresAtMs);
         context.set('scopes', caller.scopes);
-        if (route.access.kind !== 'public') {
+        if (route.access !== 'public') {
           const maxBytes = route.largestBody?.() ?? TOKEN_BODY.maxBytes;
           context.set('bodyLimit', { ...TOKEN_BODY, maxBytes });
           await checkRate(deps, { actor: caller.actor, method: route.method, route: path });
@@ -140,9 +141,9 @@ function buildApp(routes: readonly Route[]): HonoBase<AppEnv> {
       });
     }
     app.all(path, () => {
-      throw new HttpError('method_not_allowed', `This path supports ${listMethods(pathRoutes)}.`, {
-        allow: listMethods(pathRoutes),
-      });
+      const methods = pathRoutes.map(({ method }) => (method === 'GET' ? 'GET, HEAD' : method));
+      const allow = methods.join(', ');
+      throw new HttpError('method_not_allowed', `This path supports ${allow}.`, { allow });
     });
   }
 
@@ -181,10 +182,6 @@ function groupByPath(routes: readonly Route[]): readonly (readonly [string, read
   return groups.toSorted(([one], [other]) => isPattern(one) - isPattern(other));
 }
 
-function listMethods(routes: readonly Route[]): string {
-  return routes.flatMap(({ method }) => (method === 'GET' ? ['GET', 'HEAD'] : [method])).join(', ');
-}
-
 /**
  * Returns the id that finds a request in the log: the caller's `X-Request-Id` if it is short and plain, otherwise a new one.
  * The check matters because the id is written to the log.
@@ -193,16 +190,11 @@ function getRequestId(sent: string | undefined, ids: Ids): string {
   return sent !== undefined && /^[A-Za-z0-9._-]{1,64}$/.test(sent) ? sent : ids.uuidv7();
 }
 
-/** Pages for people are redirected to https. Programs get an error, so that their authors notice. */
-const PAGE = /^\/dashboard(?:\/|$)/;
-/** One year, for this host only: we do not control other hosts of the domain. */
-const STRICT_TRANSPORT_SECURITY = 'max-age=31536000';
-
 /**
  * For a service of its own. An app with Leasehold under a path decides about https itself.
  *
  * Rejects plain http from other machines before anything checks the credential, because others may have read it on the way.
- * A person who opens a page is redirected to https.
+ * A person who opens a page is redirected to https. Programs get an error, so that their authors notice.
  *
  * The protocol comes from the request's URL, which the platform sets. `x-forwarded-proto` is ignored, because any caller can
  * send it.
@@ -211,10 +203,10 @@ const STRICT_TRANSPORT_SECURITY = 'max-age=31536000';
  * @throws {LeaseholdError} `https_required`
  */
 function requireHttps(context: RouteContext): Response | undefined {
-  if (context.env.mount !== undefined || isHttps(context)) return undefined;
+  if (context.env.mount !== undefined || context.req.url.startsWith('https:')) return undefined;
   const url = new URL(context.req.url);
   if (isSecureUrl(url)) return undefined;
-  if (['GET', 'HEAD'].includes(context.req.method) && PAGE.test(url.pathname)) {
+  if (['GET', 'HEAD'].includes(context.req.method) && isDashboardRoute(url.pathname)) {
     url.protocol = 'https:';
     url.port = '';
     return context.redirect(url.href, 308);
@@ -223,14 +215,4 @@ function requireHttps(context: RouteContext): Response | undefined {
     'https_required',
     'Use https:// for this address. If you sent a token by http://, replace it: others may have read it.',
   );
-}
-
-/** Makes browsers use https from now on for the whole host, even when a person types the address without it. */
-function setTransportSecurity(context: RouteContext): void {
-  if (context.env.mount !== undefined || !isHttps(context)) return;
-  context.res.headers.set('strict-transport-security', STRICT_TRANSPORT_SECURITY);
-}
-
-function isHttps({ req }: RouteContext): boolean {
-  return req.url.startsWith('https:');
 }

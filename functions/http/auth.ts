@@ -1,5 +1,5 @@
 /**
- * Who is calling, and may they? A caller has one of three credentials, which are tried in this order:
+ * Authentication and scopes. A caller has one of three credentials, which are tried in this order:
  *
  * 1. A token of Leasehold in the `Authorization` header. Programs send it.
  * 2. The same kind of token in the dashboard's session cookie.
@@ -17,7 +17,7 @@ import { MAX_OWNER_CHARS } from '../../shared/lib/limits.ts';
 import { effectiveScopes, isValidName, SCOPES } from '../../shared/lib/names.ts';
 import type { RouteScope, Scope } from '../../shared/lib/names.ts';
 import { toAddress } from './mount.ts';
-import type { Access, Caller, HttpDeps, RouteContext, Visitor } from './route.ts';
+import type { Caller, HttpDeps, Route, RouteContext, Visitor } from './route.ts';
 import { verifyToken } from './tokens.ts';
 
 const ANONYMOUS: Caller = {
@@ -28,39 +28,22 @@ const ANONYMOUS: Caller = {
 };
 
 /**
- * Identifies the caller and checks its access. Without a known access rule, a route rejects every request.
+ * Identifies the caller and checks its access. Without an access rule, a route rejects every request.
  *
  * @throws {LeaseholdError} `unauthenticated`, `forbidden`, `csrf_rejected`
  */
 export async function authorise(
   context: RouteContext,
-  deps: AuthDeps,
-  access: Access | undefined,
+  deps: HttpDeps,
+  access: Route['access'] | undefined,
 ): Promise<Caller> {
-  switch (access?.kind) {
-    case 'public':
-      return ANONYMOUS;
-    case 'token':
-      return await authoriseCaller(context, deps, access.scopes);
-    case 'any_token':
-      return await authoriseCaller(context, deps, undefined);
-    case undefined:
-    default:
-      deps.log.error('route_without_access');
-      throw new LeaseholdError(
-        'forbidden',
-        'This route has no access rule, so it rejects every call.',
-      );
+  if (access === 'public') return ANONYMOUS;
+  if (!access) {
+    deps.log.error('route_without_access');
+    const message = 'This route has no access rule, so it rejects every call.';
+    throw new LeaseholdError('forbidden', message);
   }
-}
-
-type AuthDeps = Pick<HttpDeps, 'config' | 'clock' | 'log' | 'identify' | 'devToken'>;
-
-async function authoriseCaller(
-  context: RouteContext,
-  deps: AuthDeps,
-  oneOf: readonly RouteScope[] | undefined,
-): Promise<Caller> {
+  const oneOf = access === 'any_token' ? undefined : [access].flat();
   const header = context.req.header('authorization');
   // With an `Authorization` header, the cookie does not count, even if the header holds no bearer token.
   const token = header === undefined ? readSessionToken(context) : parseBearerToken(header);
@@ -93,7 +76,7 @@ function toAppRequest(context: RouteContext): Request {
 
 function authoriseVisitor(
   context: RouteContext,
-  { log }: AuthDeps,
+  { log }: HttpDeps,
   visitor: Visitor,
   oneOf: readonly RouteScope[] | undefined,
 ): Caller {
@@ -141,31 +124,20 @@ function isListOf(value: unknown, isItem: (item: unknown) => boolean): boolean {
   return Array.isArray(value) && value.every(isItem);
 }
 
-interface SessionCookie {
-  readonly name: string;
-  /**
-   * Empty in an app: the browser then takes the folder of the sign-in page, which is right behind every proxy. Apps on the same
-   * host have different paths, so they do not see each other's sessions.
-   */
-  readonly path: string;
-  readonly secure: boolean;
-}
-
 const PLAIN_NAME = 'leasehold_session';
 
 /**
  * The cookie that holds the session's bearer token. The prefix `__Host-` binds it to this host, so no other host of the domain
  * can set it. Browsers allow it only for the path `/`. They reject both prefixes over plain http.
  *
- * A browser says in `Origin` whether the page that signs in or out came over https. So this is right behind every proxy.
+ * A browser says in `Origin` whether the page that signs in or out came over https. So this is correct behind every proxy.
  */
-export function sessionCookie(context: RouteContext): SessionCookie {
+export function sessionCookie(context: RouteContext) {
   const secure = usesHttps(context) || context.req.header('origin')?.startsWith('https:') === true;
   const path = getCookiePath(context);
   return { name: secure ? secureName(path) : PLAIN_NAME, path, secure };
 }
 
-/** Returns the session token of the request, if it has one. */
 function readSessionToken(context: RouteContext): string | undefined {
   const secure = getCookie(context, secureName(getCookiePath(context)));
   // Over https, the plain cookie does not count: another site of the same domain could have set it.
@@ -173,6 +145,10 @@ function readSessionToken(context: RouteContext): string | undefined {
   return token === '' ? undefined : token;
 }
 
+/**
+ * Empty in an app: the browser then takes the folder of the sign-in page, which is correct behind every proxy. Apps on the same
+ * host have different paths, so they do not see each other's sessions.
+ */
 function getCookiePath({ env }: RouteContext): string {
   return env.mount?.api ? '' : '/';
 }
@@ -215,11 +191,8 @@ export function requireSameOrigin(context: RouteContext): void {
   // Over plain http, browsers send only `Origin`. `X-Forwarded-Host` does not count: with CORS, a foreign page could send it.
   const remedy =
     site === undefined ? ' Behind a proxy, use https, or pass on the Host header.' : '';
-  throw new HttpError(
-    'csrf_rejected',
-    `The request does not come from a page of this origin.${remedy}`,
-    {},
-  );
+  const message = `The request does not come from a page of this origin.${remedy}`;
+  throw new LeaseholdError('csrf_rejected', message);
 }
 
 /**

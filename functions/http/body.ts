@@ -12,18 +12,21 @@ import {
   MAX_OPEN_BODY_BYTES,
   OPEN_BODY_TIMEOUT_MS,
 } from '../../shared/lib/limits.ts';
-import { parseWith } from '../../shared/lib/parse.ts';
+import { parseOrThrow, parseWith } from '../../shared/lib/parse.ts';
 import type { BodyLimit, RouteContext } from './route.ts';
 
 /**
  * Parses the JSON body with a schema.
  *
+ * @param isOptional an empty body counts as `{}`
  * @throws {LeaseholdError} `unsupported_media_type`, `body_too_large`, `invalid_json`, `invalid_request`
  */
-export async function readJson<Schema extends z.ZodType>(
+export async function readJson<Value>(
   context: RouteContext,
-  schema: Schema,
-): Promise<z.output<Schema>> {
+  schema: z.ZodType<Value>,
+  isOptional = false,
+): Promise<Value> {
+  if (isOptional && (await readBody(context)).length === 0) return parseOrThrow(schema, {});
   if (!isJsonMediaType(context.req.header('content-type'))) {
     throw new LeaseholdError(
       'unsupported_media_type',
@@ -34,30 +37,10 @@ export async function readJson<Schema extends z.ZodType>(
     throw new LeaseholdError('unsupported_media_type', 'A compressed body is not accepted.');
   }
   const json = parseBody(await readBody(context));
-  if (!json.ok) {
-    const [first] = json.problems;
-    throw new LeaseholdError('invalid_json', sentence(first?.path ?? '$', first?.message ?? ''), {
-      problems: json.problems,
-    });
-  }
-  const parsed = parseWith(schema, json.value);
-  if (!parsed.ok) throw invalidRequest(parsed.problems);
-  return parsed.value;
-}
-
-/**
- * Like `readJson`, for schemas whose fields are all optional: an empty body counts as `{}`.
- *
- * @throws {LeaseholdError} as `readJson`
- */
-export async function readOptionalJson<Schema extends z.ZodType>(
-  context: RouteContext,
-  schema: Schema,
-): Promise<z.output<Schema>> {
-  if ((await readBody(context)).length > 0) return await readJson(context, schema);
-  const parsed = parseWith(schema, {});
-  if (!parsed.ok) throw invalidRequest(parsed.problems);
-  return parsed.value;
+  if (json.ok) return parseOrThrow(schema, json.value);
+  const { path = '$', message = '' } = json.problems[0] ?? {};
+  const detail = path === '$' ? message : `${path} ${message}.`;
+  throw new LeaseholdError('invalid_json', detail, { problems: json.problems });
 }
 
 /**
@@ -101,50 +84,20 @@ function parseBody(bytes: Uint8Array): JsonTextOutcome {
   return json;
 }
 
-function sentence(path: string, message: string): string {
-  return path === '$' ? message : `${path} ${message}.`;
+/** @throws {LeaseholdError} `invalid_request`, also for a repeated parameter, because we cannot know which value was meant */
+export function readQuery(context: RouteContext, schema: z.ZodType): unknown {
+  const query = new URL(context.req.url).searchParams;
+  const path = [...query.keys()].find((name) => query.getAll(name).length > 1);
+  if (path !== undefined) throw invalidRequest([{ path, message: 'is given more than once' }]);
+  // Do not assign one by one: that would drop a parameter named __proto__ instead of rejecting it.
+  return parseOrThrow(schema, Object.fromEntries(query));
 }
 
-/**
- * Parses the query string with a schema.
- *
- * @throws {LeaseholdError} `invalid_request`
- */
-export function readQuery<Schema extends z.ZodType>(
-  context: RouteContext,
-  schema: Schema,
-): z.output<Schema> {
-  const query = parseWith(schema, toQueryRecord(context));
-  if (!query.ok) throw invalidRequest(query.problems);
-  return query.value;
-}
-
-/**
- * Parses one parameter of the path.
- *
- * @param name as in the pattern of the route
- * @throws {LeaseholdError} `invalid_request`
- */
-export function readParam<Schema extends z.ZodType>(
-  context: RouteContext,
-  name: string,
-  schema: Schema,
-): z.output<Schema> {
+/** @throws {LeaseholdError} `invalid_request` if this `:name` of the path does not fit the schema */
+export function readParam(context: RouteContext, name: string, schema: z.ZodType): unknown {
   const param = parseWith(schema, context.req.param(name));
   if (param.ok) return param.value;
   throw invalidRequest(param.problems.map(({ message }) => ({ path: name, message })));
-}
-
-/** Rejects repeated parameters, because we cannot know which value was meant. */
-function toQueryRecord(context: RouteContext): Record<string, string> {
-  const query = new URL(context.req.url).searchParams;
-  for (const name of query.keys()) {
-    if (query.getAll(name).length > 1) {
-      throw invalidRequest([{ path: name, message: 'is given more than once' }]);
-    }
-  }
-  // Do not assign one by one: that would drop a parameter named __proto__ instead of rejecting it.
-  return Object.fromEntries(query);
 }
 
 /** The limit until the caller is known. It is the default of every request, so no route can forget it. */
@@ -170,8 +123,16 @@ export async function readBody(context: RouteContext): Promise<Uint8Array> {
   const read = await waitAtMost(context.env.timer, timeoutMs, (signal) =>
     readAtMost(body, maxBytes, signal),
   );
-  if (read.kind === 'error') throw brokenOff(read.error);
-  if (read.kind !== 'value') throw tooSlow(timeoutMs);
+  if (read.kind === 'error') {
+    // The sender disconnected or sent a broken body. That is not a server error, so it gets no 500.
+    const message = 'The body broke off before its end.';
+    const problems = [{ path: '$', message }];
+    throw new LeaseholdError('invalid_json', message, { cause: read.error, problems });
+  }
+  if (read.kind !== 'value') {
+    const message = `The body did not arrive within ${timeoutMs / 1000} seconds.`;
+    throw new LeaseholdError('body_timeout', message);
+  }
   if (read.value === undefined) throw tooLarge(maxBytes);
   context.set('bodyBytes', read.value);
   return read.value;
@@ -181,25 +142,11 @@ function tooLarge(maxBytes: number): LeaseholdError {
   return new LeaseholdError('body_too_large', `The body is larger than ${maxBytes} bytes.`);
 }
 
-function tooSlow(timeoutMs: number): LeaseholdError {
-  return new LeaseholdError(
-    'body_timeout',
-    `The body did not arrive within ${timeoutMs / 1000} seconds.`,
-  );
-}
-
-/** The sender disconnected or sent a broken body. That is not a server error, so it needs no 500 and no alarm. */
-function brokenOff(cause: unknown): LeaseholdError {
-  const message = 'The body broke off before its end.';
-  return new LeaseholdError('invalid_json', message, { cause, problems: [{ path: '$', message }] });
-}
-
 /**
  * Reads a stream up to a limit. If there are more bytes, it stops reading and returns undefined. It counts the bytes that
  * arrive and ignores `Content-Length`. Rejects with the stream's own error when the stream breaks off.
  *
  * @param signal cancels the stream; ignore the result then, because it is incomplete
- * @example const bytes = await readAtMost(response.body, 65_536)
  */
 export async function readAtMost(
   body: ReadableStream<Uint8Array> | null,

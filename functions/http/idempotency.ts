@@ -1,17 +1,17 @@
 import { maySeeTokens } from '../../shared/api/access.ts';
 import { callRow, callSql, callValue } from '../../shared/database/call-sql.ts';
+import { PROBLEMS } from '../../shared/lib/error-codes.ts';
 import { errorFields, invalidRequest, LeaseholdError } from '../../shared/lib/errors.ts';
 import { utf8Bytes } from '../../shared/lib/json.ts';
 import { MAX_IDEMPOTENCY_KEY_CHARS } from '../../shared/lib/limits.ts';
 import type { Ids } from '../../shared/lib/ports.ts';
 import { readBody } from './body.ts';
-import { knownError, problemResponse, PROBLEMS } from './problems.ts';
+import { knownError, problemResponse } from './problems.ts';
 import type { HttpDeps, Route, RouteContext } from './route.ts';
 
 /** Size of a response that is stored for its idempotency key. A larger one is created again from the same ids. */
 const MAX_STORED_RESPONSE_BYTES = 1024 * 1024;
 
-const HEADER = 'idempotency-key';
 /** Headers that a replayed response needs, besides status and body. */
 const STORED_HEADERS = ['content-type', 'location'];
 const IN_FLIGHT_RETRY_SECONDS = 1;
@@ -35,13 +35,13 @@ export async function withIdempotencyKey(
   deps: HttpDeps,
   route: Route,
 ): Promise<Response> {
-  const header = context.req.header(HEADER);
+  const header = context.req.header('idempotency-key');
   if (header === undefined || route.method !== 'POST' || route.idempotencyKey === 'ignored') {
     return await route.handle(context, deps);
   }
-  const parsed = parseIdempotencyKey(header);
-  if (!parsed.ok) throw invalidRequest([{ path: 'Idempotency-Key', message: parsed.message }]);
-  const { key } = parsed;
+  const key = parseIdempotencyKey(header);
+  if (key === undefined)
+    throw invalidRequest([{ path: 'Idempotency-Key', message: IDEMPOTENCY_KEY_RULE }]);
   const actor = context.get('actor');
   const begun: Begun = await callRow(deps.sql, 'begin_request', {
     actor,
@@ -128,10 +128,7 @@ async function toStored(response: Response | undefined): Promise<StoredResponse 
   if (response === undefined || response.status >= 500) return undefined;
   const body = await response.clone().text();
   if (utf8Bytes(body) > MAX_STORED_RESPONSE_BYTES) return undefined;
-  const headers = STORED_HEADERS.flatMap((name) => {
-    const value = response.headers.get(name);
-    return value === null ? [] : [[name, value] as const];
-  });
+  const headers = [...response.headers].filter(([name]) => STORED_HEADERS.includes(name));
   return { status: response.status, headers: Object.fromEntries(headers), body };
 }
 
@@ -145,7 +142,7 @@ async function fingerprint(context: RouteContext): Promise<string> {
   const queues = context.get('queues');
   const limits = maySeeTokens(context.get('scopes'), queues)
     ? ''
-    : JSON.stringify(queues ? [...queues].toSorted(compareTexts) : 'masked');
+    : JSON.stringify(queues ? [...queues].toSorted() : 'masked');
   const head = new TextEncoder().encode(`${context.req.method}\n${pathname}${search}\n${limits}\n`);
   const body = await readBody(context);
   const bytes = new Uint8Array(head.length + body.length);
@@ -155,33 +152,18 @@ async function fingerprint(context: RouteContext): Promise<string> {
   return [...digest].map((byte) => byte.toString(16).padStart(2, '0')).join('');
 }
 
-function compareTexts(left: string, right: string): number {
-  return left < right ? -1 : Number(left > right);
-}
-
-export type IdempotencyKeyOutcome =
-  { readonly ok: true; readonly key: string } | { readonly ok: false; readonly message: string };
-
 export const IDEMPOTENCY_KEY_RULE =
   `must be 1 to ${MAX_IDEMPOTENCY_KEY_CHARS} printable ASCII characters, ` +
   'bare (order-17) or as a quoted string ("order-17")';
 
 /**
  * Reads an `Idempotency-Key` header. The IETF draft asks for a quoted string (RFC 8941), but most clients send the key
- * without quotes. Both forms mean the same key.
- *
- * @example parseIdempotencyKey('"order-17"') // { ok: true, key: 'order-17' }
+ * without quotes. Both forms mean the same key. Undefined: the header breaks the rule.
  */
-export function parseIdempotencyKey(header: string): IdempotencyKeyOutcome {
+export function parseIdempotencyKey(header: string): string | undefined {
   const text = header.trim();
-  const key = text.startsWith('"') ? unquoted(text) : bare(text);
-  return key === undefined || key === '' || key.length > MAX_IDEMPOTENCY_KEY_CHARS
-    ? { ok: false, message: IDEMPOTENCY_KEY_RULE }
-    : { ok: true, key };
-}
-
-function bare(text: string): string | undefined {
-  return /^[\x20-\x7e]*$/.test(text) ? text : undefined;
+  const key = text.startsWith('"') ? unquoted(text) : /^[\x20-\x7e]*$/.exec(text)?.[0];
+  return key && key.length <= MAX_IDEMPOTENCY_KEY_CHARS ? key : undefined;
 }
 
 /** RFC 8941, 3.3.3: only quotes and backslashes are escaped. Parameters after the string are not allowed. */
@@ -194,7 +176,7 @@ function unquoted(text: string): string | undefined {
 const IDS_PER_MS = 4096;
 
 /**
- * Creates ids that a repeated request creates again. If a request is cut off and the client repeats it with the same
+ * Creates deterministic ids. If a request is cut off and the client retries it with the same
  * idempotency key, it therefore writes the same rows.
  *
  * Each id is a UUID version 7: the time of the first request, a 12-bit counter, and 62 random bits from the seed. So the
@@ -202,28 +184,17 @@ const IDS_PER_MS = 4096;
  *
  * @param seed a random UUID of this request, stored with its idempotency key
  * @param createdAt when the key was first seen, by the database clock
- * @example derivedIds(begun.seed, begun.created_at).uuidv7()
  */
 export function derivedIds(seed: string, createdAt: Date): Ids {
   let count = 0;
-  return {
-    uuidv7: () => {
-      const id = derivedId(seed, createdAt.getTime(), count);
-      count += 1;
-      return id;
-    },
-  };
+  return { uuidv7: () => derivedId(seed, createdAt.getTime(), count++) };
 }
 
 /** @param at position of the id within the request, from 0 */
 export function derivedId(seed: string, createdAtMs: number, at: number): string {
   const time = (createdAtMs + Math.floor(at / IDS_PER_MS)).toString(16).padStart(12, '0');
   const count = (at % IDS_PER_MS).toString(16).padStart(3, '0');
-  return `${time.slice(0, 8)}-${time.slice(8)}-7${count}-${variantGroup(seed)}-${seed.slice(24).toLowerCase()}`;
-}
-
-/** The fourth group of a UUID. Its first two bits are the variant, so it begins with 8, 9, a or b. */
-function variantGroup(seed: string): string {
-  const first = (Number.parseInt(seed.slice(19, 20), 16) & 0b0011) | 0b1000;
-  return `${first.toString(16)}${seed.slice(20, 23).toLowerCase()}`;
+  // The first two bits of the fourth group are the variant, so it begins with 8, 9, a or b.
+  const variant = ((Number.parseInt(seed.slice(19, 20), 16) & 0b0011) | 0b1000).toString(16);
+  return `${time.slice(0, 8)}-${time.slice(8)}-7${count}-${variant}${seed.slice(20).toLowerCase()}`;
 }

@@ -7,15 +7,14 @@ import { OPERATIONS } from '../../shared/api/operations.ts';
 import type { DescribedCall } from '../../shared/api/operations.ts';
 import { CONTRACT_VERSION } from '../../shared/api/subjects.ts';
 import type { JobOptionName } from '../../shared/jobs/options.ts';
-import { groupBy } from '../../shared/lib/collections.ts';
-import { ERROR_CODES } from '../../shared/lib/errors.ts';
+import { defined, groupBy } from '../../shared/lib/collections.ts';
+import { ERROR_CODES, PROBLEMS } from '../../shared/lib/error-codes.ts';
 import type { ErrorCode } from '../../shared/lib/errors.ts';
 import { NAMED_SCHEMAS } from '../../shared/lib/fields.ts';
 import { isJsonObject } from '../../shared/lib/json.ts';
 import type { JsonObject, JsonValue } from '../../shared/lib/json.ts';
 import { MAX_IDEMPOTENCY_KEY_CHARS } from '../../shared/lib/limits.ts';
 import { IDEMPOTENCY_KEY_RULE } from './idempotency.ts';
-import { PROBLEMS } from './problems.ts';
 
 const ABOUT = `Leasehold is a Postgres job queue for serverless functions. Ids and 64-bit numbers are strings. Times are ISO 8601 in UTC.
 
@@ -25,35 +24,25 @@ so your client must accept unknown ones.
 Errors are problem documents (RFC 9457) with a stable \`code\`. Every response has an \`X-Request-Id\`. Send an \`Idempotency-Key\` \
 with each POST. If you get no response, you can then repeat the request, and it is carried out only once.`;
 
-/**
- * Describes the API in OpenAPI 3.1. It uses the same schemas with which the routes parse requests.
- */
-export function openapiDocument(operations: readonly DescribedCall[] = OPERATIONS): JsonObject {
-  const schemas = jsonSchemas(operations);
-  const problems = collectProblems();
+/** Describes the API in OpenAPI 3.1. It uses the same schemas with which the routes parse requests. */
+export function openapiDocument(): JsonObject {
+  const schemas = jsonSchemas();
+  // Calls with the same error codes under one HTTP status share one response.
+  const problems = new Map<string, JsonObject>();
   const paths: Record<string, Record<string, JsonValue>> = {};
-  for (const operation of operations) {
-    paths[operation.path] = {
-      ...paths[operation.path],
-      [operation.method.toLowerCase()]: {
-        operationId: operation.id,
-        tags: [operation.tag],
-        summary: operation.summary,
-        description: operation.description,
-        security: security(operation.access),
-        ...withParameters(operation, schemas),
-        ...withBody(operation),
-        responses: {
-          ...Object.fromEntries(
-            Object.entries(operation.responses).map(([status, response]) => [
-              status,
-              describeSuccess(response, heedsIdempotencyKey(operation)),
-            ]),
-          ),
-          ...problems.refs(listErrorCodes(operation)),
-        },
-      },
-    };
+  for (const operation of OPERATIONS) {
+    const responses: Record<string, JsonValue> = {};
+    for (const [status, response] of Object.entries(operation.responses)) {
+      responses[status] = describeSuccess(response, acceptsIdempotencyKey(operation));
+    }
+    const errors = groupBy(listErrorCodes(operation), (code) => PROBLEMS[code].status);
+    for (const [status, codes] of errors) {
+      const name = codes.join('-or-');
+      problems.set(name, describeProblems(status, codes));
+      responses[status] = ref(`responses/${name}`);
+    }
+    const methods = (paths[operation.path] ??= {});
+    methods[operation.method.toLowerCase()] = { ...describeRequest(operation, schemas), responses };
   }
   return {
     openapi: '3.1.0',
@@ -64,19 +53,17 @@ export function openapiDocument(operations: readonly DescribedCall[] = OPERATION
       license: { name: 'Apache-2.0', identifier: 'Apache-2.0' },
     },
     servers: [{ url: '/' }],
-    tags: [...new Set(operations.map(({ tag }) => tag))].map((name) => ({ name })),
+    tags: [...new Set(OPERATIONS.map(({ tag }) => tag))].map((name) => ({ name })),
     paths,
     components: {
-      schemas: schemas.components,
-      responses: problems.components(),
+      schemas: Object.fromEntries(Object.keys(MESSAGES).map((name) => [name, schemas[name] ?? {}])),
+      responses: sortedByName(problems),
       parameters: { IdempotencyKey: IDEMPOTENCY_KEY },
       headers: HEADERS,
       securitySchemes: SECURITY_SCHEMES,
     },
   };
 }
-
-const REQUEST_ID = { 'X-Request-Id': { $ref: '#/components/headers/RequestId' } };
 
 const HEADERS: JsonObject = {
   RequestId: {
@@ -129,16 +116,22 @@ function security(access: DescribedCall['access']): JsonValue {
     .map((scope) => ({ bearer: [scope] }));
 }
 
-function withParameters(
-  operation: DescribedCall,
-  { params, queries }: JsonSchemas,
-): { readonly parameters?: JsonValue } {
+function describeRequest(operation: DescribedCall, schemas: Record<string, JsonObject>) {
+  const { id, body, bodyOptional, example = {} } = operation;
   const parameters = [
-    ...toParameters(params.get(operation.id), 'path'),
-    ...toParameters(queries.get(operation.id), 'query'),
-    ...(heedsIdempotencyKey(operation) ? [{ $ref: '#/components/parameters/IdempotencyKey' }] : []),
+    ...toParameters(schemas[`params:${id}`], 'path'),
+    ...toParameters(schemas[`query:${id}`], 'query'),
+    ...(acceptsIdempotencyKey(operation) ? [ref('parameters/IdempotencyKey')] : []),
   ];
-  return parameters.length === 0 ? {} : { parameters };
+  return {
+    operationId: id,
+    tags: [operation.tag],
+    summary: operation.summary,
+    description: operation.description,
+    security: security(operation.access),
+    ...(parameters.length > 0 && { parameters }),
+    ...(body && { requestBody: { required: !bodyOptional, content: jsonContent(body, example) } }),
+  };
 }
 
 function toParameters(schema: JsonObject | undefined, location: 'path' | 'query'): JsonValue[] {
@@ -153,134 +146,62 @@ function toParameters(schema: JsonObject | undefined, location: 'path' | 'query'
   }));
 }
 
-function withBody({ body, bodyOptional, example = {} }: DescribedCall): {
-  readonly requestBody?: JsonValue;
-} {
-  if (body === undefined) return {};
-  return {
-    requestBody: {
-      required: bodyOptional !== true,
-      content: { 'application/json': { schema: schemaRef(body), example } },
-    },
-  };
-}
-
 function describeSuccess(
   { description, body, mediaType, example, location }: OperationResponse,
   mayBeReplayed: boolean,
 ): JsonValue {
-  const content =
-    body === undefined
-      ? mediaType === undefined
-        ? undefined
-        : { [mediaType]: {} }
-      : {
-          'application/json': {
-            schema: schemaRef(body),
-            ...(example === undefined ? {} : { example }),
-          },
-        };
-  return {
-    description,
-    headers: {
-      ...REQUEST_ID,
-      ...(location === true ? { Location: { $ref: '#/components/headers/Location' } } : {}),
-      ...(mayBeReplayed
-        ? { 'Idempotency-Replayed': { $ref: '#/components/headers/IdempotencyReplayed' } }
-        : {}),
-    },
-    ...(content === undefined ? {} : { content }),
+  const content = body ? jsonContent(body, example) : mediaType && { [mediaType]: {} };
+  const headers = {
+    'X-Request-Id': ref('headers/RequestId'),
+    ...(location && { Location: ref('headers/Location') }),
+    ...(mayBeReplayed && { 'Idempotency-Replayed': ref('headers/IdempotencyReplayed') }),
   };
+  return { description, headers, ...(content && { content }) };
 }
 
-function schemaRef(schema: z.ZodType): JsonObject {
-  const name = NAMES.get(schema);
+function jsonContent(body: z.ZodType, example: JsonValue | undefined): JsonObject {
+  const name = NAMES.get(body);
   if (name === undefined) throw new TypeError('A message of the API has no public name.');
-  return { $ref: `#/components/schemas/${name}` };
+  return { 'application/json': defined({ schema: ref(`schemas/${name}`), example }) };
 }
 
-/** Whether the call accepts an `Idempotency-Key`. */
-function heedsIdempotencyKey({
-  method,
-  idempotencyKey,
-}: Pick<DescribedCall, 'method' | 'idempotencyKey'>): boolean {
+function ref(component: string): JsonObject {
+  return { $ref: `#/components/${component}` };
+}
+
+function acceptsIdempotencyKey({ method, idempotencyKey }: DescribedCall): boolean {
   return method === 'POST' && idempotencyKey !== 'ignored';
 }
 
 /** Every error code that the call can return: its own codes, and those of the middleware before it. */
-function listErrorCodes(operation: DescribedCall): ReadonlySet<ErrorCode> {
-  const codes: ErrorCode[] = [
-    'internal_error',
-    'config_invalid',
-    'https_required',
-    ...(operation.errors ?? []),
-  ];
-  if (operation.access !== 'public') {
-    codes.push('unauthenticated', 'forbidden', 'rate_limited');
-  }
-  if (operation.database !== false) codes.push(...DATABASE_ERRORS);
-  if (operation.params !== undefined || operation.query !== undefined) {
-    codes.push('invalid_request');
-  }
-  if (operation.body !== undefined) {
-    codes.push(
-      'invalid_request',
-      'invalid_json',
-      'body_too_large',
-      'body_timeout',
-      'unsupported_media_type',
-    );
-  }
-  if (heedsIdempotencyKey(operation)) {
-    // The key is stored with a fingerprint of the body, so a body that is too large is rejected even if the call needs none.
-    codes.push('invalid_request', 'body_too_large', 'body_timeout');
-    codes.push('idempotency_key_in_flight', 'idempotency_key_reused');
-  }
-  return new Set(codes);
+function listErrorCodes(operation: DescribedCall): ErrorCode[] {
+  const { errors = [], access, database, params, query, body } = operation;
+  const codes: ErrorCode[] = ['internal_error', 'config_invalid', 'https_required', ...errors];
+  const hasKey = acceptsIdempotencyKey(operation);
+  if (access !== 'public') codes.push('unauthenticated', 'forbidden', 'rate_limited');
+  if (database !== false) codes.push(...DATABASE_ERRORS);
+  if (params || query) codes.push('invalid_request');
+  if (body) codes.push('invalid_json', 'unsupported_media_type');
+  if (hasKey) codes.push('idempotency_key_in_flight', 'idempotency_key_reused');
+  // The key is stored with a fingerprint of the body, so a body that is too large is rejected even if the call needs none.
+  if (body || hasKey) codes.push('invalid_request', 'body_too_large', 'body_timeout');
+  return ERROR_CODES.filter((code) => codes.includes(code));
 }
 
 /** The schemas of all requests and responses, by their names in the document. */
-export const MESSAGES = Object.fromEntries(
-  [...NAMED_SCHEMAS].toSorted(([one], [other]) => (one < other ? -1 : 1)),
-);
+export const MESSAGES = sortedByName(NAMED_SCHEMAS);
 
 const NAMES = new Map(Object.entries(MESSAGES).map(([name, schema]) => [schema, name]));
 
-/** Collects the error responses of a document. Calls with the same codes under one HTTP status share one response. */
-export interface ProblemResponses {
-  /** References to the responses of a call with these codes, by HTTP status. */
-  refs(codes: ReadonlySet<ErrorCode>): JsonObject;
-  /** The responses that were referenced so far. */
-  components(): JsonObject;
-}
-
-function collectProblems(): ProblemResponses {
-  const components: Record<string, JsonObject> = {};
-  return {
-    refs: (codes) => {
-      const ordered = ERROR_CODES.filter((code) => codes.has(code));
-      const byStatus = groupBy(ordered, (code) => PROBLEMS[code].status);
-      const refs: Record<string, JsonValue> = {};
-      for (const [status, statusCodes] of byStatus) {
-        const name = statusCodes.join('-or-');
-        components[name] ??= describeProblems(status, statusCodes);
-        refs[status] = { $ref: `#/components/responses/${name}` };
-      }
-      return refs;
-    },
-    components: () => Object.fromEntries(Object.entries(components).toSorted(byName)),
-  };
-}
-
 function describeProblems(status: number, codes: readonly ErrorCode[]): JsonObject {
-  const comesBack = status === 429 || status === 503 || codes.includes('idempotency_key_in_flight');
+  const mayRetry = status === 429 || status === 503 || codes.includes('idempotency_key_in_flight');
   return {
     description: codes
       .map((code) => `\`${code}\`: ${PROBLEMS[code].title}. ${PROBLEMS[code].remedy}`)
       .join('\n\n'),
     headers: {
-      'X-Request-Id': { $ref: '#/components/headers/RequestId' },
-      ...(comesBack ? { 'Retry-After': { $ref: '#/components/headers/RetryAfter' } } : {}),
+      'X-Request-Id': ref('headers/RequestId'),
+      ...(mayRetry ? { 'Retry-After': ref('headers/RetryAfter') } : {}),
     },
     content: {
       'application/problem+json': {
@@ -293,33 +214,23 @@ function describeProblems(status: number, codes: readonly ErrorCode[]): JsonObje
   };
 }
 
-function byName([one]: readonly [string, unknown], [other]: readonly [string, unknown]): number {
-  return one < other ? -1 : 1;
-}
-
-/** The JSON Schemas of a document: those of the messages by name, and those of the parameters by call. */
-export interface JsonSchemas {
-  readonly components: Readonly<Record<string, JsonObject>>;
-  /** By operation id. Each is an object schema whose properties are the parameters. */
-  readonly params: ReadonlyMap<string, JsonObject>;
-  readonly queries: ReadonlyMap<string, JsonObject>;
+function sortedByName<Value>(named: ReadonlyMap<string, Value>): Record<string, Value> {
+  return Object.fromEntries([...named].toSorted(([one], [other]) => (one < other ? -1 : 1)));
 }
 
 /**
  * Converts the zod schemas to JSON Schema 2020-12. With `io: 'input'`, fields with a default are optional, and responses may have
  * more fields. JSON Schema cannot express a refinement, so each one states its rule in `.meta`.
+ *
+ * @returns the messages by their names, and the parameters of each call as `params:<id>` and `query:<id>`
  */
-function jsonSchemas(operations: readonly DescribedCall[]): JsonSchemas {
+function jsonSchemas(): Record<string, JsonObject> {
   const registry = z.registry<{ id: string }>();
   for (const [id, schema] of Object.entries(MESSAGES)) registry.add(schema, { id });
-  for (const { id, params, query } of operations) {
+  for (const { id, params, query } of OPERATIONS) {
     if (params !== undefined) registry.add(z.strictObject(params), { id: `params:${id}` });
     // Two calls may share one query schema, but a schema can have only one name. `z.lazy` makes a separate one.
-    if (query !== undefined)
-      registry.add(
-        z.lazy(() => query),
-        { id: `query:${id}` },
-      );
+    if (query !== undefined) z.lazy(() => query).register(registry, { id: `query:${id}` });
   }
   const { schemas } = z.toJSONSchema(registry, {
     io: 'input',
@@ -336,57 +247,26 @@ function jsonSchemas(operations: readonly DescribedCall[]): JsonSchemas {
       if (def.type === 'default') jsonSchema.default = def.defaultValue;
     },
   });
-  const plain = new Map(
-    Object.entries(schemas).map(([id, schema]) => [id, withNotes(part(schema))]),
-  );
-  const named = (prefix: string): Map<string, JsonObject> =>
-    new Map(
-      [...plain]
-        .filter(([id]) => id.startsWith(prefix))
-        .map(([id, schema]) => [id.slice(prefix.length), schema]),
-    );
-  return {
-    components: Object.fromEntries(
-      Object.keys(MESSAGES).map((name) => [name, plain.get(name) ?? {}]),
-    ),
-    params: named('params:'),
-    queries: named('query:'),
-  };
+  return mapValues(schemas, (schema) => {
+    // The schema becomes a part of a larger document, so it loses its own dialect and id.
+    const { $schema: _dialect, $id: _id, ...rest } = schema;
+    return JSON.parse(JSON.stringify(rest), (key, value: JsonValue) =>
+      key === 'properties' && isJsonObject(value) ? mapValues(value, withNote) : value,
+    ) as JsonObject;
+  });
 }
 
-/** Removes `$schema` and `$id`, because the schema becomes a part of a larger document. */
-function part(schema: unknown): JsonObject {
-  const { $schema: _dialect, $id: _id, ...rest } = JSON.parse(JSON.stringify(schema)) as JsonObject;
-  return rest;
-}
-
-/** Adds `FIELD_NOTES` to the descriptions of all fields, before the rule for their values. */
-function withNotes(schema: JsonObject): JsonObject {
-  return Object.fromEntries(
-    Object.entries(schema).map(([key, value]) => [
-      key,
-      key === 'properties' && isJsonObject(value) ? notedProperties(value) : inside(value),
-    ]),
-  );
-}
-
-function inside(value: JsonValue): JsonValue {
-  if (Array.isArray(value)) return value.map((item: JsonValue) => inside(item));
-  return isJsonObject(value) ? withNotes(value) : value;
-}
-
-function notedProperties(properties: JsonObject): JsonObject {
-  const noted: Record<string, JsonValue> = {};
-  for (const [name, property] of Object.entries(properties)) {
-    noted[name] = isJsonObject(property) ? notedProperty(name, withNotes(property)) : property;
-  }
-  return noted;
-}
-
-function notedProperty(name: string, { description, ...rest }: JsonObject): JsonObject {
+/** Puts the note of `FIELD_NOTES` into the description of a field, before the rule for its values. */
+function withNote(field: JsonValue, name: string): JsonValue {
+  if (!isJsonObject(field)) return field;
+  const { description, ...rest } = field;
   const rule = typeof description === 'string' ? `It ${description}.` : undefined;
   const text = [FIELD_NOTES[name], rule].filter((part) => part !== undefined).join(' ');
   return text === '' ? rest : { description: text, ...rest };
+}
+
+function mapValues<From, To>(all: Record<string, From>, map: (value: From, key: string) => To) {
+  return Object.fromEntries(Object.entries(all).map(([key, value]) => [key, map(value, key)]));
 }
 
 /** Descriptions of fields by name. A name has the same meaning in the whole API. */

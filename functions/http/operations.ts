@@ -17,9 +17,10 @@ import { isJsonObject } from '../../shared/lib/json.ts';
 import type { JsonObject, JsonValue } from '../../shared/lib/json.ts';
 import { MAX_BODY_BYTES } from '../../shared/lib/limits.ts';
 import { hasMaskedToken, maskTokens } from '../../shared/lib/mask.ts';
-import { readJson, readOptionalJson, readParam, readQuery } from './body.ts';
+import { readTraceContext } from '../../shared/lib/tracing.ts';
+import { readJson, readParam, readQuery } from './body.ts';
 import { toAddress } from './mount.ts';
-import type { Access, HttpDeps, Route, RouteContext } from './route.ts';
+import type { HttpDeps, Route, RouteContext } from './route.ts';
 
 /** Creates the routes of calls. It compiles only if the app has all that their handlers need. */
 export function toRoutes(api: Readonly<Record<string, Operation & Handled<AppCall>>>): Route[] {
@@ -39,17 +40,18 @@ interface AnyReply {
 type Handle = (
   input: object,
   call: CallContext,
-) => AnyReply | Response | Promise<AnyReply> | Promise<Response>;
+) => AnyReply | Response | Promise<AnyReply | Response>;
 
 function toRoute(operation: Operation, handle: Handle): Route {
   const [method, path] = operation.route.split(' ') as [Method, string];
   const onlyStatus = Number(Object.keys(operation.responses)[0]);
+  let maxBodyBytes: number | undefined;
   return {
     method,
     path,
-    access: toAccess(operation),
+    access: operation.access,
     database: operation.database ?? true,
-    largestBody: largestBody(operation.body),
+    largestBody: () => (maxBodyBytes ??= largestBody(operation.body)),
     ...defined({ idempotencyKey: operation.idempotencyKey, isUnderLease: operation.isUnderLease }),
     handle: async (context, deps) => {
       const call = createCall(context, deps);
@@ -84,7 +86,7 @@ async function readInput(
   const parts = Object.fromEntries(
     Object.entries(params).map(([name, schema]) => [name, readParam(context, name, schema)]),
   );
-  // The history has this actor for an expiry, and `onCancel` tells by it.
+  // An expiry is logged under this actor, which is how `onCancel` tells it from a cancel by a caller.
   if (call.actor === 'leasehold')
     throw new LeaseholdError(
       'forbidden',
@@ -92,10 +94,9 @@ async function readInput(
     );
   if (queueCheck === 'all') requireAllQueues(call);
   if (queueCheck === 'path') requireQueue(call, String(parts['queue']));
-  const read = bodyOptional === true ? readOptionalJson : readJson;
   const input = defined({
     ...(query === undefined ? {} : (readQuery(context, query) as object)),
-    ...(body === undefined ? {} : ((await read(context, body)) as object)),
+    ...(body === undefined ? {} : ((await readJson(context, body, bodyOptional)) as object)),
     ...parts,
   });
   // A report is never rejected for what it says.
@@ -123,6 +124,7 @@ function rejectMasked(input: object): void {
 }
 
 function createCall(context: RouteContext, deps: HttpDeps): AppCall {
+  const { req } = context;
   const queues = context.get('queues');
   return {
     ...deps,
@@ -131,15 +133,9 @@ function createCall(context: RouteContext, deps: HttpDeps): AppCall {
     expiresAtMs: context.get('expiresAtMs'),
     scopes: context.get('scopes'),
     startedAt: context.get('startedAt'),
-    request: context.req.raw,
-    ...defined({ trace: context.get('trace') }),
+    request: req.raw,
+    ...defined({ trace: readTraceContext(req.header('traceparent'), req.header('tracestate')) }),
   };
-}
-
-function toAccess({ access }: Operation): Access {
-  return access === 'public' || access === 'any_token'
-    ? { kind: access }
-    : { kind: 'token', scopes: [access].flat() };
 }
 
 /** Escapes make text up to three times as long: `é` can arrive as 6 bytes instead of 2, an emoji as 12 instead of 4. */
@@ -150,23 +146,12 @@ const SHORT = 64;
 /** Bytes for white space and punctuation. */
 const SLACK = 1024;
 
-const LARGEST = new WeakMap<z.ZodType, number>();
-
-/**
- * The largest body that a valid request can have, in bytes. It follows from the limits in the schema, and is computed when a
- * route gets its first request.
- */
-function largestBody(schema: z.ZodType | undefined): () => number {
-  if (schema === undefined) return () => SLACK;
-  return () => {
-    const known = LARGEST.get(schema);
-    if (known !== undefined) return known;
-    // `z.toJSONSchema` would add the code for all kinds of schemas to the bundle.
-    const json = schema.toJSONSchema({ io: 'input', unrepresentable: 'any' });
-    const bytes = Math.min(MAX_BODY_BYTES, SLACK + largest(json as JsonObject));
-    LARGEST.set(schema, bytes);
-    return bytes;
-  };
+/** The largest body that a valid request can have, in bytes. It follows from the limits in the schema. */
+function largestBody(schema: z.ZodType | undefined): number {
+  if (schema === undefined) return SLACK;
+  // `z.toJSONSchema` would add the code for all kinds of schemas to the bundle.
+  const json = schema.toJSONSchema({ io: 'input', unrepresentable: 'any' });
+  return Math.min(MAX_BODY_BYTES, SLACK + largest(json as JsonObject));
 }
 
 function largest(schema: JsonValue | undefined): number {

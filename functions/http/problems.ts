@@ -1,199 +1,7 @@
+import { PROBLEMS } from '../../shared/lib/error-codes.ts';
 import { getErrorCode, errorFields, HttpError, LeaseholdError } from '../../shared/lib/errors.ts';
-import type { ErrorCode } from '../../shared/lib/errors.ts';
 import { maskTokens } from '../../shared/lib/mask.ts';
 import type { Logger } from '../../shared/lib/ports.ts';
-
-interface ProblemKind {
-  readonly status: number;
-  readonly title: string;
-  /** What the caller or the operator can do about it. */
-  readonly remedy: string;
-}
-
-/** The only table from error codes to HTTP. It does not compile if a code is missing. */
-export const PROBLEMS: Readonly<Record<ErrorCode, ProblemKind>> = {
-  invalid_json: {
-    status: 400,
-    title: 'The body is not valid JSON, or cannot be stored exactly',
-    remedy: 'Correct the field that "problems" names. Send large numbers as strings.',
-  },
-  invalid_request: {
-    status: 400,
-    title: 'Invalid request',
-    remedy: 'See "problems" for each invalid field.',
-  },
-  unauthenticated: {
-    status: 401,
-    title: 'A valid bearer token is required',
-    remedy: 'Get a fresh token and send it as "Authorization: Bearer …".',
-  },
-  forbidden: {
-    status: 403,
-    title: 'The token does not allow this',
-    remedy: 'Use a token that has this scope and may use this queue.',
-  },
-  csrf_rejected: {
-    status: 403,
-    title: 'The request may come from another site',
-    remedy: 'In a browser, send it from a page of this origin. In a program, send a bearer token.',
-  },
-  https_required: {
-    status: 403,
-    title: 'Plain http is not accepted',
-    remedy: 'Use the https:// address. If you sent a token, replace it.',
-  },
-  not_found: {
-    status: 404,
-    title: 'Not found',
-    remedy: 'Check the path and the id, and which queues the token may use.',
-  },
-  method_not_allowed: {
-    status: 405,
-    title: 'This path does not support the method',
-    remedy: 'Use a method from the Allow header.',
-  },
-  body_timeout: {
-    status: 408,
-    title: 'The body did not arrive in time',
-    remedy: 'Repeat the request. On a slow connection, send smaller batches.',
-  },
-  job_id_conflict: {
-    status: 409,
-    title: 'The id belongs to another job',
-    remedy: 'Use a new id for a new job. To repeat a request, send exactly the same content.',
-  },
-  event_id_conflict: {
-    status: 409,
-    title: 'The id belongs to another event',
-    remedy: 'Use a new id for a new event. To repeat a request, send exactly the same content.',
-  },
-  version_conflict: {
-    status: 409,
-    title: 'The aggregate expects another version',
-    remedy:
-      'If "expected_version" is higher than yours, another writer was first: read the aggregate again. If it is lower, append the missing events first.',
-  },
-  lease_lost: {
-    status: 409,
-    title: 'The lease is lost',
-    remedy: 'Stop working on the job and send no more reports. It runs elsewhere or has ended.',
-  },
-  job_not_pending: {
-    status: 409,
-    title: 'The job is not pending',
-    remedy: 'Only a waiting job can be changed. Read the state of this one.',
-  },
-  job_ended: {
-    status: 409,
-    title: 'The job has ended',
-    remedy: 'Read its state. A dead job can be discarded, but not cancelled.',
-  },
-  job_running: {
-    status: 409,
-    title: 'The job is running',
-    remedy: 'Wait until the attempt ends, then resolve the step.',
-  },
-  step_known: {
-    status: 409,
-    title: 'The step already has another result',
-    remedy: 'To run it again, retry the job with "from_step".',
-  },
-  queue_in_use: {
-    status: 409,
-    title: 'The queue is in use',
-    remedy:
-      'Finish or cancel its jobs, retry or discard its dead jobs, and delete its schedules. Then repeat the request.',
-  },
-  count_mismatch: {
-    status: 409,
-    title: 'The filter matches a different number of jobs',
-    remedy: 'Check the jobs with "dry_run", then repeat the request with the count that you saw.',
-  },
-  dedup_key_taken: {
-    status: 409,
-    title: 'Another live job has the dedup key',
-    remedy: 'Wait until the job in "clash" has ended, or complete or cancel this one.',
-  },
-  error_handled: {
-    status: 409,
-    title: 'The handler has built on the error',
-    remedy: 'Rerun it as a new job. Or give "anyway", which does not take back an undo.',
-  },
-  idempotency_key_in_flight: {
-    status: 409,
-    title: 'The first request with this key is still running',
-    remedy: 'Repeat the same request after the time in Retry-After.',
-  },
-  body_too_large: {
-    status: 413,
-    title: 'The body is too large',
-    remedy:
-      'Send smaller batches. Keep large data elsewhere, and put a reference into the payload.',
-  },
-  unsupported_media_type: {
-    status: 415,
-    title: 'The body must be JSON',
-    remedy: 'Send "Content-Type: application/json", in UTF-8 and without compression.',
-  },
-  idempotency_key_reused: {
-    status: 422,
-    title: 'The key was used for another request',
-    remedy: 'Use a new key for a new request. To repeat a request, send exactly the same body.',
-  },
-  rate_limited: {
-    status: 429,
-    title: 'Too many requests',
-    remedy: 'Repeat the request after the time in Retry-After.',
-  },
-  internal_error: {
-    status: 500,
-    title: 'An unexpected error occurred',
-    remedy: 'Find "request_id" in the log, and report the error.',
-  },
-  database_error: {
-    status: 500,
-    title: 'The database rejected a statement',
-    remedy: 'Find "request_id" in the log. The entry has the SQLSTATE.',
-  },
-  response_too_large: {
-    status: 500,
-    title: 'The response is too large',
-    remedy:
-      'Ask for less at a time, with a smaller "limit". If the request was a change, the change was made.',
-  },
-  config_invalid: {
-    status: 500,
-    title: 'The deployment has invalid settings',
-    remedy: 'Correct the settings that the log names.',
-  },
-  feed_full: {
-    status: 503,
-    title: 'The live feed has too many readers',
-    remedy:
-      'Connect again after the time in Retry-After. GET /v1/events has the events that you miss meanwhile.',
-  },
-  work_stalled: {
-    status: 503,
-    title: 'Work stands still',
-    remedy: 'Open the dashboard, or run "npx leasehold status".',
-  },
-  database_unavailable: {
-    status: 503,
-    title: 'The database cannot be reached',
-    remedy:
-      'Repeat the same request after the time in Retry-After. With the same id or Idempotency-Key, this is safe.',
-  },
-  schema_mismatch: {
-    status: 503,
-    title: 'Code and database schema do not match',
-    remedy: 'Run "npx leasehold migrate", or deploy the newer code.',
-  },
-  environment_mismatch: {
-    status: 503,
-    title: 'The database belongs to another environment',
-    remedy: 'If it is a copy, run "npx leasehold adopt".',
-  },
-};
 
 /** Every 429 and 503 has a Retry-After. This is its default. */
 const DEFAULT_RETRY_AFTER_SECONDS = 5;
@@ -236,17 +44,17 @@ export function problemResponse(thrown: unknown, requestId: string): Response {
 /** Returns a problem document (RFC 9457) with our extension members. The facts of the error come as further members. */
 export function problemDocument(error: LeaseholdError, requestId: string) {
   const { status, title, remedy } = PROBLEMS[error.code];
+  // Invalid settings are for the operator, who finds them in the log. Callers must not see them.
+  const isHidden = error.code === 'config_invalid';
   return {
     ...error.facts,
     type: `urn:leasehold:problem:${error.code}`,
     title,
     status,
-    detail: hidesDetail(error)
-      ? 'The log names the invalid settings.'
-      : withoutAddress(error.message),
+    detail: isHidden ? 'The log names the invalid settings.' : withoutAddress(error.message),
     code: error.code,
     remedy,
-    ...(error.problems.length === 0 || hidesDetail(error) ? {} : { problems: error.problems }),
+    ...(error.problems.length === 0 || isHidden ? {} : { problems: error.problems }),
     request_id: requestId,
   };
 }
@@ -260,9 +68,4 @@ function withoutAddress(message: string): string {
 export function knownError(thrown: unknown): LeaseholdError {
   if (thrown instanceof LeaseholdError) return thrown;
   return new LeaseholdError('internal_error', 'The request could not be completed.');
-}
-
-/** The log names the invalid settings for the operator. Callers must not see them. */
-function hidesDetail(error: LeaseholdError): boolean {
-  return error.code === 'config_invalid';
 }

@@ -1,22 +1,19 @@
 /** What the HTTP app takes, and what a route is. Every other file of this folder builds on these types. */
 import type { Context } from 'hono';
 
-import type { CallContext, Method, Waits } from '../../shared/api/operation.ts';
+import type { CallContext, Method, Operation } from '../../shared/api/operation.ts';
 import type { DispatchDeps } from '../../shared/dispatch/platform.ts';
 import type { LiveFeed } from '../../shared/history/log.ts';
-import type { RouteScope, Scope } from '../../shared/lib/names.ts';
-import type { TraceContext } from '../../shared/lib/tracing.ts';
+import type { Scope } from '../../shared/lib/names.ts';
 import type { MetricsSource } from '../../shared/metrics/metrics.ts';
 import type { Mount } from './mount.ts';
 
 /** What the HTTP app needs for one invocation. It includes the dispatcher's ports, because calls wake workers and run jobs. */
-export interface HttpDeps extends DispatchDeps, Pick<CallContext, 'keepPlan'> {
+export interface HttpDeps extends DispatchDeps, Pick<CallContext, 'keepPlan' | 'waits'> {
   /** Announces committed changes, and follows the event log. */
   readonly feed: LiveFeed;
   /** The numbers for `GET /metrics`. */
   readonly metrics: MetricsSource;
-  /** The requests of this process that wait for a job. */
-  readonly waits: Waits;
   /** The extensions. Pass the same array each time: the router is built once per array. */
   readonly use: readonly (DispatchDeps['use'][number] & { readonly routes?: readonly Route[] })[];
   /** The app's `access`. Undefined: only tokens count. */
@@ -45,30 +42,18 @@ export interface Visitor {
   readonly queues?: readonly string[] | 'all';
 }
 
-export interface Route {
+/** A route without `access` rejects every call. With `any_token`, the calls that it makes for the caller check the scope. */
+export interface Route extends Pick<Operation, 'access' | 'idempotencyKey' | 'isUnderLease'> {
   readonly method: Method;
   /** Path pattern of Hono, such as `/v1/jobs/:id`. */
   readonly path: string;
-  readonly access: Access;
   /** Whether the route uses the database. Then the schema is checked first. */
   readonly database: boolean;
   /** The largest body in bytes. Default: `MAX_BODY_BYTES`. */
   readonly largestBody?: () => number;
-  /** Set it on a POST that ignores `Idempotency-Key`. Default: every POST supports the header. */
-  readonly idempotencyKey?: 'ignored';
-  /** All its statements get a spare connection when the pool is full. */
-  readonly isUnderLease?: true;
   /** The app adds headers to the response. So don't return one of `fetch` or `Response.redirect`: theirs cannot change. */
   handle(context: RouteContext, deps: HttpDeps): Response | Promise<Response>;
 }
-
-/** Who may call a route. There is no default: a route without an access rule rejects every call. */
-export type Access =
-  | { readonly kind: 'public' }
-  /** A token with one of these scopes. */
-  | { readonly kind: 'token'; readonly scopes: readonly RouteScope[] }
-  /** A token with any scope. The calls that the route makes for the caller check the scope. */
-  | { readonly kind: 'any_token' };
 
 /** Each request brings its own ports, so the app is built only once. */
 export type AppEnv = { Bindings: HttpDeps; Variables: RequestVariables };
@@ -80,7 +65,6 @@ interface RequestVariables extends Caller {
   startedAt: number;
   /** Pattern of the path. It is safe to log, because it holds no ids. */
   route: string | undefined;
-  trace: TraceContext | undefined;
   /** How much of the body may be read, and for how long. Small until the caller is known. */
   bodyLimit: BodyLimit;
   /** The body, if something before the route has read it. */
@@ -89,16 +73,10 @@ interface RequestVariables extends Caller {
   callApp: (request: Request) => Promise<Response>;
 }
 
-/** The caller, as its token or the app describes it. */
-export interface Caller {
-  /** The subject of a token, or the name that the app gives. The log uses only this name, never one from a body. */
-  readonly actor: string;
+/** The caller, as its token or the app describes it. On a public route, it has no scopes. */
+export interface Caller extends Pick<CallContext, 'actor' | 'scopes' | 'expiresAtMs'> {
   /** The only queues that the caller may use. Undefined: all. */
   readonly queues: ReadonlySet<string> | undefined;
-  /** Empty on a public route. */
-  readonly scopes: ReadonlySet<string>;
-  /** When the token ends. Undefined: there is no token. */
-  readonly expiresAtMs: number | undefined;
 }
 
 export interface BodyLimit {

@@ -72,7 +72,7 @@ export async function verifyToken(token: string, deps: TokenDeps): Promise<Token
   return outcome;
 }
 
-/** Compares with the token of `leasehold dev`, in a time that does not tell how much is right. */
+/** Compares with the token of `leasehold dev`, in constant time. */
 export function isDevToken(token: string, { devToken }: Pick<TokenDeps, 'devToken'>): boolean {
   return devToken !== undefined && isSameSecret(token, devToken);
 }

@@ -1,4 +1,5 @@
 import type { CallRequest } from '../../shared/api/calls.ts';
+import { defined } from '../../shared/lib/collections.ts';
 import { isJsonObject } from '../../shared/lib/json.ts';
 import type { JsonObject, JsonValue } from '../../shared/lib/json.ts';
 
@@ -42,14 +43,8 @@ export function createApiCaller(
     if (idempotencyKey !== undefined) {
       headers.set('idempotency-key', JSON.stringify(idempotencyKey));
     }
-    const response = await send(
-      new Request(url, {
-        method,
-        headers,
-        signal: outer.signal,
-        ...(body === undefined ? {} : { body: JSON.stringify(body) }),
-      }),
-    );
+    const init = { method, headers, signal: outer.signal, body: body && JSON.stringify(body) };
+    const response = await send(new Request(url, defined(init)));
     const result = (await response.json()) as JsonValue;
     const retryAfter = response.headers.get('retry-after');
     return {

@@ -10,7 +10,6 @@ import type {
 } from '@modelcontextprotocol/server';
 
 import { toCallRequest } from '../../shared/api/calls.ts';
-import type { JsonValue } from '../../shared/lib/json.ts';
 import { MAX_PAGE_SIZE } from '../../shared/lib/limits.ts';
 import type { ApiRequest, CallApi } from './api-call.ts';
 import { toRejection } from './tool.ts';
@@ -57,23 +56,18 @@ function requestFor(uri: string): ApiRequest | undefined {
     : toCallRequest('getJobHistory', { id: jobId, limit: MAX_PAGE_SIZE });
 }
 
-/**
- * @throws {ProtocolError} when the resource does not exist, or the API rejects the call
- * @example const { contents } = await readResource(callApi, 'leasehold://queues');
- */
+/** @throws {ProtocolError} when the resource does not exist, or the API rejects the call */
 export async function readResource(callApi: CallApi, uri: string): Promise<ReadResourceResult> {
   const request = requestFor(uri);
   if (request === undefined) throw new ResourceNotFoundError(uri, 'No resource has this URI.');
   const { status, body } = await callApi(request);
-  if (status === 404) throw new ResourceNotFoundError(uri, toMessage(body['detail']));
+  const { detail } = body;
+  const message = typeof detail === 'string' ? detail : 'The resource cannot be read.';
+  if (status === 404) throw new ResourceNotFoundError(uri, message);
   if (status >= 400) {
     const { InternalError, InvalidRequest } = ProtocolErrorCode;
     const code = status < 500 ? InvalidRequest : InternalError;
-    throw new ProtocolError(code, toMessage(body['detail']), { uri, ...toRejection(body) });
+    throw new ProtocolError(code, message, { uri, ...toRejection(body) });
   }
   return { contents: [{ uri, mimeType: JSON_TYPE, text: JSON.stringify(body) }] };
-}
-
-function toMessage(detail: JsonValue | undefined): string {
-  return typeof detail === 'string' ? detail : 'The resource cannot be read.';
 }

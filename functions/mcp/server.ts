@@ -23,8 +23,9 @@ import * as z from 'zod';
 import { CONTRACT_VERSION } from '../../shared/api/subjects.ts';
 import { errorFields, LeaseholdError } from '../../shared/lib/errors.ts';
 import type { JsonObject, JsonValue } from '../../shared/lib/json.ts';
+import { parseOrThrow } from '../../shared/lib/parse.ts';
 import type { Logger } from '../../shared/lib/ports.ts';
-import { knownError, problemDocument } from '../http/problems.ts';
+import { problemDocument } from '../http/problems.ts';
 import type { CallApi } from './api-call.ts';
 import { getPrompt, INSTRUCTIONS, PROMPTS } from './prompts.ts';
 import { readResource, RESOURCE_TEMPLATES, RESOURCES } from './resources.ts';
@@ -117,9 +118,8 @@ function createMcpServer(deps: McpServerDeps): Server {
   server.setRequestHandler('resources/templates/list', () => ({
     resourceTemplates: [...RESOURCE_TEMPLATES],
   }));
-  server.setRequestHandler(
-    'resources/read',
-    async ({ params }) => await readResource(callApi, params.uri).catch(hideUnexpected),
+  server.setRequestHandler('resources/read', ({ params }) =>
+    readResource(callApi, params.uri).catch(hideUnexpected),
   );
   server.setRequestHandler('prompts/list', () => ({ prompts: [...PROMPTS] }));
   server.setRequestHandler('prompts/get', ({ params }) =>
@@ -140,10 +140,9 @@ async function callTool(
 ): Promise<CallToolResult> {
   let request;
   try {
-    request = tool.request(args, caller);
-  } catch (thrown) {
-    const error = knownError(thrown);
-    if (error !== thrown) throw thrown;
+    request = tool.request(parseOrThrow(tool.input, args), caller);
+  } catch (error) {
+    if (!(error instanceof LeaseholdError)) throw error;
     const body = JSON.parse(JSON.stringify(problemDocument(error, requestId))) as JsonObject;
     return toToolResult(tool, { status: 400, body });
   }
@@ -166,11 +165,8 @@ function noValidator(): never {
   throw new Error('This server sends no requests to its clients.');
 }
 
-/** The JSON Schema of an object. Clients use it to check what they send and receive. */
-type ObjectSchema = JsonObject & { readonly type: 'object' };
-
 /** Converts a schema to the JSON Schema of a tool's message. Output schemas stay open, so that results can get new fields. */
-export function objectSchema(schema: z.ZodType): ObjectSchema {
+export function objectSchema(schema: z.ZodType): JsonObject & { readonly type: 'object' } {
   const { $schema: _dialect, ...rest } = z.toJSONSchema(schema, {
     io: 'input',
     // JSON Schema cannot express custom checks, so they accept anything here. Their `.meta` describes the rule.

@@ -4,21 +4,16 @@ import * as z from 'zod';
 
 import { toCallRequest } from '../../shared/api/calls.ts';
 import type { CallName } from '../../shared/api/calls.ts';
-import { invalidRequest } from '../../shared/lib/errors.ts';
+import { defined } from '../../shared/lib/collections.ts';
 import { fencingToken, jobId } from '../../shared/lib/fields.ts';
 import { utf8Bytes } from '../../shared/lib/json.ts';
 import type { JsonObject } from '../../shared/lib/json.ts';
 import { MAX_AGENT_TEXT_BYTES } from '../../shared/lib/limits.ts';
 import type { Scope } from '../../shared/lib/names.ts';
-import { parseWith } from '../../shared/lib/parse.ts';
+import type { Caller } from '../http/route.ts';
 import type { ApiResponse, ApiRequest } from './api-call.ts';
 
-/** The part of a caller that tools need. */
-export interface ToolCaller {
-  /** The only queues that the token may use. Undefined: all. */
-  readonly queues: ReadonlySet<string> | undefined;
-  readonly scopes: ReadonlySet<string>;
-}
+export type ToolCaller = Pick<Caller, 'queues' | 'scopes'>;
 
 export const READ_ONLY: ToolAnnotations = { readOnlyHint: true, openWorldHint: false };
 
@@ -30,10 +25,9 @@ export const CHANGES: ToolAnnotations = {
   openWorldHint: false,
 };
 
-/** A call that changes something, and that agents can safely repeat. */
 export const IDEMPOTENT: ToolAnnotations = { ...CHANGES, idempotentHint: true };
 
-interface ToolTexts {
+export interface Tool<Input = unknown> {
   /** In snake_case. */
   readonly name: string;
   /** For people. */
@@ -43,35 +37,18 @@ interface ToolTexts {
   /** The scope that the token needs. A list: one of them is enough. */
   readonly scope: Scope | readonly Scope[];
   readonly hints: ToolAnnotations;
+  readonly input: z.ZodType<Input>;
+  /** Creates the only API call that the tool makes, from the parsed input. */
+  request(input: Input, caller: ToolCaller): ApiRequest;
   /** Schema of a successful result. Undefined: the result is the document that the description names. */
   readonly output?: z.ZodType;
   /** Converts the API's response to the tool's result. Default: unchanged. */
   toResult?(body: JsonObject): JsonObject;
 }
 
-interface ToolDefinition<Input extends z.ZodType> extends ToolTexts {
-  readonly input: Input;
-  /** Creates the only API call that the tool makes. */
-  request(input: z.output<Input>, caller: ToolCaller): ApiRequest;
-}
-
-/** A tool for agents. Each tool makes one API call. */
-export interface Tool extends ToolTexts {
-  readonly input: z.ZodType;
-  /** @throws {LeaseholdError} `invalid_request` that names the invalid fields */
-  request(args: unknown, caller: ToolCaller): ApiRequest;
-}
-
-/** @example export const release = tool({ name: 'release', …, input: z.strictObject({ … }), request: (input) => … }) */
-export function tool<Input extends z.ZodType>(definition: ToolDefinition<Input>): Tool {
-  return {
-    ...definition,
-    request: (args, caller) => {
-      const parsed = parseWith(definition.input, args);
-      if (!parsed.ok) throw invalidRequest(parsed.problems);
-      return definition.request(parsed.value, caller);
-    },
-  };
+/** Infers the input of `request` from the schema. */
+export function tool<Input>(definition: Tool<Input>): Tool {
+  return definition;
 }
 
 /**
@@ -131,16 +108,6 @@ const LEASE_LOST: JsonObject = {
 
 const TOO_LONG_FOR_TEXT = 'The result is too long for the text. Read structuredContent.';
 
-/** The fields of a problem document that help an agent. They come first. */
-const PROBLEM_MEMBERS = [
-  'code',
-  'detail',
-  'remedy',
-  'problems',
-  'retry_after_seconds',
-  'request_id',
-] as const;
-
 /** Turns an API response into the tool's result. A rejection becomes an error that says what to do. */
 export function toToolResult(tool: Tool, { status, body }: ApiResponse): CallToolResult {
   if (status < 400) return structured(tool.toResult?.(body) ?? body);
@@ -148,14 +115,11 @@ export function toToolResult(tool: Tool, { status, body }: ApiResponse): CallToo
   return { ...structured(toRejection(body)), isError: true };
 }
 
-/** Removes the fields of a problem document that only HTTP needs. */
+/** Removes the fields of a problem document that only HTTP needs, and puts those first that help an agent. */
 export function toRejection(problem: JsonObject): JsonObject {
   const { type: _type, title: _title, status: _status, ...facts } = problem;
-  const first = PROBLEM_MEMBERS.flatMap((name) => {
-    const value = facts[name];
-    return value === undefined ? [] : [[name, value] as const];
-  });
-  return { ...Object.fromEntries(first), ...facts };
+  const { code, detail, remedy, problems, retry_after_seconds, request_id } = facts;
+  return defined({ code, detail, remedy, problems, retry_after_seconds, request_id, ...facts });
 }
 
 function structured(content: JsonObject): CallToolResult {

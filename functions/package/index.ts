@@ -15,11 +15,13 @@ export type {
   AttemptEnd,
   BatchContext,
   BatchJob,
+  Env,
   HandlerJob,
+  JobContext,
   Middleware,
   MiddlewareContext,
+  OnError,
 } from '../../shared/handlers/context.ts';
-export type { Env, JobContext } from '../../shared/handlers/context.ts';
 export type { Debounce, EnqueueOptions } from '../../shared/jobs/options.ts';
 export type {
   JobCounts,
@@ -49,7 +51,6 @@ export type {
   OnCancel,
   OnDead,
 } from '../../shared/handlers/on-end.ts';
-export type { OnError } from '../../shared/handlers/context.ts';
 export type { Alert, OnAlert } from '../../shared/alerts/types.ts';
 export type { AddingJob } from '../../shared/jobs/middleware.ts';
 export { unchecked } from '../../shared/lib/standard-schema.ts';

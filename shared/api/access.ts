@@ -1,3 +1,4 @@
+/** Authorization: which queues, jobs and scopes a caller may use. functions/http/auth.ts has authenticated the caller. */
 import { callSql, callValue } from '../database/call-sql.ts';
 import type { DispatchDeps, RateLimitedCall, RateVerdict } from '../dispatch/platform.ts';
 import type { Job } from '../jobs/schemas.ts';
@@ -9,10 +10,7 @@ import type { QueueDocument } from '../queues/schemas.ts';
 import type { CallContext } from './operation.ts';
 
 /** The part of a caller that queue checks need. */
-interface Caller {
-  /** The only queues that the caller may use. Undefined: all. */
-  readonly onlyQueues: readonly string[] | undefined;
-}
+type Caller = Pick<CallContext, 'onlyQueues'>;
 
 type CallerWithSql = Caller & { readonly sql: Sql };
 
@@ -20,11 +18,7 @@ export function allowsQueue({ onlyQueues }: Caller, queue: string): boolean {
   return onlyQueues?.includes(queue) ?? true;
 }
 
-/**
- * Checks that the caller may use the queue that the request names.
- *
- * @throws {LeaseholdError} `forbidden`
- */
+/** @throws {LeaseholdError} `forbidden` */
 export function requireQueue(caller: Caller, queue: string): void {
   if (allowsQueue(caller, queue)) return;
   throw insufficientScope(
@@ -151,7 +145,7 @@ export function noSuchJob(): LeaseholdError {
 
 function insufficientScope(message: string): HttpError {
   return new HttpError('forbidden', message, {
-    'www-authenticate': 'Bearer realm="leasehold", error="insufficient_scope"',
+    'www-authenticate': `${CHALLENGE}, error="insufficient_scope"`,
   });
 }
 
@@ -163,8 +157,8 @@ export const CHALLENGE = 'Bearer realm="leasehold"';
  * @throws {LeaseholdError} `forbidden`
  */
 export function requireScope(
-  { scopes }: { readonly scopes: ReadonlySet<string> },
-  ...oneOf: readonly RouteScope[]
+  { scopes }: Pick<CallContext, 'scopes'>,
+  ...oneOf: RouteScope[]
 ): void {
   if (oneOf.some((scope) => scopes.has(scope))) return;
   throw new HttpError('forbidden', `The token lacks the scope "${oneOf.join('" or "')}".`, {
@@ -203,11 +197,7 @@ export async function requireExisting(call: CallContext, queue: string): Promise
   return found ?? (await throwNotFound(call, 'queue', queue));
 }
 
-/**
- * Throws `not_found` for an unknown name. Suggests a similar one, but only if the caller may see it.
- *
- * @throws {LeaseholdError} `not_found`, always
- */
+/** Throws `not_found` for an unknown name. Suggests a similar one, but only if the caller may see it. */
 export async function throwNotFound(
   { sql, onlyQueues }: CallContext,
   kind: 'queue' | 'schedule',

@@ -95,8 +95,8 @@ export interface Client<App = AnyApp, Values extends ValueKind = 'json'> extends
  * Payloads and results are plain JSON. For a `Date`, `BigInt`, `Map`, `Set` or bytes, and for `result` and middleware, import
  * `createFullClient` from `leasehold/worker`.
  *
- * When a request gets no response, the client repeats it after a random pause. This is safe for writes too: the service recognises
- * each repeat by a job id, a claim id, a fencing token or an `Idempotency-Key`.
+ * When a request gets no response, the client retries it with backoff and jitter. Writes are idempotent: the service recognises
+ * a retry by a job id, a claim id, a fencing token or an `Idempotency-Key`.
  *
  * @example
  * import type { jobs } from '@shop/jobs';
@@ -130,15 +130,8 @@ export function buildClient<App, Values extends ValueKind>(
   /** The id is new for each job, so that a repeated request adds the job only once. */
   const toNewJob = ({ type, payload, ...options }: Request): NewJob => {
     const { id = ids.uuidv7(), delay_ms: delayMs, ...fields } = toJobFields(options);
-    const delay = { delay_seconds: delayMs && delayMs / 1000 };
-    return {
-      ...fields,
-      id,
-      nonce: createNonce(),
-      type,
-      ...encode(payload ?? null),
-      ...delay,
-    } as NewJob;
+    const job = { ...fields, id, nonce: createNonce(), type, ...encode(payload ?? null) };
+    return { ...job, delay_seconds: delayMs && delayMs / 1000 } as NewJob;
   };
   return {
     enqueue: async (type, ...[payload, options]) => {
@@ -163,13 +156,9 @@ export function buildClient<App, Values extends ValueKind>(
       return (found && (!isTyped || found.type === job) ? toStatus(found) : undefined) as never;
     },
     cancel: async (id, { reason, unlessStarted } = {}) => {
-      const known = orOn(
-        'job_ended',
-        'already_ended' as const,
-        send('cancelJob', { id, reason, unless_started: unlessStarted }).then(
-          ({ value }) => value.outcome,
-        ),
-      );
+      const call = send('cancelJob', { id, reason, unless_started: unlessStarted });
+      const outcome = call.then(({ value }) => value.outcome);
+      const known = orOn('job_ended', 'already_ended' as const, outcome);
       return await orOn('not_found', 'not_found' as const, known);
     },
     sendSignal: async (job, name, payload, { id = ids.uuidv7() } = {}) => {
@@ -201,7 +190,6 @@ export async function readJob(
 
 type GetOptions = { readonly wait?: Duration };
 type NewJob = ApiInput<'enqueueJob'>;
-type AddedJob = ApiResult<'enqueueJob'>;
 type Request = UntypedOptions & { readonly type: string; readonly payload?: unknown };
 
 /** JSON would silently empty a `Map` or a `Set`. These have a tag, as bytes and a `BigInt` do, and plain values have none. */
@@ -217,7 +205,7 @@ function encodeJson(payload: unknown): PayloadFields {
   return { payload: payload as JsonValue };
 }
 
-function toEnqueued<J>({ id, outcome, run_at: runAt }: AddedJob): Enqueued<J> {
+function toEnqueued<J>({ id, outcome, run_at: runAt }: ApiResult<'enqueueJob'>): Enqueued<J> {
   return { id, outcome, runAt: new Date(runAt) };
 }
 

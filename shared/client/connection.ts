@@ -3,9 +3,9 @@
  *
  * `send` takes the name of a call and one object with its fields. `CALLS` says which method and path that is. Then:
  *
- * 1. A POST gets an `Idempotency-Key`, unless an id in its body already makes it safe to repeat.
+ * 1. A POST gets an `Idempotency-Key`, unless an id in its body already makes it idempotent.
  * 2. Each attempt sends the same request, and has a time limit.
- * 3. After a temporary failure, the next attempt follows a random pause, up to 5 attempts and 60 seconds.
+ * 3. After a temporary failure, it retries with exponential backoff and jitter, up to 5 attempts and 60 seconds.
  * 4. Any other failure is a `LeaseholdApiError`. Callers turn the expected ones into values with `orOn`.
  *
  * The client must stay small, so it has no schemas: it takes only its types from the API.
@@ -169,7 +169,7 @@ type Send = <Name extends CallName>(
 ) => Promise<Received<ApiResult<Name>>>;
 
 interface KeyedOptions extends SendOptions {
-  /** False if ids in the body make the call safe to repeat. An `Idempotency-Key` costs two more statements. */
+  /** False if ids in the body make the call idempotent. An `Idempotency-Key` costs two more statements. */
   readonly keyed?: boolean;
 }
 
@@ -226,7 +226,7 @@ async function send<Name extends CallName>(
   }
 }
 
-/** A claim id, a signal id or a fencing token makes a POST safe to repeat without a key. */
+/** A claim id, a signal id or a fencing token makes a POST idempotent without a key. */
 function needsIdempotencyKey({ method, body = {} }: CallRequest): boolean {
   const hasId = 'claim_id' in body || body['signal_id'] !== undefined || 'fencing_token' in body;
   return method === 'POST' && !hasId;
@@ -275,9 +275,9 @@ function parseResponse(
   }
   const { status, headers, text } = response.value;
   if (!isSuccessStatus(status)) return toApiError(status, headers, text);
-  const body = tryParseJson(text);
+  const body = parseObject(text);
   const isEmpty = text === '' && (status === 202 || status === 204);
-  if (isEmpty || (body !== undefined && isJsonObject(body))) return body;
+  if (isEmpty || body !== undefined) return body;
   return new LeaseholdApiError(`This client does not understand the response (status ${status}).`, {
     status,
     code: 'unexpected_response',
@@ -285,9 +285,10 @@ function parseResponse(
   });
 }
 
-function tryParseJson(text: string): JsonValue | undefined {
+function parseObject(text: string): JsonObject | undefined {
   try {
-    return JSON.parse(text) as JsonValue;
+    const value = JSON.parse(text) as JsonValue;
+    return isJsonObject(value) ? value : undefined;
   } catch {
     return undefined;
   }
@@ -316,7 +317,7 @@ export function isRetryable({ status, code }: LeaseholdApiError): boolean {
 }
 
 /**
- * The pause before the next attempt. It is random, so that clients that failed together do not all return at once. It is never
+ * The backoff before the next attempt. It has jitter, so that clients that failed together do not all return at once. It is never
  * shorter than the service asked for.
  *
  * @param attempts number of attempts so far, from 1
@@ -330,21 +331,7 @@ export function pauseMs(
   return (retryAfterSeconds ?? 0) * 1000 + jitter;
 }
 
-interface ApiErrorDetails {
-  /** HTTP status, or 0 when there was no response. */
-  readonly status: number;
-  /**
-   * A code from docs/reference/errors.md, or one of two codes of the client. `no_response`: the request may or may not have been
-   * carried out. `unexpected_response`: the response does not come from this API.
-   */
-  readonly code: string;
-  readonly remedy?: string | undefined;
-  readonly problems?: readonly FieldProblem[];
-  readonly requestId?: string | undefined;
-  readonly retryAfterSeconds?: number | undefined;
-  readonly facts?: ErrorFacts;
-  readonly cause?: unknown;
-}
+type ApiErrorDetails = Pick<LeaseholdApiError, 'status' | 'code'> & Partial<LeaseholdApiError>;
 
 /**
  * A call that failed after all its attempts. Expected outcomes, such as a lost lease, are return values and not errors.
@@ -353,7 +340,12 @@ interface ApiErrorDetails {
  */
 export class LeaseholdApiError extends Error {
   override readonly name = 'LeaseholdApiError';
+  /** HTTP status, or 0 when there was no response. */
   readonly status: number;
+  /**
+   * A code from docs/reference/errors.md, or one of two codes of the client. `no_response`: the request may or may not have been
+   * carried out. `unexpected_response`: the response does not come from this API.
+   */
   readonly code: string;
   /** What to do about it, in a sentence. */
   readonly remedy: string | undefined;
@@ -382,9 +374,8 @@ const KNOWN = ['type', 'title', 'status', 'detail', 'code', 'remedy', 'problems'
 
 /** Converts an unsuccessful response to an error. A proxy may have sent the response, so its body can be anything. */
 export function toApiError(status: number, headers: Headers, text: string): LeaseholdApiError {
-  const body = tryParseJson(text);
-  const problem = body !== undefined && isJsonObject(body) ? body : {};
-  const { detail, code, remedy } = problem;
+  const problem = parseObject(text) ?? {};
+  const { detail, code, remedy, problems } = problem;
   const after = Number(headers.get('retry-after') ?? Number.NaN);
   const details = {
     status,
@@ -397,27 +388,19 @@ export function toApiError(status: number, headers: Headers, text: string): Leas
       code: 'unexpected_response',
     });
   }
-  const problems = Array.isArray(problem['problems']) ? problem['problems'].filter(isProblem) : [];
+  const facts = Object.entries(problem).filter(
+    ([name, value]) => !KNOWN.includes(name) && (value === null || typeof value !== 'object'),
+  );
   return new LeaseholdApiError(detail, {
     ...details,
     code,
     remedy: typeof remedy === 'string' ? remedy : undefined,
-    problems,
-    facts: pickFacts(problem),
+    problems: Array.isArray(problems) ? problems.filter(isProblem) : [],
+    facts: Object.fromEntries(facts) as ErrorFacts,
   });
 }
 
 function isProblem(value: unknown): value is FieldProblem {
   const { path, message } = (value ?? {}) as Partial<FieldProblem>;
   return typeof path === 'string' && typeof message === 'string';
-}
-
-function pickFacts(problem: JsonObject): ErrorFacts {
-  const facts: Record<string, string | number | boolean | null> = {};
-  for (const [name, value] of Object.entries(problem)) {
-    if (!KNOWN.includes(name) && (value === null || typeof value !== 'object')) {
-      facts[name] = value;
-    }
-  }
-  return facts;
 }

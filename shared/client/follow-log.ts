@@ -1,5 +1,5 @@
 import type { LogChanges, LogEvent } from '../history/api.ts';
-import { waitAtMost } from '../lib/async.ts';
+import { pause, waitAtMost } from '../lib/async.ts';
 import { EventStreamParser } from '../lib/event-stream.ts';
 import type { StreamMessage } from '../lib/event-stream.ts';
 import { isSuccessStatus } from '../lib/http.ts';
@@ -52,12 +52,11 @@ export async function* followLog(
     let isConnected = false;
     let thrown: unknown;
     try {
-      const { reader, polls } = await openStream(connection, { queue, last, signal });
+      const { reader, polls } = await openStream(connection, { queue, cursor: last, signal });
       try {
         for await (const chunk of readChunks(connection, reader, signal)) {
           failures = 0;
-          const messages = parser.push(chunk);
-          for (const message of messages) {
+          for (const message of parser.push(chunk)) {
             if (!isConnected) yield { kind: 'connected', cursor: last };
             isConnected = true;
             if (message.event === 'reset') early.clear();
@@ -75,29 +74,24 @@ export async function* followLog(
     }
     if (hasFired(signal)) return;
     const cut = thrown instanceof LeaseholdApiError ? thrown : streamCut(thrown);
-    if (thrown instanceof LeaseholdApiError && !isRetryable(thrown)) throw thrown;
+    if (!isRetryable(cut)) throw cut;
     failures += 1;
     if (parser.retryMs === undefined) yield { kind: 'cut' };
-    await connection.timer
-      .sleep(parser.retryMs ?? pauseMs(cut, failures, connection.random), signal)
-      .catch(() => undefined);
+    const waitMs = parser.retryMs ?? pauseMs(cut, failures, connection.random);
+    await pause(connection.timer, waitMs, signal);
   }
 }
 
 async function openStream(
   { fetch, authorization, url, timer }: Connection,
-  {
-    queue,
-    last,
-    signal,
-  }: { queue: string | undefined; last: string | undefined } & Pick<FollowOptions, 'signal'>,
+  { queue, cursor, signal }: FollowOptions,
 ): Promise<{ reader: ReadableStreamDefaultReader<Uint8Array>; polls: boolean }> {
   const search = queue === undefined ? '' : `?${new URLSearchParams({ queue }).toString()}`;
   const request = new Request(`${url}/v1/events/stream${search}`, {
     headers: {
       accept: 'text/event-stream, application/problem+json',
       ...(await authorization()),
-      ...(last === undefined ? {} : { 'last-event-id': last }),
+      ...(cursor !== undefined && { 'last-event-id': cursor }),
     },
     redirect: 'manual',
     ...(signal === undefined ? {} : { signal }),

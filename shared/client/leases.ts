@@ -18,8 +18,6 @@ export type LeaseName = Pick<LeasedJob, 'id' | 'fencing_token'> & { readonly cla
 type Report<Name extends CallName> = Omit<ApiInput<Name>, keyof LeaseName>;
 type ClaimRequest = Omit<ApiInput<'claimFromQueue'>, 'queue'>;
 
-export type Completion = Report<'completeLease'>;
-
 /** When the successful request was sent, in milliseconds of the local clock. The lease time is counted from here. */
 export interface Sent {
   readonly sentAt: number;
@@ -49,11 +47,8 @@ export async function claimBatch(
   const input = { claim_id: ids.uuidv7(), ...request, queue };
   const { value, sentAt } = await send('claimFromQueue', input, { signal });
   // Reports send it back, so that they cannot hit the lease of another claim after a failover.
-  return {
-    ...value,
-    jobs: value.jobs.map((job) => ({ ...job, claim_id: value.claim_id })),
-    sentAt,
-  };
+  const jobs = value.jobs.map((job) => ({ ...job, claim_id: value.claim_id }));
+  return { ...value, jobs, sentAt };
 }
 
 /** Renews a lease. Prove progress with a higher `step` or a new `progress`, or the lease is not extended. */
@@ -70,19 +65,10 @@ export async function heartbeat(
 export async function complete(
   client: Connected,
   lease: LeaseName,
-  end: Completion = {},
+  end: Report<'completeLease'> = {},
   options?: SendOptions,
 ): Promise<ApiResult<'completeLease'> | LeaseLost> {
   return await report(client, 'completeLease', lease, end, options);
-}
-
-/** Reports the success of up to 100 jobs. Returns one outcome per report, in the same order. */
-export async function completeBatch(
-  { '~connection': { send } }: Connected,
-  reports: ApiInput<'completeLeases'>['reports'],
-  options?: SendOptions,
-): Promise<ApiResult<'completeLeases'>['jobs']> {
-  return (await send('completeLeases', { reports }, options)).value.jobs;
 }
 
 /** Reports a failed attempt. The outcome `escalated` means that the job needs a person. */
@@ -126,7 +112,7 @@ export async function snooze(
   return await report(client, 'snoozeLease', lease, pause, options);
 }
 
-/** Reports are safe to repeat by their fencing token. An `Idempotency-Key` would only double their cost. */
+/** Reports are idempotent by their fencing token. An `Idempotency-Key` would only double their cost. */
 async function report<Name extends CallName>(
   { '~connection': { send } }: Connected,
   name: Name,

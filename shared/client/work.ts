@@ -18,7 +18,7 @@ import type { ReportResult } from '../worker/report.ts';
 import { Worker } from '../worker/worker.ts';
 import { isRetryable, LeaseholdApiError, orOn } from './connection.ts';
 import type { ApiInput, Connected } from './connection.ts';
-import { claimBatch, completeBatch, escalate, fail, heartbeat, release, snooze } from './leases.ts';
+import { claimBatch, escalate, fail, heartbeat, release, snooze } from './leases.ts';
 import type { LeaseName } from './leases.ts';
 
 /** The pause after a claim that failed, and after one that did not wait and found no job. */
@@ -38,7 +38,7 @@ export type PullContext = Omit<AttemptContext, 'lease' | 'fetch'>;
 export type PullHandler = (job: HandlerJob<unknown>, context: PullContext) => unknown;
 
 export interface WorkOptions {
-  /** Stops the worker. It takes no more jobs and waits for the running ones. */
+  /** Starts a graceful shutdown: the worker takes no more jobs, and waits for the running ones. */
   readonly signal: AbortSignal;
   /** How many handlers run at the same time, 1 to 100. Default: 1. */
   readonly concurrency?: number;
@@ -209,50 +209,26 @@ function createStore(
     output: {
       append: async ({ job_id: id, fencing_token, claim_id, seen }, chunks) => {
         const input = { id, fencing_token, claim_id, seen, chunks } as ApiInput<'appendOutput'>;
-        const sent = orOn(
-          'lease_lost',
-          undefined,
-          send('appendOutput', input, { ...ONCE, keyed: false }),
-        );
-        return (
-          (await sent.catch(markRejection))?.value ?? {
-            outcome: 'lease_lost',
-            cancel_requested: false,
-          }
-        );
+        const sent = send('appendOutput', input, { ...ONCE, keyed: false });
+        const stored = await orOn('lease_lost', undefined, sent).catch(markRejection);
+        return stored?.value ?? { outcome: 'lease_lost', cancel_requested: false };
       },
     },
-    complete: (successes) => {
+    complete: async (successes) => {
       const reports = successes.map(({ job_id: id, ...report }) => ({ id, ...report }));
-      return completeBatch(client, reports as Parameters<typeof completeBatch>[1], ONCE).catch(
-        markRejection,
-      );
+      const sent = send('completeLeases', { reports } as ApiInput<'completeLeases'>, ONCE);
+      return (await sent.catch(markRejection)).value.jobs;
     },
     report: async (name, request) => {
-      const { job_id: id, fencing_token, ...fields } = request as unknown as ReportFields;
-      const {
-        error,
-        class: kind,
-        retry_after_ms: afterMs,
-        delay_ms: delayMs,
-        reason,
-        question,
-        run_ms,
-        min_delay_ms,
-        claim_id,
-      } = fields;
-      const lease = { id, fencing_token, claim_id };
-      const failure = {
-        error,
-        class: kind,
-        run_ms,
-        min_delay_ms,
-        retry_after_seconds: afterMs && afterMs / 1000,
-      };
+      const row = request as unknown as ReportFields;
+      const { error, reason, run_ms, min_delay_ms } = row;
+      const lease = { id: row.job_id, fencing_token: row.fencing_token, claim_id: row.claim_id };
+      const retry_after_seconds = row.retry_after_ms && row.retry_after_ms / 1000;
+      const failure = { error, class: row.class, run_ms, min_delay_ms, retry_after_seconds };
       const send = {
         fail: () => fail(client, lease, failure, ONCE),
-        escalate: () => escalate(client, lease, question, ONCE),
-        snooze: () => snooze(client, lease, { delay_seconds: delayMs / 1000, reason }, ONCE),
+        escalate: () => escalate(client, lease, row.question, ONCE),
+        snooze: () => snooze(client, lease, { delay_seconds: row.delay_ms / 1000, reason }, ONCE),
         release: () => release(client, lease, { reason }),
       };
       // A pull worker has one handler for all types, and no steps. So it never declines or pauses.

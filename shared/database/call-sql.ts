@@ -5,7 +5,7 @@
  * 1. `callSql`, here, builds the statement. It takes the names and types of the arguments from `routines.ts`, which is generated
  *    from the catalogue. Arguments and columns keep their SQL names.
  * 2. The `Sql` port (`driver.ts`) adds time-outs and retries. Each statement is a transaction of its own. After a lost response
- *    the port sends it again, so every routine must be safe to repeat.
+ *    the port sends it again, so every routine must be idempotent.
  * 3. A driver sends it once: `neon.ts` over HTTP, or `pg` over a connection (`functions/platforms/node/pg.ts`).
  *
  * On the way back, `errors.ts` decides whether a retry may help, and turns a failure into a `LeaseholdError` without secrets.

@@ -4,17 +4,7 @@
  */
 import { waitAtMost } from '../lib/async.ts';
 import { LeaseholdError } from '../lib/errors.ts';
-import type {
-  Clock,
-  Logger,
-  Random,
-  Sql,
-  SqlOptions,
-  SqlRow,
-  SqlValue,
-  Timer,
-  WaitPorts,
-} from '../lib/ports.ts';
+import type { Clock, Logger, Random, Sql, SqlValue, WaitPorts } from '../lib/ports.ts';
 import { LEFT_OPEN, MAX_DISCARDS } from './call-sql.ts';
 import {
   DatabaseFailure,
@@ -44,23 +34,56 @@ type SendStatement = (
   isUnderLease: boolean,
 ) => Promise<readonly unknown[]>;
 
-/** Creates the `Sql` port from the part that differs between drivers. So all drivers have the same retries, log and errors. */
+/** Attempts per call, including the first. */
+export const MAX_TRIES = 5;
+/** The first attempt may have to wake a sleeping database, and the proxy waits up to this long for it. */
+export const FIRST_TRY_TIMEOUT_MS = 20_000;
+export const LATER_TRY_TIMEOUT_MS = 10_000;
+/** No attempt starts later than this after the call. */
+export const RETRY_BUDGET_MS = 30_000;
+
+/**
+ * Creates the `Sql` port from the part that differs between drivers. It retries after lock conflicts and unknown outcomes, with
+ * exponential backoff and full jitter, so each statement must be idempotent.
+ *
+ * A query throws the error of `toLeaseholdError` at once for a definite failure, and `database_unavailable` after its last
+ * attempt. If the caller's signal aborts, it throws the signal's reason, and the outcome is unknown.
+ */
 export function createSql(send: SendStatement, ports: SqlPorts): Sql {
-  const outages = createOutageLog(ports.log, ports.clock);
+  const { clock, timer, random, log } = ports;
+  const outages = createOutageLog(log, clock);
   return {
-    query: async <Row extends SqlRow>(
-      text: string,
-      values: readonly SqlValue[],
-      { signal, failIfDown, isUnderLease = false }: SqlOptions = {},
-    ): Promise<Row[]> => {
+    query: async (text, values, { signal, failIfDown, isUnderLease = false } = {}) => {
       checkBindable(values);
-      const rows = await withRetry(
-        (stop) => send(text, values, stop, isUnderLease),
-        { ...ports, outages, text, extraMs: getExtraMs(values) },
-        signal,
-        failIfDown,
-      );
-      return rows as Row[];
+      const attempt = (stop: AbortSignal) => send(text, values, stop, isUnderLease);
+      const extraMs = getExtraMs(values);
+      const lastStart = clock.now() + RETRY_BUDGET_MS + extraMs;
+      for (let tries = 1; ; tries += 1) {
+        signal?.throwIfAborted();
+        const timeoutMs = (tries === 1 ? FIRST_TRY_TIMEOUT_MS : LATER_TRY_TIMEOUT_MS) + extraMs;
+        // This returns in time even if the driver ignores its signal.
+        const waited = await waitAtMost(timer, timeoutMs, attempt, signal);
+        if (waited.kind === 'value') {
+          outages.succeeded(text);
+          return waited.value as never[];
+        }
+
+        signal?.throwIfAborted();
+        const failure = waited.kind === 'error' ? waited.error : timedOut(timeoutMs);
+        if (!(failure instanceof DatabaseFailure)) throw failure;
+        if (failure.kind === 'definite' || failure.kind === 'response_too_large') {
+          outages.succeeded(); // The database responded, so it is available.
+          throw toLeaseholdError(failure);
+        }
+        if (failIfDown && isDatabaseDown(failure)) throw unavailable(failure);
+
+        const pauseMs = getBackoffMs(failure, tries, random);
+        if (tries >= MAX_TRIES || clock.now() + pauseMs > lastStart) {
+          outages.gaveUp(failure, tries, text);
+          throw unavailable(failure, ports.address);
+        }
+        await timer.sleep(pauseMs, signal);
+      }
     },
   };
 }
@@ -87,96 +110,21 @@ function checkBindable(values: readonly SqlValue[]): void {
 /** A mebibyte holds up to 10,000 jobs, and those with keys are added one by one. */
 const EXTRA_MS_PER_MIB = 10_000;
 
+/** What a large statement gets on top of each time-out, and of the retry budget. */
 function getExtraMs(values: readonly SqlValue[]): number {
   let length = 0;
   for (const value of values) if (typeof value === 'string') length += value.length;
   return Math.floor(length / 1024 / 1024) * EXTRA_MS_PER_MIB;
 }
 
-/** Attempts per call, including the first. */
-export const MAX_TRIES = 5;
-/** The first attempt may have to wake a sleeping database, and the proxy waits up to this long for it. */
-export const FIRST_TRY_TIMEOUT_MS = 20_000;
-export const LATER_TRY_TIMEOUT_MS = 10_000;
-/** No attempt starts later than this after the call. */
-export const RETRY_BUDGET_MS = 30_000;
-
-/** The pauses are random. The first is up to `baseMs`; the maximum doubles each time, up to `capMs`. */
-const CONTENTION_PAUSE = { baseMs: 25, capMs: 1_000 };
-const OUTAGE_PAUSE = { baseMs: 200, capMs: 5_000 };
-
-interface RetryPorts extends SqlPorts {
-  readonly outages: ReturnType<typeof createOutageLog>;
-  readonly text: string;
-  /** What a large statement gets on top of each time-out, and of the retry budget. */
-  readonly extraMs: number;
-}
-
-/** One attempt. It stops when the signal aborts, and throws a `DatabaseFailure` for a failed database or connection. */
-export type Attempt<Result> = (signal: AbortSignal) => Promise<Result>;
-
-/**
- * Runs a statement and retries it after lock conflicts and unknown outcomes, with full jitter. The statement must be safe
- * to repeat.
- *
- * @param signal stops the call without a further retry: the promise rejects with the signal's reason, outcome unknown
- * @throws {LeaseholdError} `database_unavailable` with `retryAfterSeconds` after the last attempt; the error of `toLeaseholdError`
- *   at once for a definite failure
- */
-async function withRetry<Result>(
-  attempt: Attempt<Result>,
-  ports: RetryPorts,
-  signal?: AbortSignal,
-  failIfDown = false,
-): Promise<Result> {
-  const began = ports.clock.now();
-  for (let tries = 1; ; tries += 1) {
-    signal?.throwIfAborted();
-    const timeoutMs = (tries === 1 ? FIRST_TRY_TIMEOUT_MS : LATER_TRY_TIMEOUT_MS) + ports.extraMs;
-    const outcome = await attemptOnce(attempt, ports.timer, timeoutMs, signal);
-    if (outcome.ok) {
-      ports.outages.succeeded(ports.text);
-      return outcome.result;
-    }
-    const { failure } = outcome;
-    if (failure.kind === 'definite' || failure.kind === 'response_too_large') {
-      ports.outages.succeeded(); // The database responded, so it is available.
-      throw toLeaseholdError(failure);
-    }
-    if (failIfDown && isDatabaseDown(failure)) throw unavailable(failure);
-    const pauseMs = getBackoffMs(failure, tries, ports.random);
-    const spentMs = ports.clock.now() - began;
-    if (tries >= MAX_TRIES || spentMs + pauseMs > RETRY_BUDGET_MS + ports.extraMs) {
-      ports.outages.gaveUp(failure, tries, ports.text);
-      throw unavailable(failure, ports.address);
-    }
-    await ports.timer.sleep(pauseMs, signal);
-  }
-}
-
-type TryResult<Result> =
-  | { readonly ok: true; readonly result: Result }
-  | { readonly ok: false; readonly failure: DatabaseFailure };
-
-/** Returns in time even if the driver ignores its signal. Throws only the caller's abort reason and programming errors. */
-async function attemptOnce<Result>(
-  attempt: Attempt<Result>,
-  timer: Timer,
-  timeoutMs: number,
-  signal: AbortSignal | undefined,
-): Promise<TryResult<Result>> {
-  const waited = await waitAtMost(timer, timeoutMs, attempt, signal);
-  if (waited.kind === 'value') return { ok: true, result: waited.value };
-  signal?.throwIfAborted();
-  if (waited.kind !== 'error') return { ok: false, failure: timedOut(timeoutMs) };
-  if (waited.error instanceof DatabaseFailure) return { ok: false, failure: waited.error };
-  throw waited.error;
-}
-
 function timedOut(timeoutMs: number): DatabaseFailure {
   const reason = new DOMException(`No response within ${timeoutMs} ms`, 'TimeoutError');
   return new DatabaseFailure(reason, { abortedByUs: true, redact: (text) => text });
 }
+
+/** The pauses are random. The first is up to `baseMs`; the maximum doubles each time, up to `capMs`. */
+const CONTENTION_PAUSE = { baseMs: 25, capMs: 1_000 };
+const OUTAGE_PAUSE = { baseMs: 200, capMs: 5_000 };
 
 function getBackoffMs(failure: DatabaseFailure, tries: number, random: Random): number {
   const { baseMs, capMs } = isContention(failure.sqlState) ? CONTENTION_PAUSE : OUTAGE_PAUSE;
@@ -190,17 +138,13 @@ function unavailable(failure: DatabaseFailure, address = failure.address): Lease
     'database_unavailable',
     (failure.sqlState === READ_ONLY && getRemedy(failure)) ||
       `The database is not available or did not respond in time${failure.systemCode ? ` (${failure.systemCode})` : ''}.${advice || ' Try again.'}`,
-    {
-      cause: failure,
-      retryAfterSeconds: RETRY_AFTER_SECONDS,
-      ...(failure.sqlState === undefined ? {} : { sqlState: failure.sqlState }),
-    },
+    { cause: failure, retryAfterSeconds: RETRY_AFTER_SECONDS, sqlState: failure.sqlState },
   );
 }
 
 /** During an outage, write at most one line per interval, however many calls fail. */
 const LOG_INTERVAL_MS = 10_000;
-/** A database that is read-only or full still answers reads. So once a write has failed, only a job's begin or end is a recovery. */
+/** A database that is read-only or full still answers reads. So once a write has failed, only a successful enqueue or completion ends the outage. */
 const WRITE = /leasehold\.(?:enqueue|complete)/;
 const DISK_FULL = '53100';
 
@@ -395,20 +339,20 @@ type Parser = (text: string) => unknown;
 export const PARSERS: ReadonlyMap<number, Parser> = new Map<number, Parser>([
   [16, (text) => text === 't'], // boolean
   [17, parseBytea],
-  [20, asText], // bigint
+  [20, String], // bigint
   [21, Number], // smallint
   [23, Number], // int
-  [25, asText],
+  [25, String], // text
   [114, parseJson],
   [700, Number], // real
   [701, Number], // double precision
-  [1082, asText], // date
-  [1114, asText], // timestamp
-  [1115, asText], // timestamp[]
-  [1182, asText], // date[]
+  [1082, String], // date
+  [1114, String], // timestamp
+  [1115, String], // timestamp[]
+  [1182, String], // date[]
   [1184, parseInstant], // timestamptz
-  [1700, asText], // numeric
-  [2950, asText], // uuid
+  [1700, String], // numeric
+  [2950, String], // uuid
   [3802, parseJson], // jsonb
 ]);
 
@@ -423,10 +367,6 @@ export function createTypeParsers(driver: TypeParsers): TypeParsers {
   return {
     getTypeParser: (oid, format) => PARSERS.get(oid) ?? driver.getTypeParser(oid, format),
   };
-}
-
-function asText(text: string): string {
-  return text;
 }
 
 function parseJson(text: string): unknown {

@@ -120,8 +120,6 @@ interface FailureContext {
  * - a response that is cut off, is not JSON or never arrives.
  *
  * The endpoint responds with 507 if the rows are too large. By then a single statement has already committed.
- *
- * @example classifyError(error, { httpStatus: 400 }).kind
  */
 export function classifyError(error: unknown, context: FailureContext = {}): FailureClass {
   const sqlState = getSqlState(error);
@@ -172,23 +170,18 @@ function isRejection(status: number): boolean {
  * would the code that the proxy invents for a query that it cancelled itself.
  */
 function getSqlState(error: unknown): string | undefined {
-  if (typeof error !== 'object' || error === null) return undefined;
-  if (!('code' in error && 'severity' in error)) return undefined;
-  const { code, severity } = error;
-  if (typeof severity !== 'string' || severity === '') return undefined;
-  return typeof code === 'string' && /^[0-9A-Z]{5}$/.test(code) ? code : undefined;
+  const code = getTextField(error, 'code') ?? '';
+  return getTextField(error, 'severity') && /^[0-9A-Z]{5}$/.test(code) ? code : undefined;
 }
 
-/** SQLSTATE of our own SQL functions: an argument is invalid. The message is `field: rule`. */
+// The SQLSTATEs of our own routines. The message of the first three is `field: problem`.
 const INVALID_ARGUMENT = 'LH001';
-/** SQLSTATE of our own SQL functions: the id belongs to another job. The message is `field: rule` too. */
 const JOB_ID_CONFLICT = 'LH002';
-/** SQLSTATE of our own SQL functions: the queue does not exist. The message is `field: problem`. */
-const NOT_FOUND = 'LH007';
-/** SQLSTATE of our own SQL functions: the database belongs to another environment. */
+const QUEUE_NOT_FOUND = 'LH007';
 const OTHER_ENVIRONMENT = 'LH0E1';
-/** SQLSTATE of our own SQL functions: a setting of the session is wrong. The message has the remedy. */
+/** A setting of the session is wrong. The message has the remedy. */
 export const WRONG_SETTING = 'LH0S1';
+
 /** A schema, function or table is missing: the migrations did not run, or belong to another version. */
 const SCHEMA_MISSING: readonly string[] = ['3F000', '42883', '42P01'];
 
@@ -216,7 +209,7 @@ const REMEDIES: ReadonlyMap<string, string> = new Map([
  */
 export function toLeaseholdError(failure: DatabaseFailure): LeaseholdError {
   const { sqlState } = failure;
-  const details = { cause: failure, ...(sqlState === undefined ? {} : { sqlState }) };
+  const details = { cause: failure, sqlState };
   if (sqlState === INVALID_ARGUMENT || sqlState === JOB_ID_CONFLICT) {
     const [, path = '$', message = failure.message] =
       /^([\w.[\]]+): (.+)$/s.exec(failure.message) ?? [];
@@ -229,7 +222,8 @@ export function toLeaseholdError(failure: DatabaseFailure): LeaseholdError {
     const problems = [{ path: 'DATABASE_URL', message: failure.message }];
     return new LeaseholdError('config_invalid', failure.message, { ...details, problems });
   }
-  if (sqlState === NOT_FOUND) return new LeaseholdError('not_found', failure.message, details);
+  if (sqlState === QUEUE_NOT_FOUND)
+    return new LeaseholdError('not_found', failure.message, details);
   if (sqlState !== undefined && SCHEMA_MISSING.includes(sqlState)) {
     const message =
       'This database has no Leasehold tables, or old ones. Run: npx leasehold migrate';
@@ -259,7 +253,6 @@ function describeRejection(failure: DatabaseFailure): string {
   return `The database endpoint rejected the request (HTTP status ${httpStatus ?? 'unknown'}).`;
 }
 
-/** The error for an app without a database. */
 export function databaseMissing(): LeaseholdError {
   return new LeaseholdError(
     'config_invalid',

@@ -6,18 +6,15 @@
  * - It has no time-out and no retries. `createSql` adds both.
  * - Its settings belong to the whole process, and the app may use the same copy. So we set none, except on this machine.
  */
-import type { Logger } from '../lib/ports.ts';
-import { webClock, webRandom, webTimer } from '../lib/web-ports.ts';
-import { databaseMissing } from './errors.ts';
 import { neon, neonConfig, types } from '@neondatabase/serverless';
 
 import { LeaseholdError } from '../lib/errors.ts';
-import type { FieldProblem } from '../lib/errors.ts';
 import { isLoopback, percentDecode } from '../lib/http.ts';
-import type { Sql } from '../lib/ports.ts';
+import type { Logger, Sql } from '../lib/ports.ts';
+import { webClock, webRandom, webTimer } from '../lib/web-ports.ts';
 import { createSql, createTypeParsers } from './driver.ts';
 import type { SqlPorts } from './driver.ts';
-import { DatabaseFailure, createRedactor } from './errors.ts';
+import { createRedactor, DatabaseFailure, databaseMissing } from './errors.ts';
 
 interface NeonSqlOptions extends SqlPorts {
   /** A secret. For a host on this machine, the endpoint is `http://host:port/sql`. */
@@ -54,11 +51,11 @@ export function neonOverHttp(
  * many requests.
  *
  * @throws {LeaseholdError} `config_invalid` for a bad connection string; the error does not contain the string
- * @example const sql = createNeonSql({ connectionString, clock, timer, random, log });
- *   await sql.query('select now() as at', []);
  */
 export function createNeonSql({ connectionString, ...ports }: NeonSqlOptions): Sql {
-  const isLocal = checkTarget(connectionString) === 'local';
+  const { host, port } = parseConnectionString(connectionString);
+  const isLocal = isLoopback(host);
+  if (isLocal && !port) throw invalid(['has a local host without the port of its SQL endpoint']);
   if (isLocal) useLocalEndpoint();
   const driver = neon(connectionString);
   const redact = createRedactor(connectionString);
@@ -81,15 +78,6 @@ export function createNeonSql({ connectionString, ...ports }: NeonSqlOptions): S
 }
 
 const ROW_TYPES = createTypeParsers(types);
-
-function checkTarget(connectionString: string): 'local' | 'remote' {
-  const { host, port } = parseConnectionString(connectionString);
-  if (!isLoopback(host)) return 'remote';
-  if (port === '') {
-    throw invalid(['has a local host without the port of its SQL endpoint']);
-  }
-  return 'local';
-}
 
 /** The driver shows the status only inside its message, and not at all for status 400, which says nothing about the outcome. */
 function getHttpStatus(thrown: unknown): number | undefined {
@@ -116,18 +104,8 @@ export function useLocalEndpoint(): void {
   neonConfig.fetchEndpoint = Object.assign(getEndpoint, { [OURS]: true });
 }
 
-/** The parts of a connection string that are safe to show. */
-interface ConnectionTarget {
-  readonly user: string;
-  /** As in the URL; an IPv6 address keeps its brackets. */
-  readonly host: string;
-  /** Empty if the string has no port. */
-  readonly port: string;
-  readonly database: string;
-}
-
 /**
- * Checks a `postgres://` connection string and returns the parts that are safe to show.
+ * Checks a `postgres://` connection string and returns the parts that are safe to show. `host` and `port` are as in `URL`.
  *
  * The driver finds a bad string only at the first query. Its error message then contains the whole string with the
  * password, and errors of the URL parser contain it too. So this function checks the string first, and its error has
@@ -136,7 +114,7 @@ interface ConnectionTarget {
  * @throws {LeaseholdError} `config_invalid` with all problems at once
  * @example parseConnectionString('postgres://app:secret@ep-x.eu.aws.neon.tech/jobs').database // 'jobs'
  */
-export function parseConnectionString(text: string): ConnectionTarget {
+export function parseConnectionString(text: string) {
   const scheme = /^postgres(?:ql)?:(?=\/\/)/.exec(text)?.[0];
   if (scheme === undefined) throw invalid(['does not start with postgres:// or postgresql://']);
   // Parse it as an http URL, as the driver does, so that the usual rules of percent-encoding apply.
@@ -162,6 +140,6 @@ function checkPart(part: string, value: string | undefined): string[] {
 }
 
 function invalid(faults: readonly string[]): LeaseholdError {
-  const problems: FieldProblem[] = faults.map((message) => ({ path: 'DATABASE_URL', message }));
+  const problems = faults.map((message) => ({ path: 'DATABASE_URL', message }));
   return new LeaseholdError('config_invalid', `DATABASE_URL ${faults.join('; ')}.`, { problems });
 }

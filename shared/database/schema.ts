@@ -31,7 +31,7 @@ export async function ensureSchema(sql: Sql, gate: SchemaGate): Promise<void> {
 }
 
 /** Checks the schema version, even if it was checked before. */
-export async function checkSchema(sql: Sql, options?: SqlOptions): Promise<SchemaVersion> {
+export async function checkSchema(sql: Sql, options?: SqlOptions) {
   const found = await readSchemaVersion(sql, options);
   if (found.oldestCode > SCHEMA_VERSION) {
     throw mismatch(
@@ -58,13 +58,8 @@ function mismatch(message: string): LeaseholdError {
  *
  * @throws {LeaseholdError} `environment_mismatch` with the remedy
  */
-export async function checkEnvironment({
-  sql,
-  environment,
-}: {
-  readonly sql: Sql;
-  readonly environment?: string;
-}): Promise<void> {
+export async function checkEnvironment(deps: { sql: Sql; environment?: string }): Promise<void> {
+  const { sql, environment } = deps;
   if (environment === undefined) return;
   const [row] = await callSql(sql, 'check_environment', { environment });
   const problem = row?.check_environment;
@@ -72,17 +67,13 @@ export async function checkEnvironment({
 }
 
 /**
- * Logs an `environment_mismatch`, at most once a minute. Trying again soon does not help, so it ends a pass or a poke
+ * Logs an `environment_mismatch`, at most once a minute. Trying again soon does not help, so it ends a tick or a poke
  * without failing it.
  *
  * @throws any other error
  */
 export function reportMismatch(
-  {
-    schema,
-    clock,
-    log,
-  }: { readonly schema: SchemaGate; readonly clock: Clock; readonly log: Logger },
+  { schema, clock, log }: { schema: SchemaGate; clock: Clock; log: Logger },
   error: unknown,
 ): undefined {
   if (!(error instanceof LeaseholdError) || error.code !== 'environment_mismatch') throw error;
@@ -91,19 +82,12 @@ export function reportMismatch(
   log.error(error.code, { message: error.message });
 }
 
-interface SchemaVersion {
-  /** The newest migration that the database has. */
-  readonly version: number;
-  /** Code whose `SCHEMA_VERSION` is lower than this must not use the database. */
-  readonly oldestCode: number;
-}
-
 /**
- * Reads the version of the database schema.
+ * Reads the newest migration that the database has. Code whose `SCHEMA_VERSION` is below `oldestCode` must not use it.
  *
  * @throws {LeaseholdError} `schema_mismatch` when the database was never migrated.
  */
-export async function readSchemaVersion(sql: Sql, options?: SqlOptions): Promise<SchemaVersion> {
+export async function readSchemaVersion(sql: Sql, options?: SqlOptions) {
   const [row] = await callSql(sql, 'schema_version', {}, options);
   // Routines without a hash are older than every release.
   return {

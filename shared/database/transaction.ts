@@ -400,9 +400,8 @@ function withQuestionMarks(text: string, values: unknown[]): [string, unknown[]]
   return [text.replaceAll(parameter, '?'), inOrder];
 }
 
-function has<Shape>(db: unknown, ...methods: readonly string[]): db is Shape {
-  return hasMethods(db, ...methods);
-}
+/** `hasMethods` as a type guard. */
+const has = hasMethods as <Shape>(db: unknown, ...methods: string[]) => db is Shape;
 
 function hasMethods(db: unknown, ...methods: readonly string[]): boolean {
   const isObject = (typeof db === 'object' && db !== null) || typeof db === 'function';
@@ -512,7 +511,6 @@ function kyselyQuery({ text, values }: Statement): object {
 export interface ResultRow {
   text(column: string): string;
   integer(column: string): number;
-  flag(column: string): boolean;
   time(column: string): Date;
 }
 
@@ -523,7 +521,6 @@ export interface ResultRow {
  * - A row is an object or a list of values. Its keys can be in snake, camel, Pascal or kebab case.
  * - A time is a `Date` or text.
  *
- * @param result the value that the driver returned
  * @param columns the columns of the statement, in order
  * @throws {LeaseholdError} `database_error` when it is not the result of this statement
  */
@@ -543,10 +540,6 @@ function resultRow(row: unknown, columns: readonly string[]): ResultRow {
     integer(column) {
       const value = Number(getValue(column));
       return Number.isSafeInteger(value) ? value : reject(column, 'an integer');
-    },
-    flag(column) {
-      const value = getValue(column);
-      return typeof value === 'boolean' ? value : reject(column, 'a boolean');
     },
     time(column) {
       const value = getValue(column);

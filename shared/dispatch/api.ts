@@ -9,7 +9,8 @@ import { describeProblem, readProblems } from '../health/problems.ts';
 import type { Problem } from '../health/problems.ts';
 import { waitAtMost } from '../lib/async.ts';
 import { defined } from '../lib/collections.ts';
-import { ERROR_CODES, errorFields, LeaseholdError } from '../lib/errors.ts';
+import { ERROR_CODES } from '../lib/error-codes.ts';
+import { errorFields, LeaseholdError } from '../lib/errors.ts';
 import {
   count,
   instant,

@@ -80,7 +80,7 @@ const FIRST_POLL_MS = 500;
 export const MAX_POLL_MS = 2000;
 const POLL_GROWTH = 1.5;
 
-export interface PollOptions {
+interface PollOptions {
   /** Local milliseconds of the last check. If this is in the past, there is only one check. */
   readonly deadlineMs: number;
   /** Stops the checks, for example because the caller has disconnected. */
@@ -123,7 +123,7 @@ export async function inParallel<Item>(
   const waiting = items[Symbol.iterator]();
   let fulfilled = 0;
   let rejected = 0;
-  const lane = async (): Promise<void> => {
+  const runWaiting = async (): Promise<void> => {
     for (const item of waiting) {
       try {
         await task(item);
@@ -133,6 +133,6 @@ export async function inParallel<Item>(
       }
     }
   };
-  await Promise.all(Array.from({ length: Math.min(limit, items.length) }, lane));
+  await Promise.all(Array.from({ length: Math.min(limit, items.length) }, runWaiting));
   return { fulfilled, rejected };
 }

@@ -1,6 +1,6 @@
 /**
- * Lets writes share a statement: new jobs, successes and steps. Writes that come while a statement is on its way share the next
- * one. So batches come by themselves, and a lone write never waits.
+ * Group commit for new jobs, successes and steps. Writes that arrive while a statement is in flight share the next one. So
+ * batches grow with the load, and a write on an idle process is not delayed.
  */
 import { isRejection } from './errors.ts';
 import { MAX_CLAIM_BATCH, MAX_RESULT_BYTES } from './limits.ts';
@@ -17,8 +17,8 @@ export type Batcher<Write, Response> = (write: Write, bytes: number) => Promise<
 /**
  * A batch has up to 100 writes. Together they are never larger than the result of one job may be.
  *
- * @param defer runs a function when the writes that are coming now have come
- * @param send returns the responses in the order of the writes. `isLone`: it gets one write, and no batch is on its way
+ * @param defer delays the first flush, so that concurrent writes can join it
+ * @param send returns the responses in the order of the writes. `isLone`: it gets one write, and no other batch is in flight
  * @param missing the response to a write that `send` has left out, if it can do so
  */
 export function createBatcher<Write, Response>(
@@ -45,7 +45,7 @@ export function createBatcher<Write, Response>(
       (responses) =>
         batch.forEach((one, at) => one.resolve((responses[at] ?? missing) as Response)),
       (error: unknown) => {
-        // One write may have caused a rejection, so each then goes alone.
+        // A single write may have caused the rejection, so each is retried alone. Otherwise it would fail the others.
         for (const one of batch)
           if (batch.length > 1 && isRejection(error)) void sendBatch([one], false);
           else one.reject(error);

@@ -38,7 +38,7 @@ export function groupBy<Item, Key>(
 }
 
 /** A queue and its weight, 1 to 100, relative to the other queues. */
-export interface Weighted {
+interface Weighted {
   readonly name: string;
   readonly weight: number;
 }

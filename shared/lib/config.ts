@@ -3,16 +3,10 @@
  * their own, and then `DATABASE_URL` may belong to something else.
  */
 import {
-  DEFAULT_EVENT_DAYS,
-  DEFAULT_INBOX_DAYS,
-  DEFAULT_PAYLOAD_DAYS,
-  DEFAULT_SAFETY_SWEEP_MINUTES,
   MAX_CONCURRENCY,
   MAX_JOBS_PER_INVOCATION,
-  MAX_RETENTION_DAYS,
   MAX_SAFETY_SWEEP_MINUTES,
   MIN_AUTH_SECRET_BYTES,
-  MAX_SUSPEND_GRACE_MS,
 } from './limits.ts';
 import {
   checkCount,
@@ -26,6 +20,12 @@ import {
 import type { Variables } from './settings.ts';
 import { milliseconds } from './time.ts';
 import type { Duration } from './time.ts';
+
+/** Time between regular checks of an idle database. Each check wakes a serverless database for five minutes (docs/run/costs.md). */
+const DEFAULT_SAFETY_SWEEP_MINUTES = 60;
+/** Cloudflare keeps an invocation for 30 s after its response. */
+const MAX_SUSPEND_GRACE_MS = 25_000;
+const MAX_RETENTION_DAYS = 36_500;
 
 export const CORE_SETTINGS = {
   /** Names this deployment, such as `staging`. Undefined: the host's variables do. */
@@ -94,20 +94,18 @@ export function parseConfig(variables: Variables, options: ConfigOptions = {}) {
 export function parseOptions(options: ConfigOptions) {
   const { maxConcurrency, jobsPerInvocation, insertPokes = true, timedWakes = true } = options;
   const eventRetention = parseArguments('eventRetention', options.eventRetention ?? {}, {
-    payloadDays: days(1, DEFAULT_PAYLOAD_DAYS),
-    eventDays: days(2, DEFAULT_EVENT_DAYS),
-    inboxDays: days(1, DEFAULT_INBOX_DAYS),
+    payloadDays: integerSetting(1, MAX_RETENTION_DAYS).default(30),
+    eventDays: integerSetting(2, MAX_RETENTION_DAYS).default(90),
+    inboxDays: integerSetting(1, MAX_RETENTION_DAYS).default(90),
   });
   if (eventRetention.eventDays < eventRetention.payloadDays) {
     const message = 'must not be less than eventRetention.payloadDays';
     throw configError([{ path: 'eventRetention.eventDays', message }]);
   }
   return {
-    /** Undefined: the default of the host. */
+    // Where one of these three is undefined, the default of the host applies.
     maxConcurrency: checkCount('maxConcurrency', maxConcurrency, MAX_CONCURRENCY),
-    /** Undefined: the default of the host. */
     jobsPerInvocation: checkCount('jobsPerInvocation', jobsPerInvocation, MAX_JOBS_PER_INVOCATION),
-    /** Undefined: the default of the host. */
     suspendGraceMs: parseGrace(options.suspendGrace),
     eventRetention,
     insertPokes,
@@ -128,8 +126,4 @@ function parseGrace(grace: Duration | undefined): number | undefined {
 function isSweep(text: string): boolean {
   if (text === 'off') return true;
   return /^[1-9]\d{0,4}$/.test(text) && Number(text) <= MAX_SAFETY_SWEEP_MINUTES;
-}
-
-function days(min: number, unset: number) {
-  return integerSetting(min, MAX_RETENTION_DAYS).default(unset);
 }

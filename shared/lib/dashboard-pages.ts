@@ -1,4 +1,5 @@
 /** The pages of the dashboard, and how to read their paths. The script shows them, and the server gives 404 for all others. */
+import { percentDecode } from './http.ts';
 
 export const PAGE_NAMES = {
   overview: 'Overview',
@@ -23,21 +24,13 @@ export type Place = { readonly query: Filters } & (
 
 export function placeOf(path: string, search = ''): Place {
   const query = Object.fromEntries(new URLSearchParams(search));
-  const parts = path.replace(/\/+$/, '').split('/').slice(1).map(decoded);
-  const [room, id] = parts;
+  const parts = path.replace(/\/+$/, '').split('/').slice(1);
+  const [section, id] = parts.map((part) => percentDecode(part) ?? part);
   if (parts.length === 0) return { page: 'overview', query };
   if (parts.length === 2 && id !== undefined && id !== '') {
-    if (room === 'jobs') return { page: 'job', id, query };
-    if (room === 'queues') return { page: 'queue', id, query };
+    if (section === 'jobs') return { page: 'job', id, query };
+    if (section === 'queues') return { page: 'queue', id, query };
   }
-  const page = PAGES.find((name) => name === room && name !== 'overview');
+  const page = PAGES.find((name) => name === section && name !== 'overview');
   return parts.length === 1 && page !== undefined ? { page, query } : { page: 'unknown', query };
-}
-
-function decoded(part: string): string {
-  try {
-    return decodeURIComponent(part);
-  } catch {
-    return part;
-  }
 }

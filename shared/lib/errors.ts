@@ -1,3 +1,4 @@
+import type { PROBLEMS } from './error-codes.ts';
 import type { LogFields } from './ports.ts';
 
 /**
@@ -23,46 +24,7 @@ export function isKind<Kind extends { readonly [ERROR_KIND]: string }>(
   }
 }
 
-/** Stable, public codes of all errors that this project throws or returns (docs/reference/errors.md). */
-export const ERROR_CODES = [
-  'invalid_json',
-  'invalid_request',
-  'body_too_large',
-  'body_timeout',
-  'unsupported_media_type',
-  'unauthenticated',
-  'forbidden',
-  'csrf_rejected',
-  'https_required',
-  'not_found',
-  'method_not_allowed',
-  'job_id_conflict',
-  'event_id_conflict',
-  'version_conflict',
-  'lease_lost',
-  'job_not_pending',
-  'job_ended',
-  'job_running',
-  'step_known',
-  'queue_in_use',
-  'count_mismatch',
-  'dedup_key_taken',
-  'error_handled',
-  'idempotency_key_in_flight',
-  'idempotency_key_reused',
-  'rate_limited',
-  'feed_full',
-  'work_stalled',
-  'database_unavailable',
-  'database_error',
-  'response_too_large',
-  'schema_mismatch',
-  'environment_mismatch',
-  'config_invalid',
-  'internal_error',
-] as const;
-
-export type ErrorCode = (typeof ERROR_CODES)[number];
+export type ErrorCode = keyof typeof PROBLEMS;
 
 /** One invalid field of a request. */
 export interface FieldProblem {
@@ -71,17 +33,9 @@ export interface FieldProblem {
   readonly message: string;
 }
 
-export interface LeaseholdErrorOptions {
-  readonly cause?: unknown;
-  /** The invalid fields, if the input was invalid. */
-  readonly problems?: readonly FieldProblem[];
-  /** Seconds after which the same call may succeed. */
-  readonly retryAfterSeconds?: number;
-  /** SQLSTATE, when Postgres gave one. */
-  readonly sqlState?: string;
-  /** Extra values for programs that handle this error. Each becomes a member of the problem document. */
-  readonly facts?: ErrorFacts;
-}
+type Details = Partial<
+  Pick<LeaseholdError, 'problems' | 'retryAfterSeconds' | 'sqlState' | 'facts'>
+>;
 
 export type ErrorFacts = Readonly<Record<string, string | number | boolean | null>>;
 
@@ -94,12 +48,16 @@ export type ErrorFacts = Readonly<Record<string, string | number | boolean | nul
 export class LeaseholdError extends Error {
   override readonly name = 'LeaseholdError';
   readonly code: ErrorCode;
+  /** The invalid fields, if the input was invalid. */
   readonly problems: readonly FieldProblem[];
+  /** Seconds after which the same call may succeed. */
   readonly retryAfterSeconds: number | undefined;
+  /** SQLSTATE, when Postgres gave one. */
   readonly sqlState: string | undefined;
+  /** Extra values for programs that handle this error. Each becomes a member of the problem document. */
   readonly facts: ErrorFacts;
 
-  constructor(code: ErrorCode, message: string, options: LeaseholdErrorOptions = {}) {
+  constructor(code: ErrorCode, message: string, options: Details & { cause?: unknown } = {}) {
     super(message, options.cause === undefined ? undefined : { cause: options.cause });
     this.code = code;
     this.problems = options.problems ?? [];
@@ -170,9 +128,7 @@ function redactMessage({ name, message }: Error): string {
 }
 
 /** Creates an error from invalid fields. Its message names the first one. */
-export function invalidRequest(
-  problems: readonly { readonly path: string; readonly message: string }[],
-): LeaseholdError {
+export function invalidRequest(problems: readonly FieldProblem[]): LeaseholdError {
   const [first] = problems;
   const more = problems.length > 1 ? ` (and ${problems.length - 1} more)` : '';
   const message =

@@ -7,6 +7,7 @@ import {
   MAX_JOB_HEADERS_BYTES,
   MAX_PAGE_SIZE,
   MAX_QUEUE_NAME_CHARS,
+  MAX_STEP_NAME_CHARS,
   MAX_TYPE_NAME_CHARS,
 } from './limits.ts';
 import { isReservedType, isValidName, nameRule } from './names.ts';
@@ -24,11 +25,7 @@ export function named<Schema extends z.ZodType>(name: string, schema: Schema): S
   return schema;
 }
 
-/**
- * A whole number in a range, both ends included. The error message states the range.
- *
- * @example limit: integer(1, 100).optional()
- */
+/** A whole number in a range, both ends included. The error message states the range. */
 export function integer(min: number, max: number): z.ZodType<number, number> {
   const rule = `must be an integer from ${min} to ${max}`;
   return z.int(stating(rule)).min(min, rule).max(max, rule);
@@ -57,25 +54,16 @@ export function oneOf<const Word extends string>(words: readonly Word[]) {
 }
 
 /**
- * Text that must be stored as it is. Its length is counted in characters, as in Postgres. Tabs and line breaks are allowed; other control
- * characters are rejected, because they are invisible.
- *
- * @example note: text(1, 2000)
+ * Text that must be stored as it is. Its length is counted in characters, as in Postgres. Tabs and line breaks are allowed;
+ * other control characters are rejected, because they are invisible.
  */
 export function text(min: number, max: number): z.ZodType<string, string> {
   const rule = `must be a text of ${min} to ${max} characters`;
-  return z
-    .string(stating(rule))
-    .refine((value) => value.isWellFormed() && !/[^\P{Cc}\t\n\r]/u.test(value), rule)
-    .refine((value) => hasLength(value, min, max), rule)
-    .meta({ minLength: min, maxLength: max, description: rule });
+  const isValid = (value: string) => fits(value, min, max) && !/[^\P{Cc}\t\n\r]/u.test(value);
+  return checkedText(rule, isValid, { minLength: min, maxLength: max });
 }
 
-/**
- * A reason or a note. It is cleaned and shortened, and rejected only if it is required and empty.
- *
- * @example reason: textForPeople(1, 1000)
- */
+/** A reason or a note. It is cleaned and shortened, and rejected only if it is required and empty. */
 export function textForPeople(min: 0 | 1, max: number): z.ZodType<string, string> {
   const rule = min === 0 ? 'must be a text' : 'must be a text that is not empty';
   return z
@@ -85,11 +73,7 @@ export function textForPeople(min: 0 | 1, max: number): z.ZodType<string, string
     .meta({ description: `${rule}; ${max} characters are kept` });
 }
 
-/**
- * Text in a worker's report. It is cleaned and shortened, but never rejected. Null and empty text count as no text.
- *
- * @example reason: reportedText(1000).optional()
- */
+/** Text in a worker's report. It is cleaned and shortened, but never rejected. Null and empty text count as no text. */
 export function reportedText(max: number): z.ZodType<string, string | null> {
   const rule = 'must be a text';
   return z
@@ -102,25 +86,25 @@ export function reportedText(max: number): z.ZodType<string, string | null> {
 /** A key or a tag. It is compared with others, so it must not contain control characters. */
 export function keyText(max: number): z.ZodType<string, string> {
   const rule = `must be 1 to ${max} characters, with no control characters`;
-  return z
-    .string(stating(rule))
-    .refine((value) => value.isWellFormed() && !/\p{Cc}/u.test(value), rule)
-    .refine((value) => hasLength(value, 1, max), rule)
-    .meta({ minLength: 1, maxLength: max, pattern: '^\\P{Cc}*$', description: rule });
+  const isValid = (value: string) => fits(value, 1, max) && !/\p{Cc}/u.test(value);
+  return checkedText(rule, isValid, { minLength: 1, maxLength: max, pattern: '^\\P{Cc}*$' });
 }
 
 /** Selects by a text that a worker has reported, so it allows every character that `reportedText` keeps. */
 export function reportedTextFilter(max: number): z.ZodType<string, string> {
   const rule = `must be a text of 1 to ${max} characters`;
-  return z
-    .string(stating(rule))
-    .refine((value) => value !== '' && value === safeText(value, max), rule)
-    .meta({ minLength: 1, maxLength: max, description: rule });
+  const isValid = (value: string) => value !== '' && value === safeText(value, max);
+  return checkedText(rule, isValid, { minLength: 1, maxLength: max });
 }
 
-/** Compares the number of code points. A text that is far too long is rejected without counting them. */
-function hasLength(value: string, min: number, max: number): boolean {
-  if (value.length > 2 * max) return false;
+function checkedText(rule: string, isValid: (value: string) => boolean, keywords: JsonObject) {
+  const meta = { ...keywords, description: rule };
+  return z.string(stating(rule)).refine(isValid, rule).meta(meta);
+}
+
+/** Whether a text is well-formed and has this many code points. One that is far too long is rejected without counting. */
+function fits(value: string, min: number, max: number): boolean {
+  if (value.length > 2 * max || !value.isWellFormed()) return false;
   const { length } = Array.from(value);
   return length >= min && length <= max;
 }
@@ -135,11 +119,8 @@ export const newJobType = typeName.refine(
 export const scheduleName = name(MAX_SCHEDULE_NAME_CHARS);
 
 function name(maxChars: number) {
-  const rule = nameRule(maxChars);
-  return z
-    .string(stating(rule))
-    .refine((text) => isValidName(text, maxChars), rule)
-    .meta({ minLength: 1, maxLength: maxChars, description: rule });
+  const isValid = (value: string) => isValidName(value, maxChars);
+  return checkedText(nameRule(maxChars), isValid, { minLength: 1, maxLength: maxChars });
 }
 
 const INSTANT_RULE =
@@ -162,15 +143,12 @@ const CLAIM_ID_RULE = 'must be a UUID, a new one for each claim';
 /** Identifies one claim. A caller that got no response repeats the claim with the same id and gets the same jobs. */
 export const claimId = z.guid(stating(CLAIM_ID_RULE)).transform((id) => id.toLowerCase());
 
-const TOKEN_RULE =
-  'must be the fencing token that came with the job: a whole number as a string, such as "7"';
-const MAX_TOKEN = 2n ** 63n - 1n;
-
 /** A 64-bit number. The API sends it as text, because a JavaScript number would round it. */
-export const fencingToken = z
-  .string(stating(TOKEN_RULE))
-  .refine((value) => /^[1-9][0-9]{0,18}$/.test(value) && BigInt(value) <= MAX_TOKEN, TOKEN_RULE)
-  .meta({ pattern: '^[1-9][0-9]{0,18}$', description: TOKEN_RULE });
+export const fencingToken = checkedText(
+  'must be the fencing token that came with the job: a whole number as a string, such as "7"',
+  (value) => /^[1-9][0-9]{0,18}$/.test(value) && BigInt(value) < 2n ** 63n,
+  { pattern: '^[1-9][0-9]{0,18}$' },
+);
 
 const chunkSeq = integer(1, 999_999_999).optional();
 
@@ -214,16 +192,13 @@ export const typeAnnotations = z
   .custom<JsonValue>(isTypeAnnotations, stating(ANNOTATIONS_RULE))
   .meta({ description: ANNOTATIONS_RULE });
 
-function isTypeAnnotations(annotations: unknown): boolean {
-  if (typeof annotations === 'string')
-    return /^(?:Date|BigInt|Uint8Array|Set|Map|Error|Escaped)$/.test(annotations);
-  if (!Array.isArray(annotations))
-    return hasFields(annotations) && Object.values(annotations).every(isTypeAnnotations);
-  return (
-    annotations.length === 2 &&
-    ['Set', 'Map', 'Escaped'].includes(annotations[0] as string) &&
-    isTypeAnnotations(annotations[1])
-  );
+function isTypeAnnotations(value: unknown): boolean {
+  if (typeof value === 'string')
+    return /^(?:Date|BigInt|Uint8Array|Set|Map|Error|Escaped)$/.test(value);
+  if (!Array.isArray(value))
+    return hasFields(value) && Object.values(value).every(isTypeAnnotations);
+  const [type, inner] = value as [string, unknown];
+  return value.length === 2 && ['Set', 'Map', 'Escaped'].includes(type) && isTypeAnnotations(inner);
 }
 
 const HEADERS_RULE = `must be an object of strings, with at most ${MAX_JOB_HEADERS_BYTES} bytes as JSON text`;
@@ -257,11 +232,8 @@ export function pageCursor(
 /** The parameter `limit` of every list. */
 export const pageLimit = integerText(1, MAX_PAGE_SIZE).default(DEFAULT_PAGE_SIZE);
 
-/** The name of a step in a loop includes the loop and the iteration. */
-const MAX_FULL_NAME_CHARS = 500;
-
-/** The name of a step, as its job shows it. */
-export const stepName = keyText(MAX_FULL_NAME_CHARS);
+/** The name of a step, as its job shows it. In a loop, it includes the loop and the iteration. */
+export const stepName = keyText(MAX_STEP_NAME_CHARS);
 
 /** Parts of responses. Responses may gain fields, so clients must ignore fields that they do not know. */
 

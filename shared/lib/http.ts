@@ -3,12 +3,9 @@ import { waitAtMost } from './async.ts';
 import { RESPONSE_BODY_MS } from './limits.ts';
 import type { Timer } from './ports.ts';
 
-/** Statuses below 500 that ask for a later retry. */
-const TRANSIENT = new Set([408, 425, 429]);
-
 /** Whether a retry may succeed: 408, 425, 429 and every 5xx. */
 export function isTransientStatus(status: number): boolean {
-  return status >= 500 || TRANSIENT.has(status);
+  return status >= 500 || [408, 425, 429].includes(status);
 }
 
 /** In the fetch standard, a redirect that is not followed has status 0. Node and Workers show the real status. */
@@ -16,25 +13,18 @@ export function isRedirectStatus(status: number): boolean {
   return status === 0 || (status >= 300 && status < 400);
 }
 
-/** @example isSuccessStatus(204) // true */
 export function isSuccessStatus(status: number): boolean {
   return status >= 200 && status < 300;
 }
 
-/**
- * The error code for an unsuccessful response, as it is stored and counted.
- *
- * @example statusCode(503) // 'http_503'
- */
+/** The error code under which an unsuccessful response is stored and counted. */
 export function statusCode(status: number): string {
   return isRedirectStatus(status) ? 'http_redirect' : `http_${status}`;
 }
 
-const LOOPBACK = new Set(['localhost', '127.0.0.1', '[::1]']);
-
 /** Whether a host name, as the URL parser writes it, means this machine. */
 export function isLoopback(hostname: string): boolean {
-  return LOOPBACK.has(hostname);
+  return ['localhost', '127.0.0.1', '[::1]'].includes(hostname);
 }
 
 /** Parses a URL without user, password and fragment. Gives undefined for any other text. */
@@ -132,13 +122,6 @@ function fullYear(digits: string, nowMs: number): number {
   return ofThisCentury <= thisYear - 50 ? ofThisCentury + 100 : ofThisCentury;
 }
 
-/** The beginning of a response body. */
-export interface BodyStart {
-  readonly text: string;
-  /** Whether `text` is the whole body. */
-  readonly whole: boolean;
-}
-
 /**
  * Reads the beginning of a response body and cancels the rest.
  *
@@ -152,35 +135,28 @@ export async function readStart(
   response: Response,
   maxBytes: number,
   wait: { readonly timer: Timer; readonly leftMs: number },
-): Promise<BodyStart> {
+): Promise<string> {
   const body: ReadableStream<Uint8Array> | null = response.body;
-  if (body === null) return { text: '', whole: true };
+  if (body === null) return '';
   const reader = body.getReader();
   const bytes = new Uint8Array(maxBytes);
   let size = 0;
-  const read = await waitAtMost(
-    wait.timer,
-    Math.min(RESPONSE_BODY_MS, wait.leftMs / 2),
-    async () => {
-      for (;;) {
-        const { done, value } = await reader.read();
-        if (done) return true;
-        const part = value.subarray(0, maxBytes - size);
-        bytes.set(part, size);
-        size += part.length;
-        if (part.length < value.length) return false;
-      }
-    },
-  );
+  const timeoutMs = Math.min(RESPONSE_BODY_MS, wait.leftMs / 2);
+  const read = await waitAtMost(wait.timer, timeoutMs, async () => {
+    for (;;) {
+      const { done, value } = await reader.read();
+      if (done) return true;
+      const part = value.subarray(0, maxBytes - size);
+      bytes.set(part, size);
+      size += part.length;
+      if (part.length < value.length) return false;
+    }
+  });
   const whole = read.kind === 'value' && read.value;
   // Don't await this: a stalled body may never confirm that it was cancelled.
   if (!whole) void reader.cancel().catch(() => undefined);
   // If the text is cut in the middle of a character, leave that character out.
-  return { text: decode(bytes.subarray(0, size), !whole), whole };
-}
-
-function decode(bytes: Uint8Array, more: boolean): string {
-  return new TextDecoder().decode(bytes, { stream: more });
+  return new TextDecoder().decode(bytes.subarray(0, size), { stream: !whole });
 }
 
 /**

@@ -5,7 +5,6 @@ import { MAX_FIELD_PROBLEMS, MAX_JSON_DEPTH, MAX_JSON_KEYS, MAX_JSON_VALUES } fr
 export type JsonValue =
   null | boolean | number | string | readonly JsonValue[] | { readonly [key: string]: JsonValue };
 
-/** A JSON object. */
 export type JsonObject = { readonly [key: string]: JsonValue };
 
 /** @example isJsonObject([1]) // false */
@@ -13,11 +12,7 @@ export function isJsonObject(value: JsonValue): value is JsonObject {
   return typeof value === 'object' && value !== null && !Array.isArray(value);
 }
 
-/**
- * Size of a value as compact JSON text in UTF-8. All size limits use it.
- *
- * @example jsonTextBytes({ a: 'é' }) // 10
- */
+/** Size of a value as compact JSON text in UTF-8. All size limits use it. */
 export function jsonTextBytes(value: JsonValue): number {
   return utf8Bytes(JSON.stringify(value));
 }
@@ -75,29 +70,23 @@ export function valueAt(whole: unknown, path: JsonPath): unknown {
 export function isExactJsonNumber(text: string): boolean {
   const value = Number(text);
   if (!Number.isFinite(value)) return false;
-  return canonicalDecimal(text) === canonicalDecimal(String(value));
+  return text === String(value) || canonicalDecimal(text) === canonicalDecimal(String(value));
 }
 
-/** Writes a number as `digits e exponent`, without zeros at either end of the digits. So equal numbers give equal texts. */
+/** Writes a magnitude as `digits e exponent`, without zeros at either end of the digits. So equal ones give equal texts. */
 function canonicalDecimal(text: string): string {
-  const exponentAt = text.search(/[eE]/);
-  const mantissa = exponentAt === -1 ? text : text.slice(0, exponentAt);
-  const exponent = exponentAt === -1 ? 0 : Number(text.slice(exponentAt + 1));
-  const negative = mantissa.startsWith('-');
-  const unsigned = negative ? mantissa.slice(1) : mantissa;
-  const pointAt = unsigned.indexOf('.');
-  const fractionDigits = pointAt === -1 ? 0 : unsigned.length - pointAt - 1;
-  const digits =
-    pointAt === -1 ? unsigned : unsigned.slice(0, pointAt) + unsigned.slice(pointAt + 1);
-
-  let start = 0;
-  while (start < digits.length && digits[start] === '0') start += 1;
+  const [mantissa = '', exponent = 0] = text.toLowerCase().split('e');
+  const [whole = '', fraction = ''] = mantissa.split('.');
+  const digits = (whole + fraction).replace(/^-?0*/, '');
+  if (digits === '') return '0';
+  // Not /0+$/, which takes quadratic time on a long run of zeros inside the digits.
   let end = digits.length;
-  while (end > start && digits[end - 1] === '0') end -= 1;
-  if (start === end) return '0';
-  const scale = exponent - fractionDigits + (digits.length - end);
-  return `${negative ? '-' : ''}${digits.slice(start, end)}e${scale}`;
+  while (digits[end - 1] === '0') end -= 1;
+  return `${digits.slice(0, end)}e${Number(exponent) - fraction.length + (digits.length - end)}`;
 }
+
+/** Says whether to ignore the problems at a path, because the caller cleans the value there. */
+type IsCleaned = (path: JsonPath) => boolean;
 
 export type JsonTextOutcome =
   | { readonly ok: true; readonly value: JsonValue }
@@ -114,13 +103,9 @@ export type JsonTextOutcome =
  * Each problem has the path of its value; `$` is the whole document. A key named `__proto__` is ordinary data.
  *
  * @param bytes the body; the caller has checked its size
- * @param isCleaned says whether to ignore such problems at a path, because the caller cleans the value there
  * @example parseJsonBytes(new TextEncoder().encode('{"a":1}')) // { ok: true, value: { a: 1 } }
  */
-export function parseJsonBytes(
-  bytes: Uint8Array,
-  isCleaned?: (path: JsonPath) => boolean,
-): JsonTextOutcome {
+export function parseJsonBytes(bytes: Uint8Array, isCleaned?: IsCleaned): JsonTextOutcome {
   if (bytes.length === 0) return reject('The body is empty; it must be a JSON document.');
   if (looksLikeUtf16(bytes)) return reject('The body is UTF-16 or UTF-32; it must be UTF-8.');
   if (bytes[0] === 0xef && bytes[1] === 0xbb && bytes[2] === 0xbf) {
@@ -131,15 +116,8 @@ export function parseJsonBytes(
   return parseJsonString(text, isCleaned);
 }
 
-/**
- * Like `parseJsonBytes`, for text that is already decoded.
- *
- * @param text JSON text; the caller has checked its length
- */
-export function parseJsonString(
-  text: string,
-  isCleaned?: (path: JsonPath) => boolean,
-): JsonTextOutcome {
+/** Like `parseJsonBytes`, for text that is already decoded. The caller has checked its length. */
+export function parseJsonString(text: string, isCleaned?: IsCleaned): JsonTextOutcome {
   const exceeded = exceededJsonBound(text);
   if (exceeded !== undefined) return reject(`The document ${exceeded}.`);
   const parsed = parseNatively(text);
@@ -153,7 +131,7 @@ function looksLikeUtf16(bytes: Uint8Array): boolean {
   const [first, second] = bytes;
   if (first === 0xff && second === 0xfe) return true;
   if (first === 0xfe && second === 0xff) return true;
-  return first === 0 || (second === 0 && bytes.length > 1);
+  return first === 0 || second === 0;
 }
 
 function decodeUtf8(bytes: Uint8Array): string | undefined {
@@ -166,17 +144,12 @@ function decodeUtf8(bytes: Uint8Array): string | undefined {
 
 function parseNatively(text: string): JsonTextOutcome {
   try {
-    const value = JSON.parse(text) as JsonValue;
-    return { ok: true, value };
+    return { ok: true, value: JSON.parse(text) as JsonValue };
   } catch (error) {
-    return reject(`The body is not valid JSON${describePosition(error)}.`);
+    // The engine's message quotes the document, so only the position is taken from it.
+    const position = /position (\d+)/.exec(String(error))?.[1];
+    return reject(`The body is not valid JSON${position ? ` (at character ${position})` : ''}.`);
   }
-}
-
-/** The error message of the JavaScript engine quotes the document, so take only the position from it. */
-function describePosition(error: unknown): string {
-  const position = error instanceof Error ? /position (\d+)/.exec(error.message)?.[1] : undefined;
-  return position === undefined ? '' : ` (at character ${position})`;
 }
 
 function reject(message: string): JsonTextOutcome {
@@ -227,21 +200,16 @@ export function exceededJsonBound(text: string, maxDepth = MAX_JSON_DEPTH): stri
  *
  * Parse the text first: this function does not check the syntax.
  *
- * @param text valid JSON
- * @param isCleaned says whether to ignore problems at a path, because the caller cleans the value there
  * @returns at most `MAX_FIELD_PROBLEMS` problems, in document order; empty if every value can be stored exactly
  * @example findJsonFaults('{"a":1,"a":2}') // [{ path: 'a', message: 'is given twice in the same object' }]
  */
-function findJsonFaults(
-  text: string,
-  isCleaned: (path: JsonPath) => boolean = () => false,
-): FieldProblem[] {
+function findJsonFaults(text: string, isCleaned?: IsCleaned): FieldProblem[] {
   const problems: FieldProblem[] = [];
   /** The current key or position in each open object or array. */
   const path: (string | number)[] = [];
   const openObjects: Set<string>[] = [];
   const add = (message: string, owner: JsonPath = path): void => {
-    if (problems.length >= MAX_FIELD_PROBLEMS || isCleaned(owner)) return;
+    if (problems.length >= MAX_FIELD_PROBLEMS || isCleaned?.(owner)) return;
     problems.push({ path: formatJsonPath(path), message });
   };
   const checkKey = (key: string): void => {

@@ -7,12 +7,8 @@ export const AUDIENCE = 'leasehold';
 
 /** @example await signJwt({ sub: 'billing', scope: 'enqueue', exp: 1900000000 }, secret) */
 export async function signJwt(claims: object, secret: string): Promise<string> {
-  const signed = [
-    { alg: 'HS256', typ: 'JWT' },
-    { aud: AUDIENCE, ...claims },
-  ]
-    .map(encodePart)
-    .join('.');
+  const header = encodePart({ alg: 'HS256', typ: 'JWT' });
+  const signed = `${header}.${encodePart({ aud: AUDIENCE, ...claims })}`;
   return `${signed}.${toBase64Url(await hmac(signed, secret))}`;
 }
 
@@ -58,7 +54,7 @@ function importKey(secret: string): ReturnType<typeof crypto.subtle.importKey> {
   return crypto.subtle.importKey('raw', utf8(secret), algorithm, false, ['sign', 'verify']);
 }
 
-/** Compares in a time that does not tell how much is right. */
+/** Compares in constant time, so that the timing does not reveal how much of a guess is right. */
 export function isSameSecret(sent: string, wanted: string): boolean {
   let differences = Number(sent.length !== wanted.length);
   for (let at = 0; at < wanted.length; at += 1) differences += Number(sent[at] !== wanted[at]);

@@ -94,8 +94,6 @@ export const TIMER_GAP_MS = 50;
 export const MAX_TICK_MS = 5 * 60 * 1000;
 /** Pause after a failed tick. It doubles with each further failure. */
 export const FAILED_TICK_MS = 2000;
-/** Time between regular checks of an idle database. Each check wakes a serverless database for five minutes (docs/run/costs.md). */
-export const DEFAULT_SAFETY_SWEEP_MINUTES = 60;
 export const MAX_SAFETY_SWEEP_MINUTES = 7 * 24 * 60;
 /** Bounds for the pause between two polls while work is due. The pause grows while nothing happens. */
 export const MIN_POLL_MS = 100;
@@ -142,8 +140,6 @@ export const MAX_STEP_NAME_CHARS = 500;
 /** The default of `suspendGrace`, and that on hosts that bill the time for which an invocation waits. */
 export const SUSPEND_GRACE_MS = 3000;
 export const BILLED_SUSPEND_GRACE_MS = 1000;
-/** Cloudflare keeps an invocation for 30 s after its response. */
-export const MAX_SUSPEND_GRACE_MS = 25_000;
 /** Size of what a job gets from outside, as JSON text: a signal's payload, or the result that a person gives a step. */
 export const MAX_STEP_INPUT_BYTES = 64 * 1024;
 
@@ -176,7 +172,7 @@ export const ON_TIME_SECONDS = 90;
 export const MAX_MISSED_SLOTS = 100;
 /** Up to this size, a tool's result for an AI agent is also sent as text. */
 export const MAX_AGENT_TEXT_BYTES = 512 * 1024;
-/** Rows per table that one retention call deletes, and calls per pass. */
+/** Rows per table that one retention call deletes, and calls per tick. */
 export const MAX_RETENTION_ROWS = 5000;
 export const MAX_RETENTION_CALLS = 20;
 
@@ -187,11 +183,6 @@ export const RELAY_LEASE_SECONDS = 30;
 export const MAX_RELAY_MS = 20_000;
 /** Attempts per event before it is quarantined. */
 export const PUBLISH_ATTEMPTS = 10;
-/** Retention after an event is done: first its payload is deleted, later the event, and the inbox's record of it. */
-export const DEFAULT_PAYLOAD_DAYS = 30;
-export const DEFAULT_EVENT_DAYS = 90;
-export const DEFAULT_INBOX_DAYS = 90;
-export const MAX_RETENTION_DAYS = 36_500;
 /** A relay waits this long until an event is published. */
 export const PUBLISH_TIMEOUT_MS = 15_000;
 

@@ -15,27 +15,14 @@ export function nameRule(maxChars: number): string {
 export const QUEUE_NAME_RULE = /* @__PURE__ */ nameRule(MAX_QUEUE_NAME_CHARS);
 export const TYPE_NAME_RULE = /* @__PURE__ */ nameRule(MAX_TYPE_NAME_CHARS);
 
-/**
- * Checks a name against `nameRule`. Characters are Unicode code points, as in Postgres.
- *
- * @example isValidName('image-worker', 128) // true
- * @example isValidName('..', 128) // false
- */
+/** Checks a name against `nameRule`. Characters are Unicode code points, as in Postgres. */
 export function isValidName(name: string, maxChars: number): boolean {
   if (name === '' || name === '.' || name === '..') return false;
-  if (name.length > maxChars && countCodePoints(name, maxChars) > maxChars) return false;
+  // A code point has at most two code units, so a huge name is rejected without counting.
+  if (name.length > 2 * maxChars) return false;
+  if (name.length > maxChars && Array.from(name).length > maxChars) return false;
   if (/\p{Cc}/u.test(name) || !name.isWellFormed()) return false;
   return name === name.trim();
-}
-
-/** Stops counting at the limit, so that a name of a million characters costs no extra time. */
-function countCodePoints(text: string, limit: number): number {
-  let count = 0;
-  for (const _ of text) {
-    count += 1;
-    if (count > limit) break;
-  }
-  return count;
 }
 
 /** Whether only Leasehold adds jobs of this type. Their handlers trust them. The test job is for everyone. */

@@ -1,5 +1,6 @@
 import type { z } from 'zod';
 
+import { invalidRequest } from './errors.ts';
 import type { FieldProblem } from './errors.ts';
 import { formatJsonPath } from './json.ts';
 import type { JsonPath } from './json.ts';
@@ -26,6 +27,13 @@ export function parseWith<Schema extends z.ZodType>(
   return { ok: false, problems: toFieldProblems(parsed.error.issues) };
 }
 
+/** Like `parseWith`, but throws the problems as `invalid_request`. */
+export function parseOrThrow<Value>(schema: z.ZodType<Value>, value: unknown): Value {
+  const parsed = parseWith(schema, value);
+  if (!parsed.ok) throw invalidRequest(parsed.problems);
+  return parsed.value;
+}
+
 /**
  * Converts the issues of a schema to at most `MAX_FIELD_PROBLEMS` field problems, without repeats. With zod, each unknown key is
  * a problem of its own. The messages never contain values.
@@ -36,14 +44,10 @@ export function toFieldProblems(
   issues: readonly SchemaIssue[],
   inside: JsonPath = [],
 ): FieldProblem[] {
-  const problems: FieldProblem[] = [];
-  const seen = new Set<string>();
+  const problems = new Map<string, FieldProblem>();
   const add = (path: JsonPath, message: string): void => {
     const problem = { path: formatJsonPath([...inside, ...path]), message };
-    const identity = JSON.stringify(problem);
-    if (seen.has(identity) || problems.length >= MAX_FIELD_PROBLEMS) return;
-    seen.add(identity);
-    problems.push(problem);
+    if (problems.size < MAX_FIELD_PROBLEMS) problems.set(JSON.stringify(problem), problem);
   };
   for (const issue of issues) {
     const path = (issue.path ?? []).map((part) => {
@@ -56,7 +60,7 @@ export function toFieldProblems(
       add(path, issue.message);
     }
   }
-  return problems;
+  return [...problems.values()];
 }
 
 /**

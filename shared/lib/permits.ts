@@ -1,4 +1,4 @@
-/** The one limiter in the memory of a process. Each permit expires, because a host may stop a request without a word. */
+/** In-memory limits on rate and concurrency. Permits expire, because a host may stop a request before its `finally` runs. */
 
 /** Beyond this, an owner forgets its oldest key. */
 const MAX_KEYS = 10_000;

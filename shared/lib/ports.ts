@@ -28,7 +28,6 @@ export interface Random {
   next(): number;
 }
 
-/** Creates ids. */
 export interface Ids {
   /** A UUID version 7 (RFC 9562). These ids sort by time, so that new rows go to the end of an index. */
   uuidv7(): string;
@@ -58,7 +57,7 @@ export interface SqlOptions {
 
 /**
  * Runs single statements, each in its own transaction. It retries after serialization failures, deadlocks, lock time-outs
- * and unknown outcomes, so **every statement must be safe to repeat**.
+ * and unknown outcomes, so **every statement must be idempotent**.
  */
 export interface Sql {
   query<Row extends SqlRow>(

@@ -103,13 +103,6 @@ export function textSetting(check: RegExp | ((text: string) => boolean), rule: s
   return checked((value): value is string => typeof value === 'string' && isValid(value), rule);
 }
 
-/** Most platforms give variables as text, some as numbers. Both are accepted. */
-function numberSetting(isValid: (text: string) => boolean, rule: string) {
-  const isNumber = (value: unknown): value is string | number =>
-    (typeof value === 'string' || typeof value === 'number') && isValid(String(value));
-  return checked(isNumber, rule).transform(Number);
-}
-
 export function booleanSetting() {
   return checked((value) => typeof value === 'boolean', 'must be true or false');
 }
@@ -148,11 +141,14 @@ export function secretSetting(isValid: (text: string) => boolean, rule: string) 
   return textSetting(isValid, rule).transform((text) => new Secret(text));
 }
 
+/** Most platforms give variables as text, some as numbers. Both are accepted. */
 export function integerSetting(min: number, max: number) {
-  return numberSetting(
-    (text) => /^[1-9]\d*$/.test(text) && Number(text) >= min && Number(text) <= max,
+  const isInteger = (value: unknown) =>
+    (typeof value === 'string' || typeof value === 'number') && /^[1-9]\d*$/.test(String(value));
+  return checked(
+    (value): value is unknown => isInteger(value) && Number(value) >= min && Number(value) <= max,
     `must be an integer from ${min} to ${max}`,
-  );
+  ).transform(Number);
 }
 
 /** A list of one or two `whsec_…` keys. */

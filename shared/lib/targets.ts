@@ -1,4 +1,4 @@
-/** The guard for URLs from outside: it decides where `context.fetch` may send a request. */
+/** The SSRF guard for URLs from outside: it decides where `context.fetch` may send a request. */
 import { isSecureUrl } from './http.ts';
 
 /** Which URLs a request may go to. Default: public hosts, over https. */
@@ -28,7 +28,7 @@ const BLOCKED_PORTS = new Set([
 ]);
 
 /** Domains that exist only inside a private network. */
-const INNER_NAMES = ['localhost', 'local', 'internal', 'localdomain', 'home.arpa'];
+const PRIVATE_DOMAINS = ['localhost', 'local', 'internal', 'localdomain', 'home.arpa'];
 
 /**
  * Decides whether we may send a request to a URL from outside. It protects private networks against such requests (SSRF).
@@ -76,7 +76,7 @@ export function checkTarget(text: string, policy: TargetPolicy): TargetCheck {
       ? { ok: true, url, listed: false }
       : reject('must not be a private or reserved address');
   }
-  return isInnerName(host)
+  return isPrivateName(host)
     ? reject('must have a public host name')
     : { ok: true, url, listed: false };
 }
@@ -107,11 +107,9 @@ function plainHost(text: string): string | undefined {
   return url === null ? undefined : `${url.hostname}${port}`;
 }
 
-/** A name without a dot is resolved within the local network, so it counts as an inner name too. */
-function isInnerName(host: string): boolean {
-  return (
-    !host.includes('.') || INNER_NAMES.some((name) => host === name || host.endsWith(`.${name}`))
-  );
+/** A name without a dot is resolved within the local network, so it counts as private too. */
+function isPrivateName(host: string): boolean {
+  return !host.includes('.') || PRIVATE_DOMAINS.some((name) => `.${host}`.endsWith(`.${name}`));
 }
 
 function reject(problem: string): TargetCheck {
@@ -174,20 +172,12 @@ function ipv4Number(address: string): number {
 }
 
 function isPublicIpv6(address: string): boolean {
-  const [first = 0, second = 0] = ipv6Groups(address);
+  // The URL parser writes the groups in hexadecimal. An empty one belongs to `::`, which stands for zeros.
+  const [first = 0, second = 0] = address.split(':').map((group) => Number(`0x0${group}`));
   if (first < 0x2000 || first > 0x3fff) return false; // not global unicast
   if (first === 0x2001 && second < 0x0200) return false; // protocol assignments, including Teredo
   if (first === 0x2001 && second === 0x0db8) return false; // documentation
   if (first === 0x2002) return false; // 6to4
   if (first === 0x3fff && second < 0x1000) return false; // documentation
   return true;
-}
-
-/** Splits an address into its eight numbers. The URL parser writes it in hexadecimal, with at most one `::`. */
-function ipv6Groups(address: string): number[] {
-  const [head = '', tail] = address.split('::');
-  const left = head === '' ? [] : head.split(':');
-  const right = tail === undefined || tail === '' ? [] : tail.split(':');
-  const zeros = Array.from({ length: 8 - left.length - right.length }, () => '0');
-  return [...left, ...zeros, ...right].map((group) => Number.parseInt(group, 16));
 }

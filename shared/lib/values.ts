@@ -1,15 +1,15 @@
 /**
  * Values that JSON has no form for: `Date`, `BigInt`, `Uint8Array`, `Set`, `Map` and `Error`.
  *
- * Each is stored as readable JSON. Type annotations that name the types are stored beside that JSON, never inside it. So no JSON from
+ * Each is stored as readable JSON. Type annotations are stored beside that JSON, never inside it. So no JSON from
  * outside, such as the body of a webhook, can turn into another type (docs/guides/serialization.md).
  *
  *     value        { at: new Date(0), ids: new Set([7n]), name: 'Ada' }
  *     JSON         { "at": "1970-01-01T00:00:00.000Z", "ids": ["7"], "name": "Ada" }
  *     annotations  { "at": "Date", "ids": ["Set", { "0": "BigInt" }] }
  *
- * `jsonb` holds neither U+0000 nor half of a surrogate pair. If any string or key has one, each is stored as U+FFFD followed by its
- * four hex digits, and so is U+FFFD itself. The whole value is then annotated as `Escaped`.
+ * `jsonb` holds neither U+0000 nor half of a surrogate pair. If any string or key has one, each is stored as U+FFFD followed
+ * by its four hex digits, and so is U+FFFD itself. The whole value is then annotated as `Escaped`.
  *
  * Plain JSON has no annotations. Payloads, results, steps and signals all go through `encode` and `decode`.
  */
@@ -26,8 +26,8 @@ export type TypeAnnotations =
 
 /**
  * A value after it was stored. `Date`, `bigint`, `Map`, `Set` and `Uint8Array` stay what they are, and a `Buffer` becomes a
- * `Uint8Array`. All else follows the rules of JSON: an instance of a class loses its methods, and `undefined` in a list is `null`.
- * An error becomes a plain `Error`. What cannot be stored, such as a `Response`, gets a type that fits nowhere.
+ * `Uint8Array`. All else follows the rules of JSON: an instance of a class loses its methods, and `undefined` in a list is
+ * `null`. An error becomes a plain `Error`. What cannot be stored, such as a `Response`, gets a type that fits nowhere.
  */
 export type Stored<Value> = Value extends string | number | boolean | bigint
   ? Value
@@ -74,7 +74,7 @@ type Opaque =
 export type IfStorable<Value> = ({ yes: unknown } & Record<
   string,
   NotStorable
->)[true extends HasOpaque<Value> ? any : 'yes']; // oxlint-disable-line typescript/no-explicit-any -- see above
+>)[true extends HasOpaque<Value> ? any : 'yes']; // oxlint-disable-line typescript/no-explicit-any -- only `any` lets generic values through
 
 type NotStorable = { 'This cannot be stored: return its data instead': never };
 
@@ -100,7 +100,7 @@ export type StoredItem<Item> = Item extends void | symbol | ((...args: never[]) 
   ? null
   : Stored<Item>;
 
-/** The JSON of a `Stored` value, as a reader gets it who ignores the annotations. */
+/** The JSON of a `Stored` value, for a reader that ignores the annotations. */
 export type JsonForm<Value> = Value extends JsonValue
   ? Value
   : Value extends Date | bigint | Uint8Array
@@ -126,8 +126,8 @@ const MAX_CAUSES = 5;
 class Unstorable extends TypeError {}
 
 /**
- * Writes a value as JSON text and its type annotations. Without annotations, the text is that of `JSON.stringify`, so it is undefined for
- * `undefined` or a function.
+ * Writes a value as JSON text and its type annotations. Without annotations, the text is that of `JSON.stringify`, so it is
+ * undefined for `undefined` or a function.
  *
  * @param name begins the path in an error
  * @throws {Unstorable} with the path of a cycle, of an `Opaque` value, or of a BigInt with more than 1,000 digits. Also what a getter or `toJSON` throws
@@ -282,8 +282,8 @@ function plainData(this: Record<string, unknown>, key: string, value: unknown): 
 }
 
 /**
- * Gives JSON its types back, and leaves `json` as it is. Type annotations may come from anyone who can add a job. So this never throws:
- * it ignores a type annotation that is unknown, names no field, or does not fit its value.
+ * Gives JSON its types back, and leaves `json` as it is. Type annotations may come from anyone who can add a job. So this
+ * never throws: it ignores a type annotation that is unknown, names no field, or does not fit its value.
  *
  * @example decode({ total: '12' }, { total: 'BigInt' }) // { total: 12n }
  */

@@ -95,7 +95,7 @@ export function createAsyncStorage<Store>(): AsyncStorage<Store> | undefined {
   return hooks && new hooks.AsyncLocalStorage<Store>();
 }
 
-/** Tells code in which call of `run` it stands, also after an `await`. A timer that outlives the call no longer stands in it. */
+/** An async context that ends with its call of `run`: `get` finds the entry after an `await`, but not in a later timer. */
 export function createAsyncScope<Entry extends object>() {
   const storage = createAsyncStorage<Entry>();
   // Weak, because a call that waits in a suspended job never ends.

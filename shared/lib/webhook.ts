@@ -1,12 +1,12 @@
-import { SIGNATURE_TOLERANCE_SECONDS } from './limits.ts';
-
 /**
  * Signs and verifies messages by Standard Webhooks 1.0. The signature covers `id.timestamp.body`. It proves who sent the
- * message, that it was not changed, and that it is not an old one sent again.
+ * message, that it was not changed, and that it is not a replay of an old one.
  *
  * This uses the runtime's own cryptography. The package `standardwebhooks` brings its own, which would be a large part of a
  * Worker, reads the system clock, and accepts only one key. Tests check our messages with it.
  */
+import { SIGNATURE_TOLERANCE_SECONDS } from './limits.ts';
+
 export interface SignedHeaders {
   readonly 'webhook-id': string;
   readonly 'webhook-timestamp': string;
@@ -20,19 +20,10 @@ export type VerifyOutcome =
 export type SignatureFault =
   'missing_headers' | 'malformed_headers' | 'too_old' | 'too_new' | 'no_match';
 
-/** The contents of the signature headers, not verified yet. */
-type SignatureOutcome =
-  | {
-      readonly outcome: 'signed';
-      readonly id: string;
-      readonly timestamp: string;
-      readonly signatures: readonly Uint8Array<ArrayBuffer>[];
-    }
-  | Extract<VerifyOutcome, { outcome: 'rejected' }>;
-
 interface SignedMessage {
   /** Gives the value of a header by its lower-case name. */
   readonly headers: (name: string) => string | undefined;
+  readonly body: string;
   /** Since the Unix epoch. */
   readonly nowMs: number;
 }
@@ -41,61 +32,51 @@ const PREFIX = 'whsec_';
 const MIN_KEY_BYTES = 24;
 const MAX_KEY_BYTES = 64;
 const MAX_ID_CHARS = 128;
-/** A sender that is replacing a key sends two. The limit stops senders who want to waste our time. */
+/** A sender that is rotating its key sends two. The limit stops senders who want to waste our time. */
 const MAX_SIGNATURES = 8;
 
 /**
- * Creates the signature headers of a message.
+ * Creates the signature headers of a message. A receiver that knows any one of the keys accepts it, so the sender and the
+ * receiver can rotate their keys one after the other.
  *
- * @param key `whsec_…`, checked by `decodeWebhookKey`
- * @param message `id`: the same for every repeat of the message, without dots; `nowMs`: since the Unix epoch
- * @example const headers = await signWebhook('whsec_…', { id: 'msg_1', body: '{}', nowMs: clock.now() });
+ * @param keys one or more `whsec_…` keys, newest first
+ * @param message `id`: the same for every retry of the message, without dots; `nowMs`: since the Unix epoch
  */
 export async function signWebhook(
-  key: string,
+  keys: readonly string[],
   { id, body, nowMs }: { readonly id: string; readonly body: string; readonly nowMs: number },
 ): Promise<SignedHeaders> {
+  if (keys.length === 0) throw new RangeError('Give at least one signing key.');
   const timestamp = String(Math.floor(nowMs / 1000));
   const text = signedText(id, timestamp, body);
-  const signature = await crypto.subtle.sign('HMAC', await hmacKey(key), text);
+  const sign = async (key: string): Promise<string> => {
+    const signature = await crypto.subtle.sign('HMAC', await hmacKey(key), text);
+    return `v1,${btoa(String.fromCodePoint(...new Uint8Array(signature)))}`;
+  };
   return {
     'webhook-id': id,
     'webhook-timestamp': timestamp,
-    'webhook-signature': `v1,${btoa(String.fromCodePoint(...new Uint8Array(signature)))}`,
+    'webhook-signature': (await Promise.all(keys.map(sign))).join(' '),
   };
 }
 
-/**
- * Signs a message with several keys. A receiver that knows any one of them accepts the message, so the sender and the
- * receiver can change their keys one after the other.
- *
- * @param keys one or more, newest first
- */
-export async function signWebhookWithAll(
-  keys: readonly string[],
-  message: { readonly id: string; readonly body: string; readonly nowMs: number },
-): Promise<SignedHeaders> {
-  const signed = await Promise.all(keys.map((key) => signWebhook(key, message)));
-  const [first] = signed;
-  if (first === undefined) throw new RangeError('Give at least one signing key.');
-  return {
-    ...first,
-    'webhook-signature': signed.map((one) => one['webhook-signature']).join(' '),
-  };
-}
-
-/**
- * Verifies the signature of a message.
- *
- * @param keys current keys; a signature by any of them is accepted
- */
+/** Verifies the signature of a message. One by any of the keys is accepted. */
 export async function verifyWebhook(
   keys: readonly string[],
-  message: SignedMessage & { readonly body: string },
+  message: SignedMessage,
 ): Promise<VerifyOutcome> {
-  const read = readSignature(message);
-  if (read.outcome === 'rejected') return read;
-  const { id, timestamp, signatures } = read;
+  const id = message.headers('webhook-id');
+  const timestamp = message.headers('webhook-timestamp');
+  const header = message.headers('webhook-signature');
+  if (!id || !timestamp || !header) return rejected('missing_headers');
+  if (id.length > MAX_ID_CHARS || id.includes('.')) return rejected('malformed_headers');
+  if (!/^[0-9]{1,12}$/.test(timestamp)) return rejected('malformed_headers');
+
+  const ageSeconds = Math.floor(message.nowMs / 1000) - Number(timestamp);
+  if (ageSeconds > SIGNATURE_TOLERANCE_SECONDS) return rejected('too_old');
+  if (ageSeconds < -SIGNATURE_TOLERANCE_SECONDS) return rejected('too_new');
+
+  const signatures = header.split(' ').slice(0, MAX_SIGNATURES).flatMap(decodeSignature);
   const text = signedText(id, timestamp, message.body);
   for (const key of keys) {
     const known = await hmacKey(key);
@@ -107,23 +88,6 @@ export async function verifyWebhook(
     }
   }
   return rejected('no_match');
-}
-
-function readSignature(message: SignedMessage): SignatureOutcome {
-  const id = message.headers('webhook-id');
-  const timestamp = message.headers('webhook-timestamp');
-  const signature = message.headers('webhook-signature');
-  if (!id || !timestamp || !signature) return rejected('missing_headers');
-  if (id.length > MAX_ID_CHARS || id.includes('.')) return rejected('malformed_headers');
-  if (!/^[0-9]{1,12}$/.test(timestamp)) return rejected('malformed_headers');
-
-  const seconds = Number(timestamp);
-  const ageSeconds = Math.floor(message.nowMs / 1000) - seconds;
-  if (ageSeconds > SIGNATURE_TOLERANCE_SECONDS) return rejected('too_old');
-  if (ageSeconds < -SIGNATURE_TOLERANCE_SECONDS) return rejected('too_new');
-
-  const signatures = signature.split(' ').slice(0, MAX_SIGNATURES).flatMap(decodeSignature);
-  return { outcome: 'signed', id, timestamp, signatures };
 }
 
 /**
@@ -158,6 +122,6 @@ function hmacKey(key: string): ReturnType<typeof crypto.subtle.importKey> {
   return crypto.subtle.importKey('raw', bytes, algorithm, false, ['sign', 'verify']);
 }
 
-function rejected(reason: SignatureFault): Extract<VerifyOutcome, { outcome: 'rejected' }> {
+function rejected(reason: SignatureFault): VerifyOutcome {
   return { outcome: 'rejected', reason };
 }

@@ -21,7 +21,7 @@ import {
 import type { Clock, Outbound, Timer } from '../lib/ports.ts';
 import type { Secret } from '../lib/secret.ts';
 import { traceHeaders } from '../lib/tracing.ts';
-import { signWebhookWithAll } from '../lib/webhook.ts';
+import { signWebhook } from '../lib/webhook.ts';
 import { cloudEventAttributes, cloudEventHeaders, cloudEventJson } from './cloud-events.ts';
 import type { PublishedEvent } from './events.ts';
 
@@ -111,7 +111,7 @@ export function createHttpPublisher(options: HttpPublisherOptions): Publisher {
         return toPublishOutcome({ status, headers, text: '' }, clock.now());
       }
       const leftMs = nowMs + PUBLISH_TIMEOUT_MS - clock.now();
-      const { text } = await readStart(response, MAX_FAILED_RESPONSE_CHARS, { timer, leftMs });
+      const text = await readStart(response, MAX_FAILED_RESPONSE_CHARS, { timer, leftMs });
       return toPublishOutcome({ status, headers, text }, clock.now());
     },
   };
@@ -151,7 +151,7 @@ export async function createEventRequest(input: EventRequestInput): Promise<Requ
     headers: {
       ...headers,
       'user-agent': 'Leasehold',
-      ...(await signWebhookWithAll(keys, { id: event.id, body, nowMs })),
+      ...(await signWebhook(keys, { id: event.id, body, nowMs })),
       'idempotency-key': event.id,
       'leasehold-attempt': String(event.attempt),
       ...traceHeaders(event.headers),

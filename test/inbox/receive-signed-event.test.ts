@@ -120,7 +120,7 @@ describe.each(['structured', 'binary'] as const)('in %s mode', (format) => {
     const message = await sent(SHOP, { format });
     const id = randomUUID();
     const nowMs = NOW;
-    const resigned = await signWebhook(SHOP.key, { id, body: message.body, nowMs });
+    const resigned = await signWebhook([SHOP.key], { id, body: message.body, nowMs });
     expect(await received(SHOP, withHeaders(message, { ...resigned }))).toEqual({
       outcome: 'rejected',
       status: 400,
@@ -133,7 +133,7 @@ test('a signed body that is not an event is answered with 400', async () => {
   const body = 'not json';
   const id = randomUUID();
   const signed: Record<string, string> = {
-    ...(await signWebhook(SHOP.key, { id, body, nowMs: NOW })),
+    ...(await signWebhook([SHOP.key], { id, body, nowMs: NOW })),
   };
   const message = { header: (name: string) => signed[name], body };
   expect(await received(SHOP, message)).toEqual({

@@ -222,7 +222,9 @@ test.each(['info', 'warn', 'error'] as const)(
   (level) => {
     const print = vi.spyOn(console, level).mockReturnValue();
     onTestFinished(() => print.mockRestore());
-    const log = createJsonLogger({ now: () => 0 });
+    const now = vi.spyOn(Date, 'now').mockReturnValue(0);
+    onTestFinished(() => now.mockRestore());
+    const log = createJsonLogger();
     log[level]('job_failed', { attempt: 2, error: 'one\ntwo', cause: undefined });
     log[level]('stopped');
     const start = `{"time":"1970-01-01T00:00:00.000Z","level":"${level}"`;

@@ -1,8 +1,8 @@
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 
-import { PROBLEMS } from '../../functions/http/problems.ts';
 import type { Route } from '../../functions/http/route.ts';
-import { ERROR_CODES, LeaseholdError } from '../../shared/lib/errors.ts';
+import { ERROR_CODES, PROBLEMS } from '../../shared/lib/error-codes.ts';
+import { LeaseholdError } from '../../shared/lib/errors.ts';
 import { createAppHarness } from './support/app-harness.ts';
 import type { AppHarness } from './support/app-harness.ts';
 
@@ -16,7 +16,7 @@ function failingRoute(thrown: unknown): Route {
   return {
     method: 'GET',
     path: '/v1/fails',
-    access: { kind: 'public' },
+    access: 'public',
     database: false,
     handle: () => {
       throw thrown;

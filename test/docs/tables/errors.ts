@@ -1,5 +1,5 @@
-import { PROBLEMS } from '../../../functions/http/problems.ts';
 import { markdownTable } from '../../../infra/site/markdown.ts';
+import { PROBLEMS } from '../../../shared/lib/error-codes.ts';
 
 export function errorTable(): string {
   return markdownTable(

@@ -20,10 +20,10 @@ beforeAll(async () => {
 afterAll(() => app.close());
 
 const ID = '01900000-0000-7000-8000-000000000001';
-const CLOSED = ALL_ROUTES.filter(({ access }) => access.kind !== 'public').map((route) => ({
+const CLOSED = ALL_ROUTES.filter(({ access }) => access !== 'public').map((route) => ({
   method: route.method,
   path: route.path.replace(':id', ID).replaceAll(/:[a-z]+/g, 'x'),
-  scopes: 'scopes' in route.access ? route.access.scopes : [],
+  scopes: route.access === 'any_token' ? [] : [route.access].flat(),
 }));
 
 function withToken(token: string): Promise<Answer> {

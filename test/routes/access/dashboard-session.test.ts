@@ -16,7 +16,7 @@ const { send, signIn, session } = dashboardCalls(() => app);
 
 describe('the pages of the dashboard', () => {
   test('need no sign-in and no query; only the session needs one', () => {
-    const closed = DASHBOARD_ROUTES.filter(({ access }) => access.kind !== 'public');
+    const closed = DASHBOARD_ROUTES.filter(({ access }) => access !== 'public');
     expect(closed.map(({ path }) => path)).toEqual(['/dashboard/session']);
     expect(DASHBOARD_ROUTES.filter(({ database }) => database)).toEqual([]);
   });

@@ -1,6 +1,6 @@
 import { describe, expect, test } from 'vitest';
 
-import { IDEMPOTENCY_KEY_RULE, parseIdempotencyKey } from '../../../functions/http/idempotency.ts';
+import { parseIdempotencyKey } from '../../../functions/http/idempotency.ts';
 
 describe('an Idempotency-Key', () => {
   test.each([
@@ -12,7 +12,7 @@ describe('an Idempotency-Key', () => {
     ['k'.repeat(255), 'k'.repeat(255)],
     [`"${'k'.repeat(255)}"`, 'k'.repeat(255)],
   ])('%j is accepted', (header, key) => {
-    expect(parseIdempotencyKey(header)).toEqual({ ok: true, key });
+    expect(parseIdempotencyKey(header)).toBe(key);
   });
 
   test.each([
@@ -28,6 +28,6 @@ describe('an Idempotency-Key', () => {
     'k'.repeat(256),
     `"${'k'.repeat(256)}"`,
   ])('%j is refused with the rule', (header) => {
-    expect(parseIdempotencyKey(header)).toEqual({ ok: false, message: IDEMPOTENCY_KEY_RULE });
+    expect(parseIdempotencyKey(header)).toBeUndefined();
   });
 });

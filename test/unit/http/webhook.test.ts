@@ -24,7 +24,7 @@ function verify(
 }
 
 test('signs the example of the specification correctly', async () => {
-  expect(await signWebhook(KEY, MESSAGE)).toEqual({
+  expect(await signWebhook([KEY], MESSAGE)).toEqual({
     'webhook-id': MESSAGE.id,
     'webhook-timestamp': '1614265330',
     'webhook-signature': 'v1,g0hM9SsE+OTPJTGt/tmIKtSyZlE3uFJELVlNIOLJ1OE=',
