@@ -95,7 +95,6 @@ declare global {
     countTurn(user: string): Promise<number>;
     generateAndSaveTitle(id: string, messages: object[]): Promise<string>;
   };
-  const mails: string[];
   const addresses: string[];
 
   // Another service
