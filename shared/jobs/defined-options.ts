@@ -28,7 +28,7 @@ export interface DefinedOptions<Payload> {
   readonly debounce?: Debounce<KeyFunction<Payload>>;
   /** No attempt starts later than this after the job was first due. The job is cancelled instead. */
   readonly expiresIn?: Duration;
-  /** Returns the tenant of a job, 1 to 200 characters. Tenants take turns, each with up to 10 jobs at once (`keyConcurrency`). */
+  /** Returns the tenant of a job, 1 to 200 characters. Tenants are scheduled fairly, each with up to 10 jobs at once (`keyConcurrency`). */
   readonly fairShare?: (payload: Payload) => string;
   /** Cancels the job when one of these events is published with the key that `key` returns for the payload. Up to 20. */
   readonly cancelOn?: readonly {

@@ -33,7 +33,7 @@ export interface QueueOptions {
   readonly rateLimit?: RateLimit | null;
   /** The queue's share when several queues have due jobs, 1 to 100. Default: 1. */
   readonly weight?: number;
-  /** Whether the jobs of an ordering key keep their order (`'ordered'`), or keys are tenants that take turns (`'fair'`). Default: `'ordered'`; `'fair'` with `fairShare`. */
+  /** Whether the jobs of an ordering key keep their order (`'ordered'`), or keys are tenants with fair scheduling (`'fair'`). Default: `'ordered'`; `'fair'` with `fairShare`. */
   readonly keyMode?: 'ordered' | 'fair';
   /** How many jobs of one ordering key may run at the same time, 1 to 100. Default: 1, in strict order; 10 with `fairShare`. */
   readonly keyConcurrency?: number;

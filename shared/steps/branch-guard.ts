@@ -26,7 +26,7 @@ export class BranchGuard {
   }
 
   /** The handler wants to do something new. Returns a promise if it must wait. */
-  hold(): Promise<void> | undefined {
+  untilCaughtUp(): Promise<void> | undefined {
     return this.#ahead.size > 0 ? new Promise((resolve) => this.#held.push(resolve)) : undefined;
   }
 

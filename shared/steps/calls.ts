@@ -11,7 +11,7 @@ export interface Task {
   /** Runs after `wait`, and checkpoints the result or returns a pending retry. The handler cannot catch what it throws. */
   readonly work?: (running: Running) => Promise<PendingRetry | void>;
   /** The work only checkpoints the end of an iteration or a race. So it runs even in a pause, and is no reaction to an error. */
-  readonly isBookkeeping?: true;
+  readonly isInternal?: true;
   /** The join of a `ctx.call`. The handler asked for it with the spawn, so it is not a reaction to any error since then. */
   readonly isContinuation?: boolean;
   /** Converts the result to the value for the handler, or throws. */
@@ -34,7 +34,7 @@ export interface Running {
   /** Once it is no longer `running`, it must store nothing. */
   readonly state: CallState;
   /** The position of the last result that the handler had got before this call. */
-  readonly after: number;
+  readonly calledAtPosition: number;
   /** The work sets this, to learn that it should stop. */
   onAbort?: (reason?: unknown) => void;
 }

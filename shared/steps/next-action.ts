@@ -25,7 +25,7 @@ export type Phase =
   /** Work was deferred. The handler gets no more results, and what it is doing now may finish. */
   | 'pausing'
   /** The handler's abort signal has fired, as for a cancel, a shutdown or the time limit. */
-  | 'stopping'
+  | 'aborted'
   /** How the attempt ends is decided. Running steps may finish, so that their work is checkpointed. */
   | 'draining';
 
@@ -34,9 +34,9 @@ export interface Situation {
   /** How many calls are in each state. */
   readonly calls: Readonly<Record<CallState, number>>;
   /** Whether the handler has caught a step's error and continued, which the database has yet to record (`trail.ts`). */
-  readonly hasErrorsToKeep: boolean;
+  readonly hasHandledErrors: boolean;
   /** Whether the handler has asked for new work before replaying its checkpoints, and `branch-guard.ts` holds that back. */
-  readonly isOffBranch: boolean;
+  readonly mayHaveDiverged: boolean;
   /** The earliest result that has an open call: there is `none`, it is `next` in order, or another one must come first. */
   readonly result:
     | 'none'
@@ -44,9 +44,9 @@ export interface Situation {
     /** An earlier attempt has checkpointed a result before it, whose step the handler has not called yet. */
     | 'replay_gap'
     /** An earlier position is missing, and may arrive with the response to a write in flight. */
-    | 'after_write'
+    | 'awaits_write'
     /** An earlier position is missing, and no write is in flight. */
-    | 'after_unknown';
+    | 'needs_fetch';
   /** What we know of the handler's code outside of steps. */
   readonly handler:
     /** It awaits a function such as `ctx.fetch`, or a loop iteration is running its own code. */
@@ -54,10 +54,10 @@ export interface Situation {
     /** It is replaying, and has not reached all checkpointed steps. */
     | 'behind'
     /** It shows no activity, but the idle timeout has not expired. */
-    | 'silent'
+    | 'maybe_idle'
     | 'idle';
-  /** When to poll the waits. `again`: the last poll has ended a wait, and may have left others that are over too. */
-  readonly poll: 'due' | 'again' | 'later';
+  /** When to poll the waits. `repoll`: the last poll has ended a wait, and may have left others that are over too. */
+  readonly poll: 'due' | 'repoll' | 'scheduled';
 }
 
 export type Action =
@@ -75,7 +75,7 @@ export type Action =
   /** Waits for the handler to close a replay gap. On timeout, we assume that a deploy has removed the step. */
   | 'await_replay'
   /** The same under a branch guard, where a timeout fails the job with `branch_changed`. */
-  | 'await_branch'
+  | 'await_strict_replay'
   /** Waits for activity until the idle timeout. */
   | 'await_idle'
   /** Like `poll`, but ends the lease if no wait is over. */
@@ -86,34 +86,34 @@ export type Action =
 const FOR_RESULT = {
   next: 'deliver',
   replay_gap: 'await_replay',
-  after_write: 'await_change',
-  after_unknown: 'catch_up',
+  awaits_write: 'await_change',
+  needs_fetch: 'catch_up',
 } as const;
 
 /** Results come before new work, so that a replay begins no step that has lost a race. The end of the attempt comes last. */
 export function nextAction(situation: Situation): Action {
-  const { phase, calls, hasErrorsToKeep, isOffBranch, result, handler, poll } = situation;
+  const { phase, calls, hasHandledErrors, mayHaveDiverged, result, handler, poll } = situation;
   const { recorded, waiting, ready, running, blocked, deferred } = calls;
   // This must precede the compensation that a `catch` starts. Otherwise, after a crash, a manual retry could forget the error
   // and run the failed step again, although it has been compensated.
-  if (hasErrorsToKeep) return 'keep_errors';
+  if (hasHandledErrors) return 'keep_errors';
   if (phase === 'draining') return running > 0 ? 'await_change' : 'end';
-  if (isOffBranch && phase !== 'active') return running > 0 ? 'await_change' : 'end';
-  if (isOffBranch && result !== 'next') return 'await_branch';
+  if (mayHaveDiverged && phase !== 'active') return running > 0 ? 'await_change' : 'end';
+  if (mayHaveDiverged && result !== 'next') return 'await_strict_replay';
   if (phase === 'active' && result !== 'none') return FOR_RESULT[result];
   // Without an open call, the handler cannot be waiting for us, so it will make a call or end by itself.
   if (recorded + waiting + ready + running + blocked + deferred === 0) return 'await_change';
-  if (phase === 'stopping') return running > 0 ? 'await_change' : 'end';
+  if (phase === 'aborted') return running > 0 ? 'await_change' : 'end';
 
   const isBusy = ready + running > 0 || handler === 'busy';
   // A deferred or blocked call may have lost a `Promise.race`, so give the handler its idle timeout to continue without it.
-  const awaitOrEnd = handler === 'silent' ? 'await_idle' : 'end';
+  const awaitOrEnd = handler === 'maybe_idle' ? 'await_idle' : 'end';
   if (phase === 'pausing') return ready > 0 ? 'begin' : isBusy ? 'await_change' : awaitOrEnd;
 
   // Checked before `poll`, because `suspend` includes a poll. So a lone wait costs one statement.
   if (!isBusy && handler === 'idle' && blocked === 0) return 'suspend';
   // A step may trigger the signal for a concurrent wait, so store the wait before the step begins.
-  if (waiting > 0 && (poll === 'due' || (poll === 'again' && !isBusy))) return 'poll';
+  if (waiting > 0 && (poll === 'due' || (poll === 'repoll' && !isBusy))) return 'poll';
   if (ready > 0) return 'begin';
   if (isBusy) return 'await_change';
   return handler === 'behind' ? 'await_replay' : awaitOrEnd;

@@ -64,10 +64,10 @@ export class Replay {
   end(): void {
     this.#isOver = true;
     this.#ahead.clear();
-    this.writeHeld();
+    this.flushOutput();
   }
 
-  writeHeld(): void {
+  flushOutput(): void {
     for (const output of this.#held.splice(0)) this.#write(output);
   }
 

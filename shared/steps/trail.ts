@@ -17,9 +17,9 @@ export class Trail {
   /** The provisional steps whose results the handler has got since its last call. */
   provisional: StepCall[] = [];
   /** Whether the handler has called no step or wait since its last result or side effect. */
-  isSilent = false;
+  hasNoNewCall = false;
   /** The steps whose errors the handler has acted on, until `keep_errors` has recorded that. */
-  readonly errorsToKeep: string[] = [];
+  readonly handledErrors: string[] = [];
   readonly #journal: StepJournal;
   /** The steps whose errors the handler has got since its last call. */
   #newErrors: string[] = [];
@@ -33,13 +33,13 @@ export class Trail {
   noteCall({ isContinuation }: Task): void {
     if (!isContinuation) this.noteEffect();
     this.provisional = [];
-    this.isSilent = false;
+    this.hasNoNewCall = false;
   }
 
   /** The handler has done something that no step records, such as `ctx.enqueue`. */
   noteEffect(): void {
-    if (this.#newErrors.length > 0) this.errorsToKeep.push(...this.#newErrors.splice(0));
-    this.isSilent = true;
+    if (this.#newErrors.length > 0) this.handledErrors.push(...this.#newErrors.splice(0));
+    this.hasNoNewCall = true;
   }
 
   /** A finished iteration's steps are deleted, so their errors need not be kept. */
@@ -51,7 +51,7 @@ export class Trail {
     const journal = this.#journal;
     this.#noteResult(position);
     // If the replay has more checkpoints ahead, an earlier attempt has continued after this result, so it is final.
-    if (call.task.rejectResult && (position > journal.loadedUpTo || journal.hasOpenedAll))
+    if (call.task.rejectResult && (position > journal.loadedUpTo || journal.hasReplayedAll))
       this.provisional.push(call);
   }
 
@@ -80,6 +80,6 @@ export class Trail {
 
   #noteResult(position: number): void {
     this.position = Math.max(this.position, position);
-    this.isSilent = true;
+    this.hasNoNewCall = true;
   }
 }

@@ -128,7 +128,7 @@ function report(results: readonly LoadResult[]): BenchResult {
       },
     ],
     notes: [
-      'Leasehold and pg-boss keep the history of a job. graphile-worker deletes it, and with batching takes 500 jobs ahead.',
+      'Leasehold and pg-boss keep the history of a job. graphile-worker deletes it, and with batching prefetches 500 jobs.',
       'pg-boss waits for the slowest job of a batch, so it gets a twentieth of the jobs of mixed. It has no limit across queues, so under 100-types it may run 1,000 jobs at once.',
       `Under other-process, a job comes about every ${GAP_MS} ms. graphile-worker and pg-boss use LISTEN.`,
     ],

@@ -2,7 +2,7 @@
 -- recovered jobs, limits or a pause. Returns their ctids and due times, or nulls. The caller must claim all of them, because
 -- their starts count towards rate limits. Internal: claim calls it, with its own arguments.
 --
--- Each round locks one job: an expired lease if one goes first, or else the oldest job of the best lane. The claim takes that
+-- Each iteration locks one job: an expired lease if one goes first, or else the oldest job of the best lane. The claim takes that
 -- job, unless it is too late or its key has reached its rate limit. The work on jobs that it cannot take is bounded.
 create or replace function leasehold.lock_by_lane(
   p_queue text,

@@ -61,7 +61,7 @@ export const FAULTS: readonly Fault[] = [
     name: 'Retry keeps errors that nothing has followed',
     file: 'shared/steps/trail.ts',
     from: 'this.#newErrors.push(name)',
-    to: 'this.errorsToKeep.push(name)',
+    to: 'this.handledErrors.push(name)',
     shows: 'Retry refused',
     seed: 4,
   },
