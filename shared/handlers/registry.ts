@@ -217,6 +217,7 @@ const FUNCTIONS = [
   'orderingKey',
   'dedupKey',
   'uniqueKey',
+  'fairShare',
 ] as const;
 
 /** Returns what is wrong with a job, as the rest of a sentence that begins with its name. */

@@ -182,6 +182,7 @@ describe('J.1 the app does not start with', () => {
 
   test.each([
     [{ onDead: 'notify' }, '"onDead" that is no function'],
+    [{ fairShare: 'tenant' }, '"fairShare" that is no function'],
     [{ on: { type: 'signed.up' } }, '"on" that is no list'],
   ])('in JavaScript, a definition with %j', async (options, message) => {
     const job = defineJob({ type: 'a', run, ...(options as object) });
