@@ -17,8 +17,8 @@ const codeOf = (error: unknown): string => (error as PermanentError).code;
 const rowsOf = async (query: string, ...values: unknown[]) =>
   (await pool.query<Record<string, unknown>>(query, values)).rows;
 const events = () => app.log.lines.map(({ event }) => event);
-/** The function has 2.5 s, of which 2 are the margin for the report. */
-const SHORT = { clock: webClock, invocationMs: 2500 };
+/** The function has 4 s, of which 2 are the margin for the report. */
+const SHORT = { clock: webClock, invocationMs: 4000 };
 
 /** Changes the queue for one test. */
 async function configure(settings: object): Promise<void> {

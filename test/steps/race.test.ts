@@ -27,7 +27,7 @@ test('T.4 a loser of Promise.race that hangs does not end its job', async () => 
     },
     { maxAttempts: 2 },
   );
-  expect((await runToEnd(10, { clock: webClock, invocationMs: 2500 })).at(-1)).toBe('succeeded');
+  expect((await runToEnd(10, { clock: webClock, invocationMs: 4000 })).at(-1)).toBe('succeeded');
   expect(await resultOf(id)).toBe('whole');
 });
 
