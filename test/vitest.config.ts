@@ -15,25 +15,24 @@ const QUICK = inFolders(
   'worker',
   'dispatch',
   'wake',
-  'jobs',
   'steps',
   'schedules',
   'transaction',
   'outbox',
   'inbox',
-  'ai',
   'routes/access',
   'routes/work',
   'unit',
 );
-/** Hosts, installations, kills, storms and exhaustive searches. */
+/** Hosts, installations, other libraries, kills, storms, real time limits and exhaustive searches. */
 const SLOW = [
   ...inFolders('acceptance', 'apps', 'examples', 'package', 'recipes', 'start'),
   'test/router/node.test.ts',
   'test/outbox/{late-commits,racing-relays}.test.ts',
   'test/races/racing-claimers.test.ts',
   'test/routes/access/marked-data.test.ts',
-  'test/steps/fuzz.test.ts',
+  'test/steps/{fuzz,lost-commits,rehearse,time-limit}.test.ts',
+  'test/transaction/adapters.test.ts',
   'test/{steps,worker}/kills.test.ts',
   'test/wake/lost-wakes.test.ts',
 ];
