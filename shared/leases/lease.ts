@@ -71,7 +71,7 @@ export class LocalLease {
   }
 }
 
-/** The longest lease, in seconds, that ends with the invocation. If the host kills the function, its job is due at once. */
+/** The longest lease, in seconds, that ends with the invocation. If the host ends the function at its time limit, its job is due at once. */
 export function leaseAtMost(now: number, deadline: number): number {
   const secondsLeft = Math.floor((deadline - now) / 1000);
   return Math.min(Math.max(secondsLeft, MIN_LEASE_SECONDS), MAX_LEASE_SECONDS);

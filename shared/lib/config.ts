@@ -103,7 +103,7 @@ export function parseOptions(options: ConfigOptions) {
     throw configError([{ path: 'eventRetention.eventDays', message }]);
   }
   return {
-    // Where one of these three is undefined, the default of the host applies.
+    // Where one of these three is undefined, the code that uses it chooses the default.
     maxConcurrency: checkCount('maxConcurrency', maxConcurrency, MAX_CONCURRENCY),
     jobsPerInvocation: checkCount('jobsPerInvocation', jobsPerInvocation, MAX_JOBS_PER_INVOCATION),
     suspendGraceMs: parseGrace(options.suspendGrace),
