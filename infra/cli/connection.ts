@@ -138,5 +138,6 @@ export function signingSecret(env: Settings): string {
 }
 
 function readLocalSecret(): string | undefined {
-  return readJsonFile<{ authSecret?: string }>(join(ROOT, '.leasehold/secrets.json'))?.authSecret;
+  const stored = readJsonFile<{ authSecret?: unknown }>(join(ROOT, '.leasehold/secrets.json'));
+  return typeof stored?.authSecret === 'string' ? stored.authSecret : undefined;
 }
