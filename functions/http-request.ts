@@ -22,7 +22,7 @@ import { safeText } from '../shared/lib/json.ts';
 import {
   booleanSetting,
   checked,
-  configError,
+  settingError,
   parseArguments,
   signingKeyListSetting,
 } from '../shared/lib/settings.ts';
@@ -111,7 +111,7 @@ export function httpRequest<const Type extends string = 'http.request'>(
   const run: Send = async (job, context) => {
     const settings = getSettings(context.env);
     if (settings === undefined)
-      throw configError([{ path: 'httpRequest', message: 'has no options in this deployment' }]);
+      throw settingError('httpRequest', 'has no options in this deployment');
     const response = await send(job, context, settings);
     const start = await readStart(response, MAX_RESPONSE_BYTES, {
       timer: webTimer,

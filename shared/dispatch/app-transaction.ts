@@ -102,7 +102,7 @@ async function startAfterCommit(
   if (earlier) return void earlier.push(changed);
   const changes = [changed];
   watched.set(xid, changes);
-  const armed = Promise.resolve(changed.watchdog).then(() => setWatchdog(deps));
+  const armed = Promise.resolve(changed.watchdog).then(() => armBeforeCommit(deps));
   const starting = armed.then(async () => {
     const status = await watch(deps, xid);
     watched.delete(xid);
@@ -120,7 +120,7 @@ async function startAfterCommit(
 }
 
 /** Ensures a poll even if this process dies. A process with its own worker needs none, because it polls when it restarts. */
-async function setWatchdog(deps: DispatchDeps): Promise<void> {
+async function armBeforeCommit(deps: DispatchDeps): Promise<void> {
   const { platform, clock, timer } = deps;
   if (platform.forward) {
     const time = clock.now() + FORWARDED_WATCHDOG_MS;

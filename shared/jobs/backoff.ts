@@ -41,7 +41,7 @@ export function parseBackoff(
   const toMs = (member: string, duration: Duration): number => {
     try {
       const ms = milliseconds(duration);
-      if (ms <= MAX_BACKOFF_MS) return Math.ceil(ms);
+      if (ms <= MAX_BACKOFF_MS) return ms;
     } catch {
       // The error below names the option.
     }

@@ -10,7 +10,7 @@ import {
 } from './limits.ts';
 import {
   checkCount,
-  configError,
+  settingError,
   integerSetting,
   parseArguments,
   parseSettings,
@@ -100,7 +100,7 @@ export function parseOptions(options: ConfigOptions) {
   });
   if (eventRetention.eventDays < eventRetention.payloadDays) {
     const message = 'must not be less than eventRetention.payloadDays';
-    throw configError([{ path: 'eventRetention.eventDays', message }]);
+    throw settingError('eventRetention.eventDays', message);
   }
   return {
     // Where one of these three is undefined, the code that uses it chooses the default.
@@ -120,7 +120,7 @@ function parseGrace(grace: Duration | undefined): number | undefined {
   } catch {
     // The message below also names the option.
   }
-  throw configError([{ path: 'suspendGrace', message: "must be a duration from '0 s' to '25 s'" }]);
+  throw settingError('suspendGrace', "must be a duration from '0 s' to '25 s'");
 }
 
 function isSweep(text: string): boolean {

@@ -60,11 +60,11 @@ export function parseArguments<const Fields extends Readonly<Record<string, Sett
 ): Settings<{ [Field in keyof Fields]: [string, Fields[Field]] }> {
   const known = Object.keys(table).join(', ');
   if (typeof given !== 'object' || given === null || Array.isArray(given)) {
-    throw configError([{ path: owner, message: `takes an object with ${known}` }]);
+    throw settingError(owner, `takes an object with ${known}`);
   }
   const other = Object.keys(given).find((field) => !Object.hasOwn(table, field));
   if (other !== undefined) {
-    throw configError([{ path: `${owner}.${other}`, message: `is not known: use ${known}` }]);
+    throw settingError(`${owner}.${other}`, `is not known: use ${known}`);
   }
   const values = Object.entries(given as Variables).map(
     ([field, value]) => [`${owner}.${field}`, value] as const,
@@ -94,7 +94,7 @@ export function checkCount(
   most: number,
 ): number | undefined {
   if (value === undefined || (Number.isInteger(value) && value >= 1 && value <= most)) return value;
-  throw configError([{ path, message: `must be an integer from 1 to ${most}` }]);
+  throw settingError(path, `must be an integer from 1 to ${most}`);
 }
 
 /** @param rule what the text must be, as the end of a sentence */

@@ -113,7 +113,7 @@ export async function parseSchedule(
   options: ScheduleTimes & { readonly payload?: unknown },
 ) {
   const { cron, timeZone = 'UTC', missed, missedLimit, overlap, payload, ...rest } = options;
-  const unknown = Object.keys(rest).filter((key) => !JOB_OPTIONS.some((known) => known === key));
+  const unknown = Object.keys(rest).filter((key) => !JOB_OPTIONS.includes(key));
   if (unknown.length > 0)
     throw invalidRequest(unknown.map((path) => ({ path, message: 'is no option of a schedule' })));
   const newJob = await createNewJob(job, [payload, rest]);

@@ -25,7 +25,7 @@ function mariasDashboard(): {
     dashboard: {
       call: call as Holder['call'],
       session: { actor: 'maria' },
-      newClaimId: () => 'new',
+      newUuid: () => 'new',
     },
   };
 }

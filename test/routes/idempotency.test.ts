@@ -1,5 +1,6 @@
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 
+import { IDEMPOTENCY_KEY_RULE } from '../../functions/http/idempotency.ts';
 import type { HttpDeps } from '../../functions/http/route.ts';
 import { LeaseholdError } from '../../shared/lib/errors.ts';
 import type { Sql } from '../../shared/lib/ports.ts';
@@ -121,7 +122,7 @@ describe('an Idempotency-Key', () => {
       const refused = await send(key, { ...JOB, queue: 'bad-key' });
       expect(refused).toMatchObject({
         status: 400,
-        body: { problems: [{ path: 'Idempotency-Key' }] },
+        body: { problems: [{ path: 'Idempotency-Key', message: IDEMPOTENCY_KEY_RULE }] },
       });
       expect(await jobsOf('bad-key')).toEqual([]);
     },

@@ -17,7 +17,7 @@ const codeOf = (error: unknown): string => (error as PermanentError).code;
 const rowsOf = async (query: string, ...values: unknown[]) =>
   (await pool.query<Record<string, unknown>>(query, values)).rows;
 const events = () => app.log.lines.map(({ event }) => event);
-/** The function has 4 s, of which 2 are the margin for the report. */
+/** The function has 4 s, of which 2 are the margin for the report. A step must begin in the first half of the rest. */
 const SHORT = { clock: webClock, invocationMs: 4000 };
 
 /** Changes the queue for one test. */

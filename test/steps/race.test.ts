@@ -27,6 +27,7 @@ test('T.4 a loser of Promise.race that hangs does not end its job', async () => 
     },
     { maxAttempts: 2 },
   );
+  // A step begins only in the first half of an attempt, so this leaves a busy machine 1 s for the claim.
   expect((await runToEnd(10, { clock: webClock, invocationMs: 4000 })).at(-1)).toBe('succeeded');
   expect(await resultOf(id)).toBe('whole');
 });

@@ -1,4 +1,4 @@
-/** Emulators for the clients of your bank, your mail service and your shop. They call the server at `SERVICES_URL`. */
+/** Stubs for the clients of your bank, your mail service and your shop. They call the server at `SERVICES_URL`. */
 import type { Env } from '../../../functions/package/index.ts';
 
 interface Receipt {

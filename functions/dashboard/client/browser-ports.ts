@@ -6,14 +6,14 @@ export function nowMs(): number {
 }
 
 /** A UUID of version 4. Pages that came over plain http have no `crypto.randomUUID`. */
-export function newClaimId(): string {
+export function newUuid(): string {
   return 'xxxxxxxx-xxxx-4xxx-8xxx-xxxxxxxxxxxx'.replaceAll('x', () =>
     ((crypto.getRandomValues(new Uint8Array(1))[0] ?? 0) % 16).toString(16),
   );
 }
 
 // The client makes job ids and idempotency keys with it.
-if (!('randomUUID' in crypto)) Object.assign(crypto, { randomUUID: newClaimId });
+if (!('randomUUID' in crypto)) Object.assign(crypto, { randomUUID: newUuid });
 
 export function everySecond(run: () => void): void {
   setInterval(run, 1000);

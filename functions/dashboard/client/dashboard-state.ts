@@ -9,7 +9,7 @@ import type { LogChanges, LogEvent } from '../../../shared/history/api.ts';
 import type { JobSummary } from '../../../shared/jobs/schemas.ts';
 import { webTimer } from '../../../shared/lib/web-ports.ts';
 import type { Overview } from '../../../shared/queues/schemas.ts';
-import { everySecond, newClaimId, nowMs, stored } from './browser-ports.ts';
+import { everySecond, newUuid, nowMs, stored } from './browser-ports.ts';
 import { mayStall, withSwitches } from './health.ts';
 import { changeMemory } from './job-list.ts';
 import { SharedStream, type Broadcast, type StreamState } from './live-stream.ts';
@@ -83,7 +83,7 @@ const client = connect({
   },
 });
 
-/** A person sees a failure at once, and decides whether to try again. */
+/** One attempt, so that a person sees a failure at once. Without automatic retries, it needs no automatic idempotency key. */
 export const call: ApiCaller = async (name, input, options) =>
   (await client.send(name, input, { ...options, maxAttempts: 1, keyed: false })).value;
 
@@ -183,7 +183,7 @@ function readPlace(): Place {
 }
 
 export function notify(text: string, bad = false): void {
-  const notice = { id: newClaimId(), text, bad };
+  const notice = { id: newUuid(), text, bad };
   notices.value = [...notices.peek(), notice];
   webTimer.after(NOTICE_MS, () => (notices.value = notices.peek().filter((one) => one !== notice)));
 }

@@ -1,7 +1,6 @@
 /**
  * On Cloudflare, the live feed and the cache of the metrics run in a Durable Object (`timer.ts`). This file has the Worker's
- * side,
- * and the formats that both sides share.
+ * side, and the formats that both sides share.
  */
 import type { LiveFeed } from '../../../shared/history/log.ts';
 import { feedFull } from '../../../shared/history/viewers.ts';

@@ -61,9 +61,7 @@ declare
   v_is_last boolean;
   v_rows refcursor;
 begin
-  if p_limit is null or p_limit not between 1 and 200 then
-    raise exception using errcode = 'LH001', message = 'limit: must be between 1 and 200';
-  end if;
+  perform leasehold.check_range('limit', p_limit, 1, 200);
   if v_state not in ('pending', 'retrying', 'running', 'succeeded', 'dead', 'escalated', 'cancelled') then
     raise exception using
       errcode = 'LH001',

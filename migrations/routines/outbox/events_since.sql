@@ -60,9 +60,18 @@ begin
     v_bytes := v_bytes + leasehold.response_bytes(jsonb_build_array(e.payload, e.headers));
     exit when cursor is not null and v_bytes > leasehold.response_limit();
     cursor := format('%s_%s', e.xact_id, e.position);
-    return query
-    select cursor, e.id, e.aggregate_type, e.aggregate_id, e.version, e.type, e.schema_version, e.payload, e.headers, e.occurred_at,
-      e.created_at, e.payload_dropped_at;
+    event_id := e.id;
+    aggregate_type := e.aggregate_type;
+    aggregate_id := e.aggregate_id;
+    version := e.version;
+    type := e.type;
+    schema_version := e.schema_version;
+    payload := e.payload;
+    headers := e.headers;
+    occurred_at := e.occurred_at;
+    created_at := e.created_at;
+    payload_dropped_at := e.payload_dropped_at;
+    return next;
   end loop;
 end
 $$;

@@ -23,7 +23,7 @@ function throughputTable(): string {
     ]),
   );
   const latency = (system: string) => readMedian('package', system, 'other-process');
-  return `${table}\n\nMedian latency from enqueue to start, across processes: ${latency('Leasehold')} ms, or ${latency('Leasehold with wakeUrl')} ms with an HTTP wake-up (graphile-worker: ${latency('graphile-worker')} ms).\n`;
+  return `${table}\n\nMedian latency from enqueue to start, across processes, at 10 jobs a second: ${latency('Leasehold')} ms, or ${latency('Leasehold with wakeUrl')} ms with an HTTP wake-up (graphile-worker: ${latency('graphile-worker')} ms). Without the wake-up, an idle worker takes up to 2 s.\n`;
 }
 
 function hostTable(): string {

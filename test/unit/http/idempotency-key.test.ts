@@ -27,7 +27,7 @@ describe('an Idempotency-Key', () => {
     'tab\tinside',
     'k'.repeat(256),
     `"${'k'.repeat(256)}"`,
-  ])('%j is refused with the rule', (header) => {
+  ])('%j is refused', (header) => {
     expect(parseIdempotencyKey(header)).toBeUndefined();
   });
 });

@@ -1,6 +1,6 @@
 import { useMemo, useState } from 'preact/hooks';
 
-import { newClaimId } from '../browser-ports.ts';
+import { newUuid } from '../browser-ports.ts';
 import { asked, notify, type ActionField, type AskedAction } from '../dashboard-state.ts';
 import { Field, ProblemLine } from '../parts/form.tsx';
 import { Icon } from '../parts/icon.tsx';
@@ -11,7 +11,7 @@ import { describe } from '../problem.ts';
 /** Shows the dialog for the current action. There is one at a time. */
 export function ActionDialog() {
   const action = asked.value;
-  const key = useMemo(newClaimId, [action]);
+  const key = useMemo(newUuid, [action]);
   return action === undefined ? null : <OpenDialog key={key} action={action} />;
 }
 

@@ -2,7 +2,7 @@
 import type { Job, JobSummary } from '../../../../../shared/jobs/schemas.ts';
 import type { JsonValue } from '../../../../../shared/lib/json.ts';
 import { askAssign, askCancel, nameOfJob, stepsAfterRetry } from '../../actions.ts';
-import { newClaimId } from '../../browser-ports.ts';
+import { newUuid } from '../../browser-ports.ts';
 import {
   ask,
   call,
@@ -33,7 +33,7 @@ interface Question {
 }
 
 /** The person who is signed in, as the holder of a lease. */
-export const me = (): Holder => ({ call, session, newClaimId });
+export const me = (): Holder => ({ call, session, newUuid });
 
 /** The question of a step, if this job is one. */
 export function getQuestion({ escalated }: JobSummary): Question | undefined {

@@ -10,7 +10,7 @@ import { Problem, type ApiCaller } from '../../problem.ts';
 export interface Holder {
   readonly call: ApiCaller;
   readonly session: { readonly actor: string };
-  readonly newClaimId: () => string;
+  readonly newUuid: () => string;
 }
 
 export const LEASE_SECONDS = 60 * 60;
@@ -22,13 +22,13 @@ export function getHolder({ lease }: JobSummary, now: number): string | undefine
 
 /** Takes this job, or the one that has waited longest. Throws a `Problem` when no job is free. */
 export async function takeJob(
-  dashboard: Holder,
+  holder: Holder,
   wanted: { readonly job_id?: string; readonly queues?: string[] },
 ): Promise<{ readonly id: string; readonly fencing_token: string }> {
-  const { jobs } = await dashboard.call('claimFromQueues', {
+  const { jobs } = await holder.call('claimFromQueues', {
     ...wanted,
     as_person: true,
-    claim_id: dashboard.newClaimId(),
+    claim_id: holder.newUuid(),
     lease_seconds: LEASE_SECONDS,
   });
   if (jobs[0] !== undefined) return jobs[0];
@@ -37,12 +37,12 @@ export async function takeJob(
 
 /** Ends or renews this person's lease. If they have none, takes the job first. */
 export async function report<Verb extends 'complete' | 'heartbeat' | 'release' | 'sendBack'>(
-  dashboard: Holder,
+  holder: Holder,
   { id, lease }: Pick<JobSummary, 'id' | 'lease'>,
   verb: Verb,
   body: Omit<ApiInput<`${Verb}Lease`>, 'id' | 'fencing_token'>,
 ): Promise<void> {
   const { fencing_token } =
-    lease?.owner === dashboard.session.actor ? lease : await takeJob(dashboard, { job_id: id });
-  await dashboard.call(`${verb}Lease`, { ...body, id, fencing_token } as ApiInput<`${Verb}Lease`>);
+    lease?.owner === holder.session.actor ? lease : await takeJob(holder, { job_id: id });
+  await holder.call(`${verb}Lease`, { ...body, id, fencing_token } as ApiInput<`${Verb}Lease`>);
 }

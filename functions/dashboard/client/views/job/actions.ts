@@ -7,7 +7,7 @@ import type { Job, JobSummary } from '../../../../../shared/jobs/schemas.ts';
 import { MAX_RESOLVED_JOBS } from '../../../../../shared/lib/limits.ts';
 import type { ErrorGroup } from '../../../../../shared/stats/api.ts';
 import { nameOfJobs, REASON, stepsAfterRetry, theJobs, type NamedJob } from '../../actions.ts';
-import { newClaimId } from '../../browser-ports.ts';
+import { newUuid } from '../../browser-ports.ts';
 import {
   ask,
   asked,
@@ -343,7 +343,7 @@ const SIGNAL_OUTCOMES: Readonly<Record<string, string>> = {
 /** @param chosen the name that the dialog starts with */
 export function signalAction(job: Job, chosen?: string): AskedAction {
   const names = [...new Set(job.steps.flatMap(getAwaitedSignals))];
-  const signal_id = newClaimId();
+  const signal_id = newUuid();
   return {
     title: `Send a signal to ${nameOfJobs([job])}?`,
     effect:
@@ -401,7 +401,7 @@ function inParts<T>(jobs: readonly NamedJob[], size: number) {
 function idempotent<T>() {
   let open: (() => Promise<T>) | undefined;
   return async (send: (options: SendOptions) => Promise<T>): Promise<T> => {
-    const idempotencyKey = newClaimId();
+    const idempotencyKey = newUuid();
     open ??= () => send({ idempotencyKey });
     try {
       const result = await open();

@@ -98,16 +98,12 @@ export function JobTable({ list, state }: { readonly list: StillList; readonly s
         <tr aria-rowindex={1}>
           <td class="j-check">
             {maySelect && (
-              <label class="hit">
-                <input
-                  class="check"
-                  type="checkbox"
-                  aria-label="Select all rows"
-                  checked={hasAll}
-                  tabindex={0}
-                  onClick={() => list.select(hasAll ? [] : rows.map(({ id }) => id))}
-                />
-              </label>
+              <Check
+                label="Select all rows"
+                checked={hasAll}
+                tabindex={0}
+                onClick={() => list.select(hasAll ? [] : rows.map(({ id }) => id))}
+              />
             )}
           </td>
           <Columns texts={['State', 'Job', 'Latest', 'Queue']} numbers={['Attempt', 'Age']} />
@@ -132,16 +128,12 @@ export function JobTable({ list, state }: { readonly list: StillList; readonly s
           >
             <td class="j-check">
               {maySelect && (
-                <label class="hit">
-                  <input
-                    class="check"
-                    type="checkbox"
-                    aria-label={`Select ${shortId(job.id)}`}
-                    checked={selected.has(job.id)}
-                    tabindex={-1}
-                    onClick={(event) => toggle(job.id, event.shiftKey)}
-                  />
-                </label>
+                <Check
+                  label={`Select ${shortId(job.id)}`}
+                  checked={selected.has(job.id)}
+                  tabindex={-1}
+                  onClick={(event) => toggle(job.id, event.shiftKey)}
+                />
               )}
             </td>
             <JobCells job={job} />
@@ -241,4 +233,20 @@ function latest(job: JobSummary, now: number, reason: WaitReason | null | undefi
         job.finished_by && `by ${job.finished_by}`,
       ];
   return parts.filter(Boolean).join(' · ');
+}
+
+function Check({
+  label,
+  ...input
+}: {
+  readonly label: string;
+  readonly checked: boolean;
+  readonly tabindex: number;
+  readonly onClick: (event: MouseEvent) => void;
+}) {
+  return (
+    <label class="hit">
+      <input class="check" type="checkbox" aria-label={label} {...input} />
+    </label>
+  );
 }

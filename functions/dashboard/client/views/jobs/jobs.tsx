@@ -2,7 +2,7 @@ import { useEffect, useMemo, useRef, useState } from 'preact/hooks';
 
 import type { JobSummary } from '../../../../../shared/jobs/schemas.ts';
 import { canRetry } from '../../actions.ts';
-import { newClaimId } from '../../browser-ports.ts';
+import { newUuid } from '../../browser-ports.ts';
 import { ask, clock, go, may, overview, type AskedAction } from '../../dashboard-state.ts';
 import { total } from '../../health.ts';
 import { clockTime, counted, plural, wholeNumber } from '../../parts/format.ts';
@@ -40,7 +40,7 @@ export function JobsView({ query }: { readonly query: Filters }) {
   const filter = toFilter(query);
   const path = pathTo('jobs', filter);
   // Each visit has a list of its own, even with the same filter.
-  const visit = useMemo(newClaimId, [query]);
+  const visit = useMemo(newUuid, [query]);
   const { state: _state, due: _due, ...tokens } = filter;
   const name = [getTab(filter), ...Object.values(tokens)]
     .filter((part) => part && part !== 'All')

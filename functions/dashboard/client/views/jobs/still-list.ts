@@ -3,7 +3,7 @@ import { useEffect, useLayoutEffect, useMemo, useRef } from 'preact/hooks';
 
 import type { JobSearchPage, JobSummary } from '../../../../../shared/jobs/schemas.ts';
 import { MAX_PAGE_SIZE } from '../../../../../shared/lib/limits.ts';
-import { newClaimId } from '../../browser-ports.ts';
+import { newUuid } from '../../browser-ports.ts';
 import { call, clock, generation, memory, onChange, overview } from '../../dashboard-state.ts';
 import { useTicks } from '../../hooks.ts';
 import type { Filters } from '../../router.ts';
@@ -39,7 +39,7 @@ export function useStillList(filter: Filters): StillList {
 
 function keepNewList(filter: Filters): StillList {
   const list = createStillList(filter);
-  history.replaceState(newClaimId(), '');
+  history.replaceState(newUuid(), '');
   kept.set(history.state, list);
   for (const [key, old] of [...kept].slice(0, -MAX_KEPT_LISTS)) {
     old.close();
