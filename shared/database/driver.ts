@@ -3,7 +3,7 @@
  * sends one statement. `createClientSql` is that function for drivers with connections. `createTypeParsers` fixes the types of rows.
  */
 import { waitAtMost } from '../lib/async.ts';
-import { LeaseholdError } from '../lib/errors.ts';
+import { errorFields, LeaseholdError } from '../lib/errors.ts';
 import type { Clock, Logger, Random, Sql, SqlValue, WaitPorts } from '../lib/ports.ts';
 import { LEFT_OPEN, MAX_DISCARDS } from './call-sql.ts';
 import {
@@ -170,6 +170,7 @@ function createOutageLog(log: Logger, clock: Clock) {
         http_status: failure.httpStatus,
         system_code: failure.systemCode,
         address: failure.address,
+        cause: errorFields(failure)['error'],
         tries,
         failed_calls: unlogged,
         outage_ms: now - began,

@@ -151,6 +151,13 @@ export function isDatabaseDown(error: unknown): boolean {
   return error instanceof Error && 'sqlState' in error && error.sqlState === '08LH1';
 }
 
+/** Whether a query has failed because the database, or a pooler or proxy before it, did not accept the user or the password. */
+export function isLoginRejected(error: unknown): boolean {
+  const failure = error instanceof Error ? error.cause : undefined;
+  if (!(failure instanceof DatabaseFailure)) return false;
+  return failure.remedy === WRONG_LOGIN || failure.sqlState?.startsWith('28') === true;
+}
+
 function classifySqlState(sqlState: string, context: FailureContext): FailureKind {
   if (isContention(sqlState)) return 'retryable';
   if (sqlState === READ_ONLY || sqlState.startsWith(INSUFFICIENT_RESOURCES)) return 'retryable';
@@ -248,6 +255,8 @@ function describeRejection(failure: DatabaseFailure): string {
     return known.replace('.', ` (SQLSTATE ${sqlState}).`);
   }
   if (remedy !== undefined) return remedy;
+  if (httpStatus === 402)
+    return "The database's provider rejected the request (HTTP status 402). Check the quotas of your plan in its console.";
   if (httpStatus === 413)
     return 'The statement and its values are too large for the database endpoint. Neon over HTTP takes 10 MiB: split the call.';
   return `The database endpoint rejected the request (HTTP status ${httpStatus ?? 'unknown'}).`;

@@ -3,6 +3,7 @@
  * - Its promise runs the query again on every `then`. So we await it once, here, and never return it.
  * - Headers in `fetchOptions` replace the driver's own headers. So we pass none.
  * - If the response breaks off, the driver throws a raw error instead of its own. So we classify every error alike.
+ * - It sends the connection string to `api.<rest of its host>`, whoever owns that name. So we reject hosts outside of Neon.
  * - It has no time-out and no retries. `createSql` adds both.
  * - Its settings belong to the whole process, and the app may use the same copy. So we set none, except on this machine.
  */
@@ -42,21 +43,25 @@ export function neonOverHttp(
   { DATABASE_URL: url }: Readonly<Record<string, string | undefined>>,
   log: Logger,
 ): Sql | undefined {
-  const isNeon = url !== undefined && URL.parse(url)?.hostname.endsWith('.neon.tech') === true;
-  return isNeon ? openNeon(url, log) : undefined;
+  return isNeon(URL.parse(url ?? '')?.hostname ?? '') ? openNeon(url, log) : undefined;
+}
+
+function isNeon(host: string): boolean {
+  return host.endsWith('.neon.tech');
 }
 
 /**
  * Creates the `Sql` port for a Neon database or for the local endpoint. It holds no connection, so you can reuse it for
  * many requests.
  *
- * @throws {LeaseholdError} `config_invalid` for a bad connection string; the error does not contain the string
+ * @throws {LeaseholdError} `config_invalid` for a bad connection string, or one of another provider; the error does not contain the string
  */
 export function createNeonSql({ connectionString, ...ports }: NeonSqlOptions): Sql {
   const { host, port } = parseConnectionString(connectionString);
   const isLocal = isLoopback(host);
   if (isLocal && !port) throw invalid(['has a local host without the port of its SQL endpoint']);
   if (isLocal) useLocalEndpoint();
+  else if (!isNeon(host) && !hasOwnEndpoint(host, port)) throw invalid([NOT_NEON]);
   const driver = neon(connectionString);
   const redact = createRedactor(connectionString);
   return createSql(async (text, values, stop) => {
@@ -71,19 +76,42 @@ export function createNeonSql({ connectionString, ...ports }: NeonSqlOptions): S
     try {
       return await driver.query(text, [...values], { fetchOptions, types: ROW_TYPES });
     } catch (thrown) {
-      const httpStatus = getHttpStatus(thrown);
-      throw new DatabaseFailure(thrown, { httpStatus, abortedByUs: stop.aborted, redact });
+      const { httpStatus, error } = parseHttpError(thrown);
+      throw new DatabaseFailure(error, { httpStatus, abortedByUs: stop.aborted, redact });
     }
   }, ports);
 }
 
 const ROW_TYPES = createTypeParsers(types);
 
-/** The driver shows the status only inside its message, and not at all for status 400, which says nothing about the outcome. */
-function getHttpStatus(thrown: unknown): number | undefined {
-  const message = thrown instanceof Error ? thrown.message : '';
-  const [, status] = /^Server error \(HTTP status (\d{3})\)/.exec(message) ?? [];
-  return status === undefined ? undefined : Number(status);
+const NOT_NEON =
+  "is not a database of Neon. A Worker reaches any other Postgres through Hyperdrive: pass database: (env) => hyperdrive(env.HYPERDRIVE) to leasehold(), with hyperdrive from 'leasehold/hyperdrive'";
+
+/** Whether the app has told the driver where this host's statements go, as for a proxy that speaks Neon's protocol. */
+function hasOwnEndpoint(host: string, port: string): boolean {
+  const rule = neonConfig.fetchEndpoint;
+  const guessed = `https://${host.replace(/^[^.]+\./, 'api.')}/sql`;
+  return typeof rule === 'string' || rule(host, port) !== guessed;
+}
+
+/**
+ * The driver shows the status only inside its message, and not at all for status 400, which says nothing about the outcome. The
+ * body follows as JSON, which the log would redact as a whole. So we keep only its `message`, which is the provider's reason.
+ */
+function parseHttpError(thrown: unknown): {
+  readonly httpStatus?: number;
+  readonly error: unknown;
+} {
+  const text = thrown instanceof Error ? thrown.message : '';
+  const [head, status] = /^Server error \(HTTP status (\d{3})\):? ?/.exec(text) ?? [];
+  if (head === undefined) return { error: thrown };
+  const httpStatus = Number(status);
+  try {
+    const { message } = JSON.parse(text.slice(head.length)) as { readonly message?: unknown };
+    return { httpStatus, error: typeof message === 'string' ? new Error(head + message) : thrown };
+  } catch {
+    return { httpStatus, error: thrown }; // plain text, or the error page of a proxy
+  }
 }
 
 /** An app can contain several copies of this file, for example one per bundle. They must recognise each other's rule. */

@@ -2,7 +2,7 @@
 import { neon, neonConfig } from '@neondatabase/serverless';
 import { afterAll, afterEach, beforeAll, describe, expect, test, vi } from 'vitest';
 
-import { createNeonSql } from '../../shared/database/neon.ts';
+import { createNeonSql, useLocalEndpoint } from '../../shared/database/neon.ts';
 import { createTestDatabase } from '../support/database.ts';
 import type { TestDatabase } from '../support/database.ts';
 import { createHttpSql } from '../support/http-sql.ts';
@@ -45,6 +45,27 @@ test('for a remote database, nothing is set', async () => {
   const sql = createNeonSql({ connectionString: CONNECTION_STRING, ...NODE_PORTS });
   expect(await sql.query('select 1', [])).toEqual([{ c1: '1' }]);
   for (const change of changes) expect(change).not.toHaveBeenCalled();
+});
+
+test.each([
+  'db.abc.supabase.co',
+  'shop.com',
+  '10.0.0.5',
+  'postgres',
+  'ep.xneon.tech',
+  'ep.neon.tech.example.com',
+])('the password for %s goes only to an endpoint that the app has set', async (host) => {
+  const sent = vi.fn<(url: string) => Promise<unknown>>(async () => rowsAnswer());
+  vi.stubGlobal('fetch', sent);
+  const connectionString = `postgres://app:secret@${host}:5432/shop`;
+  const query = async () =>
+    await createNeonSql({ connectionString, ...NODE_PORTS }).query('select 1', []);
+  await expect(query()).rejects.toThrow(/^DATABASE_URL is not .* Hyperdrive/);
+  useLocalEndpoint();
+  await expect(query()).rejects.toMatchObject({ code: 'config_invalid' });
+  neonConfig.fetchEndpoint = OF_THE_APP;
+  await query();
+  expect(sent.mock.calls.map(([url]) => url)).toEqual([OF_THE_APP(host)]);
 });
 
 describe('for a database on this machine', () => {

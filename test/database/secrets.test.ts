@@ -3,6 +3,7 @@ import { describe, expect, test, vi } from 'vitest';
 
 import { createRedactor } from '../../shared/database/errors.ts';
 import { createNeonSql } from '../../shared/database/neon.ts';
+import { errorFields } from '../../shared/lib/errors.ts';
 import type { LogFields } from '../../shared/lib/ports.ts';
 import { ManualClock } from '../unit/support/manual-clock.ts';
 
@@ -62,6 +63,10 @@ describe('errors and logs never contain the connection string or the password', 
       'an error page repeats it',
       async (init) => new Response(`<p>${header(init)}</p>`, { status: 502 }),
     ],
+    [
+      'the reason for a refusal repeats it',
+      async () => Response.json({ message: PASSWORD }, { status: 402 }),
+    ],
     ['an error page repeats the password', async () => new Response(PASSWORD, { status: 500 })],
     [
       'a Postgres error repeats the password',
@@ -108,3 +113,24 @@ describe('errors and logs never contain the connection string or the password', 
     expect(redact('nothing to hide')).toBe('nothing to hide');
   });
 });
+
+test.for([
+  { status: 402, isOutage: false },
+  { status: 403, isOutage: false },
+  { status: 400, isOutage: true },
+  { status: 429, isOutage: true },
+  { status: 503, isOutage: true },
+])(
+  "the provider's reason for status $status reaches the log, without the rest of the body",
+  async ({ status, isOutage }) => {
+    const message =
+      'Your account or project has exceeded the quota. Upgrade your plan to increase limits.';
+    const { error, logged } = await failWith(async () =>
+      Response.json({ detail: 'private', message }, { status }),
+    );
+    const withReason = { cause: expect.stringContaining(message) as string };
+    expect(errorFields(error)).toMatchObject(withReason);
+    expect(logged).toMatchObject(isOutage ? [['database_unavailable', withReason]] : []);
+    expect(everything([error, logged])).not.toContain('private');
+  },
+);

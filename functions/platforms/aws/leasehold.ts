@@ -33,7 +33,7 @@ import {
 import type { HttpEvent, LambdaContext, StreamHandler } from './http.ts';
 import { createLaunchers, fitIntoQuota, parseWorkEvent } from './platform.ts';
 import type { WorkEvent } from './platform.ts';
-import { readSettings } from './settings.ts';
+import { followRotation, readSettings } from './settings.ts';
 
 /** Longest stream on platforms that don't notice when a viewer leaves. There you pay for each stream until it ends. */
 const MAX_UNWATCHED_STREAM_MS = 60 * 1000;
@@ -145,7 +145,9 @@ export function leasehold<const List extends readonly Job[]>(
     const { env } = settings;
     const runtime = core.createRuntime({
       env,
-      sql: await openDatabase(options.database, env, log, { max: CONNECTIONS_PER_CONTAINER }),
+      sql: await followRotation(settings, log, () =>
+        openDatabase(options.database, env, log, { max: CONNECTIONS_PER_CONTAINER }),
+      ),
       outbound: nodeOutbound,
       timeLimit: toTimeLimit(TIME_OUT_SECONDS.most),
       limitConfig: (config) => fitIntoQuota(config, settings.quota),

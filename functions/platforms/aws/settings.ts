@@ -1,7 +1,9 @@
 /** The variables that only Lambda has, and the secrets that one of them names. */
 import process from 'node:process';
 
-import { LeaseholdError } from '../../../shared/lib/errors.ts';
+import { isLoginRejected } from '../../../shared/database/errors.ts';
+import { errorFields, LeaseholdError } from '../../../shared/lib/errors.ts';
+import type { Logger, Sql } from '../../../shared/lib/ports.ts';
 import { settingError, parseSettings, textSetting } from '../../../shared/lib/settings.ts';
 import type { Extension } from '../../extension.ts';
 
@@ -20,6 +22,8 @@ export interface LambdaSettings {
   readonly schedule: Schedule | undefined;
   /** All variables of the function, with the secrets. */
   readonly env: Variables;
+  /** Reads the secrets into `env` again, and returns whether one has changed. Undefined: the function has none. */
+  readonly reloadSecrets?: (() => Promise<boolean>) | undefined;
 }
 
 /** An optional part for Lambda. Each needs its own client of AWS, so each has its own sub-path. */
@@ -68,8 +72,18 @@ export async function readSettings(
     const message = 'is not set. Set it to the name of the function whose handler is `work`';
     throw settingError('LEASEHOLD_WORKER_FUNCTION', message);
   }
-  const secrets = values.secrets === undefined ? {} : await readSecrets(values.secrets, use);
-  const withSecrets = { ...secrets, ...variables };
+  const { secrets } = values;
+  const withSecrets = { ...variables };
+  const reloadSecrets =
+    secrets === undefined
+      ? undefined
+      : async (): Promise<boolean> => {
+          const fresh = { ...(await readSecrets(secrets, use)), ...variables };
+          const hasChanged = Object.keys(fresh).some((name) => fresh[name] !== withSecrets[name]);
+          Object.assign(withSecrets, fresh);
+          return hasChanged;
+        };
+  await reloadSecrets?.();
   const createScheduler = use.find((part) => part.createScheduler)?.createScheduler;
   return {
     workerFunction,
@@ -77,6 +91,7 @@ export async function readSettings(
     quota: Number(values.quota ?? Infinity),
     schedule: createScheduler?.(withSecrets, workerFunction),
     env: withSecrets,
+    reloadSecrets,
   };
 }
 
@@ -96,4 +111,41 @@ async function readSecrets(text: string, use: readonly LambdaExtension[]): Promi
     store === 'ssm' ? ['ssm', 'aws-ssm'] : ['secretsManager', 'aws-secrets-manager'];
   const message = `needs this option of leasehold(): use: [${part}], with ${part} from 'leasehold/${subPath}'`;
   throw settingError(path, message);
+}
+
+/**
+ * Opens the database, and opens it anew when it rejects the login and the secrets have changed, because a warm function outlives
+ * the rotation of a password. The rejected statement has not run, so it is sent again.
+ */
+export async function followRotation(
+  { reloadSecrets }: LambdaSettings,
+  log: Logger,
+  open: () => Promise<Sql>,
+): Promise<Sql> {
+  let current = await open();
+  if (reloadSecrets === undefined) return current;
+  /** Statements that are rejected together share one read. */
+  let reopening: Promise<void> | undefined;
+  const reopen = async (): Promise<void> => {
+    try {
+      if (await reloadSecrets()) current = await open();
+    } catch (error) {
+      log.error('config_invalid', { setting: 'LEASEHOLD_SECRETS', ...errorFields(error) });
+    } finally {
+      reopening = undefined;
+    }
+  };
+  return {
+    query: async (...statement) => {
+      const used = current;
+      try {
+        return await used.query(...statement);
+      } catch (error) {
+        if (!isLoginRejected(error)) throw error;
+        if (used === current) await (reopening ??= reopen());
+        if (used === current) throw error;
+        return await current.query(...statement);
+      }
+    },
+  };
 }

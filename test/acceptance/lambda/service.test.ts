@@ -137,6 +137,48 @@ describe('C.1 the settings of a container', { timeout: 60_000 }, () => {
     expect(host.output()).not.toContain('postgres://');
   });
 
+  test.for(['secretsmanager', 'ssm'] as const)(
+    'follow a password that was rotated in %s, without a failed call',
+    async (store) => {
+      const service = await deploy({ store });
+      const { api, host } = service;
+      const { secrets } = host.cloud;
+      await host.cloud.settled();
+      const role = `rotated_${crypto.randomUUID().slice(0, 8)}`;
+      const setSecret = (password: string): void => {
+        for (const [name, value] of secrets)
+          secrets.set(name, value.replace(/\/\/[^@]+@/, `//${role}:${password}@`));
+      };
+      const setPassword = async (password: string): Promise<void> => {
+        await host.cloud.settled();
+        await service.select(`alter role ${role} password '${password}'`);
+        await service.select(
+          'select pg_terminate_backend(pid, 60000) from pg_stat_activity where usename = $1',
+          role,
+        );
+      };
+      await service.select(
+        `create role ${role} login password 'hunter1' in role leasehold_service`,
+      );
+      setSecret('hunter1');
+      await api.enqueue(TEST_JOB);
+
+      await setPassword('hunter2');
+      setSecret('hunter2');
+      await api.enqueue(TEST_JOB);
+
+      // During a rotation, the database has the new password before the secret does.
+      await setPassword('hunter3');
+      expect((await api.send('GET', '/v1/queues')).status).toBe(500);
+      setSecret('hunter3');
+      await api.enqueue(TEST_JOB);
+
+      await service.finish();
+      expect(host.web.started).toBe(1);
+      expect(host.output()).not.toContain('hunter');
+    },
+  );
+
   test('can take secrets from parameters of Systems Manager', async () => {
     // The template sets most variables to an empty value, which keeps the default.
     const service = await deploy({ store: 'ssm', variables: { LEASEHOLD_AUTH_SECRET: '' } });

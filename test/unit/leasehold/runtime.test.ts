@@ -11,7 +11,7 @@ import { guardLogger } from '../../../shared/lib/guard-logger.ts';
 import { RecordingLog } from '../support/recording-log.ts';
 import { scriptedRun } from '../support/scripted-run.ts';
 
-const DATABASE_URL = 'postgres://app:secret@db.example.com/app';
+const DATABASE_URL = 'postgres://app:secret@ep-x.eu.aws.neon.tech/app';
 
 function createRuntime(options: Partial<LeaseholdOptions>, env: Env = { DATABASE_URL }): Runtime {
   const unused = (): Promise<never> => Promise.reject(new Error('not used here'));

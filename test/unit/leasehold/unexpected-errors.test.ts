@@ -17,7 +17,7 @@ interface Cloudflare {
 
 // The types of Workers contradict those of Node, so the compiler must not follow this import.
 const cloudflare: string = '../../../functions/platforms/cloudflare/leasehold.ts';
-const env = vi.hoisted(() => ({ DATABASE_URL: 'postgres://app:secret@db.example.com/app' }));
+const env = vi.hoisted(() => ({ DATABASE_URL: 'postgres://app:secret@ep-x.eu.aws.neon.tech/app' }));
 vi.mock('cloudflare:workers', () => ({
   DurableObject: Object,
   env,
