@@ -276,7 +276,7 @@ function parseResponse(
   const { status, headers, text } = response.value;
   if (!isSuccessStatus(status)) return toApiError(status, headers, text);
   const body = parseObject(text);
-  const isEmpty = text === '' && (status === 202 || status === 204);
+  const isEmpty = text.trim() === '' && (status === 202 || status === 204);
   if (isEmpty || body !== undefined) return body;
   return new LeaseholdApiError(`This client does not understand the response (status ${status}).`, {
     status,

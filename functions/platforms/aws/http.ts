@@ -108,9 +108,25 @@ export async function toBufferedResponse(response: Response) {
 /** Sends a response while it is created. Resolves when it is complete. */
 export async function streamResponse(response: Response, stream: Writable): Promise<void> {
   const output = getLambdaRuntime()?.HttpResponseStream?.from(stream, toHead(response)) ?? stream;
-  // The runtime sends status and headers with the first write, and a response may have no body.
+  // The runtime sends status and headers with the first write, and the body may begin much later.
   output.write('');
-  await pipeline(response.body ?? [], output);
+  await pipeline(atLeastOneByte(response), output);
+}
+
+/**
+ * In some accounts, a function URL never ends a stream without a body, such as a redirect. So that gets a line break.
+ * See https://github.com/aws/aws-lambda-nodejs-runtime-interface-client/issues/95.
+ */
+function atLeastOneByte({ body }: Response): ReadableStream<Uint8Array> | string[] {
+  let isEmpty = true;
+  const padding = new TransformStream<Uint8Array, Uint8Array>({
+    transform: (chunk, output) => {
+      isEmpty &&= chunk.length === 0;
+      output.enqueue(chunk);
+    },
+    flush: (output) => (isEmpty ? output.enqueue(Buffer.from('\n')) : undefined),
+  });
+  return body?.pipeThrough(padding) ?? ['\n'];
 }
 
 function toHead({ status, headers }: Response) {

@@ -1,6 +1,8 @@
+import { PassThrough } from 'node:stream';
+import { text } from 'node:stream/consumers';
 import { expect, test } from 'vitest';
 
-import { toBufferedResponse } from '../../../functions/platforms/aws/http.ts';
+import { streamResponse, toBufferedResponse } from '../../../functions/platforms/aws/http.ts';
 
 test.each([
   ['text', '{"name":"Zoë 山田"}', false],
@@ -22,4 +24,18 @@ test('each cookie arrives as its own header', async () => {
     headers: { 'x-a': '1' },
     cookies: ['a=1; Expires=Tue, 01 Dec 2026 12:00:00 GMT', 'b=2'],
   });
+});
+
+test.each([
+  [202, null, '\n'],
+  [303, null, '\n'],
+  [200, '', '\n'],
+  [200, 'text', 'text'],
+])('a stream is never empty: status %i with the body %j', async (status, body, sent) => {
+  const stream = new PassThrough();
+  const [received] = await Promise.all([
+    text(stream),
+    streamResponse(new Response(body, { status }), stream),
+  ]);
+  expect(received).toBe(sent);
 });

@@ -115,6 +115,8 @@ export function bufferedResponse(result: unknown): Response {
 function streamedResponse(written: Buffer): Response {
   const end = written.indexOf(Buffer.alloc(8));
   if (end < 0) throw new Error('There is no prelude.');
+  // In some accounts, the client would wait for ever.
+  if (written.length === end + 8) throw new Error('The stream has no body.');
   const prelude = JSON.parse(written.subarray(0, end).toString()) as BufferedResult;
   return responseOf(prelude, written.subarray(end + 8));
 }
