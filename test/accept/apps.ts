@@ -40,7 +40,7 @@ function cloudflare(vars: Variables): Project {
     main: 'index.ts',
     compatibility_date: '2026-11-17',
     migrations: [{ tag: 'leasehold', new_sqlite_classes: ['LeaseholdTimer'] }],
-    triggers: { crons: ['0 * * * *'] },
+    triggers: { crons: ['7 0-23 * * *'] },
     vars,
   };
   const entry = `import { env } from 'cloudflare:workers';

@@ -137,6 +137,16 @@ describe('S3.3 workerd is killed around the report of a job', { timeout: 60_000 
   });
 });
 
+test('with a location, jobs also run on local workerd, which has no jurisdictions', async () => {
+  const shop = await deploy({
+    variables: { LOCATION: '{"jurisdiction":"eu","locationHint":"weur"}' },
+  });
+  await shop.add({ type: 'email.send', name: 'mail', options: LATER });
+  await shop.observer.started('mail');
+  expect(await shop.host.runners()).toContainEqual(expect.stringContaining('@eu@weur'));
+  await shop.finish();
+}, 60_000);
+
 test('B.1 with a delayed job, an hour of crons sends the database nothing', async () => {
   const shop = await deploy({ variables: { LEASEHOLD_SAFETY_SWEEP_MINUTES: 'off' } });
   await shop.add({ type: 'email.send', name: 'later', options: { delay: '2 h' } });

@@ -13,16 +13,22 @@ import type { Jobs } from '../../jobs.ts';
 import { createCore, getWorkerName } from '../../leasehold.ts';
 import type { LeaseholdOptions } from '../../options.ts';
 import { createIdlePlatform, createResident } from '../../resident.ts';
+import { parseLocation } from './location.ts';
+import type { ObjectLocation } from './location.ts';
 import { TIMER, createPlatform, getObject, mounted, TASK_HEADER, TIME_LIMIT } from './platform.ts';
 import type { Isolate, SelfProps, UserRequest, Workers } from './platform.ts';
 
 /** The shortest pause between two checks of the timer by one isolate: for requests to Leasehold, and for those to the app. */
 const OWN_CHECK_MS = 1000;
 const APP_CHECK_MS = 60_000;
+/**
+ * The hourly trigger of the guide. Cloudflare passes a trigger on as it is spelled, so `0-23` tells it from those of the app,
+ * whose `scheduled` often does not look at which one has fired.
+ */
+const OWN_CRON = '7 0-23 * * *';
 
-export interface CloudflareOptions<
-  List extends readonly Job[] = readonly Job[],
-> extends LeaseholdOptions<List> {
+export interface CloudflareOptions<List extends readonly Job[] = readonly Job[]>
+  extends LeaseholdOptions<List>, ObjectLocation {
   /**
    * Default: Neon over HTTP, at `env.DATABASE_URL`.
    *
@@ -74,10 +80,11 @@ export function leasehold<const List extends readonly Job[]>(
 ): CloudflareJobs<List> {
   const { path = '/leasehold', plan = 'free' } = options;
   if (plan !== 'free' && plan !== 'paid') throw settingError('plan', "must be 'free' or 'paid'");
+  const location = parseLocation(options);
   const requests = createAsyncStorage<UserRequest>();
   const core = createCore(options, {
     mount: parseMount(path),
-    options: ['database', 'plan'],
+    options: ['database', 'plan', 'locationHint', 'jurisdiction'],
     getInvocation: async () => {
       const isolate = await loadIsolate();
       const { runtime, workers } = isolate;
@@ -114,6 +121,7 @@ export function leasehold<const List extends readonly Job[]>(
       wakes: {},
       hints: {},
       plan,
+      location,
       mutedUntil: 0,
     };
     return cached;
@@ -145,6 +153,7 @@ export function leasehold<const List extends readonly Job[]>(
     fetch: (request) => core.serve(mountedRequest(request, path)),
     worker: (app) => {
       mounted.getIsolate = getIsolate;
+      mounted.location = location;
       const { fetch, scheduled } = (app ?? {}) as WorkerApp & {
         scheduled?(...event: unknown[]): unknown;
       };
@@ -178,13 +187,13 @@ export function leasehold<const List extends readonly Job[]>(
             current.respondedAt = webClock.now();
           }
         },
-        scheduled: async (...event: unknown[]) => {
+        scheduled: async (event?: { readonly cron?: string }, ...rest: unknown[]) => {
           try {
             if (!(await checkTimer()))
               await tick(await getDeps({ wakeAt: () => Promise.resolve() }));
           } finally {
             // The app's own crons must run even if the jobs have no database.
-            await scheduled?.call(app, ...event);
+            if (event?.cron !== OWN_CRON) await scheduled?.call(app, event, ...rest);
           }
         },
       };

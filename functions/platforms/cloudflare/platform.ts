@@ -15,6 +15,8 @@ import type { Env } from '../../../shared/handlers/context.ts';
 import { errorFields, LeaseholdError } from '../../../shared/lib/errors.ts';
 import { REPORT_MARGIN_MS, WAKE_BATCH_MS } from '../../../shared/lib/limits.ts';
 import type { Runtime } from '../../leasehold.ts';
+import { getObjectAt } from './location.ts';
+import type { Namespace, ObjectLocation } from './location.ts';
 import {
   createBatchedEventFeed,
   createRemoteFeed,
@@ -54,7 +56,7 @@ export interface Workers {
   readonly env: Env & { readonly LEASEHOLD_RATE_LIMIT?: RateLimit };
   readonly exports: {
     default(options: { readonly props: SelfProps }): Pick<Fetcher, 'fetch'>;
-    readonly LeaseholdTimer?: { getByName?(name: string): TimerStub };
+    readonly LeaseholdTimer?: Namespace<TimerStub> | { readonly getByName?: undefined };
   };
   waitUntil(this: void, task: Promise<unknown>): void;
 }
@@ -89,6 +91,7 @@ export interface Isolate {
   readonly wakes: Batch<number>;
   readonly hints: Batch<true>;
   readonly plan: keyof typeof STEPS;
+  readonly location: ObjectLocation;
   /** Until then, the feed needs no hints. */
   mutedUntil: number;
 }
@@ -101,7 +104,8 @@ export interface UserRequest {
 }
 
 /** `jobs.worker(app)` sets this, and the objects read it. Cloudflare creates them by itself, so nothing can be passed to them. */
-export const mounted: { getIsolate?: (workers: Workers) => Isolate } = {};
+export const mounted: { getIsolate?: (workers: Workers) => Isolate; location?: ObjectLocation } =
+  {};
 
 export function createPlatform(isolate: Isolate, request?: UserRequest): Platform {
   const { workers, runtime, workerName, wakes, hints } = isolate;
@@ -226,13 +230,13 @@ export async function wakeSoon(isolate: Isolate): Promise<void> {
  *
  * @throws {LeaseholdError} `config_invalid` if the timer is not set up
  */
-export function getObject({ workers }: Isolate, name: string): TimerStub {
+export function getObject({ workers, location }: Isolate, name: string): TimerStub {
   const objects = workers.exports.LeaseholdTimer;
-  if (objects?.getByName !== undefined) return objects.getByName(name);
+  if (objects?.getByName !== undefined) return getObjectAt(objects, name, location);
   throw notSetUp(
     objects === undefined
       ? "The timer is missing. Add to your main file: export { LeaseholdTimer } from 'leasehold/cloudflare';"
-      : 'The timer has no migration. Add to wrangler.jsonc: "migrations": [{ "tag": "leasehold", "new_sqlite_classes": ["LeaseholdTimer"] }]',
+      : 'The timer has no migration. Add to wrangler.jsonc: "migrations": [{ "tag": "leasehold", "new_sqlite_classes": ["LeaseholdTimer"] }]. If your Durable Objects are in "exports", add this there instead: "LeaseholdTimer": { "type": "durable-object", "storage": "sqlite" }',
   );
 }
 

@@ -13,6 +13,7 @@ import { createStoredMetrics } from '../../../shared/metrics/metrics.ts';
 import type { MetricsCache } from '../../../shared/metrics/metrics.ts';
 import type { WatchRequest } from '../../../shared/output/reader.ts';
 import { createJsonLogger } from '../../logger.ts';
+import { withLocation } from './location.ts';
 import {
   callWorker,
   TIMER,
@@ -71,7 +72,8 @@ export class LeaseholdTimer extends DurableObject implements TimerStub {
   }
 
   override alarm(info?: { readonly isRetry: boolean }): Promise<void> {
-    if (this.ctx.id.name !== TIMER) return this.#runner.alarm();
+    // The timer of a former location counts as a runner without tasks: it wakes the current timer, and sets no further alarm.
+    if (this.ctx.id.name !== withLocation(TIMER, mounted.location)) return this.#runner.alarm();
     // A wrapper around this class may not pass the argument on.
     return this.#timer.fire(info?.isRetry ?? true);
   }

@@ -57,7 +57,7 @@ const FILES = {
         run: async ({ payload: { name, count } }) => void (await Promise.all(Array.from({ length: count }, () => visit(name)))),
       }),
     };
-    const jobs = leasehold({ ...shop.options, jobs: [...shop.options.jobs, ...Object.values(own)] });
+    const jobs = leasehold({ ...shop.options, ...JSON.parse(env.LOCATION ?? '{}'), jobs: [...shop.options.jobs, ...Object.values(own)] });
     export default jobs.worker({
       async fetch(request) {
         const job = own[new URL(request.url).pathname.slice(1)];

@@ -130,6 +130,10 @@ export function enforce(workers: any, limits: Limits, roundTripMs: number) {
           },
       },
     );
+  const limitedNamespace = (real: any): object => ({
+    getByName: (...args: unknown[]) => limitedStub(real.getByName(...args)),
+    jurisdiction: (name: string) => limitedNamespace(real.jurisdiction(name)),
+  });
   const exports = new Proxy(
     {},
     {
@@ -137,7 +141,7 @@ export function enforce(workers: any, limits: Limits, roundTripMs: number) {
         const real = workers.exports[name];
         if (name === 'default') return self;
         if (real?.getByName === undefined) return real;
-        return { getByName: (object: string) => limitedStub(real.getByName(object)) };
+        return limitedNamespace(real);
       },
     },
   );
