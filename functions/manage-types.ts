@@ -216,7 +216,7 @@ export interface ScheduleList {
 export interface Schedules {
   /**
    * Creates the schedule with this name, or replaces it: options that you leave out get their default. A paused one stays paused.
-   * It is safe to repeat, and loses no time that is due if `cron` and `timeZone` stay the same.
+   * It is safe to repeat, and loses no time that is due, even if `cron` or `timeZone` changes.
    *
    * @throws {LeaseholdError} `invalid_request` naming the option, or the field of the payload
    * @example await jobs.schedules.upsert(`sync:${id}`, syncCustomer, { cron: '0 6 * * *', timeZone, payload: { id } });

@@ -75,10 +75,7 @@ begin
   if v_at > now() - interval '1 hour' and (leasehold_supabase.is_awake() or not (
     exists (select from leasehold.due_queues(1000, 1) where expired > 0 or startable > 0 and delivery <> 'pull')
     or exists (select from leasehold.due_schedules(1))
-    or exists (select from leasehold.parents_to_wake)
-    or exists (select from leasehold.jobs_to_cancel)
-    or exists (select from leasehold.keyed_events where is_new)
-    or coalesce(leasehold.queues_to_free(), '[]') <> '[]'
+    or leasehold.has_deferred_work()
     or leasehold.outbox_next_due() <= clock_timestamp() is true
   )) then
     return false;

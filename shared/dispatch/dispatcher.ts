@@ -210,7 +210,7 @@ async function findWork(deps: DispatchDeps): Promise<Work> {
     ({ queue, delivery }) => delivery === 'handler' && handlers.serves(queue),
   );
   const isRelayDue = Boolean(poll.outbox_at && poll.outbox_at <= poll.now);
-  const hasChanged = Boolean(deferred.woken || deferred.cancelled);
+  const hasChanged = Boolean(deferred.woken || deferred.cancelled || deferred.expired);
   // If a part of the poll has failed, we cannot know that nothing is due, so keep polling.
   const needsPass =
     hasChanged ||

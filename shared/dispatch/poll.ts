@@ -53,6 +53,8 @@ type Deferred = {
   readonly woken?: readonly string[] | null;
   /** How many jobs it has cancelled. Their `onCancel` jobs and parents may be due. */
   readonly cancelled?: number;
+  /** The same for jobs and leases that have expired. */
+  readonly expired?: number;
   /** The queues for which `leasehold.free_keys` must be called. That takes locks, so each needs a transaction of its own. */
   readonly keys_to_free?: readonly string[] | null;
 };
@@ -63,6 +65,7 @@ export async function runDeferredWork(sql: Sql): Promise<Deferred & Failures> {
     '(select leasehold.queues_to_free()) as keys_to_free',
     '(select leasehold.wake_parents()) as woken',
     '(select c.count from leasehold.continue_cancel() c) as cancelled',
+    '(select leasehold.expire_jobs()) as expired',
   ];
   const select = (columns: string[]) => sql.query(`select ${[...columns, 1].join(', ')}`, []);
   return (await selectWith<Deferred>(sql, parts, select))[0];

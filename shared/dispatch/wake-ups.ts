@@ -55,7 +55,11 @@ export function afterCommit(deps: WakeDeps, changed: Changed): void {
   const addedAt = added.reduce((last, job) => Math.max(last, job.created_at.getTime()), -Infinity);
   const isDue = ({ run_at }: EnqueuedJob): boolean => run_at.getTime() - addedAt <= DUE_AT_ONCE_MS;
   const later = added.filter((job) => !isDue(job)).map(({ run_at }) => run_at);
-  const firstAt = [...(changed.runAt ?? []), ...later].reduce(
+  // If one of our own jobs cannot start, a poll follows and finds its expiry. For the jobs of other workers, none does.
+  const expiries = (changed.added ?? []).flatMap((job) =>
+    job.expires_at && !handlers.serves(job.queue) ? [job.expires_at] : [],
+  );
+  const firstAt = [...(changed.runAt ?? []), ...later, ...expiries].reduce(
     (first, time) => Math.min(first, time.getTime()),
     Infinity,
   );

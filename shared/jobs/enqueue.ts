@@ -116,6 +116,8 @@ export type EnqueuedJob<Time = Date> = {
   /** When it is first due. */
   readonly run_at: Time;
   readonly created_at: Time;
+  /** Not a column: see `withExpiries`. */
+  readonly expires_at?: Date;
 };
 
 export const ENQUEUED_COLUMNS = [
@@ -173,9 +175,19 @@ export async function enqueueBatch(
   const values = [toJobsJson(jobs), actor];
   if (jobs.length < GROUPED_FROM) {
     const text = `select ${selectList(ENQUEUED_COLUMNS)} from ${CALL} ${AUTOCOMMIT}`;
-    return (await sql.query<EnqueuedJob<string>>(text, values)).map(parseTimes);
+    const rows = await sql.query<EnqueuedJob<string>>(text, values);
+    return withExpiries(jobs, rows.map(parseTimes));
   }
-  return readGroups(await sql.query<EnqueuedGroup>(`${GROUPED} ${AUTOCOMMIT}`, values));
+  const groups = await sql.query<EnqueuedGroup>(`${GROUPED} ${AUTOCOMMIT}`, values);
+  return withExpiries(jobs, readGroups(groups));
+}
+
+/** Adds to the rows of these jobs when they expire, so that `afterCommit` can set a wake-up for that. */
+export function withExpiries(jobs: readonly NewJob[], rows: readonly EnqueuedJob[]): EnqueuedJob[] {
+  return rows.map((row, at) => {
+    const seconds = row.outcome !== 'duplicate' && jobs[at]?.expires_in_seconds;
+    return seconds ? { ...row, expires_at: new Date(row.run_at.getTime() + seconds * 1000) } : row;
+  });
 }
 
 const CALL = 'leasehold.enqueue_batch($1::jsonb, $2::text)';

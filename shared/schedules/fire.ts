@@ -6,8 +6,8 @@ import { inParallel } from '../lib/async.ts';
 import { errorFields, LeaseholdError } from '../lib/errors.ts';
 import type { Logger, Random, Sql } from '../lib/ports.ts';
 import type { Schedule, ScheduleSummary } from './api.ts';
-import { slotJobId, slotsToFire, slotTimes } from './slots.ts';
-import type { SchedulePause } from './slots.ts';
+import { slotJobId, slotsToFire, slotTimes, withEarlierCrons } from './slots.ts';
+import type { EarlierCron, SchedulePause } from './slots.ts';
 
 /** Schedules that a tick reads at a time, and the number of reads per tick. */
 const MAX_TICK_SCHEDULES = 100;
@@ -43,8 +43,11 @@ export interface SchedulesReport {
 
 /** A row of `leasehold.due_schedules`. */
 export type DueSchedule = {
-  /** With the pauses that are not handled yet, oldest first. */
-  readonly schedule: ScheduleSummary & { readonly pauses: readonly SchedulePause[] };
+  /** With the pauses and the replaced expressions that are not handled yet, oldest first. */
+  readonly schedule: ScheduleSummary & {
+    readonly pauses: readonly SchedulePause[];
+    readonly earlier_crons: readonly EarlierCron[];
+  };
   /** By the database clock. */
   readonly now: Date;
 };
@@ -126,8 +129,11 @@ async function fireOne(
   { schedule, now }: DueSchedule,
 ): Promise<number | null> {
   const times = slotTimes(schedule.cron, schedule.time_zone);
-  const { slots, dropped } = slotsToFire(times, {
-    decidedUntil: Date.parse(schedule.decided_until),
+  const { decided_until, earlier_crons } = schedule;
+  const since = earlier_crons[0]?.after ?? decided_until;
+  const pastTimes = withEarlierCrons(times, Date.parse(decided_until), earlier_crons);
+  const { slots, dropped } = slotsToFire(pastTimes, {
+    decidedUntil: Date.parse(since),
     now: now.getTime(),
     missed: schedule.missed,
     missedLimit: schedule.missed_limit,
@@ -144,7 +150,7 @@ async function fireOne(
     log.warn('schedule_slots_missed', {
       schedule: schedule.name,
       policy: schedule.missed,
-      since: schedule.decided_until,
+      since,
       paused: schedule.pauses.length > 0,
     });
   }

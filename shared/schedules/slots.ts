@@ -174,6 +174,44 @@ export interface SchedulePause {
   readonly until: string;
 }
 
+/** An expression that a schedule had later than `after`, up to and including `until`. Both are ISO 8601. */
+export interface EarlierCron {
+  readonly cron: string;
+  readonly time_zone: string;
+  readonly after: string;
+  readonly until: string;
+}
+
+/**
+ * The slots of a schedule whose expression has changed: each period has those of the expression that it had then.
+ *
+ * @param sinceMs since when `current` counts
+ * @param earlier oldest first
+ */
+export function withEarlierCrons(
+  current: SlotTimes,
+  sinceMs: number,
+  earlier: readonly EarlierCron[],
+): Pick<SlotTimes, 'between'> {
+  const periods = earlier
+    // The change may have been the repair of an expression that this runtime cannot read.
+    .filter(({ cron, time_zone }) => !cronProblem(cron) && !zoneProblem(time_zone))
+    .map(({ cron, time_zone, after, until }) => ({
+      times: slotTimes(cron, time_zone),
+      after: Date.parse(after),
+      until: Date.parse(until),
+    }))
+    .concat({ times: current, after: sinceMs, until: Infinity });
+  return {
+    between: (afterMs, untilMs, limit) =>
+      periods
+        .flatMap(({ times, after, until }) =>
+          times.between(Math.max(after, afterMs), Math.min(until, untilMs), limit),
+        )
+        .slice(-limit),
+  };
+}
+
 interface SlotsToFire {
   /** Scheduled times in milliseconds, oldest first. */
   readonly slots: readonly number[];
@@ -201,7 +239,7 @@ interface Span {
  * @param input.pauses the pauses since `decidedUntil`, oldest first
  */
 export function slotsToFire(
-  times: SlotTimes,
+  times: Pick<SlotTimes, 'between'>,
   input: {
     readonly decidedUntil: number;
     readonly now: number;
@@ -235,7 +273,7 @@ export function slotsToFire(
 
 /** The latest slots of a span outside all pauses, oldest first. It jumps over pauses, so a long pause costs nothing extra. */
 function newestOutside(
-  times: SlotTimes,
+  times: Pick<SlotTimes, 'between'>,
   pauses: readonly Span[],
   { after, until }: Span,
   limit: number,

@@ -3,7 +3,14 @@ import { AUTOCOMMIT } from '../database/call-sql.ts';
 import { toEventError } from '../database/errors.ts';
 import { toBatchJson, toJobsJson } from '../jobs/batch.ts';
 import type { EventRequest, Published } from '../jobs/define-event.ts';
-import { APP, explainMissingTables, GROUPED, readGroups, toEnqueued } from '../jobs/enqueue.ts';
+import {
+  APP,
+  explainMissingTables,
+  GROUPED,
+  readGroups,
+  toEnqueued,
+  withExpiries,
+} from '../jobs/enqueue.ts';
 import type { EnqueuedGroup } from '../jobs/enqueue.ts';
 import { addThrough } from '../jobs/middleware.ts';
 import type { Sql } from '../lib/ports.ts';
@@ -49,7 +56,7 @@ export async function publishAll(
   }).catch((error: unknown) => {
     throw toEventError(error);
   });
-  const added = readGroups(row?.jobs ?? []);
+  const added = withExpiries(newJobs, readGroups(row?.jobs ?? []));
   await hooks.start({ added, relay: toAppend.length > 0, dispatch });
 
   const appended = (row?.appended ?? []).values();

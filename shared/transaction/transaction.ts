@@ -38,6 +38,7 @@ import {
   runCallback,
   splitTx,
   toEnqueued,
+  withExpiries,
 } from '../jobs/enqueue.ts';
 import type { Enqueue, Enqueued, EnqueuedJob, JobRequest } from '../jobs/enqueue.ts';
 import { addThrough } from '../jobs/middleware.ts';
@@ -276,7 +277,7 @@ async function sendWithJobs<const Queries extends readonly unknown[]>(
     added.push(...stored);
     return toEnqueued(only(stored));
   });
-  if (hasWork) await start({ added, relay, runAt, dispatch });
+  if (hasWork) await start({ added: withExpiries(jobs, added), relay, runAt, dispatch });
   return values as ListResults<Queries>;
 }
 
@@ -318,7 +319,7 @@ function readPublished(
   result: unknown,
   added: EnqueuedJob[],
 ): Published {
-  const stored = jobs.length > 0 ? readEnqueued(result) : [];
+  const stored = jobs.length > 0 ? withExpiries(jobs, readEnqueued(result)) : [];
   added.push(...stored);
   const published = { id, jobs: stored.map((job) => ({ ...toEnqueued(job), type: job.type })) };
   if (outbox === undefined) return published;
@@ -365,7 +366,7 @@ export async function enqueueIn(
   jobs: readonly NewJob[],
   producer: Producer,
 ): Promise<EnqueuedJob[]> {
-  return readEnqueued(await transaction.run(enqueueStatement(jobs, producer)));
+  return withExpiries(jobs, readEnqueued(await transaction.run(enqueueStatement(jobs, producer))));
 }
 
 /** Creates only the statement of `enqueueIn`, for a list of queries. Pass the result to `readEnqueued`. */

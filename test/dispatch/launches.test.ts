@@ -230,7 +230,7 @@ describe('a failure stops nothing else, and the dispatcher does not spin', () =>
     expect(app.launched).toHaveLength(1);
   });
 
-  test.each(['queues_to_free', 'wake_parents', 'continue_cancel'])(
+  test.each(['queues_to_free', 'wake_parents', 'continue_cancel', 'expire_jobs'])(
     'if %s fails, jobs start',
     async (routine) => {
       await add('a');

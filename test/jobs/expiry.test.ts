@@ -135,7 +135,7 @@ test('J.5 a child that expires in the claim of a pull worker wakes its parent', 
   const { id } = await jobs.enqueue(parent);
   await work('parent');
   const { rows } = await pool.query(
-    'select leasehold.next_wake() = expires_at as wakes_then from leasehold.children',
+    'select leasehold.next_wake() = expires_at as wakes_then from leasehold.job_state where expires_at is not null',
   );
   expect(rows).toMatchObject([{ wakes_then: true }]);
   await passTheHour();

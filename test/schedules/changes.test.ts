@@ -41,14 +41,49 @@ async function countFired(name: string): Promise<number> {
 }
 
 describe('a schedule that is changed', () => {
-  test('uses the new times from now on; old times no longer fire, even if they were overdue', async () => {
+  test('uses the new times from now on, and still fires the old ones that were due', async () => {
     await world.put('edited');
     await world.pass(61);
+    const due = await undecidedSlots();
     await world.put('edited', { cron: dailyAt(-60) });
-    expect(await fireSchedules(world.deps())).toMatchObject({ decided: 0 });
-    expect(await world.fired('edited')).toEqual([]);
+    expect(await fireSchedules(world.deps())).toMatchObject({ decided: 1 });
+    expect(await firedSlots('edited')).toEqual(due);
     const [next] = await nextSlot('edited');
     expect(Date.parse(next ?? '') - Date.now()).toBeGreaterThan(22 * 60 * MINUTE_MS);
+  });
+
+  test.each([
+    ['all', 10],
+    ['latest', 1],
+    ['skip', 0],
+  ] as const)(
+    'catches up by the policy %s, across several changes and a pause',
+    async (missed, count) => {
+      const policy = { missed, missed_limit: 50 };
+      await world.put('edited', policy);
+      await world.pass(300);
+      await pause('edited', true);
+      await world.pass(300);
+      await pause('edited', false);
+      const due = await undecidedSlots();
+      await world.put('edited', { ...policy, time_zone: 'Asia/Tokyo' });
+      await world.pass(300);
+      due.push(...(await undecidedSlots()));
+      await world.put('edited', { ...policy, cron: dailyAt(-60) });
+      await world.pass(3600);
+      await fireSchedules(world.deps());
+      expect(due).toHaveLength(10);
+      expect(await firedSlots('edited')).toEqual(due.slice(10 - count));
+    },
+  );
+
+  test('fires no time of the new expression from before the change', async () => {
+    await world.put('edited', { cron: dailyAt(5), missed: 'all' });
+    const due = await nextSlot('edited');
+    await world.pass(600);
+    await world.put('edited', { missed: 'all' });
+    await fireSchedules(world.deps());
+    expect(await firedSlots('edited')).toEqual(due);
   });
 
   test('does not fire for a tick that read the old times', async () => {

@@ -151,6 +151,7 @@ const SERVICE = [
   'retain_outbox',
   'quarantine_schedule',
   'reap',
+  'expire_jobs',
   'has_deferred_work',
   'queues_to_free',
   'free_keys',

@@ -10,7 +10,7 @@
 -- Only what has changed in the code is written. What people have changed in the meantime stays, and a paused schedule
 -- stays paused. A schedule that is no longer in the code of any app is deleted, but not while it is paused. Its jobs stay.
 -- Returns changed, and not_applied: names of schedules that a person has created. They are left alone.
--- A new or changed schedule is due at once. The next tick then stores its next slot, and creates no job.
+-- A new or changed schedule is due at once. The next tick then stores its next slot, and creates jobs only for slots that were due.
 -- Raises LH001. Example: select * from leasehold.apply_declarations('shop', '{}', '{"emails": {"concurrency": 5}}');
 create or replace function leasehold.apply_declarations(p_app text, p_schedules jsonb, p_queues jsonb)
 returns table (changed boolean, not_applied text[])

@@ -9,10 +9,10 @@
 --   - when a lease ends, in any queue
 --   - when a queue that has reached its rate limit may start its due jobs
 --   - in a moment, while leasehold.has_deferred_work, or while a commit is expected (announce_commit.sql)
---   - when a child expires, and then at growing intervals until it has ended, because the claim that ends it sends no wake-up
+--   - when a job expires, in any queue
 --   - when the watermarks of a queue are a minute old. The next poll then reads without them, so they hide no job for longer
 --   - the next slot of a schedule, and the next try of a schedule that failed
--- Paused queues do not count, because they wait for a person. Walks the claim index as due_queues does, so the cost
+-- In a paused queue, only leases and expiries count. Walks the claim index as due_queues does, so the cost
 -- grows with the number of queues, not of jobs.
 -- Example: select leasehold.next_wake('["emails"]');
 create or replace function leasehold.next_wake(p_served jsonb default null)
@@ -32,14 +32,9 @@ begin
   return least(
     v_now + leasehold.wait_for_commits(leasehold.log_snapshot()),
     case when leasehold.has_deferred_work() then v_now + interval '500 milliseconds' end,
-    (select min(c.expires_at) from leasehold.children c where c.state = 'open' and c.expires_at > v_now),
+    (select e.at from leasehold.expiries() e where e.at > v_now order by e.at limit 1),
     (
-      select v_now + interval '1 second' + (v_now - max(c.expires_at)) / 4
-      from leasehold.children c
-      where c.state = 'open' and c.expires_at <= v_now
-    ),
-    (
-      select min(least(waiting.run_at, leased.until, starts.again_at, f.at + interval '1 minute'))
+      select min(least(leased.until, case when q.paused_at is null then least(waiting.run_at, starts.again_at, f.at + interval '1 minute') end))
       from leasehold.live_queues() live (queue)
       left join leasehold.queues q on q.name = live.queue
       cross join lateral (select leasehold.is_served(live.queue, q.delivery, p_served)) ours (served)
@@ -71,7 +66,6 @@ begin
         offset q.rate_limit_jobs - 1
         limit 1
       ) starts (again_at) on true
-      where q.paused_at is null
     ),
     (
       select c.next_slot_at
@@ -92,7 +86,7 @@ $$;
 comment on function leasehold.next_wake is 'roles: reader; router: by hand';
 
 -- leasehold.has_deferred_work: whether a commit has left work to the dispatcher, because doing it at once would have waited for a
--- lock, or taken too long. The comments below name the routine that does each kind.
+-- lock, or taken too long, or whether something has expired. The comments below name the routine that does each kind.
 -- Example: select leasehold.has_deferred_work();
 create or replace function leasehold.has_deferred_work() returns boolean
 language plpgsql
@@ -109,6 +103,8 @@ begin
     (select true from leasehold.parents_to_wake order by parent_id limit 1), -- wake_parents
     (select true from leasehold.keyed_events e where e.is_new order by e.at limit 1), -- wake_parents
     (select true from leasehold.jobs_to_cancel order by cancel_id limit 1), -- continue_cancel
+    (select true from leasehold.expiries() e where e.at <= statement_timestamp() order by e.at limit 1), -- expire_jobs
+    (select true from leasehold.paused_queues_to_reap() limit 1), -- expire_jobs
     (select true from leasehold.keys_to_check c where c.xact_id = '0' limit 1), -- free_keys
     exists (select from leasehold.queues q where q.free_keys_after is not null) -- free_keys
   );

@@ -3,10 +3,90 @@
 -- An attempt that runs may finish. A job that has recorded a step or a wait no longer expires, because its work is half done.
 -- Nor does a job that a person has retried or sent back.
 --
--- Expiry is lazy. A late job ends when one of these routines meets it:
+-- The dispatcher wakes at that time and calls expire_jobs, so a job also ends while a pause, a limit or its ordering key keeps
+-- claims away from it. Because a wake-up can be late, these routines end a late job too:
 --   claim    would start it
 --   fail     would retry it too late
 --   enqueue  would return it as the duplicate of a new job
+
+-- leasehold.expire_jobs: ends up to 200 jobs whose expiry has passed, and expired leases of paused queues, which no claim ends.
+-- The dispatcher calls it while leasehold.has_deferred_work. It skips locked jobs. Returns how many jobs it has changed.
+-- Example: select leasehold.expire_jobs();
+create or replace function leasehold.expire_jobs() returns int
+language plpgsql
+security definer
+set search_path = pg_catalog, pg_temp
+set plan_cache_mode = force_generic_plan
+set enable_seqscan = off
+set jit = off
+set enable_bitmapscan = off
+as $$
+declare
+  v_now constant timestamptz := clock_timestamp();
+  v_changed int;
+  v_id uuid;
+  v_retry_at timestamptz;
+  r leasehold.job_state;
+begin
+  select coalesce(sum(leasehold.reap(q.name, 20, 'dispatcher')), 0) into v_changed
+  from (select p.name from leasehold.paused_queues_to_reap() p (name) limit 5) q;
+  for v_id in select e.job_id from leasehold.expiries() e where e.at <= v_now order by e.at loop
+    exit when v_changed >= 200;
+    select s.* into r from leasehold.job_state s where s.job_id = v_id for update skip locked;
+    -- The job may have been claimed or rescheduled before we got the lock.
+    continue when not found or (select e.at <= v_now from leasehold.expiries() e where e.job_id = v_id) is not true;
+    v_changed := v_changed + 1;
+    begin
+      if not leasehold.is_late(r, v_now) then
+        -- It has recorded a step, so it needs no further wake-up.
+        update leasehold.job_state s set expires_at = null where s.job_id = v_id;
+      elsif r.lane = leasehold.lane('leased') then
+        -- If the job is pending afterwards, the next call ends it.
+        perform leasehold.reap_expired_lease(r, clock_timestamp(), 'dispatcher');
+      else
+        perform leasehold.expire(r);
+      end if;
+    exception
+      when data_exception or integrity_constraint_violation or program_limit_exceeded or plpgsql_error or internal_error then
+        -- It is due and late at the same moment, so it still cannot start.
+        v_retry_at := leasehold.quarantine_job(v_id, r.queue, sqlstate, sqlerrm);
+        update leasehold.job_state s set expires_at = v_retry_at where s.job_id = v_id;
+    end;
+  end loop;
+  return v_changed;
+end
+$$;
+comment on function leasehold.expire_jobs is 'roles: service; router: merge select coalesce(sum(response), 0)::int from responses';
+
+-- leasehold.expiries: when the dispatcher must look at each job that has an expiry. A running attempt may finish, so that is
+-- not before the end of its lease. The expressions are those of the index job_state_expiry. Internal.
+create or replace function leasehold.expiries() returns table (job_id uuid, at timestamptz)
+language sql
+stable
+as $$
+  select s.job_id, greatest(s.expires_at, case when s.lane = leasehold.lane('leased') then s.run_at end)
+  from leasehold.job_state s
+  where s.expires_at is not null
+    and s.lane + 0 not in (leasehold.lane('with_person'), leasehold.lane('escalated'), leasehold.lane('dead'))
+$$;
+
+-- leasehold.paused_queues_to_reap: the paused queues that have an expired lease. Internal.
+create or replace function leasehold.paused_queues_to_reap() returns setof text
+language sql
+stable
+as $$
+  select q.name
+  from leasehold.queues q
+  left join lateral leasehold.trusted_watermarks(q.name, statement_timestamp()) f on true
+  cross join lateral (
+    select from leasehold.job_state s
+    where s.queue = q.name and s.lane = leasehold.lane('leased')
+      and s.run_at between coalesce(f.watermarks[1], '-infinity') and statement_timestamp()
+    order by s.run_at
+    limit 1
+  ) expired
+  where q.paused_at is not null
+$$;
 
 -- leasehold.is_late: whether an attempt that starts at p_start would be too late for this job. Internal.
 create or replace function leasehold.is_late(r leasehold.job_state, p_start timestamptz) returns boolean

@@ -1,7 +1,7 @@
 -- leasehold.due_schedules: schedules whose next slot has come, the longest overdue first. A schedule that failed is
 -- left out until its next try, so that it never hides the others.
 -- Returns schedule and now, the database clock. schedule is as the API shows it, without payload and headers, and with
--- "pauses": [{"after", "until"}] since slots were last decided.
+-- "pauses": [{"after", "until"}] since slots were last decided, and the column "earlier_crons".
 -- Example: select * from leasehold.due_schedules(100);
 create or replace function leasehold.due_schedules(p_limit int)
 returns table (schedule jsonb, now timestamptz)
@@ -15,7 +15,7 @@ as $$
       select jsonb_build_object('after', leasehold.iso(lower(p)), 'until', leasehold.iso(upper(p)))
       from unnest(s.pauses) p
       order by p
-    )),
+    ), 'earlier_crons', s.earlier_crons),
     statement_timestamp()
   from leasehold.schedules s
   where s.paused_at is null

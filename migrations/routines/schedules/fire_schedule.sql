@@ -100,6 +100,7 @@ begin
   set decided_until = p_until,
     next_slot_at = p_next_slot_at,
     pauses = '{}',
+    earlier_crons = '[]',
     last_job_id = s.last_job_id
   where name = p_name;
   delete from leasehold.quarantine where kind = 'schedule' and id = p_name;

@@ -1,6 +1,6 @@
 -- leasehold.put_schedule: creates a schedule or changes it. Fields that are left out stay as they are.
--- A new cron expression or time zone counts from now on, and slots of the old one create no more jobs. If both stay the
--- same, no slot is lost: a deployment can put its schedules again at any time. A new schedule with the name of a
+-- A new cron expression or time zone counts from now on. Slots of the old one that are due already stay due, so it does not
+-- matter whether the tick or the change comes first. A new schedule with the name of a
 -- deleted one knows the last job of that schedule, for overlap "skip".
 -- The caller has checked the cron expression and computed the next slot. If the queue is new to the schedule and does
 -- not exist, it is created.
@@ -84,9 +84,16 @@ begin
       when (old.cron, old.time_zone) = (excluded.cron, excluded.time_zone) then old.decided_until
       else excluded.decided_until
     end,
-    pauses = case when (old.cron, old.time_zone) = (excluded.cron, excluded.time_zone) then old.pauses else '{}' end,
+    earlier_crons = old.earlier_crons || case
+      when (old.cron, old.time_zone) <> (excluded.cron, excluded.time_zone) and old.next_slot_at <= excluded.decided_until
+        and (old.paused_at is null or old.paused_at > old.decided_until)
+      then jsonb_build_object('cron', old.cron, 'time_zone', old.time_zone,
+        'after', leasehold.iso(old.decided_until), 'until', leasehold.iso(excluded.decided_until))
+      else '[]'
+    end,
     next_slot_at = case
-      when (old.cron, old.time_zone) = (excluded.cron, excluded.time_zone) then least(old.next_slot_at, excluded.next_slot_at)
+      when (old.cron, old.time_zone) = (excluded.cron, excluded.time_zone) or old.next_slot_at <= excluded.decided_until
+        then least(old.next_slot_at, excluded.next_slot_at)
       else excluded.next_slot_at
     end,
     declared = case when p_schedule -> 'from_code' = 'false' then null else old.declared end,

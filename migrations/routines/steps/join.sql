@@ -173,7 +173,6 @@ begin
       update leasehold.job_state s set is_linked = true where s.job_id = r.job_id;
       c.state := case r.lane when leasehold.lane('dead') then 'dead' else 'open' end;
       c.result := case c.state when 'dead' then r.error end;
-      c.expires_at := r.expires_at;
     else
       select e.* into f from leasehold.job_end(c.awaited_id) e;
       if f.state = 'succeeded' then
@@ -188,8 +187,8 @@ begin
       end if;
     end if;
     update leasehold.children x
-    set (awaited_id, state, result, result_types, result_problem, expires_at, ended_at)
-      = (c.awaited_id, c.state, c.result, c.result_types, c.result_problem, c.expires_at,
+    set (awaited_id, state, result, result_types, result_problem, ended_at)
+      = (c.awaited_id, c.state, c.result, c.result_types, c.result_problem,
         case when c.state not in ('open', 'duplicate') then clock_timestamp() end)
     where (x.parent_id, x.step_id, x.position) = (c.parent_id, c.step_id, c.position);
   end loop;

@@ -53,3 +53,23 @@ test('W.1 leasehold.due_queues reads a bounded number of leases, and no expired 
     client.release();
   }
 });
+
+test('the next expiry is found without reading the other jobs that have one', async () => {
+  const client = await db.pool.connect();
+  try {
+    await client.query(
+      `truncate leasehold.job_state;
+       select leasehold.enqueue_batch((
+         select jsonb_agg(jsonb_build_object('id', leasehold.new_job_id(), 'queue', 'q', 'type', 't', 'payload', n + m, 'expires_in_seconds', 3600))
+         from generate_series(1, 100) m
+       ), 'test') from generate_series(1, 100) n`,
+    );
+    await client.query('vacuum analyze');
+    const text = 'select leasehold.next_wake(), leasehold.expire_jobs()';
+    await client.query(text);
+    // The 10,000 jobs fill more than 100 pages.
+    expect(pagesOf(await explain(client, text, []))).toBeLessThan(80);
+  } finally {
+    client.release();
+  }
+});

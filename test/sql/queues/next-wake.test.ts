@@ -126,7 +126,8 @@ describe('B.1 leasehold.next_wake', () => {
     try {
       await client.query('analyze leasehold.job_state');
       const call = `select leasehold.next_wake('["mine"]')`;
-      await client.query(call);
+      // The first run also reads the catalogue, for the plans and for their output.
+      await explain(client, call, []);
       const statements = await explain(client, call, []);
       const outer = statements.at(-1);
       expect(outer && buffers(outer.plan)).toBeLessThan(120);
