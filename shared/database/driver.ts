@@ -53,17 +53,19 @@ export function createSql(send: SendStatement, ports: SqlPorts): Sql {
   const { clock, timer, random, log } = ports;
   const outages = createOutageLog(log, clock);
   return {
-    query: async (text, values, { signal, failIfDown, isUnderLease = false } = {}) => {
+    query: async (text, values, { signal, failIfDown, breaker, isUnderLease = false } = {}) => {
       checkBindable(values);
       const attempt = (stop: AbortSignal) => send(text, values, stop, isUnderLease);
       const extraMs = getExtraMs(values);
       const lastStart = clock.now() + RETRY_BUDGET_MS + extraMs;
       for (let tries = 1; ; tries += 1) {
+        if (breaker) await breaker.admit(signal);
         signal?.throwIfAborted();
         const timeoutMs = (tries === 1 ? FIRST_TRY_TIMEOUT_MS : LATER_TRY_TIMEOUT_MS) + extraMs;
         // This returns in time even if the driver ignores its signal.
         const waited = await waitAtMost(timer, timeoutMs, attempt, signal);
         if (waited.kind === 'value') {
+          breaker?.record(true);
           outages.succeeded(text);
           return waited.value as never[];
         }
@@ -71,10 +73,13 @@ export function createSql(send: SendStatement, ports: SqlPorts): Sql {
         signal?.throwIfAborted();
         const failure = waited.kind === 'error' ? waited.error : timedOut(timeoutMs);
         if (!(failure instanceof DatabaseFailure)) throw failure;
-        if (failure.kind === 'definite' || failure.kind === 'response_too_large') {
+        const isFinal = failure.kind === 'definite' || failure.kind === 'response_too_large';
+        breaker?.record(isFinal || isContention(failure.sqlState));
+        if (isFinal) {
           outages.succeeded(); // The database responded, so it is available.
           throw toLeaseholdError(failure);
         }
+        if (failure.message.includes('Too many subrequests')) throw outOfSubrequests(failure);
         if (failIfDown && isDatabaseDown(failure)) throw unavailable(failure);
 
         const pauseMs = getBackoffMs(failure, tries, random);
@@ -139,6 +144,15 @@ function unavailable(failure: DatabaseFailure, address = failure.address): Lease
     (failure.sqlState === READ_ONLY && getRemedy(failure)) ||
       `The database is not available or did not respond in time${failure.systemCode ? ` (${failure.systemCode})` : ''}.${advice || ' Try again.'}`,
     { cause: failure, retryAfterSeconds: RETRY_AFTER_SECONDS, sqlState: failure.sqlState },
+  );
+}
+
+/** No retry helps within this invocation of a Worker. An earlier attempt may have committed, so the code is that of an outage. */
+function outOfSubrequests(cause: DatabaseFailure): LeaseholdError {
+  return new LeaseholdError(
+    'database_unavailable',
+    "This invocation has used all of its subrequests, which are 50 on Cloudflare's free plan. Add many jobs with one enqueueAll, split a job's requests into steps, or use the paid plan.",
+    { cause, retryAfterSeconds: RETRY_AFTER_SECONDS },
   );
 }
 

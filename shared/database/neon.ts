@@ -85,7 +85,7 @@ export function createNeonSql({ connectionString, ...ports }: NeonSqlOptions): S
 const ROW_TYPES = createTypeParsers(types);
 
 const NOT_NEON =
-  "is not a database of Neon. A Worker reaches any other Postgres through Hyperdrive: pass database: (env) => hyperdrive(env.HYPERDRIVE) to leasehold(), with hyperdrive from 'leasehold/hyperdrive'";
+  "is not a database of Neon. A Worker reaches any other Postgres through Hyperdrive: bind one, and pass database: (env) => hyperdrive(<the binding>) to leasehold(), with hyperdrive from 'leasehold/hyperdrive'";
 
 /** Whether the app has told the driver where this host's statements go, as for a proxy that speaks Neon's protocol. */
 function hasOwnEndpoint(host: string, port: string): boolean {

@@ -53,6 +53,15 @@ export interface SqlOptions {
   readonly failIfDown?: boolean;
   /** A job loses its lease if this statement waits too long. So it gets a spare connection when a pool is full. */
   readonly isUnderLease?: boolean;
+  /** Stands before each attempt, also the first, on a host that limits their number. */
+  readonly breaker?: CircuitBreaker;
+}
+
+export interface CircuitBreaker {
+  /** Waits until an attempt may be sent. Rejects if the signal aborts. */
+  admit(signal?: AbortSignal): Promise<void>;
+  /** Takes the outcome of an attempt. */
+  record(isDatabaseUp: boolean): void;
 }
 
 /**

@@ -1,3 +1,4 @@
+import { setTimeout as pause } from 'node:timers/promises';
 import { describe, expect, test } from 'vitest';
 import { acceptanceSuite, many } from './suite.ts';
 import { cloudflare } from './support/cloudflare/host.ts';
@@ -79,6 +80,20 @@ describe('within the limits of the free plan', { timeout: 60_000 }, () => {
     expect([shop.observer.runs('step').length, shop.observer.runs('page').length]).toEqual([
       120, 40,
     ]);
+  });
+
+  test('jobs that end during an outage keep the subrequests for their reports, and run once', async () => {
+    const shop = await deploy(settings);
+    await shop.add(...many(5, { type: 'email.send', name: 'mail', options: LATER }));
+    await shop.observer.started('mail', 5);
+    const { faults } = shop.host.endpoint;
+    const outage = faults.next({ kind: 'status', status: 503 }, { times: Infinity });
+    shop.observer.release();
+    await outage.fired;
+    await pause(9000); // the length of the outage
+    faults.clear();
+    await shop.finish();
+    expect(shop.observer.runs()).toHaveLength(5);
   });
 
   test('W.2, W.4: each long job has a runner and its connections, and busy runners delay no job', async () => {

@@ -13,6 +13,7 @@ import type { Jobs } from '../../jobs.ts';
 import { createCore, getWorkerName } from '../../leasehold.ts';
 import type { LeaseholdOptions } from '../../options.ts';
 import { createIdlePlatform, createResident } from '../../resident.ts';
+import { withBreaker } from './breaker.ts';
 import { parseLocation } from './location.ts';
 import type { ObjectLocation } from './location.ts';
 import { TIMER, createPlatform, getObject, mounted, TASK_HEADER, TIME_LIMIT } from './platform.ts';
@@ -163,7 +164,8 @@ export function leasehold<const List extends readonly Job[]>(
           const call = context.props?.leasehold;
           if (call !== undefined) {
             const deps = await getDeps({ deadline: () => call.deadline, maxSteps: call.maxSteps });
-            const running = runTask(deps, call.task);
+            const sql = plan === 'free' ? withBreaker(deps.sql, deps) : deps.sql;
+            const running = runTask({ ...deps, sql }, call.task);
             // A deployment restarts the runner that holds this call. A short job still has the time to end.
             deps.platform.waitUntil(running);
             await running;
