@@ -67,8 +67,7 @@ export default jobs.worker({ fetch: (request) => shop.handle(request, jobs) });
 function lambda(variables: Variables): Project {
   const more = Object.entries(variables).map(([name, value]) => `        ${name}: '${value}'\n`);
   const template = read('../../docs/examples/aws-lambda/template.yaml')
-    .replace('Parameters:\n', '$&  AuthSecret: { Type: String, NoEcho: true }\n')
-    .replace('Variables:\n', `$&        LEASEHOLD_AUTH_SECRET: !Ref AuthSecret\n${more.join('')}`)
+    .replace('Variables:\n', `$&${more.join('')}`)
     .replace('Handler: app.signup', 'Handler: app.web')
     .replace(/ {2}Api:\n[^]*?\n\n/, '')
     .replace(/ {2}DashboardUrl:.*\n/, '');

@@ -12,6 +12,7 @@ import { tmpdir } from 'node:os';
 import { dirname, join, relative } from 'node:path';
 import { parse } from 'jsonc-parser';
 import { expect, onTestFinished, test } from 'vitest';
+import { unstable_readConfig as readConfig } from 'wrangler';
 
 import { findRecipe, STACKS } from '../../infra/cli/init/recipes.ts';
 import { runCommandLine } from '../../infra/cli/program.ts';
@@ -119,7 +120,7 @@ test('without a yes, init writes nothing', async () => {
   expect((await app.init(() => '')).code).toBe(1);
   const { code, output } = await app.init(null);
   expect(code).toBe(2);
-  expect(output).toMatch(/edit: wrangler\.jsonc[^]*preview URLs[^]*add --yes/);
+  expect(output).toMatch(/edit: wrangler\.jsonc[^]*version URLs[^]*add --yes/);
   expect(app.read()).toEqual(app.before);
 });
 
@@ -205,8 +206,61 @@ test('wrangler.jsonc keeps its comments and its own migrations', async () => {
   expect(parse(text)).toEqual({
     main: 'src/with-jobs.js',
     migrations: [{ tag: 'v1' }, { tag: 'leasehold', new_sqlite_classes: ['LeaseholdTimer'] }],
+    previews: { vars: { LEASEHOLD_ENVIRONMENT: 'preview' } },
   });
 });
+
+const OBJECTS = {
+  nothing: {},
+  migrations: { migrations: [{ tag: 'v1', new_sqlite_classes: ['Room'] }] },
+  exports: { exports: { Room: { type: 'durable-object', storage: 'sqlite' } } },
+};
+
+test.for([
+  ['nothing', 'migrations'],
+  ['nothing', 'exports'],
+  ['migrations', 'nothing'],
+  ['migrations', 'migrations'],
+  ['exports', 'nothing'],
+  ['exports', 'exports'],
+] as const)(
+  'with %s at the top and %s in staging, wrangler finds the timer and the name of each stage',
+  async ([top, inner]) => {
+    const main = 'src/index.js';
+    const staging = { ...OBJECTS[inner], main, compatibility_date: '2026-01-01', previews: {} };
+    const app = createFolder([], {
+      ...WORKER,
+      'wrangler.jsonc': JSON.stringify({
+        ...OBJECTS[top],
+        main,
+        compatibility_date: '2026-11-17',
+        compatibility_flags: ['enable_request_signal'],
+        triggers: { crons: ['0 3 * * *'] },
+        env: { staging, production: {} },
+      }),
+    });
+    expect((await app.init()).code).toBe(0);
+    for (const env of [undefined, 'staging', 'production']) {
+      const isStaging = env === 'staging';
+      const read: unknown = readConfig(
+        { config: join(app.folder, 'wrangler.jsonc'), env },
+        { hideWarnings: true },
+      );
+      const { migrations, exports, vars } = read as Record<string, unknown>;
+      expect(JSON.stringify([migrations, exports]).match(/Room|LeaseholdTimer/g)).toEqual([
+        ...(isStaging || top !== 'nothing' ? ['Room'] : []),
+        'LeaseholdTimer',
+      ]);
+      expect(vars).toEqual(isStaging ? { LEASEHOLD_ENVIRONMENT: 'staging' } : {});
+      expect(read).toMatchObject({
+        main: join(app.folder, 'src/with-jobs.js'),
+        compatibility_flags: ['enable_request_signal', ...(isStaging ? ['nodejs_compat'] : [])],
+        triggers: { crons: ['0 3 * * *'] },
+        previews: { vars: { LEASEHOLD_ENVIRONMENT: 'preview' } },
+      });
+    }
+  },
+);
 
 test('N.10 a server in CommonJS gets its own name, modules, script and port, and keeps its jobs/', async () => {
   const app = createFolder([], {

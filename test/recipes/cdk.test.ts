@@ -58,7 +58,7 @@ test('E.9 AWS CDK: the stack has no cycle, and its functions run jobs', LONG, as
   const db = await createTestDatabase({ clock: 'running' });
   onTestFinished(() => db.drop());
   await db.pool.query('create table users (email text)');
-  const refs: Node = { DatabaseUrl: db.pgUrl, WakeUps: 'leasehold' };
+  const refs: Node = { DatabaseUrl: db.pgUrl, AuthSecret: 's'.repeat(32), WakeUps: 'leasehold' };
   const template = JSON.parse(readFileSync(path, 'utf8'), (_, value: Value) => {
     if (!isNode(value)) return value;
     const { Ref: ref, 'Fn::Join': joined, 'Fn::GetAtt': attribute } = value;

@@ -4,6 +4,15 @@ Description: An app that sends its emails in the background.
 
 Parameters:
   DatabaseUrl: { Type: String, NoEcho: true }
+  AuthSecret:
+    Type: String
+    NoEcho: true
+    MinLength: 32
+    Description: Signs the tokens for the dashboard and the API. Create it with `openssl rand -base64 32`.
+  Stage:
+    Type: String
+    Default: production
+    Description: A stack of another stage, such as staging, runs no jobs in the database of production.
   AccountConcurrency:
     Type: Number
     Default: 10
@@ -17,6 +26,8 @@ Globals:
     Environment:
       Variables:
         DATABASE_URL: !Ref DatabaseUrl
+        LEASEHOLD_AUTH_SECRET: !Ref AuthSecret
+        LEASEHOLD_ENVIRONMENT: !Ref Stage
         LEASEHOLD_WORKER_FUNCTION: !Sub '${AWS::StackName}-work'
         LEASEHOLD_ACCOUNT_CONCURRENCY: !Ref AccountConcurrency
         LEASEHOLD_RECURSIVE_LOOP: Allow # the same as RecursiveLoop of Work
@@ -71,7 +82,9 @@ Resources:
       Events:
         Hourly: # finds jobs whose wake-up got lost
           Type: ScheduleV2
-          Properties: { ScheduleExpression: rate(1 hour) }
+          Properties:
+            ScheduleExpression: rate(1 hour)
+            OmitName: true # otherwise SAM gives it the same name in every stack
         Deployed: # applies the crons and limits in your code
           Type: EventBridgeRule
           Properties:

@@ -147,6 +147,11 @@ interface Wrangler {
   readonly compatibility_date?: string;
   readonly compatibility_flags?: readonly string[];
   readonly migrations?: readonly object[];
+  readonly exports?: Readonly<Record<string, { readonly type?: string }>>;
+  readonly vars?: Readonly<Record<string, unknown>>;
+  readonly previews?: Pick<Wrangler, 'vars'>;
+  /** An environment inherits each setting but `vars`, unless it has its own. Nothing is merged. */
+  readonly env?: Readonly<Record<string, Wrangler>>;
   readonly assets?: {
     readonly not_found_handling?: string;
     readonly run_worker_first?: boolean | readonly string[];
@@ -155,6 +160,9 @@ interface Wrangler {
 
 /** Flags that Leasehold needs, and the compatibility date from which each is the default. */
 const FLAGS = { nodejs_compat: '2026-08-04', enable_ctx_exports: '2025-11-17' };
+
+const TIMER_EXPORT = { type: 'durable-object', storage: 'sqlite' };
+const ENVIRONMENT = 'LEASEHOLD_ENVIRONMENT';
 
 /** Returns the edit of the Worker's configuration, which keeps its comments. */
 function fitWorker(draft: Draft, route: string, block = '{}'): Change[] {
@@ -170,6 +178,10 @@ function fitWorker(draft: Draft, route: string, block = '{}'): Change[] {
   const formattingOptions = { insertSpaces: !/^\t/m.test(text), tabSize: 2 };
   const set = (keys: (string | number)[], value: unknown): void => {
     text = applyEdits(text, modify(text, keys, value, { formattingOptions }));
+  };
+  const add = (keys: string[], value: unknown): void => {
+    set(keys, value);
+    summary += `${keys.join('.')}: ${JSON.stringify(value)}\n`;
   };
   const append = (keys: string[], items: readonly unknown[], present: readonly unknown[] = []) => {
     const known = new Set(present.map((item) => JSON.stringify(item)));
@@ -188,28 +200,62 @@ function fitWorker(draft: Draft, route: string, block = '{}'): Change[] {
     if (own.main) replace(draft, /\.open-next\/worker\.js/g, posix.normalize(own.main));
     set(['main'], wrapper);
     summary += `main: "${wrapper}", which imports "${own.main}"\n`;
+    for (const [name, stage] of Object.entries(own.env ?? {})) {
+      if (stage.main === undefined) continue;
+      if (posix.normalize(stage.main) === posix.normalize(own.main ?? ''))
+        add(['env', name, 'main'], wrapper);
+      else notes.push(`env.${name} has another main file. Wrap it as ${wrapper} does.`);
+    }
   }
-  append(['migrations'], base?.migrations ?? [], own.migrations);
-  const flags = Object.entries(FLAGS).filter(
-    ([, since]) => (own.compatibility_date ?? since) < since,
-  );
-  append(
-    ['compatibility_flags'],
-    flags.map(([flag]) => flag),
-    own.compatibility_flags,
-  );
 
-  const first = own.assets?.run_worker_first;
-  if (own.assets?.not_found_handling === 'single-page-application' && typeof first !== 'boolean') {
-    const paths = (singlePage?.assets?.run_worker_first ?? []) as readonly string[];
-    append(
-      ['assets', 'run_worker_first'],
-      paths.map((one) => one.replace('/signup', route)),
-      first,
-    );
-    notes.push('Only the paths in run_worker_first reach your Worker. Add those of your own API.');
+  for (const name of [undefined, ...Object.keys(own.env ?? {})]) {
+    const at = name === undefined ? [] : ['env', name];
+    // Read again, because an environment inherits the edits of the top level.
+    const top = parse(text) as Wrangler;
+    const stage = name === undefined ? top : (top.env?.[name] ?? {});
+    const all = { ...top, ...stage };
+
+    // Wrangler rejects `migrations` beside a Durable Object in `exports`.
+    if (!Object.values(all.exports ?? {}).some(({ type }) => type === TIMER_EXPORT.type))
+      append([...at, 'migrations'], base?.migrations ?? [], all.migrations);
+    else if (!all.exports?.['LeaseholdTimer']) {
+      add([...at, 'exports', 'LeaseholdTimer'], TIMER_EXPORT);
+      if (all.migrations?.length && !stage.migrations) add([...at, 'migrations'], []);
+    }
+
+    const flags = all.compatibility_flags ?? [];
+    const missing = Object.entries(FLAGS)
+      .filter(([flag, since]) => (all.compatibility_date ?? since) < since && !flags.includes(flag))
+      .map(([flag]) => flag);
+    if (missing.length > 0)
+      append([...at, 'compatibility_flags'], [...flags, ...missing], stage.compatibility_flags);
+
+    // A Worker can't ask what it is deployed as. Without a name, it would run production's jobs in a copy of its database.
+    if (!all.previews?.vars?.[ENVIRONMENT])
+      add([...at, 'previews', 'vars', ENVIRONMENT], 'preview');
+    if (name !== undefined && !/prod|live/i.test(name) && !stage.vars?.[ENVIRONMENT])
+      add([...at, 'vars', ENVIRONMENT], name);
+
+    const first = stage.assets?.run_worker_first;
+    if (
+      stage.assets?.not_found_handling === 'single-page-application' &&
+      typeof first !== 'boolean'
+    ) {
+      const paths = (singlePage?.assets?.run_worker_first ?? []) as readonly string[];
+      const keys = [...at, 'assets', 'run_worker_first'];
+      append(
+        keys,
+        paths.map((one) => one.replace('/signup', route)),
+        first,
+      );
+      notes.push(
+        `Only the paths in ${keys.join('.')} reach your Worker. Add those of your own API.`,
+      );
+    }
   }
-  notes.push('The timer is a Durable Object. With it, your Worker has no preview URLs.');
+  notes.push(
+    'The timer is a Durable Object. With it, your Worker has no version URLs: use "wrangler preview".',
+  );
   return summary === '' ? [] : [{ action: 'edit', path, text, summary }];
 }
 

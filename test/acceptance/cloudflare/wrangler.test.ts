@@ -60,7 +60,7 @@ describe.each([undefined, 'staging'])('C.6 environment %s', (env) => {
   });
 
   test('contains no secret, because the defaults of all settings are right', () => {
-    expect(config.vars).toEqual({});
+    expect(config.vars).toEqual({ LEASEHOLD_ENVIRONMENT: env });
     expect(parseConfig(SECRETS)).toMatchObject({ timedWakes: true, safetySweepMs: 3_600_000 });
   });
 });

@@ -1,12 +1,17 @@
 /** The service as `sam build` bundles it, with the variables of its stack. */
+import { execFile } from 'node:child_process';
 import { statSync } from 'node:fs';
+import { promisify } from 'node:util';
 import { describe, expect, test } from 'vitest';
+import { findRecipe } from '../../../infra/cli/init/recipes.ts';
 import { FEED_PACE_MS } from '../../../shared/lib/limits.ts';
 import { view } from '../../history/support/viewer.ts';
 import { addJob } from '../../sql/support/lease-core.ts';
 import { advanceClock } from '../../support/clock.ts';
+import { ROOT } from '../../tidy/source-files.ts';
 import { serviceSuite, TEST_JOB, useReceiver } from '../service-suite.ts';
 import { useHost, type DeploySettings, type Shop } from '../support/deploy.ts';
+import { AUTH_SECRET } from '../support/host.ts';
 import { apiGatewayEvent, responseTo } from '../support/lambda/http-events.ts';
 import { serviceOnLambda, WORKER } from '../support/lambda/service.ts';
 import type { ServiceDeployment, StackOptions } from '../support/lambda/service.ts';
@@ -29,6 +34,18 @@ function logged({ host }: Shop<ServiceDeployment>, event: string): Record<string
 
 describe('C.1 C.6 the service on Lambda', { timeout: 60_000 }, () => {
   serviceSuite(deploy, receiver);
+
+  test("the commands of the service's page send a first request from a checkout", async () => {
+    const { host } = await deploy();
+    const script = (findRecipe('run/standalone-service.md', 'The first job')?.commands ?? [])
+      .join('\n')
+      .replace('https://…', host.url)
+      .replace('https://example.com/', receiver.url);
+    const env = { ...process.env, LEASEHOLD_AUTH_SECRET: AUTH_SECRET };
+    await promisify(execFile)('bash', ['-ec', script], { cwd: ROOT, env });
+    await host.cloud.settled();
+    expect(receiver.received).toMatchObject([{ body: { hello: 'world' } }]);
+  });
 
   test('its bundle stays small', async () => {
     const { host } = await deploy();

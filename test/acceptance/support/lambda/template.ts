@@ -40,7 +40,11 @@ const SHORT_FORMS = {
 
 /** The SAM template with its short forms expanded (`!Ref X` is `{ Ref: 'X' }`). Throws for invalid YAML. */
 export function readTemplate(path = TEMPLATE_PATH): Template {
-  const document = parseDocument(readFileSync(join(ROOT, path), 'utf8'), {
+  return parseTemplate(readFileSync(join(ROOT, path), 'utf8'));
+}
+
+export function parseTemplate(text: string): Template {
+  const document = parseDocument(text, {
     customTags: Object.entries(SHORT_FORMS).flatMap(([name, form]) => tagOf(name, form)),
     strict: true,
     uniqueKeys: true,
