@@ -17,12 +17,7 @@ import { createEnqueueTogether } from '../shared/jobs/enqueue-together.ts';
 import { explainMissingTables } from '../shared/jobs/enqueue.ts';
 import { waitAtMost } from '../shared/lib/async.ts';
 import { checkKnownOptions, errorFields, getErrorCode } from '../shared/lib/errors.ts';
-import {
-  DEFAULT_CONCURRENCY,
-  FAILED_TICK_MS,
-  FEED_PACE_MS,
-  MAX_CONCURRENCY,
-} from '../shared/lib/limits.ts';
+import { DEFAULT_CONCURRENCY, FEED_PACE_MS, MAX_CONCURRENCY } from '../shared/lib/limits.ts';
 import type { Logger } from '../shared/lib/ports.ts';
 import { checkCount, settingError } from '../shared/lib/settings.ts';
 import { milliseconds } from '../shared/lib/time.ts';
@@ -244,26 +239,18 @@ async function createProcessWorker(
   // Until the schema is checked and the limits of the code are written, only the dispatcher wakes the worker.
   let isPrepared = await prepare(idle, declarer);
 
-  let failures = 0;
-  let retryAt = Infinity;
-  // Polls go on after a failure. But the tick is repeated, and logged, with a backoff.
   const poll = async (deps: DispatchDeps, stopping: AbortSignal): Promise<number> => {
-    const isRetry = clock.now() >= retryAt;
-    if (isRetry) [retryAt, dispatcher.tick] = [Infinity, { state: 'due' }];
+    // Polls go on after a failure, so log only the ticks, which back off. The driver logs an outage itself.
+    const isLogged = dispatcher.tick.state === 'failed' && clock.now() < dispatcher.tick.until;
     await wake(deps, stopping).then(
       () => (isPrepared = true),
       (error: unknown) => {
-        if (retryAt < Infinity || stopping.aborted) return;
-        failures = isRetry ? failures + 1 : 0;
-        retryAt = clock.now() + Math.min(FAILED_TICK_MS * 2 ** failures, TICK_MS);
-        // The driver logs an outage itself.
-        if (getErrorCode(error) !== 'database_unavailable')
-          log.error('poll_failed', errorFields(error));
+        if (isLogged || stopping.aborted || getErrorCode(error) === 'database_unavailable') return;
+        log.error('poll_failed', errorFields(error));
       },
     );
-    if (pollMs === undefined)
-      return Math.min(retryAt, clock.now() + (config.safetySweepMs ?? Infinity));
-    return Math.min(retryAt, nextPassAt(dispatcher.activity, clock.now(), pollMs));
+    if (pollMs === undefined) return clock.now() + (config.safetySweepMs ?? Infinity);
+    return nextPassAt(dispatcher.activity, clock.now(), pollMs);
   };
   const enqueueTogether = createEnqueueTogether(idle, defer);
   const loop = createLoop(

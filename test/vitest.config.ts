@@ -35,6 +35,7 @@ const SLOW = [
   'test/transaction/adapters.test.ts',
   'test/{steps,worker}/kills.test.ts',
   'test/wake/lost-wakes.test.ts',
+  'test/wake/quiet/*.test.ts',
 ];
 /** The same, with the built Worker. */
 const SLOW_WORKERD = [

@@ -11,7 +11,7 @@
 import { callRow } from '../database/call-sql.ts';
 import type { DispatchDeps, PollFacts } from '../dispatch/platform.ts';
 import { runTask } from '../dispatch/tasks.ts';
-import { setWakeTimer } from '../dispatch/wake-ups.ts';
+import { setWakeTimer } from '../dispatch/wake-timer.ts';
 import { describeProblem, readProblems, toDashboardPath } from '../health/problems.ts';
 import type { Problem } from '../health/problems.ts';
 import { roughly } from '../health/wait-reason.ts';
@@ -50,12 +50,15 @@ export function watchProblems(deps: DispatchDeps, poll: PollFacts): number {
     platform.waitUntil(starting.catch((error: unknown) => logFailure(deps, error)));
   }
 
+  // No poll would follow by itself while all slots are taken.
+  const pushAt = waiting ? Math.max(now - waitedMs, state.pushedAt) + SLOT_WAIT_MS : Infinity;
+
   const activity = JSON.stringify([poll.log_end, poll.outbox_at, poll.is_schedule_due]);
   const dueAt = Math.min(state.nextAt, state.checkedAt + ALERT_CHECK_MS);
-  if (now < dueAt) return activity === state.activity ? state.nextAt : dueAt;
+  if (now < dueAt) return Math.min(pushAt, activity === state.activity ? state.nextAt : dueAt);
   Object.assign(state, { activity, checkedAt: now, nextAt: Infinity });
   platform.waitUntil(check(deps, state));
-  return Infinity;
+  return pushAt;
 }
 
 /** Records the problems, and sets the timer. Never rejects. */

@@ -1,7 +1,7 @@
 import { waitAtMost, waitFields } from '../lib/async.ts';
 import {
   FAILED_TICK_MS,
-  MAX_POLL_MS,
+  MAX_RETRY_MS,
   MAX_TICK_MS,
   TIMER_GAP_MS,
   WAKE_STUCK_MS,
@@ -28,12 +28,10 @@ interface AlarmTimerOptions extends WaitPorts {
 
 /** What the timer stores beside its alarm. */
 interface State {
-  /** When the alarm must fire. */
-  readonly at: number;
+  /** Whether an alarm should be set. Its time is not stored, because that would double the writes, which Cloudflare bills. */
+  readonly isSet: boolean;
   /** Times that no earlier tick may drop. */
   readonly kept: readonly number[];
-  /** How many ticks in a row have failed. */
-  readonly failed: number;
 }
 
 const STATE = 'timer';
@@ -46,7 +44,7 @@ const STATE = 'timer';
  * and requests the next time itself. It cannot see a claim that is still in flight, so a watchdog asks to `keep` its time.
  *
  * Durable Objects retry an alarm whose handler fails or dies, but only six times. So a retry first sets a new alarm, while a
- * first try relies on those retries and saves the write. If an alarm is lost or stuck all the same, any call sets it again.
+ * first try relies on those retries and saves the write. If an alarm is lost or stuck all the same, any call runs a tick.
  */
 export class AlarmTimer {
   readonly #options: AlarmTimerOptions;
@@ -65,12 +63,7 @@ export class AlarmTimer {
     if (this.#askedMeanwhile !== undefined) {
       this.#askedMeanwhile = Math.min(this.#askedMeanwhile, at);
     }
-    await this.#update((state) => {
-      const isNew = keep && !state.kept.includes(at);
-      if (!isNew && at >= state.at) return state;
-      const kept = isNew ? [...state.kept, at] : state.kept;
-      return { ...state, kept, at: Math.min(state.at, at) };
-    });
+    await this.#update((kept) => ({ at, kept: keep && !kept.includes(at) ? [...kept, at] : kept }));
   }
 
   /** Repairs the alarm, without a query of the database. A timer that has stored nothing runs a tick now. */
@@ -90,15 +83,17 @@ export class AlarmTimer {
       if (isRetry) await storage.setAlarm(startedAt + FAILED_TICK_MS);
       const ticked = await waitAtMost(timer, MAX_TICK_MS, tick);
       if (ticked.kind !== 'value') log.error('poll_failed', waitFields(ticked));
-      await this.#update((state) => {
+      await this.#update((before) => {
         this.#endedAt = clock.now();
-        const failed = ticked.kind === 'value' ? 0 : state.failed + 1;
-        const backoffMs = Math.min(FAILED_TICK_MS * 2 ** state.failed, sweepMs() ?? MAX_POLL_MS);
-        const next = failed > 0 ? this.#endedAt + backoffMs : startedAt + (sweepMs() ?? Infinity);
-        const kept = state.kept.filter((time) => time > startedAt);
+        // A failed tick asks for its own retry, unless it hangs, or has failed before it reached the dispatcher.
+        const next =
+          ticked.kind === 'value'
+            ? startedAt + (sweepMs() ?? Infinity)
+            : this.#endedAt + MAX_RETRY_MS;
+        const kept = before.filter((time) => time > startedAt);
         const at = Math.min(next, this.#askedMeanwhile ?? Infinity, ...kept);
         this.#askedMeanwhile = undefined;
-        return { at, kept, failed };
+        return { at, kept };
       }, true);
     } finally {
       this.#askedMeanwhile = undefined;
@@ -106,18 +101,25 @@ export class AlarmTimer {
   }
 
   /** Changes the state, one caller at a time, and sets the alarm to match. During a tick, the alarm is only set at its end. */
-  #update(change: (state: State) => State, mayPostpone = false): Promise<void> {
+  #update(
+    change: (kept: State['kept']) => { at: number; kept: State['kept'] },
+    mayPostpone = false,
+  ): Promise<void> {
     const { storage, clock, log } = this.#options;
     const updated = this.#updating.then(async () => {
-      const stored = (await storage.get<State>(STATE)) ?? { at: Infinity, kept: [], failed: 0 };
+      const stored = await storage.get<State>(STATE);
       const alarm = mayPostpone ? Infinity : ((await storage.getAlarm()) ?? Infinity);
-      const state = change(stored);
-      if (state !== stored) await storage.put(STATE, state);
+      const { at: wanted, kept } = change(stored?.kept ?? []);
+      const wasSet = !mayPostpone && stored?.isSet === true;
+      const isSet = wasSet || wanted < Infinity;
+      if (isSet !== stored?.isSet || kept.length !== stored.kept.length)
+        await storage.put(STATE, { isSet, kept });
       if (this.#askedMeanwhile !== undefined) return;
       const now = clock.now();
-      const at = Math.max(state.at, now, this.#endedAt + TIMER_GAP_MS);
       const isStuck = alarm < now - WAKE_STUCK_MS;
       if (isStuck) log.warn('timer_alarm_late', { late_ms: now - alarm });
+      const isLost = isStuck || (wasSet && alarm === Infinity);
+      const at = Math.max(isLost ? now : wanted, now, this.#endedAt + TIMER_GAP_MS);
       if (at < alarm || isStuck) await storage.setAlarm(at);
       else if (mayPostpone) await storage.deleteAlarm();
     });

@@ -3,10 +3,13 @@
  * when the next pass is needed. It never waits for a job. The wake-up timer calls `wake`, and the host's cron calls `tick`.
  * Either call may be lost or duplicated, because only the database says what is due.
  *
+ * **While anything has a due time, a wake-up is set for it.** Each run ends by setting the timer, also if it fails. The host's
+ * sweep is only for jobs that were added without a poke, and for a timer that the host has lost.
+ *
  * What a pass finds is its `Load`:
- * - `idle`: nothing is due. It sets the timer to the next due time, and the database can sleep until then.
+ * - `idle`: nothing can start. It sets the timer to the next due time, and the database can sleep until then.
  * - `maintenance`: a schedule, an expired lease or deferred work needs a statement of the dispatcher itself.
- * - `backlog`: jobs or events wait for workers. It keeps polling, so that it soon fills a free slot.
+ * - `backlog`: workers are starting. It keeps polling, so that it sees their claims.
  *
  * The *wake-up timer* is whatever lets the host call us at a given time. An exact one fires for each pass. A coarse one, such
  * as a cron, would be too late. There, one invocation takes a lease as the *leader*, and runs passes while the next one is
@@ -18,6 +21,7 @@
  *
  * - `platform.ts`: what a host provides, above all `launch` and `wakeAt`. The hosts are in `functions/platforms/`.
  * - `poll.ts`: the statements of a pass. `launches.ts` shares the slots, and `tasks.ts` is what a launched invocation does.
+ * - `wake-timer.ts`: sets the timer, and stands in for one that the host refuses.
  * - `wake-ups.ts`: what a producer does after its commit, and the watchdog that recovers the job of a poked worker that dies.
  * - `app-transaction.ts`: the same for `{ tx }`, where the app commits.
  * - `loop.ts`: the platform of a process that runs its jobs itself, for `start` and `runDue`.
@@ -27,26 +31,30 @@ import { callRow, callValue } from '../database/call-sql.ts';
 import { checkEnvironment, ensureSchema, reportMismatch } from '../database/schema.ts';
 import { inParallel, pause } from '../lib/async.ts';
 import { errorFields } from '../lib/errors.ts';
-import { MAX_POLL_MS, MIN_POLL_MS, REPORT_MARGIN_MS } from '../lib/limits.ts';
+import { FAILED_TICK_MS, MAX_RETRY_MS, MIN_POLL_MS, REPORT_MARGIN_MS } from '../lib/limits.ts';
 import type { Logger } from '../lib/ports.ts';
 import { fireSchedules } from '../schedules/fire.ts';
-import { getSlots } from './launches.ts';
-import type { Activity, DispatchDeps, DueQueue, Load } from './platform.ts';
+import { getSlots, planRelay } from './launches.ts';
+import type { Activity, DispatchDeps, DueQueue, LaunchPlan, Load } from './platform.ts';
 import { readPoll, runDeferredWork } from './poll.ts';
 import type { Poll } from './poll.ts';
 import { runMaintenance } from './maintenance.ts';
-import { setWakeTimer } from './wake-ups.ts';
+import { askTimer, handOver } from './wake-timer.ts';
 
 /** A wake-up is a full tick if this process has had none for this long. */
 const TICK_MS = 60_000;
 /** The longest pause between two passes. */
-const MAX_PAUSE_MS = { backlog: 1000, maintenance: MAX_POLL_MS };
+const MAX_PAUSE_MS = { backlog: 1000, maintenance: MAX_RETRY_MS };
 /**
  * The leader's lease, and its longest pause. Followers exit at once, so the jobs that woke them wait for the leader's next
  * pass.
  */
 const LEADER_SECONDS = 5;
 const LEADER_PAUSE_MS = 500;
+/** A coarse timer gets the retries of failed runs at multiples of this, so that all of them share one successor. */
+const RETRY_GRID_MS = 20_000;
+/** A run that has not polled after this time may hang until the host ends it. */
+const SLOW_MS = 5000;
 /** Per pass: queues that it reads, queues whose leases it reaps or whose keys it frees, and rows for each of those. */
 const MAX_QUEUES = 1000;
 const MAX_MAINTAINED = 20;
@@ -55,8 +63,13 @@ const MAINTENANCE = { limit: 100, actor: 'dispatcher' };
 /** What a process knows before its first pass. */
 export function createDispatchState(): Pick<DispatchDeps, 'dispatcher' | 'sent'> {
   return {
-    dispatcher: { tick: { state: 'due' }, activity: { load: 'idle', changedAt: 0, minPauseMs: 0 } },
-    sent: { pokes: [], watchdogs: [], relayAt: 0 },
+    dispatcher: {
+      tick: { state: 'due' },
+      activity: { load: 'idle', changedAt: 0, minPauseMs: 0 },
+      launched: new Map(),
+      relay: undefined,
+    },
+    sent: { pokes: [], watchdogs: [] },
   };
 }
 
@@ -68,7 +81,7 @@ export function createDispatchState(): Pick<DispatchDeps, 'dispatcher' | 'sent'>
 export async function wake(deps: DispatchDeps, signal?: AbortSignal): Promise<void> {
   const last = deps.dispatcher.tick;
   if (last.state === 'due' || deps.clock.now() >= last.until) return await tick(deps, signal);
-  await dispatch(deps, signal).catch((error: unknown) => reportMismatch(deps, error));
+  await dispatch(deps, signal);
 }
 
 /**
@@ -77,32 +90,105 @@ export async function wake(deps: DispatchDeps, signal?: AbortSignal): Promise<vo
  *
  * @param signal stops after the current transaction
  * @param onPolled called when the database has said what is due. The tick may go on for long after that
- * @throws {Error} if the database or the timer fails. The caller should try again
+ * @throws {Error} if the database or the timer fails. The next try is already set, unless the host refuses every way to do so
  */
 export async function tick(
   deps: DispatchDeps,
   signal?: AbortSignal,
   onPolled?: () => void,
 ): Promise<void> {
-  await ensureSchema(deps.sql, deps.schema);
-  try {
-    await checkEnvironment(deps);
-  } catch (error) {
-    return reportMismatch(deps, error);
+  await runAndSetTimer(deps, signal, () => runTick(deps, signal, onPolled));
+}
+
+/** Runs one pass, or many as the leader, and sets the timer for the next. */
+export async function dispatch(deps: DispatchDeps, signal?: AbortSignal): Promise<void> {
+  await runAndSetTimer(deps, signal, async () => {
+    await ensureSchema(deps.sql, deps.schema);
+    return { nextAt: await runPasses(deps, await findWork(deps), signal) };
+  });
+}
+
+interface RunResult {
+  /** When the next pass is needed, in local milliseconds. */
+  readonly nextAt: number;
+  readonly failure?: { readonly error: unknown } | undefined;
+}
+
+/** The one way out of the dispatcher, on every host: however `run` ends, the timer is set for what comes next. */
+async function runAndSetTimer(
+  deps: DispatchDeps,
+  signal: AbortSignal | undefined,
+  run: () => Promise<RunResult>,
+): Promise<void> {
+  const { clock, timer, dispatcher, platform, log } = deps;
+  const { tick: before, activity } = dispatcher;
+  // An exact timer fires again if its run is killed. A coarse one does not, so a slow run sets its retry beforehand.
+  const cancel = timer.after(SLOW_MS, () => {
+    if (platform.leaderWaitMs !== undefined && dispatcher.activity === activity)
+      platform.waitUntil(askTimer(deps, getRetryAt(deps, clock.now())));
+  });
+  const { nextAt, failure } = await run()
+    .catch((error: unknown): RunResult => reportMismatch(deps, error) ?? { nextAt: Infinity })
+    .catch((error: unknown): RunResult => ({ nextAt: Infinity, failure: { error } }))
+    .finally(cancel);
+  if (failure) {
+    // The pause depends on how long ticks have failed, and not on how often. Otherwise each new job would lengthen it.
+    const last = before.state === 'failed' ? before : { since: clock.now(), until: 0 };
+    const until = last.until > clock.now() ? last.until : getRetryAt(deps, last.since);
+    dispatcher.tick = { state: 'failed', since: last.since, until };
   }
+  const wakeAt = Math.min(nextAt, getNextTickAt(deps));
+  const successor = wakeAt < Infinity ? await handOver(deps, wakeAt, signal) : undefined;
+  if (failure === undefined) return;
+  // A host repeats an invocation that throws. Successors on the timer merge, but those that we invoke would multiply.
+  if (successor !== 'dispatcher') throw failure.error;
+  log.error('poll_failed', errorFields(failure.error));
+}
+
+/** When to repeat a tick that has been failing `since` then. */
+function getRetryAt({ clock, platform }: DispatchDeps, since: number): number {
+  const now = clock.now();
+  if (platform.leaderWaitMs === undefined)
+    return now + Math.min(FAILED_TICK_MS + now - since, MAX_RETRY_MS);
+  return Math.ceil((now + platform.leaderWaitMs + FAILED_TICK_MS) / RETRY_GRID_MS) * RETRY_GRID_MS;
+}
+
+/**
+ * When a tick is needed even if no job is due. It lies beyond `leaderWaitMs`, or a coarse timer would start a dispatcher at once,
+ * which would ask for the same time again, in a busy loop.
+ */
+function getNextTickAt(deps: DispatchDeps): number {
+  const { clock, dispatcher, platform } = deps;
+  const last = dispatcher.tick;
+  if (last.state === 'deploying')
+    return Math.max(last.recheckAt, clock.now() + 2 * (platform.leaderWaitMs ?? 0));
+  if (last.state !== 'failed') return Infinity;
+  return platform.leaderWaitMs === undefined ? last.until : getRetryAt(deps, last.since);
+}
+
+async function runTick(
+  deps: DispatchDeps,
+  signal?: AbortSignal,
+  onPolled?: () => void,
+): Promise<RunResult> {
+  if (deps.dispatcher.tick.state === 'failed') deps.dispatcher.tick = { state: 'due' };
+  await ensureSchema(deps.sql, deps.schema);
+  await checkEnvironment(deps);
   // The pass and the maintenance run also if the declarations fail. The error is thrown at the end.
-  const declaring = declare(deps);
-  await declaring.catch((error: unknown) => logFailure(deps.log, 'declarations', error));
+  const failure = await declare(deps).then(
+    () => undefined,
+    (error: unknown) => ({ error }),
+  );
+  if (failure) logFailure(deps.log, 'declarations', failure.error);
   const finding = findWork(deps);
-  const isHealthy = Promise.all([finding, declaring]).then(
-    ([{ failed }]) => failed.length === 0,
+  const isHealthy = finding.then(
+    ({ failed }) => failed.length === 0 && !failure,
     () => false,
   );
   deps.platform.waitUntil(runMaintenance(deps, isHealthy));
   const work = await finding;
   onPolled?.();
-  await dispatch(deps, signal, work);
-  await declaring;
+  return { nextAt: await runPasses(deps, work, signal), failure };
 }
 
 async function declare(deps: DispatchDeps): Promise<void> {
@@ -115,58 +201,42 @@ async function declare(deps: DispatchDeps): Promise<void> {
   dispatcher.tick = { state: 'deploying', until: Math.min(until, recheckAt), recheckAt };
 }
 
-/** Runs one pass, or many as the leader, and sets the timer for the next. */
-export async function dispatch(
-  deps: DispatchDeps,
-  signal?: AbortSignal,
-  first?: Work,
-): Promise<void> {
-  const { clock, dispatcher, platform } = deps;
-  const { leaderWaitMs } = platform;
-  await ensureSchema(deps.sql, deps.schema);
-  const work = first ?? (await findWork(deps));
-  const needsLeader =
-    leaderWaitMs !== undefined &&
-    (work.load !== 'idle' || work.nextAt <= clock.now() + leaderWaitMs);
-  const nextAt = await (needsLeader
-    ? lead(deps, work, leaderWaitMs, signal)
-    : startWork(deps, work, signal));
-  if (nextAt === 'follower') return;
-  // During a deploy, wake up for the recheck of the declarations. Keep it beyond `leaderWaitMs`, or a coarse timer would start
-  // a dispatcher at once, which would ask for the same time again, in a busy loop.
-  const recheckAt = dispatcher.tick.state === 'deploying' ? dispatcher.tick.recheckAt : Infinity;
-  const wakeAt = Math.min(nextAt, Math.max(recheckAt, clock.now() + 2 * (leaderWaitMs ?? 0)));
-  if (wakeAt < Infinity) await platform.wakeAt(wakeAt);
+/** Finishes a pass, and runs more as the leader. Returns when the next one is needed. */
+async function runPasses(deps: DispatchDeps, work: Work, signal?: AbortSignal): Promise<number> {
+  const { leaderWaitMs } = deps.platform;
+  if (leaderWaitMs === undefined) return await startWork(deps, work, signal);
+  const needsLeader = work.load !== 'idle' || work.nextAt <= deps.clock.now() + leaderWaitMs;
+  const dueAt = work.ours.filter(isDue).map(({ oldest_due_at: at }) => Number(at));
+  // Monitoring can alert on this line. It repeats while jobs are due, because each wake-up for a standby or a lease comes here.
+  if (needsLeader || dueAt.length > 0) {
+    const waitedMs = Number(work.now) - Math.min(Number(work.now), ...dueAt);
+    deps.log.info('dispatching', { oldest_due_seconds: Math.floor(waitedMs / 1000) });
+  }
+  return needsLeader ? await lead(deps, leaderWaitMs, signal) : work.nextAt;
 }
 
-/** Runs passes under the leader's lease, and returns the time of the next one, or `follower` if another invocation leads. */
+/** Runs passes under the leader's lease, and returns the time of the next one. A follower leaves that to the leader. */
 async function lead(
   deps: DispatchDeps,
-  first: Work,
   leaderWaitMs: number,
   signal?: AbortSignal,
-): Promise<number | 'follower'> {
+): Promise<number> {
   const { sql, clock, timer, platform } = deps;
-  let work = first;
-  // Monitoring can alert on this line. It repeats while a backlog lasts, because each standby wake-up (below) comes here.
-  const runAt = work.ours.map(({ due, oldest_due_at: at }) => Number((due > 0 && at) || work.now));
-  const waitedMs = Number(work.now) - Math.min(Number(work.now), ...runAt);
-  deps.log.info('dispatching', { oldest_due_seconds: Math.floor(waitedMs / 1000) });
-
   const lease = { served: deps.handlers.queues, holder: deps.ids.uuidv7() };
   const elect = (seconds: number) => callValue(sql, 'elect_leader', { ...lease, seconds });
   const lastPassAt = platform.deadline() - 2 * REPORT_MARGIN_MS;
   let renewedAt = -Infinity;
   let nextAt: number;
+  let work: Work;
   do {
     if (clock.now() >= renewedAt + (LEADER_SECONDS * 1000) / 3) {
       renewedAt = clock.now();
       // If the leader dies, nothing else would run the next pass. So keep a standby wake-up set.
-      const standby = setWakeTimer(deps, renewedAt + 2 * leaderWaitMs);
+      const standby = askTimer(deps, renewedAt + 2 * leaderWaitMs);
       const [isLeader] = await Promise.all([elect(LEADER_SECONDS), standby]);
-      if (!isLeader) return 'follower';
+      if (!isLeader) return Infinity;
     }
-    // Poll again even the first time, because the previous leader may have launched workers since `first` was read.
+    // Poll again even the first time, because the previous leader may have launched workers since our first poll.
     work = await findWork(deps);
     nextAt = await startWork(deps, work, signal);
   } while (
@@ -176,7 +246,9 @@ async function lead(
   await elect(0);
   // A follower may have found new work after our last pass, and left it to us. So look once more after giving up the lease.
   const last = await findWork(deps);
-  return last.load !== 'idle' && work.load === 'idle' ? clock.now() : Math.min(nextAt, last.nextAt);
+  return last.load !== 'idle' && last.load !== work.load
+    ? clock.now()
+    : Math.min(nextAt, last.nextAt);
 }
 
 interface Work extends Poll {
@@ -184,7 +256,7 @@ interface Work extends Poll {
   /** The queues whose jobs this deployment runs. */
   readonly ours: readonly DueQueue[];
   readonly keysToFree: readonly string[];
-  readonly isRelayDue: boolean;
+  readonly plans: readonly LaunchPlan[];
   /** When something new falls due, in local milliseconds. */
   readonly nextAt: number;
 }
@@ -210,6 +282,7 @@ async function findWork(deps: DispatchDeps): Promise<Work> {
     ({ queue, delivery }) => delivery === 'handler' && handlers.serves(queue),
   );
   const isRelayDue = Boolean(poll.outbox_at && poll.outbox_at <= poll.now);
+  const plans = [slots.plan(deps, ours, poll), ...(isRelayDue ? [planRelay(deps, poll)] : [])];
   const hasChanged = Boolean(deferred.woken || deferred.cancelled || deferred.expired);
   // If a part of the poll has failed, we cannot know that nothing is due, so keep polling.
   const needsPass =
@@ -217,8 +290,8 @@ async function findWork(deps: DispatchDeps): Promise<Work> {
     deferred.keys_to_free ||
     poll.is_schedule_due ||
     failed.length > 0 ||
-    poll.queues.some(isDue);
-  const load = isRelayDue || ours.some(isDue) ? 'backlog' : needsPass ? 'maintenance' : 'idle';
+    poll.queues.some((queue) => isDue(queue) && !ours.includes(queue));
+  const load = plans.some(({ isBusy }) => isBusy) ? 'backlog' : needsPass ? 'maintenance' : 'idle';
 
   const before = dispatcher.activity;
   const logEnd = poll.log_end ?? null;
@@ -234,24 +307,22 @@ async function findWork(deps: DispatchDeps): Promise<Work> {
     time ? readAt + time.getTime() - poll.now.getTime() + 1 : Infinity;
   const nextAt = Math.min(
     toLocal(poll.next_at),
+    ...plans.map(({ retryAt }) => retryAt),
     isRelayDue ? Infinity : toLocal(poll.outbox_at),
     (await deps.watchProblems?.(deps, poll)) ?? Infinity,
   );
   const keysToFree = deferred.keys_to_free ?? [];
-  return { ...poll, failed, load, ours, keysToFree, isRelayDue, nextAt };
+  return { ...poll, failed, load, ours, keysToFree, plans, nextAt };
 }
 
 /** The second half of a pass. Returns when the next one is needed, in local milliseconds. */
 async function startWork(deps: DispatchDeps, work: Work, signal?: AbortSignal): Promise<number> {
-  const { clock, log, platform, dispatcher, sent } = deps;
+  const { clock, log, platform, dispatcher } = deps;
   if (work.load === 'idle') return work.nextAt;
   // A launch that fails must not stop the rest. Its record expires, and a later pass repeats it.
   const logLaunch = (error: unknown): void => log.warn('worker_start_failed', errorFields(error));
-  const tasks = (await getSlots(deps).fill(deps, work.ours).catch(logLaunch)) ?? [];
-  if (work.isRelayDue && clock.now() >= sent.relayAt + MAX_PAUSE_MS.backlog) {
-    sent.relayAt = clock.now();
-    tasks.push({ task: 'relay' });
-  }
+  const started = await Promise.all(work.plans.map((plan) => plan.start().catch(logLaunch)));
+  const tasks = started.flatMap((ofPlan) => ofPlan ?? []);
   if (tasks.length > 0) await platform.launch(tasks).catch(logLaunch);
   await maintain(deps, work, signal);
   const passAt = nextPassAt(dispatcher.activity, clock.now(), MAX_PAUSE_MS[work.load]);

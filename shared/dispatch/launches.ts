@@ -1,13 +1,32 @@
-/** On a serverless host, each slot is an invocation. This file decides how many to start, and for which queues. */
+/**
+ * On a serverless host, each slot is an invocation. This file decides how many to start, for which queues, and whether the
+ * dispatcher must stay. A queue with due jobs is in one of three situations:
+ *
+ * - Its workers are starting. The dispatcher polls fast, because their claims bring new due times: leases, and a rate's next start.
+ * - Its jobs wait for a slot. The dispatcher leaves. The worker that frees one wakes it, or else the timer for that worker's lease.
+ * - It is *stalled*: its launches don't become claims, because the host throttles or loses them, or because they get no job. It
+ *   then gets one launch at a time, a *probe*, with growing pauses. Their number doubles for as long as probes arrive promptly.
+ */
 import { callSql } from '../database/call-sql.ts';
 import { weightedOrder } from '../lib/collections.ts';
-import { DEFAULT_MAX_CONCURRENCY, MAX_POKED_WORKERS, MAX_POKES_PER_COMMIT } from '../lib/limits.ts';
-import type { DispatchDeps, DueQueue, Slots } from './platform.ts';
+import {
+  DEFAULT_MAX_CONCURRENCY,
+  MAX_POKED_WORKERS,
+  MAX_POKES_PER_COMMIT,
+  MAX_RETRY_MS,
+} from '../lib/limits.ts';
+import type { DispatchDeps, DueQueue, Launched, LaunchPlan, PollFacts, Slots } from './platform.ts';
 
 /** A producer does not learn when a poked worker elsewhere ends, so the poke counts against `MAX_POKED_WORKERS` for this long. */
 const POKE_MS = 1000;
-/** A launch that has not claimed within this time counts as lost. */
-const LAUNCH_SECONDS = 10;
+/** A launch that has not claimed within this time is overdue. */
+const LAUNCH_MS = 10_000;
+/** The dispatcher polls this long for the claim of a probe. */
+const PROBE_MS = 3000;
+/** A new leader costs an invocation. So one waits this long after its last launch for a slot, the longer the more workers run. */
+const LINGER_MS = { perWorker: 1000, max: 5000 };
+/** The shortest pause between two launches of the relay. */
+const RELAY_MS = 1000;
 
 /** A process that runs its own worker has other slots: see `loop.ts`. */
 export function getSlots({ platform }: Pick<DispatchDeps, 'platform'>): Slots {
@@ -28,14 +47,7 @@ const INVOCATIONS: Slots = {
   // Enough to fill all slots, also with calls of `runBatch`.
   countWanted: ({ config, handlers }) =>
     (config.maxConcurrency ?? DEFAULT_MAX_CONCURRENCY) * handlers.maxJobsPerCall,
-  fill: async (deps, queues) => {
-    const launches = shareSlots(deps, queues).map(
-      (queue) => ({ task: 'work', queue, launch_id: deps.ids.uuidv7() }) as const,
-    );
-    if (launches.length > 0)
-      await callSql(deps.sql, 'add_launches', { launches, seconds: LAUNCH_SECONDS });
-    return launches;
-  },
+  plan: planLaunches,
 };
 
 /** Counts a poke for as long as its worker runs in this process. Returns the function to call at its end. */
@@ -47,19 +59,133 @@ export function trackPoke({ sent, platform }: DispatchDeps): () => void {
   return () => void (poke.until = 0);
 }
 
+function planLaunches(
+  deps: DispatchDeps,
+  queues: readonly DueQueue[],
+  poll: PollFacts,
+): LaunchPlan {
+  const { clock, config, dispatcher, ids, log, platform, sql } = deps;
+  const now = clock.now();
+  const demands = queues.map((queue) => getDemand(deps, queue, poll));
+  const chosen = shareSlots(deps, demands);
+  const slots = demands.reduce((sum, demand) => sum + demand.slots, chosen.length);
+  const isFull = slots >= (config.maxConcurrency ?? DEFAULT_MAX_CONCURRENCY);
+  const lingerMs =
+    platform.leaderWaitMs === undefined ? 0 : Math.min(slots * LINGER_MS.perWorker, LINGER_MS.max);
+  const isWatched = ({ isDue, launching, stalledMs, last }: Demand): boolean => {
+    const sinceLaunchMs = now - (last?.at ?? 0);
+    if (stalledMs !== undefined) return launching > 0 && sinceLaunchMs < PROBE_MS;
+    return (
+      launching > 0 || (isDue && (platform.pollsForSlots === true || sinceLaunchMs < lingerMs))
+    );
+  };
+  // A launch of any queue may hold the slot that a due job needs. If no job is due, nothing depends on launches.
+  const relevant = demands.some(({ isDue }) => isDue) ? demands : [];
+
+  const start: LaunchPlan['start'] = async () => {
+    const launched = new Map<string, Launched>();
+    const launches = demands.flatMap(({ name: queue, seen, last, stalledMs }) => {
+      const count = chosen.filter((name) => name === queue).length;
+      const latest = count > 0 ? noteLaunch(last, { at: now, count, seen }) : last;
+      if (latest) launched.set(queue, latest);
+      const isProbe = stalledMs !== undefined;
+      if (isProbe && count > 0 && now - (last?.at ?? 0) >= PROBE_MS)
+        log.warn('launches_stalled', { queue, stalled_ms: stalledMs, advice: STALLED });
+      const seconds = Math.ceil(getProbePauseMs(stalledMs ?? 0) / 1000);
+      const record = { queue, seconds, is_limited: isFull || isProbe };
+      return Array.from({ length: count }, () => ({ ...record, launch_id: ids.uuidv7() }));
+    });
+    dispatcher.launched = launched;
+    if (launches.length > 0) await callSql(sql, 'add_launches', { launches });
+    return launches.map(({ queue, launch_id }) => ({ task: 'work', queue, launch_id }));
+  };
+  return {
+    isBusy: chosen.length > 0 || relevant.some(isWatched),
+    retryAt: Math.min(...relevant.map(({ retryAt }) => retryAt)),
+    start,
+  };
+}
+
+const STALLED =
+  'Workers were launched, but claim nothing. Check whether the host throttles them, and read their log.';
+
+type Demand = ReturnType<typeof getDemand>;
+
+/** How many workers a queue should get now, if there are slots for them. */
+function getDemand(
+  { clock, dispatcher, handlers }: DispatchDeps,
+  queue: DueQueue,
+  poll: PollFacts,
+) {
+  const { queue: name, weight, due, startable, workers, launching } = queue;
+  const now = clock.now();
+  const toLocal = (time: Date): number => now + Number(time) - Number(poll.now) + 1;
+  const last = dispatcher.launched.get(name);
+  const seen = JSON.stringify([poll.log_end, due, startable, workers, queue.oldest_due_at]);
+  const missing = Math.ceil(startable / (handlers.getQueue(name)?.jobsPerCall ?? 1)) - launching;
+  const demand = {
+    name,
+    weight,
+    launching,
+    last,
+    seen,
+    missing,
+    slots: workers + launching,
+    isDue: due > 0,
+    canStart: startable > 0,
+    retryAt: Infinity,
+  };
+
+  // The database knows of launches that have not arrived. Only this process knows of those that have arrived in vain.
+  const inVain = last?.seen === seen ? last : undefined;
+  const stalledMs = Math.max(
+    queue.overdue_since ? Number(poll.now) - Number(queue.overdue_since) + LAUNCH_MS : 0,
+    inVain ? now - inVain.since : 0,
+  );
+  if (stalledMs < LAUNCH_MS) return { ...demand, stalledMs: undefined };
+  const retryAt = queue.launching_until
+    ? toLocal(queue.launching_until)
+    : inVain && !queue.overdue_since
+      ? inVain.at + getProbePauseMs(inVain.at - inVain.since)
+      : now;
+  if (retryAt > now) return { ...demand, stalledMs, missing: 0, retryAt };
+  const probes = last && !inVain && now - last.at < PROBE_MS ? 2 * last.count : 1;
+  return { ...demand, stalledMs, missing: Math.min(missing, probes) };
+}
+
+function getProbePauseMs(stalledMs: number): number {
+  return Math.min(LAUNCH_MS + stalledMs, MAX_RETRY_MS);
+}
+
+function noteLaunch(last: Launched | undefined, launch: Omit<Launched, 'since'>): Launched {
+  return { ...launch, since: last?.seen === launch.seen ? last.since : launch.at };
+}
+
+/** The relay gets one launch a second while events are due, and fewer while those don't become claims. */
+export function planRelay({ clock, dispatcher }: DispatchDeps, poll: PollFacts): LaunchPlan {
+  const now = clock.now();
+  const { relay: last } = dispatcher;
+  const seen = String(poll.outbox_claims);
+  const stalledMs = last?.seen === seen ? last.at - last.since : 0;
+  const launchAt = (last?.at ?? 0) + Math.min(RELAY_MS + stalledMs, MAX_RETRY_MS);
+  return {
+    isBusy: launchAt <= now + RELAY_MS,
+    retryAt: launchAt > now ? launchAt : Infinity,
+    start: async () => {
+      if (launchAt > now) return [];
+      dispatcher.relay = noteLaunch(last, { at: now, count: 1, seen });
+      return [{ task: 'relay' }];
+    },
+  };
+}
+
 /**
  * Returns one queue name for each worker to launch. Each free slot goes to the queue that has the fewest slots for its weight.
  * Ties are broken at random, by weight.
  */
-function shareSlots({ config, handlers, random }: DispatchDeps, queues: readonly DueQueue[]) {
+function shareSlots({ config, random }: DispatchDeps, demands: readonly Demand[]) {
   const { maxConcurrency = DEFAULT_MAX_CONCURRENCY } = config;
-  const shares = queues.map(({ queue: name, weight, startable, workers, launching }) => ({
-    name,
-    weight,
-    slots: workers + launching,
-    isDue: startable > 0,
-    missing: Math.ceil(startable / (handlers.getQueue(name)?.jobsPerCall ?? 1)) - launching,
-  }));
+  const shares = demands.map((demand) => ({ ...demand }));
   const order = weightedOrder(shares, () => random.next());
   const byLot = shares.toSorted(
     (one, other) => order.indexOf(one.name) - order.indexOf(other.name),
@@ -68,7 +194,7 @@ function shareSlots({ config, handlers, random }: DispatchDeps, queues: readonly
   if (free < 0 && config.maxConcurrency === undefined) {
     // Claims don't enforce the default limit, so the pokes of a busy queue can exceed it for good. To prevent starvation, a few
     // queues without any worker still get one each.
-    const served = shares.filter(({ slots, isDue }) => slots > 0 && isDue).length;
+    const served = shares.filter(({ slots, canStart }) => slots > 0 && canStart).length;
     const starved = byLot
       .filter(({ slots, missing }) => slots === 0 && missing > 0)
       .map(({ name }) => name);

@@ -84,10 +84,15 @@ export function createLoop(outer: DispatchDeps, options: LoopOptions) {
       countPokes: () => 1,
       admitPokes: (_, wanted) => wanted,
       countWanted: () => 1,
-      fill: async (_, queues) => {
-        for (const queue of queues) if (queue.startable > 0) worker.wake(queue.queue, queue);
-        return [];
-      },
+      // Other processes send no hint when they free a slot, so the polls go on while any job is due.
+      plan: (_, queues) => ({
+        isBusy: queues.some(({ due }) => due > 0),
+        retryAt: Infinity,
+        start: async () => {
+          for (const queue of queues) if (queue.startable > 0) worker.wake(queue.queue, queue);
+          return [];
+        },
+      }),
     },
     launch: (launched) => detach(() => launch(launched)),
     wakeAt: async (time) => {

@@ -59,6 +59,10 @@ export interface Platform {
    * as the leader. Undefined: the timer is exact, and runs one dispatcher at a time.
    */
   readonly leaderWaitMs?: number;
+  /** Only for an exact timer, after `wakeAt` has failed: has something else call it until that succeeds. */
+  readonly wakeByBackup?: () => Promise<unknown>;
+  /** The workers of this dispatcher cannot wake another one when they end. So it keeps polling while jobs wait for a slot. */
+  readonly pollsForSlots?: boolean;
   /** This process only adds jobs, so `launch` and `wakeAt` do nothing. Unless it has `forward`, it has nobody to wake. */
   readonly isProducerOnly?: boolean;
   /** The default of `suspendGrace`, on a host that bills the time for which an invocation waits. */
@@ -99,16 +103,27 @@ export interface Slots {
   admitPokes(deps: Pick<DispatchDeps, 'clock' | 'sent'>, wanted: Task[]): Task[];
   /** Up to how many due jobs a poll counts per queue. */
   countWanted(deps: DispatchDeps): number;
-  /** Gives the free slots to these queues. Returns the tasks that the dispatcher must launch for that. */
-  fill(deps: DispatchDeps, queues: readonly DueQueue[]): Promise<Task[]>;
+  /** Decides which of these queues get the free slots. It changes nothing. */
+  plan(deps: DispatchDeps, queues: readonly DueQueue[], poll: PollFacts): LaunchPlan;
 }
 
-/** A row of `leasehold.due_queues`, which explains the columns. */
-export type DueQueue = Omit<Routines['due_queues']['row'], 'oldest_due_at'> & {
-  readonly oldest_due_at: Date | null;
-};
+/** What one pass starts, and when it must look again. */
+export interface LaunchPlan {
+  /** Whether workers are starting, so that the next pass should come soon. */
+  readonly isBusy: boolean;
+  /** When a backoff ends, in local milliseconds. */
+  readonly retryAt: number;
+  /** Records the launches, and returns the tasks that the dispatcher must send. */
+  start(): Promise<Task[]>;
+}
 
-/** What the alerts need of a poll. */
+type QueueTime = 'oldest_due_at' | 'launching_until' | 'overdue_since';
+
+/** A row of `leasehold.due_queues`, which explains the columns. */
+export type DueQueue = Omit<Routines['due_queues']['row'], QueueTime> &
+  Readonly<Record<QueueTime, Date | null>>;
+
+/** What launches and alerts need of a poll. */
 export interface PollFacts {
   readonly queues: readonly DueQueue[];
   /** The time of the database's clock. */
@@ -116,6 +131,8 @@ export interface PollFacts {
   /** Changes when the event log grows. */
   readonly log_end?: string | null;
   readonly outbox_at?: Date | null;
+  /** Changes when a relay claims events. */
+  readonly outbox_claims?: string;
   readonly is_schedule_due?: boolean;
 }
 
@@ -145,8 +162,22 @@ export interface DispatchState {
     /** Until then, a wake-up only dispatches. */
     | { readonly state: 'done'; readonly until: number }
     /** Another version of the code may be gone at `recheckAt`, so a tick is needed then even if no job is due. */
-    | { readonly state: 'deploying'; readonly until: number; readonly recheckAt: number };
+    | { readonly state: 'deploying'; readonly until: number; readonly recheckAt: number }
+    /** Ticks have been failing `since` then. The next one is due at `until`. */
+    | { readonly state: 'failed'; readonly until: number; readonly since: number };
   activity: Activity;
+  /** By queue, for those that have work. */
+  launched: ReadonlyMap<string, Launched>;
+  relay: Launched | undefined;
+}
+
+/** The latest launches for a queue, or of the relay. */
+export interface Launched {
+  readonly at: number;
+  readonly count: number;
+  /** What the poll before them has seen, and since when launches have not changed that. */
+  readonly seen: string;
+  readonly since: number;
 }
 
 /** The top of `dispatcher.ts` explains these. */
@@ -167,8 +198,6 @@ export interface SentHints {
   pokes: { until: number; isRunning?: true }[];
   /** The times of the watchdogs that are known to be set. */
   watchdogs: readonly number[];
-  /** When the dispatcher last launched the relay. */
-  relayAt: number;
 }
 
 /** The process that declares schedules and limits. */

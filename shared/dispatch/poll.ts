@@ -25,14 +25,20 @@ export interface Poll extends PollFacts, Failures {
   readonly has_deferred_work?: boolean;
 }
 
-/** Reads the queues with work, and when more work is due. It changes no job. */
+const OUTBOX_COLUMNS = [
+  '(select leasehold.outbox_next_due()) as outbox_at',
+  '(select leasehold.outbox_claims()) as outbox_claims',
+];
+
+/** Reads the queues with work, and when more work is due, from one snapshot. It changes no job. */
 export async function readPoll(sql: Sql, input: DueQuery): Promise<Poll> {
   const { limit, perQueue, served, environment = null } = input;
   const optional = [
     '(select leasehold.has_deferred_work()) as has_deferred_work',
     `(select string_agg(e.xact_id, ',' order by e.xact_id) from leasehold.log_end() e) as log_end`,
     'exists (select from leasehold.due_schedules(1)) as is_schedule_due',
-    ...(input.withOutbox ? ['(select leasehold.outbox_next_due()) as outbox_at'] : []),
+    '(select leasehold.refresh_idle_watermarks()) as refreshed',
+    ...(input.withOutbox ? OUTBOX_COLUMNS : []),
   ];
   const rows = await selectWith<DueQueue | { queue: null }>(sql, optional, (columns) =>
     sql.query(

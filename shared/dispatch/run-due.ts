@@ -4,7 +4,7 @@ import { DEFAULT_CONCURRENCY } from '../lib/limits.ts';
 import { delayMilliseconds } from '../lib/time.ts';
 import type { Duration } from '../lib/time.ts';
 import { nextPassAt, wake } from './dispatcher.ts';
-import { setWakeTimer } from './wake-ups.ts';
+import { setWakeTimer } from './wake-timer.ts';
 import { createLoop } from './loop.ts';
 import type { DispatchDeps, DispatchState } from './platform.ts';
 
@@ -73,7 +73,7 @@ export async function runDue(outer: DispatchDeps, options: RunDueOptions): Promi
     // Skip the recheck of a deploy, because its time would otherwise be returned as `nextRunAt`.
     if (dispatcher.tick.state === 'deploying')
       dispatcher.tick = { ...dispatcher.tick, state: 'done' };
-    outer.sent.relayAt = 0;
+    dispatcher.relay = undefined;
     await loop.drain();
   }
   await loop.stop(0); // Don't wait for handlers that have ignored their signal.

@@ -13,13 +13,14 @@
 import type { Changed } from '../jobs/changed.ts';
 import type { EnqueuedJob } from '../jobs/enqueue.ts';
 import type { NewJob } from '../jobs/options.ts';
-import { waitAtMost, waitFields } from '../lib/async.ts';
+import { waitAtMost } from '../lib/async.ts';
 import { groupBy } from '../lib/collections.ts';
 import { errorFields } from '../lib/errors.ts';
-import { ALERT_CHECK_MS, WAKE_TIMEOUT_MS } from '../lib/limits.ts';
+import { ALERT_CHECK_MS } from '../lib/limits.ts';
 import { takePermit } from '../lib/permits.ts';
 import { getSlots } from './launches.ts';
-import type { DispatchDeps, Platform, Task } from './platform.ts';
+import type { DispatchDeps, Task } from './platform.ts';
+import { setWakeTimer } from './wake-timer.ts';
 
 /** Jobs of one batch are due a few microseconds apart, to keep their order. They all count as due now. */
 const DUE_AT_ONCE_MS = 50;
@@ -107,26 +108,6 @@ export function afterCommit(deps: WakeDeps, changed: Changed): void {
       await setWakeTimer(deps, clock.now());
     }),
   );
-}
-
-type TimerDeps = Pick<DispatchDeps, 'log' | 'timer'> & {
-  readonly platform: Pick<Platform, 'wakeAt'>;
-};
-
-/**
- * Sets the wake-up timer, and returns whether that has succeeded. It tries twice, because a Durable Object fails its running
- * calls when it moves or gets new code. A failure is only logged, because the periodic tick finds the work later.
- */
-export async function setWakeTimer(
-  { log, timer, platform }: TimerDeps,
-  time: number,
-  keep?: boolean,
-): Promise<boolean> {
-  const asked = await waitAtMost(timer, WAKE_TIMEOUT_MS, () =>
-    platform.wakeAt(time, keep).catch(() => platform.wakeAt(time, keep)),
-  );
-  if (asked.kind !== 'value') log.warn('wake_failed', waitFields(asked));
-  return asked.kind === 'value';
 }
 
 const DEFAULT_LEASE_SECONDS = 30;

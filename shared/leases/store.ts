@@ -62,6 +62,8 @@ export type ClaimedJob = {
   /** Whether a lease of the job has expired before. */
   readonly recovered: boolean;
   readonly origin?: Origin | null;
+  /** Whether other jobs may wait for its slot. */
+  readonly is_limited?: boolean;
   /** Whether an earlier attempt has recorded a step. */
   readonly has_steps?: boolean;
   /** The worker adds these two. */

@@ -92,12 +92,13 @@ export const WAKE_STUCK_MS = 90_000;
 export const TIMER_GAP_MS = 50;
 /** A tick of the wake-up timer counts as failed after this time. Alarms on Workers may run for 15 minutes. */
 export const MAX_TICK_MS = 5 * 60 * 1000;
-/** Pause after a failed tick. It doubles with each further failure. */
+/** Pause after a failed tick. It grows with each further failure. */
 export const FAILED_TICK_MS = 2000;
+/** The dispatcher tries again after at most this time, whatever has failed. With a timer that is 70 s late, that is two minutes. */
+export const MAX_RETRY_MS = 40_000;
 export const MAX_SAFETY_SWEEP_MINUTES = 7 * 24 * 60;
-/** Bounds for the pause between two polls while work is due. The pause grows while nothing happens. */
+/** The shortest pause between two polls while work is due. The pause grows while nothing happens. */
 export const MIN_POLL_MS = 100;
-export const MAX_POLL_MS = 60 * 60 * 1000;
 
 /** Length of ordering keys, dedup keys and effect keys. */
 export const MAX_KEY_CHARS = 200;

@@ -29,6 +29,7 @@ beforeEach(async () => {
     delete from leasehold.rate_starts; update leasehold.queues set weight = 1, concurrency = null, rate_limit_jobs = null`);
   app.launched.length = 0;
   app.wakes.length = 0;
+  Object.assign(app.deps().dispatcher, createDispatchState().dispatcher);
 });
 
 async function add(queue: string, count: number, settings = {}, fields = {}): Promise<void> {
@@ -71,11 +72,14 @@ describe('W.1: the dispatcher', () => {
     expect(Math.max(...app.wakes)).toBeLessThanOrEqual(Date.now() + 1000);
   });
 
-  test('S1.16 repeats a launch that has not arrived in time', async () => {
-    await add('a', 2);
-    expect(await poll()).toBe('aa');
+  test('S1.16 probes with one launch after others are lost, and doubles that while they arrive', async () => {
+    await add('a', 30);
+    expect(await poll()).toHaveLength(SLOTS);
     await advanceClockTo(pool, 'select expires_at from leasehold.launches');
-    expect(await poll()).toBe('aa');
+    for (const count of [1, 2, 4, SLOTS]) {
+      expect([(await poll()).length, await poll()]).toEqual([count, '']);
+      for (const task of app.launched.slice(-count)) await runTask(app.deps(), task);
+    }
   });
 
   test('S1.15 W.3: shares the slots by weight, and gives the next one to a queue that has none', async () => {

@@ -1,10 +1,10 @@
 /** How many workers the dispatcher launches, for which queues, and when it polls again. */
-import { describe, expect, test } from 'vitest';
+import { describe, expect, onTestFinished, test } from 'vitest';
 
 import { callValue } from '../../shared/database/call-sql.ts';
-import { tick } from '../../shared/dispatch/dispatcher.ts';
+import { tick, wake } from '../../shared/dispatch/dispatcher.ts';
 import type { JobPage } from '../../shared/jobs/schemas.ts';
-import { DEFAULT_MAX_CONCURRENCY, MIN_POLL_MS } from '../../shared/lib/limits.ts';
+import { DEFAULT_MAX_CONCURRENCY, MAX_RETRY_MS, MIN_POLL_MS } from '../../shared/lib/limits.ts';
 import type { Metrics } from '../../shared/metrics/metrics.ts';
 import { claimJob } from '../sql/support/lease-core.ts';
 import { advanceClock, advanceClockTo } from '../support/clock.ts';
@@ -114,7 +114,7 @@ describe('W.3 S1.15 no queue starves', () => {
 });
 
 describe('W.4 the limits of a queue', () => {
-  test('no launch beyond its concurrency, and polls until a slot is free', async () => {
+  test('no launch beyond its concurrency, and no poll until a lease ends', async () => {
     await configure('a', { concurrency: 2 });
     await add('a', 5);
     expect(await launched()).toEqual({ a: 2 });
@@ -123,9 +123,8 @@ describe('W.4 the limits of a queue', () => {
     await lab.arrive(1);
     await poll();
     lab.clock.jump(HOUR_MS);
-    const waiting = await poll();
-    expect(waiting.launches).toEqual({});
-    expect(waiting.inMs).toBeLessThanOrEqual(1000);
+    expect(await poll()).toEqual({ launches: {}, inMs: almost(600_000) });
+    expect((await poll({ platform: { pollsForSlots: true } })).inMs).toBeLessThanOrEqual(1000);
     await lab.finish(1);
     expect(await launched()).toEqual({ a: 1 });
   });
@@ -224,6 +223,52 @@ describe('a failure stops nothing else, and the dispatcher does not spin', () =>
     expect(await launched()).toEqual({});
   });
 
+  test('launches that get no job become single probes, ever further apart', async () => {
+    await add('a', 3);
+    await waitForStableLog(lab.sql);
+    const locker = await pool.connect();
+    onTestFinished(() => locker.release(true));
+    await locker.query('begin; select from leasehold.job_state for update');
+    expect(await launched()).toEqual({ a: 3 });
+    await lab.work();
+    await lab.pass(10_000);
+    for (const inMs of [20_000, MAX_RETRY_MS, MAX_RETRY_MS]) {
+      expect(await launched()).toEqual({ a: 1 });
+      await lab.work();
+      expect(await poll()).toEqual({ launches: {}, inMs });
+      await lab.pass(inMs);
+    }
+    expect(app.log.events).toContain('launches_stalled');
+  });
+
+  test('a failed tick is repeated after growing pauses, which other wake-ups do not lengthen', async () => {
+    lab.breakRoutine('due_queues');
+    for (const pauseMs of [2000, 4000, 8000, 16_000, 32_000, MAX_RETRY_MS, MAX_RETRY_MS]) {
+      for (const run of [tick, wake])
+        await expect(run(lab.deps())).rejects.toMatchObject({ code: 'database_error' });
+      expect(app.wakes.splice(0).map((time) => time - lab.clock.now())).toEqual([pauseMs, pauseMs]);
+      await lab.pass(pauseMs);
+    }
+    app.http.endpoint.faults.clear();
+    await wake(lab.deps());
+    expect(app.wakes).toEqual([]);
+  });
+
+  test('on a coarse timer, a tick that hangs sets its retry before the host ends it', async () => {
+    const sql = { query: () => new Promise<never>(() => undefined) };
+    void tick(
+      lab.deps({
+        sql,
+        timer: lab.clock.timer,
+        platform: { leaderWaitMs: 10_000, waitUntil: () => undefined },
+      }),
+    );
+    await lab.clock.advance(6000);
+    expect(app.wakes.map((time) => time - lab.clock.now())).toEqual([
+      expect.toSatisfy((ms: number) => ms > 10_000 && ms <= MAX_RETRY_MS),
+    ]);
+  });
+
   test('if the timer fails, it has launched, and throws so that the host repeats it', async () => {
     await add('a');
     await expect(poll({ platform: { wakeAt: launch } })).rejects.toThrow('throttled');
@@ -242,7 +287,7 @@ describe('a failure stops nothing else, and the dispatcher does not spin', () =>
   );
 
   test.each(['has_deferred_work', 'log_end', 'due_schedules', 'fire_schedule'])(
-    'if %s fails, jobs start, and it is tried again after ever longer pauses',
+    'if %s fails, jobs start, and it is tried again within a minute',
     async (routine) => {
       await add('a');
       if (routine.includes('schedule')) await lab.addDueSchedule('yearly');
@@ -250,7 +295,7 @@ describe('a failure stops nothing else, and the dispatcher does not spin', () =>
       expect(await launched()).toEqual({ a: 1 });
       expect(app.log.text).toContain('42501');
       await lab.work();
-      expect(await pauseAfter(HOUR_MS)).toBe(HOUR_MS / 10);
+      expect(await pauseAfter(HOUR_MS)).toBe(MAX_RETRY_MS);
     },
   );
 
@@ -270,7 +315,7 @@ describe('a failure stops nothing else, and the dispatcher does not spin', () =>
     await expireLeases();
     await lab.addDueSchedule('yearly', '1 day');
     lab.breakRoutine('reap');
-    expect(await pauseAfter(HOUR_MS)).toBe(HOUR_MS / 10);
+    expect(await pauseAfter(HOUR_MS)).toBe(MAX_RETRY_MS);
     await advanceClock(pool, '1 day');
     expect((await poll()).inMs).toBe(MIN_POLL_MS);
   });

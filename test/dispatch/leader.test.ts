@@ -82,7 +82,10 @@ describe('W.4 a dispatcher on a coarse timer', () => {
     await add('a');
     lab.breakRoutine('elect_leader');
     await expect(lead(lab.work)).rejects.toMatchObject({ code: 'database_error' });
-    expect(asked()).toEqual([2 * LEADER_WAIT_MS]);
+    // The second time is the retry of the failed run. A dead one would neither ask for it, nor remember it.
+    expect(asked()).toEqual([2 * LEADER_WAIT_MS, expect.any(Number)]);
+    app.wakes.pop();
+    lab.deps().dispatcher.tick = { state: 'due' };
     app.http.endpoint.faults.clear();
     await pool.query('select leasehold.elect_leader($1, gen_random_uuid(), 3600)', [
       JSON.stringify(lab.deps().handlers.queues),

@@ -49,7 +49,7 @@ test.each<[string, number, ...Fault[]]>([
     'too many workers',
     3,
     NO_LIMIT,
-    { routine: 'add_launches', from: 'make_interval(secs => p_seconds)', to: `interval '0'` },
+    { routine: 'add_launches', from: 'make_interval(secs => l.seconds)', to: `interval '0'` },
   ],
   [
     'too many workers',

@@ -145,6 +145,9 @@ const SERVICE = [
   'fire_schedule',
   'roll_up_stats',
   'add_launches',
+  'needs_dispatcher',
+  'outbox_claims',
+  'refresh_idle_watermarks',
   'elect_leader',
   'renew_shard',
   'retain',
@@ -320,7 +323,7 @@ describe('leasehold.apply_grants', () => {
       for (const text of [
         `select leasehold.resolve_step('${jobId}', 'charge', false, null, 'maria')`,
         `select leasehold.claim_as_person('maria', gen_random_uuid())`,
-        `select leasehold.add_launches('[]', 10)`,
+        `select leasehold.add_launches('[]')`,
       ]) {
         await expect(query(text)).rejects.toMatchObject({ code: '42501' });
       }

@@ -4,7 +4,7 @@ import { AlarmTimer } from '../../shared/dispatch/alarm-timer.ts';
 import { LeaseholdError } from '../../shared/lib/errors.ts';
 import {
   FAILED_TICK_MS,
-  MAX_POLL_MS,
+  MAX_RETRY_MS,
   MAX_TICK_MS,
   TIMER_GAP_MS,
   WAKE_STUCK_MS,
@@ -125,14 +125,14 @@ describe('the alarm is set to the earliest requested time', () => {
     expect([ticks, firesIn()]).toEqual([3, HOUR_MS]);
   });
 
-  test('W.5: any call sets a lost alarm to its old time', async () => {
+  test('W.5: any call replaces a lost alarm with a tick at once', async () => {
     await wakeTimer.wakeAt(time.now() + 5000);
     alarm.lose();
     await wakeTimer.wakeAt(time.now() + 9000);
-    expect(firesIn()).toBe(5000);
+    expect(firesIn()).toBe(0);
     alarm.lose();
     await wakeTimer.check();
-    expect(firesIn()).toBe(5000);
+    expect(firesIn()).toBe(0);
   });
 
   test('times requested during a tick are kept, from the tick itself and from other callers', async () => {
@@ -171,7 +171,7 @@ describe('the alarm is set to the earliest requested time', () => {
 });
 
 describe('the alarm is always set again', () => {
-  test('a tick that keeps failing is retried at growing intervals, and never stops', async () => {
+  test('a tick that keeps failing and asks for nothing is retried within a minute, and never stops', async () => {
     onTick = () => Promise.reject(new LeaseholdError('database_unavailable', 'It is gone.'));
     const pauses: (number | null)[] = [];
     await wakeTimer.wakeAt(time.now());
@@ -180,8 +180,7 @@ describe('the alarm is always set again', () => {
       pauses.push(firesIn());
       time.jump(firesIn() ?? 0);
     }
-    expect(pauses.slice(0, 3)).toEqual([FAILED_TICK_MS, 2 * FAILED_TICK_MS, 4 * FAILED_TICK_MS]);
-    expect(pauses.at(-1)).toBe(MAX_POLL_MS);
+    expect(new Set(pauses)).toEqual(new Set([MAX_RETRY_MS]));
     expect(log.lines.at(0)).toMatchObject({
       level: 'error',
       event: 'poll_failed',
@@ -189,10 +188,7 @@ describe('the alarm is always set again', () => {
     });
     onTick = async () => undefined;
     await pass(0);
-    onTick = () => Promise.reject(new Error('again'));
-    await wakeTimer.wakeAt(time.now());
-    await pass(TIMER_GAP_MS);
-    expect(firesIn()).toBe(FAILED_TICK_MS);
+    expect(firesIn()).toBe(HOUR_MS);
   });
 
   test('the cron does not bring a failing tick forward', async () => {
@@ -220,7 +216,7 @@ describe('the alarm is always set again', () => {
     await time.advance(MAX_TICK_MS);
     await firing;
     expect(stopped).toBe(true);
-    expect(firesIn()).toBe(FAILED_TICK_MS);
+    expect(firesIn()).toBe(MAX_RETRY_MS);
   });
 
   test.for([1, 20])(
@@ -277,16 +273,17 @@ describe('the alarm is always set again', () => {
     await pass(600_000);
     alarm.lose();
     await wakeTimer.check();
-    expect(firesIn()).toBe(HOUR_MS - 600_000);
+    await pass(0);
+    expect([ticks, firesIn()]).toEqual([2, HOUR_MS]);
   });
 
-  test('an alarm that the platform dropped after failures is set again, with the rest of its backoff', async () => {
+  test('an alarm that the platform dropped after failures is set again', async () => {
     onTick = () => Promise.reject(new Error('not now'));
     await wakeTimer.wakeAt(time.now());
     await pass(0);
     alarm.lose();
     time.jump(TIMER_GAP_MS);
     await wakeTimer.check();
-    expect(firesIn()).toBe(FAILED_TICK_MS - TIMER_GAP_MS);
+    expect(firesIn()).toBe(0);
   });
 });

@@ -71,7 +71,7 @@ export function fitIntoQuota(config: Config, quota: number): Config {
   };
 }
 
-type Launcher = Pick<Platform, 'launch' | 'wakeAt' | 'leaderWaitMs'>;
+type Launcher = Pick<Platform, 'launch' | 'wakeAt' | 'leaderWaitMs' | 'pollsForSlots'>;
 
 /**
  * Returns the function that creates the launcher of one invocation. What the container remembers between them only spares
@@ -126,12 +126,18 @@ export function createLaunchers(
 
     return {
       leaderWaitMs: LEADER_WAIT_MS,
+      // The chain needs room for the next dispatcher, and for its workers.
+      pollsForSlots: room < 2 || !config.timedWakes,
       launch: async (tasks) => {
         if (room < 0) return await endChain(clock.now());
         const errors: unknown[] = [];
-        await inParallel(tasks, INVOKES_AT_ONCE, ({ task, ...fields }) =>
-          invoke({ leasehold: task, ...fields }).catch((error: unknown) => void errors.push(error)),
-        );
+        await inParallel(tasks, INVOKES_AT_ONCE, async ({ task, ...fields }) => {
+          // The SDK has tried three times, so further requests would only add to the throttling.
+          if (errors.length > 0) return;
+          await invoke({ leasehold: task, ...fields }).catch((error: unknown) =>
+            errors.push(error),
+          );
+        });
         if (errors.length > 0) throw errors[0];
       },
       wakeAt: (time) => {

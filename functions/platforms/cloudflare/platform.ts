@@ -10,7 +10,7 @@
  * The call goes through the runtime, because a Worker can't `fetch` its own hostname.
  */
 import type { Platform, Task } from '../../../shared/dispatch/platform.ts';
-import { setWakeTimer } from '../../../shared/dispatch/wake-ups.ts';
+import { setWakeTimer } from '../../../shared/dispatch/wake-timer.ts';
 import type { Env } from '../../../shared/handlers/context.ts';
 import { errorFields, LeaseholdError } from '../../../shared/lib/errors.ts';
 import { REPORT_MARGIN_MS, WAKE_BATCH_MS } from '../../../shared/lib/limits.ts';
@@ -33,6 +33,8 @@ export const TIME_LIMIT = {
 };
 export const TIMER = 'timer';
 const FEED = 'feed';
+/** A runner that never gets a task, and so only wakes the timer. */
+const BACKUP = 'runner-backup';
 /** An isolate that hears that the feed has no viewer sends it no hints for this long. */
 export const MUTE_MS = 10_000;
 export const WATCH_URL = 'https://leasehold.internal/watch';
@@ -155,6 +157,7 @@ export function createPlatform(isolate: Isolate, request?: UserRequest): Platfor
       const pace = { pauseMs: WAKE_BATCH_MS, cutOffMs: 1000 };
       await sendBatched(time, { clock, timer, ...pace, batch: wakes, combine: Math.min, send });
     },
+    wakeByBackup: async () => await getObject(isolate, BACKUP).run([]),
     feed: createRemoteFeed(
       { changed: () => (isMuted() ? undefined : batched.changed()) },
       async (address) => await getObject(isolate, FEED).fetch(new Request(address)),
@@ -220,7 +223,7 @@ export async function callWorker(
 }
 
 /** Leaves a task that may be lost to the dispatcher. Never rejects. */
-export async function wakeSoon(isolate: Isolate): Promise<void> {
+async function wakeSoon(isolate: Isolate): Promise<void> {
   const { ports } = isolate.runtime;
   await setWakeTimer({ ...ports, platform: createPlatform(isolate) }, ports.clock.now());
 }

@@ -4,6 +4,7 @@ import { AlarmTimer } from '../../../shared/dispatch/alarm-timer.ts';
 import type { AlarmStorage } from '../../../shared/dispatch/alarm-timer.ts';
 import { tick, wake } from '../../../shared/dispatch/dispatcher.ts';
 import type { Task } from '../../../shared/dispatch/platform.ts';
+import { askTimer } from '../../../shared/dispatch/wake-timer.ts';
 import type { FeedHub } from '../../../shared/history/feed.ts';
 import { createStreamResponse } from '../../../shared/history/log.ts';
 import type { ViewerRequest } from '../../../shared/history/log.ts';
@@ -14,15 +15,7 @@ import type { MetricsCache } from '../../../shared/metrics/metrics.ts';
 import type { WatchRequest } from '../../../shared/output/reader.ts';
 import { createJsonLogger } from '../../logger.ts';
 import { withLocation } from './location.ts';
-import {
-  callWorker,
-  TIMER,
-  createPlatform,
-  mounted,
-  MUTE_MS,
-  wakeSoon,
-  WATCH_URL,
-} from './platform.ts';
+import { callWorker, TIMER, createPlatform, mounted, MUTE_MS, WATCH_URL } from './platform.ts';
 import type { TimerStub, Isolate, Workers } from './platform.ts';
 import { FEED_FULL_STATUS, parseObjectUrl, toMetricsResult } from './remote.ts';
 import type { MetricsResult } from './remote.ts';
@@ -33,6 +26,8 @@ const DurableObject: typeof workers.DurableObject = workers.DurableObject ?? Obj
 const DECLARED = 'declared';
 /** Cloudflare ends an alarm after 15 minutes. */
 const RUNNER_MS = 15 * 60_000 - 10_000;
+/** How often a runner calls a timer that fails. */
+const TIMER_RETRY_MS = 15_000;
 /** The reads of one response fit into the free plan's 50 subrequests. Then the browser sends a new request. */
 const WATCH_READS = 40;
 /** How often the feed reads for a new viewer while isolates are muted. */
@@ -156,8 +151,11 @@ class Runner {
       // All calls begin now. A later one would count as part of the runner's newest request, and add to that one's depth.
       const share = { deadline: webClock.now() + RUNNER_MS, calls: tasks.length };
       await Promise.all(tasks.map((task) => callWorker(isolate, task, share)));
-      // Without tasks, the alarm fires a second time, or the runner has restarted. The dispatcher finds what is left to do.
-      if (tasks.length === 0) await wakeSoon(isolate);
+      if (tasks.length > 0) return;
+      // The alarm fires a second time, the runner has restarted, or it is the backup. The dispatcher finds what is left to do.
+      const deps = { ...isolate.runtime.ports, platform: createPlatform(isolate) };
+      if (!(await askTimer(deps, webClock.now())) && this.#tasks.length === 0)
+        await this.#storage.setAlarm(webClock.now() + TIMER_RETRY_MS);
     } finally {
       if (this.#tasks === tasks) this.#tasks = [];
     }

@@ -2,11 +2,11 @@
  * A host that runs Node only during an invocation: a request, and what it passes to `waitUntil`.
  *
  * Each worker and each dispatcher should have an invocation of its own. So the app sends itself a message, in the first way
- * that it has:
+ * that works:
  *
  * 1. Through a message queue. That can also delay a message, so it is the timer.
  * 2. As a request to its own cron route. Then the cron is the timer, and the leader waits for what is due soon.
- * 3. Not at all, if it has neither or if sending fails. Then the current invocation does the work, in the first half of its time.
+ * 3. Not at all, if neither does. Then the current invocation does the work, in the first half of its time.
  *    Outside of a request, the work waits instead: a script or a build has code that is not deployed, and may end at any time.
  *
  * Requests go to the newest deployment. Messages of a queue return to their sender, so that passes each wake-up on by a
@@ -15,7 +15,6 @@
 import { AsyncLocalStorage } from 'node:async_hooks';
 
 import { tick, wake } from '../../../shared/dispatch/dispatcher.ts';
-import { setWakeTimer } from '../../../shared/dispatch/wake-ups.ts';
 import type { DispatchDeps, Platform, Task } from '../../../shared/dispatch/platform.ts';
 import { runTask } from '../../../shared/dispatch/tasks.ts';
 import type { Config } from '../../../shared/lib/config.ts';
@@ -57,7 +56,6 @@ const WAKE = { task: 'wake' } as const;
 const CRON_LEADER_WAIT_MS = 30_000;
 /** A queue's message comes up to 2 s early, and only once for each second. So the leader must wait for the rest. */
 const QUEUE_LEADER_WAIT_MS = 3000;
-const RETRY_MS = 10_000;
 /** The sweep's message may come early, so the next sweep is the first one after this time. */
 const EARLY_MS = 10_000;
 const MAX_SWEEP_MS = 5 * 86_400_000;
@@ -142,17 +140,14 @@ export function createFunctionHost(settings: FunctionSettings) {
 
   /** Returns the messages that may not have been sent. */
   const send = async (messages: readonly Message[]): Promise<readonly Message[]> => {
-    if (queue === undefined) {
-      const isSent = await Promise.all(messages.map(post));
-      return messages.filter((_, at) => isSent[at] !== true);
-    }
     try {
-      await queue.send(messages.map((payload) => ({ payload })));
-      return [];
+      await queue?.send(messages.map((payload) => ({ payload })));
+      if (queue !== undefined) return [];
     } catch (error) {
       log.warn('worker_start_failed', errorFields(error));
-      return messages;
     }
+    const isSent = await Promise.all(messages.map(post));
+    return messages.filter((_, at) => isSent[at] !== true);
   };
 
   /** Never rejects. */
@@ -180,7 +175,6 @@ export function createFunctionHost(settings: FunctionSettings) {
       await (task === 'tick' ? tick(shortened, undefined, onPolled) : wake(shortened));
     } catch (error) {
       log.error('poll_failed', errorFields(error));
-      await setWakeTimer(current, webClock.now() + invocation.leaderWaitMs + RETRY_MS);
     }
   };
 

@@ -124,7 +124,7 @@ return query
 
 -- route due_queues
 -- The dispatcher reads due_queues and next_wake in one statement. Here they are two calls, and a job that becomes due between them
--- would be in neither response. So ask for the next time first, and keep it for next_wake.
+-- would be in neither response. Nor would a rate that a claim uses up between them. So ask for the next time both before and after.
 perform set_config('leasehold_router.next_wake', jsonb_build_object(
   'asked', jsonb_build_array(statement_timestamp(), p_served), 'at', leasehold.next_wake(p_served)
 )::text, true);
@@ -183,10 +183,11 @@ end;
 -- Nothing announces that a database is back. So after any recent failure, ask for another poll soon.
 declare
   v_cached constant jsonb := nullif(current_setting('leasehold_router.next_wake', true), '');
-  v_at timestamptz := v_cached ->> 'at';
+  v_at timestamptz;
 begin
-  if v_cached -> 'asked' is distinct from jsonb_build_array(statement_timestamp(), p_served) then
-    select min(a.response) into v_at from leasehold_all.next_wake(p_served) a;
+  select min(a.response) into v_at from leasehold_all.next_wake(p_served) a;
+  if v_cached -> 'asked' = jsonb_build_array(statement_timestamp(), p_served) then
+    v_at := least(v_at, (v_cached ->> 'at')::timestamptz);
   end if;
   if to_timestamp(pg_sequence_last_value('leasehold_router.last_failure')) > statement_timestamp() - interval '10 seconds' then
     return least(v_at, clock_timestamp() + interval '5 seconds');

@@ -6,6 +6,9 @@
 --   next_wake        the time for the timer
 --   elect_leader     lets only one dispatcher work at a time
 --
+-- A poll calls due_queues and next_wake in one statement. Both are stable, and so read the same snapshot. Otherwise a claim could
+-- commit between them: one would see the rate used up, the other no reason to wait for it, and no timer would be set.
+--
 -- Before it works, an app asks whether the database belongs to its environment (check_environment; adopt changes that). It also
 -- stores the schedules and limits of its code (resolve_declarations, then apply_declarations).
 
@@ -26,11 +29,10 @@
 --   expired        leases among them, capped
 --   startable      those of them that the concurrency limit allows now
 --   workers        the slots in use, capped: one per running job, but only one for all jobs with the same worker_id
---   launching      workers that are on their way
+--   launching      workers that are on their way, and in launching_until, when the first of them is overdue
+--   overdue_since  since when launches are overdue: see leasehold.add_launches
 --   is_limited     whether the queue has a concurrency limit
 --   oldest_due_at, weight and delivery
--- With p_served, the caller is a dispatcher, and also refreshes the watermarks of queues from which no worker claims at the moment.
--- That takes locks, so it must not happen in a long transaction.
 -- Example: select * from leasehold.due_queues(100, 10, '["emails"]');
 create or replace function leasehold.due_queues(p_limit int, p_per_queue int, p_served jsonb default null)
 returns table (
@@ -43,9 +45,12 @@ returns table (
   startable int,
   workers int,
   launching int,
-  is_limited boolean
+  is_limited boolean,
+  launching_until timestamptz,
+  overdue_since timestamptz
 )
 language plpgsql
+stable
 security definer
 set search_path = pg_catalog, pg_temp
 set plan_cache_mode = force_generic_plan
@@ -57,20 +62,24 @@ as $$
 declare
   v_now constant timestamptz := statement_timestamp();
 begin
-  perform leasehold.refresh_claim_watermarks(q.name, f.id is null)
-  from leasehold.queues q
-  left join lateral leasehold.trusted_watermarks(q.name, v_now) f on true
-  where p_served is not null and q.has_watermarks and (f.id is null or f.at < v_now - interval '5 seconds');
-
   return query
   with launching as (
-    select l.queue, count(*)::int as workers from leasehold.launches l where l.expires_at > v_now group by l.queue
+    select l.queue, count(*)::int as workers, min(l.expires_at) as until
+    from leasehold.launches l
+    where l.expires_at > v_now
+    group by l.queue
   )
   select
     live.queue, allowed.due, least(heads.expired, allowed.due), heads.oldest_due_at, coalesce(q.weight, 1),
     coalesce(q.delivery, 'handler'),
     greatest(0, least(allowed.due, q.concurrency - running.jobs)),
-    running.workers, coalesce(launching.workers, 0), q.concurrency is not null
+    running.workers, coalesce(launching.workers, 0), q.concurrency is not null, launching.until,
+    (
+      select o.expires_at from leasehold.launches o
+      where o.queue = live.queue and o.expires_at between v_now - interval '5 minutes' and v_now
+      order by o.expires_at
+      limit 1
+    )
   from leasehold.live_queues() live (queue)
   left join leasehold.queues q on q.name = live.queue
   left join launching on launching.queue = live.queue

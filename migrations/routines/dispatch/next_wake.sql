@@ -61,7 +61,15 @@ begin
           and r.queue = live.queue
           and r.key = ''
           and r.at > v_now - make_interval(secs => q.rate_limit_per_ms / 1000.0)
-          and leasehold.has_due(live.queue)
+          and exists (
+            select from unnest(leasehold.lanes('leased', 'urgent', 'high', 'normal', 'low')) l (lane)
+            cross join lateral (
+              select from leasehold.job_state s
+              where s.queue = live.queue and s.lane = l.lane and s.run_at between coalesce(f.watermarks[l.lane + 1], '-infinity') and v_now
+              order by s.run_at
+              limit 1
+            ) due
+          )
         order by r.at desc
         offset q.rate_limit_jobs - 1
         limit 1

@@ -48,7 +48,8 @@
 --   p_by_token         true: the worker is a caller of the API, so a queue with internal jobs is an error
 --
 -- Returns the jobs, or no row: nothing is due, the queue is paused, or a limit is reached. note comes from a person who sent
--- the job back. Raises LH001. An error of class 22, 23, 54, P0 or XX comes from the data of one job: call
+-- the job back. is_limited says that other jobs may wait for the slot: see leasehold.needs_dispatcher.
+-- Raises LH001. An error of class 22, 23, 54, P0 or XX comes from the data of one job: call
 -- leasehold.quarantine_broken, then claim again.
 -- Example: select * from leasehold.claim('emails', 'worker-7', gen_random_uuid());
 create or replace function leasehold.claim(
@@ -84,6 +85,7 @@ declare
   v_problem text := leasehold.claim_problem(p_queue, p_owner, p_claim_id, p_lease_seconds, p_lease_at_most, p_limit,
     p_seconds_per_job, p_recovered, p_max_concurrency, p_by_token);
   v_slots int;
+  v_is_limited boolean := p_max_concurrency is not null;
   v_now timestamptz;
   v_entries_read bigint;
   v_lease_seconds int;
@@ -96,7 +98,7 @@ begin
     v_problem := leasehold.check_environment(p_environment, p_raise => true); -- "perform" would run a whole query
   end if;
   if p_launch_id is not null then
-    delete from leasehold.launches l where l.id = p_launch_id;
+    v_is_limited := leasehold.end_launch(p_launch_id) or v_is_limited;
   end if;
   -- A retry may arrive while the first call is still running. It waits for that commit, so that it finds the leases below.
   if not pg_try_advisory_xact_lock(uuid_hash_extended(p_claim_id, 0)) then
@@ -113,7 +115,7 @@ begin
     return query
     select job_id, queue, type, payload, payload_types, headers, schema_version, priority, fencing_token, attempt, max_attempts,
       lease_seconds, lease_expires_at, lease_remaining_ms, run_deadline_at, run_remaining_ms, created_at, ordering_key, manual_retries,
-      note, recovered, origin, has_steps
+      note, recovered, origin, v_is_limited or q.concurrency is not null, has_steps
     from leasehold.claimed_leases(p_claim_id, p_owner, leasehold.lane('leased')) l where l.queue = p_queue;
     return;
   end if;
@@ -151,7 +153,7 @@ begin
     return query
     select job_id, queue, type, payload, payload_types, headers, schema_version, priority, fencing_token, attempt, max_attempts,
       lease_seconds, lease_expires_at, lease_remaining_ms, run_deadline_at, run_remaining_ms, created_at, ordering_key, manual_retries,
-      note, recovered, origin, has_steps
+      note, recovered, origin, v_is_limited or q.concurrency is not null, has_steps
     from leasehold.start_leases(
       v_locked.ctids, v_locked.run_ats, leasehold.lane('leased'), p_owner, p_claim_id, v_lease_seconds, q.timeout_seconds, p_worker_id
     );
@@ -264,7 +266,7 @@ begin
   select j.id, j.queue, j.type, j.payload, j.payload_types, j.headers, j.schema_version, leasehold.lane_priority(t.home_lane),
     t.fencing_token, t.attempt, j.max_attempts, p_lease_seconds, v_until, p_lease_seconds * 1000::bigint, v_deadline,
     p_run_seconds * 1000::bigint, j.created_at, j.ordering_key, t.manual_retries, t.note, t.lease_expiries > 0, j.origin,
-    t.has_steps is true
+    false, t.has_steps is true
   from taken t
   join leasehold.jobs j on j.id = t.job_id;
 end
@@ -316,7 +318,7 @@ as $$
     s.fencing_token, s.attempt, s.max_attempts, s.lease_seconds, s.run_at,
     floor(extract(epoch from s.run_at - clock_timestamp()) * 1000)::bigint, s.run_deadline_at,
     floor(extract(epoch from s.run_deadline_at - clock_timestamp()) * 1000)::bigint, j.created_at, j.ordering_key, s.manual_retries,
-    s.note, s.lease_expiries > 0, j.origin, s.has_steps is true
+    s.note, s.lease_expiries > 0, j.origin, false, s.has_steps is true
   from leasehold.job_state s
   join leasehold.jobs j on j.id = s.job_id
   where s.claim_id = p_claim_id and s.owner = p_owner and s.lane + 0 = p_lane and s.run_at > clock_timestamp()

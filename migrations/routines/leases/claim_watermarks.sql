@@ -35,7 +35,7 @@
 --
 -- One caller per queue refreshes at a time; the others use the existing watermarks. Nothing is written from inside a long
 -- transaction, because its row would appear late and be outdated. The same is true at other isolation levels, whose
--- snapshot is old. Internal: claims and due_queues call it.
+-- snapshot is old. Internal: claims and refresh_idle_watermarks call it.
 create or replace function leasehold.refresh_claim_watermarks(p_queue text, p_full boolean default false, p_lease_seconds int default null)
 returns void
 language plpgsql
@@ -148,6 +148,32 @@ begin
   );
 end
 $$;
+
+-- leasehold.refresh_idle_watermarks: refreshes the watermarks of queues from which no worker claims at the moment, and returns
+-- their number. Each poll calls it. It takes locks, so it must not run in a long transaction.
+-- Example: select leasehold.refresh_idle_watermarks();
+create or replace function leasehold.refresh_idle_watermarks() returns int
+language plpgsql
+security definer
+set search_path = pg_catalog, pg_temp
+set plan_cache_mode = force_generic_plan
+set enable_seqscan = off
+set jit = off
+set enable_bitmapscan = off
+as $$
+declare
+  v_now constant timestamptz := statement_timestamp();
+  v_queues int;
+begin
+  perform leasehold.refresh_claim_watermarks(q.name, f.id is null)
+  from leasehold.queues q
+  left join lateral leasehold.trusted_watermarks(q.name, v_now) f on true
+  where q.has_watermarks and (f.id is null or f.at < v_now - interval '5 seconds');
+  get diagnostics v_queues = row_count;
+  return v_queues;
+end
+$$;
+comment on function leasehold.refresh_idle_watermarks is 'roles: service; router: sum';
 
 -- leasehold.many_entries: a reader of the claim index that meets this many dead entries needs watermarks. Internal.
 create or replace function leasehold.many_entries() returns int

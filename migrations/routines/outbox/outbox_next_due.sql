@@ -26,3 +26,14 @@ as $$
   from leasehold.outbox_shards s
 $$;
 comment on function leasehold.outbox_next_due is 'roles: reader; router: home';
+
+-- leasehold.outbox_claims: a number that grows with each claim of a relay. It tells the dispatcher whether its launches arrive.
+-- Example: select leasehold.outbox_claims();
+create or replace function leasehold.outbox_claims()
+returns bigint
+language sql
+stable
+security definer
+set search_path = pg_catalog, pg_temp
+as $$ select sum(s.fencing_token)::bigint from leasehold.outbox_shards s $$;
+comment on function leasehold.outbox_claims is 'roles: service; router: home';

@@ -85,7 +85,6 @@ begin
     return 1;
   end if;
   if p_spare_only and v_left > 0 then
-    -- With p_served, due_queues would refresh watermarks, and so lock other queues.
     select v_left - coalesce(sum(d.startable), 0)
     into v_left
     from leasehold.due_queues(null, v_left) d

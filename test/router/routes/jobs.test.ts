@@ -218,7 +218,13 @@ withRouter('X.1 jobs in two databases', () => {
       const rows = await call(cluster.router, 'due_queues', 99, 9);
       return launches.map(({ queue }) => rows.find((row) => row['queue'] === queue)?.['launching']);
     };
-    expect(await call(cluster.router, 'add_launches', launches, 600)).toEqual([2]);
+    expect(
+      await call(
+        cluster.router,
+        'add_launches',
+        launches.map((launch) => ({ ...launch, seconds: 600 })),
+      ),
+    ).toEqual([2]);
     expect(await countLaunching()).toEqual([1, 1]);
     const claim = { queue: 'in-second', owner: 'w', claim_id: newJob().id };
     await callSql(cluster.router.sql, 'claim', { ...claim, ...launches[1] });

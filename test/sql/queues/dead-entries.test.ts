@@ -54,7 +54,8 @@ const add = (count: number, key = 'null') => `
 const claim = (seconds: number) =>
   `select count(*)::int from leasehold.claim($queue, 'w', gen_random_uuid(), ${seconds})`;
 const dueQueues = (columns: string) =>
-  `select array[${columns}] from leasehold.due_queues(10, 10, jsonb_build_array($queue)) where queue = $queue`;
+  `select array[${columns}] from leasehold.due_queues(10, 10, jsonb_build_array($queue))
+   where (select leasehold.refresh_idle_watermarks()) >= 0 and queue = $queue`;
 const SECONDS_TO_WAKE = `select extract(epoch from leasehold.next_wake() - clock_timestamp())::float`;
 
 /** Runs many jobs. Their leases would have ended in ten minutes. Then the dispatcher polls for a while. */

@@ -19,7 +19,9 @@ beforeEach(async () => {
 
 const launch = (queue = 'q') => ({ queue, launch_id: randomUUID() });
 const addLaunches = async (launches: readonly object[], seconds = 600) =>
-  (await callSql(sql, 'add_launches', { launches, seconds }))[0]?.add_launches;
+  (
+    await callSql(sql, 'add_launches', { launches: launches.map((one) => ({ ...one, seconds })) })
+  )[0]?.add_launches;
 const claim = (
   more: { limit?: number; lease_seconds?: number; launch_id?: string; worker_id?: string } = {},
 ) => callSql(sql, 'claim', { queue: 'q', owner: 'w', claim_id: randomUUID(), ...more });

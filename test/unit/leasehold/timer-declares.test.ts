@@ -13,17 +13,7 @@ interface TimerModule {
 const app: string = '../../../functions/platforms/cloudflare/leasehold.ts';
 const timer: string = '../../../functions/platforms/cloudflare/timer.ts';
 
-vi.mock('cloudflare:workers', () => ({
-  DurableObject: class {
-    readonly ctx: object;
-    constructor(ctx: object) {
-      this.ctx = ctx;
-    }
-  },
-  env: {},
-  exports: { default: () => undefined, LeaseholdTimer: { getByName: () => undefined } },
-  waitUntil: () => undefined,
-}));
+vi.mock('cloudflare:workers', () => import('../../support/cloudflare-workers.ts'));
 
 test('the timer reports the schedules again after a minute, because the database may be a new one', async () => {
   vi.spyOn(console, 'error').mockReturnValue(); // nothing else of the tick works here

@@ -1,0 +1,23 @@
+/**
+ * Stands in for the module `cloudflare:workers` in Node. Test files share their modules, and the timer keeps the one that it has
+ * imported first. So all of them must use this one, and set what they need.
+ *
+ * @example vi.mock('cloudflare:workers', () => import('../support/cloudflare-workers.ts'));
+ */
+export class DurableObject {
+  readonly ctx: object;
+
+  constructor(ctx: object) {
+    this.ctx = ctx;
+  }
+}
+
+export const env = { LEASEHOLD_SAFETY_SWEEP_MINUTES: 'off' };
+
+const workerExports: Record<'default' | 'LeaseholdTimer', object> = {
+  default: () => undefined,
+  LeaseholdTimer: { getByName: () => undefined },
+};
+export { workerExports as exports };
+
+export function waitUntil(): void {}
