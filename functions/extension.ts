@@ -34,6 +34,8 @@ export interface MessageQueue {
 
 export interface QueueMessage {
   readonly payload: unknown;
+  /** The name of the app that it is for. Messages for different apps are never repeats of each other. */
+  readonly app?: string | undefined;
   /**
    * When to deliver it, in local milliseconds. Of those for the same second, only one is delivered. It may come 2 s early, or
    * after the queue's longest delay, which is at least 5 days.

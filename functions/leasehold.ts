@@ -39,6 +39,8 @@ import { unchecked } from '../shared/lib/standard-schema.ts';
 import { webClock, webIds, webOutbound, webRandom, webTimer } from '../shared/lib/web-ports.ts';
 import { createIsolateMetrics } from '../shared/metrics/metrics.ts';
 import type { MetricsSource } from '../shared/metrics/metrics.ts';
+import { toAppUrl } from './apps.ts';
+import type { Apps } from './apps.ts';
 import type { Mount } from './http/mount.ts';
 import { createJobHooks, createJobs } from './jobs.ts';
 import type { Jobs } from './jobs.ts';
@@ -64,6 +66,8 @@ export type Purpose = 'read' | 'write' | Request;
 /** What a platform's `leasehold()` tells the core. */
 interface Host {
   getInvocation(purpose: Purpose): Promise<Invocation>;
+  /** Undefined: this app is the only one. */
+  readonly apps?: Apps<unknown>;
   /** The names of the options that only this platform has. */
   readonly options: readonly string[];
   /** Where the app serves the dashboard and the API. Undefined: Leasehold is a service of its own. */
@@ -132,7 +136,12 @@ export function createCore<List extends readonly Job[]>(
   options: LeaseholdOptions<List>,
   host: Host,
 ): Core<List> {
-  const log = guardLogger(options.logger, host.defaultLogger ?? createJsonLogger());
+  const hasOthers = (): boolean => (host.apps?.all().length ?? 1) > 1;
+  const getLabel = () => (hasOthers() ? options.name : undefined);
+  const log = labelLog(
+    guardLogger(options.logger, host.defaultLogger ?? createJsonLogger()),
+    getLabel,
+  );
   checkOptionNames(options, host.options);
   for (const job of options.jobs) checkFormat(job);
   checkQueueNames(options);
@@ -153,9 +162,10 @@ export function createCore<List extends readonly Job[]>(
     log,
     getDeps,
     createRuntime: (given) => {
+      host.apps?.check(given.env, log);
       const hooks = { ...createJobHooks({ ...jobsPorts, env: given.env }), handlerLog: log };
       // Without a logger of the app, show only problems of Leasehold itself. What jobs write is shown in any case.
-      const byDefault = isDevelopment(given.env) ? createTerminalLogger() : log;
+      const byDefault = isDevelopment(given.env) ? labelLog(createTerminalLogger(), getLabel) : log;
       const ownLog = options.logger === undefined ? { ...byDefault, info: () => undefined } : log;
       return createRuntime(options, { ...given, declared, mount: host.mount, log: ownLog, hooks });
     },
@@ -171,6 +181,17 @@ export function createCore<List extends readonly Job[]>(
     },
   };
   return core;
+}
+
+/** Adds the field `app` to each line. Otherwise the log of several apps would not say whose database is down. */
+function labelLog(log: Logger, getName: () => string | undefined): Required<Logger> {
+  const write =
+    (level: keyof Logger): Logger['info'] =>
+    (event, fields) => {
+      const app = getName();
+      log[level]?.(event, app === undefined ? fields : { app, ...fields });
+    };
+  return { debug: write('debug'), info: write('info'), warn: write('warn'), error: write('error') };
 }
 
 interface CoreParts {
@@ -207,7 +228,9 @@ function createRuntime(options: LeaseholdOptions, parts: RuntimeOptions & CorePa
   const middleware = { enqueueHooks, runHooks: pickChain(use, 'run') };
   const handlers = createRegistry(jobs, defined({ timeLimit, onError, ...middleware, ...hooks }));
   const switches = use.find((part) => part.switches)?.switches;
-  const wanted = parseConfig(variables, { ...options, ...switches });
+  const parsed = parseConfig(variables, { ...options, ...switches });
+  const url = parsed.url && options.name && options.path && toAppUrl(parsed.url, options.path);
+  const wanted = url ? { ...parsed, url } : parsed;
   const config = parts.limitConfig?.(wanted) ?? wanted;
   const named = options.environment || config.environment || getHostEnvironment(variables);
 

@@ -37,7 +37,10 @@ export interface LeaseholdOptions<List extends readonly Job[] = readonly Job[]> 
    * of one database the same numbers. Default: `{ payloadDays: 30, eventDays: 90, inboxDays: 90 }`.
    */
   readonly eventRetention?: EventRetention;
-  /** Names this app in the database. Without a name, deleted limits and the schedules of deleted jobs stay, and are logged. */
+  /**
+   * Names this app in the database, and among the apps of one deployment. Without a name, deleted limits and the schedules of
+   * deleted jobs stay, and are logged.
+   */
   readonly name?: string;
   /**
    * The version of your app. It stands in the name of each worker, so the history shows which code ran a job. Default: the

@@ -4,6 +4,7 @@
  *
  * A dev server evaluates the app's code again after each edit, and so calls `leasehold()` again in the same process. Copies with
  * the same `name` and a common job type count as versions of one app. Only the newest runs a worker, and older ones use that.
+ * `apps.ts` rejects such a copy if it has another database.
  */
 import { callSql } from '../shared/database/call-sql.ts';
 import { isDatabaseDown } from '../shared/database/errors.ts';

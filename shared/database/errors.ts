@@ -311,3 +311,17 @@ export function toEventError(error: unknown): unknown {
   const facts = { expected_version: Number(expected) };
   return new LeaseholdError('version_conflict', message, { cause: error, problems, facts });
 }
+
+/** A missing variable must not send the jobs of one database to the one in `DATABASE_URL`. */
+export function noDatabaseChosen(): LeaseholdError {
+  const message = 'has returned no postgres:// URL. Set the variable that it reads';
+  return new LeaseholdError('config_invalid', `The option "database" ${message}.`, {
+    problems: [{ path: 'database', message }],
+  });
+}
+
+/** Returns a connection string without its password and settings. The user stays, because some poolers choose the database by it. */
+export function toDatabaseAddress(connectionString: string): string | undefined {
+  const url = URL.parse(connectionString);
+  return url ? `${url.username}@${url.hostname}:${url.port || 5432}${url.pathname}` : undefined;
+}

@@ -15,7 +15,7 @@ import type { Logger, Sql } from '../lib/ports.ts';
 import { webClock, webRandom, webTimer } from '../lib/web-ports.ts';
 import { createSql, createTypeParsers } from './driver.ts';
 import type { SqlPorts } from './driver.ts';
-import { createRedactor, DatabaseFailure, databaseMissing } from './errors.ts';
+import { createRedactor, DatabaseFailure, databaseMissing, toDatabaseAddress } from './errors.ts';
 
 interface NeonSqlOptions extends SqlPorts {
   /** A secret. For a host on this machine, the endpoint is `http://host:port/sql`. */
@@ -30,11 +30,12 @@ interface NeonSqlOptions extends SqlPorts {
 export function openNeon(connectionString: unknown, log: Logger): Sql {
   if (typeof connectionString !== 'string' || connectionString === '') throw databaseMissing();
   const ports = { clock: webClock, timer: webTimer, random: webRandom, log };
-  return createNeonSql({ connectionString, ...ports });
+  const address = toDatabaseAddress(connectionString);
+  return { ...createNeonSql({ connectionString, ...ports }), address };
 }
 
 /**
- * Calls a database of Neon over HTTP, so that many functions use up no connections. For other databases it returns undefined,
+ * Calls a database of Neon over HTTP, so that many functions use up no connections. For other databases it returns the URL,
  * and they are called over TCP.
  *
  * @example leasehold({ jobs, database: neonOverHttp });
@@ -42,8 +43,9 @@ export function openNeon(connectionString: unknown, log: Logger): Sql {
 export function neonOverHttp(
   { DATABASE_URL: url }: Readonly<Record<string, string | undefined>>,
   log: Logger,
-): Sql | undefined {
-  return isNeon(URL.parse(url ?? '')?.hostname ?? '') ? openNeon(url, log) : undefined;
+): Sql | string {
+  if (!url) throw databaseMissing();
+  return isNeon(URL.parse(url)?.hostname ?? '') ? openNeon(url, log) : url;
 }
 
 function isNeon(host: string): boolean {

@@ -69,6 +69,8 @@ export interface CircuitBreaker {
  * and unknown outcomes, so **every statement must be idempotent**.
  */
 export interface Sql {
+  /** Tells this database from others, without a query. It has no password. */
+  readonly address?: string | undefined;
   query<Row extends SqlRow>(
     text: string,
     values: readonly SqlValue[],

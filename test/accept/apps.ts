@@ -90,7 +90,7 @@ function vercel(variables: Variables): Project {
     files: {
       ...files,
       'jobs.js': jobs
-        .replace('process.env.WITH_QUEUES ? [vercelQueues] : []', '[vercelQueues]')
+        .replaceAll('process.env.WITH_QUEUES ? [vercelQueues] : []', '[vercelQueues]')
         .replace(
           'createShop(process.env)',
           `createShop({ ...process.env, SHOP_SETTINGS: '${variables['SHOP_SETTINGS']}' })`,

@@ -12,6 +12,7 @@ import { defineJob, unchecked } from '../../functions/package/index.ts';
 import { leasehold } from '../../functions/package/node.ts';
 import { RecordingLog } from '../unit/support/recording-log.ts';
 import type { Order, Work } from './app/shop.ts';
+import { databasesSuite } from './databases-suite.ts';
 import { httpSuite } from './http-suite.ts';
 import { POLLING, useHost, type DeploySettings, type Shop } from './support/deploy.ts';
 import { addJobs, AUTH_SECRET, type Deployment, type Host } from './support/host.ts';
@@ -569,6 +570,8 @@ export function acceptanceSuite<D extends Deployment>(host: Host<D>) {
         await expect.poll(() => shop.host.output(), POLLING).toMatch(/timer|wake_failed/i);
       },
     );
+
+    databasesSuite(deploy);
 
     const { rejected } = promises.longTimeout;
     test.runIf(rejected)('W.2: a timeout that the host cannot give is rejected', async () => {

@@ -2,12 +2,10 @@
  * `{ tx }` on each kind of host. The test holds the transaction, and the shop sends its statements through a function. So the commit
  * can come when the producer is frozen or dead, as if it had died right after sending it.
  */
-import { json } from 'node:stream/consumers';
-import pg from 'pg';
-import { describe, expect, onTestFinished, test } from 'vitest';
-import { startLoopbackServer } from '../support/loopback-server.ts';
+import type pg from 'pg';
+import { describe, expect, test } from 'vitest';
 import { cloudflare } from './support/cloudflare/host.ts';
-import { useHost, type Shop } from './support/deploy.ts';
+import { openTransaction, useHost, type Shop } from './support/deploy.ts';
 import { functionHost } from './support/functions/host.ts';
 import { addJobs, type Host } from './support/host.ts';
 import { lambdaHost } from './support/lambda/host.ts';
@@ -50,16 +48,7 @@ describe.for(HOSTS)('on $name', { timeout: 120_000 }, (host) => {
 
 /** Returns the connection whose open transaction has the job. */
 async function addIn({ db, host }: Shop, name: string): Promise<pg.Client> {
-  const client = new pg.Client(db.pgUrl);
-  const server = await startLoopbackServer();
-  onTestFinished(() => client.end().then(() => server.close()));
-  await client.connect();
-  await client.query('begin');
-  server.serve((request, response) => {
-    void json(request)
-      .then((statement) => client.query(statement as pg.QueryConfig))
-      .then(({ rows }) => response.end(JSON.stringify(rows)));
-  });
-  await addJobs(host, [{ type: 'email.send', name, ms: 0, txUrl: server.url('/') }]);
+  const { client, txUrl } = await openTransaction(db);
+  await addJobs(host, [{ type: 'email.send', name, ms: 0, txUrl }]);
   return client;
 }

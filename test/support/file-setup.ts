@@ -18,5 +18,7 @@ afterAll(() => {
   vi.useRealTimers();
   vi.unstubAllEnvs();
   vi.unstubAllGlobals();
+  // Otherwise the apps of this file would count as part of the next file's deployment.
+  Reflect.deleteProperty(globalThis, Symbol.for('leasehold.v1.apps'));
   resetDate();
 });

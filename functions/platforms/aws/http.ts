@@ -67,7 +67,7 @@ export function toRequest(event: HttpEvent): Request | undefined {
 }
 
 /** API Gateway puts the stage in front of the path and decodes the path. This undoes both. */
-function getPath({ rawPath, requestContext: { stage = DEFAULT_STAGE } }: HttpEvent): string {
+export function getPath({ rawPath, requestContext: { stage = DEFAULT_STAGE } }: HttpEvent): string {
   const prefix = `/${stage}`;
   const hasStage =
     stage !== DEFAULT_STAGE && (rawPath === prefix || rawPath.startsWith(`${prefix}/`));

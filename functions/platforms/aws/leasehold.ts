@@ -13,6 +13,7 @@ import { errorFields, LeaseholdError } from '../../../shared/lib/errors.ts';
 import { BILLED_SUSPEND_GRACE_MS, OVERHEAD_SECONDS } from '../../../shared/lib/limits.ts';
 import { settingError } from '../../../shared/lib/settings.ts';
 import { webClock, webIds, webTimer } from '../../../shared/lib/web-ports.ts';
+import { joinApps, runAll } from '../../apps.ts';
 import { mountedRequest, parseMount } from '../../http/mount.ts';
 import type { Jobs } from '../../jobs.ts';
 import { createCore, getWorkerName, lazy } from '../../leasehold.ts';
@@ -24,6 +25,7 @@ import { nodeOutbound } from '../node/outbound.ts';
 import { openDatabase } from '../node/pg.ts';
 import type { ChooseDatabase, PgPool } from '../node/pg.ts';
 import {
+  getPath,
   httpEvent,
   streamResponse,
   toBufferedResponse,
@@ -42,15 +44,15 @@ export interface LambdaOptions<
   List extends readonly Job[] = readonly Job[],
 > extends LeaseholdOptions<List> {
   /**
-   * A `Pool` of `pg`, or `neonOverHttp` from `leasehold/neon` if hundreds of functions run at once. Default: a small pool for
-   * `DATABASE_URL`.
+   * A `Pool` of `pg`, a function that picks a URL from the variables and secrets, or `neonOverHttp` from `leasehold/neon` if
+   * hundreds of functions run at once. Default: a small pool for `DATABASE_URL`.
    */
   readonly database?: PgPool | ChooseDatabase;
 }
 
 /**
  * Each handler understands each event, so a small app can use one function for everything. A stack with two functions can use
- * the same file for both.
+ * the same file for both. With several `leasehold()`, the handlers of any one serve all.
  */
 export interface LambdaJobs<List extends readonly Job[] = readonly Job[]> extends Jobs<List> {
   /** Serves requests to the dashboard and the HTTP API, from a function URL or an HTTP API of API Gateway. */
@@ -67,6 +69,8 @@ const END_MARGIN_MS = 1000;
 const TIME_OUT_SECONDS = { least: 10, most: 900 };
 /** Few, because Lambda may start hundreds of containers, and a Postgres accepts only some hundred connections. */
 const CONNECTIONS_PER_CONTAINER = 2;
+
+type Handle = (event: unknown, context: LambdaContext, stream?: Writable) => Promise<unknown>;
 
 /** A call of one of our handlers. */
 interface HandlerRun {
@@ -107,7 +111,11 @@ export function leasehold<const List extends readonly Job[]>(
   const flush = async (): Promise<void> => {
     while (background.size > 0) await Promise.all(background);
   };
+  const isTest = process.env['NODE_ENV'] === 'test' && !process.env['AWS_LAMBDA_FUNCTION_NAME'];
+  const own: Handle = (...args) => handle(...args);
+  const apps = joinApps(options, { key: 'lambda', routesBy: ['name', 'path'], isTest }, own);
   const core = createCore(options, {
+    apps,
     mount: parseMount(path),
     options: ['database'],
     defaultLogger: lambdaLogger,
@@ -150,13 +158,17 @@ export function leasehold<const List extends readonly Job[]>(
       ),
       outbound: nodeOutbound,
       timeLimit: toTimeLimit(TIME_OUT_SECONDS.most),
-      limitConfig: (config) => fitIntoQuota(config, settings.quota),
+      limitConfig: (config) => fitIntoQuota(config, settings.quota / apps.all().length),
     });
     const instance = `${env['AWS_LAMBDA_FUNCTION_NAME']}/${webIds.uuidv7().slice(-8)}`;
     const version = options.version ?? env['AWS_LAMBDA_FUNCTION_VERSION'];
     return {
       runtime,
-      createLauncher: createLaunchers(settings, { ...runtime.ports, config: runtime.config }),
+      createLauncher: createLaunchers(
+        settings,
+        { ...runtime.ports, config: runtime.config },
+        options.name,
+      ),
       workerName: getWorkerName(instance, { version }, env),
     };
   });
@@ -214,10 +226,26 @@ export function leasehold<const List extends readonly Job[]>(
     }
   };
 
+  /** Passes an event to the app that it is for. */
+  const route: Handle = async (event, context, stream) => {
+    const task = parseWorkEvent(event);
+    if (task === undefined) {
+      const http = httpEvent.safeParse(event).data;
+      const app = (http && apps.byPath(getPath(http))) ?? own;
+      return await app(event, context, stream);
+    }
+    const isForAll = task.leasehold === 'tick' && task.app === undefined;
+    const app = isForAll ? undefined : apps.byName(task.app, log);
+    if (app !== undefined) return await app(event, context, stream);
+    await runAll(apps.all(), (one) => one({ leasehold: 'tick', depth: task.depth }, context));
+    stream?.end();
+    return null;
+  };
+
   // The runtime passes a callback as the third argument.
-  const api = (event: unknown, context: LambdaContext): Promise<unknown> => handle(event, context);
+  const api = (event: unknown, context: LambdaContext): Promise<unknown> => route(event, context);
   const stream = toStreamHandler(async (event, out, context) => {
-    await handle(event, context, out);
+    await route(event, context, out);
   });
   return { ...core.jobs, api, work: api, stream };
 }

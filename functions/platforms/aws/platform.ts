@@ -31,17 +31,21 @@ const INVOKES_AT_ONCE = 25;
 const WORKERS_SHARE = 0.4;
 
 const depth = z.int().min(1).default(1);
+/** The `name` of the app. A tick without one is for all apps. */
+const app = z.string().optional();
 const ownEvent = z.union([
   z.object({
     leasehold: z.literal('work'),
     queue: z.string(),
     launch_id: z.uuid().optional(),
     watchdog_at: z.number().optional(),
+    app,
     depth,
   }),
   z.object({
     leasehold: z.enum(['relay', 'maintenance', 'wake', 'tick']),
     delay_ms: z.int().min(0).max(COALESCE_MS).default(0),
+    app,
     depth,
   }),
 ]);
@@ -80,6 +84,7 @@ type Launcher = Pick<Platform, 'launch' | 'wakeAt' | 'leaderWaitMs' | 'pollsForS
 export function createLaunchers(
   { workerFunction, allowsLoops, schedule }: LambdaSettings,
   { clock, config, log }: Pick<DispatchDeps, 'clock' | 'config' | 'log'>,
+  name?: string,
 ): (event?: WorkEvent) => Launcher {
   /** The last schedule that this container has created. */
   let scheduledAt = 0;
@@ -94,7 +99,7 @@ export function createLaunchers(
 
     const invoke = async (fields: object): Promise<void> => {
       const { invokeFunction } = await import('./invoke.ts');
-      await invokeFunction(workerFunction, { ...fields, depth: next });
+      await invokeFunction(workerFunction, { ...fields, app: name, depth: next });
     };
     /** The first call starts a dispatcher at once. One that follows closely starts another, which waits for all further ones. */
     const invokeDispatcher = (): Promise<void> => {
@@ -113,7 +118,7 @@ export function createLaunchers(
       const now = clock.now();
       const at = Math.ceil(Math.max(time, now + LEAD_MS) / GRID_MS) * GRID_MS;
       if (at === scheduledAt) return;
-      await schedule(at);
+      await schedule(at, name);
       scheduledAt = at;
     };
     const endChain = (time: number): Promise<void> => {

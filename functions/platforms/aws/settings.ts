@@ -9,7 +9,7 @@ import type { Extension } from '../../extension.ts';
 
 export type Variables = Readonly<Record<string, string | undefined>>;
 
-type Schedule = (time: number) => Promise<void>;
+type Schedule = (time: number, app?: string) => Promise<void>;
 
 export interface LambdaSettings {
   /** The function whose handler is `work`. */

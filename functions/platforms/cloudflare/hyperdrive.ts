@@ -2,7 +2,7 @@ import pg from 'pg';
 
 import { createClientSql, FIRST_TRY_TIMEOUT_MS } from '../../../shared/database/driver.ts';
 import type { SqlClient } from '../../../shared/database/driver.ts';
-import { createRedactor } from '../../../shared/database/errors.ts';
+import { createRedactor, toDatabaseAddress } from '../../../shared/database/errors.ts';
 import type { Sql } from '../../../shared/lib/ports.ts';
 import { webClock, webRandom, webTimer } from '../../../shared/lib/web-ports.ts';
 import { createJsonLogger } from '../../logger.ts';
@@ -29,7 +29,10 @@ export function hyperdrive({ connectionString }: { readonly connectionString: st
   const log = createJsonLogger();
   const ports = { clock: webClock, timer: webTimer, random: webRandom, log };
   const sql = createClientSql(source, ports);
-  return { query: (text, values, options) => sql.query(`${UNCACHED}${text}`, values, options) };
+  return {
+    address: toDatabaseAddress(connectionString),
+    query: (text, values, options) => sql.query(`${UNCACHED}${text}`, values, options),
+  };
 }
 
 /**

@@ -1,3 +1,4 @@
+import { noDatabaseChosen } from '../../../shared/database/errors.ts';
 import { openNeon } from '../../../shared/database/neon.ts';
 import { tick } from '../../../shared/dispatch/dispatcher.ts';
 import type { DispatchDeps, Platform } from '../../../shared/dispatch/platform.ts';
@@ -8,6 +9,7 @@ import { errorFields, LeaseholdError } from '../../../shared/lib/errors.ts';
 import type { Sql } from '../../../shared/lib/ports.ts';
 import { settingError } from '../../../shared/lib/settings.ts';
 import { createAsyncStorage, webClock, webIds, webTimer } from '../../../shared/lib/web-ports.ts';
+import { joinApps, runAll } from '../../apps.ts';
 import { mountedRequest, parseMount } from '../../http/mount.ts';
 import type { Jobs } from '../../jobs.ts';
 import { createCore, getWorkerName } from '../../leasehold.ts';
@@ -17,7 +19,7 @@ import { withBreaker } from './breaker.ts';
 import { parseLocation } from './location.ts';
 import type { ObjectLocation } from './location.ts';
 import { TIMER, createPlatform, getObject, mounted, TASK_HEADER, TIME_LIMIT } from './platform.ts';
-import type { Isolate, SelfProps, UserRequest, Workers } from './platform.ts';
+import type { Isolate, MountedApp, SelfProps, UserRequest, Workers } from './platform.ts';
 
 /** The shortest pause between two checks of the timer by one isolate: for requests to Leasehold, and for those to the app. */
 const OWN_CHECK_MS = 1000;
@@ -28,14 +30,17 @@ const APP_CHECK_MS = 60_000;
  */
 const OWN_CRON = '7 0-23 * * *';
 
+/** All apps share it, because they share the subrequests of a request. */
+const requests = createAsyncStorage<UserRequest>();
+
 export interface CloudflareOptions<List extends readonly Job[] = readonly Job[]>
   extends LeaseholdOptions<List>, ObjectLocation {
   /**
-   * Default: Neon over HTTP, at `env.DATABASE_URL`.
+   * Returns `hyperdrive(…)`, or the URL of a database of Neon. Default: Neon over HTTP, at `env.DATABASE_URL`.
    *
    * @example database: (env) => hyperdrive(env.HYPERDRIVE)
    */
-  readonly database?: (env: Env) => Sql;
+  readonly database?: (env: Env) => Sql | string | undefined;
   /**
    * Your Workers plan, which a Worker can't find out. To stay within its subrequests, a job moves to a new invocation after 2
    * to 10 steps on `'free'`, and after 400 to 2,000 on `'paid'`. Default: `'free'`.
@@ -62,7 +67,7 @@ type WorkerWithJobs<App> = Omit<App, 'fetch' | 'scheduled'> & {
 /* oxlint-enable typescript/no-explicit-any */
 
 export interface CloudflareJobs<List extends readonly Job[]> extends Jobs<List> {
-  /** The default export of your main file: your app, with the jobs, the dashboard and the HTTP API beside it. */
+  /** The default export of your main file: your app, with the jobs, the dashboard and the HTTP API beside it. It serves every `leasehold()`. */
   worker<App extends WorkerApp>(app?: App): WorkerWithJobs<App>;
   /** Serves the dashboard and the HTTP API. `worker` does that itself, so you need it only under the dev server of a framework. */
   fetch(this: void, request: Request): Promise<Response>;
@@ -82,8 +87,34 @@ export function leasehold<const List extends readonly Job[]>(
   const { path = '/leasehold', plan = 'free' } = options;
   if (plan !== 'free' && plan !== 'paid') throw settingError('plan', "must be 'free' or 'paid'");
   const location = parseLocation(options);
-  const requests = createAsyncStorage<UserRequest>();
+  const own: MountedApp = {
+    location,
+    getIsolate: (workers) => getIsolate(workers),
+    fetch: (request) => core.serve(mountedRequest(request, path)),
+    runTask: async (call) => {
+      const deps = await getDeps({ deadline: () => call.deadline, maxSteps: call.maxSteps });
+      const sql = plan === 'free' ? withBreaker(deps.sql, deps) : deps.sql;
+      const running = runTask({ ...deps, sql }, call.task);
+      // A deployment restarts the runner that holds this call. A short job still has the time to end.
+      deps.platform.waitUntil(running);
+      await running;
+    },
+    onRequest: async (isOwn, waitUntil) => {
+      if (webClock.now() >= checkedAt + (isOwn ? OWN_CHECK_MS : APP_CHECK_MS))
+        waitUntil(checkTimer());
+      // This points Neon's driver at a local database, also for the app's first statement. `checkTimer` logs its errors.
+      if (cached === undefined) await loadIsolate().catch(() => undefined);
+    },
+    onCron: async () => {
+      if (!(await checkTimer())) await tick(await getDeps({ wakeAt: () => Promise.resolve() }));
+    },
+  };
+  // In a Worker, a framework's bundle may have its own copies of the apps. Only those of the main file's bundle run jobs.
+  const key = isInNode() ? 'cloudflare' : mounted;
+  const isTest = isInNode() && globals['process']?.env['NODE_ENV'] === 'test';
+  const apps = joinApps(options, { key, routesBy: ['name', 'path'], isTest }, own);
   const core = createCore(options, {
+    apps,
     mount: parseMount(path),
     options: ['database', 'plan', 'locationHint', 'jurisdiction'],
     getInvocation: async () => {
@@ -108,14 +139,20 @@ export function leasehold<const List extends readonly Job[]>(
         runtime.createDeps(createIdlePlatform(runtime, workerName)),
       ),
   });
+  const openDatabase = (env: Env): Sql => {
+    const chosen = options.database ? options.database(env) : (env as WithUrl).DATABASE_URL;
+    if (options.database && !chosen) throw noDatabaseChosen();
+    return typeof chosen === 'object' ? chosen : openNeon(chosen, log);
+  };
   let cached: Isolate | undefined;
   const getIsolate = (workers: Workers): Isolate => {
     const { env } = workers;
     cached ??= {
+      app: options.name,
       workers,
       runtime: core.createRuntime({
         env,
-        sql: options.database?.(env) ?? openNeon((env as WithUrl).DATABASE_URL, log),
+        sql: openDatabase(env),
         timeLimit: TIME_LIMIT,
       }),
       workerName: getWorkerName(`cloudflare/${webIds.uuidv7().slice(-8)}`, options, env),
@@ -151,10 +188,9 @@ export function leasehold<const List extends readonly Job[]>(
   };
   return {
     ...core.jobs,
-    fetch: (request) => core.serve(mountedRequest(request, path)),
+    fetch: (request) => (apps.byPath(new URL(request.url).pathname) ?? own).fetch(request),
     worker: (app) => {
-      mounted.getIsolate = getIsolate;
-      mounted.location = location;
+      mounted.apps = apps;
       const { fetch, scheduled } = (app ?? {}) as WorkerApp & {
         scheduled?(...event: unknown[]): unknown;
       };
@@ -163,25 +199,16 @@ export function leasehold<const List extends readonly Job[]>(
         fetch: async (request: Request, env: unknown, context: Context = {}) => {
           const call = context.props?.leasehold;
           if (call !== undefined) {
-            const deps = await getDeps({ deadline: () => call.deadline, maxSteps: call.maxSteps });
-            const sql = plan === 'free' ? withBreaker(deps.sql, deps) : deps.sql;
-            const running = runTask({ ...deps, sql }, call.task);
-            // A deployment restarts the runner that holds this call. A short job still has the time to end.
-            deps.platform.waitUntil(running);
-            await running;
+            await apps.byName(call.app, log)?.runTask(call);
             return new Response(null, { status: 204, headers: { [TASK_HEADER]: 'done' } });
           }
-          const own = mountedRequest(request, path);
-          if (webClock.now() >= checkedAt + (own ? OWN_CHECK_MS : APP_CHECK_MS)) {
-            const checking = checkTimer();
-            context.waitUntil?.(checking);
-          }
-          // This points Neon's driver at a local database, also for the app's first statement. `checkTimer` logs its errors.
-          if (cached === undefined) await loadIsolate().catch(() => undefined);
+          const target = apps.byPath(new URL(request.url).pathname);
+          for (const one of apps.all())
+            await one.onRequest(one === target, (task) => context.waitUntil?.(task));
           const current: UserRequest = { hasTask: false };
           const respond = async (): Promise<Response> => {
-            const theirs = own ? undefined : await fetch?.call(app, request, env, context);
-            return theirs ?? (await core.serve(own));
+            const theirs = target ? undefined : await fetch?.call(app, request, env, context);
+            return theirs ?? (await (target ?? own).fetch(request));
           };
           try {
             return await (requests ? requests.run(current, respond) : respond());
@@ -191,8 +218,7 @@ export function leasehold<const List extends readonly Job[]>(
         },
         scheduled: async (event?: { readonly cron?: string }, ...rest: unknown[]) => {
           try {
-            if (!(await checkTimer()))
-              await tick(await getDeps({ wakeAt: () => Promise.resolve() }));
+            await runAll(apps.all(), (one) => one.onCron());
           } finally {
             // The app's own crons must run even if the jobs have no database.
             if (event?.cron !== OWN_CRON) await scheduled?.call(app, event, ...rest);

@@ -14,6 +14,7 @@ import { setWakeTimer } from '../../../shared/dispatch/wake-timer.ts';
 import type { Env } from '../../../shared/handlers/context.ts';
 import { errorFields, LeaseholdError } from '../../../shared/lib/errors.ts';
 import { REPORT_MARGIN_MS, WAKE_BATCH_MS } from '../../../shared/lib/limits.ts';
+import type { Apps } from '../../apps.ts';
 import type { Runtime } from '../../leasehold.ts';
 import { getObjectAt } from './location.ts';
 import type { Namespace, ObjectLocation } from './location.ts';
@@ -66,6 +67,7 @@ export interface Workers {
 /** The properties of a call of the Worker to itself. A request from outside can't set them, so the call needs no secret. */
 export interface SelfProps {
   readonly leasehold?: {
+    readonly app: string | undefined;
     readonly task: Task;
     readonly deadline: number;
     readonly maxSteps: number;
@@ -87,6 +89,8 @@ export interface TimerStub extends Pick<Platform, 'wakeAt'> {
 
 /** What an isolate keeps: constants, and values that may be lost. It holds no promise and no connection. */
 export interface Isolate {
+  /** The `name` of the app. */
+  readonly app: string | undefined;
   readonly workers: Workers;
   readonly runtime: Runtime;
   readonly workerName: string;
@@ -105,9 +109,19 @@ export interface UserRequest {
   respondedAt?: number;
 }
 
+/** One `leasehold()`, as the Worker's handlers and the objects see it. */
+export interface MountedApp {
+  readonly location: ObjectLocation;
+  getIsolate(workers: Workers): Isolate;
+  runTask(call: NonNullable<SelfProps['leasehold']>): Promise<void>;
+  /** Checks the timer now and then. `isOwn`: the request is for this app's `path`. Never rejects. */
+  onRequest(isOwn: boolean, waitUntil: (task: Promise<unknown>) => void): Promise<void>;
+  onCron(): Promise<void>;
+  fetch(request: Request): Promise<Response>;
+}
+
 /** `jobs.worker(app)` sets this, and the objects read it. Cloudflare creates them by itself, so nothing can be passed to them. */
-export const mounted: { getIsolate?: (workers: Workers) => Isolate; location?: ObjectLocation } =
-  {};
+export const mounted: { apps?: Apps<MountedApp> } = {};
 
 export function createPlatform(isolate: Isolate, request?: UserRequest): Platform {
   const { workers, runtime, workerName, wakes, hints } = isolate;
@@ -210,7 +224,7 @@ export async function callWorker(
   const maxSteps = Math.floor(STEPS[isolate.plan] / calls);
   try {
     const { headers } = await isolate.workers.exports
-      .default({ props: { leasehold: { task, deadline, maxSteps } } })
+      .default({ props: { leasehold: { app: isolate.app, task, deadline, maxSteps } } })
       .fetch('https://leasehold.internal', { method: 'POST' });
     if (headers.has(TASK_HEADER)) return;
     throw notSetUp(
@@ -233,7 +247,8 @@ async function wakeSoon(isolate: Isolate): Promise<void> {
  *
  * @throws {LeaseholdError} `config_invalid` if the timer is not set up
  */
-export function getObject({ workers, location }: Isolate, name: string): TimerStub {
+export function getObject({ workers, app, location }: Isolate, role: string): TimerStub {
+  const name = toObjectName(role, app);
   const objects = workers.exports.LeaseholdTimer;
   if (objects?.getByName !== undefined) return getObjectAt(objects, name, location);
   throw notSetUp(
@@ -241,6 +256,16 @@ export function getObject({ workers, location }: Isolate, name: string): TimerSt
       ? "The timer is missing. Add to your main file: export { LeaseholdTimer } from 'leasehold/cloudflare';"
       : 'The timer has no migration. Add to wrangler.jsonc: "migrations": [{ "tag": "leasehold", "new_sqlite_classes": ["LeaseholdTimer"] }]. If your Durable Objects are in "exports", add this there instead: "LeaseholdTimer": { "type": "durable-object", "storage": "sqlite" }',
   );
+}
+
+/** Each app has its own objects, such as `timer:eu`. */
+export function toObjectName(role: string, app?: string): string {
+  return app ? `${role}:${encodeURIComponent(app)}` : role;
+}
+
+/** Returns the app in the name of an object, which may end with its location. */
+export function parseAppName(objectName = ''): string {
+  return decodeURIComponent(/:([^@]*)/.exec(objectName)?.[1] ?? '');
 }
 
 function notSetUp(message: string): LeaseholdError {

@@ -13,9 +13,19 @@ import { webClock, webTimer } from '../../../shared/lib/web-ports.ts';
 import { createStoredMetrics } from '../../../shared/metrics/metrics.ts';
 import type { MetricsCache } from '../../../shared/metrics/metrics.ts';
 import type { WatchRequest } from '../../../shared/output/reader.ts';
+import { runAll } from '../../apps.ts';
 import { createJsonLogger } from '../../logger.ts';
 import { withLocation } from './location.ts';
-import { callWorker, TIMER, createPlatform, mounted, MUTE_MS, WATCH_URL } from './platform.ts';
+import {
+  callWorker,
+  TIMER,
+  createPlatform,
+  mounted,
+  MUTE_MS,
+  parseAppName,
+  toObjectName,
+  WATCH_URL,
+} from './platform.ts';
 import type { TimerStub, Isolate, Workers } from './platform.ts';
 import { FEED_FULL_STATUS, parseObjectUrl, toMetricsResult } from './remote.ts';
 import type { MetricsResult } from './remote.ts';
@@ -42,9 +52,10 @@ const MUTED_POLL_MS = 500;
  * @example export { LeaseholdTimer } from 'leasehold/cloudflare';
  */
 export class LeaseholdTimer extends DurableObject implements TimerStub {
-  readonly #timer = new WakeTimer(this.ctx.storage);
-  readonly #runner = new Runner(this.ctx.storage);
-  readonly #feed = new Feed(this.ctx.storage);
+  readonly #app = parseAppName(this.ctx.id.name);
+  readonly #timer = new WakeTimer(this.ctx.storage, this.#app);
+  readonly #runner = new Runner(this.ctx.storage, this.#app);
+  readonly #feed = new Feed(this.ctx.storage, this.#app);
 
   wakeAt(time: number, keep?: boolean): Promise<void> {
     return this.#timer.wakeAt(time, keep);
@@ -66,17 +77,22 @@ export class LeaseholdTimer extends DurableObject implements TimerStub {
     return this.#feed.metrics(options);
   }
 
-  override alarm(info?: { readonly isRetry: boolean }): Promise<void> {
+  override async alarm(info?: { readonly isRetry: boolean }): Promise<void> {
+    const { apps } = mounted;
+    const own = apps?.byName(this.#app, createJsonLogger());
+    // The app was renamed or removed. Its object sets no further alarm, so the timers of the others take over.
+    if (apps && !own) return void (await runAll(apps.all(), (app) => app.onCron()));
     // The timer of a former location counts as a runner without tasks: it wakes the current timer, and sets no further alarm.
-    if (this.ctx.id.name !== withLocation(TIMER, mounted.location)) return this.#runner.alarm();
+    if (this.ctx.id.name !== withLocation(toObjectName(TIMER, this.#app), own?.location))
+      return await this.#runner.alarm();
     // A wrapper around this class may not pass the argument on.
-    return this.#timer.fire(info?.isRetry ?? true);
+    return await this.#timer.fire(info?.isRetry ?? true);
   }
 
   /** Opens a stream for a viewer. Only the Worker can call this, after it has checked the viewer's access. */
   override fetch({ url }: Request): Promise<Response> {
     const request = parseObjectUrl(url);
-    if (url.startsWith(WATCH_URL)) return watchJob(request as WatchRequest);
+    if (url.startsWith(WATCH_URL)) return watchJob(request as WatchRequest, this.#app);
     return this.#feed.open(request as ViewerRequest);
   }
 }
@@ -87,10 +103,11 @@ export class LeaseholdTimer extends DurableObject implements TimerStub {
  */
 class WakeTimer extends AlarmTimer {
   readonly #storage: AlarmStorage;
+  readonly #app: string;
   /** Unknown while the settings are invalid. The timer must go on all the same. */
   #sweepMs: number | undefined;
 
-  constructor(storage: AlarmStorage) {
+  constructor(storage: AlarmStorage, app: string) {
     super({
       storage,
       clock: webClock,
@@ -100,6 +117,7 @@ class WakeTimer extends AlarmTimer {
       sweepMs: () => this.#sweepMs,
     });
     this.#storage = storage;
+    this.#app = app;
   }
 
   override async check(): Promise<void> {
@@ -107,7 +125,7 @@ class WakeTimer extends AlarmTimer {
   }
 
   async #tick(signal: AbortSignal): Promise<void> {
-    const isolate = getIsolate();
+    const isolate = getIsolate(this.#app);
     const deps = isolate.runtime.createDeps({
       ...createPlatform(isolate),
       wakeAt: (time) => this.wakeAt(time),
@@ -121,7 +139,7 @@ class WakeTimer extends AlarmTimer {
 
   /** Reads the settings here and not in the constructor. If that failed, the object would lose its alarm. */
   async #hasNewCode(): Promise<boolean> {
-    const { config, declared } = getIsolate().runtime;
+    const { config, declared } = getIsolate(this.#app).runtime;
     this.#sweepMs = config.safetySweepMs;
     return (await this.#storage.get(DECLARED)) !== declared?.hash;
   }
@@ -130,11 +148,13 @@ class WakeTimer extends AlarmTimer {
 /** `runner-0`, `runner-1` and so on hold calls of the Worker open while they run jobs. They store only their alarm. */
 class Runner {
   readonly #storage: AlarmStorage;
+  readonly #app: string;
   /** What this runner holds, or will hold when its alarm fires. */
   #tasks: readonly Task[] = [];
 
-  constructor(storage: AlarmStorage) {
+  constructor(storage: AlarmStorage, app: string) {
     this.#storage = storage;
+    this.#app = app;
   }
 
   async run(tasks: readonly Task[]): Promise<boolean> {
@@ -147,7 +167,7 @@ class Runner {
   async alarm(): Promise<void> {
     const tasks = this.#tasks;
     try {
-      const isolate = getIsolate();
+      const isolate = getIsolate(this.#app);
       // All calls begin now. A later one would count as part of the runner's newest request, and add to that one's depth.
       const share = { deadline: webClock.now() + RUNNER_MS, calls: tasks.length };
       await Promise.all(tasks.map((task) => callWorker(isolate, task, share)));
@@ -168,6 +188,7 @@ class Runner {
  */
 class Feed {
   readonly #storage: AlarmStorage;
+  readonly #app: string;
   readonly #startedAt = webClock.now();
   #hub: FeedHub | undefined;
   #metrics: MetricsCache | undefined;
@@ -175,8 +196,9 @@ class Feed {
   #mutedUntil = 0;
   #isPolling = false;
 
-  constructor(storage: AlarmStorage) {
+  constructor(storage: AlarmStorage, app: string) {
     this.#storage = storage;
+    this.#app = app;
   }
 
   async changed(): Promise<boolean> {
@@ -197,7 +219,7 @@ class Feed {
 
   async open(viewer: ViewerRequest): Promise<Response> {
     const { createFeedHub } = await import('../../../shared/history/feed.ts');
-    this.#hub ??= createFeedHub(getIsolate().runtime.ports);
+    this.#hub ??= createFeedHub(getIsolate(this.#app).runtime.ports);
     try {
       const stream = await this.#hub.open(viewer);
       if (!this.#isPolling) void this.#pollWhileMuted(this.#hub);
@@ -222,14 +244,14 @@ class Feed {
   }
 
   #storedMetrics(): MetricsCache {
-    this.#metrics ??= createStoredMetrics(getIsolate().runtime.ports, this.#storage);
+    this.#metrics ??= createStoredMetrics(getIsolate(this.#app).runtime.ports, this.#storage);
     return this.#metrics;
   }
 }
 
 /** `watch-<job id>` reads the output of one job for all who watch it, and stores nothing. For an unknown job, there is no body. */
-async function watchJob(watch: WatchRequest): Promise<Response> {
-  const { ports } = getIsolate().runtime;
+async function watchJob(watch: WatchRequest, app: string): Promise<Response> {
+  const { ports } = getIsolate(app).runtime;
   const { openWatch } = await import('../../../shared/output/reader.ts');
   try {
     const stream = await openWatch(ports, { ...watch, maxReads: watch.maxReads ?? WATCH_READS });
@@ -241,8 +263,9 @@ async function watchJob(watch: WatchRequest): Promise<Response> {
 }
 
 /** @throws {LeaseholdError} `config_invalid` for invalid settings, or if the main file does not call `jobs.worker` */
-function getIsolate(): Isolate {
-  if (mounted.getIsolate !== undefined) return mounted.getIsolate(workers as unknown as Workers);
+function getIsolate(name: string): Isolate {
+  const app = mounted.apps?.byName(name, createJsonLogger());
+  if (app !== undefined) return app.getIsolate(workers as unknown as Workers);
   throw new LeaseholdError(
     'config_invalid',
     'The timer knows no jobs. Make this the default export of your main file: jobs.worker(app)',

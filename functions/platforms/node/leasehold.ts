@@ -9,6 +9,8 @@ import type { DispatchDeps, Platform } from '../../../shared/dispatch/platform.t
 import type { Job } from '../../../shared/handlers/define-job.ts';
 import type { TimeLimit } from '../../../shared/handlers/registry.ts';
 import type { Config } from '../../../shared/lib/config.ts';
+import { joinApps } from '../../apps.ts';
+import type { Apps } from '../../apps.ts';
 import { AT_ROOT, mountedRequest, parseMount } from '../../http/mount.ts';
 import type { Jobs } from '../../jobs.ts';
 import { createCore, getWorkerName, isDevelopment, lazy } from '../../leasehold.ts';
@@ -39,7 +41,10 @@ export function leasehold<const List extends readonly Job[]>(
 export interface NodeOptions<
   List extends readonly Job[] = readonly Job[],
 > extends LeaseholdOptions<List> {
-  /** A `Pool` of `pg`, or `neonOverHttp` from `leasehold/neon`, which opens no connection. Default: a new pool for `process.env.DATABASE_URL`. */
+  /**
+   * A `Pool` of `pg`, a function that picks a URL from the variables, or `neonOverHttp` from `leasehold/neon`, which opens no
+   * connection. Default: a new pool for `process.env.DATABASE_URL`.
+   */
   readonly database?: PgPool | ChooseDatabase;
   /**
    * Where the jobs run: the URL of Leasehold in a worker process or on another host, such as `http://worker:3000/leasehold`.
@@ -70,6 +75,7 @@ export interface NodeJobs<List extends readonly Job[] = readonly Job[]> extends 
 
 /** A host that runs Node, but may freeze or end the process. */
 interface NodeHost {
+  readonly apps: Apps<unknown>;
   /** The names of its own options. */
   readonly options: readonly string[];
   /** Whether a dev server runs the app. A request then starts a worker without `start`. */
@@ -109,7 +115,11 @@ export function createNodeJobs<const List extends readonly Job[]>(
 ): { readonly jobs: NodeJobs<List>; readonly getDeps: () => Promise<DispatchDeps> } {
   const { path = '/leasehold', wakeUrl } = options;
   const isDev = host?.isDev ?? isDevServer();
+  // Each app has its own worker and handler, so only a hot reload looks for one by its name.
+  const routesBy = isDev ? (['name'] as const) : [];
+  const isTest = process.env['NODE_ENV'] === 'test' && !isDev;
   const core = createCore(options, {
+    apps: host?.apps ?? joinApps(options, { key: 'node', routesBy, isTest }, undefined),
     // Also at the root, a proxy may have ended TLS. So a process can never insist on https.
     mount: parseMount(path) ?? AT_ROOT,
     options: ['database', 'wakeUrl', ...(host?.options ?? [])],

@@ -12,6 +12,7 @@ import type { SqlClient, SqlPorts } from '../../../shared/database/driver.ts';
 import {
   classifyError,
   databaseMissing,
+  noDatabaseChosen,
   noPostgres,
   createRedactor,
 } from '../../../shared/database/errors.ts';
@@ -28,8 +29,8 @@ import { webClock, webIds, webRandom, webTimer } from '../../../shared/lib/web-p
 
 type Variables = Readonly<Record<string, string | undefined>>;
 
-/** Chooses the database by the app's variables, as `neonOverHttp` does. Undefined: a new pool for `DATABASE_URL`. */
-export type ChooseDatabase = (variables: Variables, log: Logger) => Sql | undefined;
+/** Chooses the database by the app's variables, as `neonOverHttp` does. A URL gets a new pool, and undefined is an error. */
+export type ChooseDatabase = (variables: Variables, log: Logger) => Sql | string | undefined;
 
 interface PoolOptions {
   readonly max?: number;
@@ -51,17 +52,19 @@ export async function openDatabase(
   { max, isShared }: PoolOptions = {},
 ): Promise<Sql> {
   const ports = { clock: webClock, timer: webTimer, random: webRandom, log };
+  let connectionString = env['DATABASE_URL'];
   // The clients of postgres.js and Neon are functions too, but they have methods.
   if (typeof chosen === 'function' && Object.keys(chosen).length === 0) {
     const sql = chosen(env, log);
-    if (sql !== undefined) return sql;
+    if (!sql) throw noDatabaseChosen();
+    if (typeof sql !== 'string') return sql;
+    connectionString = sql;
   } else if (chosen !== undefined) {
     if (typeof chosen === 'object' && typeof chosen.connect === 'function')
       return createPgSql(chosen, ports);
     const message = "must be a Pool of pg. For PGlite, use createTestQueue from 'leasehold/pglite'";
     throw settingError('database', message);
   }
-  const connectionString = env['DATABASE_URL'];
   if (!connectionString) throw databaseMissing();
   // `pg` would take any other text for the name of a database. Unlike over HTTP, the URL needs no user and no password.
   if (!/^postgres(?:ql)?:$/.test(URL.parse(connectionString)?.protocol ?? '')) throw noPostgres();

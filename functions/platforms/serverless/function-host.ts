@@ -28,9 +28,23 @@ import {
 import { isUuid } from '../../../shared/lib/names.ts';
 import type { Logger, LogFields } from '../../../shared/lib/ports.ts';
 import { webClock } from '../../../shared/lib/web-ports.ts';
+import { runAll } from '../../apps.ts';
+import type { Apps } from '../../apps.ts';
 import type { MessageQueue, QueueMessage } from '../../extension.ts';
 
+/** An app, as the routes of all apps see it. They have checked the sender. */
+export interface Receiver {
+  readonly name: string | undefined;
+  /** Starts the message of a request, and returns the status of the response. */
+  accept(message: Message): Promise<number>;
+  /** Runs a message of the queue to its end. */
+  deliver(message: Message): Promise<void>;
+}
+
 interface FunctionSettings {
+  /** Each message carries it. */
+  readonly name: string | undefined;
+  readonly getApps: () => Apps<Receiver>;
   /** Creates the ports for the current invocation, with this host's `platform`. */
   readonly deps: () => Promise<DispatchDeps>;
   readonly log: Logger;
@@ -81,8 +95,8 @@ interface Invocation {
 }
 
 export function createFunctionHost(settings: FunctionSettings) {
-  const { deps, log, secret } = settings;
-  const queue = settings.queue && secret ? withSignatures(settings.queue, secret) : undefined;
+  const { name, getApps, deps, log, secret } = settings;
+  const queue = settings.queue && secret ? withSignatures(settings.queue, secret, name) : undefined;
   const invocations = new AsyncLocalStorage<Invocation>();
   const warned = new Set<string>();
   let nextSweep: number | undefined;
@@ -126,7 +140,7 @@ export function createFunctionHost(settings: FunctionSettings) {
     }
     const failure = await fetch(url, {
       method: 'POST',
-      body: JSON.stringify(message),
+      body: JSON.stringify({ ...message, app: name }),
       headers: { ...settings.headers, authorization: `Bearer ${secret}` },
       redirect: 'manual',
       signal: AbortSignal.timeout(WAKE_TIMEOUT_MS),
@@ -210,7 +224,11 @@ export function createFunctionHost(settings: FunctionSettings) {
     if (queue && sweepAt !== nextSweep) {
       nextSweep = sweepAt;
       const sweep = sweepMs === undefined ? [] : [{ payload: WAKE, at: sweepAt }];
-      const sent = inRequest(() => queue.send([{ payload: WAKE, key: 'start' }, ...sweep]));
+      // An app that gets no request has schedules too.
+      const starts = getApps()
+        .all()
+        .map((app) => ({ payload: WAKE, key: 'start', app: app.name }));
+      const sent = inRequest(() => queue.send([...starts, ...sweep]));
       waitUntil(
         sent.catch((error: unknown) => {
           nextSweep = undefined;
@@ -234,8 +252,35 @@ export function createFunctionHost(settings: FunctionSettings) {
     };
   };
 
+  const receiver: Receiver = {
+    name,
+    accept: async (message) => {
+      const invocation = open(true);
+      await invocations.run(invocation, deps); // Wrong settings fail the request.
+      // A process whose time counts from its start may be too old. The next wake-up finds the work again.
+      if (webClock.now() > invocation.halfway) return 202;
+      return await new Promise<number>((respond) => {
+        const running = run(invocation, message, () => respond(202)).finally(() => respond(503));
+        keepAlive(track(invocation, running));
+        if (message.task !== 'tick') respond(202);
+      });
+    },
+    deliver: async (message) => {
+      const invocation = open(true);
+      if (message.task !== 'wake' || !(await post(message)))
+        await track(invocation, run(invocation, message));
+    },
+  };
+  /** @param forAll what all apps get if the body is for none of them, as that of the cron */
+  const route = (body: unknown, forAll: Message) => {
+    const message = parseMessage(body);
+    const app = message && getApps().byName((body as { app?: string }).app, log);
+    return app ? { apps: [app], message } : { apps: getApps().all(), message: forAll };
+  };
+
   return {
     platform,
+    receiver,
     isInRequest: () => invocations.getStore()?.isRequest === true || settings.isInRequest(),
     /** Serves the cron, and the app's own requests. It responds with 202 or 401. The cron gets 503 if its tick cannot poll. */
     serveCron: async (request: Request): Promise<Response> => {
@@ -245,26 +290,16 @@ export function createFunctionHost(settings: FunctionSettings) {
         return new Response(text, { status: 401 });
       }
       const body: unknown = await request.json().catch(() => undefined);
-      const invocation = open(true);
-      await invocations.run(invocation, deps); // Wrong settings fail the request.
-      // A process whose time counts from its start may be too old. The next wake-up finds the work again.
-      if (webClock.now() > invocation.halfway) return new Response(null, { status: 202 });
-      const message = parseMessage(body) ?? { task: 'tick' };
-      const status = await new Promise<number>((respond) => {
-        const running = run(invocation, message, () => respond(202)).finally(() => respond(503));
-        keepAlive(track(invocation, running));
-        if (message.task !== 'tick') respond(202);
-      });
-      return new Response(null, { status });
+      const { apps, message } = route(body, { task: 'tick' });
+      const statuses = await runAll(apps, (app) => app.accept(message));
+      return new Response(null, { status: Math.max(...statuses) });
     },
     /** Serves a delivery of the queue. Without the secret, the queue is not used. */
     serveQueue: async (request: Request): Promise<Response> => {
       if (queue === undefined) return new Response('Not found', { status: 404 });
-      const invocation = open(true);
       return await queue.receive(request, async (payload) => {
-        const message = parseMessage(payload) ?? WAKE;
-        if (message.task !== 'wake' || !(await post(message)))
-          await track(invocation, run(invocation, message));
+        const { apps, message } = route(payload, WAKE);
+        await runAll(apps, (app) => app.deliver(message));
       });
     },
   };
@@ -294,12 +329,13 @@ function parseMessage(body: unknown): Message | undefined {
  * Signs each message, and runs only signed ones: a host hides the queue's route only if its trigger is set up. A message returns
  * to the deployment that has sent it, so a new secret loses none.
  */
-function withSignatures(queue: MessageQueue, secret: string): MessageQueue {
+function withSignatures(queue: MessageQueue, secret: string, name?: string): MessageQueue {
   const key = `leasehold-queue ${secret}`;
-  const sign = async (message: QueueMessage): Promise<QueueMessage> => ({
-    ...message,
-    payload: await signJwt({ message: message.payload }, key),
-  });
+  const sign = async (given: QueueMessage): Promise<QueueMessage> => {
+    const named = { app: name, ...given };
+    const message = { ...(named.payload as Message), app: named.app };
+    return { ...named, payload: await signJwt({ message }, key) };
+  };
   return {
     send: async (messages) => await queue.send(await Promise.all(messages.map(sign))),
     receive: (request, run) =>

@@ -12,6 +12,8 @@ import { OVERHEAD_SECONDS } from '../../../shared/lib/limits.ts';
 import { checkCount, settingError } from '../../../shared/lib/settings.ts';
 import { webClock, webIds } from '../../../shared/lib/web-ports.ts';
 import type { RecoveredJobs } from '../../../shared/worker/policy.ts';
+import { joinApps } from '../../apps.ts';
+import type { Apps } from '../../apps.ts';
 import { parseMount } from '../../http/mount.ts';
 import { getDevToken, getWorkerName } from '../../leasehold.ts';
 import { createJsonLogger } from '../../logger.ts';
@@ -19,6 +21,7 @@ import { isBuild } from '../node/build.ts';
 import { createNodeJobs, isDevServer } from '../node/leasehold.ts';
 import type { NodeJobs, NodeOptions } from '../node/leasehold.ts';
 import { createFunctionHost } from './function-host.ts';
+import type { Receiver } from './function-host.ts';
 import { detectHost } from './hosts.ts';
 
 export interface ServerlessOptions<
@@ -45,6 +48,8 @@ export interface ServerlessJobs<
   /** The route that Vercel Queues call. It responds with 404 without `vercelQueues` or `CRON_SECRET`. */
   readonly queueRoute: { readonly POST: (request: Request) => Promise<Response> };
 }
+
+type App = Receiver & Pick<NodeJobs, 'fetch'>;
 
 /** What all copies of the app in this process share. */
 interface Shared {
@@ -92,6 +97,8 @@ export function createServerlessJobs<const List extends readonly Job[]>(
     throw settingError('url', 'must be a URL such as https://www.example.com, or false');
   const toCron = (path = '/leasehold'): string => `${parseMount(path)?.api ?? ''}/cron`;
   const functions = createFunctionHost({
+    name: options.name,
+    getApps: () => apps,
     deps: () => getDeps(),
     log: guardLogger(options.logger, createJsonLogger()),
     waitUntil:
@@ -120,6 +127,14 @@ export function createServerlessJobs<const List extends readonly Job[]>(
     sweeps: env['VERCEL_ENV'] === 'production',
   });
 
+  const own: App = { ...functions.receiver, fetch: (request) => jobs.fetch(request) };
+  const isTest = env['NODE_ENV'] === 'test' && host === undefined;
+  const apps: Apps<App> = joinApps(
+    options,
+    { key: 'serverless', routesBy: ['name', 'path'], isTest },
+    own,
+  );
+
   const key = Symbol.for(`leasehold.v1.instance ${options.name} ${toCron(options.path)}`);
   const shared = ((globalThis as Record<symbol, Shared | undefined>)[key] ??= {
     id: webIds.uuidv7().slice(-8),
@@ -129,6 +144,7 @@ export function createServerlessJobs<const List extends readonly Job[]>(
   const instance = `${host?.name ?? 'function'}/${shared.id}`;
   const name = isFunction && { workerName: getWorkerName(instance, options, env) };
   const { jobs, getDeps } = createNodeJobs<List>(options, {
+    apps,
     options: ['waitUntil', 'maxDuration', 'url'],
     isDev,
     isInRequest: functions.isInRequest,
@@ -142,8 +158,13 @@ export function createServerlessJobs<const List extends readonly Job[]>(
     }),
     platform: (...args) =>
       shared.platform ?? { ...functions.platform(...args), ...name, recovered: shared.recovered },
-    serve: (request, path) =>
-      new URL(request.url).pathname === toCron(path) ? functions.serveCron(request) : undefined,
+    serve: (request, path) => {
+      const { pathname } = new URL(request.url);
+      // The cron keeps its usual address when the apps move to paths below it.
+      if (pathname === toCron(path) || pathname === toCron()) return functions.serveCron(request);
+      const app = apps.byPath(pathname);
+      return app === own ? undefined : app?.fetch(request);
+    },
   });
   return {
     ...jobs,

@@ -34,13 +34,13 @@ export const vercelQueues: Extension = {
   },
 };
 
-function toVercelMessage({ payload, at, key }: QueueMessage) {
-  const deployment = process.env['VERCEL_DEPLOYMENT_ID'];
-  if (at === undefined) return { payload, ...(key && { idempotencyKey: `${deployment}-${key}` }) };
+function toVercelMessage({ payload, app, at, key }: QueueMessage) {
+  const scope = `${process.env['VERCEL_DEPLOYMENT_ID']}${app ? `-${encodeURIComponent(app)}` : ''}`;
+  if (at === undefined) return { payload, ...(key && { idempotencyKey: `${scope}-${key}` }) };
   const now = webClock.now() / 1000;
   const latest = (Math.floor(now / DAY_SECONDS) + MAX_DELAY_DAYS) * DAY_SECONDS;
   const second = Math.min(Math.floor(at / 1000), latest);
   const delaySeconds = Math.max(0, Math.floor(second - now));
   const retentionSeconds = delaySeconds + DAY_SECONDS;
-  return { payload, delaySeconds, retentionSeconds, idempotencyKey: `${deployment}-${second}` };
+  return { payload, delaySeconds, retentionSeconds, idempotencyKey: `${scope}-${second}` };
 }

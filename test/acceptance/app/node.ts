@@ -15,9 +15,13 @@ const jobs = leasehold({
   ...(WAKE_URL && { wakeUrl: WAKE_URL }),
   ...(EVENTS_URL && { use: [relay({ url: EVENTS_URL, secrets: [EVENTS_KEY], allowHttp: true })] }),
 });
+const outlet = shop.openOutlet((options) =>
+  leasehold({ ...options, wakeUrl: WAKE_URL && `${WAKE_URL}/outlet` }),
+);
 const { path = '/leasehold' } = shop.options as { readonly path?: string };
 
 if (ROLE === 'worker') {
+  await outlet?.start(JSON.parse(START_OPTIONS) as StartOptions);
   const running = await jobs.start(JSON.parse(START_OPTIONS) as StartOptions);
   process.once('SIGTERM', () => {
     void running.stop({ timeout: STOP_TIMEOUT as '10 s' }).then(() => process.exit());
@@ -41,5 +45,6 @@ async function respond(incoming: IncomingMessage): Promise<Response> {
     headers: headers as Record<string, string>,
     body: body.length > 0 ? body : null,
   });
+  if (outlet && url.startsWith('/leasehold/outlet')) return outlet.fetch(request);
   return url.startsWith(path) ? jobs.fetch(request) : shop.handle(request, jobs);
 }

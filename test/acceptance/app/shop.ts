@@ -128,13 +128,25 @@ interface Jobs {
 
 const tenants = new AsyncLocalStorage<string | undefined>();
 
+const OUTLET = {
+  name: 'outlet',
+  path: '/leasehold/outlet',
+  database: (env: Record<string, string | undefined>) => env['OUTLET_DATABASE_URL'],
+} as const;
+
 export function createShop(
-  env: Partial<Record<'SHOP_SETTINGS' | 'LEASEHOLD_AUTH_SECRET', string | undefined>>,
+  env: Partial<
+    Record<'SHOP_SETTINGS' | 'OUTLET_DATABASE_URL' | 'LEASEHOLD_AUTH_SECRET', string | undefined>
+  >,
 ) {
   const settings = JSON.parse(env.SHOP_SETTINGS ?? '{}') as ShopSettings;
   const { maxConcurrency, jobsPerInvocation, release } = settings;
   const all = [...defineJobs(settings), ...(release ? defineTradeJobs(release) : [])];
+  let outlet: Jobs | undefined;
   return {
+    /** With `OUTLET_DATABASE_URL`, creates a second app. It gets the requests with the header `x-app: outlet`. */
+    openOutlet: <App extends Jobs>(create: (options: typeof OUTLET & { jobs: Job[] }) => App) =>
+      env.OUTLET_DATABASE_URL ? (outlet = create({ ...OUTLET, jobs: all })) : undefined,
     /** For `leasehold()`. */
     options: {
       name: 'shop',
@@ -155,7 +167,8 @@ export function createShop(
       ...settings.options,
     },
     /** Serves `POST /jobs`. Any other request gets a greeting, and does not touch Leasehold. */
-    handle: async (request: Request, jobs: Jobs): Promise<Response> => {
+    handle: async (request: Request, main: Jobs): Promise<Response> => {
+      const jobs = (request.headers.get('x-app') === 'outlet' && outlet) || main;
       if (request.method !== 'POST') return new Response('Welcome to the shop.');
       if (settings.needsSecret && request.headers.get('x-secret') !== env.LEASEHOLD_AUTH_SECRET)
         return new Response('LEASEHOLD_AUTH_SECRET is not that of this deployment.', {

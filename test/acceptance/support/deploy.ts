@@ -1,5 +1,8 @@
+import { json } from 'node:stream/consumers';
+import pg from 'pg';
 import { afterAll, beforeAll, expect, onTestFinished } from 'vitest';
 import { createTestDatabase, type TestDatabase } from '../../support/database.ts';
+import { startLoopbackServer } from '../../support/loopback-server.ts';
 import type { Order } from '../app/shop.ts';
 import { createApi, type Api } from './api.ts';
 import { startDatabaseProxy, type DatabaseProxy } from './database-proxy.ts';
@@ -106,6 +109,21 @@ async function startShop<D extends Deployment>(
       await expect.poll(() => select(UNFINISHED), POLLING).toEqual([]);
     },
   };
+}
+
+/** Begins a transaction, in which the shop runs statements through `txUrl`. */
+export async function openTransaction(db: TestDatabase) {
+  const client = new pg.Client(db.pgUrl);
+  const server = await startLoopbackServer();
+  onTestFinished(() => client.end().then(() => server.close()));
+  await client.connect();
+  await client.query('begin');
+  server.serve((request, response) => {
+    void json(request)
+      .then((statement) => client.query(statement as pg.QueryConfig))
+      .then(({ rows }) => response.end(JSON.stringify(rows)));
+  });
+  return { client, txUrl: server.url('/') };
 }
 
 const UNFINISHED = `

@@ -1,3 +1,5 @@
+import { createHash } from 'node:crypto';
+
 import {
   ConflictException,
   CreateScheduleCommand,
@@ -38,7 +40,7 @@ export function scheduler(options: PartOptions<SchedulerOptions>): LambdaExtensi
       const [, partition, , , account] = settings.roleArn.split(':');
       const prefix = `arn:${partition}:lambda:${env['AWS_REGION']}:${account}:function:`;
       const functionArn = (workerFunction.startsWith('arn:') ? '' : prefix) + workerFunction;
-      return (time) => createSchedule({ ...settings, functionArn }, time);
+      return (time, app) => createSchedule({ ...settings, functionArn }, time, app);
     },
   };
 }
@@ -57,18 +59,20 @@ type WakeTarget = ReturnType<typeof parseOptions> & { readonly functionArn: stri
 let client: SchedulerClient | undefined;
 
 /**
- * Each schedule is named after its time. The first request for a time creates it, the others get a conflict and are done.
+ * Each schedule is named after its time and app. The first request for a time creates it, the others get a conflict and are done.
  * After it has run, the schedule deletes itself.
  *
  * This code never reads, changes or deletes schedules, because Scheduler has no compare-and-set. If two callers moved one
  * schedule, the later time could replace the earlier one. Decision 9 has the numbers.
  */
-async function createSchedule(target: WakeTarget, time: number): Promise<void> {
+async function createSchedule(target: WakeTarget, time: number, app?: string): Promise<void> {
   // `at(…)` has no time zone and no fractions of a second.
   const text = new Date(time).toISOString().slice(0, 19);
+  // A hash, because the name of a schedule is short and allows few characters.
+  const suffix = app ? `-${createHash('sha256').update(app).digest('hex').slice(0, 16)}` : '';
   // The SDK adds a token, so its retry after a lost response creates no second schedule.
   const command = new CreateScheduleCommand({
-    Name: `wake-${text.replaceAll(/[-:]/g, '')}Z`,
+    Name: `wake-${text.replaceAll(/[-:]/g, '')}Z${suffix}`,
     GroupName: target.group,
     ScheduleExpression: `at(${text})`,
     ScheduleExpressionTimezone: 'UTC',
@@ -77,7 +81,7 @@ async function createSchedule(target: WakeTarget, time: number): Promise<void> {
     Target: {
       Arn: target.functionArn,
       RoleArn: target.roleArn,
-      Input: '{"leasehold":"wake"}',
+      Input: JSON.stringify({ leasehold: 'wake', app }),
       DeadLetterConfig: target.deadLetterArn ? { Arn: target.deadLetterArn } : undefined,
       RetryPolicy: RETRIES,
     },

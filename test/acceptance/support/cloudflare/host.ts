@@ -58,6 +58,7 @@ const FILES = {
       }),
     };
     const jobs = leasehold({ ...shop.options, ...JSON.parse(env.LOCATION ?? '{}'), jobs: [...shop.options.jobs, ...Object.values(own)] });
+    shop.openOutlet(leasehold);
     export default jobs.worker({
       async fetch(request) {
         const job = own[new URL(request.url).pathname.slice(1)];
@@ -125,11 +126,19 @@ export async function deployWorker(
   settings: Settings,
   storage: string,
 ): Promise<CloudflareDeployment> {
-  const database = new URL(settings.databaseUrl);
-  const upstream = { host: database.hostname, port: Number(database.port) };
-  const endpoint = await startSqlEndpoint({ upstream }, settings.roundTripMs);
-  database.port = String(endpoint.port);
-  const env = shopVariables({ ...settings, databaseUrl: database.href });
+  const env = shopVariables(settings);
+  const serveOverHttp = async (variable: string): Promise<SqlEndpoint> => {
+    const database = new URL(env[variable] ?? '');
+    const upstream = { host: database.hostname, port: Number(database.port) };
+    const started = await startSqlEndpoint({ upstream }, settings.roundTripMs);
+    database.port = String(started.port);
+    env[variable] = database.href;
+    return started;
+  };
+  const endpoint = await serveOverHttp('DATABASE_URL');
+  const outlet = env['OUTLET_DATABASE_URL']
+    ? await serveOverHttp('OUTLET_DATABASE_URL')
+    : undefined;
   const plan = env['PLAN'] === 'paid' ? PAID_PLAN : FREE_PLAN;
   const waitUntilMs = Number(env['WAIT_UNTIL_MS'] ?? plan.waitUntilMs);
   const limited = withLimits(built, { ...plan, waitUntilMs }, settings.roundTripMs);
@@ -137,7 +146,7 @@ export async function deployWorker(
   const logs: string[] = [];
   const options = { build, env, storage, log: (line: string) => void logs.push(line) };
   let worker = await startWorker(options).catch(async (error: unknown) => {
-    await endpoint.close();
+    await Promise.all([endpoint.close(), outlet?.close()]);
     throw error;
   });
   const { url } = worker;
@@ -162,7 +171,7 @@ export async function deployWorker(
     output: () => logs.join('\n'),
     stop: async () => {
       await worker.stop();
-      await endpoint.close();
+      await Promise.all([endpoint.close(), outlet?.close()]);
     },
   };
 }

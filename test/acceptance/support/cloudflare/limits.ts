@@ -187,7 +187,12 @@ export function enforce(workers: any, limits: Limits, roundTripMs: number) {
   const control = async ({ url, method }: Request): Promise<Response> => {
     if (url.endsWith('/usage')) return Response.json([usage]);
     const objects = workers.exports.LeaseholdTimer;
-    if (url.endsWith('/alarm')) return await objects.getByName('timer').emulatorAlarm(method);
+    if (url.endsWith('/alarm')) {
+      // The Worker is an app without a name, or the shop.
+      const timers = ['timer', 'timer:shop'].map((name) => objects.getByName(name));
+      const alarms = await Promise.all(timers.map((timer) => timer.emulatorAlarm(method)));
+      return Response.json(alarms.filter((alarm) => alarm !== null));
+    }
     const names = [...busy];
     if (method === 'DELETE') {
       busy.clear();
@@ -222,10 +227,9 @@ export function enforce(workers: any, limits: Limits, roundTripMs: number) {
         }
 
         /** Shows the alarm to a test, or loses it. */
-        async emulatorAlarm(method: string): Promise<Response> {
+        async emulatorAlarm(method: string): Promise<number | null> {
           if (method === 'DELETE') await this['ctx'].storage.deleteAlarm();
-          const alarm = await this['ctx'].storage.getAlarm();
-          return Response.json(alarm === null ? [] : [alarm]);
+          return await this['ctx'].storage.getAlarm();
         }
 
         emulatorRestart(): void {

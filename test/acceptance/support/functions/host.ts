@@ -106,6 +106,7 @@ import { leasehold } from 'leasehold/serverless';
 import { createShop } from './shop.ts';
 const shop = createShop(process.env);
 const jobs = leasehold({ ...shop.options, maxDuration: Number(process.env.MAX_DURATION) });
+shop.openOutlet((options) => leasehold({ ...options, maxDuration: Number(process.env.MAX_DURATION) }));
 export default (request) =>
   new URL(request.url).pathname.startsWith('/leasehold') ? jobs.fetch(request) : shop.handle(request, jobs);`;
 

@@ -52,6 +52,7 @@ import { createShop } from './shop.ts';
 const shop = createShop(process.env);
 const wakeUps = scheduler((env) => env.WAKE_GROUP && { group: env.WAKE_GROUP, roleArn: env.WAKE_ROLE_ARN });
 const jobs = leasehold({ ...shop.options, use: [wakeUps] });
+shop.openOutlet?.((options) => leasehold({ ...options, use: [wakeUps] }));
 export const { work } = jobs;
 
 export async function web(event, context) {
