@@ -154,7 +154,7 @@ export function createCore<List extends readonly Job[]>(
     const { runtime, platform } = await getInvocation(purpose);
     return runtime.createDeps(platform);
   };
-  const jobsPorts = { deps: getDeps, ...defined({ flush: host.flush }) };
+  const jobsPorts = { deps: getDeps, hasOthers, ...defined({ flush: host.flush }) };
   const replaceHost: ReplaceHost = (create) => void (replaced = create?.(core.createRuntime));
   const jobs = { ...createJobs<List>(jobsPorts), [REPLACE_HOST]: replaceHost };
   const core: Core<List> = {
