@@ -1,0 +1,1 @@
+create table members (tenant text, email text, welcomed_by text, primary key (tenant, email));
