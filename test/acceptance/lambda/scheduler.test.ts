@@ -43,13 +43,17 @@ beforeEach(() => {
 });
 
 /** Each container has its own memory. Returns the launcher of an invocation, by its event. */
-async function startContainer(variables: Readonly<Record<string, string>> = {}) {
+async function startContainer(variables: Readonly<Record<string, string>> = {}, app?: string) {
   const settings = await readSettings([scheduler(WAKE)], { ...VARIABLES, ...variables });
-  const create = createLaunchers(settings, {
-    clock,
-    config: parseConfig({}),
-    log: new RecordingLog(),
-  });
+  const create = createLaunchers(
+    settings,
+    {
+      clock,
+      config: parseConfig({}),
+      log: new RecordingLog(),
+    },
+    app,
+  );
   return (event?: object) => create(parseWorkEvent(event));
 }
 const startProducer = async () => (await startContainer())();
@@ -63,6 +67,16 @@ test('Scheduler can wake a function that is named by its ARN', async () => {
   const producer = (await startContainer({ LEASEHOLD_WORKER_FUNCTION: functionArn }))();
   await producer.wakeAt(NOON + 60_000);
   expect(JSON.stringify([...service.schedules.values()])).toContain(`"${functionArn}"`);
+});
+
+test('apps that wake at the same time get a schedule each, whatever their names', async () => {
+  const apps = [undefined, 'eu', '@shop/eu '.repeat(7)];
+  for (const app of apps) await (await startContainer({}, app))().wakeAt(NOON + 60_000);
+  expect([...service.schedules.values()]).toMatchObject(
+    apps.map((app) => ({
+      input: { Target: { Input: JSON.stringify({ leasehold: 'wake', app }) } },
+    })),
+  );
 });
 
 describe('B.1 the time of a wake-up', () => {

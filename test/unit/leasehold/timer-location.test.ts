@@ -66,6 +66,17 @@ test.for([
   expect(calls).toEqual([{ ...current, method: 'wakeAt' }]);
 });
 
+test('the timer of a renamed app hands over to the new one, and the log names it', async () => {
+  const logged = vi.spyOn(console, 'error').mockReturnValue();
+  await deploy({ name: '@shop/old', locationHint: 'weur' });
+  await deploy({ name: '@shop/new', locationHint: 'weur' });
+  const [former, current] = calls.splice(0);
+  const { LeaseholdTimer } = (await import(timer)) as TimerModule;
+  await new LeaseholdTimer({ storage: {}, id: { name: former?.name } }).alarm();
+  expect(calls).toEqual([current]);
+  expect(logged.mock.calls.join()).toContain('"event":"app_not_found","app":"@shop/old"');
+});
+
 test('if Cloudflare refuses the jurisdiction, no object is created outside of it', async () => {
   const logged = vi.spyOn(console, 'error').mockReturnValue();
   await Promise.allSettled([deploy({ jurisdiction: 'fedramp' })]);
