@@ -284,6 +284,18 @@ export function acceptanceSuite<D extends Deployment>(host: Host<D>) {
       expect(shop.observer.peak()).toBe(SLOTS);
     });
 
+    test('a job expires in a paused queue', async () => {
+      const shop = await deploy(usual);
+      const pause = (isPaused: boolean) =>
+        shop.select(`select leasehold.set_queue_paused('email', $1, 'ada')`, isPaused);
+      await shop.select(`select leasehold.configure_queue('email', '{}', 'ada')`);
+      await pause(true);
+      await shop.add({ type: 'email.send', name: 'code', options: { expiresIn: '1 s' } });
+      await shop.finish();
+      await pause(false);
+      expect(shop.observer.runs()).toEqual([]);
+    });
+
     test('W.1: the children of one spawn fill maxConcurrency', async () => {
       const shop = await deploy(usual);
       shop.observer.release('order/charge');

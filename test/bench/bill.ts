@@ -9,6 +9,8 @@ import type { Host, Installation, MeteredDeployment, Usage } from '../acceptance
 import { lambdaHost } from '../acceptance/support/lambda/host.ts';
 import { vercelHost } from '../acceptance/support/vercel/host.ts';
 import { packedPackage } from '../package/support/packed-package.ts';
+import { WAITS } from './bill/waiting.ts';
+import type { Figure, Resting, Wait } from './bill/waiting.ts';
 import type { BenchDatabase } from './support/bench-database.ts';
 import type { Bench, BenchContext, BenchResult } from './support/bench.ts';
 
@@ -59,9 +61,18 @@ interface Trial {
   readonly jobs: number;
 }
 type Measured = Trial & Usage & { readonly statements: number };
+type Waited = { readonly host: string; readonly load: string; readonly figure: Figure };
 type TakeTurn = <Value>(work: () => Promise<Value>) => Promise<Value>;
 
-const all = { hosts: Object.keys(HOSTS), loads: LOADS.map(({ name }) => name) };
+/** What all trials of a host share. */
+interface Ground extends BenchContext {
+  readonly host: Host<MeteredDeployment>;
+  readonly installation: Installation<MeteredDeployment>;
+  readonly template: BenchDatabase;
+  readonly takeTurn: TakeTurn;
+}
+
+const all = { hosts: Object.keys(HOSTS), loads: [...LOADS, ...WAITS].map(({ name }) => name) };
 
 export const bill: Bench<{
   hosts: readonly string[];
@@ -69,11 +80,19 @@ export const bill: Bench<{
   roundTripMs: readonly number[];
   /** In a steady load, and in a burst. */
   jobs: number;
+  /** How long an app that waits is watched: at most 220. */
+  seconds: number;
 }> = {
   name: 'bill',
   summary: 'what a job uses of all that a host bills, from a lone job to a burst',
-  full: { ...all, roundTripMs: [5, 30], jobs: 60 },
-  short: { ...all, loads: ['1-per-second', 'five-steps'], roundTripMs: [5], jobs: 3 },
+  full: { ...all, roundTripMs: [5, 30], jobs: 60, seconds: 120 },
+  short: {
+    ...all,
+    loads: ['1-per-second', 'five-steps', 'behind-a-limit'],
+    roundTripMs: [5],
+    jobs: 3,
+    seconds: 5,
+  },
   run: async (context, parameters) => {
     const installations = new Map<Host<MeteredDeployment>, Installation<MeteredDeployment>>();
     let last: Promise<unknown> = Promise.resolve();
@@ -89,16 +108,37 @@ export const bill: Bench<{
       const hosts = parameters.hosts.flatMap((name) => HOSTS[name] ?? []);
       await packedPackage();
       await Promise.all(hosts.map(async (host) => installations.set(host, await host.install())));
-      const trials = LOADS.filter(({ name }) => parameters.loads.includes(name)).flatMap((load) => {
+      const grounds = [...installations].map(([host, installation]) => ({
+        ...context,
+        host,
+        installation,
+        template,
+        takeTurn,
+      }));
+      const isChosen = ({ name }: Load) => parameters.loads.includes(name);
+      const trials = LOADS.filter(isChosen).flatMap((load) => {
         const jobs = load.rate !== undefined || load.isBurst ? parameters.jobs : 1;
-        return [...installations].flatMap(([host, installation]) =>
+        return grounds.flatMap((ground) =>
           parameters.roundTripMs.map((roundTripMs) =>
-            measure(context, installation, template, { host, load, roundTripMs, jobs }, takeTurn),
+            measure(ground, { host: ground.host, load, roundTripMs, jobs }),
           ),
         );
       });
       await Promise.allSettled(trials); // Each stops its deployment, also if another one fails.
-      return report(await Promise.all(trials));
+      const measured = await Promise.all(trials);
+      const roundTripMs = Math.max(...parameters.roundTripMs);
+      const waits = WAITS.filter(isChosen).flatMap((wait) =>
+        wait.hosts.map(async (name) => {
+          const ground = grounds.find(({ host }) => host === HOSTS[name]);
+          if (ground === undefined) return [];
+          const figures = await withDeployment(ground, wait, roundTripMs, (resting) =>
+            wait.measure(resting, name, parameters.seconds),
+          );
+          return figures.map((figure) => ({ host: ground.host.name, load: wait.name, figure }));
+        }),
+      );
+      await Promise.allSettled(waits);
+      return report(measured, (await Promise.all(waits)).flat());
     } finally {
       for (const installation of installations.values()) installation.remove();
       await template.drop();
@@ -106,14 +146,36 @@ export const bill: Bench<{
   },
 };
 
-async function measure(
-  { server, progress }: BenchContext,
-  installation: Installation<MeteredDeployment>,
-  template: BenchDatabase,
-  trial: Trial,
-  takeTurn: TakeTurn,
-): Promise<Measured> {
-  const { host, load, roundTripMs } = trial;
+function measure(ground: Ground, trial: Trial): Promise<Measured> {
+  const { host, takeTurn } = ground;
+  const { load, roundTripMs } = trial;
+  return withDeployment(ground, load, roundTripMs, async (resting, waitForRest) => {
+    const { deployment, statements } = resting;
+    const readMeter = await startMeter(deployment);
+    const run = () => runLoad(resting, trial);
+    const isHeavy = load.isBurst === true || (load.rate ?? 0) > 1;
+    if (!isHeavy) await takeTurn(() => sleep(STAGGER_MS));
+    const requests = await (isHeavy ? takeTurn(run) : run());
+    await waitForRest();
+    const [violation] = await deployment.violations();
+    if (violation !== undefined)
+      throw new Error(`${host.name} ${load.name} has run into a limit: ${violation}`);
+    const used = await readMeter();
+    return {
+      ...trial,
+      ...used,
+      invocations: used.invocations - requests,
+      statements: statements.length,
+    };
+  });
+}
+
+async function withDeployment<Value>(
+  { server, progress, host, installation, template, takeTurn }: Ground,
+  load: Pick<Wait, 'name' | 'settings'>,
+  roundTripMs: number,
+  use: (resting: Resting, waitForRest: () => Promise<void>) => Promise<Value>,
+): Promise<Value> {
   const label = `${host.name} ${load.name} ${roundTripMs} ms`;
   const database = await takeTurn(() => server.database(label.toLowerCase(), template));
   const proxy = await startDatabaseProxy(database.url);
@@ -121,8 +183,9 @@ async function measure(
   try {
     const deployment = await takeTurn(async () => {
       progress.show(`${label}: starting`);
-      const variables = { LEASEHOLD_SAFETY_SWEEP_MINUTES: 'off' };
+      const variables = { LEASEHOLD_SAFETY_SWEEP_MINUTES: 'off', ...load.settings?.variables };
       started = await installation.start({
+        ...load.settings,
         databaseUrl: proxy.url,
         observerUrl: '',
         roundTripMs,
@@ -146,25 +209,10 @@ async function measure(
       }
     };
     await waitForRest(false);
-    const readMeter = await startMeter(deployment);
-    proxy.statements.length = 0;
-    const run = async (): Promise<number> => {
-      progress.show(`${label}: running`);
-      return await runLoad(deployment, database, trial);
-    };
-    const isHeavy = load.isBurst === true || (load.rate ?? 0) > 1;
-    if (!isHeavy) await takeTurn(() => sleep(STAGGER_MS));
-    const requests = await (isHeavy ? takeTurn(run) : run());
-    await waitForRest(true);
-    const [violation] = await deployment.violations();
-    if (violation !== undefined) throw new Error(`${label} has run into a limit: ${violation}`);
-    const used = await readMeter();
-    return {
-      ...trial,
-      ...used,
-      invocations: used.invocations - requests,
-      statements: proxy.statements.length,
-    };
+    const { statements } = proxy;
+    statements.length = 0;
+    progress.show(`${label}: running`);
+    return await use({ deployment, pool: database.pool, statements }, () => waitForRest(true));
   } finally {
     await started?.stop();
     proxy.close();
@@ -174,8 +222,7 @@ async function measure(
 
 /** Resolves with the number of requests when all jobs have succeeded. */
 async function runLoad(
-  deployment: MeteredDeployment,
-  { pool }: BenchDatabase,
+  { deployment, pool }: Resting,
   { host, load, jobs }: Trial,
 ): Promise<number> {
   const orders = Array.from({ length: jobs }, () => ({ ...JOB, ...load.order }));
@@ -192,7 +239,7 @@ async function runLoad(
   return requests.length;
 }
 
-function report(results: readonly Measured[]): BenchResult {
+function report(results: readonly Measured[], waits: readonly Waited[]): BenchResult {
   return {
     tables: [
       {
@@ -224,17 +271,29 @@ function report(results: readonly Measured[]): BenchResult {
             ].map((count) => count / one.jobs),
           ]),
       },
+      {
+        title: 'While no job can start, with the longest round trip',
+        columns: ['host', 'load', 'counted', 'value'],
+        rows: waits.map(({ host, load, figure: [name, value] }) => [host, load, name, value]),
+      },
     ],
-    targets: TARGETS.flatMap(([name, counter, words, bound]) =>
-      results
-        .filter(({ host, load }) => host === HOSTS[name] && load.rate === 1)
-        .map((one) => ({
-          name: `M.1 ${one.host.name}, 1 job a second, ${one.roundTripMs} ms: ${words} per job`,
-          measured: one[counter] / one.jobs,
-          bound,
-          kind: 'most' as const,
-        })),
-    ),
+    targets: [
+      ...TARGETS.flatMap(([name, counter, words, bound]) =>
+        results
+          .filter(({ host, load }) => host === HOSTS[name] && load.rate === 1)
+          .map((one) => ({
+            name: `M.1 ${one.host.name}, 1 job a second, ${one.roundTripMs} ms: ${words} per job`,
+            measured: one[counter] / one.jobs,
+            bound,
+            kind: 'most' as const,
+          })),
+      ),
+      ...waits.flatMap(({ host, load, figure: [name, measured, bound] }) =>
+        bound === undefined
+          ? []
+          : [{ name: `M.1 ${host}, ${load}: ${name}`, measured, bound, kind: 'most' as const }],
+      ),
+    ],
     notes: [
       'These are emulators on one machine, not the real clouds. Each load meets a new deployment after its first tick.',
       `On Lambda, each function has at most ${CONTAINERS} containers, and further invocations wait.`,

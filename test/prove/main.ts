@@ -22,6 +22,7 @@ import { mutations } from './mutations.ts';
 import { outboxBroker } from './outbox-broker.ts';
 import { outbox } from './outbox.ts';
 import { plans } from './plans.ts';
+import { outage, rateLimit } from './quiet-app.ts';
 import { races } from './races.ts';
 import { retryStormExperiment } from './retry-storm.ts';
 import { simulation } from './simulation.ts';
@@ -43,6 +44,8 @@ const EXPERIMENTS: readonly Experiment[] = [
   upgrade,
   apps,
   steps,
+  rateLimit,
+  outage,
 ];
 const CONNECTIONS = 24;
 /** Options with a value. Each experiment reads those that it knows. */

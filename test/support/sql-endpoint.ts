@@ -48,7 +48,7 @@ export type Fault =
   /** Everything is executed and committed. Then the connection breaks, and the response is lost. */
   | { readonly kind: 'drop_after_commit' }
   /** The request is executed after a pause, as if the database had to wake up first, unless the client leaves. */
-  | { readonly kind: 'delay'; readonly ms: number }
+  | { readonly kind: 'delay'; readonly ms: number | (() => number) }
   /** Nothing is executed, and the response has this status and body. */
   | { readonly kind: 'status'; readonly status: number; readonly body?: string }
   /** Everything is executed and committed, but the response breaks off in the middle. */
@@ -139,7 +139,8 @@ async function failBefore(
     });
   }
   if (fault?.kind === 'delay') {
-    await pause(fault.ms, undefined, { signal: gone }).catch(() => {
+    const ms = typeof fault.ms === 'number' ? fault.ms : fault.ms();
+    await pause(ms, undefined, { signal: gone }).catch(() => {
       throw new ClientGoneError();
     });
   }
