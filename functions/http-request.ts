@@ -30,8 +30,8 @@ import { isHostList } from '../shared/lib/targets.ts';
 import { traceHeaders } from '../shared/lib/tracing.ts';
 import { webTimer } from '../shared/lib/web-ports.ts';
 import { signWebhook } from '../shared/lib/webhook.ts';
-import { readOptions } from './extension.ts';
-import type { PartOptions } from './extension.ts';
+import { readOptions } from './app/extension.ts';
+import type { PartOptions } from './app/extension.ts';
 
 export interface HttpRequestOptions {
   /**

@@ -1,5 +1,5 @@
-import { createOpener, isList, toQuery } from '../shared/database/transaction.ts';
-import type { NeonHttp, Transactional, TransactionClient } from '../shared/database/transaction.ts';
+import { createOpener, isList, toQuery } from '../shared/database/adapters.ts';
+import type { NeonHttp, Transactional, TransactionClient } from '../shared/database/adapters.ts';
 import {
   processListOnce,
   processInOrder as applyInOrder,
@@ -28,7 +28,7 @@ import type {
   Work,
 } from '../shared/transaction/transaction.ts';
 import { readAtMost } from './http/body.ts';
-import type { Jobs } from './jobs.ts';
+import type { Jobs } from './app/jobs.ts';
 
 interface WithJobs {
   /** The result of `leasehold()`. With it, the jobs that you add start by themselves, and you can `publish`. */

@@ -19,10 +19,10 @@ import {
   OLDEST_POSTGRES,
   readRelease,
   RETIRED,
-} from './migration-sql.ts';
-import type { Release } from './migration-sql.ts';
+} from '../functions/platforms/node/migrations/sql.ts';
+import type { Release } from '../functions/platforms/node/migrations/sql.ts';
 
-export { migrationSql } from './migration-sql.ts';
+export { migrationSql } from '../functions/platforms/node/migrations/sql.ts';
 
 /** Those of the user or the database are meant for the app. */
 const SETTINGS = ['search_path = pg_catalog, pg_temp', 'statement_timeout = 0', 'lock_timeout = 0'];

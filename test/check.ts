@@ -14,8 +14,8 @@ const TYPED_FOLDERS = [
   'functions/dashboard/client',
   'infra',
   'test',
-  'test/browser',
-  'test/acceptance/cloudflare/workers',
+  'test/dashboard/browser',
+  'test/hosts/cloudflare/workers',
   'docs/examples',
   'docs/examples/tea-shop',
 ];

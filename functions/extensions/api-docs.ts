@@ -1,4 +1,4 @@
-import type { Extension } from '../extension.ts';
+import type { Extension } from '../app/extension.ts';
 import { openapiDocument } from '../http/openapi.ts';
 
 /** The document for each address of the API. Anyone may ask for it, so each further request must cost no more than a copy. */

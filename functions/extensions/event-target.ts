@@ -2,8 +2,8 @@
 import { textSetting } from '../../shared/lib/settings.ts';
 import type { Publisher } from '../../shared/outbox/publish.ts';
 import { relayPass } from '../../shared/outbox/relay.ts';
-import { readOptions } from '../extension.ts';
-import type { Extension, PartOptions, PublisherPorts } from '../extension.ts';
+import { readOptions } from '../app/extension.ts';
+import type { Extension, PartOptions, PublisherPorts } from '../app/extension.ts';
 
 export interface TargetOptions {
   /** The `source` of each CloudEvent: a URI of at most 200 characters, such as `/orders`. Default: `/leasehold`. */

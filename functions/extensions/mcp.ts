@@ -3,7 +3,7 @@ import * as z from 'zod';
 import { LeaseholdError } from '../../shared/lib/errors.ts';
 import type { JsonValue } from '../../shared/lib/json.ts';
 import { SCOPES } from '../../shared/lib/names.ts';
-import type { Extension } from '../extension.ts';
+import type { Extension } from '../app/extension.ts';
 import { readJson } from '../http/body.ts';
 import type { Route } from '../http/route.ts';
 import { createApiCaller } from '../mcp/api-call.ts';

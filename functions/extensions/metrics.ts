@@ -1,5 +1,5 @@
-import { METRICS_API } from '../../shared/metrics/api.ts';
-import type { Extension } from '../extension.ts';
+import { METRICS_API } from '../../shared/api/metrics.ts';
+import type { Extension } from '../app/extension.ts';
 import { toRoutes } from '../http/operations.ts';
 
 /**

@@ -14,7 +14,7 @@ import {
 import { cloudEventAttributes, cloudEventHeaders } from '../../shared/outbox/cloud-events.ts';
 import type { PublishedEvent } from '../../shared/outbox/events.ts';
 import type { Publisher, PublishOutcome } from '../../shared/outbox/publish.ts';
-import type { Extension, PartOptions } from '../extension.ts';
+import type { Extension, PartOptions } from '../app/extension.ts';
 import { defineTarget, SOURCE } from './event-target.ts';
 import type { TargetOptions } from './event-target.ts';
 

@@ -9,7 +9,7 @@ import {
 import { createHttpPublisher } from '../../shared/outbox/publish.ts';
 import type { HttpFormat } from '../../shared/outbox/publish.ts';
 import { relayPass } from '../../shared/outbox/relay.ts';
-import type { Extension, PartOptions } from '../extension.ts';
+import type { Extension, PartOptions } from '../app/extension.ts';
 import { defineTarget, SOURCE } from './event-target.ts';
 import type { TargetOptions } from './event-target.ts';
 

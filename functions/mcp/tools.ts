@@ -2,17 +2,17 @@
 import * as z from 'zod';
 
 import { toCallRequest } from '../../shared/api/calls.ts';
-import { CLAIM_API } from '../../shared/claims/api.ts';
+import { CLAIM_API } from '../../shared/api/claims.ts';
 import { describeProblem, PROBLEM_ADVICE } from '../../shared/health/problems.ts';
-import { JOB_API } from '../../shared/jobs/api.ts';
-import { LEASE_API } from '../../shared/leases/api.ts';
+import { JOB_API } from '../../shared/api/jobs.ts';
+import { LEASE_API } from '../../shared/api/leases.ts';
 import { integer, jobId, queueName } from '../../shared/lib/fields.ts';
 import type { JsonObject } from '../../shared/lib/json.ts';
 import { MAX_PAGE_SIZE } from '../../shared/lib/limits.ts';
-import { DEAD_JOB_API } from '../../shared/escalation/api.ts';
+import { DEAD_JOB_API } from '../../shared/api/escalation.ts';
 import type { Overview } from '../../shared/queues/schemas.ts';
-import { STATS_API } from '../../shared/stats/api.ts';
-import { STEP_API } from '../../shared/steps/api.ts';
+import { STATS_API } from '../../shared/api/stats.ts';
+import { STEP_API } from '../../shared/api/steps.ts';
 import { FIELD_NOTES } from '../http/openapi.ts';
 import {
   CHANGES,

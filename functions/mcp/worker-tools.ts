@@ -2,8 +2,8 @@
 import * as z from 'zod';
 
 import { toCallRequest } from '../../shared/api/calls.ts';
-import { claimFields, leasedJob } from '../../shared/claims/api.ts';
-import { LEASE_API } from '../../shared/leases/api.ts';
+import { claimFields, leasedJob } from '../../shared/api/claims.ts';
+import { LEASE_API } from '../../shared/api/leases.ts';
 import { invalidRequest } from '../../shared/lib/errors.ts';
 import { integer, queueName, reportedText, uuidText } from '../../shared/lib/fields.ts';
 import type { JsonObject } from '../../shared/lib/json.ts';

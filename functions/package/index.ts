@@ -32,7 +32,7 @@ export type {
   ListedSchedule,
   Schedules,
   ScheduleStatus,
-} from '../manage-types.ts';
+} from '../app/manage-types.ts';
 export type { ScheduleOptions, ScheduleWriter } from '../../shared/schedules/write.ts';
 export type { JobKey } from '../../shared/jobs/keys.ts';
 export type {
@@ -76,7 +76,7 @@ export type {
   StepOptions,
 } from '../../shared/steps/types.ts';
 export type { SignalUrlOptions, WatchToken } from '../../shared/output/tokens.ts';
-export type { Jobs } from '../jobs.ts';
+export type { Jobs } from '../app/jobs.ts';
 export type { Stored } from '../../shared/lib/values.ts';
 export type { RunDueOptions, RunDueResult } from '../../shared/dispatch/run-due.ts';
 export { LeaseholdError } from '../../shared/lib/errors.ts';

@@ -2,5 +2,5 @@
 export { leasehold } from '../platforms/serverless/next.ts';
 export type { NextJobs } from '../platforms/serverless/next.ts';
 export type { ServerlessOptions } from '../platforms/serverless/leasehold.ts';
-export type { Running, StartOptions } from '../resident.ts';
+export type { Running, StartOptions } from '../app/resident.ts';
 export type { Visitor } from '../http/route.ts';

@@ -1,5 +1,5 @@
 /** `leasehold/node`: jobs in a server process. */
 export { leasehold } from '../platforms/node/leasehold.ts';
 export type { NodeJobs, NodeOptions } from '../platforms/node/leasehold.ts';
-export type { Running, StartOptions } from '../resident.ts';
+export type { Running, StartOptions } from '../app/resident.ts';
 export type { Visitor } from '../http/route.ts';

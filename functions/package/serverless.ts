@@ -1,5 +1,5 @@
 /** `leasehold/serverless`: jobs on any host with `fetch` and `waitUntil`. */
 export { leasehold } from '../platforms/serverless/leasehold.ts';
 export type { ServerlessJobs, ServerlessOptions } from '../platforms/serverless/leasehold.ts';
-export type { Running, StartOptions } from '../resident.ts';
+export type { Running, StartOptions } from '../app/resident.ts';
 export type { Visitor } from '../http/route.ts';

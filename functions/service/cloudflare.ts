@@ -1,4 +1,4 @@
-import { createJsonLogger } from '../logger.ts';
+import { createJsonLogger } from '../app/logger.ts';
 import { leasehold } from '../package/cloudflare.ts';
 import { OPTIONS } from './options.ts';
 

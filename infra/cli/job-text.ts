@@ -9,7 +9,7 @@ import {
   UNDONE_BY,
 } from '../../shared/health/wait-reason.ts';
 import { isJsonObject } from '../../shared/lib/json.ts';
-import type { LogLine } from '../../shared/output/api.ts';
+import type { LogLine } from '../../shared/api/output.ts';
 import type { Cli } from './cli.ts';
 import {
   durationText,

@@ -9,8 +9,11 @@
  */
 import pg from 'pg';
 
-import { readPublicRoutines, readRoutines } from '../routines.ts';
-import type { RoutineAccess } from '../routines.ts';
+import {
+  readPublicRoutines,
+  readRoutines,
+} from '../../functions/platforms/node/migrations/routines.ts';
+import type { RoutineAccess } from '../../functions/platforms/node/migrations/routines.ts';
 import type { Addresses } from './addresses.ts';
 import { LOCAL, writeRoute } from './routes.ts';
 import { listArguments, readSqlFile, readSqlFolder, rowType } from './signatures.ts';

@@ -1,5 +1,5 @@
 /** All calls in one list, for the OpenAPI document and the command line. The app doesn't load it, because it brings the metrics. */
-import { METRICS_API } from '../metrics/api.ts';
+import { METRICS_API } from './metrics.ts';
 import type { Method, Operation } from './operation.ts';
 import { SUBJECTS } from './subjects.ts';
 

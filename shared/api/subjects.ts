@@ -1,16 +1,16 @@
-import { CLAIM_API } from '../claims/api.ts';
-import { SERVICE_API } from '../dispatch/api.ts';
-import { CHANGE_API, LOG_API } from '../history/api.ts';
-import { JOB_API } from '../jobs/api.ts';
-import { LEASE_API } from '../leases/api.ts';
-import type { METRICS_API } from '../metrics/api.ts';
-import { OUTBOX_API } from '../outbox/api.ts';
-import { OUTPUT_API } from '../output/api.ts';
-import { DEAD_JOB_API, ESCALATION_API } from '../escalation/api.ts';
-import { QUEUE_API } from '../queues/api.ts';
-import { SCHEDULE_API } from '../schedules/api.ts';
-import { STATS_API } from '../stats/api.ts';
-import { STEP_API } from '../steps/api.ts';
+import { CLAIM_API } from './claims.ts';
+import { SERVICE_API } from './dispatch.ts';
+import { CHANGE_API, LOG_API } from './history.ts';
+import { JOB_API } from './jobs.ts';
+import { LEASE_API } from './leases.ts';
+import type { METRICS_API } from './metrics.ts';
+import { OUTBOX_API } from './outbox.ts';
+import { OUTPUT_API } from './output.ts';
+import { DEAD_JOB_API, ESCALATION_API } from './escalation.ts';
+import { QUEUE_API } from './queues.ts';
+import { SCHEDULE_API } from './schedules.ts';
+import { STATS_API } from './stats.ts';
+import { STEP_API } from './steps.ts';
 
 /** The calls that every deployment has, under their headings in the OpenAPI document. Those for beginners come first. */
 export const SUBJECTS = {

@@ -1,5 +1,5 @@
 import type { CallName } from '../api/calls.ts';
-import type { LeasedJob } from '../claims/api.ts';
+import type { LeasedJob } from '../api/claims.ts';
 import { attemptError } from '../jobs/attempt-error.ts';
 import { orOn } from './connection.ts';
 import type {

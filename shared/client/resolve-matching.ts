@@ -1,5 +1,5 @@
 /** The loop behind bulk retries and discards, for the dashboard and the command line. */
-import type { DryRun, Resolved } from '../escalation/api.ts';
+import type { DryRun, Resolved } from '../api/escalation.ts';
 
 /**
  * One call of `retryMatching` or `discardMatching` changes a limited number of jobs. This repeats it until all are done.

@@ -1,5 +1,5 @@
 /** The worker of `shared/worker/` over the HTTP API. */
-import type { LeasedJob } from '../claims/api.ts';
+import type { LeasedJob } from '../api/claims.ts';
 import type { AttemptContext, HandlerJob } from '../handlers/context.ts';
 import type { JobDefinition } from '../handlers/define-job.ts';
 import { pickChain } from '../jobs/middleware.ts';

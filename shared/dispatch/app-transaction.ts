@@ -6,8 +6,8 @@
  * - Each statement announces the commit (`announce_commit.sql`), and the timer is set before the call returns. So the dispatcher
  *   finds the jobs if the transaction takes longer, or if the producer is dead or frozen by then.
  */
-import { errorWithState, resultRows, toAdapter } from '../database/transaction.ts';
-import type { Transaction } from '../database/transaction.ts';
+import { errorWithState, resultRows, toAdapter } from '../database/adapters.ts';
+import type { Transaction } from '../database/adapters.ts';
 import type { Changed } from '../jobs/changed.ts';
 import { waitAtMost } from '../lib/async.ts';
 import { LeaseholdError } from '../lib/errors.ts';

@@ -3,7 +3,7 @@
  *
  * The context has three parts: `AttemptContext` comes from the worker, `Steps` from `shared/steps/`, and the rest from the app.
  */
-import type { NeonHttp, Transactional, TransactionOptions } from '../database/transaction.ts';
+import type { NeonHttp, Transactional, TransactionOptions } from '../database/adapters.ts';
 import type { Publish } from '../jobs/define-event.ts';
 import type { Enqueue } from '../jobs/enqueue.ts';
 import type { Chain, EnqueueMiddleware } from '../jobs/middleware.ts';

@@ -13,8 +13,8 @@
  *
  * receive.ts reads an event from a request. functions/inbox.ts has the public functions, for the drivers that apps use.
  */
-import { errorWithState, resultRows } from '../database/transaction.ts';
-import type { Statement, Transaction } from '../database/transaction.ts';
+import { errorWithState, resultRows } from '../database/adapters.ts';
+import type { Statement, Transaction } from '../database/adapters.ts';
 import { LeaseholdError } from '../lib/errors.ts';
 
 /**

@@ -6,7 +6,7 @@
  * `key` is stored, and wakes and cancels jobs (migrations/routines/steps/keyed_events.sql). Any other
  * event has no row of its own: its jobs name it in their headers, and share a tag.
  */
-import type { TxOption } from '../database/transaction.ts';
+import type { TxOption } from '../database/adapters.ts';
 import type { StandardSchema } from '../lib/standard-schema.ts';
 import type { Enqueued } from './enqueue.ts';
 

@@ -12,8 +12,8 @@
  */
 import { AUTOCOMMIT, selectList } from '../database/call-sql.ts';
 import { NO_GRANT, toEventError } from '../database/errors.ts';
-import { errorWithState } from '../database/transaction.ts';
-import type { TxOption } from '../database/transaction.ts';
+import { errorWithState } from '../database/adapters.ts';
+import type { TxOption } from '../database/adapters.ts';
 import { LeaseholdError } from '../lib/errors.ts';
 import type { Sql } from '../lib/ports.ts';
 import { createAsyncScope } from '../lib/web-ports.ts';

@@ -135,7 +135,7 @@ export function createMemoryStore(): MetricsStore {
   };
 }
 
-/** All metrics at one moment. Times are ISO 8601; `shared/metrics/api.ts` converts them to ages. */
+/** All metrics at one moment. Times are ISO 8601; `shared/api/metrics.ts` converts them to ages. */
 export interface Metrics extends Problems {
   /** How long the database took to read the metrics. */
   readonly read_ms: number;

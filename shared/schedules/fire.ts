@@ -5,7 +5,7 @@ import type { PayloadRules } from '../jobs/payload.ts';
 import { inParallel } from '../lib/async.ts';
 import { errorFields, LeaseholdError } from '../lib/errors.ts';
 import type { Logger, Random, Sql } from '../lib/ports.ts';
-import type { Schedule, ScheduleSummary } from './api.ts';
+import type { Schedule, ScheduleSummary } from '../api/schedules.ts';
 import { slotJobId, slotsToFire, slotTimes, withEarlierCrons } from './slots.ts';
 import type { EarlierCron, SchedulePause } from './slots.ts';
 

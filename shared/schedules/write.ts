@@ -6,7 +6,7 @@
  */
 import * as z from 'zod';
 
-import type { Statement } from '../database/transaction.ts';
+import type { Statement } from '../database/adapters.ts';
 import type { Changed } from '../jobs/changed.ts';
 import { createNewJob } from '../jobs/enqueue.ts';
 import type { AnyJob, JobInput } from '../jobs/enqueue.ts';

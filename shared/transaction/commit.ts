@@ -1,6 +1,6 @@
 /** `ctx.transaction` and `ctx.finish`: a step, or the end of the job, commits with the app's rows. It loads on first use. */
-import { errorWithState, isList } from '../database/transaction.ts';
-import type { NeonHttp, Statement } from '../database/transaction.ts';
+import { errorWithState, isList } from '../database/adapters.ts';
+import type { NeonHttp, Statement } from '../database/adapters.ts';
 import { JobStopped } from '../jobs/errors.ts';
 import { toStorableResult } from '../jobs/payload.ts';
 import { LeaseLost } from '../leases/handler-result.ts';

@@ -2,7 +2,7 @@
  * Turns an event into what the database stores: a job for each listener, and with `outbox` an event for the relay. See
  * define-event.ts for an overview. Only an app that publishes loads this file.
  */
-import type { Statement } from '../database/transaction.ts';
+import type { Statement } from '../database/adapters.ts';
 import type { EventRequest } from '../jobs/define-event.ts';
 import type { DefinedOptions } from '../jobs/defined-options.ts';
 import type { JobRequest } from '../jobs/enqueue.ts';

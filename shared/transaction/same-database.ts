@@ -2,8 +2,8 @@
  * With one app per database, it is easy to pass a transaction of one to the app of another. The job would be stored in the first,
  * and the second would be woken for it. So both connections say where they are. URLs can't tell, because of poolers.
  */
-import { checkOpen, resultRows, sendList, toAdapter, toQuery } from '../database/transaction.ts';
-import type { NeonHttp, Transaction } from '../database/transaction.ts';
+import { checkOpen, resultRows, sendList, toAdapter, toQuery } from '../database/adapters.ts';
+import type { NeonHttp, Transaction } from '../database/adapters.ts';
 import { waitAtMost } from '../lib/async.ts';
 import { LeaseholdError } from '../lib/errors.ts';
 import type { Sql, Timer } from '../lib/ports.ts';

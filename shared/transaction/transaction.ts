@@ -18,7 +18,7 @@ import {
   resultRows,
   sendList,
   toQuery,
-} from '../database/transaction.ts';
+} from '../database/adapters.ts';
 import type {
   NeonHttp,
   PoolLimit,
@@ -26,7 +26,7 @@ import type {
   Statement,
   Transaction,
   TransactionClient,
-} from '../database/transaction.ts';
+} from '../database/adapters.ts';
 import { toJobsJson } from '../jobs/batch.ts';
 import type { Changed } from '../jobs/changed.ts';
 import type { EventRequest, Publish, Published } from '../jobs/define-event.ts';

@@ -1,14 +1,14 @@
 /** Counts what hosts bill. Each load gets a deployment of its own. They take turns at the processor, and wait together. */
 import { setTimeout as sleep } from 'node:timers/promises';
 import { migrate } from '../../infra/migrate.ts';
-import type { Order } from '../acceptance/app/shop.ts';
-import { cloudflare } from '../acceptance/support/cloudflare/host.ts';
-import { startDatabaseProxy } from '../acceptance/support/database-proxy.ts';
-import { addJobs, startMeter } from '../acceptance/support/host.ts';
-import type { Host, Installation, MeteredDeployment, Usage } from '../acceptance/support/host.ts';
-import { lambdaHost } from '../acceptance/support/lambda/host.ts';
-import { vercelHost } from '../acceptance/support/vercel/host.ts';
-import { packedPackage } from '../package/support/packed-package.ts';
+import type { Order } from '../hosts/acceptance/app/shop.ts';
+import { cloudflare } from '../hosts/support/cloudflare/host.ts';
+import { startDatabaseProxy } from '../hosts/support/database-proxy.ts';
+import { addJobs, startMeter } from '../hosts/support/host.ts';
+import type { Host, Installation, MeteredDeployment, Usage } from '../hosts/support/host.ts';
+import { lambdaHost } from '../hosts/support/lambda/host.ts';
+import { vercelHost } from '../hosts/support/vercel/host.ts';
+import { packedPackage } from '../hosts/package/support/packed-package.ts';
 import { WAITS } from './bill/waiting.ts';
 import type { Figure, Resting, Wait } from './bill/waiting.ts';
 import type { BenchDatabase } from './support/bench-database.ts';

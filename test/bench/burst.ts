@@ -1,12 +1,12 @@
 import { setTimeout as sleep } from 'node:timers/promises';
 import { migrate } from '../../infra/migrate.ts';
-import { cloudflare } from '../acceptance/support/cloudflare/host.ts';
-import { addJobs } from '../acceptance/support/host.ts';
-import type { Deployment, Host, Installation } from '../acceptance/support/host.ts';
-import { COLD_START_MS, lambdaHost } from '../acceptance/support/lambda/host.ts';
-import { nodeHost } from '../acceptance/support/node.ts';
-import { startObserver, type Observer, type Run } from '../acceptance/support/observer.ts';
-import { vercelHost } from '../acceptance/support/vercel/host.ts';
+import { cloudflare } from '../hosts/support/cloudflare/host.ts';
+import { addJobs } from '../hosts/support/host.ts';
+import type { Deployment, Host, Installation } from '../hosts/support/host.ts';
+import { COLD_START_MS, lambdaHost } from '../hosts/support/lambda/host.ts';
+import { nodeHost } from '../hosts/support/node.ts';
+import { startObserver, type Observer, type Run } from '../hosts/support/observer.ts';
+import { vercelHost } from '../hosts/support/vercel/host.ts';
 import type { BenchDatabase } from './support/bench-database.ts';
 import type { Bench, BenchContext, BenchResult, Target } from './support/bench.ts';
 

@@ -3,11 +3,11 @@ import { chromium } from 'playwright-core';
 import type { Browser } from 'playwright-core';
 
 import { migrate } from '../../infra/migrate.ts';
-import { chromiumBinary, NO_CHROMIUM } from '../browser/support/chromium-binary.ts';
-import { AGENT_HOSTS, installAgent } from '../examples/support/agent-app.ts';
-import type { AgentHost, InstalledAgent } from '../examples/support/agent-app.ts';
-import { readParts, send, waitUntilReady } from '../examples/support/chat-page.ts';
-import { startModelServer, type Reply } from '../output/support/anthropic.ts';
+import { chromiumBinary, NO_CHROMIUM } from '../dashboard/browser/support/chromium-binary.ts';
+import { AGENT_HOSTS, installAgent } from '../hosts/examples/support/agent-app.ts';
+import type { AgentHost, InstalledAgent } from '../hosts/examples/support/agent-app.ts';
+import { readParts, send, waitUntilReady } from '../hosts/examples/support/chat-page.ts';
+import { startModelServer, type Reply } from '../engine/output/support/anthropic.ts';
 import type { Bench, BenchContext, Target } from './support/bench.ts';
 import { median } from './support/stats.ts';
 

@@ -1,5 +1,5 @@
 import { uuidv7 } from 'uuidv7';
-import { buffers, explain } from '../sql/support/explained.ts';
+import { buffers, explain } from '../support/sql/explained.ts';
 import type { Bench, BenchResult } from './support/bench.ts';
 import type { BenchDatabase } from './support/bench-database.ts';
 import { claimTimes, fillTo, topUp } from './support/measure-work.ts';

@@ -1,7 +1,7 @@
 import pg from 'pg';
 import { setUpRouter } from '../../infra/router/set-up-router.ts';
-import { startCluster } from '../router/support/cluster.ts';
-import { NO_PLPROXY, runsRouterTests } from '../router/support/plproxy.ts';
+import { startCluster } from '../hosts/router/support/cluster.ts';
+import { NO_PLPROXY, runsRouterTests } from '../hosts/router/support/plproxy.ts';
 import { BATCHED, PLAIN } from './feature-cost/features.ts';
 import { openBackendTime } from './job-cost/backend-time.ts';
 import type { Bench } from './support/bench.ts';

@@ -27,8 +27,8 @@ export const txBench: Bench<{ openMs: number; repeats: number }> = {
   short: { openMs: 20, repeats: 1 },
   run: async ({ server }, { openMs, repeats }) => {
     // Loaded here, so that other benchmarks don't carry ten libraries.
-    const { openDriver } = await import('../transaction/support/drivers.ts');
-    const { HOSTS } = await import('../transaction/support/hosts.ts');
+    const { openDriver } = await import('../engine/transaction/support/drivers.ts');
+    const { HOSTS } = await import('../engine/transaction/support/hosts.ts');
     let onStart: (time: number) => void;
     const job = defineJob({ type: 'mail', run: () => onStart(performance.now()) });
     const results: { host: string; library: string; times: number[] }[] = [];

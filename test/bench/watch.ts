@@ -5,11 +5,11 @@ import type { Browser } from 'playwright-core';
 import { watch } from '../../functions/package/client.ts';
 import type { WatchToken } from '../../functions/package/client.ts';
 import { migrate } from '../../infra/migrate.ts';
-import { startDatabaseProxy } from '../acceptance/support/database-proxy.ts';
-import { chromiumBinary, NO_CHROMIUM } from '../browser/support/chromium-binary.ts';
-import { AGENT_HOSTS, installAgent } from '../examples/support/agent-app.ts';
-import { PLAIN_AGENT } from '../examples/support/plain-agent.ts';
-import { startModelServer } from '../output/support/anthropic.ts';
+import { startDatabaseProxy } from '../hosts/support/database-proxy.ts';
+import { chromiumBinary, NO_CHROMIUM } from '../dashboard/browser/support/chromium-binary.ts';
+import { AGENT_HOSTS, installAgent } from '../hosts/examples/support/agent-app.ts';
+import { PLAIN_AGENT } from '../hosts/examples/support/plain-agent.ts';
+import { startModelServer } from '../engine/output/support/anthropic.ts';
 import type { Bench, BenchContext, Target } from './support/bench.ts';
 import { median } from './support/stats.ts';
 

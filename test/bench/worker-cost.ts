@@ -25,7 +25,7 @@ interface Subject {
 const SUBJECTS: readonly Subject[] = [
   {
     name: 'fetch',
-    entry: 'test/acceptance/cloudflare/workers/fetch-only.ts',
+    entry: 'test/hosts/cloudflare/workers/fetch-only.ts',
     calls: {
       [EMPTY]: { path: '/empty' },
       'fetch only: add': { path: '/add' },
@@ -34,7 +34,7 @@ const SUBJECTS: readonly Subject[] = [
   },
   {
     name: 'driver',
-    entry: 'test/acceptance/cloudflare/workers/driver-only.ts',
+    entry: 'test/hosts/cloudflare/workers/driver-only.ts',
     calls: {
       'driver only: add': { path: '/add' },
       [CONTROL]: { path: '/run', runsJob: true },
@@ -42,7 +42,7 @@ const SUBJECTS: readonly Subject[] = [
   },
   {
     name: 'app',
-    entry: 'test/acceptance/cloudflare/workers/small-app.ts',
+    entry: 'test/hosts/cloudflare/workers/small-app.ts',
     calls: {
       'jobs.enqueue: add': { path: '/add' },
       [MEASURED]: { path: '/run', runsJob: true },

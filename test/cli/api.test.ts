@@ -6,7 +6,7 @@ import { text } from 'node:stream/consumers';
 import { uuidv7 } from 'uuidv7';
 import { afterAll, expect, onTestFinished, test } from 'vitest';
 
-import { readIfPresent } from '../tidy/source-files.ts';
+import { readIfPresent } from '../../infra/generate/source-files.ts';
 import { createCliHarness } from './support/cli-harness.ts';
 
 const cli = await createCliHarness();

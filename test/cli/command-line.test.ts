@@ -11,8 +11,8 @@ import { jwtVerify } from 'jose';
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 
 import { EXIT } from '../../infra/cli/errors.ts';
-import { createSilentProgram } from '../docs/tables/commands.ts';
-import { readIfPresent, ROOT } from '../tidy/source-files.ts';
+import { createSilentProgram } from '../../infra/generate/reference/commands.ts';
+import { readIfPresent, ROOT } from '../../infra/generate/source-files.ts';
 import { createCliHarness } from './support/cli-harness.ts';
 import type { CliHarness } from './support/cli-harness.ts';
 

@@ -6,7 +6,7 @@ import { join } from 'node:path';
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 
 import type { Finding } from '../../infra/cli/doctor/finding.ts';
-import { LEASEHOLD_AUTH_SECRET, signToken } from '../routes/support/app-harness.ts';
+import { LEASEHOLD_AUTH_SECRET, signToken } from '../api/support/app-harness.ts';
 import { askDoctor, createDoctorHarness } from './support/ask-doctor.ts';
 import type { Report } from './support/ask-doctor.ts';
 import type { CliHarness } from './support/cli-harness.ts';

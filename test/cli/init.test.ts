@@ -1,4 +1,4 @@
-/** What `leasehold init` writes, and what it leaves alone. test/recipes/first-job.test.ts runs the apps. */
+/** What `leasehold init` writes, and what it leaves alone. test/hosts/recipes/first-job.alone.test.ts runs the apps. */
 import {
   mkdirSync,
   mkdtempSync,
@@ -17,8 +17,8 @@ import { unstable_readConfig as readConfig } from 'wrangler';
 import { findRecipe, STACKS } from '../../infra/cli/init/recipes.ts';
 import { runCommandLine } from '../../infra/cli/program.ts';
 import { findWorkspace } from '../../infra/dev/state-folder.ts';
-import { TEMPLATES } from '../recipes/support/templates.ts';
-import { readIfPresent, ROOT } from '../tidy/source-files.ts';
+import { TEMPLATES } from '../hosts/recipes/support/templates.ts';
+import { readIfPresent, ROOT } from '../../infra/generate/source-files.ts';
 
 type Files = Readonly<Record<string, string>>;
 const PAGE = 'start-frameworks.md';
@@ -97,7 +97,7 @@ test('each recipe that init can write has a template, so a test follows the star
   const names = STACKS.filter(({ page, headings }) =>
     findRecipe(page, headings.at(-1))?.commands.some((line) => line.includes('leasehold dev ')),
   ).map(({ headings }) => headings.at(-1) ?? 'Next.js');
-  expect(new Set(Object.keys(TEMPLATES)), 'See test/recipes/support/templates.ts').toEqual(
+  expect(new Set(Object.keys(TEMPLATES)), 'See test/hosts/recipes/support/templates.ts').toEqual(
     new Set(names),
   );
 });

@@ -8,7 +8,7 @@ import type { ApiResult } from '../../shared/client/connection.ts';
 import { claim, claimBatch, complete, fail } from '../../shared/client/leases.ts';
 import { defineJob } from '../../shared/handlers/define-job.ts';
 import type { Job, JobPage } from '../../shared/jobs/schemas.ts';
-import { startJob } from '../routes/support/steps.ts';
+import { startJob } from '../api/support/steps.ts';
 import { createCliHarness } from './support/cli-harness.ts';
 import type { CliHarness } from './support/cli-harness.ts';
 

@@ -3,7 +3,7 @@ import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 
 import { claim, fail } from '../../shared/client/leases.ts';
 import { MAX_RESOLVED_JOBS } from '../../shared/lib/limits.ts';
-import { dieAfterUndo } from '../routes/support/steps.ts';
+import { dieAfterUndo } from '../api/support/steps.ts';
 import { waitForStableLog } from '../support/stable-log.ts';
 import { createCliHarness } from './support/cli-harness.ts';
 import type { CliHarness } from './support/cli-harness.ts';

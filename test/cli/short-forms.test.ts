@@ -2,7 +2,7 @@ import { uuidv7 } from 'uuidv7';
 import { afterAll, expect, test } from 'vitest';
 
 import { pastTime } from '../../infra/cli/options.ts';
-import { signToken } from '../routes/support/app-harness.ts';
+import { signToken } from '../api/support/app-harness.ts';
 import { createCliHarness } from './support/cli-harness.ts';
 
 const cli = await createCliHarness();

@@ -1,8 +1,8 @@
 /** What the API and the command line say about a job that does not get on. */
 import { afterAll, beforeAll, expect, test } from 'vitest';
 
-import { startJob } from '../routes/support/steps.ts';
-import { addJob, claimJob, report } from '../routes/support/pull.ts';
+import { startJob } from '../api/support/steps.ts';
+import { addJob, claimJob, report } from '../api/support/pull.ts';
 import { advanceClock, readClock } from '../support/clock.ts';
 import { createCliHarness, type CliHarness } from './support/cli-harness.ts';
 

@@ -9,7 +9,7 @@ import {
 } from '../../functions/dashboard/client/health.ts';
 import { LOG_EVENT_TYPES } from '../../shared/history/log.ts';
 import type { Overview, QueueOverview } from '../../shared/queues/schemas.ts';
-import type { Stats } from '../../shared/stats/api.ts';
+import type { Stats } from '../../shared/api/stats.ts';
 import { logEvent } from './support.ts';
 
 const NOW = Date.parse('2030-05-17T12:00:00Z');

@@ -4,7 +4,7 @@ import { expect, onTestFinished, test } from 'vitest';
 import { SharedStream } from '../../functions/dashboard/client/live-stream.ts';
 import { connect } from '../../shared/client/connection.ts';
 import { SILENCE_MS } from '../../shared/client/follow-log.ts';
-import { ManualClock } from '../unit/support/manual-clock.ts';
+import { ManualClock } from '../support/manual-clock.ts';
 
 /** Tabs of one browser. Each stream of their server sends one overview with the cursor `7_j1`, and stays open. */
 function createBrowser() {

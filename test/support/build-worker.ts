@@ -6,7 +6,7 @@ import { unstable_readConfig } from 'wrangler';
 import { ROOT } from '../../infra/dev/state-folder.ts';
 
 /** The entry of the service whose options a test sets in the variable `TUNING`. */
-export const TUNED_SERVICE = 'test/acceptance/cloudflare/workers/tuned-service.ts';
+export const TUNED_SERVICE = 'test/hosts/cloudflare/workers/tuned-service.ts';
 
 /** A built Worker, with the same code and settings that `wrangler deploy` would upload. */
 export interface WorkerBuild {

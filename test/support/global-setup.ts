@@ -9,8 +9,8 @@ import { natsServerBinary, NO_NATS_SERVER } from '../../infra/dev/nats-server.ts
 import { startPostgres, stopLeftoverPostgres } from '../../infra/dev/postgres.ts';
 import { isAlive } from './processes.ts';
 import { migrate } from '../../infra/migrate.ts';
-import { chromiumBinary, NO_CHROMIUM } from '../browser/support/chromium-binary.ts';
-import { NO_PLPROXY, runsRouterTests } from '../router/support/plproxy.ts';
+import { chromiumBinary, NO_CHROMIUM } from '../dashboard/browser/support/chromium-binary.ts';
+import { NO_PLPROXY, runsRouterTests } from '../hosts/router/support/plproxy.ts';
 import { installTestClock } from './clock.ts';
 import { poolerBinary, startPooler } from './pooler.ts';
 import type { TestServer } from './server.ts';

@@ -5,7 +5,7 @@ import { isLoginRejected } from '../../../shared/database/errors.ts';
 import { errorFields, LeaseholdError } from '../../../shared/lib/errors.ts';
 import type { Logger, Sql } from '../../../shared/lib/ports.ts';
 import { settingError, parseSettings, textSetting } from '../../../shared/lib/settings.ts';
-import type { Extension } from '../../extension.ts';
+import type { Extension } from '../../app/extension.ts';
 
 export type Variables = Readonly<Record<string, string | undefined>>;
 

@@ -5,7 +5,7 @@ import type { SqlClient } from '../../../shared/database/driver.ts';
 import { createRedactor, toDatabaseAddress } from '../../../shared/database/errors.ts';
 import type { Sql } from '../../../shared/lib/ports.ts';
 import { webClock, webRandom, webTimer } from '../../../shared/lib/web-ports.ts';
-import { createJsonLogger } from '../../logger.ts';
+import { createJsonLogger } from '../../app/logger.ts';
 
 /**
  * Hyperdrive keeps the rows of each `select` for a minute, and does not see that our SQL functions write. It never keeps a

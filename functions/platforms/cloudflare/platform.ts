@@ -14,8 +14,8 @@ import { setWakeTimer } from '../../../shared/dispatch/wake-timer.ts';
 import type { Env } from '../../../shared/handlers/context.ts';
 import { errorFields, LeaseholdError } from '../../../shared/lib/errors.ts';
 import { REPORT_MARGIN_MS, WAKE_BATCH_MS } from '../../../shared/lib/limits.ts';
-import type { Apps } from '../../apps.ts';
-import type { Runtime } from '../../leasehold.ts';
+import type { Apps } from '../../app/apps.ts';
+import type { Runtime } from '../../app/leasehold.ts';
 import { getObjectAt } from './location.ts';
 import type { Namespace, ObjectLocation } from './location.ts';
 import {

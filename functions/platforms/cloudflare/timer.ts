@@ -13,8 +13,8 @@ import { webClock, webTimer } from '../../../shared/lib/web-ports.ts';
 import { createStoredMetrics } from '../../../shared/metrics/metrics.ts';
 import type { MetricsCache } from '../../../shared/metrics/metrics.ts';
 import type { WatchRequest } from '../../../shared/output/reader.ts';
-import { runAll } from '../../apps.ts';
-import { createJsonLogger } from '../../logger.ts';
+import { runAll } from '../../app/apps.ts';
+import { createJsonLogger } from '../../app/logger.ts';
 import { withLocation } from './location.ts';
 import {
   callWorker,

@@ -1,6 +1,6 @@
 /** A framework's build runs the app's code to prerender pages, often with the database of production. It may only read. */
 import { LeaseholdError } from '../../../shared/lib/errors.ts';
-import type { Purpose } from '../../leasehold.ts';
+import type { Purpose } from '../../app/leasehold.ts';
 
 /** Returns whether Next.js, TanStack Start or React Router builds the app. */
 export function isBuild(): boolean {

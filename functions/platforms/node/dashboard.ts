@@ -7,12 +7,12 @@ import { userInfo } from 'node:os';
 
 import { parseConfig } from '../../../shared/lib/config.ts';
 import { mountedRequest, parseMount } from '../../http/mount.ts';
-import { createCore } from '../../leasehold.ts';
-import type { Invocation } from '../../leasehold.ts';
+import { createCore } from '../../app/leasehold.ts';
+import type { Invocation } from '../../app/leasehold.ts';
 import { createHandler } from './handler.ts';
 import { openDatabase } from './pg.ts';
 import { createForward } from './wake-url.ts';
-import { createIdlePlatform } from '../../resident.ts';
+import { createIdlePlatform } from '../../app/resident.ts';
 import { ensureSchema } from '../../../shared/database/schema.ts';
 import type { Scope } from '../../../shared/lib/names.ts';
 

@@ -1,6 +1,6 @@
 /**
  * `leasehold()` for a long-running process. It can add jobs and serve the dashboard at once. `start` adds a worker
- * (`functions/resident.ts`). A process without one can hand its wake-ups to another (`wake-url.ts`).
+ * (`functions/app/resident.ts`). A process without one can hand its wake-ups to another (`wake-url.ts`).
  */
 import { AsyncLocalStorage } from 'node:async_hooks';
 import { hostname } from 'node:os';
@@ -9,15 +9,15 @@ import type { DispatchDeps, Platform } from '../../../shared/dispatch/platform.t
 import type { Job } from '../../../shared/handlers/define-job.ts';
 import type { TimeLimit } from '../../../shared/handlers/registry.ts';
 import type { Config } from '../../../shared/lib/config.ts';
-import { joinApps } from '../../apps.ts';
-import type { Apps } from '../../apps.ts';
+import { joinApps } from '../../app/apps.ts';
+import type { Apps } from '../../app/apps.ts';
 import { AT_ROOT, mountedRequest, parseMount } from '../../http/mount.ts';
-import type { Jobs } from '../../jobs.ts';
-import { createCore, getWorkerName, isDevelopment, lazy } from '../../leasehold.ts';
-import type { Runtime } from '../../leasehold.ts';
-import type { LeaseholdOptions } from '../../options.ts';
-import { createIdlePlatform, createResident } from '../../resident.ts';
-import type { Running, StartOptions } from '../../resident.ts';
+import type { Jobs } from '../../app/jobs.ts';
+import { createCore, getWorkerName, isDevelopment, lazy } from '../../app/leasehold.ts';
+import type { Runtime } from '../../app/leasehold.ts';
+import type { LeaseholdOptions } from '../../app/options.ts';
+import { createIdlePlatform, createResident } from '../../app/resident.ts';
+import type { Running, StartOptions } from '../../app/resident.ts';
 import { isBuild, rejectWriteInBuild } from './build.ts';
 import { createHandler } from './handler.ts';
 import type { NodeHandler } from './handler.ts';

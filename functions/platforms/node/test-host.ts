@@ -1,8 +1,8 @@
 import { LeaseholdError } from '../../../shared/lib/errors.ts';
 import type { Sql } from '../../../shared/lib/ports.ts';
-import { REPLACE_HOST } from '../../leasehold.ts';
-import type { ReplaceHost } from '../../leasehold.ts';
-import { createIdlePlatform } from '../../resident.ts';
+import { REPLACE_HOST } from '../../app/leasehold.ts';
+import type { ReplaceHost } from '../../app/leasehold.ts';
+import { createIdlePlatform } from '../../app/resident.ts';
 
 /**
  * Gives the `jobs` of any platform this database, and a host that starts nothing. Returns the function that undoes this.

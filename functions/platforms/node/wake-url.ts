@@ -7,7 +7,7 @@ import { MAX_WAKE_QUEUES, WAKE_TIMEOUT_MS } from '../../../shared/lib/limits.ts'
 import type { Logger } from '../../../shared/lib/ports.ts';
 import { settingError } from '../../../shared/lib/settings.ts';
 import { webClock } from '../../../shared/lib/web-ports.ts';
-import { getDevToken } from '../../leasehold.ts';
+import { getDevToken } from '../../app/leasehold.ts';
 
 /** Marks these requests. A process that would forward one again rejects it, because it might go round for ever. */
 export const FORWARDED = 'leasehold-forwarded';

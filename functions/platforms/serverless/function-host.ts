@@ -28,9 +28,9 @@ import {
 import { isUuid } from '../../../shared/lib/names.ts';
 import type { Logger, LogFields } from '../../../shared/lib/ports.ts';
 import { webClock } from '../../../shared/lib/web-ports.ts';
-import { runAll } from '../../apps.ts';
-import type { Apps } from '../../apps.ts';
-import type { MessageQueue, QueueMessage } from '../../extension.ts';
+import { runAll } from '../../app/apps.ts';
+import type { Apps } from '../../app/apps.ts';
+import type { MessageQueue, QueueMessage } from '../../app/extension.ts';
 
 /** An app, as the routes of all apps see it. They have checked the sender. */
 export interface Receiver {

@@ -1,7 +1,7 @@
 import { handleCallback, sendBatch } from '@vercel/queue';
 
 import { webClock } from '../../../shared/lib/web-ports.ts';
-import type { Extension, QueueMessage } from '../../extension.ts';
+import type { Extension, QueueMessage } from '../../app/extension.ts';
 
 /** `vercel.json` names this topic. */
 const TOPIC = 'leasehold';

@@ -3,7 +3,7 @@ import { Option } from 'commander';
 
 import { defined } from '../../../shared/lib/collections.ts';
 import { DEFAULT_PAGE_SIZE, MAX_WAIT_SECONDS } from '../../../shared/lib/limits.ts';
-import type { LogLine } from '../../../shared/output/api.ts';
+import type { LogLine } from '../../../shared/api/output.ts';
 import { ERROR_HELP, findFingerprint, readPages, rejectTypos } from '../cli.ts';
 import type { Cli, PageOptions, Register } from '../cli.ts';
 import { EXIT, notFound, rejected, usageError } from '../errors.ts';

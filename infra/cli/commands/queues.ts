@@ -2,7 +2,7 @@
 import type { CappedCount } from '../../../shared/lib/fields.ts';
 import { describeDelays, describeWait } from '../../../shared/health/wait-reason.ts';
 import type { QueueOverview, SwitchedQueue } from '../../../shared/queues/schemas.ts';
-import type { Stats } from '../../../shared/stats/api.ts';
+import type { Stats } from '../../../shared/api/stats.ts';
 import { describeProblem, type Problem } from '../../../shared/health/problems.ts';
 import type { Cli, Register } from '../cli.ts';
 import { durationText, printable } from '../terminal.ts';

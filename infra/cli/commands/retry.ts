@@ -2,7 +2,7 @@
 import { resolveMatching } from '../../../shared/client/resolve-matching.ts';
 import { defined } from '../../../shared/lib/collections.ts';
 import { MAX_MATCHING_JOBS, MAX_RETRIES_PER_SECOND } from '../../../shared/lib/limits.ts';
-import type { DryRun, Resolved } from '../../../shared/escalation/api.ts';
+import type { DryRun, Resolved } from '../../../shared/api/escalation.ts';
 import { ERROR_HELP, findFingerprint, rejectTypos, wholeId } from '../cli.ts';
 import type { Cli, Register } from '../cli.ts';
 import { EXIT, rejected, usageError } from '../errors.ts';

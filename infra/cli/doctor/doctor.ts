@@ -3,7 +3,7 @@ import { DatabaseFailure, getRemedy } from '../../../shared/database/errors.ts';
 import { parseConfig } from '../../../shared/lib/config.ts';
 import { LeaseholdError } from '../../../shared/lib/errors.ts';
 import { checkRouterDatabases } from '../../router/status.ts';
-import { IS_ROUTER } from '../../migration-sql.ts';
+import { IS_ROUTER } from '../../../functions/platforms/node/migrations/sql.ts';
 import type { Cli } from '../cli.ts';
 import { readSettings } from '../connection.ts';
 import type { Connection, Settings } from '../connection.ts';

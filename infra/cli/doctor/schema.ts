@@ -1,8 +1,13 @@
 /** Checks the schema and its roles, and whether the database is replicated or restored. */
 import { getRemedy, READ_ONLY, WRONG_SETTING } from '../../../shared/database/errors.ts';
 import type { Routines } from '../../../shared/database/routines.ts';
-import { CATALOG_HASH, OLDEST_POSTGRES, readRelease, START_AGAIN } from '../../migration-sql.ts';
-import type { Release } from '../../migration-sql.ts';
+import {
+  CATALOG_HASH,
+  OLDEST_POSTGRES,
+  readRelease,
+  START_AGAIN,
+} from '../../../functions/platforms/node/migrations/sql.ts';
+import type { Release } from '../../../functions/platforms/node/migrations/sql.ts';
 import { getSqlState } from './database.ts';
 import type { Query } from './database.ts';
 import { fail, ok, skipped, warn } from './finding.ts';

@@ -1,6 +1,6 @@
 /** Checks whether the service responds, whether jobs and schedules run, and whether the clocks agree. */
 import type { Routines } from '../../../shared/database/routines.ts';
-import { SERVICE_API } from '../../../shared/dispatch/api.ts';
+import { SERVICE_API } from '../../../shared/api/dispatch.ts';
 import { decodeJwt } from '../../../shared/lib/jwt.ts';
 import { SIGNATURE_TOLERANCE_SECONDS } from '../../../shared/lib/limits.ts';
 import { overview } from '../../../shared/queues/schemas.ts';

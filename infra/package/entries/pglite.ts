@@ -1,3 +1,8 @@
 /** `leasehold/pglite`: tests of your app with a real queue, and without a server. */
-export { createTestQueue } from '../../pglite.ts';
-export type { PGliteDatabase, TestJob, TestQueue, TestQueueOptions } from '../../pglite.ts';
+export { createTestQueue } from '../../../functions/testing/pglite.ts';
+export type {
+  PGliteDatabase,
+  TestJob,
+  TestQueue,
+  TestQueueOptions,
+} from '../../../functions/testing/pglite.ts';

@@ -1,5 +1,5 @@
 -- leasehold.schema_version: the newest migration applied, the oldest code version that can run on it, and the hashes of its
--- routines (see infra/migration-sql.ts).
+-- routines (see functions/platforms/node/migrations/sql.ts).
 -- Each process calls it before its first work, so it also checks the settings that Leasehold cannot work without.
 -- Raises LH0S1 with each wrong setting and its remedy.
 create or replace function leasehold.schema_version(out version int, out oldest_code int, out routines_hash text, out catalog_hash text)

@@ -2,10 +2,10 @@
 import { setTimeout as sleep } from 'node:timers/promises';
 import type pg from 'pg';
 
-import type { Order } from '../../acceptance/app/shop.ts';
-import { addJobs, startMeter } from '../../acceptance/support/host.ts';
-import type { MeteredDeployment, Settings } from '../../acceptance/support/host.ts';
-import type { LambdaDeployment, LambdaOptions } from '../../acceptance/support/lambda/host.ts';
+import type { Order } from '../../hosts/acceptance/app/shop.ts';
+import { addJobs, startMeter } from '../../hosts/support/host.ts';
+import type { MeteredDeployment, Settings } from '../../hosts/support/host.ts';
+import type { LambdaDeployment, LambdaOptions } from '../../hosts/support/lambda/host.ts';
 
 /** A deployment that has had its first tick, and is at rest. */
 export interface Resting {

@@ -7,8 +7,8 @@ import { enqueueBatch } from '../../../shared/jobs/enqueue.ts';
 import type { NewJob } from '../../../shared/jobs/options.ts';
 import type { Sql } from '../../../shared/lib/ports.ts';
 import { claimEvents } from '../../../shared/outbox/relay.ts';
-import { claimJobs } from '../../sql/support/lease-core.ts';
-import type { Lease } from '../../sql/support/lease-core.ts';
+import { claimJobs } from '../../support/sql/lease-core.ts';
+import type { Lease } from '../../support/sql/lease-core.ts';
 import { OWNER as owner } from '../job-cost/loops.ts';
 import {
   BATCH_LEASE_SECONDS as leaseSeconds,

@@ -1,4 +1,4 @@
-import { readRoutines } from '../../../infra/routines.ts';
+import { readRoutines } from '../../../functions/platforms/node/migrations/routines.ts';
 import { callRow } from '../../../shared/database/call-sql.ts';
 import { MAX_RETENTION_ROWS as JOBS } from '../../../shared/lib/limits.ts';
 import { rollUpStats } from '../../../shared/stats/roll-up.ts';

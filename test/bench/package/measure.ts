@@ -10,9 +10,9 @@ import type pg from 'pg';
 
 import { freePort } from '../../../infra/dev/processes.ts';
 import { migrate } from '../../../infra/migrate.ts';
-import { AUTH_SECRET } from '../../acceptance/support/host.ts';
-import { createApp } from '../../package/support/app.ts';
-import type { App } from '../../package/support/app.ts';
+import { AUTH_SECRET } from '../../hosts/support/host.ts';
+import { createApp } from '../../hosts/package/support/app.ts';
+import type { App } from '../../hosts/package/support/app.ts';
 import type { BenchDatabase, BenchServer } from '../support/bench-database.ts';
 import { PEERS } from '../support/peer-module.ts';
 import type { AppOptions, Commands } from './app.ts';

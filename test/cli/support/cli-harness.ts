@@ -13,8 +13,8 @@ import type { Terminal } from '../../../infra/cli/terminal.ts';
 import { createClient } from '../../../shared/client/client.ts';
 import type { Client } from '../../../shared/client/client.ts';
 import { SCOPES } from '../../../shared/lib/names.ts';
-import { createAppHarness, signToken } from '../../routes/support/app-harness.ts';
-import type { AppHarness, HarnessOptions } from '../../routes/support/app-harness.ts';
+import { createAppHarness, signToken } from '../../api/support/app-harness.ts';
+import type { AppHarness, HarnessOptions } from '../../api/support/app-harness.ts';
 
 /** How a command ended: its exit code and its output. */
 export interface CommandResult {

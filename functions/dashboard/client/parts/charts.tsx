@@ -8,7 +8,7 @@ import type {
   Stats,
   StatsTotals,
   WorkerList,
-} from '../../../../shared/stats/api.ts';
+} from '../../../../shared/api/stats.ts';
 import { getEvents, useLive, type Loaded } from '../hooks.ts';
 import { Choice, RANGE_WORDS, RANGES, type Range } from './filters.tsx';
 import { dayText, millis, minuteText, namedCounts, span, wholeNumber } from './format.ts';

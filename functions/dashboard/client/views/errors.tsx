@@ -1,7 +1,7 @@
 import { useEffect, useState } from 'preact/hooks';
 
 import { MAX_STATS_GROUPS } from '../../../../shared/lib/limits.ts';
-import type { ErrorGroup, ErrorGroups } from '../../../../shared/stats/api.ts';
+import type { ErrorGroup, ErrorGroups } from '../../../../shared/api/stats.ts';
 import { go, may } from '../dashboard-state.ts';
 import { useLoaded } from '../hooks.ts';
 import { getTitle, OTHER, Spark, useErrors } from '../parts/charts.tsx';

@@ -1,6 +1,6 @@
 import { useEffect, useState } from 'preact/hooks';
 
-import type { OutboxEventSummary, OutboxMetrics } from '../../../../shared/outbox/api.ts';
+import type { OutboxEventSummary, OutboxMetrics } from '../../../../shared/api/outbox.ts';
 import { REASON } from '../actions.ts';
 import { ask, call, may } from '../dashboard-state.ts';
 import { total } from '../health.ts';

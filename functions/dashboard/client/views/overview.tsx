@@ -1,10 +1,10 @@
 import { useRef } from 'preact/hooks';
 
 import { roughly } from '../../../../shared/health/wait-reason.ts';
-import type { LogEvent } from '../../../../shared/history/api.ts';
+import type { LogEvent } from '../../../../shared/api/history.ts';
 import type { CappedCount } from '../../../../shared/lib/fields.ts';
 import type { Overview, QueueOverview } from '../../../../shared/queues/schemas.ts';
-import type { Stats } from '../../../../shared/stats/api.ts';
+import type { Stats } from '../../../../shared/api/stats.ts';
 import {
   clock,
   go,

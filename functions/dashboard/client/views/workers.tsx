@@ -1,6 +1,6 @@
 import type { ComponentChild } from 'preact';
 
-import type { WorkerList } from '../../../../shared/stats/api.ts';
+import type { WorkerList } from '../../../../shared/api/stats.ts';
 import { clock } from '../dashboard-state.ts';
 import { getEvents, useLive } from '../hooks.ts';
 import { useWorkers } from '../parts/charts.tsx';

@@ -3,7 +3,7 @@ import { EventBridgeClient, PutEventsCommand } from '@aws-sdk/client-eventbridge
 import { parseArguments, textSetting } from '../../../../shared/lib/settings.ts';
 import { cloudEventAttributes, cloudEventJson } from '../../../../shared/outbox/cloud-events.ts';
 import type { Publisher } from '../../../../shared/outbox/publish.ts';
-import type { Extension, PartOptions } from '../../../extension.ts';
+import type { Extension, PartOptions } from '../../../app/extension.ts';
 import { defineTarget, SOURCE } from '../../../extensions/event-target.ts';
 import type { TargetOptions } from '../../../extensions/event-target.ts';
 import { awsFailure, toAwsFailure } from '../sdk.ts';

@@ -7,8 +7,8 @@ import {
 } from '@aws-sdk/client-scheduler';
 
 import { parseArguments, textSetting } from '../../../../shared/lib/settings.ts';
-import { readOptions } from '../../../extension.ts';
-import type { PartOptions } from '../../../extension.ts';
+import { readOptions } from '../../../app/extension.ts';
+import type { PartOptions } from '../../../app/extension.ts';
 import { CLIENT_OPTIONS } from '../sdk.ts';
 import type { LambdaExtension } from '../settings.ts';
 

@@ -7,7 +7,7 @@ import {
   getSubject,
 } from '../../../../shared/outbox/cloud-events.ts';
 import type { Publisher } from '../../../../shared/outbox/publish.ts';
-import type { Extension, PartOptions } from '../../../extension.ts';
+import type { Extension, PartOptions } from '../../../app/extension.ts';
 import { defineTarget, SOURCE } from '../../../extensions/event-target.ts';
 import type { TargetOptions } from '../../../extensions/event-target.ts';
 import { awsFailure } from '../sdk.ts';

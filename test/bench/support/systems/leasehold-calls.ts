@@ -6,8 +6,8 @@ import { sendPrepared } from '../../../../functions/platforms/node/pg.ts';
 import { callRow, callSql } from '../../../../shared/database/call-sql.ts';
 import { createTypeParsers } from '../../../../shared/database/driver.ts';
 import type { Sql, SqlRow, SqlValue } from '../../../../shared/lib/ports.ts';
-import { claimJobs, tryClaim } from '../../../sql/support/lease-core.ts';
-import type { Lease } from '../../../sql/support/lease-core.ts';
+import { claimJobs, tryClaim } from '../../../support/sql/lease-core.ts';
+import type { Lease } from '../../../support/sql/lease-core.ts';
 
 export const QUEUE = 'bench';
 export const BATCH_SIZE = 50;

@@ -1,6 +1,6 @@
 import { useRef, useState } from 'preact/hooks';
 
-import type { Change, ChangePage, LogEvent } from '../../../../../shared/history/api.ts';
+import type { Change, ChangePage, LogEvent } from '../../../../../shared/api/history.ts';
 import { CHANGE_TYPES } from '../../../../../shared/history/log.ts';
 import { stored } from '../../browser-ports.ts';
 import { ask, call, clock, may, session } from '../../dashboard-state.ts';

@@ -1,7 +1,7 @@
 import { useMemo, useState } from 'preact/hooks';
 
 import type { ApiInput } from '../../../../../shared/client/connection.ts';
-import type { LogEvent, PastDashboard } from '../../../../../shared/history/api.ts';
+import type { LogEvent, PastDashboard } from '../../../../../shared/api/history.ts';
 import { LOG_EVENT_TYPES } from '../../../../../shared/history/log.ts';
 import { call, clock, go } from '../../dashboard-state.ts';
 import {

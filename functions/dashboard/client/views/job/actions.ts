@@ -1,11 +1,11 @@
 /** The dialogs that change jobs: one job, the selected ones, or a whole group of errors. */
 import type { SendOptions } from '../../../../../shared/client/connection.ts';
 import { resolveMatching } from '../../../../../shared/client/resolve-matching.ts';
-import type { DryRun, Resolved } from '../../../../../shared/escalation/api.ts';
-import type { RetriesRun } from '../../../../../shared/jobs/api.ts';
+import type { DryRun, Resolved } from '../../../../../shared/api/escalation.ts';
+import type { RetriesRun } from '../../../../../shared/api/jobs.ts';
 import type { Job, JobSummary } from '../../../../../shared/jobs/schemas.ts';
 import { MAX_RESOLVED_JOBS } from '../../../../../shared/lib/limits.ts';
-import type { ErrorGroup } from '../../../../../shared/stats/api.ts';
+import type { ErrorGroup } from '../../../../../shared/api/stats.ts';
 import { nameOfJobs, REASON, stepsAfterRetry, theJobs, type NamedJob } from '../../actions.ts';
 import { newUuid } from '../../browser-ports.ts';
 import {

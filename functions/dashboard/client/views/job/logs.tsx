@@ -4,7 +4,7 @@ import { useEffect, useState } from 'preact/hooks';
 import type { ApiResult } from '../../../../../shared/client/connection.ts';
 import { describeStandstill } from '../../../../../shared/health/wait-reason.ts';
 import type { Job } from '../../../../../shared/jobs/schemas.ts';
-import type { LogLine } from '../../../../../shared/output/api.ts';
+import type { LogLine } from '../../../../../shared/api/output.ts';
 import { call, clock } from '../../dashboard-state.ts';
 import { useResource, useTicks, type Loaded } from '../../hooks.ts';
 import { plural, sentence } from '../../parts/format.ts';

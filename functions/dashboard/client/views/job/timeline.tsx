@@ -1,9 +1,9 @@
 import { useEffect, useMemo, useState } from 'preact/hooks';
 
 import type { ApiResult } from '../../../../../shared/client/connection.ts';
-import type { LogEvent } from '../../../../../shared/history/api.ts';
+import type { LogEvent } from '../../../../../shared/api/history.ts';
 import type { Job, JobStep } from '../../../../../shared/jobs/schemas.ts';
-import type { LogLine } from '../../../../../shared/output/api.ts';
+import type { LogLine } from '../../../../../shared/api/output.ts';
 import { ask, call, clock, may, session } from '../../dashboard-state.ts';
 import { useLoaded, useResource } from '../../hooks.ts';
 import {

@@ -2,7 +2,7 @@ import { useRef, useState } from 'preact/hooks';
 
 import { DELAY_WORDS } from '../../../../../shared/health/wait-reason.ts';
 import type { QueueDocument, QueueOverview } from '../../../../../shared/queues/schemas.ts';
-import type { ErrorGroup, Stats } from '../../../../../shared/stats/api.ts';
+import type { ErrorGroup, Stats } from '../../../../../shared/api/stats.ts';
 import { call, clock, go, may, overview } from '../../dashboard-state.ts';
 import { getProblems } from '../../health.ts';
 import { getEvents, useLive, useResource } from '../../hooks.ts';

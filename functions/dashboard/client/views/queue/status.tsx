@@ -7,7 +7,7 @@ import {
 } from '../../../../../shared/health/problems.ts';
 import { describeDelays, describeWait } from '../../../../../shared/health/wait-reason.ts';
 import type { QueueOverview } from '../../../../../shared/queues/schemas.ts';
-import type { ErrorGroup } from '../../../../../shared/stats/api.ts';
+import type { ErrorGroup } from '../../../../../shared/api/stats.ts';
 import { ask, call, clock, may, notify, notifyError } from '../../dashboard-state.ts';
 import { getTitle } from '../../parts/charts.tsx';
 import { counted, plural, quoted, secondsSince, span } from '../../parts/format.ts';

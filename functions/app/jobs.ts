@@ -1,0 +1,659 @@
+/**
+ * `jobs.*`: what an app calls to add jobs and to follow them. It is the same on every platform.
+ *
+ * Each method calls SQL directly, not the HTTP API. After a commit, it starts the work that has become due (`createStart`).
+ *
+ * `extendContext` gives a running job the same abilities: `ctx.enqueue`, `ctx.publish`, `ctx.transaction` and `ctx.finish`.
+ */
+import type { WatchedJob } from '../../shared/client/watch.ts';
+import { AUTOCOMMIT, callRow, callValue } from '../../shared/database/call-sql.ts';
+import { toEventError } from '../../shared/database/errors.ts';
+import { isList } from '../../shared/database/adapters.ts';
+import type {
+  NeonHttp,
+  Transaction,
+  Transactional,
+  TransactionOptions,
+  TxOption,
+} from '../../shared/database/adapters.ts';
+import type { DispatchDeps } from '../../shared/dispatch/platform.ts';
+import type { RunDueOptions, RunDueResult } from '../../shared/dispatch/run-due.ts';
+import { afterCommit, armDuringEnqueue } from '../../shared/dispatch/wake-ups.ts';
+import type { Env, Hooks } from '../../shared/handlers/context.ts';
+import type { Job } from '../../shared/handlers/define-job.ts';
+import { reportUnlisted } from '../../shared/handlers/registry.ts';
+import { unlessCancelled } from '../../shared/jobs/cancel-guard.ts';
+import type { JobKey } from '../../shared/jobs/keys.ts';
+import type { EventRequest, Publish, Published } from '../../shared/jobs/define-event.ts';
+import {
+  APP,
+  createNewJob,
+  enqueue,
+  enqueueBatch,
+  explainMissingTables,
+  isInCallback,
+  splitTx,
+  toEnqueued,
+} from '../../shared/jobs/enqueue.ts';
+import type { Enqueue, Enqueued, EnqueuedJob, JobRequest } from '../../shared/jobs/enqueue.ts';
+import { JobStopped } from '../../shared/jobs/errors.ts';
+import type {
+  CancelOptions,
+  CancelOutcome,
+  JobDetails,
+  JobResult,
+  ResultOptions,
+} from '../../shared/jobs/job-status.ts';
+import { addThrough } from '../../shared/jobs/middleware.ts';
+import type { NewJob } from '../../shared/jobs/options.ts';
+import { checkStorable, encodePayload } from '../../shared/jobs/payload.ts';
+import type { Job as JobDocument } from '../../shared/jobs/schemas.ts';
+import { checkKnownOptions, errorFields } from '../../shared/lib/errors.ts';
+import type { JsonValue } from '../../shared/lib/json.ts';
+import { MAX_CONCURRENCY } from '../../shared/lib/limits.ts';
+import { isUuid } from '../../shared/lib/names.ts';
+import type { Sql } from '../../shared/lib/ports.ts';
+import { checkCount } from '../../shared/lib/settings.ts';
+import type { Duration } from '../../shared/lib/time.ts';
+import type { WatchToken } from '../../shared/output/tokens.ts';
+import type { QueueOptions } from '../../shared/queues/settings.ts';
+import { deleteQuery, upsertQuery } from '../../shared/schedules/queries.ts';
+import type { SignalOutcome, SignalRow, StepOptions } from '../../shared/steps/types.ts';
+import type {
+  InTransaction,
+  ListResults,
+  Start,
+  TransactionHooks,
+  Work,
+} from '../../shared/transaction/transaction.ts';
+import type {
+  AnswerOutcome,
+  CancelFilter,
+  DeleteResult,
+  DiscardOutcome,
+  JobCounts,
+  ListJobs,
+  PageOptions,
+  QueueList,
+  QueueStatus,
+  ReasonOption,
+  RerunResult,
+  RescheduleOptions,
+  RescheduleOutcome,
+  ResolveJobs,
+  RetryOptions,
+  RetryOutcome,
+  Schedules,
+  StoredPayload,
+} from './manage-types.ts';
+import type * as Manage from './manage.ts';
+
+/** Adds jobs and follows them. */
+export interface Jobs<List extends readonly Job[] = readonly Job[]> extends JobsApi {
+  /** @internal Only a type, for `createClient<typeof jobs>()`. */
+  readonly '~jobs'?: List;
+}
+
+/** It has no type parameter, because an editor would print all jobs of the app in the hover of each call. */
+export interface JobsApi {
+  /**
+   * Adds one job. It starts at once, or at its time. With `{ tx }`, it commits with your open transaction.
+   *
+   * @throws {LeaseholdError} `invalid_request` when the payload does not fit its schema; then nothing was added
+   */
+  readonly enqueue: Enqueue;
+  /**
+   * Adds up to 100,000 jobs in one commit: all of them or none. The result has the same order.
+   *
+   * @throws {LeaseholdError} `invalid_request` for more jobs, or more than 32 MiB of JSON. Neon over HTTP takes 10 MiB
+   */
+  enqueueAll<const Requests extends readonly JobRequest[]>(
+    jobs: Requests,
+    options?: TxOption,
+  ): Promise<ListResults<Requests>>;
+  /**
+   * Publishes an event: adds a job for each listener, all or none (docs/guides/events.md).
+   *
+   * @throws {LeaseholdError} `invalid_request` when the data does not fit the event or a listener; then nothing was added
+   * @example await jobs.publish(userSignedUp, { email });
+   */
+  readonly publish: Publish;
+  /**
+   * Publishes many events in one commit: all of them or none. The limits of `enqueueAll` hold for the jobs of their listeners.
+   *
+   * @throws {LeaseholdError} as `publish` and `enqueueAll` do
+   * @example await jobs.publishAll(users.map(({ email }) => userSignedUp.event({ email })));
+   */
+  publishAll(events: readonly EventRequest[], options?: TxOption): Promise<Published[]>;
+  /** @internal For the transactions of `leasehold/inbox`. */
+  readonly '~hooks': () => Promise<TransactionHooks>;
+  /**
+   * Runs your queries and adds jobs in one transaction, for Neon over HTTP. You get one result per entry.
+   *
+   * @param sql the function that `neon()` returns, or Drizzle on it
+   * @param options those of Neon's `transaction`, such as `isolationLevel`
+   * @example
+   * const [rows, job] = await jobs.transaction(sql, [sql`insert into …`, sendWelcome.job({ to })]);
+   */
+  transaction<const Queries extends readonly unknown[]>(
+    sql: NeonHttp,
+    queries: Queries,
+    options?: object,
+  ): Promise<ListResults<Queries>>;
+  /**
+   * Runs your transaction. Jobs that you add with `enqueue` exist only if it commits, and start by themselves. The same holds
+   * for events that you `publish`. With Neon over HTTP, pass a list of queries and jobs in place of the callback.
+   *
+   * @param db a `pg` Pool, or the client of postgres, Drizzle, Kysely, Prisma, Knex, TypeORM, Sequelize or MikroORM
+   * @param options go to your library, such as its isolation level or time-out
+   * @throws what `run` throws, or a {LeaseholdError} `database_error` if the transaction has failed or ended while `run` went on;
+   *   `database_unavailable` if the pool has no free connection for 15 seconds
+   * @example
+   * await jobs.transaction(db, async (tx, enqueue) => {
+   *   await tx.insert(orders).values(order);
+   *   await enqueue(sendWelcome, { to: order.email });
+   * });
+   */
+  transaction<Db, Value>(
+    db: Db & Transactional<Db>,
+    run: InTransaction<Db, Value>,
+    options?: TransactionOptions<Db>,
+  ): Promise<Value>;
+  /** Reads a job by its id or key, with its state, payload and results. Undefined: there is none. */
+  get<J = unknown>(
+    job: Enqueued<J> | JobKey<J> | string,
+  ): Promise<JobDetails<JobResult<J>, StoredPayload<J>> | undefined>;
+  get<J extends Job>(
+    definition: J,
+    id: string,
+  ): Promise<JobDetails<JobResult<J>, StoredPayload<J>> | undefined>;
+  /**
+   * Waits for a job, and returns what its `run` has returned (docs/guides/results.md). If a newer job replaces it, you
+   * get the result of that one.
+   *
+   * @param job what `enqueue` has returned, or an id. With a definition before it, an id has a typed result too
+   * @throws {JobFailedError} if the job is dead, was cancelled, has expired or needs a person
+   * @throws {ResultTimeoutError} when `timeout` is over. The job goes on
+   * @throws {LeaseholdError} `not_found` if there is no such job
+   * @example const { url } = await jobs.result(await jobs.enqueue(buildReport, { month }), { timeout: '20 s' });
+   */
+  result<J = unknown>(job: Enqueued<J> | string, options?: ResultOptions): Promise<JobResult<J>>;
+  result<J extends Job>(definition: J, id: string, options?: ResultOptions): Promise<JobResult<J>>;
+  /**
+   * Lets a browser follow this job with `useJob` or `watch`: its state, progress, streams and result. Check first that the user
+   * may see it (docs/guides/progress-and-streaming.md). It does not query the database.
+   *
+   * @param job what `enqueue` has returned, or an id
+   * @param expiresIn up to 1 day. Default: `'15 min'`
+   * @throws {LeaseholdError} `config_invalid` without `LEASEHOLD_AUTH_SECRET`
+   * @example return Response.json(await jobs.watchToken(await jobs.enqueue(assistant, { question })));
+   */
+  watchToken<J = unknown>(job: Enqueued<J> | string, expiresIn?: Duration): Promise<WatchToken<J>>;
+  /**
+   * Follows a job on your server, until it has succeeded, was cancelled or is dead. It yields what `watch` yields in a browser, and
+   * reads the database up to ten times per second.
+   *
+   * @param options.signal ends the iteration, but not the job
+   * @throws {LeaseholdError} `not_found` if there is no such job, or an error of the database
+   * @example for await (const { text } of jobs.watch(id)) await updateMessage(text);
+   */
+  watch<J = unknown>(
+    job: Enqueued<J> | string,
+    options?: { readonly signal?: AbortSignal | undefined },
+  ): AsyncGenerator<WatchedJob<JobResult<J>>, void>;
+  /**
+   * Cancels a job and all its descendants. Running ones are asked to stop (docs/guides/cancel-jobs.md).
+   *
+   * @param job its id or key. If a newer job has replaced it, that one is cancelled
+   * @example await jobs.cancel({ job: sendReminder, dedupKey: booking.id }, { unlessStarted: true });
+   */
+  cancel(job: string | JobKey, options?: CancelOptions): Promise<CancelOutcome>;
+  /**
+   * Cancels all unfinished jobs of a tag, a type or a queue, with their descendants.
+   *
+   * @returns how many it has ended or asked to stop, with the matches that they have added meanwhile with `ctx`. Above 1,000,
+   *   workers may take over a part, which is not counted
+   * @throws {LeaseholdError} `invalid_request` for an empty filter, or an undefined field; `not_found` for an unknown queue
+   * @example const count = await jobs.cancelAll({ tag: `import:${id}` }, { reason: 'The wrong file.' });
+   */
+  cancelAll(filter: CancelFilter, options?: ReasonOption): Promise<number>;
+  /**
+   * Sends a signal for `waitFor`. `woken`: the job continues now. `buffered`: a later wait will find the signal. `ended` and
+   * `not_found`: nothing was stored.
+   *
+   * @param to the id of the job, or its queue and dedup key
+   * @param payload up to 64 KiB as JSON. Dates and the other types of `Stored` survive
+   * @param options.id a UUID. If you send a signal again with the same id, nothing changes
+   * @example await jobs.sendSignal({ queue: fulfilOrder.queue, dedupKey: order.id }, 'accepted', { by: 'ada' });
+   */
+  sendSignal(
+    to: string | { readonly queue: string; readonly dedupKey: string },
+    name: string,
+    payload?: unknown,
+    options?: { readonly id?: string },
+  ): Promise<SignalOutcome>;
+  /**
+   * Answers the `askPerson` of a job, as a person does on the dashboard (docs/guides/human-in-the-loop.md). It is safe to repeat.
+   *
+   * @param id the job that asks
+   * @param name that of the question. Inside a loop, `<loop>/<iteration>/<name>`
+   * @param options.by who answers, for the handler and the history. Default: `'app'`
+   * @throws {LeaseholdError} `invalid_request` if the answer is none of the `choices`, or has more than 64 KiB
+   * @example await jobs.answer(id, 'approve', 'yes', { by: user.email });
+   */
+  answer(
+    id: string,
+    name: string,
+    answer: JsonValue,
+    options?: { readonly by?: string },
+  ): Promise<AnswerOutcome>;
+  /**
+   * Finds jobs, the newest first, in pages. With a definition, they have typed payloads.
+   *
+   * @example const { jobs: failed, nextCursor } = await jobs.list(sendMail, { state: 'dead', tag: mailing.id });
+   */
+  readonly list: ListJobs;
+  /**
+   * Retries a dead or escalated job, or up to 1,000. Each gets all its attempts again.
+   *
+   * A failed step runs again only if the handler has called nothing since its error, so the job stays on the branch that it has taken.
+   */
+  readonly retry: ResolveJobs<RetryOptions, RetryOutcome>;
+  /**
+   * Runs a dead or escalated job again as a new job.
+   *
+   * That starts from the first step, with its own id and idempotency keys. It has the same payload and options, and takes over the
+   * dedup, unique and ordering keys. The old job ends as replaced, without `onCancel`. A repeat returns the same new job.
+   *
+   * @example if ((await jobs.retry(id)) === 'error_handled') await jobs.rerun(id);
+   */
+  rerun(id: string, options?: ReasonOption): Promise<RerunResult>;
+  /** Gives up a dead job, or up to 1,000. Each ends as cancelled, and cannot be retried. */
+  readonly discard: ResolveJobs<ReasonOption, DiscardOutcome>;
+  /**
+   * Erases ended and dead jobs with their history (docs/guides/personal-data.md).
+   *
+   * @param jobs an id, up to 1,000 ids, or a tag. Their `onDead` and `onCancel` jobs go too, but not their children
+   * @returns also the jobs that were `kept`. The others no longer hold their `uniqueKey`
+   * @throws {LeaseholdError} `invalid_request` for an empty tag, or a list with something else than ids
+   * @example const { kept } = await jobs.delete({ tag: `user:${id}` }, { reason: 'Erasure request 17.' });
+   */
+  delete(
+    jobs: string | readonly string[] | { readonly tag: string },
+    options?: ReasonOption,
+  ): Promise<DeleteResult>;
+  /** Changes the time or the priority of a pending job. */
+  reschedule(job: string | JobKey, options: RescheduleOptions): Promise<RescheduleOutcome>;
+  /**
+   * No more jobs of this queue start. Running jobs continue, and you can still add jobs. False: it was paused already.
+   *
+   * @param queue its name, or the definition of one of its jobs
+   * @throws {LeaseholdError} `not_found`, with the most similar name
+   */
+  pauseQueue(queue: string | Pick<Job, 'queue'>, options?: ReasonOption): Promise<boolean>;
+  /** Lets the jobs of a paused queue start again. False: it was not paused. */
+  resumeQueue(queue: string | Pick<Job, 'queue'>, options?: ReasonOption): Promise<boolean>;
+  /**
+   * Counts the unfinished jobs of a queue by their state. Each count stops at 1,000.
+   *
+   * @example const { due, running } = await jobs.countJobs(sendMail);
+   */
+  countJobs(queue: string | Pick<Job, 'queue'>): Promise<JobCounts>;
+  /** Reads the settings of a queue, and whether it is paused. Undefined: it does not exist yet. */
+  getQueue(queue: string | Pick<Job, 'queue'>): Promise<QueueStatus | undefined>;
+  /** Lists all queues in pages, sorted by name. */
+  listQueues(options?: PageOptions): Promise<QueueList>;
+  /**
+   * Creates a queue or changes its settings. What you leave out keeps its value, and `null` removes a limit.
+   *
+   * @throws {LeaseholdError} `invalid_request` naming the setting
+   * @example await jobs.configureQueue(sendMail, { concurrency: 5, rateLimit: { jobs: 100, per: '1 min' } });
+   */
+  configureQueue(queue: string | Pick<Job, 'queue'>, settings: QueueOptions): Promise<QueueStatus>;
+  /** Creates, reads, pauses and deletes schedules, such as one per customer (docs/guides/manage-jobs-in-code.md). */
+  readonly schedules: Schedules;
+  /** Starts all work that is due. Call it after the commit when you add jobs by plain SQL. */
+  wake(): Promise<void>;
+  /**
+   * Runs all jobs that are due in this process, also those that fall due meanwhile, and then returns. For scripts, tests and
+   * schedulers of your own. A failed job does not make it throw.
+   *
+   * @throws {LeaseholdError} if the database fails, is not migrated, or belongs to another environment
+   * @example const { succeeded, failed, nextRunAt } = await jobs.runDue({ stopAfter: '50 s' });
+   */
+  runDue(options?: RunDueOptions): Promise<RunDueResult>;
+}
+
+interface JobsPorts {
+  /** Checks the settings, so that wrong ones fail before anything is written. During a framework's build, only reads are allowed. */
+  deps(purpose?: 'read'): Promise<DispatchDeps>;
+  /** Whether this process has another app, whose transactions could be passed to this one by mistake. */
+  hasOthers?(): boolean;
+  /** Waits for the wake-ups, on platforms that stop the process with the response. */
+  flush?(): Promise<void>;
+}
+
+const loadTokens = () => import('../../shared/output/tokens.ts');
+const loadTransaction = () => import('../../shared/transaction/transaction.ts');
+const loadCommit = () => import('../../shared/transaction/commit.ts');
+const loadResult = () => import('../../shared/jobs/result.ts');
+
+/** Creates what `leasehold()` returns on every platform. */
+export function createJobs<List extends readonly Job[]>(ports: JobsPorts): Jobs<List> {
+  const enqueueAll = async (
+    requests: readonly JobRequest[],
+    options: TxOption = {},
+  ): Promise<Enqueued[]> => {
+    // With `tx` in place of `{ tx }`, or under another name, the jobs would silently survive a rollback.
+    checkKnownOptions('enqueueAll', options, ['tx']);
+    const { deps, sql, start } = await openWriter(ports, options.tx);
+    const jobs = await Promise.all(requests.map((request) => request['~newJob']()));
+    if (jobs.length === 0) return [];
+    return await addThrough(deps.enqueueHooks, jobs, async (all) => {
+      const watchdog = armDuringEnqueue(deps, all);
+      const added = await explainMissingTables(enqueueBatch(sql, { jobs: all, ...APP }));
+      await start({ added, watchdog });
+      return added.map(toEnqueued);
+    });
+  };
+  const read = async (job_id: string): Promise<JobDocument | null> =>
+    await callValue<'get_job', JobDocument | null>((await ports.deps('read')).sql, 'get_job', {
+      job_id,
+      explain: false,
+    });
+  return {
+    ...createManagement(ports),
+    enqueueAll: enqueueAll as Jobs['enqueueAll'],
+    ...createAdders(ports),
+    transaction: async (db: unknown, work: Work, options?: unknown) => {
+      const deps = await depsToWrite(ports);
+      const hooks = { ...createHooks(ports, deps), options };
+      const check = await createDatabaseCheck(ports, deps);
+      if (isList(work)) await check?.overHttp(db as NeonHttp);
+      const { runTransaction, runTransactionList } = await loadTransaction();
+      return (await (isList(work)
+        ? runTransactionList(db as NeonHttp, work, hooks)
+        : runTransaction(db, work, hooks, check?.beforeCommit))) as never;
+    },
+    publishAll: async (events, options = {}) => {
+      checkKnownOptions('publishAll', options, ['tx']);
+      const { deps, sql, start } = await openWriter(ports, options.tx);
+      const { publishAll } = await import('../../shared/transaction/publish-all.ts');
+      return await publishAll(sql, events, { ...createHooks(ports, deps), start });
+    },
+    '~hooks': async () => createHooks(ports, await depsToWrite(ports)),
+    get: async (...args: unknown[]) =>
+      (await (await loadResult()).getDetails(await ports.deps('read'), read, args)) as never,
+    result: async (...args: unknown[]) =>
+      (await (await loadResult()).waitForResult(await ports.deps('read'), read, args)) as never,
+    watchToken: async (...args) =>
+      await (await loadTokens()).createWatchToken(await ports.deps('read'), ...args),
+    async *watch(...args) {
+      yield* (await import('./watch.ts')).watchJob(await ports.deps('read'), ...args);
+    },
+    cancel: async (...args) => {
+      const deps = await depsToWrite(ports);
+      const { cancelTarget } = await import('../../shared/jobs/cancel.ts');
+      return await cancelTarget(deps, createStart(ports, deps), ...args);
+    },
+    sendSignal: async (to, name, payload, options = {}) => {
+      checkKnownOptions('sendSignal', options, ['id']);
+      const { id } = options;
+      if (typeof to === 'string' && !isUuid(to)) return 'not_found';
+      checkStorable({ id, to, name });
+      const [text, payload_types] = payload === undefined ? [] : encodePayload(name, payload);
+      const deps = await ports.deps();
+      const input = {
+        name,
+        payload: text,
+        payload_types,
+        signal_id: id ?? deps.ids.uuidv7(),
+        autocommit: true,
+        ...APP,
+      };
+      const sent: SignalRow = await (typeof to === 'string'
+        ? callRow(deps.sql, 'signal', { ...input, job_id: to })
+        : callRow(deps.sql, 'signal_by_key', {
+            ...input,
+            queue: to.queue,
+            dedup_key: to.dedupKey,
+          }));
+      await createStart(ports, deps)({ queues: sent.is_due ? [sent.queue] : [] });
+      return sent.outcome;
+    },
+    runDue: async (options = {}) => {
+      checkKnownOptions('runDue', options, ['concurrency', 'stopAfter']);
+      checkCount('concurrency', options.concurrency, MAX_CONCURRENCY);
+      const { runDue } = await import('../../shared/dispatch/run-due.ts');
+      return await runDue(await ports.deps(), options);
+    },
+    wake: async () => {
+      const deps = await ports.deps();
+      deps.feed.changed();
+      afterCommit(deps, { dispatch: true });
+      await ports.flush?.();
+    },
+  };
+}
+
+/** For calls that may cancel or replace a job. The database adds an `onCancel` job only if it is declared, so declare it first. */
+async function depsToWrite(ports: JobsPorts): Promise<DispatchDeps> {
+  const deps = await ports.deps();
+  await deps.declared?.applyOnCancel?.(deps);
+  return deps;
+}
+
+/** The apps that have logged `enqueue_outside_transaction`. */
+const WARNED = new WeakSet<DispatchDeps['handlers']>();
+
+/** Returns where a call writes its jobs, and how it starts them: in the app's transaction, or in one of its own. */
+async function openWriter(
+  ports: JobsPorts,
+  tx: TxOption['tx'],
+): Promise<{ deps: DispatchDeps; sql: Sql; start: Start }> {
+  if (tx) {
+    const deps = await ports.deps();
+    const { useAppTransaction } = await import('../../shared/dispatch/app-transaction.ts');
+    const writer = await useAppTransaction(deps, tx, createStart(ports, deps), !!ports.flush);
+    await (await createDatabaseCheck(ports, deps))?.inTransaction(tx);
+    return { deps, ...writer };
+  }
+  // Inside a transaction's callback, a job without `tx` is usually a mistake, but it can be deliberate. So it only warns.
+  const isInside = isInCallback();
+  const deps = await depsToWrite(ports);
+  if (isInside && !WARNED.has(deps.handlers)) {
+    WARNED.add(deps.handlers);
+    deps.log.warn('enqueue_outside_transaction', {
+      advice: 'This job exists even if the transaction around it rolls back. Pass { tx }.',
+    });
+  }
+  return { deps, sql: deps.sql, start: createStart(ports, deps) };
+}
+
+/** It costs a statement, so the only app of a process goes without. */
+async function createDatabaseCheck(ports: JobsPorts, deps: DispatchDeps) {
+  if (!ports.hasOthers?.()) return undefined;
+  return (await import('../../shared/transaction/same-database.ts')).checkSameDatabase(deps);
+}
+
+/** @param guard wraps the database for a running job, so that it adds nothing after its cancel */
+function createAdders(
+  ports: JobsPorts,
+  guard = (sql: Sql) => sql,
+): Pick<Jobs, 'enqueue' | 'publish'> {
+  return {
+    enqueue: async (job, ...given) => {
+      const [tx, args] = splitTx(given);
+      const { deps, sql: unguarded, start } = await openWriter(ports, tx);
+      const newJob = await createNewJob(job, args);
+      return await addThrough(deps.enqueueHooks, [newJob], async ([one]) => {
+        const sql = guard(unguarded);
+        const { enqueueTogether } = deps.platform;
+        const watchdog = armDuringEnqueue(deps, [one as NewJob]);
+        // Don't batch with a `tx` or a guard, which belong to one caller, or with the app's own id, which may wait for a lock.
+        const added = await explainMissingTables(
+          enqueueTogether && sql === deps.sql && args[1]?.id === undefined
+            ? enqueueTogether(one as NewJob)
+            : enqueue(sql, { job: one as NewJob, ...APP }),
+        );
+        await start({ added: [added], watchdog });
+        return toEnqueued(added);
+      });
+    },
+    publish: async (event, ...given) => {
+      const [tx, args] = splitTx(given);
+      const { deps, sql: unguarded, start } = await openWriter(ports, tx);
+      const hooks = createHooks(ports, deps);
+      const alone: Transaction = {
+        run: ({ text, values }) => guard(unguarded).query(`${text} ${AUTOCOMMIT}`, values),
+      };
+      const added: EnqueuedJob[] = [];
+      const { publishIn } = await loadTransaction();
+      const published = await publishIn(alone, event.event(...args), hooks, added).catch(
+        (error: unknown) => {
+          throw toEventError(error);
+        },
+      );
+      await start({
+        added,
+        relay: published.outbox !== undefined,
+        dispatch: !!event['~options'].key,
+      });
+      return published;
+    },
+  };
+}
+
+/** The calls that do what the dashboard can. Their code loads on first use. */
+function createManagement(ports: JobsPorts) {
+  const call = async <Value>(
+    run: (manage: typeof Manage, app: Manage.App) => Promise<Value>,
+    purpose?: 'read',
+  ) => {
+    const deps = await ports.deps(purpose);
+    return await run(await import('./manage.ts'), { deps, start: createStart(ports, deps) });
+  };
+  type Overloaded = 'list' | 'retry' | 'discard';
+  const overloaded = (name: Overloaded, purpose?: 'read') => (first: never, options?: object) =>
+    call<unknown>((manage, app) => manage[name](app, first, options), purpose);
+  return {
+    list: overloaded('list', 'read') as Jobs['list'],
+    retry: overloaded('retry') as Jobs['retry'],
+    discard: overloaded('discard') as Jobs['discard'],
+    rerun: (...args) => call((manage, app) => manage.rerun(app, ...args)),
+    cancelAll: (...args) => call((manage, app) => manage.cancelAll(app, ...args)),
+    delete: (...args) => call((manage, app) => manage.deleteJobs(app, ...args)),
+    answer: (...args) => call((manage, app) => manage.answer(app, ...args)),
+    reschedule: (...args) => call((manage, app) => manage.reschedule(app, ...args)),
+    pauseQueue: (...args) => call((manage, app) => manage.setQueuePaused(app, true, ...args)),
+    resumeQueue: (...args) => call((manage, app) => manage.setQueuePaused(app, false, ...args)),
+    countJobs: (queue) => call((manage, app) => manage.countJobs(app, queue), 'read'),
+    getQueue: (queue) => call((manage, app) => manage.getQueue(app, queue), 'read'),
+    listQueues: (options) => call((manage, app) => manage.listQueues(app, options), 'read'),
+    configureQueue: (...args) => call((manage, app) => manage.configureQueue(app, ...args)),
+    schedules: {
+      upsert: (...args) => call((manage, app) => manage.upsertSchedule(app, ...args)),
+      get: (name) => call((manage, app) => manage.getSchedule(app, name), 'read'),
+      list: (options) => call((manage, app) => manage.listSchedules(app, options), 'read'),
+      pause: (name) => call((manage, app) => manage.setSchedulePaused(app, true, name)),
+      resume: (name) => call((manage, app) => manage.setSchedulePaused(app, false, name)),
+      delete: (name) => call((manage, app) => manage.deleteSchedule(app, name)),
+      upsertQuery,
+      deleteQuery,
+    },
+  } satisfies Partial<Jobs>;
+}
+
+function createHooks(ports: JobsPorts, deps: DispatchDeps): TransactionHooks {
+  return {
+    start: createStart(ports, deps),
+    enqueueHooks: deps.enqueueHooks,
+    jobs: deps.handlers.jobs,
+    poolLimit: deps,
+  };
+}
+
+/**
+ * Returns the function that starts what a commit has added. It never throws: the jobs exist now, and if a wake-up gets lost,
+ * they start a little later.
+ */
+function createStart({ flush }: Pick<JobsPorts, 'flush'>, deps: DispatchDeps): Start {
+  return async (changed) => {
+    try {
+      reportUnlisted(deps, changed.added ?? []);
+      deps.feed.changed();
+      afterCommit(deps, changed);
+      await flush?.();
+    } catch (error) {
+      deps.log.warn('wake_failed', { reason: 'error', ...errorFields(error) });
+    }
+  };
+}
+
+interface App extends JobsPorts {
+  readonly env: Env;
+}
+
+/** Returns how the app takes part in the attempts of its jobs. */
+export function createJobHooks(
+  app: App,
+): Pick<Hooks, 'extendContext' | 'createSignalUrl' | 'getSql'> {
+  return {
+    getSql: async () => (await app.deps()).sql,
+    extendContext: extendContext(app),
+    createSignalUrl: async (...args) =>
+      await (await loadTokens()).createSignalUrl(await app.deps(), ...args),
+  };
+}
+
+/** Adds to the context of a job what comes from the app around it. */
+function extendContext(app: App): NonNullable<Hooks['extendContext']> {
+  const { schedules } = createManagement(app);
+  // A job waits for a full pool without a limit, while heartbeats keep its lease. If it failed, its work would run again.
+  const hooksWith = (options: unknown) => async () => ({
+    ...createHooks(app, await app.deps()),
+    poolLimit: undefined,
+    options,
+  });
+  const createGuarded = (jobId: string, onCancel: () => void) =>
+    createAdders(app, (sql) =>
+      unlessCancelled(sql, jobId, () => {
+        onCancel();
+        throw new JobStopped('cancelled');
+      }),
+    );
+  // This runs for every job. No spread: V8 adds each field after one in a slow way.
+  return (context, flush, onCancel, hold, skipOutput) => ({
+    env: app.env,
+    schedules,
+    enqueue: (job, ...args) =>
+      hold(createGuarded(context.lease.jobId, onCancel).enqueue(job, ...args), 'enqueue'),
+    publish: (event, ...args) =>
+      hold(createGuarded(context.lease.jobId, onCancel).publish(event, ...args), 'publish'),
+    transaction: (
+      name: string,
+      db: unknown,
+      work: Work,
+      { transaction, ...options }: StepOptions<unknown, never> & { transaction?: unknown } = {},
+    ) =>
+      context.step(
+        name,
+        async (step) => {
+          const { commitStep } = await loadCommit();
+          const getHooks = hooksWith(transaction);
+          const holder = { lease: context.lease, flush, skipOutput, getHooks };
+          return await commitStep(holder, db, work, step.name);
+        },
+        { ...options, '~commits': true },
+      ),
+    finish: (db: unknown, work: Work, third?: unknown, ofList?: unknown) =>
+      hold(
+        loadCommit().then(({ finish }) => {
+          const [result, options] = isList(work) ? [third, ofList] : [undefined, third];
+          const holder = { lease: context.lease, flush, skipOutput, getHooks: hooksWith(options) };
+          return finish(holder, db, work, result);
+        }),
+        'finish',
+      ),
+  });
+}

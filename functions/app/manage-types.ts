@@ -1,0 +1,239 @@
+/** The types of `jobs.list`, `jobs.retry`, `jobs.schedules` and the other calls that do in code what the dashboard can. */
+import type { Job } from '../../shared/handlers/define-job.ts';
+import type { JobInput } from '../../shared/jobs/enqueue.ts';
+import type { JobStatus } from '../../shared/jobs/job-status.ts';
+import type { Stored } from '../../shared/lib/values.ts';
+import type { Priority } from '../../shared/jobs/options.ts';
+import type { JobState } from '../../shared/jobs/schemas.ts';
+import type { Duration } from '../../shared/lib/time.ts';
+import type { QueueOptions } from '../../shared/queues/settings.ts';
+import type { ScheduleQuery } from '../../shared/schedules/queries.ts';
+import type { ScheduleTimes, Upsert } from '../../shared/schedules/write.ts';
+
+/** Which page of a list to read. */
+export interface PageOptions {
+  /** The most items of one page, 1 to 200. Default: 50. */
+  readonly limit?: number;
+  /** The `nextCursor` of the page before. Default: the first page. */
+  readonly cursor?: string | undefined;
+}
+
+/** Which jobs to list. A job must match every field. */
+export interface JobFilter extends PageOptions {
+  /** The name of a queue. */
+  readonly queue?: string;
+  /** The type of a job. */
+  readonly type?: string;
+  /** `'pending'`, `'running'`, `'succeeded'`, `'dead'`, `'escalated'` or `'cancelled'`. `'retrying'`: pending, in a backoff. */
+  readonly state?: JobState | 'retrying';
+  /** One of the job's `tags`. */
+  readonly tag?: string;
+  /** The job's `orderingKey`. */
+  readonly orderingKey?: string;
+  /** The job's `dedupKey`. */
+  readonly dedupKey?: string;
+  /** As the search of the dashboard: up to five words, such as `'customerId:cus_4711'`. */
+  readonly search?: string;
+  /** Pending jobs whose time has come (`'now'`), or has not (`'later'`). Retrying jobs are neither. */
+  readonly due?: 'now' | 'later';
+  /** Jobs that were added at this time or later. */
+  readonly from?: Date;
+  /** Jobs that were added before this time. */
+  readonly until?: Date;
+}
+
+/** A job in a list. `jobs.get` also has its result. */
+export interface ListedJob<Type extends string = string> extends Omit<
+  JobStatus,
+  'result' | 'progress'
+> {
+  readonly type: Type;
+  readonly priority: Priority;
+  /** The newest error, with the first 200 characters of its message. Undefined after a success. */
+  readonly error: { readonly code: string; readonly message: string } | undefined;
+  readonly tags: readonly string[];
+  readonly orderingKey: string | undefined;
+  readonly dedupKey: string | undefined;
+}
+
+export interface JobList<Item = ListedJob> {
+  readonly jobs: readonly Item[];
+  /** Undefined: this is the last page. A page can be short or empty although more follow. */
+  readonly nextCursor: string | undefined;
+}
+
+/** A job in the list of one definition. */
+export type ListedWithPayload<J extends Job> = ListedJob<J['type']> & {
+  /** What the handler gets. Undefined: the stored payload does not fit the schema. */
+  readonly payload: PayloadOutput<J> | undefined;
+};
+
+type PayloadOutput<J extends Job> =
+  NonNullable<J['~options']['run']> extends (job: infer Handled, context: never) => unknown
+    ? Handled[keyof Handled & 'payload']
+    : never;
+
+export type StoredPayload<J> = '~input' extends keyof J ? Stored<JobInput<J>> : unknown;
+
+export interface ListJobs {
+  (filter?: JobFilter): Promise<JobList>;
+  <J extends Job>(job: J, filter?: Omit<JobFilter, 'type'>): Promise<JobList<ListedWithPayload<J>>>;
+}
+
+export interface ReasonOption {
+  /** Why you do it, for the history. Up to 1,000 characters. */
+  readonly reason?: string;
+}
+
+/** Which jobs to cancel. Give at least one field. A job must match all that you give. */
+export interface CancelFilter {
+  /** One of the job's `tags`. */
+  readonly tag?: string;
+  /** The type of a job, or its definition. */
+  readonly type?: string | Pick<Job, 'type'>;
+  /** The name of a queue. */
+  readonly queue?: string;
+}
+
+export interface RetryOptions extends ReasonOption {
+  /** Forgets this step and all later ones, so that they run again. Their effects may happen twice. Default: finished steps stay. */
+  readonly fromStep?: string;
+  /**
+   * Runs the step whose error has ended the job again, even if the handler has built on that error. If that step is unknown, as
+   * after a crash, it is the one that failed last. Later steps stay done, so a refunded order may ship: prefer `jobs.rerun`.
+   */
+  readonly anyway?: boolean;
+  /** How many of the jobs become due per second. Default: all at once. */
+  readonly perSecond?: number;
+}
+
+/**
+ * - `error_handled`: the handler has built on the error that ended the job, as with a refund. Or `onDead` or the parent
+ *   may have undone its work. Use `jobs.rerun`, or `anyway`.
+ * - `dedup_key_taken`: another job with its `dedupKey` waits or runs.
+ * - `not_dead`: no dead or escalated job has this id, or it is a question, or a person holds it.
+ */
+export type RetryOutcome =
+  'retried' | 'error_handled' | 'dedup_key_taken' | 'no_such_step' | 'not_dead';
+/** `id` is the new job. The other outcomes are those of a retry, and nothing has changed. */
+export type RerunResult =
+  | { readonly outcome: 'added'; readonly id: string }
+  | { readonly outcome: 'error_handled' | 'dedup_key_taken' | 'not_dead'; readonly id?: undefined };
+export type DiscardOutcome = 'discarded' | 'not_dead';
+
+export interface DeleteResult {
+  /** How many of the named or tagged jobs are gone now. Unknown ids don't count. */
+  readonly deleted: number;
+  /** `not_ended`: the job waits, runs or needs a person. `in_use`: an unfinished job depends on it, such as its parent or `onDead`. */
+  readonly kept: readonly { readonly id: string; readonly reason: 'not_ended' | 'in_use' }[];
+}
+
+/** Takes one id, or up to 1,000. A list gets one outcome for each id. */
+export interface ResolveJobs<Options, Outcome> {
+  (id: string, options?: Options): Promise<Outcome>;
+  (
+    ids: readonly string[],
+    options?: Options,
+  ): Promise<{ readonly id: string; readonly outcome: Outcome }[]>;
+}
+
+/** Give at least one field, and not both `delay` and `runAt`. */
+export interface RescheduleOptions {
+  /** Start after this time, counted from now. */
+  readonly delay?: Duration;
+  /** Start at this time. A time in the past means now. */
+  readonly runAt?: Date;
+  readonly priority?: Priority;
+}
+
+/** `not_pending`: the job runs or has ended. */
+export type RescheduleOutcome = 'rescheduled' | 'not_pending' | 'not_found';
+
+/** `taken`: another person holds the question, or it has another answer. `not_found`: the job does not wait for it. */
+export type AnswerOutcome = 'answered' | 'taken' | 'not_found';
+
+/** The unfinished jobs of a queue. Each count stops at 1,000. */
+export interface JobCounts {
+  /** Jobs that can start now, also after an expired lease. */
+  readonly due: number;
+  /** Jobs that wait for a time, a signal or their children. */
+  readonly delayed: number;
+  /** Jobs that wait in a backoff after a failure. */
+  readonly retrying: number;
+  /** Jobs that wait for an earlier job of their key. */
+  readonly parked: number;
+  readonly running: number;
+  readonly dead: number;
+  /** Jobs that need a person. */
+  readonly escalated: number;
+  /** Whether there are more jobs than a count says. */
+  readonly capped: boolean;
+}
+
+/** A queue as it is stored. */
+export interface QueueStatus {
+  readonly name: string;
+  /** Undefined: it is not paused. */
+  readonly paused:
+    { readonly since: Date; readonly by: string; readonly reason: string | undefined } | undefined;
+  /** All settings, as `configureQueue` takes them. A duration has its stored unit, such as `'30 seconds'`. */
+  readonly settings: Required<QueueOptions>;
+}
+
+/** A page of queues. */
+export interface QueueList {
+  readonly queues: readonly QueueStatus[];
+  /** Undefined: this is the last page. */
+  readonly nextCursor: string | undefined;
+}
+
+/** A schedule in a list. */
+export interface ListedSchedule extends Required<ScheduleTimes> {
+  readonly name: string;
+  readonly type: string;
+  readonly queue: string;
+  readonly paused: boolean;
+  /** When it adds its next job. Undefined while it is paused. */
+  readonly nextRunAt: Date | undefined;
+  readonly lastJobId: string | undefined;
+  /** Why it could not add its last job. */
+  readonly failure: string | undefined;
+  /** Whether the `cron` of a definition has created it. */
+  readonly fromCode: boolean;
+}
+
+export interface ScheduleStatus<Payload = unknown> extends ListedSchedule {
+  readonly payload: Payload;
+}
+
+export interface ScheduleList {
+  readonly schedules: readonly ListedSchedule[];
+  /** Undefined: this is the last page. */
+  readonly nextCursor: string | undefined;
+}
+
+/** Schedules that the app creates while it runs. No deployment removes them. */
+export interface Schedules {
+  /**
+   * Creates the schedule with this name, or replaces it: options that you leave out get their default. A paused one stays paused.
+   * It is safe to repeat, and loses no time that is due, even if `cron` or `timeZone` changes.
+   *
+   * @throws {LeaseholdError} `invalid_request` naming the option, or the field of the payload
+   * @example await jobs.schedules.upsert(`sync:${id}`, syncCustomer, { cron: '0 6 * * *', timeZone, payload: { id } });
+   */
+  readonly upsert: Upsert<Promise<ScheduleStatus>>;
+  /** Reads a schedule with its payload. Undefined: there is none with this name. */
+  get(name: string): Promise<ScheduleStatus | undefined>;
+  /** Lists all schedules in pages, sorted by name, without payloads. */
+  list(options?: PageOptions): Promise<ScheduleList>;
+  /** The schedule adds no jobs until you resume it. Times during the pause are skipped. An unknown name throws `not_found`. */
+  pause(name: string): Promise<ScheduleStatus>;
+  /** Ends the pause. An unknown name throws `not_found`. */
+  resume(name: string): Promise<ScheduleStatus>;
+  /** Deletes a schedule. Jobs that it has added stay. False: there was none with this name. */
+  readonly delete: (name: string) => Promise<boolean>;
+  /** `upsert` as a query for the list of a `transaction`. Alone, it does nothing. */
+  readonly upsertQuery: Upsert<ScheduleQuery>;
+  /** `delete` as a query for the list of a `transaction`. Alone, it does nothing. */
+  deleteQuery(name: string): ScheduleQuery;
+}

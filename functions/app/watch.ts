@@ -1,0 +1,31 @@
+/** `jobs.watch`: follows a job from the app's own server. It reads the database, where a browser reads `GET /v1/watch`. */
+import { append, NO_OUTPUT, toWatchedJob } from '../../shared/client/watch.ts';
+import type { WatchedJob, WatchOptions } from '../../shared/client/watch.ts';
+import { pause } from '../../shared/lib/async.ts';
+import { LeaseholdError } from '../../shared/lib/errors.ts';
+import { isUuid } from '../../shared/lib/names.ts';
+import type { Sql, Timer } from '../../shared/lib/ports.ts';
+import { getPauseMs, readPage } from '../../shared/output/reader.ts';
+
+/** Shorter than in a browser, where a long pause ends when the user returns to the tab. */
+const MAX_PAUSE_MS = 5000;
+
+export async function* watchJob(
+  { sql, timer }: { readonly sql: Sql; readonly timer: Timer },
+  job: string | { readonly id: string },
+  { signal = new AbortController().signal }: Pick<WatchOptions, 'signal'> = {},
+): AsyncGenerator<WatchedJob<never>, void> {
+  const job_id = typeof job === 'string' ? job : job.id;
+  let [output, resets, after, shown] = [NO_OUTPUT, -1, 0, ''];
+  while (!signal.aborted) {
+    const page = isUuid(job_id) ? await readPage(sql, { job_id, resets, after }) : undefined;
+    if (page === undefined) throw new LeaseholdError('not_found', 'No job has this id.');
+    [output, resets, after] = [append(output, page), page.resets, page.position];
+    if (page.more) continue;
+    const now = JSON.stringify([resets, after, page.state, page.waiting_for, page.progress]);
+    if (now !== shown) yield toWatchedJob(output, page);
+    shown = now;
+    if (['succeeded', 'cancelled', 'dead'].includes(page.state)) return;
+    await pause(timer, Math.min(getPauseMs(page), MAX_PAUSE_MS), signal);
+  }
+}

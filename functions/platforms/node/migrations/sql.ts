@@ -1,0 +1,312 @@
+/**
+ * Builds the one statement that installs or updates the schema. `migrate`, `migrate --print` and PGlite all run it.
+ *
+ * The number of the newest migration is the version of tables and routines alike: a release that only mends a routine brings
+ * a migration with only a comment. The statement compares that number and the hashes with `leasehold.migrations`, and then
+ *
+ * 1. stops if the database is newer, so that an older app never removes a fix;
+ * 2. locks the tables that new migrations name, and runs these;
+ * 3. writes the routines if they differ, and retires the functions that this release does not have;
+ * 4. mends the grants.
+ *
+ * It leaves the indexes of large tables to `migrate`, because no transaction can build them concurrently.
+ */
+import { createHash } from 'node:crypto';
+import { readdirSync, readFileSync } from 'node:fs';
+import { join, parse } from 'node:path';
+
+import { migrationsFolder } from './folder.ts';
+import { readRoutines } from './routines.ts';
+
+/** The oldest major version of Postgres that has all that the SQL functions use. */
+export const OLDEST_POSTGRES = 15;
+/** Returns a row if the database is a shard router for other databases. */
+export const IS_ROUTER = "select from pg_namespace where nspname = 'leasehold_router'";
+/** An arbitrary number that all migrators of this schema use. The app never takes this lock. */
+export const MIGRATE_LOCK_ID = 5_147_301_922;
+export const START_AGAIN =
+  'This database has the tables of a development version of Leasehold, which cannot be upgraded. Nothing was changed. ' +
+  'To start again, which deletes all jobs, run "drop schema leasehold cascade;" and then "npx leasehold migrate".';
+
+const MIGRATION_FILE = /^\d{4}_[a-z0-9_]+\.sql$/;
+const CREATE_INDEX =
+  /^create (unique )?index (?:concurrently )?(?:if not exists )?(\w+)\s+(on (leasehold\.\w+)[^;]*);/gm;
+const DROP_INDEX = /^drop index (?:if exists )?leasehold\.(\w+)/gm;
+
+const FUNCTIONS = "pg_proc p where p.pronamespace = 'leasehold'::regnamespace and p.prokind = 'f'";
+const CURRENT = `${FUNCTIONS} and not starts_with(p.proname, 'retired_')`;
+export const RETIRED = `${FUNCTIONS} and starts_with(p.proname, 'retired_')`;
+
+/** A hash of the routines as Postgres has them, which reveals changes by hand. It ignores the schema's name, which a search path can hide. */
+export const CATALOG_HASH = `(
+  select encode(sha256(string_agg(line, '' order by line)), 'hex') from (
+    select convert_to(replace(concat_ws(' ', p.proname, pg_get_function_arguments(p.oid), pg_get_function_result(p.oid), p.prosrc,
+      pg_get_function_sqlbody(p.oid), p.prosecdef, p.provolatile, p.proisstrict, obj_description(p.oid, 'pg_proc'),
+      array(select unnest(p.proconfig) order by 1)), 'leasehold.', ''), 'UTF8') as line
+    from ${CURRENT}
+  ) lines)`;
+
+/** A statement whose snapshot is older than the retirement may still run the function, and would fail if it were dropped. */
+export const DROP_RETIRED = `declare
+    v_retired regprocedure;
+  begin
+    for v_retired in
+      select p.oid from ${RETIRED} and not exists (
+        select from pg_stat_activity a
+        where a.datname = current_database() and a.usesysid is not null and age(a.backend_xmin) >= age(p.xmin))
+      order by p.oid desc
+    loop
+      begin
+        execute format('drop function %s', v_retired);
+      exception when dependent_objects_still_exist then
+        raise warning '% stays, because another object depends on it.', v_retired;
+      end;
+    end loop;
+  end;`;
+
+const LOCK_TABLES = `-- Claims and enqueues begin with the queues, so that lock comes first: there they wait without holding another table.
+    v_tables := array(
+      select c.oid from pg_class c
+      where c.relnamespace = 'leasehold'::regnamespace and c.relkind in ('r', 'v') and c.relname <> 'migrations' and (
+        c.relname = any (v_names || '{queues}') or c.oid in (
+          select i.indrelid from pg_index i join pg_class n on n.oid = i.indexrelid where n.relname = any (v_names)))
+      order by c.relname <> 'queues', c.relname <> 'job_state', c.oid);
+    v_deadlock_ms := (select setting from pg_settings where name = 'deadlock_timeout');
+    -- Postgres cancels an autovacuum only for a lock that has waited for deadlock_timeout. This mode may wait that long, because
+    -- reads and writes do not queue up behind it.
+    perform set_config('lock_timeout', (v_deadlock_ms + 60000)::text, true);
+    foreach v_table in array v_tables loop
+      begin
+        execute format('lock table %s in share update exclusive mode', v_table);
+      exception when lock_not_available then
+        raise lock_not_available using message = format(
+          'A vacuum or other maintenance of %s does not give way. Nothing was changed. Migrate again when it has ended.', v_table);
+      end;
+    end loop;
+    -- Calls do queue up behind an exclusive lock. So each try is short, and ends before Postgres would fail one as a deadlock.
+    for v_try in 1 .. 30 loop
+      begin
+        v_until := clock_timestamp() + least(50 + 15 * v_try, v_deadlock_ms / 2) * interval '1 ms';
+        foreach v_table in array v_tables loop
+          perform set_config('lock_timeout', greatest(1, ceil(1000 * extract(epoch from v_until - clock_timestamp())))::text, true);
+          execute format('lock table %s in access exclusive mode', v_table);
+        end loop;
+        exit;
+      exception when lock_not_available or deadlock_detected then
+        if v_try = 30 then
+          raise lock_not_available using message = format('A long transaction holds %s. Nothing was changed. '
+            'Find and end it (select * from pg_stat_activity order by xact_start), then migrate again.', v_table);
+        end if;
+        perform pg_sleep(0.1 + 0.2 * random());
+      end;
+    end loop;
+    perform set_config('lock_timeout', (v_deadlock_ms / 2 + 1)::text, true);`;
+
+/**
+ * Returns what `migrate` does as one SQL statement, for a migration tool of your own. It installs the schema, or updates it
+ * from any earlier release, with the grants. It is idempotent, and leaves a newer schema alone. It builds no new index on a
+ * table above 1 MB, because that would block the app: it warns, and `migrate` builds the index.
+ *
+ * @example await db.query(await migrationSql());
+ */
+export function migrationSql(): Promise<string> {
+  return Promise.resolve().then(() => buildStatement(readRelease()));
+}
+
+export function buildStatement({ version, migrations, indexes, routines, hash }: Release): string {
+  const known = migrations.map((one) => `(${one.version}, '${one.name}', '${one.hash}')`);
+  // Writing a function moves its row in the catalogue. So those that have not moved are not part of this release.
+  const retire = (condition: string): string => `for v_text in
+          select format('alter function %s rename to %I', p.oid::regprocedure, concat('retired_', p.oid, '_', p.proname))
+          from ${CURRENT} and p.ctid = any (v_unwritten) and ${condition}
+        loop
+          execute v_text;
+        end loop;`;
+  return `-- The schema of Leasehold, up to ${migrations.at(-1)?.name}. Written by: npx leasehold migrate --print
+-- One statement installs it, or updates it from any earlier release. After each update of the package, print a new file.
+do $leasehold$
+declare
+  v_path constant pg_catalog.text := pg_catalog.current_setting('search_path');
+  v_checks constant pg_catalog.text := pg_catalog.current_setting('check_function_bodies');
+  v_timeout constant pg_catalog.text := pg_catalog.current_setting('lock_timeout');
+  v_version int;
+  v_deadlock_ms int;
+  v_until timestamptz;
+  v_names text[];
+  v_tables regclass[];
+  v_table regclass;
+  v_unwritten tid[];
+  v_name text;
+  v_text text;
+  r record;
+begin
+perform pg_catalog.set_config('search_path', 'pg_catalog, pg_temp', true);
+<<migration>>
+begin
+  if current_setting('server_version_num')::int < ${OLDEST_POSTGRES}0000 or current_setting('server_encoding') <> 'UTF8' then
+    raise exception 'Leasehold needs Postgres ${OLDEST_POSTGRES} or later, and a database with the encoding UTF8.';
+  elsif exists (${IS_ROUTER}) then
+    raise exception 'This is a shard router. Migrate each of its databases, then run: leasehold router';
+  end if;
+  perform pg_advisory_xact_lock(${MIGRATE_LOCK_ID});
+  if to_regclass('leasehold.schema_version') is not null then
+    raise exception '${START_AGAIN}';
+  elsif to_regclass('leasehold.migrations') is null then
+    create schema if not exists leasehold;
+    create table leasehold.migrations (
+      version int primary key,
+      name text not null,
+      hash text not null,
+      -- Code for a lower version must not run. A migration that breaks such code raises it.
+      oldest_code int not null default 1,
+      -- The routines that were written at this version: as the release has them, and as Postgres has stored them.
+      routines_hash text,
+      catalog_hash text,
+      run_on timestamptz not null default now()
+    );
+  end if;
+
+  v_version := (select coalesce(max(version), 0) from leasehold.migrations);
+  for r in
+    select k.name, m.hash from (values ${known.join(', ')}) k (version, name, hash)
+    full join leasehold.migrations m using (version)
+    where version <= least(v_version, ${version}) and m.hash is distinct from k.hash
+  loop
+    if r.hash is null then
+      raise exception '% was never applied, but the database already has later migrations. Give it the next free number.', r.name;
+    end if;
+    raise exception '${START_AGAIN}';
+  end loop;
+  if v_version > ${version} then
+    raise info 'the database has the newer schema %, so nothing was changed', v_version;
+    exit migration;
+  end if;
+  ${DROP_RETIRED}
+
+  v_names := array(
+    select unnest(names::text[]) from (values ${migrations.map((one) => `(${one.version}, '{${one.names.join()}}')`).join(', ')}) k (version, names)
+    where version > v_version);
+  if v_names <> '{}' then
+    ${LOCK_TABLES}
+  end if;
+${migrations
+  .map(
+    (one, at) => `  if v_version < ${one.version} then
+    insert into leasehold.migrations (version, name, hash) values ${known[at]};
+    execute ${quote(one.text)};
+    raise info 'applied ${one.name}';
+  end if;`,
+  )
+  .join('\n')}
+
+  if not exists (
+    select from leasehold.migrations where version = ${version} and routines_hash = '${hash}' and catalog_hash = ${CATALOG_HASH}
+  ) then
+    -- The functions call each other, so Postgres must check their bodies only when they run.
+    perform set_config('check_function_bodies', 'off', true);
+    v_unwritten := array(select p.ctid from ${CURRENT});
+    for r in select * from (values
+${[...routines].map(([name, text]) => `('${name}', ${quote(text)})`).join(',\n')}
+    ) routine (name, definition) loop
+      begin
+        execute r.definition;
+      exception when invalid_function_definition or ambiguous_function then
+        -- Its signature has changed. The old function is renamed instead of dropped, so that its running calls can finish.
+        ${retire('p.proname = r.name')}
+        execute r.definition;
+      end;
+    end loop;
+    ${retire("pg_has_role(p.proowner, 'usage')")}
+    update leasehold.migrations set routines_hash = '${hash}', catalog_hash = ${CATALOG_HASH} where version = ${version};
+    raise info 'wrote ${routines.size} SQL functions';
+  end if;
+
+  for v_name, v_table, v_text in values
+${[...indexes].map(([name, one]) => `('${name}', '${one.table}', ${quote(one.create(''))})`).join(',\n')}
+  loop
+    continue when to_regclass('leasehold.' || v_name) is not null;
+    begin
+      if pg_relation_size(v_table) > 1024 * 1024 then
+        raise lock_not_available;
+      end if;
+      execute format('lock table %s in share mode nowait; %s', v_table, v_text);
+    exception when lock_not_available then
+      raise warning 'The index % is missing. Run "npx leasehold migrate", which builds it without blocking your app.', v_name;
+    end;
+  end loop;
+  perform leasehold.apply_grants();
+  perform leasehold.record_generation();
+end;
+-- The transaction may go on with migrations of the app.
+perform set_config('check_function_bodies', v_checks, true), set_config('lock_timeout', v_timeout, true),
+  set_config('search_path', v_path, true);
+end
+$leasehold$;
+`;
+}
+
+function quote(text: string): string {
+  return `$leasehold_sql$${text.trim()}$leasehold_sql$`;
+}
+
+export interface Release {
+  readonly version: number;
+  readonly migrations: readonly Migration[];
+  /** The indexes that exist after the last migration, by name. */
+  readonly indexes: ReadonlyMap<string, Index>;
+  readonly routines: ReadonlyMap<string, string>;
+  /** Of the routines. */
+  readonly hash: string;
+}
+
+interface Migration {
+  readonly version: number;
+  readonly name: string;
+  readonly hash: string;
+  /** Without the indexes of tables that existed before. */
+  readonly text: string;
+  /** The objects that the text names. */
+  readonly names: readonly string[];
+}
+
+interface Index {
+  readonly table: string;
+  create(mode: '' | 'concurrently'): string;
+}
+
+/** Reads the SQL files of this code. */
+export function readRelease(): Release {
+  const indexes = new Map<string, Index>();
+  const files = readdirSync(migrationsFolder()).filter((file) => MIGRATION_FILE.test(file));
+  const migrations = files.toSorted().map((file): Migration => {
+    const whole = readFileSync(join(migrationsFolder(), file), 'utf8').replaceAll(/^ *--.*/gm, '');
+    let text = whole;
+    for (const [, name = ''] of whole.matchAll(DROP_INDEX)) indexes.delete(name);
+    for (const [all, unique = '', name = '', rest, table = ''] of whole.matchAll(CREATE_INDEX)) {
+      const create = (mode: string): string => `create ${unique}index ${mode} ${name} ${rest}`;
+      indexes.set(name, { table, create });
+      text = text.replace(all, () =>
+        whole.includes(`create table ${table} `) ? `${create('')};` : '',
+      );
+    }
+    const names = [...new Set(text.match(/(?<=\bleasehold\.)\w+/g))];
+    return {
+      version: Number.parseInt(file, 10),
+      name: parse(file).name,
+      hash: hashOf(whole),
+      text,
+      names,
+    };
+  });
+  const routines = readRoutines();
+  const hash = hashOf([...routines.values()].toSorted().join(''));
+  return { version: migrations.at(-1)?.version ?? 0, migrations, indexes, routines, hash };
+}
+
+/** Ignores the kind of white space, because a checkout on Windows may have other line ends. */
+function hashOf(text: string): string {
+  return createHash('sha256')
+    .update(text.trim().replaceAll(/\s+/g, ' '))
+    .digest('hex')
+    .slice(0, 16);
+}

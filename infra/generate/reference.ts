@@ -1,0 +1,8 @@
+/** `npm run reference` writes the tables of docs/reference/ that come from the code, and docs/llms.txt. */
+import { writeFileSync } from 'node:fs';
+
+import { createLlmsText } from './reference/llms.ts';
+import { referencePages, withTables } from './reference/pages.ts';
+
+for (const { file, text } of referencePages()) writeFileSync(file, await withTables(text));
+writeFileSync(new URL('../../docs/llms.txt', import.meta.url), createLlmsText());

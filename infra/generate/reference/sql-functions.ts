@@ -1,0 +1,57 @@
+import {
+  readPublicRoutines,
+  readRoutines,
+} from '../../../functions/platforms/node/migrations/routines.ts';
+import { markdownTable } from '../../../infra/site/markdown.ts';
+import { sections, sentence } from './table.ts';
+
+/** The roles whose functions an app may call. */
+const ROLES = [
+  ['Add jobs and events', 'producer'],
+  ['Send signals', 'signaler'],
+  ['Run jobs', 'worker'],
+  ['Receive events', 'consumer'],
+] as const;
+
+export function sqlFunctionTables(): string {
+  const routines = readRoutines();
+  const access = [...readPublicRoutines()];
+  return sections(
+    ROLES.map(([title, role]) => [
+      title,
+      markdownTable(
+        ['function', 'what it does', 'named arguments'],
+        access
+          .filter(([, { roles }]) => roles.includes(role))
+          .map(([name]) => rowOf(name, routines.get(name) ?? '')),
+      ),
+    ]),
+  );
+}
+
+/** Arguments without a default stand in the call. The others can be given by name. */
+function rowOf(name: string, routine: string): string[] {
+  const [, list = ''] =
+    new RegExp(`function leasehold\\.${name}\\(([^]*?)\\)\\s*(?:returns|language)`).exec(routine) ??
+    [];
+  const given = [...list.matchAll(/\b(p_\w+) [^,]*/g)].map(([text, argument = '']) => ({
+    argument,
+    hasDefault: text.includes(' default '),
+  }));
+  const needed = given.filter(({ hasDefault }) => !hasDefault).map(({ argument }) => argument);
+  const named = given
+    .filter(({ hasDefault }) => hasDefault)
+    .map(({ argument }) => `\`${argument}\``);
+  return [`\`${name}(${needed.join(', ')})\``, summaryOf(name, routine), named.join(', ')];
+}
+
+/** The first sentence of the comment, without the name of the function. */
+function summaryOf(name: string, routine: string): string {
+  const comment = routine
+    .slice(0, routine.search(/^(?!--)/m))
+    .replaceAll(/^-- ?/gm, '')
+    .replaceAll('\n', ' ');
+  const [, text = ''] =
+    new RegExp(`^leasehold\\.${name}: (.*?)(?:\\.(?= |$)| {2})`).exec(comment) ?? [];
+  return sentence(text);
+}

@@ -1,0 +1,353 @@
+import * as z from 'zod';
+
+import { allowsQueue, requireAllQueues, requireQueue, isClaimable } from '../api/access.ts';
+import { DATABASE_ERRORS, operation } from '../api/operation.ts';
+import type { CallContext } from '../api/operation.ts';
+import { callValue } from '../database/call-sql.ts';
+import { checkSchema, SCHEMA_VERSION } from '../database/schema.ts';
+import { describeProblem, readProblems } from '../health/problems.ts';
+import type { Problem } from '../health/problems.ts';
+import { waitAtMost } from '../lib/async.ts';
+import { defined } from '../lib/collections.ts';
+import { ERROR_CODES } from '../lib/error-codes.ts';
+import { errorFields, LeaseholdError } from '../lib/errors.ts';
+import {
+  count,
+  instant,
+  instantText,
+  named,
+  openEnum,
+  queueName,
+  uuidText,
+} from '../lib/fields.ts';
+import { MAX_DELAY_SECONDS, MAX_WAKE_QUEUES, REPORT_MARGIN_MS } from '../lib/limits.ts';
+import { ALERT_TYPE } from '../lib/names.ts';
+import { stating } from '../lib/parse.ts';
+import type { Overview } from '../queues/schemas.ts';
+import type { DispatchDeps } from '../dispatch/platform.ts';
+import { runRelay, runWork } from '../dispatch/tasks.ts';
+
+/** The queue to take a job from. With `relay`, the call publishes events of the outbox instead, and only echoes `queue`. */
+const workRequest = named(
+  'WorkRequest',
+  z.strictObject(
+    {
+      queue: queueName,
+      relay: z.boolean(stating('must be true or false')).default(false),
+    },
+    stating('must be an object with "queue" and "relay"'),
+  ),
+);
+
+const QUEUES_RULE = `must be an array of at most ${MAX_WAKE_QUEUES} queue names`;
+
+/**
+ * Reports that jobs or events were added by SQL. `next_due_at` is when the first delayed job is due, or null when no job is
+ * delayed. When it is left out, the service queries the database to find out.
+ */
+const wakeRequest = named(
+  'WakeRequest',
+  z.strictObject(
+    {
+      queues: z
+        .array(queueName, stating(QUEUES_RULE))
+        .max(MAX_WAKE_QUEUES, QUEUES_RULE)
+        .default([]),
+      next_due_at: instant.nullable().optional(),
+      events: z.boolean(stating('must be true or false')).default(false),
+    },
+    stating('must be an object; "queues", "next_due_at" and "events" are optional'),
+  ),
+);
+
+/** What the call did. If it ran several jobs, the fields describe the last one. */
+const workOutcome = named(
+  'WorkOutcome',
+  z.object({
+    outcome: openEnum([
+      'no_handler',
+      'no_publisher',
+      'relayed',
+      'empty',
+      'no_time',
+      'woken',
+      'succeeded',
+      'retrying',
+      'dead',
+      'escalated',
+      'snoozed',
+      'suspended',
+      'released',
+      'cancelled',
+      'lease_lost',
+      'unknown',
+    ]),
+    queue: z.string(),
+    job_id: uuidText.optional(),
+    type: z.string().optional(),
+    attempt: count.optional(),
+    more_due: z.boolean().optional(),
+    jobs_run: count.optional(),
+    code: z.string().optional(),
+    run_at: instantText.optional(),
+    result_problem: z.string().optional(),
+    published: count.optional(),
+    failed: count.optional(),
+    quarantined: count.optional(),
+    ended: z.string().optional(),
+  }),
+);
+
+/** The service runs. */
+const health = named('Health', z.object({ status: z.literal('ok') }));
+
+/** The database responds, and its schema fits the code. `last_tick_at` is when the tick last finished its work. */
+const ready = named(
+  'Ready',
+  z.object({
+    status: z.literal('ready'),
+    schema_version: count,
+    code_schema_version: count,
+    last_tick_at: instantText.nullable(),
+  }),
+);
+
+/** The owner of a token. `queues` is null for a token for all queues. */
+const caller = named(
+  'Caller',
+  z.object({
+    actor: z.string(),
+    scopes: z.array(z.string()),
+    queues: z.array(z.string()).nullable(),
+    expires_at: instantText.nullable(),
+  }),
+);
+
+/** A problem document (RFC 9457). Some error codes add their own fields, such as `actual_count`. */
+export const problem = named(
+  'Problem',
+  z.looseObject({
+    type: z.string(),
+    title: z.string(),
+    status: z.int().min(400).max(599),
+    detail: z.string(),
+    code: openEnum(ERROR_CODES),
+    remedy: z.string(),
+    problems: z.array(z.object({ path: z.string(), message: z.string() })).optional(),
+    request_id: z.string(),
+  }),
+);
+
+export const SERVICE_API = {
+  health: operation(
+    {
+      route: 'GET /v1/health',
+      access: 'public',
+      queueCheck: 'none',
+      database: false,
+      summary: 'Check that the service runs',
+      description: 'Does not use the database, so a monitor does not keep it awake.',
+      responses: {
+        200: { description: 'The service runs.', body: health, example: { status: 'ok' } },
+      },
+    },
+    () => ({ body: { status: 'ok' } }),
+  ),
+  ready: operation(
+    {
+      route: 'GET /v1/ready',
+      summary: 'Check that the service is ready',
+      description:
+        'Checks that the database responds and that its schema fits the code. With `check=work`, it also fails while writes fail, an alert is undelivered after 2 minutes, or work stands still in any queue: use that for a monitor, not for a load balancer. The response names only queues that the token may use. Each call wakes a sleeping database.',
+      access: 'read',
+      queueCheck: 'none',
+      database: false, // the handler checks the schema itself
+      responses: { 200: { description: 'The service is ready.', body: ready } },
+      query: z.strictObject({ check: z.enum(['work'], stating('must be "work"')).optional() }),
+      errors: [...DATABASE_ERRORS, 'work_stalled'],
+    },
+    async ({ check }, call) => {
+      const { log, timer, sql } = call;
+      const checked = await waitAtMost(timer, READY_TIMEOUT_MS, async (signal) => {
+        const { version } = await checkSchema(sql, { signal });
+        const lastTickAt = await callValue(sql, 'last_maintenance', { name: 'tick' }, { signal });
+        if (check === 'work') await checkWork(call, signal);
+        return {
+          status: 'ready' as const,
+          schema_version: version,
+          code_schema_version: SCHEMA_VERSION,
+          last_tick_at: lastTickAt?.toISOString() ?? null,
+        };
+      });
+      if (checked.kind === 'value') return { body: checked.value };
+      const cause = checked.kind === 'error' ? checked.error : undefined;
+      const error = notReady(cause);
+      log.warn('not_ready', errorFields(cause ?? error));
+      throw error;
+    },
+  ),
+  readCaller: operation(
+    {
+      route: 'GET /v1/me',
+      summary: 'See what your token allows',
+      description: 'Its name in the event log, its scopes and queues, and when it expires.',
+      access: 'any_token',
+      queueCheck: 'none',
+      database: false,
+      responses: {
+        200: {
+          description: 'What the service knows about you.',
+          body: caller,
+          example: {
+            actor: 'ada',
+            scopes: ['read', 'work'],
+            queues: ['emails'],
+            expires_at: '2030-01-31T12:00:00.000Z',
+          },
+        },
+      },
+    },
+    (_, { actor, scopes, onlyQueues, expiresAtMs }) => ({
+      body: {
+        actor,
+        scopes: [...scopes],
+        queues: onlyQueues ?? null,
+        expires_at: expiresAtMs === undefined ? null : new Date(expiresAtMs).toISOString(),
+      },
+    }),
+  ),
+  work: operation(
+    {
+      route: 'POST /v1/work',
+      summary: 'Run a job of a queue now',
+      description:
+        'Takes a due job, runs it, and then responds. A deployment can be configured to run several jobs per call. A Node process that runs jobs only wakes its worker, and says `woken`. With `relay`, the call publishes events of the outbox instead. You rarely need this call: after a job was added, the service starts it by itself. A repeated request does no harm.',
+      access: 'work',
+      queueCheck: 'handler',
+      body: workRequest,
+      example: { queue: 'emails' },
+      idempotencyKey: 'ignored',
+      responses: {
+        200: {
+          description: 'What the call did.',
+          body: workOutcome,
+          example: { outcome: 'empty', queue: 'emails' },
+        },
+      },
+    },
+    async ({ queue, relay }, call: CallContext & DispatchDeps) => {
+      if (relay) {
+        requireAllQueues(call);
+        const pass = await runRelay(call);
+        if (!pass?.batches) return { body: { outcome: pass ? 'empty' : 'no_publisher', queue } };
+        const { published, failed, quarantined, ended } = pass;
+        return { body: { outcome: 'relayed', queue, published, failed, quarantined, ended } };
+      }
+      requireQueue(call, queue);
+      // In a long-running process, running the job here would bypass the worker's slots. So only wake that worker.
+      if (call.platform.worker)
+        return { body: { outcome: 'woken', queue }, changed: { queues: [queue] } };
+      // The owner of a lease can report on it over HTTP. So the caller becomes the owner only if it could have claimed the job
+      // too.
+      const owner = isClaimable(call, queue) ? call.actor : call.platform.workerName;
+      const ended = await runWork(call, { queue, owner });
+      const last = ended.at(-1);
+      if (last === undefined)
+        return { body: { outcome: explainIdle(call, queue), queue }, changed: { dispatch: true } };
+      const { job, outcome, code, runAt, resultProblem } = last;
+      const moreDue = (await callValue(call.sql, 'has_due', { queue }).catch(() => true)) === true;
+      const body = {
+        outcome,
+        queue,
+        job_id: job.job_id,
+        type: job.type,
+        attempt: job.attempt,
+        more_due: moreDue,
+        jobs_run: ended.length,
+        ...defined({ code, run_at: runAt?.toISOString(), result_problem: resultProblem }),
+      };
+      return { body, changed: { dispatch: moreDue } };
+    },
+  ),
+  wake: operation(
+    {
+      route: 'POST /v1/wake',
+      summary: 'Wake the service after adding jobs by SQL',
+      description:
+        'Call this after the commit. A call without a body is always enough: the service then looks for all due work in the database. To start jobs faster, name their queues in `queues`. To save the query, set `next_due_at` to the time when the first delayed job is due, or to null when no job is delayed. Set `events` to true when there are events to publish. If the call is lost, the jobs start later.',
+      access: ['enqueue', 'wake'],
+      queueCheck: 'handler',
+      database: false,
+      body: wakeRequest,
+      bodyOptional: true,
+      example: { queues: ['emails'] },
+      idempotencyKey: 'ignored',
+      responses: { 202: { description: 'The service starts the work.' } },
+    },
+    // It responds before any wake-up is sent. Calls that arrive close together share one query of the database.
+    ({ queues, next_due_at: nextDueAt, events }, call: CallContext & DispatchDeps) => {
+      for (const queue of queues) requireQueue(call, queue);
+      if (events) requireAllQueues(call);
+      call.feed.changed();
+      // A named queue may have many new jobs, and only the dispatcher can count them.
+      const dispatch = queues.length > 0 || nextDueAt === undefined;
+      const changed = { queues, relay: events, dispatch };
+      if (!nextDueAt) return { changed };
+      const latest = call.clock.now() + MAX_DELAY_SECONDS * 1000;
+      const runAt = [new Date(Math.min(Date.parse(nextDueAt), latest))];
+      return { changed: { ...changed, runAt } };
+    },
+  ),
+};
+
+/** Shorter than the usual time-out of a probe. A cold database may need more than one probe. */
+const READY_TIMEOUT_MS = 8000;
+const READY_RETRY_SECONDS = 5;
+const DELIVERY_MS = 120_000;
+
+/** These can wait for a person for days. A monitor that is red for so long would hide the next outage. */
+const LASTING = new Set<Problem['kind']>([
+  'quarantined',
+  'dead',
+  'dead_children',
+  'blocked_key',
+  'unanswered',
+]);
+
+/** @throws {LeaseholdError} `work_stalled`, also if alerts don't get through; `database_unavailable` */
+async function checkWork(call: CallContext, signal: AbortSignal): Promise<void> {
+  // Only a write shows that the database is not read-only, full, or waiting for a standby.
+  await callValue(call.sql, 'begin_maintenance', { name: 'monitor', every_seconds: 1 }, { signal });
+  const alerts: Overview = await callValue(call.sql, 'overview', { queues: [ALERT_TYPE] });
+  if (Date.parse(alerts.at) - Date.parse(alerts.queues[0]?.oldest_job?.since ?? '') >= DELIVERY_MS)
+    throw new LeaseholdError('work_stalled', `An alert is undelivered in ${ALERT_TYPE}.`);
+  const report = await readProblems(call.sql);
+  if (report.databases_left_out?.length) throw notReady(undefined);
+  // If only some jobs of a type fail, the queue still makes progress, so that is no outage.
+  const isPartial = ({ cause, count, total = 0 }: Problem) =>
+    cause === 'some_jobs' || 2 * count < total;
+  const stalled = report.problems.filter(
+    (one) => !(LASTING.has(one.kind) || isPartial(one)) || one.queue === ALERT_TYPE,
+  );
+  if (stalled.length === 0) return;
+  const named = stalled.find(({ queue }) => allowsQueue(call, queue ?? ''));
+  const message = named ? describeProblem(named, Date.parse(report.at)) : 'Work stands still';
+  throw new LeaseholdError('work_stalled', `${message}.`);
+}
+
+/** Says why a worker has taken no job. */
+function explainIdle({ clock, handlers, platform }: DispatchDeps, queue: string) {
+  const served = handlers.getQueue(queue);
+  if (served === undefined) return 'no_handler';
+  const neededMs = (served.timeoutSeconds ?? 0) * 1000 + REPORT_MARGIN_MS;
+  return platform.deadline() - clock.now() <= neededMs ? 'no_time' : 'empty';
+}
+
+/** Reports any database failure as "not ready" (503), so that the probe asks again. */
+function notReady(cause: unknown): LeaseholdError {
+  if (cause instanceof LeaseholdError && cause.code !== 'database_error') return cause;
+  return new LeaseholdError('database_unavailable', 'The database did not respond in time.', {
+    cause,
+    retryAfterSeconds: READY_RETRY_SECONDS,
+  });
+}

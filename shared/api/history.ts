@@ -1,0 +1,376 @@
+/**
+ * The calls of the HTTP API that read the event log. log.ts has the overview.
+ */
+import * as z from 'zod';
+
+import { noSuchJob, requireQueue } from '../api/access.ts';
+import { DATABASE_ERRORS, operation } from '../api/operation.ts';
+import type { CallContext } from '../api/operation.ts';
+import { callValue } from '../database/call-sql.ts';
+import type { Args } from '../database/call-sql.ts';
+import { JOB_STATES, jobSummary } from '../jobs/schemas.ts';
+import { defined } from '../lib/collections.ts';
+import {
+  anyJson,
+  bigIntText,
+  count,
+  coverage,
+  instant,
+  instantText,
+  JOB_ID,
+  jobId,
+  keyText,
+  named,
+  nextCursor,
+  oneOf,
+  openEnum,
+  pageCursor,
+  pageLimit,
+  queueName,
+  uuidText,
+} from '../lib/fields.ts';
+import { MAX_OWNER_CHARS } from '../lib/limits.ts';
+import { stating } from '../lib/parse.ts';
+import type { Sql } from '../lib/ports.ts';
+import { CHANGE_TYPES, createStreamResponse, LOG_EVENT_TYPES } from '../history/log.ts';
+import type { LiveFeed } from '../history/log.ts';
+
+/** The position in the log of the last event that was read. */
+const logCursor = pageCursor(/^[0-9]{1,19}_[jq][0-9]{1,18}$/, 'must be the cursor of an event');
+
+/** One row of the event log. */
+const logEvent = named(
+  'LogEvent',
+  z.object({
+    /** Unique in the database. `j…` is an event of a job, `q…` an event of a queue. */
+    id: z.string(),
+    /**
+     * Send it to read the events after this one. It is null while a transaction that began earlier is still running. When
+     * that transaction has ended, the event comes again with the same id and a cursor.
+     */
+    cursor: z.string().nullable(),
+    /** Null for an event of a queue. */
+    job_id: uuidText.nullable(),
+    /** Null when the job has been deleted by retention. */
+    queue: z.string().nullable(),
+    job_type: z.string().nullable(),
+    type: openEnum(LOG_EVENT_TYPES),
+    /** Who did it, for example the subject of a token. */
+    actor: z.string(),
+    at: instantText,
+    fencing_token: bigIntText.nullable(),
+    details: anyJson,
+  }),
+);
+
+/**
+ * Read on with `next_cursor`, without a pause while `more` is true. With the oldest events first, `next_cursor` is null only
+ * when there is no event at all. With the newest first, it is null when there are no older events.
+ */
+const logEventPage = named(
+  'LogEventPage',
+  coverage.extend({
+    events: z.array(logEvent),
+    next_cursor: z.string().nullable(),
+    more: z.boolean(),
+  }),
+);
+
+/** The events of one job. `next_after` is null when there are no more for now. */
+const historyPage = named(
+  'JobHistory',
+  z.object({
+    events: z.array(logEvent),
+    next_after: z.string().nullable(),
+  }),
+);
+
+/** The data of the stream's message `change`: events, and the current state of their jobs from the same snapshot. */
+const logChanges = z.object({ events: z.array(logEvent), jobs: z.array(jobSummary) });
+
+/** The state of a job at a past moment. */
+const pastJob = z.object({
+  id: uuidText,
+  queue: z.string(),
+  type: z.string(),
+  state: openEnum(JOB_STATES),
+  since: instantText,
+  /** The event that brought the job into this state. */
+  event: openEnum(LOG_EVENT_TYPES),
+  reason: z.string().nullable(),
+  attempt: count,
+  fencing_token: bigIntText.nullable(),
+  /** The worker that held its lease. */
+  owner: z.string().nullable(),
+  progress: z.string().nullable(),
+  ordering_key: z.string().nullable(),
+  tags: z.array(z.string()),
+  created_at: instantText,
+  created_by: z.string(),
+});
+
+/** The dashboard at a past moment. Only the first page has `counts`, `capped` and `queues`. */
+const pastDashboard = named(
+  'PastDashboard',
+  coverage.extend({
+    at: instantText,
+    /** Newest first. */
+    jobs: z.array(pastJob),
+    /** Null on the last page. A page may be short although more pages follow. */
+    next_before: uuidText.nullable(),
+    /** The number of jobs in each state, among the jobs that the call examined. */
+    counts: z.partialRecord(z.enum(JOB_STATES), count).nullable(),
+    /** Whether there were more jobs than the call examined. */
+    capped: z.boolean().nullable(),
+    queues: z
+      .array(
+        z.object({
+          name: z.string(),
+          paused: z
+            .object({ since: instantText, by: z.string(), reason: z.string().nullable() })
+            .nullable(),
+        }),
+      )
+      .nullable(),
+  }),
+);
+
+export type LogEvent = z.infer<typeof logEvent>;
+export type LogEventPage = z.infer<typeof logEventPage>;
+export type JobHistory = z.infer<typeof historyPage>;
+export type LogChanges = z.infer<typeof logChanges>;
+export type PastDashboard = z.infer<typeof pastDashboard>;
+
+/** One action on a queue, a schedule or jobs. */
+const change = named(
+  'Change',
+  z.object({
+    id: z.string(),
+    at: instantText,
+    type: openEnum(CHANGE_TYPES),
+    /** The subject of a token. `code` or `code:<app>` is a deployment. */
+    actor: z.string(),
+    queue: z.string(),
+    schedule: z.string().nullable(),
+    /** The number of jobs; null for a change of a queue or a schedule. */
+    count: count.nullable(),
+    /** Set when it was exactly one job. */
+    job_id: uuidText.nullable(),
+    /** Set when all jobs have the same type. */
+    job_type: z.string().nullable(),
+    reason: z.string().nullable(),
+    /** What has changed. Values of `payload` and `headers` are not logged, so both are null. */
+    fields: z.array(z.object({ name: z.string(), old: anyJson, new: anyJson })),
+  }),
+);
+
+const changePage = named(
+  'ChangePage',
+  z.object({ changes: z.array(change), next_cursor: nextCursor }),
+);
+
+export type Change = z.infer<typeof change>;
+export type ChangePage = z.infer<typeof changePage>;
+
+const EVENT = {
+  id: 'j4711',
+  cursor: '90210_j4711',
+  job_id: JOB_ID,
+  queue: 'emails',
+  job_type: 'email.welcome',
+  type: 'claimed',
+  actor: 'worker/7',
+  at: '2030-01-31T12:00:00.000Z',
+  fencing_token: '1',
+  details: { attempt: 1, lease_seconds: 60 },
+};
+
+const CHANGE = {
+  id: '1896091200000000_12',
+  at: '2030-01-31T12:00:00.000Z',
+  type: 'configured',
+  actor: 'maria',
+  queue: 'emails',
+  schedule: null,
+  count: null,
+  job_id: null,
+  job_type: null,
+  reason: null,
+  fields: [{ name: 'concurrency', old: 8, new: 12 }],
+};
+
+export const LOG_API = {
+  getJobHistory: operation(
+    {
+      route: 'GET /v1/jobs/:id/events',
+      summary: 'Read the history of a job',
+      description: 'The events of the job, oldest first.',
+      access: 'read',
+      queueCheck: 'job',
+      params: { id: jobId },
+      query: z.strictObject({
+        after: pageCursor(/^j[0-9]{1,18}$/, 'must be the id of an event of this job'),
+        limit: pageLimit,
+      }),
+      responses: {
+        200: {
+          description: 'A page of events.',
+          body: historyPage,
+          example: { events: [EVENT], next_after: null },
+        },
+      },
+      errors: ['not_found'],
+    },
+    async ({ id: job_id, after = null, limit }, { sql }) => {
+      const body: JobHistory | null = await callValue(sql, 'job_history', { job_id, after, limit });
+      if (body === null) throw noSuchJob();
+      return { body };
+    },
+  ),
+  readEventLog: operation(
+    {
+      route: 'GET /v1/events',
+      summary: 'Read the event log',
+      description:
+        'The events of all jobs and queues, oldest first. Continue with `next_cursor`: immediately while `more` is true, even after a short or empty page, and later otherwise. You never miss an event, because the log ends before the oldest transaction that is still running. With `order=newest` the newest events come first, also those after that transaction; their `cursor` is null. Then `next_cursor` leads to older events until it is null. `since` leaves out older events, and may leave out those of a transaction that began before that time.',
+      access: 'read',
+      queueCheck: 'handler',
+      query: z.strictObject({
+        order: z
+          .enum(['oldest', 'newest'], stating('must be "oldest" or "newest"'))
+          .default('oldest'),
+        cursor: logCursor,
+        since: instant.optional(),
+        queue: queueName.optional(),
+        actor: keyText(MAX_OWNER_CHARS).optional(),
+        type: z.enum(LOG_EVENT_TYPES, stating('must be a type of event')).optional(),
+        limit: pageLimit,
+      }),
+      responses: {
+        200: {
+          description: 'A page of events.',
+          body: logEventPage,
+          example: { events: [EVENT], next_cursor: EVENT.cursor, more: false },
+        },
+      },
+    },
+    async ({ order, cursor = null, limit, ...query }, call) => {
+      const args = { cursor, limit, filter: restrictToCaller(query, call) };
+      if (order === 'newest') {
+        const page = (await callValue(call.sql, 'job_events_before', args)) as LogEventPage;
+        return { body: { ...page, more: page.next_cursor !== null } };
+      }
+      const body: LogEventPage = await callValue(call.sql, 'job_events_since', args);
+      return { body };
+    },
+  ),
+  readPastDashboard: operation(
+    {
+      route: 'GET /v1/dashboard',
+      summary: 'See the dashboard at a past moment',
+      description:
+        'The jobs as they were at that moment, newest first. They are reconstructed from the event log. A page can be short or empty although more pages follow: continue until `next_before` is null. Only the first page has the counts and the queues.',
+      access: 'read',
+      queueCheck: 'handler',
+      query: z.strictObject({
+        at: instant,
+        queue: queueName.optional(),
+        state: oneOf(JOB_STATES).optional(),
+        before: z.uuid(stating('must be the next_before of an earlier response')).optional(),
+        limit: pageLimit,
+      }),
+      responses: { 200: { description: 'The dashboard as it was.', body: pastDashboard } },
+    },
+    async ({ at, before = null, limit, ...query }, call) => {
+      const args = { at, before, limit, filter: restrictToCaller(query, call) };
+      return { body: (await callValue(call.sql, 'dashboard_at', args)) as PastDashboard };
+    },
+  ),
+  followEventLog: operation(
+    {
+      route: 'GET /v1/events/stream',
+      summary: 'Follow the event log live',
+      description:
+        'A stream of server-sent events with four messages. `change` has `events` as in `GET /v1/events`, and `jobs`, the current state of their jobs as in `GET /v1/jobs`. `overview` is the response of `GET /v1/overview`. `reset` means that you must read everything again. `hand_over` means that the stream ends: connect again with `Last-Event-ID`. Without `Last-Event-ID` or `cursor` the stream starts now; its first `change` is empty and gives you the cursor. An event whose `cursor` is null comes again later with the same `id`. The header `Leasehold-Feed: polls` means that the open stream queries the database every 2 seconds.',
+      access: 'read',
+      queueCheck: 'handler',
+      // On some platforms one shared object reads the log for all viewers. Then a resumed stream does not query the database.
+      database: false,
+      query: z.strictObject({ cursor: logCursor, queue: queueName.optional() }),
+      responses: { 200: { description: 'The stream.', mediaType: 'text/event-stream' } },
+      errors: [...DATABASE_ERRORS, 'feed_full'],
+    },
+    // The stream ends after a few minutes, or with the caller's token. The caller then reconnects with its last event id.
+    async ({ cursor, queue }, call: CallContext & { readonly feed: LiveFeed }) => {
+      if (queue !== undefined) requireQueue(call, queue);
+      // EventSource always resends Last-Event-ID and cannot handle a 4xx, so a bad value resets the stream.
+      const header = call.request.headers.get('last-event-id') ?? '';
+      const last = header === '' ? undefined : logCursor.safeParse(header);
+      const stream = await call.feed.open(
+        defined({
+          actor: call.actor,
+          cursor: last === undefined ? cursor : last.data,
+          lost: last?.success === false ? true : undefined,
+          queue,
+          queues: call.onlyQueues,
+          endsAt: call.expiresAtMs,
+        }),
+      );
+      return createStreamResponse(stream, call.feed.polls);
+    },
+  ),
+};
+
+export const CHANGE_API = {
+  listChanges: operation(
+    {
+      route: 'GET /v1/changes',
+      summary: 'See what people changed',
+      description:
+        'Pauses, settings, schedules and actions on jobs, newest first. A retry or discard of many jobs is one entry per call and queue. Actions on jobs are kept for the `retention_days` of their queue. A page can be short or empty although more pages follow: continue until `next_cursor` is null.',
+      access: 'read',
+      queueCheck: 'handler',
+      query: z.strictObject({
+        since: instant.optional(),
+        queue: queueName.optional(),
+        actor: keyText(MAX_OWNER_CHARS).optional(),
+        limit: pageLimit,
+        cursor: pageCursor(/^[0-9]{1,16}_[0-9]{1,18}$/),
+      }),
+      responses: {
+        200: {
+          description: 'A page of changes.',
+          body: changePage,
+          example: { changes: [CHANGE], next_cursor: null },
+        },
+      },
+    },
+    async ({ cursor = null, limit, ...query }, call) => ({
+      body: await listChanges(call.sql, { filter: restrictToCaller(query, call), limit, cursor }),
+    }),
+  ),
+};
+
+/** Limits a filter to the queues that the caller may see. Throws if it names another queue. */
+function restrictToCaller(filter: { readonly queue?: string }, call: CallContext): object {
+  if (filter.queue !== undefined) requireQueue(call, filter.queue);
+  return { ...filter, queues: call.onlyQueues };
+}
+
+/** Reads one page of what people changed. A shard router returns the rows of several databases, so the statement sorts them. */
+export async function listChanges(
+  sql: Sql,
+  { filter, limit, cursor }: Args<'list_changes'>,
+): Promise<ChangePage> {
+  const rows = await sql.query<{ cursor: string; change: Change | null; is_last: boolean }>(
+    `select c.cursor, c.change, c.is_last from leasehold.list_changes($1::jsonb, $2::int, $3::text) c
+     order by c.at desc, c.id desc limit $2::int`,
+    [JSON.stringify(filter), limit, cursor],
+  );
+  const changes: Change[] = [];
+  for (const row of rows) {
+    if (row.change !== null) changes.push(row.change);
+    if (row.is_last || changes.length === limit) return { changes, next_cursor: row.cursor };
+  }
+  return { changes, next_cursor: null };
+}

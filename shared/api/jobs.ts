@@ -1,0 +1,736 @@
+/**
+ * The calls of the HTTP API that add, find, read, change, cancel and delete jobs.
+ *
+ * A job is `pending` until a worker claims it, and then `running`. It ends as `succeeded` or `cancelled`. A failed attempt makes
+ * it `pending` again, or `dead` when no attempt is left. An `escalated` job waits for a person.
+ *
+ * The other files of this folder:
+ *
+ * - errors.ts, attempt-error.ts: what a handler throws, and how that is stored.
+ * - options.ts, payload.ts: what a new job consists of, and how it is checked.
+ * - enqueue.ts, cancel.ts, result.ts: how a job is added, cancelled and awaited.
+ * - schemas.ts: a stored job as the API shows it. job-status.ts: the part that `jobs.get` returns.
+ *
+ * `shared/handlers/` defines jobs, `shared/worker/` runs them, and `shared/escalation/` resolves the dead and escalated ones.
+ */
+import * as z from 'zod';
+
+import {
+  allowsQueue,
+  listedQueue,
+  noSuchJob,
+  requireOperatorOrLease,
+  requireQueue,
+  requireExisting,
+  requirePublic,
+  requirePublicJob,
+  requireScope,
+} from '../api/access.ts';
+import { operation, waitForCaller } from '../api/operation.ts';
+import type { CallContext } from '../api/operation.ts';
+import { callValue } from '../database/call-sql.ts';
+import { defined } from '../lib/collections.ts';
+import { LeaseholdError } from '../lib/errors.ts';
+import {
+  count,
+  ENQUEUE,
+  ENQUEUED,
+  instant,
+  instantText,
+  integerText,
+  JOB,
+  JOB_ID,
+  JOB_SUMMARY,
+  jobId,
+  jsonWithin,
+  keyText,
+  named,
+  newJobType,
+  oneOf,
+  pageLimit,
+  queueName,
+  reportedText,
+  reportedTextFilter,
+  seconds,
+  textForPeople,
+  typeName,
+  uuidText,
+} from '../lib/fields.ts';
+import type { JsonPath } from '../lib/json.ts';
+import {
+  MAX_BATCH_JOBS,
+  MAX_DELAY_SECONDS,
+  MAX_ERROR_CODE_CHARS,
+  MAX_KEY_CHARS,
+  MAX_PAYLOAD_BYTES,
+  MAX_REASON_CHARS,
+  MAX_TAG_CHARS,
+  MAX_WAIT_SECONDS,
+} from '../lib/limits.ts';
+import { stating } from '../lib/parse.ts';
+import { getVisibleJob } from './steps.ts';
+import { cancelJob, cancelMatching } from '../jobs/cancel.ts';
+import { enqueue, enqueueBatch } from '../jobs/enqueue.ts';
+import type { EnqueuedJob } from '../jobs/enqueue.ts';
+import { PRIORITIES } from '../jobs/options.ts';
+import type { NewJob } from '../jobs/options.ts';
+import { applyDefinition } from '../jobs/payload.ts';
+import {
+  countMessages,
+  job,
+  DELAYS,
+  JOB_STATES,
+  jobOptions,
+  jobSearchPage,
+  messageCounts,
+} from '../jobs/schemas.ts';
+import type { Job, JobSearchPage, JobState } from '../jobs/schemas.ts';
+
+/** One new job. Unknown fields are rejected, because a job with a misspelt `delay_second` would run at once. */
+export const enqueueRequest = named(
+  'EnqueueRequest',
+  z
+    .strictObject(
+      {
+        id: jobId.optional(),
+        queue: queueName.optional(),
+        type: newJobType,
+        payload: jsonWithin(MAX_PAYLOAD_BYTES),
+        slot_at: instant.optional().meta({
+          description:
+            'runs the job as if a schedule had added it for this time; needs the scope `operate`',
+        }),
+        nonce: z.int32(stating('must be an integer of 32 bits')).optional().meta({
+          description:
+            'is a random number; a repeat with the same `id` and `nonce` has the outcome `created` again',
+        }),
+        delay_seconds: seconds(0, MAX_DELAY_SECONDS).optional(),
+        run_at: instant.optional(),
+        ...z.object(jobOptions).partial().shape,
+      },
+      stating('must be an object with "type" and "payload"'),
+    )
+    .refine((job) => job.delay_seconds === undefined || job.run_at === undefined, {
+      path: ['run_at'],
+      message: 'cannot be given together with "delay_seconds"',
+    })
+    .refine((job) => job.on_duplicate === undefined || job.dedup_key !== undefined, {
+      path: ['on_duplicate'],
+      message: 'is only allowed together with "dedup_key"',
+    })
+    .meta({
+      not: { required: ['delay_seconds', 'run_at'] },
+      dependentRequired: { on_duplicate: ['dedup_key'] },
+    }),
+);
+
+const JOBS_RULE = `must be an array of 1 to ${MAX_BATCH_JOBS} jobs`;
+
+/** Several jobs; all of them are added, or none. Problems name the field as `jobs[i].field`. */
+const enqueueBatchRequest = named(
+  'EnqueueBatchRequest',
+  z.strictObject(
+    {
+      jobs: z
+        .array(enqueueRequest, stating(JOBS_RULE))
+        .min(1, JOBS_RULE)
+        .max(MAX_BATCH_JOBS, JOBS_RULE)
+        .superRefine(rejectRepeatedIds),
+    },
+    stating('must be an object with "jobs"'),
+  ),
+);
+
+function rejectRepeatedIds(
+  jobs: readonly { readonly id?: string | undefined }[],
+  context: z.RefinementCtx,
+): void {
+  const firstIndex = new Map<string, number>();
+  for (const [index, { id }] of jobs.entries()) {
+    if (id === undefined) continue;
+    const first = firstIndex.get(id);
+    if (first === undefined) firstIndex.set(id, index);
+    else {
+      const message = `repeats the id of jobs[${first}]`;
+      context.addIssue({ code: 'custom', path: [index, 'id'], message });
+    }
+  }
+}
+
+/** The job that is stored now. With the outcome `duplicate` it is another job, which has the same unique key or dedup key. */
+const enqueuedJob = named(
+  'EnqueuedJob',
+  z.object({
+    id: uuidText,
+    queue: z.string(),
+    type: z.string(),
+    priority: z.enum(PRIORITIES),
+    max_attempts: count,
+    run_at: instantText,
+    created_at: instantText,
+    outcome: z.enum(['created', 'exists', 'duplicate']),
+  }),
+);
+
+/** The jobs in the order of the request. */
+const enqueuedJobs = named('EnqueuedJobs', z.object({ jobs: z.array(enqueuedJob) }));
+
+const cancelRequest = named(
+  'CancelRequest',
+  z.strictObject(
+    {
+      reason: reportedText(MAX_REASON_CHARS).optional(),
+      unless_started: z
+        .boolean(stating('must be true or false'))
+        .optional()
+        .meta({ description: 'spares a job that is running, or has recorded a step or a wait' }),
+    },
+    stating('must be an object; every field is optional'),
+  ),
+);
+
+/** `cancel_requested`: the job is running. `descendants_cancelled`: it had ended, but some of its descendants had not. */
+const cancelOutcome = named(
+  'CancelOutcome',
+  z.object({
+    id: uuidText,
+    outcome: z.enum(['cancelled', 'cancel_requested', 'descendants_cancelled', 'already_started']),
+  }),
+);
+
+const CANCEL_FILTER_RULE = 'must be an object with any of "queue", "type" and "tag"';
+
+/** Cancels the jobs that match a filter. At least one field is required, so that an empty filter never selects all jobs. */
+const cancelMatchingRequest = named(
+  'CancelMatchingRequest',
+  z.strictObject(
+    {
+      filter: z
+        .strictObject(
+          {
+            queue: queueName.optional(),
+            type: typeName.optional(),
+            tag: keyText(MAX_TAG_CHARS).optional(),
+          },
+          stating(CANCEL_FILTER_RULE),
+        )
+        .refine(
+          (parts) => Object.values(parts).some((part) => part !== undefined),
+          CANCEL_FILTER_RULE,
+        )
+        .meta({ minProperties: 1, description: CANCEL_FILTER_RULE }),
+      reason: reportedText(MAX_REASON_CHARS).optional(),
+    },
+    stating('must be an object with "filter"'),
+  ),
+);
+
+/** How many jobs have ended or were asked to stop, and whether the caller must repeat the call. */
+const cancelledJobs = named('CancelledJobs', z.object({ count, more: z.boolean() }));
+
+const CURSOR_RULE = 'must be the next_cursor of an earlier response';
+const MAX_DELETED_IDS = 1000;
+const IDS_RULE = `must be an array of 1 to ${MAX_DELETED_IDS} ids`;
+
+/** Selects the jobs to delete, by their ids or by a tag. */
+const deleteJobsRequest = named(
+  'DeleteJobsRequest',
+  z
+    .strictObject(
+      {
+        job_ids: z
+          .array(jobId, stating(IDS_RULE))
+          .min(1, IDS_RULE)
+          .max(MAX_DELETED_IDS, IDS_RULE)
+          .optional(),
+        tag: keyText(MAX_TAG_CHARS).optional(),
+        reason: textForPeople(1, MAX_REASON_CHARS),
+        cursor: z.uuid(stating(CURSOR_RULE)).optional(),
+      },
+      stating('must be an object with "reason", and "job_ids" or "tag"'),
+    )
+    .refine(({ job_ids, tag }) => (job_ids === undefined) !== (tag === undefined), {
+      message: 'must have either "job_ids" or "tag"',
+    })
+    .meta({ oneOf: [{ required: ['job_ids'] }, { required: ['tag'] }] }),
+);
+
+/** How many of the selected jobs are gone, and why the others stay. */
+const deletedJobs = named(
+  'DeletedJobs',
+  z.object({
+    deleted: count,
+    kept: z.array(z.object({ id: uuidText, reason: z.enum(['not_ended', 'in_use', 'internal']) })),
+    next_cursor: uuidText.nullable(),
+  }),
+);
+
+const editJobRequest = named(
+  'EditJobRequest',
+  z
+    .strictObject(
+      { run_at: instant.optional(), priority: jobOptions.priority.optional() },
+      stating('must be an object with "run_at" or "priority"'),
+    )
+    .refine((edit) => edit.run_at !== undefined || edit.priority !== undefined, {
+      message: 'must have "run_at" or "priority"',
+    })
+    .meta({ minProperties: 1 }),
+);
+
+/** Selects retrying jobs of one queue. */
+const runRetriesRequest = named(
+  'RunRetriesRequest',
+  z.strictObject(
+    {
+      queue: queueName,
+      type: typeName.optional(),
+      fingerprint: reportedTextFilter(MAX_ERROR_CODE_CHARS).optional(),
+      failed_before: instant.optional(),
+      dry_run: z.boolean(stating('must be true or false')).optional(),
+    },
+    stating('must be an object with "queue"'),
+  ),
+);
+
+/** How many jobs can start now, or could after a dry run. Only a dry run has `messages`. */
+const retriesRun = named(
+  'RetriesRun',
+  z.object({
+    count,
+    more: z.boolean(),
+    failed_before: instantText,
+    messages: messageCounts.optional(),
+  }),
+);
+
+export type RetriesRun = z.infer<typeof retriesRun>;
+export type EnqueueRequest = z.infer<typeof enqueueRequest>;
+
+const MAX_SEARCH_CHARS = 300;
+const params = { id: jobId };
+
+const jobTypes = named(
+  'JobTypes',
+  z.object({ types: z.array(z.object({ type: z.string(), queue: z.string() })) }),
+);
+
+export const JOB_API = {
+  enqueueJob: operation(
+    {
+      route: 'POST /v1/jobs',
+      summary: 'Add a job',
+      description:
+        'Choose the `id` yourself. If you get no response, send the same request again: the job is added only once. Without a `queue`, the job gets the queue of its definition; a type without a definition has a queue of its own name. If a job with the same `dedup_key` is waiting or running in the queue, you get that job back (see `on_duplicate`). With a `unique_key`, you also get back a job that has ended.',
+      access: 'enqueue',
+      queueCheck: 'handler',
+      body: enqueueRequest,
+      example: ENQUEUE,
+      responses: {
+        201: {
+          description: 'The job was added.',
+          body: enqueuedJob,
+          example: ENQUEUED,
+          location: true,
+        },
+        200: {
+          description:
+            'No job was added. `exists`: this job had been added before. `duplicate`: you get another job, which has the same unique key or dedup key.',
+          body: enqueuedJob,
+          example: { ...ENQUEUED, outcome: 'exists' },
+          location: true,
+        },
+      },
+      errors: ['job_id_conflict'],
+    },
+    async (request, call) => {
+      await call.declared?.applyOnCancel?.(call);
+      const stored = await enqueue(call.sql, {
+        job: await toNewJob(request, call),
+        actor: call.actor,
+      });
+      return {
+        status: stored.outcome === 'created' ? 201 : 200,
+        location: `/v1/jobs/${stored.job_id}`,
+        body: toResponse(stored),
+        changed: { added: [stored] },
+      };
+    },
+  ),
+  enqueueJobs: operation(
+    {
+      route: 'POST /v1/jobs/batch',
+      summary: 'Add many jobs',
+      description: 'Adds all jobs or none. Problems name the field as `jobs[i].field`.',
+      access: 'enqueue',
+      queueCheck: 'handler',
+      body: enqueueBatchRequest,
+      example: { jobs: [ENQUEUE] },
+      responses: {
+        201: {
+          description: 'At least one job was added. The response has the order of the request.',
+          body: enqueuedJobs,
+          example: { jobs: [ENQUEUED] },
+        },
+        200: {
+          description: 'No job was added: all of them exist already.',
+          body: enqueuedJobs,
+          example: { jobs: [{ ...ENQUEUED, outcome: 'exists' }] },
+        },
+      },
+      errors: ['job_id_conflict'],
+    },
+    async (request, call) => {
+      const jobs: NewJob[] = [];
+      for (const [index, job] of request.jobs.entries())
+        jobs.push(await toNewJob(job, call, ['jobs', index]));
+      await call.declared?.applyOnCancel?.(call);
+      const stored = await enqueueBatch(call.sql, { jobs, actor: call.actor });
+      return {
+        status: stored.some(({ outcome }) => outcome === 'created') ? 201 : 200,
+        body: { jobs: stored.map(toResponse) },
+        changed: { added: stored },
+      };
+    },
+  ),
+  listJobs: operation(
+    {
+      route: 'GET /v1/jobs',
+      summary: 'Find jobs',
+      description:
+        'Newest first, without payloads and results. A page can be short or empty although more pages follow: continue until `next_cursor` is null. `search` has up to five words, and each must match: an id or its last 8 characters, a part of the type, a part of the first 500 characters of an unfinished job’s last error, a tag, a key, a whole value in the payload (`cus_4711`), or a field at any depth with its value (`customer.id:cus_4711`). Put a value with spaces in double quotes. In a payload that takes more than 128 KiB in Postgres, only top-level values and fields with their whole path are found, and nothing in arrays. `fingerprint` is that of `last_error`. `include=payload_preview` adds the first 120 characters of each payload of up to about 2 kB. `state=retrying` selects the pending jobs that wait in a backoff. `due` selects the other pending jobs, whose time has come (`now`) or not (`later`).',
+      access: 'read',
+      queueCheck: 'handler',
+      query: z.strictObject({
+        queue: queueName.optional(),
+        state: oneOf([...JOB_STATES, 'retrying']).optional(),
+        type: typeName.optional(),
+        tag: keyText(MAX_TAG_CHARS).optional(),
+        ordering_key: keyText(MAX_KEY_CHARS).optional(),
+        dedup_key: keyText(MAX_KEY_CHARS).optional(),
+        lease: oneOf(['expired'])
+          .optional()
+          .meta({ description: 'selects the jobs that have a `lost_worker`' }),
+        search: keyText(MAX_SEARCH_CHARS).optional(),
+        fingerprint: reportedTextFilter(MAX_ERROR_CODE_CHARS).optional(),
+        include: oneOf(['payload_preview']).optional(),
+        due: oneOf(['now', 'later']).optional(),
+        waiting_for: oneOf(DELAYS).optional().describe('narrows `due=later`'),
+        past_error: reportedTextFilter(MAX_ERROR_CODE_CHARS)
+          .optional()
+          .describe('is a fingerprint in the history, also of a caught error; or `expired`'),
+        from: instant.optional(),
+        until: instant.optional(),
+        limit: pageLimit,
+        cursor: z.uuid(stating(CURSOR_RULE)).optional(),
+      }),
+      responses: {
+        200: {
+          description: 'A page of jobs.',
+          body: jobSearchPage,
+          example: { jobs: [JOB_SUMMARY], next_cursor: null, searched_back_to: null },
+        },
+      },
+    },
+    async ({ limit, cursor, ...query }, call) => {
+      const filter = { ...query, queue: listedQueue(call, query.queue, 'queue') };
+      const args = { filter, limit, before: cursor ?? null };
+      return { body: await callValue<'list_jobs', JobSearchPage>(call.sql, 'list_jobs', args) };
+    },
+  ),
+  listJobTypes: operation(
+    {
+      route: 'GET /v1/job-types',
+      summary: 'List the job types of the app',
+      description:
+        'The types that the code of this deployment defines, sorted by name. Other types can be added too, but only a worker elsewhere can run them. A token that is limited to certain queues sees only their types.',
+      access: 'read',
+      queueCheck: 'handler',
+      responses: { 200: { description: 'The types, each with its queue.', body: jobTypes } },
+    },
+    async (_input, call) => ({
+      body: {
+        types: call.handlers.jobs
+          .filter((job) => !job.type.startsWith('leasehold.') && allowsQueue(call, job.queue))
+          .map(({ type, queue }) => ({ type, queue }))
+          .toSorted((one, other) => (one.type < other.type ? -1 : 1)),
+      },
+    }),
+  ),
+  getJob: operation(
+    {
+      route: 'GET /v1/jobs/:id',
+      summary: 'Read a job',
+      description:
+        'Everything about one job. With `wait`, the response comes when the job has ended or needs a person, and at the latest after that many seconds.',
+      access: 'read',
+      queueCheck: 'handler',
+      params,
+      query: z.strictObject({ wait: integerText(0, MAX_WAIT_SECONDS).optional() }),
+      responses: { 200: { description: 'The job.', body: job, example: JOB } },
+      errors: ['not_found'],
+    },
+    // While it waits, it holds no database connection.
+    async ({ id, wait = 0 }, call) => {
+      let seen = await requireVisibleJob(call, id);
+      if (ENDED.includes(seen.state) || wait === 0) return { body: seen };
+      let first = true;
+      await waitForCaller(call, wait, async () => {
+        if (!first) seen = await requireVisibleJob(call, id);
+        first = false;
+        return ENDED.includes(seen.state) ? seen : undefined;
+      });
+      return { body: seen };
+    },
+  ),
+  editJob: operation(
+    {
+      route: 'PATCH /v1/jobs/:id',
+      summary: 'Change a pending job',
+      description:
+        'Changes the due time or the priority. This works only while the job is pending, not when it is running or has ended.',
+      access: 'operate',
+      queueCheck: 'job',
+      params,
+      body: editJobRequest,
+      example: { priority: 'high' },
+      responses: {
+        200: {
+          description: 'The job as it is now.',
+          body: job,
+          example: { ...JOB, priority: 'high' },
+        },
+      },
+      errors: ['not_found', 'job_not_pending'],
+    },
+    async ({ id, run_at = null, priority = null }, call) => {
+      await requirePublicJob(call, id);
+      const edit = {
+        job_id: id,
+        request_id: call.ids.uuidv7(),
+        run_at,
+        priority,
+        actor: call.actor,
+      };
+      const outcome = await callValue(call.sql, 'edit_job', edit);
+      if (outcome === 'not_found') throw noSuchJob();
+      if (outcome === 'not_pending')
+        throw new LeaseholdError('job_not_pending', 'The job is running or has ended.');
+      const job = await requireVisibleJob(call, id);
+      const due = new Date(job.run_at);
+      const isDue = due.getTime() <= call.clock.now();
+      if (isDue) return { body: job, changed: { queues: [job.queue] } };
+      // With fair scheduling, a postponed job frees its tenant's slot, so the next one may start now.
+      const queues = job.ordering_key === null ? [] : [job.queue];
+      return { body: job, changed: { queues, runAt: [due] } };
+    },
+  ),
+  runRetries: operation(
+    {
+      route: 'POST /v1/jobs/run-retries',
+      summary: 'Run retrying jobs now',
+      description:
+        'Ends the backoff of up to 1,000 retrying jobs, and of their steps. Delays, sleeps and snoozes stay as they are. While the response says `more`, repeat the call with its `failed_before`: jobs that have failed since then are left alone. A dry run counts up to 100,000 jobs. Pass its `failed_before` to run only those.',
+      access: 'operate',
+      queueCheck: 'handler',
+      body: runRetriesRequest,
+      example: { queue: 'emails' },
+      responses: {
+        200: { description: 'What this call has done, or would do.', body: retriesRun },
+      },
+      errors: ['not_found'],
+    },
+    async (request, call) => {
+      requireQueue(call, request.queue);
+      const { messages, ...body } = await callValue<
+        'run_retries',
+        Omit<RetriesRun, 'messages'> & { messages: string[] }
+      >(call.sql, 'run_retries', { ...request, request_id: call.ids.uuidv7(), actor: call.actor });
+      if (body.count === 0) await requireExisting(call, request.queue);
+      if (request.dry_run) return { body: { ...body, messages: countMessages(messages) } };
+      return { body, changed: { queues: [request.queue], dispatch: true } };
+    },
+  ),
+  cancelJob: operation(
+    {
+      route: 'POST /v1/jobs/:id/cancel',
+      summary: 'Cancel a job',
+      description:
+        'Cancels the job and all its descendants, also if the job itself has ended. If a newer job has replaced it, that one is cancelled. After the response, none of them starts. A pending job ends at once. A running job hears of it at its next write or heartbeat, and then ends as cancelled, even if the worker reports success. Dead descendants are discarded. A token that is limited to certain queues reaches only the descendants in these. The scope `human` allows only a job that you have claimed.',
+      access: ['operate', 'human'],
+      queueCheck: 'job',
+      params,
+      body: cancelRequest,
+      bodyOptional: true,
+      example: { reason: 'ordered twice' },
+      responses: {
+        200: {
+          description:
+            'The job is cancelled, or it had ended and its descendants are. Or `unless_started` has spared it.',
+          body: cancelOutcome,
+          example: { id: JOB_ID, outcome: 'cancelled' },
+        },
+        202: {
+          description: 'The job is running. Its worker is asked to stop.',
+          body: cancelOutcome,
+          example: { id: JOB_ID, outcome: 'cancel_requested' },
+        },
+      },
+      errors: ['not_found', 'job_ended'],
+    },
+    async ({ id, reason, unless_started }, call) => {
+      await requireOperatorOrLease(call, id);
+      await call.declared?.applyOnCancel?.(call);
+      const end = await cancelJob(call, {
+        job_id: id,
+        unless_started,
+        actor: call.actor,
+        reason,
+        only: call.onlyQueues,
+      });
+      if (end === 'not_found') throw noSuchJob();
+      // The caller may repeat a request whose response was lost. Then the first call has already cancelled the job.
+      if (end === 'already_ended') {
+        let last = await requireVisibleJob(call, id);
+        while (last.replaced_by) last = await requireVisibleJob(call, last.replaced_by);
+        if (last.state !== 'cancelled')
+          throw new LeaseholdError('job_ended', 'The job has succeeded or is dead.');
+      }
+      // An `onCancel`, the next job of an ordering key, or a parent may start now.
+      const changed = { dispatch: true };
+      const body = { id, outcome: end === 'already_ended' ? 'cancelled' : end } as const;
+      return { status: end === 'cancel_requested' ? 202 : 200, body, changed };
+    },
+  ),
+  cancelMatching: operation(
+    {
+      route: 'POST /v1/jobs/cancel-matching',
+      summary: 'Cancel the jobs that match a filter',
+      description:
+        'Cancels each unfinished job that matches all fields of the filter, with its descendants. Repeat the call while the response says `more`. It also finds the matching jobs that these jobs add meanwhile. Dead jobs do not match. Nor do `onDead` and `onCancel` jobs, unless `type` names them. To see the jobs first, list them with the same filter.',
+      access: 'operate',
+      queueCheck: 'handler',
+      body: cancelMatchingRequest,
+      example: { filter: { tag: 'import:17' }, reason: 'the wrong file' },
+      responses: {
+        200: {
+          description: 'What this call has done.',
+          body: cancelledJobs,
+          example: { count: 120, more: false },
+        },
+      },
+      errors: ['not_found'],
+    },
+    async ({ filter, reason }, call) => {
+      if (filter.queue !== undefined) requireQueue(call, filter.queue);
+      await call.declared?.applyOnCancel?.(call);
+      const body = await cancelMatching(call, {
+        ...filter,
+        actor: call.actor,
+        reason,
+        only: call.onlyQueues,
+      });
+      // Reject an unknown queue, or a typo would look like a success. One that the app serves may not have been created yet.
+      if (body.count === 0 && filter.queue !== undefined && !call.handlers.serves(filter.queue))
+        await requireExisting(call, filter.queue);
+      return { body, changed: { dispatch: true } };
+    },
+  ),
+  deleteJobs: operation(
+    {
+      route: 'POST /v1/jobs/delete',
+      summary: 'Delete ended jobs',
+      description:
+        'Erases jobs that have succeeded, were cancelled or are dead, with their payload, steps, output and history, and with their `onDead` and `onCancel` jobs. Their unique keys become free. One event per queue records who did it and why. A job is kept if it has not ended, if an unfinished job depends on it (`in_use`), or if it is internal. Continue with `cursor` until `next_cursor` is null.',
+      access: 'delete',
+      queueCheck: 'handler',
+      body: deleteJobsRequest,
+      example: { tag: 'user:42', reason: 'erasure request 17' },
+      responses: {
+        200: {
+          description: 'What this call has done.',
+          body: deletedJobs,
+          example: { deleted: 12, kept: [{ id: JOB_ID, reason: 'not_ended' }], next_cursor: null },
+        },
+      },
+    },
+    async (request, call) => {
+      const internal = call.handlers.jobs.filter((job) => job['~options'].internal);
+      const body: z.infer<typeof deletedJobs> = await callValue(call.sql, 'delete_jobs', {
+        ...request,
+        actor: call.actor,
+        only: call.onlyQueues,
+        internal: call.isApp ? undefined : internal.map((job) => job.queue),
+        request_id: call.ids.uuidv7(),
+      });
+      // A deleted dead job no longer blocks its ordering key, where another job may have been added meanwhile.
+      return { body, changed: { dispatch: body.deleted > 0 } };
+    },
+  ),
+};
+
+/** In these states no worker changes the job any more, so a caller that waits for its end gets its response. */
+const ENDED: readonly JobState[] = ['succeeded', 'dead', 'escalated', 'cancelled'];
+
+async function requireVisibleJob(call: CallContext, id: string): Promise<Job> {
+  const job = await getVisibleJob(call, id);
+  if (job === undefined) throw noSuchJob();
+  return job;
+}
+
+/** @throws {LeaseholdError} `forbidden` if the caller may not use the queue; `invalid_request` as `applyDefinition` */
+async function toNewJob(
+  request: EnqueueRequest,
+  call: CallContext,
+  inside?: JsonPath,
+): Promise<NewJob> {
+  const { delay_seconds: delay, slot_at, ...fields } = request;
+  const definition = call.handlers.definition(request.type);
+  const { queue = definition?.queue ?? request.type } = request;
+  requireQueue(call, queue);
+  requirePublic(call, { queue, type: request.type });
+  if (slot_at !== undefined) requireScope(call, 'operate');
+  if (queue !== definition?.queue) await requireKnownQueue(call, queue);
+  const checked = await applyDefinition(definition, request, inside, fields);
+  return defined({
+    ...checked.options,
+    type: request.type,
+    id: request.id ?? call.ids.uuidv7(),
+    queue,
+    payload: checked.payload,
+    payload_types: checked.payload_types,
+    defaults: checked.defaults,
+    origin: slot_at === undefined ? undefined : { slot_at },
+    by_token: true as const,
+    build: definition && call.build,
+    declared: call.declared?.forJobs?.get(queue),
+    delay_ms: delay === undefined ? undefined : Math.round(delay * 1000),
+    schema_version: checked.schemaVersion,
+    // Headers in the request win over the trace context of the HTTP call.
+    headers: { ...call.trace, ...request.headers },
+  });
+}
+
+/** Queues that were found, per isolate. If one is deleted meanwhile, a job creates it again, which does no harm. */
+const FOUND_QUEUES = new WeakMap<CallContext['handlers'], Set<string>>();
+
+/**
+ * Adding a job creates its queue, and a caller could use up the limited number of queues. So in an app, a new name needs the
+ * scope `operate`, or a token for that queue. A standalone service knows no job types, so there any job may create its queue.
+ */
+async function requireKnownQueue(call: CallContext, queue: string): Promise<void> {
+  const { mount, scopes, onlyQueues, handlers, sql } = call;
+  if (!mount || onlyQueues || scopes.has('operate') || handlers.serves(queue)) return;
+  const found = FOUND_QUEUES.get(handlers) ?? new Set();
+  if (!found.has(queue) && (await callValue(sql, 'queue_document', { queue })) === null) {
+    throw new LeaseholdError(
+      'forbidden',
+      `This app has no queue "${queue}". Check "type" and "queue". To create it, define its job in the app, or use the scope "operate".`,
+    );
+  }
+  FOUND_QUEUES.set(handlers, found.add(queue));
+}
+
+function toResponse({ job_id: id, run_at, created_at, ...job }: EnqueuedJob) {
+  return { id, ...job, run_at: run_at.toISOString(), created_at: created_at.toISOString() };
+}

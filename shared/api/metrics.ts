@@ -1,0 +1,294 @@
+/** `GET /metrics` in the text format of Prometheus. Only apps with the extension bundle it. */
+import * as z from 'zod';
+
+import { DATABASE_ERRORS, operation } from '../api/operation.ts';
+import type { CallContext } from '../api/operation.ts';
+import { groupBy } from '../lib/collections.ts';
+import { stating } from '../lib/parse.ts';
+import type {
+  Metrics,
+  MetricsSource,
+  Quantiles,
+  QueueMetrics,
+  RecentMetrics,
+} from '../metrics/metrics.ts';
+
+export const METRICS_API = {
+  readMetrics: operation(
+    {
+      route: 'GET /metrics',
+      summary: 'Read all metrics, for Prometheus',
+      description:
+        'Queries the database only if something has changed since the last query, or once an hour on some platforms. So monitoring does not keep the database awake. With `fresh=1` the call always queries. Ages are calculated for the moment of the call.',
+      access: 'read',
+      queueCheck: 'all',
+      database: false,
+      query: z.strictObject({ fresh: z.literal('1', stating('must be 1')).optional() }),
+      responses: { 200: { description: 'The metrics.', mediaType: 'text/plain' } },
+      errors: DATABASE_ERRORS,
+    },
+    async ({ fresh }, { metrics, clock }: CallContext & { readonly metrics: MetricsSource }) => {
+      const read = await metrics.read({ fresh: fresh !== undefined });
+      return new Response(prometheusText(toSamples(read, clock.now())), {
+        headers: { 'content-type': 'text/plain; version=0.0.4; charset=utf-8' },
+      });
+    },
+  ),
+};
+
+/** A metric. All metrics are gauges, because they are read from the database and not counted in a process. */
+export interface Measure {
+  readonly help: string;
+  readonly labels: readonly string[];
+}
+
+const queue = ['queue'] as const;
+
+/** All metrics of `GET /metrics`, by name. */
+export const MEASURES = {
+  leasehold_problem_age_seconds: {
+    help: 'Age of each problem that the dashboard names, such as failing. The relay has no queue.',
+    labels: ['queue', 'kind'],
+  },
+  leasehold_oldest_due_age_seconds: {
+    help: 'Time since the oldest job that could be claimed now came due.',
+    labels: queue,
+  },
+  leasehold_oldest_expired_lease_age_seconds: {
+    help: 'Time since the oldest expired lease ended without another worker taking the job.',
+    labels: queue,
+  },
+  leasehold_oldest_dead_age_seconds: {
+    help: 'Age of the oldest dead job that was neither retried nor discarded.',
+    labels: queue,
+  },
+  leasehold_oldest_escalated_age_seconds: {
+    help: 'How long the oldest job that needs a person has waited.',
+    labels: queue,
+  },
+  leasehold_jobs: {
+    help: 'Jobs by state. Counting stops at one more than leasehold_jobs_counted_up_to.',
+    labels: ['queue', 'state'],
+  },
+  leasehold_jobs_counted_up_to: { help: 'Highest exact count of leasehold_jobs.', labels: [] },
+  leasehold_leases_close_to_expiry: {
+    help: 'Running jobs with less than a third of their lease left, because heartbeats are missing.',
+    labels: queue,
+  },
+  leasehold_queue_paused: { help: '1 while the queue is paused.', labels: queue },
+  leasehold_queue_saturation_ratio: {
+    help: 'Running jobs divided by the concurrency limit, for queues with such a limit.',
+    labels: queue,
+  },
+  leasehold_transitions_per_second: {
+    help: 'State changes of jobs per second by type, averaged over the window.',
+    labels: ['queue', 'type'],
+  },
+  leasehold_claim_latency_seconds: {
+    help: 'Time from due to claimed, over the window.',
+    labels: ['queue', 'quantile'],
+  },
+  leasehold_run_seconds: {
+    help: 'Time from claimed to completed, over the window.',
+    labels: ['queue', 'quantile'],
+  },
+  leasehold_completion_latency_seconds: {
+    help: 'Time from added to completed, over the window.',
+    labels: ['queue', 'quantile'],
+  },
+  leasehold_retries: {
+    help: 'Failed attempts in the window that will be retried, by error code and attempt.',
+    labels: ['queue', 'code', 'attempt'],
+  },
+  leasehold_lost_reports: {
+    help: 'Reports and heartbeats in the window that arrived after the end of their lease.',
+    labels: ['queue', 'kind'],
+  },
+  leasehold_claim_query_seconds: {
+    help: 'How long a claim takes to find the first due jobs, for queues with recent claims.',
+    labels: queue,
+  },
+  leasehold_window_seconds: {
+    help: 'Length of the window for rates, latencies, retries and lost reports.',
+    labels: [],
+  },
+  leasehold_queues_left_out: {
+    help: 'Queues missing here, because only a thousand are reported.',
+    labels: [],
+  },
+  leasehold_databases_left_out: {
+    help: 'Databases behind a shard router that are down.',
+    labels: [],
+  },
+  leasehold_lock_waits: { help: 'Waiting lock requests of the database server.', labels: [] },
+  leasehold_connections: { help: 'Open connections of the database server.', labels: [] },
+  leasehold_connections_limit: {
+    help: 'Maximum number of connections of the database server.',
+    labels: [],
+  },
+  leasehold_state_rows: {
+    help: 'Estimated rows of the table that claims read. Dead rows wait for vacuum.',
+    labels: ['kind'],
+  },
+  leasehold_outbox_oldest_unpublished_age_seconds: {
+    help: 'How long the oldest unpublished event of the outbox has waited.',
+    labels: [],
+  },
+  leasehold_outbox_oldest_quarantined_age_seconds: {
+    help: 'Age of the oldest quarantined event that was neither replayed nor skipped.',
+    labels: [],
+  },
+  leasehold_last_tick_timestamp_seconds: {
+    help: 'Time of the last successful scheduled tick, recorded every five minutes at most.',
+    labels: [],
+  },
+  leasehold_read_timestamp_seconds: {
+    help: 'When these metrics were read from the database. Ages are always up to date.',
+    labels: [],
+  },
+  leasehold_read_seconds: { help: 'How long reading these metrics took.', labels: [] },
+} as const satisfies Readonly<Record<string, Measure>>;
+
+type MeasureName = keyof typeof MEASURES;
+
+export interface Sample {
+  readonly name: MeasureName;
+  readonly labels: Readonly<Record<string, string>>;
+  readonly value: number;
+}
+
+/** These state changes are reported even if there were none, so that their graphs have no gaps. */
+const ALWAYS_REPORTED = ['created', 'claimed', 'completed', 'failed', 'lease_expired', 'dead'];
+const WINDOW_MS = 5 * 60_000;
+const STATES = [
+  'due',
+  'delayed',
+  'retrying',
+  'parked',
+  'running',
+  'expired',
+  'dead',
+  'escalated',
+] as const satisfies readonly (keyof QueueMetrics)[];
+
+type Labels = Readonly<Record<string, string>>;
+
+/**
+ * Converts metrics to samples as of now. Ages keep growing while the metrics are cached. Rates and latencies are dropped
+ * after five minutes: the metrics would have been read again if anything had happened.
+ */
+export function toSamples(metrics: Metrics, nowMs: number): readonly Sample[] {
+  const readMs = Date.parse(metrics.at);
+  const isRecent = nowMs - readMs < WINDOW_MS;
+  const windowSeconds = isRecent
+    ? Math.max(1, (readMs - Date.parse(metrics.recent.from)) / 1000)
+    : WINDOW_MS / 1000;
+  return [
+    ...metrics.problems.map(({ queue, kind, since }) =>
+      sample('leasehold_problem_age_seconds', age(since, nowMs), { queue: queue ?? '', kind }),
+    ),
+    ...metrics.queues.flatMap((queue) => queueSamples(queue, nowMs)),
+    ...metrics.queues.flatMap(({ name }) =>
+      recentSamples(name, isRecent ? metrics.recent.queues[name] : undefined, windowSeconds),
+    ),
+    ...(isRecent ? metrics.lost : []).map(({ queue, kind, count }) =>
+      sample('leasehold_lost_reports', count, { queue, kind }),
+    ),
+    sample('leasehold_jobs_counted_up_to', metrics.counted_up_to),
+    sample('leasehold_window_seconds', windowSeconds),
+    sample('leasehold_queues_left_out', metrics.left_out),
+    sample('leasehold_databases_left_out', metrics.databases_left_out?.length ?? 0),
+    sample('leasehold_lock_waits', metrics.database.lock_waits),
+    sample('leasehold_connections', metrics.database.connections),
+    sample('leasehold_connections_limit', metrics.database.max_connections),
+    sample('leasehold_state_rows', metrics.database.live_rows, { kind: 'live' }),
+    sample('leasehold_state_rows', metrics.database.dead_rows, { kind: 'dead' }),
+    sample(
+      'leasehold_outbox_oldest_unpublished_age_seconds',
+      age(metrics.outbox.oldest_unpublished_at, nowMs),
+    ),
+    sample(
+      'leasehold_outbox_oldest_quarantined_age_seconds',
+      age(metrics.outbox.oldest_quarantined_at, nowMs),
+    ),
+    ...(metrics.last_tick_at === null
+      ? []
+      : [sample('leasehold_last_tick_timestamp_seconds', Date.parse(metrics.last_tick_at) / 1000)]),
+    sample('leasehold_read_timestamp_seconds', readMs / 1000),
+    sample('leasehold_read_seconds', metrics.read_ms / 1000),
+  ];
+}
+
+function queueSamples(queue: QueueMetrics, nowMs: number): Sample[] {
+  const one = (name: MeasureName, value: number, more: Labels = {}): Sample =>
+    sample(name, value, { queue: queue.name, ...more });
+  const leased = queue.running + queue.expired;
+  return [
+    one('leasehold_oldest_due_age_seconds', age(queue.first_run_at, nowMs)),
+    one('leasehold_oldest_expired_lease_age_seconds', age(queue.first_lease_end_at, nowMs)),
+    one('leasehold_oldest_dead_age_seconds', age(queue.oldest_dead_at, nowMs)),
+    one('leasehold_oldest_escalated_age_seconds', age(queue.oldest_escalated_at, nowMs)),
+    ...STATES.map((state) => one('leasehold_jobs', queue[state], { state })),
+    one('leasehold_leases_close_to_expiry', queue.close_to_expiry),
+    one('leasehold_queue_paused', Number(queue.paused)),
+    ...(queue.concurrency === null
+      ? []
+      : [one('leasehold_queue_saturation_ratio', leased / queue.concurrency)]),
+    ...(queue.peek_ms === null ? [] : [one('leasehold_claim_query_seconds', queue.peek_ms / 1000)]),
+  ];
+}
+
+function recentSamples(
+  queue: string,
+  recent: RecentMetrics | undefined,
+  seconds: number,
+): Sample[] {
+  const quantiles = (name: MeasureName, ms?: Quantiles | null) =>
+    Object.entries(ms ? { '0.5': ms.p50, '0.95': ms.p95, '0.99': ms.p99 } : {}).map(
+      ([quantile, value]) => sample(name, value / 1000, { queue, quantile }),
+    );
+  const zeros = Object.fromEntries(ALWAYS_REPORTED.map((type) => [type, 0]));
+  return [
+    ...Object.entries({ ...zeros, ...recent?.transitions }).map(([type, count]) =>
+      sample('leasehold_transitions_per_second', count / seconds, { queue, type }),
+    ),
+    ...quantiles('leasehold_claim_latency_seconds', recent?.claim_ms),
+    ...quantiles('leasehold_run_seconds', recent?.run_ms),
+    ...quantiles('leasehold_completion_latency_seconds', recent?.total_ms),
+    ...(recent?.retries ?? []).map(({ code, attempt, count }) =>
+      sample('leasehold_retries', count, {
+        queue,
+        code: code ?? 'other',
+        attempt: String(attempt ?? 'other'),
+      }),
+    ),
+  ];
+}
+
+/** Seconds since a time; 0 if there is none or it is in the future. */
+function age(instant: string | null, nowMs: number): number {
+  return instant === null ? 0 : Math.max(0, (nowMs - Date.parse(instant)) / 1000);
+}
+
+function sample(name: MeasureName, value: number, labels: Labels = {}): Sample {
+  return { name, labels, value };
+}
+
+/** The format requires that the samples of one metric stand together. */
+export function prometheusText(samples: readonly Sample[]): string {
+  const lines = [...groupBy(samples, ({ name }) => name)].flatMap(([name, group]) => [
+    `# HELP ${name} ${MEASURES[name].help}`,
+    `# TYPE ${name} gauge`,
+    ...group.map(line),
+  ]);
+  return `${lines.join('\n')}\n`;
+}
+
+function line({ name, labels, value }: Sample): string {
+  const pairs = Object.entries(labels).map(([label, text]) => `${label}="${escaped(text)}"`);
+  return `${name}${pairs.length === 0 ? '' : `{${pairs.join(',')}}`} ${value}`;
+}
+
+function escaped(text: string): string {
+  return text.replaceAll('\\', '\\\\').replaceAll('"', '\\"').replaceAll('\n', '\\n');
+}

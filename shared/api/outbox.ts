@@ -1,0 +1,480 @@
+/**
+ * The calls of the HTTP API for the outbox: append and read events, and replay or skip quarantined ones. events.ts has the overview.
+ */
+import * as z from 'zod';
+
+import { operation } from '../api/operation.ts';
+import type { CallContext } from '../api/operation.ts';
+import { callRow, callSql, callValue } from '../database/call-sql.ts';
+import { toEventError } from '../database/errors.ts';
+import type { Routines } from '../database/routines.ts';
+import { LeaseholdError } from '../lib/errors.ts';
+import {
+  anyJson,
+  anyObject,
+  cappedCount,
+  count,
+  coverage,
+  instant,
+  instantText,
+  integer,
+  integerText,
+  JOB_ID,
+  jobHeaders,
+  jobId,
+  jsonWithin,
+  keyText,
+  named,
+  nextCursor,
+  oneOf,
+  openEnum,
+  pageCursor,
+  pageLimit,
+  textForPeople,
+  typeName,
+  uuidText,
+} from '../lib/fields.ts';
+import type { JsonObject, JsonValue } from '../lib/json.ts';
+import {
+  MAX_AGGREGATE_ID_CHARS,
+  MAX_CHOSEN_EVENTS,
+  MAX_PAYLOAD_BYTES,
+  MAX_REASON_CHARS,
+  MAX_SCHEMA_VERSION,
+} from '../lib/limits.ts';
+import { stating } from '../lib/parse.ts';
+import { createNonce } from '../lib/web-ports.ts';
+import { OUTBOX_STATES } from '../outbox/events.ts';
+
+/** An aggregate is the thing that an event is about, such as `order` 42. Type and id name it. */
+const aggregateType = typeName;
+const aggregateId = keyText(MAX_AGGREGATE_ID_CHARS);
+
+/** One event for the outbox. An event without a `payload` has no body; this differs from a payload that is null. */
+const appendEventRequest = named(
+  'AppendEventRequest',
+  z.strictObject(
+    {
+      id: jobId.optional(),
+      aggregate_type: aggregateType,
+      aggregate_id: aggregateId,
+      type: typeName,
+      payload: jsonWithin(MAX_PAYLOAD_BYTES).optional(),
+      version: integer(1, Number.MAX_SAFE_INTEGER).optional(),
+      schema_version: integer(1, MAX_SCHEMA_VERSION).optional(),
+      headers: jobHeaders.optional(),
+      occurred_at: instant.optional(),
+    },
+    stating('must be an object with "aggregate_type", "aggregate_id" and "type"'),
+  ),
+);
+
+/** The appended event. With the outcome `exists`, an earlier request had appended it. */
+const appendedEvent = named(
+  'AppendedEvent',
+  z.object({
+    id: uuidText,
+    outcome: openEnum(['appended', 'exists']),
+    aggregate_type: z.string(),
+    aggregate_id: z.string(),
+    version: count,
+    created_at: instantText,
+  }),
+);
+
+const envelope = {
+  aggregate_type: z.string(),
+  aggregate_id: z.string(),
+  version: count,
+  type: z.string(),
+  schema_version: count,
+};
+
+const summaryFields = {
+  id: uuidText,
+  state: openEnum(OUTBOX_STATES),
+  ...envelope,
+  occurred_at: instantText,
+  created_at: instantText,
+  created_by: z.string(),
+  /** How often publishing was tried. */
+  attempts: count,
+  last_error: anyObject.nullable(),
+  retry_at: instantText.nullable(),
+  /** The earlier event of its aggregate that it waits for. */
+  held_by: uuidText.nullable(),
+  /** When it was published or skipped. */
+  done_at: instantText.nullable(),
+  done_by: z.string().nullable(),
+  payload_dropped_at: instantText.nullable(),
+};
+
+/** An event as lists show it, without payload. */
+const eventSummary = named('EventSummary', z.object(summaryFields));
+
+const event = named(
+  'Event',
+  z.object({
+    ...summaryFields,
+    /** False when the event has no body, or when retention has deleted it (see `payload_dropped_at`). */
+    has_payload: z.boolean(),
+    payload: anyJson,
+    headers: anyObject,
+    /** The last 200 entries, oldest first. */
+    log: z.array(
+      z.object({
+        at: instantText,
+        type: openEnum(['failed', 'quarantined', 'replayed', 'skipped']),
+        actor: z.string(),
+        details: anyObject.nullable(),
+      }),
+    ),
+  }),
+);
+
+const eventPage = named(
+  'EventPage',
+  coverage.extend({ events: z.array(eventSummary), next_cursor: nextCursor }),
+);
+
+const feedFields = {
+  id: uuidText,
+  ...envelope,
+  has_payload: z.boolean(),
+  payload: anyJson,
+  headers: anyObject,
+  occurred_at: instantText,
+  created_at: instantText,
+  payload_dropped: z.boolean(),
+};
+
+/** Events after a cursor. Continue with `next_cursor`; it is null only while there is no event at all. */
+const eventFeed = named(
+  'EventFeed',
+  z.object({
+    events: z.array(z.object(feedFields)),
+    next_cursor: z.string().nullable(),
+  }),
+);
+
+/** The events of one aggregate, sorted by version. */
+const aggregateEvents = named(
+  'AggregateEvents',
+  z.object({
+    events: z.array(
+      z.object({ ...feedFields, state: openEnum(['pending', 'published', 'skipped']) }),
+    ),
+  }),
+);
+
+const IDS_RULE = `must be an array of 1 to ${MAX_CHOSEN_EVENTS} event ids`;
+
+const chosenEventsRequest = named(
+  'ChosenEventsRequest',
+  z.strictObject(
+    {
+      event_ids: z
+        .array(jobId, stating(IDS_RULE))
+        .min(1, IDS_RULE)
+        .max(MAX_CHOSEN_EVENTS, IDS_RULE),
+      reason: textForPeople(1, MAX_REASON_CHARS),
+    },
+    stating('must be an object with "event_ids" and "reason"'),
+  ),
+);
+
+const chosenEvents = named(
+  'ChosenEvents',
+  z.object({
+    resolved: count,
+    events: z.array(
+      z.object({ id: uuidText, outcome: openEnum(['replayed', 'skipped', 'not_quarantined']) }),
+    ),
+  }),
+);
+
+const optionalInt = z.int().nullable();
+
+/** The state of the outbox and the inbox, for people and monitors. */
+const outboxMetrics = named(
+  'OutboxMetrics',
+  coverage.extend({
+    /** Age of the oldest event that waits, also if it is held or quarantined; null when no event waits. */
+    oldest_unpublished_seconds: z.int().nullable(),
+    pending: cappedCount,
+    /** Events that failed and wait for a retry, and the events that wait behind them. */
+    held: cappedCount,
+    quarantined: cappedCount,
+    /** The last five minutes. */
+    last_minutes: z.object({
+      published: count,
+      tries: count,
+      failures: count,
+      /** 0 to 1. */
+      failure_rate: z.number(),
+      per_second: z.number(),
+    }),
+    /** The last batch of each shard. Only shards that published in the last five minutes count. */
+    batches: z.object({
+      newest_at: instantText.nullable(),
+      mean_ms: optionalInt,
+      longest_ms: optionalInt,
+      mean_events: optionalInt,
+    }),
+    /** The last hour. */
+    consumers: z.array(
+      z.object({
+        consumer: z.string(),
+        accepted: count,
+        duplicates: count,
+        last_at: instantText.nullable(),
+        /** Time from the append to the consumer's commit; null when the outbox is in another database. */
+        mean_lag_ms: optionalInt,
+        longest_lag_ms: optionalInt,
+        parked: count,
+      }),
+    ),
+    /** Sizes include indexes. Row counts are estimates of Postgres. */
+    tables: z.array(z.object({ table: z.string(), bytes: z.int(), rows: z.int() })),
+    retention: z.object({
+      oldest_event_at: instantText.nullable(),
+      /** Events that were published or skipped before this time have no payload any more. */
+      payloads_dropped_until: instantText.nullable(),
+    }),
+  }),
+);
+
+export type OutboxMetrics = z.infer<typeof outboxMetrics>;
+
+export type OutboxEventSummary = z.infer<typeof eventSummary>;
+export type OutboxEventPage = z.infer<typeof eventPage>;
+export type OutboxEventDetails = z.infer<typeof event>;
+
+const CHOSEN = { event_ids: [JOB_ID], reason: 'The receiver knows version 2 now.' };
+const reading = { access: 'read', queueCheck: 'all' } as const;
+const chosenResponse = (outcome: string) => ({
+  200: {
+    description: 'The outcome for each event.',
+    body: chosenEvents,
+    example: { resolved: 1, events: [{ id: JOB_ID, outcome }] },
+  },
+});
+
+export const OUTBOX_API = {
+  appendEvent: operation(
+    {
+      route: 'POST /v1/outbox/events',
+      summary: 'Append an event',
+      description:
+        'Use this call when your data is in another database. If it is in the same database, append the event in the transaction of your data instead (docs/guides/outbox.md). Repeating the call with the same id and content changes nothing. If `version` is not the next one, the call is rejected and the error has `expected_version`.',
+      access: 'enqueue',
+      queueCheck: 'all',
+      body: appendEventRequest,
+      example: {
+        aggregate_type: 'order',
+        aggregate_id: '42',
+        type: 'order.placed',
+        payload: { total: 10 },
+      },
+      responses: {
+        201: { description: 'The event was appended.', body: appendedEvent, location: true },
+        200: { description: 'The event exists already.', body: appendedEvent, location: true },
+      },
+      errors: ['event_id_conflict', 'version_conflict'],
+    },
+    async (event, { sql, ids, trace, actor }) => {
+      const id = event.id ?? ids.uuidv7();
+      const headers = { ...trace, ...event.headers };
+      const args = { ...event, id, headers, actor, nonce: createNonce() };
+      const appending: Promise<AppendedRow> = callRow(sql, 'append_event', args);
+      const row = await appending.catch((error: unknown) => {
+        throw toEventError(error);
+      });
+      return {
+        status: row.outcome === 'appended' ? 201 : 200,
+        location: `/v1/outbox/events/${row.event_id}`,
+        body: {
+          id: row.event_id,
+          outcome: row.outcome,
+          aggregate_type: event.aggregate_type,
+          aggregate_id: event.aggregate_id,
+          version: Number(row.version),
+          created_at: row.created_at.toISOString(),
+        },
+        changed: { relay: true },
+      };
+    },
+  ),
+  listEvents: operation(
+    {
+      route: 'GET /v1/outbox/events',
+      ...reading,
+      summary: 'List events',
+      description:
+        'With the state `pending`, `held` or `quarantined` the oldest events come first, otherwise the newest. A page can be short or empty although more pages follow: continue until `next_cursor` is null.',
+      query: z
+        .strictObject({
+          state: oneOf(OUTBOX_STATES).optional(),
+          aggregate_type: aggregateType.optional(),
+          aggregate_id: aggregateId.optional(),
+          limit: pageLimit,
+          cursor: pageCursor(/^[0-9]{1,19}(_[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12})?$/),
+        })
+        .refine(
+          (query) => (query.aggregate_type === undefined) === (query.aggregate_id === undefined),
+          {
+            path: ['aggregate_id'],
+            message: 'must be given together with "aggregate_type"',
+          },
+        ),
+      responses: { 200: { description: 'A page of events.', body: eventPage } },
+    },
+    async ({ limit, cursor = null, ...filter }, { sql }) => {
+      const args = { filter, limit, cursor };
+      return { body: (await callValue(sql, 'list_outbox_events', args)) as OutboxEventPage };
+    },
+  ),
+  getEvent: operation(
+    {
+      route: 'GET /v1/outbox/events/:id',
+      ...reading,
+      summary: 'Read an event',
+      description:
+        'With its payload and its log. The log has the failed attempts to publish it, and when it was quarantined, replayed or skipped.',
+      params: { id: jobId },
+      responses: { 200: { description: 'The event.', body: event } },
+      errors: ['not_found'],
+    },
+    async ({ id }, { sql }) => {
+      const event: OutboxEventDetails | null = await callValue(sql, 'get_outbox_event', {
+        event_id: id,
+      });
+      if (event === null) throw new LeaseholdError('not_found', 'No event has this id.');
+      return { body: event };
+    },
+  ),
+  replayEvents: operation(
+    {
+      route: 'POST /v1/outbox/replay',
+      summary: 'Retry chosen quarantined events',
+      description:
+        'The events keep their ids and get all their attempts again. After them, the later events of their aggregates are published.',
+      access: 'operate',
+      queueCheck: 'all',
+      body: chosenEventsRequest,
+      example: CHOSEN,
+      responses: chosenResponse('replayed'),
+    },
+    async (chosen, call) => await resolveQuarantined('replay_events', chosen, call),
+  ),
+  skipEvents: operation(
+    {
+      route: 'POST /v1/outbox/skip',
+      summary: 'Skip chosen quarantined events',
+      description:
+        'These events are never published. The later events of their aggregates are, so consumers see a gap in the versions.',
+      access: 'operate',
+      queueCheck: 'all',
+      body: chosenEventsRequest,
+      example: { ...CHOSEN, reason: 'Test data.' },
+      responses: chosenResponse('skipped'),
+    },
+    async (chosen, call) => await resolveQuarantined('skip_events', chosen, call),
+  ),
+  readEventFeed: operation(
+    {
+      route: 'GET /v1/outbox/feed',
+      ...reading,
+      summary: 'Read events after a cursor',
+      description:
+        'All events after the cursor, published or not. Call again later with `next_cursor`. You never miss an event, because the feed ends before the oldest transaction that is still running; a long transaction therefore delays the events after it. Within an aggregate, use the versions for the order.',
+      query: z.strictObject({ limit: pageLimit, cursor: pageCursor(/^[0-9]{1,19}_[0-9]{1,18}$/) }),
+      responses: { 200: { description: 'A page of events. It may be empty.', body: eventFeed } },
+    },
+    async ({ cursor = null, limit }, { sql }) => {
+      const text = `${SELECT_EVENTS} from leasehold.events_since($1::text, $2::int)`;
+      const rows = await sql.query<EventRow & { cursor: string }>(text, [cursor, limit]);
+      const events = rows.map(toEvent);
+      return { body: { events, next_cursor: rows.at(-1)?.cursor ?? cursor } };
+    },
+  ),
+  readAggregateEvents: operation(
+    {
+      route: 'GET /v1/outbox/aggregates/:aggregate_type/:aggregate_id/events',
+      ...reading,
+      summary: 'Read the events of an aggregate',
+      description:
+        'The events after a version, in order. A consumer calls this when it has missed an event. An event with the state `skipped` has no effect: pass over it.',
+      params: { aggregate_type: aggregateType, aggregate_id: aggregateId },
+      query: z.strictObject({
+        after_version: integerText(0, 999_999_999_999_999).default(0),
+        limit: pageLimit,
+      }),
+      responses: { 200: { description: 'The events.', body: aggregateEvents } },
+    },
+    async (query, { sql }) => {
+      const rows = await sql.query<EventRow & { state: 'pending' | 'published' | 'skipped' }>(
+        `${SELECT_EVENTS} from leasehold.aggregate_events($1::text, $2::text, $3::bigint, $4::int)`,
+        [query.aggregate_type, query.aggregate_id, query.after_version, query.limit],
+      );
+      const events = rows.map((row) => ({ ...toEvent({ ...query, ...row }), state: row.state }));
+      return { body: { events } };
+    },
+  ),
+  readOutboxMetrics: operation(
+    {
+      route: 'GET /v1/outbox/metrics',
+      ...reading,
+      summary: 'Read the metrics of outbox and inbox',
+      description: 'Counts stop at 10,000. Each call wakes a sleeping database.',
+      responses: { 200: { description: 'The metrics.', body: outboxMetrics } },
+    },
+    async (_, { sql }) => {
+      const body: OutboxMetrics = await callValue(sql, 'outbox_metrics', {});
+      return { body };
+    },
+  ),
+};
+
+type AppendedRow = Routines['append_event']['row'] & { outcome: 'appended' | 'exists' };
+
+async function resolveQuarantined(
+  routine: 'replay_events' | 'skip_events',
+  chosen: z.infer<typeof chosenEventsRequest>,
+  { sql, actor }: CallContext,
+) {
+  const rows: { event_id: string; outcome: 'replayed' | 'skipped' | 'not_quarantined' }[] =
+    await callSql(sql, routine, { ...chosen, actor });
+  const resolved = rows.filter(({ outcome }) => outcome !== 'not_quarantined').length;
+  return {
+    body: { resolved, events: rows.map(({ event_id, outcome }) => ({ id: event_id, outcome })) },
+    changed: { relay: resolved > 0 },
+  };
+}
+
+/** `callSql` won't do here: a driver returns null both for an event without a payload and for the payload `null`. */
+const SELECT_EVENTS = 'select *, payload is not null as has_payload';
+
+type EventRow = Omit<Routines['events_since']['row'], 'cursor' | 'payload_dropped_at'> & {
+  has_payload: boolean;
+  payload: JsonValue;
+  headers: JsonObject;
+  payload_dropped_at: Date | null;
+};
+
+function toEvent(row: EventRow) {
+  return {
+    id: row.event_id,
+    aggregate_type: row.aggregate_type,
+    aggregate_id: row.aggregate_id,
+    version: Number(row.version),
+    type: row.type,
+    schema_version: row.schema_version,
+    has_payload: row.has_payload,
+    payload: row.payload,
+    headers: row.headers,
+    occurred_at: row.occurred_at.toISOString(),
+    created_at: row.created_at.toISOString(),
+    payload_dropped: row.payload_dropped_at !== null,
+  };
+}

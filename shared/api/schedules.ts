@@ -1,0 +1,352 @@
+/**
+ * Schedules: a cron expression in a time zone that adds a job at each of its times.
+ *
+ * Each such time is a slot. A row of `leasehold.schedules` holds the job to add, the next slot (`next_slot_at`), and the time up
+ * to which all slots are handled (`decided_until`). Postgres cannot read cron expressions, so this code calculates the slots.
+ *
+ * 1. An operator stores a schedule with the calls in this file, or an app declares `cron` on a job, or calls
+ *    `jobs.schedules.upsert` (`write.ts`).
+ * 2. At `next_slot_at` the dispatcher wakes up and calls `fireSchedules` in `fire.ts`.
+ * 3. `slots.ts` decides which slots since `decided_until` get a job. Slots during a pause get none, and the policy `missed`
+ *    decides about slots that an outage has missed.
+ * 4. `leasehold.fire_schedule` adds the jobs and moves both times, in one transaction. It changes nothing if `decided_until` has
+ *    moved meanwhile, so each slot adds exactly one job.
+ *
+ * A schedule that cannot add its job is quarantined and retried later. The other schedules continue, and the API shows the
+ * reason in `failure`.
+ */
+import * as z from 'zod';
+
+import {
+  allowsQueue,
+  requireQueue,
+  requireScope,
+  throwNotFound,
+  requirePublicInDatabase,
+} from '../api/access.ts';
+import { operation } from '../api/operation.ts';
+import type { CallContext } from '../api/operation.ts';
+import { callValue } from '../database/call-sql.ts';
+import type { Changed } from '../jobs/changed.ts';
+import { PRIORITIES } from '../jobs/options.ts';
+import { applyDefinition } from '../jobs/payload.ts';
+import { shownJobOptions } from '../jobs/schemas.ts';
+import { defined } from '../lib/collections.ts';
+import { LeaseholdError } from '../lib/errors.ts';
+import {
+  anyJson,
+  anyObject,
+  count,
+  coverage,
+  instantText,
+  named,
+  nextCursor,
+  openEnum,
+  pageLimit,
+  SCHEDULE,
+  scheduleName,
+  uuidText,
+} from '../lib/fields.ts';
+import { editScheduleRequest, scheduleRequest } from '../schedules/request.ts';
+import {
+  cronProblem,
+  MISSED_POLICIES,
+  OVERLAP_POLICIES,
+  slotTimes,
+  zoneProblem,
+} from '../schedules/slots.ts';
+
+/** Upcoming times in a response about a schedule. */
+const SHOWN_SLOTS = 5;
+
+const summaryFields = {
+  name: z.string(),
+  /** A cron expression with five fields. */
+  cron: z.string(),
+  /** IANA time zone. */
+  time_zone: z.string(),
+  queue: z.string(),
+  type: z.string(),
+  /** Null for this or one of the next options means what the definition of the job says, or the default of a new job. */
+  priority: z.enum(PRIORITIES).nullable(),
+  max_attempts: count.nullable(),
+  ...shownJobOptions,
+  schema_version: count.nullable(),
+  ordering_key: z.string().nullable(),
+  dedup_key: z.string().nullable(),
+  on_duplicate: openEnum(['return', 'replace']).nullable(),
+  unique_key: z.string().nullable(),
+  debounce_key: z.string().nullable(),
+  debounce_seconds: z.number().nullable(),
+  max_wait_seconds: z.number().nullable(),
+  expires_in_seconds: z.number().nullable(),
+  tags: z.array(z.string()).nullable(),
+  missed: openEnum(MISSED_POLICIES),
+  missed_limit: count,
+  overlap: openEnum(OVERLAP_POLICIES),
+  paused: z.boolean(),
+  /** Why the schedule could not add its last job, or null. */
+  failure: z
+    .object({ message: z.string(), since: instantText, failures: count, retry_at: instantText })
+    .nullable(),
+  next_slot_at: instantText.nullable(),
+  /** The scheduled times up to this moment have been handled. */
+  decided_until: instantText,
+  last_job_id: uuidText.nullable(),
+  created_at: instantText,
+  created_by: z.string(),
+  /** Whether the `cron` of a job in an app's code has created it. */
+  from_code: z.boolean(),
+  updated_at: instantText,
+};
+
+/** A schedule as lists show it, without payload and headers, which may be large. */
+const scheduleSummary = named('ScheduleSummary', z.object(summaryFields));
+
+/** A schedule and its next times. There are none while it is paused, or when this version cannot read its times. */
+const schedule = named(
+  'Schedule',
+  z.object({
+    ...summaryFields,
+    payload: anyJson,
+    payload_types: anyJson,
+    headers: anyObject.nullable(),
+    next_slots: z.array(instantText),
+  }),
+);
+
+const schedulePage = named(
+  'SchedulePage',
+  coverage.extend({
+    schedules: z.array(scheduleSummary),
+    next_cursor: nextCursor,
+  }),
+);
+
+export type ScheduleSummary = z.infer<typeof scheduleSummary>;
+export type ScheduleAnswer = z.infer<typeof schedule>;
+/** A schedule as the database stores it. */
+export type Schedule = Omit<ScheduleAnswer, 'next_slots'>;
+
+const params = { name: scheduleName };
+const responses = { 200: { description: 'The schedule as it is now.', body: schedule } };
+const changing = {
+  access: 'operate',
+  queueCheck: 'handler',
+  params,
+  responses,
+  errors: ['not_found'],
+} as const;
+
+export const SCHEDULE_API = {
+  listSchedules: operation(
+    {
+      route: 'GET /v1/schedules',
+      summary: 'List schedules',
+      description: 'Sorted by name.',
+      access: 'read',
+      queueCheck: 'handler',
+      query: z.strictObject({ limit: pageLimit, cursor: scheduleName.optional() }),
+      responses: { 200: { description: 'A page of schedules.', body: schedulePage } },
+    },
+    async ({ limit, cursor }, { sql, onlyQueues }) => {
+      const args = { limit, after: cursor ?? null, only: onlyQueues };
+      const body: z.infer<typeof schedulePage> = await callValue(sql, 'list_schedules', args);
+      return { body };
+    },
+  ),
+  getSchedule: operation(
+    {
+      route: 'GET /v1/schedules/:name',
+      summary: 'Read a schedule',
+      description: 'Its settings and the next times at which it adds a job.',
+      access: 'read',
+      queueCheck: 'handler',
+      params,
+      responses: { 200: { description: 'The schedule.', body: schedule } },
+      errors: ['not_found'],
+    },
+    async ({ name }, call) => ({
+      body: withNextSlots(call, await getAllowedSchedule(call, name)),
+    }),
+  ),
+  putSchedule: operation(
+    {
+      route: 'PUT /v1/schedules/:name',
+      summary: 'Create or replace a schedule',
+      description:
+        'Send the whole schedule: fields that you leave out get their default. Check `next_slots` in the response: these are the next times. A schedule adds jobs, so this also needs the scope `enqueue`.',
+      access: 'operate',
+      queueCheck: 'handler',
+      params,
+      body: scheduleRequest,
+      example: SCHEDULE,
+      responses,
+    },
+    async ({ name, ...request }, call) => {
+      requireScope(call, 'enqueue');
+      const definition = call.handlers.definition(request.type);
+      const { queue = definition?.queue ?? request.type } = request;
+      requireQueue(call, queue);
+      await requirePublicInDatabase(call, { queue, type: request.type });
+      await requireOwnName(call, name);
+      // The defaults are not stored here: each job of the schedule gets its own.
+      const { schemaVersion: schema_version = null } = await applyDefinition(definition, request);
+      return toReply(call, await storeSchedule(call, { ...request, name, queue, schema_version }));
+    },
+  ),
+  editSchedule: operation(
+    {
+      route: 'PATCH /v1/schedules/:name',
+      ...changing,
+      summary: 'Change a schedule',
+      description:
+        'Fields that you leave out keep their value; null restores the default. Check `next_slots` in the response: these are the next times. To change `type`, `payload` or `queue`, you also need the scope `enqueue`.',
+      body: editScheduleRequest,
+      example: { cron: '0 8 * * 1-5' },
+    },
+    async ({ name, ...edit }, call) => {
+      // Whoever chooses these can add any job.
+      if (['type', 'payload', 'payload_types', 'queue'].some((field) => field in edit))
+        requireScope(call, 'enqueue');
+      const stored = await getAllowedSchedule(call, name);
+      const { cron, time_zone } = stored;
+      if (edit.queue !== undefined) requireQueue(call, edit.queue);
+      await requirePublicInDatabase(call, stored);
+      await requirePublicInDatabase(call, {
+        queue: edit.queue ?? stored.queue,
+        type: edit.type ?? stored.type,
+      });
+      const version = await checkEditedJob(call, stored, edit);
+      // Store both together. Then the next slot fits them, even if another request changes one of them meanwhile.
+      const times = { cron: edit.cron ?? cron, time_zone: edit.time_zone ?? time_zone };
+      const edited = { ...edit, ...version, ...times, name };
+      return toReply(call, await storeSchedule(call, edited, { must_exist: true }));
+    },
+  ),
+  deleteSchedule: operation(
+    {
+      route: 'DELETE /v1/schedules/:name',
+      ...changing,
+      summary: 'Delete a schedule',
+      description: 'Jobs that it has added stay.',
+      responses: { 204: { description: 'The schedule is deleted.' } },
+    },
+    async ({ name }, call) => {
+      await requirePublicInDatabase(call, await getAllowedSchedule(call, name));
+      await callValue(call.sql, 'delete_schedule', { name, actor: call.actor });
+      return { status: 204 };
+    },
+  ),
+  pauseSchedule: operation(
+    {
+      route: 'POST /v1/schedules/:name/pause',
+      ...changing,
+      summary: 'Pause a schedule',
+      description:
+        'The schedule adds no jobs until you resume it. Times during the pause are skipped.',
+    },
+    async ({ name }, call) => ({ body: withNextSlots(call, await setPaused(call, name, true)) }),
+  ),
+  resumeSchedule: operation(
+    {
+      route: 'POST /v1/schedules/:name/resume',
+      ...changing,
+      summary: 'Resume a schedule',
+      description:
+        'If a time had come before the pause and was not handled yet, its job is added now. A schedule that failed is retried immediately.',
+    },
+    async ({ name }, call) => toReply(call, await setPaused(call, name, false)),
+  ),
+};
+
+/** Checks the job that a schedule would add after an edit, and returns its version. Edits of other fields always pass. */
+async function checkEditedJob(
+  { handlers }: CallContext,
+  stored: Schedule,
+  edit: Partial<Pick<Schedule, 'type' | 'payload' | 'payload_types' | 'schema_version'>>,
+): Promise<{ readonly schema_version?: number }> {
+  if (!['type', 'payload', 'payload_types', 'schema_version'].some((field) => field in edit))
+    return {};
+  const { type = stored.type, payload = stored.payload, schema_version } = edit;
+  const { payload_types = stored.payload_types } = edit;
+  const job = { payload, payload_types, schema_version };
+  const checked = await applyDefinition(handlers.definition(type), job);
+  return defined({ schema_version: checked.schemaVersion });
+}
+
+function toReply(call: CallContext, schedule: Schedule) {
+  return { body: withNextSlots(call, schedule), changed: wakeAtNextSlot(schedule) };
+}
+
+export function wakeAtNextSlot({ next_slot_at: nextSlotAt }: Schedule): Changed {
+  return nextSlotAt === null ? {} : { runAt: [new Date(nextSlotAt)] };
+}
+
+/**
+ * Stores a schedule with its next slot. The database's clock decides what "next" means, and the stored row returns its time.
+ * If our clock was ahead and skipped a slot, this stores the schedule again with the right slot.
+ */
+export async function storeSchedule<
+  Fields extends { readonly cron: string; readonly time_zone: string },
+>(
+  { sql, clock, actor }: CallContext,
+  schedule: Fields,
+  options?: { readonly must_exist: true },
+): Promise<Schedule> {
+  const put = async (slot: number | null) => {
+    const next_slot_at = slot === null ? null : new Date(slot).toISOString();
+    return requireStored(
+      await callValue(sql, 'put_schedule', { schedule, next_slot_at, actor, ...options }),
+    );
+  };
+  const times = slotTimes(schedule.cron, schedule.time_zone);
+  const stored = await put(times.nextAfter(clock.now()));
+  const next = times.nextAfter(Date.parse(stored.decided_until));
+  const isLate =
+    next !== null && stored.next_slot_at !== null && Date.parse(stored.next_slot_at) > next;
+  return isLate ? await put(next) : stored;
+}
+
+async function setPaused(call: CallContext, name: string, paused: boolean): Promise<Schedule> {
+  await getAllowedSchedule(call, name);
+  return requireStored(
+    await callValue(call.sql, 'set_schedule_paused', { name, paused, actor: call.actor }),
+  );
+}
+
+/** Adds the next slots. They are empty if plain SQL has stored a time or zone that this code does not understand. */
+function withNextSlots({ clock }: CallContext, schedule: Schedule) {
+  const isKnown =
+    cronProblem(schedule.cron) === undefined && zoneProblem(schedule.time_zone) === undefined;
+  if (schedule.paused || !isKnown) return { ...schedule, next_slots: [] };
+  const times = slotTimes(schedule.cron, schedule.time_zone);
+  const slots: string[] = [];
+  let slot = times.nextAfter(Math.max(clock.now(), Date.parse(schedule.decided_until)));
+  while (slot !== null && slots.length < SHOWN_SLOTS) {
+    slots.push(new Date(slot).toISOString());
+    slot = times.nextAfter(slot);
+  }
+  return { ...schedule, next_slots: slots };
+}
+
+/** Returns a schedule, or throws `not_found` when the token may not use its queue. */
+async function getAllowedSchedule(call: CallContext, name: string): Promise<Schedule> {
+  const schedule: Schedule | null = await callValue(call.sql, 'get_schedule', { name });
+  if (schedule !== null && allowsQueue(call, schedule.queue)) return schedule;
+  return await throwNotFound(call, 'schedule', name);
+}
+
+/** Stops a token from replacing the schedule of an internal queue, or of one that it may not use. */
+async function requireOwnName(call: CallContext, name: string): Promise<void> {
+  const existing: Schedule | null = await callValue(call.sql, 'get_schedule', { name });
+  if (existing === null) return;
+  requireQueue(call, existing.queue);
+  await requirePublicInDatabase(call, existing);
+}
+
+/** Throws if another request has deleted the schedule since we read it. */
+function requireStored(schedule: Schedule | null): Schedule {
+  if (schedule !== null) return schedule;
+  throw new LeaseholdError('not_found', 'The schedule was deleted meanwhile.');
+}

@@ -1,0 +1,228 @@
+/**
+ * The calls of the HTTP API for charts, error groups and workers. stats.ts has the overview.
+ */
+import * as z from 'zod';
+
+import { requireExisting, requireQueue } from '../api/access.ts';
+import { operation } from '../api/operation.ts';
+import type { CallContext } from '../api/operation.ts';
+import { defined } from '../lib/collections.ts';
+import { getErrorCode, errorFields } from '../lib/errors.ts';
+import {
+  count,
+  instantText,
+  named,
+  oneOf,
+  queueName,
+  reportedTextFilter,
+  typeName,
+  uuidText,
+} from '../lib/fields.ts';
+import { MAX_ERROR_CODE_CHARS } from '../lib/limits.ts';
+import {
+  MAX_ROLL_UP_CALLS_PER_READ,
+  MIN_ROLL_UP_EVENTS_PER_READ,
+  rollUpStats,
+} from '../stats/roll-up.ts';
+import { listErrors, listWorkers, readStats } from '../stats/stats.ts';
+
+const range = oneOf(['1h', '24h', '7d']);
+const filter = { range: range.optional(), queue: queueName.optional(), type: typeName.optional() };
+
+/** Each array has one value per step. The first step starts at `from`, and the last one contains `at`. */
+const period = z.object({
+  at: instantText,
+  from: instantText,
+  step_seconds: count,
+  complete_until: instantText.nullable().meta({
+    description:
+      'is null when everything is counted; otherwise numbers after this time are too low, and the next call counts more',
+  }),
+});
+
+/** Within 10% or 1 ms of the exact value; null when nothing was measured. */
+const milliseconds = count.nullable();
+
+const totals = z.object({
+  /** Jobs that succeeded. */
+  done: count,
+  /** Failed attempts and expired leases after which the job runs again. */
+  retried: count,
+  /** Jobs that died, even if they were retried or discarded later. */
+  dead: count,
+  expired: count.meta({ description: 'counts the jobs that expired before an attempt' }),
+  caught: count.meta({ description: 'counts the failed steps that did not end their job' }),
+  success_rate: z.number().nullable().meta({ description: 'is done / (done + dead + expired)' }),
+  /** From due to started, for each attempt. */
+  wait_p50_ms: milliseconds,
+  wait_p95_ms: milliseconds,
+  /** How long the handler ran, for each successful attempt. */
+  run_p50_ms: milliseconds,
+  run_p95_ms: milliseconds,
+});
+
+const stats = named(
+  'Stats',
+  period.extend({
+    series: z.object(
+      Object.fromEntries(
+        Object.entries(totals.shape).map(([name, one]) => [name, z.array(one)]),
+      ) as { [Name in keyof StatsTotals]: z.ZodArray<(typeof totals.shape)[Name]> },
+    ),
+    total: totals,
+    done_before: count.nullable().meta({
+      description: 'counts the jobs that succeeded one range earlier; null if there were none',
+    }),
+    /** Per queue, or per type when the request names a queue. The busiest comes first. */
+    parts: z.array(
+      z.object({ name: z.string(), total: totals, done: z.array(count), failed: z.array(count) }),
+    ),
+  }),
+);
+
+const errorGroup = z.object({
+  queue: z.string(),
+  type: z.string(),
+  fingerprint: z.string().meta({
+    description:
+      'is the code of the error, or 12 hex digits if it has none of its own; pass it to other calls to select these jobs',
+  }),
+  /** The error first came in the last 24 hours, and not in the 13 days before. */
+  is_new: z.boolean(),
+  /** Jobs that are dead now, however long ago they died. */
+  dead: count,
+  retrying: count.meta({
+    description: 'counts the jobs that wait in a backoff after this error now',
+  }),
+  has_recovered: z.boolean().meta({
+    description:
+      'is true if the group has only past retries, and a job of this type has succeeded since the last failure',
+  }),
+  /** Failed attempts in the range after which the job runs again. */
+  retried: count,
+  expired: totals.shape.expired,
+  caught: totals.shape.caught,
+  first_at: instantText,
+  last_at: instantText,
+  /** The newest dead job, or else the newest failure. The message is empty if the job was deleted. */
+  sample: z.object({ job_id: uuidText, name: z.string().nullable(), message: z.string() }),
+  /** `dead`, `retried`, `expired` and `caught` together, per step. */
+  trend: z.array(count),
+});
+
+const errorGroups = named(
+  'ErrorGroups',
+  period.extend({
+    groups: z.array(errorGroup),
+    /** The number of groups that the response leaves out. */
+    left_out: count,
+  }),
+);
+
+const activity = {
+  /** The queues whose jobs it ran. */
+  queues: z.array(z.string()),
+  first_at: instantText.meta({ description: 'is when it started its first job' }),
+  last_at: instantText.meta({ description: 'is when it last started or ended a job' }),
+  running: count,
+  done: count.meta({ description: 'counts the attempts that succeeded since `first_at`' }),
+  failed: count.meta({ description: 'counts the attempts that failed since `first_at`' }),
+};
+
+const workerList = named(
+  'WorkerList',
+  period.pick({ at: true, complete_until: true }).extend({
+    workers: z.array(z.object({ name: z.string(), version: z.string().nullable(), ...activity })),
+    /** The number of workers that the response leaves out. */
+    left_out: count,
+    versions: z.array(z.object({ version: z.string(), ...activity })),
+  }),
+);
+
+export type WorkerList = z.infer<typeof workerList>;
+export type StatsTotals = z.infer<typeof totals>;
+export type Stats = z.infer<typeof stats>;
+export type ErrorGroup = z.infer<typeof errorGroup>;
+export type ErrorGroups = z.infer<typeof errorGroups>;
+
+export const STATS_API = {
+  readStats: operation(
+    {
+      route: 'GET /v1/stats',
+      summary: 'Read throughput, waiting time and run time',
+      description:
+        'Covers 1 hour, 24 hours (the default) or 7 days. Times are within 10% or 1 ms of the exact value, and leave out the work of people. `parts` lists the 200 busiest queues, or types if you name a queue. Their `failed` adds up `retried`, `dead`, `expired` and `caught`. If a queue has more than 100 types in one step, the rest count as `(other)`.',
+      access: 'read',
+      queueCheck: 'handler',
+      query: z.strictObject(filter),
+      responses: { 200: { description: 'The numbers per step, and in total.', body: stats } },
+      errors: ['not_found'],
+    },
+    async ({ range = '24h', queue, type }, call) => {
+      const queues = await prepareRead(call, queue);
+      const byType = queue !== undefined;
+      const body = await readStats(call.sql, defined({ range, queues, type, byType }));
+      if (body.parts.length === 0 && queue !== undefined) await requireExisting(call, queue);
+      return { body };
+    },
+  ),
+  listErrors: operation(
+    {
+      route: 'GET /v1/errors',
+      summary: 'List errors by queue, type and kind',
+      description:
+        'Errors are of one kind if they have the same code. Without a code, the name, the function of the app that threw it and the message count, but not the ids, amounts and file names in it. Counts the jobs that are dead or retrying now (up to 100,000 each), and the automatic retries, expiries and caught errors of steps in the range (24 hours by default). Expiries have the fingerprint `expired`. Each database lists up to 200 groups with retrying jobs, 200 others with dead jobs, and 200 with neither. Those with the most dead jobs come first. If a queue has more than 100 groups in one step, the retries of the rest count as `(other)`.',
+      access: 'read',
+      queueCheck: 'handler',
+      query: z.strictObject({
+        ...filter,
+        fingerprint: reportedTextFilter(MAX_ERROR_CODE_CHARS).optional(),
+      }),
+      responses: { 200: { description: 'The groups.', body: errorGroups } },
+      errors: ['not_found'],
+    },
+    async ({ range = '24h', queue, type, fingerprint }, call) => {
+      const queues = await prepareRead(call, queue);
+      const body = await listErrors(call.sql, defined({ range, queues, type, fingerprint }));
+      if (body.groups.length === 0 && queue !== undefined) await requireExisting(call, queue);
+      return { body };
+    },
+  ),
+  listWorkers: operation(
+    {
+      route: 'GET /v1/workers',
+      summary: 'List the workers and versions that ran jobs lately',
+      description:
+        'Lists up to 200 workers of the last 24 hours, the last seen first, and up to 200 versions of the last 90 days, the newest first. Workers send no sign of life, so one that has had no job is not listed. The `first_at` of a version marks its deployment.',
+      access: 'read',
+      queueCheck: 'handler',
+      query: z.strictObject({ queue: filter.queue }),
+      responses: { 200: { description: 'The workers and versions.', body: workerList } },
+      errors: ['not_found'],
+    },
+    async ({ queue }, call) => {
+      const queues = await prepareRead(call, queue);
+      const body = await listWorkers(call.sql, queues);
+      if (body.workers.length === 0 && queue !== undefined) await requireExisting(call, queue);
+      return { body };
+    },
+  ),
+};
+
+/**
+ * Returns the queues that the call may read, and rolls up new events first, because the last tick may be an hour ago. If the
+ * roll-up fails, the read still works, and says what it has left out.
+ */
+async function prepareRead(call: CallContext, queue: string | undefined) {
+  if (queue !== undefined) requireQueue(call, queue);
+  try {
+    await rollUpStats(call.sql, {
+      calls: MAX_ROLL_UP_CALLS_PER_READ,
+      least: MIN_ROLL_UP_EVENTS_PER_READ,
+    });
+  } catch (error) {
+    if (getErrorCode(error) === 'database_unavailable') throw error;
+    call.log.warn('stats_update_failed', errorFields(error));
+  }
+  return queue === undefined ? call.onlyQueues : [queue];
+}

@@ -1,0 +1,101 @@
+import { setTimeout as sleep } from 'node:timers/promises';
+import { afterAll, expect, test } from 'vitest';
+
+import { work } from '../../../shared/client/work.ts';
+import { addJob, claimJob, readJob } from '../support/pull.ts';
+import { createClientHarness } from './support/client-harness.ts';
+
+const harness = await createClientHarness();
+const { app } = harness;
+afterAll(() => harness.close());
+
+const calls = (pathEnd: string): number =>
+  harness.sent.filter(({ path }) => path.endsWith(pathEnd)).length;
+
+/** Adds twelve jobs, and stops the worker during the tenth. The clock stands still, so all jobs count as short. */
+async function runTen(queue: string, batchSize = 50): Promise<void> {
+  const ids = [];
+  for (let at = 0; at < 12; at += 1) ids.push(await addJob(app, queue, { payload: at }));
+  harness.sent.length = 0;
+  const now = Date.now();
+  const client = harness.clientWith({ ports: { clock: { now: () => now } } });
+  const stop = new AbortController();
+  const ended: string[] = [];
+  await work(
+    client,
+    queue,
+    ({ payload }) => {
+      if (payload === 9) stop.abort();
+      return payload;
+    },
+    { signal: stop.signal, batchSize, onEnd: (_job, { outcome }) => ended.push(outcome) },
+  );
+  expect(ended.filter((outcome) => outcome !== 'released')).toEqual(
+    Array.from({ length: 10 }, () => 'succeeded'),
+  );
+  expect(await Promise.all(ids.map((id) => readJob(app, id)))).toMatchObject(
+    ids.map((_, result) =>
+      result < 10 ? { attempt: 1, result } : { state: 'pending', attempt: 0 },
+    ),
+  );
+}
+
+test('H.3 work takes short jobs in batches, and gives back the rest when it stops', async () => {
+  await runTen('short');
+  expect(calls('/leases/complete')).toBeLessThanOrEqual(3);
+  // A claim that was on its way may take a released job once more.
+  expect(calls('/release')).toBeGreaterThanOrEqual(2);
+});
+
+test('a claim that is on its way when work stops leaves no job running', async () => {
+  const id = await addJob(app, 'slow way');
+  const stop = new AbortController();
+  let slow: Promise<Response> | undefined;
+  const client = harness.clientWith({
+    fetch: (request) => {
+      if (slow !== undefined) return harness.fetch(request);
+      // An abort does not call back a request that has been sent.
+      slow = sleep(400).then(() => harness.fetch(new Request(request, { signal: null })));
+      stop.abort();
+      return slow;
+    },
+  });
+  await work(client, 'slow way', () => 'ran', { signal: stop.signal });
+  await slow;
+  expect(await readJob(app, id)).toMatchObject({ state: 'pending', attempt: 0 });
+});
+
+test('H.3 work repeats the report of a batch after a lost answer', async () => {
+  harness.befall('/leases/complete', 'lost');
+  await runTen('lost');
+  expect(calls('/leases/complete')).toBeGreaterThan(1);
+});
+
+test('with batchSize 1, work prefetches no job', async () => {
+  await runTen('single', 1);
+  expect(['/claims', '/release'].map(calls)).toEqual([10, 0]);
+});
+
+test('H.3 the report of a batch checks queue, owner and fencing token per job', async () => {
+  const held = async (queue: string, actor = 'me') => {
+    await addJob(app, queue);
+    const { id, fencing_token } = await claimJob(app, queue, {}, { actor });
+    return { id, fencing_token, result: 'done' };
+  };
+  const reports = [
+    await held('closed'),
+    await held('open'),
+    await held('open', 'other'),
+    { ...(await held('open')), fencing_token: '9' },
+  ];
+  const { body } = await app.call('POST', '/v1/leases/complete', {
+    body: { reports },
+    actor: 'me',
+    queues: ['open'],
+  });
+  expect(body['jobs']).toEqual(
+    reports.map(({ id }, at) => ({ id, outcome: at === 1 ? 'succeeded' : 'lease_lost' })),
+  );
+  const jobs = await Promise.all(reports.map(({ id }) => readJob(app, id)));
+  expect(jobs.map((job) => job['result'])).toEqual([null, 'done', null, null]);
+});

@@ -1,0 +1,228 @@
+import { afterAll, beforeAll, beforeEach, describe, expect, test } from 'vitest';
+
+import {
+  LeaseholdApiError,
+  MAX_SEND_ATTEMPTS,
+  pauseMs,
+} from '../../../shared/client/connection.ts';
+import {
+  claim,
+  complete,
+  fail,
+  heartbeat,
+  release,
+  snooze,
+} from '../../../shared/client/leases.ts';
+import type { LeasedJob } from '../../../shared/api/claims.ts';
+import { createClientHarness } from './support/client-harness.ts';
+import type { ClientHarness } from './support/client-harness.ts';
+
+let harness: ClientHarness;
+beforeAll(async () => {
+  harness = await createClientHarness();
+});
+afterAll(() => harness.close());
+beforeEach(() => {
+  harness.sent.length = 0;
+});
+
+const JOB = { type: 'try', payload: { a: 1 } };
+
+async function leaseNewJob(queue: string): Promise<LeasedJob> {
+  await harness.add(queue);
+  const job = await claim(harness.client, queue);
+  if (job === undefined) throw new Error(`nothing in ${queue}`);
+  harness.sent.length = 0;
+  return job;
+}
+
+/** Checks that this number of requests was sent, and that all of them were the same. */
+function expectSameRequests(count: number): void {
+  expect(harness.sent).toHaveLength(count);
+  expect(new Set(harness.sent.map((request) => JSON.stringify(request))).size).toBe(1);
+}
+
+describe('a repeat after a lost answer is safe', () => {
+  test('adding a job: one job, reported as created', async () => {
+    harness.befall('/v1/jobs', 'lost', 'lost');
+    const stored = await harness.add('one');
+    expectSameRequests(3);
+    expect(stored.outcome).toBe('created');
+    expect((await harness.client.api.listJobs({ queue: 'one' })).jobs).toMatchObject([
+      { id: stored.id },
+    ]);
+  });
+
+  test('adding a batch: each job once', async () => {
+    harness.befall('/v1/jobs/batch', 'lost');
+    const stored = await harness.client.enqueueAll([
+      { queue: 'batch', ...JOB },
+      { queue: 'batch', ...JOB },
+    ]);
+    expectSameRequests(2);
+    expect(stored.map(({ outcome }) => outcome)).toEqual(['created', 'created']);
+    expect((await harness.client.api.listJobs({ queue: 'batch' })).jobs).toHaveLength(2);
+  });
+
+  test('taking a job: the same lease, not a second one', async () => {
+    await harness.client.enqueueAll([
+      { queue: 'claimed', ...JOB },
+      { queue: 'claimed', ...JOB },
+    ]);
+    harness.sent.length = 0;
+    harness.befall('/claims', 'lost');
+    expect(await claim(harness.client, 'claimed')).toMatchObject({ queue: 'claimed' });
+    expectSameRequests(2);
+    const { jobs } = await harness.client.api.listJobs({ queue: 'claimed', state: 'running' });
+    expect(jobs).toHaveLength(1);
+  });
+
+  test('completing a job: the job has succeeded', async () => {
+    const job = await leaseNewJob('completed');
+    harness.befall('/complete', 'lost', 'lost');
+    expect(await complete(harness.client, job, { result: 1 })).toMatchObject({
+      outcome: 'succeeded',
+    });
+    expectSameRequests(3);
+  });
+
+  test('reporting a failure: one attempt, one retry', async () => {
+    const job = await leaseNewJob('failing');
+    harness.befall('/fail', 'lost');
+    const end = await fail(harness.client, job, { error: { code: 'x', message: 'y' } });
+    expect(end.outcome).toBe('pending');
+    expect((await harness.client.api.getJob({ id: job.id }))?.attempts).toHaveLength(1);
+  });
+
+  test.each(['release', 'snooze'] as const)('%s: the job is returned once', async (verb) => {
+    const job = await leaseNewJob(verb);
+    harness.befall(`/${verb}`, 'lost');
+    const end =
+      verb === 'release'
+        ? await release(harness.client, job)
+        : await snooze(harness.client, job, { delay_seconds: 9 });
+    expect(end.outcome).toBe('pending');
+    expectSameRequests(2);
+  });
+
+  test('cancelling a job: the job is cancelled', async () => {
+    const { id } = await harness.add('off');
+    harness.befall('/cancel', 'lost');
+    expect(await harness.client.cancel(id)).toBe('cancelled');
+  });
+
+  test('retrying a dead job: retried once, and reported as retried', async () => {
+    const job = await leaseNewJob('letters');
+    await fail(harness.client, job, { error: { code: 'x', message: 'y' }, class: 'permanent' });
+    harness.sent.length = 0;
+    harness.befall('/retry', 'lost');
+    const order = { job_ids: [job.id], reason: 'r' };
+    expect(await harness.client.api.retryDeadJobs(order)).toMatchObject({ resolved: 1 });
+    expectSameRequests(2);
+  });
+
+  test('deleting a schedule: the schedule is gone', async () => {
+    const schedule = { cron: '0 7 * * *', time_zone: 'UTC', queue: 's', type: 't', payload: {} };
+    const { api } = harness.client;
+    await api.putSchedule({ name: 'daily', ...schedule });
+    harness.befall('/daily', 'lost');
+    await api.deleteSchedule({ name: 'daily' });
+    expect(await api.getSchedule({ name: 'daily' })).toBeUndefined();
+  });
+});
+
+test('only a POST without ids of its own gets an idempotency key', async () => {
+  const { client } = harness;
+  const job = await leaseNewJob('keys');
+  await heartbeat(client, job, { step: 1 });
+  await complete(client, job);
+  await harness.add('keys');
+  await client.api.enqueueJob(JOB);
+  await client.api.pauseQueue({ queue: 'keys' });
+  const keyed = harness.sent.map(({ path, key }) => [path.split('/').at(-1), key !== null]);
+  expect(keyed).toEqual([
+    ['heartbeat', false],
+    ['complete', false],
+    ['jobs', false],
+    ['jobs', true],
+    ['pause', true],
+  ]);
+  const keys = harness.sent.flatMap(({ key }) => key ?? []);
+  expect(new Set(keys).size).toBe(keys.length);
+});
+
+describe('which answers the client retries', () => {
+  test('retries an unreachable service, up to the limit', async () => {
+    harness.befall(
+      '/v1/jobs',
+      ...Array.from({ length: MAX_SEND_ATTEMPTS }, () => 'refused' as const),
+    );
+    const failed = harness.add('away');
+    await expect(failed).rejects.toMatchObject({ code: 'no_response', status: 0 });
+    expectSameRequests(MAX_SEND_ATTEMPTS);
+  });
+
+  test.each([429, 502, 503, 504])('retries a %s from a proxy', async (status) => {
+    harness.befall('/v1/jobs', () => new Response('<html>', { status }));
+    expect(await harness.add('proxy')).toMatchObject({
+      outcome: 'created',
+    });
+    expectSameRequests(2);
+  });
+
+  test('retries when a proxy answers with its own page', async () => {
+    harness.befall('/v1/jobs', () => new Response('<html>Sign in to the hotel', { status: 200 }));
+    expect(await harness.add('hotel')).toMatchObject({
+      outcome: 'created',
+    });
+    expectSameRequests(2);
+  });
+
+  test('does not retry a refused request, and throws all its details', async () => {
+    const error = await harness
+      .add('refused', { maxAttempts: 0 })
+      .catch((thrown: unknown) => thrown);
+    expect(error).toBeInstanceOf(LeaseholdApiError);
+    expect(error).toMatchObject({
+      code: 'invalid_request',
+      status: 400,
+      problems: [{ path: 'max_attempts' }],
+    });
+    expect((error as LeaseholdApiError).requestId).toMatch(/^[\w.-]+$/);
+    expectSameRequests(1);
+  });
+
+  test('does not follow a redirect', async () => {
+    const location = { location: 'https://elsewhere.test/' };
+    harness.befall('/v1/jobs', () => new Response(null, { status: 307, headers: location }));
+    const failed = harness.add('moved');
+    await expect(failed).rejects.toMatchObject({ code: 'unexpected_response', status: 307 });
+    expectSameRequests(1);
+  });
+
+  test('does not retry after the caller aborted', async () => {
+    const stop = new AbortController();
+    harness.befall('/v1/jobs', () => {
+      stop.abort(new Error('gone'));
+      return new Response('', { status: 503 });
+    });
+    const failed = harness.client.api.enqueueJob(JOB, { signal: stop.signal });
+    await expect(failed).rejects.toThrow('gone');
+    expectSameRequests(1);
+  });
+});
+
+describe('pauses between retries', () => {
+  const random = (value: number) => ({ next: () => value });
+  test('grow with each retry, with full jitter', () => {
+    const most = [1, 2, 3, 4, 5, 6].map((tries) =>
+      pauseMs({ retryAfterSeconds: undefined }, tries, random(1)),
+    );
+    expect(most).toEqual([400, 800, 1600, 3200, 5000, 5000]);
+    expect(pauseMs({ retryAfterSeconds: undefined }, 3, random(0))).toBe(0);
+  });
+
+  test('are at least as long as Retry-After', () => {
+    expect(pauseMs({ retryAfterSeconds: 7 }, 1, random(0))).toBe(7000);
+  });
+});

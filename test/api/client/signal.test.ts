@@ -1,0 +1,25 @@
+import { afterAll, expect, test } from 'vitest';
+
+import { signalsOf, startJob } from '../support/steps.ts';
+import { createClientHarness } from './support/client-harness.ts';
+
+const harness = await createClientHarness();
+const { app, client } = harness;
+afterAll(() => harness.close());
+
+test.each(['id', 'key'])(
+  'D.3 a signal by %s arrives once, although its answer is lost',
+  async (queue) => {
+    const job = await startJob(app, queue, { dedup_key: 'k' });
+    await job.waitFor('paid');
+    harness.befall('/signals', 'lost');
+    expect(
+      await client.sendSignal(queue === 'id' ? job.id : { queue, dedupKey: 'k' }, 'paid', 7),
+    ).toBe('woken');
+    expect(await signalsOf(app, job.id)).toEqual([{ name: 'paid', payload: 7 }]);
+  },
+);
+
+test('a signal without a job is not_found', async () => {
+  expect(await client.sendSignal({ queue: 'none', dedupKey: 'k' }, 'paid')).toBe('not_found');
+});

@@ -1,0 +1,41 @@
+import { afterAll, beforeAll, expect, test } from 'vitest';
+
+import { createTestDatabase } from '../../support/database.ts';
+import type { TestDatabase } from '../../support/database.ts';
+import { createHttpSql } from '../../support/http-sql.ts';
+import type { HttpSql } from '../../support/http-sql.ts';
+import { fuzz } from '../support/fuzz.ts';
+
+/** `npm run prove -- fuzz` sends ten times as many. */
+const REQUESTS = 2000;
+const SEED = 20_261_130;
+const TIMEOUT_MS = 180_000;
+
+let database: TestDatabase;
+let http: HttpSql;
+beforeAll(async () => {
+  database = await createTestDatabase();
+  http = await createHttpSql(database);
+});
+afterAll(async () => {
+  await http.close();
+  await database.drop();
+});
+
+test(
+  'invalid requests to all routes never cause a 5xx or a hang, and store nothing',
+  { timeout: TIMEOUT_MS },
+  async () => {
+    const { statuses, fault } = await fuzz({
+      sql: http.sql,
+      pool: database.pool,
+      seed: SEED,
+      requests: REQUESTS,
+    });
+    expect(fault).toBeUndefined();
+    // The requests cause every kind of answer.
+    for (const status of [200, 201, 400, 401, 403, 404, 405, 409, 415]) {
+      expect(statuses.get(status) ?? 0, `answers with status ${status}`).toBeGreaterThan(0);
+    }
+  },
+);

@@ -1,0 +1,24 @@
+import { execFileSync } from 'node:child_process';
+import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs';
+import { tmpdir } from 'node:os';
+import { join } from 'node:path';
+import { afterAll, expect, test } from 'vitest';
+
+import { ROOT } from '../../infra/dev/state-folder.ts';
+
+const folder = mkdtempSync(join(tmpdir(), 'leasehold-'));
+const cli = join(folder, 'wrangler-dist', 'cli.js');
+mkdirSync(join(folder, 'wrangler-dist'));
+writeFileSync(cli, 'console.log(process.argv.slice(2).join(" "))');
+afterAll(() => rmSync(folder, { recursive: true }));
+
+test.each([
+  ['dev', 'dev --var LEASEHOLD_DEV:1'],
+  ['--config app.json dev', '--config app.json dev --var LEASEHOLD_DEV:1'],
+  ['deploy --env dev', 'deploy --env dev'],
+])('wrangler %s becomes: wrangler %s', (given, run) => {
+  const preload = join(ROOT, 'infra/dev/wrangler-variables.cjs');
+  const args = ['--require', preload, cli, ...given.split(' ')];
+  const env = { LEASEHOLD_DEV: '1' };
+  expect(execFileSync(process.execPath, args, { env, encoding: 'utf8' }).trim()).toBe(run);
+});

@@ -1,0 +1,132 @@
+/** Less common tasks: events in quarantine, shortcuts, and a delayed job. */
+import type { Page } from 'playwright-core';
+import { afterAll, beforeAll, expect, test } from 'vitest';
+
+import { acknowledge, allPublished, claimed } from '../../engine/outbox/support/shard-calls.ts';
+import { createAgent } from './support/agent.ts';
+import type { Agent } from './support/agent.ts';
+import { axeFaults } from './support/axe.ts';
+import { createDashboardHarness } from './support/dashboard-harness.ts';
+import type { DashboardHarness, Person } from './support/dashboard-harness.ts';
+import { withBrowser } from './support/chromium.ts';
+import { appendEvent, quarantine } from './support/outbox.ts';
+
+const ORDER = { aggregate_type: 'order', type: 'order.placed' };
+
+withBrowser('operations on the dashboard', () => {
+  let dashboard: DashboardHarness;
+  let agent: Agent;
+  let anna: Person;
+  let page: Page;
+  beforeAll(async () => {
+    dashboard = await createDashboardHarness();
+    agent = await createAgent(dashboard, 'agent-7');
+    const pull = { delivery: 'pull', max_unknown_attempts: 1 };
+    await agent.call('PUT', '/v1/queues/cards', pull);
+    anna = await dashboard.person({ subject: 'anna' });
+    ({ page } = anna);
+  });
+  afterAll(() => dashboard.close());
+
+  const event = async (id: string): Promise<object> =>
+    (await agent.call('GET', `/v1/outbox/events/${id}`)) as object;
+
+  test('an event in quarantine is published again with a reason, and the events behind it follow', async () => {
+    const order = { ...ORDER, aggregate_id: '4711' };
+    const id = await quarantine(dashboard, agent, order, {
+      code: 'no_topic',
+      message: 'none fits',
+    });
+    const behind = await appendEvent(agent, { ...order, type: 'order.paid' });
+    await page.goto('/dashboard/outbox');
+    const card = page.getByRole('region', { name: 'Quarantine' }).locator('.group');
+    await card.getByText('1 waits').waitFor();
+    await card.getByText('no_topic: none fits').waitFor();
+    await card.getByRole('button', { name: 'Send again' }).click();
+    const dialog = page.getByRole('dialog');
+    await dialog.getByText('Later events of order 4711 can then be published').waitFor();
+    await dialog.getByRole('button', { name: 'Send again' }).click();
+    await dialog.getByRole('alert').waitFor();
+    await dialog.getByLabel('Reason').fill('the topic is there by now');
+    await dialog.getByRole('button', { name: 'Send again' }).click();
+    await page.getByText('No event is quarantined').waitFor();
+    expect(await event(id)).toMatchObject({
+      state: 'held', // until a relay has tried it again
+      log: expect.arrayContaining([
+        expect.objectContaining({ type: 'replayed', actor: 'anna' }),
+      ]) as unknown,
+    });
+    const { sql } = dashboard.deployment.database;
+    for (const next of [id, behind]) {
+      const batch = await claimed(sql);
+      expect(batch.events.map((one) => one.id)).toEqual([next]);
+      await acknowledge(sql, batch, allPublished(batch));
+    }
+  });
+
+  test('an event in quarantine is skipped permanently', async () => {
+    const order = { ...ORDER, aggregate_id: '4712' };
+    const id = await quarantine(dashboard, agent, order, {
+      code: 'too_large',
+      message: 'too large',
+    });
+    await page.goto('/dashboard/outbox');
+    const card = page.locator('.group').filter({ hasText: 'order 4712' });
+    await card.getByRole('button', { name: 'Skip' }).click();
+    const dialog = page.getByRole('dialog');
+    await dialog.getByText('The event is never published').waitFor();
+    await dialog.getByLabel('Reason').fill('a test order');
+    expect(await axeFaults(page)).toEqual([]);
+    await dialog.getByRole('button', { name: 'Skip the event' }).click();
+    await card.waitFor({ state: 'detached' });
+    expect(await event(id)).toMatchObject({ state: 'skipped' });
+  });
+
+  test('the help for shortcuts closes, and one slash opens the search', async () => {
+    await page.goto('/dashboard');
+    await page.getByRole('heading', { level: 1 }).waitFor();
+    await page.keyboard.press('?');
+    const dialog = page.getByRole('dialog');
+    await dialog.getByRole('button', { name: 'Close' }).click();
+    await dialog.waitFor({ state: 'detached' });
+    await page.keyboard.press('/');
+    const search = dialog.locator('input:focus');
+    await search.waitFor();
+    expect(await search.inputValue()).toBe('');
+  });
+
+  test('the dialog says how a running job ends after it is cancelled', async () => {
+    const { id } = (await agent.call('POST', '/v1/jobs', {
+      queue: 'cards',
+      type: 'card.print',
+      payload: {},
+    })) as { readonly id: string };
+    await agent.call('POST', '/v1/queues/cards/claims');
+    await page.goto(`/dashboard/jobs/${id}`);
+    await page.getByRole('button', { name: 'Cancel' }).click();
+    const dialog = page.getByRole('dialog');
+    await dialog.getByText('The job ends as cancelled, even if the work is finished').waitFor();
+    await dialog.getByRole('button', { name: 'Go back' }).click();
+    await dialog.waitFor({ state: 'detached' });
+    expect(await agent.call('GET', `/v1/jobs/${id}`)).toMatchObject({ state: 'running' });
+  });
+
+  test('a delayed job can be started now', async () => {
+    const { id } = (await agent.call('POST', '/v1/jobs', {
+      queue: 'cards',
+      type: 'card.later',
+      payload: {},
+      delay_seconds: 3600,
+    })) as { readonly id: string };
+    await page.goto(`/dashboard/jobs/${id}`);
+    await page.getByText('Runs in').waitFor();
+    await page.getByRole('button', { name: 'Run now' }).click();
+    await page.getByRole('dialog').getByText('The scheduled time no longer applies').waitFor();
+    await page.getByRole('button', { name: 'Run the job now' }).click();
+    await page.getByText('Waiting for a worker').waitFor();
+    const held = await agent.claim('cards');
+    expect(held.id).toBe(id);
+    await held.complete();
+    expect(anna.complaints).toEqual([]);
+  });
+});

@@ -1,0 +1,102 @@
+/** What the dashboard says about jobs that neither die nor fail loudly. */
+import type { Page } from 'playwright-core';
+import { afterAll, beforeAll, expect, test } from 'vitest';
+
+import { defineJob, PermanentError, TransientError } from '../../../functions/package/index.ts';
+import { leasehold } from '../../../functions/package/node.ts';
+import { advanceClock } from '../../support/clock.ts';
+import { RecordingLog } from '../../support/recording-log.ts';
+import { createAgent } from './support/agent.ts';
+import { axeFaults } from './support/axe.ts';
+import { createDashboardHarness, type DashboardHarness } from './support/dashboard-harness.ts';
+import { withBrowser } from './support/chromium.ts';
+
+const chat = defineJob({
+  type: 'chat',
+  run: (_, ctx) =>
+    ctx
+      .step('tool', () => Promise.reject(new PermanentError('no_tool', 'The tool is gone.')))
+      .catch(() => 'Sorry.'),
+});
+const code = defineJob({ type: 'code', run: () => undefined });
+const order = defineJob({ type: 'order', run: (_, ctx) => ctx.waitFor('paid') });
+const trial = defineJob({
+  type: 'trial',
+  queue: 'order',
+  run: (_, ctx) => ctx.sleep('week', '7 days'),
+});
+const sync = defineJob({
+  type: 'sync',
+  run: () => Promise.reject(new TransientError('busy', 'The CRM is busy.')),
+});
+
+withBrowser('quiet outcomes on the dashboard', () => {
+  let dashboard: DashboardHarness;
+  let page: Page;
+  const getRow = (name: string) => page.locator('.queues tbody tr', { hasText: name });
+  const listJobs = () => page.locator('.jobs tbody tr[id]').allInnerTexts();
+  beforeAll(async () => {
+    dashboard = await createDashboardHarness({ role: 'web' });
+    const { pool } = dashboard.deployment.database;
+    const jobs = leasehold({
+      jobs: [chat, code, order, trial, sync],
+      database: pool,
+      queues: { sync: { backoff: { initial: '1 h', max: '1 h' } } },
+      logger: new RecordingLog(),
+    });
+    for (const expiresIn of ['1 s', '1 s', '1 s', '1 h'] as const)
+      await jobs.enqueue(code, undefined, { expiresIn });
+    await jobs.cancel((await jobs.enqueue(code)).id);
+    for (const orderingKey of ['acme', 'acme', 'globex'])
+      await jobs.enqueue(chat, undefined, { orderingKey });
+    await jobs.enqueueAll([order.job(), order.job(), trial.job(), sync.job()]);
+    await advanceClock(pool, '2 s');
+    await jobs.runDue();
+    for (let version = 1; version <= 5; version += 1) {
+      const agent = await createAgent(dashboard, `web#1@v${version}`);
+      await agent.call('PUT', '/v1/queues/mail', { delivery: 'pull' });
+      await agent.call('POST', '/v1/jobs', { type: 'mail', payload: {} });
+      await (await agent.claim('mail')).complete();
+    }
+    ({ page } = await dashboard.person());
+  });
+  afterAll(() => dashboard.close());
+
+  test('Q.1 Q.5 the overview has success rates, failures and waits, and no label covers another', async () => {
+    await getRow('code').getByText('25%').waitFor();
+    await getRow('mail').getByText('Keeps up').waitFor();
+    await page.getByText('3 expired, 3 caught, 1 retried').waitFor();
+    expect(await page.getByText(/Keeps up|Idle/).count()).toBe(1);
+    expect(await getRow('chat').locator('.bar-retry').getAttribute('d')).not.toBe('');
+    expect(await getRow('order').innerText()).toMatch(
+      /2 waiting for a signal\s+1 sleeping\s+\d+ s/,
+    );
+    await page.getByText('Version v5').waitFor();
+    const boxes = await page
+      .locator('.pause-mark span')
+      .evaluateAll((labels) => labels.map((label) => label.getBoundingClientRect().top));
+    expect(new Set(boxes).size).toBe(boxes.length);
+  });
+
+  test.for([
+    ['code', 'Expired before it could run', '3 expired'],
+    ['chat', 'The tool is gone.', '3 caught'],
+  ] as const)('Q.1 the group of %s leads to its jobs', async ([queue, title, count]) => {
+    await page.goto(`/dashboard/errors?queue=${queue}`);
+    await page.locator('.group', { hasText: title }).getByText(count).waitFor();
+    await page.getByRole('link', { name: 'Show these jobs' }).click();
+    await expect.poll(listJobs).toHaveLength(3);
+  });
+
+  test('Q.5 a queue groups its errors by key, and lists say what jobs wait for', async () => {
+    await page.goto('/dashboard/queues/chat');
+    await page.getByRole('button', { name: 'Group by key' }).click();
+    expect(await page.getByLabel('Errors by key').innerText()).toMatch(/^acme\s+2 of 3\s+The tool/);
+    expect(await axeFaults(page)).toEqual([]);
+    await page.goto('/dashboard/queues/order');
+    await page.getByRole('link', { name: 'Waiting for a signal' }).click();
+    await expect.poll(listJobs).toHaveLength(2);
+    await page.goto('/dashboard/jobs?state=retrying');
+    await page.getByText('The CRM is busy. · Runs again').waitFor();
+  });
+});

@@ -1,0 +1,176 @@
+/**
+ * Every page and the main dialogs, in both themes and at five widths. axe must find nothing, nothing may scroll sideways, and the
+ * browser must report no error. `npm run screens` saves the pictures in docs/screens.
+ */
+import { join } from 'node:path';
+import type { Page } from 'playwright-core';
+import { afterAll, beforeAll, describe, expect, test } from 'vitest';
+
+import { ROOT } from '../../../infra/dev/state-folder.ts';
+import { createAgent } from './support/agent.ts';
+import { axeFaults } from './support/axe.ts';
+import { createDashboardHarness } from './support/dashboard-harness.ts';
+import type { Person, ShopHarness } from './support/dashboard-harness.ts';
+import { withBrowser } from './support/chromium.ts';
+import { runShopDay } from './support/shop-day.ts';
+import type { JobName, ShopDay } from './support/shop-day.ts';
+
+const KEEPS_PICTURES = process.env['SCREENS'] === 'keep';
+const WINDOWS = [
+  { width: 320, height: 640, colorScheme: 'dark', axe: true },
+  { width: 390, height: 844, colorScheme: 'light', axe: false },
+  { width: 820, height: 1000, colorScheme: 'light', axe: false },
+  { width: 1920, height: 1000, colorScheme: 'dark', axe: true },
+  { width: 1280, height: 1000, colorScheme: 'light', axe: true },
+] as const;
+
+/** `:dead` in a path is that job of the shop's day. The sign is a text that shows when the page has loaded. */
+type Screen = readonly [name: string, path: string, sign: string];
+
+const PICTURED: readonly Screen[] = [
+  ['overview', '', 'Run time'],
+  ['errors', '/errors', 'Gateway answered 401'],
+  ['jobs', '/jobs', 'video.export'],
+  ['job', '/jobs/:dead', '27 other'],
+  ['job-with-steps', '/jobs/:order', 'print-label'],
+  ['new-job', '/new-job?from=:dead', 'More options'],
+  ['queue', '/queues/payment.charge', 'Run time'],
+  ['needs-a-person', '/needs-a-person', 'cus_8810'],
+  ['schedules', '/schedules', 'Next 7 days'],
+  ['schedule', '/schedules?edit=weekly-report', 'Time zone'],
+  ['outbox', '/outbox', 'Payload'],
+  ['history', '/history', 'Warehouse upgrade'],
+  ['workers', '/workers', 'Versions of the last'],
+];
+const OTHERS: readonly Screen[] = [
+  ['dead jobs', '/jobs?state=dead', 'payment.charge'],
+  ['running job', '/jobs/:running', 'Running'],
+  ['failed fetch', '/jobs/:unreachable', 'Caused by'],
+  ['blocked job', '/jobs/:blocked', 'earlier job'],
+  ['free question', '/needs-a-person?job=:asked', 'cus_8810'],
+  ['new schedule', '/schedules?new=1', 'Time zone'],
+  ['all events', '/history?view=events', 'video.export'],
+  ['past jobs', '/history?view=jobs', 'As it was at'],
+];
+/** The buttons that open dialogs, with their pages. */
+const DIALOGS = [
+  ['Search or jump to', ''],
+  ['Pause email', ''],
+  ['Retry 28', '/errors'],
+  ['Discard', '/jobs/:dead'],
+  ['Reschedule', '/jobs/:delayed'],
+  ['Cancel', '/jobs/:running'],
+  ['I did it myself', '/needs-a-person?job=:asked'],
+  ['Assign', '/needs-a-person'],
+  ['Delete', '/schedules?edit=weekly-report'],
+  ['Send again', '/outbox'],
+  ['Set back', '/history'],
+] as const;
+
+withBrowser('O.5 O.7 O.8 O.9 the screens of the dashboard', () => {
+  let dashboard: ShopHarness;
+  let day: ShopDay;
+  let maria: Person;
+  const options = { reducedMotion: 'reduce', timezoneId: afternoonZone() } as const;
+  beforeAll(async () => {
+    dashboard = await createDashboardHarness({ role: 'web' });
+    maria = await dashboard.person({ subject: 'maria@acme.test' }, options);
+  });
+  afterAll(() => dashboard.close());
+
+  test('sign-in', async () => {
+    const { page, close } = await dashboard.stranger(options);
+    await page.goto('/dashboard/sign-in');
+    expect(await faultsOf(page, 'sign-in')).toEqual([]);
+    await close();
+  });
+
+  test('first-run', async () => {
+    await maria.page.getByRole('button', { name: 'Send a test job' }).waitFor();
+    expect(await faultsOf(maria.page, 'first-run')).toEqual([]);
+  });
+
+  describe('with data', () => {
+    beforeAll(async () => {
+      await maria.page.goto('about:blank');
+      day = await runShopDay(dashboard, options.timezoneId);
+    }, 120_000);
+
+    async function open(path: string): Promise<Page> {
+      const { page } = maria;
+      await page.goto(`/dashboard${path.replace(/:(\w+)/, (_, job: JobName) => day.jobs[job])}`);
+      await page.getByText('Live', { exact: true }).first().waitFor();
+      return page;
+    }
+
+    test.each([...PICTURED, ...OTHERS])('%s', async (name, path, sign) => {
+      const page = await open(path);
+      await page.getByRole('main').getByText(sign).filter({ visible: true }).first().waitFor();
+      await page.locator('.loading').first().waitFor({ state: 'detached' });
+      expect(await faultsOf(page, PICTURED.find(([one]) => one === name)?.[0])).toEqual([]);
+      expect(maria.complaints).toEqual([]);
+    });
+
+    test.each(DIALOGS)('the dialog "%s"', async (name, path) => {
+      const page = await open(path);
+      await page.getByRole('button', { name }).first().click();
+      await page.getByRole('dialog').waitFor();
+      expect(await faultsOf(page)).toEqual([]);
+    });
+
+    test('long names stay within their tables', async () => {
+      const job = { queue: 'q'.repeat(60), type: 'm'.repeat(90), payload: {} };
+      const agent = await createAgent(dashboard, 'shop');
+      await agent.call('PUT', `/v1/schedules/${job.queue}`, {
+        ...job,
+        cron: '0 3 1 * *',
+        time_zone: 'UTC',
+      });
+      await agent.call('POST', '/v1/jobs', job);
+      for (const path of [
+        '/schedules',
+        `/history?view=jobs&queue=${job.queue}&at=${encodeURIComponent(new Date().toISOString())}`,
+      ]) {
+        const page = await open(path);
+        await page.getByRole('table').getByText(job.type).waitFor();
+        expect(await faultsOf(page)).toEqual([]);
+      }
+    });
+  });
+});
+
+async function faultsOf(page: Page, picture?: string): Promise<string[]> {
+  const faults: string[] = [];
+  await page.mouse.move(0, 0);
+  for (const { width, height, colorScheme, axe } of WINDOWS) {
+    await page.setViewportSize({ width, height });
+    await page.emulateMedia({ colorScheme });
+    const overflow = await page.evaluate(async () => {
+      // Charts follow a new size in the next frame.
+      await new Promise((resolve) => requestAnimationFrame(() => requestAnimationFrame(resolve)));
+      const boxes = [...document.querySelectorAll('html, main, dialog[open], .drawer')];
+      return Math.max(...boxes.map((box) => box.scrollWidth - box.clientWidth));
+    });
+    if (overflow > 0) faults.push(`${width} px: ${overflow} px too wide`);
+    if (KEEPS_PICTURES && picture && width > 320)
+      await page.screenshot({ path: join(ROOT, `docs/screens/${picture}-${width}.png`) });
+    if (axe) faults.push(...(await axeFaults(page)).map((fault) => `${width} px: ${fault}`));
+  }
+  return faults;
+}
+
+/** A well-known time zone in which it is now afternoon. */
+function afternoonZone(): string {
+  const zones = [
+    'Europe/Berlin',
+    'America/New_York',
+    'Pacific/Honolulu',
+    'Asia/Tokyo',
+    'Asia/Dubai',
+  ];
+  return (
+    zones.find((timeZone) =>
+      /^1[2-8]/.test(new Date().toLocaleTimeString('en-GB', { timeZone })),
+    ) ?? 'UTC'
+  );
+}

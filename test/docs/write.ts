@@ -1,8 +1,0 @@
-/** `npm run reference` writes the tables of docs/reference/ that come from the code, and docs/llms.txt. */
-import { writeFileSync } from 'node:fs';
-
-import { createLlmsText } from './tables/llms.ts';
-import { referencePages, withTables } from './tables/pages.ts';
-
-for (const { file, text } of referencePages()) writeFileSync(file, await withTables(text));
-writeFileSync(new URL('../../docs/llms.txt', import.meta.url), createLlmsText());

@@ -1,0 +1,600 @@
+/** An app produces each kind of problem. The dashboard, `status`, `doctor`, `onAlert` and a monitor must see it begin and end. */
+import type { Browser } from 'playwright-core';
+import { afterAll, beforeAll, expect, onTestFinished, test, vi } from 'vitest';
+
+import { defineJob, PermanentError, unchecked } from '../../../functions/package/index.ts';
+import type { Alert, Job, JobContext } from '../../../functions/package/index.ts';
+import { leasehold } from '../../../functions/package/node.ts';
+import { relay } from '../../../functions/package/relay.ts';
+import { runCommandLine } from '../../../infra/cli/program.ts';
+import { PROBLEM_KINDS } from '../../../shared/health/problems.ts';
+import { LEASEHOLD_AUTH_SECRET, signToken } from '../../api/support/app-harness.ts';
+import { advanceClock, shareClock } from '../../support/clock.ts';
+import { createTestDatabase } from '../../support/database.ts';
+import { startLoopbackServer } from '../../support/loopback-server.ts';
+import { RecordingLog } from '../../support/recording-log.ts';
+import { launchChromium, withBrowser } from '../../dashboard/browser/support/chromium.ts';
+
+type App = Awaited<ReturnType<typeof createApp>>;
+
+interface Incident {
+  readonly words: RegExp;
+  /** If the alert has other words, because it quotes no text that a caller has chosen. */
+  readonly alertWords?: RegExp;
+  /** Who tells a person. Without a worker, only the monitor can. */
+  readonly toldBy: 'onAlert' | 'monitor' | 'both';
+  /** Causes the problem, and returns its remedy. */
+  begin(app: App): Promise<() => unknown>;
+}
+
+let isDown = true;
+const run = (): void => undefined;
+const send = (): void => {
+  if (isDown) throw new Error('connect ECONNREFUSED');
+};
+const mail = defineJob({ type: 'mail', run });
+const charge = defineJob({
+  type: 'charge',
+  run: () => {
+    if (isDown) throw new PermanentError('declined', 'The card was declined.');
+  },
+});
+
+const INCIDENTS: Record<Alert['kind'], Incident> = {
+  failing: {
+    words: /sync has been failing/,
+    toldBy: 'both',
+    begin: async (app) => {
+      const sync = defineJob({
+        type: 'sync',
+        run: () => {
+          if (isDown) throw new Error('connect ECONNREFUSED');
+        },
+      });
+      const jobs = await app.deploy([sync]);
+      await jobs.enqueue(sync);
+      return () => jobs.enqueue(sync);
+    },
+  },
+  no_worker: {
+    words: /No job has started for .* in mail/,
+    toldBy: 'monitor',
+    begin: async (app) => {
+      await (await app.deploy([mail])).enqueue(mail);
+      return run;
+    },
+  },
+  missed_schedule: {
+    words: /schedule report is .* overdue/,
+    toldBy: 'monitor',
+    begin: async (app) => {
+      await app.deploy([defineJob({ type: 'report', cron: '* * * * *', run })]);
+      return run;
+    },
+  },
+  unknown_type: {
+    words: /handler for invite in mail/,
+    alertWords: /handler for a job type in mail/,
+    toldBy: 'both',
+    begin: async (app) => {
+      const invite = defineJob({ type: 'invite', queue: 'mail', run });
+      await (await app.deploy([mail])).enqueue(invite);
+      return () => app.deploy([mail, invite]);
+    },
+  },
+  stuck_relay: {
+    words: /1 event is unpublished/,
+    toldBy: 'both',
+    begin: async (app) => {
+      const receiver = await startLoopbackServer();
+      onTestFinished(() => receiver.close());
+      receiver.serve((_, response) => response.writeHead(isDown ? 503 : 204).end());
+      const secrets = [`whsec_${btoa(LEASEHOLD_AUTH_SECRET)}`];
+      await app.deploy([mail], {
+        use: [relay({ url: receiver.url('/'), secrets, allowHttp: true })],
+      });
+      await app.pool.query(
+        `select leasehold.append_event(leasehold.new_job_id(), 'order', '1', 'order.paid', '{}')`,
+      );
+      return run;
+    },
+  },
+  quarantined: {
+    words: /broken rows in mail/,
+    toldBy: 'onAlert',
+    begin: async (app) => {
+      const jobs = await app.deploy([mail]);
+      const { id } = await jobs.enqueue(mail);
+      await app.pool.query(
+        `alter table leasehold.job_state add check (job_id <> '${id}' or claim_id is null)`,
+      );
+      return () => jobs.cancel(id);
+    },
+  },
+  blocked_key: {
+    words: /key is blocked in charge/,
+    toldBy: 'onAlert',
+    begin: async (app) => {
+      const jobs = await app.deploy([charge]);
+      const { id } = await jobs.enqueue(charge, undefined, { orderingKey: 'ada' });
+      await jobs.enqueue(charge, undefined, { orderingKey: 'ada' });
+      return () => jobs.retry(id);
+    },
+  },
+  dead_children: {
+    words: /dead children in order/,
+    toldBy: 'onAlert',
+    begin: async (app) => {
+      let children: string[] = [];
+      const order = defineJob({
+        type: 'order',
+        run: async (_, ctx) => {
+          children = await ctx.spawn('pay', [charge.job()]);
+          await ctx.join('pay', { onDeadChild: 'wait' });
+        },
+      });
+      const jobs = await app.deploy([order, charge]);
+      await jobs.enqueue(order);
+      return () => jobs.retry(children);
+    },
+  },
+  dead: {
+    words: /1 job is dead in charge/,
+    toldBy: 'onAlert',
+    begin: async (app) => {
+      const jobs = await app.deploy([charge]);
+      const { id } = await jobs.enqueue(charge);
+      return () => jobs.discard(id);
+    },
+  },
+  late: {
+    words: /video is .* behind/,
+    toldBy: 'both',
+    begin: async (app) => {
+      const [started, ended] = [Promise.withResolvers<void>(), Promise.withResolvers<void>()];
+      const video = defineJob({
+        type: 'video',
+        concurrency: 1,
+        lease: '10 min',
+        run: () => {
+          started.resolve();
+          return ended.promise;
+        },
+      });
+      await (await app.deploy([video])).enqueueAll([video.job(), video.job()]);
+      const busy = leasehold({ jobs: [video], database: app.pool }).runDue();
+      const finish = async (): Promise<void> => {
+        ended.resolve();
+        await busy;
+      };
+      onTestFinished(finish);
+      await started.promise;
+      return finish;
+    },
+  },
+  unanswered: {
+    words: /needs a person in refund/,
+    toldBy: 'onAlert',
+    begin: async (app) => {
+      const refund = defineJob({ type: 'refund', run: (_, ctx) => ctx.askPerson('ok', 'Refund?') });
+      const jobs = await app.deploy([refund]);
+      const { id } = await jobs.enqueue(refund);
+      return () => jobs.answer(id, 'ok', 'yes');
+    },
+  },
+};
+
+const times = <Item>(count: number, create: (at: number) => Item): Item[] =>
+  Array.from({ length: count }, (_, at) => create(at));
+const ONCE = { attempts: 1 };
+
+/** `traffic` comes every 30 seconds, before and after the remedy. */
+type Scene = (app: App) => Promise<{ traffic?: () => Promise<unknown>; remedy?: () => unknown }>;
+
+async function steady(app: App, job: Job<string, number>, count: number) {
+  const jobs = await app.deploy([job]);
+  return { traffic: () => jobs.enqueueAll(times(count, (at) => job.job(at))) };
+}
+const numbered = { schema: unchecked<number>() };
+
+const OUTCOMES: [title: string, kind: Alert['kind'], words: RegExp, Scene][] = [
+  [
+    'Q.1 a rare tool fails in each turn that uses it',
+    'failing',
+    /chat has been failing .* caught the error of (\d+) of \1 steps/,
+    (app) =>
+      steady(
+        app,
+        defineJob({
+          type: 'chat',
+          ...numbered,
+          run: async ({ id, payload }, ctx) => {
+            await ctx.step('model 1', run);
+            if (payload === 0) await ctx.step(`weather for ${id}`, send, ONCE).catch(run);
+          },
+        }),
+        6,
+      ),
+  ],
+  [
+    'Q.1 most jobs expire',
+    'failing',
+    /push has been failing .* jobs have expired/,
+    async (app) => {
+      const push = defineJob({
+        type: 'push',
+        expiresIn: '10 s',
+        rateLimit: { jobs: 2, per: '20 s' },
+        run,
+      });
+      const jobs = await app.deploy([push]);
+      return { traffic: () => jobs.enqueueAll(times(isDown ? 10 : 1, () => push.job())) };
+    },
+  ],
+  [
+    'Q.2 a wrong key kills all jobs beside an old dead one',
+    'failing',
+    /turn has been failing .* jobs have died/,
+    async (app) => {
+      const turn = defineJob({
+        type: 'turn',
+        ...numbered,
+        run: ({ payload }) => {
+          if (isDown) throw new PermanentError(payload < 0 ? 'rejected' : 'bad_key', 'No.');
+        },
+      });
+      const jobs = await app.deploy([turn]);
+      await jobs.enqueue(turn, -1);
+      await app.work();
+      const remedy = async () => {
+        expect(app.alerts.filter(({ kind }) => kind === 'dead')).toMatchObject([
+          {},
+          { message: expect.stringContaining('A new error') as unknown },
+        ]);
+        await jobs.retry((await jobs.list({ state: 'dead' })).jobs.map(({ id }) => id));
+      };
+      return { ...(await steady(app, turn, 3)), remedy };
+    },
+  ],
+  [
+    'Q.2 one tenant of twenty fails',
+    'failing',
+    /of sync keep failing while others succeed. All jobs of (?:1 key|the key "<!here> 7") fail/,
+    (app) =>
+      steady(
+        app,
+        defineJob({
+          type: 'sync',
+          ...numbered,
+          backoff: '1 min',
+          fairShare: (at) => `<!here> ${at}`,
+          run: ({ payload }) => payload === 7 && send(),
+        }),
+        20,
+      ),
+  ],
+  [
+    'Q.3 jobs wait behind handlers that hang',
+    'late',
+    /import is .* 98 jobs wait for a key/,
+    async (app) => {
+      const ended = Promise.withResolvers<void>();
+      let started = 0;
+      const job = defineJob({
+        type: 'import',
+        ...numbered,
+        lease: '10 min',
+        orderingKey: (at) => `k${at % 2}`,
+        run: () => ((started += 1), ended.promise),
+      });
+      await (await steady(app, job, 100)).traffic();
+      const busy = leasehold({ jobs: [job], database: app.pool }).runDue();
+      const remedy = async () => void (await (ended.resolve(), busy));
+      onTestFinished(remedy);
+      await expect.poll(() => started).toBe(2);
+      return { remedy };
+    },
+  ],
+  [
+    'Q.3 a signal never comes',
+    'late',
+    /order misses its SLA: 26 jobs are late/,
+    async (app) => {
+      const order = defineJob({ type: 'order', sla: '1 h', run: (_, ctx) => ctx.waitFor('paid') });
+      const jobs = await app.deploy([order]);
+      const added = await jobs.enqueueAll(times(26, () => order.job()));
+      await app.work();
+      expect(app.alerts).toEqual([]);
+      await advanceClock(app.pool, '55 min');
+      return { remedy: () => Promise.all(added.map(({ id }) => jobs.sendSignal(id, 'paid'))) };
+    },
+  ],
+  [
+    'Q.3 a queue was left paused',
+    'late',
+    /mail misses its SLA: 32 jobs are late/,
+    async (app) => {
+      const jobs = await app.deploy([mail], { queues: { mail: { sla: '2 min' } } });
+      await jobs.pauseQueue(mail);
+      await jobs.enqueueAll(times(32, () => mail.job()));
+      return { remedy: () => jobs.resumeQueue(mail) };
+    },
+  ],
+];
+
+const CALM: [title: string, Scene][] = [
+  ...[1, 4, 20].map((count): [string, Scene] => [
+    `30 % of attempts that fail, with ${count} jobs in 30 s`,
+    (app) => {
+      let state = count;
+      const random = () => (state = (state * 48_271 + 11) % 2_147_483_647) / 2_147_483_647;
+      times(5, random);
+      return steady(
+        app,
+        defineJob({ type: 'flaky', ...numbered, run: () => random() < 0.3 && send() }),
+        count,
+      );
+    },
+  ]),
+  [
+    'a newsletter of 100,000 mails behind its rate limit',
+    async (app) => {
+      await (
+        await steady(
+          app,
+          defineJob({ type: 'news', ...numbered, rateLimit: { jobs: 20, per: '1 min' }, run }),
+          100_000,
+        )
+      ).traffic();
+      return {};
+    },
+  ],
+  [
+    'workflows that sleep for a week',
+    async (app) => {
+      await (
+        await steady(
+          app,
+          defineJob({ type: 'trial', ...numbered, run: (_, ctx) => ctx.sleep('trial', '7 days') }),
+          20,
+        )
+      ).traffic();
+      await app.work();
+      await advanceClock(app.pool, '6 days');
+      return {};
+    },
+  ],
+  [
+    'a fallback that catches one step in fifty',
+    (app) => {
+      let calls = 0;
+      return steady(
+        app,
+        defineJob({
+          type: 'quote',
+          ...numbered,
+          run: (_, ctx) =>
+            ctx.step('live', () => (calls += 1) % 50 === 0 && send(), ONCE).catch(run),
+        }),
+        15,
+      );
+    },
+  ],
+];
+
+withBrowser('on call', () => {
+  let browser: Browser;
+  beforeAll(async () => void (browser = await launchChromium()));
+  afterAll(() => browser.close());
+
+  test.for(PROBLEM_KINDS)(
+    'O.11 O.12 all surfaces name %s within 5 minutes, and its end',
+    async (kind) => {
+      const incident = INCIDENTS[kind];
+      const { words, alertWords = words, toldBy } = incident;
+      const named: unknown = expect.stringMatching(words);
+      const app = await createApp(browser);
+      const told = () => app.alerts.filter((alert) => alert.kind === kind);
+      isDown = true;
+      const remedy = await incident.begin(app);
+      await (toldBy === 'monitor' ? advanceClock(app.pool, '5 min') : app.work());
+      expect(await app.readSurfaces()).toEqual({
+        headline: named,
+        status: named,
+        doctor: named,
+        doctorExit: 1,
+        monitor: toldBy === 'onAlert' ? 200 : 503,
+      });
+      const message: unknown = expect.stringMatching(alertWords);
+      const link: unknown = expect.stringContaining(`${app.url}/`);
+      const firing =
+        toldBy === 'monitor'
+          ? []
+          : [
+              {
+                status: 'firing',
+                message,
+                url: link,
+              },
+            ];
+      expect(told()).toMatchObject(firing);
+
+      isDown = false;
+      await remedy();
+      await app.work();
+      const after = await app.readSurfaces();
+      expect(JSON.stringify(after)).not.toMatch(words);
+      expect(after).toEqual({ ...after, doctorExit: 0, monitor: 200 });
+      // A worker that returns may still see the problem, and then tells of it.
+      const statuses = told()
+        .map(({ status }) => status)
+        .join();
+      expect(statuses).toMatch(
+        toldBy === 'monitor' ? /^(?:firing,resolved)?$/ : /^firing,resolved$/,
+      );
+    },
+  );
+
+  test.for<[string, number, (ctx: JobContext) => Promise<unknown>]>([
+    ['with retries of its own', Infinity, (ctx) => ctx.step('send', send, { backoff: '20 s' })],
+    [
+      'after many waits',
+      Infinity,
+      async (ctx) => {
+        for (const name of 'abcde') await ctx.call(name, mail, undefined);
+        await ctx.step('send', send);
+      },
+    ],
+    [
+      'beside a wait that ends',
+      4,
+      (ctx) => Promise.all([ctx.step('send', send), ctx.sleep('nap', '150 s')]),
+    ],
+  ])('O.11 O.12 an outage shows in a step %s', async ([, most, work]) => {
+    const app = await createApp(browser);
+    const sync = defineJob({ type: 'sync', run: (_, ctx) => work(ctx) });
+    const jobs = await app.deploy([sync, mail]);
+    let added = 0;
+    isDown = true;
+    await app.work(async () => (added += 1) <= most && jobs.enqueue(sync));
+    expect(app.alerts).toMatchObject([{ kind: 'failing', status: 'firing' }]);
+    expect((await app.readSurfaces()).status).toMatch(/sync has been failing for [3-5] min/);
+    isDown = false;
+    await app.work(() => jobs.enqueue(sync));
+    await app.work();
+    expect(app.alerts).toMatchObject([{ status: 'firing' }, { status: 'resolved' }]);
+  });
+
+  for (const [title, kind, words, begin] of OUTCOMES)
+    test(`${title}: all surfaces name it within 5 minutes, and its end`, async () => {
+      const app = await createApp(browser);
+      const named: unknown = expect.stringMatching(words);
+      const told = () => app.alerts.filter((alert) => alert.kind === kind);
+      isDown = true;
+      const { traffic, remedy } = await begin(app);
+      await app.work(traffic);
+      expect(await app.readSurfaces()).toMatchObject({
+        headline: named,
+        doctor: named,
+        doctorExit: 1,
+      });
+      expect(told()).toMatchObject([{ status: 'firing', message: named }]);
+      isDown = false;
+      await remedy?.();
+      await app.work(traffic);
+      expect(await app.readSurfaces()).toMatchObject({ doctorExit: 0, monitor: 200 });
+      await app.work(traffic);
+      expect(told()[1]?.message).toMatch(
+        /^Resolved after .* Jobs since it began: [1-9]\d* succeeded/,
+      );
+      expect(JSON.stringify(app.alerts)).not.toMatch(/here|weather/);
+    }, 180_000);
+
+  test.for(CALM)('Q.2 Q.3 nothing is raised by %s', { timeout: 180_000 }, async ([, begin]) => {
+    const app = await createApp(browser);
+    isDown = true;
+    const { traffic } = await begin(app);
+    for (const _ of 'ab') await app.work(traffic);
+    expect(app.alerts).toEqual([]);
+    expect(await app.readSurfaces()).toMatchObject({ doctorExit: 0, monitor: 200 });
+  });
+
+  test('O.11 O.12 a queue with 2 % of failed attempts raises nothing', async () => {
+    const app = await createApp(browser);
+    let attempts = 0;
+    const flaky = defineJob({
+      type: 'flaky',
+      run: () => {
+        attempts += 1;
+        if (attempts % 50 === 0) throw new Error('timeout');
+      },
+    });
+    const jobs = await app.deploy([flaky]);
+    await app.work(() => jobs.enqueueAll(Array.from({ length: 50 }, () => flaky.job())));
+    expect(attempts).toBeGreaterThan(500);
+    expect(await app.readSurfaces()).toMatchObject({ doctorExit: 0, monitor: 200 });
+    expect(app.alerts).toEqual([]);
+  });
+});
+
+async function createApp(browser: Browser) {
+  const db = await createTestDatabase();
+  const server = await startLoopbackServer();
+  onTestFinished(() => server.close().then(() => db.drop()));
+  const { pool } = db;
+  await shareClock(pool);
+  const url = server.url('/leasehold');
+  vi.stubEnv('LEASEHOLD_URL', url);
+  vi.stubEnv('LEASEHOLD_AUTH_SECRET', LEASEHOLD_AUTH_SECRET);
+  const alerts: Alert[] = [];
+  const create = (list: readonly Job[], more = {}) =>
+    leasehold({
+      suspendGrace: '0 s',
+      ...more,
+      jobs: list,
+      database: pool,
+      logger: new RecordingLog(),
+      access: () => ({ name: 'ada', scopes: 'everything' }),
+      onAlert: (alert) => alerts.push(alert),
+    });
+  let jobs = create([]);
+  server.serve((request, response) => {
+    // Node would send the real time, and the doctor compares clocks.
+    response.setHeader('date', new Date().toUTCString());
+    jobs.handler(request, response);
+  });
+  return {
+    pool,
+    url,
+    alerts,
+    deploy: async (list: readonly Job[], more = {}) => {
+      jobs = create(list, more);
+      await jobs.runDue();
+      return jobs;
+    },
+    /** Lets 5 minutes pass while a worker runs. */
+    work: async (addJobs?: () => Promise<unknown>) => {
+      for (let seconds = 0; seconds <= 300; seconds += 30) {
+        if (seconds > 0) await advanceClock(pool, '30 s');
+        await addJobs?.();
+        await jobs.runDue();
+      }
+    },
+    readSurfaces: async () => {
+      const token = await signToken('read');
+      const env = { LEASEHOLD_URL: url, LEASEHOLD_TOKEN: token };
+      const headers = { authorization: `Bearer ${token}` };
+      const doctor = await runCommand(['doctor', '--strict'], env);
+      const page = await browser.newPage();
+      await page.goto(url);
+      await page.locator('.answer').first().waitFor();
+      const headline = (await page.locator('.answer').allInnerTexts()).join(' ');
+      await page.close();
+      return {
+        headline,
+        status: (await runCommand(['status'], env)).text,
+        doctor: doctor.text,
+        doctorExit: doctor.exit,
+        monitor: (await fetch(`${url}/v1/ready?check=work`, { headers })).status,
+      };
+    },
+  };
+}
+
+async function runCommand(args: readonly string[], env: Record<string, string>) {
+  let text = '';
+  const write = (piece: string): void => void (text += piece);
+  const exit = await runCommandLine(args, {
+    out: write,
+    err: write,
+    env,
+    columns: undefined,
+    colours: { out: false, err: false },
+    readStdin: async () => new Uint8Array(),
+    ask: undefined,
+    folder: '.',
+    now: () => Date.now(),
+    signal: new AbortController().signal,
+  });
+  return { exit, text };
+}

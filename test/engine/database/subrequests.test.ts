@@ -1,0 +1,40 @@
+import { expect, test } from 'vitest';
+
+import { withBreaker } from '../../../functions/platforms/cloudflare/breaker.ts';
+import { underLease } from '../../../shared/database/call-sql.ts';
+import { fakeDriver, rowsAnswer, sqlErrorAnswer } from './support/fake-answers.ts';
+
+test("in an outage, a task's statements share six attempts per lease, and all go on once one gets through", async () => {
+  const sentAt: number[] = [];
+  const driver = fakeDriver(async ({ number }) => {
+    sentAt.push(time.now() - start);
+    return number < 6 ? new Response('', { status: 503 }) : rowsAnswer();
+  });
+  const { time } = driver;
+  const start = time.now();
+  const sql = underLease(withBreaker(driver.sql, { clock: time, timer: time.timer }));
+  const send = (): Promise<unknown> => sql.query('select 1', []).catch(send);
+  await time.runUntil(Promise.all([0, 1000, 2000].map((ms) => time.timer.sleep(ms).then(send))));
+  expect(sentAt.map((ms) => Math.floor(ms / 500) / 2)).toEqual([
+    0, 0.5, 3.5, 11.5, 19.5, 27.5, 27.5, 27.5,
+  ]);
+});
+
+test('a lock conflict is no outage, and is retried at once', async () => {
+  const { sql, time } = fakeDriver(async ({ number }) =>
+    number < 4 ? sqlErrorAnswer('40P01') : rowsAnswer(),
+  );
+  const start = time.now();
+  await time.runUntil(
+    underLease(withBreaker(sql, { clock: time, timer: time.timer })).query('select 1', []),
+  );
+  expect(time.now() - start).toBeLessThan(100);
+});
+
+test('without subrequests, a statement is not retried, and the error names the limit', async () => {
+  const { sql, time, requests } = fakeDriver(() =>
+    Promise.reject(new Error('Too many subrequests.')),
+  );
+  await expect(time.runUntil(sql.query('select 1', []))).rejects.toThrow(/subrequests.*paid plan/);
+  expect(requests).toHaveLength(1);
+});

@@ -1,0 +1,231 @@
+/**
+ * Any new job mends a lost wake-up, so only a quiet app shows one. Here a random app gets its work within half a minute, and
+ * then no request and no sweep, while its database and its host fail. Two rules are checked against the tables:
+ *
+ * 1. Whenever no function runs, the host has a wake-up for the earliest due time.
+ * 2. No due time stays overdue for longer than the host's timer and the latest fault explain.
+ *
+ * `TEST_SEEDS=100 npm test -- test/engine/dispatch/quiet` tries more apps.
+ */
+import { beforeEach, describe, expect, test, vi } from 'vitest';
+
+import type { Jobs } from '../../../../functions/app/jobs.ts';
+import { defineEvent, defineJob, unchecked } from '../../../../functions/package/index.ts';
+import { webTimer } from '../../../../shared/lib/web-ports.ts';
+import type { PublishOutcome } from '../../../../shared/outbox/publish.ts';
+import { relayPass } from '../../../../shared/outbox/relay.ts';
+import { HOSTS } from './hosts.ts';
+import { createWorld, DATABASE_FAULTS, HOST_FAULTS } from './world.ts';
+import type { World } from './world.ts';
+
+vi.mock('cloudflare:workers', () => import('../../../support/cloudflare-workers.ts'));
+vi.setConfig({ testTimeout: 180_000 });
+
+const MINUTE_MS = 60_000;
+/** For a cold start and a few statements. */
+const SLACK_MS = 5000;
+const SEEDS = Array.from({ length: Number(process.env['TEST_SEEDS'] ?? 2) }, (_, at) => at + 1);
+
+type Host = (typeof HOSTS)[keyof typeof HOSTS];
+
+beforeEach(() => {
+  vi.unstubAllEnvs();
+  vi.stubEnv('LEASEHOLD_SAFETY_SWEEP_MINUTES', 'off');
+  vi.spyOn(console, 'error').mockReturnValue();
+});
+
+describe.each(Object.entries(HOSTS))('a quiet app on %s', (name, host) => {
+  test.each(SEEDS)('S1.16 has a wake-up for each due time, with seed %i', async (seed) => {
+    const world = await createWorld(seed + 1000 * name.length);
+    const { random, start, faults } = world;
+    const { options, actions } = drawApp(world);
+    const jobs = await host.deploy(world, options);
+    for (const action of actions.filter(() => random.chance(0.4))) {
+      // A call during an outage may fail, and then adds nothing.
+      const run = () => void action(jobs).catch((error: unknown) => rethrowIfHealthy(world, error));
+      world.after(random.between(5000, 30_000), run, 'script');
+    }
+    // One fault of the host at a time, because nothing helps against a host that refuses every way to wake.
+    for (const kind of [random.pick(DATABASE_FAULTS), random.pick(HOST_FAULTS)]) {
+      const from = start + random.between(5000, random.pick([40_000, 200_000]));
+      const until = from + random.pick([0.2, 3, 5, 30]) * MINUTE_MS;
+      if (random.chance(0.6)) faults.push({ kind, from, until });
+    }
+    await check(world, host, options.maxConcurrency);
+  });
+
+  test('goes on after the database and the timer have both failed for five minutes', async () => {
+    const world = await createWorld(1);
+    const later = defineJob({ type: 'later', run: () => undefined });
+    const jobs = await host.deploy(world, { jobs: [later], logger: world.log });
+    world.after(5000, () => void jobs.enqueue(later, undefined, { delay: '1 min' }), 'script');
+    const [from, until] = [world.start + 20_000, world.start + 6 * MINUTE_MS];
+    world.faults.push({ kind: 'refuses', from, until }, { kind: 'timer fails', from, until });
+    await check(world, host);
+    expect(await countRows(world, 'finished_jobs')).toBe(1);
+  });
+});
+
+test('S1.16 jobs behind a rate never stall, although claims commit in the middle of polls', async () => {
+  const world = await createWorld(1);
+  const rated = defineJob({ type: 'rated', rateLimit: { jobs: 1, per: '2 s' }, run: () => 1 });
+  const jobs = await HOSTS.Cloudflare.deploy(world, { jobs: [rated], logger: world.log });
+  void jobs.enqueueAll(Array.from({ length: 60 }, () => rated.job()));
+  await check(world, HOSTS.Cloudflare);
+  expect(await countRows(world, 'finished_jobs')).toBe(60);
+});
+
+describe.each([{ concurrency: 1 }, { maxConcurrency: 1 }])('behind %o', (limit) => {
+  /** Returns the bill of the second minute, while jobs of 50 s run one after another. */
+  const wait = async (host: Host) => {
+    const world = await createWorld(1);
+    const { concurrency, ...ofApp } = limit;
+    const run = () => webTimer.sleep(50_000);
+    const slow = defineJob({ type: 'slow', timeout: '1 min', run });
+    const queues = { slow: { concurrency: concurrency ?? null } };
+    const jobs = await host.deploy(world, { ...ofApp, queues, jobs: [slow], logger: world.log });
+    for (const at of [5000, 8000, 9000, 9500]) world.after(at, () => void jobs.enqueue(slow));
+    await world.runUntil(world.start + MINUTE_MS);
+    Object.assign(world.bill, { writes: 0, dispatcherMs: 0 });
+    await world.runUntil(world.start + 2 * MINUTE_MS);
+    const { writes } = world.bill;
+    // The end of each job has started the next. The timer for its lease would be at least 15 s later.
+    await world.runUntil(world.start + 5000 + 4 * 53_000);
+    expect(await countRows(world, 'finished_jobs')).toBe(4);
+    return { ...world.bill, writes };
+  };
+
+  test('waiting costs at most 15 storage writes a minute on Cloudflare', async () => {
+    expect((await wait(HOSTS.Cloudflare)).writes).toBeLessThanOrEqual(15);
+  });
+
+  test('waiting keeps no dispatcher running on Lambda', async () => {
+    expect((await wait(HOSTS.Lambda)).dispatcherMs).toBeLessThan(15_000);
+  });
+});
+
+test('100 jobs cause at most 200 invocations while the host starts none, and the log says so', async () => {
+  const world = await createWorld(1);
+  const plain = defineJob({ type: 'plain', run: () => undefined });
+  const jobs = await HOSTS.Cloudflare.deploy(world, { jobs: [plain], logger: world.log });
+  world.faults.push({ kind: 'throttled', from: 0, until: world.start + 10 * MINUTE_MS });
+  world.after(5000, () => void jobs.enqueueAll(Array.from({ length: 100 }, () => plain.job())));
+  await check(world, HOSTS.Cloudflare);
+  expect(world.bill.invocations).toBeLessThanOrEqual(200);
+  expect(world.log.events).toContain('launches_stalled');
+});
+
+function drawApp({ random, log }: World) {
+  const run = () => webTimer.sleep(random.pick([0, 0, 300, 4000, 20_000]));
+  const drawTime = () => `${random.pick([1, 8, 15, 45, 200])} s` as const;
+  const plain = defineJob({ type: 'plain', run });
+  const paused = defineJob({ type: 'paused', expiresIn: drawTime(), run });
+  const narrow = defineJob({ type: 'narrow', concurrency: random.between(1, 2), run });
+  const rated = defineJob({
+    type: 'rated',
+    rateLimit: { jobs: random.between(1, 3), per: `${random.pick([1, 2, 12, 40])} s` },
+    ...(random.chance(0.3) && { concurrency: 1 }),
+    run,
+  });
+  const flaky = defineJob({
+    type: 'flaky',
+    concurrency: 1,
+    run: ({ attempt }) => (attempt < 3 ? Promise.reject(new Error('Busy.')) : run()),
+  });
+  const [sleep, timeout] = [drawTime(), drawTime()];
+  const flow = defineJob({
+    type: 'flow',
+    ...(random.chance(0.5) && { concurrency: 1 }),
+    run: async (_, ctx) => {
+      await ctx.sleep('pause', sleep);
+      await ctx.waitFor('reply', { timeout });
+      await ctx.call('child', narrow);
+    },
+  });
+  const cron = defineJob({ type: 'cron', cron: '2,4 * * * *', run });
+  const placed = defineEvent({
+    type: 'placed',
+    schema: unchecked<number>(),
+    outbox: { aggregateType: 'order', aggregateId: String },
+  });
+  const publish = async (): Promise<PublishOutcome> =>
+    random.chance(0.6)
+      ? { outcome: 'published' }
+      : { outcome: 'failed', error: { code: 'busy', message: 'Busy.' } };
+  const some = <Item>(create: () => Item) => Array.from({ length: random.between(1, 7) }, create);
+  const actions: ((jobs: Jobs) => Promise<unknown>)[] = [
+    ...[plain, narrow, narrow, rated, flaky].map(
+      (job) => (jobs: Jobs) => jobs.enqueueAll(some(() => job.job())),
+    ),
+    (jobs) => jobs.enqueueAll([flow.job(), flow.job()]),
+    (jobs) => jobs.enqueue(plain, undefined, { delay: drawTime() }),
+    (jobs) => jobs.enqueue(narrow, undefined, { expiresIn: drawTime() }),
+    (jobs) => jobs.enqueueAll(some(() => plain.job(undefined, { orderingKey: 'one' }))),
+    (jobs) => jobs.pauseQueue(paused).then(() => jobs.enqueue(paused)),
+    (jobs) => jobs.publishAll(some(() => placed.event(random.below(3)))),
+  ];
+  const options = {
+    jobs: [plain, paused, narrow, rated, flaky, flow, ...(random.chance(0.3) ? [cron] : [])],
+    use: [{ relayPass, createPublisher: () => ({ publish }) }],
+    logger: log,
+    ...(random.chance(0.3) && { maxConcurrency: random.between(1, 3) }),
+    jobsPerInvocation: random.pick([1, 1, 5]),
+  };
+  return { options, actions };
+}
+
+function rethrowIfHealthy({ faults }: World, error: unknown): void {
+  if (!faults.some(({ from }) => from <= Date.now())) throw error;
+}
+
+/** The due times by the tables alone. A job that needs a slot is due since the latest end of an attempt, if one is free. */
+const EARLIEST = `
+  with leases as (select queue from leasehold.job_state where lane = 0 and run_at > now()),
+  times (what, at) as (
+    select 'a job of ' || s.queue, greatest(
+      s.run_at,
+      (select r.at + q.rate_limit_per_ms * interval '1 ms' from leasehold.rate_starts r
+       where r.queue = s.queue order by r.at desc offset q.rate_limit_jobs - 1 limit 1),
+      (select max(e.at) from leasehold.job_events e join leasehold.jobs j on j.id = e.job_id
+       where e.next_state is not null and ($1::int is not null or q.concurrency is not null and j.queue = s.queue)))
+    from leasehold.job_state s join leasehold.queues q on q.name = s.queue
+    where s.lane <= 4 and q.paused_at is null and (s.lane = 0 and s.run_at > now()
+      or ((select count(*) from leases l where l.queue = s.queue) >= q.concurrency or (select count(*) from leases) >= $1) is not true)
+    union all select 'an expiry', expires_at from leasehold.job_state where lane in (1, 2, 3, 4, 9) and attempt = 0
+    union all select 'a schedule', next_slot_at from leasehold.schedules
+    union all select 'an event', greatest(s.leased_until, e.created_at, (select h.run_at from leasehold.outbox_holds h where h.aggregate_id = e.aggregate_id))
+      from leasehold.outbox_pending p join leasehold.outbox_events e using (position) join leasehold.outbox_shards s on s.shard = p.shard
+  )
+  select what, at from times where at < now() + interval '1 day' order by at limit 1`;
+
+/** Runs the app until long after the last fault, and checks the two rules on the way. All work must be done by then. */
+async function check(world: World, host: Host, maxConcurrency?: number): Promise<void> {
+  const { start, faults, pool } = world;
+  const end = Math.max(start, ...faults.map(({ until }) => until)) + 20 * MINUTE_MS;
+  const show = (time: number) => `${Math.round((time - start) / 1000)} s`;
+  await world.runUntil(end, async (pauseEnd) => {
+    const { rows } = await pool.query<{ what: string; at: Date }>(EARLIEST, [maxConcurrency]);
+    if (rows[0] === undefined) return;
+    const dueAt = rows[0].at.getTime();
+    const begun = faults.filter(({ from }) => from <= Date.now());
+    const getLatest = (faultEnds: number[]) =>
+      Math.max(dueAt + host.lateMs + SLACK_MS, ...faultEnds.map((at) => at + host.recoveryMs));
+    const context = [
+      `At ${show(Date.now())}, ${rows[0].what} is due at ${show(dueAt)}`,
+      ...faults.map(({ kind, from, until }) => `${kind} from ${show(from)} to ${show(until)}`),
+    ].join('; ');
+
+    // The app cannot know when a fault will end, so it must be ready for that at any time.
+    const wakeUp = world.getWakeUpIfIdle() ?? 0;
+    if (wakeUp > getLatest(begun.map(({ until }) => Math.min(until, Date.now()))))
+      expect.fail(`${context}. The next wake-up is at ${show(wakeUp)}.`);
+    if (pauseEnd > getLatest(begun.map(({ until }) => until)))
+      expect.fail(`${context}. Nothing happens until ${show(pauseEnd)}.`);
+  });
+  const left = `job_state where lane <> leasehold.lane('dead')`;
+  expect([await countRows(world, left), await countRows(world, 'outbox_pending')]).toEqual([0, 0]);
+}
+
+async function countRows({ pool }: World, from: string): Promise<number | null> {
+  return (await pool.query(`select from leasehold.${from}`)).rowCount;
+}

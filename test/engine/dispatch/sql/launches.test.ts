@@ -1,0 +1,113 @@
+/** What the database keeps and counts for dispatchers. */
+import { randomUUID } from 'node:crypto';
+import { afterAll, beforeEach, describe, expect, test } from 'vitest';
+
+import { callSql } from '../../../../shared/database/call-sql.ts';
+import { createTestDatabase } from '../../../support/database.ts';
+import { untilBlocked } from '../../../support/locks.ts';
+import { addJob, claimJob, expireLease } from '../../../support/sql/lease-core.ts';
+
+const db = await createTestDatabase();
+const { sql, pool } = db;
+afterAll(() => db.drop());
+beforeEach(async () => {
+  await pool.query(
+    `delete from leasehold.job_state; delete from leasehold.launches; delete from leasehold.maintenance where kind = 'dispatcher';
+     delete from leasehold.queues`,
+  );
+});
+
+const launch = (queue = 'q') => ({ queue, launch_id: randomUUID() });
+const addLaunches = async (launches: readonly object[], seconds = 600) =>
+  (
+    await callSql(sql, 'add_launches', { launches: launches.map((one) => ({ ...one, seconds })) })
+  )[0]?.add_launches;
+const claim = (
+  more: { limit?: number; lease_seconds?: number; launch_id?: string; worker_id?: string } = {},
+) => callSql(sql, 'claim', { queue: 'q', owner: 'w', claim_id: randomUUID(), ...more });
+const readQueue = async () => (await callSql(sql, 'due_queues', { limit: 9, per_queue: 9 }))[0];
+const elect = async (holder: string, seconds = 600, served = ['q']) =>
+  (await callSql(sql, 'elect_leader', { served, holder, seconds }))[0]?.elect_leader;
+const count = async (table: string) =>
+  (await pool.query(`select from leasehold.${table}`)).rowCount;
+
+describe('W.1 leasehold.add_launches', () => {
+  test('records each launch once, and skips unknown queues', async () => {
+    await addJob(sql, { queue: 'q' });
+    const launches = [launch(), launch(), launch('unknown')];
+    expect([await addLaunches(launches), await addLaunches(launches)]).toEqual([2, 0]);
+    expect(await readQueue()).toMatchObject({ launching: 2, workers: 0 });
+  });
+
+  test('a launch ends with its first claim, also if that finds no job', async () => {
+    await addJob(sql, { queue: 'q' });
+    const [first, second] = [launch(), launch()];
+    await addLaunches([first, second]);
+    await claim(first);
+    expect(await readQueue()).toMatchObject({ launching: 1, workers: 1 });
+    expect(await claim(second)).toEqual([]);
+    expect(await readQueue()).toMatchObject({ launching: 0, workers: 1 });
+  });
+
+  test('an expired launch does not count. Retention deletes it, and expired leases of dispatchers', async () => {
+    await addJob(sql, { queue: 'q' });
+    for (const seconds of [0, 600]) {
+      await addLaunches([launch()], seconds);
+      await elect(randomUUID(), seconds, [`q${seconds}`]);
+    }
+    expect(await readQueue()).toMatchObject({ launching: 1 });
+    await pool.query('select leasehold.retain(100, 24)');
+    expect([await count('launches'), await count(`maintenance where kind = 'dispatcher'`)]).toEqual(
+      [1, 1],
+    );
+  });
+});
+
+test('W.1 leasehold.due_queues counts each worker once, and the jobs that the concurrency limit lets start', async () => {
+  for (let job = 0; job < 6; job += 1) await addJob(sql, { queue: 'q' });
+  await claim({ limit: 2, lease_seconds: 600, worker_id: randomUUID() });
+  const { job_id: jobId } = await claimJob(sql, 'q');
+  expect(await readQueue()).toMatchObject({ due: 3, startable: 3, workers: 2, is_limited: false });
+  await pool.query('update leasehold.queues set concurrency = 4');
+  expect(await readQueue()).toMatchObject({ due: 3, startable: 1, workers: 2, is_limited: true });
+  await expireLease(pool, jobId);
+  expect(await readQueue()).toMatchObject({ due: 4, expired: 1, startable: 2, workers: 1 });
+  await pool.query('update leasehold.queues set concurrency = 1');
+  expect(await readQueue()).toMatchObject({ startable: 0 });
+  await pool.query('update leasehold.queues set paused_at = now()');
+  expect(await readQueue()).toMatchObject({ due: 0, startable: 0, workers: 1 });
+});
+
+test('S1.16 queues of another deployment do not hide the queues that are served here', async () => {
+  for (const queue of ['theirs', 'crashed', 'q']) await addJob(sql, { queue });
+  await expireLease(pool, (await claimJob(sql, 'crashed')).job_id);
+  const read = (limit: number) =>
+    callSql(sql, 'due_queues', { limit, per_queue: 1, served: ['q'] });
+  expect(await read(1)).toMatchObject([{ queue: 'q' }]);
+  expect(await read(9)).toMatchObject([{ queue: 'q' }, { queue: 'crashed' }]);
+});
+
+describe('W.1 leasehold.elect_leader', () => {
+  const [one, other] = [randomUUID(), randomUUID()];
+
+  test('has one holder per set of queues, and only that one can renew or end the lease', async () => {
+    expect([await elect(one), await elect(one), await elect(other)]).toEqual([true, true, false]);
+    expect([await elect(other, 0), await elect(other)]).toEqual([false, false]);
+    expect(await elect(other, 600, ['another app'])).toBe(true);
+    await elect(one, 0);
+    expect([await elect(other), await elect(one)]).toEqual([true, false]);
+  });
+
+  test('of two calls at once, the second waits for the first and loses', async () => {
+    const first = await pool.connect();
+    try {
+      await first.query(`begin; select leasehold.elect_leader('["q"]', '${one}', 600)`);
+      const second = elect(other);
+      await untilBlocked(pool);
+      await first.query('commit');
+      expect(await second).toBe(false);
+    } finally {
+      first.release();
+    }
+  });
+});

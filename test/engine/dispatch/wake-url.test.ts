@@ -1,0 +1,117 @@
+/** What a process with `wakeUrl` sends. test/hosts/ shows that each host then starts the jobs. */
+import type { ServerResponse } from 'node:http';
+import { json } from 'node:stream/consumers';
+import { jwtVerify } from 'jose';
+import { afterAll, afterEach, expect, onTestFinished, test, vi } from 'vitest';
+import { defineJob } from '../../../functions/package/index.ts';
+import { leasehold } from '../../../functions/package/node.ts';
+import { createTestDatabase } from '../../support/database.ts';
+import { startLoopbackServer } from '../../support/loopback-server.ts';
+import { RecordingLog } from '../../support/recording-log.ts';
+
+const SECRET = 's'.repeat(43);
+const POLLING = { timeout: 20_000 };
+const mail = defineJob({ type: 'mail' });
+const report = defineJob({ type: 'report' });
+
+const db = await createTestDatabase({ clock: 'running' });
+afterAll(() => db.drop());
+afterEach(() => vi.unstubAllEnvs());
+
+/** A web process, and the requests that it has sent. The test responds to each. */
+async function startWeb() {
+  const server = await startLoopbackServer();
+  onTestFinished(() => server.close());
+  const requests: {
+    url?: string | undefined;
+    token: string;
+    body: unknown;
+    response: ServerResponse;
+  }[] = [];
+  server.serve((request, response) => {
+    const token = request.headers.authorization?.replace('Bearer ', '') ?? '';
+    void json(request).then((body) => requests.push({ url: request.url, token, body, response }));
+  });
+  vi.stubEnv('LEASEHOLD_AUTH_SECRET', SECRET);
+  const log = new RecordingLog();
+  const wakeUrl = server.url('/leasehold/');
+  const jobs = leasehold({ jobs: [mail, report], database: db.pool, wakeUrl, logger: log });
+  const request = async (at: number) => {
+    await expect.poll(() => requests[at], POLLING).toBeDefined();
+    return requests[at] as (typeof requests)[number];
+  };
+  return { jobs, log, request };
+}
+
+test('W.11: enqueue does not wait for the wake-up, and those that come meanwhile share one request', async () => {
+  const { jobs, request } = await startWeb();
+  await jobs.enqueue(mail);
+  const first = await request(0);
+  expect(first).toMatchObject({
+    url: '/leasehold/v1/wake',
+    body: { queues: ['mail'], next_due_at: null, events: false },
+  });
+  const { payload } = await jwtVerify(first.token, new TextEncoder().encode(SECRET));
+  expect(payload['scope']).toBe('wake');
+  const headers = { authorization: `Bearer ${first.token}` };
+  const misuse = new Request('http://localhost/leasehold/v1/jobs', { method: 'POST', headers });
+  expect((await jobs.fetch(misuse)).status).toBe(403);
+  expect(Number(payload.exp) * 1000 - Date.now()).toBeLessThanOrEqual(60_000);
+
+  await jobs.enqueue(report);
+  const { runAt } = await jobs.enqueue(mail, undefined, { delay: '1 min' });
+  await jobs.enqueue(mail, undefined, { delay: '1 h' });
+  await jobs.enqueueAll([mail.job(), mail.job()]);
+  first.response.writeHead(202).end();
+  const second = await request(1);
+  second.response.writeHead(202).end();
+  expect(second.body).toEqual({
+    queues: ['report', 'mail'],
+    next_due_at: runAt.toISOString(),
+    events: false,
+  });
+});
+
+test('W.11: a broken connection is tried again, and failures are logged once until a success', async () => {
+  const { jobs, log, request } = await startWeb();
+  await jobs.enqueue(mail);
+  (await request(0)).response.destroy();
+  for (const [at, status] of [401, 401, 202, 503].entries()) {
+    const { response } = await request(at + 1);
+    await jobs.enqueue(mail);
+    response.writeHead(status).end();
+  }
+  (await request(5)).response.writeHead(202).end();
+  expect(log.lines).toMatchObject([
+    { event: 'wake_failed', fields: { status: 401 } },
+    { event: 'wake_failed', fields: { status: 503 } },
+  ]);
+});
+
+test('W.11: a wake-up is rejected by a process that would only send it on', async () => {
+  const { jobs, request } = await startWeb();
+  await jobs.enqueue(mail);
+  const { response, body } = await request(0);
+  response.writeHead(202).end();
+  const headers = response.req.headers as Record<string, string>;
+  const comeBack = () =>
+    jobs.fetch(
+      new Request('http://localhost/leasehold/v1/wake', {
+        method: 'POST',
+        headers,
+        body: JSON.stringify(body),
+      }),
+    );
+  expect((await comeBack()).status).toBe(503);
+  const running = await jobs.start();
+  onTestFinished(() => running.stop());
+  expect((await comeBack()).status).toBe(202);
+});
+
+test.each(['worker:3000', 'https://ada:hunter2@worker/leasehold'])(
+  'W.11: %s is rejected as wakeUrl, before a job is added',
+  async (wakeUrl) => {
+    const adding = leasehold({ jobs: [mail], database: db.pool, wakeUrl }).enqueue(mail);
+    await expect(adding).rejects.toThrow(/wakeUrl.*must be a URL without a login/);
+  },
+);

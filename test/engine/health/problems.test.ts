@@ -1,0 +1,391 @@
+import { afterAll, beforeEach, describe, expect, test } from 'vitest';
+
+import { callRow, callSql, callValue } from '../../../shared/database/call-sql.ts';
+import type { NewJob } from '../../../shared/jobs/options.ts';
+import type { Duration } from '../../../shared/lib/time.ts';
+import {
+  describeProblem,
+  PROBLEM_KINDS,
+  readProblems,
+  toDashboardPath,
+} from '../../../shared/health/problems.ts';
+import { fillQueue } from '../../support/sql/backlog.ts';
+import { explain, nodes } from '../../support/sql/explained.ts';
+import {
+  addBatch,
+  addJob,
+  claimJob,
+  expireLease,
+  makeDue,
+  newJob,
+} from '../../support/sql/lease-core.ts';
+import type { Lease } from '../../support/sql/lease-core.ts';
+import { pagesOf } from '../../support/sql/plan-rules.ts';
+import { callStep } from '../../support/sql/step-calls.ts';
+import { advanceClock, advanceClockTo } from '../../support/clock.ts';
+import { createTestDatabase } from '../../support/database.ts';
+import { waitForStableLog } from '../../support/stable-log.ts';
+
+const db = await createTestDatabase();
+afterAll(() => db.drop());
+
+const error = { code: 'refused', message: 'no' };
+let queues = 0;
+let queue = '';
+beforeEach(() => void (queue = `q${(queues += 1)}`));
+
+const read = () => readProblems(db.sql, [queue]);
+const kinds = async () => (await read()).problems.map(({ kind }) => kind);
+const pass = (time: Duration) => advanceClock(db.pool, time);
+const add = (job: Partial<NewJob> = {}) => addJob(db.sql, { queue, ...job });
+const claim = () => claimJob(db.sql, queue);
+const start = (job: Partial<NewJob> = {}) => add(job).then(claim);
+const complete = (lease: Lease) => callRow(db.sql, 'complete', lease);
+const kill = (lease: Lease) => callRow(db.sql, 'fail', { ...lease, error, class: 'permanent' });
+const failForHours = (lease: Lease) =>
+  callRow(db.sql, 'fail', { ...lease, error, class: 'transient', retry_after_ms: 36_000_000 });
+const discard = ({ job_id }: Lease) =>
+  callSql(db.sql, 'discard', { job_ids: [job_id], reason: 'r', actor: 'ana' });
+const configure = (settings: Record<string, number>) =>
+  callValue(db.sql, 'configure_queue', { queue, settings, actor: 'ana' });
+
+async function sentences(): Promise<string[]> {
+  const { at, problems } = await read();
+  return problems.map((problem) => describeProblem(problem, Date.parse(at)));
+}
+
+/** Looks only when `check_at` says so, until there is a problem. */
+async function waitForProblem(): Promise<string[]> {
+  expect(await kinds()).toEqual([]);
+  for (let looks = 0; looks < 5; looks += 1) {
+    const { problems, check_at } = await read();
+    if (problems.length > 0 || check_at === null) break;
+    await advanceClockTo(db.pool, 'select $1::timestamptz', [check_at]);
+  }
+  return await sentences();
+}
+
+async function rollUp(): Promise<void> {
+  await waitForStableLog(db.sql);
+  await db.pool.query('select leasehold.roll_up_stats(10000)');
+}
+
+async function failThree(): Promise<void> {
+  await configure({ backoff_max_ms: 36_000_000 });
+  for (let i = 0; i < 3; i += 1) await failForHours(await start());
+}
+
+describe.each([
+  ['before', async () => undefined],
+  ['after', rollUp],
+])('O.11 failing, %s the stats have counted the attempts', (_, count) => {
+  test('lasts through hours without an attempt, and ends for good with a success', async () => {
+    await complete(await start());
+    await pass('1 min');
+    await failThree();
+    await count();
+    expect(await waitForProblem()).toEqual([
+      `email.send in ${queue} has been failing for 60 s: 3 jobs are retrying`,
+    ]);
+    await pass('4 hours');
+    await complete(await start({ type: 'another.type' }));
+    await count();
+    expect(await kinds()).toEqual(['failing']);
+    await complete(await start());
+    await count();
+    expect(await kinds()).toEqual([]);
+    await pass('4 hours');
+    await complete(await start({ type: 'another.type' }));
+    await count();
+    expect(await kinds()).toEqual([]);
+  });
+
+  test('is not raised by 2 % of failed attempts', async () => {
+    await addBatch(
+      db.sql,
+      Array.from({ length: 147 }, () => newJob({ queue })),
+    );
+    for (let i = 0; i < 147; i += 1) await complete(await claim());
+    await failThree();
+    await count();
+    await pass('10 min');
+    expect(await kinds()).toEqual([]);
+  });
+
+  test('is not hidden by waits while jobs fail again and again', async () => {
+    await configure({ backoff_max_ms: 36_000_000 });
+    for (const lease of [await start(), await start(), await start()])
+      await callRow(db.sql, 'fail', { ...lease, error });
+    await pass('2 min');
+    for (let i = 0; i < 3; i += 1) await failForHours(await claim());
+    for (let i = 0; i < 10; i += 1)
+      await callStep(db.sql, await start(), 'wait', 'nap', 'sleep', 86_400_000);
+    await count();
+    await pass('2 min');
+    expect(await kinds()).toEqual(['failing']);
+  });
+
+  test('is not raised while most jobs reach a sleep, a wait or a snooze', async () => {
+    await callStep(db.sql, await start(), 'wait', 'nap', 'sleep', 86_400_000);
+    await callStep(db.sql, await start(), 'wait', 'paid', 'signal', null, { signals: ['paid'] });
+    await callRow(db.sql, 'snooze', { ...(await start()), delay_ms: 86_400_000 });
+    await failThree();
+    await count();
+    await pass('10 min');
+    expect(await kinds()).toEqual([]);
+  });
+});
+
+test.each([
+  ['throws', (lease: Lease) => callRow(db.sql, 'fail', { ...lease, error })],
+  [
+    'crashes',
+    async (lease: Lease) => {
+      await expireLease(db.pool, lease.job_id);
+      await db.pool.query(`select leasehold.reap($1, 10, 'test')`, [queue]);
+    },
+  ],
+])('O.11 a lone job that %s each time is failing, also during its next attempt', async (_, end) => {
+  const id = await add();
+  for (let i = 0; i < 3; i += 1) {
+    expect(await kinds()).toEqual([]);
+    await end(await claim());
+    await makeDue(db.pool, id);
+  }
+  const last = await claim();
+  expect(await kinds()).toEqual(['failing']);
+  await kill(last);
+  expect(await read()).toMatchObject({ problems: [{ kind: 'dead' }], check_at: null });
+});
+
+test('O.11 no_worker begins two minutes after a job is due, or its lease has ended', async () => {
+  await add({ debounce_key: 'k', debounce_seconds: 3600 });
+  await pass('30 min');
+  expect(await waitForProblem()).toEqual([`No job has started for 2 min in ${queue}`]);
+  expect((await read()).check_at).toBeNull();
+  await claim();
+  expect(await waitForProblem()).toEqual([`No job has started for 2 min in ${queue}`]);
+  await complete(await claim());
+  expect(await read()).toMatchObject({ problems: [], check_at: null });
+});
+
+test('O.11 jobs are late after four minutes behind a busy worker', async () => {
+  await add();
+  await claimJob(db.sql, queue, 'slow', 900);
+  await add();
+  expect(await waitForProblem()).toEqual([`${queue} is 4 min behind: 1 job is due`]);
+  await claim();
+  expect(await kinds()).toEqual([]);
+});
+
+test('O.11 a pause and a rate limit raise nothing, nor does the moment after them', async () => {
+  await configure({ rate_limit_jobs: 1, rate_limit_per_ms: 3_600_000 });
+  await add();
+  await add();
+  await db.pool.query(`select leasehold.set_queue_paused($1, true, 'ana')`, [queue]);
+  await pass('1 hour');
+  expect(await read()).toMatchObject({ problems: [], check_at: null });
+  await db.pool.query(`select leasehold.set_queue_paused($1, false, 'ana')`, [queue]);
+  expect(await kinds()).toEqual([]);
+  await complete(await claim());
+  await pass('30 min');
+  expect(await kinds()).toEqual([]);
+  await pass('31 min');
+  expect(await waitForProblem()).toEqual([`No job has started for 2 min in ${queue}`]);
+});
+
+test('O.11 a type is unknown after two minutes, until a worker runs it', async () => {
+  await add();
+  for (let i = 0; i < 4; i += 1) {
+    expect(await kinds()).toEqual([]);
+    await callRow(db.sql, 'decline', {
+      ...(await claim()),
+      error: { ...error, code: 'unknown_type' },
+    });
+    await pass('30 s');
+  }
+  await claim();
+  expect(await sentences()).toEqual([
+    `No worker has had a handler for email.send in ${queue} for 2 min`,
+  ]);
+  await pass('10 s');
+  expect(await kinds()).toEqual([]);
+});
+
+test('O.11 a job with broken rows is quarantined until it is cancelled', async () => {
+  const id = await add();
+  await db.pool.query(`select leasehold.quarantine_job($1, $2, '22000', 'broken')`, [id, queue]);
+  expect(await sentences()).toEqual([`1 job has broken rows in ${queue}`]);
+  await db.pool.query(`select leasehold.cancel($1, 'ana')`, [id]);
+  expect(await kinds()).toEqual([]);
+});
+
+test('O.11 a schedule has missed its run after two minutes, unless it is paused', async () => {
+  await db.pool.query(
+    `insert into leasehold.schedules (name, cron, time_zone, queue, type, payload, decided_until, next_slot_at, created_by)
+     values ('hourly', '0 * * * *', 'UTC', $1, 't', '{}', now(), now() + '1 hour', 'ana')`,
+    [queue],
+  );
+  expect(await waitForProblem()).toEqual([`The schedule hourly of ${queue} is 2 min overdue`]);
+  await db.pool.query(`select leasehold.set_schedule_paused('hourly', true)`);
+  await pass('10 min');
+  expect(await read()).toMatchObject({ problems: [], check_at: null });
+  await db.pool.query(`select leasehold.set_schedule_paused('hourly', false)`);
+  expect(await kinds()).toEqual([]);
+});
+
+test('O.11 a dead job blocks its key only if a job waits behind it', async () => {
+  const first = await start({ ordering_key: 'k' });
+  await kill(first);
+  expect(await kinds()).toEqual(['dead']);
+  await add({ ordering_key: 'k' });
+  expect(await sentences()).toEqual([
+    `1 ordering key is blocked in ${queue}`,
+    `1 job is dead in ${queue}`,
+  ]);
+  expect((await read()).problems.map(toDashboardPath)).toEqual([
+    `/jobs/${first.job_id}`,
+    `/errors?queue=${queue}`,
+  ]);
+  await discard(first);
+  expect(await kinds()).toEqual([]);
+});
+
+test.each([
+  ['wait', ['dead_children']],
+  ['continue', []],
+])('O.11 a dead child in another queue, with on_dead_child: %s', async (on_dead_child, found) => {
+  const parent = await start();
+  await callStep(db.sql, parent, 'spawn', 'parts', [newJob({ queue: 'parts' })]);
+  await callStep(db.sql, parent, 'wait', 'parts/joined', 'join', null, { on_dead_child });
+  const child = await claimJob(db.sql, 'parts');
+  await kill(child);
+  expect(await kinds()).toEqual(found);
+  await discard(child);
+  expect(await kinds()).toEqual([]);
+});
+
+test('O.11 a question is unanswered after four minutes', async () => {
+  const job = await start();
+  await callRow(db.sql, 'escalate', { ...job, question: 'Which?' });
+  expect(await waitForProblem()).toEqual([
+    `1 job needs a person in ${queue}, the oldest for 4 min`,
+  ]);
+  await db.pool.query(`select leasehold.cancel($1, 'ana')`, [job.job_id]);
+  expect(await kinds()).toEqual([]);
+});
+
+test('O.11 the relay is stuck after four minutes, which a caller with some queues does not learn', async () => {
+  const ofRelay = async () =>
+    (await readProblems(db.sql)).problems.filter((each) => each.queue === null);
+  await db.pool.query(
+    `select leasehold.append_event(leasehold.new_job_id(), 'order', '1', 'placed', '{}')`,
+  );
+  await pass('239 s');
+  expect(await ofRelay()).toEqual([]);
+  await pass('2 s');
+  expect(await ofRelay()).toMatchObject([{ kind: 'stuck_relay', count: 1 }]);
+  expect(await kinds()).toEqual([]);
+});
+
+test('SQL and TypeScript rank the kinds alike', async () => {
+  const ranked = PROBLEM_KINDS.map((kind) => ({ kind }));
+  const { rows } = await db.pool.query('select leasehold.worst_first($1) as ranked', [
+    ranked.toReversed(),
+  ]);
+  expect(rows).toEqual([{ ranked }]);
+});
+
+test('O.11 an outage shows behind 20,000 new jobs, through indexes and at a bounded cost', async () => {
+  await failThree();
+  await fillQueue(db.pool, queue, 20_000);
+  await pass('1 min');
+  expect(await kinds()).toContain('failing');
+  const client = await db.pool.connect();
+  try {
+    const call = `select leasehold.problems('["${queue}"]')`;
+    await client.query(call);
+    const statements = await explain(client, call, []);
+    expect(
+      statements
+        .flatMap(({ plan }) => nodes(plan))
+        .filter(
+          (node) =>
+            /^(?:job|stats$|steps|children)/.test(node['Relation Name'] ?? '') &&
+            !node['Node Type'].startsWith('Index'),
+        ),
+    ).toEqual([]);
+    expect(pagesOf(statements)).toBeLessThan(2500);
+  } finally {
+    client.release();
+  }
+});
+
+test('Q.3 a job behind a running job of its key is late, unless that shows progress', async () => {
+  await add({ ordering_key: 'k' });
+  await add({ ordering_key: 'k' });
+  const lease = await claimJob(db.sql, queue, 'slow', 900);
+  await pass('3 min');
+  await callRow(db.sql, 'heartbeat', { ...lease, step: 1, progress: 'half' });
+  await pass('3 min');
+  await callRow(db.sql, 'heartbeat', { ...lease, step: 2 });
+  expect(await waitForProblem()).toEqual([
+    `${queue} is 4 min behind: 1 job waits for a key whose running job shows no progress`,
+  ]);
+});
+
+test('Q.3 an sla replaces the four minutes, and counts from the time to which a job was put off', async () => {
+  await configure({ sla_seconds: 600 });
+  const job_id = await add({ delay_ms: 60_000 });
+  await db.pool.query(`select leasehold.edit_job($1, clock_timestamp() + '1 hour', null, 'ana')`, [
+    job_id,
+  ]);
+  await pass('61 min');
+  await claimJob(db.sql, queue, 'slow', 900);
+  await add();
+  await pass('8 min');
+  expect(await waitForProblem()).toEqual([`email.send in ${queue} misses its SLA: 1 job is late`]);
+});
+
+test('Q.3 a job that misses its sla between two checks is noticed', async () => {
+  await configure({ sla_seconds: 5 });
+  const lease = await start();
+  await pass('10 s');
+  await complete(lease);
+  await pass('1 min');
+  expect(await kinds()).toEqual(['late']);
+  await pass('2 min');
+  expect(await read()).toMatchObject({ problems: [], check_at: null });
+});
+
+test('Q.1 Q.2 jobs that die are failing, also if the app discards them at once', async () => {
+  const leases = [await start(), await start(), await start()];
+  for (const lease of leases) await kill(lease);
+  await rollUp();
+  await pass('2 min');
+  expect((await read()).problems).toMatchObject([
+    { cause: 'ends', count: 3, total: 3 },
+    { kind: 'dead' },
+  ]);
+  for (const lease of leases) await discard(lease);
+  expect(await kinds()).toEqual(['failing']);
+  await pass('2 min');
+  expect(await kinds()).toEqual([]);
+});
+
+test('Q.3 a job that is put off after it was due still misses its sla', async () => {
+  await configure({ sla_seconds: 60 });
+  await db.pool.query(`select leasehold.edit_job($1, clock_timestamp() + '1 hour', null, 'ana')`, [
+    await add(),
+  ]);
+  await pass('61 s');
+  expect(await kinds()).toEqual(['late']);
+});
+
+test('Q.1 one expiry among thirty successes is noticed', async () => {
+  await add({ expires_in_seconds: 1 });
+  await pass('2 s');
+  for (let i = 0; i < 30; i += 1) await complete(await start());
+  await pass('1 min');
+  expect((await read()).problems).toMatchObject([{ cause: 'expiry', count: 1 }]);
+});

@@ -1,0 +1,119 @@
+/** `leasehold/inbox` as an app uses it. */
+import { randomBytes } from 'node:crypto';
+import { neon } from '@neondatabase/serverless';
+import { afterAll, beforeAll, beforeEach, describe, expect, test } from 'vitest';
+import { z } from 'zod';
+
+import {
+  processInOrder,
+  processOnce,
+  receiveSignedEvent,
+} from '../../../functions/package/inbox.ts';
+import type { OrderedEvent } from '../../../functions/package/inbox.ts';
+import { defineJob } from '../../../shared/handlers/define-job.ts';
+import { MAX_BODY_BYTES } from '../../../shared/lib/limits.ts';
+import { createEventRequest } from '../../../shared/outbox/publish.ts';
+import { publishedEvent } from '../../proofs/brokers/support/published-event.ts';
+import { createAppHarness } from '../../api/support/app-harness.ts';
+import type { AppHarness } from '../../api/support/app-harness.ts';
+import { createNotes, notes } from '../transaction/support/notes.ts';
+import { orderEvents } from './support/ordered-consumer.ts';
+
+const ship = defineJob({ type: 'ship', schema: z.object({ order: z.string() }) });
+const INSERT = 'insert into notes (note) values ($1)';
+
+let app: AppHarness;
+beforeAll(async () => {
+  app = await createAppHarness();
+  await createNotes(app.database.pool);
+});
+beforeEach(() => app.database.pool.query('truncate notes, leasehold.jobs, leasehold.job_state'));
+afterAll(() => app.close());
+
+const newEvent = (): OrderedEvent => orderEvents(1)[0] as OrderedEvent;
+
+async function addedJobs(): Promise<unknown> {
+  const { rows } = await app.database.pool.query('select type, payload from leasehold.jobs');
+  return rows;
+}
+
+describe('S4.5 an event that comes twice', () => {
+  test('changes the data and adds a job once, in one transaction', async () => {
+    const { pool } = app.database;
+    const event = newEvent();
+    const apply = async (fails: boolean) =>
+      await processOnce(pool, { consumer: 'stock', event }, async (tx, enqueue) => {
+        await tx.query(INSERT, ['reserved']);
+        await enqueue(ship, { order: event.aggregateId });
+        if (fails) throw new Error('no stock');
+        return 'done';
+      });
+    await expect(apply(true)).rejects.toThrow('no stock');
+    expect(await apply(false)).toEqual({ outcome: 'applied', value: 'done' });
+    expect(await apply(false)).toEqual({ outcome: 'duplicate' });
+    expect(await notes(pool)).toEqual(['reserved']);
+    expect(await addedJobs()).toEqual([{ type: 'ship', payload: { order: event.aggregateId } }]);
+  });
+
+  test('does the same in a batch of Neon over HTTP', async () => {
+    const sql = neon(app.http.connectionString);
+    const event = newEvent();
+    const apply = async () =>
+      await processOnce(sql, { consumer: 'stock', event }, [
+        sql`insert into notes (note) values ('reserved') returning note`,
+        ship.job({ order: event.aggregateId }),
+      ]);
+    expect(await apply()).toMatchObject({
+      outcome: 'applied',
+      value: [[{ note: 'reserved' }], { outcome: 'created' }],
+    });
+    expect(await apply()).toEqual({ outcome: 'duplicate' });
+    expect(await notes(app.database.pool)).toEqual(['reserved']);
+    expect(await addedJobs()).toHaveLength(1);
+  });
+});
+
+test('S4.5 events that arrive in the wrong order are applied in the right one', async () => {
+  const { pool } = app.database;
+  const [first, second, third] = orderEvents(3) as [OrderedEvent, OrderedEvent, OrderedEvent];
+  const apply = async (event: OrderedEvent) =>
+    await processInOrder(pool, { consumer: 'stock', event }, async (tx, { version }) => {
+      await tx.query(INSERT, [`version ${version}`]);
+    });
+  expect(await apply(third)).toEqual({ outcome: 'parked', missingVersion: 1 });
+  expect(await apply(first)).toEqual({ outcome: 'applied' });
+  expect(await notes(pool)).toEqual(['version 1']);
+  expect(await apply(second)).toEqual({ outcome: 'applied' });
+  expect(await apply(third)).toEqual({ outcome: 'duplicate' });
+  expect(await notes(pool)).toEqual(['version 1', 'version 2', 'version 3']);
+});
+
+describe('a signed request', () => {
+  const key = `whsec_${randomBytes(32).toString('base64')}`;
+  const event = publishedEvent({});
+  const request = async (): Promise<Request> =>
+    await createEventRequest({
+      url: new URL('https://stock.example/events'),
+      event,
+      format: 'structured',
+      source: '/orders',
+      keys: [key],
+      nowMs: Date.now(),
+      signal: new AbortController().signal,
+    });
+
+  test('gives the event, also while the key changes', async () => {
+    const read = { outcome: 'event', event: { id: event.id, type: event.type } };
+    expect(await receiveSignedEvent(await request(), key)).toMatchObject(read);
+    const next = `whsec_${randomBytes(32).toString('base64')}`;
+    expect(await receiveSignedEvent(await request(), [next, key])).toMatchObject(read);
+    const refused = { outcome: 'rejected', status: 401, reason: 'no_match' };
+    expect(await receiveSignedEvent(await request(), next)).toEqual(refused);
+  });
+
+  test('may not have more than the largest event', async () => {
+    const body = new Uint8Array(MAX_BODY_BYTES + 1);
+    const large = new Request('https://stock.example/events', { method: 'POST', body });
+    expect(await receiveSignedEvent(large, key)).toMatchObject({ status: 413 });
+  });
+});

@@ -1,0 +1,103 @@
+import { uuidv7 } from 'uuidv7';
+import { afterAll, expect, test } from 'vitest';
+
+import { defineEvent, defineJob, unchecked } from '../../../functions/package/index.ts';
+import { runOnce } from '../../../functions/package/testing.ts';
+import { createJobsHarness } from '../transaction/support/jobs-harness.ts';
+
+const paid = defineEvent({
+  type: 'paid',
+  schema: unchecked<number>(),
+  outbox: { aggregateType: 'order', aggregateId: () => 'one' },
+});
+const seen = defineEvent({ type: 'seen', schema: unchecked<number>() });
+const unheard = defineEvent({ type: 'unheard' });
+const bill = defineJob({ type: 'bill', on: [paid], schema: unchecked<number>() });
+const count = defineJob({ type: 'count', on: [paid, seen], schema: unchecked<number>() });
+const item = defineJob({ type: 'item', schema: unchecked<string>() });
+const spawned: string[][] = [];
+const parent = defineJob({
+  type: 'parent',
+  schema: unchecked<{ items: number; bytes: number }>(),
+  run: async ({ payload: { items, bytes } }, ctx) => {
+    spawned.push(await ctx.spawn('items', Array(items).fill(item.job('.'.repeat(bytes)))));
+  },
+});
+const { app, jobs, work, stored } = await createJobsHarness([bill, count, item, parent]);
+afterAll(() => app.close());
+
+const countStored = async (type: string) =>
+  (await app.database.pool.query('select from leasehold.jobs where type = $1', [type])).rowCount;
+
+test('K.9 a spawn of more than 1,000 children returns their ids, also if its response is lost', async () => {
+  const { id } = await jobs.enqueue(parent, { items: 1001, bytes: 1 });
+  app.http.endpoint.faults.next({ kind: 'drop_after_commit' }, { match: /leasehold\.spawn/ });
+  await work('parent');
+  const { rows } = await app.database.pool.query<{ child_id: string }>(
+    'select child_id from leasehold.children where parent_id = $1 order by position',
+    [id],
+  );
+  expect(spawned).toEqual([rows.map((row) => row.child_id)]);
+  expect(await countStored('item')).toBe(1001);
+});
+
+test('K.9 too many jobs, or too many bytes, get an error that names the limit', async () => {
+  const one = await item.job('')['~newJob']();
+  await expect(
+    jobs.enqueueAll(Array(100_001).fill({ '~newJob': async () => one })),
+  ).rejects.toThrow('jobs: one call takes 100,000, not 100001. Split them into several calls.');
+  await expect(runOnce(parent, { items: 34, bytes: 1_000_000 })).rejects.toMatchObject({
+    code: 'invalid_step',
+    message: expect.stringContaining('32 MiB') as string,
+  });
+});
+
+test('K.9 publishAll stores all events or none, and is safe to repeat', async () => {
+  const events = [paid.event(1, { id: uuidv7() }), unheard.event(), seen.event(2), paid.event(3)];
+  await expect(jobs.publishAll([...events, paid.event(4, { version: 9 })])).rejects.toMatchObject({
+    code: 'version_conflict',
+  });
+  expect(await countStored('count')).toBe(0);
+
+  app.http.endpoint.faults.next({ kind: 'drop_after_commit' }, { match: /append_event/ });
+  const published = await jobs.publishAll(events);
+  expect(published).toMatchObject([
+    { jobs: [{ type: 'bill' }, { type: 'count' }], outbox: { version: 1 } },
+    { jobs: [] },
+    { jobs: [{ type: 'count' }] },
+    { jobs: [{ type: 'bill' }, { type: 'count' }], outbox: { version: 2 } },
+  ]);
+  expect(await stored(published[2]?.jobs[0]?.id ?? '')).toMatchObject({ payload: 2 });
+  expect(await countStored('count')).toBe(3);
+  expect(await jobs.publishAll([unheard.event()])).toMatchObject([{ jobs: [] }]);
+});
+
+test('K.9 jobs counts, reads and sets a queue', async () => {
+  const mail = defineJob({ type: 'mail' });
+  expect(await jobs.getQueue(mail)).toBeUndefined();
+  expect(await jobs.countJobs(mail)).toMatchObject({ due: 0, capped: false });
+  await jobs.enqueueAll([mail.job(), mail.job(), mail.job(undefined, { delay: '1 h' })]);
+  expect(await jobs.countJobs('mail')).toMatchObject({ due: 2, delayed: 1, running: 0 });
+
+  const set = await jobs.configureQueue(mail, {
+    concurrency: 5,
+    rateLimit: { jobs: 9, per: '2 s' },
+  });
+  expect(set.settings).toMatchObject({
+    concurrency: 5,
+    rateLimit: { jobs: 9, per: '2000 ms' },
+    keyRateLimit: null,
+    lease: '30 seconds',
+  });
+  expect((await jobs.configureQueue('copy', set.settings)).settings).toEqual(set.settings);
+  await jobs.pauseQueue(mail, { reason: 'down' });
+  const paused = await jobs.getQueue('mail');
+  expect(paused).toEqual({
+    ...set,
+    paused: { since: expect.any(Date) as Date, by: 'app', reason: 'down' },
+  });
+  expect((await jobs.listQueues()).queues).toContainEqual(paused);
+  await expect(jobs.configureQueue(mail, { concurrency: 0 })).rejects.toThrow(
+    '"concurrency" must be an integer from 1 to 10000.',
+  );
+});

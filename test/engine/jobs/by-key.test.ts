@@ -1,0 +1,123 @@
+/** `get`, `cancel` and `reschedule` for an app that has kept no id, or an outdated one. */
+import { afterAll, beforeEach, expect, expectTypeOf, test, vi } from 'vitest';
+
+import { defineJob, PermanentError, unchecked } from '../../../functions/package/index.ts';
+import { claimJob } from '../../support/sql/lease-core.ts';
+import { createJobsHarness } from '../transaction/support/jobs-harness.ts';
+
+const at = new Date(0);
+const job = defineJob({
+  type: 'remind',
+  schema: unchecked<{ at: Date; does?: 'wait' | 'die' | 'grow' }>(),
+  run: async ({ payload }, ctx) => {
+    await ctx.step('read', () => payload.at);
+    if (payload.does === 'wait') await ctx.waitFor('go');
+    if (payload.does === 'die') throw new PermanentError('no', 'No.');
+    if (payload.does === 'grow')
+      for (const name of ['a', 'b']) await ctx.step(name, () => 'x'.repeat(600_000));
+  },
+});
+const other = defineJob({ type: 'other', queue: 'remind', run: () => 1 });
+const { app, jobs, ...harness } = await createJobsHarness([job, other]);
+afterAll(() => app.close());
+beforeEach(() => app.database.pool.query('delete from leasehold.job_state'));
+
+const KEY = { job, dedupKey: 'k' };
+const LONG = 'k'.repeat(200);
+const replace = () => jobs.enqueue(job, { at }, { dedupKey: 'k', onDuplicate: 'replace' });
+const stateOf = async ({ id }: { id: string }) => (await jobs.get(id))?.state;
+
+test.each([
+  ['queue and dedup key', { dedupKey: 'k' }, { queue: 'remind', dedupKey: 'k' }],
+  ['dedup key', { dedupKey: 'k' }, KEY],
+  ['unique key', { uniqueKey: 'k' }, { job, uniqueKey: 'k' }],
+  ['debounce key', { debounce: { key: LONG, wait: '1 min' } }, { job, debounceKey: LONG }],
+] as const)('N.4 get, reschedule and cancel find a job by its %s', async (_, options, key) => {
+  const act = async () => [
+    await jobs.reschedule(key, { priority: 'low' }),
+    (await jobs.get(key))?.id,
+    await jobs.cancel(key, { unlessStarted: true }),
+  ];
+  expect(await act()).toEqual(['not_found', undefined, 'not_found']);
+  const { id } = await jobs.enqueue(job, { at }, options);
+  expect(await act()).toEqual(['rescheduled', id, 'cancelled']);
+  expect((await jobs.get(key))?.state).toBe('uniqueKey' in key ? 'cancelled' : undefined);
+});
+
+test('N.4 a key finds no job of another type, and a missing key is an error', async () => {
+  await jobs.enqueue(other, undefined, { dedupKey: 'k' });
+  expect(await jobs.cancel(KEY)).toBe('not_found');
+  await expect(jobs.cancel({ job } as never)).rejects.toThrow('"dedupKey"');
+});
+
+test.each([
+  [false, 'cancel_requested'],
+  [true, 'already_started'],
+])('N.4 cancel reaches both jobs of a key (unlessStarted: %s)', async (unlessStarted, outcome) => {
+  const running = await replace();
+  await claimJob(app.database.sql, 'remind');
+  expect(await jobs.reschedule(KEY, { delay: '1 min' })).toBe('not_pending');
+  const next = await replace();
+  expect((await jobs.get(KEY))?.id).toBe(next.id);
+  expect(await jobs.cancel(KEY, { unlessStarted })).toBe(outcome);
+  expect(await stateOf(next)).toBe('cancelled');
+  expect((await harness.stored(running.id))?.cancel_requested === null).toBe(unlessStarted);
+});
+
+test('N.4 unless_started spares a job that waits after a step', async () => {
+  const added = await jobs.enqueue(job, { at, does: 'wait' });
+  await harness.work('remind');
+  const body = { unless_started: true };
+  expect(await app.call('POST', `/v1/jobs/${added.id}/cancel`, { body })).toMatchObject({
+    body: { outcome: 'already_started' },
+  });
+  expect(await stateOf(added)).toBe('pending');
+});
+
+test('N.4 cancel follows a rerun and replacements', async () => {
+  const { id } = await jobs.enqueue(job, { at, does: 'die' }, { dedupKey: 'k' });
+  await harness.work('remind');
+  await jobs.rerun(id);
+  await replace();
+  const last = await replace();
+  expect([await jobs.cancel(id), await jobs.cancel(id)]).toEqual(['cancelled', 'already_ended']);
+  expect(await stateOf(last)).toBe('cancelled');
+});
+
+test('N.4 over HTTP, following gives a person no right, and hides no success', async () => {
+  const path = `/v1/jobs/${(await replace()).id}/cancel`;
+  await replace();
+  expect((await app.call('POST', path, { scope: 'human', actor: 'app' })).status).toBe(403);
+  await harness.work('remind');
+  expect((await app.call('POST', path)).body).toMatchObject({ code: 'job_ended' });
+});
+
+test.each([
+  ['cancelled', () => jobs.cancel(KEY)],
+  ['rescheduled', () => jobs.reschedule(KEY, { delay: '1 hour' })],
+  ['pending', async () => (await jobs.get(KEY))?.state],
+])('N.4 a job that takes the key just after the search is %s', async (outcome, act) => {
+  await replace();
+  const { sql } = app.deps();
+  const query = sql.query.bind(sql);
+  using spy = vi
+    .spyOn(sql, 'query')
+    .mockImplementationOnce((...args) => query(...args).then((rows) => replace().then(() => rows)));
+  expect(await act()).toBe(outcome);
+  expect(spy.mock.calls[0]?.[0]).toContain('find_by_key');
+});
+
+test('N.4 get has the payload, tags, headers and step results, and names those that it lacks', async () => {
+  const options = { tags: ['user:1'], headers: { tenant: 'acme' } };
+  const small = await jobs.enqueue(job, { at }, options);
+  await harness.work('remind');
+  const found = await jobs.get(small);
+  expect(found).toMatchObject({ ...options, omittedSteps: [] });
+  expect([found?.payload, found?.stepResults]).toEqual([{ at }, { read: at }]);
+  expectTypeOf(found?.payload.at).toEqualTypeOf<Date | undefined>();
+  expectTypeOf((await jobs.get(KEY))?.payload.at).toEqualTypeOf<Date | undefined>();
+
+  const large = await jobs.enqueue(job, { at, does: 'grow' });
+  await harness.work('remind');
+  expect((await jobs.get(large))?.omittedSteps).toEqual(['read', 'a']);
+});

@@ -1,0 +1,245 @@
+/** Cancels as an app uses them. test/engine/jobs/sql/cancel-races.test.ts has the forced orders. */
+import { afterAll, describe, expect, onTestFinished, test, vi } from 'vitest';
+import { z } from 'zod';
+
+import { defineEvent, defineJob, PermanentError } from '../../../functions/package/index.ts';
+import type { Job, JobContext } from '../../../functions/package/index.ts';
+import { leasehold } from '../../../functions/package/node.ts';
+import { advanceAllClocks, advanceClock, NO_GRACE } from '../../support/clock.ts';
+import { createTestDatabase } from '../../support/database.ts';
+import { RecordingLog } from '../../support/recording-log.ts';
+
+const db = await createTestDatabase();
+afterAll(() => db.drop());
+
+const app = { database: db.pool, logger: new RecordingLog(), ...NO_GRACE };
+
+function times<Value>(length: number, create: (index: number) => Value): Value[] {
+  return Array.from({ length }, (_, index) => create(index));
+}
+
+/** How many jobs of a type are in each state. */
+async function countStates(type: string): Promise<Record<string, number>> {
+  const { rows } = await db.pool.query<{ state: string; count: number }>(
+    `select leasehold.get_job(id, false) ->> 'state' as state, count(*)::int from leasehold.jobs where type = $1 group by 1`,
+    [type],
+  );
+  return Object.fromEntries(rows.map(({ state, count }) => [state, count]));
+}
+
+describe('K.6 a cancel reaches all descendants', () => {
+  /** A root with five children, each with ten grandchildren that are due in an hour. `then` is what a parent does after its spawn. */
+  async function createTree(
+    name: string,
+    then: Record<'root' | 'child', (ctx: JobContext) => unknown>,
+  ) {
+    const leaf = defineJob({ type: `${name}.leaf`, run: () => undefined });
+    const child = defineJob({
+      type: `${name}.child`,
+      run: async (_, ctx) => {
+        await ctx.spawn(
+          'all',
+          times(10, () => leaf.job(undefined, { delay: '1 h' })),
+        );
+        await then.child(ctx);
+      },
+    });
+    const root = defineJob({
+      type: `${name}.root`,
+      run: async (_, ctx) => {
+        await ctx.spawn(
+          'all',
+          times(5, () => child.job()),
+        );
+        await then.root(ctx);
+      },
+    });
+    const jobs = leasehold({ ...app, jobs: [root, child, leaf] });
+    const { id } = await jobs.enqueue(root);
+    await jobs.runDue();
+    return { jobs, id };
+  }
+  const join = (ctx: JobContext) => ctx.join('all');
+  const end = () => undefined;
+  const sleep = (ctx: JobContext) => ctx.sleep('rest', '1 day');
+  const die = () => Promise.reject(new PermanentError('broken', 'Broken.'));
+
+  test.for([
+    ['wait', { root: join, child: join }, 'cancelled', 'cancelled'],
+    ['have succeeded', { root: end, child: end }, 'descendants_cancelled', 'succeeded'],
+    ['are dead', { root: sleep, child: die }, 'cancelled', 'cancelled'],
+  ] as const)('50 grandchildren, whose parents %s', async ([name, then, outcome, childState]) => {
+    const { jobs, id } = await createTree(name, then);
+    expect(await countStates(`${name}.leaf`)).toEqual({ pending: 50 });
+    expect(await jobs.cancel(id)).toBe(outcome);
+    expect(await countStates(`${name}.leaf`)).toEqual({ cancelled: 50 });
+    expect(await countStates(`${name}.child`)).toEqual({ [childState]: 5 });
+    expect(await jobs.cancel(id)).toBe('already_ended');
+  });
+
+  test('the children of earlier iterations of a loop, but no duplicate', async () => {
+    const leaf = defineJob({ type: 'iteration.leaf', run: () => undefined });
+    const root = defineJob({
+      type: 'iteration.root',
+      run: async (_, ctx) => {
+        await ctx.loop('pages', 0, async (page, iteration) => {
+          const later = { delay: '1 h' } as const;
+          await iteration.spawn('all', [
+            leaf.job(undefined, later),
+            leaf.job(undefined, { ...later, dedupKey: 'shared' }),
+          ]);
+          return page < 2 ? page + 1 : undefined;
+        });
+        await sleep(ctx);
+      },
+    });
+    const jobs = leasehold({ ...app, jobs: [root, leaf] });
+    const other = await jobs.enqueue(leaf, undefined, { delay: '1 h', dedupKey: 'shared' });
+    const { id } = await jobs.enqueue(root);
+    await jobs.runDue();
+    await jobs.cancel(id);
+    expect(await countStates('iteration.leaf')).toEqual({ cancelled: 3, pending: 1 });
+    expect(await jobs.get(other.id)).toMatchObject({ state: 'pending' });
+  });
+
+  test('below jobs that retention has deleted', async () => {
+    const link: Job = defineJob({
+      type: 'chain',
+      schema: z.number(),
+      run: async ({ payload: depth }, ctx) => {
+        if (depth === 5) return await ctx.sleep('rest', '100 days');
+        await ctx.spawn('next', [link.job(depth + 1)]);
+        return depth === 0 ? await ctx.sleep('rest', '100 days') : undefined;
+      },
+    });
+    const jobs = leasehold({ ...app, jobs: [link] });
+    const { id } = await jobs.enqueue(link, 0);
+    await jobs.runDue();
+    await advanceAllClocks(db.pool, '8 days');
+    await db.pool.query('select leasehold.retain(10000, 24)');
+    expect(await countStates('chain')).toEqual({ pending: 2, succeeded: 1 });
+    await jobs.cancel(id);
+    expect(await countStates('chain')).toEqual({ cancelled: 2, succeeded: 1 });
+  });
+
+  test('a child that a worker has prefetched', async () => {
+    let started = 0;
+    let rootId = '';
+    const step: Job = defineJob({
+      type: 'ahead',
+      schema: z.enum(['plain', 'root', 'child']),
+      run: async ({ payload }, ctx) => {
+        if (payload === 'root')
+          await ctx.spawn(
+            'all',
+            times(5, () => step.job('child', { delay: '1 s' })),
+          );
+        if (payload !== 'child') return;
+        started += 1;
+        // Two claims may share the children, and the other one may not have committed yet.
+        await expect
+          .poll(async () => (await countStates('ahead'))['running'])
+          .toBeGreaterThanOrEqual(5);
+        await jobs.cancel(rootId);
+      },
+    });
+    const jobs = leasehold({ ...app, jobs: [step] });
+    rootId = (await jobs.enqueue(step, 'root')).id;
+    await jobs.runDue();
+    // Quick jobs come first, so that the worker prefetches.
+    await jobs.enqueueAll(times(10, () => step.job('plain')));
+    await advanceClock(db.pool, '2 s');
+    // With a stopped clock they are quick on any machine.
+    vi.spyOn(Date, 'now').mockReturnValue(Date.now());
+    await jobs.runDue({ concurrency: 1 });
+    expect(started).toBe(1);
+    expect(await countStates('ahead')).toEqual({ succeeded: 11, cancelled: 5 });
+  });
+});
+
+const ticked = defineEvent({ type: 'ticked' });
+const listener = defineJob({ type: 'listener', on: [ticked], run: () => undefined });
+
+test.for<[string, (ctx: JobContext) => unknown]>([
+  ['step', (ctx) => ctx.step('one', () => 1)],
+  ['log line', (ctx) => ctx.log.info('Still here.')],
+  ['spawn', (ctx) => ctx.spawn('all', [listener.job()])],
+  ['enqueue', (ctx) => ctx.enqueue(listener).catch(() => undefined)],
+  ['publish', (ctx) => ctx.publish(ticked)],
+])(
+  'K.6 a running job hears of its cancel at its next %s, and adds nothing',
+  async ([name, write]) => {
+    let reason: unknown;
+    const job = defineJob({
+      type: `hears ${name}`,
+      lease: '1 h',
+      run: async ({ id }, ctx) => {
+        const stopped = new Promise((resolve) =>
+          ctx.signal.addEventListener('abort', () => resolve((reason = ctx.signal.reason))),
+        );
+        await jobs.cancel(id);
+        await write(ctx);
+        await stopped;
+      },
+    });
+    const jobs = leasehold({ ...app, jobs: [job, listener] });
+    await jobs.enqueue(job);
+    await jobs.runDue();
+    expect(reason).toMatchObject({ why: 'cancelled' });
+    expect(await countStates(job.type)).toEqual({ cancelled: 1 });
+    expect(await countStates('listener')).toEqual({});
+  },
+);
+
+describe('K.6 cancelAll', () => {
+  test.for(['tag', 'type', 'queue'] as const)(
+    'by %s wins against jobs that add jobs',
+    async (field) => {
+      const name = `crawl by ${field}`;
+      const cleaned = new Set<string>();
+      let ran = 0;
+      const crawl: Job = defineJob({
+        type: name,
+        run: async (_, ctx) => {
+          ran += 1;
+          await Promise.all(times(2, () => ctx.enqueue(crawl, undefined, { tags: [name] })));
+        },
+        onCancel: ({ id }) => void cleaned.add(id),
+      });
+      const other = defineJob({ type: `${name}.other`, run: () => undefined });
+      const jobs = leasehold({ ...app, jobs: [crawl, other] });
+      await jobs.enqueue(other, undefined, { delay: '1 h' });
+      await jobs.enqueue(crawl, undefined, { tags: [name] });
+      const running = await jobs.start({ concurrency: 4 });
+      onTestFinished(() => running.stop());
+      await expect.poll(() => ran, { interval: 5 }).toBeGreaterThan(10);
+
+      const count = await jobs.cancelAll({ [field]: name });
+      expect((await countStates(name))['pending']).toBeUndefined();
+      await expect
+        .poll(() => countStates(name))
+        .toEqual({
+          succeeded: expect.any(Number) as number,
+          cancelled: expect.any(Number) as number,
+        });
+      const { cancelled = 0 } = await countStates(name);
+      // A running job that has heard of the cancel first is not counted.
+      expect(count).toBeLessThanOrEqual(cancelled);
+      await expect.poll(() => countStates(`${name}.onCancel`)).toEqual({ succeeded: cancelled });
+      expect(cleaned.size).toBe(cancelled);
+      expect(await countStates(other.type)).toEqual({ pending: 1 });
+    },
+  );
+
+  test('matches all fields, and takes onCancel jobs only by their type', async () => {
+    const job = defineJob({ type: 'mail', run: () => undefined, onCancel: () => undefined });
+    const jobs = leasehold({ ...app, jobs: [job] });
+    await jobs.enqueueAll(['a', 'a', 'b'].map((tag) => job.job(undefined, { tags: [tag] })));
+    expect(await jobs.cancelAll({ type: 'other', tag: 'a' })).toBe(0);
+    expect(await jobs.cancelAll({ type: job, tag: 'a' })).toBe(2);
+    expect(await jobs.cancelAll({ queue: 'mail' })).toBe(1);
+    expect(await jobs.cancelAll({ type: 'mail.onCancel' })).toBe(3);
+    await expect(jobs.cancelAll({})).rejects.toMatchObject({ code: 'invalid_request' });
+    await expect(jobs.cancelAll({ queue: 'mial' })).rejects.toMatchObject({ code: 'not_found' });
+  });
+});

@@ -1,0 +1,244 @@
+/** What the definition of a job says holds on every way in. */
+import { afterAll, describe, expect, test } from 'vitest';
+import { z } from 'zod';
+
+import { defineJob } from '../../../functions/package/index.ts';
+import { leasehold } from '../../../functions/package/node.ts';
+import { createCliHarness } from '../../cli/support/cli-harness.ts';
+import { advanceAllClocksTo } from '../../support/clock.ts';
+import { RecordingLog } from '../../support/recording-log.ts';
+
+const YEARLY = '0 3 1 1 *';
+const schema = z.object({ id: z.string() });
+const sync = defineJob({
+  type: 'sync',
+  schema,
+  priority: 'high',
+  maxAttempts: 7,
+  orderingKey: ({ id }) => `order-${id}`,
+  dedupKey: ({ id }) => `dedup-${id}`,
+  concurrency: 3,
+  rateLimit: { jobs: 100, per: '1 min' },
+  backoff: { initial: '2 s', max: '10 min' },
+});
+const parent = defineJob({
+  type: 'parent',
+  schema,
+  run: async ({ payload }, { spawn }) => await spawn('child', [sync.job(payload)]),
+});
+const report = defineJob({
+  type: 'report',
+  schema,
+  priority: 'low',
+  uniqueKey: ({ id }) => id,
+  cron: [
+    { pattern: YEARLY, payload: { id: 'eu' } },
+    { pattern: YEARLY, payload: { id: 'us' }, timeZone: 'America/New_York' },
+  ],
+  run: ({ payload, scheduledAt }) => [payload.id, scheduledAt?.toISOString().slice(4)].join(),
+});
+const ALL = [sync, parent, report];
+
+const cli = await createCliHarness({ jobs: ALL });
+const { api } = cli.client;
+const { pool } = cli.app.database;
+const jobs = leasehold({
+  jobs: ALL,
+  queues: { sync: { concurrency: 4 } },
+  database: pool,
+  logger: new RecordingLog(),
+});
+await jobs.runDue();
+afterAll(() => cli.close());
+
+/** Lets time pass until the schedule has added its next job. */
+async function fire(name: string): Promise<string> {
+  await advanceAllClocksTo(pool, 'select next_slot_at from leasehold.schedules where name = $1', [
+    name,
+  ]);
+  await jobs.runDue();
+  return String((await api.getSchedule({ name }))?.last_job_id);
+}
+
+async function schedule(id: string, options = {}): Promise<string> {
+  await api.putSchedule({
+    name: id,
+    cron: '@hourly',
+    time_zone: 'UTC',
+    type: 'sync',
+    payload: { id },
+    ...options,
+  });
+  return await fire(id);
+}
+
+describe('J.1 priority, attempts and keys of the definition', () => {
+  test.each<[string, (id: string) => Promise<string>]>([
+    ['enqueue', async (id) => (await jobs.enqueue(sync, { id })).id],
+    ['HTTP', async (id) => (await cli.client.enqueue('sync', { id })).id],
+    ['schedule', schedule],
+    [
+      'spawn',
+      async (id) => {
+        const added = await jobs.enqueue(parent, { id });
+        await jobs.runDue();
+        return String((await jobs.get(added.id))?.result);
+      },
+    ],
+  ])('hold for %s', async (way, add) => {
+    expect(await api.getJob({ id: await add(way) })).toMatchObject({
+      priority: 'high',
+      max_attempts: 7,
+      ordering_key: `order-${way}`,
+      dedup_key: `dedup-${way}`,
+    });
+  });
+
+  const own = { priority: 'normal', orderingKey: 'own' } as const;
+  test.each<[string, (id: string) => Promise<string>]>([
+    ['a call', async (id) => (await jobs.enqueue(sync, { id }, own)).id],
+    ['a request', async (id) => (await cli.client.enqueue('sync', { id }, own)).id],
+    ['a schedule', (id) => schedule(id, { priority: 'normal', ordering_key: 'own' })],
+  ])('give way to the options of %s', async (way, add) => {
+    expect(await api.getJob({ id: await add(way) })).toMatchObject({
+      priority: 'normal',
+      ordering_key: 'own',
+      dedup_key: `dedup-${way}`,
+    });
+  });
+
+  test('a key function that returns no text is named', async () => {
+    // @ts-expect-error -- a key is a text
+    const wrong = defineJob({ type: 'sync', schema, dedupKey: async ({ id }) => id });
+    await expect(jobs.enqueue(wrong, { id: '1' })).rejects.toThrow('The dedupKey of "sync"');
+  });
+});
+
+test('J.1 the limits of a definition are those of its queue, and `queues` wins', async () => {
+  const { rows } = await pool.query<{ queue: unknown }>(
+    `select to_jsonb(q) as queue from leasehold.queues q where name = 'sync'`,
+  );
+  expect(rows.map(({ queue }) => queue)).toMatchObject([
+    {
+      concurrency: 4,
+      rate_limit_jobs: 100,
+      rate_limit_per_ms: 60_000,
+      backoff_initial_ms: 2000,
+      backoff_max_ms: 600_000,
+    },
+  ]);
+});
+
+test('J.1 each entry of `cron` adds a job with its payload, which knows its scheduled time', async () => {
+  const [eu, us] = [await fire('report'), await fire('report:2')];
+  expect(await api.getJob({ id: eu })).toMatchObject({
+    priority: 'low',
+    result: 'eu,-01-01T03:00:00.000Z',
+  });
+  expect(await api.getJob({ id: us })).toMatchObject({ result: 'us,-01-01T08:00:00.000Z' });
+});
+
+test('J.4 the unique key of a definition does not stop its schedules', async () => {
+  const first = await jobs.enqueue(report, { id: 'asia' });
+  await jobs.schedules.upsert('in code', report, { cron: '@hourly', payload: { id: 'asia' } });
+  const ids = [await fire('in code'), await schedule('asia', { type: 'report' })];
+  expect(new Set([first.id, ...ids]).size).toBe(3);
+  for (const id of ids) expect(await api.getJob({ id })).toMatchObject({ unique_key: null });
+});
+
+describe('J.1 the app does not start with', () => {
+  const limited = (type: string, per: '1 min' | '60 s' | '1 s') =>
+    defineJob({ type, queue: 'mail', rateLimit: { jobs: 1, per } });
+  const run = () => undefined;
+
+  test('two definitions that disagree on their queue', () => {
+    expect(() => leasehold({ jobs: [limited('a', '1 min'), limited('b', '60 s')] })).not.toThrow();
+    expect(() => leasehold({ jobs: [limited('a', '1 min'), limited('b', '1 s')] })).toThrow(
+      'The rateLimit of queue "mail" differs between the jobs "a" and "b"',
+    );
+  });
+
+  test('limits for a queue that no job uses', () => {
+    expect(() => leasehold({ jobs: ALL, queues: { synk: {} } })).toThrow('Did you mean "sync"?');
+  });
+
+  test('a payload of `cron` that is wrong or missing', () => {
+    const cron = { pattern: YEARLY, payload: { id: 1 } };
+    // @ts-expect-error -- the payload is typed
+    const wrong = defineJob({ type: 'a', schema, run, cron });
+    expect(() => leasehold({ jobs: [wrong] })).toThrow(/cron of "a".*payload\.id/);
+    // @ts-expect-error -- this job needs a payload
+    const missing = defineJob({ type: 'a', schema, run, cron: YEARLY });
+    expect(() => leasehold({ jobs: [missing] })).toThrow('does not fit the schema');
+  });
+
+  test('a misspelt option of `cron` or `debounce`', async () => {
+    const cron = { pattern: YEARLY, timezone: 'Europe/Oslo' };
+    expect(() => leasehold({ jobs: [defineJob({ type: 'a', run, cron })] })).toThrow('"timezone"');
+    const debounce = { key: () => 'a', wait: '5 s', timeout: '1 min' } as const;
+    const app = leasehold({ jobs: [defineJob({ type: 'a', run, debounce })], database: pool });
+    await expect(app.runDue()).rejects.toThrow('unknown option "debounce.timeout"');
+  });
+
+  test.each([
+    [{ onDead: 'notify' }, '"onDead" that is no function'],
+    [{ fairShare: 'tenant' }, '"fairShare" that is no function'],
+    [{ on: { type: 'signed.up' } }, '"on" that is no list'],
+  ])('in JavaScript, a definition with %j', async (options, message) => {
+    const job = defineJob({ type: 'a', run, ...(options as object) });
+    await expect(leasehold({ jobs: [job], database: pool }).runDue()).rejects.toThrow(message);
+  });
+
+  test('a job whose import is stale or circular is named as undefined', async () => {
+    const app = leasehold({ jobs: [sync], database: pool });
+    const missing = undefined as unknown as typeof sync;
+    await expect(app.enqueue(missing, { id: 'a' })).rejects.toThrow('restart your dev server');
+  });
+
+  test.each([
+    [{ uniqueKey: () => 'a' }, '"uniqueKey" is a function'],
+    [{ debounce: '5 s' }, 'Write "debounce" like this'],
+    [{ debounce: { key: 'a', wait: '5 s', maxwait: '9 s' } }, 'Write "debounce" like this'],
+    [{ attempts: 3 }, '"attempts" is no option of enqueue: use id, '],
+    [{ run_at: '2030-01-01' }, '"run_at" is no option'],
+    [{ payload: 'unchecked' }, '"payload" is no option'],
+  ])('in JavaScript, a call with %j', async (options, message) => {
+    const app = leasehold({ jobs: [sync], database: pool });
+    await expect(app.enqueue(sync, { id: 'a' }, options as object)).rejects.toThrow(message);
+  });
+
+  test('a misspelt option of a job that this app only adds', async () => {
+    const job = defineJob({ type: 'a', ...({ attempts: 3 } as object) });
+    const app = leasehold({ jobs: [job], database: pool });
+    await expect(app.enqueue(job)).rejects.toThrow('unknown option "attempts"');
+  });
+
+  test.each([
+    [5, 'The settings of queue "sync" must be an object'],
+    [null, 'The settings of queue "sync" must be an object'],
+    [
+      { backoff: { initial: '1 s', max: '2 s', factor: 3 } },
+      'The backoff.factor of queue "sync" is no setting: use initial, max, jitter.',
+    ],
+    [
+      { backoff: { initial: '1 min', max: '59 s' } },
+      'The backoff.initial of queue "sync" must be at most backoff.max.',
+    ],
+  ])('in JavaScript, a queue with %j', (settings, message) => {
+    const queues = { sync: settings as object };
+    expect(() => leasehold({ jobs: [sync], queues })).toThrow(message);
+  });
+
+  test('a queue for workers of your own, if its job has a handler here', () => {
+    const queues = { a: { delivery: 'pull' } } as const;
+    expect(() => leasehold({ jobs: [defineJob({ type: 'a' })], queues })).not.toThrow();
+    expect(() => leasehold({ jobs: [defineJob({ type: 'a', run })], queues })).toThrow(
+      'The delivery of queue "a" must be "handler"',
+    );
+  });
+
+  test('two schedules of one name', () => {
+    const twice = defineJob({ type: 'a', run, cron: [YEARLY, { pattern: '@daily', name: 'a' }] });
+    expect(() => leasehold({ jobs: [twice] })).toThrow('is defined twice');
+  });
+});

@@ -1,0 +1,213 @@
+/** Each job gets a secret, and spreads it wherever it can. The tests then search every table. */
+import { afterAll, beforeEach, expect, test } from 'vitest';
+
+import {
+  defineEvent,
+  defineJob,
+  PermanentError,
+  unchecked,
+} from '../../../functions/package/index.ts';
+import { leasehold } from '../../../functions/package/node.ts';
+import { advanceAllClocks } from '../../support/clock.ts';
+import { createJobsHarness } from '../transaction/support/jobs-harness.ts';
+
+let secret = '';
+const schema = unchecked<string>();
+const paid = defineEvent({ type: 'paid', schema, key: () => 'k' });
+const echo = defineJob({
+  type: 'echo',
+  on: [paid],
+  run: async ({ payload }, ctx) => {
+    ctx.log.info(payload);
+    ctx.progress(0.5, payload);
+    return await ctx.step('read', () => payload);
+  },
+  onCancel: ({ payload }) => payload,
+});
+const fail = defineJob({
+  type: 'fail',
+  schema,
+  run: ({ payload }, ctx) =>
+    ctx.step('send', () => Promise.reject(new PermanentError('no', payload))),
+  onDead: (_job, error) => error.message,
+});
+const ask = defineJob({
+  type: 'ask',
+  schema,
+  run: async ({ payload }, ctx) => {
+    await Promise.all([ctx.askPerson('ok', payload), ctx.waitFor('go').then(die)]);
+  },
+});
+const parent = defineJob({
+  type: 'parent',
+  run: async (_job, ctx) => {
+    const options = { tags: ['child'] };
+    await ctx.spawn('both', [echo.job(secret, options), fail.job(secret, options)]);
+    await ctx.join('both');
+    await ctx.call('one', fail, secret, options).catch(() => undefined);
+    await ctx.waitFor('go');
+  },
+});
+const refund = defineJob({ type: 'refund', internal: true, run: () => 1 });
+const die = () => Promise.reject(new PermanentError('no', 'No.'));
+
+const list = [echo, fail, ask, parent, refund];
+const { app, jobs, ...harness } = await createJobsHarness(list);
+const { pool } = app.database;
+const runner = leasehold({ database: pool, logger: app.log, jobs: list });
+await runner.runDue();
+afterAll(() => app.close());
+beforeEach(async () => {
+  secret = `secret${crypto.randomUUID().replaceAll('-', '')}`;
+  await pool.query('delete from leasehold.job_state');
+});
+
+/** The tables that have the secret. */
+async function search(): Promise<string[]> {
+  const { rows } = await pool.query<{ name: string }>(
+    `select tablename as name from pg_tables where schemaname = 'leasehold'
+       and strpos(query_to_xml(format('select t::text from leasehold.%I t', tablename), true, false, '')::text, $1) > 0 order by 1`,
+    [secret],
+  );
+  return rows.map(({ name }) => name);
+}
+
+const post = (path: string, body: object, more = {}) =>
+  app.call('POST', `/v1/${path}`, {
+    body,
+    headers: { 'idempotency-key': crypto.randomUUID() },
+    ...more,
+  });
+
+test('N.5 after a delete by tag, no table has anything of the jobs', async () => {
+  const options = { tags: [secret], headers: { secret } };
+  await jobs.cancel((await jobs.enqueue(echo, secret, options)).id);
+  await jobs.enqueue(echo, secret, { ...options, uniqueKey: secret });
+  const dead = await jobs.enqueue(fail, secret, options);
+  const [answered, open] = await jobs.enqueueAll([
+    ask.job(secret, options),
+    ask.job(secret, options),
+  ]);
+  await runner.runDue();
+  await jobs.rerun(dead.id);
+  await jobs.answer(answered.id, 'ok', secret);
+  await jobs.sendSignal(open.id, 'unheard', secret);
+  for (const { id } of [answered, open]) await jobs.sendSignal(id, 'go', secret);
+  await runner.runDue();
+  await post('jobs', { type: 'pulled', payload: secret, ...options });
+  const [claimed] = (await post('queues/pulled/claims', {})).body['jobs'] as [
+    { id: string; fencing_token: string },
+  ];
+  const report = {
+    fencing_token: claimed.fencing_token,
+    error: { code: 'unknown', message: secret },
+  };
+  await post(`leases/${claimed.id}/fail`, report);
+  await post('jobs/run-retries', { queue: 'pulled', dry_run: true });
+  await post('dead-jobs/retry-matching', { filter: { queue: 'fail' }, dry_run: true });
+  await pool.query('select leasehold.roll_up_stats(10000)');
+  await jobs.cancelAll({ tag: secret });
+  expect((await search()).join(' ')).toBe(
+    'children idempotency_keys job_events job_state job_tags jobs output_chunks outputs signals steps',
+  );
+
+  expect(await jobs.delete({ tag: secret }, { reason: 'Request 17.' })).toEqual({
+    deleted: 7,
+    kept: [],
+  });
+  expect(await search()).toEqual([]);
+  expect((await pool.query('select from leasehold.job_state')).rowCount).toBe(0);
+  expect((await app.call('GET', '/v1/changes?queue=echo&limit=1')).body).toMatchObject({
+    changes: [{ type: 'jobs_deleted', actor: 'app', reason: 'Request 17.', count: 2 }],
+  });
+  expect((await jobs.enqueue(echo, '', { uniqueKey: secret })).outcome).toBe('created');
+});
+
+test('N.5 children stay until their parent has ended, and then leave nothing in its joins', async () => {
+  const { id } = await jobs.enqueue(parent);
+  await runner.runDue();
+  const { kept } = await jobs.delete({ tag: 'child' });
+  expect(kept.map(({ reason }) => reason)).toEqual(['in_use', 'in_use', 'in_use']);
+  expect(await jobs.delete(id)).toEqual({ deleted: 0, kept: [{ id, reason: 'not_ended' }] });
+  await jobs.sendSignal(id, 'go');
+  await runner.runDue();
+  expect(await jobs.delete({ tag: 'child' })).toEqual({ deleted: 3, kept: [] });
+  expect(await search()).toEqual([]);
+  expect((await jobs.get(id))?.state).toBe('succeeded');
+});
+
+test('N.5 a dead job stays for its onDead, and for a job behind it', async () => {
+  const { id } = await jobs.enqueue(fail, secret, { orderingKey: 'k' });
+  await harness.work('fail');
+  expect((await jobs.delete(id)).kept).toEqual([{ id, reason: 'in_use' }]);
+  const behind = await jobs.enqueue(fail, '', { orderingKey: 'k' });
+  await runner.runDue();
+  expect((await jobs.delete(id)).kept).toEqual([{ id, reason: 'in_use' }]);
+  await jobs.cancel(behind.id);
+  expect(await jobs.delete([id, id])).toEqual({ deleted: 1, kept: [] });
+  expect(await jobs.delete(id)).toEqual({ deleted: 0, kept: [] });
+});
+
+test.each([
+  [0, []],
+  [1, ['keyed_events']],
+])('N.5 with %i older jobs that may wait for it, an event stays in %j', async (older, tables) => {
+  if (older > 0) await jobs.enqueue(echo, '', { delay: '1 hour' });
+  const { id } = await jobs.publish(paid, secret);
+  await runner.runDue();
+  await jobs.delete({ tag: `event:${id}` });
+  expect(await search()).toEqual(tables);
+});
+
+test('N.5 a tag is deleted in pages, past the jobs that stay', async () => {
+  const added = await jobs.enqueueAll(
+    Array.from({ length: 1002 }, () => ask.job('', { tags: [secret] })),
+  );
+  for (const index of [0, 999, 1000]) await jobs.cancel(added[index]?.id ?? '');
+  const { deleted, kept } = await jobs.delete({ tag: secret });
+  expect([deleted, kept.length]).toEqual([3, 999]);
+  await jobs.cancelAll({ tag: secret });
+  expect(await jobs.delete({ tag: secret })).toEqual({ deleted: 999, kept: [] });
+});
+
+test('N.5 a token needs the scope delete, and reaches no other queues and no internal jobs', async () => {
+  const options = { tags: [secret] };
+  const [{ id }] = await jobs.enqueueAll([refund.job(undefined, options), echo.job('', options)]);
+  await runner.runDue();
+  const send = async (caller: object) =>
+    (await post('jobs/delete', { tag: secret, reason: 'r' }, caller)).body;
+  expect(await send({ scope: 'operate' })).toMatchObject({ code: 'forbidden' });
+  expect(await send({ queues: ['ask'] })).toMatchObject({ deleted: 0, kept: [] });
+  expect(
+    (await post('jobs/delete', { job_ids: [id], reason: 'r' }, { queues: ['ask'] })).body,
+  ).toMatchObject({ kept: [] });
+  expect(await send({ scope: 'delete' })).toMatchObject({
+    deleted: 1,
+    kept: [{ id, reason: 'internal' }],
+  });
+  expect((await jobs.delete(id)).deleted).toBe(1);
+  await expect(jobs.delete({ tag: undefined } as never)).rejects.toThrow('"tag"');
+});
+
+test('N.5 deadRetention counts from the death, and takes the onDead job along', async () => {
+  const retainAfter = async (time: '1 day' | '2 days') => {
+    await advanceAllClocks(pool, time);
+    for (const _ of [1, 2]) await pool.query('select leasehold.retain(10000, 24)');
+  };
+  expect((await jobs.getQueue(fail))?.settings.deadRetention).toBeNull();
+  await jobs.configureQueue(fail, { deadRetention: '2 days' });
+  const [{ id }, blocking, , byDefault] = await jobs.enqueueAll([
+    fail.job(secret),
+    fail.job('', { orderingKey: 'k' }),
+    fail.job('', { orderingKey: 'k' }),
+    ask.job('Well?'),
+  ]);
+  await jobs.sendSignal(byDefault.id, 'go');
+  await retainAfter('2 days');
+  await runner.runDue();
+  await retainAfter('1 day');
+  expect((await jobs.get(id))?.state).toBe('dead');
+  await retainAfter('2 days');
+  expect(await search()).toEqual([]);
+  for (const job of [blocking, byDefault]) expect((await jobs.get(job.id))?.state).toBe('dead');
+});

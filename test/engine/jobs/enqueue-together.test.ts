@@ -1,0 +1,72 @@
+/** Concurrent calls of `jobs.enqueue` in a process with a worker share a statement, and still succeed or fail one by one. */
+import { afterAll, expect, test } from 'vitest';
+
+import { defineJob, unchecked } from '../../../functions/package/index.ts';
+import type { Enqueued, EnqueueOptions } from '../../../functions/package/index.ts';
+import { leasehold } from '../../../functions/package/node.ts';
+import { webIds } from '../../../shared/lib/web-ports.ts';
+import { createTestDatabase } from '../../support/database.ts';
+import { RecordingLog } from '../../support/recording-log.ts';
+
+const db = await createTestDatabase({ clock: 'running' });
+const mail = defineJob({ type: 'mail', schema: unchecked<unknown>() });
+const sms = defineJob({ type: 'sms', schema: unchecked<unknown>() });
+const jobs = leasehold({ jobs: [mail, sms], database: db.pool, logger: new RecordingLog() });
+const running = await jobs.start();
+afterAll(async () => {
+  await running.stop();
+  await db.drop();
+});
+
+/** Returns each job's payload, and how many of these jobs its transaction has added. */
+async function readAdded(calls: Promise<Enqueued>[]) {
+  const { rows } = await db.pool.query<{ payload: unknown; together: number }>(
+    `select payload, count(*) over (partition by xmin::text)::int as together
+     from leasehold.jobs where id = any ($1) order by array_position($1, id)`,
+    [(await Promise.all(calls)).map(({ id }) => id)],
+  );
+  return rows;
+}
+
+test('up to 100 jobs share a commit, and each caller gets its own job', async () => {
+  const numbers = Array.from({ length: 103 }, (_, n) => n);
+  expect(await readAdded(numbers.map((n) => jobs.enqueue(mail, n)))).toEqual(
+    numbers.map((n) => ({ payload: n, together: n < 100 ? 100 : 3 })),
+  );
+});
+
+test('a job goes alone with another queue, an ordering key, an exact time or a large payload', async () => {
+  const added = await readAdded([
+    jobs.enqueue(mail, 1),
+    jobs.enqueue(mail, 2),
+    jobs.enqueue(sms, 3),
+    jobs.enqueue(mail, 4, { orderingKey: 'a' }),
+    jobs.enqueue(mail, 5, { runAt: new Date() }),
+    jobs.enqueue(mail, 'x'.repeat(70_000)),
+  ]);
+  expect(added.map(({ together }) => together)).toEqual([2, 2, 1, 1, 1, 1]);
+});
+
+test('a job that the database rejects fails alone, with its own message', async () => {
+  const good = jobs.enqueue(mail, 1);
+  await expect(jobs.enqueue(mail, 2, { maxAttempts: 101 })).rejects.toThrow(
+    /^max_attempts: must be between 1 and 100/,
+  );
+  expect(await good).toMatchObject({ outcome: 'created' });
+});
+
+test.each<[string, EnqueueOptions]>([
+  ['id', { id: webIds.uuidv7() }],
+  ['dedup key', { dedupKey: 'a' }],
+  ['unique key', { uniqueKey: 'a' }],
+  ['debounce key', { debounce: { key: 'a', wait: '1 min' } }],
+])('a job whose %s an open transaction holds keeps no other job waiting', async (_, options) => {
+  let blocked: Promise<Enqueued> | undefined;
+  await jobs.transaction(db.pool, async (_tx, enqueue) => {
+    await enqueue(mail, 1, options);
+    blocked = jobs.enqueue(mail, 1, options);
+    const first = await Promise.race([blocked, jobs.enqueue(mail, 2).then(() => 'free')]);
+    expect(first).toBe('free');
+  });
+  await blocked;
+});

@@ -1,0 +1,86 @@
+/** Batches at their limits. */
+import { afterAll, beforeEach, expect, test, vi } from 'vitest';
+
+import { defineEvent, defineJob, unchecked } from '../../../functions/package/index.ts';
+import { leasehold } from '../../../functions/package/node.ts';
+import { createJobsHarness } from '../transaction/support/jobs-harness.ts';
+import { RecordingLog } from '../../support/recording-log.ts';
+
+vi.setConfig({ testTimeout: 600_000 });
+
+const MOST = 100_000;
+const happened = defineEvent({ type: 'happened', schema: unchecked<number>() });
+const item = defineJob({ type: 'i', on: [happened], schema: unchecked<number>() });
+const times = <Item>(length: number, create: (at: number) => Item) =>
+  Array.from({ length }, (_, at) => create(at));
+const parent = defineJob({
+  type: 'parent',
+  // A heartbeat waits for the spawn, which can outlast the default lease on a busy machine.
+  lease: '10 min',
+  run: async (_job, ctx) => {
+    const ids = await ctx.spawn(
+      'items',
+      times(MOST, (at) => item.job(at)),
+    );
+    const children = await ctx.join('items');
+    return children.filter(({ id, result }, at) => id === ids[at] && result === at + 1).length;
+  },
+});
+
+const { app, jobs: overHttp } = await createJobsHarness([item]);
+const { pool } = app.database;
+const overTcp = leasehold({ jobs: [item, parent], database: pool, logger: new RecordingLog() });
+afterAll(() => app.close());
+beforeEach(async () => {
+  await pool.query('truncate leasehold.job_state');
+});
+
+const countCommits = async () =>
+  (
+    await pool.query<object>(
+      `select count(*)::int as jobs, count(distinct xmin::text)::int as commits from leasehold.job_state where queue = 'i'`,
+    )
+  ).rows[0];
+
+test('K.9 enqueueAll adds 100,000 jobs over HTTP in one commit, also if the response is lost', async () => {
+  app.http.endpoint.faults.next({ kind: 'drop_after_commit' }, { match: /enqueue_batch/ });
+  const added = await overHttp.enqueueAll(times(MOST, (at) => item.job(at)));
+  expect(await countCommits()).toEqual({ jobs: MOST, commits: 1 });
+  expect((await app.call('GET', `/v1/jobs/${added.at(-1)?.id}`)).body['payload']).toBe(MOST - 1);
+});
+
+test('K.9 more than Neon takes over HTTP gets an error that names the limit', async () => {
+  const tags = ['.'.repeat(100)];
+  await expect(overHttp.enqueueAll(times(MOST, (at) => item.job(at, { tags })))).rejects.toThrow(
+    'Neon over HTTP takes 10 MiB',
+  );
+});
+
+test('K.9 enqueueAll adds 100,000 jobs with keys, and a later job comes after them', async () => {
+  await overTcp.enqueueAll(
+    times(MOST, (at) => item.job(at, { uniqueKey: `${at}`, orderingKey: 'k' })),
+  );
+  const { id } = await overTcp.enqueue(item, 0, { orderingKey: 'k' });
+  const { rows } = await pool.query(
+    'select job_id from leasehold.job_state order by key_seq offset $1',
+    [MOST],
+  );
+  expect(rows).toEqual([{ job_id: id }]);
+});
+
+test('K.9 publishAll publishes 100,000 events in one commit', async () => {
+  expect(await overTcp.publishAll(times(MOST, (at) => happened.event(at)))).toHaveLength(MOST);
+  expect(await countCommits()).toEqual({ jobs: MOST, commits: 1 });
+});
+
+test('K.9 a job spawns 100,000 children, and joins their results', async () => {
+  const job = await overTcp.enqueue(parent);
+  await overTcp.runDue();
+  expect(await countCommits()).toEqual({ jobs: MOST, commits: 1 });
+  await pool.query(
+    `update leasehold.children set state = 'succeeded', result = to_jsonb(position)`,
+  );
+  await overTcp.reschedule(job.id, { runAt: new Date(0) });
+  await overTcp.runDue();
+  expect(await overTcp.result(job)).toBe(MOST);
+});

@@ -1,0 +1,164 @@
+/** Each call that writes runs twice: undisturbed, and with the first response to each of its statements lost. */
+import { uuidv7 } from 'uuidv7';
+import { afterAll, expect, test, vi } from 'vitest';
+
+import {
+  defineEvent,
+  defineJob,
+  PermanentError,
+  unchecked,
+} from '../../../functions/package/index.ts';
+import { createJobsHarness } from '../transaction/support/jobs-harness.ts';
+
+type State = 'new' | 'dead' | 'retrying' | 'waiting' | 'asking';
+const placed = defineEvent({
+  type: 'placed',
+  schema: unchecked<State>(),
+  key: (state) => state,
+  outbox: { aggregateType: 'order', aggregateId: () => uuidv7() },
+});
+const order = defineJob({
+  type: 'order',
+  on: [placed],
+  run: async ({ payload }, ctx) => {
+    if (payload === 'dead') throw new PermanentError('no', 'No.');
+    if (payload === 'retrying') throw new Error('Later.');
+    await (payload === 'asking' ? ctx.askPerson('go', 'Well?') : ctx.waitFor('go'));
+  },
+});
+const harness = await createJobsHarness([order]);
+const { app, jobs } = harness;
+afterAll(() => app.close());
+
+const http = async (method: string, path: string, body?: object) => {
+  const response = await app.call(method, `/v1/${path}`, { body });
+  return [response.status, response.body];
+};
+const DAILY = { cron: '0 8 * * *', payload: 'new' } as const;
+
+/** The name of the call, the state of the job that exists before it, and the call. */
+const CALLS: [string, State, (id: string) => Promise<unknown>][] = [
+  ['enqueue', 'new', () => jobs.enqueue(order, 'new')],
+  ['enqueue with an id', 'new', () => jobs.enqueue(order, 'new', { id: uuidv7() })],
+  ['enqueue with an old id', 'new', (id) => jobs.enqueue(order, 'new', { id })],
+  ['enqueue of a duplicate', 'new', () => jobs.enqueue(order, 'new', { dedupKey: 'key' })],
+  [
+    'enqueue that replaces',
+    'new',
+    () => jobs.enqueue(order, 'new', { dedupKey: 'key', onDuplicate: 'replace' }),
+  ],
+  ['enqueueAll', 'new', () => jobs.enqueueAll(Array.from({ length: 30 }, () => order.job('new')))],
+  ['publish', 'new', () => jobs.publish(placed, 'new')],
+  ['publishAll', 'new', () => jobs.publishAll([placed.event('new')])],
+  ['cancel', 'new', (id) => jobs.cancel(id)],
+  ['cancel with a child', 'asking', (id) => jobs.cancel(id)],
+  ['cancel by key', 'new', () => jobs.cancel({ job: order, dedupKey: 'key' })],
+  ['cancel unless started', 'waiting', (id) => jobs.cancel(id, { unlessStarted: true })],
+  [
+    'reschedule by key',
+    'new',
+    () => jobs.reschedule({ job: order, dedupKey: 'key' }, { delay: '1 hour' }),
+  ],
+  ['delete', 'dead', (id) => jobs.delete(id)],
+  ['cancelAll', 'new', () => jobs.cancelAll({ type: order })],
+  ['reschedule', 'new', (id) => jobs.reschedule(id, { delay: '1 hour' })],
+  ['sendSignal', 'waiting', (id) => jobs.sendSignal(id, 'go')],
+  [
+    'sendSignal by key',
+    'waiting',
+    () => jobs.sendSignal({ queue: 'order', dedupKey: 'key' }, 'go'),
+  ],
+  ['answer', 'asking', (id) => jobs.answer(id, 'go', 'yes')],
+  ['retry', 'dead', (id) => jobs.retry(id)],
+  ['rerun', 'dead', (id) => jobs.rerun(id)],
+  ['discard', 'dead', (id) => jobs.discard(id)],
+  ['pauseQueue', 'new', () => jobs.pauseQueue(order)],
+  ['resumeQueue', 'new', () => jobs.pauseQueue(order).then(() => jobs.resumeQueue(order))],
+  ['configureQueue', 'new', () => jobs.configureQueue(order, { concurrency: 3 })],
+  [
+    'schedules',
+    'new',
+    async () => [
+      await jobs.schedules.upsert('daily', order, DAILY),
+      await jobs.schedules.pause('daily'),
+      await jobs.schedules.resume('daily'),
+      await jobs.schedules.delete('daily'),
+    ],
+  ],
+  ['POST jobs', 'new', () => http('POST', 'jobs', { type: 'order', payload: 'new' })],
+  ['POST run-retries', 'retrying', () => http('POST', 'jobs/run-retries', { queue: 'order' })],
+  [
+    'POST retry-matching',
+    'dead',
+    () =>
+      http('POST', 'dead-jobs/retry-matching', {
+        filter: { queue: 'order' },
+        expected_count: 1,
+        reason: 'Mended.',
+      }),
+  ],
+  [
+    'POST discard-matching',
+    'dead',
+    () =>
+      http('POST', 'dead-jobs/discard-matching', {
+        filter: { queue: 'order' },
+        expected_count: 1,
+        reason: 'Old.',
+      }),
+  ],
+  [
+    'POST events',
+    'new',
+    () =>
+      http('POST', 'outbox/events', {
+        aggregate_type: 'order',
+        aggregate_id: uuidv7(),
+        type: 'placed',
+      }),
+  ],
+  [
+    'DELETE queue',
+    'new',
+    () => http('PUT', 'queues/empty', {}).then(() => http('DELETE', 'queues/empty')),
+  ],
+];
+
+/** These only read, or run the app's code. If the app's own commit gets no response, its driver throws. */
+const OTHERS = /^(?:~|get|list|count|watch|result$|wake$|runDue$|transaction$)/;
+
+test('G.4 the table has every call that writes', () => {
+  const missing = Object.keys(jobs).filter(
+    (name) => !OTHERS.test(name) && !CALLS.some(([one]) => one === name),
+  );
+  expect(missing).toEqual([]);
+});
+
+test.each(CALLS)(
+  'G.4 %s gives the same answer and wake-ups after a lost response',
+  async (_, state, call) => {
+    const observe = async (isLost: boolean): Promise<string> => {
+      await app.database.pool.query('delete from leasehold.job_state');
+      await jobs.resumeQueue(order);
+      const { id } = await jobs.enqueue(order, state, { dedupKey: 'key' });
+      if (state !== 'new') await harness.work('order');
+      await harness.wakeUps();
+      const { sql, sent } = app.deps();
+      sent.pokes.length = app.launched.length = app.wakes.length = 0;
+      const query = sql.query.bind(sql);
+      using _spy = vi.spyOn(sql, 'query').mockImplementation((...args) => {
+        if (isLost) app.http.endpoint.faults.next({ kind: 'drop_after_commit' });
+        return query(...args);
+      });
+      const answer = await call(id);
+      const wakeUps = (await harness.wakeUps()).length + app.launched.length + app.wakes.length;
+      return JSON.stringify({ answer, wakeUps }).replaceAll(
+        /[\da-f-]{36}|\d{4}-[\d-]+T[\d:.]+Z/g,
+        '',
+      );
+    };
+    const undisturbed = await observe(false);
+    expect(undisturbed).not.toMatch(/"answer":\[[45]\d\d,/);
+    expect(await observe(true)).toBe(undisturbed);
+  },
+);

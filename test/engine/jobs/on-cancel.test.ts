@@ -1,0 +1,160 @@
+/** `onCancel`, from the definition to its handler. on-dead.test.ts has what both handlers share. */
+import { afterAll, expect, test } from 'vitest';
+import { z } from 'zod';
+
+import { defineJob, PermanentError } from '../../../functions/package/index.ts';
+import type { Cancellation, Job, JobOptions } from '../../../functions/package/index.ts';
+import { leasehold } from '../../../functions/package/node.ts';
+import { leasehold as serverless } from '../../../functions/package/serverless.ts';
+import { runOnCancelOnce } from '../../../functions/package/testing.ts';
+import { callRow, callValue } from '../../../shared/database/call-sql.ts';
+import { claimJob, expireLease } from '../../support/sql/lease-core.ts';
+import { advanceClock } from '../../support/clock.ts';
+import { createTestDatabase } from '../../support/database.ts';
+import { RecordingLog } from '../../support/recording-log.ts';
+
+const db = await createTestDatabase();
+afterAll(() => db.drop());
+
+const app = { database: db.pool, logger: new RecordingLog() };
+const schema = z.object({ file: z.string() });
+type Payload = z.infer<typeof schema>;
+const FILE = { file: 'a.csv' };
+
+/** An app that has neither claimed nor ticked yet, and the calls of its `onCancel`. */
+function createApp(type: string, options: Partial<JobOptions<string, Payload, Payload>> = {}) {
+  const calls: (Cancellation & { id: string; file: string; attempt: number })[] = [];
+  const job = defineJob({
+    type,
+    schema,
+    run: () => undefined,
+    onCancel: ({ id, payload, attempt }, why) =>
+      void calls.push({ id, ...payload, attempt, ...why }),
+    ...options,
+  });
+  return { job, calls, jobs: leasehold({ ...app, jobs: [job] }) };
+}
+
+/** An app in a function, which runs only what its wake-ups start. */
+function createFunction(job: Job) {
+  const tasks: Promise<unknown>[] = [];
+  const host = { waitUntil: (task: Promise<unknown>) => void tasks.push(task), maxDuration: 60 };
+  const idle = async () => {
+    for (const task of tasks) await task;
+  };
+  return { jobs: serverless({ ...app, ...host, url: false, jobs: [job] }), idle };
+}
+
+test('K.7 onCancel runs once for a cancel, with who did it and why', async () => {
+  const { job, jobs, calls } = createApp('waiting');
+  const { id } = await jobs.enqueue(job, FILE);
+  await jobs.cancel(id, { reason: 'expired' });
+  await jobs.cancel(id);
+  await jobs.runDue();
+  expect(calls).toEqual([
+    { id, ...FILE, attempt: 0, reason: 'cancelled', by: 'app', message: 'expired' },
+  ]);
+  const { on_cancel_job_id: added } = await callValue<'get_job', { on_cancel_job_id: string }>(
+    db.sql,
+    'get_job',
+    { job_id: id },
+  );
+  expect(await callValue(db.sql, 'get_job', { job_id: added })).toMatchObject({
+    type: 'waiting.onCancel',
+    state: 'succeeded',
+    cancelled_job_id: id,
+  });
+});
+
+test.for(['complete', 'fail', 'release', 'crash'] as const)(
+  'K.7 onCancel of a running job is added once, when its attempt ends by: %s',
+  async (end) => {
+    const { job, jobs, calls } = createApp(`running.${end}`);
+    const { id } = await jobs.enqueue(job, FILE);
+    const { owner, fencing_token } = await claimJob(db.sql, job.queue);
+    await callValue(db.sql, 'cancel', { job_id: id, actor: 'ada' });
+    await jobs.runDue();
+    expect(calls).toEqual([]);
+    const report = { job_id: id, owner, fencing_token, error: 'Stopped.' };
+    if (end === 'crash') await expireLease(db.pool, id);
+    else for (const _ of ['lost', 'repeated']) await callRow(db.sql, end, report);
+    await jobs.runDue();
+    expect(calls).toEqual([{ id, ...FILE, attempt: 1, reason: 'cancelled', by: 'ada' }]);
+  },
+);
+
+test('K.7 onCancel runs for an expiry, and does not expire itself', async () => {
+  const { job, jobs, calls } = createApp('late', { expiresIn: '1 min' });
+  const { id } = await jobs.enqueue(job, FILE);
+  await advanceClock(db.pool, '2 min');
+  await jobs.runDue();
+  expect(calls).toMatchObject([{ id, reason: 'expired' }]);
+});
+
+test.for([
+  ['debounce', { debounce: { key: () => 'k', wait: '1 h' } }, {}],
+  ['replace', {}, { dedupKey: 'k', onDuplicate: 'replace', delay: '1 h' }],
+] as const)(
+  'K.7 onCancel starts at once for a job that %s has replaced',
+  async ([type, defined, given]) => {
+    const { job, calls } = createApp(type, defined);
+    const { jobs, idle } = createFunction(job);
+    const first = await jobs.enqueue(job, FILE, given);
+    const second = await jobs.enqueue(job, { file: 'b.csv' }, given);
+    await idle();
+    expect(calls).toEqual([
+      { id: first.id, ...FILE, attempt: 0, reason: 'replaced', by: 'app', replacedBy: second.id },
+    ]);
+  },
+);
+
+test('K.7 the claim that ends a late job takes its onCancel job', async () => {
+  const { job, jobs } = createApp('claimed', { expiresIn: '1 min' });
+  await jobs.enqueue(job, FILE);
+  await advanceClock(db.pool, '2 min');
+  expect(await claimJob(db.sql, 'claimed')).toMatchObject({ type: 'claimed.onCancel' });
+});
+
+test('K.7 onCancel does not run for a job that succeeds, dies or is discarded', async () => {
+  const { job, jobs, calls } = createApp('others', {
+    run: ({ payload }) => {
+      if (payload.file === 'broken') throw new PermanentError('broken', 'The file is broken.');
+    },
+  });
+  const added = await jobs.enqueueAll([job.job(FILE), job.job({ file: 'broken' })]);
+  await jobs.runDue();
+  for (const { id } of added) expect(await jobs.cancel(id)).toBe('already_ended');
+  expect(await jobs.discard(added[1].id)).toBe('discarded');
+  await jobs.runDue();
+  expect(calls).toEqual([]);
+});
+
+test('K.7 in a function, onCancel starts by itself', async () => {
+  const { job, calls } = createApp('function', {
+    run: async ({ id }, ctx) => {
+      await jobs.cancel(id);
+      await ctx.sleep('rest', '1 h');
+    },
+  });
+  const { jobs, idle } = createFunction(job);
+  await jobs.enqueue(job, FILE);
+  await idle();
+  expect(calls).toMatchObject([{ reason: 'cancelled' }]);
+});
+
+test('K.7 runOnCancelOnce calls the onCancel that implement has added', async () => {
+  const job = defineJob({ type: 'tested', schema }).implement(() => undefined, {
+    onCancel: ({ payload }, { reason }, ctx) => ctx.step('say', () => `${payload.file}: ${reason}`),
+  });
+  expect(await runOnCancelOnce(job, FILE, { reason: 'expired' })).toMatchObject({
+    result: 'a.csv: expired',
+  });
+});
+
+test('K.7 a copy that discards its inherited jobs runs no onCancel for them', async () => {
+  const { job, jobs } = createApp('inherited');
+  await jobs.enqueue(job, FILE);
+  const adopt = `select outcome from leasehold.adopt('preview', true, true)`;
+  while ((await db.pool.query<{ outcome: string }>(adopt)).rows[0]?.outcome === 'more');
+  expect((await db.pool.query('select from leasehold.job_state')).rowCount).toBe(0);
+});

@@ -1,0 +1,287 @@
+/** Ordinary things that apps bring along from other queues: pauses, slots, odd strings and their logger. */
+import { Console } from 'node:console';
+import { PassThrough } from 'node:stream';
+import fc from 'fast-check';
+import { pino } from 'pino';
+import { afterAll, beforeEach, expect, onTestFinished, test, vi } from 'vitest';
+import winston from 'winston';
+import { z } from 'zod';
+
+import { createJsonLogger } from '../../../functions/app/logger.ts';
+import { defineEvent, defineJob, RetryAfter, unchecked } from '../../../functions/package/index.ts';
+import type { Backoff, Job, JobContext, Logger } from '../../../functions/package/index.ts';
+import { leasehold } from '../../../functions/package/node.ts';
+import { decode, encode } from '../../../shared/lib/values.ts';
+import { advanceClock, readClock, setRandom } from '../../support/clock.ts';
+import { createTestDatabase } from '../../support/database.ts';
+import { RecordingLog } from '../../support/recording-log.ts';
+
+const db = await createTestDatabase();
+const { pool } = db;
+afterAll(() => db.drop());
+beforeEach(async () => {
+  for (const table of ['job_state', 'queues', 'code_versions'])
+    await pool.query(`delete from leasehold.${table}`);
+});
+const createApp = (jobs: Job[], logger: Logger = new RecordingLog()) =>
+  leasehold({ database: pool, jobs, logger, suspendGrace: '0 s' });
+
+test.each<[Backoff, Error, [least: number, most: number][]]>([
+  [
+    '10 s',
+    new Error('No.'),
+    [
+      [10, 10],
+      [10, 10],
+    ],
+  ],
+  ['10 s', new RetryAfter('2 min'), [[120, 120]]],
+  [
+    { initial: '8 s', max: '20 s', jitter: 0 },
+    new Error('No.'),
+    [
+      [8, 8],
+      [16, 16],
+      [20, 20],
+    ],
+  ],
+  [
+    { initial: '80 s', jitter: 0.25 },
+    new Error('No.'),
+    [
+      [60, 80],
+      [120, 160],
+    ],
+  ],
+])(
+  'N.2 a job and a step pause alike with the backoff %j, after %s',
+  async (backoff, error, ranges) => {
+    await setRandom(pool, 'real');
+    const fail = () => Promise.reject(error);
+    const job = defineJob({ type: 'job', backoff, run: fail });
+    const step = defineJob({ type: 'step', run: (_, ctx) => ctx.step('a', fail, { backoff }) });
+    const app = createApp([job, step]);
+    await app.enqueueAll(Array.from({ length: 10 }, () => [job.job(), step.job()]).flat());
+    for (const [least, most] of ranges) {
+      expect((await app.runDue()).failed).toBe(20);
+      const { rows } = await pool.query<{ pauses: number[] }>(
+        `select array_agg(distinct round(extract(epoch from run_at - $1))::int) as pauses from leasehold.job_state group by queue`,
+        [new Date(await readClock(pool))],
+      );
+      expect(rows.map(({ pauses }) => pauses.length > 1)).toEqual([least < most, least < most]);
+      expect(
+        rows.flatMap(({ pauses }) => pauses).filter((pause) => pause < least || pause > most),
+      ).toEqual([]);
+      await advanceClock(pool, '170 s');
+    }
+  },
+);
+
+test('N.2 a wrong jitter names the option', () => {
+  const job = defineJob({ type: 'job', backoff: { initial: '1 s', jitter: 25 }, run: () => 1 });
+  expect(() => createApp([job])).toThrow(
+    'backoff.jitter of queue "job" must be a number from 0 to 1',
+  );
+});
+
+test('N.3 a process runs only its queues, each in its own slots, and declares the whole app', async () => {
+  const mayEnd = Promise.withResolvers<void>();
+  const started = { export: 0, mail: 0, other: 0 };
+  const all = (['export', 'other', 'mail'] as const).map((type) =>
+    defineJob({ type, cron: '0 0 29 2 *', run: () => ((started[type] += 1), mayEnd.promise) }),
+  );
+  const app = createApp(all);
+  await expect(app.start({ queues: { mial: 1 } })).rejects.toThrow(
+    /queues\.mial.*export, other, mail/,
+  );
+  await expect(app.start({ queues: { mail: 0 } })).rejects.toThrow('queues.mail');
+  const running = await app.start({ queues: { mail: 12, export: 2 } });
+  onTestFinished(() => (mayEnd.resolve(), running.stop()));
+  await expect(app.start({ queues: { other: 1 } })).rejects.toThrow('in one call');
+  for (const job of all) await app.enqueueAll(Array.from({ length: 15 }, () => job.job()));
+  await expect.poll(() => started).toEqual({ export: 2, mail: 12, other: 0 });
+  mayEnd.resolve();
+  await expect.poll(() => started).toEqual({ export: 15, mail: 15, other: 0 });
+  expect(await app.schedules.get('other')).toBeDefined();
+});
+
+const oddText = fc.string({
+  unit: fc.constantFrom(
+    '\0',
+    '\ud83d',
+    '\ude00',
+    '\ufffd',
+    '\\',
+    'u',
+    '0000',
+    'd800',
+    'fffd',
+    '"',
+    '\u0001',
+  ),
+});
+
+test('N.6 any string survives as a value or a key, beside other types', () => {
+  fc.assert(
+    fc.property(oddText, oddText, (key, text) => {
+      const value = {
+        [key]: new Map([[text, new Date(0)]]),
+        list: [text, 1n],
+      };
+      const [json = '', types] = encode(value);
+      expect(decode(JSON.parse(json), types)).toEqual(value);
+      const [error = '', annotations] = encode(new Error(text));
+      expect(decode(JSON.parse(error), annotations)).toMatchObject({ message: text });
+    }),
+    { numRuns: 1000 },
+  );
+});
+
+test('N.6 any string survives in a payload, a default, a signal, a child and a result', async () => {
+  const child = defineJob({
+    type: 'child',
+    schema: unchecked<string>(),
+    run: ({ payload }) => payload,
+  });
+  const parent = defineJob({
+    type: 'parent',
+    schema: z.object({ text: z.string(), end: z.string().default('\0') }),
+    run: async ({ payload }, ctx) => ({
+      [payload.text]: [
+        payload.end,
+        (await ctx.waitFor('go'))?.payload,
+        await ctx.call('child', child, payload.text),
+      ],
+    }),
+  });
+  const app = createApp([parent, child]);
+  const texts = ['😀'.slice(0, 1), ...fc.sample(oddText, { numRuns: 10, seed: 1 })];
+  const added = await app.enqueueAll(texts.map((text) => parent.job({ text })));
+  for (const [at, { id }] of added.entries()) await app.sendSignal(id, 'go', texts[at]);
+  await app.runDue();
+  expect(await Promise.all(added.map((job) => app.result(job)))).toEqual(
+    texts.map((text) => ({ [text]: ['\0', text, text] })),
+  );
+});
+
+function speak(_: unknown, { log }: JobContext): void {
+  const order: Record<string, unknown> = { cents: 125n, tags: new Set(['gift']) };
+  order['self'] = order;
+  log.debug('50%done', { order });
+  log.warn({ user: 'ada' }, 'fields first');
+  const request = { headers: { authorization: 'hunter2' } };
+  log.error(
+    Object.assign(new Error('declined', { cause: new Error('no funds') }), {
+      status: 402,
+      request,
+    }),
+  );
+}
+
+test.each<[string, (stream: PassThrough) => Logger]>([
+  ['pino', (stream) => pino({ level: 'debug' }, stream).child({ app: 'shop' })],
+  [
+    'winston',
+    (stream) =>
+      winston
+        .createLogger({ level: 'debug', transports: [new winston.transports.Stream({ stream })] })
+        .child({ app: 'shop' }),
+  ],
+  ['console', (stream) => new Console(stream)],
+])('N.7 %s gets each message with its fields, objects and errors', async (_, createLogger) => {
+  let text = '';
+  const stream = new PassThrough().on('data', (chunk: Buffer) => (text += chunk.toString()));
+  const job = defineJob({ type: 'speak', run: speak });
+  const app = createApp([job], createLogger(stream));
+  const { id } = await app.enqueue(job);
+  await app.runDue();
+  const stored = await pool.query(
+    'select name, value from leasehold.output_chunks where job_id = $1',
+    [id],
+  );
+  for (const log of [text, JSON.stringify(stored.rows)]) {
+    for (const word of [
+      '50%done',
+      '125',
+      'gift',
+      'fields first',
+      'ada',
+      'declined',
+      'no funds',
+      '402',
+      'real-apps.test.ts',
+    ])
+      expect(log).toContain(word);
+    expect(log).not.toContain('hunter2');
+  }
+  expect(text.split(id).length).toBeGreaterThan(4);
+});
+
+test.each(['info', 'warn', 'error'] as const)(
+  'the default logger writes one line of JSON to console.%s',
+  (level) => {
+    const print = vi.spyOn(console, level).mockReturnValue();
+    onTestFinished(() => print.mockRestore());
+    const now = vi.spyOn(Date, 'now').mockReturnValue(0);
+    onTestFinished(() => now.mockRestore());
+    const log = createJsonLogger();
+    log[level]('job_failed', { attempt: 2, error: 'one\ntwo', cause: undefined });
+    log[level]('stopped');
+    const start = `{"time":"1970-01-01T00:00:00.000Z","level":"${level}"`;
+    expect(print.mock.calls).toEqual([
+      [`${start},"event":"job_failed","attempt":2,"error":"one\\ntwo"}`],
+      [`${start},"event":"stopped"}`],
+    ]);
+  },
+);
+
+test('an option that a call would ignore is an error, and so is a filter that would match too much', async () => {
+  const job = defineJob({ type: 'job' });
+  const app = createApp([job]);
+  const { id } = await app.enqueue(job);
+  const tx = { tx: pool } as never;
+  for (const call of [
+    () => app.cancel(id, tx),
+    () => app.sendSignal(id, 'go', 1, tx),
+    () => app.answer(id, 'ok', 1, tx),
+    () => app.start(tx),
+  ])
+    await expect(call()).rejects.toThrow('"tx" is no option');
+  await expect(app.enqueue(job, undefined, { trx: pool } as never)).rejects.toThrow('as "tx"');
+  await expect(app.cancelAll({ type: 'job', tag: undefined } as never)).rejects.toThrow(
+    '"tag" is undefined',
+  );
+  expect((await app.get(id))?.state).toBe('pending');
+});
+
+test('N.5 the tags of an event let its jobs be erased', async () => {
+  const signedUp = defineEvent({ type: 'signed_up', schema: z.string() });
+  const app = createApp([defineJob({ type: 'welcome', on: [signedUp], run: () => 1 })]);
+  await app.publish(signedUp, 'ada', { tags: ['user:42'] });
+  await app.runDue();
+  expect(await app.delete({ tag: 'user:42' })).toEqual({ deleted: 1, kept: [] });
+});
+
+test('G.5 a shutdown before the first step repeats no log line', async () => {
+  const [began, isStopping] = [Promise.withResolvers<void>(), Promise.withResolvers<void>()];
+  const job = defineJob({
+    type: 'job',
+    run: async (_, ctx) => {
+      ctx.log.info('Begun.');
+      began.resolve();
+      await isStopping.promise;
+      await ctx.step('a', () => 1);
+    },
+  });
+  const log = new RecordingLog();
+  const app = createApp([job], log);
+  await app.enqueue(job);
+  const running = await app.start();
+  await began.promise;
+  const stopped = running.stop();
+  isStopping.resolve();
+  await stopped;
+  await advanceClock(pool, '1 min');
+  expect((await app.runDue()).succeeded).toBe(1);
+  expect(log.events.filter((event) => event === 'Begun.')).toHaveLength(1);
+});

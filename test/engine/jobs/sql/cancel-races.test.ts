@@ -1,0 +1,192 @@
+/** A cancel beside the transactions of its tree. In each test, one of them is still open. */
+import { expect, test } from 'vitest';
+
+import { callRow, callSql, callValue } from '../../../../shared/database/call-sql.ts';
+import { runDeferredWork } from '../../../../shared/dispatch/poll.ts';
+import { unlessCancelled } from '../../../../shared/jobs/cancel-guard.ts';
+import { addJob } from '../../../support/sql/lease-core.ts';
+import type { Lease } from '../../../support/sql/lease-core.ts';
+import { createStepLab } from '../../../support/sql/step-lab.ts';
+
+const lab = await createStepLab();
+const { db } = lab;
+
+function cancel({ job_id }: Lease, sql = db.sql) {
+  return callValue(sql, 'cancel', { job_id, actor: 'tom' });
+}
+
+function continueCancel({ job_id }: Lease) {
+  return callRow(db.sql, 'continue_cancel', { job_id });
+}
+
+function claim(limit: number) {
+  return callSql(db.sql, 'claim', {
+    queue: lab.queue,
+    owner: 'w',
+    claim_id: crypto.randomUUID(),
+    limit,
+  });
+}
+
+/** The states of the queue's jobs, the oldest first. A running job that was asked to stop is "stopping". */
+function states() {
+  return lab.value(
+    `array(select case when job -> 'cancel_requested' = 'null' then job ->> 'state' else 'stopping' end
+       from leasehold.jobs j, leasehold.get_job(j.id) job where j.queue = $1 order by j.id)`,
+    lab.queue,
+  );
+}
+
+/** A running root, and its running child. */
+async function startPair() {
+  const root = await lab.start();
+  await lab.spawn(root, [{}]);
+  return [root, await lab.claim()] as const;
+}
+
+test('K.6 a cancel waits for the spawn of its job, and reaches those children', async () => {
+  const root = await lab.start();
+  await lab.overlap(
+    (sql) => lab.spawn(root, [{}, {}], sql),
+    (sql) => cancel(root, sql),
+  );
+  expect(await states()).toEqual(['stopping', 'cancelled', 'cancelled']);
+});
+
+test('K.6 a spawn of a child waits for the cancel, and adds nothing', async () => {
+  const [root, child] = await startPair();
+  const spawned = await lab.overlap(
+    (sql) => cancel(root, sql),
+    (sql) => lab.spawn(child, [{}], sql),
+  );
+  expect(spawned.outcome).toBe('cancel_requested');
+  expect(await states()).toEqual(['stopping', 'stopping']);
+});
+
+test.each([1, 10])(
+  'K.6 grandchildren that are being spawned never start, also if the caller is gone: claims of %i',
+  async (limit) => {
+    const [root, child] = await startPair();
+    await lab.inTransaction(async (sql) => {
+      await lab.spawn(child, [{}, {}], sql);
+      await cancel(root);
+      expect(await continueCancel(root)).toEqual({ count: 0, more: true });
+    });
+    await callRow(db.sql, 'complete', child);
+    expect(await claim(limit)).toEqual([]);
+    expect(await states()).toEqual(['stopping', 'succeeded', 'cancelled', 'cancelled']);
+    expect(await continueCancel(root)).toEqual({ count: 0, more: false });
+  },
+);
+
+test('K.6 a descendant that the cancel has not reached yet spawns nothing, and ends as cancelled', async () => {
+  const [root, child] = await startPair();
+  await lab.spawn(child, [{}]);
+  const grandchild = await lab.claim();
+  await lab.inTransaction(async (sql) => {
+    await lab.signal(child, { sql });
+    await cancel(root);
+    expect((await lab.spawn(grandchild, [{}])).outcome).toBe('cancel_requested');
+    expect(await lab.kill(grandchild)).toMatchObject({ outcome: 'cancelled' });
+  });
+  expect(await continueCancel(root)).toEqual({ count: 1, more: false });
+});
+
+test('K.6 the dispatcher finishes a cancel, also for a dead child that is being retried', async () => {
+  const [root, child] = await startPair();
+  await lab.kill(child);
+  await lab.inTransaction(async (sql) => {
+    await lab.retry(child, null, sql);
+    await cancel(root);
+  });
+  await lab.wakes();
+  expect(await lab.value(`leasehold.next_wake('[]') < statement_timestamp() + '1 s'`)).toBe(true);
+  await runDeferredWork(db.sql);
+  expect(await states()).toEqual(['stopping', 'cancelled']);
+});
+
+test('K.6 a retry after the cancel finds no dead child', async () => {
+  const [root, child] = await startPair();
+  await lab.kill(child);
+  const retried = await lab.overlap(
+    (sql) => cancel(root, sql),
+    (sql) => lab.retry(child, null, sql),
+  );
+  expect(retried).toEqual([{ outcome: 'not_dead' }]);
+});
+
+test('K.6 cancels and reports that take the jobs of a tree in opposite orders do not deadlock', async () => {
+  const [root, first, second] = await lab.family();
+  await lab.overlap(
+    (sql) => cancel(second, sql),
+    (sql) => cancel(root, sql),
+    async (sql) => {
+      await callRow(sql, 'complete', first);
+      await cancel(root, sql);
+    },
+  );
+  expect(await continueCancel(root)).toMatchObject({ more: false });
+  expect(await states()).toEqual(['stopping', 'cancelled', 'stopping']);
+});
+
+test('K.6 cancel_matching finds a job that is being added by a job that then ends', async () => {
+  const job = await lab.start();
+  const cancelQueue = () => callRow(db.sql, 'cancel_matching', { actor: 'tom', queue: lab.queue });
+  await lab.inTransaction(async (sql) => {
+    await addJob(
+      unlessCancelled(sql, job.job_id, () => expect.unreachable()),
+      { queue: lab.queue },
+    );
+    expect(await cancelQueue()).toEqual({ count: 0, more: true });
+    expect(await callRow(db.sql, 'heartbeat', { ...job, step: 1 })).toMatchObject({
+      outcome: 'held',
+    });
+  });
+  await callRow(db.sql, 'complete', job);
+  expect([await cancelQueue(), await cancelQueue()]).toEqual([
+    { count: 0, more: true },
+    { count: 1, more: false },
+  ]);
+  expect(await states()).toEqual(['succeeded', 'cancelled']);
+});
+
+test('K.6 a tree of more than one page starts nothing after the first', async () => {
+  const root = await lab.start();
+  const rest = `${lab.queue} rest`;
+  await lab.spawn(root, [{ priority: 'high' }]);
+  const child = await lab.claim();
+  await lab.spawn(
+    child,
+    Array.from({ length: 1000 }, () => ({ queue: rest })),
+  );
+  await cancel(root);
+  const left = `select count(*)::int from leasehold.job_state where queue = $1`;
+  expect(await lab.value(left, rest)).toBe(1);
+  lab.queue = rest;
+  expect(await claim(1)).toEqual([]);
+  expect(await lab.value(left, rest)).toBe(0);
+});
+
+test('N.4 a cancel waits for the transaction that replaces its job, and reaches the new one', async () => {
+  const job = { queue: lab.queue, dedup_key: 'k', on_duplicate: 'replace' } as const;
+  const job_id = await addJob(db.sql, job);
+  await lab.overlap(
+    (sql) => addJob(sql, job),
+    (sql) => callValue(sql, 'cancel', { job_id, actor: 'tom' }),
+  );
+  expect(await states()).toEqual(['cancelled', 'cancelled']);
+});
+
+test('N.5 a delete waits for the retry of a dead job, and keeps it', async () => {
+  const { job_id } = await lab.start();
+  await db.pool.query(
+    `select leasehold.bury(s, now(), 'w', 'permanent', '{}', 'dead') from leasehold.job_state s where job_id = $1`,
+    [job_id],
+  );
+  const args = { job_ids: [job_id], actor: 'tom', reason: 'r' };
+  await lab.overlap(
+    (sql) => callSql(sql, 'retry', args),
+    (sql) => callValue(sql, 'delete_jobs', args),
+  );
+  expect(await states()).toEqual(['pending']);
+});

@@ -1,0 +1,143 @@
+import { afterAll, beforeAll, describe, expect, test } from 'vitest';
+
+import { callRow, callSql, callValue } from '../../../../shared/database/call-sql.ts';
+import type { Columns } from '../../../../shared/database/call-sql.ts';
+import { advanceAllClocks } from '../../../support/clock.ts';
+import { createTestDatabase } from '../../../support/database.ts';
+import type { TestDatabase } from '../../../support/database.ts';
+import {
+  addJob,
+  attemptsOf,
+  claimJob,
+  makeDue,
+  tryClaim,
+} from '../../../support/sql/lease-core.ts';
+
+let db: TestDatabase;
+beforeAll(async () => {
+  db = await createTestDatabase();
+});
+afterAll(() => db.drop());
+
+const WEEK_MINUTES = 7 * 24 * 60;
+
+const error = { code: 'unknown_type', message: 'No handler for the type "invoice.send".' };
+
+/** A worker with older code takes the job and declines it. */
+async function claimAndDecline(queue: string): Promise<Columns<'fail'>> {
+  return await callRow(db.sql, 'decline', { ...(await claimJob(db.sql, queue)), error });
+}
+
+const passMinutes = (minutes: number) => advanceAllClocks(db.pool, minutes * 60_000);
+
+/** Seconds until the job is due. */
+async function secondsUntilDue(jobId: string): Promise<number> {
+  const { rows } = await db.pool.query<{ seconds: number }>(
+    `select extract(epoch from run_at - clock_timestamp())::float8 as seconds from leasehold.job_state where job_id = $1`,
+    [jobId],
+  );
+  return rows[0]?.seconds ?? Number.NaN;
+}
+
+describe('leasehold.decline', () => {
+  test('returns the job at growing intervals; after seven days it is dead and says why', async () => {
+    const jobId = await addJob(db.sql, { queue: 'new', max_attempts: 1, retry_budget_seconds: 60 });
+    for (const [minutes, seconds] of [
+      [0, 5],
+      [1, 11],
+      [9, 65],
+      [600, 3600],
+      [9300, 3600],
+    ] as const) {
+      await passMinutes(minutes);
+      expect(await claimAndDecline('new')).toMatchObject({ outcome: 'pending', more_due: false });
+      expect(await secondsUntilDue(jobId)).toBeCloseTo(seconds, 0);
+      expect(await callValue(db.sql, 'get_job', { job_id: jobId })).toMatchObject({
+        state: 'pending',
+        attempt: 0,
+      });
+    }
+    await passMinutes(180);
+    expect(await claimAndDecline('new')).toMatchObject({ outcome: 'dead', more_due: false });
+    expect(await callValue(db.sql, 'get_job', { job_id: jobId })).toMatchObject({
+      state: 'dead',
+      dead: {
+        reason: 'permanent_failure',
+        error: {
+          code: 'unknown_type',
+          message:
+            'No handler for the type "invoice.send". For 7 days, no worker could run the job.',
+        },
+      },
+    });
+  });
+
+  test('after ten minutes the job is listed for people, until a worker takes it', async () => {
+    const jobId = await addJob(db.sql, { queue: 'seen' });
+    const listed = () =>
+      db.sql.query(
+        'select job_id, queue, error_code, failures from leasehold.quarantined_jobs(10)',
+        [],
+      );
+    await claimAndDecline('seen');
+    expect(await listed()).toEqual([]);
+    await passMinutes(10);
+    await claimAndDecline('seen');
+    expect(await listed()).toEqual([
+      { job_id: jobId, queue: 'seen', error_code: 'unknown_type', failures: 2 },
+    ]);
+    await makeDue(db.pool, jobId);
+    await callRow(db.sql, 'complete', await claimJob(db.sql, 'seen'));
+    expect(await listed()).toEqual([]);
+  });
+
+  test('the time starts again after a person retries the job, and after a worker that knows it', async () => {
+    const jobId = await addJob(db.sql, { queue: 'again', retry_budget_seconds: 30 * 86_400 });
+    await claimAndDecline('again');
+    await passMinutes(WEEK_MINUTES);
+    expect(await claimAndDecline('again')).toMatchObject({ outcome: 'dead' });
+    await callSql(db.sql, 'retry', { job_ids: [jobId], reason: 'deployed', actor: 'maria' });
+    expect(await claimAndDecline('again')).toMatchObject({ outcome: 'pending' });
+    await passMinutes(WEEK_MINUTES);
+    await callRow(db.sql, 'fail', {
+      ...(await claimJob(db.sql, 'again')),
+      error,
+      class: 'transient',
+    });
+    await makeDue(db.pool, jobId);
+    expect(await claimAndDecline('again')).toMatchObject({ outcome: 'pending' });
+  });
+
+  test('a repeat after a lost answer returns the same outcome', async () => {
+    const jobId = await addJob(db.sql, { queue: 'repeated' });
+    for (const outcome of ['pending', 'dead']) {
+      const lease = await claimJob(db.sql, 'repeated');
+      const first = await callRow(db.sql, 'decline', { ...lease, error });
+      expect(first).toMatchObject({ outcome });
+      const attempts = await attemptsOf(db.pool, jobId);
+      expect(await callRow(db.sql, 'decline', { ...lease, error })).toEqual(first);
+      expect(await attemptsOf(db.pool, jobId)).toEqual(attempts);
+      if (outcome === 'pending') await passMinutes(WEEK_MINUTES);
+    }
+    const lease = { job_id: jobId, owner: 'worker-a', fencing_token: '9' };
+    expect(await callRow(db.sql, 'decline', { ...lease, error })).toMatchObject({
+      outcome: 'lease_lost',
+    });
+  });
+
+  test('jobs of the same ordering key wait, and other jobs can start', async () => {
+    const first = await addJob(db.sql, { queue: 'keyed', ordering_key: 'k' });
+    await addJob(db.sql, { queue: 'keyed', ordering_key: 'k' });
+    const other = await addJob(db.sql, { queue: 'keyed' });
+    expect(await claimAndDecline('keyed')).toMatchObject({ outcome: 'pending', more_due: true });
+    expect((await claimJob(db.sql, 'keyed')).job_id).toBe(other);
+    const none = await tryClaim(db.sql, {
+      queue: 'keyed',
+      owner: 'w',
+      claim_id: '01900000-0000-7000-8000-000000000009',
+    });
+    expect(none).toBeUndefined();
+    await makeDue(db.pool, first);
+    expect((await claimJob(db.sql, 'keyed')).job_id).toBe(first);
+  });
+});

@@ -1,0 +1,47 @@
+import { afterAll, beforeAll, expect, test } from 'vitest';
+
+import { callValue } from '../../../../shared/database/call-sql.ts';
+import type { PublishOutcome } from '../../../../shared/outbox/publish.ts';
+import { createTestDatabase } from '../../../support/database.ts';
+import type { TestDatabase } from '../../../support/database.ts';
+import { appendRounds, relay } from '../support/outbox.ts';
+import { scriptedPublisher } from '../support/scripted-publisher.ts';
+
+let db: TestDatabase;
+beforeAll(async () => {
+  db = await createTestDatabase();
+});
+afterAll(() => db.drop());
+
+const error = { code: 'x', message: 'X.' };
+const ODD: readonly unknown[] = [
+  {
+    outcome: 'failed',
+    error: { code: '\u0000', message: `\ud800${'m'.repeat(9000)}` },
+    retryAfterMs: 60_000,
+  },
+  { outcome: 'failed' },
+  { outcome: 'failed', error, retryAfterMs: 1e15 },
+  { outcome: 'rejected', error: { code: 'c'.repeat(9000), message: '' } },
+  { outcome: 'lost', error },
+  {},
+];
+
+test('any outcome of a publisher is recorded, so the rest of the batch is not sent again', async () => {
+  const { rows } = await db.pool.query<{ id: string }>(
+    `select i::text as id from generate_series(1, 10000) i where leasehold.outbox_shard('order', i::text) = 5 limit $1`,
+    [ODD.length + 1],
+  );
+  const [good = '', ...odd] = rows.map(({ id }) => id);
+  const ids = await appendRounds(db.sql, [good, ...odd], 1);
+  const publisher = scriptedPublisher();
+  publisher.script = ({ aggregateId }) =>
+    aggregateId === good ? undefined : (ODD[odd.indexOf(aggregateId)] as PublishOutcome);
+  expect(await relay(db.sql, publisher)).toMatchObject({ published: 1, quarantined: 1 });
+  expect(publisher.sent(good)).toEqual(ids.get(good));
+  const [eventId = ''] = ids.get(odd[0] ?? '') ?? [];
+  expect(await callValue(db.sql, 'get_outbox_event', { event_id: eventId })).toMatchObject({
+    state: 'held',
+    last_error: { code: 'unknown', message: expect.stringMatching(/^\ufffdm+…$/) as string },
+  });
+});

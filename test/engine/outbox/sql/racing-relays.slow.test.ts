@@ -1,0 +1,73 @@
+/**
+ * Relays run in their own processes with the production driver, and the receiver runs in another. Some relays are
+ * killed.
+ */
+import { afterAll, beforeAll, beforeEach, describe, expect, test } from 'vitest';
+
+import { RELAY_BATCH_EVENTS } from '../../../../shared/lib/limits.ts';
+import { SIGNING_KEY, startReceiver } from '../../../support/receiver.ts';
+import type { Receiver } from '../../../support/receiver.ts';
+import { createTestDatabase } from '../../../support/database.ts';
+import type { TestDatabase } from '../../../support/database.ts';
+import { createHttpSql } from '../../../support/http-sql.ts';
+import type { HttpSql } from '../../../support/http-sql.ts';
+import { clearOutbox, publishedIds } from '../support/outbox.ts';
+import { relayRace } from '../support/relay-race.ts';
+
+let db: TestDatabase;
+let http: HttpSql;
+let receiver: Receiver;
+beforeAll(async () => {
+  // The lease of a killed relay must end while the others go on.
+  db = await createTestDatabase({ clock: 'running' });
+  http = await createHttpSql(db);
+  receiver = await startReceiver([SIGNING_KEY]);
+});
+beforeEach(async () => {
+  await clearOutbox(db.pool);
+  receiver.received.length = 0;
+});
+afterAll(async () => {
+  await receiver.close();
+  await http.close();
+  await db.drop();
+});
+
+describe('relays that run at the same time', () => {
+  test('R16 slow receiver, two relays, one killed after sending: few duplicates, all with the same event id', async () => {
+    await receiver.answer({ status: 200, delayMs: 10 });
+    const report = await relayRace({
+      pool: db.pool,
+      connectionString: http.connectionString,
+      receiver,
+      key: SIGNING_KEY,
+      relays: 2,
+      aggregates: 20,
+      eventsPerAggregate: 30,
+      killEvery: 150,
+      kills: 1,
+      invocationMs: 5000,
+    });
+    expect(report).toMatchObject({ events: 600, kills: 1, disordered: [], unsigned: 0 });
+    expect(report.duplicates).toBeLessThanOrEqual(RELAY_BATCH_EVENTS);
+    expect(await publishedIds(db.pool)).toHaveLength(600);
+  }, 180_000);
+
+  test('S4.4 four relays that are killed again and again publish every event, in order per aggregate', async () => {
+    await receiver.answer({ status: 200 });
+    const report = await relayRace({
+      pool: db.pool,
+      connectionString: http.connectionString,
+      receiver,
+      key: SIGNING_KEY,
+      relays: 4,
+      aggregates: 60,
+      eventsPerAggregate: 25,
+      killEvery: 300,
+      kills: 4,
+      invocationMs: 4000,
+    });
+    expect(report).toMatchObject({ events: 1500, kills: 4, disordered: [], unsigned: 0 });
+    expect(report.duplicates).toBeLessThanOrEqual(4 * RELAY_BATCH_EVENTS);
+  }, 180_000);
+});

@@ -1,0 +1,61 @@
+import { afterAll, beforeAll, beforeEach, describe, expect, test } from 'vitest';
+
+import { callValue } from '../../../shared/database/call-sql.ts';
+import type { Schedule } from '../../../shared/api/schedules.ts';
+import { slotJobId } from '../../../shared/schedules/slots.ts';
+import { createTickWorld, dailyAt } from './support/tick-world.ts';
+import type { TickWorld } from './support/tick-world.ts';
+
+let world: TickWorld;
+beforeAll(async () => {
+  world = await createTickWorld();
+});
+afterAll(() => world.close());
+beforeEach(() => world.reset());
+
+const MINUTE_MS = 60_000;
+
+async function countFired(name: string): Promise<number> {
+  return (await world.fired(name)).length;
+}
+
+describe('overlap', () => {
+  test.each([
+    ['allow', 2],
+    ['skip', 1],
+  ] as const)(
+    '%s, while the job of the slot before is unfinished: %d jobs',
+    async (overlap, jobs) => {
+      await world.put('overlap', { cron: dailyAt(-60), overlap });
+      await fireSlot('overlap', -60 - 24 * 60);
+      await fireSlot('overlap', -60);
+      expect(await countFired('overlap')).toBe(jobs);
+    },
+  );
+
+  test('skip: slots fire again when the running job has ended', async () => {
+    await world.put('overlap', { cron: dailyAt(-60), overlap: 'skip' });
+    await fireSlot('overlap', -60 - 24 * 60);
+    await world.database.pool.query('delete from leasehold.job_state');
+    await fireSlot('overlap', -60);
+    expect(await countFired('overlap')).toBe(2);
+  });
+
+  async function fireSlot(name: string, minutesFromNow: number): Promise<void> {
+    const schedule: Schedule | null = await callValue(world.http.sql, 'get_schedule', { name });
+    const now = Date.now();
+    const slot = Math.floor(now / MINUTE_MS + minutesFromNow) * MINUTE_MS;
+    await callValue(world.http.sql, 'fire_schedule', {
+      name,
+      decided_until: schedule?.decided_until ?? '',
+      slots: [
+        {
+          at: new Date(slot).toISOString(),
+          job_id: await slotJobId({ schedule: name, slot, now, round: 0 }),
+        },
+      ],
+      until: new Date(now).toISOString(),
+      next_slot_at: null,
+    });
+  }
+});

@@ -1,0 +1,49 @@
+/** `jobs.answer`: the app answers a question from its own code. */
+import { expect, test } from 'vitest';
+
+import { defineJob } from '../../../functions/package/index.ts';
+import { startApp } from '../output/support/app.ts';
+import { advanceClock } from '../../support/clock.ts';
+
+const refund = defineJob({
+  type: 'refund',
+  run: (_job, ctx) =>
+    ctx.askPerson('yes/no', 'Refund?', { choices: ['yes', 'no'], timeout: '1 day' }),
+});
+const { jobs, db, select } = await startApp([refund]);
+
+async function ask(): Promise<string> {
+  const { id } = await jobs.enqueue(refund);
+  for await (const { waitingFor } of jobs.watch(id)) if (waitingFor === 'question') break;
+  return id;
+}
+
+test('of two answers one counts, and a repeat gets the same outcome', async () => {
+  const id = await ask();
+  const answerTwice = () =>
+    Promise.all(['yes', 'no'].map((answer) => jobs.answer(id, 'yes/no', answer, { by: 'ada' })));
+  const outcomes = await answerTwice();
+  expect(outcomes.toSorted()).toEqual(['answered', 'taken']);
+  const answer = outcomes[0] === 'answered' ? 'yes' : 'no';
+  expect(await jobs.result(id)).toEqual({ answer, by: 'ada' });
+  expect(await answerTwice()).toEqual(outcomes);
+});
+
+test('a wrong answer leaves the question open, and only its holder can answer a taken one', async () => {
+  const id = await ask();
+  await expect(jobs.answer(id, 'yes/no', 'maybe')).rejects.toMatchObject({
+    code: 'invalid_request',
+  });
+  expect(await jobs.answer(id, 'other', 'yes')).toBe('not_found');
+  await select(`select leasehold.claim_as_person('maria', gen_random_uuid())`);
+  expect(await jobs.answer(id, 'yes/no', 'yes')).toBe('taken');
+  expect(await jobs.answer(id, 'yes/no', 'yes', { by: 'maria' })).toBe('answered');
+});
+
+test('an answer after a cancel or after the time-out finds no question', async () => {
+  const [cancelled, late] = [await ask(), await ask()];
+  await jobs.cancel(cancelled);
+  await advanceClock(db.pool, '25 hours');
+  for (const id of [cancelled, late])
+    expect(await jobs.answer(id, 'yes/no', 'yes')).toBe('not_found');
+});

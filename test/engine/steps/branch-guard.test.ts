@@ -1,0 +1,86 @@
+/** A handler that has built on an error outside of steps, which its replay does not get. */
+import { beforeEach, describe, expect, test, vi } from 'vitest';
+
+import { PermanentError } from '../../../functions/package/index.ts';
+import type { JobContext } from '../../../functions/package/index.ts';
+import { createStepsHarness, double } from './support/steps-harness.ts';
+import type { Script } from './support/steps-harness.ts';
+
+const { add, run, runLater, runToEnd, jobs, pool, sql } = await createStepsHarness();
+const CHANGED = { outcome: 'dead', code: 'branch_changed' };
+let ran: string[] = [];
+beforeEach(() => void (ran = []));
+const step = (ctx: JobContext, name: string) => ctx.step(name, () => ran.push(name));
+const ship: Script = (ctx) => step(ctx, 'ship');
+
+/** Only its first attempt gets the error. */
+const saga =
+  (rest: Script, error = new Error('The lookup has failed.')): Script =>
+  async (ctx) => {
+    await step(ctx, 'charge');
+    try {
+      if (ctx.fencingToken === '1') throw error;
+      await rest(ctx);
+    } catch (thrown) {
+      await step(ctx, 'refund');
+      throw thrown;
+    }
+  };
+
+describe('T.2 after a refund for an error outside of steps', () => {
+  test.each<[string, Script]>([
+    ['run a step', saga(ship)],
+    ['wait', saga((ctx) => ctx.sleep('rest', '1 day'))],
+    ['add a child', saga((ctx) => ctx.call('child', double, 1))],
+    ['return', saga(() => undefined)],
+    ['finish', saga((ctx) => ctx.finish(pool, async () => ran.push('finish')))],
+    [
+      'end its iteration',
+      (ctx) =>
+        ctx.loop('l', 0, async (_, iteration) => iteration.end(await saga(() => 1)(iteration))),
+    ],
+  ])('the next attempt does not %s', async (_, script) => {
+    await add(script);
+    expect(await run()).toMatchObject({ outcome: 'retrying' });
+    expect(await runLater()).toMatchObject(CHANGED);
+    expect(ran).toEqual(['charge', 'refund']);
+  });
+
+  test('only "Retry anyway" ships', async () => {
+    const id = await add(saga(ship, new PermanentError('no_address', 'No.')));
+    await run();
+    await jobs.retry(id);
+    expect(await run()).toMatchObject(CHANGED);
+    expect(await jobs.retry(id)).toBe('error_handled');
+    expect(ran).toEqual(['charge', 'refund']);
+    await jobs.retry(id, { anyway: true });
+    expect(await run()).toMatchObject({ outcome: 'succeeded' });
+    expect(ran).toEqual(['charge', 'refund', 'ship']);
+  });
+});
+
+test.each([
+  ['leave out a step before a finished one', ['a b throw', 'b c']],
+  ['get a new first step after its next wait', ['a throw', 'a b sleep', 'c a b sleep']],
+])('D.8 after an error outside of steps, a handler may %s', async (_, attempts) => {
+  await add(async (ctx) => {
+    for (const name of attempts[Number(ctx.fencingToken) - 1]?.split(' ') ?? []) {
+      if (name === 'throw') throw new Error('No.');
+      await (name === 'sleep' ? ctx.sleep(name, '1 day') : step(ctx, name));
+    }
+  });
+  expect((await runToEnd()).at(-1)).toBe('succeeded');
+  expect(ran).toEqual(['a', 'b', 'c']);
+});
+
+test('the retry of a job without steps reads none before its finish', async () => {
+  await add((ctx) =>
+    ctx.fencingToken === '1' ? Promise.reject(new Error('No.')) : ctx.finish(pool, async () => 1),
+  );
+  await run();
+  const query = vi.spyOn(sql, 'query');
+  expect(await runLater({ sql })).toMatchObject({ outcome: 'succeeded' });
+  const routines = query.mock.calls.map(([text]) => /leasehold\.(\w+)/.exec(text)?.[1]);
+  expect(routines).toContain('claim');
+  expect(routines).not.toContain('load_steps');
+});

@@ -1,0 +1,83 @@
+/** Steps on a platform where the jobs of one function share their subrequests. */
+import { setTimeout } from 'node:timers/promises';
+import { expect, test, vi } from 'vitest';
+import { TransientError } from '../../../functions/package/index.ts';
+import { createStepsHarness } from './support/steps-harness.ts';
+
+const { add, run, app } = await createStepsHarness();
+
+/** Adds jobs with parallel steps. Returns the idempotency keys of the steps that have run. */
+async function addJobs(jobs: number, steps: number): Promise<string[]> {
+  const ran: string[] = [];
+  const names = Array.from({ length: steps }, (_, at) => `step ${at}`);
+  for (let count = 0; count < jobs; count += 1) {
+    await add(
+      (ctx) =>
+        Promise.all(
+          names.map((name) =>
+            ctx.step(name, (step) => ran.push(step.idempotencyKey), { check: 'person' }),
+          ),
+        ),
+      { maxAttempts: 1 },
+    );
+  }
+  return ran;
+}
+
+test.each([
+  [1, 30],
+  [5, 6],
+  [6, 5],
+])(
+  'D.5 %i jobs with %i steps each run ten steps per function, and spend no attempt',
+  async (jobs, steps) => {
+    const ran = await addJobs(jobs, steps);
+    const config = { ...app.deps().config, jobsPerInvocation: 10 };
+    for (const total of [10, 20, 30]) {
+      await run({ platform: { maxSteps: 10 }, config });
+      expect(ran).toHaveLength(total);
+    }
+    expect(new Set(ran).size).toBe(30);
+    expect((await app.database.pool.query('select from leasehold.job_state')).rowCount).toBe(0);
+  },
+);
+
+test('D.5 a job that was prefetched spends no attempt when the steps are used up', async () => {
+  for (let count = 0; count < 4; count += 1) await add((ctx) => ctx.step('only', () => 1));
+  const config = { ...app.deps().config, jobsPerInvocation: 10 };
+  await run({ platform: { maxSteps: 2 }, config });
+  const { rows } = await app.database.pool.query(
+    'select attempt, releases from leasehold.job_state',
+  );
+  expect(rows).toEqual([
+    { attempt: 0, releases: 1 },
+    { attempt: 0, releases: 1 },
+  ]);
+});
+
+test('a backoff that ends during an attempt leaves the budget to its step', async () => {
+  const ask = vi.fn<() => Promise<number>>(async () => 1);
+  ask.mockRejectedValueOnce(new TransientError('away', 'No answer.'));
+  await add((ctx) => ctx.step('ask', ask, { backoff: '1 min' }));
+  await run();
+  const { pool } = app.database;
+  await pool.query('update leasehold.job_state set run_at = clock_timestamp()');
+  const { sql } = app.deps();
+  const query = sql.query.bind(sql);
+  using _ = vi.spyOn(sql, 'query').mockImplementation(async (text, values) => {
+    if (text.includes('leasehold.wait('))
+      await pool.query('update leasehold.steps set until = clock_timestamp()');
+    return await query(text, values);
+  });
+  expect(await run({ platform: { maxSteps: 1 } })).toMatchObject({ outcome: 'succeeded' });
+});
+
+test('a hand-over for the loser of a race lets the handler finish', async () => {
+  await add(async (ctx) => {
+    await Promise.race(['winner', 'second', 'third'].map((name) => ctx.step(name, () => name)));
+    // Work outside of steps, shorter than the idle timeout of 1 s. The attempt must wait for it before it pauses for a loser.
+    await setTimeout(300);
+  });
+  await run({ platform: { maxSteps: 1 } });
+  expect(await run({ platform: { maxSteps: 1 } })).toMatchObject({ outcome: 'succeeded' });
+});

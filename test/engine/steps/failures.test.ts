@@ -1,0 +1,397 @@
+/** The rules by which steps fail, apart from a person's retry and from races. */
+import { setImmediate, setTimeout } from 'node:timers/promises';
+import { describe, expect, expectTypeOf, onTestFinished, test, vi } from 'vitest';
+
+import { PermanentError, TransientError } from '../../../functions/package/index.ts';
+import type { JobContext, StepContext } from '../../../functions/package/index.ts';
+import { callValue } from '../../../shared/database/call-sql.ts';
+import { webClock } from '../../../shared/lib/web-ports.ts';
+import { ManualClock } from '../../support/manual-clock.ts';
+import { createStepsHarness, double } from './support/steps-harness.ts';
+
+const { add, run, runToEnd, resultOf, stored, errors, app, jobs, pool, sql } =
+  await createStepsHarness();
+const away = (): Promise<string> => Promise.reject(new TransientError('away', 'No answer.'));
+const never = (): Promise<never> => new Promise(() => undefined);
+const codeOf = (error: unknown): string => (error as PermanentError).code;
+const rowsOf = async (query: string, ...values: unknown[]) =>
+  (await pool.query<Record<string, unknown>>(query, values)).rows;
+const events = () => app.log.lines.map(({ event }) => event);
+/** The function has 4 s, of which 2 are the margin for the report. A step must begin in the first half of the rest. */
+const SHORT = { clock: webClock, invocationMs: 4000 };
+
+/** Changes the queue for one test. */
+async function configure(settings: object): Promise<void> {
+  const set = (to: object) => callValue(sql, 'configure_queue', { queue: 'flow', settings: to });
+  await set(settings);
+  onTestFinished(
+    async () => void (await set({ max_unknown_attempts: null, retry_budget_seconds: 604_800 })),
+  );
+}
+
+describe('T.1 each step counts its own errors', () => {
+  test.each([
+    ['the backoff of its job', {}],
+    ['its own backoff', { backoff: '1 ms' } as const],
+  ])('a saga undoes after the last error, with %s', async (_, options) => {
+    const done: string[] = [];
+    const ship = ({ attempt }: StepContext) => (done.push(`ship ${attempt}`), away());
+    const id = await add(
+      async (ctx) => {
+        await ctx.step('charge', () => done.push('charge'));
+        try {
+          await ctx.step('ship', ship, options);
+        } catch (error) {
+          await ctx.step('refund', () => done.push('refund'));
+          throw error;
+        }
+      },
+      { maxAttempts: 3 },
+    );
+    expect(await runToEnd()).toEqual(['retrying', 'retrying', 'dead']);
+    expect(done).toEqual(['charge', 'ship 1', 'ship 2', 'ship 3', 'refund']);
+    expect(errors.map(codeOf)).toEqual(['away', 'away', 'away']);
+    expect(await rowsOf('select stop_reason, attempt from leasehold.job_state')).toEqual([
+      { stop_reason: 'attempts_used_up', attempt: 3 },
+    ]);
+    const failed = `select from leasehold.job_events where job_id = $1 and type = 'failed'`;
+    expect(await rowsOf(failed, id)).toHaveLength(3);
+  });
+
+  test('the mails after one that keeps failing are sent', async () => {
+    const sent: number[] = [];
+    await add(
+      async (ctx) => {
+        for (let at = 1; at <= 10; at += 1)
+          await ctx
+            .step(`mail ${at}`, () => (at === 4 ? away() : void sent.push(at)))
+            .catch(codeOf);
+      },
+      { maxAttempts: 2 },
+    );
+    expect(await runToEnd()).toEqual(['retrying', 'succeeded']);
+    expect(sent).toEqual([1, 2, 3, 5, 6, 7, 8, 9, 10]);
+  });
+
+  test('progress beside it gives a step no attempts back', async () => {
+    const broken = vi.fn<typeof away>(away);
+    await add(
+      (ctx) =>
+        Promise.all([
+          ctx.step('broken', broken),
+          ctx.loop(
+            'tick',
+            0,
+            async (at, iteration) => (await iteration.sleep('rest', '1 s'), at + 1),
+          ),
+        ]),
+      { maxAttempts: 3 },
+    );
+    expect((await runToEnd(200)).at(-1)).toBe('dead');
+    expect(broken).toHaveBeenCalledTimes(3);
+  });
+
+  test('a loop that never waits does not hold up the retry of a step beside it', async () => {
+    let isMended = false;
+    const flaky = ({ attempt }: StepContext) => (attempt === 1 ? away() : void (isMended = true));
+    await add((ctx) =>
+      Promise.all([
+        ctx.step('flaky', flaky, { backoff: '0 s' }),
+        ctx.loop('poll', 0, async (at) => {
+          // Otherwise the count would depend on how long the error takes to be stored.
+          await expect
+            .poll(() =>
+              rowsOf(
+                `select from leasehold.steps join leasehold.job_state using (job_id) where name = 'flaky'`,
+              ),
+            )
+            .not.toEqual([]);
+          return isMended || at > 50 ? undefined : at + 1;
+        }),
+      ]),
+    );
+    expect(await runToEnd()).toEqual(['retrying', 'succeeded']);
+    expect(
+      (await rowsOf(`select max(count) from leasehold.steps where name = 'poll'`))[0]?.['max'],
+    ).toBeLessThan(10);
+  });
+
+  test('onError hears of each step that fails in an attempt', async () => {
+    await add((ctx) => Promise.all([ctx.step('a', away), ctx.step('b', away)]));
+    await run();
+    expect(errors).toHaveLength(2);
+  });
+
+  test('errors without a class have their own limit, which others do not use up', async () => {
+    const fail = ({ attempt }: StepContext) =>
+      attempt <= 3 ? away() : Promise.reject(new Error('Bug.'));
+    await configure({ max_unknown_attempts: 2 });
+    await add((ctx) => ctx.step('a', fail));
+    expect(await runToEnd()).toHaveLength(5);
+    expect(await rowsOf('select stop_reason from leasehold.job_state')).toEqual([
+      { stop_reason: 'unknown_failures_used_up' },
+    ]);
+  });
+
+  test('the retry budget ends a step with an error that the handler can catch', async () => {
+    await configure({ retry_budget_seconds: 60 });
+    const id = await add((ctx) => ctx.step('a', away, { backoff: '40 s' }).catch(codeOf));
+    expect(await runToEnd()).toEqual(['retrying', 'succeeded']);
+    expect(await resultOf(id)).toBe('away');
+  });
+
+  test('a job that wraps the last error of a step is dead at once', async () => {
+    await add((ctx) =>
+      ctx.step('a', away, { attempts: 1 }).catch((cause: unknown) => {
+        throw new Error('The order has failed.', { cause: new Error('Between.', { cause }) });
+      }),
+    );
+    expect(await runToEnd()).toEqual(['dead']);
+  });
+
+  test('a step that hangs is like one that throws', async () => {
+    const id = await add((ctx) => ctx.step('a', never).catch(codeOf), { maxAttempts: 2 });
+    expect(await runToEnd(5, SHORT)).toEqual(['retrying', 'suspended', 'succeeded']);
+    expect(await resultOf(id)).toBe('run_deadline_exceeded');
+    expect(errors.map(codeOf)).toEqual(['run_deadline_exceeded']);
+  });
+
+  test.each([
+    ['ch_1', 'ch_1'],
+    [null, 'run_deadline_exceeded'],
+  ])(
+    'a payment that hangs in its last run gets its check, which finds %s',
+    async (found, result) => {
+      const charge = vi.fn<typeof never>(never);
+      const id = await add((ctx) =>
+        ctx.step<string>('charge', charge, { attempts: 1, check: () => found }).catch(codeOf),
+      );
+      expect(await runToEnd(5, SHORT)).toEqual(['retrying', 'succeeded']);
+      expect(await resultOf(id)).toBe(result);
+      expect(charge).toHaveBeenCalledOnce();
+    },
+  );
+
+  test('a check that keeps failing never tells the handler that the payment has failed', async () => {
+    await add((ctx) => ctx.step('charge', away, { check: away }).catch(codeOf), { maxAttempts: 3 });
+    expect((await runToEnd()).at(-1)).toBe('dead');
+  });
+
+  test.each([
+    ['its own', (_: JobContext, step: StepContext) => step.signal],
+    ['that of the handler', (ctx: JobContext) => ctx.signal],
+  ])('a step that returns because of a signal is not finished: %s', async (_, getSignal) => {
+    await add((ctx) =>
+      ctx.step(
+        'copy',
+        (step) =>
+          new Promise((resolve) =>
+            getSignal(ctx, step).addEventListener('abort', () => resolve('half')),
+          ),
+      ),
+    );
+    expect(await run(SHORT)).toMatchObject({ code: 'run_deadline_exceeded' });
+    expect(
+      await rowsOf(`select from leasehold.steps where name = 'copy' and state = 'done'`),
+    ).toEqual([]);
+  });
+});
+
+describe('T.3 code outside of steps', () => {
+  const GRACE = { platform: { suspendGraceMs: 20_000 } };
+
+  test.each<[string, (ctx: JobContext) => unknown, string]>([
+    ['calls a step', (ctx) => ctx.step('mail', () => 1), 'succeeded'],
+    ['adds a job', (ctx) => ctx.enqueue(double, 1), 'succeeded'],
+    ['returns', () => 1, 'succeeded'],
+    ['throws', () => Promise.reject(new PermanentError('gone', 'No such user.')), 'dead'],
+  ])('resumes the job if it %s after the suspension', async (_, next, outcome) => {
+    const lookup = Promise.withResolvers<void>();
+    let signal!: AbortSignal;
+    await add((ctx) => {
+      signal = ctx.signal;
+      return Promise.race([ctx.waitFor('never'), lookup.promise.then(() => next(ctx))]);
+    });
+    app.log.lines.length = 0;
+    expect(await run(GRACE)).toMatchObject({ outcome: 'suspended' });
+    expect(signal.aborted).toBe(false);
+    lookup.resolve();
+    await app.backgroundDone();
+    expect(signal.aborted).toBe(true);
+    expect(events()).toContain('handler_late');
+    expect(await run()).toMatchObject({ outcome });
+  });
+
+  test('is timed without the response to the suspension, which may be slow', async () => {
+    const lookup = Promise.withResolvers<void>();
+    await add((ctx) => Promise.race([ctx.waitFor('never'), lookup.promise]));
+    const clock = new ManualClock(Date.now());
+    const { sql } = app.deps();
+    const query = async (...args: Parameters<typeof sql.query>) => {
+      const rows = await sql.query(...args);
+      if (!args[0].includes('leasehold.wait(')) return rows;
+      lookup.resolve();
+      await setTimeout();
+      clock.jump(2000);
+      return rows;
+    };
+    app.log.lines.length = 0;
+    await run({ ...GRACE, clock, sql: { query } as typeof sql });
+    await app.backgroundDone();
+    expect(app.log.lines.find(({ event }) => event === 'handler_late')?.fields).toMatchObject({
+      after_ms: 0,
+    });
+  });
+
+  test('gets its time under the lease in later attempts', async () => {
+    let sent = 0;
+    await add((ctx) =>
+      Promise.all([
+        ctx.waitFor('never'),
+        setTimeout(300).then(() => ctx.step('mail', () => (sent += 1))),
+      ]),
+    );
+    await run({ ...GRACE, clock: webClock });
+    await app.backgroundDone();
+    expect(sent).toBe(0);
+    await run();
+    expect(sent).toBe(1);
+  });
+
+  test('that only answers its signal is logged, and does not wake the job again and again', async () => {
+    await add((ctx) => {
+      const stopped = new Promise((_, reject) => ctx.signal.addEventListener('abort', reject));
+      return Promise.race([ctx.waitFor('never'), stopped]);
+    });
+    app.log.lines.length = 0;
+    await run();
+    await vi.waitUntil(() => events().includes('branch_stalled'));
+    await app.backgroundDone();
+    expect(
+      await rowsOf('select from leasehold.job_state where run_at <= clock_timestamp()'),
+    ).toEqual([]);
+  });
+});
+
+describe('T.5 loops and clean-up', () => {
+  test('a loop returns its result, also after an error in an iteration and after a wait', async () => {
+    const id = await add(async (ctx) => {
+      const total = await ctx.loop(
+        'pages',
+        { page: 0, items: 0 },
+        async ({ page, items }, iteration) => {
+          const count = await iteration.step('read', ({ attempt }) =>
+            page === 3 && attempt === 1 ? away().then(Number) : 10,
+          );
+          return page === 4
+            ? iteration.end({ items: items + count, at: new Date(0) })
+            : { page: page + 1, items: items + count };
+        },
+      );
+      expectTypeOf(total).toEqualTypeOf<{ items: number; at: Date }>();
+      await ctx.sleep('rest', '1 hour');
+      return total;
+    });
+    expect(await runToEnd()).toEqual(['retrying', 'suspended', 'succeeded']);
+    expect(await resultOf(id)).toEqual({ items: 50, at: new Date(0) });
+  });
+
+  test('defer runs at the end of each attempt, the last one first, whatever the others do', async () => {
+    const calls: string[] = [];
+    await add(async (ctx) => {
+      ctx.defer(async () => calls.push(await setImmediate('outer')));
+      ctx.defer(() => Promise.reject(new Error('Closed already.')));
+      ctx.defer(() => calls.push('inner'));
+      await ctx.step('flaky', ({ attempt }) => (attempt === 1 ? away() : ''));
+      await ctx.sleep('rest', '1 hour');
+    });
+    expect(await runToEnd()).toEqual(['retrying', 'suspended', 'succeeded']);
+    expect(calls).toEqual(Array.from({ length: 3 }, () => ['inner', 'outer']).flat());
+  });
+
+  test('defer runs after a hang, and at once if the attempt is over', async () => {
+    const calls: string[] = [];
+    let context!: JobContext;
+    await add((ctx) => ((context = ctx).defer(() => calls.push('early')), never()));
+    await run({ ...SHORT, invocationMs: 2100 });
+    context.defer(() => calls.push('late'));
+    expect(calls).toEqual(['early', 'late']);
+  });
+});
+
+describe('T.6 no finished work is thrown away', () => {
+  const retry = (id: string, options = {}) => jobs.retry(id, { reason: 'Mended.', ...options });
+
+  test.each([
+    [
+      'at once',
+      0,
+      (ctx: JobContext, mail: () => void) =>
+        Promise.all(Array.from({ length: 1200 }, (_, at) => ctx.step(`mail ${at}`, mail))),
+    ],
+    [
+      'in two waves',
+      900,
+      async (ctx: JobContext, mail: () => void) => {
+        for (const [wave, length] of [900, 300].entries())
+          await Promise.all(
+            Array.from({ length }, (_, at) => ctx.step(`mail ${wave}.${at}`, mail)),
+          );
+      },
+    ],
+  ])('steps beyond the limit do not begin: %s', async (_, count, script) => {
+    const mail = vi.fn<() => void>();
+    const id = await add((ctx) => script(ctx, mail));
+    expect(await run()).toMatchObject({ outcome: 'dead', code: 'too_many_steps' });
+    await retry(id);
+    expect(await run()).toMatchObject({ outcome: 'dead', code: 'too_many_steps' });
+    expect(mail).toHaveBeenCalledTimes(count);
+  });
+
+  test('a step whose name cannot be stored does not begin', async () => {
+    const mail = vi.fn<() => void>();
+    await add((ctx) => ctx.step('a'.repeat(501), mail));
+    expect(await run()).toMatchObject({ outcome: 'dead', code: 'invalid_step' });
+    expect(mail).not.toHaveBeenCalled();
+  });
+
+  test.each([
+    ['is no JSON', 10n ** 1000n],
+    ['is too large', 'x'.repeat(5 * 1024 * 1024)],
+  ])('a step whose result %s runs again only if a person names it', async (_, result) => {
+    const charge = vi.fn<() => unknown>(() => 'ch_1').mockReturnValueOnce(result);
+    const id = await add((ctx) => ctx.step('charge', charge).catch(codeOf));
+    expect(await run()).toMatchObject({ outcome: 'dead', code: 'result_not_stored' });
+    await retry(id);
+    expect(await run()).toMatchObject({ outcome: 'dead', code: 'result_not_stored' });
+    expect(charge).toHaveBeenCalledOnce();
+    await retry(id, { fromStep: 'charge' });
+    await run();
+    expect(await resultOf(id)).toBe('ch_1');
+  });
+
+  test('a step that ends after the handler has thrown is recorded', async () => {
+    const [begun, thrown] = [Promise.withResolvers<void>(), Promise.withResolvers<void>()];
+    const id = await add(async (ctx) => {
+      void ctx.step(
+        'charge',
+        () => (begun.resolve(), thrown.promise.then(() => setImmediate('ch_1'))),
+      );
+      await begun.promise;
+      await ctx.step('other', () => 1);
+      thrown.resolve();
+      throw new PermanentError('invalid_order', 'No address.');
+    });
+    expect(await run()).toMatchObject({ outcome: 'dead', code: 'invalid_order' });
+    expect((await stored(id))?.steps).toContainEqual(
+      expect.objectContaining({ name: 'charge', state: 'done' }),
+    );
+  });
+});
+
+test('T.5 an iteration that forgets to return the next value does not compile', () => {
+  const page = (ctx: JobContext) =>
+    // @ts-expect-error -- it would end the loop after its first page
+    ctx.loop('pages', 0, (at, iteration) => (at > 9 ? iteration.end(at) : undefined));
+  expectTypeOf(page).toBeFunction();
+});

@@ -1,0 +1,62 @@
+/** The first few of `npm run prove -- steps`. */
+import { afterAll, expect, test } from 'vitest';
+import { FAULTS, readSource } from '../../proofs/steps/faults.ts';
+import { Trial } from '../../proofs/steps/trial.ts';
+import { createTestDatabase } from '../../support/database.ts';
+
+const db = await createTestDatabase();
+afterAll(() => db.drop());
+
+/** Returns the story of the first program that has such a fault. */
+async function findFault(start = ''): Promise<string | undefined> {
+  for (let seed = 1; seed <= 60; seed += 1) {
+    const trial = new Trial(db.pool, seed);
+    await trial.run();
+    const { faults, lines } = trial.witness;
+    if (faults.some((fault) => fault.startsWith(start)))
+      return [`seed ${seed}`, ...faults, ...lines].join('\n');
+  }
+  return undefined;
+}
+
+test('R.1 T.1 T.2 T.3 T.4 random handlers keep their branches, steps, signals and streams through errors, crashes and Retry', async () => {
+  expect(await findFault()).toBeUndefined();
+}, 120_000);
+
+test.each([
+  [
+    'the order is taken out',
+    'another outcome',
+    `update leasehold.steps t set position = o.position
+     from (select id, row_number() over (order by name) as position from leasehold.steps where job_id = new.job_id and position > 0) o
+     where t.job_id = new.job_id and t.id = o.id`,
+  ],
+  [
+    'steps are forgotten',
+    'ran again',
+    `delete from leasehold.steps where job_id = new.job_id and kind = 'step' and state = 'done'`,
+  ],
+  ['signals are forgotten', 'lost wake-up', 'delete from leasehold.signals'],
+  ['streams are forgotten', 'stream', 'delete from leasehold.output_chunks'],
+])(
+  'R.1 the fuzzer fails if %s between attempts',
+  async (_, fault, statement) => {
+    await db.pool.query(`
+    create function fault() returns trigger language plpgsql as $$ begin ${statement}; return null; end $$;
+    create trigger fault after insert on leasehold.job_events for each row when (new.type = 'claimed') execute function fault()`);
+    const found = await findFault(fault);
+    await db.pool.query('drop function fault cascade');
+    expect(found).toBeDefined();
+  },
+  120_000,
+);
+
+test.each(FAULTS)('the proof can still plant the fault that $name', (fault) => {
+  expect(readSource(fault)).toContain(fault.from);
+});
+
+test('T.4 a call that comes after the function of its branch has ended loses with that branch', async () => {
+  const trial = new Trial(db.pool, 2532);
+  await trial.run();
+  expect(trial.witness.faults).toEqual([]);
+});

@@ -1,0 +1,52 @@
+import { expect, onTestFinished, test } from 'vitest';
+
+import { createJobs } from '../../../functions/app/jobs.ts';
+import { defineJob } from '../../../functions/package/index.ts';
+import { createWakeWorld } from '../dispatch/support/wake-world.ts';
+
+const MINUTE_MS = 60_000;
+
+/** Adds 100 jobs and suspends them, as their handlers would. */
+const SUSPEND = `do $$
+declare
+  c record;
+  v_kind text;
+begin
+  for i in 1..100 loop
+    perform leasehold.enqueue(leasehold.new_job_id(), 'nap', 'nap', 'null');
+    select * into strict c from leasehold.claim('nap', 'test', leasehold.new_job_id());
+    v_kind := case when i = 1 then 'question' when i < 50 then 'signal' else 'sleep' end;
+    perform leasehold.wait(c.job_id, 'test', c.fencing_token, jsonb_build_array(jsonb_build_object(
+      'name', 'rest', 'kind', v_kind, 'timeout_ms', case v_kind when 'sleep' then 259200000 end,
+      'options', case v_kind when 'question' then '{"question": "Ship?"}' when 'signal' then '{"signals": ["go"]}' else '{}' end::jsonb)));
+  end loop;
+end $$`;
+
+test('D.9 10,000 waiting jobs cause no statement in an hour, and the next one wakes on time', async () => {
+  const nap = defineJob({ type: 'nap', run: (_job, ctx) => ctx.sleep('rest', '70 min') });
+  const world = await createWakeWorld({ jobs: [nap], sweepMs: null });
+  onTestFinished(() => world.close());
+  const { pool } = world.app.database;
+  for (let count = 0; count < 100; count += 1) await pool.query(SUSPEND);
+  const jobs = createJobs({ deps: async () => world.deps });
+  const { id } = await jobs.enqueue(nap);
+  await world.check();
+  await world.settle();
+  await world.pass(MINUTE_MS);
+  expect(
+    (await pool.query("select from leasehold.job_state where waits_for = 'rest'")).rowCount,
+  ).toBe(10_001);
+
+  const idleHour = async (): Promise<void> => {
+    // Moving the time rewrites every row, so the cron runs less often than each minute.
+    for (let quarter = 0; quarter < 4; quarter += 1) {
+      await world.pass(15 * MINUTE_MS, { cron: false });
+      await world.check();
+    }
+  };
+  expect(await world.requests(idleHour)).toBe(0);
+  const runAt = (await jobs.get(id))?.runAt.getTime() ?? 0;
+  expect(Math.abs((world.alarm.alarm ?? Infinity) - runAt)).toBeLessThan(1000);
+  await world.pass(runAt + 1000 - Date.now(), { cron: false });
+  expect(await jobs.get(id)).toMatchObject({ state: 'succeeded' });
+}, 180_000);

@@ -1,0 +1,144 @@
+/** A person's retry, after something other than a `catch` of the job itself has gone on without the failed work. */
+import { afterAll, beforeEach, expect, test } from 'vitest';
+
+import { defineJob, PermanentError } from '../../../functions/package/index.ts';
+import type { JobContext } from '../../../functions/package/index.ts';
+import { leasehold } from '../../../functions/package/node.ts';
+import { NO_GRACE } from '../../support/clock.ts';
+import { createTestDatabase } from '../../support/database.ts';
+import { RecordingLog } from '../../support/recording-log.ts';
+
+const db = await createTestDatabase();
+afterAll(() => db.drop());
+
+type Script = (ctx: JobContext) => Promise<unknown>;
+let script: Script;
+let [ran, broken] = [[] as string[], [] as string[]];
+beforeEach(() => db.pool.query('delete from leasehold.job_state'));
+
+const step = (ctx: JobContext, name: string, before?: () => unknown) =>
+  ctx.step(name, async () => {
+    await before?.();
+    ran.push(name);
+    if (broken.includes(name)) throw new PermanentError('broken', 'No.');
+  });
+const ship = defineJob({ type: 'ship', run: (_job, ctx) => step(ctx, 'ship') });
+const pack = defineJob({ type: 'pack', run: (_job, ctx) => ctx.call('ship', ship) });
+const order = defineJob({ type: 'order', run: (_job, ctx) => script(ctx) });
+const insured = defineJob({
+  type: 'insured',
+  run: (_job, ctx) => script(ctx),
+  onDead: () => void ran.push('onDead'),
+});
+const jobs = leasehold({
+  database: db.pool,
+  logger: new RecordingLog(),
+  jobs: [ship, pack, order, insured],
+  ...NO_GRACE,
+});
+
+async function run(failing: string[] = []): Promise<string[]> {
+  [ran, broken] = [[], failing];
+  await jobs.runDue();
+  return ran.toSorted();
+}
+
+async function start(handler: Script, failing: string[], hasOnDead = false): Promise<string> {
+  script = handler;
+  const { id } = await (hasOnDead ? jobs.enqueue(insured) : jobs.enqueue(order));
+  await run(failing);
+  return id;
+}
+
+async function findDeadChildren(): Promise<string[]> {
+  return (await jobs.list({ state: 'dead', queue: 'ship' })).jobs.map(({ id }) => id);
+}
+
+test('T.2 a card that has failed after the wallet paid is not charged', async () => {
+  const shipping = Promise.withResolvers<void>();
+  const id = await start(
+    async (ctx) => {
+      const card = step(ctx, 'card', () => shipping.promise);
+      await Promise.any([card, step(ctx, 'wallet')]);
+      await step(ctx, 'ship', () => {
+        shipping.resolve();
+        return card.catch(() => undefined);
+      });
+    },
+    ['card', 'ship'],
+  );
+  await jobs.retry(id);
+  expect(await run()).toEqual(['ship']);
+});
+
+async function throwLast(calls: Promise<unknown>[]): Promise<void> {
+  await Promise.allSettled(calls);
+  await Promise.all(calls.toReversed());
+}
+
+test.each<[string, (calls: Promise<unknown>[]) => Promise<unknown>]>([
+  ['all', (calls) => Promise.all(calls)],
+  ['any', (calls) => Promise.any(calls)],
+  ['allSettled', throwLast],
+])('T.2 one retry mends the siblings of Promise.%s', async (_, combine) => {
+  const id = await start((ctx) => combine([step(ctx, 'a'), step(ctx, 'b')]), ['a', 'b']);
+  await jobs.retry(id);
+  expect(await run()).toEqual(['a', 'b']);
+});
+
+test.each<[string, Script]>([
+  ['has died of it', (ctx) => ctx.call('ship', ship)],
+  [
+    'has died of it and a failed sibling',
+    (ctx) => throwLast([step(ctx, 'a'), ctx.call('ship', ship)]),
+  ],
+  ...(['wait', 'continue'] as const).map((onDeadChild): [string, Script] => [
+    `joins with "${onDeadChild}"`,
+    (ctx) => ctx.spawn('all', [ship.job()]).then(() => ctx.join('all', { onDeadChild })),
+  ]),
+])('T.2 a dead child can be retried if its parent %s', async (_, handler) => {
+  const id = await start(handler, ['a', 'ship']);
+  const [child = ''] = await findDeadChildren();
+  expect(await jobs.retry(child)).toBe('retried');
+  await jobs.retry(id);
+  expect(await run()).toContain('ship');
+  expect((await jobs.get(id))?.state).toBe('succeeded');
+});
+
+test('T.2 a parent and then its child can be retried, as in a bulk retry', async () => {
+  const id = await start((ctx) => ctx.call('ship', ship), ['ship']);
+  const [child = ''] = await findDeadChildren();
+  expect([await jobs.retry(id), await jobs.retry(child)]).toEqual(['retried', 'retried']);
+  expect(await run()).toEqual(['ship']);
+});
+
+const refund: Script = (ctx) => ctx.call('ship', ship).catch(() => step(ctx, 'refund'));
+
+test.each<[string, Script]>([
+  ['its parent', refund],
+  ['a parent that died later', (ctx) => refund(ctx).then(() => step(ctx, 'mail'))],
+  ['its grandparent', (ctx) => ctx.call('pack', pack).catch(() => step(ctx, 'refund'))],
+  [
+    'a past iteration',
+    (ctx) => ctx.loop('l', 0, async (_, iteration) => void (await refund(iteration))),
+  ],
+])('T.2 a dead child ships only "anyway" after a refund by %s', async (_, handler) => {
+  await start(handler, ['ship', 'mail']);
+  expect(ran).toContain('refund');
+  const [child = ''] = await findDeadChildren();
+  expect(await jobs.retry(child)).toBe('error_handled');
+  expect((await jobs.rerun(child)).outcome).toBe('error_handled');
+  expect(await jobs.retry(child, { anyway: true })).toBe('retried');
+});
+
+test.each([
+  ['ship', 'error_handled'],
+  ['charge', 'retried'],
+])('T.2 with an onDead that reads nothing, a retry of "%s" is %s', async (failing, outcome) => {
+  const id = await start(
+    (ctx) => step(ctx, 'charge').then(() => step(ctx, 'ship')),
+    [failing],
+    true,
+  );
+  expect(await jobs.retry(id)).toBe(outcome);
+});

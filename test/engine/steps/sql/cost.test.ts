@@ -1,0 +1,132 @@
+import { expect, test } from 'vitest';
+
+import { callRow, callSql, callValue } from '../../../../shared/database/call-sql.ts';
+import type { Job } from '../../../../shared/jobs/schemas.ts';
+import type { Sql } from '../../../../shared/lib/ports.ts';
+import { addJob, claimJob } from '../../../support/sql/lease-core.ts';
+import { callStep } from '../../../support/sql/step-calls.ts';
+import { createStepLab } from '../../../support/sql/step-lab.ts';
+
+const lab = await createStepLab();
+const { db } = lab;
+
+const TABLES = ['steps', 'signals', 'children', 'parents_to_wake', 'keyed_events'];
+
+test('D.10 a plain job touches none of the tables of steps', async () => {
+  const { queue } = lab;
+  await lab.configure({ backoff_initial_ms: 0 });
+  const locked = await lab.inTransaction(async (sql) => {
+    const take = () => claimJob(sql, queue);
+    for (let i = 0; i < 4; i += 1) await addJob(sql, { queue });
+    const job = await take();
+    await callRow(sql, 'heartbeat', { ...job, step: 1 });
+    await callRow(sql, 'release', job);
+    await callRow(sql, 'fail', {
+      ...(await take()),
+      error: { code: 'busy', message: 'M.' },
+      class: 'transient',
+    });
+    await lab.kill(await take(), sql);
+    await callRow(sql, 'complete', await take());
+    await callSql(sql, 'complete_batch', { owner: job.owner, reports: [await take()] });
+    await callValue(sql, 'cancel', { job_id: await addJob(sql, { queue }), actor: 'tom' });
+    // A transaction keeps a lock on each table that it has read or written.
+    return await sql.query<{ relname: string }>(
+      'select relname from pg_locks join pg_class c on c.oid = relation where pid = pg_backend_pid()',
+      [],
+    );
+  });
+  expect(locked).toContainEqual({ relname: 'job_state' });
+  expect(locked.filter(({ relname }) => TABLES.includes(relname))).toEqual([]);
+});
+
+test('no call reads the steps, signals or children of other jobs, even with plans from a small database', async () => {
+  await db.pool.query('vacuum analyze');
+  const rowsRead = await lab.inTransaction(async (sql) => {
+    // From the sixth call on, Postgres may keep a plan.
+    for (let i = 0; i < 7; i += 1) await useEverything(sql);
+    for (const rows of [
+      `steps (job_id, name, kind, state, fencing_token, started_at) select gen_random_uuid(), 'a', 'step', 'done', 1, now()`,
+      `signals (job_id, id, name, actor, at, woke) select gen_random_uuid(), gen_random_uuid(), 'go', 'ada', now(), false`,
+      `children select gen_random_uuid(), 1, 1, gen_random_uuid(), true, gen_random_uuid(), 'open'`,
+    ]) {
+      await sql.query(`insert into leasehold.${rows} from generate_series(1, 5000)`, []);
+    }
+    const before = await countRowsRead(sql);
+    await useEverything(sql);
+    return (await countRowsRead(sql)) - before;
+  });
+  expect(rowsRead).toBeGreaterThan(0);
+  expect(rowsRead).toBeLessThan(1000);
+});
+
+test('R.6 events read only their own topic, even with plans from a small database', async () => {
+  await db.pool.query('vacuum analyze');
+  const tables = [...TABLES, 'job_tags', 'job_state', 'jobs'];
+  const events = 100;
+  const rowsRead = await lab.inTransaction(async (sql) => {
+    for (let i = 0; i < 7; i += 1) await useEvents(sql, `paid=${i}`, 1);
+    for (const statement of [
+      `insert into leasehold.keyed_events (id, topic, actor, is_new, at) select gen_random_uuid(), 'other=' || n, 'ada', false, now() + interval '1 hour'`,
+      `insert into leasehold.steps (job_id, name, kind, state, fencing_token, started_at, options)
+       select gen_random_uuid(), 'a', 'signal', 'open', 1, now(), jsonb_build_object('topic', 'other=' || n)`,
+      `select leasehold.enqueue_batch(jsonb_build_array(jsonb_build_object('id', leasehold.new_job_id(), 'queue', 'other', 'type', 't', 'cancel_on', array['other=' || n])), 'test')`,
+    ]) {
+      await sql.query(`${statement} from generate_series(1, 2000) n`, []);
+    }
+    const before = await countRowsRead(sql, tables);
+    await useEvents(sql, 'paid=last', events);
+    return (await countRowsRead(sql, tables)) - before;
+  });
+  expect(rowsRead).toBeGreaterThan(events);
+  expect(rowsRead).toBeLessThan(20 * events);
+});
+
+/** A job that an event has started waits, and this many events wake it. They cancel another job. */
+async function useEvents(sql: Sql, topic: string, count: number): Promise<void> {
+  const { queue } = lab;
+  await addJob(sql, { queue, origin: { event: { type: 't', id: crypto.randomUUID() } } });
+  await addJob(sql, { queue: 'other', cancel_on: [topic] });
+  const wait = async () =>
+    await callRow(sql, 'wait', {
+      ...(await claimJob(sql, queue)),
+      waits: [{ name: topic, kind: 'signal', options: { signals: [topic], topic } }],
+    });
+  expect(await wait()).toMatchObject({ outcome: 'suspended' });
+  const events = Array.from({ length: count }, () => ({ id: crypto.randomUUID(), topic }));
+  await callValue(sql, 'publish_keyed_events', { events, actor: 'ada' });
+  await sql.query('select leasehold.wake_parents()', []);
+  expect(await wait()).toMatchObject({ outcome: 'saved' });
+}
+
+async function useEverything(sql: Sql): Promise<void> {
+  const { queue } = lab;
+  const take = () => claimJob(sql, queue);
+  await addJob(sql, { queue });
+  const job = await take();
+  await sql.query('select from leasehold.load_steps($1, $2, 1)', [job.job_id, job.owner]);
+  await lab.signal(job, { sql });
+  await lab.waitFor(job, { name: 'copy/0/reply', sql });
+  await callStep(sql, job, 'next_iteration', 'copy', 1, null);
+  await lab.spawn(job, [{}, {}], sql);
+  await lab.join(job, 'continue', sql);
+  await callRow(sql, 'complete', await take());
+  const child = await take();
+  await lab.kill(child, sql);
+  await callSql(sql, 'discard', { job_ids: [child.job_id], reason: 'r', actor: 'tom' });
+  await sql.query('select leasehold.wake_parents()', []);
+  await callValue<'get_job', Job | null>(sql, 'get_job', { job_id: job.job_id });
+  await callSql(sql, 'list_children', { job_id: job.job_id, step: 'parts' });
+  await lab.kill(await take(), sql);
+  await lab.retry(job, 'parts', sql);
+  await lab.ask(await take(), sql);
+  await callValue(sql, 'cancel', { job_id: job.job_id, actor: 'tom' });
+}
+
+async function countRowsRead(sql: Sql, tables = TABLES): Promise<number> {
+  const [row] = await sql.query<{ rows: number }>(
+    `select sum(pg_stat_get_xact_tuples_returned(oid))::int as rows from pg_class where relname ~ $1`,
+    [`^(${tables.join('|')})`],
+  );
+  return row?.rows ?? 0;
+}

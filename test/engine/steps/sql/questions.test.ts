@@ -1,0 +1,101 @@
+import { describe, expect, test } from 'vitest';
+
+import { callRow, callValue } from '../../../../shared/database/call-sql.ts';
+import { expireLease } from '../../../support/sql/lease-core.ts';
+import { createStepLab } from '../../../support/sql/step-lab.ts';
+
+const lab = await createStepLab();
+const { db } = lab;
+
+async function askAndClaim({ forever = false } = {}) {
+  const parent = await lab.start({ dedup_key: 'k' });
+  await lab.ask(parent, db.sql, { forever });
+  return { parent, question: await lab.claimAsPerson() };
+}
+
+describe('a question', () => {
+  test('D.15 no worker gets a question, whatever its person does', async () => {
+    const { question } = await askAndClaim({ forever: true });
+    await expect(callRow(db.sql, 'send_back', { ...question, note: 'You.' })).rejects.toThrow(
+      /a question cannot go to a worker/,
+    );
+    expect((await lab.kill(question)).outcome).toBe('lease_lost');
+    await expireLease(db.pool, question.job_id);
+    await expect(lab.claim()).rejects.toThrow(/nothing was due/);
+    await callRow(db.sql, 'release', await lab.claimAsPerson());
+    expect(await lab.retry(question)).toEqual([{ outcome: 'not_dead' }]);
+    expect(await lab.wakes()).toBe(false);
+  });
+
+  test('an answer must be one of the choices, and then reaches the job', async () => {
+    const { question } = await askAndClaim();
+    for (const result of ['maybe', ['yes'], null]) {
+      await expect(callRow(db.sql, 'complete_as_person', { ...question, result })).rejects.toThrow(
+        /result:/,
+      );
+    }
+    await callRow(db.sql, 'complete_as_person', { ...question, result: 'yes' });
+    await lab.wakes();
+    const { result } = await lab.ask(await lab.claim());
+    expect(JSON.parse(result ?? '')).toEqual({ state: 'succeeded', answer: 'yes', by: 'maria' });
+  });
+
+  test('after its timeout, the job waits for the person who has the question', async () => {
+    const { parent, question } = await askAndClaim();
+    expect((await lab.ask(await lab.resumeAfterTimeout(parent))).outcome).toBe('suspended');
+    await callRow(db.sql, 'complete_as_person', { ...question, result: 'yes' });
+    await lab.wakes();
+    expect((await lab.ask(await lab.claim())).result).toContain('yes');
+  });
+
+  test('after its timeout, nobody can take the question, although the job has not resumed yet', async () => {
+    const parent = await lab.start();
+    await lab.ask(parent);
+    await lab.resumeAfterTimeout(parent);
+    await expect(lab.claimAsPerson()).rejects.toThrow('no job needs a person');
+  });
+
+  test('after its timeout, the job stops waiting when the person releases the question', async () => {
+    const { parent, question } = await askAndClaim();
+    await lab.ask(await lab.resumeAfterTimeout(parent));
+    await callRow(db.sql, 'release', question);
+    expect(await lab.wakes()).toBe(true);
+    expect(await lab.ask(await lab.claim())).toMatchObject({ state: 'done', result: null });
+  });
+});
+
+describe('leasehold.withdraw_question and leasehold.drop_children', () => {
+  const ENDS: Record<string, (parent: Awaited<ReturnType<typeof lab.claim>>) => Promise<unknown>> =
+    {
+      'is cancelled': (parent) =>
+        callValue(db.sql, 'cancel', { job_id: parent.job_id, actor: 'tom' }),
+      'stops waiting': async (parent) => await lab.ask(await lab.resumeAfterTimeout(parent)),
+      'succeeds without asking again': async (parent) =>
+        await callRow(db.sql, 'complete', await lab.resumeAfterTimeout(parent)),
+      'is retried from the question': async (parent) => {
+        await lab.kill(await lab.resumeAfterTimeout(parent));
+        await lab.retry(parent, 'approve');
+      },
+    };
+
+  test.each(Object.entries(ENDS))(
+    'D.15 a question is withdrawn when its job %s',
+    async (_, end) => {
+      const { parent, question } = await askAndClaim();
+      await callRow(db.sql, 'release', question);
+      await end(parent);
+      expect(await lab.stateOf(question)).toBe('cancelled');
+    },
+  );
+
+  test('D.15 the person who has a withdrawn question learns of it', async () => {
+    const { parent, question } = await askAndClaim();
+    await callValue(db.sql, 'cancel', { job_id: parent.job_id, actor: 'tom' });
+    expect(await callRow(db.sql, 'heartbeat', { ...question, step: 1 })).toMatchObject({
+      cancel_requested: true,
+    });
+    expect(
+      (await callRow(db.sql, 'complete_as_person', { ...question, result: 'yes' })).outcome,
+    ).toBe('cancelled');
+  });
+});

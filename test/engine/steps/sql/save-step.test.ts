@@ -1,0 +1,227 @@
+import { describe, expect, test } from 'vitest';
+
+import { callRow, callSql, callValue } from '../../../../shared/database/call-sql.ts';
+import type { Job } from '../../../../shared/jobs/schemas.ts';
+import { advanceClock } from '../../../support/clock.ts';
+import { eventTypes, expireLease } from '../../../support/sql/lease-core.ts';
+import { callStep, pause } from '../../../support/sql/step-calls.ts';
+import { createStepLab } from '../../../support/sql/step-lab.ts';
+
+const lab = await createStepLab();
+const { db } = lab;
+
+describe('leasehold.save_step, with leasehold.enter_step, leasehold.write_step and leasehold.to_step_result', () => {
+  test.each(['done', 'failed'])(
+    'D.1 a step that is %s keeps its bytes in every attempt',
+    async (state) => {
+      const result = '{"b": 1.0,  "a": "\\u0000", "n": 12345678901234567890}';
+      const first = await lab.start();
+      expect(await lab.save(first, 'a', state, result)).toEqual({
+        outcome: 'saved',
+        state,
+        result: null,
+      });
+      await expireLease(db.pool, first.job_id);
+      const second = await lab.claim();
+      for (const other of ['done', 'failed', 'retrying', 'begun']) {
+        expect(await lab.save(second, 'a', other)).toEqual({ outcome: 'exists', state, result });
+      }
+      const loaded = await callSql(db.sql, 'load_steps', second);
+      expect(loaded).toMatchObject([{ result }]);
+      expect((await lab.waitFor(second, { name: 'a' })).outcome).toBe('step_changed');
+    },
+  );
+
+  test.each(['has expired', 'was taken over', 'is from before a sleep'])(
+    'D.2 S1.4 a lease that %s records nothing and starts no child',
+    async (how) => {
+      const old = await lab.start();
+      if (how === 'is from before a sleep') {
+        await callStep(db.sql, old, 'wait', 'nap', 'sleep', 60_000);
+        await lab.resumeAfterTimeout(old);
+      } else {
+        await expireLease(db.pool, old.job_id);
+        if (how === 'was taken over') await lab.claim();
+      }
+      const before = await lab.snapshot(old);
+      expect((await lab.save(old, 'a')).outcome).toBe('lease_lost');
+      expect((await lab.spawn(old, [{}])).outcome).toBe('lease_lost');
+      expect((await callStep(db.sql, old, 'next_iteration', 'copy', 1, '1')).outcome).toBe(
+        'lease_lost',
+      );
+      await lab.ask(old);
+      await pause(db.sql, old);
+      expect(await lab.snapshot(old)).toEqual(before);
+    },
+  );
+
+  test('D.13 B.3 calls that come again or late change nothing', async () => {
+    const job = await lab.start();
+    const calls = [
+      () => lab.save(job, 'a', 'begun'),
+      () => callStep(db.sql, job, 'save_step', 'a', 'retrying', null, 1),
+      () => lab.save(job, 'a', 'begun', '{}', 1),
+      () => lab.save(job, 'a'),
+      () => lab.save(job, 'copy/0/inner/0/read'),
+      () => callStep(db.sql, job, 'next_iteration', 'copy/0/inner', 1, null),
+      () => callStep(db.sql, job, 'wait', 'copy/0/nap', 'sleep', 0),
+      () => callStep(db.sql, job, 'next_iteration', 'copy', 1, '500'),
+      () => callStep(db.sql, job, 'next_iteration', 'copy', 2, '1000'),
+      () => lab.spawn(job, [{}]),
+      () => lab.ask(job),
+    ];
+    for (const [index, call] of calls.entries()) {
+      await call();
+      const before = await lab.snapshot(job);
+      for (const late of calls.slice(0, index + 1)) await late();
+      expect(await lab.snapshot(job)).toEqual(before);
+    }
+    expect(await lab.steps(job)).toEqual(['a done', 'copy open', 'parts done', 'approve open']);
+  });
+
+  test.each([
+    ['done', 'pending'],
+    ['begun', 'dead'],
+    ['retrying', 'dead'],
+  ])(
+    'only progress gives back the attempts and leasehold.retry_budget: after %s, the job is %s',
+    async (state, outcome) => {
+      const { job_id: jobId } = await lab.start({ max_attempts: 2, retry_budget_seconds: 40 });
+      await expireLease(db.pool, jobId);
+      const last = await lab.claim();
+      await advanceClock(db.pool, '11 s');
+      await lab.save(last, 'a', state);
+      const error = { code: 'busy', message: 'M.' };
+      expect(await callRow(db.sql, 'fail', { ...last, error, class: 'transient' })).toMatchObject({
+        outcome,
+      });
+    },
+  );
+
+  test('a job has at most 1,000 steps, and leasehold.next_iteration makes room again', async () => {
+    const job = await lab.start();
+    await db.pool.query(
+      `select leasehold.save_step($1, $2, 1, 'copy/0/' || i, 'done') from generate_series(1, 999) i`,
+      [job.job_id, job.owner],
+    );
+    expect((await lab.save(job, 'copy/0/last', 'begun')).outcome).toBe('saved');
+    expect((await lab.save(job, 'more')).outcome).toBe('too_many_steps');
+    expect((await lab.save(job, 'copy/0/last')).outcome).toBe('saved');
+    await callStep(db.sql, job, 'next_iteration', 'copy', 1, '1');
+    expect((await lab.save(job, 'more')).outcome).toBe('saved');
+  });
+
+  test('R.8 a result has at most 4 MiB, all results 32 MiB, and a name 500 characters', async () => {
+    const job = await lab.start();
+    const large = JSON.stringify('x'.repeat(2 ** 22 - 2));
+    await expect(lab.save(job, 'a', 'done', `${large} `)).rejects.toThrow(/result: give at most/);
+    for (const name of '12345678')
+      expect((await lab.save(job, name, 'done', large)).outcome).toBe('saved');
+    expect((await lab.save(job, 'e')).outcome).toBe('too_many_steps');
+    for (const name of ['', 'k'.repeat(501), 'a\u0001'])
+      await expect(lab.save(job, name)).rejects.toThrow(/name: give/);
+  });
+});
+
+test('R.8 leasehold.get_job does not read the results that it leaves out', async () => {
+  const { job_id, owner, fencing_token } = await lab.start();
+  await db.pool.query(
+    `select leasehold.save_step($1, $2, $3, n::text, 'done', (select to_json(string_agg(md5(i::text), ''))::text from generate_series(1, 31000) i))
+     from generate_series(1, 32) n`,
+    [job_id, owner, fencing_token],
+  );
+  const { rows } = await db.pool.query<{ 'QUERY PLAN': [{ Plan: Record<string, number> }] }>(
+    'explain (analyze, buffers, format json) select leasehold.get_job($1)',
+    [job_id],
+  );
+  const plan = rows[0]?.['QUERY PLAN'][0].Plan;
+  // The results fill 4,000 pages. A new connection also reads about 1,200 of the catalogue.
+  expect(Number(plan?.['Shared Hit Blocks']) + Number(plan?.['Shared Read Blocks'])).toBeLessThan(
+    3000,
+  );
+});
+
+describe('a step with a check, as leasehold.get_job shows it', () => {
+  test.each([
+    [true, 'done'],
+    [false, 'retrying'],
+  ])(
+    'S1.12 it is uncertain after a crash, until a person decides (happened: %s)',
+    async (happened, state) => {
+      const job = await lab.start();
+      const steps = async () =>
+        (await callValue<'get_job', Job | null>(db.sql, 'get_job', { job_id: job.job_id }))?.steps;
+      const decision = {
+        job_id: job.job_id,
+        name: 'charge',
+        happened,
+        result: JSON.stringify('seen'),
+        actor: 'maria',
+      };
+      await lab.save(job, 'charge', 'begun');
+      expect(await steps()).toMatchObject([{ state: 'running' }]);
+      expect(await callValue(db.sql, 'resolve_step', decision)).toBe('running');
+      await expireLease(db.pool, job.job_id);
+      expect(await steps()).toMatchObject([{ state: 'uncertain' }]);
+      expect(await callValue(db.sql, 'resolve_step', decision)).toBe('resolved');
+      expect(await callValue(db.sql, 'resolve_step', decision)).toBe('resolved');
+      expect(await callValue(db.sql, 'resolve_step', { ...decision, happened: !happened })).toBe(
+        'known',
+      );
+      expect(await callValue(db.sql, 'resolve_step', { ...decision, name: 'other' })).toBe(
+        'not_found',
+      );
+      expect(await steps()).toMatchObject([{ state }]);
+      expect(await eventTypes(db.pool, job.job_id)).toEqual([
+        'created',
+        'claimed',
+        'step',
+        'step_resolved',
+      ]);
+    },
+  );
+});
+
+describe('the steps of a job that a person retries', () => {
+  test.each([
+    [null, [], ['a done', 'b done', 'charge begun', 'parts done']],
+    [null, ['caught'], ['a done', 'caught failed', 'b done', 'charge begun', 'parts done']],
+    [
+      null,
+      ['caught', 'charge'],
+      ['a done', 'caught failed', 'b done', 'charge failed', 'parts done'],
+    ],
+    ['b', [], ['a done', 'charge begun']],
+    ['b', ['caught', 'charge'], ['a done', 'caught failed', 'charge begun']],
+  ])(
+    'T.2 a retry from the step %s keeps the errors of %j, and each step that may have happened',
+    async (from, names, left) => {
+      const job = await lab.start();
+      await lab.save(job, 'a');
+      await lab.save(job, 'caught', 'failed');
+      await lab.save(job, 'b');
+      await lab.save(job, 'charge', 'begun');
+      await lab.save(job, 'charge', 'failed');
+      await lab.spawn(job, [{}]);
+      await callRow(db.sql, 'keep_errors', { ...job, names });
+      await callRow(db.sql, 'fail', { ...job, error: {}, class: 'permanent' });
+      await expect(lab.retry(job, 'typo')).rejects.toThrow(/from_step: the job has no step/);
+      await lab.retry(job, from);
+      expect(await lab.steps(job)).toEqual(left);
+      expect(
+        await lab.value('select state from leasehold.children where parent_id = $1', job.job_id),
+      ).toBe(from === null ? 'open' : 'detached');
+    },
+  );
+
+  test('a person can send a job back from a step, but cannot record one', async () => {
+    await lab.configure({ on_exhausted: 'escalate' });
+    const job = await lab.start();
+    for (const name of 'abc') await lab.save(job, name);
+    await lab.kill(job);
+    const lease = await lab.claimAsPerson();
+    expect((await lab.save(lease, 'd')).outcome).toBe('lease_lost');
+    await callRow(db.sql, 'send_back', { ...lease, note: 'Again.', from_step: 'b' });
+    expect(await lab.steps(job)).toEqual(['a done']);
+  });
+});

@@ -1,0 +1,68 @@
+import { afterAll, beforeEach } from 'vitest';
+import type { Overrides } from '../../../api/support/app-harness.ts';
+import { PermanentError, defineJob, unchecked } from '../../../../functions/package/index.ts';
+import type { EnqueueOptions, JobContext } from '../../../../functions/package/index.ts';
+import { advanceAllClocksTo } from '../../../support/clock.ts';
+import { createJobsHarness } from '../../transaction/support/jobs-harness.ts';
+import { ManualClock } from '../../../support/manual-clock.ts';
+
+export type Script = (ctx: JobContext) => unknown;
+
+/** Doubles a number, and dies of a negative one. */
+export const double = defineJob({
+  type: 'double',
+  schema: unchecked<number>(),
+  run: ({ payload }) => {
+    if (payload < 0) throw new PermanentError('negative', 'Too small.');
+    return payload * 2;
+  },
+});
+
+/** An app over a real database, with one job whose handler the test writes. The test starts each attempt. */
+export async function createStepsHarness() {
+  let script: Script;
+  const flow = defineJob({ type: 'flow', maxAttempts: 50, run: (_job, ctx) => script(ctx) });
+  /** What `onError` got. */
+  const errors: unknown[] = [];
+  const harness = await createJobsHarness([flow, double], (error) => void errors.push(error));
+  const { pool, sql } = harness.app.database;
+  afterAll(() => harness.app.close());
+  beforeEach(async () => {
+    await harness.wakeUps();
+    harness.app.http.endpoint.faults.clear();
+    errors.length = 0;
+    await pool.query('delete from leasehold.job_state');
+  });
+  // With a clock that stands still, jobs are short on any machine.
+  const run = async (overrides?: Overrides) =>
+    (await harness.work('flow', { clock: new ManualClock(Date.now()), ...overrides })).body;
+  /** Lets the backoff, sleep or timeout of the job pass, and runs it. */
+  const runLater = async (overrides?: Overrides) => {
+    await advanceAllClocksTo(
+      pool,
+      `select run_at from leasehold.job_state where queue = 'flow' and lane between 1 and 4 union all select now()`,
+    );
+    return await run(overrides);
+  };
+  return {
+    ...harness,
+    pool,
+    sql,
+    errors,
+    /** Runs the job if it is due. */
+    run,
+    add: async (handler: Script, options?: EnqueueOptions) => {
+      script = handler;
+      return (await harness.jobs.enqueue(flow, undefined, options)).id;
+    },
+    runLater,
+    /** Runs the job whenever it is due, until it has ended. Returns the outcomes of its attempts. */
+    runToEnd: async (most = 20, overrides?: Overrides) => {
+      const outcomes: unknown[] = [];
+      do outcomes.push((await runLater(overrides))['outcome']);
+      while (outcomes.length < most && /retrying|suspended|snoozed/.test(String(outcomes.at(-1))));
+      return outcomes;
+    },
+    resultOf: async (id: string) => (await harness.jobs.get(id))?.result,
+  };
+}

@@ -1,0 +1,71 @@
+/** Steps against the lease and the time limit, with a fake database and a clock that the test moves. */
+import { expect, test, vi } from 'vitest';
+
+import { createMemorySteps } from '../../../functions/testing/memory-steps.ts';
+import { TransientError } from '../../../shared/jobs/errors.ts';
+import type { StepStore } from '../../../shared/leases/store.ts';
+import { scriptedRun } from '../../support/scripted-run.ts';
+
+function store(): StepStore {
+  const job = { id: 'job', queue: 'flow', type: 'flow', payload: null };
+  return createMemorySteps(job, {}, [], (step, save) => ({
+    ...save(step),
+    lease_remaining_ms: '30000',
+  }));
+}
+
+/** Runs steps of these lengths in a function that has 100 seconds. */
+async function runSteps(seconds: readonly number[]) {
+  const run = scriptedRun();
+  let begun = 0;
+  const ending = run.start(
+    async (ctx) => {
+      for (const length of seconds) {
+        await ctx.step(`step ${begun}`, () => {
+          begun += 1;
+          return run.time.timer.sleep(length * 1000, ctx.signal);
+        });
+      }
+    },
+    { steps: store(), invocationMs: 100_000 },
+  );
+  await run.time.advance(0);
+  await vi.dynamicImportSettled();
+  await run.time.advance(100_000);
+  return { ...(await ending), begun, heartbeats: run.calls.heartbeat.length };
+}
+
+test('steps renew the lease, and none begins after half of the time', async () => {
+  expect(await runSteps(Array.from({ length: 20 }, () => 8))).toMatchObject({
+    outcome: 'suspended',
+    begun: 7,
+    heartbeats: 0,
+  });
+});
+
+test('T.1 a step that reaches the time limit has failed, also if others have used some of the time', async () => {
+  for (const seconds of [[40, 70], [110]])
+    expect(await runSteps(seconds)).toMatchObject({ code: 'run_deadline_exceeded' });
+});
+
+test('a worker without a store for steps says so', async () => {
+  expect(await scriptedRun().start((ctx) => ctx.step('a', () => 1))).toMatchObject({
+    code: 'invalid_step',
+  });
+});
+
+test('the error of a step is reported, also if a step beside it hangs until the time limit', async () => {
+  const run = scriptedRun();
+  const ending = run.start(
+    (ctx) =>
+      Promise.all([
+        ctx.step('hangs', () => new Promise(() => undefined)),
+        ctx.step('fails', () => Promise.reject(new TransientError('away', 'No answer.'))),
+      ]),
+    { steps: store(), invocationMs: 100_000 },
+  );
+  await run.time.advance(0);
+  await vi.dynamicImportSettled();
+  await run.time.advance(100_000);
+  expect(await ending).toMatchObject({ code: 'away' });
+});

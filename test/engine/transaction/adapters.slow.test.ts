@@ -1,0 +1,305 @@
+/** The same promises must hold with every supported database library. */
+import { inspect } from 'node:util';
+import type pg from 'pg';
+import { uuidv7 } from 'uuidv7';
+import { afterAll, beforeAll, beforeEach, describe, expect, test } from 'vitest';
+
+import { callValue } from '../../../shared/database/call-sql.ts';
+import { resultRows, toAdapter } from '../../../shared/database/adapters.ts';
+import type { JobContext } from '../../../shared/handlers/context.ts';
+import { defineJob } from '../../../shared/handlers/define-job.ts';
+import type { JsonValue } from '../../../shared/lib/json.ts';
+import { unchecked } from '../../../shared/lib/standard-schema.ts';
+import type { OutboxEventDetails } from '../../../shared/api/outbox.ts';
+import { newEvent, toPublishArgs } from '../outbox/support/outbox.ts';
+import { expireLease } from '../../support/sql/lease-core.ts';
+import { DRIVERS } from './support/drivers.ts';
+import type { Driver, OpenForJobs } from './support/drivers.ts';
+import { createJobsHarness } from './support/jobs-harness.ts';
+import type { JobsHarness } from './support/jobs-harness.ts';
+import { createNotes, notes } from './support/notes.ts';
+
+/** Values that some drivers encode in their own way. */
+const PAYLOADS: readonly JsonValue[] = [
+  [],
+  [1, 'two', null, [3, [4]]],
+  ['{"a": 1}', '{1,2}'],
+  { list: [], nested: { list: [[]] } },
+  '1',
+  '"quoted"',
+  '{"looks": "like json"}',
+  '2026-11-30T08:00:00.000Z',
+  null,
+  true,
+  0,
+  'ünïcödé 🚀 \\ \' " $1 \t\n',
+];
+
+const SERIALIZABLE: Record<string, unknown> = {
+  postgres: 'isolation level serializable',
+  Prisma: { isolationLevel: 'Serializable' },
+  TypeORM: 'SERIALIZABLE',
+};
+
+const send = defineJob({
+  type: 'email.send',
+  schema: unchecked<JsonValue>(),
+  run: () => undefined,
+});
+/** Replaced by each test that runs a job. */
+let handle: (context: JobContext) => unknown;
+const ship = defineJob({ type: 'ship', run: (_job, context) => handle(context) });
+
+let harness: JobsHarness;
+beforeAll(async () => {
+  harness = await createJobsHarness([send, ship]);
+  const { pool } = harness.app.database;
+  await createNotes(pool);
+  // The commit itself fails on two equal notes.
+  await pool.query('alter table notes add unique (note) deferrable initially deferred');
+});
+beforeEach(async () => {
+  await harness.app.database.pool.query('truncate notes');
+  await harness.wakeUps();
+});
+afterAll(() => harness.app.close());
+
+describe.each(Object.entries(DRIVERS))('%s', (name, connect) => {
+  let driver: Driver;
+  beforeAll(async () => {
+    driver = await connect(harness.app.database.pgUrl);
+  });
+  afterAll(() => driver.close());
+
+  test('a job and a row of the caller are committed together, and then the job is started', async () => {
+    const { app, jobs } = harness;
+    const added = await driver.save(jobs, async ({ enqueue, write }) => {
+      await write('order');
+      const job = await enqueue(send, { to: 'ada' }, { maxAttempts: 7, tags: ['a', 'b'] });
+      expect(await harness.stored(job.id)).toBeNull();
+      await app.backgroundDone();
+      expect(app.launched).toEqual([]);
+      return job;
+    });
+    expect(await harness.wakeUps()).toEqual([0]);
+    const stored = await harness.stored(added.id);
+    expect(stored).toMatchObject({
+      state: 'pending',
+      created_by: 'app',
+      payload: { to: 'ada' },
+      max_attempts: 7,
+      tags: ['a', 'b'],
+    });
+    expect(added).toEqual({
+      id: added.id,
+      outcome: 'created',
+      runAt: new Date(stored?.run_at ?? ''),
+    });
+    expect(await notes(app.database.pool)).toEqual(['order']);
+  });
+
+  test('S4.1 an event and a row of the caller are committed together', async () => {
+    const { app, jobs } = harness;
+    const event = newEvent({
+      aggregateId: uuidv7(),
+      payload: [[], '1', { 'ünï $1': [null, '{1,2}'] }],
+      schemaVersion: 3,
+      headers: { traceparent: '00-a' },
+      occurredAt: '2026-01-02T03:04:05.678Z',
+    });
+    const appended = await driver.save(jobs, async ({ publish, write }) => {
+      await write('order');
+      return await publish(...toPublishArgs(event));
+    });
+    const stored: OutboxEventDetails | null = await callValue(
+      app.database.sql,
+      'get_outbox_event',
+      { event_id: event.id },
+    );
+    expect(stored).toMatchObject({
+      payload: event.payload,
+      schema_version: 3,
+      headers: { traceparent: '00-a' },
+      occurred_at: '2026-01-02T03:04:05.678Z',
+      created_by: 'app',
+    });
+    expect(appended).toEqual({
+      id: event.id,
+      jobs: [],
+      outbox: { outcome: 'appended', version: 1 },
+    });
+    expect(await notes(app.database.pool)).toEqual(['order']);
+  });
+
+  test.each(['the callback', 'a refused job', 'the commit itself'])(
+    'after an error of %s nothing exists',
+    async (fault) => {
+      const { app, jobs } = harness;
+      const [id, event] = [uuidv7(), newEvent({ aggregateId: uuidv7() })];
+      const failing = driver.save(jobs, async ({ enqueue, publish, write }) => {
+        await write('order');
+        await publish(...toPublishArgs(event));
+        await enqueue(send, null, { id });
+        if (fault === 'the callback') throw new Error('no stock');
+        if (fault === 'a refused job') await enqueue(send, null, { orderingKey: '' });
+        else await write('order');
+      });
+      const error: unknown = await failing.catch((thrown: unknown) => thrown);
+      const expected = { 'the callback': 'no stock', 'a refused job': 'ordering_key' }[fault];
+      expect(inspect(error, { depth: 6 })).toContain(expected ?? 'notes_note_key');
+      expect(await harness.stored(id)).toBeNull();
+      expect(
+        await callValue(app.database.sql, 'get_outbox_event', { event_id: event.id }),
+      ).toBeNull();
+      expect(await notes(app.database.pool)).toEqual([]);
+      // After a failed commit the outcome is unknown, so the service looks for the job.
+      expect(await harness.wakeUps()).toHaveLength(fault === 'the commit itself' ? 1 : 0);
+    },
+  );
+
+  describe.each<[string, (open: OpenForJobs) => Promise<void>]>([
+    [
+      'has caught a database error',
+      ({ execute }) => execute('select 1 / 0').catch(() => undefined),
+    ],
+    ['has ended the transaction', ({ execute }) => execute('rollback')],
+    ['is in another transaction', ({ execute }) => execute('rollback and chain')],
+  ])('if the callback %s', (_fault, breakTransaction) => {
+    const ENDED = {
+      code: 'database_error',
+      message: expect.stringContaining('rolled back') as string,
+    };
+    const run = async (open: OpenForJobs): Promise<void> => {
+      await open.write('order');
+      await breakTransaction(open);
+    };
+
+    test('`enqueue` and `publish` throw, and write nothing', async () => {
+      const [id, event] = [uuidv7(), newEvent({ aggregateId: uuidv7() })];
+      const errors: unknown[] = [];
+      const failing = driver.save(harness.jobs, async (open) => {
+        await run(open);
+        await open.enqueue(send, null, { id }).catch((error: unknown) => errors.push(error));
+        await open.publish(...toPublishArgs(event)).catch((error: unknown) => errors.push(error));
+      });
+      await expect(failing).rejects.toMatchObject(ENDED);
+      expect(errors).toMatchObject([ENDED, ENDED]);
+      expect(await harness.stored(id)).toBeNull();
+      expect(
+        await callValue(harness.app.database.sql, 'get_outbox_event', { event_id: event.id }),
+      ).toBeNull();
+    });
+
+    test('the transaction and the inbox throw, although no call of ours follows', async () => {
+      await expect(driver.save(harness.jobs, run)).rejects.toMatchObject(ENDED);
+      await expect(driver.receive(uuidv7(), run)).rejects.toMatchObject(ENDED);
+    });
+
+    test.each(['finish', 'step'] as const)('`%s` records no success', async (call) => {
+      const { id } = await harness.jobs.enqueue(ship, undefined, { maxAttempts: 1 });
+      handle = (context) => driver[call](context, run);
+      await harness.work('ship');
+      expect(await harness.stored(id)).toMatchObject({ state: 'dead' });
+    });
+  });
+
+  test('the callback can choose the isolation level, and recover with a savepoint', async () => {
+    const { id } = await driver.save(harness.jobs, async ({ enqueue, execute }) => {
+      await execute('set transaction isolation level serializable');
+      await execute('savepoint mine');
+      // Postgres.js fails its transaction after any error, unless its own `savepoint` is used.
+      if (!/postgres/.test(name)) await execute('select 1 / 0').catch(() => undefined);
+      await execute('rollback to mine');
+      return await enqueue(send, null);
+    });
+    expect(await harness.stored(id)).toMatchObject({ state: 'pending' });
+  });
+
+  test('N.1 `transaction`, `finish` and a step pass the options of the library on', async () => {
+    const db = driver.db as pg.Pool;
+    const options = (SERIALIZABLE[name.split(' ')[0]!] ?? {
+      isolationLevel: 'serializable',
+    }) as never;
+    const levels: unknown[] = [];
+    const run = async (tx: unknown): Promise<void> => {
+      const text = `select current_setting('transaction_isolation') as level`;
+      levels.push(
+        resultRows(await toAdapter(tx).run({ text, values: [] }), ['level'])[0]?.text('level'),
+      );
+    };
+    await harness.jobs.transaction(db, run, options);
+    const { id } = await harness.jobs.enqueue(ship);
+    handle = async (context) => {
+      await context.transaction('step', db, run, { transaction: options });
+      await context.finish(db, run, options);
+    };
+    await harness.work('ship');
+    expect(levels).toEqual(Array(3).fill('serializable'));
+    expect(await harness.stored(id)).toMatchObject({ state: 'succeeded', result: null });
+  });
+
+  test('a call without await still belongs to the transaction', async () => {
+    const { jobs } = harness;
+    const [kept, lost] = [uuidv7(), uuidv7()];
+    await driver.save(jobs, async ({ enqueue, write }) => {
+      void enqueue(send, null, { id: kept });
+      await write('order');
+    });
+    expect(await harness.stored(kept)).toMatchObject({ state: 'pending' });
+    let late: Promise<unknown> | undefined;
+    const failing = driver.save(jobs, async ({ enqueue }) => {
+      late = enqueue(send, null, { id: lost });
+      throw new Error('no stock');
+    });
+    await expect(failing).rejects.toThrow('no stock');
+    await late?.catch(() => undefined);
+    expect(await harness.stored(lost)).toBeNull();
+  });
+
+  test('JSON arrives unchanged, including lists and texts that look like JSON', async () => {
+    const ids = await driver.save(harness.jobs, async ({ enqueue }) => {
+      const added: string[] = [];
+      for (const payload of PAYLOADS) added.push((await enqueue(send, payload)).id);
+      return added;
+    });
+    const { rows } = await harness.app.database.pool.query<{ payload: string }>(
+      `select j.payload::text from leasehold.jobs j
+       join unnest($1::uuid[]) with ordinality i (id, ord) on i.id = j.id order by i.ord`,
+      [ids],
+    );
+    expect(rows.map(({ payload }) => JSON.parse(payload) as JsonValue)).toEqual(PAYLOADS);
+  });
+
+  test('a job finishes together with its changes and its next job', async () => {
+    const { app, jobs } = harness;
+    const { id } = await jobs.enqueue(ship);
+    const next = uuidv7();
+    handle = async (context) => {
+      await driver.finish(context, async ({ enqueue, write }) => {
+        await write('shipped');
+        await enqueue(send, null, { id: next });
+        return ['a', ['b'], '1'];
+      });
+      return 'not stored';
+    };
+    expect((await harness.work('ship')).body).toMatchObject({ outcome: 'succeeded' });
+    expect(await harness.stored(id)).toMatchObject({
+      state: 'succeeded',
+      result: ['a', ['b'], '1'],
+    });
+    expect(await harness.stored(next)).toMatchObject({ state: 'pending' });
+    expect(await notes(app.database.pool)).toEqual(['shipped']);
+  });
+
+  test('a job that lost its lease saves nothing', async () => {
+    const { app, jobs } = harness;
+    const { id } = await jobs.enqueue(ship);
+    handle = async (context) => {
+      await expireLease(app.database.pool, id);
+      await driver.finish(context, ({ write }) => write('late'));
+    };
+    expect((await harness.work('ship')).body).toMatchObject({ outcome: 'lease_lost' });
+    expect(await notes(app.database.pool)).toEqual([]);
+    expect(await jobs.cancel(id)).toBe('cancelled');
+  });
+});

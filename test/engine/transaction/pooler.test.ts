@@ -1,0 +1,69 @@
+import pg from 'pg';
+import postgres from 'postgres';
+import { afterAll, beforeAll, beforeEach, describe, expect, test } from 'vitest';
+import { defineJob } from '../../../shared/handlers/define-job.ts';
+import { createJobsHarness, type JobsHarness } from './support/jobs-harness.ts';
+import { createNotes, notes } from './support/notes.ts';
+import { testServer } from '../../support/server.ts';
+
+const CLIENTS = 20;
+const ROUNDS = Array.from({ length: CLIENTS * 5 }, (_, round) => `round ${round}`);
+const send = defineJob({ type: 'email.send' });
+
+let harness: JobsHarness;
+beforeAll(async () => {
+  harness = await createJobsHarness([send]);
+  await createNotes(harness.app.database.pool);
+});
+beforeEach(() => harness.app.database.pool.query('truncate notes, leasehold.jobs cascade'));
+afterAll(() => harness.app.close());
+
+describe.runIf(testServer().pooler !== undefined)('behind PgBouncer in transaction mode', () => {
+  const address = (): { host: string; port: number; user: string; database: string } => ({
+    host: '',
+    port: 0,
+    ...testServer().pooler,
+    user: testServer().user,
+    database: harness.app.database.name,
+  });
+
+  test('postgres (Postgres.js) adds jobs with prepared statements off', async () => {
+    const sql = postgres({ ...address(), prepare: false, max: CLIENTS });
+    const added = await Promise.all(
+      ROUNDS.map((note) =>
+        harness.jobs.transaction(sql, async (tx, enqueue) => {
+          await tx`insert into notes (note) values (${note})`;
+          return await enqueue(send);
+        }),
+      ),
+    );
+    await sql.end();
+    expect(await saved()).toEqual({
+      notes: ROUNDS.toSorted(),
+      ids: added.map(({ id }) => id).toSorted(),
+    });
+  });
+
+  test('pg adds jobs', async () => {
+    const pool = new pg.Pool({ ...address(), max: CLIENTS });
+    const added = await Promise.all(
+      ROUNDS.map((note) =>
+        harness.jobs.transaction(pool, async (tx, enqueue) => {
+          await tx.query('insert into notes (note) values ($1)', [note]);
+          return await enqueue(send);
+        }),
+      ),
+    );
+    await pool.end();
+    expect(await saved()).toEqual({
+      notes: ROUNDS.toSorted(),
+      ids: added.map(({ id }) => id).toSorted(),
+    });
+  });
+});
+
+async function saved(): Promise<{ notes: string[]; ids: string[] }> {
+  const { pool } = harness.app.database;
+  const { rows } = await pool.query<{ id: string }>('select id from leasehold.jobs order by id');
+  return { notes: (await notes(pool)).toSorted(), ids: rows.map(({ id }) => id) };
+}

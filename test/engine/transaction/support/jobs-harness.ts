@@ -1,0 +1,87 @@
+import type { HttpDeps } from '../../../../functions/http/route.ts';
+import { createJobHooks, createJobs } from '../../../../functions/app/jobs.ts';
+import type { Jobs } from '../../../../functions/app/jobs.ts';
+import { callValue } from '../../../../shared/database/call-sql.ts';
+import type { JobContext, OnError } from '../../../../shared/handlers/context.ts';
+import type { Job } from '../../../../shared/handlers/define-job.ts';
+import { createRegistry } from '../../../../shared/handlers/registry.ts';
+import type { Job as JobDocument } from '../../../../shared/jobs/schemas.ts';
+import { createAppHarness } from '../../../api/support/app-harness.ts';
+import type { Answer, AppHarness, Overrides } from '../../../api/support/app-harness.ts';
+import { toContextLease } from '../../../support/sql/lease-core.ts';
+import type { HeldLease } from './held-lease.ts';
+
+/** What `leasehold()` returns, over a real database. Wake-ups are recorded, and start nothing. */
+export interface JobsHarness {
+  readonly app: AppHarness;
+  readonly jobs: Jobs;
+  /** A job with everything that the database knows about it. */
+  stored(id: string): Promise<JobDocument | null>;
+  /**
+   * For each wake-up since the last call: how many of today's jobs another connection could not see yet when it was sent. So
+   * `[0]` is one wake-up after the commit.
+   */
+  wakeUps(): Promise<number[]>;
+  /** Runs the next job of a queue, as the service does. */
+  work(queue: string, overrides?: Overrides): Promise<Answer>;
+  /** What a job with this lease gets to finish itself. */
+  holderOf(lease: HeldLease): Pick<JobContext, 'finish'>;
+}
+
+export async function createJobsHarness(
+  list: readonly Job[],
+  onError: OnError = () => undefined,
+): Promise<JobsHarness> {
+  const app = await createAppHarness({ jobs: list });
+  const leases = new WeakMap<HeldLease, JobContext['lease']>();
+  const seen: Promise<number>[] = [];
+  const countJobs = async (): Promise<number> => {
+    const { rows } = await app.database.pool.query<{ n: number }>(
+      'select count(*)::int as n from leasehold.job_state',
+    );
+    return rows[0]?.n ?? 0;
+  };
+  const ports = { deps: async (): Promise<HttpDeps> => createDeps() };
+  const jobs = createJobs(ports);
+  const hooks = createJobHooks({ ...ports, env: {} });
+  const handlers = createRegistry(list, { ...hooks, handlerLog: app.log, onError });
+  const record = async (): Promise<void> => void seen.push(countJobs());
+  const createDeps = (overrides: Overrides = {}) =>
+    app.deps({
+      handlers,
+      ...overrides,
+      platform: { launch: record, wakeAt: record, ...overrides.platform },
+    });
+  return {
+    app,
+    jobs,
+    stored: async (jobId) =>
+      await callValue<'get_job', JobDocument | null>(app.database.sql, 'get_job', {
+        job_id: jobId,
+      }),
+    wakeUps: async () => {
+      await app.backgroundDone();
+      const then = await Promise.all(seen.splice(0));
+      const now = await countJobs();
+      return then.map((count) => now - count);
+    },
+    work: async (queue, overrides) =>
+      await app.callApp(
+        { deps: createDeps(overrides) },
+        await app.request('POST', '/v1/work', { body: { queue } }),
+      ),
+    holderOf: (held) => {
+      // An attempt has one lease, however often it calls `finish`.
+      const lease = leases.get(held) ?? toContextLease(held);
+      leases.set(held, lease);
+      const extend = hooks.extendContext as NonNullable<typeof hooks.extendContext>;
+      return extend(
+        { lease, attempt: 1 } as unknown as JobContext,
+        () => undefined,
+        () => undefined,
+        (work) => work,
+        () => undefined,
+      );
+    },
+  };
+}

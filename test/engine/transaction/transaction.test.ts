@@ -1,0 +1,151 @@
+/** What `jobs.transaction` does when its caller makes a mistake, or when the connection breaks. */
+import { neon } from '@neondatabase/serverless';
+import { drizzle as drizzleOverHttp } from 'drizzle-orm/neon-http';
+import { uuidv7 } from 'uuidv7';
+import { afterAll, beforeAll, beforeEach, describe, expect, test } from 'vitest';
+import { z } from 'zod';
+import { defineJob } from '../../../shared/handlers/define-job.ts';
+import type { Enqueue } from '../../../shared/jobs/enqueue.ts';
+import { createTestDatabase, type TestDatabase } from '../../support/database.ts';
+import { openDriver } from './support/drivers.ts';
+import { faultyPool } from './support/faulty-pool.ts';
+import { createJobsHarness, type JobsHarness } from './support/jobs-harness.ts';
+import { createNotes, notes } from './support/notes.ts';
+
+const send = defineJob({
+  type: 'email.send',
+  schema: z.object({ to: z.string() }),
+  run: () => undefined,
+});
+const ADA = { to: 'ada' };
+
+let harness: JobsHarness;
+let db: TestDatabase;
+beforeAll(async () => {
+  harness = await createJobsHarness([send]);
+  db = harness.app.database;
+  await createNotes(db.pool);
+});
+beforeEach(async () => {
+  await db.pool.query('truncate notes');
+  await harness.wakeUps();
+});
+afterAll(() => harness.app.close());
+
+test('a payload that does not fit its schema rolls everything back', async () => {
+  const failing = harness.jobs.transaction(db.pool, async (tx, enqueue) => {
+    await tx.query(`insert into notes (note) values ('order')`);
+    await enqueue(send, { to: 7 } as unknown as typeof ADA);
+  });
+  await expect(failing).rejects.toMatchObject({
+    code: 'invalid_request',
+    problems: [{ path: 'payload.to' }],
+  });
+  expect(await notes(db.pool)).toEqual([]);
+});
+
+test('a call after the end is refused', async () => {
+  let late: Enqueue | undefined;
+  await harness.jobs.transaction(db.pool, async (_tx, enqueue) => {
+    late = enqueue;
+  });
+  await expect(late?.(send, ADA)).rejects.toThrow('This transaction has ended');
+  expect(await harness.wakeUps()).toEqual([]);
+});
+
+test('calls that follow each other without await all belong to the transaction', async () => {
+  const ids = [uuidv7(), uuidv7(), uuidv7()];
+  await harness.jobs.transaction(db.pool, async (_tx, enqueue) => {
+    void (async () => {
+      for (const id of ids) await enqueue(send, ADA, { id });
+    })();
+  });
+  const states = await Promise.all(ids.map(async (id) => (await harness.stored(id))?.state));
+  expect(states).toEqual(['pending', 'pending', 'pending']);
+  expect(await harness.wakeUps()).toEqual([0]);
+});
+
+test('an error that the callback has caught is reported at the end, because Postgres rolls back', async () => {
+  const id = uuidv7();
+  const failing = harness.jobs.transaction(db.pool, async (tx, enqueue) => {
+    await enqueue(send, ADA, { id });
+    await tx.query('insert into notes (note) values (null)').catch(() => undefined);
+  });
+  await expect(failing).rejects.toThrow('The transaction was rolled back');
+  expect(await harness.stored(id)).toBeNull();
+});
+
+test('a job starts although the answer to the commit was lost', async () => {
+  const id = uuidv7();
+  const after = (): Promise<never> => Promise.reject(new Error('connection lost'));
+  const failing = harness.jobs.transaction(faultyPool(db.pool, { after }), (_tx, enqueue) =>
+    enqueue(send, ADA, { id }),
+  );
+  await expect(failing).rejects.toThrow('connection lost');
+  expect(await harness.stored(id)).toMatchObject({ state: 'pending' });
+  expect(await harness.wakeUps()).toEqual([0]);
+});
+
+test('a connection that breaks fails the transaction, and not the process', async () => {
+  const failing = harness.jobs.transaction(db.pool, async (tx, enqueue) => {
+    await enqueue(send, ADA);
+    await tx.query('select pg_terminate_backend(pg_backend_pid())');
+  });
+  await expect(failing).rejects.toThrow(/terminat/);
+  expect(await harness.wakeUps()).toEqual([]);
+  expect(await harness.jobs.transaction(db.pool, async () => 'still works')).toBe('still works');
+});
+
+test.each(['pg', 'Drizzle over postgres', 'Kysely', 'Prisma'])(
+  'without the tables of Leasehold, the error over %s says what to do',
+  async (name) => {
+    const bare = await createTestDatabase();
+    await bare.pool.query('drop schema leasehold cascade');
+    const driver = await openDriver(name, bare.pgUrl);
+    const failing = driver.save(harness.jobs, ({ enqueue }) => enqueue(send, ADA));
+    await expect(failing).rejects.toMatchObject({
+      code: 'schema_mismatch',
+      message: expect.stringContaining('npx leasehold migrate') as string,
+    });
+    await driver.close();
+    await bare.drop();
+  },
+);
+
+describe('a client without transactions is refused, with a message that says what to do', () => {
+  // The compiler refuses these too, so they arrive as another type.
+  const transaction = async (client: unknown): Promise<unknown> =>
+    await harness.jobs.transaction(client as typeof db.pool, () => Promise.resolve());
+
+  test.each([
+    'postgres',
+    'Drizzle over pg',
+    'Kysely',
+    'Prisma',
+    'Knex',
+    'TypeORM',
+    'Sequelize',
+    'MikroORM',
+  ])('an open transaction of %s', async (name) => {
+    const driver = await openDriver(name, db.pgUrl);
+    await driver.save(harness.jobs, async ({ tx }) => {
+      await expect(transaction(tx)).rejects.toThrow('This is an open transaction');
+    });
+    await driver.close();
+  });
+
+  test('Neon over HTTP, also under Drizzle', async () => {
+    const sql = neon(harness.app.http.connectionString);
+    for (const client of [sql, drizzleOverHttp(sql)]) {
+      await expect(transaction(client)).rejects.toThrow('pass a list of queries');
+    }
+  });
+
+  test('anything else', async () => {
+    const client = await db.pool.connect();
+    for (const other of [client, undefined, null, 'postgres://…', {}]) {
+      await expect(transaction(other)).rejects.toThrow('with a callback needs a pg Pool');
+    }
+    client.release();
+  });
+});

@@ -1,0 +1,71 @@
+import { expect, test } from 'vitest';
+
+import { nextClaim } from '../../../shared/worker/policy.ts';
+import type { Claim, QueueState, WorkerState } from '../../../shared/worker/policy.ts';
+
+type Queue = QueueState & { readonly name: string };
+const queue = (name: string, state?: Partial<QueueState>): Queue => ({
+  name,
+  jobs: {},
+  slots: Infinity,
+  weight: 1,
+  calls: 0,
+  virtualTime: 0,
+  callMs: undefined,
+  lastJobs: 'plain',
+  mayHaveRecovered: false,
+  ...state,
+});
+const [a, b, fast] = [queue('a'), queue('b'), queue('fast', { callMs: 5 })];
+const sent = (from: Queue): Claim<Queue> => ({ queue: from, calls: 1, recovered: 'any' });
+const IDLE: WorkerState<Queue> = {
+  mode: 'own',
+  slots: 10,
+  due: [a],
+  inFlight: [],
+  calls: 0,
+  unreported: 0,
+  recovered: { last: 0, others: 0 },
+  hasReturnedSlots: false,
+  callsLeft: Infinity,
+  timeLeftMs: Infinity,
+};
+
+// prettier-ignore
+test.each<[string, Partial<WorkerState<Queue>>, string | undefined]>([
+  ['nothing is due', { due: [] }, undefined],
+  ['one queue gets all free slots', { calls: 3 }, 'a 7 any'],
+  ['all slots are in use', { calls: 10 }, undefined],
+  ['two queues share by weight', { due: [queue('a', { weight: 4 }), b] }, 'a 8 any'],
+  ['the queue with fewer calls goes first', { due: [queue('a', { calls: 2 }), b], calls: 2 }, 'b 4 any'],
+  ['virtual time decides a tie', { due: [queue('a', { virtualTime: 1 }), b] }, 'b 5 any'],
+  ['a queue keeps to its own slots, also with fast jobs', { due: [{ ...fast, slots: 3, calls: 1 }], calls: 1 }, 'fast 2 any'],
+  ['a full queue leaves the rest to others', { due: [queue('a', { slots: 1, calls: 1 }), queue('b', { calls: 2 })], calls: 3 }, 'b 7 any'],
+  ['batchSize bounds a claim', { due: [queue('a', { jobs: { batchSize: 3 } })] }, 'a 3 any'],
+  ['runBatch fills one call', { due: [queue('a', { jobs: { jobsPerCall: 50 } })] }, 'a 1 any'],
+
+  ['a small second claim waits for the first', { inFlight: [sent(a)], calls: 5 }, undefined],
+  ['a large one does not', { inFlight: [sent(a)], slots: 35, calls: 5 }, 'a 30 any'],
+  ['nor do the slots of an empty queue', { inFlight: [sent(a)], calls: 5, hasReturnedSlots: true }, 'a 5 any'],
+  ['three claims are in flight', { inFlight: [sent(b), sent(b), sent(b)] }, undefined],
+  ['too many reports are open', { unreported: 1001 }, undefined],
+
+  ['fast jobs are prefetched', { due: [fast], calls: 10 }, 'fast 40 any'],
+  ['prefetched calls count', { due: [fast], calls: 45 }, 'fast 5 any'],
+  ['slow jobs are not prefetched', { due: [queue('a', { callMs: 25 })] }, 'a 10 any'],
+  ['nor are children', { due: [{ ...fast, lastJobs: 'children' }] }, 'fast 10 any'],
+  ['nor any job beside last attempts', { due: [fast, queue('b', { lastJobs: 'last_attempts' })] }, 'fast 5 any'],
+
+  ['the process holds a recovered job', { recovered: { last: 0, others: 1 } }, 'a 10 not_last'],
+  ['that job is on its last attempt', { recovered: { last: 1, others: 0 } }, 'a 10 none'],
+  ['recovered jobs wait for a claim that may take them', { due: [queue('a', { mayHaveRecovered: true })], inFlight: [sent(b)] }, undefined],
+
+  ['a shared slot is free after its report, and has no prefetch', { mode: 'shared', due: [fast], unreported: 4 }, 'fast 6 any'],
+  ['shared slots get one claim at a time', { mode: 'shared', inFlight: [sent(b)] }, undefined],
+  ['a rejected queue keeps its turn until the report', { mode: 'shared', hasReturnedSlots: true, unreported: 1 }, undefined],
+  ['an invocation keeps to its calls', { mode: 'invocation', slots: 1, due: [fast], callsLeft: 2 }, 'fast 2 any'],
+  ['a queue needs time for its timeout', { due: [queue('a', { jobs: { timeoutSeconds: 60 } }), b], timeLeftMs: 60_000 }, 'b 10 any'],
+])('the next claim: %s', (_, state, expected) => {
+  const claim = nextClaim({ ...IDLE, ...state });
+  expect(claim && `${claim.queue.name} ${claim.calls} ${claim.recovered}`).toBe(expected);
+});

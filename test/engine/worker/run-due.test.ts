@@ -1,0 +1,128 @@
+/** `jobs.runDue()`, for scripts and outside schedulers. */
+import { afterAll, beforeEach, expect, test } from 'vitest';
+
+import { defineJob, unchecked } from '../../../functions/package/index.ts';
+import type { Job } from '../../../functions/package/index.ts';
+import { leasehold } from '../../../functions/package/node.ts';
+import { advanceAllClocks, advanceAllClocksTo } from '../../support/clock.ts';
+import { createTestDatabase } from '../../support/database.ts';
+import { RecordingLog } from '../../support/recording-log.ts';
+
+const db = await createTestDatabase({ clock: 'running' });
+afterAll(() => db.drop());
+beforeEach(
+  async () =>
+    void (await db.pool.query('delete from leasehold.job_state; delete from leasehold.schedules')),
+);
+
+const createJobs = (jobs: Job[], environment = 'production') =>
+  leasehold({ jobs, database: db.pool, logger: new RecordingLog(), environment });
+
+test('E.1 runs a backlog, children, their parent and the jobs of a key, and tells when to come again', async () => {
+  let [running, most] = [0, 0];
+  const child = defineJob({
+    type: 'child',
+    schema: unchecked<string>(),
+    run: async ({ payload }) => {
+      most = Math.max(most, (running += 1));
+      await db.pool.query('select');
+      running -= 1;
+      if (payload === 'bad') throw new Error('No.');
+    },
+  });
+  const parent = defineJob({
+    type: 'parent',
+    run: async (_, ctx) => {
+      await ctx.spawn('all', [
+        child.job('a', { orderingKey: 'k' }),
+        child.job('b', { orderingKey: 'k' }),
+      ]);
+      await ctx.join('all');
+    },
+  });
+  const jobs = createJobs([child, parent]);
+  await jobs.enqueueAll([
+    parent.job(),
+    child.job('bad', { maxAttempts: 1 }),
+    ...Array.from({ length: 250 }, () => child.job('c')),
+  ]);
+  const { runAt } = await jobs.enqueue(child, 'later', { delay: '1 h' });
+
+  const { nextRunAt, succeeded, failed } = await jobs.runDue({ concurrency: 3 });
+  expect([succeeded, failed, most, running]).toEqual([253, 1, 3, 0]);
+  expect(Math.abs(Number(nextRunAt) - Number(runAt))).toBeLessThan(5000);
+});
+
+test('M.5 a job of another queue starts while a backlog still runs', async () => {
+  const gate = Promise.withResolvers<void>();
+  const started: string[] = [];
+  const bulk = defineJob({ type: 'bulk', run: () => (started.push('bulk'), gate.promise) });
+  const urgent = defineJob({ type: 'urgent', run: () => void started.push('urgent') });
+  const jobs = createJobs([bulk, urgent]);
+  await jobs.enqueueAll([bulk.job(), bulk.job()]);
+  const running = jobs.runDue({ concurrency: 3 });
+  try {
+    await expect.poll(() => started).toHaveLength(2);
+    await createJobs([urgent]).enqueueAll([urgent.job()]);
+    await expect.poll(() => started, { timeout: 10_000 }).toContain('urgent');
+  } finally {
+    gate.resolve();
+  }
+  expect(await running).toMatchObject({ succeeded: 3 });
+});
+
+test.each([
+  ['plain', {}],
+  ['ordered', { orderingKey: () => 'k' }],
+  ['fair', { fairShare: () => 'k' }],
+])('M.5 a %s job of an unknown type rests until a version knows it', async (queue, options) => {
+  const known = defineJob({ ...options, queue, type: `${queue}.old`, run: () => undefined });
+  const added = defineJob({ ...options, queue, type: `${queue}.new`, run: () => undefined });
+  const listed = () => db.sql.query('select from leasehold.quarantined_jobs(10)', []);
+  const older = createJobs([known]);
+  await older.runDue();
+  await older.enqueueAll([added.job()]);
+  expect(await older.runDue()).toMatchObject({ failed: 1 });
+  expect(await listed()).toHaveLength(0);
+  await advanceAllClocks(db.pool, '30 min');
+  expect(await older.runDue()).toMatchObject({ failed: 0 });
+  expect(await listed()).toHaveLength(1);
+  expect(await createJobs([known, added]).runDue()).toMatchObject({ succeeded: 1 });
+  expect(await listed()).toHaveLength(0);
+});
+
+test('runs a cron that is due', async () => {
+  const jobs = createJobs([defineJob({ type: 'yearly', cron: '0 0 1 1 *', run: () => undefined })]);
+  expect(await jobs.runDue()).toMatchObject({ succeeded: 0 });
+  await advanceAllClocksTo(db.pool, 'select next_slot_at from leasehold.schedules');
+  expect(await jobs.runDue()).toMatchObject({ succeeded: 1 });
+});
+
+test('after stopAfter it begins no job, and lets those that run finish', async () => {
+  let begun = 0;
+  const late = Promise.withResolvers<void>();
+  const run = () => ((begun += 1), late.promise);
+  const long = defineJob({ type: 'long', lease: '5 min', timeout: '5 min', maxAttempts: 1, run });
+  const jobs = createJobs([long]);
+  await jobs.enqueueAll([long.job(), long.job(), long.job()]);
+  const running = jobs.runDue({ stopAfter: '1 min', concurrency: 2 });
+  await expect.poll(() => begun).toBe(2);
+  await advanceAllClocks(db.pool, '1 min');
+  late.resolve();
+  const result = await running;
+  expect(result).toMatchObject({ succeeded: 2, failed: 0, other: 0 });
+  expect(Number(result.nextRunAt)).toBeLessThan(Date.now() + 2000);
+});
+
+test('throws in the database of another environment, and for a wrong option', async () => {
+  await createJobs([]).runDue();
+  await expect(createJobs([], 'preview').runDue()).rejects.toMatchObject({
+    code: 'environment_mismatch',
+  });
+  await expect(createJobs([]).runDue({ concurrency: 0 })).rejects.toThrow(
+    'concurrency must be an integer',
+  );
+  expect(() => leasehold({ jobs: [], log: console } as never)).toThrow(
+    'log is no option of this leasehold()',
+  );
+});

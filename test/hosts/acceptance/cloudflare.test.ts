@@ -1,0 +1,183 @@
+import { setTimeout as pause } from 'node:timers/promises';
+import { describe, expect, test } from 'vitest';
+import { acceptanceSuite, many } from './suite.ts';
+import { cloudflare } from '../support/cloudflare/host.ts';
+import { POLLING, type Shop } from '../support/deploy.ts';
+
+const { deploy } = acceptanceSuite(cloudflare);
+const settings = { longTimeout: '840 s' } as const;
+/** Such jobs fall due together, so they share runners. */
+const LATER = { delay: '500 ms' } as const;
+
+describe('within the limits of the free plan', { timeout: 60_000 }, () => {
+  test('W.5: a poll keeps the wake-up of a claim, and any request to Leasehold repairs the alarm', async () => {
+    const shop = await deploy(settings);
+    const addedAt = Date.now();
+    await shop.add({ type: 'email.send', name: 'poked', ms: 0 });
+    await shop.finish();
+    await shop.add({ type: 'email.send', name: 'polled', ms: 0, options: { delay: '100 ms' } });
+    await shop.finish();
+    const leaseEnd = async () => Number((await shop.host.wakeUps())[0]) - addedAt;
+    await expect.poll(leaseEnd, POLLING).toBeGreaterThan(30_000);
+    const asked = await shop.host.wakeUps();
+    expect(await leaseEnd()).toBeLessThan(60_000);
+
+    await shop.host.loseWakeUps();
+    const afterRequest = async (): Promise<number[]> => {
+      await (await fetch(`${shop.host.url}/leasehold/v1/health`)).text();
+      return await shop.host.wakeUps();
+    };
+    await expect.poll(afterRequest, POLLING).toEqual(asked);
+  });
+
+  test('a request runs one short job itself, and gives the others to a runner', async () => {
+    const shop = await deploy(settings);
+    await expect.poll(() => shop.host.runners(), POLLING).toEqual([]);
+    await shop.add({ type: 'email.send', name: 'alone' });
+    await shop.observer.started('alone');
+    expect(await shop.host.runners()).toEqual([]);
+    await shop.add(...many(4, { type: 'image.resize', name: 'image' }));
+    await shop.observer.started('image', 4);
+    expect(await shop.host.runners()).toHaveLength(1);
+    await shop.finish();
+  });
+
+  test('a request can add 40 jobs one by one', async () => {
+    const shop = await deploy(settings);
+    shop.observer.release();
+    await addOneByOne(shop, 'steps', 40, { name: 'single', count: 3 });
+    await shop.finish();
+    expect(shop.observer.runs()).toHaveLength(120);
+  });
+
+  test('V.1: with LEASEHOLD_OUTPUT_INTERVAL_MS, a job that streams all the time keeps its subrequests', async () => {
+    const variables = { LEASEHOLD_OUTPUT_INTERVAL_MS: '10000' };
+    const shop = await deploy({ ...settings, variables });
+    const [id] = await shop.add({ type: 'chat.answer', name: 'chat', ms: 0, count: 400 });
+    const waits = `select 1 from leasehold.steps where name = 'ask' and state = 'done'`;
+    await expect.poll(() => shop.select(waits), POLLING).toHaveLength(1);
+    await shop.select(`select leasehold.signal($1, 'reply', '"yes"')`, id);
+    // The job may be suspended by now. Plain SQL wakes nobody, and the cron only checks the alarm.
+    await shop.api.send('POST', '/v1/wake');
+    await shop.finish();
+    const text = `select string_agg(value #>> '{}', '' order by position) from leasehold.output_chunks where name = 'text'`;
+    expect(await shop.select(text)).toEqual([`May I? Attempt 1 ${'.'.repeat(400)}says yes.`]);
+  });
+
+  test('a chain of 40 jobs ends', async () => {
+    const shop = await deploy(settings);
+    await shop.add({ type: 'list.import', name: 'list', ms: 0, count: 39 });
+    await shop.finish();
+    expect(shop.observer.runs()).toHaveLength(40);
+  });
+
+  test('jobs that share a runner have the subrequests for their steps and their requests', async () => {
+    const shop = await deploy(settings);
+    shop.observer.release();
+    await addOneByOne(shop, 'steps', 10, { name: 'step', count: 12, options: LATER });
+    await shop.add(...many(10, { type: 'page.crawl', name: 'page', count: 4, options: LATER }));
+    await shop.finish();
+    expect([shop.observer.runs('step').length, shop.observer.runs('page').length]).toEqual([
+      120, 40,
+    ]);
+  });
+
+  test('jobs that end during an outage keep the subrequests for their reports, and run once', async () => {
+    const shop = await deploy(settings);
+    await shop.add(...many(5, { type: 'email.send', name: 'mail', options: LATER }));
+    await shop.observer.started('mail', 5);
+    const { faults } = shop.host.endpoint;
+    const outage = faults.next({ kind: 'status', status: 503 }, { times: Infinity });
+    shop.observer.release();
+    await outage.fired;
+    await pause(9000); // the length of the outage
+    faults.clear();
+    await shop.finish();
+    expect(shop.observer.runs()).toHaveLength(5);
+  });
+
+  test('W.2, W.4: each long job has a runner and its connections, and busy runners delay no job', async () => {
+    const shop = await deploy(settings);
+    await addOneByOne(shop, 'crawl', 3, { name: 'site', count: 5, options: LATER });
+    await shop.add(...many(17, { type: 'video.export', name: 'video' }));
+    await shop.observer.started('', 3 * 5 + 17);
+    await expect.poll(() => shop.host.runners(), POLLING).toHaveLength(20);
+    await shop.add({ type: 'email.send', name: 'mail', ms: 0, options: LATER });
+    await shop.observer.started('mail');
+    const renewed = `select 1 from leasehold.job_state where queue = 'site.crawl' and step > 0`;
+    await expect.poll(() => shop.select(renewed), POLLING).toHaveLength(3);
+    await shop.finish();
+    expect(shop.observer.runs().filter(({ state }) => state === 'cut')).toEqual([]);
+  });
+
+  test('W.7: a short job ends although its runner restarts, and the repeated alarm starts nothing', async () => {
+    const shop = await deploy(settings);
+    await shop.add(...many(3, { type: 'email.send', name: 'mail', options: LATER }));
+    await shop.observer.started('mail', 3);
+    await shop.host.restartRunners();
+    shop.proxy.statements.length = 0;
+    await expect.poll(() => shop.proxy.statements, POLLING).toContain('due_queues');
+    await shop.finish();
+    expect(shop.observer.runs().map(({ state }) => state)).toEqual(['done', 'done', 'done']);
+  });
+
+  test('W.2: a long job outlives the waitUntil of the request that has added it', async () => {
+    const shop = await deploy({ ...settings, variables: { WAIT_UNTIL_MS: '2000' } });
+    await shop.add({ type: 'video.export', name: 'long', ms: 4500 });
+    const [run] = await shop.observer.started('long');
+    await shop.observer.until(() => run.state !== 'running');
+    expect(run.state).toBe('done');
+  });
+});
+
+describe('S3.3 workerd is killed around the report of a job', { timeout: 60_000 }, () => {
+  test.for([
+    { point: 'before it is sent', isCommitted: false, outcomes: ['lease_expired', 'succeeded'] },
+    { point: 'after its commit', isCommitted: true, outcomes: ['succeeded'] },
+  ])('$point, each run has the same key', async ({ isCommitted, outcomes }) => {
+    const shop = await deploy({ lease: '2 s' });
+    const { faults } = shop.host.endpoint;
+    const match = /leasehold\.complete/;
+    if (isCommitted) faults.next({ kind: 'drop_after_commit' }, { match });
+    const held = faults.next({ kind: 'delay', ms: 60_000 }, { match });
+    const [id = ''] = await shop.add({ type: 'email.send', name: 'mail', ms: 0 });
+    await held.fired;
+    await shop.host.kill();
+
+    await shop.finish();
+    expect(await shop.api.job(id)).toMatchObject({
+      attempts: outcomes.map((outcome) => ({ outcome })),
+    });
+    expect(shop.observer.runs().map((run) => run.idempotencyKey)).toEqual(outcomes.map(() => id));
+  });
+});
+
+test('with a location, jobs also run on local workerd, which has no jurisdictions', async () => {
+  const shop = await deploy({
+    variables: { LOCATION: '{"jurisdiction":"eu","locationHint":"weur"}' },
+  });
+  await shop.add({ type: 'email.send', name: 'mail', options: LATER });
+  await shop.observer.started('mail');
+  expect(await shop.host.runners()).toContainEqual(expect.stringContaining('@eu@weur'));
+  await shop.finish();
+}, 60_000);
+
+test('B.1 with a delayed job, an hour of crons sends the database nothing', async () => {
+  const shop = await deploy({ variables: { LEASEHOLD_SAFETY_SWEEP_MINUTES: 'off' } });
+  await shop.add({ type: 'email.send', name: 'later', options: { delay: '2 h' } });
+  const nextWakeUpIn = async () => Number((await shop.host.wakeUps())[0]) - Date.now();
+  await expect.poll(nextWakeUpIn, POLLING).toBeGreaterThan(3_600_000);
+  await expect
+    .poll(() => shop.select(`select leasehold.last_maintenance('tick')`), POLLING)
+    .not.toEqual([null]);
+
+  const before = shop.host.endpoint.requests;
+  for (let minute = 0; minute < 60; minute += 1) await shop.host.fireCron();
+  expect(shop.host.endpoint.requests).toBe(before);
+}, 60_000);
+
+async function addOneByOne(shop: Shop, path: string, count: number, job: object): Promise<void> {
+  const body = JSON.stringify(Array.from({ length: count }, () => job));
+  const response = await fetch(`${shop.host.url}/${path}`, { method: 'POST', body });
+  expect(await response.text()).toBe('Added.');
+}

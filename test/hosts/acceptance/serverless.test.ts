@@ -1,0 +1,28 @@
+/** E.1: `leasehold/serverless`, without a framework. */
+import { expect, test } from 'vitest';
+import { acceptanceSuite, many } from './suite.ts';
+import { functionHost } from '../support/functions/host.ts';
+
+acceptanceSuite(functionHost('netlify'));
+const onSupabase = acceptanceSuite(functionHost('supabase'));
+
+test(
+  'E.1 on Supabase, a backlog outlasts the life of its process, and loses no attempt',
+  { timeout: 120_000 },
+  async () => {
+    const shop = await onSupabase.deploy({ maxConcurrency: 2, variables: { MAX_DURATION: '16' } });
+    await shop.add(
+      ...many(40, { type: 'image.resize', name: 'image', ms: 1000, options: { maxAttempts: 1 } }),
+    );
+    // As the database does there.
+    const countLeft = async (): Promise<number> => {
+      await shop.host.fireCron();
+      return (await shop.select('select 1 from leasehold.job_state where lane < 5')).length;
+    };
+    await expect.poll(countLeft, { timeout: 100_000, interval: 1000 }).toBe(0);
+    await shop.finish();
+    const runs = shop.observer.runs();
+    expect(runs.map(({ state }) => state)).toEqual(Array.from({ length: 40 }, () => 'done'));
+    expect(new Set(runs.map(({ process }) => process)).size).toBeGreaterThan(1);
+  },
+);

@@ -1,0 +1,225 @@
+/**
+ * The promises of the acceptance suite that can be seen from outside, over HTTP. A real host cannot reach the suite's observer, so
+ * jobs here just take their time, and the checks read what the database has recorded, by its clock.
+ */
+import { setTimeout as sleep } from 'node:timers/promises';
+
+import { createClient, watch } from '../../../functions/package/client.ts';
+import type { WatchToken } from '../../../functions/package/client.ts';
+import { localToken } from '../../../infra/dev/secrets.ts';
+import type { Order } from '../acceptance/app/shop.ts';
+import { addJobs } from '../support/host.ts';
+import { HOSTS, MAX_CONCURRENCY } from './apps.ts';
+import type { HostName } from './apps.ts';
+
+/** No check waits longer. */
+const TIMEOUT_MS = 240_000;
+const POLL_MS = 1000;
+/** What "on time" allows, with a cold start of the function and of the database. */
+const LATE_MS = 10_000;
+
+export interface Finding {
+  /** Undefined: it cannot be checked here. */
+  readonly holds: boolean | undefined;
+  readonly seen: string;
+}
+
+export interface Check {
+  /** The words of the README. A test keeps them the same. */
+  readonly promise: string;
+  run(shop: Shop): Promise<Finding>;
+}
+
+export type Shop = Awaited<ReturnType<typeof connect>>;
+
+/**
+ * Runs a first job, which shows that the deployment works, and which host it is on.
+ *
+ * @param isShort waits for seconds only. That does not reach the host's timer, nor its limits of time
+ * @throws with a remedy, if the shop rejects the job or does not run it
+ */
+export async function connect(url: string, secret: string, isShort: boolean) {
+  const token = await localToken(secret, {
+    subject: 'accept',
+    scopes: ['read', 'signal'],
+    days: 0.1,
+  });
+  const { api } = createClient({ url: `${url}/leasehold`, token });
+  const add = (orders: readonly Order[], headers = {}) =>
+    addJobs({ url }, orders, { 'x-secret': secret, ...headers });
+  const waitForEnd = async (id = '') => {
+    for (const until = Date.now() + TIMEOUT_MS; ; await sleep(POLL_MS)) {
+      const job = await api.getJob({ id });
+      if (job === undefined) throw new Error(`Job ${id} is lost.`);
+      const runs = job.attempts.map(({ started_at, ended_at, version }) => {
+        return { from: Date.parse(started_at), to: Date.parse(ended_at ?? ''), version };
+      });
+      if (job.state !== 'pending' && job.state !== 'running')
+        return {
+          ...job,
+          runs,
+          addedAt: Date.parse(job.created_at),
+          startedAt: runs[0]?.from ?? NaN,
+        };
+      if (Date.now() > until)
+        throw new Error(`Job ${id} is still ${job.state}. "npx leasehold get ${id}" says why.`);
+    }
+  };
+  const run = async (order: Order) => await waitForEnd((await add([order]))[0]);
+  const first = await run({ type: 'email.send', name: 'first', ms: 0 });
+  const host = HOSTS.find((name) => first.runs[0]?.version === `on-${name}`);
+  if (host === undefined) throw new Error('This is not the app of "npm run accept -- --prepare".');
+  return { url, api, host, isShort, first, add, waitForEnd, run };
+}
+
+export const CHECKS: readonly Check[] = [
+  {
+    promise: 'serverless invocations',
+    run: async ({ first }) => ({
+      holds: first.state === 'succeeded' && first.startedAt - first.addedAt < LATE_MS,
+      seen: `the first job started after ${toSeconds(first.startedAt - first.addedAt)}`,
+    }),
+  },
+  { promise: 'Bursts scale up', run: checkBurst },
+  { promise: 'no queue starves another', run: checkFairness },
+  { promise: 'delayed jobs start', run: checkDelay },
+  {
+    promise: 'retries',
+    run: async ({ run }) => {
+      const { state, runs } = await run({ type: 'email.send', name: 'retry', ms: 0, failures: 1 });
+      const holds = state === 'succeeded' && runs.length === 2;
+      return { holds, seen: `a job that fails once ${state} in attempt ${runs.length}` };
+    },
+  },
+  {
+    promise: 'checkpointed steps',
+    run: async ({ run }) => {
+      const order = { type: 'order.fulfil', name: 'order', ms: 0, count: 5, sleep: '2 s' } as const;
+      const { state, steps, runs } = await run(order);
+      const [charge] = steps;
+      const holds =
+        state === 'succeeded' && Date.parse(charge?.started_at ?? '') < (runs[1]?.from ?? 0);
+      return {
+        holds,
+        seen: `an order with a sleep and 5 children ${state}, in ${runs.length} invocations`,
+      };
+    },
+  },
+  { promise: 'Resumable streams', run: checkWatching },
+  {
+    promise: 'the longest attempt',
+    run: async ({ run, isShort }) => {
+      // On Cloudflare, a request may go on for only 30 seconds after its response.
+      const ms = isShort ? 2000 : 70_000;
+      const { state, runs } = await run({ type: 'video.export', name: 'long', ms });
+      const holds = state === 'succeeded' && runs.length === 1;
+      return {
+        holds,
+        seen: `a job of ${toSeconds(ms)} ${state} in attempt ${runs.length}; longer ones were not tried`,
+      };
+    },
+  },
+  { promise: 'Crash recovery', run: checkCrash },
+  {
+    promise: 'Scale to zero',
+    run: async () => ({
+      holds: undefined,
+      seen: "asking would wake it. Leave the app alone for two hours, and look at your provider's chart",
+    }),
+  },
+];
+
+async function checkBurst({ add, waitForEnd, isShort }: Shop): Promise<Finding> {
+  const ms = isShort ? 3000 : 5000;
+  const jobs = [];
+  for (const id of await add(backlog(isShort ? 2 : 6, ms))) jobs.push(await waitForEnd(id));
+  const runs = jobs.flatMap((job) => job.runs);
+  const peak = Math.max(
+    ...runs.map((one) => runs.filter(({ from, to }) => from <= one.from && one.from < to).length),
+  );
+  const tookMs = Math.max(...runs.map(({ to }) => to)) - (jobs[0]?.addedAt ?? NaN);
+  const percent = Math.round((100 * jobs.length * ms) / MAX_CONCURRENCY / tookMs);
+  const isDoneOnce =
+    jobs.every(({ state }) => state === 'succeeded') && runs.length === jobs.length;
+  return {
+    holds: isDoneOnce && peak === MAX_CONCURRENCY,
+    seen: `${jobs.length} jobs in ${runs.length} attempts, ${peak} at once with maxConcurrency ${MAX_CONCURRENCY}, at ${percent} % of the ideal rate`,
+  };
+}
+
+async function checkFairness({ add, waitForEnd, isShort }: Shop): Promise<Finding> {
+  const ids = await add(backlog(6, isShort ? 1000 : 3000));
+  // With a delay, its producer starts no worker for it.
+  const [id] = await add([{ type: 'email.send', name: 'mail', ms: 0, options: { delay: '1 s' } }]);
+  const mail = await waitForEnd(id);
+  let later = 0;
+  for (const one of ids) later += Number((await waitForEnd(one)).startedAt > mail.startedAt);
+  return {
+    holds: later >= MAX_CONCURRENCY,
+    seen: `a mail overtook ${later} of ${ids.length} jobs in another queue`,
+  };
+}
+
+async function checkDelay({ run, host, isShort }: Shop): Promise<Finding> {
+  // A function waits for short delays. This one needs the host's timer.
+  const seconds = isShort ? 2 : 45;
+  const job = await run({
+    type: 'email.send',
+    name: 'later',
+    ms: 0,
+    options: { delay: `${seconds} s` },
+  });
+  const lateMs = job.startedAt - job.addedAt - seconds * 1000;
+  return {
+    // The API cuts times to milliseconds.
+    holds: lateMs >= -1 && lateMs < getAllowedLateMs(host),
+    seen: `a delay of ${seconds} s was ${toSeconds(lateMs)} late (promised: ${host === 'lambda' ? 'up to a minute' : 'on time'})`,
+  };
+}
+
+async function checkWatching({ url, api, add }: Shop): Promise<Finding> {
+  const order = { type: 'chat.answer', name: 'chat', ms: 500, failures: 1 } as const;
+  const [token] = (await add([order], { 'x-watch': '1' })) as unknown as [WatchToken];
+  const options = { url: `${url}/leasehold`, signal: AbortSignal.timeout(TIMEOUT_MS) };
+  let text = '';
+  for await (const job of watch(token, options)) {
+    text = job.text;
+    if (job.waitingFor !== 'signal') continue;
+    // A watcher gets the link masked. Our token may signal, so it gets the whole link.
+    const ask = (await api.getJob({ id: token.jobId }))?.steps.find(({ name }) => name === 'ask');
+    const { pathname } = new URL(JSON.parse(ask?.result_json ?? 'null') as string);
+    await fetch(url + pathname, { method: 'POST', body: 'yes' });
+  }
+  return {
+    holds: text === 'May I? Attempt 2 says yes.',
+    seen: `after a signal URL and a failed attempt, the reader had "${text}"`,
+  };
+}
+
+/** It comes last, because the process may have other jobs. */
+async function checkCrash({ run, host }: Shop): Promise<Finding> {
+  if (host === 'cloudflare') return { holds: undefined, seen: 'a Worker cannot kill itself' };
+  const order = { type: 'email.send', name: 'crash', ms: 0, crash: true } as const;
+  const { state, runs } = await run({ ...order, options: { maxAttempts: 2 } });
+  const afterMs = (runs[1]?.from ?? NaN) - (runs[0]?.from ?? NaN);
+  return {
+    holds: state === 'dead' && afterMs < 30_000 + getAllowedLateMs(host),
+    seen: `a job that kills its process ran again after ${toSeconds(afterMs)}, and was ${state} after attempt ${runs.length}`,
+  };
+}
+
+function backlog(rounds: number, ms: number): Order[] {
+  return Array.from({ length: rounds * MAX_CONCURRENCY }, () => ({
+    type: 'image.resize',
+    name: 'image',
+    ms,
+  }));
+}
+
+function getAllowedLateMs(host: HostName): number {
+  return LATE_MS + (host === 'lambda' ? 60_000 : 0);
+}
+
+function toSeconds(ms: number): string {
+  return `${(Math.max(0, ms) / 1000).toFixed(1)} s`;
+}

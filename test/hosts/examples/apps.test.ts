@@ -1,0 +1,148 @@
+/** The small apps of docs/examples, each in an empty folder with the packed package, as a reader would run them. */
+import { readdirSync, readFileSync, rmSync } from 'node:fs';
+import { join } from 'node:path';
+import { afterEach, describe, expect, test } from 'vitest';
+
+import { freePort } from '../../../infra/dev/processes.ts';
+import { ROOT } from '../../../infra/dev/state-folder.ts';
+import { OWN_INSPECTOR_PORT, WITHOUT_DEV_WAKE_UPS } from '../package/support/app.ts';
+import type { Program } from '../../support/program.ts';
+import { openExample } from './support/example.ts';
+import type { Example } from './support/example.ts';
+
+const LONG_MS = 300_000;
+
+let example: Example | undefined;
+let server: Program | undefined;
+afterEach(async () => {
+  server?.signal('SIGTERM');
+  await server?.exit;
+  await example?.close();
+  example = server = undefined;
+}, LONG_MS);
+
+/** Starts `npm run dev` of an example, and waits for this text. Returns the address of the app. */
+async function start(opened: Example, ready: string, ...flags: string[]): Promise<string> {
+  example = opened;
+  const port = await freePort();
+  const args = ['run', 'dev', '--', '--port', String(port), ...flags];
+  const env = { DATABASE_URL: opened.databaseUrl, PORT: String(port), ...WITHOUT_DEV_WAKE_UPS };
+  server = opened.app.start('npm', args, env);
+  await server.until(ready);
+  return `http://127.0.0.1:${port}`;
+}
+
+const ADA = { method: 'POST', body: JSON.stringify({ email: 'ada@example.com' }) };
+
+interface SignUps {
+  readonly first: string;
+  /** The user exists then, so neither a user nor a job is added. */
+  readonly secondStatus: number;
+  readonly jobs: unknown;
+}
+
+/** Signs up twice, and waits for the mail in between. */
+async function signUpTwice(url: string, request: RequestInit): Promise<SignUps> {
+  const first = await (await fetch(url, request)).text();
+  await server?.until('Welcome, ada@example.com!');
+  const { status } = await fetch(url, request);
+  const jobs = await example?.query('select type from leasehold.jobs');
+  return { first, secondStatus: status, jobs };
+}
+
+const ONE_JOB = {
+  first: 'Check your inbox.',
+  secondStatus: 500,
+  jobs: [{ type: 'email.welcome' }],
+};
+
+describe('P.1 P.5 a user and a job commit together, and the job runs', { timeout: LONG_MS }, () => {
+  test('cloudflare-hono', async () => {
+    const url = await start(await openExample('cloudflare-hono'), 'Ready on', OWN_INSPECTOR_PORT);
+    expect(await signUpTwice(`${url}/signup`, ADA)).toEqual(ONE_JOB);
+    const dashboard = await fetch(`${url}/leasehold`);
+    expect(await dashboard.text()).toContain('<title>Leasehold</title>');
+    expect((await fetch(`${url}/leasehold/v1/overview`)).status).toBe(401);
+    const token = /sign-in\?token=(\S+)/.exec(server?.output() ?? '')?.[1] ?? '';
+    const headers = { authorization: `Bearer ${token}` };
+    expect((await fetch(`${url}/leasehold/v1/overview`, { headers })).status).toBe(200);
+  });
+
+  test('nextjs; next dev needs no start() for a delay and a retry, and runs the newest code', async () => {
+    const opened = await openExample('nextjs');
+    rmSync(join(opened.app.folder, 'instrumentation.ts'));
+    const source = readFileSync(join(opened.app.folder, 'lib/jobs.ts'), 'utf8');
+    const withReminder = (version: string): string =>
+      source.replace(
+        /^export const jobs = .*/m,
+        `export const version = '${version}';
+export const remind = defineJob({ type: 'remind', run: ({ attempt }) => {
+  if (attempt === 1) throw new Error('The mail server is busy.');
+  console.log('Reminded by the', version, 'code');
+} });
+export const jobs = leasehold({ jobs: [sendWelcome, remind], queues: { remind: { backoff: { initial: '100 ms', max: '100 ms' } } } });`,
+      );
+    opened.app.write({
+      'lib/jobs.ts': withReminder('old'),
+      'app/remind/route.ts': `import { jobs, remind, version } from '../../lib/jobs';
+export const GET = () => new Response(version);
+export const POST = async () => Response.json(await jobs.enqueue(remind, undefined, { delay: '1 s' }));`,
+    });
+    const url = await start(opened, 'Ready in');
+    expect(await signUpTwice(`${url}/signup`, ADA)).toEqual(ONE_JOB);
+
+    opened.app.write({ 'lib/jobs.ts': withReminder('new') });
+    const getVersion = async (): Promise<string> => (await fetch(`${url}/remind`)).text();
+    await expect.poll(getVersion, { timeout: 60_000 }).toBe('new');
+    expect((await fetch(`${url}/remind`, { method: 'POST' })).status).toBe(200);
+    await server?.until('Reminded by the');
+    expect(server?.output()).toContain('Reminded by the new code');
+  });
+
+  test('node-drizzle', async () => {
+    const url = await start(await openExample('node-drizzle'), 'listening');
+    const get = `${url}/?email=ada@example.com`;
+    expect(await signUpTwice(get, {})).toEqual(ONE_JOB);
+  });
+});
+
+test.each(['cloudflare-hono', 'nextjs', 'node-drizzle'])(
+  '%s has at most 25 lines of code',
+  (name) => {
+    const folder = join(ROOT, 'docs/examples', name);
+    const lines = readdirSync(folder, { recursive: true, encoding: 'utf8' })
+      .filter((file) => file.endsWith('.ts') && file !== 'instrumentation.ts')
+      .flatMap((file) => readFileSync(join(folder, file), 'utf8').split('\n'))
+      .filter((line) => line.trim() !== '');
+    expect(lines.length).toBeLessThanOrEqual(25);
+  },
+);
+
+describe('an app with its own routes, assets and settings', { timeout: LONG_MS }, () => {
+  test('P.3 works unchanged beside Leasehold', async () => {
+    const opened = await openExample('cloudflare-hono');
+    const file = join(opened.app.folder, 'src/index.ts');
+    const source = readFileSync(file, 'utf8');
+    const config = readFileSync(join(opened.app.folder, 'wrangler.jsonc'), 'utf8');
+    opened.app.write({
+      'src/index.ts': source.replace(
+        'export default',
+        `app.get('/v1/jobs', (c) => c.json({ mine: true }));
+app.get('/dashboard', (c) => c.text('my dashboard'));
+export default`,
+      ),
+      'public/hello.txt': 'hello from my assets',
+      'wrangler.jsonc': config.replace('{', '{ "assets": { "directory": "public" },'),
+    });
+    const url = await start(opened, 'Ready on', OWN_INSPECTOR_PORT);
+    const texts = ['/v1/jobs', '/dashboard', '/hello.txt'].map(async (path) =>
+      (await fetch(`${url}${path}`)).text(),
+    );
+    expect(await Promise.all(texts)).toEqual([
+      '{"mine":true}',
+      'my dashboard',
+      'hello from my assets',
+    ]);
+    expect(await signUpTwice(`${url}/signup`, ADA)).toEqual(ONE_JOB);
+  });
+});

@@ -1,0 +1,53 @@
+/** What the README says first, on the packed package. */
+import { afterAll, expect, test } from 'vitest';
+import { samplesOf } from '../../repo/docs/support/pages.ts';
+import { advanceClock } from '../../support/clock.ts';
+import { createTestDatabase } from '../../support/database.ts';
+import { readIfPresent } from '../../../infra/generate/source-files.ts';
+import { installRecipe, LONG } from './support/recipe.ts';
+
+const readme = readIfPresent('README.md') ?? '';
+const db = await createTestDatabase();
+afterAll(() => db.drop());
+
+const SHOP = `
+import { drizzle } from 'drizzle-orm/node-postgres';
+import { pgTable, text } from 'drizzle-orm/pg-core';
+const db = drizzle(process.env.DATABASE_URL);
+const orders = pgTable('orders', { id: text() });
+const order = { id: 'a' };
+const bank = { charge: ({ orderId }) => console.log('charge', orderId) };
+const shop = { ship: (orderId) => console.log('ship', orderId) };
+`;
+
+test(
+  'the first sample charges once, and another process ships three days later',
+  LONG,
+  async () => {
+    await db.pool.query('create table orders (id text unique deferrable initially deferred)');
+    const sample = samplesOf({ text: readme }, 'ts')[0]?.text ?? '';
+    const toScript = (code: string) => `${SHOP}${code}await jobs.runDue(); process.exit();`;
+    const files = {
+      'order.js': toScript(sample),
+      'work.js': toScript(sample.replace(/^await db[^]*/m, '')),
+    };
+    const app = await installRecipe(files, ['drizzle-orm', 'pg']);
+    const run = (file: string) => app.run('node', [file], { DATABASE_URL: db.pgUrl });
+
+    expect(await run('order.js')).toBe('charge a\n');
+    // The constraint is deferred, so this transaction fails after it has enqueued its job.
+    await expect(run('order.js')).rejects.toThrow('duplicate key');
+    await advanceClock(db.pool, '3 days');
+    expect(await run('work.js')).toBe('ship a\n');
+  },
+);
+
+test('migrate installs as much as the README says, and no extension', async () => {
+  const { rows } = await db.pool.query<{ tables: string; functions: string; extensions: string }>(
+    `select (select round(count(*)::numeric, -1) from pg_tables where schemaname = 'leasehold') as tables,
+      (select round(count(*)::numeric, -2) from pg_proc where pronamespace = 'leasehold'::regnamespace) as functions,
+      (select count(*) from pg_extension where extname <> 'plpgsql') as extensions`,
+  );
+  expect(readme).toContain(`about ${rows[0]?.tables} tables and ${rows[0]?.functions} functions`);
+  expect(rows[0]?.extensions).toBe('0');
+});

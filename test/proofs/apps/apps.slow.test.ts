@@ -1,0 +1,25 @@
+/** The first few of `npm run prove -- apps`. That command also shrinks a failure. */
+import { expect, test } from 'vitest';
+import { describeRun } from './evidence.ts';
+import { drawFeatures, FEATURE_NAMES } from './features.ts';
+import { openStage } from './stage.ts';
+import { testServer } from '../../support/server.ts';
+
+const ALL = Array.from({ length: 2000 }, (_, index) => index + 1);
+/** The first 20, and the first one with each rare feature. */
+const SEEDS = [
+  ...new Set([
+    ...ALL.slice(0, 20),
+    ...FEATURE_NAMES.flatMap((name) => ALL.find((seed) => drawFeatures(seed).includes(name)) ?? []),
+  ]),
+];
+
+test('K.10 random apps on the packed package break none of the eleven rules', async () => {
+  await using stage = await openStage(testServer().url, 6);
+  const verdicts = await Promise.all(SEEDS.map((seed) => stage.run(seed, drawFeatures(seed))));
+  const failed = verdicts.filter(({ violations }) => violations.length > 0);
+  if (failed[0]) process.stderr.write(`${describeRun(failed[0].evidence).join('\n')}\n`);
+  expect(
+    failed.map(({ evidence, violations }) => ({ seed: evidence.plan.seed, violations })),
+  ).toEqual([]);
+}, 400_000);

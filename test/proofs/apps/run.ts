@@ -1,0 +1,558 @@
+/**
+ * Runs one app: starts its workers, lets its producers and disturbances work, and then brings every job to its end.
+ *
+ * No verdict depends on the speed of the machine. A transaction waits for another if Postgres says so while that one is idle.
+ * A job is stalled if the app has nothing to do for many rounds, and a slow machine has slow rounds. Functions get the cron
+ * when an old version has stopped, and otherwise only if a job could go on while no invocation is open.
+ */
+import { fork } from 'node:child_process';
+import { once } from 'node:events';
+import { join } from 'node:path';
+import { createInterface } from 'node:readline';
+import { setTimeout as sleep } from 'node:timers/promises';
+import { JobFailedError } from 'leasehold';
+import type pg from 'pg';
+
+import { createOpener } from '../../../shared/database/adapters.ts';
+import type { Enqueue } from '../../../shared/jobs/enqueue.ts';
+import { createApp, getPid, toAnswer, replied, withdrawn } from './app.ts';
+import type { App, Scope } from './app.ts';
+import { getEvents, getNotes, getState, readEvidence, readJobs } from './evidence.ts';
+import type { Evidence, Note, StoredJob } from './evidence.ts';
+import type { Deployment, FunctionHost } from './functions.ts';
+import {
+  findAction,
+  getAdded,
+  getChildren,
+  getExclusiveKeys,
+  getJob,
+  LONG,
+  QUEUE_BY_TYPE,
+} from './plan.ts';
+import type { Disturbance, Plan, Producer } from './plan.ts';
+
+/** An empty database. Apps use it one after another, because a new connection costs more than a whole app. */
+export interface Database {
+  readonly url: string;
+  readonly host: FunctionHost;
+  readonly appPool: pg.Pool;
+  readonly leaseholdPool: pg.Pool;
+  readonly observer: pg.Pool;
+}
+
+interface Run extends Scope {
+  readonly app: App;
+  readonly host: Deployment | undefined;
+  readonly observer: pg.Pool;
+  readonly notes: readonly Note[];
+}
+
+const ROUND_MS = 80;
+/** Longer than any short wait of a plan, than a lease after a kill, and than two polls. */
+const IDLE_ROUNDS = 100;
+/** A launch whose function was killed is repeated only after 10 s. */
+const IDLE_FUNCTION_ROUNDS = 250;
+/** The pause after a call of the cron that has moved nothing, as while a killed dispatcher still has its lease. */
+const CRON_ROUNDS = 12;
+/** The limit if a statement never ends. */
+const MAX_ROUNDS = 1500;
+const HOLD_MS = 40;
+const ROLLBACK = new Error('The producer rolls back.');
+
+export async function runApp(plan: Plan, database: Database): Promise<Evidence> {
+  const notes: Note[] = [];
+  const host = plan.maxDuration === undefined ? undefined : database.host.deploy(plan, notes);
+  const scope: Scope = {
+    plan,
+    pool: database.appPool,
+    database: plan.sharesPool === true ? database.appPool : (host?.pool ?? database.leaseholdPool),
+    note: (fact) => void notes.push({ ...fact, at: Date.now() }),
+    visits: new Map(),
+  };
+  const run: Run = {
+    ...scope,
+    host,
+    app: createApp({ ...scope, host }),
+    observer: database.observer,
+    notes,
+  };
+  const rounds = [...plan.rounds.entries()];
+  const stopOld = plan.changes.length > 0 ? await startOldVersion(run, scope, rounds) : undefined;
+  if (plan.isCold === true && host === undefined) await produce(run, rounds.splice(0, 1));
+  const workers = await (host ? startFunctions(host) : startWorkers(run, database.url, notes));
+  // Functions learn only from their cron that a process of Node has left them its jobs.
+  const retire = async (): Promise<void> => await stopOld?.().then(() => host?.cron());
+  if (!isRolling(plan)) await retire();
+  const watching = new AbortController();
+  try {
+    const produced = produce(run, rounds);
+    const watched = produced.then(() => watchJobs(run, watching.signal));
+    await Promise.all([
+      produced,
+      ...plan.disturbances.map(async (disturbance) => {
+        await waitForNotes(notes, disturbance.afterNotes);
+        await call(run, disturbance.do, () => disturb(run, { ...workers, retire }, disturbance));
+      }),
+    ]);
+    const jobs = await endAllJobs(run);
+    if (jobs.every((job) => getState(job) !== 'open'))
+      await Promise.all([readResults(run, jobs), watched]);
+  } finally {
+    watching.abort();
+    await workers.stop();
+  }
+  notes.sort((left, right) => left.at - right.at);
+  const evidence = await readEvidence(database.observer, plan, notes);
+  if (plan.deletes === true && evidence.jobs.every((job) => getState(job) !== 'open'))
+    await call(run, 'delete', () => deleteAll(run, evidence.jobs));
+  return evidence;
+}
+
+/** It comes last, because the rules need the history. Questions and the jobs of hooks must go without being named. */
+async function deleteAll({ app, observer }: Run, jobs: readonly StoredJob[]): Promise<void> {
+  const named = jobs.filter(({ type }) => !/\.(?:on[A-Z]|question)/.test(type));
+  await app.jobs.delete(named.map(({ id }) => id));
+  for (const table of ['jobs', 'job_events', 'steps', 'children', 'signals', 'output_chunks']) {
+    const { rowCount } = await observer.query(`select from leasehold.${table}`);
+    if (rowCount !== 0) throw new Error(`${rowCount} rows are left in ${table}`);
+  }
+}
+
+/** No call of the API should throw. */
+async function call({ note }: Run, by: string, work: () => Promise<unknown>): Promise<void> {
+  await work().catch((error: unknown) =>
+    note({ kind: 'threw', by, error: String(error), code: (error as { code?: unknown }).code }),
+  );
+}
+
+type Workers = Record<'restart' | 'kill' | 'stop', () => Promise<void>>;
+
+function isRolling({ disturbances }: Plan): boolean {
+  return disturbances.some((one) => one.do === 'retire');
+}
+
+/** Lets the earlier version add the first round. Returns the function that stops its worker. */
+async function startOldVersion(
+  run: Run,
+  scope: Scope,
+  rounds: [number, Producer[]][],
+): Promise<() => Promise<void>> {
+  const app = createApp({ ...scope, isOld: true, folder: run.host?.folder });
+  const running = await app.start();
+  const stop = () => running.stop({ timeout: '2 min' });
+  if (!isRolling(run.plan)) await stop();
+  await produce({ ...run, app }, rounds.splice(0, 1));
+  return stop;
+}
+
+async function startFunctions(host: Deployment): Promise<Workers> {
+  host.beginLosses();
+  return { ...host, restart: async () => undefined };
+}
+
+/** If the plan has a kill, the first worker begins in a process of its own. */
+async function startWorkers(run: Run, url: string, notes: Note[]): Promise<Workers> {
+  const { plan, app } = run;
+  const hasKill = plan.disturbances.some((one) => one.do === 'kill');
+  const killProcess = hasKill ? await startProcess(plan, url, notes) : undefined;
+  const second = plan.workers > 1 ? await createApp(run).start() : undefined;
+  let first = Promise.resolve(hasKill ? undefined : await app.start());
+  const timeout = '2 min';
+  return {
+    restart: async () => {
+      await (first = first.then((running) => running?.stop({ timeout }).then(() => app.start())));
+    },
+    kill: async () => {
+      await killProcess?.();
+      await (first = first.then(() => app.start()));
+    },
+    stop: async () => {
+      await Promise.all([
+        killProcess?.(),
+        (await first)?.stop({ timeout }),
+        second?.stop({ timeout }),
+      ]);
+    },
+  };
+}
+
+/** Returns the function that kills the process. */
+async function startProcess(plan: Plan, url: string, notes: Note[]): Promise<() => Promise<void>> {
+  const child = fork(join(import.meta.dirname, 'worker-process.js'), [url, JSON.stringify(plan)], {
+    execArgv: [],
+    stdio: ['ignore', 'pipe', 'inherit', 'ipc'],
+  });
+  const closed = once(child, 'close');
+  if (child.stdout !== null)
+    createInterface(child.stdout).on('line', (line) => notes.push(JSON.parse(line) as Note));
+  const hasStarted = await Promise.race([once(child, 'message'), closed.then(() => false)]);
+  if (hasStarted === false) throw new Error('The process of the worker has not started.');
+  return async () => {
+    child.kill('SIGKILL');
+    await closed;
+  };
+}
+
+async function produce(run: Run, rounds: Iterable<[number, Producer[]]>): Promise<void> {
+  for (const [round, producers] of rounds) {
+    const writing = new Set(producers);
+    await Promise.all(
+      producers.map(async (producer, index) => {
+        const by = `producer ${round}.${index}`;
+        if (producer.way === 'transaction') await addInTransaction(run, by, producer, writing);
+        else await addDirectly(run, by, producer);
+        writing.delete(producer);
+      }),
+    );
+  }
+}
+
+/** The transaction stays open until the other producers have written all, or until someone waits for it. */
+async function addInTransaction(
+  run: Run,
+  by: string,
+  producer: Producer,
+  writing: Set<Producer>,
+): Promise<void> {
+  const { app, pool, note } = run;
+  const transaction = (work: (tx: pg.PoolClient, enqueue: Enqueue) => Promise<void>) =>
+    producer.passesTx
+      ? createOpener(pool)((tx) =>
+          work(tx, (job, ...args) =>
+            app.jobs.enqueue(job, ...([args[0], { ...args[1], tx }] as typeof args)),
+          ),
+        )
+      : app.jobs.transaction(pool, work);
+  let isCommitted = false;
+  await call(run, by, async () => {
+    try {
+      await transaction(async (tx, enqueue) => {
+        if (producer.isRepeatableRead === true)
+          await tx.query('set transaction isolation level repeatable read');
+        await app.write(by, tx, enqueue, producer.writes);
+        writing.delete(producer);
+        do await sleep(HOLD_MS);
+        while (!(await noteBlocked(run, by, getPid(tx))) && writing.size > 0);
+        if (producer.rollsBack === true) throw ROLLBACK;
+      });
+      isCommitted = true;
+    } catch (error) {
+      if (error !== ROLLBACK) throw error;
+    }
+  });
+  note({ kind: 'closed', by, isCommitted });
+}
+
+/** Returns whether a backend waits for this one. */
+async function noteBlocked({ observer, note }: Run, by: string, pid: number): Promise<boolean> {
+  const read = () =>
+    observer.query<{ pid: number; query: string }>({
+      name: 'blocked',
+      text: `select pid, query from pg_stat_activity where wait_event_type = 'Lock' and $1 = any (pg_blocking_pids(pid))`,
+      values: [pid],
+    });
+  const before = (await read()).rows;
+  if (before.length === 0) return false;
+  // The first reading may show the statement before the one that waits.
+  for (const row of (await read()).rows)
+    if (before.some((one) => one.pid === row.pid)) note({ kind: 'blocked', by, ...row });
+  return true;
+}
+
+async function addDirectly(run: Run, producer: string, { way, writes }: Producer): Promise<void> {
+  const { app, plan, note } = run;
+  const addAll = (names: readonly string[]) =>
+    way === 'publishAll' ? app.publishAll(names) : app.jobs.enqueueAll(names.map(app.request));
+  const add = async (by: string, names: readonly string[]): Promise<void> => {
+    note({ kind: 'opened', by, keys: getExclusiveKeys(plan, names) });
+    await call(run, by, async () => {
+      const [first = ''] = names;
+      const added = way === 'enqueue' ? [await app.enqueue(first)] : await addAll(names);
+      for (const { id, outcome } of added)
+        note({ kind: 'added', by, id, isCreated: outcome === 'created' });
+    });
+    note({ kind: 'closed', by, isCommitted: true });
+  };
+  for (const write of writes) {
+    if ('pauseMs' in write) await sleep(write.pauseMs);
+    else if ('add' in write && way === 'enqueue')
+      await add(`${producer} ${write.add}`, [write.add]);
+  }
+  if (way !== 'enqueue') await add(producer, getAdded(writes));
+}
+
+/** Follows each job that exists by now to its end. */
+async function watchJobs(run: Run, signal: AbortSignal): Promise<void> {
+  const { app, observer, plan, note } = run;
+  if (plan.watches !== true) return;
+  const watch = async (id: string): Promise<void> => {
+    let last;
+    for await (const update of app.jobs.watch(id, { signal })) last = update;
+    const answer = toAnswer(plan, String(last?.state), last?.result);
+    if (!signal.aborted) note({ kind: 'watched', id, answer, text: last?.text ?? '' });
+  };
+  const jobs = (await readJobs(observer, plan)).filter(({ planned }) => planned !== undefined);
+  await Promise.all(jobs.map(({ id }) => call(run, `watch ${id}`, () => watch(id))));
+}
+
+async function waitForNotes(notes: readonly Note[], count: number): Promise<void> {
+  const quietRounds = 40;
+  for (let quiet = 0; notes.length < count && quiet < quietRounds;) {
+    const before = notes.length;
+    await sleep(10);
+    quiet = notes.length === before ? quiet + 1 : 0;
+  }
+}
+
+async function disturb(
+  run: Run,
+  workers: Workers & { retire(): Promise<void> },
+  disturbance: Disturbance,
+): Promise<unknown> {
+  const { app, observer, plan, note } = run;
+  const { jobs } = app;
+  const find = async (name: string): Promise<string[]> => {
+    const { rows } = await observer.query<{ id: string }>(
+      `select id from leasehold.jobs where payload ->> 'name' = $1 and type not like '%.on%'`,
+      [name],
+    );
+    return rows.map(({ id }) => id);
+  };
+  const cancel = async (ids: readonly string[], work: () => Promise<unknown>): Promise<void> => {
+    for (const id of ids) note({ kind: 'cancelling', id });
+    const since = Date.now();
+    await work();
+    for (const id of ids)
+      note({ kind: 'cancelled', id, since, isByTag: disturbance.do !== 'cancel' });
+  };
+  switch (disturbance.do) {
+    case 'cancel':
+      for (const id of await find(disturbance.job)) await cancel([id], () => jobs.cancel(id));
+      return undefined;
+    case 'byKey': {
+      const { type, options } = getJob(plan, disturbance.job);
+      const { dedupKey, debounce, uniqueKey = 'none' } = options;
+      const job = { type, queue: QUEUE_BY_TYPE[type] };
+      const other = debounce ? { job, debounceKey: debounce.key } : { job, uniqueKey };
+      const key = dedupKey === undefined ? other : { job, dedupKey };
+      const found = await jobs.get(key);
+      if (found !== undefined && found.type !== type) throw new Error(`get found ${found.type}`);
+      await jobs.reschedule(key, { priority: 'high' });
+      if (found && !disturbance.unlessStarted) note({ kind: 'cancelling', id: found.id });
+      return await jobs.cancel(key, {
+        reason: disturbance.unlessStarted ? 'unstarted' : 'key',
+        unlessStarted: disturbance.unlessStarted,
+      });
+    }
+    case 'cancelAll': {
+      const { tag } = disturbance;
+      const tagged = (await readJobs(observer, plan)).filter(({ planned }) =>
+        planned?.options.tags?.includes(tag),
+      );
+      return await cancel(
+        tagged.map(({ id }) => id),
+        () => jobs.cancelAll({ tag }),
+      );
+    }
+    case 'cancelOn': {
+      const { key } = disturbance;
+      const keyed = (await readJobs(observer, plan)).filter(
+        ({ planned }) => planned?.cancelKey === key,
+      );
+      return await cancel(
+        keyed.map(({ id }) => id),
+        () => jobs.publish(withdrawn, key),
+      );
+    }
+    case 'answer':
+      for (const id of await find(disturbance.job)) await jobs.answer(id, 'question', id);
+      return undefined;
+    case 'signal':
+      for (const id of await find(disturbance.job)) await reply(run, disturbance.job, id);
+      return undefined;
+    case 'reschedule':
+      for (const id of await find(disturbance.job)) await makeDue(run, id);
+      return undefined;
+    case 'retry': {
+      const dead = (await readJobs(observer, plan)).filter((job) => getState(job) === 'dead');
+      return dead.length > 0 && (await jobs.retry(dead.map(({ id }) => id)));
+    }
+    case 'pause':
+      await jobs.pauseQueue(disturbance.queue);
+      await sleep(disturbance.ms);
+      return await jobs.resumeQueue(disturbance.queue);
+    case 'configure':
+      await jobs.configureQueue(disturbance.queue, disturbance.during);
+      await sleep(disturbance.ms);
+      return await jobs.configureQueue(disturbance.queue, disturbance.after);
+    case 'restart':
+    case 'retire':
+      return await workers[disturbance.do]();
+    case 'kill':
+      await workers.kill();
+      return note({ kind: 'killed' });
+  }
+}
+
+function makeDue({ app, note }: Run, id: string): Promise<unknown> {
+  note({ kind: 'rescheduling', id });
+  return app.jobs.reschedule(id, { delay: '0 s' });
+}
+
+/** A reason to wait that only the app can end. */
+interface Hold {
+  /** The same for as long as this reason lasts. */
+  readonly key: string;
+  release(): Promise<unknown>;
+}
+
+/** Waits until all open jobs are held back for a reason, ends those reasons, and so on. Returns the jobs as they are then. */
+async function endAllJobs(run: Run): Promise<StoredJob[]> {
+  const released = new Set<string>();
+  const getHolds = (job: StoredJob): Hold[] =>
+    findHolds(run, job).filter(({ key }) => !released.has(key));
+  for (;;) {
+    const { jobs, stalled } = await waitForRest(run, (job) => getHolds(job).length > 0);
+    for (const { id } of stalled) run.note({ kind: 'stalled', id });
+    const holds = jobs.flatMap(getHolds);
+    if (holds.length === 0) return jobs;
+    for (const { key, release } of holds) {
+      released.add(key);
+      await call(run, key, release);
+    }
+  }
+}
+
+function findHolds(run: Run, job: StoredJob): Hold[] {
+  const { id, planned, events } = job;
+  const { jobs } = run.app;
+  const state = getState(job);
+  const last = events.findLast(({ type, endsAttempt }) => endsAttempt || type === 'claimed');
+  const hold = (what: string, release: Hold['release']): Hold[] => [
+    { key: `${what} ${id} ${last?.id}`, release },
+  ];
+  if (state === 'dead') {
+    return hold('resolve', async () => {
+      const mayRetry = run.plan.retriesDeadJobs === true && getEvents(job, 'retried').length === 0;
+      if (mayRetry && (await jobs.retry(id)) === 'retried') return;
+      run.note({ kind: 'cancelling', id });
+      await jobs.discard(id);
+    });
+  }
+  if (state !== 'open' || planned === undefined) return [];
+  // A job whose dedup key is taken in its new queue moves with a later tick.
+  if (job.isInOldQueue && job.dedupKey !== null)
+    return hold(
+      `move ${job.rivals.join()}`,
+      () => run.host?.cron() ?? jobs.runDue({ stopAfter: '0 s' }),
+    );
+  const isDelayed = last === undefined && planned.options.delay === LONG;
+  const isSnoozed = last?.type === 'snoozed' && findAction(planned, 'snooze')?.time === LONG;
+  if (isDelayed || isSnoozed) return hold('reschedule', () => makeDue(run, id));
+  if (last?.type !== 'suspended') return [];
+  if (job.waits.includes('nudge') && wasKilledInLookup(run, id))
+    return hold('nudge', () => jobs.sendSignal(id, 'nudge'));
+  if (job.waits.includes('question')) return hold('answer', () => jobs.answer(id, 'question', id));
+  return job.waits.includes('signal') ? hold('signal', () => reply(run, planned.name, id)) : [];
+}
+
+/** The one exception of rule 11 (T.3): a crash in code outside of steps can stall its branch until the wait beside it ends. */
+function wasKilledInLookup({ notes }: Run, id: string): boolean {
+  const last = getNotes(notes, 'looking').findLast((note) => note.id === id);
+  return last !== undefined && getNotes(notes, 'killed').some(({ at }) => at >= last.at);
+}
+
+function reply({ app: { jobs }, plan }: Run, name: string, id: string): Promise<unknown> {
+  return findAction(getJob(plan, name), 'waitFor')?.isEvent
+    ? jobs.publish(replied, id)
+    : jobs.sendSignal(id, 'signal');
+}
+
+async function waitForRest(
+  { observer, plan, pool, database, host, note }: Run,
+  isHeld: (job: StoredJob) => boolean,
+): Promise<{ jobs: StoredJob[]; stalled: StoredJob[] }> {
+  let jobs: StoredJob[] = [];
+  let stalled: StoredJob[] = [];
+  let count: string | undefined;
+  let [rounds, idleRounds, cronRound] = [0, 0, 0];
+  const maxIdleRounds = host ? IDLE_FUNCTION_ROUNDS : IDLE_ROUNDS;
+  while (idleRounds < maxIdleRounds && rounds < MAX_ROUNDS) {
+    const wasAsleep = host?.isAsleep() === true && idleRounds >= cronRound;
+    const { rows } = await observer.query<{ count: string; pauses: boolean }>({
+      name: 'events',
+      // If a handler outlives its attempt, as on a slow machine, its job pauses for 30 s (G.6).
+      text: `select count(*), exists (
+          select from leasehold.job_state s join leasehold.job_events e using (job_id)
+          where e.error ->> 'code' in ('run_deadline_exceeded', 'no_progress', 'lease_expired')
+            and s.run_at between now() and e.at + interval '31 s') as pauses
+        from leasehold.job_events`,
+    });
+    rounds += 1;
+    if (rows[0]?.count !== count)
+      [count, rounds, idleRounds, cronRound] = [rows[0]?.count, 0, 0, 0];
+    else if (rounds === 1 || wasAsleep) {
+      jobs = await readJobs(observer, plan);
+      stalled = findUnexplained(plan, jobs, isHeld);
+      if (stalled.length === 0) break;
+      if (wasAsleep) {
+        note({ kind: 'cron', names: stalled.map(({ name, type }) => `${name} (${type})`) });
+        await host.cron();
+        cronRound = idleRounds + CRON_ROUNDS;
+      }
+    }
+    const isIdle = [pool, database].every((one) => one.idleCount === one.totalCount);
+    if (isIdle && rows[0]?.pauses === false) idleRounds += 1;
+    await sleep(ROUND_MS);
+  }
+  return { jobs, stalled };
+}
+
+/** The open jobs that are not held, and wait for no job that is. Jobs that wait only for each other are among them. */
+function findUnexplained(
+  plan: Plan,
+  jobs: readonly StoredJob[],
+  isHeld: (job: StoredJob) => boolean,
+): StoredJob[] {
+  const held = new Set(jobs.filter(isHeld));
+  const open = jobs.filter((job) => getState(job) === 'open');
+  // The loop also visits what it adds.
+  for (const other of held) for (const job of open) if (mayWaitFor(plan, job, other)) held.add(job);
+  return open.filter((job) => !held.has(job));
+}
+
+function mayWaitFor(plan: Plan, job: StoredJob, other: StoredJob): boolean {
+  const last = job.events.findLast(({ type, endsAttempt }) => endsAttempt || type === 'claimed');
+  if (last?.type === 'claimed') return false;
+  if (
+    job.planned !== undefined &&
+    last?.type === 'suspended' &&
+    job.waits.some((name) => name.endsWith('/joined'))
+  ) {
+    const keys = getExclusiveKeys(plan, getChildren(job.planned));
+    const isDuplicate = getExclusiveKeys(plan, [other.name]).some((key) => keys.includes(key));
+    if (other.parentId === job.id || isDuplicate) return true;
+  }
+  if (job.queue !== other.queue) return false;
+  if (job.dedupKey !== null && job.dedupKey === other.dedupKey && getState(other) === 'open')
+    return true;
+  return (
+    job.queue !== plan.fairQueue &&
+    job.orderingKey !== null &&
+    job.orderingKey === other.orderingKey
+  );
+}
+
+/** Asks for the result of each job that a producer has got. */
+async function readResults(run: Run, jobs: readonly StoredJob[]): Promise<void> {
+  const { app, plan, notes, note } = run;
+  const added = new Set(getNotes(notes, 'added').map(({ id }) => id));
+  for (const { id } of jobs.filter((job) => added.has(job.id))) {
+    const answer = await app.jobs.result(id).then(
+      (result) => toAnswer(plan, 'succeeded', result),
+      (error: unknown) =>
+        toAnswer(plan, error instanceof JobFailedError ? 'cancelled' : String(error), null),
+    );
+    note({ kind: 'result', id, answer });
+  }
+}

@@ -1,0 +1,66 @@
+/** Links between pages lead somewhere, and so do the pages that comments name. */
+import { existsSync } from 'node:fs';
+import { join, posix } from 'node:path';
+import { expect, test } from 'vitest';
+import { toSlug } from '../../../infra/site/markdown.ts';
+import { readIfPresent, ROOT, sourceFiles } from '../../../infra/generate/source-files.ts';
+import { pages } from './support/pages.ts';
+
+const MARKDOWN_LINK = /\]\(([^()\s]+)\)/g;
+const PICTURE = /\bsrc(?:set)?="([^"]+)"/g;
+const OUTSIDE = /^[a-z]+:/;
+const MENTION = /\bdocs\/[\w/-]+\.md\b/g;
+
+test('each link on a page leads to a file, and to a heading that exists', () => {
+  const top = ['ARCHITECTURE.md', 'CONTRIBUTING.md', 'SECURITY.md', 'CHANGELOG.md'].map((path) => ({
+    path,
+    text: readIfPresent(path) ?? '',
+  }));
+  const links = [...pages(), ...top].flatMap(({ path, text }) =>
+    [...withoutCode(text).matchAll(MARKDOWN_LINK), ...text.matchAll(PICTURE)]
+      .map(([, link = '']) => link)
+      .filter((link) => !OUTSIDE.test(link))
+      .map((link) => ({ path, link })),
+  );
+  expect(links.length).toBeGreaterThan(100);
+  expect(links.filter(({ path, link }) => !leadsSomewhere(path, link))).toEqual([]);
+});
+
+test('each page of the docs that a comment or message names exists', () => {
+  const files = ['functions', 'shared', 'infra', 'migrations', 'test', 'docs/examples'].flatMap(
+    (folder) => sourceFiles(folder, ['.ts', '.tsx', '.sql', '.yaml', '.toml']),
+  );
+  const named = [...files, { path: 'wrangler.toml', text: readIfPresent('wrangler.toml') ?? '' }]
+    .flatMap(({ path, text }) => (text.match(MENTION) ?? []).map((page) => ({ path, page })))
+    .filter(({ page }) => !existsSync(join(ROOT, page)));
+  expect(named).toEqual([]);
+});
+
+test('each decision has a status, which links to the decision that has changed it', () => {
+  const status = /^\*\*Status:\*\* (?:accepted|(?:amended|superseded) by \[decision \d+\]\()/m;
+  const wrong = sourceFiles('docs/decisions', ['.md']).filter(({ text }) => !status.test(text));
+  expect(
+    wrong.map(({ path }) => path),
+    'Write "**Status:** accepted." below the title',
+  ).toEqual([]);
+});
+
+function leadsSomewhere(from: string, link: string): boolean {
+  const [file = '', anchor] = link.split('#');
+  const path = file === '' ? from : posix.join(posix.dirname(from), file);
+  if (!existsSync(join(ROOT, path))) return false;
+  return anchor === undefined || anchorsOf(readIfPresent(path) ?? '').has(anchor);
+}
+
+/** The anchors that GitHub makes from headings, and those that the page sets itself. */
+function anchorsOf(text: string): Set<string> {
+  const headings = [...withoutCode(text).matchAll(/^#+ (.+)$/gm)].map(([, heading = '']) =>
+    toSlug(heading),
+  );
+  const own = [...text.matchAll(/<a id="([^"]+)">/g)].map(([, id = '']) => id);
+  return new Set([...headings, ...own]);
+}
+
+function withoutCode(text: string): string {
+  return text.replace(/^( *)```[^]*?^\1```$/gm, '');
+}

@@ -1,0 +1,56 @@
+/** The TypeScript samples of the documentation compile against the package as it is. */
+import { execFile } from 'node:child_process';
+import { mkdirSync, mkdtempSync, rmSync, symlinkSync, writeFileSync } from 'node:fs';
+import { tmpdir } from 'node:os';
+import { dirname, join } from 'node:path';
+import { afterAll, expect, test } from 'vitest';
+import { ROOT } from '../../../infra/generate/source-files.ts';
+import { pages, samplesOf } from './support/pages.ts';
+
+const SUPPORT = join(ROOT, 'test/repo/docs/support');
+/** `// src/jobs.ts` in the first line names the file, so that other samples of the page can import it. */
+const FILE_NAME = /^\/\/ ([\w./[\]-]+\.tsx?)\b/;
+
+const folder = mkdtempSync(join(tmpdir(), 'leasehold-samples-'));
+afterAll(() => rmSync(folder, { recursive: true, force: true }));
+
+test('the TypeScript samples have no type errors', { timeout: 120_000 }, async () => {
+  const samples = pages().flatMap((page) =>
+    ['ts', 'tsx'].flatMap((kind) =>
+      samplesOf(page, kind).map(({ line, text }) => ({
+        path: join(page.path, FILE_NAME.exec(text)?.[1] ?? `line-${line}.${kind}`),
+        // The lines have the same numbers as on the page. `export` keeps the names of a sample to itself.
+        text: `${'\n'.repeat(line - 1)}${text}export {};\n`,
+      })),
+    ),
+  );
+  expect(samples.length).toBeGreaterThan(20);
+  for (const { path, text } of samples) {
+    mkdirSync(join(folder, dirname(path)), { recursive: true });
+    writeFileSync(join(folder, path), text, { flag: 'wx' });
+  }
+  symlinkSync(join(ROOT, 'node_modules'), join(folder, 'node_modules'));
+  const config = {
+    extends: join(SUPPORT, 'tsconfig.json'),
+    include: [
+      '**/*.ts',
+      '**/*.tsx',
+      join(SUPPORT, '*.ts'),
+      join(ROOT, 'functions/platforms/serverless/*.d.ts'),
+    ],
+    exclude: ['node_modules', join(SUPPORT, 'pages.ts')],
+  };
+  writeFileSync(join(folder, 'tsconfig.json'), JSON.stringify(config));
+  const report = await typeErrors();
+  // Other folders have their own settings, and their own check.
+  expect(report.split('\n').filter((line) => /^(?!\.\.|\s).*error TS/.test(line))).toEqual([]);
+});
+
+async function typeErrors(): Promise<string> {
+  const tsc = join(ROOT, 'node_modules/.bin/tsc');
+  return await new Promise((resolve) => {
+    execFile(tsc, ['-p', folder, '--pretty', 'false'], { cwd: folder }, (_, stdout) => {
+      resolve(stdout);
+    });
+  });
+}
