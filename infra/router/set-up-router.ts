@@ -10,7 +10,7 @@
  * - `sql/router/` has the router's own helpers, and `sql/shard/` those that each shard gets.
  * - `guard.ts` makes a shard reject writes to a queue that is moving, or that lives elsewhere.
  *
- * `move/move-queues.ts` moves queues between shards while they run. Decisions 0023 and 0024 give the reasons.
+ * `move/move-queues.ts` moves queues between shards while they run. docs/internals/sharding.md gives the reasons.
  */
 import { randomBytes } from 'node:crypto';
 import type pg from 'pg';

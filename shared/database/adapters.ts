@@ -156,7 +156,7 @@ const MARKS = ((globalThis as Record<symbol, Set<number>>)[Symbol.for('leasehold
  * Finds out by its shape which library a database client belongs to, and how to open a transaction with it.
  *
  * A transaction can end while its callback still runs: by a time-out of the library, or by a `rollback` of the callback. So it
- * gets a mark that ends with it, and each statement of the adapter runs only where that mark is set (decision 27).
+ * gets a mark that ends with it, and each statement of the adapter runs only where that mark is set (docs/internals/jobs.md).
  *
  * @param limit with it, a transaction gives up on a full pool as a single statement does. Without it, the library decides
  * @param options see `TransactionOptions`

@@ -1,5 +1,5 @@
 /**
- * `{ tx }`: adds jobs in a transaction that the app has opened, and starts them when the app commits it (decision 81).
+ * `{ tx }`: adds jobs in a transaction that the app has opened, and starts them when the app commits it (docs/internals/jobs.md).
  *
  * Libraries don't tell us of the commit, so there are two ways to learn of it:
  * - The producer asks Postgres how the transaction has ended, on another connection and for about a second. That is the quick way.

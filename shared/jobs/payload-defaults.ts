@@ -1,4 +1,4 @@
-/** Finds the defaults that a schema adds to a payload (decision 32). This loads when a schema first changes a payload. */
+/** Finds the defaults that a schema adds to a payload (docs/internals/jobs.md). This loads when a schema first changes a payload. */
 import type { FieldProblem } from '../lib/errors.ts';
 import { formatJsonPath, valueAt } from '../lib/json.ts';
 import type { JsonPath, JsonValue } from '../lib/json.ts';

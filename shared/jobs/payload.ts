@@ -2,7 +2,7 @@
  * The JSON that goes into a job and comes out of it: its payload and its result.
  *
  * A payload is stored as the input of its schema, and the schema runs again in each attempt. So a transform may return a
- * value that is not JSON. For each attempt to get the same value, the defaults are stored too (decision 32).
+ * value that is not JSON. For each attempt to get the same value, the defaults are stored too (docs/internals/jobs.md).
  * Dates and the other types that JSON lacks are stored as JSON with annotations beside it (`shared/lib/values.ts`).
  */
 import { defined } from '../lib/collections.ts';

@@ -1,6 +1,6 @@
 /**
  * Masks the secret of signal URLs and watch tokens in what leaves Leasehold. Jobs put them into payloads, results, logs and
- * errors, and whoever may read those must not gain a right by it (docs/decisions/0068-each-credential-has-one-purpose.md).
+ * errors, and whoever may read those must not gain a right by it (docs/internals/security.md).
  *
  * A token begins with its prefix and its signature: `lh_signal_<40 hex digits>.<claims>`. So a text that is cut anywhere still
  * shows where the secret is. The mask keeps 8 digits, and the length. `leasehold.matching_messages` knows this form too.

@@ -1,4 +1,4 @@
-/** The package passes through an app's bundler, and may meet other versions of itself there (decision 36). */
+/** The package passes through an app's bundler, and may meet other versions of itself there (docs/internals/package.md). */
 import { expect, test } from 'vitest';
 import { sourceFiles } from '../../infra/generate/source-files.ts';
 

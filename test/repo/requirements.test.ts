@@ -1,9 +1,9 @@
-/** docs/requirements.md says which test proves which requirement. The titles of the tests must match. */
+/** docs/internals/requirements.md says which test proves which requirement. The titles of the tests must match. */
 import { describe, expect, test } from 'vitest';
 import { readIfPresent, sourceFiles } from '../../infra/generate/source-files.ts';
 import { titlesOf } from './syntax.ts';
 
-/** An id of any group, such as S1.4 or P.10. The groups are those of the page, so this file can't forget one. */
+/** An id of any group, such as S1.4 or C.2. The groups are those of the page, so this file can't forget one. */
 const ID = /\b[A-Z]\d?\.\d+\b/g;
 const ROW = new RegExp(`^\\| *(${ID.source}) *\\|.*\\|([^|]+)\\|$`);
 
@@ -15,7 +15,7 @@ interface Row {
   readonly open: boolean;
 }
 
-const page = readIfPresent('docs/requirements.md') ?? '';
+const page = readIfPresent('docs/internals/requirements.md') ?? '';
 const rows: Row[] = page.split('\n').flatMap((line) => {
   const [, id, proof] = ROW.exec(line) ?? [];
   if (id === undefined || proof === undefined) return [];
@@ -37,7 +37,7 @@ const idsByFile = new Map(
   ]),
 );
 
-describe('docs/requirements.md', () => {
+describe('docs/internals/requirements.md', () => {
   test('lists every requirement once, and skips none of a group', () => {
     const groups = Map.groupBy(rows, ({ id }) => id.replace(/\.\d+$/, ''));
     const expected = [...groups].flatMap(([group, own]) =>

@@ -5,7 +5,7 @@
  * 2. The files are fitted to the app: its name, its folders, its server (server.ts), and names that it has taken.
  * 3. A Worker's configuration gets more entries.
  *
- * Decisions 69 and 83 say what `init` may touch.
+ * docs/internals/package.md says what `init` may touch.
  */
 import { existsSync, readdirSync, readFileSync, realpathSync } from 'node:fs';
 import { basename, dirname, isAbsolute, join, posix, relative, resolve } from 'node:path';

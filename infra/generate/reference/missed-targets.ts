@@ -1,4 +1,4 @@
-/** The table of docs/requirements.md that lists each target which a published benchmark has missed. */
+/** The table of docs/limitations.md that lists each target which a published benchmark has missed. */
 import { markdownTable } from '../../../infra/site/markdown.ts';
 import type { Target } from '../../../test/bench/support/bench.ts';
 import { sourceFiles } from '../source-files.ts';
@@ -8,14 +8,8 @@ interface Report {
   readonly targets: readonly (Target & { readonly reached: boolean })[];
 }
 
-const LEADING_ID = /^[A-Z]\d?\.\d+(?= )/;
-/** The requirement behind a benchmark, for those of its targets that name none. */
-const REQUIREMENTS: Readonly<Record<string, string>> = {
-  burst: 'W.1',
-  'claim-cost': 'S3.5',
-  'old-snapshot': 'B.2',
-  package: 'H.4',
-};
+/** A target may start with the id of its requirement, which means nothing to a user. */
+const LEADING_ID = /^(?:S\d|C)\.\d+ /;
 
 export function missedTargetTable(): string {
   const rows = sourceFiles('docs/benchmarks', ['.json']).flatMap(({ text }) => {
@@ -24,11 +18,10 @@ export function missedTargetTable(): string {
       .filter(({ reached }) => !reached)
       .map(({ name, measured, kind, bound, unit = '' }) => [
         `\`${bench}\``,
-        LEADING_ID.exec(name)?.[0] ?? REQUIREMENTS[bench] ?? '',
         name.replace(LEADING_ID, ''),
         `${kind === 'least' ? '≥' : '≤'} ${bound} ${unit.trim()}`,
         `${measured} ${unit.trim()}`,
       ]);
   });
-  return markdownTable(['benchmark', 'id', 'what', 'target', 'measured'], rows);
+  return markdownTable(['benchmark', 'what', 'target', 'measured'], rows);
 }

@@ -41,7 +41,7 @@ export function referencePages(): readonly ReferencePage[] {
     .concat(
       '../guides/manage-jobs-in-code.md',
       '../run/costs.md',
-      '../requirements.md',
+      '../limitations.md',
       '../../README.md',
     )
     .map((name) => join(FOLDER, name))

@@ -32,7 +32,7 @@ export interface MoveResult {
 
 /**
  * Moves queues from one shard to another, while producers and workers run. If an earlier move was
- * interrupted, it first finishes or undoes that one. Decision 0024 explains the phases.
+ * interrupted, it first finishes or undoes that one. docs/internals/sharding.md explains the phases.
  *
  * @example
  * const { frozenMs } = await moveQueues(addresses, { queues: ['emails'], to: 'second' });

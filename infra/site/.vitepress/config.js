@@ -53,7 +53,7 @@ export default {
 function boostDocument(id, _term, { titles }) {
   const top = titles.length === 0 ? 2 : 1;
   if (/\/guides\/(?!coming-from)/.test(id)) return 2 * top;
-  return /\/(?:guides\/|run\/|reference\/|start|concepts|compare)/.test(id) ? top : 0.2;
+  return /\/(?:guides\/|run\/|reference\/|start|concepts|compare|limitations)/.test(id) ? top : 0.2;
 }
 
 /** Gives each cell of a table of texts the title of its column. With that, style.css stacks the cells on a phone. */

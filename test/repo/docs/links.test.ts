@@ -36,15 +36,6 @@ test('each page of the docs that a comment or message names exists', () => {
   expect(named).toEqual([]);
 });
 
-test('each decision has a status, which links to the decision that has changed it', () => {
-  const status = /^\*\*Status:\*\* (?:accepted|(?:amended|superseded) by \[decision \d+\]\()/m;
-  const wrong = sourceFiles('docs/decisions', ['.md']).filter(({ text }) => !status.test(text));
-  expect(
-    wrong.map(({ path }) => path),
-    'Write "**Status:** accepted." below the title',
-  ).toEqual([]);
-});
-
 function leadsSomewhere(from: string, link: string): boolean {
   const [file = '', anchor] = link.split('#');
   const path = file === '' ? from : posix.join(posix.dirname(from), file);

@@ -63,7 +63,7 @@ let client: SchedulerClient | undefined;
  * After it has run, the schedule deletes itself.
  *
  * This code never reads, changes or deletes schedules, because Scheduler has no compare-and-set. If two callers moved one
- * schedule, the later time could replace the earlier one. Decision 9 has the numbers.
+ * schedule, the later time could replace the earlier one. docs/internals/hosts.md has the numbers.
  */
 async function createSchedule(target: WakeTarget, time: number, app?: string): Promise<void> {
   // `at(…)` has no time zone and no fractions of a second.
