@@ -282,7 +282,7 @@ function report(results: readonly Measured[], waits: readonly Waited[]): BenchRe
         results
           .filter(({ host, load }) => host === HOSTS[name] && load.rate === 1)
           .map((one) => ({
-            name: `M.1 ${one.host.name}, 1 job a second, ${one.roundTripMs} ms: ${words} per job`,
+            name: `${one.host.name}, 1 job a second, ${one.roundTripMs} ms: ${words} per job`,
             measured: one[counter] / one.jobs,
             bound,
             kind: 'most' as const,
@@ -291,7 +291,7 @@ function report(results: readonly Measured[], waits: readonly Waited[]): BenchRe
       ...waits.flatMap(({ host, load, figure: [name, measured, bound] }) =>
         bound === undefined
           ? []
-          : [{ name: `M.1 ${host}, ${load}: ${name}`, measured, bound, kind: 'most' as const }],
+          : [{ name: `${host}, ${load}: ${name}`, measured, bound, kind: 'most' as const }],
       ),
     ],
     notes: [

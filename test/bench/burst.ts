@@ -65,7 +65,7 @@ const TYPE = 'image.resize';
 /** The most jobs that one commit can add. */
 const MAX_ENQUEUE_ALL = 1000;
 const POLL_MS = 50;
-/** W.1: so soon, 90 % of `maxConcurrency` must run. */
+/** Within this time, 90 % of `maxConcurrency` must run. */
 const FAN_OUT_SECONDS = 5;
 
 type Sizes = {
@@ -203,7 +203,7 @@ function report(results: readonly Measured[], { jobs, jobMs, maxConcurrency }: S
           } as const,
         ]),
     {
-      name: `W.1 ${label}: until 90 % run`,
+      name: `${label}: until 90 % run`,
       measured: fanOutSeconds,
       bound: FAN_OUT_SECONDS,
       kind: 'most',

@@ -70,20 +70,20 @@ export const chatBench: Bench<Sizes & { hosts: readonly string[] }> = {
       ],
       targets: results.flatMap(({ host, medianMs, commits, pauses }): Target[] => [
         {
-          name: `A.1 ${host}: from the model to the page, median`,
+          name: `${host}: from the model to the page, median`,
           measured: medianMs,
           bound: 250,
           kind: 'most',
           unit: 'ms',
         },
         {
-          name: `A.1 ${host}: commits that write, per second`,
+          name: `${host}: commits that write, per second`,
           measured: commits,
           bound: 10,
           kind: 'most',
         },
         {
-          name: `A.2 ${host}: from a kill until the page goes on, longest`,
+          name: `${host}: from a kill until the page goes on, longest`,
           measured: Math.max(...pauses),
           bound: 12,
           kind: 'most',

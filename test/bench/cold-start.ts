@@ -56,7 +56,7 @@ export const coldStart: Bench<{ repeats: number }> = {
         ],
         targets: [
           {
-            name: `P.10 importing ${OURS} ÷ ${BOSS}`,
+            name: `importing ${OURS} ÷ ${BOSS}`,
             measured: toBoss(OURS),
             bound: 1,
             kind: 'most',

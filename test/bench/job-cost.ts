@@ -123,9 +123,9 @@ function report(rounds: ReadonlyMap<string, readonly Cost[]>, rollUpMicros: numb
       },
     ],
     targets: [
-      { name: 'H.2 WAL bytes per job', measured: walBytes(single), bound: 1300, kind: 'most' },
+      { name: 'WAL bytes per job', measured: walBytes(single), bound: 1300, kind: 'most' },
       {
-        name: `H.3 processor time per job ${IN_SERVER}, ${BATCHES.name} ÷ ${BASELINE_COMMIT}`,
+        name: `processor time per job ${IN_SERVER}, ${BATCHES.name} ÷ ${BASELINE_COMMIT}`,
         measured: share(rowName(NEW, BATCHES), IN_SERVER),
         bound: 0.1,
         kind: 'most',

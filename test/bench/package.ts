@@ -176,7 +176,7 @@ function targets(result: LoadResult): Target[] {
       ? compare('memory', 'peakMegabytes', MEMORY.peer, MEMORY.bound, 'most')
       : []),
     ...(rounds.get('leasehold-wake-url') ?? []).map(({ latencies }): Target => ({
-      name: `W.11 ${load.name}, median wait with wakeUrl`,
+      name: `${load.name}, median wait with wakeUrl`,
       measured: median(latencies),
       bound: WAKE_URL_TARGET_MS,
       kind: 'most',

@@ -75,7 +75,7 @@ export const sharedKeys: Bench<{ openMs: readonly number[]; seconds: number; rep
       targets: results
         .filter(({ name }) => name !== NO_KEYS)
         .map(({ name, ms, ratio }) => ({
-          name: `K.1 commits of ${ms} ms: ${name} ÷ no keys`,
+          name: `commits of ${ms} ms: ${name} ÷ no keys`,
           measured: ratio,
           bound: LEAST_RATIO,
           kind: 'least',

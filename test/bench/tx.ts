@@ -66,7 +66,7 @@ export const txBench: Bench<{ openMs: number; repeats: number }> = {
         },
       ],
       targets: Object.keys(HOSTS).map((name) => ({
-        name: `N.1 start after the commit on ${name}, slowest library`,
+        name: `start after the commit on ${name}, slowest library`,
         measured: Math.max(
           ...results.filter(({ host }) => host === name).map(({ times }) => median(times)),
         ),

@@ -64,14 +64,14 @@ export const watchBench: Bench<{
       return count === 1
         ? [
             {
-              name: `V.3 ${host}: from the model to the page, median`,
+              name: `${host}: from the model to the page, median`,
               measured: measured.medianMs,
               bound: 250,
               kind: 'most',
               unit: 'ms',
             },
             {
-              name: `V.1 ${host}: commits that write, per second`,
+              name: `${host}: commits that write, per second`,
               measured: measured.commits,
               bound: 10,
               kind: 'most',
@@ -79,7 +79,7 @@ export const watchBench: Bench<{
           ]
         : [
             {
-              name: `V.3 ${host}: reads for ${count} viewers ÷ reads for one`,
+              name: `${host}: reads for ${count} viewers ÷ reads for one`,
               measured: measured.reads / alone,
               bound: 1.5,
               kind: 'most',

@@ -67,7 +67,7 @@ function createFolder(packages: readonly string[], files: Files = {}) {
 }
 
 test.for(Object.entries(TEMPLATES))(
-  'E.10 %s: init shows each file first, keeps those of the app, and can run twice',
+  '%s: init shows each file first, keeps those of the app, and can run twice',
   async ([name, { packages, files, port, byHand }]) => {
     const app = createFolder(packages, files);
     let shown = '';
@@ -155,7 +155,7 @@ test.for<[string, string[], Files, string]>([
   ],
   ['a Worker that is a class', [], { ...WORKER, 'src/index.js': 'export default class {}' }, PAGE],
   ['an app with its own jobs.ts', ['astro'], { 'src/jobs.ts': '' }, PAGE],
-])('E.10 for %s, init only names the page', async ([, packages, files, page]) => {
+])('for %s, init only names the page', async ([, packages, files, page]) => {
   const app = createFolder(packages, files);
   const { code, output } = await app.init();
   expect(output).toContain(join(ROOT, 'docs', page));
@@ -262,7 +262,7 @@ test.for([
   },
 );
 
-test('N.10 a server in CommonJS gets its own name, modules, script and port, and keeps its jobs/', async () => {
+test('a server in CommonJS gets its own name, modules, script and port, and keeps its jobs/', async () => {
   const app = createFolder([], {
     'package.json': JSON.stringify({
       name: '@shop/api',
@@ -288,7 +288,7 @@ test('N.10 a server in CommonJS gets its own name, modules, script and port, and
   });
 });
 
-test('N.10 init writes nothing through a link that leaves the project', async () => {
+test('init writes nothing through a link that leaves the project', async () => {
   const [app, other] = [createFolder(['express']), createFolder([])];
   symlinkSync(other.folder, join(app.folder, 'src'));
   expect((await app.init()).output).toContain('outside of this project');
@@ -298,7 +298,7 @@ test('N.10 init writes nothing through a link that leaves the project', async ()
 test.for<Files>([
   { 'pnpm-workspace.yaml': 'packages:\n  - apps/*' },
   { 'package.json': '{ "workspaces": ["apps/*"], "dependencies": { "trial": "*" } }' },
-])('N.10 dev keeps its data out of a workspace that does not list the app: %j', (files) => {
+])('dev keeps its data out of a workspace that does not list the app: %j', (files) => {
   const { folder } = createFolder([], files);
   expect(findWorkspace(join(folder, 'apps/web'))).toBe(folder);
   expect(findWorkspace(join(folder, 'trial'))).toBe(join(folder, 'trial'));

@@ -254,7 +254,7 @@ describe('list', () => {
     });
   });
 
-  test('O.2 passes its words to the search, and --since to the filter', async () => {
+  test('passes its words to the search, and --since to the filter', async () => {
     const id = await add('searched', '{"customer_id":"cus_4711"}');
     await add('searched', '{"customer_id":"cus_1"}');
     const args = ['list', 'try', 'customer_id:cus_4711', '--since', 'yesterday'];
@@ -318,14 +318,14 @@ describe('cancel', () => {
     expect(await cli.run(['cancel', uuidv7()])).toMatchObject({ code: 3 });
   });
 
-  test('K.6 it also cancels the children', async () => {
+  test('it also cancels the children', async () => {
     const job = await startJob(cli.app, 'parent');
     const [id = ''] = await job.spawn('mails', ['mails']);
     await cli.run(['cancel', job.id]);
     expect(await cli.client.api.getJob({ id })).toMatchObject({ state: 'cancelled' });
   });
 
-  test('K.6 with a filter, it cancels all jobs that match', async () => {
+  test('with a filter, it cancels all jobs that match', async () => {
     const job = await startJob(cli.app, 'emptied');
     await job.spawn('mails', ['mails']);
     for (const wrong of [[], [job.id, '--queue', 'emptied']])

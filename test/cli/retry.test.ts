@@ -69,7 +69,7 @@ describe('retry', () => {
     expect(new Set(jobs.map((job) => job?.run_at)).size).toBe(3);
   });
 
-  test('O.1 retries a group that is too large for one call', async () => {
+  test('retries a group that is too large for one call', async () => {
     const { sql } = cli.app.deps();
     await sql.query(
       `select leasehold.enqueue(leasehold.new_job_id(), 'many', 't', '1') from generate_series(0, $1::int)`,
@@ -118,7 +118,7 @@ describe('retry', () => {
     expect(err).toMatch(/Warning: with --from-step.*no step/s);
   });
 
-  test('T.2 after an undo, it says why it is refused, and both ways out work', async () => {
+  test('after an undo, it says why it is refused, and both ways out work', async () => {
     const [first, second] = [
       await dieAfterUndo(cli.app, 'undone'),
       await dieAfterUndo(cli.app, 'undone'),

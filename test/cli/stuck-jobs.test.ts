@@ -25,7 +25,7 @@ async function show(...args: string[]): Promise<string> {
   return (await cli.run(args, { now: () => now + 100 })).out;
 }
 
-test('O.10 an attempt that has lost its worker is the same before and after another worker comes', async () => {
+test('an attempt that has lost its worker is the same before and after another worker comes', async () => {
   const { api } = cli.client;
   const { id, read } = await startJob(cli.app, 'crash');
   await addJob(cli.app, 'untouched');
@@ -75,7 +75,7 @@ test.each(['output', 'heartbeat'])(
 test.each([
   ['wait', true],
   ['continue', false],
-])('O.8 with onDeadChild %s, dead children hold up their parent: %s', async (mode, isHeld) => {
+])('with onDeadChild %s, dead children hold up their parent: %s', async (mode, isHeld) => {
   const queue = `${mode}-parts`;
   const job = await startJob(cli.app, mode);
   await job.spawn('parts', [queue, queue, queue]);

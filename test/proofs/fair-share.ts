@@ -15,7 +15,7 @@ const HOUR_MS = 3_600_000;
 
 export const fairShare: Experiment = {
   name: 'fair-share',
-  summary: '100,000 jobs of one tenant fall due together: how long another tenant waits (K.5)',
+  summary: '100,000 jobs of one tenant fall due together: how long another tenant waits',
   run: async (lab) => {
     const faults: string[] = [];
     for (const count of [BATCH, lab.short ? 5 * BATCH : 100 * BATCH]) {

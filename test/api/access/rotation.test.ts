@@ -71,7 +71,7 @@ describe('S1.15 S3.6 taking jobs from several queues', () => {
     expect(jobs).toHaveLength(3);
   });
 
-  test('B.3 a repeat with the same claim id returns the same lease, not a job of another queue', async () => {
+  test('a repeat with the same claim id returns the same lease, not a job of another queue', async () => {
     const first = await addJob(app, 'second queue');
     const ask = { queues: ['first queue', 'second queue'], claim_id: webIds.uuidv7() };
     expect(await claim(ask)).toMatchObject([{ id: first, fencing_token: '1' }]);

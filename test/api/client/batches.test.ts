@@ -40,7 +40,7 @@ async function runTen(queue: string, batchSize = 50): Promise<void> {
   );
 }
 
-test('H.3 work takes short jobs in batches, and gives back the rest when it stops', async () => {
+test('work takes short jobs in batches, and gives back the rest when it stops', async () => {
   await runTen('short');
   expect(calls('/leases/complete')).toBeLessThanOrEqual(3);
   // A claim that was on its way may take a released job once more.
@@ -65,7 +65,7 @@ test('a claim that is on its way when work stops leaves no job running', async (
   expect(await readJob(app, id)).toMatchObject({ state: 'pending', attempt: 0 });
 });
 
-test('H.3 work repeats the report of a batch after a lost answer', async () => {
+test('work repeats the report of a batch after a lost answer', async () => {
   harness.befall('/leases/complete', 'lost');
   await runTen('lost');
   expect(calls('/leases/complete')).toBeGreaterThan(1);
@@ -76,7 +76,7 @@ test('with batchSize 1, work prefetches no job', async () => {
   expect(['/claims', '/release'].map(calls)).toEqual([10, 0]);
 });
 
-test('H.3 the report of a batch checks queue, owner and fencing token per job', async () => {
+test('the report of a batch checks queue, owner and fencing token per job', async () => {
   const held = async (queue: string, actor = 'me') => {
     await addJob(app, queue);
     const { id, fencing_token } = await claimJob(app, queue, {}, { actor });

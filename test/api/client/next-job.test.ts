@@ -97,7 +97,7 @@ describe('a pull worker', () => {
     expect(outcomes.toSorted()).toEqual(['retrying', 'succeeded', 'succeeded']);
   });
 
-  test('B.3 runs each job once when the response to a report is lost', async () => {
+  test('runs each job once when the response to a report is lost', async () => {
     await addJobs('shaky', 3);
     harness.befall('/complete', 'lost');
     const attempts: number[] = [];

@@ -8,7 +8,7 @@ const { app, client } = harness;
 afterAll(() => harness.close());
 
 test.each(['id', 'key'])(
-  'D.3 a signal by %s arrives once, although its answer is lost',
+  'a signal by %s arrives once, although its answer is lost',
   async (queue) => {
     const job = await startJob(app, queue, { dedup_key: 'k' });
     await job.waitFor('paid');

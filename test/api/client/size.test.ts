@@ -4,7 +4,7 @@ import { expect, test } from 'vitest';
 
 const MAX_COMPRESSED_BYTES = 5 * 1024;
 
-test('P.10 the client has at most 5 KB, and does not contain zod', async () => {
+test('the client has at most 5 KB, and does not contain zod', async () => {
   const { outputFiles, metafile } = await build({
     entryPoints: ['shared/client/client.ts'],
     bundle: true,

@@ -221,7 +221,7 @@ describe('S3.7 a pull worker', () => {
     expect(verbs.filter((verb) => verb !== 'claims')).toEqual(['heartbeat', 'complete']);
   });
 
-  test('W.7: releases a job that it cannot finish before it stops', async () => {
+  test('releases a job that it cannot finish before it stops', async () => {
     await harness.add('stopping');
     const stop = new AbortController();
     const outcomes: string[] = [];

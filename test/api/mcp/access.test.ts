@@ -24,7 +24,7 @@ async function toolsOf(agent: Agent): Promise<string[]> {
   return tools.map(({ name }) => name);
 }
 
-describe('B.5 S2.8 an agent may do only what its token allows', () => {
+describe('S2.8 an agent may do only what its token allows', () => {
   test('it sees only the tools of its scopes', async () => {
     const worker = await dashboard.agent('worker', { scope: 'work' });
     const reader = await dashboard.agent('reader', { scope: 'read' });
@@ -164,7 +164,7 @@ test('S2.8 a page of another site cannot call it', async () => {
   expect(await from('https://leasehold.test')).toMatchObject({ status: 200 });
 });
 
-test('B.5 when a limit of the deployment is reached, the agent gets the time to wait', async () => {
+test('when a limit of the deployment is reached, the agent gets the time to wait', async () => {
   const limited = dashboard.app.deps({
     platform: {
       rateLimit: {

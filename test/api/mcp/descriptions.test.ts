@@ -19,7 +19,7 @@ function namedTools(text: string): string[] {
   return [...text.matchAll(/`([a-z]+(?:_[a-z]+)*)`/g)].map(([, word = '']) => word);
 }
 
-describe('B.5 descriptions of the tools', () => {
+describe('descriptions of the tools', () => {
   test('have names that differ', () => {
     expect(NAMES.size).toBe(TOOLS.length);
   });

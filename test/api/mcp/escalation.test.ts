@@ -40,7 +40,7 @@ async function jobTakenByPerson(
   return { job, hold: hold as HeldJob };
 }
 
-describe('S2.4 B.5 an agent asks a person for help', () => {
+describe('S2.4 an agent asks a person for help', () => {
   test('the person gets the job, and the agent gets it back with the answer as a note', async () => {
     const { job, hold } = await jobTakenByPerson('asked');
     const report = { ...Agent.lease(job), result: 1 };
@@ -118,7 +118,7 @@ describe('S2.4 B.5 an agent asks a person for help', () => {
   });
 });
 
-test('S2.6 B.5 the history of a job shows who did what', async () => {
+test('S2.6 the history of a job shows who did what', async () => {
   const job = await held('told');
   await agent.done('heartbeat', { ...Agent.lease(job), progress: 'packing' });
   await agent.done('complete', Agent.lease(job));

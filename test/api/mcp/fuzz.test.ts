@@ -53,7 +53,7 @@ const toolCall = fc.constantFrom(...TOOLS).chain(({ name, input }) => {
 });
 
 test(
-  'B.5 every tool answers odd arguments in time and without an internal error',
+  'every tool answers odd arguments in time and without an internal error',
   { timeout: TIMEOUT_MS },
   async () => {
     let taken = 0;

@@ -32,7 +32,7 @@ function modernRequest(method: string, params: object, version = '2026-07-28'): 
   );
 }
 
-describe('B.5 /mcp uses streamable HTTP without sessions or streams', () => {
+describe('/mcp uses streamable HTTP without sessions or streams', () => {
   test.each(['2026-07-28', 'legacy'] as const)(
     'an agent with protocol %s connects and works',
     async (era) => {
@@ -178,7 +178,7 @@ describe('B.5 /mcp uses streamable HTTP without sessions or streams', () => {
   });
 });
 
-describe('B.5 resources and prompts', () => {
+describe('resources and prompts', () => {
   test('queues and jobs can be read', async () => {
     const { id } = await agent.done('enqueue', { queue: 'read', type: 't', payload: '<b>' });
     const { resources } = await agent.client.listResources();

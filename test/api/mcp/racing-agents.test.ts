@@ -47,7 +47,7 @@ function personTaker(actor: string): Taker {
   };
 }
 
-test('S2.1 B.5 two agents and a person take jobs from the same queue, and each job is taken once', async () => {
+test('S2.1 two agents and a person take jobs from the same queue, and each job is taken once', async () => {
   const jobs = Array.from({ length: JOBS }, (_, payload) => ({
     queue: 'raced',
     type: 't',

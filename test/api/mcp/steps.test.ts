@@ -9,7 +9,7 @@ const dashboard = await createMcpHarness();
 const agent = await dashboard.agent('agent-7', { scope: 'signal operate read' });
 afterAll(() => dashboard.close());
 
-test('D.4 an agent sends a signal by id or by key, and can repeat it', async () => {
+test('an agent sends a signal by id or by key, and can repeat it', async () => {
   const job = await startJob(dashboard.app, 'orders', { dedup_key: 'k' });
   await job.waitFor('paid');
   const signal = { name: 'paid', payload: 7, signal_id: uuidv7() };
@@ -25,7 +25,7 @@ test('D.4 an agent sends a signal by id or by key, and can repeat it', async () 
   });
 });
 
-test('D.15 the agent of a person answers a question', async () => {
+test('the agent of a person answers a question', async () => {
   await (await startJob(dashboard.app, 'asking')).ask();
   const maria = await dashboard.agent('maria', { scope: 'human' });
   const { tools } = await maria.client.listTools();
@@ -45,7 +45,7 @@ test('D.15 the agent of a person answers a question', async () => {
   });
 });
 
-test('T.2 an agent whose retry is refused can retry anyway, or rerun the job', async () => {
+test('an agent whose retry is refused can retry anyway, or rerun the job', async () => {
   const [one, other] = [
     await dieAfterUndo(dashboard.app, 'undone'),
     await dieAfterUndo(dashboard.app, 'undone'),

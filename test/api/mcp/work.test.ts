@@ -26,7 +26,7 @@ async function held(queue: string, payload: unknown = { about: 'otters' }): Prom
   return job;
 }
 
-describe('B.5 an agent that uses the Model Context Protocol', () => {
+describe('an agent that uses the Model Context Protocol', () => {
   test('adds a job, claims it, reports progress and completes it', async () => {
     const added = await agent.done('enqueue', {
       queue: 'essays',
@@ -185,7 +185,7 @@ describe('B.5 an agent that uses the Model Context Protocol', () => {
     expect(await answer).toMatchObject({ body: { result: { structuredContent: { job: null } } } });
   });
 
-  test('O.1 O.2 can search payloads and list errors', async () => {
+  test('can search payloads and list errors', async () => {
     for (const customer of ['cus_1', 'cus_2']) {
       await agent.done('enqueue', { queue: 'searched', type: 'write', payload: { customer } });
     }

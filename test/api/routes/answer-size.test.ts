@@ -112,7 +112,7 @@ describe('large answers', () => {
     expect(body.steps.at(-1)?.result_json).toBe(JSON.stringify(result));
   });
 
-  test('R.8 large results hide neither small ones nor what an open wait needs', async () => {
+  test('large results hide neither small ones nor what an open wait needs', async () => {
     const job = await startJob(app, 'large-steps');
     const { id } = await job.read();
     await job.save('small', 1);

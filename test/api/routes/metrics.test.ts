@@ -51,7 +51,7 @@ describe('S1.19 GET /metrics', () => {
     expect(Object.keys(MEASURES).filter((name) => !names.has(name))).toEqual(absent);
   });
 
-  test('O.11 names a problem by its kind and queue', async () => {
+  test('names a problem by its kind and queue', async () => {
     await addJob(app.deps().sql, { queue: 'cards' });
     const lease = await claimJob(app.deps().sql, 'cards');
     const error = { code: 'declined', message: 'no' };

@@ -220,7 +220,7 @@ beforeAll(async () => {
   faults = await compile(lines, ['client', 'node', 'testing', 'worker']);
 }, 180_000);
 
-test('P.2 right uses compile, with schemas of zod, valibot and arktype', () => {
+test('right uses compile, with schemas of zod, valibot and arktype', () => {
   expect(faults.filter(({ line }) => line < APP.length + RIGHT.length)).toEqual([]);
 });
 
@@ -235,7 +235,7 @@ test.each(ALL_WRONG.map((wrong, at) => [...wrong, at] as const))('%s', (code, me
   ]);
 });
 
-test('J.2 a wrong payload, key function or use of a result is an error of one line', () => {
+test('a wrong payload, key function or use of a result is an error of one line', () => {
   const found = faults.filter(({ line }) => line >= APP.length + RIGHT.length + WRONG.length);
   expect(found.map(({ message }) => message.split('\n').length)).toEqual(
     WRONG_IN_ONE_LINE.map(() => 1),

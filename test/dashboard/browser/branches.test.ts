@@ -70,7 +70,7 @@ withBrowser('parallel branches on the dashboard', () => {
     await expect.poll(run, { timeout: 20_000 }).toMatchObject(states);
   }
 
-  test('R.1 a person ends each open wait from its row, and the losers are withdrawn', async () => {
+  test('a person ends each open wait from its row, and the losers are withdrawn', async () => {
     const { id } = await jobs.enqueue(close, undefined);
     await runUntil(id, { 'render/joined': 'done' });
     await openLive(page, `/jobs/${id}`);
@@ -92,7 +92,7 @@ withBrowser('parallel branches on the dashboard', () => {
     expect(await page.getByText(/Runs again|Send “/).count()).toBe(0);
   });
 
-  test('R.3 a step in its backoff says when it runs again, and can run now', async () => {
+  test('a step in its backoff says when it runs again, and can run now', async () => {
     const { id } = await jobs.enqueue(poll, undefined);
     await runUntil(id, { 'ask the bank': 'retrying' });
     await openLive(page, `/jobs/${id}`);

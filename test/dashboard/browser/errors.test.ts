@@ -18,7 +18,7 @@ withBrowser('the Errors page', () => {
   });
   afterAll(() => dashboard.close());
 
-  test('O.1 three clicks retry a group, and no job with another error', async () => {
+  test('three clicks retry a group, and no job with another error', async () => {
     const refused = await addDeadJobs(agent, 'refunds', 3, 'Gateway answered 401');
     await addDeadJobs(agent, 'refunds', 2, 'The card was declined');
     await openLive(page, '');
@@ -32,7 +32,7 @@ withBrowser('the Errors page', () => {
     expect(await listIds(agent, 'state=pending')).toEqual(refused);
   });
 
-  test('O.1 a group is not discarded if its count has changed', async () => {
+  test('a group is not discarded if its count has changed', async () => {
     await addDeadJobs(agent, 'parcels', 2, 'The printer is jammed');
     await openLive(page, '/errors?queue=parcels');
     await press(page, 'Discard 2');
@@ -46,7 +46,7 @@ withBrowser('the Errors page', () => {
     expect(await listIds(agent, 'queue=parcels&state=dead')).toEqual([]);
   });
 
-  test('O.1 a dead job leads to the others, and one of them can be tried first', async () => {
+  test('a dead job leads to the others, and one of them can be tried first', async () => {
     const [id] = await addDeadJobs(agent, 'mails', 3, 'The mailbox is full');
     await openLive(page, `/jobs/${id}`);
     await page.getByRole('link', { name: '2 other jobs' }).click();
@@ -72,7 +72,7 @@ withBrowser('the Errors page', () => {
       .toEqual(['Out of memory', 'The file is too large']);
   });
 
-  test('O.1 a group that is too large for one request is retried completely', async () => {
+  test('a group that is too large for one request is retried completely', async () => {
     const { pool } = dashboard.deployment.database;
     await addDeadJobs(agent, 'outage', 1, 'Down');
     await pool.query(
@@ -88,7 +88,7 @@ withBrowser('the Errors page', () => {
     expect(await listIds(agent, 'queue=outage&state=dead')).toEqual([]);
   }, 120_000);
 
-  test('O.10 after a lost response, a second click retries nothing twice and shows the true count', async () => {
+  test('after a lost response, a second click retries nothing twice and shows the true count', async () => {
     const { pool } = dashboard.deployment.database;
     await addDeadJobs(agent, 'lost', 3, 'Down');
     await openLive(page, '/errors?queue=lost');
@@ -114,7 +114,7 @@ withBrowser('the Errors page', () => {
     expect(await listIds(agent, 'queue=lost&state=dead')).toHaveLength(3);
   });
 
-  test('O.7 a stack shows the frames of the app, and folds the others', async () => {
+  test('a stack shows the frames of the app, and folds the others', async () => {
     const { pool } = dashboard.deployment.database;
     const error = {
       name: 'TypeError',
@@ -143,7 +143,7 @@ withBrowser('the Errors page', () => {
     expect(await axeFaults(page)).toEqual([]);
   });
 
-  test('O.7 the dialog says how many messages of a group differ', async () => {
+  test('the dialog says how many messages of a group differ', async () => {
     await addDeadJobs(agent, 'videos', 1, 'Cannot open wedding.mov');
     await addDeadJobs(agent, 'videos', 2, 'Cannot open holiday.mov');
     await openLive(page, '/errors?queue=videos');
@@ -153,7 +153,7 @@ withBrowser('the Errors page', () => {
     );
   });
 
-  test('O.1 task 17: mail is back, and three clicks run exactly its retries', async () => {
+  test('task 17: mail is back, and three clicks run exactly its retries', async () => {
     const queue = 'smtp';
     const planned = await addJobs(agent, queue, 1, { delay_seconds: 172_800 });
     const fail = async (message: string): Promise<string> => {
@@ -187,7 +187,7 @@ withBrowser('the Errors page', () => {
     await page.locator(`a[href$="${other}"]`).first().waitFor();
   });
 
-  test('O.5 task 18: five clicks cancel a wrong campaign, and no other job', async () => {
+  test('task 18: five clicks cancel a wrong campaign, and no other job', async () => {
     const add = (campaign: string) =>
       addJobs(agent, 'news', 20, { payload: { campaign }, delay_seconds: 3600 });
     const [wrong, right] = [await add('spring'), await add('winter')];

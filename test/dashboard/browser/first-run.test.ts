@@ -22,7 +22,7 @@ withBrowser('an empty dashboard', () => {
   const snippet = (name: string): Promise<string> =>
     page.getByRole('region', { name }).locator('pre').innerText();
 
-  test('O.6 one click sends a test job, and the page shows it finish', async () => {
+  test('one click sends a test job, and the page shows it finish', async () => {
     await page.getByRole('button', { name: 'Send a test job' }).click();
     await page.getByText(/Done after \d/).waitFor();
     expect(await axeFaults(page)).toEqual([]);
@@ -31,7 +31,7 @@ withBrowser('an empty dashboard', () => {
     });
   });
 
-  test('O.6 each of the three snippets adds a job that runs', async () => {
+  test('each of the three snippets adds a job that runs', async () => {
     const { deployment } = dashboard;
     const token = await deployment.token({ subject: 'me', scopes: ['enqueue'] });
     const options = { env: { PATH: process.env['PATH'], LEASEHOLD_TOKEN: token } };
@@ -47,7 +47,7 @@ withBrowser('an empty dashboard', () => {
       .toHaveProperty('jobs.length', 4);
   });
 
-  test('O.6 the first real job replaces the lesson with the overview', async () => {
+  test('the first real job replaces the lesson with the overview', async () => {
     await agent.call('POST', '/v1/jobs', {
       type: 'email.welcome',
       payload: {},

@@ -32,7 +32,7 @@ withBrowser('an operator in a hurry, on a busy dashboard', () => {
     return urls;
   }
 
-  test('O.4 a double click takes one job', async () => {
+  test('a double click takes one job', async () => {
     await askTwice('twice');
     const claims = requestsTo('/v1/claims');
     await page.getByRole('button', { name: 'Take the oldest' }).dblclick();
@@ -40,7 +40,7 @@ withBrowser('an operator in a hurry, on a busy dashboard', () => {
     expect(claims).toHaveLength(1);
   });
 
-  test('O.5 when a colleague answers first, the next question does not take its place', async () => {
+  test('when a colleague answers first, the next question does not take its place', async () => {
     await askTwice('swap');
     await page.getByRole('heading', { name: 'Refund Ada?' }).waitFor();
     const ben = await dashboard.person({ subject: 'ben' });
@@ -55,7 +55,7 @@ withBrowser('an operator in a hurry, on a busy dashboard', () => {
     await page.getByRole('heading', { name: 'Refund Bob?' }).waitFor();
   });
 
-  test('O.4 a link opens its question, also beyond the first page', async () => {
+  test('a link opens its question, also beyond the first page', async () => {
     await addJobs(agent, 'many', 51);
     for (let n = 1; n <= 51; n += 1) await (await agent.claim('many')).ask(`Refund ${n}?`);
     const { jobs } = (await agent.call('GET', '/v1/escalations?queue=many&limit=51')) as {
@@ -65,7 +65,7 @@ withBrowser('an operator in a hurry, on a busy dashboard', () => {
     expect(await page.getByRole('heading', { name: /^Refund/ }).textContent()).toBe('Refund 51?');
   });
 
-  test('O.4 Back closes a dialog', async () => {
+  test('Back closes a dialog', async () => {
     await addJobs(agent, 'back', 1);
     await openLive(page, '/jobs?queue=back');
     await page.getByRole('link', { name: 'payment.refund' }).click();
@@ -75,7 +75,7 @@ withBrowser('an operator in a hurry, on a busy dashboard', () => {
     expect(await page.getByRole('dialog').count()).toBe(0);
   });
 
-  test('O.2 a search for "res" does not resume a queue without asking', async () => {
+  test('a search for "res" does not resume a queue without asking', async () => {
     await addJobs(agent, 'held', 1, { type: 'image.resize' });
     await agent.call('POST', '/v1/queues/held/pause');
     await page.getByRole('button', { name: 'Resume held' }).waitFor();
@@ -86,7 +86,7 @@ withBrowser('an operator in a hurry, on a busy dashboard', () => {
     expect(await agent.call('GET', '/v1/queues/held')).toMatchObject({ paused: null });
   });
 
-  test('O.2 the search box retries the dead jobs of one queue', async () => {
+  test('the search box retries the dead jobs of one queue', async () => {
     for (const message of ['Denied', 'Timed out']) await addDeadJobs(agent, 'cards', 1, message);
     const others = await addDeadJobs(agent, 'banks', 1, 'Denied');
     await openLive(page, '/history');
@@ -97,7 +97,7 @@ withBrowser('an operator in a hurry, on a busy dashboard', () => {
     expect(await listIds(agent, 'state=dead')).toEqual(others);
   });
 
-  test('O.4 a form keeps its input when an answer breaks off', async () => {
+  test('a form keeps its input when an answer breaks off', async () => {
     await addJobs(agent, 'broken', 1);
     await openLive(page, '/queues/broken');
     await page.getByLabel('Jobs at once').fill('12');
@@ -118,7 +118,7 @@ withBrowser('an operator in a hurry, on a busy dashboard', () => {
     await page.getByRole('button', { name: `Resume ${queue}` }).waitFor();
   }
 
-  test('O.3 new events do not restart a slow request', async () => {
+  test('new events do not restart a slow request', async () => {
     await addJobs(agent, 'slow', 1);
     await openLive(page, '');
     await page.route('**/v1/stats?*queue=slow', () => undefined);
@@ -129,7 +129,7 @@ withBrowser('an operator in a hurry, on a busy dashboard', () => {
     expect(requests).toHaveLength(1);
   });
 
-  test('O.3 a hidden tab loads no charts until it is shown again', async () => {
+  test('a hidden tab loads no charts until it is shown again', async () => {
     await addJobs(agent, 'hidden', 1);
     await openLive(page, '/queues/hidden');
     await page.getByText('No jobs ran').waitFor();
@@ -143,7 +143,7 @@ withBrowser('an operator in a hurry, on a busy dashboard', () => {
     await page.getByRole('slider').waitFor();
   });
 
-  test('O.5 the rows of the overview hold still under the pointer', async () => {
+  test('the rows of the overview hold still under the pointer', async () => {
     await addJobs(agent, 'worst', 1);
     await openLive(page, '');
     const names = page.getByRole('rowheader');
@@ -156,7 +156,7 @@ withBrowser('an operator in a hurry, on a busy dashboard', () => {
     await names.first().getByText('worst').waitFor();
   });
 
-  test('O.1 an error that was only retried is announced when its first job dies', async () => {
+  test('an error that was only retried is announced when its first job dies', async () => {
     await addJobs(agent, 'worse', 1, { max_unknown_attempts: 2 });
     await agent.call('PUT', '/v1/queues/worse', { backoff_initial_ms: 0 });
     await (await agent.claim('worse')).fail('auth', 'No');
@@ -169,7 +169,7 @@ withBrowser('an operator in a hurry, on a busy dashboard', () => {
     );
   });
 
-  test('O.4 selected jobs run later, get a priority and run now', async () => {
+  test('selected jobs run later, get a priority and run now', async () => {
     await addJobs(agent, 'bulk', 6);
     await openLive(page, '/jobs?queue=bulk');
     const start = async (name: string): Promise<void> => {
@@ -192,7 +192,7 @@ withBrowser('an operator in a hurry, on a busy dashboard', () => {
     });
   });
 
-  test('O.2 the search in Jobs reads past empty pages', async () => {
+  test('the search in Jobs reads past empty pages', async () => {
     const [older, newer] = await addJobs(agent, 'deep', 2, { tags: ['needle'] });
     await page.route(
       ({ pathname, searchParams }) => pathname.endsWith('/v1/jobs') && !searchParams.has('cursor'),
@@ -203,7 +203,7 @@ withBrowser('an operator in a hurry, on a busy dashboard', () => {
     expect(await page.getByRole('rowheader').innerText()).toContain(older?.slice(-8));
   });
 
-  test('O.5 a blocked key leads to the dead job, whose link can be copied', async () => {
+  test('a blocked key leads to the dead job, whose link can be copied', async () => {
     const [first] = await addJobs(agent, 'keys', 3, { ordering_key: 'cus_1' });
     await (await agent.claim('keys')).fail('auth', 'No');
     await page.context().grantPermissions(['clipboard-read', 'clipboard-write']);
@@ -217,7 +217,7 @@ withBrowser('an operator in a hurry, on a busy dashboard', () => {
     );
   });
 
-  test('O.5 Jobs shows a question, and the job that asked it is not retrying', async () => {
+  test('Jobs shows a question, and the job that asked it is not retrying', async () => {
     await addJobs(agent, 'asks', 1, { max_unknown_attempts: 2 });
     await agent.call('PUT', '/v1/queues/asks', { backoff_initial_ms: 0 });
     await (await agent.claim('asks')).fail('timeout', 'No');

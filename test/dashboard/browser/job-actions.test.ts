@@ -21,7 +21,7 @@ withBrowser('actions on one job', () => {
 
   const read = (id = ''): Promise<unknown> => agent.call('GET', `/v1/jobs/${id}`);
 
-  test('O.4 a new job is added once, after a lost answer and a double click', async () => {
+  test('a new job is added once, after a lost answer and a double click', async () => {
     const [old] = await addJobs(agent, 'hand', 1);
     await openLive(page, '/jobs?queue=hand');
     await page.getByRole('link', { name: 'New job' }).click();
@@ -52,7 +52,7 @@ withBrowser('actions on one job', () => {
     ]);
   });
 
-  test('O.4 a copy has the edited payload, and all tags, keys and options', async () => {
+  test('a copy has the edited payload, and all tags, keys and options', async () => {
     const options = {
       tags: ['a, b', 'vip'],
       ordering_key: 'cus_1',
@@ -80,13 +80,13 @@ withBrowser('actions on one job', () => {
     expect(await read(copy)).toMatchObject({ ...options, payload: { cents: 2 } });
   });
 
-  test('O.4 the copy of a job with a very large number has a warning', async () => {
+  test('the copy of a job with a very large number has a warning', async () => {
     const [id] = await addJobs(agent, 'large', 1, { payload: { orders: [2 ** 53] } });
     await openLive(page, `/new-job?from=${id}`);
     expect(await page.getByText('very large number').innerText()).toContain('may be rounded');
   });
 
-  test('O.4 a job is rescheduled in the time zone of the person, and gets another priority', async () => {
+  test('a job is rescheduled in the time zone of the person, and gets another priority', async () => {
     const [id] = await addJobs(agent, 'later', 1);
     const ben = await dashboard.person({ subject: 'ben' }, { timezoneId: 'Asia/Tokyo' });
     const day = new Date(Date.now() + 3 * 86_400_000).toISOString().slice(0, 10);
@@ -104,7 +104,7 @@ withBrowser('actions on one job', () => {
     await ben.close();
   });
 
-  test('O.10 a form that is saved unchanged changes nothing', async () => {
+  test('a form that is saved unchanged changes nothing', async () => {
     const exact = { expires_in_seconds: 3600.5 };
     const [id] = await addJobs(agent, 'same', 1, { delay_seconds: 600, ...exact });
     const [dead] = await addDeadJobs(agent, 'noted', 1, 'Down');
@@ -130,7 +130,7 @@ withBrowser('actions on one job', () => {
     ).toMatchObject(exact);
   });
 
-  test('O.4 the command beside the form adds the same job', async () => {
+  test('the command beside the form adds the same job', async () => {
     const payload = { name: "O'Neil $HOME `id`" };
     const [id] = await addJobs(agent, 'shell', 1, { payload, priority: 'high' });
     await openLive(page, `/new-job?from=${id}`);
@@ -142,7 +142,7 @@ withBrowser('actions on one job', () => {
     expect(await read(copy)).toMatchObject({ payload, priority: 'high' });
   });
 
-  test('O.4 a date in a filter is a day in the time zone of the person', async () => {
+  test('a date in a filter is a day in the time zone of the person', async () => {
     const ben = await dashboard.person({}, { timezoneId: 'Asia/Tokyo' });
     await openLive(ben.page, '/jobs');
     await ben.page.getByLabel('Add a filter').pressSequentially('since:2026-03-02\n');
@@ -151,7 +151,7 @@ withBrowser('actions on one job', () => {
     await ben.close();
   });
 
-  test('O.4 a signal wakes a job', async () => {
+  test('a signal wakes a job', async () => {
     const [id] = await addJobs(agent, 'signals', 1);
     await (await agent.claim('signals')).wait('reply', 'signal', { signals: ['accepted'] });
     await openLive(page, `/jobs/${id}`);

@@ -32,7 +32,7 @@ withBrowser('the list of jobs', () => {
     expect(await row(old).count()).toBe(0);
   });
 
-  test.each([1280, 320])('O.5 Back keeps the place and the selection at %i px', async (width) => {
+  test.each([1280, 320])('Back keeps the place and the selection at %i px', async (width) => {
     await page.setViewportSize({ width, height: 720 });
     const ids = (await addJobs(agent, `back${width}`, 100)).toReversed();
     await openLive(page, `/jobs?queue=back${width}`);
@@ -56,7 +56,7 @@ withBrowser('the list of jobs', () => {
     await page.setViewportSize({ width: 1280, height: 720 });
   });
 
-  test('O.2 a search by payload announces only new jobs that match', async () => {
+  test('a search by payload announces only new jobs that match', async () => {
     const wanted = { payload: { customer_id: 'cus_4711' }, delay_seconds: 3600 };
     const [other] = await addJobs(agent, 'search', 1);
     const [id] = await addJobs(agent, 'search', 1, wanted);
@@ -75,7 +75,7 @@ withBrowser('the list of jobs', () => {
     await expect.poll(() => page.getByRole('rowheader').count()).toBe(2);
   });
 
-  test('O.5 all jobs that match are cancelled, beyond the first page and in spite of a lost request', async () => {
+  test('all jobs that match are cancelled, beyond the first page and in spite of a lost request', async () => {
     const [spared] = await addJobs(agent, 'many', 1);
     const ids: string[] = [];
     for (const count of [100, 100, 10])

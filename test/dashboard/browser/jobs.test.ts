@@ -52,7 +52,7 @@ withBrowser('the page of a job', () => {
     expect(await axeFaults(page)).toEqual([]);
   }
 
-  test('J.5 says that a job was debounced, and links to the newer one', async () => {
+  test('says that a job was debounced, and links to the newer one', async () => {
     const older = await jobs.enqueue(sync, undefined);
     const newer = await jobs.enqueue(sync, undefined);
     await openLive(page, `/jobs/${older.id}`);
@@ -63,7 +63,7 @@ withBrowser('the page of a job', () => {
     expect(await page.getByText('Runs at the latest').count()).toBe(1);
   });
 
-  test('J.5 says why a job has expired', async () => {
+  test('says why a job has expired', async () => {
     const { id } = await jobs.enqueue(sendCode, undefined);
     const isLate = `select now() > $1::timestamptz as late`;
     const { expires_at } = await dashboard.worker.job(id);
@@ -78,7 +78,7 @@ withBrowser('the page of a job', () => {
     await expectText(/It did not start within 1\s?s of being due/);
   });
 
-  test('J.3 shows the onDead job beside the job that died, and leads back', async () => {
+  test('shows the onDead job beside the job that died, and leads back', async () => {
     const { id } = await jobs.enqueue(importFile, undefined);
     await jobs.runDue();
     await openLive(page, `/jobs/${id}`);
@@ -92,7 +92,7 @@ withBrowser('the page of a job', () => {
     await page.waitForURL(`**/jobs/${id}`);
   });
 
-  test('J.8 names the event that started a job, and lists the jobs of that event alone', async () => {
+  test('names the event that started a job, and lists the jobs of that event alone', async () => {
     await jobs.publish(signedUp, undefined);
     await jobs.publish(signedUp, undefined);
     const [job] = (await jobs.list(greet)).jobs;

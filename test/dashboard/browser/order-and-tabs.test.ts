@@ -81,7 +81,7 @@ withBrowser('a dashboard that is not alone', () => {
     };
   }
 
-  test('O.10 a late overview and a late list do not undo what the stream has sent', async () => {
+  test('a late overview and a late list do not undo what the stream has sent', async () => {
     const releaseOverview = await openWithLateResponse('/history', '/v1/overview');
     await escalate('first', 1);
     await releaseOverview();
@@ -93,7 +93,7 @@ withBrowser('a dashboard that is not alone', () => {
     expect(await page.getByText('longest wait first').textContent()).toContain('2 jobs');
   });
 
-  test('O.10 a late job does not undo its claim', async () => {
+  test('a late job does not undo its claim', async () => {
     const id = await add('claimed');
     const release = await openWithLateResponse(`/jobs/${id}`, `/v1/jobs/${id}`);
     await claim('claimed');
@@ -102,7 +102,7 @@ withBrowser('a dashboard that is not alone', () => {
     expect(await page.locator('.answer').textContent()).toContain('Attempt 1, running');
   });
 
-  test('O.10 a job that got a new time does not say that its priority was changed', async () => {
+  test('a job that got a new time does not say that its priority was changed', async () => {
     const id = await add('moved', { delay_seconds: 600 });
     await page.goto(`/ops/jobs/${id}`);
     await page.getByRole('button', { name: 'Reschedule' }).click();
@@ -137,7 +137,7 @@ withBrowser('a dashboard that is not alone', () => {
       },
     },
   ] as const)(
-    'O.10 $form keeps what a colleague has changed, even in a field that the person has touched',
+    '$form keeps what a colleague has changed, even in a field that the person has touched',
     async ({ form, path, method, mine: [label, name], create }) => {
       await send('PUT', path, { ...create, max_attempts: 5, escalate_after: 2 });
       await page.goto(`/ops${form}`);
@@ -156,7 +156,7 @@ withBrowser('a dashboard that is not alone', () => {
     },
   );
 
-  test('O.4 a job can be added by hand, although the browser makes no UUIDs over plain http', async () => {
+  test('a job can be added by hand, although the browser makes no UUIDs over plain http', async () => {
     await page.goto('/ops/new-job?queue=shared');
     await page.getByLabel('Job type').fill('by.hand');
     await page.getByRole('button', { name: 'Add job' }).click();

@@ -13,7 +13,7 @@ withBrowser('an outage on the dashboard', () => {
   });
   afterAll(() => dashboard.close());
 
-  test('O.11 task 16: mail is down, and the dashboard says so without a click, until mail is back', async () => {
+  test('task 16: mail is down, and the dashboard says so without a click, until mail is back', async () => {
     const agent = await createAgent(dashboard, 'mailer');
     const start = async (queue: string) => {
       await agent.call('PUT', `/v1/queues/${queue}`, {

@@ -62,7 +62,7 @@ withBrowser('quiet outcomes on the dashboard', () => {
   });
   afterAll(() => dashboard.close());
 
-  test('Q.1 Q.5 the overview has success rates, failures and waits, and no label covers another', async () => {
+  test('the overview has success rates, failures and waits, and no label covers another', async () => {
     await getRow('code').getByText('25%').waitFor();
     await getRow('mail').getByText('Keeps up').waitFor();
     await page.getByText('3 expired, 3 caught, 1 retried').waitFor();
@@ -81,14 +81,14 @@ withBrowser('quiet outcomes on the dashboard', () => {
   test.for([
     ['code', 'Expired before it could run', '3 expired'],
     ['chat', 'The tool is gone.', '3 caught'],
-  ] as const)('Q.1 the group of %s leads to its jobs', async ([queue, title, count]) => {
+  ] as const)('the group of %s leads to its jobs', async ([queue, title, count]) => {
     await page.goto(`/dashboard/errors?queue=${queue}`);
     await page.locator('.group', { hasText: title }).getByText(count).waitFor();
     await page.getByRole('link', { name: 'Show these jobs' }).click();
     await expect.poll(listJobs).toHaveLength(3);
   });
 
-  test('Q.5 a queue groups its errors by key, and lists say what jobs wait for', async () => {
+  test('a queue groups its errors by key, and lists say what jobs wait for', async () => {
     await page.goto('/dashboard/queues/chat');
     await page.getByRole('button', { name: 'Group by key' }).click();
     expect(await page.getByLabel('Errors by key').innerText()).toMatch(/^acme\s+2 of 3\s+The tool/);

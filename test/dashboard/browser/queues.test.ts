@@ -33,7 +33,7 @@ withBrowser('the charts and settings of queues', () => {
       .and(page.locator(`[aria-valuetext*="${text}"]`))
       .waitFor();
 
-  test('O.3 the charts cover three ranges, for all queues, one queue and one type', async () => {
+  test('the charts cover three ranges, for all queues, one queue and one type', async () => {
     await chartSays('Last hour', 'In total: 4 done');
     expect(await page.getByRole('slider').innerText()).toMatch(
       /Waiting time, median\s+\d.*95% within \d.*Run time, median\s+\d.*95% within \d/s,
@@ -49,7 +49,7 @@ withBrowser('the charts and settings of queues', () => {
     await chartSays('Last hour', 'In total: 2 done');
   });
 
-  test('O.3 the keyboard and the pointer read single steps', async () => {
+  test('the keyboard and the pointer read single steps', async () => {
     await page.goto('/dashboard?range=1h');
     const chart = page.getByRole('slider');
     await chart.press('Home');
@@ -64,7 +64,7 @@ withBrowser('the charts and settings of queues', () => {
     await page.mouse.move(0, 0);
   });
 
-  test('O.3 a finished job and a pause appear without a reload', async () => {
+  test('a finished job and a pause appear without a reload', async () => {
     await page.goto('/dashboard/queues/images');
     await chartSays('Last hour', 'In total: 1 done');
     await run('images', 'image.resize');
@@ -73,7 +73,7 @@ withBrowser('the charts and settings of queues', () => {
     expect(await page.locator('.pause-mark').innerText()).toBe('images paused');
   });
 
-  test('O.4 settings show old and new values, and only the changed ones are saved', async () => {
+  test('settings show old and new values, and only the changed ones are saved', async () => {
     await page.goto('/dashboard/queues/emails');
     await page.getByLabel('Jobs at once').fill('12');
     await page.getByLabel('Lease', { exact: true }).fill('1.5 min');
@@ -87,7 +87,7 @@ withBrowser('the charts and settings of queues', () => {
     expect(await agent.call('GET', '/v1/queues/emails')).toMatchObject(changed);
   });
 
-  test('O.4 a refused setting keeps the input, and an empty limit means no limit', async () => {
+  test('a refused setting keeps the input, and an empty limit means no limit', async () => {
     await page.goto('/dashboard/queues/images');
     const limit = page.getByLabel('Jobs at once');
     for (const [text, problem] of Object.entries({

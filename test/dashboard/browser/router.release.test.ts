@@ -39,7 +39,7 @@ withBrowser('the dashboard', () => {
       app.leasehold.call('POST', '/v1/jobs', { body: { queue, type, payload: {} } });
     const link = (name: string) => page.getByRole('link', { name }).first();
 
-    test('X.1 it says what is live, and loads the other database on request', async () => {
+    test('it says what is live, and loads the other database on request', async () => {
       await page.getByText('Partly live').waitFor();
       await page.getByText('cover only the database “home”').waitFor();
       await link('mail.send').waitFor();
@@ -49,7 +49,7 @@ withBrowser('the dashboard', () => {
       await link('order.pack').waitFor();
     });
 
-    test('X.1 a person sees the result of their action in the other database', async () => {
+    test('a person sees the result of their action in the other database', async () => {
       await link('order.pack').click();
       await page.getByRole('button', { name: 'Cancel' }).click();
       await confirm(page, 'Cancel the job');
@@ -59,7 +59,7 @@ withBrowser('the dashboard', () => {
       await expect.poll(() => link('order.pack').count(), { timeout: 10_000 }).toBe(0);
     });
 
-    test('X.1 it names a stopped database, and shows the queues of the other', async () => {
+    test('it names a stopped database, and shows the queues of the other', async () => {
       await cluster.home.stop();
       await link('Overview').click();
       await page.getByText('Down and left out: home.').waitFor();

@@ -106,7 +106,7 @@ withBrowser('caught errors on the dashboard', () => {
     return id;
   }
 
-  test('T.2 Retry says what runs again and which error stays, and does just that', async () => {
+  test('Retry says what runs again and which error stays, and does just that', async () => {
     await runWithout(['card', 'receipt'], jobs.enqueue(pay, {}));
     expect(await outcome('card')).toBe('Caught · REJECTED: The service rejects “card”.');
     expect(await outcome('receipt')).toMatch(/^Failed/);
@@ -119,7 +119,7 @@ withBrowser('caught errors on the dashboard', () => {
     expect(done).toEqual(['wallet', 'receipt']);
   });
 
-  test('T.2 after a refund, Retry is refused, and the job runs again as a new one', async () => {
+  test('after a refund, Retry is refused, and the job runs again as a new one', async () => {
     const id = await runWithout(['ship'], jobs.enqueue(order));
     await press('Retry');
     expect(await dialog().innerText()).toContain(
@@ -136,7 +136,7 @@ withBrowser('caught errors on the dashboard', () => {
     );
   });
 
-  test('T.2 "Retry anyway" and "Retry from this step" warn', async () => {
+  test('"Retry anyway" and "Retry from this step" warn', async () => {
     await runWithout(['ship'], jobs.enqueue(order));
     await press('charge');
     await press('Retry from this step');
@@ -148,7 +148,7 @@ withBrowser('caught errors on the dashboard', () => {
     expect(done).toEqual(['charge', 'refund', 'ship']);
   });
 
-  test('T.2 a retry of several jobs takes an escalated one, and says how many it has skipped', async () => {
+  test('a retry of several jobs takes an escalated one, and says how many it has skipped', async () => {
     const tags = ['several'];
     await runWithout(['ship'], jobs.enqueue(order, undefined, { tags }));
     await runWithout(['card'], jobs.enqueue(pay, { asks: true }, { tags }));
@@ -167,7 +167,7 @@ withBrowser('caught errors on the dashboard', () => {
     expect(done).toEqual(['charge', 'refund', 'wallet', 'receipt']);
   });
 
-  test('T.2 sending back follows the same rule', async () => {
+  test('sending back follows the same rule', async () => {
     await callValue(dashboard.deployment.database.sql, 'configure_queue', {
       queue: 'order.place',
       settings: { on_exhausted: 'escalate' },

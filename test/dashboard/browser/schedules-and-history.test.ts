@@ -49,7 +49,7 @@ withBrowser('schedules and history', () => {
   });
   afterAll(() => dashboard.close());
 
-  test('O.4 an edit shows the next five runs, keeps all other settings, and can be set back', async () => {
+  test('an edit shows the next five runs, keeps all other settings, and can be set back', async () => {
     const url = await addSchedule('edited');
     await open('schedules?edit=edited');
     await field('When').fill('30 7 * * 1');
@@ -75,7 +75,7 @@ withBrowser('schedules and history', () => {
     });
   });
 
-  test('O.4 a new schedule does not replace another one, and errors keep the input', async () => {
+  test('a new schedule does not replace another one, and errors keep the input', async () => {
     const url = await addSchedule('taken');
     await open('schedules?new=1');
     await field('Name').fill('taken');
@@ -97,7 +97,7 @@ withBrowser('schedules and history', () => {
     });
   });
 
-  test('O.4 a schedule runs now with all its options, and can be deleted', async () => {
+  test('a schedule runs now with all its options, and can be deleted', async () => {
     const url = await addSchedule('once');
     await open('schedules?edit=once');
     await press('Run now');
@@ -111,7 +111,7 @@ withBrowser('schedules and history', () => {
     await expect(sam.call('GET', url)).rejects.toThrow('404');
   });
 
-  test('O.5 the history marks the last visit, holds new changes back, and only sets back a current value', async () => {
+  test('the history marks the last visit, holds new changes back, and only sets back a current value', async () => {
     const setLimit = (limit: number) => sam.call('PUT', '/v1/queues/cards', { concurrency: limit });
     await open('history');
     await see('sam changed cards');
@@ -134,7 +134,7 @@ withBrowser('schedules and history', () => {
     await see(/You changed cards.*20 → 12/);
   });
 
-  test('O.4 a person sees the time that is left for a job, and keeps it longer', async () => {
+  test('a person sees the time that is left for a job, and keeps it longer', async () => {
     await sam.call('POST', '/v1/jobs', JOB);
     await (await sam.claim('cards')).ask('Which paper?');
     await dashboard.deployment.database.pool.query(
@@ -148,7 +148,7 @@ withBrowser('schedules and history', () => {
     expect(await field('Note for the next worker').inputValue()).toBe('Matte');
   });
 
-  test('O.4 a person who may only read sees no action', async () => {
+  test('a person who may only read sees no action', async () => {
     const reader = await dashboard.person({ subject: 'ben', scopes: ['read'] });
     const signs = {
       'schedules?edit=taken': 'Time zone',

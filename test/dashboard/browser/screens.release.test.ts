@@ -67,7 +67,7 @@ const DIALOGS = [
   ['Set back', '/history'],
 ] as const;
 
-withBrowser('O.5 O.7 O.8 O.9 the screens of the dashboard', () => {
+withBrowser('the screens of the dashboard', () => {
   let dashboard: ShopHarness;
   let day: ShopDay;
   let maria: Person;

@@ -34,7 +34,7 @@ withBrowser('the search box', () => {
     await page.keyboard.type(text);
   };
 
-  test('O.2 a payload value finds the dead job first, with its error', async () => {
+  test('a payload value finds the dead job first, with its error', async () => {
     await search('cus_4711');
     expect(await page.getByRole('option', { selected: true }).innerText()).toContain(
       'The key was revoked',
@@ -44,7 +44,7 @@ withBrowser('the search box', () => {
     await page.getByRole('option', { selected: true, name: 'payment.capture' }).waitFor();
   });
 
-  test('O.2 a short id, a part of a type, a tag or a field opens the job from any page', async () => {
+  test('a short id, a part of a type, a tag or a field opens the job from any page', async () => {
     const texts = {
       '/errors': deadId.slice(-8),
       '/schedules': 'refu',
@@ -59,7 +59,7 @@ withBrowser('the search box', () => {
     expect(await page.getByRole('dialog').count()).toBe(0);
   });
 
-  test('O.2 it follows the cursor, stops at its limit and says how far it got', async () => {
+  test('it follows the cursor, stops at its limit and says how far it got', async () => {
     const cursors: (string | null)[] = [];
     await page.route(/search=rare/, (route) => {
       cursors.push(new URL(route.request().url()).searchParams.get('cursor'));
@@ -76,7 +76,7 @@ withBrowser('the search box', () => {
     await page.getByText('No jobs match. Searched all jobs.').waitFor();
   });
 
-  test('O.2 the keyboard alone pauses a queue with a reason', async () => {
+  test('the keyboard alone pauses a queue with a reason', async () => {
     await search('pause pay\n');
     await page.getByRole('dialog', { name: 'Pause payments?' }).waitFor();
     await page.keyboard.type('bank is down\n');
@@ -86,7 +86,7 @@ withBrowser('the search box', () => {
     });
   });
 
-  test('O.2 a reader finds queues, but no actions', async () => {
+  test('a reader finds queues, but no actions', async () => {
     const { page: reader } = await dashboard.person({ scopes: ['read'] });
     await reader.getByRole('button', { name: 'Search or jump to' }).click();
     await reader.getByRole('option', { name: 'payments', exact: true }).waitFor();
@@ -105,7 +105,7 @@ withBrowser('the search box', () => {
     await page.getByRole('navigation', { name: 'Pinned filters' }).waitFor({ state: 'hidden' });
   });
 
-  test('O.2 keys that arrive within one frame start only one search', async () => {
+  test('keys that arrive within one frame start only one search', async () => {
     const typist = await dashboard.person();
     await typist.page.getByRole('button', { name: 'Search or jump to' }).click();
     const first = typist.page.waitForRequest(/search=/);

@@ -43,7 +43,7 @@ withBrowser('steps on the dashboard', () => {
   const stepsOf = async ({ id }: HeldJob): Promise<unknown> =>
     (await dashboard.worker.job(id)).steps;
 
-  test('V.6 logs and progress appear under their attempt and step, without a reload', async () => {
+  test('logs and progress appear under their attempt and step, without a reload', async () => {
     let job = await start('logs');
     let seq = 0;
     const write = (...chunks: object[]) =>
@@ -130,7 +130,7 @@ withBrowser('steps on the dashboard', () => {
     await page.getByText('Waiting for its children').waitFor();
   });
 
-  test('K.6 a parent is cancelled with its children', async () => {
+  test('a parent is cancelled with its children', async () => {
     const job = await start('cancel');
     await job.spawn('mails', 'mails', 2);
     await job.wait('mails/joined', 'join');

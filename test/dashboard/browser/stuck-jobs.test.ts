@@ -44,7 +44,7 @@ withBrowser('jobs that are stuck', () => {
     return id;
   }
 
-  test('O.5 the overview shows a whole error, no label covers a plot, and a phone shows payloads', async () => {
+  test('the overview shows a whole error, no label covers a plot, and a phone shows payloads', async () => {
     await addAndWait('video.render', { state: 'dead' });
     await openLive(page, '');
     await see('Version 2.1.0');
@@ -76,7 +76,7 @@ withBrowser('jobs that are stuck', () => {
     await phone.close();
   });
 
-  test('O.8 task 19: see why an upload is stuck, and retry its dead children', async () => {
+  test('task 19: see why an upload is stuck, and retry its dead children', async () => {
     const id = await addAndWait('video.upload', { dead_children: 3 });
     await openLive(page, '');
     const maria = withMouse(page);
@@ -94,7 +94,7 @@ withBrowser('jobs that are stuck', () => {
     expect(maria.count()).toBeLessThanOrEqual(MAX_CLICKS);
   });
 
-  test('O.9 task 20: see what a dead worker was doing, and what is not running', async () => {
+  test('task 20: see what a dead worker was doing, and what is not running', async () => {
     const { pool } = dashboard.deployment.database;
     const id = await addAndWait('video.transcode', { progress: { fraction: 0.2 } });
     const { lease } = await dashboard.worker.job(id);
@@ -124,7 +124,7 @@ withBrowser('jobs that are stuck', () => {
     expect(maria.count()).toBeLessThanOrEqual(MAX_CLICKS);
   });
 
-  test('O.10 an open page notices that a lease has expired, without any event', async () => {
+  test('an open page notices that a lease has expired, without any event', async () => {
     const agent = await createAgent(dashboard, 'agent-7');
     const [id] = await addJobs(agent, 'pulled', 1);
     await openLive(page, `/jobs/${id}`);

@@ -35,7 +35,7 @@ const TASKS: readonly (readonly [
   run: (maria: Operator) => Promise<void>,
 ])[] = [
   [
-    'O.2 O.7 task 1: see why the job of customer cus_4711 failed, and how many failed like it',
+    'task 1: see why the job of customer cus_4711 failed, and how many failed like it',
     2,
     async (maria) => {
       await find(maria, 'cus_4711');
@@ -44,7 +44,7 @@ const TASKS: readonly (readonly [
     },
   ],
   [
-    'O.7 ids, amounts and addresses do not split a group, and different errors do not share one',
+    'ids, amounts and addresses do not split a group, and different errors do not share one',
     1,
     async (maria) => {
       expect(
@@ -64,7 +64,7 @@ const TASKS: readonly (readonly [
     },
   ],
   [
-    'O.1 O.7 task 2: retry exactly the 28 jobs that the gateway rejected',
+    'task 2: retry exactly the 28 jobs that the gateway rejected',
     3,
     async (maria) => {
       const rejected = `select job_id ${DEAD_PAYMENTS} and error ->> 'message' like 'Gateway%' order by 1`;
@@ -93,16 +93,16 @@ const TASKS: readonly (readonly [
       });
     },
   ],
-  ['O.2 task 4: find a job by its short id', 2, (maria) => find(maria, day.jobs.dead.slice(-8))],
-  ['O.2 task 4: find a job by a tag', 2, (maria) => find(maria, 'shop-oslo')],
-  ['O.2 task 4: find a job by a payload value', 2, (maria) => find(maria, 'customer_id:cus_4711')],
+  ['task 4: find a job by its short id', 2, (maria) => find(maria, day.jobs.dead.slice(-8))],
+  ['task 4: find a job by a tag', 2, (maria) => find(maria, 'shop-oslo')],
+  ['task 4: find a job by a payload value', 2, (maria) => find(maria, 'customer_id:cus_4711')],
   [
-    'O.7 task 4: find a job by words of its error',
+    'task 4: find a job by words of its error',
     2,
     (maria) => find(maria, 'fetch failed', day.jobs.unreachable, 'crm.sync'),
   ],
   [
-    'O.3 task 5: see throughput and latency of a queue for 24 hours',
+    'task 5: see throughput and latency of a queue for 24 hours',
     5,
     async (maria) => {
       await maria.use(
@@ -118,7 +118,7 @@ const TASKS: readonly (readonly [
     },
   ],
   [
-    'O.4 task 6: take and answer a question',
+    'task 6: take and answer a question',
     3,
     async (maria) => {
       await maria.use(menu('Needs a person'));
@@ -134,7 +134,7 @@ const TASKS: readonly (readonly [
     },
   ],
   [
-    'O.4 task 7: move a delayed job',
+    'task 7: move a delayed job',
     5,
     async (maria) => {
       const date = new Date(Date.now() + 3 * 86_400_000).toISOString().slice(0, 10);
@@ -146,7 +146,7 @@ const TASKS: readonly (readonly [
     },
   ],
   [
-    'O.4 task 8: change a schedule',
+    'task 8: change a schedule',
     5,
     async (maria) => {
       await maria.use(menu('Schedules'));
@@ -161,7 +161,7 @@ const TASKS: readonly (readonly [
     },
   ],
   [
-    'O.4 task 8: create a schedule',
+    'task 8: create a schedule',
     5,
     async (maria) => {
       await maria.use(menu('Schedules'));
@@ -178,7 +178,7 @@ const TASKS: readonly (readonly [
     },
   ],
   [
-    'O.4 task 9: add a job by hand',
+    'task 9: add a job by hand',
     5,
     async (maria) => {
       await maria.use(link('New job'));
@@ -192,7 +192,7 @@ const TASKS: readonly (readonly [
     },
   ],
   [
-    'O.4 task 9: run a job again with another payload',
+    'task 9: run a job again with another payload',
     5,
     async (maria) => {
       await find(maria, 'cus_4711');
@@ -216,7 +216,7 @@ const TASKS: readonly (readonly [
     },
   ],
   [
-    'O.7 task 12: read a stack trace, with the frames of the app in view',
+    'task 12: read a stack trace, with the frames of the app in view',
     2,
     async (maria) => {
       await find(maria, 'cus_4711');
@@ -226,7 +226,7 @@ const TASKS: readonly (readonly [
     },
   ],
   [
-    'O.7 task 12: see the cause of "fetch failed"',
+    'task 12: see the cause of "fetch failed"',
     2,
     async (maria) => {
       await find(maria, day.jobs.unreachable, day.jobs.unreachable, 'crm.sync');
@@ -234,7 +234,7 @@ const TASKS: readonly (readonly [
     },
   ],
   [
-    'O.9 task 13: see which workers and versions ran lately',
+    'task 13: see which workers and versions ran lately',
     1,
     async (maria) => {
       await maria.use(menu('Workers'));
@@ -251,7 +251,7 @@ const TASKS: readonly (readonly [
   ...CAUSES.map(
     ([name, type, cause]) =>
       [
-        `O.8 task 14: see why a job does not start: ${name}`,
+        `task 14: see why a job does not start: ${name}`,
         2,
         async (maria: Operator) => {
           await find(maria, day.jobs[name].slice(-8), day.jobs[name], type);
@@ -260,7 +260,7 @@ const TASKS: readonly (readonly [
       ] as const,
   ),
   [
-    'O.7 O.9 task 15: see the deployment in the chart, and the error that it brought',
+    'task 15: see the deployment in the chart, and the error that it brought',
     1,
     async (maria) => {
       await page.getByRole('slider').getByText('1.5.0').waitFor();
@@ -275,7 +275,7 @@ withBrowser('the daily tasks', () => {
   describe.each([
     ['clicks', withMouse],
     ['keys', withKeyboard],
-  ] as const)('O.7 O.9 with %s', (unit, operatorOf) => {
+  ] as const)('with %s', (unit, operatorOf) => {
     const report: string[] = [];
     let person: Person;
     beforeAll(async () => {
@@ -301,7 +301,7 @@ withBrowser('the daily tasks', () => {
       expect(person.complaints.filter((text) => !text.includes('404'))).toEqual([]);
     });
 
-    test('O.8 with the worker stopped, the headline says that no job has started', async () => {
+    test('with the worker stopped, the headline says that no job has started', async () => {
       const headline = page.locator('.answer');
       await page.goto('/dashboard');
       await headline.getByText('need you').waitFor();

@@ -13,7 +13,7 @@ withBrowser('workers on the dashboard', () => {
   });
   afterAll(() => dashboard.close());
 
-  test('O.8 O.9 a silence is noticed without any event, and leads to the workers and their versions', async () => {
+  test('a silence is noticed without any event, and leads to the workers and their versions', async () => {
     const agent = await createAgent(dashboard, 'web-1/42@v42');
     for (const queue of ['emails', 'images']) {
       await agent.call('PUT', `/v1/queues/${queue}`, { delivery: 'pull' });
@@ -34,7 +34,7 @@ withBrowser('workers on the dashboard', () => {
     await page.getByText('Version v42 ran its first job').waitFor();
   });
 
-  test('O.8 a misspelt type in a queue of its own is named as the cause', async () => {
+  test('a misspelt type in a queue of its own is named as the cause', async () => {
     const agent = await createAgent(dashboard, 'shop');
     const job = await agent.call('POST', '/v1/jobs', { type: 'image.reszie', payload: {} });
     const { page } = await dashboard.person();

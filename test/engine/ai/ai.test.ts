@@ -88,7 +88,7 @@ async function answer(jobId: string, result: string, open = 1): Promise<string> 
 }
 
 test.for([false, true])(
-  'V.4 an approval beside another tool repeats no call (generateText: %s)',
+  'an approval beside another tool repeats no call (generateText: %s)',
   async (generates) => {
     const replies = [
       { text: 'One moment.', calls: [FIND, REFUND, FIND] },
@@ -118,7 +118,7 @@ test.for([false, true])(
   },
 );
 
-test('V.4 the model is told if a person says no, if nobody answers, and if a tool throws', async () => {
+test('the model is told if a person says no, if nobody answers, and if a tool throws', async () => {
   const small = { name: 'refund', input: { cents: 5 } };
   const ask = {
     refund: ({ cents }: { cents: number }) => (cents > 100 ? `Pay ${cents}?` : undefined),
@@ -150,7 +150,7 @@ test.for<[string, Reply]>([
     'a stream that breaks off',
     { text: 'Wrong words here', beforeWord: (at) => (at === 2 ? 'close' : undefined) },
   ],
-])('V.4 after %s, only that call is repeated', async ([, fault]) => {
+])('after %s, only that call is repeated', async ([, fault]) => {
   const { server, ran, start } = await setUp([
     { text: 'Looking.', calls: [FIND] },
     fault,
@@ -168,7 +168,7 @@ test.for<[string, Reply]>([
 });
 
 test.for([false, true])(
-  'V.4 a rejected call makes the job dead, and a retry continues there (generateText: %s)',
+  'a rejected call makes the job dead, and a retry continues there (generateText: %s)',
   async (generates) => {
     const { server, start } = await setUp(
       [{ text: 'Looking.', calls: [FIND] }, { status: 401 }, { text: 'Found it.' }],
@@ -186,13 +186,13 @@ test.for([false, true])(
   },
 );
 
-test('V.4 tool calls with the same id are different steps', async () => {
+test('tool calls with the same id are different steps', async () => {
   const call = { ...FIND, id: 'call_0' };
   const { ran, start } = await setUp([{ calls: [call] }, { calls: [call] }, { text: 'Twice.' }]);
   expect([await jobs.result(await start()), ran]).toEqual(['Twice.', ['find', 'find']]);
 });
 
-test('V.4 parallel conversations whose tool calls have the same id keep their own approvals', async () => {
+test('parallel conversations whose tool calls have the same id keep their own approvals', async () => {
   const gates = createGates();
   const server = await startModelServer((turn, request) => {
     if (turn > 1) return { text: 'Done.' };
@@ -239,7 +239,7 @@ test('a second model needs a name, because the order of the two may change', () 
   expect(() => ai.model(model)).toThrow('Two models are named "model"');
 });
 
-test('V.4 what a tool streams stays once when the tool beside it is tried again', async () => {
+test('what a tool streams stays once when the tool beside it is tried again', async () => {
   const gates = createGates();
   const calls = [
     { name: 'slow', input: {} },
@@ -272,7 +272,7 @@ test('V.4 what a tool streams stays once when the tool beside it is tried again'
   expect(JSON.stringify(server.requests.at(-1))).toContain('slow for model 1.1');
 });
 
-test('V.4 a cancelled job stops its call of the model', async () => {
+test('a cancelled job stops its call of the model', async () => {
   const slowly = () => new Promise<void>((resolve) => setTimeout(resolve, 20));
   const { start } = await setUp([{ text: 'word '.repeat(1000), beforeWord: slowly }]);
   const job = await start();
@@ -341,7 +341,7 @@ const STALLS: Reply = {
   beforeWord: (at) => (at === 2 ? new Promise(() => undefined) : undefined),
 };
 
-test('A.3 onChunk gets each word before the model sends the next', async () => {
+test('onChunk gets each word before the model sends the next', async () => {
   const gates = createGates();
   const words: string[] = [];
   const beforeWord = (at: number) => (at > 0 ? gates.wait(String(at)) : undefined);
@@ -364,7 +364,7 @@ test.for([
   ['AbortError', false],
   ['AbortError', true],
 ] as const)(
-  'A.3 a %s ends the answer, also in a later attempt (ai.stream: %s)',
+  'a %s ends the answer, also in a later attempt (ai.stream: %s)',
   async ([name, reads]) => {
     const seen: string[] = [];
     const { job, server } = await startAgent([STALLS], async ({ ai, model, ctx, runs }) => {
@@ -388,7 +388,7 @@ test.for([
   },
 );
 
-test('A.3 a timeout that the handler does not catch asks the model again', async () => {
+test('a timeout that the handler does not catch asks the model again', async () => {
   const { job } = await startAgent(
     [STALLS, { text: 'Whole.' }],
     ({ ai, model }) =>
@@ -397,7 +397,7 @@ test('A.3 a timeout that the handler does not catch asks the model again', async
   expect(await readAll(job)).toMatchObject({ result: 'Whole.', text: 'Whole.' });
 });
 
-test('A.3 with ai.stream, watchers get the words of a slow transform, and before the job waits', async () => {
+test('with ai.stream, watchers get the words of a slow transform, and before the job waits', async () => {
   const replies = [
     { text: 'The secret is safe with me.', calls: [REFUND] },
     { text: 'No secret.' },
@@ -421,7 +421,7 @@ test('A.3 with ai.stream, watchers get the words of a slow transform, and before
   expect(JSON.stringify(reader.seen)).not.toContain('secret');
 });
 
-test('A.3 toolApproval returns its request, and the next call runs the tool once', async () => {
+test('toolApproval returns its request, and the next call runs the tool once', async () => {
   const ran: string[] = [];
   const { job, server } = await startAgent(
     [{ calls: [REFUND] }, { text: 'Paid.' }],
@@ -456,7 +456,7 @@ test('A.3 toolApproval returns its request, and the next call runs the tool once
 });
 
 test.for([false, true])(
-  'A.4 a stored answer serves other instructions, but no other question (generateText: %s)',
+  'a stored answer serves other instructions, but no other question (generateText: %s)',
   async (generates) => {
     const start = (changes: 'prompt' | 'instructions') =>
       startAgent([{ text: 'Yes.' }], async ({ ai, model, ctx, runs }) => {
@@ -472,7 +472,7 @@ test.for([false, true])(
   },
 );
 
-test('A.4 a sub-agent in a tool works with the same model, and fails loudly with durable tools', async () => {
+test('a sub-agent in a tool works with the same model, and fails loudly with durable tools', async () => {
   const start = (inner: Reply) =>
     startAgent(
       [{ calls: [{ name: 'research', input: {} }] }, inner, { text: 'Outer.' }],
@@ -497,7 +497,7 @@ test('A.4 a sub-agent in a tool works with the same model, and fails loudly with
 });
 
 test.for([false, true])(
-  'A.5 only an answer that the SDK or the app rejects is asked for again (generateText: %s)',
+  'only an answer that the SDK or the app rejects is asked for again (generateText: %s)',
   async (generates) => {
     const ran: string[] = [];
     const replies = [
@@ -536,7 +536,7 @@ test.for<[string, Reply[], string[]]>([
     [{ status: 429, headers: { 'retry-after': '600' } }],
     ['model_unavailable'],
   ],
-])('A.6 %s', async ([, faults, codes]) => {
+])('%s', async ([, faults, codes]) => {
   const { job, errors } = await startAgent(
     [...faults, { text: 'Here.' }],
     ({ ai, model }) => streamText({ model: ai.model(model), prompt: 'Hi' }).text,
@@ -549,7 +549,7 @@ test.for<[string, Reply[], string[]]>([
   expect([await jobs.result(job), await errors()]).toEqual(['Here.', codes]);
 });
 
-test.for([529, 401])('A.6 after a %i, the fallback answers at once', async (status) => {
+test.for([529, 401])('after a %i, the fallback answers at once', async (status) => {
   const other = await startModelServer(() => ({ text: 'The other one.' }));
   onTestFinished(() => other.close());
   const fallback = createAnthropic({ apiKey: 'test', baseURL: other.url })('claude-haiku-4-5');
@@ -564,7 +564,7 @@ test.for([529, 401])('A.6 after a %i, the fallback answers at once', async (stat
   ]);
 });
 
-test('A.7 the model gets the start of a result that is too large, and the tool runs once', async () => {
+test('the model gets the start of a result that is too large, and the tool runs once', async () => {
   let calls = 0;
   const dump = tool({
     inputSchema: z.object({}),

@@ -112,7 +112,7 @@ async function setUp(replies: Reply[], script: Script = {}) {
   };
 }
 
-test('A.5 Output.object waits for an approval, and rejected answers vanish from the page', async () => {
+test('Output.object waits for an approval, and rejected answers vanish from the page', async () => {
   const output = Output.object({ schema: z.object({ say: z.string() }) });
   const replies = [
     calling('pay'),
@@ -132,7 +132,7 @@ test('A.5 Output.object waits for an approval, and rejected answers vanish from 
   expect(await saved()).toEqual(page.messages);
 });
 
-test('A.3 words and results of tools pass the transform before they are streamed, also in a later attempt', async () => {
+test('words and results of tools pass the transform before they are streamed, also in a later attempt', async () => {
   const breaks: Reply = {
     text: 'A secret that breaks',
     beforeWord: (at) => (at === 3 ? 'close' : undefined),
@@ -154,7 +154,7 @@ test('A.3 words and results of tools pass the transform before they are streamed
   expect(stored.join()).not.toContain('secret');
 });
 
-test('A.2 a result that was stored but not shown comes with the next attempt', async () => {
+test('a result that was stored but not shown comes with the next attempt', async () => {
   const gates = createGates();
   let results = 0;
   const stallOnce = () =>
@@ -177,7 +177,7 @@ test('A.2 a result that was stored but not shown comes with the next attempt', a
   expect(await saved()).toEqual(page.messages);
 });
 
-test('A.2 a worker that has lost its lease cannot overwrite newer history', async () => {
+test('a worker that has lost its lease cannot overwrite newer history', async () => {
   const gates = createGates();
   let late: (() => Promise<unknown>) | undefined;
   const { page, saved, lastJobId } = await setUp([{ text: 'First.' }, { text: 'Second.' }], {
@@ -207,7 +207,7 @@ test('a save that ignores the version fails in the first turn', async () => {
   await expect(jobs.result(await lastJobId())).rejects.toMatchObject({ code: 'config_invalid' });
 });
 
-test('A.7 results beyond the stream are saved whole, and their message can still be approved', async () => {
+test('results beyond the stream are saved whole, and their message can still be approved', async () => {
   const { page, approve, words, saved } = await setUp([
     calling('dump', 'dump', 'dump', 'dump', 'dump'),
     calling('pay'),
@@ -226,7 +226,7 @@ const IMAGE = {
   url: 'data:image/png;base64,UGljdHVyZQ==',
 } as const;
 
-test('A.7 the model gets an attachment, but not again after it has killed its turn', async () => {
+test('the model gets an attachment, but not again after it has killed its turn', async () => {
   const { page, words, saved, lastPrompt } = await setUp([{ status: 400 }, { text: 'Hello.' }]);
   await page.sendMessage({ text: 'Look.', files: [IMAGE] });
   expect([page.status, lastPrompt().includes('UGljdHVyZQ')]).toEqual(['error', true]);
@@ -308,7 +308,7 @@ test('a chat needs "access", and only true or a context opens it', async () => {
   }
 });
 
-test('A.3 a transform may hold all parts back until the call has ended', async () => {
+test('a transform may hold all parts back until the call has ended', async () => {
   const held: unknown[] = [];
   const holdBack = () =>
     new TransformStream({

@@ -27,7 +27,7 @@ function withYes(message: UIMessage | undefined, forged: object = {}) {
   return { ...message, parts };
 }
 
-describe('A.1 a user', () => {
+describe('a user', () => {
   test("cannot read, stop or continue another's chat", async () => {
     const gates = createGates();
     const { page, send, listTurns } = await begin([
@@ -164,7 +164,7 @@ describe('A.1 a user', () => {
   );
 });
 
-describe('A.7', () => {
+describe('large results and dead turns', () => {
   test.for([
     ['5 MB', 'x', 5_000_000, 'The tool has run'],
     ['5 MB of pairs', '😀', 1_250_000, 'The tool has run'],

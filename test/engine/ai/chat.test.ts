@@ -122,7 +122,7 @@ async function begin(replies: Reply[], script: Script = {}) {
   };
 }
 
-test('A.2 a page that opens while the turn ends gets its answer', async () => {
+test('a page that opens while the turn ends gets its answer', async () => {
   const gates = createGates();
   const { page, send, script } = await begin([
     heldBy(() => (gates.open('asked'), gates.wait('end'))),
@@ -137,7 +137,7 @@ test('A.2 a page that opens while the turn ends gets its answer', async () => {
   });
 });
 
-describe('A.8', () => {
+describe('the context of a turn', () => {
   test('the body and the headers become a context, which each attempt of the turn gets', async () => {
     const broken: Reply = { text: 'One two', beforeWord: (at) => (at === 1 ? 'close' : undefined) };
     const { open, script } = await begin([broken, { text: 'A.' }, { text: 'B.' }], {
@@ -167,7 +167,7 @@ describe('A.8', () => {
   });
 });
 
-describe('A.9', () => {
+describe('data parts and metadata', () => {
   const ui: Script['ui'] & object = {
     sendReasoning: false,
     onError: () => 'Sorry.',
@@ -330,7 +330,7 @@ describe('A.9', () => {
   });
 });
 
-describe('A.10', () => {
+describe('limits of a chat', () => {
   test('what misses the schema, a limit or the listed hosts is rejected', async () => {
     const { send, findTurn } = await begin([]);
     const addresses = [
@@ -395,7 +395,7 @@ describe('A.10', () => {
   });
 });
 
-describe('A.11', () => {
+describe('resumed streams and watch tokens', () => {
   test.for(['runs', 'has ended'])(
     'after a lost response, and in a second tab, resumeStream finds a turn that %s',
     async (when) => {
@@ -454,7 +454,7 @@ describe('A.11', () => {
     },
   );
 
-  test('G.8 a chat gives no token for a job of another chat or type', async () => {
+  test('a chat gives no token for a job of another chat or type', async () => {
     const [ada, eve] = [await begin([{ text: 'Secret.' }]), await begin([])];
     await ada.page.sendMessage({ text: 'Hi' });
     for (const id of [await ada.findTurn(), (await jobs.enqueue(mail)).id, 'x', ''])

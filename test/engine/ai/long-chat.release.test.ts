@@ -4,7 +4,7 @@ import { startChatApp } from '../output/support/chat-app.ts';
 
 const { begin } = await startChatApp();
 
-test('A.7 a chat of 50 turns with results of 200 KB ends, and each result is whole', async () => {
+test('a chat of 50 turns with results of 200 KB ends, and each result is whole', async () => {
   const turn = [
     { calls: [{ name: 'read', input: { text: 'word ', times: 40_000 } }] },
     { text: 'Read.' },

@@ -16,7 +16,7 @@ test.each([
   ['ok dead', false],
   ['ok dead dead ok', true],
   ['ok dead ok dead ok ok', false],
-])('A.10 after the turns %s, the model gets the first attachment: %s', async (turns, isSent) => {
+])('after the turns %s, the model gets the first attachment: %s', async (turns, isSent) => {
   // The metadata of a user's message says nothing of a turn.
   const history = turns
     .split(' ')

@@ -92,7 +92,7 @@ function createSleeper(isCold: boolean, more = {}) {
 }
 
 test.for(['warm', 'cold'])(
-  'O.12 the timer of a %s host fires for alerts, and then lets the database sleep',
+  'the timer of a %s host fires for alerts, and then lets the database sleep',
   async (mode) => {
     const { jobs, fireAll } = createSleeper(mode === 'cold');
     expect(await fireAll()).toBeLessThan(0.1);
@@ -112,7 +112,7 @@ test.for(['warm', 'cold'])(
   },
 );
 
-test('O.12 a failing onAlert is retried in order, and only the monitor reports it', async () => {
+test('a failing onAlert is retried in order, and only the monitor reports it', async () => {
   let isDown = true;
   const jobs = leasehold({
     ...getOptions(),
@@ -131,7 +131,7 @@ test('O.12 a failing onAlert is retried in order, and only the monitor reports i
   expect(told).toEqual(['firing dead', 'resolved dead']);
 });
 
-test('O.12 a rolling deploy tells each change once, and code without onAlert never checks', async () => {
+test('a rolling deploy tells each change once, and code without onAlert never checks', async () => {
   const old = leasehold(getOptions());
   const deploy = () => leasehold({ ...getOptions(), onAlert });
   const { id } = await old.enqueue(dying);
@@ -143,7 +143,7 @@ test('O.12 a rolling deploy tells each change once, and code without onAlert nev
   expect(told).toEqual(['firing dead', 'resolved dead']);
 });
 
-test('O.12 in a process, an alert needs no free slot', async () => {
+test('in a process, an alert needs no free slot', async () => {
   const [started, ended] = [Promise.withResolvers<void>(), Promise.withResolvers<void>()];
   const long = defineJob({
     type: 'long',
@@ -168,7 +168,7 @@ test('O.12 in a process, an alert needs no free slot', async () => {
   }
 });
 
-test('O.12 in a function, an alert needs no free slot', async () => {
+test('in a function, an alert needs no free slot', async () => {
   const web = leasehold({ ...getOptions(), environment: 'production' });
   await web.enqueue(dying);
   await web.runDue();
@@ -180,7 +180,7 @@ test('O.12 in a function, an alert needs no free slot', async () => {
   expect(beside).toMatchObject([{ running: 1 }]);
 });
 
-test('O.12 a monitor learns only the names that its token allows, and a stranger causes no query', async () => {
+test('a monitor learns only the names that its token allows, and a stranger causes no query', async () => {
   const jobs = leasehold(getOptions());
   await jobs.enqueue(plain);
   await advanceClock(db.pool, '5 min');
@@ -197,7 +197,7 @@ test('O.12 a monitor learns only the names that its token allows, and a stranger
   expect((await monitor(jobs, token, '')).status).toBe(200);
 });
 
-test('O.12 the cron route fails while the database is down', async () => {
+test('the cron route fails while the database is down', async () => {
   vi.stubEnv('CRON_SECRET', 'secret');
   const tasks: Promise<unknown>[] = [];
   const host = { waitUntil: (task: Promise<unknown>) => void tasks.push(task), maxDuration: 60 };
@@ -219,7 +219,7 @@ test('O.12 the cron route fails while the database is down', async () => {
   expect(await callCron()).toBe(202);
 });
 
-test('Q.4 a read-only database fails the monitor, and has recovered only after a write', async () => {
+test('a read-only database fails the monitor, and has recovered only after a write', async () => {
   let mode = 'on';
   const database = new pg.Pool({ connectionString: db.pgUrl, maxUses: 1 });
   database.on(
@@ -243,7 +243,7 @@ test('Q.4 a read-only database fails the monitor, and has recovered only after a
   expect(options.logger.events).toContain('database_recovered');
 });
 
-test('Q.4 an alert that is put off without an error fails the monitor, and shows in the log', async () => {
+test('an alert that is put off without an error fails the monitor, and shows in the log', async () => {
   const options = getOptions();
   const jobs = leasehold({ ...options, onAlert: (_, ctx) => ctx.sleep('quiet hours', '10 min') });
   const getStatus = async () => (await monitor(jobs, await signToken('read'))).status;
@@ -257,7 +257,7 @@ test('Q.4 an alert that is put off without an error fails the monitor, and shows
   expect(await getStatus()).toBe(200);
 });
 
-test('O.12 commits share only an alarm that the timer has confirmed', async () => {
+test('commits share only an alarm that the timer has confirmed', async () => {
   const { jobs, fireAll, platform } = createSleeper(false);
   await fireAll();
   const wakeAt = vi.spyOn(platform, 'wakeAt').mockRejectedValue(new Error('The timer is down.'));

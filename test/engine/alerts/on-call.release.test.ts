@@ -199,7 +199,7 @@ const numbered = { schema: unchecked<number>() };
 
 const OUTCOMES: [title: string, kind: Alert['kind'], words: RegExp, Scene][] = [
   [
-    'Q.1 a rare tool fails in each turn that uses it',
+    'a rare tool fails in each turn that uses it',
     'failing',
     /chat has been failing .* caught the error of (\d+) of \1 steps/,
     (app) =>
@@ -217,7 +217,7 @@ const OUTCOMES: [title: string, kind: Alert['kind'], words: RegExp, Scene][] = [
       ),
   ],
   [
-    'Q.1 most jobs expire',
+    'most jobs expire',
     'failing',
     /push has been failing .* jobs have expired/,
     async (app) => {
@@ -232,7 +232,7 @@ const OUTCOMES: [title: string, kind: Alert['kind'], words: RegExp, Scene][] = [
     },
   ],
   [
-    'Q.2 a wrong key kills all jobs beside an old dead one',
+    'a wrong key kills all jobs beside an old dead one',
     'failing',
     /turn has been failing .* jobs have died/,
     async (app) => {
@@ -257,7 +257,7 @@ const OUTCOMES: [title: string, kind: Alert['kind'], words: RegExp, Scene][] = [
     },
   ],
   [
-    'Q.2 one tenant of twenty fails',
+    'one tenant of twenty fails',
     'failing',
     /of sync keep failing while others succeed. All jobs of (?:1 key|the key "<!here> 7") fail/,
     (app) =>
@@ -274,7 +274,7 @@ const OUTCOMES: [title: string, kind: Alert['kind'], words: RegExp, Scene][] = [
       ),
   ],
   [
-    'Q.3 jobs wait behind handlers that hang',
+    'jobs wait behind handlers that hang',
     'late',
     /import is .* 98 jobs wait for a key/,
     async (app) => {
@@ -296,7 +296,7 @@ const OUTCOMES: [title: string, kind: Alert['kind'], words: RegExp, Scene][] = [
     },
   ],
   [
-    'Q.3 a signal never comes',
+    'a signal never comes',
     'late',
     /order misses its SLA: 26 jobs are late/,
     async (app) => {
@@ -310,7 +310,7 @@ const OUTCOMES: [title: string, kind: Alert['kind'], words: RegExp, Scene][] = [
     },
   ],
   [
-    'Q.3 a queue was left paused',
+    'a queue was left paused',
     'late',
     /mail misses its SLA: 32 jobs are late/,
     async (app) => {
@@ -387,53 +387,48 @@ withBrowser('on call', () => {
   beforeAll(async () => void (browser = await launchChromium()));
   afterAll(() => browser.close());
 
-  test.for(PROBLEM_KINDS)(
-    'O.11 O.12 all surfaces name %s within 5 minutes, and its end',
-    async (kind) => {
-      const incident = INCIDENTS[kind];
-      const { words, alertWords = words, toldBy } = incident;
-      const named: unknown = expect.stringMatching(words);
-      const app = await createApp(browser);
-      const told = () => app.alerts.filter((alert) => alert.kind === kind);
-      isDown = true;
-      const remedy = await incident.begin(app);
-      await (toldBy === 'monitor' ? advanceClock(app.pool, '5 min') : app.work());
-      expect(await app.readSurfaces()).toEqual({
-        headline: named,
-        status: named,
-        doctor: named,
-        doctorExit: 1,
-        monitor: toldBy === 'onAlert' ? 200 : 503,
-      });
-      const message: unknown = expect.stringMatching(alertWords);
-      const link: unknown = expect.stringContaining(`${app.url}/`);
-      const firing =
-        toldBy === 'monitor'
-          ? []
-          : [
-              {
-                status: 'firing',
-                message,
-                url: link,
-              },
-            ];
-      expect(told()).toMatchObject(firing);
+  test.for(PROBLEM_KINDS)('all surfaces name %s within 5 minutes, and its end', async (kind) => {
+    const incident = INCIDENTS[kind];
+    const { words, alertWords = words, toldBy } = incident;
+    const named: unknown = expect.stringMatching(words);
+    const app = await createApp(browser);
+    const told = () => app.alerts.filter((alert) => alert.kind === kind);
+    isDown = true;
+    const remedy = await incident.begin(app);
+    await (toldBy === 'monitor' ? advanceClock(app.pool, '5 min') : app.work());
+    expect(await app.readSurfaces()).toEqual({
+      headline: named,
+      status: named,
+      doctor: named,
+      doctorExit: 1,
+      monitor: toldBy === 'onAlert' ? 200 : 503,
+    });
+    const message: unknown = expect.stringMatching(alertWords);
+    const link: unknown = expect.stringContaining(`${app.url}/`);
+    const firing =
+      toldBy === 'monitor'
+        ? []
+        : [
+            {
+              status: 'firing',
+              message,
+              url: link,
+            },
+          ];
+    expect(told()).toMatchObject(firing);
 
-      isDown = false;
-      await remedy();
-      await app.work();
-      const after = await app.readSurfaces();
-      expect(JSON.stringify(after)).not.toMatch(words);
-      expect(after).toEqual({ ...after, doctorExit: 0, monitor: 200 });
-      // A worker that returns may still see the problem, and then tells of it.
-      const statuses = told()
-        .map(({ status }) => status)
-        .join();
-      expect(statuses).toMatch(
-        toldBy === 'monitor' ? /^(?:firing,resolved)?$/ : /^firing,resolved$/,
-      );
-    },
-  );
+    isDown = false;
+    await remedy();
+    await app.work();
+    const after = await app.readSurfaces();
+    expect(JSON.stringify(after)).not.toMatch(words);
+    expect(after).toEqual({ ...after, doctorExit: 0, monitor: 200 });
+    // A worker that returns may still see the problem, and then tells of it.
+    const statuses = told()
+      .map(({ status }) => status)
+      .join();
+    expect(statuses).toMatch(toldBy === 'monitor' ? /^(?:firing,resolved)?$/ : /^firing,resolved$/);
+  });
 
   test.for<[string, number, (ctx: JobContext) => Promise<unknown>]>([
     ['with retries of its own', Infinity, (ctx) => ctx.step('send', send, { backoff: '20 s' })],
@@ -450,7 +445,7 @@ withBrowser('on call', () => {
       4,
       (ctx) => Promise.all([ctx.step('send', send), ctx.sleep('nap', '150 s')]),
     ],
-  ])('O.11 O.12 an outage shows in a step %s', async ([, most, work]) => {
+  ])('an outage shows in a step %s', async ([, most, work]) => {
     const app = await createApp(browser);
     const sync = defineJob({ type: 'sync', run: (_, ctx) => work(ctx) });
     const jobs = await app.deploy([sync, mail]);
@@ -490,7 +485,7 @@ withBrowser('on call', () => {
       expect(JSON.stringify(app.alerts)).not.toMatch(/here|weather/);
     }, 180_000);
 
-  test.for(CALM)('Q.2 Q.3 nothing is raised by %s', { timeout: 180_000 }, async ([, begin]) => {
+  test.for(CALM)('nothing is raised by %s', { timeout: 180_000 }, async ([, begin]) => {
     const app = await createApp(browser);
     isDown = true;
     const { traffic } = await begin(app);
@@ -499,7 +494,7 @@ withBrowser('on call', () => {
     expect(await app.readSurfaces()).toMatchObject({ doctorExit: 0, monitor: 200 });
   });
 
-  test('O.11 O.12 a queue with 2 % of failed attempts raises nothing', async () => {
+  test('a queue with 2 % of failed attempts raises nothing', async () => {
     const app = await createApp(browser);
     let attempts = 0;
     const flaky = defineJob({

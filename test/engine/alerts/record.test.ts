@@ -41,7 +41,7 @@ async function readAlerts() {
 const told = async () =>
   (await readAlerts()).map(({ status, queues }) => `${status} ${queues.join()}`);
 
-test('O.12 a problem gets one job at its begin and one at its end, and needs no timer between', async () => {
+test('a problem gets one job at its begin and one at its end, and needs no timer between', async () => {
   for (const minute of [0, 0, 1, 500])
     expect(await record(minute, ['a'])).toEqual({ has_due: true, check_at: null });
   expect((await record(501, [])).check_at).toEqual(new Date(toTime(503)));
@@ -52,7 +52,7 @@ test('O.12 a problem gets one job at its begin and one at its end, and needs no 
 });
 
 test.for(['commit', 'rollback'])(
-  'O.12 two checks at once add one job, if the first ends with %s',
+  'two checks at once add one job, if the first ends with %s',
   async (end) => {
     const first = await db.pool.connect();
     onTestFinished(() => first.release());
@@ -68,7 +68,7 @@ test.for(['commit', 'rollback'])(
   },
 );
 
-test('O.12 an outdated report begins nothing, and one that lacks a database ends nothing', async () => {
+test('an outdated report begins nothing, and one that lacks a database ends nothing', async () => {
   await record(10, ['a']);
   await record(1, []);
   await record(11, []);
@@ -83,7 +83,7 @@ test.for([
   [5, 4],
   [15, 6],
   [45, 8],
-] as const)('O.12 a queue that flips every %i minutes sends %i alerts', async ([period, count]) => {
+] as const)('a queue that flips every %i minutes sends %i alerts', async ([period, count]) => {
   for (let flip = 0; flip < 20; flip += 1)
     for (const minute of [0, period - 1])
       await record(flip * period + minute, flip % 2 === 0 ? ['a'] : []);
@@ -93,7 +93,7 @@ test.for([
   );
 });
 
-test('O.12 a hundred queues share their alerts', async () => {
+test('a hundred queues share their alerts', async () => {
   const queues = Array.from({ length: 100 }, (_, at) => `q${100 + at}`);
   for (let count = 10; count <= 100; count += 10) await record(0, queues.slice(0, count));
   expect((await record(1, queues)).check_at).toEqual(new Date(toTime(2)));
@@ -110,7 +110,7 @@ test('O.12 a hundred queues share their alerts', async () => {
   );
 });
 
-test('Q.2 a new error in each minute of two hours sends five alerts', async () => {
+test('a new error in each minute of two hours sends five alerts', async () => {
   for (let minute = 0; minute < 120; minute += 1) {
     const [problem] = toReport(minute, ['a']).problems;
     await record(minute, [], { problems: [{ ...problem, errors: [minute] }] });
@@ -118,7 +118,7 @@ test('Q.2 a new error in each minute of two hours sends five alerts', async () =
   expect(await told()).toHaveLength(5);
 });
 
-test('Q.5 an alert quotes no text that a caller has chosen', async () => {
+test('an alert quotes no text that a caller has chosen', async () => {
   const text = 'evil.example';
   const names = { queue: text, type: text, schedule: text, error: text, key: text, step: text };
   const problems = PROBLEM_KINDS.map((kind) => ({

@@ -57,7 +57,7 @@ describe('secrets are never shown', () => {
   });
 });
 
-describe('B.1 settings of the wake-up timer', () => {
+describe('settings of the wake-up timer', () => {
   test('is on by default, and checks the database once per hour', () => {
     expect(parseConfig(GOOD)).toMatchObject({ timedWakes: true, safetySweepMs: 3_600_000 });
   });

@@ -89,7 +89,7 @@ describe('the alarm is set to the earliest requested time', () => {
     expect(ticks).toBe(4);
   });
 
-  test('B.1 after a tick that requests no time, nothing follows if the sweep is off', async () => {
+  test('after a tick that requests no time, nothing follows if the sweep is off', async () => {
     sweepMs = undefined;
     await wakeTimer.wakeAt(time.now());
     await pass(24 * HOUR_MS);
@@ -112,7 +112,7 @@ describe('the alarm is set to the earliest requested time', () => {
     expect(firesIn()).toBe(HOUR_MS);
   });
 
-  test('W.5: the times of claims outlast earlier ticks and a restart, and share one firing per second', async () => {
+  test('the times of claims outlast earlier ticks and a restart, and share one firing per second', async () => {
     time.jump(1000 - (time.now() % 1000));
     for (const ms of [9000, 5100, 5900]) await wakeTimer.wakeAt(time.now() + ms, true);
     wakeTimer = newTimer();
@@ -125,7 +125,7 @@ describe('the alarm is set to the earliest requested time', () => {
     expect([ticks, firesIn()]).toEqual([3, HOUR_MS]);
   });
 
-  test('W.5: any call replaces a lost alarm with a tick at once', async () => {
+  test('any call replaces a lost alarm with a tick at once', async () => {
     await wakeTimer.wakeAt(time.now() + 5000);
     alarm.lose();
     await wakeTimer.wakeAt(time.now() + 9000);
@@ -236,13 +236,13 @@ describe('the alarm is always set again', () => {
     },
   );
 
-  test('M.1 a firing sets the alarm once', async () => {
+  test('a firing sets the alarm once', async () => {
     await wakeTimer.wakeAt(time.now());
     await pass(0);
     expect([ticks, alarm.sets]).toEqual([1, 2]);
   });
 
-  test('B.1 an overdue alarm is set again by the next request or by the cron', async () => {
+  test('an overdue alarm is set again by the next request or by the cron', async () => {
     await wakeTimer.wakeAt(time.now() + 1000);
     time.jump(1000 + WAKE_STUCK_MS);
     await wakeTimer.wakeAt(time.now() + 60_000);

@@ -61,7 +61,7 @@ function launchedQueues(from = 0): string {
 const claim = (queue: string) =>
   callSql(sql, 'claim', { queue, owner: 'other', claim_id: webIds.uuidv7() });
 
-describe('W.1: the dispatcher', () => {
+describe('the dispatcher', () => {
   test('launches what is missing, counting running workers and launches on their way', async () => {
     await add('a', 30);
     await claim('a');
@@ -82,7 +82,7 @@ describe('W.1: the dispatcher', () => {
     }
   });
 
-  test('S1.15 W.3: shares the slots by weight, and gives the next one to a queue that has none', async () => {
+  test('S1.15: shares the slots by weight, and gives the next one to a queue that has none', async () => {
     await add('a', 30);
     await add('b', 30, { weight: 3 });
     expect(await poll()).toBe('aabbbbbb');
@@ -101,7 +101,7 @@ describe('W.1: the dispatcher', () => {
     expect(await poll()).toBe('aabbb');
   });
 
-  test('W.4: asks for the time at which a rate allows the next job, and does not poll until then', async () => {
+  test('asks for the time at which a rate allows the next job, and does not poll until then', async () => {
     await add('a', 30, { rate_limit_jobs: 2, rate_limit_per_ms: 20_000 });
     expect(await poll()).toBe('aa');
     for (const task of app.launched) await runTask(app.deps(), task);
@@ -110,7 +110,7 @@ describe('W.1: the dispatcher', () => {
     expect(Number(app.wakes.at(-1)) - Date.now()).toBeLessThanOrEqual(20_001);
   });
 
-  test('W.13: asks for nothing when no job waits, after one statement', async () => {
+  test('asks for nothing when no job waits, after one statement', async () => {
     await poll();
     const before = app.http.endpoint.requests;
     await dispatch(app.deps({ platform: { leaderWaitMs: 5000 } }));
@@ -168,7 +168,7 @@ describe('where the timer is coarse', () => {
 });
 
 describe('a producer', () => {
-  test('W.1: pokes a few workers per commit and at a time, and leaves the rest to the dispatcher', async () => {
+  test('pokes a few workers per commit and at a time, and leaves the rest to the dispatcher', async () => {
     const now = Date.now();
     const deps = app.deps({ clock: { now: () => now } });
     afterCommit(deps, { queues: ['a', 'a'] });
@@ -179,7 +179,7 @@ describe('a producer', () => {
     expect(app.launched).toHaveLength(MAX_POKED_WORKERS);
   });
 
-  test('W.5: its worker sets the timer to the end of the lease before it claims', async () => {
+  test('its worker sets the timer to the end of the lease before it claims', async () => {
     await add('a', 1);
     const seen: unknown[] = [];
     const wakeAt = async (time: number) => {

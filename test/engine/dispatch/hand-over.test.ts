@@ -56,7 +56,7 @@ async function work(): Promise<Record<string, unknown>> {
   return { ...answer.body };
 }
 
-describe('B.1 S1.16 new jobs', () => {
+describe('S1.16 new jobs', () => {
   test('a delayed job sets the wake-up timer to its time, with one statement and no poke', async () => {
     const before = app.http.endpoint.requests;
     await addJob(app, MINE, { delay_seconds: 90 });
@@ -90,7 +90,7 @@ describe('B.1 S1.16 new jobs', () => {
   });
 });
 
-describe('B.1 S1.16 attempts', () => {
+describe('S1.16 attempts', () => {
   test('each claim sets the wake-up timer to the end of its lease', async () => {
     await addJob(app, MINE);
     await forget();
@@ -151,7 +151,7 @@ describe('B.1 S1.16 attempts', () => {
   });
 });
 
-describe('B.1 S1.16 changes by people', () => {
+describe('S1.16 changes by people', () => {
   test('resuming or changing a queue sends a poke and runs the dispatcher; pausing it does neither', async () => {
     await app.database.pool.query("insert into leasehold.queues (name) values ('mine')");
     await app.call('POST', `/v1/queues/${MINE}/pause`, { body: {} });
@@ -222,7 +222,7 @@ describe('B.1 S1.16 changes by people', () => {
 });
 
 describe('S1.16 a wake-up timer that fails', () => {
-  test('B.1 is asked again, so a delayed job does not wait for the sweep', async () => {
+  test('is asked again, so a delayed job does not wait for the sweep', async () => {
     const wakeAt = vi.fn<() => Promise<void>>(async () => undefined);
     wakeAt.mockRejectedValueOnce(new Error('Its code was updated.'));
     afterCommit(app.deps({ platform: { wakeAt } }), { runAt: [new Date(9000), new Date(7000)] });

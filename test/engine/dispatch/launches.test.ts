@@ -24,7 +24,7 @@ const expireLeases = () =>
 const count = async (condition: string) =>
   (await pool.query(`select from leasehold.job_state where ${condition}`)).rowCount;
 
-describe('W.1 the dispatcher launches the difference', () => {
+describe('the dispatcher launches the difference', () => {
   test('one worker per due job, and none for a job whose worker is on its way', async () => {
     await add('a', 2);
     expect(await poll()).toEqual({ launches: { a: 2 }, inMs: MIN_POLL_MS });
@@ -67,7 +67,7 @@ describe('W.1 the dispatcher launches the difference', () => {
   });
 });
 
-describe('W.3 S1.15 no queue starves', () => {
+describe('S1.15 no queue starves', () => {
   test('slots are shared by weight, and a share that is not needed goes to the others', async () => {
     await configure('b', { weight: 4 });
     for (const queue of ['a', 'b']) await add(queue, 20);
@@ -113,7 +113,7 @@ describe('W.3 S1.15 no queue starves', () => {
   });
 });
 
-describe('W.4 the limits of a queue', () => {
+describe('the limits of a queue', () => {
   test('no launch beyond its concurrency, and no poll until a lease ends', async () => {
     await configure('a', { concurrency: 2 });
     await add('a', 5);
@@ -136,7 +136,7 @@ describe('W.4 the limits of a queue', () => {
   });
 });
 
-describe('B.1 W.13 while nothing is due, a poll is one statement and sets the timer', () => {
+describe('while nothing is due, a poll is one statement and sets the timer', () => {
   test('not at all in an idle database, or for jobs of other deployments', async () => {
     await add('elsewhere');
     expect(await poll()).toEqual({ launches: {}, inMs: Infinity });
@@ -149,7 +149,7 @@ describe('B.1 W.13 while nothing is due, a poll is one statement and sets the ti
     expect(await poll()).toEqual({ launches: {}, inMs: almost(300_000) });
   });
 
-  test('W.5 to the end of the lease of a worker that it has launched', async () => {
+  test('to the end of the lease of a worker that it has launched', async () => {
     await add('a');
     await poll();
     await lab.arrive(1);

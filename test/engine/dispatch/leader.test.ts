@@ -45,8 +45,8 @@ function beforeLeaving(happens: () => Promise<unknown>): Overrides {
   return { sql: { query } };
 }
 
-describe('W.4 a dispatcher on a coarse timer', () => {
-  test('W.13 takes no lease and leaves after one statement, if nothing is due soon', async () => {
+describe('a dispatcher on a coarse timer', () => {
+  test('takes no lease and leaves after one statement, if nothing is due soon', async () => {
     await add('a', 1, { delay_ms: 600_000 });
     await lab.poll();
     expect(await lab.countStatements(() => lead(lab.work))).toBe(1);
@@ -65,7 +65,7 @@ describe('W.4 a dispatcher on a coarse timer', () => {
     expect(lab.ran).toHaveLength(1);
   });
 
-  test('W.1 leaves without a launch while another one has the lease, which then starts its job', async () => {
+  test('leaves without a launch while another one has the lease, which then starts its job', async () => {
     await add('a');
     let isFirst = true;
     await lead(async () => {
@@ -78,7 +78,7 @@ describe('W.4 a dispatcher on a coarse timer', () => {
     expect(lab.ran).toHaveLength(2);
   });
 
-  test('W.5 is replaced after its lease, if it dies', async () => {
+  test('is replaced after its lease, if it dies', async () => {
     await add('a');
     lab.breakRoutine('elect_leader');
     await expect(lead(lab.work)).rejects.toMatchObject({ code: 'database_error' });

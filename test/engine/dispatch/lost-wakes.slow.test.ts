@@ -66,7 +66,7 @@ async function outcome(): Promise<{ readonly finished: number; readonly faults: 
 
 const ALL_ONCE = { finished: JOBS, faults: [] };
 
-describe('S1.16 B.1 all jobs finish, and no job has two leases at the same time', () => {
+describe('S1.16 all jobs finish, and no job has two leases at the same time', () => {
   test('in a normal deployment without a cron', async () => {
     await start({ sweepMs: null });
     await enqueueAll();

@@ -23,7 +23,7 @@ async function post(queue: string, count: number, overrides?: Overrides): Promis
   await app.backgroundDone();
 }
 
-describe('W.1 C.4 a producer', () => {
+describe('C.4 a producer', () => {
   test.each([
     ['a', 1, 1, false],
     ['a', MAX_POKES_PER_COMMIT, MAX_POKES_PER_COMMIT, false],
@@ -50,7 +50,7 @@ describe('W.1 C.4 a producer', () => {
   });
 });
 
-describe('M.4 jobs that are added one by one', () => {
+describe('jobs that are added one by one', () => {
   /** Pokes a worker for a job that runs until `end`. Resolves when it runs, or when the worker has left. */
   async function startJob(end: Promise<void>, overrides?: Overrides) {
     const started = Promise.withResolvers<boolean>();
@@ -117,7 +117,7 @@ describe('M.4 jobs that are added one by one', () => {
 });
 
 describe('a poked worker', () => {
-  test('W.5 claims only after the timer has the end of its lease', async () => {
+  test('claims only after the timer has the end of its lease', async () => {
     await add('a');
     const order: string[] = [];
     const { sql } = lab.deps();
@@ -134,20 +134,20 @@ describe('a poked worker', () => {
     expect(order).toEqual(['timer in 32000 ms', 'claim']);
   });
 
-  test('W.5 sets the timer again if the queue gives it a shorter lease', async () => {
+  test('sets the timer again if the queue gives it a shorter lease', async () => {
     await lab.configure('a', { lease_seconds: 10 });
     await add('a');
     await runTask(lab.deps(), POKE);
     expect(app.wakes.at(-1)).toBeLessThanOrEqual(clock.now() + 10_000);
   });
 
-  test('W.9 runs its job also if the timer fails', async () => {
+  test('runs its job also if the timer fails', async () => {
     await add('a');
     await runTask(lab.deps({ platform: { wakeAt: () => Promise.reject(new Error('no')) } }), POKE);
     expect(lab.ran).toHaveLength(1);
   });
 
-  test('W.13 costs a plain job three statements, and one poll when its lease would have ended', async () => {
+  test('costs a plain job three statements, and one poll when its lease would have ended', async () => {
     await poll();
     const statements = await lab.countStatements(async () => {
       await post('a', 1);

@@ -41,7 +41,7 @@ async function enqueue(payload: unknown, fields: Record<string, unknown> = {}): 
   return String(answer.body['id']);
 }
 
-describe('B.1 an idle deployment does not query the database', () => {
+describe('an idle deployment does not query the database', () => {
   test('for an hour, with the sweep off and delayed jobs waiting', async () => {
     await start({ sweepMs: null });
     await enqueue('later', { delay_seconds: 7200 });
@@ -98,7 +98,7 @@ describe('B.1 an idle deployment does not query the database', () => {
   });
 });
 
-describe('B.1 a delayed job still starts on time', () => {
+describe('a delayed job still starts on time', () => {
   test('with the cron off, a job that is delayed by 90 seconds causes a query when it is due and not before', async () => {
     await start({ sweepMs: null });
     await enqueue('later', { delay_seconds: 90 });

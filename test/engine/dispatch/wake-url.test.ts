@@ -43,7 +43,7 @@ async function startWeb() {
   return { jobs, log, request };
 }
 
-test('W.11: enqueue does not wait for the wake-up, and those that come meanwhile share one request', async () => {
+test('enqueue does not wait for the wake-up, and those that come meanwhile share one request', async () => {
   const { jobs, request } = await startWeb();
   await jobs.enqueue(mail);
   const first = await request(0);
@@ -72,7 +72,7 @@ test('W.11: enqueue does not wait for the wake-up, and those that come meanwhile
   });
 });
 
-test('W.11: a broken connection is tried again, and failures are logged once until a success', async () => {
+test('a broken connection is tried again, and failures are logged once until a success', async () => {
   const { jobs, log, request } = await startWeb();
   await jobs.enqueue(mail);
   (await request(0)).response.destroy();
@@ -88,7 +88,7 @@ test('W.11: a broken connection is tried again, and failures are logged once unt
   ]);
 });
 
-test('W.11: a wake-up is rejected by a process that would only send it on', async () => {
+test('a wake-up is rejected by a process that would only send it on', async () => {
   const { jobs, request } = await startWeb();
   await jobs.enqueue(mail);
   const { response, body } = await request(0);
@@ -109,7 +109,7 @@ test('W.11: a wake-up is rejected by a process that would only send it on', asyn
 });
 
 test.each(['worker:3000', 'https://ada:hunter2@worker/leasehold'])(
-  'W.11: %s is rejected as wakeUrl, before a job is added',
+  '%s is rejected as wakeUrl, before a job is added',
   async (wakeUrl) => {
     const adding = leasehold({ jobs: [mail], database: db.pool, wakeUrl }).enqueue(mail);
     await expect(adding).rejects.toThrow(/wakeUrl.*must be a URL without a login/);

@@ -25,7 +25,7 @@ async function work(overrides?: Overrides): Promise<void> {
   await app.backgroundDone();
 }
 
-test('M.1 at one job a second, 22 jobs share an alarm', async () => {
+test('at one job a second, 22 jobs share an alarm', async () => {
   const start = clock.now();
   for (let second = 0; second < 44; second += 1) {
     await producer().enqueue(job);
@@ -35,7 +35,7 @@ test('M.1 at one job a second, 22 jobs share an alarm', async () => {
   expect([lab.ran.length, app.wakes]).toEqual([44, [start + 32_000, start + 54_000]]);
 });
 
-test('M.2 a lone job starts after two round trips: the enqueue beside the alarm, and the claim', async () => {
+test('a lone job starts after two round trips: the enqueue beside the alarm, and the claim', async () => {
   await lab.poll();
   const calls: unknown[] = [];
   const confirmed = Promise.withResolvers<void>();
@@ -55,7 +55,7 @@ test('M.2 a lone job starts after two round trips: the enqueue beside the alarm,
   expect([calls, lab.ran.length]).toEqual([['claim'], 1]);
 });
 
-test('M.2 W.5 a job without an alarm of its own runs again when its lease ends', async () => {
+test('a job without an alarm of its own runs again when its lease ends', async () => {
   await producer().enqueue(job);
   await work();
   await lab.pass(20_000);
@@ -69,7 +69,7 @@ test('M.2 W.5 a job without an alarm of its own runs again when its lease ends',
   expect((await lab.poll()).launches).toEqual({ a: 1 });
 });
 
-test('W.5 a job shares no alarm that fires after its own lease', async () => {
+test('a job shares no alarm that fires after its own lease', async () => {
   const short = defineJob({ queue: 'a', type: 't', lease: '15 s', run: () => undefined });
   await producer().enqueue(job);
   await work();
@@ -80,13 +80,13 @@ test('W.5 a job shares no alarm that fires after its own lease', async () => {
   expect(app.wakes).toEqual([clock.now() + 30_000, clock.now() + 17_000]);
 });
 
-test('W.5 nobody relies on an alarm that the timer has not confirmed', async () => {
+test('nobody relies on an alarm that the timer has not confirmed', async () => {
   await producer({ platform: { wakeAt: () => Promise.reject(new Error('no')) } }).enqueue(job);
   await work();
   expect(app.wakes).toEqual([clock.now() + 32_000]);
 });
 
-test('W.5 a claim that outlasts its shared alarm sets another', async () => {
+test('a claim that outlasts its shared alarm sets another', async () => {
   await producer().enqueue(job);
   await app.backgroundDone();
   clock.jump(21_000);
@@ -98,7 +98,7 @@ test('W.5 a claim that outlasts its shared alarm sets another', async () => {
   expect(app.wakes).toEqual([clock.now(), about(clock.now() + 30_000)]);
 });
 
-test('W.13 a job for later sets no watchdog', async () => {
+test('a job for later sets no watchdog', async () => {
   await producer().enqueue(job, undefined, { delay: '1 h' });
   await work();
   expect(app.wakes).toHaveLength(1);
@@ -108,7 +108,7 @@ test.each([
   ['a poked job pokes its next worker', 0, undefined, 1],
   ['an old job leaves its slot to the dispatcher', 11_000, undefined, 0],
   ['a launched job leaves its slot to the dispatcher', 0, crypto.randomUUID(), 0],
-])('M.3 without steps left, %s', async (_, age, launch_id, pokes) => {
+])('without steps left, %s', async (_, age, launch_id, pokes) => {
   const steps = defineJob({
     queue: 'a',
     type: 't',

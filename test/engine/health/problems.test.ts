@@ -78,7 +78,7 @@ async function failThree(): Promise<void> {
 describe.each([
   ['before', async () => undefined],
   ['after', rollUp],
-])('O.11 failing, %s the stats have counted the attempts', (_, count) => {
+])('failing, %s the stats have counted the attempts', (_, count) => {
   test('lasts through hours without an attempt, and ends for good with a success', async () => {
     await complete(await start());
     await pass('1 min');
@@ -145,7 +145,7 @@ test.each([
       await db.pool.query(`select leasehold.reap($1, 10, 'test')`, [queue]);
     },
   ],
-])('O.11 a lone job that %s each time is failing, also during its next attempt', async (_, end) => {
+])('a lone job that %s each time is failing, also during its next attempt', async (_, end) => {
   const id = await add();
   for (let i = 0; i < 3; i += 1) {
     expect(await kinds()).toEqual([]);
@@ -158,7 +158,7 @@ test.each([
   expect(await read()).toMatchObject({ problems: [{ kind: 'dead' }], check_at: null });
 });
 
-test('O.11 no_worker begins two minutes after a job is due, or its lease has ended', async () => {
+test('no_worker begins two minutes after a job is due, or its lease has ended', async () => {
   await add({ debounce_key: 'k', debounce_seconds: 3600 });
   await pass('30 min');
   expect(await waitForProblem()).toEqual([`No job has started for 2 min in ${queue}`]);
@@ -169,7 +169,7 @@ test('O.11 no_worker begins two minutes after a job is due, or its lease has end
   expect(await read()).toMatchObject({ problems: [], check_at: null });
 });
 
-test('O.11 jobs are late after four minutes behind a busy worker', async () => {
+test('jobs are late after four minutes behind a busy worker', async () => {
   await add();
   await claimJob(db.sql, queue, 'slow', 900);
   await add();
@@ -178,7 +178,7 @@ test('O.11 jobs are late after four minutes behind a busy worker', async () => {
   expect(await kinds()).toEqual([]);
 });
 
-test('O.11 a pause and a rate limit raise nothing, nor does the moment after them', async () => {
+test('a pause and a rate limit raise nothing, nor does the moment after them', async () => {
   await configure({ rate_limit_jobs: 1, rate_limit_per_ms: 3_600_000 });
   await add();
   await add();
@@ -194,7 +194,7 @@ test('O.11 a pause and a rate limit raise nothing, nor does the moment after the
   expect(await waitForProblem()).toEqual([`No job has started for 2 min in ${queue}`]);
 });
 
-test('O.11 a type is unknown after two minutes, until a worker runs it', async () => {
+test('a type is unknown after two minutes, until a worker runs it', async () => {
   await add();
   for (let i = 0; i < 4; i += 1) {
     expect(await kinds()).toEqual([]);
@@ -212,7 +212,7 @@ test('O.11 a type is unknown after two minutes, until a worker runs it', async (
   expect(await kinds()).toEqual([]);
 });
 
-test('O.11 a job with broken rows is quarantined until it is cancelled', async () => {
+test('a job with broken rows is quarantined until it is cancelled', async () => {
   const id = await add();
   await db.pool.query(`select leasehold.quarantine_job($1, $2, '22000', 'broken')`, [id, queue]);
   expect(await sentences()).toEqual([`1 job has broken rows in ${queue}`]);
@@ -220,7 +220,7 @@ test('O.11 a job with broken rows is quarantined until it is cancelled', async (
   expect(await kinds()).toEqual([]);
 });
 
-test('O.11 a schedule has missed its run after two minutes, unless it is paused', async () => {
+test('a schedule has missed its run after two minutes, unless it is paused', async () => {
   await db.pool.query(
     `insert into leasehold.schedules (name, cron, time_zone, queue, type, payload, decided_until, next_slot_at, created_by)
      values ('hourly', '0 * * * *', 'UTC', $1, 't', '{}', now(), now() + '1 hour', 'ana')`,
@@ -234,7 +234,7 @@ test('O.11 a schedule has missed its run after two minutes, unless it is paused'
   expect(await kinds()).toEqual([]);
 });
 
-test('O.11 a dead job blocks its key only if a job waits behind it', async () => {
+test('a dead job blocks its key only if a job waits behind it', async () => {
   const first = await start({ ordering_key: 'k' });
   await kill(first);
   expect(await kinds()).toEqual(['dead']);
@@ -254,7 +254,7 @@ test('O.11 a dead job blocks its key only if a job waits behind it', async () =>
 test.each([
   ['wait', ['dead_children']],
   ['continue', []],
-])('O.11 a dead child in another queue, with on_dead_child: %s', async (on_dead_child, found) => {
+])('a dead child in another queue, with on_dead_child: %s', async (on_dead_child, found) => {
   const parent = await start();
   await callStep(db.sql, parent, 'spawn', 'parts', [newJob({ queue: 'parts' })]);
   await callStep(db.sql, parent, 'wait', 'parts/joined', 'join', null, { on_dead_child });
@@ -265,7 +265,7 @@ test.each([
   expect(await kinds()).toEqual([]);
 });
 
-test('O.11 a question is unanswered after four minutes', async () => {
+test('a question is unanswered after four minutes', async () => {
   const job = await start();
   await callRow(db.sql, 'escalate', { ...job, question: 'Which?' });
   expect(await waitForProblem()).toEqual([
@@ -275,7 +275,7 @@ test('O.11 a question is unanswered after four minutes', async () => {
   expect(await kinds()).toEqual([]);
 });
 
-test('O.11 the relay is stuck after four minutes, which a caller with some queues does not learn', async () => {
+test('the relay is stuck after four minutes, which a caller with some queues does not learn', async () => {
   const ofRelay = async () =>
     (await readProblems(db.sql)).problems.filter((each) => each.queue === null);
   await db.pool.query(
@@ -296,7 +296,7 @@ test('SQL and TypeScript rank the kinds alike', async () => {
   expect(rows).toEqual([{ ranked }]);
 });
 
-test('O.11 an outage shows behind 20,000 new jobs, through indexes and at a bounded cost', async () => {
+test('an outage shows behind 20,000 new jobs, through indexes and at a bounded cost', async () => {
   await failThree();
   await fillQueue(db.pool, queue, 20_000);
   await pass('1 min');
@@ -321,7 +321,7 @@ test('O.11 an outage shows behind 20,000 new jobs, through indexes and at a boun
   }
 });
 
-test('Q.3 a job behind a running job of its key is late, unless that shows progress', async () => {
+test('a job behind a running job of its key is late, unless that shows progress', async () => {
   await add({ ordering_key: 'k' });
   await add({ ordering_key: 'k' });
   const lease = await claimJob(db.sql, queue, 'slow', 900);
@@ -334,7 +334,7 @@ test('Q.3 a job behind a running job of its key is late, unless that shows progr
   ]);
 });
 
-test('Q.3 an sla replaces the four minutes, and counts from the time to which a job was put off', async () => {
+test('an sla replaces the four minutes, and counts from the time to which a job was put off', async () => {
   await configure({ sla_seconds: 600 });
   const job_id = await add({ delay_ms: 60_000 });
   await db.pool.query(`select leasehold.edit_job($1, clock_timestamp() + '1 hour', null, 'ana')`, [
@@ -347,7 +347,7 @@ test('Q.3 an sla replaces the four minutes, and counts from the time to which a 
   expect(await waitForProblem()).toEqual([`email.send in ${queue} misses its SLA: 1 job is late`]);
 });
 
-test('Q.3 a job that misses its sla between two checks is noticed', async () => {
+test('a job that misses its sla between two checks is noticed', async () => {
   await configure({ sla_seconds: 5 });
   const lease = await start();
   await pass('10 s');
@@ -358,7 +358,7 @@ test('Q.3 a job that misses its sla between two checks is noticed', async () => 
   expect(await read()).toMatchObject({ problems: [], check_at: null });
 });
 
-test('Q.1 Q.2 jobs that die are failing, also if the app discards them at once', async () => {
+test('jobs that die are failing, also if the app discards them at once', async () => {
   const leases = [await start(), await start(), await start()];
   for (const lease of leases) await kill(lease);
   await rollUp();
@@ -373,7 +373,7 @@ test('Q.1 Q.2 jobs that die are failing, also if the app discards them at once',
   expect(await kinds()).toEqual([]);
 });
 
-test('Q.3 a job that is put off after it was due still misses its sla', async () => {
+test('a job that is put off after it was due still misses its sla', async () => {
   await configure({ sla_seconds: 60 });
   await db.pool.query(`select leasehold.edit_job($1, clock_timestamp() + '1 hour', null, 'ana')`, [
     await add(),
@@ -382,7 +382,7 @@ test('Q.3 a job that is put off after it was due still misses its sla', async ()
   expect(await kinds()).toEqual(['late']);
 });
 
-test('Q.1 one expiry among thirty successes is noticed', async () => {
+test('one expiry among thirty successes is noticed', async () => {
   await add({ expires_in_seconds: 1 });
   await pass('2 s');
   for (let i = 0; i < 30; i += 1) await complete(await start());

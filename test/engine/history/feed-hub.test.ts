@@ -83,7 +83,7 @@ describe('a feed with viewers', () => {
     expect(feed.reads.changes).toBe(read);
   });
 
-  test('S2.7 B.1 runs no query when a viewer returns to a dashboard without changes', async () => {
+  test('S2.7 runs no query when a viewer returns to a dashboard without changes', async () => {
     const feed = world.hub({ overview: async () => ({ queues: [] }) });
     const first = await feed.watch();
     const start = first.lastEventId();

@@ -35,7 +35,7 @@ async function openDashboard(jobs: NodeJobs) {
   return { viewer, polls: response.headers.has('leasehold-feed') };
 }
 
-test('B.1 in a process that polls for jobs, an open dashboard adds no statement, and sees other processes', async () => {
+test('in a process that polls for jobs, an open dashboard adds no statement, and sees other processes', async () => {
   const query = vi.spyOn(Client.prototype, 'query');
   const count = (pattern: RegExp): number =>
     query.mock.calls.filter(([statement]) => pattern.test(JSON.stringify(statement))).length;
@@ -60,7 +60,7 @@ test('B.1 in a process that polls for jobs, an open dashboard adds no statement,
   expect(count(/log_changes/)).toBeGreaterThan(0);
 });
 
-test('B.1 a process that runs no jobs polls for the dashboard, and tells the dashboard so', async () => {
+test('a process that runs no jobs polls for the dashboard, and tells the dashboard so', async () => {
   const { viewer, polls } = await openDashboard(newProcess());
   expect(polls).toBe(true);
   await viewer.sees((await newProcess().enqueue(sendMail, null)).id);

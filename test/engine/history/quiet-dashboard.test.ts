@@ -17,7 +17,7 @@ test.each([
   ['streams', createPacedFeed],
   ['buffers responses', createSingleBatchFeed],
 ])(
-  'B.1 on a platform that %s, a quiet dashboard says that it is paused, sends no statement, and catches up when used',
+  'on a platform that %s, a quiet dashboard says that it is paused, sends no statement, and catches up when used',
   async (_, createFeed) => {
     const time = new ManualClock(Date.now());
     const { sql } = app.deps();

@@ -245,7 +245,7 @@ describe('feeds on other platforms', () => {
     expect((await open({ lost: true })).messages[0]).toMatchObject({ event: 'reset' });
   });
 
-  test('B.1 if another object reads the log, a stream does not query the database, not even at its start', async () => {
+  test('if another object reads the log, a stream does not query the database, not even at its start', async () => {
     const asked: ViewerRequest[] = [];
     const feed = createRemoteFeed(app.deps().feed, async (address) => {
       asked.push(parseObjectUrl(address) as ViewerRequest);

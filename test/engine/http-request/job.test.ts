@@ -93,7 +93,7 @@ function verify(request: Received | undefined, key = KEY): unknown {
   return new Webhook(key).verify(request?.body ?? '', request?.headers as Record<string, string>);
 }
 
-describe('B.7 the request is signed by Standard Webhooks', () => {
+describe('the request is signed by Standard Webhooks', () => {
   test.each([
     ['emoji and other scripts', '{"text":"😀 naïve Ω 漢字 \\ud83d\\ude00"}'],
     ['1.0 and large numbers', '{"a":1.0,"b":9007199254740991,"c":1e21,"d":-0.5}'],
@@ -136,7 +136,7 @@ describe('B.7 the request is signed by Standard Webhooks', () => {
   });
 });
 
-test('B.4 S1.12 the fencing token grows and the idempotency key stays, also after a retry of the dead job', async () => {
+test('S1.12 the fencing token grows and the idempotency key stays, also after a retry of the dead job', async () => {
   statuses.push(500, 410, 200);
   const id = await add({ url: receiver.url('/'), body: 1 });
   expect(await workOnce()).toMatchObject({ outcome: 'retrying' });

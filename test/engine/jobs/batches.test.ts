@@ -29,7 +29,7 @@ afterAll(() => app.close());
 const countStored = async (type: string) =>
   (await app.database.pool.query('select from leasehold.jobs where type = $1', [type])).rowCount;
 
-test('K.9 a spawn of more than 1,000 children returns their ids, also if its response is lost', async () => {
+test('a spawn of more than 1,000 children returns their ids, also if its response is lost', async () => {
   const { id } = await jobs.enqueue(parent, { items: 1001, bytes: 1 });
   app.http.endpoint.faults.next({ kind: 'drop_after_commit' }, { match: /leasehold\.spawn/ });
   await work('parent');
@@ -41,7 +41,7 @@ test('K.9 a spawn of more than 1,000 children returns their ids, also if its res
   expect(await countStored('item')).toBe(1001);
 });
 
-test('K.9 too many jobs, or too many bytes, get an error that names the limit', async () => {
+test('too many jobs, or too many bytes, get an error that names the limit', async () => {
   const one = await item.job('')['~newJob']();
   await expect(
     jobs.enqueueAll(Array(100_001).fill({ '~newJob': async () => one })),
@@ -52,7 +52,7 @@ test('K.9 too many jobs, or too many bytes, get an error that names the limit', 
   });
 });
 
-test('K.9 publishAll stores all events or none, and is safe to repeat', async () => {
+test('publishAll stores all events or none, and is safe to repeat', async () => {
   const events = [paid.event(1, { id: uuidv7() }), unheard.event(), seen.event(2), paid.event(3)];
   await expect(jobs.publishAll([...events, paid.event(4, { version: 9 })])).rejects.toMatchObject({
     code: 'version_conflict',
@@ -72,7 +72,7 @@ test('K.9 publishAll stores all events or none, and is safe to repeat', async ()
   expect(await jobs.publishAll([unheard.event()])).toMatchObject([{ jobs: [] }]);
 });
 
-test('K.9 jobs counts, reads and sets a queue', async () => {
+test('jobs counts, reads and sets a queue', async () => {
   const mail = defineJob({ type: 'mail' });
   expect(await jobs.getQueue(mail)).toBeUndefined();
   expect(await jobs.countJobs(mail)).toMatchObject({ due: 0, capped: false });

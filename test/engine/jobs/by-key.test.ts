@@ -32,7 +32,7 @@ test.each([
   ['dedup key', { dedupKey: 'k' }, KEY],
   ['unique key', { uniqueKey: 'k' }, { job, uniqueKey: 'k' }],
   ['debounce key', { debounce: { key: LONG, wait: '1 min' } }, { job, debounceKey: LONG }],
-] as const)('N.4 get, reschedule and cancel find a job by its %s', async (_, options, key) => {
+] as const)('get, reschedule and cancel find a job by its %s', async (_, options, key) => {
   const act = async () => [
     await jobs.reschedule(key, { priority: 'low' }),
     (await jobs.get(key))?.id,
@@ -44,7 +44,7 @@ test.each([
   expect((await jobs.get(key))?.state).toBe('uniqueKey' in key ? 'cancelled' : undefined);
 });
 
-test('N.4 a key finds no job of another type, and a missing key is an error', async () => {
+test('a key finds no job of another type, and a missing key is an error', async () => {
   await jobs.enqueue(other, undefined, { dedupKey: 'k' });
   expect(await jobs.cancel(KEY)).toBe('not_found');
   await expect(jobs.cancel({ job } as never)).rejects.toThrow('"dedupKey"');
@@ -53,7 +53,7 @@ test('N.4 a key finds no job of another type, and a missing key is an error', as
 test.each([
   [false, 'cancel_requested'],
   [true, 'already_started'],
-])('N.4 cancel reaches both jobs of a key (unlessStarted: %s)', async (unlessStarted, outcome) => {
+])('cancel reaches both jobs of a key (unlessStarted: %s)', async (unlessStarted, outcome) => {
   const running = await replace();
   await claimJob(app.database.sql, 'remind');
   expect(await jobs.reschedule(KEY, { delay: '1 min' })).toBe('not_pending');
@@ -64,7 +64,7 @@ test.each([
   expect((await harness.stored(running.id))?.cancel_requested === null).toBe(unlessStarted);
 });
 
-test('N.4 unless_started spares a job that waits after a step', async () => {
+test('unless_started spares a job that waits after a step', async () => {
   const added = await jobs.enqueue(job, { at, does: 'wait' });
   await harness.work('remind');
   const body = { unless_started: true };
@@ -74,7 +74,7 @@ test('N.4 unless_started spares a job that waits after a step', async () => {
   expect(await stateOf(added)).toBe('pending');
 });
 
-test('N.4 cancel follows a rerun and replacements', async () => {
+test('cancel follows a rerun and replacements', async () => {
   const { id } = await jobs.enqueue(job, { at, does: 'die' }, { dedupKey: 'k' });
   await harness.work('remind');
   await jobs.rerun(id);
@@ -84,7 +84,7 @@ test('N.4 cancel follows a rerun and replacements', async () => {
   expect(await stateOf(last)).toBe('cancelled');
 });
 
-test('N.4 over HTTP, following gives a person no right, and hides no success', async () => {
+test('over HTTP, following gives a person no right, and hides no success', async () => {
   const path = `/v1/jobs/${(await replace()).id}/cancel`;
   await replace();
   expect((await app.call('POST', path, { scope: 'human', actor: 'app' })).status).toBe(403);
@@ -96,7 +96,7 @@ test.each([
   ['cancelled', () => jobs.cancel(KEY)],
   ['rescheduled', () => jobs.reschedule(KEY, { delay: '1 hour' })],
   ['pending', async () => (await jobs.get(KEY))?.state],
-])('N.4 a job that takes the key just after the search is %s', async (outcome, act) => {
+])('a job that takes the key just after the search is %s', async (outcome, act) => {
   await replace();
   const { sql } = app.deps();
   const query = sql.query.bind(sql);
@@ -107,7 +107,7 @@ test.each([
   expect(spy.mock.calls[0]?.[0]).toContain('find_by_key');
 });
 
-test('N.4 get has the payload, tags, headers and step results, and names those that it lacks', async () => {
+test('get has the payload, tags, headers and step results, and names those that it lacks', async () => {
   const options = { tags: ['user:1'], headers: { tenant: 'acme' } };
   const small = await jobs.enqueue(job, { at }, options);
   await harness.work('remind');

@@ -27,7 +27,7 @@ async function countStates(type: string): Promise<Record<string, number>> {
   return Object.fromEntries(rows.map(({ state, count }) => [state, count]));
 }
 
-describe('K.6 a cancel reaches all descendants', () => {
+describe('a cancel reaches all descendants', () => {
   /** A root with five children, each with ten grandchildren that are due in an hour. `then` is what a parent does after its spawn. */
   async function createTree(
     name: string,
@@ -166,32 +166,29 @@ test.for<[string, (ctx: JobContext) => unknown]>([
   ['spawn', (ctx) => ctx.spawn('all', [listener.job()])],
   ['enqueue', (ctx) => ctx.enqueue(listener).catch(() => undefined)],
   ['publish', (ctx) => ctx.publish(ticked)],
-])(
-  'K.6 a running job hears of its cancel at its next %s, and adds nothing',
-  async ([name, write]) => {
-    let reason: unknown;
-    const job = defineJob({
-      type: `hears ${name}`,
-      lease: '1 h',
-      run: async ({ id }, ctx) => {
-        const stopped = new Promise((resolve) =>
-          ctx.signal.addEventListener('abort', () => resolve((reason = ctx.signal.reason))),
-        );
-        await jobs.cancel(id);
-        await write(ctx);
-        await stopped;
-      },
-    });
-    const jobs = leasehold({ ...app, jobs: [job, listener] });
-    await jobs.enqueue(job);
-    await jobs.runDue();
-    expect(reason).toMatchObject({ why: 'cancelled' });
-    expect(await countStates(job.type)).toEqual({ cancelled: 1 });
-    expect(await countStates('listener')).toEqual({});
-  },
-);
+])('a running job hears of its cancel at its next %s, and adds nothing', async ([name, write]) => {
+  let reason: unknown;
+  const job = defineJob({
+    type: `hears ${name}`,
+    lease: '1 h',
+    run: async ({ id }, ctx) => {
+      const stopped = new Promise((resolve) =>
+        ctx.signal.addEventListener('abort', () => resolve((reason = ctx.signal.reason))),
+      );
+      await jobs.cancel(id);
+      await write(ctx);
+      await stopped;
+    },
+  });
+  const jobs = leasehold({ ...app, jobs: [job, listener] });
+  await jobs.enqueue(job);
+  await jobs.runDue();
+  expect(reason).toMatchObject({ why: 'cancelled' });
+  expect(await countStates(job.type)).toEqual({ cancelled: 1 });
+  expect(await countStates('listener')).toEqual({});
+});
 
-describe('K.6 cancelAll', () => {
+describe('cancelAll', () => {
   test.for(['tag', 'type', 'queue'] as const)(
     'by %s wins against jobs that add jobs',
     async (field) => {

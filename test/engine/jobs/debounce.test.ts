@@ -27,7 +27,7 @@ const read = async (id: unknown) => (await app.call('GET', `/v1/jobs/${String(id
 const latestOf = async (id: unknown) =>
   ((await read(id))['debounce'] as { latest_at: string }).latest_at;
 
-test('J.5 the last payload wins, from code, HTTP or SQL, and the longest wait counts from the first', async () => {
+test('the last payload wins, from code, HTTP or SQL, and the longest wait counts from the first', async () => {
   const first = await jobs.enqueue(sync, { id: 'a', n: 1 });
   const createdAt = Date.parse(String((await read(first.id))['created_at']));
   expect(first.runAt.getTime() - createdAt).toBe(3_600_000);
@@ -55,7 +55,7 @@ test('J.5 the last payload wins, from code, HTTP or SQL, and the longest wait co
 });
 
 test.each([{}, { orderingKey: 'o' }])(
-  'J.5 under steady input, a job is due by maxWait and keeps its position in a busy queue: %o',
+  'under steady input, a job is due by maxWait and keeps its position in a busy queue: %o',
   async (options) => {
     const debounce = { key: 'k', wait: '30 s', maxWait: '40 s' } as const;
     let n = 0;
@@ -80,7 +80,7 @@ test.each([{}, { orderingKey: 'o' }])(
   },
 );
 
-test('J.5 in a batch, the last job of a key stays, and long keys stay apart', async () => {
+test('in a batch, the last job of a key stays, and long keys stay apart', async () => {
   const batch = ['a', 'b', 'a'].map((end) =>
     newJob({ queue: 'batch', debounce_key: end.padStart(200, 'x'), debounce_seconds: 60 }),
   );
@@ -92,7 +92,7 @@ test('J.5 in a batch, the last job of a key stays, and long keys stay apart', as
   ]);
 });
 
-test('J.5 an add that waits for an open transaction replaces its job, and keeps its longest wait', async () => {
+test('an add that waits for an open transaction replaces its job, and keeps its longest wait', async () => {
   const other = await pool.connect();
   try {
     await other.query('begin');
@@ -118,11 +118,11 @@ test.each([
   [{ max_wait_seconds: 5 }, 'debounce_key'],
   [{ debounce_key: 'k', debounce_seconds: 5, max_wait_seconds: 4 }, 'max_wait_seconds'],
   [{ debounce_key: 'k', debounce_seconds: 5, dedup_key: 'd' }, 'debounce_key'],
-])('J.5 %o is rejected, and the error names %s', async (options, path) => {
+])('%o is rejected, and the error names %s', async (options, path) => {
   await expect(addJob(sql, options)).rejects.toMatchObject({ problems: [{ path }] });
 });
 
-test('J.5 a child cannot be debounced', async () => {
+test('a child cannot be debounced', async () => {
   await addJob(sql, { queue: 'parent' });
   const child = newJob({ debounce_key: 'k', debounce_seconds: 5 });
   await expect(

@@ -72,7 +72,7 @@ async function schedule(id: string, options = {}): Promise<string> {
   return await fire(id);
 }
 
-describe('J.1 priority, attempts and keys of the definition', () => {
+describe('priority, attempts and keys of the definition', () => {
   test.each<[string, (id: string) => Promise<string>]>([
     ['enqueue', async (id) => (await jobs.enqueue(sync, { id })).id],
     ['HTTP', async (id) => (await cli.client.enqueue('sync', { id })).id],
@@ -114,7 +114,7 @@ describe('J.1 priority, attempts and keys of the definition', () => {
   });
 });
 
-test('J.1 the limits of a definition are those of its queue, and `queues` wins', async () => {
+test('the limits of a definition are those of its queue, and `queues` wins', async () => {
   const { rows } = await pool.query<{ queue: unknown }>(
     `select to_jsonb(q) as queue from leasehold.queues q where name = 'sync'`,
   );
@@ -129,7 +129,7 @@ test('J.1 the limits of a definition are those of its queue, and `queues` wins',
   ]);
 });
 
-test('J.1 each entry of `cron` adds a job with its payload, which knows its scheduled time', async () => {
+test('each entry of `cron` adds a job with its payload, which knows its scheduled time', async () => {
   const [eu, us] = [await fire('report'), await fire('report:2')];
   expect(await api.getJob({ id: eu })).toMatchObject({
     priority: 'low',
@@ -138,7 +138,7 @@ test('J.1 each entry of `cron` adds a job with its payload, which knows its sche
   expect(await api.getJob({ id: us })).toMatchObject({ result: 'us,-01-01T08:00:00.000Z' });
 });
 
-test('J.4 the unique key of a definition does not stop its schedules', async () => {
+test('the unique key of a definition does not stop its schedules', async () => {
   const first = await jobs.enqueue(report, { id: 'asia' });
   await jobs.schedules.upsert('in code', report, { cron: '@hourly', payload: { id: 'asia' } });
   const ids = [await fire('in code'), await schedule('asia', { type: 'report' })];
@@ -146,7 +146,7 @@ test('J.4 the unique key of a definition does not stop its schedules', async () 
   for (const id of ids) expect(await api.getJob({ id })).toMatchObject({ unique_key: null });
 });
 
-describe('J.1 the app does not start with', () => {
+describe('the app does not start with', () => {
   const limited = (type: string, per: '1 min' | '60 s' | '1 s') =>
     defineJob({ type, queue: 'mail', rateLimit: { jobs: 1, per } });
   const run = () => undefined;

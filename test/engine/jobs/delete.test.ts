@@ -79,7 +79,7 @@ const post = (path: string, body: object, more = {}) =>
     ...more,
   });
 
-test('N.5 after a delete by tag, no table has anything of the jobs', async () => {
+test('after a delete by tag, no table has anything of the jobs', async () => {
   const options = { tags: [secret], headers: { secret } };
   await jobs.cancel((await jobs.enqueue(echo, secret, options)).id);
   await jobs.enqueue(echo, secret, { ...options, uniqueKey: secret });
@@ -123,7 +123,7 @@ test('N.5 after a delete by tag, no table has anything of the jobs', async () =>
   expect((await jobs.enqueue(echo, '', { uniqueKey: secret })).outcome).toBe('created');
 });
 
-test('N.5 children stay until their parent has ended, and then leave nothing in its joins', async () => {
+test('children stay until their parent has ended, and then leave nothing in its joins', async () => {
   const { id } = await jobs.enqueue(parent);
   await runner.runDue();
   const { kept } = await jobs.delete({ tag: 'child' });
@@ -136,7 +136,7 @@ test('N.5 children stay until their parent has ended, and then leave nothing in 
   expect((await jobs.get(id))?.state).toBe('succeeded');
 });
 
-test('N.5 a dead job stays for its onDead, and for a job behind it', async () => {
+test('a dead job stays for its onDead, and for a job behind it', async () => {
   const { id } = await jobs.enqueue(fail, secret, { orderingKey: 'k' });
   await harness.work('fail');
   expect((await jobs.delete(id)).kept).toEqual([{ id, reason: 'in_use' }]);
@@ -151,7 +151,7 @@ test('N.5 a dead job stays for its onDead, and for a job behind it', async () =>
 test.each([
   [0, []],
   [1, ['keyed_events']],
-])('N.5 with %i older jobs that may wait for it, an event stays in %j', async (older, tables) => {
+])('with %i older jobs that may wait for it, an event stays in %j', async (older, tables) => {
   if (older > 0) await jobs.enqueue(echo, '', { delay: '1 hour' });
   const { id } = await jobs.publish(paid, secret);
   await runner.runDue();
@@ -159,7 +159,7 @@ test.each([
   expect(await search()).toEqual(tables);
 });
 
-test('N.5 a tag is deleted in pages, past the jobs that stay', async () => {
+test('a tag is deleted in pages, past the jobs that stay', async () => {
   const added = await jobs.enqueueAll(
     Array.from({ length: 1002 }, () => ask.job('', { tags: [secret] })),
   );
@@ -170,7 +170,7 @@ test('N.5 a tag is deleted in pages, past the jobs that stay', async () => {
   expect(await jobs.delete({ tag: secret })).toEqual({ deleted: 999, kept: [] });
 });
 
-test('N.5 a token needs the scope delete, and reaches no other queues and no internal jobs', async () => {
+test('a token needs the scope delete, and reaches no other queues and no internal jobs', async () => {
   const options = { tags: [secret] };
   const [{ id }] = await jobs.enqueueAll([refund.job(undefined, options), echo.job('', options)]);
   await runner.runDue();
@@ -189,7 +189,7 @@ test('N.5 a token needs the scope delete, and reaches no other queues and no int
   await expect(jobs.delete({ tag: undefined } as never)).rejects.toThrow('"tag"');
 });
 
-test('N.5 deadRetention counts from the death, and takes the onDead job along', async () => {
+test('deadRetention counts from the death, and takes the onDead job along', async () => {
   const retainAfter = async (time: '1 day' | '2 days') => {
     await advanceAllClocks(pool, time);
     for (const _ of [1, 2]) await pool.query('select leasehold.retain(10000, 24)');

@@ -34,19 +34,19 @@ test.for([
   'auth/no:user',
   '402',
   'x'.repeat(100),
-])('T.7 an error keeps the code %s', (code) =>
+])('an error keeps the code %s', (code) =>
   expect(CONSTRUCTORS.map((create) => create(code).code)).toEqual([code, code, code]),
 );
 
 test.for(['The card was declined', '', 'x'.repeat(101), 'a\n', 402])(
-  'T.7 the code %j is rejected at once',
+  'the code %j is rejected at once',
   (code) => {
     for (const create of CONSTRUCTORS)
       expect(() => create(code as string)).toThrow(/is no error code\. Use up to 100 letters/);
   },
 );
 
-test('T.7 JavaScript may pass only a text, as to any other error', () => {
+test('JavaScript may pass only a text, as to any other error', () => {
   const create = (...args: unknown[]): unknown => Reflect.construct(PermanentError, args);
   const text = { code: 'handler_error', message: 'Only a text' };
   expect(create('Only a text')).toMatchObject(text);
@@ -65,7 +65,7 @@ test.for([
     { code: 'handler_error', own_code: 'No funds' },
   ],
 ] as const)(
-  'T.7 a code comes back from a step, from a child and to onDead: %s',
+  'a code comes back from a step, from a child and to onDead: %s',
   async ([name, thrown, stored]) => {
     const deaths: DeadJobError[] = [];
     const options = {
@@ -95,7 +95,7 @@ test.for([
   },
 );
 
-test('T.7 the parent gets any code that the pull worker of its child has reported', async () => {
+test('the parent gets any code that the pull worker of its child has reported', async () => {
   const child = defineJob({ type: 'pulled' });
   const parent = defineJob({
     type: 'caller',

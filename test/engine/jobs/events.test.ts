@@ -60,7 +60,7 @@ async function outboxOf(id: string): Promise<number | null> {
   return (await pool.query('select from leasehold.outbox_events where id = $1', [id])).rowCount;
 }
 
-test('J.8 each listener gets a job with the same data and its own options, and the outbox gets nothing', async () => {
+test('each listener gets a job with the same data and its own options, and the outbox gets nothing', async () => {
   const { id, jobs: added } = await jobs.transaction(pool, (_tx, _add, publish) =>
     publish(signedUp, { user: 'ada' }),
   );
@@ -83,7 +83,7 @@ test('J.8 each listener gets a job with the same data and its own options, and t
   });
 });
 
-test('J.8 a rollback, wrong data, or one listener that rejects the data leaves no job', async () => {
+test('a rollback, wrong data, or one listener that rejects the data leaves no job', async () => {
   const failing = jobs.transaction(pool, async (_tx, _add, publish) => {
     await publish(signedUp, { user: 'undone' });
     throw new Error('Undo.');
@@ -96,7 +96,7 @@ test('J.8 a rollback, wrong data, or one listener that rejects the data leaves n
   await expect(jobs.publish(signedUp, { user: 1 })).rejects.toThrow('"user.signed_up"');
 });
 
-test('J.8 a repeat with the same id adds nothing twice, also while the first is not committed', async () => {
+test('a repeat with the same id adds nothing twice, also while the first is not committed', async () => {
   const id = uuidv7();
   const { again } = await jobs.transaction(pool, async (_tx, _add, publish) => {
     await publish(signedUp, { user: 'twice' }, { id });
@@ -111,7 +111,7 @@ test('J.8 a repeat with the same id adds nothing twice, also while the first is 
   });
 });
 
-test('J.8 an event with `outbox` goes there together with its jobs, or not at all', async () => {
+test('an event with `outbox` goes there together with its jobs, or not at all', async () => {
   const { id, ...first } = await jobs.publish(paid, { user: 'payer' });
   expect(first).toMatchObject({
     jobs: [{ type: 'sync' }],
@@ -125,12 +125,12 @@ test('J.8 an event with `outbox` goes there together with its jobs, or not at al
   expect(await jobsOf('payer')).toEqual(['sync']);
 });
 
-test('J.8 an event without listeners adds nothing', async () => {
+test('an event without listeners adds nothing', async () => {
   expect((await jobs.publish(unheard)).jobs).toEqual([]);
 });
 
 test.each(['publish', 'transaction', 'finish'] as const)(
-  'J.8 a job publishes with ctx.%s',
+  'a job publishes with ctx.%s',
   async (way) => {
     await jobs.enqueue(relayer, way);
     await jobs.runDue();
@@ -138,7 +138,7 @@ test.each(['publish', 'transaction', 'finish'] as const)(
   },
 );
 
-test('J.8 the inbox publishes only if it knows the jobs, so that it skips no listener', async () => {
+test('the inbox publishes only if it knows the jobs, so that it skips no listener', async () => {
   const receive = (app: { jobs?: typeof jobs }) =>
     processOnce(pool, { consumer: 'c', event: { id: uuidv7() }, ...app }, (_tx, _add, publish) =>
       publish(signedUp, { user: 'inbox' }),
@@ -148,7 +148,7 @@ test('J.8 the inbox publishes only if it knows the jobs, so that it skips no lis
   expect(await jobsOf('inbox')).toEqual(['sync', 'welcome']);
 });
 
-test('J.8 the jobs of listeners pass the middleware, and their dates stay dates', async () => {
+test('the jobs of listeners pass the middleware, and their dates stay dates', async () => {
   const happened = defineEvent({ type: 'happened', schema: z.object({ at: z.date() }) });
   const note = defineJob({
     type: 'note',
@@ -169,13 +169,13 @@ test('J.8 the jobs of listeners pass the middleware, and their dates stay dates'
   expect((await app.get(String(published.jobs[0]?.id)))?.result).toEqual([7, 'acme']);
 });
 
-test('J.8 runOnce shows what a job publishes', async () => {
+test('runOnce shows what a job publishes', async () => {
   expect((await runOnce(relayer, 'publish')).enqueued).toMatchObject([
     { type: 'user.signed_up', payload: { user: 'publish' }, isEvent: true },
   ]);
 });
 
-test('J.8 a listener takes the schema of its event, or has one that the event fits', async () => {
+test('a listener takes the schema of its event, or has one that the event fits', async () => {
   // @ts-expect-error -- the payload has the type of the event's data
   await expect(jobs.enqueue(welcome, { user: 1 })).rejects.toThrow('payload.user');
   expect(() => defineJob({ type: 'both', on: [signedUp, paid] })).toThrow('needs a schema');
@@ -184,7 +184,7 @@ test('J.8 a listener takes the schema of its event, or has one that the event fi
   defineJob({ type: 'more', schema: more, on: [paid] });
 });
 
-test('J.8 publish rejects an option that only jobs have', async () => {
+test('publish rejects an option that only jobs have', async () => {
   // @ts-expect-error -- an event has no delay
   const publishing = jobs.publish(signedUp, { user: 'late' }, { delay: '1 hour' });
   await expect(publishing).rejects.toThrow('"delay" is no option of publish');

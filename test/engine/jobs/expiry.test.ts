@@ -34,7 +34,7 @@ const claim = async (queue: string, limit = 1) =>
   (await claimJobs(sql, { queue, owner: 'w', claim_id: uuidv7(), limit })).map((job) => job.job_id);
 const passTheHour = () => advanceAllClocks(pool, '1 h');
 
-test('J.5 a late job never starts, and the time counts from when it is due', async () => {
+test('a late job never starts, and the time counts from when it is due', async () => {
   const { id } = await jobs.enqueue(code);
   await passTheHour();
   await work('code');
@@ -62,7 +62,7 @@ test.each([
   ['an urgent job', 1, { priority: 'urgent' }],
   ['jobs of an ordering key', 1, { ordering_key: 'k' }],
 ] as const)(
-  'J.5 a claim of %s ends the late ones, and takes the next',
+  'a claim of %s ends the late ones, and takes the next',
   async (queue, limit, options) => {
     const late = [];
     for (let i = 0; i < 3; i += 1) late.push(await addJob(sql, { queue, ...HOUR, ...options }));
@@ -73,7 +73,7 @@ test.each([
   },
 );
 
-test('J.5 a job that becomes late in a paused queue does not start after the pause', async () => {
+test('a job that becomes late in a paused queue does not start after the pause', async () => {
   const queue = 'paused';
   const id = await addJob(sql, { queue, ...HOUR });
   await callValue(sql, 'set_queue_paused', { queue, paused: true, actor: 'ada' });
@@ -83,7 +83,7 @@ test('J.5 a job that becomes late in a paused queue does not start after the pau
   expect(await read(id)).toMatchObject(EXPIRED);
 });
 
-test('J.5 a late job gives its dedup key to a new one, but keeps its unique key', async () => {
+test('a late job gives its dedup key to a new one, but keeps its unique key', async () => {
   const job = { queue: 'keys', dedup_key: 'd', ...HOUR };
   const old = await addJob(sql, { ...job, unique_key: 'u' });
   expect(await addJob(sql, job)).toBe(old);
@@ -94,7 +94,7 @@ test('J.5 a late job gives its dedup key to a new one, but keeps its unique key'
   expect(await addJob(sql, { queue: 'keys', unique_key: 'u' })).toBe(old);
 });
 
-test('J.5 a running attempt may finish, but no retry starts late, after a failure or a crash', async () => {
+test('a running attempt may finish, but no retry starts late, after a failure or a crash', async () => {
   const queue = 'retries';
   const start = async (seconds: number) => {
     await addJob(sql, { queue, expires_in_seconds: seconds });
@@ -116,7 +116,7 @@ test('J.5 a running attempt may finish, but no retry starts late, after a failur
   for (const { job_id } of [failed, crashed]) expect(await read(job_id)).toMatchObject(EXPIRED);
 });
 
-test('J.5 a job that a person retries, or that sleeps between steps, no longer expires', async () => {
+test('a job that a person retries, or that sleeps between steps, no longer expires', async () => {
   const dead = await addJob(sql, { queue: 'dead', ...HOUR });
   await callRow(sql, 'fail', { ...(await claimJob(sql, 'dead')), error: {}, class: 'permanent' });
   await passTheHour();
@@ -130,7 +130,7 @@ test('J.5 a job that a person retries, or that sleeps between steps, no longer e
   expect(await claim('sleeper')).toEqual([id]);
 });
 
-test('J.5 a child that expires in the claim of a pull worker wakes its parent', async () => {
+test('a child that expires in the claim of a pull worker wakes its parent', async () => {
   await pool.query('delete from leasehold.job_state');
   const { id } = await jobs.enqueue(parent);
   await work('parent');
@@ -155,7 +155,7 @@ test('J.5 a child that expires in the claim of a pull worker wakes its parent', 
   });
 });
 
-test('J.5 a job that becomes late during a claim does not count towards the rate of its queue', async () => {
+test('a job that becomes late during a claim does not count towards the rate of its queue', async () => {
   const queue = 'rated';
   const settings = { rate_limit_jobs: 1, rate_limit_per_ms: 86_400_000, key_rate_limit_jobs: 1 };
   await app.call('PUT', `/v1/queues/${queue}`, { body: settings });

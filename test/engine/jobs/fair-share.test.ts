@@ -23,7 +23,7 @@ async function declare(options: NodeOptions): Promise<void> {
   await (await leasehold(options).start()).stop();
 }
 
-test('X.3 a small tenant waits for ten jobs of a large one, and a dead job stops neither', async () => {
+test('a small tenant waits for ten jobs of a large one, and a dead job stops neither', async () => {
   const started: string[] = [];
   const report = fairJob('report').implement(({ payload }) => {
     if (started.push(payload.tenant) === 1) throw new PermanentError('broken', 'Broken.');
@@ -40,12 +40,12 @@ test('X.3 a small tenant waits for ten jobs of a large one, and a dead job stops
   expect(started.indexOf('small')).toBe(10);
 });
 
-test('K.5 a recursive walk through the folders of one tenant ends', async () => {
+test('a recursive walk through the folders of one tenant ends', async () => {
   const { jobs, root } = await startWalk(db, 'walk', 40);
   expect(await jobs.result(root.id)).toBe(40);
 });
 
-test('X.3 keyConcurrency sets the places, and an app that only adds jobs leaves them alone', async () => {
+test('keyConcurrency sets the places, and an app that only adds jobs leaves them alone', async () => {
   const job = fairJob('wide');
   const queues = { wide: { keyConcurrency: 40 } };
   await declare({ ...app, jobs: [job.implement(() => null)], queues });
@@ -57,7 +57,7 @@ test('X.3 keyConcurrency sets the places, and an app that only adds jobs leaves 
   });
 });
 
-test('X.3 a job with fair share refuses an ordering key, because it keeps no order', async () => {
+test('a job with fair share refuses an ordering key, because it keeps no order', async () => {
   const job = fairJob('ordered');
   const jobs = leasehold({ ...app, jobs: [job] });
   await expect(jobs.enqueue(job, { tenant: 'a' }, { orderingKey: 'k' })).rejects.toThrow(
@@ -65,7 +65,7 @@ test('X.3 a job with fair share refuses an ordering key, because it keeps no ord
   );
 });
 
-test('X.3 a queue cannot mix jobs with and without fair share', () => {
+test('a queue cannot mix jobs with and without fair share', () => {
   const jobs = [
     fairJob('mixed').implement(() => null),
     defineJob({ type: 'other', queue: 'mixed' }),

@@ -42,21 +42,21 @@ const countCommits = async () =>
     )
   ).rows[0];
 
-test('K.9 enqueueAll adds 100,000 jobs over HTTP in one commit, also if the response is lost', async () => {
+test('enqueueAll adds 100,000 jobs over HTTP in one commit, also if the response is lost', async () => {
   app.http.endpoint.faults.next({ kind: 'drop_after_commit' }, { match: /enqueue_batch/ });
   const added = await overHttp.enqueueAll(times(MOST, (at) => item.job(at)));
   expect(await countCommits()).toEqual({ jobs: MOST, commits: 1 });
   expect((await app.call('GET', `/v1/jobs/${added.at(-1)?.id}`)).body['payload']).toBe(MOST - 1);
 });
 
-test('K.9 more than Neon takes over HTTP gets an error that names the limit', async () => {
+test('more than Neon takes over HTTP gets an error that names the limit', async () => {
   const tags = ['.'.repeat(100)];
   await expect(overHttp.enqueueAll(times(MOST, (at) => item.job(at, { tags })))).rejects.toThrow(
     'Neon over HTTP takes 10 MiB',
   );
 });
 
-test('K.9 enqueueAll adds 100,000 jobs with keys, and a later job comes after them', async () => {
+test('enqueueAll adds 100,000 jobs with keys, and a later job comes after them', async () => {
   await overTcp.enqueueAll(
     times(MOST, (at) => item.job(at, { uniqueKey: `${at}`, orderingKey: 'k' })),
   );
@@ -68,12 +68,12 @@ test('K.9 enqueueAll adds 100,000 jobs with keys, and a later job comes after th
   expect(rows).toEqual([{ job_id: id }]);
 });
 
-test('K.9 publishAll publishes 100,000 events in one commit', async () => {
+test('publishAll publishes 100,000 events in one commit', async () => {
   expect(await overTcp.publishAll(times(MOST, (at) => happened.event(at)))).toHaveLength(MOST);
   expect(await countCommits()).toEqual({ jobs: MOST, commits: 1 });
 });
 
-test('K.9 a job spawns 100,000 children, and joins their results', async () => {
+test('a job spawns 100,000 children, and joins their results', async () => {
   const job = await overTcp.enqueue(parent);
   await overTcp.runDue();
   expect(await countCommits()).toEqual({ jobs: MOST, commits: 1 });

@@ -127,7 +127,7 @@ const CALLS: [string, State, (id: string) => Promise<unknown>][] = [
 /** These only read, or run the app's code. If the app's own commit gets no response, its driver throws. */
 const OTHERS = /^(?:~|get|list|count|watch|result$|wake$|runDue$|transaction$)/;
 
-test('G.4 the table has every call that writes', () => {
+test('the table has every call that writes', () => {
   const missing = Object.keys(jobs).filter(
     (name) => !OTHERS.test(name) && !CALLS.some(([one]) => one === name),
   );
@@ -135,7 +135,7 @@ test('G.4 the table has every call that writes', () => {
 });
 
 test.each(CALLS)(
-  'G.4 %s gives the same answer and wake-ups after a lost response',
+  '%s gives the same answer and wake-ups after a lost response',
   async (_, state, call) => {
     const observe = async (isLost: boolean): Promise<string> => {
       await app.database.pool.query('delete from leasehold.job_state');

@@ -64,7 +64,7 @@ beforeEach(async () => {
 
 const names = async () => (await jobs.schedules.list()).schedules.map(({ name }) => name);
 
-test('J.9 a bulk mailing lists its failed rows in pages, and retries or discards them', async () => {
+test('a bulk mailing lists its failed rows in pages, and retries or discards them', async () => {
   const rows = ['bad-1', 'ada', 'bad-2', 'bad-3'];
   await jobs.enqueueAll(rows.map((to) => mail.job({ to }, { tags: ['march'] })));
   await jobs.enqueue(mail, { to: 'bad-4' }, { tags: ['april'] });
@@ -98,7 +98,7 @@ test('J.9 a bulk mailing lists its failed rows in pages, and retries or discards
   expect(states).toEqual(['succeeded', 'succeeded', 'succeeded', 'cancelled']);
 });
 
-test('J.9 the app moves a pending job, and pauses a queue even before its first job', async () => {
+test('the app moves a pending job, and pauses a queue even before its first job', async () => {
   expect(await jobs.pauseQueue(unused, { reason: 'not yet' })).toBe(true);
   expect(await jobs.pauseQueue('unused')).toBe(false);
   await expect(jobs.pauseQueue('unusde')).rejects.toThrow('Did you mean "unused"?');
@@ -112,7 +112,7 @@ test('J.9 the app moves a pending job, and pauses a queue even before its first 
   expect(await jobs.reschedule('nothing', { priority: 'low' })).toBe('not_found');
 });
 
-test('J.9 a schedule runs in its time zone with its payload, and can be changed, paused and deleted', async () => {
+test('a schedule runs in its time zone with its payload, and can be changed, paused and deleted', async () => {
   const made = await jobs.schedules.upsert('sync:1', sync, {
     ...DAILY,
     payload: { customer: '1' },
@@ -144,7 +144,7 @@ test('J.9 a schedule runs in its time zone with its payload, and can be changed,
   expect(await jobs.schedules.get('sync:1')).toBeUndefined();
 });
 
-test('J.9 a date in the payload of a schedule stays a date, also in its jobs', async () => {
+test('a date in the payload of a schedule stays a date, also in its jobs', async () => {
   const dated = defineJob({
     type: 'dated',
     schema: z.object({ since: z.date() }),
@@ -159,7 +159,7 @@ test('J.9 a date in the payload of a schedule stays a date, also in its jobs', a
   expect((await app.list(dated)).jobs).toMatchObject([{ state: 'succeeded', payload }]);
 });
 
-test('J.9 a wrong payload or option is rejected under the name that the code uses', async () => {
+test('a wrong payload or option is rejected under the name that the code uses', async () => {
   const payload = { customer: '1' };
   const { upsert } = jobs.schedules;
   // @ts-expect-error -- the customer is a number
@@ -176,7 +176,7 @@ test('J.9 a wrong payload or option is rejected under the name that the code use
   expect(await names()).toEqual([]);
 });
 
-test('J.9 a schedule commits with the transaction, and the dispatcher hears of it only then', async () => {
+test('a schedule commits with the transaction, and the dispatcher hears of it only then', async () => {
   const signUp = (fails: boolean) =>
     harness.jobs.transaction(pool, async (_tx, _enqueue, _publish, schedules) => {
       await schedules.upsert('sync:1', sync, { ...DAILY, payload: { customer: '1' } });
@@ -199,7 +199,7 @@ test('J.9 a schedule commits with the transaction, and the dispatcher hears of i
   expect(await names()).toEqual([]);
 });
 
-test('J.9 the same holds in a list of queries for Neon over HTTP', async () => {
+test('the same holds in a list of queries for Neon over HTTP', async () => {
   const sql = neon(harness.app.http.connectionString);
   const { schedules } = harness.jobs;
   const create = schedules.upsertQuery('sync:1', sync, { ...DAILY, payload: { customer: '1' } });
@@ -211,7 +211,7 @@ test('J.9 the same holds in a list of queries for Neon over HTTP', async () => {
   expect(await names()).toEqual([]);
 });
 
-test('J.9 a handler creates schedules, and a test without a database sees its calls', async () => {
+test('a handler creates schedules, and a test without a database sees its calls', async () => {
   const schedules = {
     upsert: vi.fn<() => Promise<void>>(async () => undefined),
     delete: vi.fn<() => Promise<void>>(async () => undefined),
@@ -225,7 +225,7 @@ test('J.9 a handler creates schedules, and a test without a database sees its ca
   expect(await names()).toEqual(['finished', 'plain']);
 });
 
-test('J.9 a deployment deletes the schedules of its cron lines, and none that the app has stored', async () => {
+test('a deployment deletes the schedules of its cron lines, and none that the app has stored', async () => {
   const lines = ['dropped', 'taken'].map((type) =>
     defineJob({ type, cron: '@yearly', run: () => undefined }),
   );
@@ -240,7 +240,7 @@ test('J.9 a deployment deletes the schedules of its cron lines, and none that th
 });
 
 test(
-  'J.9 more schedules than one pass reads fall due together, and each adds one job',
+  'more schedules than one pass reads fall due together, and each adds one job',
   { timeout: 200_000 },
   async () => {
     const customers = 520;

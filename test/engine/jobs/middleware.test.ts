@@ -72,7 +72,7 @@ async function countJobs(): Promise<number> {
 }
 
 describe('adding', () => {
-  test('J.7 each job runs as the tenant that added it, in every way to add, and not as the one that runs the worker', async () => {
+  test('each job runs as the tenant that added it, in every way to add, and not as the one that runs the worker', async () => {
     const sql = neon(http.connectionString);
     const seen: string[] = [];
     const note = defineJob({
@@ -116,7 +116,7 @@ describe('adding', () => {
     expect(seen.toSorted()).toEqual([...expected, 'alone undefined'].toSorted());
   });
 
-  test('J.7 the first middleware is the outermost, and next ends when the job is written or has run', async () => {
+  test('the first middleware is the outermost, and next ends when the job is written or has run', async () => {
     const order: string[] = [];
     const named = (name: string): Middleware => ({
       enqueue: async (_job, next) => {
@@ -136,7 +136,7 @@ describe('adding', () => {
     );
   });
 
-  test('J.7 if a hook throws or forgets next for one job, no job of the call is added', async () => {
+  test('if a hook throws or forgets next for one job, no job of the call is added', async () => {
     const picky: Middleware = {
       enqueue: (job, next) => {
         if (job.headers['do'] === 'throw') throw new Error('No tenant.');
@@ -159,7 +159,7 @@ describe('adding', () => {
     ['after', (_job, next) => next().then(() => Promise.reject(new Error('401')))],
     ['during', (_job, next) => Promise.all([next(), Promise.reject(new Error('401'))])],
   ])(
-    'K.3 what a hook throws %s the write is logged, and the caller gets its job',
+    'what a hook throws %s the write is logged, and the caller gets its job',
     async ([, enqueue]) => {
       const log = new RecordingLog();
       const parent = defineJob({
@@ -181,7 +181,7 @@ describe('adding', () => {
     },
   );
 
-  test('J.7 a function in `use` is rejected', () => {
+  test('a function in `use` is rejected', () => {
     expect(() => createApp([], [(() => undefined) as Middleware])).toThrow('takes only objects');
   });
 });
@@ -215,7 +215,7 @@ describe('running', () => {
       expect.objectContaining({ code: 'run_deadline_exceeded' }),
       { state: 'dead' },
     ],
-  ])('J.7 a hook sees a job that %s, and cannot hide a failure', async ([name, run, end, job]) => {
+  ])('a hook sees a job that %s, and cannot hide a failure', async ([name, run, end, job]) => {
     const [outer, inner] = [[], []];
     const timeout = name === 'hangs' ? '1 s' : '1 min';
     const options = { run: run ?? fail, maxAttempts: 1, timeout } as const;
@@ -223,7 +223,7 @@ describe('running', () => {
     expect([outer, inner]).toEqual([[end], [end]]);
   });
 
-  test('J.7 a hook sees a job that was cancelled as stopped', async () => {
+  test('a hook sees a job that was cancelled as stopped', async () => {
     const seen: unknown[] = [];
     await runWith([watch(seen)], {
       run: async (job, ctx) => {
@@ -234,7 +234,7 @@ describe('running', () => {
     expect(seen).toEqual([{ outcome: 'stopped' }]);
   });
 
-  test('J.7 without next the attempt fails, and a late next starts nothing', async () => {
+  test('without next the attempt fails, and a late next starts nothing', async () => {
     let runs = 0;
     let late: (() => Promise<unknown>) | undefined;
     const forgetful: Middleware = { run: (_job, _context, next) => void (late = next) };
@@ -245,7 +245,7 @@ describe('running', () => {
     expect(runs).toBe(0);
   });
 
-  test('J.7 the handler runs once and to its end, if a hook calls next twice and awaits neither', async () => {
+  test('the handler runs once and to its end, if a hook calls next twice and awaits neither', async () => {
     let runs = 0;
     const careless: Middleware = { run: (_job, _context, next) => void [next(), next()] };
     const run = async (): Promise<number> => (await countJobs()) && (runs += 1);
@@ -253,7 +253,7 @@ describe('running', () => {
     expect(runs).toBe(1);
   });
 
-  test('J.7 what a hook throws counts as the error of the handler, unless the job has succeeded or waits', async () => {
+  test('what a hook throws counts as the error of the handler, unless the job has succeeded or waits', async () => {
     const seen: unknown[] = [];
     const later: Middleware = { run: () => Promise.reject(new Snooze('1 h')) };
     expect((await runWith([watch(seen), later], { run: fail, maxAttempts: 1 }))?.state).toBe(
@@ -273,7 +273,7 @@ describe('running', () => {
     expect(seen).toEqual([{ outcome: 'waiting' }, { outcome: 'waiting' }]);
   });
 
-  test('K.3 a collector that answers 401 to the flush of the guide sends no mail twice', async () => {
+  test('a collector that answers 401 to the flush of the guide sends no mail twice', async () => {
     let mails = 0;
     const provider = { forceFlush: () => Promise.reject(new Error('401 Unauthorized')) };
     const flush: Middleware = {
@@ -306,7 +306,7 @@ describe('running', () => {
     expect((await runOnce(mail, undefined, { use: [flush] })).result).toBe(4);
   });
 
-  test('K.3 middleware and onError learn from the database whether the job will be tried again', async () => {
+  test('middleware and onError learn from the database whether the job will be tried again', async () => {
     const heard: Record<string, unknown[]> = {};
     const hear = (type: string, ...what: unknown[]) => void (heard[type] ??= []).push(...what);
     const ask: Middleware = {
@@ -347,7 +347,7 @@ describe('running', () => {
     expect(states).toEqual(['pending', 'pending', 'dead', 'dead', 'escalated', 'succeeded']);
   });
 
-  test("J.7 hooks wrap each job of a batch, and the batch runs as nobody's tenant", async () => {
+  test("hooks wrap each job of a batch, and the batch runs as nobody's tenant", async () => {
     const seen: unknown[] = [];
     const calls: unknown[] = [];
     const batch = defineJob({
@@ -365,7 +365,7 @@ describe('running', () => {
   });
 });
 
-test('J.7 the client and a pull worker carry a tenant over HTTP', async () => {
+test('the client and a pull worker carry a tenant over HTTP', async () => {
   const app = createApp([], []);
   const url = 'https://shop.test/leasehold';
   const client = createFullClient({ url, fetch: (request) => app.fetch(request), use: [tenants] });
@@ -378,7 +378,7 @@ test('J.7 the client and a pull worker carry a tenant over HTTP', async () => {
   expect(seen).toEqual(['acme', 'globex']);
 });
 
-test('J.7 runOnce, runBatchOnce and rehearse take the same middleware', async () => {
+test('runOnce, runBatchOnce and rehearse take the same middleware', async () => {
   const use = [tenants];
   const parent = defineJob({
     type: 'parent',

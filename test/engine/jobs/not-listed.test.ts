@@ -32,7 +32,7 @@ test.each<[string, Add]>([
   ['ctx.enqueue', fromJob((ctx, job) => ctx.enqueue(job))],
   ['ctx.finish', fromJob((ctx, job) => ctx.finish(db.pool, (_tx, enqueue) => enqueue(job)))],
   ['ctx.spawn', fromJob((ctx, job) => ctx.spawn('child', [job.job()]))],
-])('J.10 %s reports it once, but not a job for another service', async (_name, add) => {
+])('%s reports it once, but not a job for another service', async (_name, add) => {
   const log = new RecordingLog();
   const jobs = leasehold({ jobs: [parent, elsewhere], database: db.pool, logger: log });
   for (const job of [elsewhere, forgotten, forgotten]) await add(jobs, job);
@@ -48,7 +48,7 @@ test.each<[string, Add]>([
   ]);
 });
 
-test('J.10 the job runs when a deployment lists it', async () => {
+test('the job runs when a deployment lists it', async () => {
   const options = { database: db.pool, logger: new RecordingLog() };
   const job = await leasehold({ ...options, jobs: [] }).enqueue(forgotten);
   const mended = leasehold({ ...options, jobs: [forgotten] });

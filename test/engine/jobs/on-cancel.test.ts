@@ -45,7 +45,7 @@ function createFunction(job: Job) {
   return { jobs: serverless({ ...app, ...host, url: false, jobs: [job] }), idle };
 }
 
-test('K.7 onCancel runs once for a cancel, with who did it and why', async () => {
+test('onCancel runs once for a cancel, with who did it and why', async () => {
   const { job, jobs, calls } = createApp('waiting');
   const { id } = await jobs.enqueue(job, FILE);
   await jobs.cancel(id, { reason: 'expired' });
@@ -67,7 +67,7 @@ test('K.7 onCancel runs once for a cancel, with who did it and why', async () =>
 });
 
 test.for(['complete', 'fail', 'release', 'crash'] as const)(
-  'K.7 onCancel of a running job is added once, when its attempt ends by: %s',
+  'onCancel of a running job is added once, when its attempt ends by: %s',
   async (end) => {
     const { job, jobs, calls } = createApp(`running.${end}`);
     const { id } = await jobs.enqueue(job, FILE);
@@ -83,7 +83,7 @@ test.for(['complete', 'fail', 'release', 'crash'] as const)(
   },
 );
 
-test('K.7 onCancel runs for an expiry, and does not expire itself', async () => {
+test('onCancel runs for an expiry, and does not expire itself', async () => {
   const { job, jobs, calls } = createApp('late', { expiresIn: '1 min' });
   const { id } = await jobs.enqueue(job, FILE);
   await advanceClock(db.pool, '2 min');
@@ -95,7 +95,7 @@ test.for([
   ['debounce', { debounce: { key: () => 'k', wait: '1 h' } }, {}],
   ['replace', {}, { dedupKey: 'k', onDuplicate: 'replace', delay: '1 h' }],
 ] as const)(
-  'K.7 onCancel starts at once for a job that %s has replaced',
+  'onCancel starts at once for a job that %s has replaced',
   async ([type, defined, given]) => {
     const { job, calls } = createApp(type, defined);
     const { jobs, idle } = createFunction(job);
@@ -108,14 +108,14 @@ test.for([
   },
 );
 
-test('K.7 the claim that ends a late job takes its onCancel job', async () => {
+test('the claim that ends a late job takes its onCancel job', async () => {
   const { job, jobs } = createApp('claimed', { expiresIn: '1 min' });
   await jobs.enqueue(job, FILE);
   await advanceClock(db.pool, '2 min');
   expect(await claimJob(db.sql, 'claimed')).toMatchObject({ type: 'claimed.onCancel' });
 });
 
-test('K.7 onCancel does not run for a job that succeeds, dies or is discarded', async () => {
+test('onCancel does not run for a job that succeeds, dies or is discarded', async () => {
   const { job, jobs, calls } = createApp('others', {
     run: ({ payload }) => {
       if (payload.file === 'broken') throw new PermanentError('broken', 'The file is broken.');
@@ -129,7 +129,7 @@ test('K.7 onCancel does not run for a job that succeeds, dies or is discarded', 
   expect(calls).toEqual([]);
 });
 
-test('K.7 in a function, onCancel starts by itself', async () => {
+test('in a function, onCancel starts by itself', async () => {
   const { job, calls } = createApp('function', {
     run: async ({ id }, ctx) => {
       await jobs.cancel(id);
@@ -142,7 +142,7 @@ test('K.7 in a function, onCancel starts by itself', async () => {
   expect(calls).toMatchObject([{ reason: 'cancelled' }]);
 });
 
-test('K.7 runOnCancelOnce calls the onCancel that implement has added', async () => {
+test('runOnCancelOnce calls the onCancel that implement has added', async () => {
   const job = defineJob({ type: 'tested', schema }).implement(() => undefined, {
     onCancel: ({ payload }, { reason }, ctx) => ctx.step('say', () => `${payload.file}: ${reason}`),
   });
@@ -151,7 +151,7 @@ test('K.7 runOnCancelOnce calls the onCancel that implement has added', async ()
   });
 });
 
-test('K.7 a copy that discards its inherited jobs runs no onCancel for them', async () => {
+test('a copy that discards its inherited jobs runs no onCancel for them', async () => {
   const { job, jobs } = createApp('inherited');
   await jobs.enqueue(job, FILE);
   const adopt = `select outcome from leasehold.adopt('preview', true, true)`;

@@ -64,7 +64,7 @@ async function crash(queue: string): Promise<string> {
   return id;
 }
 
-describe('J.3 onDead gets the job and its error', () => {
+describe('onDead gets the job and its error', () => {
   const flaky = () => Promise.reject(new Error('Down.'));
   const hang: JobOptions<string, Payload, Payload>['run'] = (_, { signal }) =>
     new Promise((_resolve, reject) => signal.addEventListener('abort', reject));
@@ -152,7 +152,7 @@ describe('J.3 onDead gets the job and its error', () => {
   });
 });
 
-describe('J.3 onDead is added once per death', () => {
+describe('onDead is added once per death', () => {
   test('after a crash on the last attempt, when two claimers reap at once', async () => {
     const { job, calls } = dying('crash');
     const jobs = await deploy(job);
@@ -217,7 +217,7 @@ describe('J.3 onDead is added once per death', () => {
   });
 });
 
-test('J.3 onDead is a job with its own attempts and steps, and has no onDead', async () => {
+test('onDead is a job with its own attempts and steps, and has no onDead', async () => {
   const ran: string[] = [];
   let attempts = 0;
   const { job } = dying('steps', {
@@ -238,7 +238,7 @@ test('J.3 onDead is a job with its own attempts and steps, and has no onDead', a
   expect(await Promise.all(added.map((id) => jobs.get(id)))).toMatchObject([{ state: 'dead' }]);
 });
 
-test('J.3 in a function, onDead starts by itself, also before the first tick of a deployment', async () => {
+test('in a function, onDead starts by itself, also before the first tick of a deployment', async () => {
   const { job, calls } = dying('first');
   const tasks: Promise<unknown>[] = [];
   const host = { waitUntil: (task: Promise<unknown>) => void tasks.push(task), maxDuration: 60 };
@@ -247,7 +247,7 @@ test('J.3 in a function, onDead starts by itself, also before the first tick of 
   expect(calls).toHaveLength(1);
 });
 
-test('J.3 in a process, onDead starts by itself after a crash', async () => {
+test('in a process, onDead starts by itself after a crash', async () => {
   const { job, calls } = dying('resident');
   const id = await crash('resident');
   const running = await leasehold({ ...app, jobs: [job] }).start({ pollInterval: false });
@@ -258,7 +258,7 @@ test('J.3 in a process, onDead starts by itself after a crash', async () => {
 test.for([
   ['named', { name: 'shop' }, {}],
   ['nameless', {}, { onDead: null }],
-] as const)('J.3 a %s app can remove onDead', async ([type, name, removal]) => {
+] as const)('a %s app can remove onDead', async ([type, name, removal]) => {
   const before = leasehold({ ...app, ...name, jobs: [dying(type).job] });
   await (await before.start()).stop();
   const job = defineJob({ type, run: broken, ...removal });
@@ -269,12 +269,12 @@ test.for([
   expect(await onDeadJobs(type)).toEqual([]);
 });
 
-test('J.3 a type is rejected if the type of its onDead job would be too long', async () => {
+test('a type is rejected if the type of its onDead job would be too long', async () => {
   const { job } = dying('t'.repeat(122));
   await expect(leasehold({ ...app, jobs: [job] }).runDue()).rejects.toThrow('has onDead, so');
 });
 
-test('J.3 runOnDeadOnce calls the onDead that implement has added', async () => {
+test('runOnDeadOnce calls the onDead that implement has added', async () => {
   const job = defineJob({ type: 'tested', schema }).implement(broken, {
     onDead: ({ payload }, error, ctx) => ctx.step('say', () => `${payload.file}: ${error.message}`),
   });

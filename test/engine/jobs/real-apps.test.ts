@@ -53,38 +53,35 @@ test.each<[Backoff, Error, [least: number, most: number][]]>([
       [120, 160],
     ],
   ],
-])(
-  'N.2 a job and a step pause alike with the backoff %j, after %s',
-  async (backoff, error, ranges) => {
-    await setRandom(pool, 'real');
-    const fail = () => Promise.reject(error);
-    const job = defineJob({ type: 'job', backoff, run: fail });
-    const step = defineJob({ type: 'step', run: (_, ctx) => ctx.step('a', fail, { backoff }) });
-    const app = createApp([job, step]);
-    await app.enqueueAll(Array.from({ length: 10 }, () => [job.job(), step.job()]).flat());
-    for (const [least, most] of ranges) {
-      expect((await app.runDue()).failed).toBe(20);
-      const { rows } = await pool.query<{ pauses: number[] }>(
-        `select array_agg(distinct round(extract(epoch from run_at - $1))::int) as pauses from leasehold.job_state group by queue`,
-        [new Date(await readClock(pool))],
-      );
-      expect(rows.map(({ pauses }) => pauses.length > 1)).toEqual([least < most, least < most]);
-      expect(
-        rows.flatMap(({ pauses }) => pauses).filter((pause) => pause < least || pause > most),
-      ).toEqual([]);
-      await advanceClock(pool, '170 s');
-    }
-  },
-);
+])('a job and a step pause alike with the backoff %j, after %s', async (backoff, error, ranges) => {
+  await setRandom(pool, 'real');
+  const fail = () => Promise.reject(error);
+  const job = defineJob({ type: 'job', backoff, run: fail });
+  const step = defineJob({ type: 'step', run: (_, ctx) => ctx.step('a', fail, { backoff }) });
+  const app = createApp([job, step]);
+  await app.enqueueAll(Array.from({ length: 10 }, () => [job.job(), step.job()]).flat());
+  for (const [least, most] of ranges) {
+    expect((await app.runDue()).failed).toBe(20);
+    const { rows } = await pool.query<{ pauses: number[] }>(
+      `select array_agg(distinct round(extract(epoch from run_at - $1))::int) as pauses from leasehold.job_state group by queue`,
+      [new Date(await readClock(pool))],
+    );
+    expect(rows.map(({ pauses }) => pauses.length > 1)).toEqual([least < most, least < most]);
+    expect(
+      rows.flatMap(({ pauses }) => pauses).filter((pause) => pause < least || pause > most),
+    ).toEqual([]);
+    await advanceClock(pool, '170 s');
+  }
+});
 
-test('N.2 a wrong jitter names the option', () => {
+test('a wrong jitter names the option', () => {
   const job = defineJob({ type: 'job', backoff: { initial: '1 s', jitter: 25 }, run: () => 1 });
   expect(() => createApp([job])).toThrow(
     'backoff.jitter of queue "job" must be a number from 0 to 1',
   );
 });
 
-test('N.3 a process runs only its queues, each in its own slots, and declares the whole app', async () => {
+test('a process runs only its queues, each in its own slots, and declares the whole app', async () => {
   const mayEnd = Promise.withResolvers<void>();
   const started = { export: 0, mail: 0, other: 0 };
   const all = (['export', 'other', 'mail'] as const).map((type) =>
@@ -121,7 +118,7 @@ const oddText = fc.string({
   ),
 });
 
-test('N.6 any string survives as a value or a key, beside other types', () => {
+test('any string survives as a value or a key, beside other types', () => {
   fc.assert(
     fc.property(oddText, oddText, (key, text) => {
       const value = {
@@ -137,7 +134,7 @@ test('N.6 any string survives as a value or a key, beside other types', () => {
   );
 });
 
-test('N.6 any string survives in a payload, a default, a signal, a child and a result', async () => {
+test('any string survives in a payload, a default, a signal, a child and a result', async () => {
   const child = defineJob({
     type: 'child',
     schema: unchecked<string>(),
@@ -188,7 +185,7 @@ test.each<[string, (stream: PassThrough) => Logger]>([
         .child({ app: 'shop' }),
   ],
   ['console', (stream) => new Console(stream)],
-])('N.7 %s gets each message with its fields, objects and errors', async (_, createLogger) => {
+])('%s gets each message with its fields, objects and errors', async (_, createLogger) => {
   let text = '';
   const stream = new PassThrough().on('data', (chunk: Buffer) => (text += chunk.toString()));
   const job = defineJob({ type: 'speak', run: speak });
@@ -254,7 +251,7 @@ test('an option that a call would ignore is an error, and so is a filter that wo
   expect((await app.get(id))?.state).toBe('pending');
 });
 
-test('N.5 the tags of an event let its jobs be erased', async () => {
+test('the tags of an event let its jobs be erased', async () => {
   const signedUp = defineEvent({ type: 'signed_up', schema: z.string() });
   const app = createApp([defineJob({ type: 'welcome', on: [signedUp], run: () => 1 })]);
   await app.publish(signedUp, 'ada', { tags: ['user:42'] });
@@ -262,7 +259,7 @@ test('N.5 the tags of an event let its jobs be erased', async () => {
   expect(await app.delete({ tag: 'user:42' })).toEqual({ deleted: 1, kept: [] });
 });
 
-test('G.5 a shutdown before the first step repeats no log line', async () => {
+test('a shutdown before the first step repeats no log line', async () => {
   const [began, isStopping] = [Promise.withResolvers<void>(), Promise.withResolvers<void>()];
   const job = defineJob({
     type: 'job',

@@ -100,13 +100,13 @@ describe.each<[string, Caller]>([
     ],
     ['escalated', { message: 'The job "troubled" needs a person: Is this Ada?' }],
     ['result_not_stored', { job: { state: 'succeeded' } }],
-  ] as const)('J.2 throws why a job has no result: %s', async (reason, details) => {
+  ] as const)('throws why a job has no result: %s', async (reason, details) => {
     const error = await thrownBy(caller.result(await jobs.enqueue(troubled, reason)));
     expect(error).toBeInstanceOf(JobFailedError);
     expect(error).toMatchObject({ reason, ...details });
   });
 
-  test('J.2 throws when the job is cancelled', async () => {
+  test('throws when the job is cancelled', async () => {
     const job = await jobs.enqueue(double, 1, LATER);
     const waiting = thrownBy(caller.result(job));
     await jobs.cancel(job.id, { reason: 'The user has left.' });
@@ -116,7 +116,7 @@ describe.each<[string, Caller]>([
     });
   });
 
-  test('J.2 a time-out and a signal end the wait, and leave the job alone', async () => {
+  test('a time-out and a signal end the wait, and leave the job alone', async () => {
     gate = Promise.withResolvers();
     const job = await jobs.enqueue(held);
     const stop = new AbortController();
@@ -131,18 +131,18 @@ describe.each<[string, Caller]>([
   });
 
   test.each(['01980000-0000-7000-8000-000000000000', 'no-id'])(
-    'J.2 does not wait for a job that does not exist: %s',
+    'does not wait for a job that does not exist: %s',
     async (id) => {
       await expect(caller.result(id)).rejects.toMatchObject({ code: 'not_found' });
     },
   );
 });
 
-test('J.2 waits through a failed attempt', async () => {
+test('waits through a failed attempt', async () => {
   expect(await jobs.result(await jobs.enqueue(flaky))).toBe(2);
 });
 
-test('J.2 a definition or a type with an id finds only jobs of that type', async () => {
+test('a definition or a type with an id finds only jobs of that type', async () => {
   const job = await client.enqueue('double', 21);
   expect((await client.result(job)).twice).toBe(42);
   expect(await client.result('double', job.id, { timeout: '1 min' })).toEqual({ twice: 42 });
@@ -154,16 +154,16 @@ test('J.2 a definition or a type with an id finds only jobs of that type', async
   await expect(jobs.result(flaky, job.id)).rejects.toThrow('No job of the type "flaky"');
 });
 
-test('J.2 the result of finish is that of the job, also in a test', async () => {
+test('the result of finish is that of the job, also in a test', async () => {
   expect((await jobs.result(await jobs.enqueue(book))).receipt).toBe(17);
   expect((await runOnce(book)).result.receipt).toBe(17);
 });
 
-test('J.2 a parent reads the results of its children', async () => {
+test('a parent reads the results of its children', async () => {
   expect(await jobs.result(await jobs.enqueue(sum))).toBe(6);
 });
 
-test('J.2 get has the progress of a job, also after its end', async () => {
+test('get has the progress of a job, also after its end', async () => {
   gate = Promise.withResolvers();
   const job = await jobs.enqueue(held);
   const progress = { fraction: null, text: 'page 7' };
@@ -177,7 +177,7 @@ test('J.2 get has the progress of a job, also after its end', async () => {
 test.each([
   ['20 s', 17],
   ['1 day', 40],
-] as const)('J.2 a wait of %s reads the job at most %i times', async (timeout, most) => {
+] as const)('a wait of %s reads the job at most %i times', async (timeout, most) => {
   const job = await jobs.enqueue(double, 1, LATER);
   const document = await client.api.getJob({ id: job.id });
   let now = 0;
@@ -190,7 +190,7 @@ test.each([
   expect(fetch.mock.calls.length).toBeGreaterThan(most / 2);
 });
 
-test('J.2 an expired job is told from one that was cancelled for the reason "expired"', async () => {
+test('an expired job is told from one that was cancelled for the reason "expired"', async () => {
   gate = Promise.withResolvers();
   const first = await jobs.enqueue(held, undefined, { orderingKey: 'ada' });
   const late = await jobs.enqueue(held, undefined, { orderingKey: 'ada', expiresIn: '1 min' });

@@ -150,7 +150,7 @@ test.each([
   ['of a step', chargeAndDie],
   ['of its own code', (ctx: JobContext) => ctx.step('charge', () => CHARGE).then(noStock)],
 ])(
-  'T.2 a plain retry is refused once onDead has read what it can undo, after an error %s',
+  'a plain retry is refused once onDead has read what it can undo, after an error %s',
   async (why, run) => {
     const { jobs, start } = createApp(`undone-${why.length}`, run);
     const job_ids = [await start()];

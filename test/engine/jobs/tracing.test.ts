@@ -81,7 +81,7 @@ function inSpan<Value>(name: string, run: () => Promise<Value>): Promise<Value> 
 const send = (request: Request): Promise<Response> => jobs.fetch(request);
 const URL = 'https://shop.test/leasehold';
 
-test('J.7 one trace covers the request, adding the job, its attempt and the calls of its handler', async () => {
+test('one trace covers the request, adding the job, its attempt and the calls of its handler', async () => {
   const { id } = await inSpan('request', () => jobs.enqueue(pay, 1));
   await inSpan('another request', () => jobs.runDue());
   expectLine('request', 'enqueue pay', 'process pay', 'bank');
@@ -97,7 +97,7 @@ test('J.7 one trace covers the request, adding the job, its attempt and the call
   expect((await jobs.get(id))?.result).toBe(`00-${traceId}-${spanId}-01`);
 });
 
-test('J.7 a failed attempt is a span with its error code, without its text or payload', async () => {
+test('a failed attempt is a span with its error code, without its text or payload', async () => {
   await jobs.enqueue(pay, -8_180_339_887, { maxAttempts: 1 });
   await jobs.runDue();
   const { status, attributes, events } = only('process pay');
@@ -109,14 +109,14 @@ test('J.7 a failed attempt is a span with its error code, without its text or pa
   expect(JSON.stringify({ status, attributes, events })).not.toMatch(/secret word|8180339887/);
 });
 
-test('J.7 the span of a job that sleeps ends without an error', async () => {
+test('the span of a job that sleeps ends without an error', async () => {
   await jobs.enqueue(pay, 0);
   await jobs.runDue();
   expect(only('process pay').status.code).toBe(SpanStatusCode.UNSET);
   expect(only('process pay').attributes['leasehold.outcome']).toBe('waiting');
 });
 
-test('J.7 a client and a pull worker continue the trace', async () => {
+test('a client and a pull worker continue the trace', async () => {
   const client = createFullClient({ url: URL, fetch: send, use: [tracing] });
   await inSpan('request', () => client.enqueue('pulled'));
   const stop = new AbortController();
@@ -129,7 +129,7 @@ test('J.7 a client and a pull worker continue the trace', async () => {
   expect(only('process pulled').attributes['leasehold.outcome']).toBe('returned');
 });
 
-test("J.7 the traceparent of an HTTP call is the parent of the job's attempt", async () => {
+test("the traceparent of an HTTP call is the parent of the job's attempt", async () => {
   const [traceId, spanId] = ['0af7651916cd43dd8448eb211c80319c', 'b7ad6b7169203331'];
   const { api } = createFullClient({ url: URL, fetch: send });
   const options = { trace: { traceparent: `00-${traceId}-${spanId}-01` } };
@@ -138,7 +138,7 @@ test("J.7 the traceparent of an HTTP call is the parent of the job's attempt", a
   expect(only('process pay').parentSpanContext).toMatchObject({ traceId, spanId });
 });
 
-test('J.7 large baggage is left out, and the trace continues', async () => {
+test('large baggage is left out, and the trace continues', async () => {
   const baggage = propagation.createBaggage({ large: { value: 'x'.repeat(4000) } });
   const active = propagation.setBaggage(context.active(), baggage);
   const { id } = await context.with(active, () => jobs.enqueue(pay, 1, { delay: '1 h' }));

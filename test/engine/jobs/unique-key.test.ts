@@ -31,7 +31,7 @@ afterAll(() => app.close());
 const ADD = `select job_id, outcome from leasehold.enqueue(leasehold.new_job_id(), 'sql', 't', '1', p_unique_key => $1)`;
 type Row = { job_id: string; outcome: string };
 
-test('J.4 a repeat gets the first job, also after its end and with another payload, in code, over HTTP and in SQL', async () => {
+test('a repeat gets the first job, also after its end and with another payload, in code, over HTTP and in SQL', async () => {
   const event = `any text\n${'🔑'.repeat(191)}`;
   const first = await jobs.enqueue(book, { event });
   await work('book');
@@ -59,7 +59,7 @@ test('J.4 a repeat gets the first job, also after its end and with another paylo
   await expect(jobs.enqueue(book, { event: `${event}x` })).rejects.toThrow(/unique_key.*200/);
 });
 
-test('J.4 a batch has the result of adding its jobs one after another', async () => {
+test('a batch has the result of adding its jobs one after another', async () => {
   const options: Partial<NewJob>[] = [
     { unique_key: 'a', dedup_key: 'd' },
     { unique_key: 'a', dedup_key: 'd', on_duplicate: 'replace' },
@@ -76,7 +76,7 @@ test('J.4 a batch has the result of adding its jobs one after another', async ()
   expect(await jobs.get(batch[0]?.id ?? '')).toMatchObject({ state: 'pending' });
 });
 
-test('J.4 50 parallel adds make one job', async () => {
+test('50 parallel adds make one job', async () => {
   const added = await Promise.all(
     Array.from({ length: 50 }, (_, cents) => jobs.enqueue(book, { event: 'parallel', cents })),
   );
@@ -88,7 +88,7 @@ test.each([
   ['commit', 'duplicate'],
   ['rollback', 'created'],
 ])(
-  'J.4 a transaction waits for an open one with its key, and goes on after its %s',
+  'a transaction waits for an open one with its key, and goes on after its %s',
   async (end, outcome) => {
     const other = await pool.connect();
     try {
@@ -111,7 +111,7 @@ test.each([
   },
 );
 
-test('J.4 at repeatable read, a job in the snapshot is a duplicate, and a later one asks for another try', async () => {
+test('at repeatable read, a job in the snapshot is a duplicate, and a later one asks for another try', async () => {
   const client = await pool.connect();
   try {
     await pool.query(ADD, ['before']);
@@ -126,7 +126,7 @@ test('J.4 at repeatable read, a job in the snapshot is a duplicate, and a later 
   }
 });
 
-test('J.4 a child whose key is taken is a duplicate', async () => {
+test('a child whose key is taken is a duplicate', async () => {
   const old = await jobs.enqueue(book, { event: 'old' });
   const { id } = await jobs.enqueue(parent);
   await work('parent');

@@ -169,7 +169,7 @@ async function addBySql(type: string, payload: string, types: string) {
   return { id };
 }
 
-describe('J.6 leasehold/client has only JSON', () => {
+describe('leasehold/client has only JSON', () => {
   const small = createSmallClient<typeof jobs>({ url: BASE, token: 'any', fetch: jobs.fetch });
 
   test('a result is its JSON, also in its type', async () => {
@@ -205,7 +205,7 @@ describe('J.6 leasehold/client has only JSON', () => {
   });
 });
 
-describe('J.6 types survive', () => {
+describe('types survive', () => {
   test.for(
     Object.entries({
       enqueue: () => jobs.enqueue(typed, VALUE),
@@ -330,7 +330,7 @@ describe('J.6 types survive', () => {
   });
 });
 
-describe('J.6 others see plain JSON', () => {
+describe('others see plain JSON', () => {
   test('the API shows readable JSON, search finds it, and a copy runs as the original', async () => {
     const job = await jobs.enqueue(typed, VALUE);
     await jobs.runDue();
@@ -362,7 +362,7 @@ describe('J.6 others see plain JSON', () => {
   });
 });
 
-describe('J.6 annotations from outside do no harm', () => {
+describe('annotations from outside do no harm', () => {
   test.for([
     ['a field that is missing', '{"a": 1}', '{"b": {"c": "Date"}}'],
     ['a prototype', '{"a": []}', '{"__proto__": {"x": "Date"}, "a": {"length": "BigInt"}}'],
@@ -393,7 +393,7 @@ describe('J.6 annotations from outside do no harm', () => {
   });
 });
 
-describe('R.4 errors, and what cannot be stored', () => {
+describe('errors, and what cannot be stored', () => {
   test('an error keeps its cause: as a value, from a step, and from a child', async () => {
     const errors = (await resultOf(await jobs.enqueue(catching))) as Error[];
     expect(errors.map((error) => `${String(error)}, ${String(error.cause)}`)).toEqual(
@@ -451,7 +451,7 @@ describe('R.4 errors, and what cannot be stored', () => {
   });
 });
 
-describe('J.6 what cannot survive', () => {
+describe('what cannot survive', () => {
   test('changes as in JSON, and its type says so', async () => {
     class Order {
       readonly at = AT;

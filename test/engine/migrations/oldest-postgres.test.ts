@@ -57,7 +57,7 @@ describe.runIf(found)(`Postgres ${OLDEST_POSTGRES}${reason}`, () => {
     return history?.events.map(({ type }) => type);
   }
 
-  test('P.4 runs jobs that succeed and jobs that fail', async () => {
+  test('runs jobs that succeed and jobs that fail', async () => {
     const { rows } = await pool.query<{ server_version: string }>('show server_version');
     expect(rows[0]?.server_version).toMatch(new RegExp(`^${OLDEST_POSTGRES}\\.`));
     const good = await addJob(sql);

@@ -14,7 +14,7 @@ async function createDatabase({ isEmpty }: { readonly isEmpty: boolean }) {
   return db;
 }
 
-test('E.5 from nothing, and again, it gives the schema and the rights that migrate gives', async () => {
+test('from nothing, and again, it gives the schema and the rights that migrate gives', async () => {
   const [migrated, printed] = [
     await createDatabase({ isEmpty: false }),
     await createDatabase({ isEmpty: true }),
@@ -28,7 +28,7 @@ test('E.5 from nothing, and again, it gives the schema and the rights that migra
   }
 });
 
-test('E.5 it updates the installed version, keeps its jobs, and leaves a newer schema alone', async () => {
+test('it updates the installed version, keeps its jobs, and leaves a newer schema alone', async () => {
   const next = await createNextRelease();
   onTestFinished(() => next.remove());
   const [migrated, printed] = [

@@ -58,7 +58,7 @@ const fill = () =>
   rows(`select count(*) from generate_series(1, 1500) n,
     leasehold.enqueue(leasehold.new_job_id(), 'mail', 'mail', to_jsonb(n || repeat('x', 1000)))`);
 
-test('U.5 the app asks for the version of the newest migration', () => {
+test('the app asks for the version of the newest migration', () => {
   expect(SCHEMA_VERSION).toBe(readRelease().version);
 });
 
@@ -66,7 +66,7 @@ describe.for([
   ['migrate', run],
   ['the printed file', print],
 ] as const)('%s', ([, apply]) => {
-  test('U.5 a routine that cannot be written takes the new tables with it', async () => {
+  test('a routine that cannot be written takes the new tables with it', async () => {
     const broken = await invent({
       '9000_new.sql': () => 'alter table leasehold.jobs add column more int;',
       'routines/z.sql': () => 'create or replace function leasehold.z() returns nonsense return 1;',
@@ -76,14 +76,14 @@ describe.for([
     expect(await describeSchema(db.pool)).toEqual(before);
   });
 
-  test('U.5 writes nothing when nothing has changed', async () => {
+  test('writes nothing when nothing has changed', async () => {
     await rows('alter default privileges grant all on tables to pg_monitor');
     const before = await rowVersions(db.pool);
     await apply(current);
     expect(await rowVersions(db.pool)).toBe(before);
   });
 
-  test('U.5 an older release succeeds, and keeps a mended routine', async () => {
+  test('an older release succeeds, and keeps a mended routine', async () => {
     await apply(next);
     await apply(patch);
     const before = await rowVersions(db.pool);
@@ -94,7 +94,7 @@ describe.for([
     expect(await complaints()).toEqual([]);
   });
 
-  test('U.5 retires a signature that the release does not have, and later drops it', async () => {
+  test('retires a signature that the release does not have, and later drops it', async () => {
     const before = await describeSchema(db.pool);
     await rows(`create function leasehold.gone() returns int return 1;
       create function leasehold.iso(int) returns int return leasehold.gone();
@@ -107,13 +107,13 @@ describe.for([
   test.for([
     `update leasehold.migrations set hash = 'other'`,
     'alter table leasehold.migrations drop hash, drop version; create table leasehold.schema_version ()',
-  ])('U.5 says how to start again with a development version: %s', async (change) => {
+  ])('says how to start again with a development version: %s', async (change) => {
     await rows(change);
     await expect(apply(next)).rejects.toThrow(/development version.*drop schema leasehold cascade/);
   });
 });
 
-test('U.5 the search path of the user reaches no routine, and is the same afterwards', async () => {
+test('the search path of the user reaches no routine, and is the same afterwards', async () => {
   const before = await describeSchema(db.pool);
   await rows(`drop schema leasehold cascade;
     create function public.to_char(timestamp, text) returns text return 'wrong'`);
@@ -125,7 +125,7 @@ test('U.5 the search path of the user reaches no routine, and is the same afterw
   expect(await describeSchema(db.pool)).toEqual(before);
 });
 
-test('U.5 the doctor notices other routines, and migrate replaces them', async () => {
+test('the doctor notices other routines, and migrate replaces them', async () => {
   await run(await invent({ 'routines/lib/values.sql': (text) => text.replace('.MS', '') }));
   expect(await complaints()).toEqual(['fail database.routines']);
   await run(current);
@@ -134,14 +134,14 @@ test('U.5 the doctor notices other routines, and migrate replaces them', async (
   expect(await complaints()).toEqual(['warn database.routines']);
 });
 
-test('U.5 the app and the doctor notice the routines of a development version', async () => {
+test('the app and the doctor notice the routines of a development version', async () => {
   await rows(`drop function leasehold.schema_version;
     create function leasehold.schema_version(out version int, out oldest_code int) language sql as 'select 1, 1'`);
   await expect(checkSchema(db.sql)).rejects.toMatchObject({ code: 'schema_mismatch' });
   expect(await complaints()).toEqual(['fail database.schema']);
 });
 
-test('U.6 a release that only mends a routine holds up no claim and no start', async () => {
+test('a release that only mends a routine holds up no claim and no start', async () => {
   await run(next);
   await begin(await patch.migrationSql());
   await checkSchema(db.sql);
@@ -149,7 +149,7 @@ test('U.6 a release that only mends a routine holds up no claim and no start', a
   expect(await claimJob(db.sql, 'mail')).toMatchObject({ job_id: id });
 });
 
-test('U.6 calls that wait for the migration succeed, although their result gets a column', async () => {
+test('calls that wait for the migration succeed, although their result gets a column', async () => {
   for (const _job of [1, 2]) await addJob(db.sql, { queue: 'mail' });
   const migration = await begin('lock table leasehold.queues, leasehold.job_state');
   const claim = rows(
@@ -170,7 +170,7 @@ test('U.6 calls that wait for the migration succeed, although their result gets 
   expect(await other).toHaveLength(1);
 });
 
-test('U.6 a migration gets past an autovacuum', async () => {
+test('a migration gets past an autovacuum', async () => {
   await fill();
   await rows(SLOW_AUTOVACUUM);
   await rows(`alter system set autovacuum_naptime = '1s'`);
@@ -184,7 +184,7 @@ test('U.6 a migration gets past an autovacuum', async () => {
   expect(await run(next)).toMatchObject({ applied: ['9000_rehearsal'] });
 });
 
-test('U.6 an index is built beside the app, and repaired after each interruption', async () => {
+test('an index is built beside the app, and repaired after each interruption', async () => {
   const indexes = `select indisvalid from pg_index where indexrelid::regclass::text like '%jobs_rehearsal%'`;
   const build = `from pg_stat_progress_create_index where phase = 'waiting for old snapshots'`;
   await fill();

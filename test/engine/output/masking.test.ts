@@ -41,7 +41,7 @@ function isMasked(text: string): boolean {
   return /lh_signal_\w{8}\*/.test(text) && !text.includes(secret.slice(0, 10));
 }
 
-test('V.5 only the worker, and a caller who may signal every job, get a URL that works', async () => {
+test('only the worker, and a caller who may signal every job, get a URL that works', async () => {
   const read = async (caller: object) =>
     (await app.call('GET', `/v1/jobs/${id}`, caller)).body['payload'];
   const hidden = { link: masked, token: token.replace(getSecret(token), '*'.repeat(32)) };
@@ -54,13 +54,13 @@ test('V.5 only the worker, and a caller who may signal every job, get a URL that
 });
 
 test.for([['get', '--payload'], ['get', '--json'], ['logs']])(
-  'V.5 the command %s masks it',
+  'the command %s masks it',
   async (args) => {
     expect((await cli.run([...args, id], READ)).out).toSatisfy(isMasked);
   },
 );
 
-test('V.5 the live feed masks it', async () => {
+test('the live feed masks it', async () => {
   await waitForStableLog(app.database.sql);
   const headers = { authorization: `Bearer ${await signToken('read')}` };
   const { body } = await fetch(`${cli.url}/v1/events/stream?cursor=${logStart}`, { headers });
@@ -70,7 +70,7 @@ test('V.5 the live feed masks it', async () => {
   expect(text).toSatisfy(isMasked);
 });
 
-test('V.5 a preview masks it, wherever it is cut', async () => {
+test('a preview masks it, wherever it is cut', async () => {
   const jobs = Array.from({ length: 80 }, (_, at) => ({
     type: 'cut',
     payload: ' '.repeat(at) + link,
@@ -85,7 +85,7 @@ test('V.5 a preview masks it, wherever it is cut', async () => {
   expect(JSON.stringify(body)).not.toMatch(/lh_signal_\w{9}/);
 });
 
-test('V.5 a search does not tell the next digit', async () => {
+test('a search does not tell the next digit', async () => {
   const find = async (word: string) =>
     (await app.call('GET', `/v1/jobs?search=${word}`, READ)).body['jobs'];
   const start = /lh_signal_\w{9}/.exec(link)?.[0] ?? '';
@@ -94,7 +94,7 @@ test('V.5 a search does not tell the next digit', async () => {
   expect(await find(secret.slice(5, 20))).toEqual([]);
 });
 
-test('V.5 a stored response is not replayed to a caller who may not see it whole', async () => {
+test('a stored response is not replayed to a caller who may not see it whole', async () => {
   await addJob(app, 'people', { payload: link });
   await report(app, await claimJob(app, 'people'), 'escalate', { question: 'Well?' });
   const request = { body: { as_person: true }, headers: { 'idempotency-key': 'one' } };
@@ -104,7 +104,7 @@ test('V.5 a stored response is not replayed to a caller who may not see it whole
   expect(await claim('human')).toMatchObject({ code: 'idempotency_key_reused' });
 });
 
-test('V.5 a stream masks it from every cursor, also letter by letter between other streams', async () => {
+test('a stream masks it from every cursor, also letter by letter between other streams', async () => {
   await addJob(app, 'stream');
   const job = await claimJob(app, 'stream');
   const chunks = link.split('').flatMap((value, at) => [
@@ -123,7 +123,7 @@ test('V.5 a stream masks it from every cursor, also letter by letter between oth
   expect(await (await fetch(`${cli.url}/v1/watch`, { headers })).text()).toSatisfy(isMasked);
 });
 
-test('V.5 a masked copy is rejected, and a retry keeps the URL whole', async () => {
+test('a masked copy is rejected, and a retry keeps the URL whole', async () => {
   const scope = 'operate enqueue';
   const send = (method: string, path: string, body: object) =>
     app.call(method, path, { scope, body });
@@ -141,7 +141,7 @@ test('V.5 a masked copy is rejected, and a retry keeps the URL whole', async () 
   expect((await claimJob(app, 'mail', {}, { scope: 'work' }))['payload']).toEqual({ link, token });
 });
 
-test('V.5 a chat masks it for its page and for jobs.watch, and keeps it whole for the model', async () => {
+test('a chat masks it for its page and for jobs.watch, and keeps it whole for the model', async () => {
   const calls = [{ name: 'read', input: { text: link, times: 1 } }];
   const chat = await chats.begin([{ calls }, { text: link, splitAt: /(?=\d)/ }, { text: 'Bye' }]);
   await chat.page.sendMessage({ text: 'Hello' });

@@ -40,7 +40,7 @@ function failOnce(): () => void {
   };
 }
 
-test('V.1 progress, text and named streams arrive while the job runs, and the last words with its result', async () => {
+test('progress, text and named streams arrive while the job runs, and the last words with its result', async () => {
   const job = await run(async (ctx) => {
     ctx.progress(0.25, 'Reading');
     ctx.stream('Hello ');
@@ -68,7 +68,7 @@ test('V.1 progress, text and named streams arrive while the job runs, and the la
   });
 });
 
-test('V.1 log lines are stored with their attempt and step, and also reach the logger of the app', async () => {
+test('log lines are stored with their attempt and step, and also reach the logger of the app', async () => {
   const fail = failOnce();
   const job = await run(async (ctx) => {
     ctx.log.info('Starting');
@@ -91,7 +91,7 @@ test('V.1 log lines are stored with their attempt and step, and also reach the l
   expect(log.events).toContain('In a');
 });
 
-test('V.1 a job that writes nothing has no row, and we log no payload', async () => {
+test('a job that writes nothing has no row, and we log no payload', async () => {
   const job = await run(async (ctx) => {
     await ctx.step('a', failOnce).catch(() => undefined);
     await ctx.sleep('rest', '1 ms');
@@ -101,7 +101,7 @@ test('V.1 a job that writes nothing has no row, and we log no payload', async ()
   expect(await select(rows, job.id)).toEqual([]);
 });
 
-test('V.1 the strings of a named stream are joined and split, and jobs.watch reads what a browser does', async () => {
+test('the strings of a named stream are joined and split, and jobs.watch reads what a browser does', async () => {
   const long = 'ü'.repeat(1_200_000);
   const job = await run((ctx) => {
     for (let at = 0; at < 1000; at += 1) ctx.stream('hm ', 'constructor');
@@ -120,7 +120,7 @@ test('V.1 the strings of a named stream are joined and split, and jobs.watch rea
   expect(onServer).toEqual([inBrowser]);
 });
 
-test('A.5 a reader sees the words of a rejected result go', async () => {
+test('a reader sees the words of a rejected result go', async () => {
   const answers = ['Wrong', 'Right'];
   const job = await run(async (ctx) => {
     ctx.stream('Kept. ', 'draft');
@@ -142,7 +142,7 @@ test('jobs.watch ends with its signal, and throws for an unknown job', async () 
     await expect(jobs.watch(id).next()).rejects.toMatchObject({ code: 'not_found' });
 });
 
-test('V.1 many words share a row', async () => {
+test('many words share a row', async () => {
   const job = await run((ctx) => {
     for (let at = 0; at < 1000; at += 1) ctx.stream('word ');
     for (let at = 0; at < 1000; at += 1) ctx.progress(at / 1000);
@@ -153,7 +153,7 @@ test('V.1 many words share a row', async () => {
   ]);
 });
 
-describe('V.3 the text ends exactly right', () => {
+describe('the text ends exactly right', () => {
   const cases: Record<string, () => Script> = {
     'if a job without steps runs again': () => {
       const fail = failOnce();
@@ -267,7 +267,7 @@ describe('V.3 the text ends exactly right', () => {
   });
 });
 
-describe('R.5 what code says beside steps appears once', () => {
+describe('what code says beside steps appears once', () => {
   type Say = (word: string) => void;
   const cases: Record<string, (ctx: JobContext, say: Say, fail: () => void) => Promise<void>> = {
     'beside a running step, before a retry': async (ctx, say, fail) => {
@@ -350,7 +350,7 @@ describe('R.5 what code says beside steps appears once', () => {
   });
 });
 
-describe('V.1 output never fails a job', () => {
+describe('output never fails a job', () => {
   test('beyond its limit a stream is cut, and readers see that', async () => {
     const piece = `${'é'.repeat(499)}😀`;
     const job = await run(async (ctx) => {
@@ -432,7 +432,7 @@ describe('the fence', () => {
       `select job_id from leasehold.claim('remote', 'w', gen_random_uuid(), p_lease_seconds => 600)`,
     );
 
-  test('V.1 a worker that has lost its lease adds no chunk, and a repeat adds none twice', async () => {
+  test('a worker that has lost its lease adds no chunk, and a repeat adds none twice', async () => {
     const { id } = await jobs.enqueue(remote);
     await claim();
     expect(await append(id, 1, 1)).toBe('stored');
@@ -447,7 +447,7 @@ describe('the fence', () => {
     expect((await readAll(id)).text).toBe('2.1 2.2 2.3 ');
   });
 
-  test('V.1 a pull worker writes output over HTTP', async () => {
+  test('a pull worker writes output over HTTP', async () => {
     const job = await jobs.enqueue(remote);
     const stop = new AbortController();
     await work(
@@ -486,7 +486,7 @@ test('a job that streams learns of its cancellation before its next heartbeat, a
   ).toEqual([]);
 });
 
-test('V.1 retention deletes the output with its job', async () => {
+test('retention deletes the output with its job', async () => {
   const job = await run((ctx) => (ctx.stream('a'), ctx.log.info('b')));
   await jobs.result(job);
   const rows = `select 1 from leasehold.outputs where job_id = $1 union all select 1 from leasehold.output_chunks where job_id = $1`;
@@ -504,7 +504,7 @@ test('leasehold/testing lets a test see the stream, also that of a step', async 
   expect(said).toEqual(['a', 'b']);
 });
 
-test('V.1 a value that cannot be read or stored costs only itself', async () => {
+test('a value that cannot be read or stored costs only itself', async () => {
   const job = await run((ctx) => {
     ctx.stream('A');
     // Postgres writes each of these numbers with 300 digits.

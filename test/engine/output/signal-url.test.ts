@@ -33,7 +33,7 @@ const post = async (address = '', init: RequestInit = {}) =>
 const countSignals = async (id: string) =>
   (await select('select 1 from leasehold.signals where job_id = $1', id)).length;
 
-test('V.5 a GET or a HEAD changes nothing, and the button answers the wait', async () => {
+test('a GET or a HEAD changes nothing, and the button answers the wait', async () => {
   const { job, first } = await run(approve);
   await fetch(first, { method: 'HEAD' });
   const page = await fetch(first);
@@ -69,7 +69,7 @@ test.concurrent.for([
   ['text/plain', 'a\0b', 'a\ufffdb'],
   ['text/xml', '<ok/>', '<ok/>'],
 ] as const)(
-  'V.5 the body of a callback is the payload: %s',
+  'the body of a callback is the payload: %s',
   async ([type, body, payload], { expect }) => {
     const urls: string[] = [];
     const job = await jobs.enqueue(scripted, runs.push({ script: approve, urls }) - 1);
@@ -79,7 +79,7 @@ test.concurrent.for([
   },
 );
 
-test('V.5 of many answers to one wait only the first counts, also before the wait has begun', async () => {
+test('of many answers to one wait only the first counts, also before the wait has begun', async () => {
   const { job, urls } = await run(async (ctx, urls) => {
     for (const signal of ['yes', 'no']) urls.push(await ctx.signalUrl('reply', { signal }));
     await gates.wait('answered');
@@ -96,7 +96,7 @@ test('V.5 of many answers to one wait only the first counts, also before the wai
   ]);
 });
 
-test('V.5 the URL of an iteration that has timed out does not answer the next iteration', async () => {
+test('the URL of an iteration that has timed out does not answer the next iteration', async () => {
   const { job, urls } = await run(
     (ctx, urls) =>
       ctx.loop('remind', 0, async (at, iteration) => {
@@ -118,7 +118,7 @@ test('V.5 the URL of an iteration that has timed out does not answer the next it
   await jobs.result(job);
 });
 
-test('V.5 a forged or expired URL, and too large a body, change nothing', async () => {
+test('a forged or expired URL, and too large a body, change nothing', async () => {
   const { job, urls, first } = await run(async (ctx, urls) => {
     urls.push(await ctx.signalUrl('reply'), await ctx.signalUrl('reply', { expiresIn: '1 ms' }));
     await ctx.waitFor('reply');
@@ -146,7 +146,7 @@ test('V.5 a forged or expired URL, and too large a body, change nothing', async 
   expect(await countSignals(job.id)).toBe(0);
 });
 
-test('V.5 a used URL reaches the database five times in an hour', async () => {
+test('a used URL reaches the database five times in an hour', async () => {
   const { first } = await run(approve);
   const query = vi.spyOn(pg.Client.prototype, 'query');
   onTestFinished(() => query.mockRestore());

@@ -71,7 +71,7 @@ function countReads(jobId = ''): () => number {
       .length;
 }
 
-describe('V.2 a watch token', () => {
+describe('a watch token', () => {
   test('opens no payload, log, step or error of its job', async () => {
     const job = await finished('a', { secret: 'hidden', fails: true });
     const body = await (await get((await jobs.watchToken(job)).token)).text();
@@ -174,58 +174,53 @@ describe('V.2 a watch token', () => {
   });
 });
 
-describe.for(['succeeded', 'running'] as const)(
-  'V.2 600 requests for a job that is %s',
-  (state) => {
-    test.for([
-      ['mean nothing', (at: number) => `x${at}`],
-      ['lie in the stream', (at: number) => `0_${at}`],
-      ['lie after the stream', (at: number) => `0_${600 + at}`],
-      ['are of other attempts', (at: number) => `${at}_1`],
-    ] as const)(
-      'cause at most 20 reads if their cursors %s, and others still watch',
-      async ([name, toCursor]) => {
-        const gate = state + name;
-        if (state === 'succeeded') gates.open(gate);
-        const job = await jobs.enqueue(long, gate);
-        const stored = `select leasehold.watch_job($1, 0, 1200) ->> 'state' from leasehold.outputs where job_id = $1 and position >= 1200`;
-        await expect.poll(() => app.select(stored, job.id)).toEqual([state]);
-        const { token } = await jobs.watchToken(job);
-        const reads = countReads(job.id);
-        // The limits are per time. So that the machine's speed does not count, the flood takes one second.
-        let now = webClock.now() - 1000;
-        const clock = vi.spyOn(webClock, 'now').mockImplementation(() => now);
-        onTestFinished(() => clock.mockRestore());
-        const address = `${url}/v1/watch${state === 'running' ? '?buffered=true' : ''}`;
-        const read = async (cursor: string, bearer = token) => {
-          const headers = { authorization: `Bearer ${bearer}`, 'last-event-id': cursor };
-          const { body } = await jobs.fetch(new Request(address, { headers }));
-          let bytes = 0;
-          for await (const piece of body as ReadableStream<Uint8Array>) bytes += piece.length;
-          return bytes;
-        };
-        for (let from = 0; from < 600; from += 30, now += 50)
-          await Promise.all(Array.from({ length: 30 }, (_, at) => read(toCursor(from + at))));
-        expect(reads()).toBeGreaterThan(0);
-        expect(reads()).toBeLessThanOrEqual(20);
-        expect(await read('', (await jobs.watchToken(job, '1 h')).token)).toBeGreaterThan(400_000);
-        const other = await jobs.watchToken(
-          await jobs.enqueue(wait, undefined, { delay: '1 day' }),
-        );
-        expect(
-          await (
-            await get(other.token, { 'last-event-id': '0_0' }, '/v1/watch?buffered=true')
-          ).text(),
-        ).toContain('pending');
-        clock.mockRestore();
-        gates.open(gate);
-        expect((await app.readAll(job)).streams['rows']).toHaveLength(600);
-      },
-    );
-  },
-);
+describe.for(['succeeded', 'running'] as const)('600 requests for a job that is %s', (state) => {
+  test.for([
+    ['mean nothing', (at: number) => `x${at}`],
+    ['lie in the stream', (at: number) => `0_${at}`],
+    ['lie after the stream', (at: number) => `0_${600 + at}`],
+    ['are of other attempts', (at: number) => `${at}_1`],
+  ] as const)(
+    'cause at most 20 reads if their cursors %s, and others still watch',
+    async ([name, toCursor]) => {
+      const gate = state + name;
+      if (state === 'succeeded') gates.open(gate);
+      const job = await jobs.enqueue(long, gate);
+      const stored = `select leasehold.watch_job($1, 0, 1200) ->> 'state' from leasehold.outputs where job_id = $1 and position >= 1200`;
+      await expect.poll(() => app.select(stored, job.id)).toEqual([state]);
+      const { token } = await jobs.watchToken(job);
+      const reads = countReads(job.id);
+      // The limits are per time. So that the machine's speed does not count, the flood takes one second.
+      let now = webClock.now() - 1000;
+      const clock = vi.spyOn(webClock, 'now').mockImplementation(() => now);
+      onTestFinished(() => clock.mockRestore());
+      const address = `${url}/v1/watch${state === 'running' ? '?buffered=true' : ''}`;
+      const read = async (cursor: string, bearer = token) => {
+        const headers = { authorization: `Bearer ${bearer}`, 'last-event-id': cursor };
+        const { body } = await jobs.fetch(new Request(address, { headers }));
+        let bytes = 0;
+        for await (const piece of body as ReadableStream<Uint8Array>) bytes += piece.length;
+        return bytes;
+      };
+      for (let from = 0; from < 600; from += 30, now += 50)
+        await Promise.all(Array.from({ length: 30 }, (_, at) => read(toCursor(from + at))));
+      expect(reads()).toBeGreaterThan(0);
+      expect(reads()).toBeLessThanOrEqual(20);
+      expect(await read('', (await jobs.watchToken(job, '1 h')).token)).toBeGreaterThan(400_000);
+      const other = await jobs.watchToken(await jobs.enqueue(wait, undefined, { delay: '1 day' }));
+      expect(
+        await (
+          await get(other.token, { 'last-event-id': '0_0' }, '/v1/watch?buffered=true')
+        ).text(),
+      ).toContain('pending');
+      clock.mockRestore();
+      gates.open(gate);
+      expect((await app.readAll(job)).streams['rows']).toHaveLength(600);
+    },
+  );
+});
 
-describe('V.3 a reader', () => {
+describe('a reader', () => {
   test('continues at its cursor after a lost connection', async () => {
     const reader = await follow(await jobs.enqueue(talk, { name: 'cut' }));
     await reader.until({ text: 'cut 1 ' });
@@ -312,7 +307,7 @@ describe('V.3 a reader', () => {
   });
 });
 
-test('V.3 leasehold/react with all of leasehold/client has at most 7 KB compressed', async () => {
+test('leasehold/react with all of leasehold/client has at most 7 KB compressed', async () => {
   const contents = `export * from './functions/package/react.ts'; export * from './functions/package/client.ts';`;
   const { outputFiles } = await build({
     stdin: { contents, resolveDir: '.' },

@@ -61,7 +61,7 @@ async function rows(): Promise<unknown> {
 }
 
 describe('schedules and limits in the code', () => {
-  test('P.8 are written once, and a repeated call writes and logs nothing', async () => {
+  test('are written once, and a repeated call writes and logs nothing', async () => {
     expect(await apply()).toEqual({ changed: true, notApplied: [] });
     expect(await schedule()).toMatchObject({
       cron: '0 2 * * *',

@@ -106,7 +106,7 @@ test('apps that do not disagree ask for no extra pass, so the database can sleep
 });
 
 test.each([{ name: 'shop' }, {}])(
-  'K.9 waiting jobs follow their type to a new queue, in the app %j',
+  'waiting jobs follow their type to a new queue, in the app %j',
   async (app) => {
     const deploy = (queue: string, name = app) => {
       const job = defineJob({ type: 'report', queue, run: () => queue });
@@ -157,7 +157,7 @@ async function stored(): Promise<unknown> {
   return rows[0];
 }
 
-test('U.4 a job that reaches the old queue after the move follows without a poll', async () => {
+test('a job that reaches the old queue after the move follows without a poll', async () => {
   const deploy = (queue: string) => {
     const job = defineJob({ type: 'late', queue, run: () => queue });
     return { job, jobs: leasehold({ jobs: [job], database: db.pool, logger: new RecordingLog() }) };

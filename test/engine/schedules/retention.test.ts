@@ -68,7 +68,7 @@ describe('retention never deletes a live or a dead job', () => {
     expect(await left([kept, gone])).toEqual([true, false]);
   });
 
-  test('H.1 the history is deleted with its job, and only then', async () => {
+  test('the history is deleted with its job, and only then', async () => {
     const ids = [
       await oldJob('live', 200),
       await oldJob('dead', 200),

@@ -85,7 +85,7 @@ test.each([
   ).rejects.toMatchObject({ code: 'LH001' });
 });
 
-test('U.7: a task that holds its cursor blocks no dispatcher, no pass and no time-out', async () => {
+test('a task that holds its cursor blocks no dispatcher, no pass and no time-out', async () => {
   const task = await database.pool.connect();
   try {
     await task.query(`begin; select leasehold.retain(10, 24);

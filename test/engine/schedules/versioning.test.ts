@@ -31,7 +31,7 @@ const deploy = (jobs: Job[], options?: Partial<NodeOptions>) =>
 const endOtherVersions = () => advanceClock(pool, '4 min');
 const getState = async (id: string) => (await deploy([]).get(id))?.state;
 
-describe('U.1 before any worker has started', () => {
+describe('before any worker has started', () => {
   const pay = defineJob({ type: 'pay', run: () => Promise.reject(new Error('No.')) });
   const queues = { pay: { maxAttempts: 1 } };
   const access = () => ({ name: 'ada', scopes: 'everything' as const });
@@ -91,7 +91,7 @@ describe('U.1 before any worker has started', () => {
   });
 });
 
-describe('U.3 old code that gets a new payload', () => {
+describe('old code that gets a new payload', () => {
   const run = ({ payload }: { payload: unknown }) => payload;
   const narrow = defineJob({ type: 'charge', schema: z.enum(['usd']), run });
   const wide = defineJob({ type: 'charge', schema: z.enum(['usd', 'jpy']), run });
@@ -161,7 +161,7 @@ describe('U.3 old code that gets a new payload', () => {
   });
 });
 
-describe('U.4 an open wait', () => {
+describe('an open wait', () => {
   const waitFor = (...signals: string[]) => {
     const job = defineJob({
       type: 'offer',
@@ -205,7 +205,7 @@ describe('U.4 an open wait', () => {
   });
 });
 
-test('U.4 without a name, a deleted cron line goes, and what may belong to another app is logged', async () => {
+test('without a name, a deleted cron line goes, and what may belong to another app is logged', async () => {
   const job = (name: string, more?: object) => defineJob({ type: name, run: () => 1, ...more });
   const cron = '0 0 29 2 *';
   await deploy([job('report', { cron, concurrency: 1 }), job('gone', { cron })]).runDue();
@@ -222,7 +222,7 @@ test('U.4 without a name, a deleted cron line goes, and what may belong to anoth
   ]);
 });
 
-describe.each([{ name: 'shop' }, {}])('U.4 after a change of queue, in the app %j', (name) => {
+describe.each([{ name: 'shop' }, {}])('after a change of queue, in the app %j', (name) => {
   test('a job that cannot move yet keeps its settings and its onCancel', async () => {
     const cancelled: string[] = [];
     const [before, after] = ['old', 'new'].map((queue) =>
@@ -311,7 +311,7 @@ describe.each([{ name: 'shop' }, {}])('U.4 after a change of queue, in the app %
   });
 });
 
-test('U.1 in a rollback, limits hold at once, and a schedule that has to wait is logged', async () => {
+test('in a rollback, limits hold at once, and a schedule that has to wait is logged', async () => {
   const mail = defineJob({ type: 'mail', run: () => 1 });
   const pay = defineJob({ type: 'pay', concurrency: 1, cron: '0 0 29 2 *', run: () => 1 });
   await deploy([mail, pay], { name: 'shop' }).runDue();
@@ -323,7 +323,7 @@ test('U.1 in a rollback, limits hold at once, and a schedule that has to wait is
   expect(log.events).toContain('schedule_not_applied');
 });
 
-test('U.4 the job of an old producer that outlives its workers keeps its place in its key', async () => {
+test('the job of an old producer that outlives its workers keeps its place in its key', async () => {
   const ran: string[] = [];
   const [before, after] = ['old', 'new'].map((queue) =>
     defineJob({
@@ -342,7 +342,7 @@ test('U.4 the job of an old producer that outlives its workers keeps its place i
   expect(ran).toEqual(ids);
 });
 
-test('G.7 a job that has taken the id of a slot does not stand in for it', async () => {
+test('a job that has taken the id of a slot does not stand in for it', async () => {
   let runs = 0;
   const hourly = defineJob({ type: 'hourly', cron: '0 * * * *', run: () => (runs += 1) });
   const app = deploy([hourly]);

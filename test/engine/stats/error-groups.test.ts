@@ -107,7 +107,7 @@ const KINDS = [
   ['request.json is not a function'],
 ];
 
-test('O.7 ids, amounts, addresses and quoted parts split no group, but an HTTP status does', async () => {
+test('ids, amounts, addresses and quoted parts split no group, but an HTTP status does', async () => {
   const found = new Map<unknown, string[]>();
   for (const message of KINDS.flat()) {
     const job = await api.getJob({ id: await failJob('kinds', { message }) });
@@ -135,7 +135,7 @@ const PLACES = [
   ],
 ];
 
-test('O.7 the function of the app splits a group, but a new build does not', async () => {
+test('the function of the app splits a group, but a new build does not', async () => {
   const found = new Map<unknown, string[]>();
   for (const place of PLACES.flat()) {
     const id = await failJob('places', { message: 'No', stack: `Error: No\n    at ${place}` });
@@ -145,7 +145,7 @@ test('O.7 the function of the app splits a group, but a new build does not', asy
   expect([...found.values()]).toEqual(PLACES);
 });
 
-test('O.7 the name of an error splits a group, and a code of its own joins one', async () => {
+test('the name of an error splits a group, and a code of its own joins one', async () => {
   for (const error of [new Error('No'), new TypeError('No')])
     await failJob('named', describeError(error));
   for (const message of ['One', 'Another']) await failJob('named', { code: 'own', message });
@@ -155,7 +155,7 @@ test('O.7 the name of an error splits a group, and a code of its own joins one',
   expect(groups.map(({ sample }) => sample.name)).toContain('TypeError');
 });
 
-test('O.7 the root cause splits a group, stands in its title, and can be searched', async () => {
+test('the root cause splits a group, stands in its title, and can be searched', async () => {
   const causes = [
     'connect EHOSTDOWN 10.0.0.1:80',
     'connect EHOSTDOWN 10.0.0.2:80',
@@ -174,7 +174,7 @@ test('O.7 the root cause splits a group, stands in its title, and can be searche
   expect((await api.listJobs({ search: 'ehostdown' })).jobs).toHaveLength(2);
 });
 
-test('O.7 the command line names errors by their message, and retries exactly one kind', async () => {
+test('the command line names errors by their message, and retries exactly one kind', async () => {
   const fail = (error: Error, how?: string) => failJob('pay', describeError(error), how);
   for (const n of [1, 2, 3]) await fail(new Error(`The bank answered 401 for cus_${n}`));
   await fail(new Error('The bank answered 401 for cus_4'), 'transient');
@@ -204,7 +204,7 @@ test('O.7 the command line names errors by their message, and retries exactly on
   expect(JSON.stringify(stats.rows)).not.toMatch(/bank|cus_/);
 });
 
-test('O.7 an error is new only if it has not come before, even if those jobs are gone', async () => {
+test('an error is new only if it has not come before, even if those jobs are gone', async () => {
   const id = await failJob('aged', 'Known');
   await api.discardDeadJobs({ job_ids: [id], reason: 'r' });
   await rollUpAll(cli.app.database);
@@ -218,7 +218,7 @@ test('O.7 an error is new only if it has not come before, even if those jobs are
   });
 });
 
-test('O.7 a search finds parts of messages, of dead jobs and of those that will retry', async () => {
+test('a search finds parts of messages, of dead jobs and of those that will retry', async () => {
   const dead = await failJob('found', 'Mailbox is full');
   const retrying = await failJob('found', 'Mailbox is locked', 'transient');
   const search = async (words: string, filter = {}) =>
@@ -231,7 +231,7 @@ test('O.7 a search finds parts of messages, of dead jobs and of those that will 
   expect((await cli.run(['list', 'mailbox', 'full'])).out).toContain(dead);
 });
 
-test('O.7 get shows the message, the frames of the app, the causes, and the fields of a payload', async () => {
+test('get shows the message, the frames of the app, the causes, and the fields of a payload', async () => {
   const error = new TypeError('fetch failed', { cause: new Error('connect ECONNREFUSED') });
   error.stack = `TypeError: fetch failed
     at node:internal/deps/undici/undici:13510:13
@@ -273,7 +273,7 @@ test('a list shows the start of small payloads, and only on request', async () =
   expect((await api.listJobs({ queue: 'peek' })).jobs[2]).not.toHaveProperty('payload_preview');
 });
 
-test('O.7 behind 5,000 other failures, a search for a message continues by cursor', async () => {
+test('behind 5,000 other failures, a search for a message continues by cursor', async () => {
   const id = await failJob('deep', 'A needle');
   // Ids are in order only from one millisecond to the next.
   await advanceClock(pool, 1);

@@ -60,7 +60,7 @@ async function failAll(queue: string, code: string | null, failureClass: string)
     more = (await pool.query(failSome, [queue, code, failureClass])).rows.length > 0;
 }
 
-test('O.1 Q.5 a backoff is retrying in all lists and counts; a delay, a sleep, a snooze or a chosen time is not', async () => {
+test('a backoff is retrying in all lists and counts; a delay, a sleep, a snooze or a chosen time is not', async () => {
   const queue = 'states';
   const delayed = await addJob(sql, { queue, delay_ms: HOUR_MS });
   const sleeping = await restartAfterFailure(queue);
@@ -93,7 +93,7 @@ test('O.1 Q.5 a backoff is retrying in all lists and counts; a delay, a sleep, a
   expect((await claimJob(sql, queue)).job_id).toBe(retrying);
 });
 
-test('O.1 the backoff after a second crash is retrying', async () => {
+test('the backoff after a second crash is retrying', async () => {
   const { job_id } = await start('crashes');
   await expireLease(pool, job_id);
   await claimJob(sql, 'crashes');
@@ -102,7 +102,7 @@ test('O.1 the backoff after a second crash is retrying', async () => {
   expect(await groupsOf('crashes')).toMatchObject([{ retrying: 1, retried: 2 }]);
 });
 
-test('O.1 the backoff of a step is retrying, has a group, and can end now', async () => {
+test('the backoff of a step is retrying, has a group, and can end now', async () => {
   const queue = 'steps';
   const lease = await start(queue);
   const { job_id } = lease;
@@ -129,7 +129,7 @@ test('O.1 the backoff of a step is retrying, has a group, and can end now', asyn
   expect(steps.rows).toEqual([{ is_due: true }]);
 });
 
-test('O.1 only the retries that a dry run has counted run now, and a repeat runs none twice', async () => {
+test('only the retries that a dry run has counted run now, and a repeat runs none twice', async () => {
   const queue = 'exact';
   const id = await fail(await start(queue));
   await fail(await start(queue), 'other');
@@ -146,7 +146,7 @@ test('O.1 only the retries that a dry run has counted run now, and a repeat runs
   expect(await api.runRetries({ ...filter, failed_before })).toMatchObject({ count: 0 });
 });
 
-test('O.1 more than 1,000 retries run in pages', async () => {
+test('more than 1,000 retries run in pages', async () => {
   const queue = 'many';
   await addMany(queue, 1001);
   await failAll(queue, 'down', 'transient');
@@ -159,7 +159,7 @@ test('O.1 more than 1,000 retries run in pages', async () => {
   expect(await api.runRetries({ queue })).toMatchObject({ count: 1, more: false });
 });
 
-test('O.7 an error has recovered only when a job succeeds after it', async () => {
+test('an error has recovered only when a job succeeds after it', async () => {
   const queue = 'back';
   const complete = (lease: Lease) => callSql(sql, 'complete', lease);
   const hasRecovered = async () => (await groupsOf(queue))[0]?.has_recovered;
@@ -176,7 +176,7 @@ test('O.7 an error has recovered only when a job succeeds after it', async () =>
   expect(await hasRecovered()).toBe(true);
 });
 
-test('O.7 hundreds of groups of dead jobs push out no error that is retried', async () => {
+test('hundreds of groups of dead jobs push out no error that is retried', async () => {
   const queue = 'crowded';
   await addMany(queue, 210);
   await failAll(queue, null, 'permanent');
@@ -192,7 +192,7 @@ test('O.7 hundreds of groups of dead jobs push out no error that is retried', as
   ]);
 });
 
-test('Q.5 a wait shows behind 1,200 delayed jobs, and is the oldest unfinished job', async () => {
+test('a wait shows behind 1,200 delayed jobs, and is the oldest unfinished job', async () => {
   const queue = 'behind';
   await pool.query(
     `select leasehold.enqueue(leasehold.new_job_id(), $1, 'mail', '{}', p_delay_ms => 60000) from generate_series(1, 1200)`,

@@ -21,7 +21,7 @@ const stats = (queue: string, range: '1h' | '24h' | '7d' = '1h') =>
 const done = async (queue: string) => (await stats(queue)).total.done;
 const rows = async (text: string) => (await db.pool.query<object>(text)).rows;
 
-test('O.3 leasehold.current_stats: an event counts in the step of its own time, before and after the roll-up', async () => {
+test('leasehold.current_stats: an event counts in the step of its own time, before and after the roll-up', async () => {
   const job = await addJob(db.sql, { queue: 'ages' });
   const ages = ['10 min', '90 min', '30 hours', '10 days', '20 days'];
   for (const [index, ago] of ages.entries()) await addCompletions(db.pool, job, 2 ** index, ago);
@@ -48,7 +48,7 @@ test('O.3 leasehold.current_stats: an event counts in the step of its own time, 
   }
 });
 
-test('O.3 leasehold.count_events: percentiles are within 10%, across steps, roll-ups and new events', async () => {
+test('leasehold.count_events: percentiles are within 10%, across steps, roll-ups and new events', async () => {
   const job = await addJob(db.sql, { queue: 'times' });
   await addCompletions(db.pool, job, 3000, '20 min');
   await waitForStableLog(db.sql);
@@ -61,7 +61,7 @@ test('O.3 leasehold.count_events: percentiles are within 10%, across steps, roll
   expect(Math.abs(Number(total.run_p95_ms) - 2800)).toBeLessThan(280);
 });
 
-test('O.3 leasehold.uncounted_events: a late commit counts once, and hides no later event', async () => {
+test('leasehold.uncounted_events: a late commit counts once, and hides no later event', async () => {
   const job = await addJob(db.sql, { queue: 'late' });
   await session.query('begin');
   await addCompletions(session, job, 1);
@@ -74,7 +74,7 @@ test('O.3 leasehold.uncounted_events: a late commit counts once, and hides no la
 });
 
 test.each(['commit', 'rollback'])(
-  'O.3 overlapping roll-ups count once, after a %s of the first',
+  'overlapping roll-ups count once, after a %s of the first',
   async (end) => {
     await addCompletions(db.pool, await addJob(db.sql, { queue: end }), 5);
     await waitForStableLog(db.sql);
@@ -87,7 +87,7 @@ test.each(['commit', 'rollback'])(
   },
 );
 
-test('O.3 a roll-up without new events writes nothing', async () => {
+test('a roll-up without new events writes nothing', async () => {
   await rollUpAll(db);
   expect(
     await rows(
@@ -96,7 +96,7 @@ test('O.3 a roll-up without new events writes nothing', async () => {
   ).toEqual([{ events: 0, id: null }]);
 });
 
-test('O.3 leasehold.stats_gap: a read says from when on it has left events out', async () => {
+test('leasehold.stats_gap: a read says from when on it has left events out', async () => {
   const job = await addJob(db.sql, { queue: 'behind' });
   await rollUpAll(db);
   await addCompletions(db.pool, job, 5000, '9 min');
@@ -113,7 +113,7 @@ test('O.3 leasehold.stats_gap: a read says from when on it has left events out',
   expect(await stats('behind')).toMatchObject({ complete_until: null, total: { done: 5001 } });
 });
 
-test('O.3 a queue keeps 100 types and codes per step, and its totals stay right', async () => {
+test('a queue keeps 100 types and codes per step, and its totals stay right', async () => {
   for (let n = 0; n < 120; n += 1) await addJob(db.sql, { queue: 'wide', type: `t${n}` });
   const { at } = await stats('wide');
   for (const types of [70, 120]) {
@@ -132,7 +132,7 @@ test('O.3 a queue keeps 100 types and codes per step, and its totals stay right'
   expect(groups[0]).toMatchObject({ type: '(other)', fingerprint: '(other)', retried: 20 });
 });
 
-test('O.3 steps that no chart shows are deleted', async () => {
+test('steps that no chart shows are deleted', async () => {
   const job = await addJob(db.sql, { queue: 'old' });
   await addCompletions(db.pool, job, 1);
   await rollUpAll(db);

@@ -59,7 +59,7 @@ async function buryAll(queue: string): Promise<void> {
   );
 }
 
-test('O.3 successes, retries, deaths and times are counted per queue and type', async () => {
+test('successes, retries, deaths and times are counted per queue and type', async () => {
   const id = await addJob(sql, { queue: 'mail', type: 'receipt' });
   await advanceClock(pool, '1 h');
   await claimJob(sql, 'mail');
@@ -77,7 +77,7 @@ test('O.3 successes, retries, deaths and times are counted per queue and type', 
   expect((await stats('type=receipt')).total).toMatchObject({ done: 1, dead: 0 });
 });
 
-test('O.1 errors are grouped by queue, type and code, and one group can be retried', async () => {
+test('errors are grouped by queue, type and code, and one group can be retried', async () => {
   await failWith('pay', 'refund', ['auth']);
   const longAgo = (await errors('queue=pay')).groups[0]?.first_at;
   await advanceClock(pool, '2 days');
@@ -104,7 +104,7 @@ test('O.1 errors are grouped by queue, type and code, and one group can be retri
   ]);
 });
 
-test('O.1 a token sees only the errors and numbers of its queues', async () => {
+test('a token sees only the errors and numbers of its queues', async () => {
   await failWith('mine', 't', ['busy', 'busy']);
   await failWith('theirs', 't', ['busy', 'busy']);
   const token = { queues: ['mine', 'none'] };
@@ -116,14 +116,14 @@ test('O.1 a token sees only the errors and numbers of its queues', async () => {
   }
 });
 
-test('O.1 an answer has at most 200 groups', async () => {
+test('an answer has at most 200 groups', async () => {
   await addJobs('varied', 203, 203);
   await buryAll('varied');
   const { groups, left_out: leftOut } = await errors('queue=varied');
   expect([groups.length, leftOut]).toEqual([200, 3]);
 });
 
-test('O.1 a large group is retried 1,000 at a time, each job once, at one pace', async () => {
+test('a large group is retried 1,000 at a time, each job once, at one pace', async () => {
   await addJobs('many', 1000);
   await addJobs('many', 2);
   await buryAll('many');
@@ -153,7 +153,7 @@ test('O.1 a large group is retried 1,000 at a time, each job once, at one pace',
 });
 
 test.each(['two\nlines', '\u001b[31mred'])(
-  'O.1 jobs with the code %j can be found and retried',
+  'jobs with the code %j can be found and retried',
   async (code) => {
     const queue = `odd-${code.charCodeAt(0)}`;
     const id = await failWith(queue, 't', [code]);
@@ -167,7 +167,7 @@ test.each(['two\nlines', '\u001b[31mred'])(
   },
 );
 
-test('O.1 waiting for its turn in a slow retry costs a job none of its retry budget', async () => {
+test('waiting for its turn in a slow retry costs a job none of its retry budget', async () => {
   await addJobs('paced', 3);
   await buryAll('paced');
   await retryMatching({
@@ -182,7 +182,7 @@ test('O.1 waiting for its turn in a slow retry costs a job none of its retry bud
   expect(rows).toEqual([{ budget: '7 days' }]);
 });
 
-test('O.3 a read catches up when the last pass was long ago', async () => {
+test('a read catches up when the last pass was long ago', async () => {
   await addCompletions(pool, await addJob(sql, { queue: 'busy' }), 16_000);
   await waitForStableLog(sql);
   expect(await stats('queue=busy')).toMatchObject({
@@ -191,7 +191,7 @@ test('O.3 a read catches up when the last pass was long ago', async () => {
   });
 });
 
-test('O.3 the tick rolls up, and asks for another pass only while it is behind', async () => {
+test('the tick rolls up, and asks for another pass only while it is behind', async () => {
   const count = MAX_ROLL_UP_CALLS_PER_PASS * MAX_ROLL_UP_EVENTS + 1;
   await addCompletions(pool, await addJob(sql, { queue: 'flood' }), count);
   await waitForStableLog(sql);

@@ -46,7 +46,7 @@ async function claim(queue: string, owner = `host/${queue}`, leaseSeconds = 600)
 
 const threeMinutesPass = () => advanceClock(pool, '3 min');
 
-test('O.8 after two minutes without a start, the job, the status and the doctor say so', async () => {
+test('after two minutes without a start, the job, the status and the doctor say so', async () => {
   const id = await addJob(sql, { queue: 'alone' });
   await addJob(sql, { queue: 'alone' });
   expect(await causeOf('alone')).toBe('worker');
@@ -69,7 +69,7 @@ test('O.8 after two minutes without a start, the job, the status and the doctor 
   expect(await causeOf('alone')).toBeUndefined();
 });
 
-test('O.8 a pause raises no alarm, and neither does its end', async () => {
+test('a pause raises no alarm, and neither does its end', async () => {
   const id = await addJob(sql, { queue: 'held' });
   await threeMinutesPass();
   await app.call('POST', '/v1/queues/held/pause', { body: {} });
@@ -78,7 +78,7 @@ test('O.8 a pause raises no alarm, and neither does its end', async () => {
   expect(await causeOf('held')).toBe('worker');
 });
 
-test('O.8 long jobs raise no alarm: at the limit, in the queue, or in another queue of the worker', async () => {
+test('long jobs raise no alarm: at the limit, in the queue, or in another queue of the worker', async () => {
   await addJob(sql, { queue: 'long' });
   const id = await addJob(sql, { queue: 'long' });
   await set('long', 'concurrency = 1');
@@ -96,7 +96,7 @@ test('O.8 long jobs raise no alarm: at the limit, in the queue, or in another qu
   expect(await causeOf('long')).toBe('busy');
 });
 
-test('O.8 a rate limit says when the next job can start, and the alarm counts from then', async () => {
+test('a rate limit says when the next job can start, and the alarm counts from then', async () => {
   await addJob(sql, { queue: 'rated' });
   const id = await addJob(sql, { queue: 'rated' });
   await set('rated', 'rate_limit_jobs = 1, rate_limit_per_ms = 3600000');
@@ -107,7 +107,7 @@ test('O.8 a rate limit says when the next job can start, and the alarm counts fr
   expect(await causeOf('rated')).toBe('worker');
 });
 
-test('O.8 a job names the earlier job of its key, and says if that one is dead', async () => {
+test('a job names the earlier job of its key, and says if that one is dead', async () => {
   const first = await addJob(sql, { queue: 'keyed', ordering_key: 'acc_7' });
   const id = await addJob(sql, { queue: 'keyed', ordering_key: 'acc_7' });
   const lease = await claim('keyed');
@@ -124,7 +124,7 @@ test('O.8 a job names the earlier job of its key, and says if that one is dead',
   expect(await print('get', id)).toContain('Waiting for an earlier job of acc_7, which is dead.');
 });
 
-test('O.8 a job that waits for the rate limit of its key says so', async () => {
+test('a job that waits for the rate limit of its key says so', async () => {
   await addJob(sql, { queue: 'key-rate', ordering_key: 'acc_8' });
   const id = await addJob(sql, { queue: 'key-rate', ordering_key: 'acc_8' });
   await set('key-rate', 'key_rate_limit_jobs = 1');
@@ -132,7 +132,7 @@ test('O.8 a job that waits for the rate limit of its key says so', async () => {
   expect(await print('get', id)).toContain('Its key acc_8 is at its rate limit of 1 job');
 });
 
-test('O.8 a job that workers decline has no handler', async () => {
+test('a job that workers decline has no handler', async () => {
   const id = await addJob(sql, { queue: 'typo', type: 'crm.snyc' });
   const error = { code: 'unknown_type', message: 'No handler.' };
   await callRow(sql, 'decline', { ...(await claim('typo')), error });
@@ -140,7 +140,7 @@ test('O.8 a job that workers decline has no handler', async () => {
   expect(await causeOf('typo')).toBe('no_handler');
 });
 
-test('O.9 workers and versions count once, and a caller sees only those of its queues', async () => {
+test('workers and versions count once, and a caller sees only those of its queues', async () => {
   const run = async (queue: string, owner: string) => {
     await advanceClock(pool, '1 s');
     await addJob(sql, { queue });
@@ -198,7 +198,7 @@ test('O.9 workers and versions count once, and a caller sees only those of its q
   expect(rows).toEqual([{ worker: '' }]);
 });
 
-test('O.10 each report has its own run time, but never more than the database saw', async () => {
+test('each report has its own run time, but never more than the database saw', async () => {
   const start = async (ordering_key?: string) => {
     await addJob(sql, { queue: 'timed', ...(ordering_key && { ordering_key }) });
     return await claim('timed');

@@ -27,7 +27,7 @@ const saga =
     }
   };
 
-describe('T.2 after a refund for an error outside of steps', () => {
+describe('after a refund for an error outside of steps', () => {
   test.each<[string, Script]>([
     ['run a step', saga(ship)],
     ['wait', saga((ctx) => ctx.sleep('rest', '1 day'))],
@@ -62,7 +62,7 @@ describe('T.2 after a refund for an error outside of steps', () => {
 test.each([
   ['leave out a step before a finished one', ['a b throw', 'b c']],
   ['get a new first step after its next wait', ['a throw', 'a b sleep', 'c a b sleep']],
-])('D.8 after an error outside of steps, a handler may %s', async (_, attempts) => {
+])('after an error outside of steps, a handler may %s', async (_, attempts) => {
   await add(async (ctx) => {
     for (const name of attempts[Number(ctx.fencingToken) - 1]?.split(' ') ?? []) {
       if (name === 'throw') throw new Error('No.');

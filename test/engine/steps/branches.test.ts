@@ -13,7 +13,7 @@ const backOff = (ctx: JobContext) =>
     backoff: '1 hour',
   });
 
-test('R.3 a branch that comes after the end of the attempt does not wait for the backoff of another', async () => {
+test('a branch that comes after the end of the attempt does not wait for the backoff of another', async () => {
   const read = Promise.withResolvers<void>();
   let runs = 0;
   await add((ctx) =>
@@ -30,7 +30,7 @@ test('R.3 a branch that comes after the end of the attempt does not wait for the
 test.each([
   ['retry', new RetryAfter('1 hour')],
   ['snooze', new Snooze('1 hour')],
-])('R.3 a step with a short backoff does not wait for the %s of another', async (_, error) => {
+])('a step with a short backoff does not wait for the %s of another', async (_, error) => {
   const runs: string[] = [];
   const failOnce = (name: string, thrown: Error) => () => {
     const isFirst = !runs.includes(name);
@@ -49,7 +49,7 @@ test.each([
   expect(await runLater()).toMatchObject({ outcome: 'succeeded' });
 });
 
-test('R.3 a step that a hand-over has put off does not wait for the backoff of another', async () => {
+test('a step that a hand-over has put off does not wait for the backoff of another', async () => {
   let runs = 0;
   await add((ctx) => Promise.all([backOff(ctx), ctx.step('next', () => (runs += 1))]));
   await run({ platform: { maxSteps: 1 } });
@@ -58,7 +58,7 @@ test('R.3 a step that a hand-over has put off does not wait for the backoff of a
   expect(runs).toBe(1);
 });
 
-test('R.1 the response to a commit may come after its iteration has ended', async () => {
+test('the response to a commit may come after its iteration has ended', async () => {
   const [committed, ended] = [Promise.withResolvers<void>(), Promise.withResolvers<void>()];
   const slow = faultyPool(pool, {
     after: () => {
@@ -128,7 +128,7 @@ test.each<[string, Script, number?]>([
     },
     1,
   ],
-])('R.5 a stream appears once %s', async (_, script, maxSteps = Infinity) => {
+])('a stream appears once %s', async (_, script, maxSteps = Infinity) => {
   const id = await add(script);
   await run({ platform: { maxSteps } });
   expect(await runLater()).toMatchObject({ outcome: 'succeeded' });

@@ -29,7 +29,7 @@ test.each([
   [5, 6],
   [6, 5],
 ])(
-  'D.5 %i jobs with %i steps each run ten steps per function, and spend no attempt',
+  '%i jobs with %i steps each run ten steps per function, and spend no attempt',
   async (jobs, steps) => {
     const ran = await addJobs(jobs, steps);
     const config = { ...app.deps().config, jobsPerInvocation: 10 };
@@ -42,7 +42,7 @@ test.each([
   },
 );
 
-test('D.5 a job that was prefetched spends no attempt when the steps are used up', async () => {
+test('a job that was prefetched spends no attempt when the steps are used up', async () => {
   for (let count = 0; count < 4; count += 1) await add((ctx) => ctx.step('only', () => 1));
   const config = { ...app.deps().config, jobsPerInvocation: 10 };
   await run({ platform: { maxSteps: 2 }, config });

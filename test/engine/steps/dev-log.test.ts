@@ -8,7 +8,7 @@ import { createTestDatabase } from '../../support/database.ts';
 const POLLING = { timeout: 20_000 };
 const ADVICE = '\n  During a wait, put all that you await into steps.';
 
-test('T.3 under leasehold dev, late code and a stalled branch are printed as text, with advice', async () => {
+test('under leasehold dev, late code and a stalled branch are printed as text, with advice', async () => {
   const db = await createTestDatabase({ clock: 'running' });
   onTestFinished(() => db.drop());
   vi.stubEnv('LEASEHOLD_DEV', '1');

@@ -50,7 +50,7 @@ test.each<[string, () => Promise<unknown>]>([
   ['a transaction', () => jobs.transaction(pool, (_tx, _add, publish) => publish(paid, { key }))],
   ['a list', () => jobs.transaction(neon(app.http.connectionString), [paid.event({ key })])],
   ['ctx.publish', () => jobs.enqueue(pay).then(() => work('pay'))],
-])('R.6 %s wakes all jobs that wait for the key', async (_way, publish) => {
+])('%s wakes all jobs that wait for the key', async (_way, publish) => {
   const ids = [await add(), await add()];
   for (const _ of ids) await expectRun('suspended');
   await jobs.publish(paid, { key: 'another' });
@@ -62,7 +62,7 @@ test.each<[string, () => Promise<unknown>]>([
   for (const id of ids) expect(await resultOf(id)).toEqual({ key });
 });
 
-test('R.6 events count once, from the creation of the job until the time-out', async () => {
+test('events count once, from the creation of the job until the time-out', async () => {
   script = async (ctx) => {
     const first = await ctx.waitFor(paid, { key });
     expectTypeOf(first).toEqualTypeOf<Order | null>();
@@ -83,7 +83,7 @@ test('R.6 events count once, from the creation of the job until the time-out', a
   expect(await resultOf(id)).toEqual([data, null]);
 });
 
-test('R.6 a job that is added and waits while the publisher is open gets the event', async () => {
+test('a job that is added and waits while the publisher is open gets the event', async () => {
   const id = await jobs.transaction(pool, async (_tx, _add, publish) => {
     await publish(paid, { key });
     const added = await add();
@@ -95,7 +95,7 @@ test('R.6 a job that is added and waits while the publisher is open gets the eve
   expect(await resultOf(id)).toEqual({ key });
 });
 
-test('R.6 a wait that commits after the event and the dispatcher gets the event', async () => {
+test('a wait that commits after the event and the dispatcher gets the event', async () => {
   const id = await add();
   const topic = `paid=${key}`;
   const waits = [{ name: topic, kind: 'signal', options: { signals: [topic], topic } }];
@@ -112,7 +112,7 @@ test('R.6 a wait that commits after the event and the dispatcher gets the event'
   expect(await resultOf(id)).toEqual({ key });
 });
 
-test('R.6 cancelOn holds from the commit on, and spares the job that the event starts', async () => {
+test('cancelOn holds from the commit on, and spares the job that the event starts', async () => {
   const published = await jobs.publishAll([edited.event({ key }), edited.event({ key })]);
   const ids = published.flatMap((event) => event.jobs.map(({ id }) => id));
   const rolledBack = jobs.transaction(pool, async (_tx, _add, publish) => {
@@ -165,7 +165,7 @@ test.each<[string, () => Promise<unknown>]>([
     () =>
       processInOrder(pool, toReceipt(), (_tx, _event, _add, publish) => publish(edited, { key })),
   ],
-])('R.6 %s wakes and cancels jobs only at the first delivery', async (_, deliver) => {
+])('%s wakes and cancels jobs only at the first delivery', async (_, deliver) => {
   script = (ctx) => ctx.waitFor(edited, { key });
   const ids: string[] = [];
   for (const outcome of ['succeeded', 'empty']) {
@@ -178,7 +178,7 @@ test.each<[string, () => Promise<unknown>]>([
   expect(await statesOf(ids)).toEqual(['succeeded', 'cancelled', 'pending', 'pending']);
 });
 
-test('R.6 the role producer is enough to wake and cancel jobs, and worker to wait', async () => {
+test('the role producer is enough to wake and cancel jobs, and worker to wait', async () => {
   const [id, cancelled] = [await add(), await jobs.enqueue(draft, { key })];
   const topic = `paid=${key}`;
   const waits = [{ name: topic, kind: 'signal', options: { signals: [topic], topic } }];
@@ -202,19 +202,16 @@ test('R.6 the role producer is enough to wake and cancel jobs, and worker to wai
 test.each([
   ['6 days', 'succeeded'],
   ['8 days', 'suspended'],
-] as const)(
-  'R.6 retention: a job whose wait opens %s after the event is %s',
-  async (age, outcome) => {
-    await add();
-    await jobs.publish(paid, { key });
-    await wakeParents(sql);
-    await advanceAllClocks(pool, age);
-    await pool.query('select leasehold.retain(1000, 24)');
-    expect((await work('flow')).body).toMatchObject({ outcome });
-  },
-);
+] as const)('retention: a job whose wait opens %s after the event is %s', async (age, outcome) => {
+  await add();
+  await jobs.publish(paid, { key });
+  await wakeParents(sql);
+  await advanceAllClocks(pool, age);
+  await pool.query('select leasehold.retain(1000, 24)');
+  expect((await work('flow')).body).toMatchObject({ outcome });
+});
 
-test('R.6 retention takes no event from an open wait, however late dispatcher and worker are', async () => {
+test('retention takes no event from an open wait, however late dispatcher and worker are', async () => {
   const retainLater = async () => {
     await advanceAllClocks(pool, '8 days');
     await pool.query('select leasehold.retain(1000, 24)');
@@ -236,13 +233,13 @@ test('R.6 retention takes no event from an open wait, however late dispatcher an
   expect(await resultOf(id)).toEqual({ key });
 });
 
-test('R.6 runOnce and rehearse take events', async () => {
+test('runOnce and rehearse take events', async () => {
   const events = [paid.event({ key: 'another' }), paid.event({ key })];
   expect(await runOnce(flow, undefined, { events })).toMatchObject({ result: { key } });
   expect(await rehearse(flow, undefined, { events })).toMatchObject({ result: { key } });
 });
 
-test('R.6 what cannot work gets a clear error', async () => {
+test('what cannot work gets a clear error', async () => {
   await expect(jobs.publish(paid, { key: 'x'.repeat(96) })).rejects.toThrow('99 characters');
   script = (ctx) => ctx.waitFor(defineEvent({ type: 'plain' }), { key });
   await expect(runOnce(flow)).rejects.toThrow('missing in defineEvent');
@@ -254,7 +251,7 @@ test('R.6 what cannot work gets a clear error', async () => {
 });
 
 test.each(['job', 'iteration'])(
-  'R.1 the end of a %s cancels only the own child of a call that has lost',
+  'the end of a %s cancels only the own child of a call that has lost',
   async (scope) => {
     await jobs.enqueue(double, 1, { dedupKey: key, tags: [key] });
     const race = async (ctx: Pick<Parameters<Script>[0], 'spawn' | 'call' | 'sleep'>) => {
@@ -283,7 +280,7 @@ test.each(['job', 'iteration'])(
   },
 );
 
-test('R.6 a cancel that commits between the lock and the lease of a claim starts nothing', async () => {
+test('a cancel that commits between the lock and the lease of a claim starts nothing', async () => {
   const { id } = await jobs.enqueue(draft, { key });
   await jobs.configureQueue(draft, { rateLimit: { jobs: 100, per: '1 min' } });
   const gate = await pool.connect();

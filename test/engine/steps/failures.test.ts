@@ -29,7 +29,7 @@ async function configure(settings: object): Promise<void> {
   );
 }
 
-describe('T.1 each step counts its own errors', () => {
+describe('each step counts its own errors', () => {
   test.each([
     ['the backoff of its job', {}],
     ['its own backoff', { backoff: '1 ms' } as const],
@@ -197,7 +197,7 @@ describe('T.1 each step counts its own errors', () => {
   });
 });
 
-describe('T.3 code outside of steps', () => {
+describe('code outside of steps', () => {
   const GRACE = { platform: { suspendGraceMs: 20_000 } };
 
   test.each<[string, (ctx: JobContext) => unknown, string]>([
@@ -273,7 +273,7 @@ describe('T.3 code outside of steps', () => {
   });
 });
 
-describe('T.5 loops and clean-up', () => {
+describe('loops and clean-up', () => {
   test('a loop returns its result, also after an error in an iteration and after a wait', async () => {
     const id = await add(async (ctx) => {
       const total = await ctx.loop(
@@ -319,7 +319,7 @@ describe('T.5 loops and clean-up', () => {
   });
 });
 
-describe('T.6 no finished work is thrown away', () => {
+describe('no finished work is thrown away', () => {
   const retry = (id: string, options = {}) => jobs.retry(id, { reason: 'Mended.', ...options });
 
   test.each([
@@ -389,7 +389,7 @@ describe('T.6 no finished work is thrown away', () => {
   });
 });
 
-test('T.5 an iteration that forgets to return the next value does not compile', () => {
+test('an iteration that forgets to return the next value does not compile', () => {
   const page = (ctx: JobContext) =>
     // @ts-expect-error -- it would end the loop after its first page
     ctx.loop('pages', 0, (at, iteration) => (at > 9 ? iteration.end(at) : undefined));

@@ -19,7 +19,7 @@ async function findFault(start = ''): Promise<string | undefined> {
   return undefined;
 }
 
-test('R.1 T.1 T.2 T.3 T.4 random handlers keep their branches, steps, signals and streams through errors, crashes and Retry', async () => {
+test('random handlers keep their branches, steps, signals and streams through errors, crashes and Retry', async () => {
   expect(await findFault()).toBeUndefined();
 }, 120_000);
 
@@ -39,7 +39,7 @@ test.each([
   ['signals are forgotten', 'lost wake-up', 'delete from leasehold.signals'],
   ['streams are forgotten', 'stream', 'delete from leasehold.output_chunks'],
 ])(
-  'R.1 the fuzzer fails if %s between attempts',
+  'the fuzzer fails if %s between attempts',
   async (_, fault, statement) => {
     await db.pool.query(`
     create function fault() returns trigger language plpgsql as $$ begin ${statement}; return null; end $$;
@@ -55,7 +55,7 @@ test.each(FAULTS)('the proof can still plant the fault that $name', (fault) => {
   expect(readSource(fault)).toContain(fault.from);
 });
 
-test('T.4 a call that comes after the function of its branch has ended loses with that branch', async () => {
+test('a call that comes after the function of its branch has ended loses with that branch', async () => {
   const trial = new Trial(db.pool, 2532);
   await trial.run();
   expect(trial.witness.faults).toEqual([]);

@@ -22,7 +22,7 @@ begin
   end loop;
 end $$`;
 
-test('D.9 10,000 waiting jobs cause no statement in an hour, and the next one wakes on time', async () => {
+test('10,000 waiting jobs cause no statement in an hour, and the next one wakes on time', async () => {
   const nap = defineJob({ type: 'nap', run: (_job, ctx) => ctx.sleep('rest', '70 min') });
   const world = await createWakeWorld({ jobs: [nap], sweepMs: null });
   onTestFinished(() => world.close());

@@ -32,7 +32,7 @@ async function completeParts(toReport: (payload: number) => object): Promise<voi
 test.each([
   [1000, 1024],
   [20, 250_000],
-])('K.8 a join returns %i results of %i bytes, in each attempt', async (count, bytes) => {
+])('a join returns %i results of %i bytes, in each attempt', async (count, bytes) => {
   const seen: unknown[] = [];
   await add(async (ctx) => {
     await ctx.spawn('parts', parts(count));
@@ -48,7 +48,7 @@ test.each([
   expect(seen).toEqual([all, all]);
 });
 
-test('K.8 a child that was dead at the join stays dead for it, also after its retry', async () => {
+test('a child that was dead at the join stays dead for it, also after its retry', async () => {
   const seen: unknown[] = [];
   let ids: string[] = [];
   await add(async (ctx) => {
@@ -70,7 +70,7 @@ test('K.8 a child that was dead at the join stays dead for it, also after its re
   ]);
 });
 
-test('K.8 a join throws for a result that was not stored, and names the child', async () => {
+test('a join throws for a result that was not stored, and names the child', async () => {
   const id = await add(async (ctx) => {
     const [, second] = await ctx.spawn('parts', parts(2));
     return await ctx
@@ -83,7 +83,7 @@ test('K.8 a join throws for a result that was not stored, and names the child', 
   expect(await resultOf(id)).toEqual(['result_not_stored', true]);
 });
 
-test('K.8 child_failed names the child and its error', async () => {
+test('child_failed names the child and its error', async () => {
   let ids: string[] = [];
   const id = await add(async (ctx) => {
     ids = await ctx.spawn('all', [double.job(1, { delay: '1 day' }), double.job(-1)]);
@@ -99,7 +99,7 @@ test('K.8 child_failed names the child and its error', async () => {
   });
 });
 
-test.each([2, -2])('K.8 the end of a duplicate of %i wakes the dispatcher', async (payload) => {
+test.each([2, -2])('the end of a duplicate of %i wakes the dispatcher', async (payload) => {
   await jobs.enqueue(double, payload, { dedupKey: 'shared' });
   await add(async (ctx) => {
     await ctx.spawn('all', [double.job(payload, { dedupKey: 'shared' })]);
@@ -112,7 +112,7 @@ test.each([2, -2])('K.8 the end of a duplicate of %i wakes the dispatcher', asyn
   expect(Math.min(...times)).toBeLessThanOrEqual(Date.now());
 });
 
-test('K.8 result follows a job to the one that replaced it, but not to another type', async () => {
+test('result follows a job to the one that replaced it, but not to another type', async () => {
   const replace = { dedupKey: 'k', onDuplicate: 'replace' } as const;
   const first = await jobs.enqueue(double, 1, replace);
   await jobs.enqueue(double, 2, replace);
@@ -126,7 +126,7 @@ test('K.8 result follows a job to the one that replaced it, but not to another t
   await expect(jobs.result(last)).rejects.toMatchObject({ reason: 'cancelled' });
 });
 
-test('K.8 a join in runOnce and rehearse fails as it does in production', async () => {
+test('a join in runOnce and rehearse fails as it does in production', async () => {
   const walk = defineJob({
     type: 'walk',
     schema: unchecked<string>(),

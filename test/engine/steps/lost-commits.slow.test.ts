@@ -33,7 +33,7 @@ describe.each([
     'its claim, whose token it has given out again',
     'update leasehold.job_state set claim_id = gen_random_uuid(); delete from ledger',
   ],
-])('G.2 if the database has lost %s', (_, loss) => {
+])('if the database has lost %s', (_, loss) => {
   test.each<[string, Script]>([
     ['finish', (ctx) => ctx.finish(pool, write('credit'))],
     ['commit a step', (ctx) => book(ctx, 'credit')],
@@ -62,7 +62,7 @@ describe.each([
   });
 });
 
-test('G.2 a transaction that is lost before the worker reads its step runs again', async () => {
+test('a transaction that is lost before the worker reads its step runs again', async () => {
   const { sql } = app.deps();
   const query = sql.query.bind(sql);
   const spy = vi.spyOn(sql, 'query').mockImplementation(async (text, values) => {
@@ -78,7 +78,7 @@ test('G.2 a transaction that is lost before the worker reads its step runs again
   expect(await column('table ledger order by 1')).toEqual(['credit', 'debit']);
 });
 
-test('G.2 the report of the worker does not stand in for a finish that was lost', async () => {
+test('the report of the worker does not stand in for a finish that was lost', async () => {
   const id = await add(async (ctx) => {
     await pool.query('create table standby as table leasehold.job_state');
     await ctx.finish(pool, write('credit'));
@@ -89,7 +89,7 @@ test('G.2 the report of the worker does not stand in for a finish that was lost'
 });
 
 test.each([completeStatement, stepStatement])(
-  'G.3 Postgres ends a transaction whose commit never comes, after %o',
+  'Postgres ends a transaction whose commit never comes, after %o',
   async (toStatement) => {
     let code: unknown;
     await add(async ({ lease }) => {
@@ -110,7 +110,7 @@ test.each([completeStatement, stepStatement])(
 test.each([
   ['pg', (own: pg.Pool) => own],
   ['Drizzle', (own: pg.Pool) => drizzle(own) as unknown as pg.Pool],
-])('G.3 transactions of %s leave connections that have become read-only', async (_, wrap) => {
+])('transactions of %s leave connections that have become read-only', async (_, wrap) => {
   const own = new pg.Pool({ connectionString: pool.options.connectionString, max: 5 });
   onTestFinished(() => own.end());
   await Promise.all(
@@ -126,7 +126,7 @@ test.each([
 
 const CHUNKS = `select coalesce(value ->> 'message', value #>> '{}') from leasehold.output_chunks where job_id = $1 order by position`;
 
-test('G.5 a success that overtakes its last words is marked as truncated', async () => {
+test('a success that overtakes its last words is marked as truncated', async () => {
   const { sql } = app.deps();
   const query = sql.query.bind(sql);
   vi.spyOn(sql, 'query').mockImplementation((text, values) =>
@@ -144,7 +144,7 @@ test('G.5 a success that overtakes its last words is marked as truncated', async
   expect(last).toMatchObject({ text: 'Hello ', truncated: true });
 });
 
-test('G.5 a hand-over repeats no log line', async () => {
+test('a hand-over repeats no log line', async () => {
   const id = await add(async (ctx) => {
     for (const name of ['a', 'b', 'c']) {
       await ctx.step(name, () => 1);
@@ -155,7 +155,7 @@ test('G.5 a hand-over repeats no log line', async () => {
   expect(await column(CHUNKS, id)).toEqual(['One more.', 'One more.', 'One more.']);
 });
 
-test('G.5 a rejected result leaves no words behind, also if a step beside it ends later', async () => {
+test('a rejected result leaves no words behind, also if a step beside it ends later', async () => {
   const rejected = Promise.withResolvers<void>();
   const id = await add(async (ctx) => {
     const beside = ctx.step('beside', () => rejected.promise);
@@ -175,7 +175,7 @@ test.each<[string, Script]>([
   ['handler', hang],
   ['step', (ctx) => ctx.step('hangs', hang)],
 ])(
-  'G.6 a %s that hangs reaches onError, and its retry waits beyond the longest backoff',
+  'a %s that hangs reaches onError, and its retry waits beyond the longest backoff',
   async (_, script) => {
     await add(script);
     await jobs.configureQueue('flow', { backoff: { initial: '1 s', max: '1 s' } });

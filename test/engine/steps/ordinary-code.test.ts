@@ -152,7 +152,7 @@ test('runOnce rejects a child with the ordering key of its parent, as the databa
   await expect(runOnce(tree, 'acme')).rejects.toThrow(/Step "same": .*could never start/);
 });
 
-test('K.5 runOnce lets a job with fair share spawn a child for its own tenant', async () => {
+test('runOnce lets a job with fair share spawn a child for its own tenant', async () => {
   const tree = defineJob({
     type: 'tree',
     schema: z.string(),

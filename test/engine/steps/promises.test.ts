@@ -33,7 +33,7 @@ function recordCalls(): () => string[] {
     query.mock.calls.flatMap(([text]) => /leasehold\.(wait|load_steps)\(/.exec(text)?.[1] ?? []);
 }
 
-describe('R.1 waits', () => {
+describe('waits', () => {
   test('two questions are open at once, and cost one statement like a lone one', async () => {
     const id = await add((ctx) =>
       Promise.all([ctx.askPerson('legal', 'Fine?'), ctx.askPerson('finance', 'Fine?')]),
@@ -185,7 +185,7 @@ describe('R.1 waits', () => {
   });
 });
 
-describe('R.1 steps', () => {
+describe('steps', () => {
   test('every attempt sees the same winner, also if it reaches that one last', async () => {
     const winners: string[] = [];
     const id = await add(async (ctx) => {
@@ -273,7 +273,7 @@ test.each<[string, Script]>([
   ['wait', (ctx) => ctx.waitFor('inner')],
   ['loop', (ctx) => ctx.loop('inner', 0, () => undefined)],
   ['call', (ctx) => ctx.call('inner', double, 1)],
-])('R.2 a %s inside a step fails at once, and names both', async (_kind, inner) => {
+])('a %s inside a step fails at once, and names both', async (_kind, inner) => {
   const id = await add((ctx) =>
     ctx.step('outer', async () => void (await pool.query('select'), await inner(ctx))),
   );
@@ -281,7 +281,7 @@ test.each<[string, Script]>([
   expect((await jobs.get(id))?.error?.message).toContain('"inner" inside of "outer"');
 });
 
-describe('R.3 the options of a step', () => {
+describe('the options of a step', () => {
   test('a call that hangs times out, and each retry is an attempt', async () => {
     const signals: AbortSignal[] = [];
     const hang = ({ signal }: StepContext) => (signals.push(signal), never());
@@ -356,7 +356,7 @@ describe('R.3 the options of a step', () => {
   );
 });
 
-test('R.7 call returns the typed result of a child, or throws its error', async () => {
+test('call returns the typed result of a child, or throws its error', async () => {
   const id = await add((ctx) => {
     const good = ctx.call('good', double, 21);
     expectTypeOf(good).toEqualTypeOf<Promise<number>>();
@@ -373,7 +373,7 @@ test('R.7 call returns the typed result of a child, or throws its error', async 
   expect(await resultOf(id)).toEqual([42, ['negative', 'Too small.']]);
 });
 
-test('R.8 a job keeps 30 MB of results, and loads them in pages', async () => {
+test('a job keeps 30 MB of results, and loads them in pages', async () => {
   const id = await add(async (ctx) => {
     let size = 0;
     for (let at = 0; at < 15; at += 1)

@@ -19,7 +19,7 @@ function createModel() {
   return model;
 }
 
-test('A.5 only the rejected step runs again, also if a step beside it has ended later', async () => {
+test('only the rejected step runs again, also if a step beside it has ended later', async () => {
   const model = createModel();
   const rejected = Promise.withResolvers<void>();
   const slow = vi.fn<() => Promise<void>>(() => rejected.promise);
@@ -38,7 +38,7 @@ test('A.5 only the rejected step runs again, also if a step beside it has ended 
   expect(slow).toHaveBeenCalledOnce();
 });
 
-test('A.5 results that the handler has got together are rejected together', async () => {
+test('results that the handler has got together are rejected together', async () => {
   const model = createModel();
   const id = await add(async (ctx) => {
     const answers = await Promise.all([model.ask(ctx, 'a'), model.ask(ctx, 'b')]);
@@ -50,7 +50,7 @@ test('A.5 results that the handler has got together are rejected together', asyn
   expect(await resultOf(id)).toEqual([3, 4]);
 });
 
-test('A.5 five rejections in an iteration end the job, and a retry by a person asks again', async () => {
+test('five rejections in an iteration end the job, and a retry by a person asks again', async () => {
   const model = createModel();
   const id = await add((ctx) =>
     ctx.loop('turns', 0, async (_at, iteration) => {
@@ -67,7 +67,7 @@ test('A.5 five rejections in an iteration end the job, and a retry by a person a
 });
 
 test.for([new Snooze('1 s'), new PermanentError('no', 'No.')])(
-  'A.5 a $name rejects nothing, but a later attempt still can',
+  'a $name rejects nothing, but a later attempt still can',
   async (first) => {
     const model = createModel();
     const [thrown, seen] = [[first, BAD], [] as number[]];
@@ -83,7 +83,7 @@ test.for([new Snooze('1 s'), new PermanentError('no', 'No.')])(
   },
 );
 
-test('A.5 a result stays once another step has used it, even if that step has failed', async () => {
+test('a result stays once another step has used it, even if that step has failed', async () => {
   const model = createModel();
   let attempt = 0;
   const id = await add(async (ctx) => {
@@ -95,7 +95,7 @@ test('A.5 a result stays once another step has used it, even if that step has fa
   expect(await resultOf(id)).toBe(1);
 });
 
-test('A.5 a rejection that comes again or late changes nothing', async () => {
+test('a rejection that comes again or late changes nothing', async () => {
   const id = await add(async ({ lease: { jobId: job_id, owner, fencingToken: fencing_token } }) => {
     const states = [];
     for (const [at, state] of ['done', 'rejected', 'rejected', 'done', 'rejected'].entries()) {

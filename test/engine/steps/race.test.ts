@@ -18,7 +18,7 @@ const statesOf = async (id: string) => {
   return (await pool.query<{ states: object }>(query, [id])).rows[0]?.states;
 };
 
-test('T.4 a loser of Promise.race that hangs does not end its job', async () => {
+test('a loser of Promise.race that hangs does not end its job', async () => {
   const id = await add(
     async (ctx) => {
       await Promise.race([ctx.step('hangs', never), ctx.sleep('limit', '0 s')]);
@@ -32,7 +32,7 @@ test('T.4 a loser of Promise.race that hangs does not end its job', async () => 
   expect(await resultOf(id)).toBe('whole');
 });
 
-test('T.1 the handler gets the time limit as the last error of a step, even if storing that is slow', async () => {
+test('the handler gets the time limit as the last error of a step, even if storing that is slow', async () => {
   const { sql } = app.deps();
   const query = sql.query.bind(sql);
   using _ = vi.spyOn(sql, 'query').mockImplementation(async (text, values) => {
@@ -44,7 +44,7 @@ test('T.1 the handler gets the time limit as the last error of a step, even if s
   expect(await resultOf(id)).toBe('undone');
 });
 
-test('T.1 a last error at the time limit does not wait for the backoff of another step', async () => {
+test('a last error at the time limit does not wait for the backoff of another step', async () => {
   const undo = vi.fn<() => void>();
   await add((ctx) =>
     Promise.all([
@@ -57,7 +57,7 @@ test('T.1 a last error at the time limit does not wait for the backoff of anothe
   expect(undo).toHaveBeenCalledOnce();
 });
 
-describe('T.4 ctx.race', () => {
+describe('ctx.race', () => {
   test('stops a step that has lost, and no later attempt runs it', async () => {
     const signals: AbortSignal[] = [];
     const begun = Promise.withResolvers<void>();
@@ -354,7 +354,7 @@ describe('T.4 ctx.race', () => {
 describe.each([
   ['runs', ({ signal }: StepContext) => sleep(60_000, '', { signal })],
   ['backs off', away],
-])('T.4 a payment that loses while it %s gets its check', (_, pay) => {
+])('a payment that loses while it %s gets its check', (_, pay) => {
   test.each([
     [null, 'succeeded', 1],
     ['ch_1', 'escalated', 0],
@@ -373,7 +373,7 @@ describe.each([
   });
 });
 
-test('T.4 a payment that loses and does not stop needs a person, whatever its check says', async () => {
+test('a payment that loses and does not stop needs a person, whatever its check says', async () => {
   const id: string = await add((ctx) =>
     ctx.race('pay', {
       card: () =>

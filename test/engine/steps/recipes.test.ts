@@ -60,7 +60,7 @@ describe('the saga', () => {
     return { calls, script: readRecipe('Sagas and compensation', { bank, shop: { ship } }) };
   }
 
-  test('T.1 refunds once after the last attempt of its job, and the job is dead', async () => {
+  test('refunds once after the last attempt of its job, and the job is dead', async () => {
     const { calls, script } = createSaga(Infinity);
     expect(await finish(await steps.add(script, { maxAttempts: 3 }))).toMatchObject({
       state: 'dead',
@@ -68,7 +68,7 @@ describe('the saga', () => {
     expect(calls).toEqual(['charge', 'ship', 'ship', 'ship', 'refund ch_1']);
   });
 
-  test('T.1 refunds nothing if the last attempt ships', async () => {
+  test('refunds nothing if the last attempt ships', async () => {
     const { calls, script } = createSaga(2);
     expect(await finish(await steps.add(script, { maxAttempts: 3 }))).toMatchObject({
       state: 'succeeded',
@@ -93,7 +93,7 @@ describe('the saga', () => {
     expect(refunds).toEqual(['ch_1']);
   });
 
-  test('T.1 does the same in rehearse', async () => {
+  test('does the same in rehearse', async () => {
     const { calls, script } = createSaga(Infinity);
     await expect(rehearseRecipe(script, { reset: () => calls.splice(0) })).rejects.toThrow(
       /^The carrier is down/,
@@ -106,17 +106,17 @@ describe('the time-out with a fallback', () => {
   const withQuote = (quote: (orderId: string, signal: AbortSignal) => unknown) =>
     readRecipe('Race with a fallback', { shop: { quote } }, 'cents');
 
-  test('T.4 takes the quote that comes in time', async () => {
+  test('takes the quote that comes in time', async () => {
     expect(await finish(await steps.add(withQuote(() => 350)))).toMatchObject({ result: 350 });
   });
 
-  test('T.4 falls back if the step keeps failing', async () => {
+  test('falls back if the step keeps failing', async () => {
     const script = withQuote(() => Promise.reject(new Error('The carrier is down.')));
     expect(await finish(await steps.add(script))).toMatchObject({ result: 499 });
     expect(await rehearseRecipe(script)).toMatchObject({ result: 499 });
   });
 
-  test('T.4 falls back if the step hangs, and stops it', async () => {
+  test('falls back if the step hangs, and stops it', async () => {
     const { promise: asked, resolve } = Promise.withResolvers<AbortSignal>();
     const script = withQuote((_orderId, signal) => new Promise(() => resolve(signal)));
     const id = await steps.add(script);
@@ -129,7 +129,7 @@ describe('the time-out with a fallback', () => {
   });
 });
 
-test('T.5 paging counts all 50 items, although one page responds with a 503', async () => {
+test('paging counts all 50 items, although one page responds with a 503', async () => {
   const pages: number[] = [];
   const importPage = (page: number): number => {
     pages.push(page);

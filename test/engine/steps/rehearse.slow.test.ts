@@ -96,7 +96,7 @@ test.each([
   ['the default of a queue', {}, {}, 15],
   ['the maxAttempts of its job', { maxAttempts: 3 }, {}, 3],
   ['its own attempts', { maxAttempts: 3 }, { attempts: 4 }, 4],
-])('T.1 a test reaches the catch of a step after %s', async (_limit, ofJob, ofStep, last) => {
+])('a test reaches the catch of a step after %s', async (_limit, ofJob, ofStep, last) => {
   const attempts: number[] = [];
   const mail = ({ attempt }: StepContext): never => {
     attempts.push(attempt);
@@ -117,7 +117,7 @@ test.each([
   expect(attempts).toEqual([last - 1, last]);
 });
 
-test('T.1 in rehearse, each step has its own attempts, also beyond 100 in all', async () => {
+test('in rehearse, each step has its own attempts, also beyond 100 in all', async () => {
   const job = jobOf(async (ctx) => {
     let caught = 0;
     for (let at = 0; at < 2; at += 1)
@@ -132,7 +132,7 @@ test('rehearse gives up on a step with unlimited attempts', async () => {
   await expect(rehearse(job)).rejects.toThrow('Down.');
 });
 
-test('T.1 rehearse also cuts off a saga that dies, and finds an undo outside of steps', async () => {
+test('rehearse also cuts off a saga that dies, and finds an undo outside of steps', async () => {
   let refunds = 0;
   const job = jobOf(async (ctx) => {
     try {
@@ -149,7 +149,7 @@ test('T.1 rehearse also cuts off a saga that dies, and finds an undo outside of 
   );
 });
 
-test('T.4 in a test, a branch that has lost ctx.race stops and takes no signal, also in a later attempt', async () => {
+test('in a test, a branch that has lost ctx.race stops and takes no signal, also in a later attempt', async () => {
   const job = jobOf(async (ctx) => {
     const { winner } = await ctx.race('first', {
       reply: async () => {
@@ -173,7 +173,7 @@ test('T.4 in a test, a branch that has lost ctx.race stops and takes no signal, 
 test.each([
   ['the default of a queue', {}, 'late'],
   ['that of its job', { backoff: { initial: '1 s', max: '2 s' } }, 'live'],
-] as const)('T.4 in rehearse, a time-out runs during a backoff: %s', async (_, ofJob, winner) => {
+] as const)('in rehearse, a time-out runs during a backoff: %s', async (_, ofJob, winner) => {
   const job = defineJob({
     type: 'flow',
     ...ofJob,
@@ -186,7 +186,7 @@ test.each([
   expect(await rehearse(job)).toMatchObject({ result: { winner } });
 });
 
-test('T.5 in a test, deferred functions run after a failed step, the last first, also if one throws', async () => {
+test('in a test, deferred functions run after a failed step, the last first, also if one throws', async () => {
   const calls: string[] = [];
   const job = jobOf(async (ctx) => {
     ctx.defer(() => calls.push('first'));
@@ -201,7 +201,7 @@ test.each<[string, (ctx: JobContext, items: number[]) => unknown]>([
   ['its result', (_ctx, items) => items.length],
   ['the result of a step', (ctx, items) => ctx.step('save', () => items.length)],
   ['what the fakes see', (ctx, items) => ctx.step('save', () => void (mails = items.length))],
-])('T.5 rehearse finds paging into an outer array, by %s', async (_by, use) => {
+])('rehearse finds paging into an outer array, by %s', async (_by, use) => {
   const job = jobOf(async (ctx) => {
     const items: number[] = [];
     await ctx.loop('pages', 1, async (page, iteration) => {
@@ -264,7 +264,7 @@ test.each<[string, string, Script]>([
         setTimeout(20).then(() => ctx.enqueue(jobOf(() => 1))),
       ]),
   ],
-])('T.3 rehearse reports code outside of steps beside %s', async (_wait, then, script) => {
+])('rehearse reports code outside of steps beside %s', async (_wait, then, script) => {
   await expect(rehearse(jobOf(script), undefined, { signals: [{ signal: 'go' }] })).rejects.toThrow(
     `the job awaited something outside of steps, and then ${then}.`,
   );
@@ -296,7 +296,7 @@ test.each<[string, Script]>([
     'that only responds to the signal',
     (ctx) => Promise.race([ctx.sleep('a', '1 day'), once(ctx.signal, 'abort').then(down)]),
   ],
-])('T.3 rehearse accepts slow code %s', async (_where, script) => {
+])('rehearse accepts slow code %s', async (_where, script) => {
   const fetch = () => setTimeout(20, new Response());
   const job = jobOf(async (ctx) => void (await script(ctx)));
   await expect(
@@ -362,7 +362,7 @@ test.each<[string, Script]>([
     'the catch after a long backoff',
     (ctx) => ctx.step('a', down, { backoff: '1 h' }).catch(() => 'won'),
   ],
-])('R.1 in a test, the winner is %s', async (_what, race) => {
+])('in a test, the winner is %s', async (_what, race) => {
   const job = jobOf(async (ctx) => {
     const winner = await race(ctx);
     return await ctx.step(`after ${String(winner)}`, () => winner);
@@ -372,7 +372,7 @@ test.each<[string, Script]>([
   });
 });
 
-test('R.1 rehearse finds a race that code outside of steps decides', async () => {
+test('rehearse finds a race that code outside of steps decides', async () => {
   const job = jobOf(async (ctx) => {
     const timer = setImmediate('timer');
     const slow = ctx.step('slow', () => timer.then(() => 'step'));

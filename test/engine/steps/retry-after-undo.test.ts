@@ -54,7 +54,7 @@ async function findDeadChildren(): Promise<string[]> {
   return (await jobs.list({ state: 'dead', queue: 'ship' })).jobs.map(({ id }) => id);
 }
 
-test('T.2 a card that has failed after the wallet paid is not charged', async () => {
+test('a card that has failed after the wallet paid is not charged', async () => {
   const shipping = Promise.withResolvers<void>();
   const id = await start(
     async (ctx) => {
@@ -80,7 +80,7 @@ test.each<[string, (calls: Promise<unknown>[]) => Promise<unknown>]>([
   ['all', (calls) => Promise.all(calls)],
   ['any', (calls) => Promise.any(calls)],
   ['allSettled', throwLast],
-])('T.2 one retry mends the siblings of Promise.%s', async (_, combine) => {
+])('one retry mends the siblings of Promise.%s', async (_, combine) => {
   const id = await start((ctx) => combine([step(ctx, 'a'), step(ctx, 'b')]), ['a', 'b']);
   await jobs.retry(id);
   expect(await run()).toEqual(['a', 'b']);
@@ -96,7 +96,7 @@ test.each<[string, Script]>([
     `joins with "${onDeadChild}"`,
     (ctx) => ctx.spawn('all', [ship.job()]).then(() => ctx.join('all', { onDeadChild })),
   ]),
-])('T.2 a dead child can be retried if its parent %s', async (_, handler) => {
+])('a dead child can be retried if its parent %s', async (_, handler) => {
   const id = await start(handler, ['a', 'ship']);
   const [child = ''] = await findDeadChildren();
   expect(await jobs.retry(child)).toBe('retried');
@@ -105,7 +105,7 @@ test.each<[string, Script]>([
   expect((await jobs.get(id))?.state).toBe('succeeded');
 });
 
-test('T.2 a parent and then its child can be retried, as in a bulk retry', async () => {
+test('a parent and then its child can be retried, as in a bulk retry', async () => {
   const id = await start((ctx) => ctx.call('ship', ship), ['ship']);
   const [child = ''] = await findDeadChildren();
   expect([await jobs.retry(id), await jobs.retry(child)]).toEqual(['retried', 'retried']);
@@ -122,7 +122,7 @@ test.each<[string, Script]>([
     'a past iteration',
     (ctx) => ctx.loop('l', 0, async (_, iteration) => void (await refund(iteration))),
   ],
-])('T.2 a dead child ships only "anyway" after a refund by %s', async (_, handler) => {
+])('a dead child ships only "anyway" after a refund by %s', async (_, handler) => {
   await start(handler, ['ship', 'mail']);
   expect(ran).toContain('refund');
   const [child = ''] = await findDeadChildren();
@@ -134,7 +134,7 @@ test.each<[string, Script]>([
 test.each([
   ['ship', 'error_handled'],
   ['charge', 'retried'],
-])('T.2 with an onDead that reads nothing, a retry of "%s" is %s', async (failing, outcome) => {
+])('with an onDead that reads nothing, a retry of "%s" is %s', async (failing, outcome) => {
   const id = await start(
     (ctx) => step(ctx, 'charge').then(() => step(ctx, 'ship')),
     [failing],

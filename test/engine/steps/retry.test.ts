@@ -90,7 +90,7 @@ async function caughtSteps(id: string): Promise<string[]> {
   return (await stored(id)).steps.filter(({ caught }) => caught).map(({ name }) => name);
 }
 
-describe('T.2 a retry stays on the branch that the handler has taken', () => {
+describe('a retry stays on the branch that the handler has taken', () => {
   test('a declined card is not charged after the wallet has paid', async () => {
     const id = await start(pay, ['card', 'receipt']);
     expect((await stored(id)).retry).toEqual({
@@ -290,7 +290,7 @@ describe('T.2 a retry stays on the branch that the handler has taken', () => {
   });
 });
 
-describe('T.2 an escalated job follows the same rule', () => {
+describe('an escalated job follows the same rule', () => {
   beforeEach(() => jobs.configureQueue(order, { onExhausted: 'escalate' }));
 
   async function take(id: string) {
@@ -356,7 +356,7 @@ describe('T.2 an escalated job follows the same rule', () => {
   });
 });
 
-describe('T.2 a job runs again as a new job', () => {
+describe('a job runs again as a new job', () => {
   test('with its options and all three keys, but with its own idempotency keys', async () => {
     const same = { tags: ['vip'], priority: 'high', maxAttempts: 7, orderingKey: 'ada' } as const;
     const old = await start(saga, ['ship'], { ...same, dedupKey: 'd', uniqueKey: 'u' });

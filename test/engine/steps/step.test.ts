@@ -17,7 +17,7 @@ const AWAY = new TransientError('away', 'No answer.');
 const away = (): Promise<string> => Promise.reject(AWAY);
 const codeOf = (error: unknown): string => (error as PermanentError).code;
 
-test('D.1 every attempt gets the stored form of a result, and only later ones read it, once', async () => {
+test('every attempt gets the stored form of a result, and only later ones read it, once', async () => {
   const seen: unknown[] = [];
   await add(async (ctx) => {
     const value = await ctx.step('a/b', () => ({ z: new Date(seen.length), a: '\0' }));
@@ -33,7 +33,7 @@ test('D.1 every attempt gets the stored form of a result, and only later ones re
   expect(query.mock.calls.filter(([text]) => text.includes('load_steps'))).toHaveLength(1);
 });
 
-test('D.8 steps that are added, removed and reordered between attempts each run once', async () => {
+test('steps that are added, removed and reordered between attempts each run once', async () => {
   const random = seededRandom(8);
   const ran: string[] = [];
   const delays: number[] = [];
@@ -64,7 +64,7 @@ test('D.8 steps that are added, removed and reordered between attempts each run 
   expect(ran.toSorted()).toEqual([...wanted].toSorted());
 });
 
-describe('D.12 a handler only gets errors that are checkpointed', () => {
+describe('a handler only gets errors that are checkpointed', () => {
   test.each<[string, Script]>([
     ['step', (ctx) => ctx.step('a', away).catch(codeOf)],
     ['iteration', (ctx) => ctx.loop('a', '', away).catch(codeOf)],

@@ -35,12 +35,12 @@ function delay(routine: string): Disposable {
 test.each<[string, Script]>([
   ['before', (ctx) => once(ctx.signal, 'abort').then(() => ctx.finish(pool, async () => 'half'))],
   ['inside of', (ctx) => ctx.finish(pool, () => once(ctx.signal, 'abort').then(() => 'half'))],
-])('G.1 a handler that stops on its signal %s finish has not succeeded', async (_, handler) => {
+])('a handler that stops on its signal %s finish has not succeeded', async (_, handler) => {
   await jobs.enqueue(brief);
   expect(await run(handler)).toBe('retrying');
 });
 
-test('T.6 a step that has finished in time is recorded, even if storing it is slow', async () => {
+test('a step that has finished in time is recorded, even if storing it is slow', async () => {
   const { id } = await jobs.enqueue(brief);
   using _ = delay('save_step');
   await run((ctx) => ctx.step('charge', () => 'paid'));
@@ -48,7 +48,7 @@ test('T.6 a step that has finished in time is recorded, even if storing it is sl
   expect(rows).toEqual([{ state: 'done' }]);
 });
 
-test('T.6 a handler that has returned in time succeeds, even if loading its steps is slow', async () => {
+test('a handler that has returned in time succeeds, even if loading its steps is slow', async () => {
   await jobs.enqueue(brief);
   await run(() => Promise.reject(new Error('Once more.')));
   await pool.query('update leasehold.job_state set run_at = now()');
@@ -56,7 +56,7 @@ test('T.6 a handler that has returned in time succeeds, even if loading its step
   expect(await run((ctx) => ctx.log.info(`Stopped: ${ctx.signal.aborted}`))).toBe('succeeded');
 });
 
-test('T.3 code during a wait resumes its job if the time limit stops it during the suspension', async () => {
+test('code during a wait resumes its job if the time limit stops it during the suspension', async () => {
   const { id } = await jobs.enqueue(brief);
   using _ = delay('wait');
   await run((ctx) => Promise.race([ctx.sleep('limit', '1 day'), once(ctx.signal, 'abort')]));
@@ -66,7 +66,7 @@ test('T.3 code during a wait resumes its job if the time limit stops it during t
     .toBe(1);
 });
 
-test('T.3 brief code that is late twice under a short time limit still resumes its job', async () => {
+test('brief code that is late twice under a short time limit still resumes its job', async () => {
   await jobs.enqueue(brief);
   const query = `select from leasehold.job_state where run_at < now() + interval '1 hour'`;
   for (let round = 0; round < 2; round += 1) {

@@ -43,7 +43,7 @@ test('steps renew the lease, and none begins after half of the time', async () =
   });
 });
 
-test('T.1 a step that reaches the time limit has failed, also if others have used some of the time', async () => {
+test('a step that reaches the time limit has failed, also if others have used some of the time', async () => {
   for (const seconds of [[40, 70], [110]])
     expect(await runSteps(seconds)).toMatchObject({ code: 'run_deadline_exceeded' });
 });

@@ -53,7 +53,7 @@ test.each([
   [1, 30],
   [10, 1],
   [10, 10],
-])('R.9 %i jobs with %i steps each that end together need one statement', async (jobs, steps) => {
+])('%i jobs with %i steps each that end together need one statement', async (jobs, steps) => {
   const barrier = createBarrier(jobs * steps);
   const { calls, outcomes, ended } = await start(jobs, (ctx) => inParallel(ctx, steps, barrier));
   await ended;
@@ -61,7 +61,7 @@ test.each([
   expect(outcomes).toEqual(Array.from({ length: jobs }, () => 'succeeded'));
 });
 
-test('R.9 an invalid step fails no other job', async () => {
+test('an invalid step fails no other job', async () => {
   // The worker checks all that it knows of, so only a changed request can be invalid.
   const query = sql.query.bind(sql);
   const spoil = (value: SqlValue) =>
@@ -77,7 +77,7 @@ test('R.9 an invalid step fails no other job', async () => {
   expect(outcomes.toSorted()).toEqual(['dead', 'succeeded', 'succeeded']);
 });
 
-test('R.9 a locked job delays no other, and its steps take one connection', async () => {
+test('a locked job delays no other, and its steps take one connection', async () => {
   const client = await pool.connect();
   const barrier = createBarrier(40);
   await client.query('begin');

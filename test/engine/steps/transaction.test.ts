@@ -15,27 +15,24 @@ const lose = (): Promise<never> => Promise.reject(new Error('connection lost'));
 test.each([
   ['before', '2'],
   ['after', '1'],
-])(
-  'D.14 the rows of a step exist once if the connection breaks %s the commit',
-  async (when, token) => {
-    const id = await add(({ fencingToken, transaction }) =>
-      transaction(
-        'book',
-        faultyPool(pool, fencingToken === '1' ? { [when]: lose } : {}),
-        async (tx) => {
-          await tx.query(INSERT, [fencingToken]);
-          return fencingToken;
-        },
-      ),
-    );
-    await run();
-    await runLater();
-    expect(await notes(pool)).toEqual([token]);
-    expect(await resultOf(id)).toBe(token);
-  },
-);
+])('the rows of a step exist once if the connection breaks %s the commit', async (when, token) => {
+  const id = await add(({ fencingToken, transaction }) =>
+    transaction(
+      'book',
+      faultyPool(pool, fencingToken === '1' ? { [when]: lose } : {}),
+      async (tx) => {
+        await tx.query(INSERT, [fencingToken]);
+        return fencingToken;
+      },
+    ),
+  );
+  await run();
+  await runLater();
+  expect(await notes(pool)).toEqual([token]);
+  expect(await resultOf(id)).toBe(token);
+});
 
-test('D.14 a worker that has lost its lease commits no rows', async () => {
+test('a worker that has lost its lease commits no rows', async () => {
   await add((ctx) =>
     ctx.transaction('book', pool, async (tx) => {
       await tx.query(INSERT, ['late']);
@@ -46,7 +43,7 @@ test('D.14 a worker that has lost its lease commits no rows', async () => {
   expect(await notes(pool)).toEqual([]);
 });
 
-test('D.14 over HTTP, each iteration of a loop commits once, although an answer is lost', async () => {
+test('over HTTP, each iteration of a loop commits once, although an answer is lost', async () => {
   const sql = neon(app.http.connectionString);
   await add((ctx) =>
     ctx.loop('rows', 1, async (at, iteration) => {

@@ -8,7 +8,7 @@ import { createStepsHarness, double } from './support/steps-harness.ts';
 const { add, run, runLater, resultOf, work, wakeUps, app, jobs, pool, sql } =
   await createStepsHarness();
 
-test('D.5 a sleep stops the handler for good and spends no attempt, even if its answer is lost', async () => {
+test('a sleep stops the handler for good and spends no attempt, even if its answer is lost', async () => {
   const seen: string[] = [];
   await add(
     async (ctx) => {
@@ -24,7 +24,7 @@ test('D.5 a sleep stops the handler for good and spends no attempt, even if its 
   expect(seen).toEqual(['abort', 'finally']);
 });
 
-test('D.3 waits get an early signal, a later one by key, and null after their timeout', async () => {
+test('waits get an early signal, a later one by key, and null after their timeout', async () => {
   const id = await add(
     async (ctx) => [
       await ctx.waitFor('paid'),
@@ -71,7 +71,7 @@ test.each([
   ['fail', { state: 'dead', error: { code: 'child_failed' } }],
   ['wait', { state: 'pending' }],
 ] as const)(
-  'D.7 a join with a dead child and onDeadChild "%s" is resolved by one poll',
+  'a join with a dead child and onDeadChild "%s" is resolved by one poll',
   async (onDeadChild, end) => {
     const id = await add(async (ctx) => {
       await ctx.spawn('all', [double.job(2), double.job(-1)]);
@@ -119,7 +119,7 @@ test('a job that was cancelled while it ran ends at its next wait', async () => 
   expect(await run()).toMatchObject({ outcome: 'cancelled' });
 });
 
-test('D.5 a job pauses when its subrequests run out', async () => {
+test('a job pauses when its subrequests run out', async () => {
   const step = vi.fn<(value: unknown) => void>();
   await add((ctx) => Promise.all(['a', 'b', 'c'].map((name) => ctx.step(name, step))), {
     maxAttempts: 1,

@@ -35,7 +35,7 @@ async function reachedAfter(ms: number): Promise<string> {
   return reached;
 }
 
-test('D.9 a time, a child, a signal, an answer and a cancelled child each wake the job', async () => {
+test('a time, a child, a signal, an answer and a cancelled child each wake the job', async () => {
   const jobs = createJobs({ deps: async () => world.deps });
   const { id } = await jobs.enqueue(flow);
   expect(await reachedAfter(3_599_000)).toBe('');

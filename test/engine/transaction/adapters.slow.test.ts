@@ -215,7 +215,7 @@ describe.each(Object.entries(DRIVERS))('%s', (name, connect) => {
     expect(await harness.stored(id)).toMatchObject({ state: 'pending' });
   });
 
-  test('N.1 `transaction`, `finish` and a step pass the options of the library on', async () => {
+  test('`transaction`, `finish` and a step pass the options of the library on', async () => {
     const db = driver.db as pg.Pool;
     const options = (SERIALIZABLE[name.split(' ')[0]!] ?? {
       isolationLevel: 'serializable',

@@ -55,7 +55,7 @@ describe.each(Object.entries(HOSTS))('on %s', (_host, startHost) => {
   });
 
   test.each(Object.keys(DRIVERS))(
-    'N.1 with %s, a job runs after a commit and not after a rollback, with its schema, keys and middleware',
+    'with %s, a job runs after a commit and not after a rollback, with its schema, keys and middleware',
     async (name) => {
       const { jobs } = host;
       const driver = await openDriver(name, url);
@@ -81,7 +81,7 @@ describe.each(Object.entries(HOSTS))('on %s', (_host, startHost) => {
     },
   );
 
-  test('N.1 a transaction may hold the only connection of the pool', async () => {
+  test('a transaction may hold the only connection of the pool', async () => {
     const db = await createTestDatabase({ clock: 'running' });
     const pool = new pg.Pool({ connectionString: db.pgUrl, max: 1 });
     const job = defineJob({ type: 'alone', run: () => 'done', onCancel: () => undefined });
@@ -110,7 +110,7 @@ describe.each(Object.keys(DRIVERS))('with %s', (name) => {
     return () => driver.close();
   });
 
-  test('N.1 batches and events join too, and a savepoint takes its jobs back', async () => {
+  test('batches and events join too, and a savepoint takes its jobs back', async () => {
     const addAll = async (tx: object) => [
       ...(await jobs.enqueueAll([mail.job(unique())], { tx })),
       ...(await jobs.enqueueAll(
@@ -132,7 +132,7 @@ describe.each(Object.keys(DRIVERS))('with %s', (name) => {
     expect(await Promise.all(stored)).toMatchObject([{ rowCount: 0 }, { rowCount: 23 }]);
   });
 
-  test('N.1 a `tx` that has ended, or the client in its place, adds nothing', async () => {
+  test('a `tx` that has ended, or the client in its place, adds nothing', async () => {
     const id = uuidv7();
     const ended = await driver.begin(async ({ tx }) => ({ tx }));
     await expect(jobs.enqueue(mail, unique(), { id, ...ended })).rejects.toThrow(
@@ -160,7 +160,7 @@ async function begin(): Promise<pg.PoolClient> {
   return tx;
 }
 
-test('N.1 any library joins through a function, on which nothing polls', async () => {
+test('any library joins through a function, on which nothing polls', async () => {
   const client = await begin();
   let statements = 0;
   const { id } = await jobs.enqueue(mail, unique(), {
@@ -188,7 +188,7 @@ test('a transaction that is not passed as `{ tx }` is an error', async () => {
   }
 });
 
-test('N.1 `ctx.enqueue` and `ctx.publish` join, add nothing after a cancel, and work in `runOnce`', async () => {
+test('`ctx.enqueue` and `ctx.publish` join, add nothing after a cancel, and work in `runOnce`', async () => {
   const tx = await begin();
   const { id } = await jobs.enqueue(parent);
   const seen: unknown[] = [];
@@ -217,7 +217,7 @@ test('N.1 `ctx.enqueue` and `ctx.publish` join, add nothing after a cancel, and 
   await runOnce(parent);
 });
 
-test('N.1 leasehold.announce_commit, leasehold.wait_for_commits and leasehold.announcement_lock: polls go on until one has seen the commit', async () => {
+test('leasehold.announce_commit, leasehold.wait_for_commits and leasehold.announcement_lock: polls go on until one has seen the commit', async () => {
   const db = await createTestDatabase();
   const tx = await db.pool.connect();
   onTestFinished(() => (tx.release(true), db.drop()));

@@ -18,7 +18,7 @@ const sendTips = defineJob({ type: 'email.tips', schema });
 const welcome = (run: Run<z.output<typeof schema>>) =>
   defineJob({ type: 'email.welcome', schema, run });
 
-test('P.7 returns the result and the added jobs, which do not run', async () => {
+test('returns the result and the added jobs, which do not run', async () => {
   const job = welcome(async ({ payload }, { env, enqueue }) => {
     await enqueue(sendTips, { to: payload.to }, { delay: '3 days' });
     return `${payload.to} with ${String(env['MAIL_KEY'])}`;

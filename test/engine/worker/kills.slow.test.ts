@@ -12,7 +12,7 @@ const { pool, sql, pgUrl: url } = db;
 afterAll(() => db.drop());
 
 test.each(['slow', 'empty', 'batched'])(
-  'W.6: among 300 %s jobs with two attempts, only the one that kills its process dies',
+  'among 300 %s jobs with two attempts, only the one that kills its process dies',
   async (kind) => {
     await pool.query('delete from leasehold.job_state');
     const names = Array.from({ length: 300 }, (_, i) => (i === 292 ? 'killer' : 'bystander'));

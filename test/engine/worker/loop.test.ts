@@ -119,7 +119,7 @@ describe('claims and reports', () => {
   test.each([
     ['a process', undefined],
     ['an invocation', 10],
-  ])('B.6 in %s, one round trip lies between a job and the next', async (_, budget) => {
+  ])('in %s, one round trip lies between a job and the next', async (_, budget) => {
     // Such a job is too slow to be prefetched, so each one needs a claim and a report of its own.
     const jobMs = 50;
     const starts: number[] = [];
@@ -210,7 +210,7 @@ describe('claims and reports', () => {
   });
 });
 
-test.each([1, 8])('W.3: with %i slots, two backlogs take turns by their weights', async (slots) => {
+test.each([1, 8])('with %i slots, two backlogs take turns by their weights', async (slots) => {
   const started: string[] = [];
   const run = ({ queue }: { queue: string }) => (started.push(queue), time.timer.sleep(100));
   const { add, time } = setUp(slots, { a: { run }, b: { run } });
@@ -220,7 +220,7 @@ test.each([1, 8])('W.3: with %i slots, two backlogs take turns by their weights'
   expect(started.slice(0, 80).filter((queue) => queue === 'a').length).toBeCloseTo(20, -1);
 });
 
-test('W.3: the weights also count for jobs that are so short that they are prefetched', async () => {
+test('the weights also count for jobs that are so short that they are prefetched', async () => {
   const started: string[] = [];
   const run = ({ queue }: { queue: string }) => (started.push(queue), time.timer.sleep(2));
   const { add, time } = setUp(6, { a: { run }, b: { run } });
@@ -231,7 +231,7 @@ test('W.3: the weights also count for jobs that are so short that they are prefe
   expect(share).toBeCloseTo(0.25, 1);
 });
 
-describe('W.7: stop', () => {
+describe('stop', () => {
   test('releases the jobs of a claim that was on its way', async () => {
     const { add, calls, time, worker } = setUp(2, { a: { run: () => expect.fail('It began.') } });
     add('a', 5);
@@ -240,7 +240,7 @@ describe('W.7: stop', () => {
     expect(calls).toEqual({ claims: [2], completes: [], reports: ['release a0', 'release a1'] });
   });
 
-  test('K.3 reports a success before the time is over, although its middleware hangs', async () => {
+  test('reports a success before the time is over, although its middleware hangs', async () => {
     const stuck: Middleware = { run: (_job, _context, next) => next().then(never) };
     const { add, calls, time, worker } = setUp(1, { a: { run: () => 1 } }, undefined, [stuck]);
     add('a', 1);
@@ -266,7 +266,7 @@ describe('W.7: stop', () => {
 });
 
 test.each([{ run: never }, { runBatch: never, batchSize: 1 }])(
-  'W.10: a handler that ignores its signal keeps its slot for the grace period, and is then logged: %o',
+  'a handler that ignores its signal keeps its slot for the grace period, and is then logged: %o',
   async (options) => {
     const { add, calls, log, time } = setUp(1, { a: { ...options, timeout: '1 s' } });
     add('a', 2);
@@ -296,7 +296,7 @@ test('the outcomes of a batch are saved while one of its jobs is still slow', as
 });
 
 describe('runBatch', () => {
-  test('W.7: does not begin after stop, also if some of its jobs were ready before', async () => {
+  test('does not begin after stop, also if some of its jobs were ready before', async () => {
     const runBatch = vi.fn<() => void>();
     let checked = 0;
     const validate = (): Promise<{ value: undefined }> =>
@@ -310,7 +310,7 @@ describe('runBatch', () => {
     expect(calls.reports.toSorted()).toEqual(['release a0', 'release a1']);
   });
 
-  test('W.7: at stop, its outcomes count, and its other jobs are released', async () => {
+  test('at stop, its outcomes count, and its other jobs are released', async () => {
     const { add, calls, time, worker } = setUp(1, {
       a: { runBatch: ([job], ctx) => (job?.succeed(), untilAborted(ctx)) },
     });
@@ -320,7 +320,7 @@ describe('runBatch', () => {
     expect(calls).toMatchObject({ completes: [['a0']], reports: ['release a1'] });
   });
 
-  test('K.3 work that ends just after the signal counts, unless the signal may have cut it short', async () => {
+  test('work that ends just after the signal counts, unless the signal may have cut it short', async () => {
     const late = () => time.timer.sleep(4200);
     const { add, calls, time, worker } = setUp(3, {
       deaf: { runBatch: late },
@@ -334,7 +334,7 @@ describe('runBatch', () => {
     expect(calls.reports).toEqual(['release polite2']);
   });
 
-  test('W.7: stop waits for a call that goes on after its last outcome', async () => {
+  test('stop waits for a call that goes on after its last outcome', async () => {
     let hasEnded = false;
     const { add, time, worker } = setUp(1, {
       a: {
@@ -352,7 +352,7 @@ describe('runBatch', () => {
   });
 });
 
-test('W.3: a queue that was idle prefetches nothing for the speed of its earlier jobs', async () => {
+test('a queue that was idle prefetches nothing for the speed of its earlier jobs', async () => {
   let jobMs = 1;
   const { add, calls, time } = setUp(4, { a: { run: () => time.timer.sleep(jobMs) } });
   add('a', 20);

@@ -18,7 +18,7 @@ async function add(types: string): Promise<void> {
   for (const type of types) await addJob(db.sql, { queue: type, type, payload: null });
 }
 
-test('M.4 a second process gets no slot while the first has all', async () => {
+test('a second process gets no slot while the first has all', async () => {
   const end = Promise.withResolvers<void>();
   let started = 0;
   const job = defineJob({ type: 'a', run: () => ((started += 1) <= 2 ? end.promise : undefined) });
@@ -30,7 +30,7 @@ test('M.4 a second process gets no slot while the first has all', async () => {
   expect([(await first).succeeded, second.succeeded]).toEqual([5, 0]);
 });
 
-test('M.4 queues take turns in the one slot that another process leaves', async () => {
+test('queues take turns in the one slot that another process leaves', async () => {
   const order: string[] = [];
   const jobs = ['a', 'b', 'c'].map((type) => defineJob({ type, run: () => void order.push(type) }));
   await add('abc'.repeat(12));
@@ -39,7 +39,7 @@ test('M.4 queues take turns in the one slot that another process leaves', async 
   expect([order.length, new Set(order.slice(0, 9)).size]).toEqual([35, 3]);
 });
 
-test('M.4 one slot is enough for a whole batch, and for a parent with its child', async () => {
+test('one slot is enough for a whole batch, and for a parent with its child', async () => {
   const sizes: number[] = [];
   const batch = defineJob({ type: 'b', runBatch: (jobs) => void sizes.push(jobs.length) });
   const child = defineJob({ type: 'c', run: () => 1 });
@@ -49,7 +49,7 @@ test('M.4 one slot is enough for a whole batch, and for a parent with its child'
   expect([sizes, succeeded]).toEqual([[3], 5]);
 });
 
-test('M.4 no queue loses its slot to a report that is still on its way', async () => {
+test('no queue loses its slot to a report that is still on its way', async () => {
   let order = '';
   const jobs = ['a', 'b', 'c'].map((type) => defineJob({ type, run: () => void (order += type) }));
   await add('abc'.repeat(12));

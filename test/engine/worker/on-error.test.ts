@@ -37,7 +37,7 @@ test.each<[string, OnError]>([
     },
   ],
   ['rejects', () => Promise.reject(new Error('The tracker is away.'))],
-])('P.6 an error tracker that %s changes nothing', async (_how, onError) => {
+])('an error tracker that %s changes nothing', async (_how, onError) => {
   const run = scriptedRun();
   const ended = await run.start(() => Promise.reject(new Error('boom')), { onError });
   expect(ended).toMatchObject({ outcome: 'retrying' });

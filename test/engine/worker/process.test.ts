@@ -195,19 +195,19 @@ describe('a process that runs jobs', () => {
     expect(await jobs.get('01980000-0000-7000-8000-000000000000')).toBeUndefined();
   });
 
-  test('W.9: has one worker, however often it is started', async () => {
+  test('has one worker, however often it is started', async () => {
     const jobs = newProcess();
     running.push(...(await Promise.all([jobs.start(), jobs.start()])), await jobs.start());
     expect(new Set(running).size).toBe(1);
   });
 
-  test('W.7: can be stopped after a stop with a wrong timeout', async () => {
+  test('can be stopped after a stop with a wrong timeout', async () => {
     const worker = await newProcess().start();
     await expect(worker.stop({ timeout: 5000 as never })).rejects.toThrow(/5000/);
     await expect(worker.stop()).resolves.toBeUndefined();
   });
 
-  test('W.9: starts within five seconds if its database never responds', async () => {
+  test('starts within five seconds if its database never responds', async () => {
     const silent = createServer(() => vi.advanceTimersByTime(5000)).listen(0, '127.0.0.1');
     await once(silent, 'listening');
     const database = new pg.Pool({
@@ -220,7 +220,7 @@ describe('a process that runs jobs', () => {
     silent.close();
   });
 
-  test.each([0, Number.NaN, 1.5])('W.10: rejects %d as a number of slots', async (count) => {
+  test.each([0, Number.NaN, 1.5])('rejects %d as a number of slots', async (count) => {
     await expect(newProcess().start({ concurrency: count })).rejects.toThrow(
       /concurrency.*integer/,
     );
@@ -229,7 +229,7 @@ describe('a process that runs jobs', () => {
     );
   });
 
-  test('W.10: gives no second slot to POST /v1/work, nor that of a handler that ignores its signal', async () => {
+  test('gives no second slot to POST /v1/work, nor that of a handler that ignores its signal', async () => {
     const deaf = defineJob({
       type: 'deaf',
       schema: z.string(),
@@ -259,7 +259,7 @@ describe('a process that runs jobs', () => {
     expect(await endOf(jobs, second.id)).toBe('succeeded');
   });
 
-  test('W.8: passes nothing on to handlers from the request that started it', async () => {
+  test('passes nothing on to handlers from the request that started it', async () => {
     const tenants = new AsyncLocalStorage<string>();
     work.set('now', () => tenants.getStore() ?? 'nobody');
     const jobs = await tenants.run('ada', () => startProcess());
@@ -268,7 +268,7 @@ describe('a process that runs jobs', () => {
     expect((await jobs.get(id))?.result).toBe('nobody');
   });
 
-  test('W.11: polls fast after work, and slows down to pollInterval', async () => {
+  test('polls fast after work, and slows down to pollInterval', async () => {
     const timers = vi.spyOn(webTimer, 'after');
     const now = vi.spyOn(webClock, 'now');
     /** The pause that the process asks for after its next poll. */
@@ -294,7 +294,7 @@ describe('a process that runs jobs', () => {
   test.each([
     [{ version: 'v2\n' }, 'v2'],
     [{}, '3f9c2ab'],
-  ])('W.12: is named after its host, its process and its version: %o', async (options, version) => {
+  ])('is named after its host, its process and its version: %o', async (options, version) => {
     vi.stubEnv('RENDER_GIT_COMMIT', '3f9c2ab'.padEnd(40, '0'));
     const whoAmI = defineJob({ type: 'who', run: (_, { lease }) => lease.owner });
     const jobs = leasehold({ jobs: [whoAmI], database: db.pool, ...options });

@@ -56,7 +56,7 @@ function startWorker(recovered: RecoveredJobs, ...queues: string[]): Worker {
   return worker;
 }
 
-describe('W.6: a recovered job on its last attempt', () => {
+describe('a recovered job on its last attempt', () => {
   test('runs beside no recovered job of another queue, and those begin when it has ended', async () => {
     await addRecovered('a', 2, ['last']);
     await addRecovered('b', 3, ['second 1', 'second 2']);

@@ -18,7 +18,7 @@ beforeEach(
 const createJobs = (jobs: Job[], environment = 'production') =>
   leasehold({ jobs, database: db.pool, logger: new RecordingLog(), environment });
 
-test('E.1 runs a backlog, children, their parent and the jobs of a key, and tells when to come again', async () => {
+test('runs a backlog, children, their parent and the jobs of a key, and tells when to come again', async () => {
   let [running, most] = [0, 0];
   const child = defineJob({
     type: 'child',
@@ -53,7 +53,7 @@ test('E.1 runs a backlog, children, their parent and the jobs of a key, and tell
   expect(Math.abs(Number(nextRunAt) - Number(runAt))).toBeLessThan(5000);
 });
 
-test('M.5 a job of another queue starts while a backlog still runs', async () => {
+test('a job of another queue starts while a backlog still runs', async () => {
   const gate = Promise.withResolvers<void>();
   const started: string[] = [];
   const bulk = defineJob({ type: 'bulk', run: () => (started.push('bulk'), gate.promise) });
@@ -75,7 +75,7 @@ test.each([
   ['plain', {}],
   ['ordered', { orderingKey: () => 'k' }],
   ['fair', { fairShare: () => 'k' }],
-])('M.5 a %s job of an unknown type rests until a version knows it', async (queue, options) => {
+])('a %s job of an unknown type rests until a version knows it', async (queue, options) => {
   const known = defineJob({ ...options, queue, type: `${queue}.old`, run: () => undefined });
   const added = defineJob({ ...options, queue, type: `${queue}.new`, run: () => undefined });
   const listed = () => db.sql.query('select from leasehold.quarantined_jobs(10)', []);

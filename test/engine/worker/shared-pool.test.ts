@@ -25,7 +25,7 @@ const EXHAUSTED = {
   message: expect.stringContaining('no free connection') as string,
 };
 
-test('K.4 heartbeats, output, steps and reports get through, over connections like those of the pool', async () => {
+test('heartbeats, output, steps and reports get through, over connections like those of the pool', async () => {
   const { hostname: host, port, username: user, password } = new URL(db.pgUrl);
   const pool = new pg.Pool({ host, port: Number(port), user, password, database: db.name, max: 1 });
   pool.on('connect', (client) => void client.query(`set application_name = 'shop'`));
@@ -62,7 +62,7 @@ test('K.4 heartbeats, output, steps and reports get through, over connections li
   expect(sessions.length).toBeOneOf([2, 3]);
 });
 
-test('K.4 jobs.transaction gives up on a full pool as enqueue does', async () => {
+test('jobs.transaction gives up on a full pool as enqueue does', async () => {
   const pool = new pg.Pool({ connectionString: db.pgUrl, max: 1 });
   const held = await pool.connect();
   pool.options.connectionTimeoutMillis = 50;
@@ -80,7 +80,7 @@ test.each([
   ['pg', (pool: pg.Pool) => pool],
   ['Drizzle', (pool: pg.Pool) => drizzle(pool)],
   ['Kysely', (pool: pg.Pool) => new Kysely({ dialect: new PostgresDialect({ pool }) })],
-])('K.4 a transaction of %s gives up after 15 s, and never runs later', async (_name, wrap) => {
+])('a transaction of %s gives up after 15 s, and never runs later', async (_name, wrap) => {
   const pool = new pg.Pool({ connectionString: db.pgUrl, max: 1 });
   onTestFinished(() => pool.end());
   const held = await pool.connect();
@@ -160,7 +160,7 @@ async function startJobs(type: string, options: { maxAttempts?: number } = {}) {
 }
 
 test.each([15, 1])(
-  'K.2 a job with %i attempts ends once, while two clients add jobs of its tenant in overlapping transactions',
+  'a job with %i attempts ends once, while two clients add jobs of its tenant in overlapping transactions',
   async (maxAttempts) => {
     const { job, jobs, runs, read, end } = await startJobs(`sync.${maxAttempts}`, { maxAttempts });
     const tenant = { orderingKey: 'acme' };
@@ -181,7 +181,7 @@ test.each([15, 1])(
   },
 );
 
-test('W.3 K.2 a transaction that has locked running jobs delays no other report, and holds up no connection', async () => {
+test('a transaction that has locked running jobs delays no other report, and holds up no connection', async () => {
   const { job, jobs, runs, read, end } = await startJobs('locked');
   const add = (key: string) =>
     jobs.enqueueAll([job.job(), job.job(), job.job(undefined, { orderingKey: key })]);
@@ -200,7 +200,7 @@ test('W.3 K.2 a transaction that has locked running jobs delays no other report,
   expect(runs).toHaveLength(6);
 });
 
-test('K.2 K.4 the output and reports of a pull worker get past a full pool and a locked job', async () => {
+test('the output and reports of a pull worker get past a full pool and a locked job', async () => {
   const pool = new pg.Pool({ connectionString: db.pgUrl, max: 1 });
   const access = () => ({ name: 'puller', scopes: 'everything' as const });
   const jobs = leasehold({ jobs: [], database: pool, access, logger: new RecordingLog() });

@@ -94,26 +94,23 @@ async function runAttempt(
 }
 
 describe.each(Object.entries(CAUSES))('after the signal for %s', (reason, cause) => {
-  test.each(Object.entries(ENDS))(
-    'G.1 G.6 a handler that %s has not succeeded',
-    async (how, end) => {
-      const seen = await runAttempt(cause, ({ signal }) =>
-        new Promise((resolve) => signal.addEventListener('abort', resolve)).then(end),
-      );
-      const hasFailed = !['lease_lost', 'cancelled', 'shutdown'].includes(reason);
-      const minDelayMs = how.startsWith('hangs') ? HANDLER_GRACE_MS : undefined;
-      expect(seen).toMatchObject({
-        reports: cause.reports,
-        ...(hasFailed && { errors: 1, minDelayMs }),
-      });
-    },
-  );
+  test.each(Object.entries(ENDS))('a handler that %s has not succeeded', async (how, end) => {
+    const seen = await runAttempt(cause, ({ signal }) =>
+      new Promise((resolve) => signal.addEventListener('abort', resolve)).then(end),
+    );
+    const hasFailed = !['lease_lost', 'cancelled', 'shutdown'].includes(reason);
+    const minDelayMs = how.startsWith('hangs') ? HANDLER_GRACE_MS : undefined;
+    expect(seen).toMatchObject({
+      reports: cause.reports,
+      ...(hasFailed && { errors: 1, minDelayMs }),
+    });
+  });
 });
 
 test.each<[string, (count: number) => Promise<unknown>]>([
   ['two of three heartbeats get no response', async (count) => count % 3 > 0 && (await never())],
   ['each heartbeat takes 12 s', () => webTimer.sleep(12_000)],
-])('G.3 a job keeps its lease if %s', async (_, delay) => {
+])('a job keeps its lease if %s', async (_, delay) => {
   let count = 0;
   const heartbeat = () => delay((count += 1)).then(() => HELD);
   const seen = await runAttempt({ heartbeat }, ({ signal }) => webTimer.sleep(100_000, signal));

@@ -11,7 +11,7 @@ const unavailable = (): Promise<never> =>
   Promise.reject(new LeaseholdError('database_unavailable', 'The database did not respond.'));
 const stuck: Middleware = { run: (_job, _context, next) => next().then(never, never) };
 
-describe('K.2 the lease is renewed until the report is stored', () => {
+describe('the lease is renewed until the report is stored', () => {
   test.each([
     ['is not stored', 'complete', (): number => 1, 'succeeded'],
     ['of a failure is not stored', 'fail', () => Promise.reject(new Error('No.')), 'retrying'],
@@ -38,7 +38,7 @@ describe('K.2 the lease is renewed until the report is stored', () => {
   });
 });
 
-describe('K.3 a success is reported', () => {
+describe('a success is reported', () => {
   test('after 5 s, if a hook hangs after next', async () => {
     const run = scriptedRun();
     const ended = run.start(() => 1, { use: [stuck] });

@@ -45,7 +45,7 @@ const HOSTS: Host[] = [lambdaHost({}, CHAT), vercelHost('queues', CHAT), vercelH
 describe.for(HOSTS.map((host) => ({ ...host, deploy: useHost(host) })))(
   'on $name',
   ({ deploy, promises }) => {
-    test('A.1, A.2: a chat streams, takes an approval, survives a kill and a reload, and stops', async () => {
+    test('a chat streams, takes an approval, survives a kill and a reload, and stops', async () => {
       const replies = [
         { calls: [{ name: 'pay', input: {} }] },
         STALLED,

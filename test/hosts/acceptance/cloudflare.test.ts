@@ -10,7 +10,7 @@ const settings = { longTimeout: '840 s' } as const;
 const LATER = { delay: '500 ms' } as const;
 
 describe('within the limits of the free plan', { timeout: 60_000 }, () => {
-  test('W.5: a poll keeps the wake-up of a claim, and any request to Leasehold repairs the alarm', async () => {
+  test('a poll keeps the wake-up of a claim, and any request to Leasehold repairs the alarm', async () => {
     const shop = await deploy(settings);
     const addedAt = Date.now();
     await shop.add({ type: 'email.send', name: 'poked', ms: 0 });
@@ -50,7 +50,7 @@ describe('within the limits of the free plan', { timeout: 60_000 }, () => {
     expect(shop.observer.runs()).toHaveLength(120);
   });
 
-  test('V.1: with LEASEHOLD_OUTPUT_INTERVAL_MS, a job that streams all the time keeps its subrequests', async () => {
+  test('with LEASEHOLD_OUTPUT_INTERVAL_MS, a job that streams all the time keeps its subrequests', async () => {
     const variables = { LEASEHOLD_OUTPUT_INTERVAL_MS: '10000' };
     const shop = await deploy({ ...settings, variables });
     const [id] = await shop.add({ type: 'chat.answer', name: 'chat', ms: 0, count: 400 });
@@ -96,7 +96,7 @@ describe('within the limits of the free plan', { timeout: 60_000 }, () => {
     expect(shop.observer.runs()).toHaveLength(5);
   });
 
-  test('W.2, W.4: each long job has a runner and its connections, and busy runners delay no job', async () => {
+  test('each long job has a runner and its connections, and busy runners delay no job', async () => {
     const shop = await deploy(settings);
     await addOneByOne(shop, 'crawl', 3, { name: 'site', count: 5, options: LATER });
     await shop.add(...many(17, { type: 'video.export', name: 'video' }));
@@ -110,7 +110,7 @@ describe('within the limits of the free plan', { timeout: 60_000 }, () => {
     expect(shop.observer.runs().filter(({ state }) => state === 'cut')).toEqual([]);
   });
 
-  test('W.7: a short job ends although its runner restarts, and the repeated alarm starts nothing', async () => {
+  test('a short job ends although its runner restarts, and the repeated alarm starts nothing', async () => {
     const shop = await deploy(settings);
     await shop.add(...many(3, { type: 'email.send', name: 'mail', options: LATER }));
     await shop.observer.started('mail', 3);
@@ -121,7 +121,7 @@ describe('within the limits of the free plan', { timeout: 60_000 }, () => {
     expect(shop.observer.runs().map(({ state }) => state)).toEqual(['done', 'done', 'done']);
   });
 
-  test('W.2: a long job outlives the waitUntil of the request that has added it', async () => {
+  test('a long job outlives the waitUntil of the request that has added it', async () => {
     const shop = await deploy({ ...settings, variables: { WAIT_UNTIL_MS: '2000' } });
     await shop.add({ type: 'video.export', name: 'long', ms: 4500 });
     const [run] = await shop.observer.started('long');
@@ -162,7 +162,7 @@ test('with a location, jobs also run on local workerd, which has no jurisdiction
   await shop.finish();
 }, 60_000);
 
-test('B.1 with a delayed job, an hour of crons sends the database nothing', async () => {
+test('with a delayed job, an hour of crons sends the database nothing', async () => {
   const shop = await deploy({ variables: { LEASEHOLD_SAFETY_SWEEP_MINUTES: 'off' } });
   await shop.add({ type: 'email.send', name: 'later', options: { delay: '2 h' } });
   const nextWakeUpIn = async () => Number((await shop.host.wakeUps())[0]) - Date.now();

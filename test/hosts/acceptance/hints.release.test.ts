@@ -32,13 +32,13 @@ describe('on Cloudflare', { timeout: 120_000 }, () => {
     await expect.poll(countStatements, POLLING).toBe(0);
   };
 
-  test('M.1 at one job a second, a job costs at most 0.5 object requests and 0.3 writes', async () => {
+  test('at one job a second, a job costs at most 0.5 object requests and 0.3 writes', async () => {
     const { objectRequests, storageWrites } = await trickle(await deploy());
     expect(objectRequests / JOBS).toBeLessThanOrEqual(0.5);
     expect(storageWrites / JOBS).toBeLessThanOrEqual(0.3);
   });
 
-  test('M.1 a new viewer sees the job of a muted isolate, and then lets the database sleep', async () => {
+  test('a new viewer sees the job of a muted isolate, and then lets the database sleep', async () => {
     const shop = await deploy();
     await shop.add(MAIL);
     await shop.finish();
@@ -60,7 +60,7 @@ describe('on Cloudflare', { timeout: 120_000 }, () => {
     { plan: 'free', steps: 5, claims: 2 },
     { plan: 'paid', steps: 30, claims: 1 },
   ])(
-    'M.3 on the $plan plan, $steps steps need $claims claims and no dispatcher',
+    'on the $plan plan, $steps steps need $claims claims and no dispatcher',
     async ({ plan, steps, claims }) => {
       const shop = await deploy({ options: { plan }, variables: { PLAN: plan } });
       await expect
@@ -79,7 +79,7 @@ describe('on Cloudflare', { timeout: 120_000 }, () => {
 describe('on Vercel', { timeout: 120_000 }, () => {
   const deploy = useHost(vercelHost('queues'));
 
-  test('M.1 at one job a second, a job costs at most 1.2 messages', async () => {
+  test('at one job a second, a job costs at most 1.2 messages', async () => {
     const { messages } = await trickle(await deploy());
     expect(messages / JOBS).toBeLessThanOrEqual(1.2);
   });

@@ -5,7 +5,7 @@ import type { Api } from '../support/api.ts';
 
 /** Defines the tests for one host. They leave no job behind. */
 export function httpSuite(deploy: () => Promise<{ readonly api: Api }>): void {
-  test('C.1 B.7 over HTTP, a job is added once, waited for, leased and completed, with its text unchanged', async () => {
+  test('C.1 over HTTP, a job is added once, waited for, leased and completed, with its text unchanged', async () => {
     const { api } = await deploy();
     const queue = 'a b&c=d?é';
     const job = { queue, type: 'write', payload: '😀 naïve "quoted" \u2028' };

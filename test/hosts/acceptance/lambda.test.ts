@@ -8,7 +8,7 @@ const { deploy } = acceptanceSuite(lambdaHost());
 const deployOn = (settings: DeploySettings & LambdaOptions) => deploy(settings);
 
 describe('the limits of an account', { timeout: 60_000 }, () => {
-  test('W.1: in a new account, a burst fans out and leaves room for the app', async () => {
+  test('in a new account, a burst fans out and leaves room for the app', async () => {
     const shop = await deployOn({ quota: 10 });
     const { observer } = shop;
     await shop.add(...many(12, { type: 'image.resize', name: 'burst' }));

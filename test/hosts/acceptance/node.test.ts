@@ -13,13 +13,13 @@ describe('a worker process', { timeout: 60_000 }, () => {
     shop.select<string>(`select j.payload ->> 'name'
       from leasehold.job_state s join leasehold.jobs j on j.id = s.job_id where s.lane = 0`);
 
-  test('W.8: no handler sees the tenant of a request that the same process has served', async () => {
+  test('no handler sees the tenant of a request that the same process has served', async () => {
     const shop = await deploy(settings);
     await expectNoTenants(shop, shop.host.workerUrl);
     expect(shop.observer.runs()).toHaveLength(8);
   });
 
-  test('W.10: concurrency counts the jobs of all ways in together', async () => {
+  test('concurrency counts the jobs of all ways in together', async () => {
     const shop = await deploy(settings);
     const { observer, host } = shop;
     await Promise.all([
@@ -35,7 +35,7 @@ describe('a worker process', { timeout: 60_000 }, () => {
     expect(observer.peak()).toBe(SLOTS);
   });
 
-  test('W.7: after stop(), no job or step begins, and no attempt is spent', async () => {
+  test('after stop(), no job or step begins, and no attempt is spent', async () => {
     const shop = await deploy(settings);
     const { observer, host } = shop;
     const options = { maxAttempts: 1 };
@@ -64,7 +64,7 @@ describe('a worker process', { timeout: 60_000 }, () => {
     expect(names(false)?.toSorted()).toEqual(['claimed-late 1', 'order/ship 1', 'slow 1']);
   });
 
-  test('W.7: a job that ignores its signal keeps its lease when stop() gives up', async () => {
+  test('a job that ignores its signal keeps its lease when stop() gives up', async () => {
     const shop = await deploy(settings);
     await shop.add({ type: 'email.send', name: 'deaf', ignoreSignal: true });
     await expect.poll(() => shop.observer.running(), POLLING).toHaveLength(1);

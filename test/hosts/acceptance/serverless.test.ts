@@ -1,4 +1,4 @@
-/** E.1: `leasehold/serverless`, without a framework. */
+/** `leasehold/serverless`, without a framework. */
 import { expect, test } from 'vitest';
 import { acceptanceSuite, many } from './suite.ts';
 import { functionHost } from '../support/functions/host.ts';
@@ -7,7 +7,7 @@ acceptanceSuite(functionHost('netlify'));
 const onSupabase = acceptanceSuite(functionHost('supabase'));
 
 test(
-  'E.1 on Supabase, a backlog outlasts the life of its process, and loses no attempt',
+  'on Supabase, a backlog outlasts the life of its process, and loses no attempt',
   { timeout: 120_000 },
   async () => {
     const shop = await onSupabase.deploy({ maxConcurrency: 2, variables: { MAX_DURATION: '16' } });

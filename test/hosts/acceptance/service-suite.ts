@@ -62,7 +62,7 @@ export function serviceSuite(
 ): void {
   httpSuite(deploy);
 
-  test('C.4 C.6 O.6 a job starts when it is added, with no cron', async () => {
+  test('C.4 C.6 a job starts when it is added, with no cron', async () => {
     const { api } = await deploy();
     const id = await api.enqueue(TEST_JOB);
     await expect
@@ -82,7 +82,7 @@ export function serviceSuite(
   });
 
   // The `fetch` of the runtime decides both, not our code.
-  test('B.7 a request arrives with the bytes that were signed, and follows no redirect', async () => {
+  test('a request arrives with the bytes that were signed, and follows no redirect', async () => {
     const { api } = await deploy();
     const body = { z: '😀 naïve "quoted" \u2028', '10': [1, 2.5, null] };
     const payload = { url: receiver.url, body };
@@ -124,7 +124,7 @@ export function serviceSuite(
   });
 
   // workerd allows no code to be created from text, which libraries of schemas like to do.
-  test('B.5 an agent takes a job with the tools of its protocol', async () => {
+  test('an agent takes a job with the tools of its protocol', async () => {
     const { api } = await deploy();
     const agent = await connectAgent(`${api.url}/mcp`, await api.token('agent-7'));
     onTestFinished(() => agent.close());

@@ -3,7 +3,7 @@
  * the tests assert order, counts and the times that were asked of the timer. `npm run bench -- burst` measures the seconds.
  *
  * Each test also fails if the app runs into a limit of its host. No test fires the cron to help a job along, unless it says so.
- * What needs `start` and `stop` (W.7, W.10) is in node.test.ts.
+ * What needs `start` and `stop` is in node.test.ts.
  */
 import { setTimeout as sleep } from 'node:timers/promises';
 import { describe, expect, onTestFinished, test, vi } from 'vitest';
@@ -92,7 +92,7 @@ export function acceptanceSuite<D extends Deployment>(host: Host<D>) {
   };
 
   describe(`the shop on ${host.name}`, { timeout: 60_000 }, () => {
-    test('U.1 the first eight jobs of a deployment respect its concurrency, rate and attempts', async () => {
+    test('the first eight jobs of a deployment respect its concurrency, rate and attempts', async () => {
       const limits = { concurrency: 1, rateLimit: { jobs: 2, per: '600 ms' }, maxAttempts: 1 };
       const shop = await deploy({ isCold: true, options: { queues: { 'partner.call': limits } } });
       const orders = many(8, { type: 'partner.call', name: 'first', ms: 50, failures: 9 });
@@ -137,7 +137,7 @@ export function acceptanceSuite<D extends Deployment>(host: Host<D>) {
       expect(shop.observer.runs().filter(({ attempt }) => attempt > 1)).toEqual([]);
     });
 
-    test('R.1, R.3, R.7: two questions, a signal that beats a step, branches with a timeout, and a call', async () => {
+    test('two questions, a signal that beats a step, branches with a timeout, and a call', async () => {
       const shop = await deploy(usual);
       const { observer, api } = shop;
       observer.release('ada');
@@ -188,7 +188,7 @@ export function acceptanceSuite<D extends Deployment>(host: Host<D>) {
       ]);
     });
 
-    test('T.1: a saga refunds once, after the last attempt of a step with an ordinary error', async () => {
+    test('a saga refunds once, after the last attempt of a step with an ordinary error', async () => {
       const shop = await deploy(usual);
       const ids = await shop.add({ type: 'order.pay', name: 'saga' });
       await expect
@@ -202,7 +202,7 @@ export function acceptanceSuite<D extends Deployment>(host: Host<D>) {
     });
 
     test(
-      'T.3: beside a wait, a lookup of 500 ms outside of steps is followed by its mail, in 20 of 20 jobs',
+      'beside a wait, a lookup of 500 ms outside of steps is followed by its mail, in 20 of 20 jobs',
       { timeout: 120_000 },
       async () => {
         const shop = await deploy(usual);
@@ -222,7 +222,7 @@ export function acceptanceSuite<D extends Deployment>(host: Host<D>) {
 
     httpSuite(() => deploy(usual));
 
-    test('J.2: a request waits for the result of the job that it has added', async () => {
+    test('a request waits for the result of the job that it has added', async () => {
       const shop = await deploy(usual);
       await addJobs(shop.host, [{ type: 'email.send', name: 'awaited', ms: 200 }], {
         'x-wait': '1',
@@ -231,12 +231,12 @@ export function acceptanceSuite<D extends Deployment>(host: Host<D>) {
       expect(shop.observer.runs('awaited')).toHaveLength(1);
     });
 
-    test('J.9: a request creates a schedule and lists it, with code that loads on first use', async () => {
+    test('a request creates a schedule and lists it, with code that loads on first use', async () => {
       const shop = await deploy(usual);
       expect(await addJobs(shop.host, [], { 'x-schedule': '1' })).toContain('digest');
     });
 
-    test('V.3, V.5: a user watches a job that waits for a signal URL, and whose step runs again', async () => {
+    test('a user watches a job that waits for a signal URL, and whose step runs again', async () => {
       const shop = await deploy(usual);
       const order = { type: 'chat.answer', name: 'chat', failures: 1 } as const;
       const [token] = await addJobs(shop.host, [order], { 'x-watch': '1' });
@@ -263,7 +263,7 @@ export function acceptanceSuite<D extends Deployment>(host: Host<D>) {
       expect(await shop.select(logs)).toEqual(['Answering']);
     });
 
-    test('W.1: a burst fills maxConcurrency, and no more', async () => {
+    test('a burst fills maxConcurrency, and no more', async () => {
       const shop = await deploy(usual);
       await shop.add(...many(30, { type: 'image.resize', name: 'burst' }));
       await fillSlots(shop);
@@ -274,7 +274,7 @@ export function acceptanceSuite<D extends Deployment>(host: Host<D>) {
       expect(shop.observer.peak()).toBe(SLOTS);
     });
 
-    test('W.1: jobs that fall due together fill maxConcurrency, and no more', async () => {
+    test('jobs that fall due together fill maxConcurrency, and no more', async () => {
       const shop = await deploy(usual);
       await shop.add(...many(18, { type: 'image.resize', name: 'due', options: { delay: '1 s' } }));
       await fillSlots(shop);
@@ -296,7 +296,7 @@ export function acceptanceSuite<D extends Deployment>(host: Host<D>) {
       expect(shop.observer.runs()).toEqual([]);
     });
 
-    test('W.1: the children of one spawn fill maxConcurrency', async () => {
+    test('the children of one spawn fill maxConcurrency', async () => {
       const shop = await deploy(usual);
       shop.observer.release('order/charge');
       await shop.add({ type: 'order.fulfil', name: 'order', count: 14 });
@@ -305,7 +305,7 @@ export function acceptanceSuite<D extends Deployment>(host: Host<D>) {
       expect(shop.observer.peak()).toBe(SLOTS);
     });
 
-    test('W.2: a job has all the time of its timeout, and no more than its host gives', async () => {
+    test('a job has all the time of its timeout, and no more than its host gives', async () => {
       const shop = await deploy(usual);
       await shop.add({ type: 'email.send', name: 'short', ms: 0 });
       await shop.add(...many(3, { type: 'video.export', name: 'long', ms: 0 }));
@@ -319,7 +319,7 @@ export function acceptanceSuite<D extends Deployment>(host: Host<D>) {
       }
     });
 
-    test('W.3: beside a backlog, another queue and a higher priority get the next free slots', async () => {
+    test('beside a backlog, another queue and a higher priority get the next free slots', async () => {
       const shop = await deploy(usual);
       await shop.add(...many(40, { type: 'image.resize', name: 'backlog' }));
       await fillSlots(shop);
@@ -337,7 +337,7 @@ export function acceptanceSuite<D extends Deployment>(host: Host<D>) {
       await shop.finish();
     });
 
-    test('W.3: two backlogs share the slots by their weights', async () => {
+    test('two backlogs share the slots by their weights', async () => {
       const shop = await deploy(usual);
       const setWeight = `update leasehold.queues set weight = $1 where name = 'email'`;
       await shop.select(setWeight, 5);
@@ -356,7 +356,7 @@ export function acceptanceSuite<D extends Deployment>(host: Host<D>) {
       await shop.select(setWeight, 1);
     });
 
-    test('W.4: beside a slow job, delays, retries, sleeps and rates need no cron', async () => {
+    test('beside a slow job, delays, retries, sleeps and rates need no cron', async () => {
       const shop = await deploy(usual);
       const { observer } = shop;
       await shop.add({ type: 'image.resize', name: 'slow', options: { delay: '100 ms' } });
@@ -383,13 +383,13 @@ export function acceptanceSuite<D extends Deployment>(host: Host<D>) {
       await shop.finish();
     });
 
-    test('W.8: no handler sees the tenant of a request', async () => {
+    test('no handler sees the tenant of a request', async () => {
       const shop = await deploy(usual);
       await expectNoTenants(shop, shop.host.url);
       expect(shop.observer.runs()).toHaveLength(8);
     });
 
-    test('W.11: with wakeUrl, a Node process elsewhere starts jobs here', async () => {
+    test('with wakeUrl, a Node process elsewhere starts jobs here', async () => {
       const shop = await deploy(usual);
       vi.stubEnv('LEASEHOLD_AUTH_SECRET', AUTH_SECRET);
       onTestFinished(() => void vi.unstubAllEnvs());
@@ -405,7 +405,7 @@ export function acceptanceSuite<D extends Deployment>(host: Host<D>) {
       expect(log.events).toEqual([]);
     });
 
-    test('W.12: a worker has the version of the app in its name, and a process keeps its name', async () => {
+    test('a worker has the version of the app in its name, and a process keeps its name', async () => {
       const shop = await deploy(usual);
       await shop.add(...many(2 * SLOTS + 2, { type: 'email.send', name: 'named', ms: 0 }));
       await shop.finish();
@@ -424,7 +424,7 @@ export function acceptanceSuite<D extends Deployment>(host: Host<D>) {
     });
 
     test.runIf(promises.letsDatabaseSleep)(
-      'W.13: one job costs an idle app four statements, and then the database may sleep',
+      'one job costs an idle app four statements, and then the database may sleep',
       async () => {
         const shop = await deploy(shortLeases);
         const runAt = await addLater(shop);
@@ -445,7 +445,7 @@ export function acceptanceSuite<D extends Deployment>(host: Host<D>) {
       },
     );
 
-    test('W.5 S3.3: after a crash, the job goes on when its lease ends, with the same key and without its finished step', async () => {
+    test('S3.3: after a crash, the job goes on when its lease ends, with the same key and without its finished step', async () => {
       const shop = await deploy(shortLeases);
       const { observer } = shop;
       observer.release('crashed/charge');
@@ -465,7 +465,7 @@ export function acceptanceSuite<D extends Deployment>(host: Host<D>) {
 
     // test/engine/jobs/on-dead.test.ts covers the hosts without a timer.
     test.runIf(promises.letsDatabaseSleep)(
-      'J.3: onDead starts by itself, after a failure and after a crash',
+      'onDead starts by itself, after a failure and after a crash',
       async () => {
         const shop = await deploy(shortLeases);
         const { observer } = shop;
@@ -486,7 +486,7 @@ export function acceptanceSuite<D extends Deployment>(host: Host<D>) {
       },
     );
 
-    test('O.12: onAlert hears of a dead job', async () => {
+    test('onAlert hears of a dead job', async () => {
       const shop = await deploy({ alerts: true });
       const job = { type: 'email.send', options: { maxAttempts: 1 } } as const;
       const dead = await shop.add({ ...job, name: 'failed', ms: 0, failures: 1 });
@@ -504,7 +504,7 @@ export function acceptanceSuite<D extends Deployment>(host: Host<D>) {
       await shop.finish();
     });
 
-    test('W.5 S3.3: the job also runs again if the worker dies before it hears of its claim', async () => {
+    test('S3.3: the job also runs again if the worker dies before it hears of its claim', async () => {
       const shop = await deploy(shortLeases);
       const claimed = shop.proxy.holdResponse('unheard');
       // Where the producer waits for its workers, it dies with them.
@@ -517,7 +517,7 @@ export function acceptanceSuite<D extends Deployment>(host: Host<D>) {
     });
 
     test.runIf(promises.letsDatabaseSleep)(
-      'W.4, W.5: the timer is set for a delayed job, and set again if the host loses that',
+      'the timer is set for a delayed job, and set again if the host loses that',
       async () => {
         const shop = await deploy(shortLeases);
         const runAt = await addLater(shop);
@@ -530,7 +530,7 @@ export function acceptanceSuite<D extends Deployment>(host: Host<D>) {
     );
 
     test.runIf(promises.hasProcesses)(
-      'W.6: a job that kills its process takes no other job with it',
+      'a job that kills its process takes no other job with it',
       async () => {
         const shop = await deploy({ ...shortLeases, jobsPerInvocation: 10 });
         const { observer } = shop;
@@ -566,7 +566,7 @@ export function acceptanceSuite<D extends Deployment>(host: Host<D>) {
       },
     );
 
-    test('W.9: the app starts while its database is away, and runs jobs when it is back', async () => {
+    test('the app starts while its database is away, and runs jobs when it is back', async () => {
       const shop = await deploy({ databaseAway: true });
       expect(await (await fetch(shop.host.url)).text()).toBe('Welcome to the shop.');
       shop.proxy.setAway(false);
@@ -575,7 +575,7 @@ export function acceptanceSuite<D extends Deployment>(host: Host<D>) {
     });
 
     test.runIf(promises.letsDatabaseSleep)(
-      'W.9: a missing timer is reported, and the job is saved',
+      'a missing timer is reported, and the job is saved',
       async () => {
         const shop = await deploy({ withoutTimer: true });
         expect(await addLater(shop)).toBeGreaterThan(Date.now());
@@ -586,7 +586,7 @@ export function acceptanceSuite<D extends Deployment>(host: Host<D>) {
     databasesSuite(deploy);
 
     const { rejected } = promises.longTimeout;
-    test.runIf(rejected)('W.2: a timeout that the host cannot give is rejected', async () => {
+    test.runIf(rejected)('a timeout that the host cannot give is rejected', async () => {
       const complaint = async (settings: DeploySettings): Promise<string> => {
         const shop = await deploy(settings);
         await shop.add({ type: 'video.export', name: 'long' }).catch((error: unknown) => {

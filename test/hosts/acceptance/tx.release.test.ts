@@ -16,7 +16,7 @@ const HOSTS: Host[] = [nodeHost, cloudflare, lambdaHost(), functionHost('netlify
 describe.for(HOSTS)('on $name', { timeout: 120_000 }, (host) => {
   const deploy = useHost(host);
 
-  test('N.1 a producer that is killed just before its commit adds nothing, and just after it loses nothing', async () => {
+  test('a producer that is killed just before its commit adds nothing, and just after it loses nothing', async () => {
     const shop = await deploy();
     const [before, after] = [await addIn(shop, 'before'), await addIn(shop, 'after')];
     await ((shop.host as Partial<NodeDeployment>).killWeb?.() ?? shop.host.kill());
@@ -31,7 +31,7 @@ describe.for(HOSTS)('on $name', { timeout: 120_000 }, (host) => {
     expect(await shop.select('select 1 from leasehold.jobs')).toHaveLength(1);
   });
 
-  test('N.1 a job starts after a short transaction, and after one that outlasts its request', async () => {
+  test('a job starts after a short transaction, and after one that outlasts its request', async () => {
     const shop = await deploy();
     await (await addIn(shop, 'short')).query('commit');
     await shop.observer.started('short');

@@ -42,7 +42,7 @@ async function build(app: App): Promise<void> {
 const withQueues = acceptanceSuite(vercelHost('queues', undefined, build));
 const withCron = acceptanceSuite(vercelHost('cron', undefined, build));
 
-test('U.2: a page that next build prerenders adds and claims nothing, and learns why', () => {
+test('a page that next build prerenders adds and claims nothing, and learns why', () => {
   expect(built.output).toContain('enqueue: A build cannot add, change or run jobs');
   expect(built.output).toContain('due: 1');
   expect(built.jobs).toEqual([{ attempt: 0 }]);
@@ -86,7 +86,7 @@ describe('with Queues', { timeout: 60_000 }, () => {
 });
 
 describe('with only a cron', { timeout: 90_000 }, () => {
-  test('W.2, W.7: a backlog outlasts its functions and their chain of requests, and loses no attempt', async () => {
+  test('a backlog outlasts its functions and their chain of requests, and loses no attempt', async () => {
     // Only Vercel's context tells the app its time.
     const variables = { MAX_DURATION: '10' };
     const shop = await withCron.deploy({ maxConcurrency: 2, variables });
@@ -112,7 +112,7 @@ describe('with only a cron', { timeout: 90_000 }, () => {
     for (const { timeLeftMs } of observer.runs()) expect(timeLeftMs).toBeLessThan(10_000);
   });
 
-  test('W.8: without CRON_SECRET, jobs run in the request that adds them, and the log says so once', async () => {
+  test('without CRON_SECRET, jobs run in the request that adds them, and the log says so once', async () => {
     const shop = await withCron.deploy({ maxConcurrency: SLOTS, variables: { CRON_SECRET: '' } });
     const { vercel } = shop.host;
     const before = vercel.counts.invocations;

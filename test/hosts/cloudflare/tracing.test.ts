@@ -16,7 +16,7 @@ const deploy = useHost({
   },
 });
 
-test('J.7 on workerd, middleware carries a tenant and a trace, and flushes the spans', async () => {
+test('on workerd, middleware carries a tenant and a trace, and flushes the spans', async () => {
   const { api, host } = await deploy();
   for (const tenant of ['/acme', '/globex']) {
     const { id } = (await (await fetch(`${host.url}${tenant}`)).json()) as { id: string };

@@ -56,7 +56,7 @@ const ONE_JOB = {
   jobs: [{ type: 'email.welcome' }],
 };
 
-describe('P.1 P.5 a user and a job commit together, and the job runs', { timeout: LONG_MS }, () => {
+describe('a user and a job commit together, and the job runs', { timeout: LONG_MS }, () => {
   test('cloudflare-hono', async () => {
     const url = await start(await openExample('cloudflare-hono'), 'Ready on', OWN_INSPECTOR_PORT);
     expect(await signUpTwice(`${url}/signup`, ADA)).toEqual(ONE_JOB);
@@ -119,7 +119,7 @@ test.each(['cloudflare-hono', 'nextjs', 'node-drizzle'])(
 );
 
 describe('an app with its own routes, assets and settings', { timeout: LONG_MS }, () => {
-  test('P.3 works unchanged beside Leasehold', async () => {
+  test('works unchanged beside Leasehold', async () => {
     const opened = await openExample('cloudflare-hono');
     const file = join(opened.app.folder, 'src/index.ts');
     const source = readFileSync(file, 'utf8');

@@ -30,7 +30,7 @@ withBrowser('a plain agent', () => {
     expect.poll(() => read(page, '[role=status]'), POLLING).toContain(text);
 
   test.for(AGENT_HOSTS)(
-    'V.3 V.4 on %s, a kill in mid-answer and two reloads change nothing, and no finished call is repeated',
+    'on %s, a kill in mid-answer and two reloads change nothing, and no finished call is repeated',
     async (host) => {
       const order = { order: '7' };
       const before = 'Let me look.\n\nI will ask a colleague.';

@@ -38,7 +38,7 @@ test('the apps compile in strict mode', async () => {
   expect(await example.app.run(tsc, [...options, ...files])).toBe('');
 });
 
-test('J.9 a customer and the schedule of their sync come and go together', async () => {
+test('a customer and the schedule of their sync come and go together', async () => {
   const url = await start('daily-sync.ts', 'listening');
   const signUp = (id: string, timeZone: string): Promise<Response> =>
     fetch(`${url}/${id}?timeZone=${timeZone}`, { method: 'PUT' });
@@ -67,7 +67,7 @@ test('J.9 a customer and the schedule of their sync come and go together', async
   expect(await example.query('select synced_for as at from customers')).toEqual(due);
 });
 
-test('J.2 J.3 J.6 a mailing reports its failed rows, and notes each of them once', async () => {
+test('a mailing reports its failed rows, and notes each of them once', async () => {
   await start('bulk-mailing.ts', 'sent by');
   expect(program.output().match(/^(Row|\d+ sent) .*/gm)).toEqual([
     'Row 2 has failed: This is no address.',
@@ -82,7 +82,7 @@ test('J.2 J.3 J.6 a mailing reports its failed rows, and notes each of them once
     ]);
 });
 
-test('J.4 J.8 a payment that is delivered five times counts once, and starts two jobs', async () => {
+test('a payment that is delivered five times counts once, and starts two jobs', async () => {
   const url = await start('payment-webhook.ts', 'listening');
   const paidAt = '2027-01-04T09:00:00.000Z';
   const body = JSON.stringify({ id: 'evt_1', customer: 'ada', cents: 9900, paidAt });

@@ -61,7 +61,7 @@ afterAll(async () => {
   await example.close();
 }, LONG_MS);
 
-describe('P.9', { timeout: LONG_MS }, () => {
+describe('other languages', { timeout: LONG_MS }, () => {
   test('a job is added and run by Python', async () => {
     const worker = example.app.start('python3', ['python/worker.py'], env);
     programs.push(worker);
@@ -81,7 +81,7 @@ describe('P.9', { timeout: LONG_MS }, () => {
     await server.until('Welcome, ada@example.com!');
   });
 
-  test('B.4 B.7 S1.12 workerd sends the signed bytes, the key and the token, and follows no redirect', async () => {
+  test('S1.12 workerd sends the signed bytes, the key and the token, and follows no redirect', async () => {
     const receiver = await startReceiver([WEBHOOK_KEY]);
     onTestFinished(() => receiver.close());
     await receiver.answer({ status: 307, headers: { location: receiver.url('/secret') } });

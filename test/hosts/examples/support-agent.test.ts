@@ -37,7 +37,7 @@ withBrowser('the support agent', () => {
     ).toBe('');
   });
 
-  test('A.1 the server and the page have fewer than 150 lines, without imports, comments, tools and styles', () => {
+  test('the server and the page have fewer than 150 lines, without imports, comments, tools and styles', () => {
     const folder = join(installed.app.folder, 'src');
     const others = ['model.ts', 'shop.ts', 'tools.ts', 'tool-card.tsx'];
     const lines = readdirSync(folder)
@@ -47,7 +47,7 @@ withBrowser('the support agent', () => {
     expect(lines.length).toBeLessThan(150);
   });
 
-  test('V.6 `npm run dev` needs no key: the customer agrees in the chat, and a colleague on the dashboard, who sees the logs under their steps', async () => {
+  test('`npm run dev` needs no key: the customer agrees in the chat, and a colleague on the dashboard, who sees the logs under their steps', async () => {
     const port = String(await freePort());
     const url = `http://localhost:${port}`;
     const db = await createTestDatabase({ clock: 'running' });

@@ -77,7 +77,7 @@ test(
   },
 );
 
-test('E.11 all 12 tests of @workflow/world-testing pass', LONG, async () => {
+test('all 12 tests of @workflow/world-testing pass', LONG, async () => {
   const { env, column } = await createDatabase();
   example.app.write(SUITE);
   const output = await example.app.run(
@@ -97,7 +97,7 @@ test('E.11 all 12 tests of @workflow/world-testing pass', LONG, async () => {
 });
 
 test(
-  'E.11 a run ends although its function is killed between a row and its event, five times',
+  'a run ends although its function is killed between a row and its event, five times',
   LONG,
   async () => {
     const { db, host, column, wake } = await deploy();

@@ -79,7 +79,7 @@ test('apps that wake at the same time get a schedule each, whatever their names'
   );
 });
 
-describe('B.1 the time of a wake-up', () => {
+describe('the time of a wake-up', () => {
   test.each([
     ['within ten seconds, a dispatcher starts at once', 10_000, 1, []],
     ['a later multiple of ten seconds is scheduled', 60_000, 0, [60]],
@@ -158,15 +158,15 @@ describe('C.3 the request to EventBridge Scheduler', () => {
   });
 });
 
-describe('B.1 the earliest wake-up counts', () => {
-  test('M.1 the jobs of a producer that fall due within ten seconds share one request', async () => {
+describe('the earliest wake-up counts', () => {
+  test('the jobs of a producer that fall due within ten seconds share one request', async () => {
     const invocation = await startContainer();
     for (let second = 51; second <= 70; second += 1)
       await invocation().wakeAt(NOON + second * 1000);
     expect([scheduled(), service.calls.length]).toEqual([[60, 70], 2]);
   });
 
-  test('W.5: a dispatcher asks once for each time, and so replaces a schedule that got lost', async () => {
+  test('a dispatcher asks once for each time, and so replaces a schedule that got lost', async () => {
     const invocation = await startContainer();
     await invocation().wakeAt(NOON + 60_000);
     service.schedules.clear();

@@ -50,7 +50,7 @@ test.each([
   [1000, 800, 400, true],
   [Infinity, 800, 800, true],
 ])(
-  'W.1: with a quota of %d and a maxConcurrency of %s, the limit is %s, and producers poke: %s',
+  'with a quota of %d and a maxConcurrency of %s, the limit is %s, and producers poke: %s',
   (quota, wanted, maxConcurrency, insertPokes) => {
     const config = parseConfig({}, wanted === undefined ? {} : { maxConcurrency: wanted });
     expect(fitIntoQuota(config, quota)).toMatchObject({ maxConcurrency, insertPokes });

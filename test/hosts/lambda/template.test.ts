@@ -205,7 +205,7 @@ describe('the template of the example app', () => {
     expect(specification.faultsOf(name, example.Resources[name] as Resource)).toEqual([]);
   });
 
-  test('W.13: wakes the database once an hour, and ticks after a deployment', () => {
+  test('wakes the database once an hour, and ticks after a deployment', () => {
     const events = example.Resources['Work']?.Properties['Events'];
     const values = (key: string) => [...nodesOf(events)].flatMap((node) => node[key] ?? []);
     expect(values('ScheduleExpression')).toEqual(['rate(1 hour)']);

@@ -43,7 +43,7 @@ const add = (path: string, payload: string, more = {}) =>
     body: JSON.stringify({ queue: 'mail', type: 'mail', payload }),
   });
 
-test('E.3 under the path of a mount, the page, the form and the API use that path', async () => {
+test('under the path of a mount, the page, the form and the API use that path', async () => {
   expect(await (await fetch(server.url('/acme/admin'))).text()).toContain(
     'data-dashboard="/acme/admin"',
   );
@@ -83,7 +83,7 @@ test('without a parser it reads the body itself, and rejects a huge one before t
   huge.destroy();
 });
 
-test('E.1 an unknown path never gets 200, and each page of the dashboard does', async () => {
+test('an unknown path never gets 200, and each page of the dashboard does', async () => {
   for (const path of ['/cron', '/jobs/1/2', '/queues', '/v1/nothing'])
     expect((await fetch(server.url(`/leasehold${path}`))).status).toBe(404);
   const paths = [...PAGES.map((page) => pathTo(page)), jobPath('1'), queuePath('a/b')];

@@ -27,7 +27,7 @@ function load(type: string, version: string) {
   return { jobs, run };
 }
 
-test('E.4 only the newest code runs, with one worker and one pool, also if it does not call start', async () => {
+test('only the newest code runs, with one worker and one pool, also if it does not call start', async () => {
   const connect = vi.spyOn(pg.Pool.prototype, 'connect');
   const first = load('mail', 'first');
   const running = await first.jobs.start();

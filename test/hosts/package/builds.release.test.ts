@@ -44,7 +44,7 @@ const JOB = `defineJob({ type: 'mail', schema: z.object({ to: z.string() }), run
   if (job.payload.to === 'nobody') throw new PermanentError('no_address', 'No.');
 } })`;
 
-describe('E.7', { timeout: LONG_MS }, () => {
+describe('the package in the build of an app', { timeout: LONG_MS }, () => {
   test.for(Object.entries(COMPILERS))(
     '%s emits declarations for all that our entries return',
     async ([, tsc]) => {
@@ -194,7 +194,7 @@ test('with a database', async () => {
 });
 
 test(
-  'P.10 adding and running a job loads neither the HTTP API, the dashboard, nor zod',
+  'adding and running a job loads neither the HTTP API, the dashboard, nor zod',
   { timeout: LONG_MS },
   async () => {
     app.write({
@@ -217,7 +217,7 @@ report();`,
   },
 );
 
-describe('E.8 the installed command line', { timeout: LONG_MS }, () => {
+describe('the installed command line', { timeout: LONG_MS }, () => {
   test('prints its version', async () => {
     const { version } = JSON.parse(readFileSync(join(ROOT, 'package.json'), 'utf8')) as {
       version: string;

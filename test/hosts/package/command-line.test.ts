@@ -126,7 +126,7 @@ test('it prints its help', { timeout: LONG_MS }, async () => {
   expect(await app.run('npx', ['leasehold', '--help'])).toMatch(/^Usage: leasehold <command>/);
 });
 
-test('P.8 migrate creates the tables', { timeout: LONG_MS }, async () => {
+test('migrate creates the tables', { timeout: LONG_MS }, async () => {
   const database = await createTestDatabase({ clock: 'running' });
   try {
     await database.pool.query('drop schema leasehold cascade');
@@ -213,7 +213,7 @@ describe('dev', { timeout: LONG_MS }, () => {
   });
 
   test.for(['LEASEHOLD_DEV_TOKEN', 'DATABASE_URL'])(
-    'N.10 it notices that a tool has filtered out %s',
+    'it notices that a tool has filtered out %s',
     async (name) => {
       const run = start(['dev', '--', 'env', '-u', name, 'node', 'dashboard.js'], {
         PORT: String(await freePort()),

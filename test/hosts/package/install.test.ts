@@ -91,7 +91,7 @@ describe('the npm package', { timeout: LONG_MS }, () => {
     expect(new Set(imported)).toEqual(new Set(named));
   });
 
-  test('P.10 an app that needs no cloud, broker or agent does not install packages for them', () => {
+  test('an app that needs no cloud, broker or agent does not install packages for them', () => {
     const names = Object.keys(manifest.dependencies);
     expect(names).toContain('hono');
     expect(names.filter((name) => /aws|nats|modelcontext|opentelemetry|next/.test(name))).toEqual(

@@ -43,7 +43,7 @@ test('a transaction, a retry, a sleep and a cron, on the entry for Workers', { t
   expect(Date.now()).toBeLessThan(before + 60_000);
 });`;
 
-test('E.6 a test adds jobs, skips time and runs what is due, without a server', LONG, async () => {
+test('a test adds jobs, skips time and runs what is due, without a server', LONG, async () => {
   const { files } = readRecipe('guides/testing.md', 'Test your app with its queue');
   // The job of that guide doesn't sleep.
   const jobs = readJobsFile('start-frameworks.md').replace(/.*ctx\.sleep.*/, '');

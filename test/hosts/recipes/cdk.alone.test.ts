@@ -33,7 +33,7 @@ $&`,
   .replace('[sendWelcome]', '[sendWelcome, remind]')
   .replace('await enqueue(', "await enqueue(remind, {}, { delay: '40 s' }); $&");
 
-test('E.9 AWS CDK: the stack has no cycle, and its functions run jobs', LONG, async () => {
+test('AWS CDK: the stack has no cycle, and its functions run jobs', LONG, async () => {
   const { files, commands } = readRecipe('run/deploy-aws.md', 'AWS CDK');
   const app = await installRecipe({ ...files, 'app.ts': APP }, PACKAGES);
   app.write({ 'package-lock.json': '{}' }); // CDK finds the top of the app by it

@@ -71,7 +71,7 @@ export default { hostname: '127.0.0.1', port: $PORT, fetch: app.fetch };`,
   },
 };
 
-test.for(Object.entries(APPS))('N.10 %s: init needs no guess', async ([, template], context) => {
+test.for(Object.entries(APPS))('%s: init needs no guess', async ([, template], context) => {
   const { app, url, start } = await createTrial(template, context);
   const compilerOptions = {
     ...template.compiler,

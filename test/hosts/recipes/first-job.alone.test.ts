@@ -36,7 +36,7 @@ interface Job {
 }
 
 test.concurrent.for(Object.entries(TEMPLATES))(
-  'E.9 E.10 %s: four commands lead to jobs that survive Ctrl-C, and follow an edit',
+  '%s: four commands lead to jobs that survive Ctrl-C, and follow an edit',
   async ([, template], context) => {
     const trial = await createTrial(template, context);
     const { app, url } = trial;
@@ -81,7 +81,7 @@ test.concurrent.for(Object.entries(TEMPLATES))(
 );
 
 test.concurrent(
-  'E.9 N.8 N.10 A Turborepo: only the worker runs jobs, and the apps share one database, however they are started',
+  'A Turborepo: only the worker runs jobs, and the apps share one database, however they are started',
   async (context) => {
     const trial = await createTrial({ packages: ['pnpm@12.30.1'] }, context);
     const { files, commands } = readRecipe(PAGE, 'A monorepo');
@@ -171,7 +171,7 @@ test.concurrent.for([
   'SolidStart',
   'AdonisJS',
 ])(
-  'E.9 %s: the build runs no job, and the built server runs them without a request',
+  '%s: the build runs no job, and the built server runs them without a request',
   async (name, context) => {
     const template = TEMPLATES[name] as Template;
     const [, build, serve] = readRecipe(PAGE, name).commands;
@@ -193,7 +193,7 @@ test.concurrent.for([
 );
 
 test.concurrent(
-  "E.9 NestJS: the app's own tests still start it without a database",
+  "NestJS: the app's own tests still start it without a database",
   async (context) => {
     const template = TEMPLATES['NestJS'] as Template;
     const trial = await createTrial(template, context);
@@ -205,7 +205,7 @@ test.concurrent(
 );
 
 test.concurrent(
-  'E.9 Netlify: the build runs no job, and its archives run them on the emulator',
+  'Netlify: the build runs no job, and its archives run them on the emulator',
   async (context) => {
     const template = TEMPLATES['Netlify'] as Template;
     const { trial, env } = await buildBesideDueJob(

@@ -25,7 +25,7 @@ test.for([
   ['Netlify', 'netlify', 'netlify/functions/app.js'],
   ['Neon Functions', 'neon', 'src/index.js'],
 ] as const)(
-  'E.1 %s runs a job, a retry and a delay, and serves the dashboard',
+  '%s runs a job, a retry and a delay, and serves the dashboard',
   LONG,
   async ([heading, name, entry]) => {
     const source = readJobsFile(PAGE);

@@ -43,7 +43,7 @@ model users {
   },
 ];
 
-test.for(TOOLS)('E.5 $name installs the schema that migrate does', LONG, async (tool) => {
+test.for(TOOLS)('$name installs the schema that migrate does', LONG, async (tool) => {
   const app = await installRecipe(tool.files, tool.packages);
   const [migrated, db] = [
     await createTestDatabase({ clock: 'running' }),

@@ -24,7 +24,7 @@ export const jobs = leasehold({ jobs: [sendWelcome, remind] });`,
 );
 
 test(
-  `E.9 ${NAME}: jobs run in development and built, but not in the build`,
+  `${NAME}: jobs run in development and built, but not in the build`,
   { timeout: 600_000 },
   async ({ onTestFinished }) => {
     const [dev, build = ''] = readRecipe(PAGE, NAME).commands;

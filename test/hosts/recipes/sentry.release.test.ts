@@ -26,7 +26,7 @@ else await Sentry.startSpan({ name: 'request' }, async (span) => {
 process.exit(0);`;
 
 test(
-  'J.7 Sentry gets a failed attempt in the trace of its request, and no error for a sleep',
+  'Sentry gets a failed attempt in the trace of its request, and no error for a sleep',
   LONG,
   async () => {
     const items: Record<string, unknown>[] = [];

@@ -19,7 +19,7 @@ test.for([
   ['Bun', 'bun@1.5.0'],
   ['Hono', 'bun@1.5.0', 'hono'],
 ] as const)(
-  'E.3 E.4 %s runs a job, a retry and a delay, and serves the dashboard',
+  '%s runs a job, a retry and a delay, and serves the dashboard',
   LONG,
   async ([name, ...packages]) => {
     const { files, commands } = readRecipe(PAGE, name);

@@ -28,7 +28,7 @@ const PLATFORM = `
   grant all on all tables in schema net, vault to migrator;`;
 
 test.runIf(existsSync(`${POSTGRES}/lib/pg_cron.so`))(
-  'E.2 N.10 the database wakes the function after an insert, and from pg_cron only when something is due',
+  'the database wakes the function after an insert, and from pg_cron only when something is due',
   LONG,
   async () => {
     const { files, commands } = readRecipe(PAGE, 'Supabase');

@@ -32,7 +32,7 @@ function createWorkerFiles(more: object = {}) {
   };
 }
 
-test('E.3 E.4 SvelteKit works in development, after edits, and built', LONG, async () => {
+test('SvelteKit works in development, after edits, and built', LONG, async () => {
   const source = readJobsFile(PAGE);
   const app = await installRecipe(
     { ...createKitFiles('node'), ...kit.files, 'src/jobs.js': source },
@@ -50,7 +50,7 @@ test('E.3 E.4 SvelteKit works in development, after edits, and built', LONG, asy
 });
 
 test(
-  'E.3 the Cloudflare Vite plugin gets the variables of leasehold dev, also beside .dev.vars',
+  'the Cloudflare Vite plugin gets the variables of leasehold dev, also beside .dev.vars',
   LONG,
   async () => {
     const { assets } = parse(plugin.files['wrangler.jsonc'] ?? '') as { assets: object };
@@ -74,7 +74,7 @@ export default { plugins: [cloudflare({ inspectorPort: false })] };`,
 );
 
 test(
-  'E.3 SvelteKit generates the Worker: jobs run under vite dev, and in the built Worker',
+  'SvelteKit generates the Worker: jobs run under vite dev, and in the built Worker',
   LONG,
   async () => {
     const { files, commands } = readRecipe(PAGE, 'A framework that generates the Worker');
@@ -106,7 +106,7 @@ test(
   },
 );
 
-test("E.6 the recipe for Cloudflare's Vitest plugin passes in random order", LONG, async () => {
+test("the recipe for Cloudflare's Vitest plugin passes in random order", LONG, async () => {
   const { files, commands } = readRecipe('guides/testing.md', 'Test inside of Workers');
   const app = await installRecipe(
     {

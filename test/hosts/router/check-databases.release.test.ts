@@ -8,7 +8,7 @@ const home = { ...(await createTestDatabase({ clock: 'running' })), name: 'home'
 const second = { ...(await createTestDatabase({ clock: 'running' })), name: 'second' };
 afterAll(() => Promise.all([home.drop(), second.drop()]));
 
-test('X.1 the checker finds a lost job, a doubled job, a split queue and a fault in one database', async () => {
+test('the checker finds a lost job, a doubled job, a split queue and a fault in one database', async () => {
   const id = await addJob(second.sql, { queue: 'emails' });
   expect((await checkDatabases([home, second], { accepted: [id] })).faults).toEqual([]);
   expect((await checkDatabases([home, second], { drained: true })).faults).toEqual([

@@ -11,7 +11,7 @@ import { withRouter } from './support/with-router.ts';
 const QUEUES = ['in-home', 'in-second'];
 const JOBS_BETWEEN_CRASHES = 15;
 
-withRouter('X.1 crashes behind the HTTP API', () => {
+withRouter('crashes behind the HTTP API', () => {
   let cluster: Cluster;
   let app: AppHarness;
   beforeAll(async () => {
@@ -41,7 +41,7 @@ withRouter('X.1 crashes behind the HTTP API', () => {
     return await answer;
   }
 
-  test('X.1 a job is added, claimed and completed once if the shard router dies between commit and answer', async () => {
+  test('a job is added, claimed and completed once if the shard router dies between commit and answer', async () => {
     const id = uuidv7();
     const job = { id, queue: 'in-second', type: 'count', payload: {} };
     expect((await killRouterAfterCommit('/v1/jobs', job)).body).toMatchObject({ id });
@@ -57,7 +57,7 @@ withRouter('X.1 crashes behind the HTTP API', () => {
     });
   }, 120_000);
 
-  test('X.1 a database that has slept answers the first call, without a retry by the caller', async () => {
+  test('a database that has slept answers the first call, without a retry by the caller', async () => {
     const session = await cluster.router.pool.connect();
     onTestFinished(() => session.release());
     const claim = "select from leasehold.claim('in-second', 'worker', gen_random_uuid())";
@@ -67,7 +67,7 @@ withRouter('X.1 crashes behind the HTTP API', () => {
     await expect(session.query(claim)).resolves.toMatchObject({ rowCount: 0 });
   });
 
-  test('X.1 under load, no job is lost, doubled or out of order when servers die, stop, hang and restart', async () => {
+  test('under load, no job is lost, doubled or out of order when servers die, stop, hang and restart', async () => {
     const { router, home, second } = cluster;
     const load = new HttpLoad(app, QUEUES);
     onTestFinished(async () => {

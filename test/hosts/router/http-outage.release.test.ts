@@ -15,7 +15,7 @@ import { withRouter } from './support/with-router.ts';
 const QUEUES = ['in-home', 'in-second'];
 const LISTS = ['overview', 'queues', 'jobs', 'dead-jobs', 'escalations', 'schedules'];
 
-withRouter('X.1 the HTTP API on two databases', () => {
+withRouter('the HTTP API on two databases', () => {
   let cluster: Cluster;
   let cli: CliHarness;
   let app: AppHarness;
@@ -42,7 +42,7 @@ withRouter('X.1 the HTTP API on two databases', () => {
     queues: [{ name: first, weight: 100 }, { name: then }],
   });
 
-  test('X.1 the event log, the live feed and the outbox say which database they cover', async () => {
+  test('the event log, the live feed and the outbox say which database they cover', async () => {
     for (const path of ['events', 'events?order=newest', 'outbox/events', 'outbox/metrics']) {
       expect([path, await get(path)]).toMatchObject([path, { covers_database: 'home' }]);
     }
@@ -50,14 +50,14 @@ withRouter('X.1 the HTTP API on two databases', () => {
     expect(await get('overview')).toMatchObject({ live_database: 'home' });
   });
 
-  test('X.1 a repeated claim from several queues takes no second job in another database', async () => {
+  test('a repeated claim from several queues takes no second job in another database', async () => {
     const claim = { claim_id: uuidv7() };
     const first = await post('claims', { ...claim, ...claimOf('in-home', 'in-second') });
     const again = await post('claims', { ...claim, ...claimOf('in-second', 'in-home') });
     expect(again.body['jobs']).toMatchObject([{ id: (first.body['jobs'] as Lease[])[0]?.id }]);
   });
 
-  test('X.1 the jobs and queues of a stopped database are unavailable, not missing or empty', async () => {
+  test('the jobs and queues of a stopped database are unavailable, not missing or empty', async () => {
     const stranded = await add('in-second');
     await cluster.second.stop();
     onTestFinished(() => cluster.startAll());
@@ -92,7 +92,7 @@ withRouter('X.1 the HTTP API on two databases', () => {
       await cluster[down][how]();
     });
 
-    test('X.1 lists, overview and metrics show the other database, and name the missing one', async () => {
+    test('lists, overview and metrics show the other database, and name the missing one', async () => {
       for (const path of LISTS) {
         expect([path, await get(path)]).toMatchObject([path, { databases_left_out: [down] }]);
       }
@@ -109,7 +109,7 @@ withRouter('X.1 the HTTP API on two databases', () => {
       }
     }, 60_000);
 
-    test('X.1 a claim from several queues skips the stopped one, without a pause for retries', async () => {
+    test('a claim from several queues skips the stopped one, without a pause for retries', async () => {
       await add(working);
       const failures = failedCalls();
       // The driver sends each try as one request.
@@ -124,7 +124,7 @@ withRouter('X.1 the HTTP API on two databases', () => {
       expect((await post(`leases/${lease?.id}/complete`, report)).status).toBe(200);
     });
 
-    test('X.1 the tick of a new function fires schedules and wakes workers in the other database', async () => {
+    test('the tick of a new function fires schedules and wakes workers in the other database', async () => {
       await cluster[up].pool.query(
         `update leasehold.schedules
          set decided_until = now() - interval '1 minute', next_slot_at = date_trunc('minute', now())`,
@@ -138,7 +138,7 @@ withRouter('X.1 the HTTP API on two databases', () => {
       expect(new Set(queues)).toEqual(new Set([working]));
     });
 
-    test('X.1 the database is used again when it is back', async () => {
+    test('the database is used again when it is back', async () => {
       await cluster.startAll();
       await expect.poll(() => get(`queues/${stopped}`), POLLING).toMatchObject({ name: stopped });
       expect(await get('overview')).not.toHaveProperty('databases_left_out');

@@ -30,7 +30,7 @@ const order = defineJob({
   },
 });
 
-withRouter('X.1 the package on two databases', () => {
+withRouter('the package on two databases', () => {
   let cluster: Cluster;
   beforeAll(async () => {
     cluster = await startWithTwoQueues();
@@ -53,7 +53,7 @@ withRouter('X.1 the package on two databases', () => {
     return jobs;
   }
 
-  test('R.6 an event with a key is rejected, and adds no job', async () => {
+  test('an event with a key is rejected, and adds no job', async () => {
     const paid = defineEvent({ type: 'paid', key: () => '42' });
     const ship = defineJob({ type: 'ship', queue: 'in-second', on: [paid], run: () => null });
     const jobs = leasehold({
@@ -73,7 +73,7 @@ withRouter('X.1 the package on two databases', () => {
     }
   });
 
-  test('X.1 the jobs of a stopped database run by themselves when it is back', async () => {
+  test('the jobs of a stopped database run by themselves when it is back', async () => {
     await newProcess().enqueue(pack);
     await cluster.second.stop();
     const jobs = await startProcess();
@@ -87,7 +87,7 @@ withRouter('X.1 the package on two databases', () => {
     expect(await schedules(cluster.home)).toEqual([]);
   }, 120_000);
 
-  test('X.1 a declared schedule fires in the database of its queue', async () => {
+  test('a declared schedule fires in the database of its queue', async () => {
     await cluster.second.pool.query(
       `update leasehold.schedules
        set decided_until = now() - interval '1 year', next_slot_at = date_trunc('year', now())`,
@@ -96,7 +96,7 @@ withRouter('X.1 the package on two databases', () => {
     await expect.poll(() => succeeded(cluster.second), POLLING).toContain('report');
   });
 
-  test('X.1 a job runs its step, sleeps, gets a signal and joins its children', async () => {
+  test('a job runs its step, sleeps, gets a signal and joins its children', async () => {
     const jobs = await startProcess();
     const { id } = await jobs.enqueue(order);
     await jobs.sendSignal(id, 'paid');

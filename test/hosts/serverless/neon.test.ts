@@ -30,7 +30,7 @@ async function runJob(databaseUrl: string): Promise<void> {
   expect(await jobs.get(id)).toMatchObject({ state: 'succeeded' });
 }
 
-test('M.6 with neonOverHttp, a function runs a job on Neon and opens no connection', async () => {
+test('with neonOverHttp, a function runs a job on Neon and opens no connection', async () => {
   const url = new URL(db.pgUrl);
   const endpoint = await startSqlEndpoint({
     upstream: { host: url.hostname, port: Number(url.port) },
@@ -51,7 +51,7 @@ test('M.6 with neonOverHttp, a function runs a job on Neon and opens no connecti
   expect(clients.filter(({ host }) => host === url.hostname)).toHaveLength(0);
 });
 
-test('M.6 the same code connects to any other Postgres, as on a laptop', async () => {
+test('the same code connects to any other Postgres, as on a laptop', async () => {
   const proxy = await startDatabaseProxy(db.pgUrl);
   onTestFinished(() => proxy.close());
   await runJob(proxy.url);

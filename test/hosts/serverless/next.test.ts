@@ -39,7 +39,7 @@ function loadApp(name: string, run: () => unknown) {
   return { jobs, add: () => jobs.enqueue(job, null) };
 }
 
-test('W.10: on a server, the jobs of routes run in the worker that start() has made', async () => {
+test('on a server, the jobs of routes run in the worker that start() has made', async () => {
   const ranIn: string[] = [];
   const instrumentation = loadApp('server', () => void ranIn.push('worker'));
   const route = loadApp('server', () => void ranIn.push('route'));

@@ -43,13 +43,13 @@ test.for([
   ['the top level on Vercel', 'const jobs = create()', { VERCEL_REGION: 'iad1' }],
   ['the top level on Netlify', 'globalThis.Netlify = { context: null }; const jobs = create()', {}],
   ['code whose waitUntil throws', `const jobs = create({ ${THROWS} })`, {}],
-] as const)('U.2: %s adds its job, claims none, and says so once', async ([, create, env]) => {
+] as const)('%s adds its job, claims none, and says so once', async ([, create, env]) => {
   const output = await runScript(`${create}; await jobs.enqueue(job); await jobs.wake();`, env);
   expect(await readAttempts()).toEqual([0, 0]);
   expect(output.match(/outside_of_request/g)).toHaveLength(1);
 });
 
-test('U.2: a script wakes the deployment', async () => {
+test('a script wakes the deployment', async () => {
   const deployment = await startLoopbackServer();
   onTestFinished(() => deployment.close());
   const calls: unknown[] = [];
@@ -63,7 +63,7 @@ test('U.2: a script wakes the deployment', async () => {
   expect(await readAttempts()).toEqual([0, 0]);
 });
 
-test('U.2: a script runs jobs with runDue', async () => {
+test('a script runs jobs with runDue', async () => {
   await runScript('await create().runDue()');
   expect(await readAttempts()).toEqual([]);
 });
@@ -72,7 +72,7 @@ test.for([
   ['no_wait_until', ''],
   ['wait_until_failed', THROWS],
 ] as const)(
-  'U.2: a request to a plain server runs its job, and logs %s once',
+  'a request to a plain server runs its job, and logs %s once',
   async ([event, options]) => {
     // A poke runs one job, and the one from SQL has had no wake-up.
     await db.pool.query('delete from leasehold.job_state');
@@ -90,7 +90,7 @@ test.for([
   ['node', { NEXT_PHASE: 'phase-production-build' }],
   ['serverless', { TSS_PRERENDERING: 'true', NODE_ENV: 'development' }],
   ['lambda', { IS_RR_BUILD_REQUEST: 'yes' }],
-] as const)('U.2: with leasehold/%s, a build changes nothing', async ([entry, env]) => {
+] as const)('with leasehold/%s, a build changes nothing', async ([entry, env]) => {
   const code = `const jobs = create();
     await jobs.start?.();
     const id = crypto.randomUUID();

@@ -20,13 +20,13 @@ export interface Promises {
    * Later ones come with `fireTimer`.
    */
   readonly timer: 'exact' | 'coarse';
-  /** An idle app asks its database nothing (W.13). False where a cron or a process polls. */
+  /** An idle app asks its database nothing. False where a cron or a process polls. */
   readonly letsDatabaseSleep: boolean;
   /** The most that `timeLeftMs` may say in a job that declares no `timeout`. */
   readonly defaultTimeoutMs: number;
   /** A `timeout` that the host can give, and one that it must reject. A process rejects none. */
   readonly longTimeout: { readonly given: `${number} s`; readonly rejected?: `${number} s` };
-  /** A job can kill its process, and the emulator then starts another (W.6). False on Cloudflare. */
+  /** A job can kill its process, and the emulator then starts another. False on Cloudflare. */
   readonly hasProcesses: boolean;
 }
 
@@ -42,7 +42,7 @@ export interface Settings extends ShopSettings {
   readonly observerUrl: string;
   /** More variables of the app. */
   readonly variables?: Readonly<Record<string, string>>;
-  /** Deploys the app as if its owner had forgotten the timer: its binding, its role or its queue (W.9). */
+  /** Deploys the app as if its owner had forgotten the timer: its binding, its role or its queue. */
   readonly withoutTimer?: boolean;
   /** A `MeteredDeployment` delays each call to its database, a durable object, a queue or an API of AWS by this. Default: 0. */
   readonly roundTripMs?: number;

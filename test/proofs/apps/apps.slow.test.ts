@@ -14,7 +14,7 @@ const SEEDS = [
   ]),
 ];
 
-test('K.10 random apps on the packed package break none of the eleven rules', async () => {
+test('random apps on the packed package break none of the eleven rules', async () => {
   await using stage = await openStage(testServer().url, 6);
   const verdicts = await Promise.all(SEEDS.map((seed) => stage.run(seed, drawFeatures(seed))));
   const failed = verdicts.filter(({ violations }) => violations.length > 0);

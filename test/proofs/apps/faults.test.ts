@@ -6,7 +6,7 @@ import { showFault, shrink } from './search.ts';
 import { openStage } from './stage.ts';
 import { testServer } from '../../support/server.ts';
 
-test('K.10 the check of each rule notices a deliberate fault', async () => {
+test('the check of each rule notices a deliberate fault', async () => {
   await using stage = await openStage(testServer().url, 5);
   const verdicts = await Promise.all(FAULTS.map((fault) => showFault(stage, fault)));
   const shown = FAULTS.filter((_, index) => verdicts[index] !== undefined);
@@ -14,7 +14,7 @@ test('K.10 the check of each rule notices a deliberate fault', async () => {
   expect([...new Set(shown.map(({ rule }) => rule))]).toEqual(RULES.map((_, index) => index + 1));
 }, 600_000);
 
-test('K.10 a failure shrinks to the features that it needs', async () => {
+test('a failure shrinks to the features that it needs', async () => {
   await using stage = await openStage(testServer().url, 3);
   const fault = FAULTS.find(({ features }) => features.join() === 'streams');
   const faulty = { run: (seed, features) => stage.run(seed, features, fault) } satisfies Parameters<

@@ -504,7 +504,7 @@ export function createPlan(seed: number, features: readonly FeatureName[]): Plan
   return plan;
 }
 
-/** During a wait, such as the loser of `Promise.race`, code outside of steps may take only as long as `suspendGrace` (T.3). */
+/** During a wait, such as the loser of `Promise.race`, code outside of steps may take only as long as `suspendGrace`. */
 function putSlowCodeIntoStep({ script }: PlannedJob): void {
   let isDuringWait = false;
   for (const action of script) {

@@ -57,7 +57,7 @@ function* checkFinishedWork({ plan, jobs, notes, effects }: Evidence): Iterable<
     for (const note of notes) {
       if (note.kind === 'finished' && note.id === job.id && !note.mayRepeat)
         finished.add(note.part);
-      // T.3: a handler that returns just after its suspension is replayed, and the log says so.
+      // A handler that returns just after its suspension is replayed, and the log says so.
       if (note.kind === 'logged' && note.line.startsWith(LATE_RETURN) && note.line.includes(job.id))
         finished.delete('handler');
       if (note.kind !== 'began' || note.id !== job.id) continue;

@@ -456,7 +456,7 @@ function findHolds(run: Run, job: StoredJob): Hold[] {
   return job.waits.includes('signal') ? hold('signal', () => reply(run, planned.name, id)) : [];
 }
 
-/** The one exception of rule 11 (T.3): a crash in code outside of steps can stall its branch until the wait beside it ends. */
+/** The one exception of rule 11: a crash in code outside of steps can stall its branch until the wait beside it ends. */
 function wasKilledInLookup({ notes }: Run, id: string): boolean {
   const last = getNotes(notes, 'looking').findLast((note) => note.id === id);
   return last !== undefined && getNotes(notes, 'killed').some(({ at }) => at >= last.at);
@@ -481,7 +481,7 @@ async function waitForRest(
     const wasAsleep = host?.isAsleep() === true && idleRounds >= cronRound;
     const { rows } = await observer.query<{ count: string; pauses: boolean }>({
       name: 'events',
-      // If a handler outlives its attempt, as on a slow machine, its job pauses for 30 s (G.6).
+      // If a handler outlives its attempt, as on a slow machine, its job pauses for 30 s.
       text: `select count(*), exists (
           select from leasehold.job_state s join leasehold.job_events e using (job_id)
           where e.error ->> 'code' in ('run_deadline_exceeded', 'no_progress', 'lease_expired')

@@ -1,5 +1,5 @@
 /**
- * Failovers that lose commits, and connections that go silent (G.2, G.3).
+ * Failovers that lose commits, and connections that go silent.
  *
  * Before each failover, a new standby catches up, and then receives nothing for about a second. It is promoted, so the claims
  * and steps of that second are gone, while their handlers still run. Before any app can reach the new primary, we ask it which

@@ -264,15 +264,15 @@ const outage: Scenario = async (open) => {
   return delivered;
 };
 
-test('N.9 a campaign sends all 120 mails', async () => {
+test('a campaign sends all 120 mails', async () => {
   expect(await onBoth(campaign, REMOVED)).toEqual([120, 120]);
 });
 
-test('N.2 three attempts from 8 s outlast an outage of 20 s', async () => {
+test('three attempts from 8 s outlast an outage of 20 s', async () => {
   expect(await onBoth(outage, exponential(8))).toEqual([100, 100]);
 });
 
-test('N.3 ten exports hold up no mail', async () => {
+test('ten exports hold up no mail', async () => {
   const mayEnd = Promise.withResolvers<void>();
   const started = { theirs: [] as string[], ours: [] as string[] };
   const start = (list: string[], type: string) => () => (list.push(type), mayEnd.promise);

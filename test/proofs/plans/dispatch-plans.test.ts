@@ -7,7 +7,7 @@ import { pagesOf } from '../../support/sql/plan-rules.ts';
 const db = await createTestDatabase({ clock: 'real' });
 afterAll(() => db.drop());
 
-test('M.4 a claim with maxConcurrency reads no backlog', async () => {
+test('a claim with maxConcurrency reads no backlog', async () => {
   const client = await db.pool.connect();
   const countPages = async (hundreds: number): Promise<number> => {
     await client.query(
@@ -31,7 +31,7 @@ test('M.4 a claim with maxConcurrency reads no backlog', async () => {
   }
 });
 
-test('W.1 leasehold.due_queues reads a bounded number of leases, and no expired launch', async () => {
+test('leasehold.due_queues reads a bounded number of leases, and no expired launch', async () => {
   const client = await db.pool.connect();
   try {
     await client.query(

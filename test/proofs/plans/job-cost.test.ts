@@ -42,7 +42,7 @@ describe('the cost of a job', () => {
     },
   );
 
-  test('H.2 claiming and completing a plain job writes at most 1,300 bytes of log', () => {
+  test('claiming and completing a plain job writes at most 1,300 bytes of log', () => {
     expect(costs.claim.walBytes + costs.complete.walBytes).toBeLessThanOrEqual(1_300);
   });
 

@@ -95,7 +95,7 @@ describe('query plans of the most frequent calls', () => {
     expect(pagesOf(statements)).toBeLessThan(bound);
   });
 
-  test('H.2 a plain job reads no table that it does not need', async () => {
+  test('a plain job reads no table that it does not need', async () => {
     await removeDeadEntries(db.pool);
     const statements = [
       ...(await claimPlans('other')),
@@ -107,7 +107,7 @@ describe('query plans of the most frequent calls', () => {
     expect(new Set(tables)).toEqual(new Set(['queues', 'jobs', 'job_state', 'job_events']));
   });
 
-  test('H.3 a batch reads only its own jobs, with statistics from a moment without leases', async () => {
+  test('a batch reads only its own jobs, with statistics from a moment without leases', async () => {
     await fillQueue(db.pool, 'batches', 200);
     const take = `select * from leasehold.claim('batches', 'w', gen_random_uuid(), 60, p_limit => 50)`;
     // The first call of a session makes its plans, so it is not measured.
@@ -123,7 +123,7 @@ describe('query plans of the most frequent calls', () => {
     expect(claimed.length + completed.length).toBeLessThanOrEqual(11);
   });
 
-  test('R.9 plain steps of 50 jobs are written by one statement, which finds each job by key', async () => {
+  test('plain steps of 50 jobs are written by one statement, which finds each job by key', async () => {
     await fillQueue(db.pool, 'steps', 50);
     const { rows } = await client.query<object>(
       `select job_id, fencing_token from leasehold.claim('steps', 'w', gen_random_uuid(), 300, p_limit => 50)`,

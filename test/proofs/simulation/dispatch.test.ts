@@ -32,7 +32,7 @@ const SWEEP_MS = 120_000;
 const SEEDS = Array.from({ length: 16 }, (_, at) => at + 1);
 
 test.each(SEEDS)(
-  'M.4 seed %i: each job succeeds once, within all limits, and then the database may sleep',
+  'seed %i: each job succeeds once, within all limits, and then the database may sleep',
   async (seed) => {
     expect(await simulate(await prepare([]), seed)).toEqual([]);
   },

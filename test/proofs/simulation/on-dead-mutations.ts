@@ -5,7 +5,7 @@ const ADD = `leasehold.add_on_end_job(r, 'onDead', p_actor, v_details || jsonb_b
 /** Faults in the routines that add `onDead` jobs. Only every seventh seed has such jobs. */
 export const ON_DEAD_MUTATIONS: readonly Mutation[] = [
   {
-    name: 'J.3 a death by a crash adds no onDead job',
+    name: 'a death by a crash adds no onDead job',
     rule: 'on_dead_once',
     shownBy: 7,
     faults: [
@@ -13,13 +13,13 @@ export const ON_DEAD_MUTATIONS: readonly Mutation[] = [
     ],
   },
   {
-    name: 'J.3 a death adds two onDead jobs',
+    name: 'a death adds two onDead jobs',
     rule: 'on_dead_once',
     shownBy: 7,
     faults: [{ routine: 'bury', from: ADD, to: `greatest(${ADD}, ${ADD})` }],
   },
   {
-    name: 'J.3 only the first death of a job adds an onDead job',
+    name: 'only the first death of a job adds an onDead job',
     rule: 'on_dead_once',
     shownBy: 7,
     faults: [
@@ -31,7 +31,7 @@ export const ON_DEAD_MUTATIONS: readonly Mutation[] = [
     ],
   },
   {
-    name: 'J.3 an onDead job has an onDead',
+    name: 'an onDead job has an onDead',
     rule: 'on_dead_is_free',
     shownBy: 7,
     faults: [
@@ -39,7 +39,7 @@ export const ON_DEAD_MUTATIONS: readonly Mutation[] = [
     ],
   },
   {
-    name: 'J.3 an onDead job inherits the ordering key',
+    name: 'an onDead job inherits the ordering key',
     rule: 'on_dead_is_free',
     shownBy: 7,
     faults: [

@@ -1,9 +1,9 @@
 import type { Mutation } from './mutations.ts';
 
-/** Faults in the routines for steps. Each name starts with the requirement that the fault breaks. */
+/** Faults in the routines for steps. */
 export const STEP_MUTATIONS: readonly Mutation[] = [
   {
-    name: 'D.1 a finished step is saved again',
+    name: 'a finished step is saved again',
     rule: 'steps_stay',
     shownBy: 3,
     faults: [
@@ -15,25 +15,25 @@ export const STEP_MUTATIONS: readonly Mutation[] = [
     ],
   },
   {
-    name: 'D.2 a step ignores the token',
+    name: 'a step ignores the token',
     rule: 'no_lost_reports',
     shownBy: 3,
     faults: [{ routine: 'lock_for_steps', from: 'and s.fencing_token = p_fencing_token', to: '' }],
   },
   {
-    name: 'D.2 a step ignores the end of the lease',
+    name: 'a step ignores the end of the lease',
     rule: 'no_lost_reports',
     shownBy: 3,
     faults: [{ routine: 'lock_for_steps', from: 'r.run_at > clock_timestamp()', to: 'true' }],
   },
   {
-    name: 'D.3 a signal does not lock its job',
+    name: 'a signal does not lock its job',
     rule: 'waits_end',
     shownBy: 12,
     faults: [{ routine: 'signal', from: ' for no key update;', to: ';' }],
   },
   {
-    name: 'D.4 a wait leaves its signal for the next wait',
+    name: 'a wait leaves its signal for the next wait',
     rule: 'signals_once',
     shownBy: 3,
     faults: [
@@ -41,13 +41,13 @@ export const STEP_MUTATIONS: readonly Mutation[] = [
     ],
   },
   {
-    name: 'D.5 a wait spends an attempt',
+    name: 'a wait spends an attempt',
     rule: 'attempt_budget',
     shownBy: 3,
     faults: [{ routine: 'suspend', from: 'r.attempt - 1', to: 'r.attempt' }],
   },
   {
-    name: 'D.6 children are added without their step',
+    name: 'children are added without their step',
     rule: 'children_match',
     shownBy: 3,
     faults: [
@@ -59,7 +59,7 @@ export const STEP_MUTATIONS: readonly Mutation[] = [
     ],
   },
   {
-    name: 'D.7 a join ends with its first child',
+    name: 'a join ends with its first child',
     rule: 'children_match',
     shownBy: 33,
     faults: [
@@ -71,31 +71,31 @@ export const STEP_MUTATIONS: readonly Mutation[] = [
     ],
   },
   {
-    name: 'D.7 a batch of completions does not tell the parents',
+    name: 'a batch of completions does not tell the parents',
     rule: 'children_match',
     shownBy: 6,
     faults: [{ routine: 'complete_batch', from: 'and s.is_linked is null', to: '' }],
   },
   {
-    name: 'D.7 the end of a child does not wake its parent',
+    name: 'the end of a child does not wake its parent',
     rule: 'waits_end',
     shownBy: 3,
     faults: [{ routine: 'end_links', from: 'from ended e;', to: 'from ended e where false;' }],
   },
   {
-    name: 'D.11 a parent does not learn that its child is dead',
+    name: 'a parent does not learn that its child is dead',
     rule: 'children_match',
     shownBy: 3,
     faults: [{ routine: 'bury', from: 'perform leasehold.end_links(', to: '-- ' }],
   },
   {
-    name: 'D.11 a retried child stays dead for its parent',
+    name: 'a retried child stays dead for its parent',
     rule: 'children_match',
     shownBy: 3,
     faults: [{ routine: 'revive', from: "and c.state = 'dead'", to: 'and false' }],
   },
   {
-    name: 'D.13 a late step of a finished iteration is saved',
+    name: 'a late step of a finished iteration is saved',
     rule: 'steps_stay',
     shownBy: 24,
     faults: [
@@ -107,7 +107,7 @@ export const STEP_MUTATIONS: readonly Mutation[] = [
     ],
   },
   {
-    name: 'D.14 a repeated transaction commits its rows again',
+    name: 'a repeated transaction commits its rows again',
     rule: 'effects_once',
     shownBy: 3,
     faults: [
@@ -119,19 +119,19 @@ export const STEP_MUTATIONS: readonly Mutation[] = [
     ],
   },
   {
-    name: 'D.15 a question goes to the workers',
+    name: 'a question goes to the workers',
     rule: 'questions',
     shownBy: 3,
     faults: [{ routine: 'open_wait', from: 'where s.job_id = v_question_id;', to: 'where false;' }],
   },
   {
-    name: 'D.15 a question is never withdrawn',
+    name: 'a question is never withdrawn',
     rule: 'questions',
     shownBy: 3,
     faults: [{ routine: 'withdraw_question', from: "s.stop_reason = 'question'", to: 'false' }],
   },
   {
-    name: 'R.1 a signal wakes its job for only one of the open waits',
+    name: 'a signal wakes its job for only one of the open waits',
     rule: 'waits_end',
     shownBy: 12,
     // Each of the two would make up for this fault in the other.
@@ -144,7 +144,7 @@ export const STEP_MUTATIONS: readonly Mutation[] = [
     })),
   },
   {
-    name: 'R.1 two outcomes get the same position',
+    name: 'two outcomes get the same position',
     rule: 'steps_stay',
     shownBy: 3,
     faults: [{ routine: 'next_position', from: 'max(t.position)', to: 'min(t.position)' }],

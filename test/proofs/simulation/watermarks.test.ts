@@ -13,7 +13,7 @@ afterAll(() => sound.drop());
 
 describe('low watermarks', () => {
   test(
-    `B.2 in ${SEQUENCES} random sequences of late commits, retries, heartbeats, pauses and clock steps, claims find every due job`,
+    `in ${SEQUENCES} random sequences of late commits, retries, heartbeats, pauses and clock steps, claims find every due job`,
     async () => {
       const coverage = noCoverage();
       // A failure prints its seed and path. Add them to the options below to repeat it.

@@ -70,7 +70,7 @@ export interface Program {
 
 export function drawProgram(draw: Draw): Program {
   const mayRead = draw(true, false);
-  // The longest is below the 3 s that T.3 allows.
+  // The longest is below the 3 s that code outside of steps may take.
   const drawReadMs = (): number => (mayRead ? draw(0, 0, 0, 0, 0, 0, 60, 60, 500, 2500) : 0);
   let count = 0;
   const drawPart = (depth: number): Part => {

@@ -181,7 +181,7 @@ export class Trial {
   #checkRest(steps: readonly StepRow[]): void {
     for (const name of this.#trace.pending) {
       const rows = steps.filter((row) => row.name === name || row.name === `${name}/joined`);
-      // The limit of T.3: only the process knows of code outside of steps. After a crash, that code waits for the other branches.
+      // Only the process knows of code outside of steps. After a crash, that code waits for the other branches.
       if (this.#fate === 'crashed' && !rows.some(({ is_waiting }) => is_waiting)) {
         if (rows.every(({ name: other, is_over }) => is_over && other === name)) continue;
       }

@@ -57,7 +57,7 @@ function createUnluckyClient(queue: string, isCutOff: boolean) {
 }
 
 test.each([false, true])(
-  'O.10 a repeat of a retry, discard or cancel does nothing twice, and counts right (cut off: %s)',
+  'a repeat of a retry, discard or cancel does nothing twice, and counts right (cut off: %s)',
   async (isCutOff) => {
     const queue = `chosen-${isCutOff}`;
     const ids = await addDeadJobs(queue, 3);
@@ -80,7 +80,7 @@ test.each([false, true])(
   },
 );
 
-test('O.10 each page of a retry by filter keeps its jobs when it is cut off and repeated', async () => {
+test('each page of a retry by filter keeps its jobs when it is cut off and repeated', async () => {
   await addDeadJobs('paged', 1000);
   await addDeadJobs('paged', 2);
   const api = createUnluckyClient('paged', true);
@@ -94,7 +94,7 @@ test('O.10 each page of a retry by filter keeps its jobs when it is cut off and 
 });
 
 test.each(['retry', 'discard'])(
-  'O.10 %s counts right when the response of the database is lost',
+  '%s counts right when the response of the database is lost',
   async (verb) => {
     const body = { job_ids: await addDeadJobs(verb, 2), reason: 'r' };
     const { fired } = faults.next(

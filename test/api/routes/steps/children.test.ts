@@ -46,7 +46,7 @@ const SUCCESSES = Object.entries({
     post('leases/complete', { reports: [{ id, fencing_token }] }),
 });
 
-describe('D.7 the parent continues after its last child', () => {
+describe('the parent continues after its last child', () => {
   test.each(SUCCESSES)('%s, also when repeated; other jobs cost no tick', async (queue, end) => {
     const { parent } = await parentOf(queue);
     const child = await claimJob(app, queue);
@@ -130,7 +130,7 @@ describe('cancel', () => {
     expect(await list()).toMatchObject([{}, {}, { state: 'cancelled' }]);
   });
 
-  test('K.6 by a filter, it too leaves the jobs of other queues alone', async () => {
+  test('by a filter, it too leaves the jobs of other queues alone', async () => {
     const parent = await startJob(app, 'ours', { tags: ['both'] });
     const [own = '', foreign = ''] = await parent.spawn('mails', ['ours', 'theirs']);
     const other = await startJob(app, 'others', { tags: ['both'] });

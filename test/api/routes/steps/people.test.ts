@@ -21,7 +21,7 @@ async function take(id: string) {
   return { fencing_token: jobs[0]?.fencing_token };
 }
 
-test('D.15 a worker neither gets nor answers a question, even with the fencing token of the person', async () => {
+test('a worker neither gets nor answers a question, even with the fencing token of the person', async () => {
   const id = await (await startJob(app, 'asking')).ask();
   expect(await claimJobs(app, 'asking')).toEqual([]);
   expect((await post('claims', { as_person: true }, WORKER)).status).toBe(403);

@@ -15,7 +15,7 @@ afterAll(() => app.close());
 const post = (path: string, body: object, options?: CallOptions) =>
   app.call('POST', `/v1/${path}`, { body, ...options });
 
-test('D.3 a signal pokes the queue of the job that waits for it, and so does its repeat', async () => {
+test('a signal pokes the queue of the job that waits for it, and so does its repeat', async () => {
   const job = await startJob(app, 'served');
   await job.waitFor('paid');
   await app.backgroundDone();
@@ -23,7 +23,7 @@ test('D.3 a signal pokes the queue of the job that waits for it, and so does its
   expect((await post(`jobs/${job.id}/signals`, { name: 'other' })).body['outcome']).toBe(
     'buffered',
   );
-  // U.4: only a replay shows whether the code waits for that name too.
+  // Only a replay shows whether the code waits for that name too.
   await app.backgroundDone();
   expect(app.launched.splice(0)).toHaveLength(1);
   const signal = { name: 'paid', payload: { card: 'secret-4111' }, signal_id: uuidv7() };
@@ -41,7 +41,7 @@ test('D.3 a signal pokes the queue of the job that waits for it, and so does its
   ]);
 });
 
-test('D.4 a signal by key with an Idempotency-Key arrives once', async () => {
+test('a signal by key with an Idempotency-Key arrives once', async () => {
   const signal = { dedup_key: 'order-17', name: 'paid' };
   expect((await post('queues/keyed/signals', signal)).status).toBe(404);
   const { id } = await startJob(app, 'keyed', { dedup_key: 'order-17' });

@@ -14,7 +14,7 @@ beforeAll(async () => {
 });
 afterAll(() => app.close());
 
-describe('B.7 taking jobs over HTTP', () => {
+describe('taking jobs over HTTP', () => {
   test('returns the job, its lease and its fencing token, and stores the caller as owner', async () => {
     const id = await addJob(app, 'plain', { payload: { a: [1] }, tags: ['x'], priority: 'high' });
     const job = await claimJob(app, 'plain', { lease_seconds: 60 }, { actor: 'agent-7' });
@@ -41,7 +41,7 @@ describe('B.7 taking jobs over HTTP', () => {
     expect(body['jobs']).toEqual([]);
   });
 
-  test('B.3 a repeat with the same claim id returns the same leases, without a second attempt', async () => {
+  test('a repeat with the same claim id returns the same leases, without a second attempt', async () => {
     for (let at = 0; at < 3; at += 1) await addJob(app, 'repeated');
     const ask = { claim_id: webIds.uuidv7(), limit: 2 };
     const first = await claimJobs(app, 'repeated', ask);

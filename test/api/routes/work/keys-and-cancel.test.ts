@@ -15,7 +15,7 @@ afterAll(() => scripted.app.close());
 beforeEach(() => scripted.reset());
 
 describe('what a handler passes to other services', () => {
-  test('B.4 the idempotency key stays the same through all retries, and the fencing token grows', async () => {
+  test('the idempotency key stays the same through all retries, and the fencing token grows', async () => {
     const seen: { key: string; token: string }[] = [];
     scripted.behaviours.set('fails', ({ idempotencyKey, fencingToken }) => {
       seen.push({ key: idempotencyKey, token: fencingToken });

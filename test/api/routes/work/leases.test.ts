@@ -23,7 +23,7 @@ afterAll(() => app.close());
 
 const ERROR = { code: 'timeout', message: 'No answer.', port: 443 };
 
-describe('B.7 reporting about a leased job over HTTP', () => {
+describe('reporting about a leased job over HTTP', () => {
   test('heartbeat: a higher step renews the lease', async () => {
     await addJob(app, 'beat');
     const job = await claimJob(app, 'beat', { lease_seconds: 20 });
@@ -47,7 +47,7 @@ describe('B.7 reporting about a leased job over HTTP', () => {
       result: { sent: [1, 'é'] },
       finished_by: 'route-tests',
     });
-    // B.3: a repeat after a lost answer returns the same outcome.
+    // A repeat after a lost answer returns the same outcome.
     expect((await report(app, job, 'complete', {})).body).toMatchObject({ outcome: 'succeeded' });
   });
 

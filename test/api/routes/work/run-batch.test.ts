@@ -31,7 +31,7 @@ function recording(
 }
 
 test.each([1, 5])(
-  'H.3 runBatch gets batchSize jobs with one claim and one report (attempts: %i)',
+  'runBatch gets batchSize jobs with one claim and one report (attempts: %i)',
   async (maxAttempts) => {
     const batches: number[][] = [];
     const work = createBatchWork(app, recording(`sized ${maxAttempts}`, batches, { batchSize: 3 }));
@@ -43,7 +43,7 @@ test.each([1, 5])(
   },
 );
 
-test('H.3 each job has its own outcome, and a thrown error fails only the rest', async () => {
+test('each job has its own outcome, and a thrown error fails only the rest', async () => {
   const job = defineJob({
     type: 'outcomes',
     schema,
@@ -82,7 +82,7 @@ test('in a queue with several types, each handler gets only its own jobs', async
   expect(batches).toEqual([[0, 2], [1, 3], [4]]);
 });
 
-test('H.3 a job that breaks its batch dies alone', async () => {
+test('a job that breaks its batch dies alone', async () => {
   const work = createBatchWork(app, recording('poison', []));
   await work.add(1, { max_attempts: 2, payload: -1 });
   await work.add(3, { max_attempts: 2 });
@@ -97,7 +97,7 @@ test('H.3 a job that breaks its batch dies alone', async () => {
   ]);
 });
 
-test('H.3 cancelling stops one job, and the batch only when no job is left', async () => {
+test('cancelling stops one job, and the batch only when no job is left', async () => {
   const stopped: boolean[] = [];
   const time = new ManualClock(Date.now());
   let beats = 0;
@@ -160,7 +160,7 @@ test.each([
   );
 });
 
-test('O.10 the worker reports the time of each job, not that of its batch', async () => {
+test('the worker reports the time of each job, not that of its batch', async () => {
   const time = new ManualClock(Date.now());
   const job = defineJob({
     type: 'timed',

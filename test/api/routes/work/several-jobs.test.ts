@@ -28,7 +28,7 @@ beforeEach(async () => {
 });
 
 describe('a function that may take several jobs', () => {
-  test('B.6 needs at most one query per short job, and stops at the configured number', async () => {
+  test('needs at most one query per short job, and stops at the configured number', async () => {
     const ids = await addJobs(scripted, fine(JOBS_PER_INVOCATION + 1));
     const { body, roundTrips } = await workOnce(scripted);
     expect(body).toMatchObject({ jobs_run: JOBS_PER_INVOCATION, more_due: true });

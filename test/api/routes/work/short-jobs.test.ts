@@ -27,7 +27,7 @@ function worker(type: string, run: Run<number> = (job) => job.payload, batchSize
   );
 }
 
-test('H.3 short jobs run in batches, in order, and within the limit of the invocation', async () => {
+test('short jobs run in batches, in order, and within the limit of the invocation', async () => {
   let place = 0;
   const work = worker('short', () => place++);
   await work.add(41);
@@ -49,7 +49,7 @@ test.each([
   expect(work.calls('claim')).toBeGreaterThan(5);
 });
 
-test('H.3 each job of a batch has its own outcome', async () => {
+test('each job of a batch has its own outcome', async () => {
   const work = worker('outcomes', async ({ id, payload }, { lease }) => {
     if (payload === FIRST) throw new Error('broken');
     if (payload === FIRST + 1) await app.call('POST', `/v1/jobs/${id}/cancel`);
@@ -75,7 +75,7 @@ test('H.3 each job of a batch has its own outcome', async () => {
   ]);
 });
 
-test('H.3 while a slow job runs, finished jobs are reported and waiting ones are released', async () => {
+test('while a slow job runs, finished jobs are reported and waiting ones are released', async () => {
   const slow = Promise.withResolvers<void>();
   const work = worker('one slow', (job) => job.payload === FIRST + 1 && slow.promise);
   await work.add(FIRST + 3);
@@ -96,7 +96,7 @@ test('H.3 while a slow job runs, finished jobs are reported and waiting ones are
   expect(await work.read(FIRST)).toMatchObject([SUCCEEDED, SUCCEEDED, SUCCEEDED]);
 });
 
-test('H.3 a job on its last attempt never waits for a slot: it starts at once, or is released', async () => {
+test('a job on its last attempt never waits for a slot: it starts at once, or is released', async () => {
   const slow = Promise.withResolvers<void>();
   const work = worker('last attempts', (job) => job.payload === FIRST && slow.promise);
   await work.add(FIRST + 1);
@@ -112,7 +112,7 @@ test('H.3 a job on its last attempt never waits for a slot: it starts at once, o
 });
 
 test.each(['database_error', 'database_unavailable'] as const)(
-  'H.3 no success is lost when the report of a batch ends with %s',
+  'no success is lost when the report of a batch ends with %s',
   async (code) => {
     const work = worker(code);
     await work.add(FIRST + 2);

@@ -11,12 +11,12 @@ afterAll(() => db.drop());
 const routines = await withClient(db.pgUrl, readSignatures);
 const routes = readPublicRoutines();
 
-test('X.1 each routine that a role may run names its route, and no other', () => {
+test('each routine that a role may run names its route, and no other', () => {
   const names = routines.filter(({ isPublic }) => isPublic).map(({ name }) => name);
   expect([...routes.keys()].toSorted()).toEqual([...new Set(names)].toSorted());
 });
 
-test('X.1 each route uses all parameters of its routine', () => {
+test('each route uses all parameters of its routine', () => {
   const unused = routines.flatMap((routine) => {
     const route = routes.get(routine.name)?.route;
     if (route === undefined || route === LOCAL) return [];
@@ -28,7 +28,7 @@ test('X.1 each route uses all parameters of its routine', () => {
   expect(unused).toEqual([]);
 });
 
-test('X.1 no shard router is written for a database with other routines', async () => {
+test('no shard router is written for a database with other routines', async () => {
   await db.pool.query('alter function leasehold.cancel rename to call_off');
   const renamed = await withClient(db.pgUrl, readSignatures);
   expect(() => routinesSql(renamed)).toThrow(

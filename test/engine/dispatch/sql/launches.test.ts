@@ -31,7 +31,7 @@ const elect = async (holder: string, seconds = 600, served = ['q']) =>
 const count = async (table: string) =>
   (await pool.query(`select from leasehold.${table}`)).rowCount;
 
-describe('W.1 leasehold.add_launches', () => {
+describe('leasehold.add_launches', () => {
   test('records each launch once, and skips unknown queues', async () => {
     await addJob(sql, { queue: 'q' });
     const launches = [launch(), launch(), launch('unknown')];
@@ -63,7 +63,7 @@ describe('W.1 leasehold.add_launches', () => {
   });
 });
 
-test('W.1 leasehold.due_queues counts each worker once, and the jobs that the concurrency limit lets start', async () => {
+test('leasehold.due_queues counts each worker once, and the jobs that the concurrency limit lets start', async () => {
   for (let job = 0; job < 6; job += 1) await addJob(sql, { queue: 'q' });
   await claim({ limit: 2, lease_seconds: 600, worker_id: randomUUID() });
   const { job_id: jobId } = await claimJob(sql, 'q');
@@ -87,7 +87,7 @@ test('S1.16 queues of another deployment do not hide the queues that are served 
   expect(await read(9)).toMatchObject([{ queue: 'q' }, { queue: 'crashed' }]);
 });
 
-describe('W.1 leasehold.elect_leader', () => {
+describe('leasehold.elect_leader', () => {
   const [one, other] = [randomUUID(), randomUUID()];
 
   test('has one holder per set of queues, and only that one can renew or end the lease', async () => {

@@ -19,7 +19,7 @@ async function drain(): Promise<string[]> {
 }
 
 describe('leasehold.move_jobs and leasehold.move_job', () => {
-  test('K.9 due, delayed, dead and crashed jobs move, and other types stay', async () => {
+  test('due, delayed, dead and crashed jobs move, and other types stay', async () => {
     const dead = await lab.start({ type: 'mail' });
     await lab.kill(dead);
     const crashed = await lab.start({ type: 'mail' });
@@ -35,7 +35,7 @@ describe('leasehold.move_jobs and leasehold.move_job', () => {
     expect((await drain()).toSorted()).toEqual([dead.job_id, crashed.job_id, due].toSorted());
   });
 
-  test('K.9 the jobs of an ordering key wait for a running one, and keep their order', async () => {
+  test('the jobs of an ordering key wait for a running one, and keep their order', async () => {
     const running = await lab.start({ type: 'mail', ordering_key: 'k' });
     const later = [
       await add({ ordering_key: 'k' }),
@@ -48,7 +48,7 @@ describe('leasehold.move_jobs and leasehold.move_job', () => {
     expect(await drain()).toEqual([newer, ...later]);
   });
 
-  test('K.9 a key that the new queue has already drops no job', async () => {
+  test('a key that the new queue has already drops no job', async () => {
     const [dedup, unique] = [await add({ dedup_key: 'k' }), await add({ unique_key: 'k' })];
     await add({ queue: to(), dedup_key: 'k' });
     await add({ queue: to(), unique_key: 'k' });
@@ -58,7 +58,7 @@ describe('leasehold.move_jobs and leasehold.move_job', () => {
     expect(await drain()).toEqual([dedup]);
   });
 
-  test('K.9 a job that cannot move holds up no other job of its tenant', async () => {
+  test('a job that cannot move holds up no other job of its tenant', async () => {
     await lab.configure({ key_mode: 'fair' });
     await add({ queue: to(), dedup_key: 'k' });
     await add({ ordering_key: 'acme', dedup_key: 'k' });
@@ -66,14 +66,14 @@ describe('leasehold.move_jobs and leasehold.move_job', () => {
     expect(await move()).toBe(1);
   });
 
-  test('K.9 a job that stays locked waits for the next call', async () => {
+  test('a job that stays locked waits for the next call', async () => {
     const id = await add();
     const lock = `select from leasehold.job_state where job_id = $1 for update`;
     expect(await lab.inTransaction((sql) => sql.query(lock, [id]).then(() => move()))).toBe(0);
     expect(await move()).toBe(1);
   });
 
-  test('K.9 nothing leaves a paused queue, or one of pull workers', async () => {
+  test('nothing leaves a paused queue, or one of pull workers', async () => {
     await add();
     await lab.configure({ delivery: 'pull' });
     expect(await move()).toBe(0);

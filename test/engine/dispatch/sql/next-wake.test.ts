@@ -31,7 +31,7 @@ async function configure(queue: string, settings: Record<string, unknown>): Prom
   await callValue(db.sql, 'configure_queue', { queue, settings, actor: 'test' });
 }
 
-describe('B.1 leasehold.next_wake', () => {
+describe('leasehold.next_wake', () => {
   test('null without later jobs; jobs that are due need no wake-up', async () => {
     expect(await nextIn()).toBeNull();
     await addJob(db.sql, { queue: 'mine' });

@@ -32,7 +32,7 @@ afterAll(async () => {
 /** After each of these faults the caller cannot know if its write was committed. */
 const FAULTS: readonly Fault[] = [{ kind: 'drop_after_commit' }, { kind: 'drop_before' }];
 
-describe.each(FAULTS)('B.3 a repeat after a lost answer ($kind)', (fault) => {
+describe.each(FAULTS)('a repeat after a lost answer ($kind)', (fault) => {
   const queue = `decided ${fault.kind}`;
   const loseAnswerOf = async (routine: string): Promise<void> => {
     const { fired } = http.endpoint.faults.next(fault, {

@@ -44,7 +44,7 @@ async function startPair() {
   return [root, await lab.claim()] as const;
 }
 
-test('K.6 a cancel waits for the spawn of its job, and reaches those children', async () => {
+test('a cancel waits for the spawn of its job, and reaches those children', async () => {
   const root = await lab.start();
   await lab.overlap(
     (sql) => lab.spawn(root, [{}, {}], sql),
@@ -53,7 +53,7 @@ test('K.6 a cancel waits for the spawn of its job, and reaches those children', 
   expect(await states()).toEqual(['stopping', 'cancelled', 'cancelled']);
 });
 
-test('K.6 a spawn of a child waits for the cancel, and adds nothing', async () => {
+test('a spawn of a child waits for the cancel, and adds nothing', async () => {
   const [root, child] = await startPair();
   const spawned = await lab.overlap(
     (sql) => cancel(root, sql),
@@ -64,7 +64,7 @@ test('K.6 a spawn of a child waits for the cancel, and adds nothing', async () =
 });
 
 test.each([1, 10])(
-  'K.6 grandchildren that are being spawned never start, also if the caller is gone: claims of %i',
+  'grandchildren that are being spawned never start, also if the caller is gone: claims of %i',
   async (limit) => {
     const [root, child] = await startPair();
     await lab.inTransaction(async (sql) => {
@@ -79,7 +79,7 @@ test.each([1, 10])(
   },
 );
 
-test('K.6 a descendant that the cancel has not reached yet spawns nothing, and ends as cancelled', async () => {
+test('a descendant that the cancel has not reached yet spawns nothing, and ends as cancelled', async () => {
   const [root, child] = await startPair();
   await lab.spawn(child, [{}]);
   const grandchild = await lab.claim();
@@ -92,7 +92,7 @@ test('K.6 a descendant that the cancel has not reached yet spawns nothing, and e
   expect(await continueCancel(root)).toEqual({ count: 1, more: false });
 });
 
-test('K.6 the dispatcher finishes a cancel, also for a dead child that is being retried', async () => {
+test('the dispatcher finishes a cancel, also for a dead child that is being retried', async () => {
   const [root, child] = await startPair();
   await lab.kill(child);
   await lab.inTransaction(async (sql) => {
@@ -105,7 +105,7 @@ test('K.6 the dispatcher finishes a cancel, also for a dead child that is being 
   expect(await states()).toEqual(['stopping', 'cancelled']);
 });
 
-test('K.6 a retry after the cancel finds no dead child', async () => {
+test('a retry after the cancel finds no dead child', async () => {
   const [root, child] = await startPair();
   await lab.kill(child);
   const retried = await lab.overlap(
@@ -115,7 +115,7 @@ test('K.6 a retry after the cancel finds no dead child', async () => {
   expect(retried).toEqual([{ outcome: 'not_dead' }]);
 });
 
-test('K.6 cancels and reports that take the jobs of a tree in opposite orders do not deadlock', async () => {
+test('cancels and reports that take the jobs of a tree in opposite orders do not deadlock', async () => {
   const [root, first, second] = await lab.family();
   await lab.overlap(
     (sql) => cancel(second, sql),
@@ -129,7 +129,7 @@ test('K.6 cancels and reports that take the jobs of a tree in opposite orders do
   expect(await states()).toEqual(['stopping', 'cancelled', 'stopping']);
 });
 
-test('K.6 cancel_matching finds a job that is being added by a job that then ends', async () => {
+test('cancel_matching finds a job that is being added by a job that then ends', async () => {
   const job = await lab.start();
   const cancelQueue = () => callRow(db.sql, 'cancel_matching', { actor: 'tom', queue: lab.queue });
   await lab.inTransaction(async (sql) => {
@@ -150,7 +150,7 @@ test('K.6 cancel_matching finds a job that is being added by a job that then end
   expect(await states()).toEqual(['succeeded', 'cancelled']);
 });
 
-test('K.6 a tree of more than one page starts nothing after the first', async () => {
+test('a tree of more than one page starts nothing after the first', async () => {
   const root = await lab.start();
   const rest = `${lab.queue} rest`;
   await lab.spawn(root, [{ priority: 'high' }]);
@@ -167,7 +167,7 @@ test('K.6 a tree of more than one page starts nothing after the first', async ()
   expect(await lab.value(left, rest)).toBe(0);
 });
 
-test('N.4 a cancel waits for the transaction that replaces its job, and reaches the new one', async () => {
+test('a cancel waits for the transaction that replaces its job, and reaches the new one', async () => {
   const job = { queue: lab.queue, dedup_key: 'k', on_duplicate: 'replace' } as const;
   const job_id = await addJob(db.sql, job);
   await lab.overlap(
@@ -177,7 +177,7 @@ test('N.4 a cancel waits for the transaction that replaces its job, and reaches 
   expect(await states()).toEqual(['cancelled', 'cancelled']);
 });
 
-test('N.5 a delete waits for the retry of a dead job, and keeps it', async () => {
+test('a delete waits for the retry of a dead job, and keeps it', async () => {
   const { job_id } = await lab.start();
   await db.pool.query(
     `select leasehold.bury(s, now(), 'w', 'permanent', '{}', 'dead') from leasehold.job_state s where job_id = $1`,

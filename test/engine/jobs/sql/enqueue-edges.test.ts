@@ -49,7 +49,7 @@ describe('leasehold.enqueue_batch at its limits', () => {
     await expect(addJob(db.sql, { run_at: at(limit + SLACK_MS) })).rejects.toThrow(/run_at/);
   });
 
-  test('B.3 a job with a null payload can be repeated, also without the payload field', async () => {
+  test('a job with a null payload can be repeated, also without the payload field', async () => {
     const job = newJob({ payload: null });
     await enqueue(db.sql, { job, actor: 'test' });
     expect(await enqueue(db.sql, { job, actor: 'test' })).toMatchObject({ outcome: 'exists' });

@@ -49,7 +49,7 @@ describe('leasehold.enqueue_batch', () => {
     });
   });
 
-  test('B.3 a repeat stores no second job and returns the same answer', async () => {
+  test('a repeat stores no second job and returns the same answer', async () => {
     const job = newJob({ queue: 'repeat', delay_ms: 60_000 });
     const first = await enqueue(db.sql, { job, actor: 'shop' });
     const again = await enqueue(db.sql, { job, actor: 'shop' });

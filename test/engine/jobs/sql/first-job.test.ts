@@ -19,7 +19,7 @@ describe('leasehold.create_queues_at_commit, leasehold.create_queues_now and lea
     'set transaction isolation level repeatable read',
   ])('after "%s"', (first) => {
     test.each(['no key', 'ordering_key', 'dedup_key'])(
-      'K.1 producers that add the first jobs of queues in opposite order do not wait for each other: %s',
+      'producers that add the first jobs of queues in opposite order do not wait for each other: %s',
       async (key) => {
         const add = (on: typeof sql, name: string) =>
           addJob(on, {

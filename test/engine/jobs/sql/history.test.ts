@@ -8,7 +8,7 @@ import { addJob, claimJob, eventTypes } from '../../../support/sql/lease-core.ts
 const db = await createTestDatabase();
 afterAll(() => db.drop());
 
-test('H.1 a job has one row per transition, and one state row until it has ended for good', async () => {
+test('a job has one row per transition, and one state row until it has ended for good', async () => {
   const lanes = async () =>
     (await db.pool.query<object>('select lane from leasehold.job_state')).rows;
   const jobId = await addJob(db.sql);

@@ -177,7 +177,7 @@ describe('a job that replaces a running one', () => {
 
   /** leasehold.has_begun and leasehold.has_progress decide this. */
   test.each(['before', 'after'])(
-    'K.7 waits for all sleeps and retries of one that finishes a step %s that',
+    'waits for all sleeps and retries of one that finishes a step %s that',
     async (when) => {
       const queue = `mailing ${when}`;
       await add(queue);

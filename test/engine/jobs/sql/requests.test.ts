@@ -47,7 +47,7 @@ describe('leasehold.begin_request and leasehold.end_request', () => {
     expect(await begin('c')).toMatchObject({ outcome: 'in_flight' });
   });
 
-  test('B.3 repeating the first call after a lost response is still new', async () => {
+  test('repeating the first call after a lost response is still new', async () => {
     const seed = uuidv7();
     const first = await begin('d', { seed });
     expect(await begin('d', { seed })).toEqual(first);

@@ -51,7 +51,7 @@ async function pages(filter: object, cursor?: string): Promise<string[][]> {
   return [page.jobs.map(({ id }) => id), ...rest];
 }
 
-test('O.2 finds a job by id, type, tag, key and payload', async () => {
+test('finds a job by id, type, tag, key and payload', async () => {
   const words = `${refund} ${refund.slice(-8).toUpperCase()} refund tenant:7 account-1 once ${ORDER} cus_4711 id:cus_4711
     customer.id:cus_4711 856 items.amount:856 sizes:42 gift:true zip:007 https://a.example/\\x`;
   for (const search of [...words.split(/\s+/), 'name:"Ada L"', 'refund 856 once']) {
@@ -59,7 +59,7 @@ test('O.2 finds a job by id, type, tag, key and payload', async () => {
   }
 });
 
-test('O.2 every word and every filter must match, and no character is a pattern', async () => {
+test('every word and every filter must match, and no character is a pattern', async () => {
   const words = String.raw`cus_47 customer name:cus_4711 % *:856 \ a..b: x")||(1==1 1e999999`;
   for (const search of [...words.split(' '), 'refund 857', '857 refund', `${refund} 857`]) {
     expect(await pages({ search }), `search for ${search}`).toEqual([[]]);
@@ -68,7 +68,7 @@ test('O.2 every word and every filter must match, and no character is a pattern'
   await expect(pages({ search: 'a b c d e f' })).rejects.toThrow(/5 words/);
 });
 
-test('O.2 a very large payload is searched at the top level and by whole paths', async () => {
+test('a very large payload is searched at the top level and by whole paths', async () => {
   const payload = { file: 'x'.repeat(140_000), user: { id: 'deep' }, kind: 'top' };
   const id = await addJob(db.sql, { payload });
   await db.pool.query(`select leasehold.cancel($1, 'test')`, [id]);
@@ -76,7 +76,7 @@ test('O.2 a very large payload is searched at the top level and by whole paths',
   expect((await pages({ search: 'deep' })).flat()).toEqual([]);
 });
 
-test('O.4 a job shows its own options and the start of its last error', async () => {
+test('a job shows its own options and the start of its last error', async () => {
   expect(await callValue(db.sql, 'get_job', { job_id: refund })).toMatchObject({
     escalate_after: 4,
     retry_budget_seconds: null,
@@ -104,7 +104,7 @@ describe('behind many newer jobs', () => {
     );
   }
 
-  test('O.2 a search through large payloads stops early, and continues by cursor', async () => {
+  test('a search through large payloads stops early, and continues by cursor', async () => {
     await addRows(3, 10_000);
     // The search waits for the table, and its time runs out meanwhile.
     const gate = await db.pool.connect();
@@ -119,7 +119,7 @@ describe('behind many newer jobs', () => {
     expect(found.flat()).toEqual([refund]);
   });
 
-  test('O.2 unfinished jobs and whole ids come on the first page, and others by cursor', async () => {
+  test('unfinished jobs and whole ids come on the first page, and others by cursor', async () => {
     await addRows(100_000, 1);
     for (const [filter, id] of [
       [{ due: 'now' }, refund],
@@ -137,7 +137,7 @@ describe('behind many newer jobs', () => {
     expect(found.flat()).toEqual([refund]);
   });
 
-  test('O.2 a backlog hides no other state, and lists each of its jobs once, newest first', async () => {
+  test('a backlog hides no other state, and lists each of its jobs once, newest first', async () => {
     await db.pool.query(
       `insert into leasehold.job_state (job_id, max_attempts, home_lane, lane, run_at, queue)
        select id, 1, 3, 3, run_at, queue from leasehold.jobs where queue = 'done' limit 5100`,

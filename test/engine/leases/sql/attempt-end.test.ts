@@ -28,7 +28,7 @@ function zeros(bytes: number): number[] {
 }
 
 describe('leasehold.complete', () => {
-  test('B.3 can be repeated only by the same worker', async () => {
+  test('can be repeated only by the same worker', async () => {
     await addJob(db.sql, { queue: 'own' });
     const job = await claimJob(db.sql, 'own');
     await callRow(db.sql, 'complete', job);

@@ -35,7 +35,7 @@ describe('leasehold.claim: which job it takes', () => {
     ['the expired job', 0, 2],
     ['a new job', 0.5, 1],
   ])(
-    'B.3 a claim id that is used again after its lease gets one new lease, however often it is repeated: on %s',
+    'a claim id that is used again after its lease gets one new lease, however often it is repeated: on %s',
     async (queue, random, attempt) => {
       await setRandom(db.pool, random);
       const crashed = await addJob(db.sql, { queue });

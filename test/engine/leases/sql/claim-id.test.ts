@@ -18,7 +18,7 @@ async function add(queue: string): Promise<void> {
   await enqueue(db.sql, { job, actor: 'test' });
 }
 
-test('B.3 S3.6 a claim id with a lease in one queue gets no job from another queue', async () => {
+test('S3.6 a claim id with a lease in one queue gets no job from another queue', async () => {
   const ask = { owner: 'w', claim_id: uuidv7() };
   await add('first');
   await add('second');

@@ -87,7 +87,7 @@ describe('low watermarks', () => {
     expect(await rowsOf(queue)).toEqual([]);
   });
 
-  test(`B.2 a claim stays fast behind ${DEAD} dead entries that a long query keeps; without watermarks it reads over twenty times as many pages`, async () => {
+  test(`a claim stays fast behind ${DEAD} dead entries that a long query keeps; without watermarks it reads over twenty times as many pages`, async () => {
     const client = await db.pool.connect();
     await fillQueue(db.pool, 'clean', 1_000);
     await pagesOf(client, 'clean'); // the first calls of a session read catalogs

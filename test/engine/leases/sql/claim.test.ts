@@ -168,7 +168,7 @@ describe('leasehold.claim', () => {
     }
   });
 
-  test('B.3 a repeated claim id returns the same lease, without a second attempt', async () => {
+  test('a repeated claim id returns the same lease, without a second attempt', async () => {
     const jobId = await addJob(db.sql, { queue: 'lost-answer' });
     await addJob(db.sql, { queue: 'lost-answer' });
     const ask = { queue: 'lost-answer', owner: 'w', claim_id: uuidv7() };

@@ -26,7 +26,7 @@ async function addAndClaim(queue: string, options: Partial<NewJob> = {}) {
 }
 
 describe('leasehold.complete_batch', () => {
-  test('H.3 fifty jobs keep their order, and each gets its own result and history', async () => {
+  test('fifty jobs keep their order, and each gets its own result and history', async () => {
     const queue = 'fifty';
     // The order of the ids is not the order of the batch.
     const jobs = Array.from({ length: 50 }, () => newJob({ queue })).toReversed();
@@ -52,7 +52,7 @@ describe('leasehold.complete_batch', () => {
     }
   });
 
-  test('H.3 each job has its own outcome, and a repeat returns the same', async () => {
+  test('each job has its own outcome, and a repeat returns the same', async () => {
     const expired = await addAndClaim('expired');
     await expireLease(db.pool, expired.job_id);
     const plain = await addAndClaim('plain');

@@ -110,7 +110,7 @@ const WRITERS: Record<string, () => Promise<() => Promise<unknown>>> = {
 };
 
 test.each(Object.entries(WRITERS))(
-  'B.2 %s sets no due time from before its transaction id',
+  '%s sets no due time from before its transaction id',
   async (_, prepare) => {
     const write = await prepare();
     await pool.query('delete from test_clock.writes');

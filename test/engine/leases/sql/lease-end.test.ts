@@ -87,7 +87,7 @@ describe('leasehold.heartbeat', () => {
     });
   });
 
-  test('B.3 a repeat returns the same end of the lease, and stores no second event', async () => {
+  test('a repeat returns the same end of the lease, and stores no second event', async () => {
     const jobId = await addJob(db.sql, { queue: 'beat-repeat' });
     const job = await claimJob(db.sql, 'beat-repeat');
     const first = await callRow(db.sql, 'heartbeat', { ...job, step: 1, progress: 'half' });
@@ -143,7 +143,7 @@ describe('leasehold.complete', () => {
     expect(await eventTypes(db.pool, jobId)).toEqual(['created', 'claimed', 'completed']);
   });
 
-  test('B.3 a repeat returns succeeded again and writes nothing', async () => {
+  test('a repeat returns succeeded again and writes nothing', async () => {
     const jobId = await addJob(db.sql, { queue: 'done-again' });
     const job = await claimJob(db.sql, 'done-again');
     const first = await callRow(db.sql, 'complete', { ...job, result: 1 });
@@ -224,7 +224,7 @@ describe('leasehold.fail', () => {
   });
 
   test.each([true, false])(
-    'B.3 a repeat (retryable: %s) returns the first answer again',
+    'a repeat (retryable: %s) returns the first answer again',
     async (retryable) => {
       const queue = `fail-again-${retryable}`;
       const jobId = await addJob(db.sql, { queue });

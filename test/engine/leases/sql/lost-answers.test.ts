@@ -38,7 +38,7 @@ const FAULTS: readonly Fault[] = [
   { kind: 'status', status: 500 },
 ];
 
-describe.each(FAULTS)('B.3 a repeat after a lost answer ($kind)', (fault) => {
+describe.each(FAULTS)('a repeat after a lost answer ($kind)', (fault) => {
   const queue = `lost ${fault.kind}`;
   const loseAnswerOf = async (routine: string): Promise<void> => {
     const { fired } = http.endpoint.faults.next(fault, {
@@ -137,7 +137,7 @@ describe.each(FAULTS)('B.3 a repeat after a lost answer ($kind)', (fault) => {
   );
 });
 
-describe('B.3 a repeat that runs at the same time as its first call', () => {
+describe('a repeat that runs at the same time as its first call', () => {
   test('two claims with the same claim id get one lease', async () => {
     await addJob(db.sql, { queue: 'overtaken' });
     await addJob(db.sql, { queue: 'overtaken' });

@@ -74,7 +74,7 @@ describe.each([
       await db.pool.query(`select leasehold.configure_queue($1, '{"concurrency": 50}')`, [queue]);
     },
   ],
-])('W.6: recovered jobs %s', (_, prepare) => {
+])('recovered jobs %s', (_, prepare) => {
   async function queueWith(jobs: readonly Job[], fresh = 0): Promise<string> {
     const queue = await crash(jobs);
     await prepare(queue);
@@ -99,7 +99,7 @@ describe.each([
   });
 });
 
-describe('W.6: recovered jobs', () => {
+describe('recovered jobs', () => {
   test.each([1, 10])('a claim of %i does not lock those that it cannot take', async (limit) => {
     const queue = await crash([LAST, LAST]);
     const open = await db.pool.connect();

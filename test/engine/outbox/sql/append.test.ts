@@ -150,7 +150,7 @@ describe('versions of an aggregate', () => {
 });
 
 describe('an event that is appended twice', () => {
-  test('B.3 is stored once and takes one version', async () => {
+  test('is stored once and takes one version', async () => {
     const event = newEvent({ aggregateId: 'again', payload: { b: 1, a: [null, 'x'] } });
     const first = await append(db.sql, event);
     const second = await append(db.sql, event);
@@ -194,7 +194,7 @@ describe('an event that is appended twice', () => {
     expect(await versionsOf('right')).toEqual([]);
   });
 
-  test('B.3 is stored once when the producer repeats it after a lost answer', async () => {
+  test('is stored once when the producer repeats it after a lost answer', async () => {
     const http = await createHttpSql(db);
     try {
       http.endpoint.faults.next({ kind: 'drop_after_commit' }, { match: /append_event/ });

@@ -161,7 +161,7 @@ describe('leasehold.claim_events and leasehold.shard_has_due', () => {
 });
 
 describe('a call that is repeated after a lost answer', () => {
-  test('B.3 claim: returns the same lease and the same events', async () => {
+  test('claim: returns the same lease and the same events', async () => {
     await appendRounds(db.sql, ['1', '2', '3', '4'], 2);
     http.endpoint.faults.next({ kind: 'drop_after_commit' }, { match: /claim_events/ });
     const batch = await claimed(http.sql);
@@ -172,7 +172,7 @@ describe('a call that is repeated after a lost answer', () => {
     expect(rows).toEqual([{ leases: 1, token: batch.lease.fencing_token }]);
   });
 
-  test.each([true, false])('B.3 acknowledgement: changes nothing more (more: %s)', async (more) => {
+  test.each([true, false])('acknowledgement: changes nothing more (more: %s)', async (more) => {
     await append(db.sql, { aggregateId: '1' });
     await append(db.sql, { aggregateId: '1' });
     const batch = await claimed(db.sql);
@@ -201,7 +201,7 @@ describe('a call that is repeated after a lost answer', () => {
     expect(await pendingCount(db.pool)).toBe(1);
   });
 
-  test('B.3 failure of a held event: counts once', async () => {
+  test('failure of a held event: counts once', async () => {
     await append(db.sql);
     const failure = (batch: ClaimedEvents): PublishResult[] =>
       batch.events.map(({ id, attempt }) => ({

@@ -50,7 +50,7 @@ const WAITS = Object.entries<(lease: Lease) => Promise<unknown>>({
   'wait for a person': (lease) => lab.ask(lease),
 });
 
-test.each(WAITS)('K.5 ten jobs that %s do not stop their tenant', async (_, wait) => {
+test.each(WAITS)('ten jobs that %s do not stop their tenant', async (_, wait) => {
   await lab.configure({ key_concurrency: 10 });
   await addMany(15);
   for (const lease of await claimAll()) await wait(lease);
@@ -64,7 +64,7 @@ test.each(WAITS)('K.5 ten jobs that %s do not stop their tenant', async (_, wait
   expect(await claimAll()).toHaveLength(10);
 });
 
-test('K.5 a delayed job holds no place, and starts on time without another call', async () => {
+test('a delayed job holds no place, and starts on time without another call', async () => {
   const delayed = await add({ delay_ms: HOUR });
   await complete(await lab.start(ACME));
   expect(await claimAll()).toEqual([]);
@@ -72,7 +72,7 @@ test('K.5 a delayed job holds no place, and starts on time without another call'
   expect(await claimAll()).toMatchObject([{ job_id: delayed }]);
 });
 
-test('K.5 a job that backs off after its second crash holds no place', async () => {
+test('a job that backs off after its second crash holds no place', async () => {
   await lab.start(ACME);
   const next = await add();
   await advanceClock(pool, '31 s');
@@ -81,7 +81,7 @@ test('K.5 a job that backs off after its second crash holds no place', async () 
   expect(await claimAll()).toMatchObject([{ job_id: next }]);
 });
 
-test('K.5 when many jobs of a tenant fall due together, another waits only for its places', async () => {
+test('when many jobs of a tenant fall due together, another waits only for its places', async () => {
   await lab.configure({ key_concurrency: 3 });
   await addMany(300, { delay_ms: HOUR });
   await advanceClock(pool, '61 min');
@@ -96,7 +96,7 @@ test('K.5 when many jobs of a tenant fall due together, another waits only for i
 });
 
 test.each([true, false])(
-  'K.5 a signal wakes a job that has no place (autocommit: %s)',
+  'a signal wakes a job that has no place (autocommit: %s)',
   async (autocommit) => {
     const waiting = await lab.start(ACME);
     await lab.waitFor(waiting, { forever: true });
@@ -108,7 +108,7 @@ test.each([true, false])(
   },
 );
 
-test('K.5 a woken job waits for a place', async () => {
+test('a woken job waits for a place', async () => {
   const waiting = await lab.start(ACME);
   await lab.waitFor(waiting, { forever: true });
   const running = await lab.start(ACME);
@@ -118,7 +118,7 @@ test('K.5 a woken job waits for a place', async () => {
   expect(await claimAll()).toMatchObject([{ job_id: waiting.job_id }]);
 });
 
-test('K.5 a job spawns a child for its own tenant, whose end wakes it without a place', async () => {
+test('a job spawns a child for its own tenant, whose end wakes it without a place', async () => {
   const parent = await lab.start(ACME);
   await add({ delay_ms: HOUR });
   await lab.spawn(parent, [ACME]);
@@ -128,7 +128,7 @@ test('K.5 a job spawns a child for its own tenant, whose end wakes it without a 
   expect(await claimAll()).toMatchObject([{ job_id: parent.job_id }]);
 });
 
-test('K.5 an edit of the due time moves the place', async () => {
+test('an edit of the due time moves the place', async () => {
   const [first, second] = [await add(), await add()];
   await edit(first, '2 hours');
   expect(await lab.value(`leasehold.has_due($1)`, lab.queue)).toBe(true);
@@ -137,7 +137,7 @@ test('K.5 an edit of the due time moves the place', async () => {
   expect(await claimAll()).toMatchObject([{ job_id: first }]);
 });
 
-test('K.5 a job that waits for the one that it replaces holds up no other', async () => {
+test('a job that waits for the one that it replaces holds up no other', async () => {
   const replacing = { ...ACME, dedup_key: 'report', on_duplicate: 'replace' } as const;
   await sleep(await lab.start(replacing));
   await add(replacing);
@@ -145,7 +145,7 @@ test('K.5 a job that waits for the one that it replaces holds up no other', asyn
   expect(await claimAll()).toMatchObject([{ job_id: other }]);
 });
 
-test('K.5 a debounced job whose longest wait is over keeps its turn in its tenant', async () => {
+test('a debounced job whose longest wait is over keeps its turn in its tenant', async () => {
   const debounced = { debounce_key: 'k', debounce_seconds: 1, max_wait_seconds: 2 };
   const running = await lab.start(ACME);
   await add(debounced);
@@ -156,7 +156,7 @@ test('K.5 a debounced job whose longest wait is over keeps its turn in its tenan
   expect(await claimAll()).toMatchObject([{ job_id: last }]);
 });
 
-test('K.5 the rate limit of a tenant does not delay a job that resumes', async () => {
+test('the rate limit of a tenant does not delay a job that resumes', async () => {
   await lab.configure({ key_rate_limit_jobs: 1, key_rate_limit_per_ms: 2 * HOUR });
   const waiting = await lab.start(ACME);
   await lab.waitFor(waiting, { forever: true });
@@ -165,7 +165,7 @@ test('K.5 the rate limit of a tenant does not delay a job that resumes', async (
   expect(await claimAll()).toMatchObject([{ job_id: waiting.job_id }]);
 });
 
-test('K.5 a job that an open transaction has locked holds up no other, and gets its turn later', async () => {
+test('a job that an open transaction has locked holds up no other, and gets its turn later', async () => {
   const running = await lab.start(ACME);
   const [locked, next] = [await add({ dedup_key: 'k' }), await add()];
   await lab.inTransaction(async (open) => {
@@ -179,7 +179,7 @@ test('K.5 a job that an open transaction has locked holds up no other, and gets 
   expect(await claimAll()).toMatchObject([{ job_id: locked }]);
 });
 
-test('K.5 a place that an open transaction has locked is taken back after it', async () => {
+test('a place that an open transaction has locked is taken back after it', async () => {
   await add({ dedup_key: 'k', delay_ms: HOUR });
   const next = await lab.inTransaction(async (open) => {
     await lockByDuplicate(open);
@@ -189,7 +189,7 @@ test('K.5 a place that an open transaction has locked is taken back after it', a
   expect(await claimAll()).toMatchObject([{ job_id: next }]);
 });
 
-test('K.5 in strict order a sleeping job holds up its key, until the queue becomes fair', async () => {
+test('in strict order a sleeping job holds up its key, until the queue becomes fair', async () => {
   await lab.configure({ key_mode: 'ordered' });
   await sleep(await lab.start(ACME));
   const next = await add();
@@ -199,7 +199,7 @@ test('K.5 in strict order a sleeping job holds up its key, until the queue becom
   expect(await claimAll()).toMatchObject([{ job_id: next }]);
 });
 
-test('K.5 a sleeping job without a place shows as sleeping, and its history does not grow', async () => {
+test('a sleeping job without a place shows as sleeping, and its history does not grow', async () => {
   const sleeping = await lab.start(ACME);
   await sleep(sleeping);
   const history = await eventTypes(pool, sleeping.job_id);

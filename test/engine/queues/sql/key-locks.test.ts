@@ -28,7 +28,7 @@ async function dispatch(): Promise<void> {
 
 describe('leasehold.check_key_at_commit, leasehold.check_keys and leasehold.check_keys_now', () => {
   test.each(['select', 'set constraints all immediate'])(
-    'K.1 producers that add two keys in opposite order do not wait for each other, after "%s"',
+    'producers that add two keys in opposite order do not wait for each other, after "%s"',
     async (first) => {
       await lab.configure({});
       const ids = await lab.inTransaction(async (one) => {
@@ -82,7 +82,7 @@ describe('leasehold.check_key_at_commit, leasehold.check_keys and leasehold.chec
 
   describe.each(Object.entries(KEYS))('while a producer has added a job with its %s', (_, keys) => {
     test.each(Object.entries(ENDS))(
-      'K.1 a running job %s at once, and the new job starts after the commit',
+      'a running job %s at once, and the new job starts after the commit',
       async (__, end) => {
         await lab.configure({ max_attempts: 1, key_after_death: 'continue' });
         await add(sql, keys);
@@ -101,7 +101,7 @@ describe('leasehold.check_key_at_commit, leasehold.check_keys and leasehold.chec
     );
   });
 
-  test('K.1 a job that a savepoint has taken back does not hold up its key', async () => {
+  test('a job that a savepoint has taken back does not hold up its key', async () => {
     const kept = await lab.inTransaction(async (producer) => {
       await producer.query('savepoint first', []);
       await add(producer, { ordering_key: 'a' });
@@ -113,7 +113,7 @@ describe('leasehold.check_key_at_commit, leasehold.check_keys and leasehold.chec
   });
 
   test.each(['repeatable read', 'serializable'])(
-    'K.1 at %s, a producer and a handler leave the key to the dispatcher',
+    'at %s, a producer and a handler leave the key to the dispatcher',
     async (level) => {
       const atLevel = <Result>(unseen: () => Promise<unknown>, run: (on: Sql) => Promise<Result>) =>
         lab.inTransaction(async (on) => {
@@ -138,7 +138,7 @@ describe('leasehold.check_key_at_commit, leasehold.check_keys and leasehold.chec
     },
   );
 
-  test('K.1 a report does not wait for the row of the next job, and the dispatcher releases that later', async () => {
+  test('a report does not wait for the row of the next job, and the dispatcher releases that later', async () => {
     const head = await lab.start({ ordering_key: 'a' });
     const next = await add(sql, { ordering_key: 'a', dedup_key: 'd' });
     await lab.inTransaction(async (producer) => {
@@ -152,7 +152,7 @@ describe('leasehold.check_key_at_commit, leasehold.check_keys and leasehold.chec
     expect(await nextId()).toBe(next);
   });
 
-  test('K.1 leasehold.lock_ordering_key: a commit gives up on a key that stays locked', async () => {
+  test('leasehold.lock_ordering_key: a commit gives up on a key that stays locked', async () => {
     await lab.configure({});
     const waiting = await lab.inTransaction(async (holder) => {
       await add(holder, { ordering_key: 'a' });
@@ -183,7 +183,7 @@ describe('leasehold.check_deferred_tenants and leasehold.claims_check_tenants', 
     });
   const addOne = (more?: Partial<NewJob>) => add(sql, { ordering_key: 'a', ...more });
 
-  test('K.1 producers do not wait for a locked tenant; a claim does, and fills its places', async () => {
+  test('producers do not wait for a locked tenant; a claim does, and fills its places', async () => {
     const { urgent, claiming } = await whileLocked(async () => {
       const id = await addOne({ priority: 'urgent' });
       await addOne();
@@ -198,7 +198,7 @@ describe('leasehold.check_deferred_tenants and leasehold.claims_check_tenants', 
     expect(await lab.value('select count(*)::int from leasehold.keys_to_check')).toBe(0);
   });
 
-  test('K.1 a claim gets the job to which another claim is just giving a place', async () => {
+  test('a claim gets the job to which another claim is just giving a place', async () => {
     await whileLocked(() => Promise.all([addOne(), addOne()]));
     const { second } = await lab.inTransaction(async (first) => {
       await tryClaim(first, { queue: lab.queue, owner: 'w', claim_id: uuidv7() });
@@ -209,13 +209,13 @@ describe('leasehold.check_deferred_tenants and leasehold.claims_check_tenants', 
     expect(await second).toBeDefined();
   });
 
-  test('K.1 without a claim, the dispatcher checks the tenant', async () => {
+  test('without a claim, the dispatcher checks the tenant', async () => {
     await whileLocked(addOne);
     await dispatch();
     expect(await callValue(sql, 'has_due', { queue: lab.queue })).toBe(true);
   });
 
-  test('K.1 a tenant that stays locked delays only one claim', async () => {
+  test('a tenant that stays locked delays only one claim', async () => {
     const waiting = await whileLocked(async () => {
       const id = await addOne();
       await setKeyWait('1ms');
@@ -228,7 +228,7 @@ describe('leasehold.check_deferred_tenants and leasehold.claims_check_tenants', 
     expect(await nextId()).toBe(waiting);
   });
 
-  test('K.1 in a queue with a limit, the producer checks its tenant itself', async () => {
+  test('in a queue with a limit, the producer checks its tenant itself', async () => {
     await lab.configure({ concurrency: 5 });
     const { adding } = await whileLocked(async () => {
       const started = addOne();
@@ -272,7 +272,7 @@ describe('leasehold.lock_keys and leasehold.job_of_dedup_key', () => {
   };
 
   test.each(['read committed', 'repeatable read'])(
-    'N.11 at %s, 350 calls with keys keep at most 16 subtransactions',
+    'at %s, 350 calls with keys keep at most 16 subtransactions',
     async (level) => {
       const keys = Array.from({ length: 70 }, (_, i) => `k${i}`);
       for (const dedup_key of keys) await add(sql, { dedup_key });

@@ -158,7 +158,7 @@ describe('taking a batch', () => {
     }
   });
 
-  test('B.3 returns the same leases for a repeated claim id', async () => {
+  test('returns the same leases for a repeated claim id', async () => {
     await addJobs('again', 5);
     const ask = { queue: 'again', owner: 'w', claim_id: uuidv7(), limit: 3 };
     const first = await claimJobs(db.sql, ask);

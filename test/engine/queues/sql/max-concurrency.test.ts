@@ -23,7 +23,7 @@ async function claim(queue: string, more: Partial<Args<'claim'>> = {}): Promise<
   return (await callSql(sql, 'claim', args)).length;
 }
 
-describe('M.4 leasehold.claim with leasehold.slots_left', () => {
+describe('leasehold.claim with leasehold.slots_left', () => {
   test('queues share the slots, and an expired lease takes none', async () => {
     const { job_id: jobId } = await claimJob(sql, 'b');
     expect([await claim('a', { limit: 3, lease_seconds: 600 }), await claim('a')]).toEqual([1, 0]);

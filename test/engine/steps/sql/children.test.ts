@@ -12,7 +12,7 @@ const { db } = lab;
 const outcomes = ({ result }: { result: string | null }): unknown => JSON.parse(result ?? 'null');
 
 describe('leasehold.spawn', () => {
-  test('D.6 a repeat gets the children of the first call', async () => {
+  test('a repeat gets the children of the first call', async () => {
     const job = await lab.start();
     const first = await lab.spawn(job, [{}, {}]);
     expect(await lab.spawn(job, [{}])).toEqual({ ...first, outcome: 'exists' });
@@ -28,15 +28,12 @@ describe('leasehold.spawn', () => {
     [{ ordering_key: 'mine' }, /jobs\[1\].ordering_key: the parent or an ancestor has this key/],
     [{ dedup_key: 'k', on_duplicate: 'replace' }, /on_duplicate:/],
     [{ priority: 'soon' }, /priority:/],
-  ])(
-    'D.6 with the invalid child %j, there is neither a step nor a child',
-    async (child, problem) => {
-      const job = await lab.start({ ordering_key: 'mine' });
-      const before = await lab.snapshot(job);
-      await expect(lab.spawn(job, [{}, child])).rejects.toThrow(problem);
-      expect(await lab.snapshot(job)).toEqual(before);
-    },
-  );
+  ])('with the invalid child %j, there is neither a step nor a child', async (child, problem) => {
+    const job = await lab.start({ ordering_key: 'mine' });
+    const before = await lab.snapshot(job);
+    await expect(lab.spawn(job, [{}, child])).rejects.toThrow(problem);
+    expect(await lab.snapshot(job)).toEqual(before);
+  });
 
   test('a join of no children is over at once', async () => {
     const job = await lab.start();
@@ -73,7 +70,7 @@ describe('leasehold.end_links, leasehold.join_state and leasehold.wake_parents',
   };
 
   test.each(Object.entries(ENDS))(
-    'D.7 the parent continues when its last child %s',
+    'the parent continues when its last child %s',
     async (how, end) => {
       const parent = await lab.start();
       await lab.spawn(parent, [
@@ -121,7 +118,7 @@ describe('leasehold.end_links, leasehold.join_state and leasehold.wake_parents',
     expect(await lab.wakes()).toBe(true);
   });
 
-  test('D.11 a child that is retried before the join is decided is open again', async () => {
+  test('a child that is retried before the join is decided is open again', async () => {
     const [parent, first, second] = await lab.family();
     await lab.kill(first);
     await callRow(db.sql, 'complete', second);
@@ -140,7 +137,7 @@ describe('leasehold.link_children and leasehold.failed_child', () => {
     return outcomes(await lab.join(await lab.claim()));
   };
 
-  test('K.8 several parents wait for one duplicate', async () => {
+  test('several parents wait for one duplicate', async () => {
     const other = await lab.start({ dedup_key: 'k' });
     for (const parent of [await lab.start(), await lab.start()]) {
       await lab.spawn(parent, [{ dedup_key: 'k' }]);
@@ -155,7 +152,7 @@ describe('leasehold.link_children and leasehold.failed_child', () => {
   test.each([
     ['succeeded', (job: Job) => complete(job), { result: 7 }],
     ['dead', (job: Job) => lab.kill(job), { error: { code: 'broken' } }],
-  ])('K.8 a join gets the outcome of a duplicate that is %s already', async (state, end, more) => {
+  ])('a join gets the outcome of a duplicate that is %s already', async (state, end, more) => {
     const key = { type: 'child', unique_key: 'k' };
     await end(await lab.start(key));
     const parent = await lab.start();
@@ -164,7 +161,7 @@ describe('leasehold.link_children and leasehold.failed_child', () => {
   });
 
   test.each(['spawn', 'end'])(
-    'K.8 a duplicate ends during the spawn, and the %s commits last',
+    'a duplicate ends during the spawn, and the %s commits last',
     async (last) => {
       const key = { type: 'child', unique_key: 'k' };
       const [other, parent] = [await lab.start(key), await lab.start()];
@@ -178,23 +175,20 @@ describe('leasehold.link_children and leasehold.failed_child', () => {
     },
   );
 
-  test.each(['an own child', 'a duplicate'])(
-    'K.8 a join follows %s that is replaced',
-    async (kind) => {
-      const parent = await lab.start();
-      const child = { queue: lab.queue, type: 'child', dedup_key: 'k' };
-      if (kind === 'a duplicate') await addJob(db.sql, child);
-      const [id] = outcomes(await lab.spawn(parent, [child])) as string[];
-      await lab.join(parent);
-      await addJob(db.sql, { ...child, on_duplicate: 'replace' });
-      await addJob(db.sql, { ...child, on_duplicate: 'replace' });
-      await lab.wakes();
-      await complete(await lab.claim());
-      expect(await joinAgain()).toMatchObject([{ id, state: 'succeeded', result: 7 }]);
-    },
-  );
+  test.each(['an own child', 'a duplicate'])('a join follows %s that is replaced', async (kind) => {
+    const parent = await lab.start();
+    const child = { queue: lab.queue, type: 'child', dedup_key: 'k' };
+    if (kind === 'a duplicate') await addJob(db.sql, child);
+    const [id] = outcomes(await lab.spawn(parent, [child])) as string[];
+    await lab.join(parent);
+    await addJob(db.sql, { ...child, on_duplicate: 'replace' });
+    await addJob(db.sql, { ...child, on_duplicate: 'replace' });
+    await lab.wakes();
+    await complete(await lab.claim());
+    expect(await joinAgain()).toMatchObject([{ id, state: 'succeeded', result: 7 }]);
+  });
 
-  test('K.8 a join fails for a duplicate that is the job itself, or its replacement', async () => {
+  test('a join fails for a duplicate that is the job itself, or its replacement', async () => {
     for (const dedup_key of ['kept', 'replaced']) {
       const job = await lab.start({ dedup_key });
       if (dedup_key === 'replaced')
@@ -204,7 +198,7 @@ describe('leasehold.link_children and leasehold.failed_child', () => {
     }
   });
 
-  test('K.8 a join fails for a duplicate that is an ancestor, whose own join goes on', async () => {
+  test('a join fails for a duplicate that is an ancestor, whose own join goes on', async () => {
     const root = await lab.start({ dedup_key: 'k' });
     await lab.spawn(root, [{}]);
     await lab.spawn(await lab.claim(), [{}]);
@@ -215,7 +209,7 @@ describe('leasehold.link_children and leasehold.failed_child', () => {
     expect((await lab.join(root)).outcome).toBe('suspended');
   });
 
-  test('K.8 two jobs that spawn each other at the same time neither deadlock nor hang', async () => {
+  test('two jobs that spawn each other at the same time neither deadlock nor hang', async () => {
     const [a, b] = [await lab.start({ dedup_key: 'a' }), await lab.start({ dedup_key: 'b' })];
     await lab.overlap(
       (sql) => lab.spawn(a, [{ dedup_key: 'b' }], sql),

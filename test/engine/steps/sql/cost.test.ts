@@ -12,7 +12,7 @@ const { db } = lab;
 
 const TABLES = ['steps', 'signals', 'children', 'parents_to_wake', 'keyed_events'];
 
-test('D.10 a plain job touches none of the tables of steps', async () => {
+test('a plain job touches none of the tables of steps', async () => {
   const { queue } = lab;
   await lab.configure({ backoff_initial_ms: 0 });
   const locked = await lab.inTransaction(async (sql) => {
@@ -60,7 +60,7 @@ test('no call reads the steps, signals or children of other jobs, even with plan
   expect(rowsRead).toBeLessThan(1000);
 });
 
-test('R.6 events read only their own topic, even with plans from a small database', async () => {
+test('events read only their own topic, even with plans from a small database', async () => {
   await db.pool.query('vacuum analyze');
   const tables = [...TABLES, 'job_tags', 'job_state', 'jobs'];
   const events = 100;

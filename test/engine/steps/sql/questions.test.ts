@@ -14,7 +14,7 @@ async function askAndClaim({ forever = false } = {}) {
 }
 
 describe('a question', () => {
-  test('D.15 no worker gets a question, whatever its person does', async () => {
+  test('no worker gets a question, whatever its person does', async () => {
     const { question } = await askAndClaim({ forever: true });
     await expect(callRow(db.sql, 'send_back', { ...question, note: 'You.' })).rejects.toThrow(
       /a question cannot go to a worker/,
@@ -78,17 +78,14 @@ describe('leasehold.withdraw_question and leasehold.drop_children', () => {
       },
     };
 
-  test.each(Object.entries(ENDS))(
-    'D.15 a question is withdrawn when its job %s',
-    async (_, end) => {
-      const { parent, question } = await askAndClaim();
-      await callRow(db.sql, 'release', question);
-      await end(parent);
-      expect(await lab.stateOf(question)).toBe('cancelled');
-    },
-  );
+  test.each(Object.entries(ENDS))('a question is withdrawn when its job %s', async (_, end) => {
+    const { parent, question } = await askAndClaim();
+    await callRow(db.sql, 'release', question);
+    await end(parent);
+    expect(await lab.stateOf(question)).toBe('cancelled');
+  });
 
-  test('D.15 the person who has a withdrawn question learns of it', async () => {
+  test('the person who has a withdrawn question learns of it', async () => {
     const { parent, question } = await askAndClaim();
     await callValue(db.sql, 'cancel', { job_id: parent.job_id, actor: 'tom' });
     expect(await callRow(db.sql, 'heartbeat', { ...question, step: 1 })).toMatchObject({

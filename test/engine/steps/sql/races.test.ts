@@ -11,14 +11,14 @@ import { createStepLab } from '../../../support/sql/step-lab.ts';
 const lab = await createStepLab();
 const { db } = lab;
 
-test('D.1 of two results for one step, both callers get the first', async () => {
+test('of two results for one step, both callers get the first', async () => {
   const job = await lab.start();
   const save = (result: string) => (sql: Sql) =>
     callStep(sql, job, 'save_step', 'a', 'done', result);
   expect(await lab.overlap(save('1'), save('2'))).toMatchObject({ outcome: 'exists', result: '1' });
 });
 
-test('D.2 a lease that ends while its call waits for the job starts no child', async () => {
+test('a lease that ends while its call waits for the job starts no child', async () => {
   const job = await lab.start();
   const answer = await lab.overlap(
     (sql) => lab.signal(job, { sql }),
@@ -28,7 +28,7 @@ test('D.2 a lease that ends while its call waits for the job starts no child', a
   expect(answer.outcome).toBe('lease_lost');
 });
 
-test('D.3 a signal during the commit of the wait wakes the job', async () => {
+test('a signal during the commit of the wait wakes the job', async () => {
   const job = await lab.start();
   await lab.overlap(
     (sql) => lab.waitFor(job, { sql }),
@@ -37,7 +37,7 @@ test('D.3 a signal during the commit of the wait wakes the job', async () => {
   expect((await lab.waitFor(await lab.claim())).result).toContain('go');
 });
 
-test('D.3 a wait during the commit of the signal gets the signal', async () => {
+test('a wait during the commit of the signal gets the signal', async () => {
   const job = await lab.start();
   const answer = await lab.overlap(
     (sql) => lab.signal(job, { sql }),
@@ -46,7 +46,7 @@ test('D.3 a wait during the commit of the signal gets the signal', async () => {
   expect(answer.result).toContain('go');
 });
 
-test('D.3 a signal by key waits for the transaction that adds its job', async () => {
+test('a signal by key waits for the transaction that adds its job', async () => {
   const key = { queue: lab.queue, dedup_key: 'order' };
   const answer = await lab.overlap(
     (sql) => addJob(sql, key),
@@ -56,7 +56,7 @@ test('D.3 a signal by key waits for the transaction that adds its job', async ()
 });
 
 test.each(['signal', 'timeout'])(
-  'D.4 the %s comes first, and wins in later attempts too',
+  'the %s comes first, and wins in later attempts too',
   async (winner) => {
     const first = await lab.start();
     await lab.waitFor(first);
@@ -79,7 +79,7 @@ test.each(['signal', 'timeout'])(
   },
 );
 
-test('D.6 a spawn that is repeated during its commit adds its child once', async () => {
+test('a spawn that is repeated during its commit adds its child once', async () => {
   const job = await lab.start();
   const spawn = (sql: Sql) => lab.spawn(job, [{}], sql);
   await lab.overlap(spawn, spawn);
@@ -87,7 +87,7 @@ test('D.6 a spawn that is repeated during its commit adds its child once', async
   expect(await lab.wakes()).toBe(false);
 });
 
-test('D.7 the parent wakes when its last two children end at the same time', async () => {
+test('the parent wakes when its last two children end at the same time', async () => {
   const [parent, first, second] = await lab.family();
   await lab.join(parent);
   await lab.overlap(
@@ -99,7 +99,7 @@ test('D.7 the parent wakes when its last two children end at the same time', asy
 });
 
 test.each(['join', 'child'])(
-  'D.7 the parent wakes when its join overlaps the last child, and the %s commits last',
+  'the parent wakes when its join overlaps the last child, and the %s commits last',
   async (last) => {
     const [parent, first, second] = await lab.family();
     await callRow(db.sql, 'complete', first);
@@ -111,7 +111,7 @@ test.each(['join', 'child'])(
   },
 );
 
-test('D.7 the parent wakes when its last child ends during the wake-up for another child', async () => {
+test('the parent wakes when its last child ends during the wake-up for another child', async () => {
   const [parent, first, second] = await lab.family();
   await lab.join(parent);
   await callRow(db.sql, 'complete', first);
@@ -123,7 +123,7 @@ test('D.7 the parent wakes when its last child ends during the wake-up for anoth
   expect(await lab.wakes()).toBe(true);
 });
 
-test('D.11 signals and children reach a job while it dies, and while it is retried', async () => {
+test('signals and children reach a job while it dies, and while it is retried', async () => {
   const [parent, first, second] = await lab.family();
   const report = (child: typeof first) => async (sql: Sql) => {
     await callRow(db.sql, 'complete', child);
@@ -137,7 +137,7 @@ test('D.11 signals and children reach a job while it dies, and while it is retri
   expect((await lab.join(job)).state).toBe('done');
 });
 
-test('D.13 a step that arrives during the end of its iteration is refused', async () => {
+test('a step that arrives during the end of its iteration is refused', async () => {
   const job = await lab.start();
   await lab.overlap(
     (sql) => callStep(sql, job, 'next_iteration', 'copy', 1, '1'),
@@ -146,7 +146,7 @@ test('D.13 a step that arrives during the end of its iteration is refused', asyn
   expect(await lab.steps(job)).toEqual(['copy open']);
 });
 
-test('D.14 the rows of a step exist once, although its transaction is repeated during and after the commit', async () => {
+test('the rows of a step exist once, although its transaction is repeated during and after the commit', async () => {
   await db.pool.query('create table bookings (id int)');
   const job = await lab.start();
   const book = async (sql: Sql) => {
@@ -159,7 +159,7 @@ test('D.14 the rows of a step exist once, although its transaction is repeated d
   expect(await lab.value('select count(*)::int from bookings')).toBe(1);
 });
 
-test('D.15 a question that is locked when its job ends is withdrawn by the next claim', async () => {
+test('a question that is locked when its job ends is withdrawn by the next claim', async () => {
   const parent = await lab.start();
   await lab.ask(parent);
   const question = await lab.claimAsPerson();

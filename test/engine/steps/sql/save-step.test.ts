@@ -12,7 +12,7 @@ const { db } = lab;
 
 describe('leasehold.save_step, with leasehold.enter_step, leasehold.write_step and leasehold.to_step_result', () => {
   test.each(['done', 'failed'])(
-    'D.1 a step that is %s keeps its bytes in every attempt',
+    'a step that is %s keeps its bytes in every attempt',
     async (state) => {
       const result = '{"b": 1.0,  "a": "\\u0000", "n": 12345678901234567890}';
       const first = await lab.start();
@@ -33,7 +33,7 @@ describe('leasehold.save_step, with leasehold.enter_step, leasehold.write_step a
   );
 
   test.each(['has expired', 'was taken over', 'is from before a sleep'])(
-    'D.2 S1.4 a lease that %s records nothing and starts no child',
+    'S1.4 a lease that %s records nothing and starts no child',
     async (how) => {
       const old = await lab.start();
       if (how === 'is from before a sleep') {
@@ -55,7 +55,7 @@ describe('leasehold.save_step, with leasehold.enter_step, leasehold.write_step a
     },
   );
 
-  test('D.13 B.3 calls that come again or late change nothing', async () => {
+  test('calls that come again or late change nothing', async () => {
     const job = await lab.start();
     const calls = [
       () => lab.save(job, 'a', 'begun'),
@@ -111,7 +111,7 @@ describe('leasehold.save_step, with leasehold.enter_step, leasehold.write_step a
     expect((await lab.save(job, 'more')).outcome).toBe('saved');
   });
 
-  test('R.8 a result has at most 4 MiB, all results 32 MiB, and a name 500 characters', async () => {
+  test('a result has at most 4 MiB, all results 32 MiB, and a name 500 characters', async () => {
     const job = await lab.start();
     const large = JSON.stringify('x'.repeat(2 ** 22 - 2));
     await expect(lab.save(job, 'a', 'done', `${large} `)).rejects.toThrow(/result: give at most/);
@@ -123,7 +123,7 @@ describe('leasehold.save_step, with leasehold.enter_step, leasehold.write_step a
   });
 });
 
-test('R.8 leasehold.get_job does not read the results that it leaves out', async () => {
+test('leasehold.get_job does not read the results that it leaves out', async () => {
   const { job_id, owner, fencing_token } = await lab.start();
   await db.pool.query(
     `select leasehold.save_step($1, $2, $3, n::text, 'done', (select to_json(string_agg(md5(i::text), ''))::text from generate_series(1, 31000) i))
@@ -194,7 +194,7 @@ describe('the steps of a job that a person retries', () => {
     ['b', [], ['a done', 'charge begun']],
     ['b', ['caught', 'charge'], ['a done', 'caught failed', 'charge begun']],
   ])(
-    'T.2 a retry from the step %s keeps the errors of %j, and each step that may have happened',
+    'a retry from the step %s keeps the errors of %j, and each step that may have happened',
     async (from, names, left) => {
       const job = await lab.start();
       await lab.save(job, 'a');

@@ -55,13 +55,13 @@ const CASES: Record<string, { before?: (job: Lease) => Promise<unknown>; step?: 
   'an expired lease': { before: ({ job_id }) => expireLease(db.pool, job_id) },
   'a job that has ended': { before: (job) => callRow(db.sql, 'complete', job) },
   'a cancel': { before: ({ job_id }) => callValue(db.sql, 'cancel', { job_id, actor: 'tom' }) },
-  'a replacement (K.7)': {
+  'a replacement': {
     before: () => addJob(db.sql, { queue: lab.queue, dedup_key: 'd', on_duplicate: 'replace' }),
   },
 };
 
 test.each(Object.entries(CASES))(
-  'R.9 leasehold.save_steps does the same as single calls, with %s',
+  'leasehold.save_steps does the same as single calls, with %s',
   async (_, { before, step }) => {
     const [job, other] = [await lab.start({ dedup_key: 'd' }), await lab.start()];
     await advanceClock(db.pool, '1 s');
@@ -91,7 +91,7 @@ test.each(Object.entries(CASES))(
   },
 );
 
-test('R.9 a batch skips a locked job, whose step later gets the next position', async () => {
+test('a batch skips a locked job, whose step later gets the next position', async () => {
   const [job, other] = [await lab.start(), await lab.start()];
   const steps = [toStep(job, 'b'), toStep(other, 'b')];
   expect(

@@ -17,7 +17,7 @@ const WAYS = {
     callRow(sql, 'signal_by_key', { queue: lab.queue, dedup_key: 'order', name: 'go' }),
 };
 
-describe.each(Object.entries(WAYS))('K.2 %s in an open transaction', (_name, send) => {
+describe.each(Object.entries(WAYS))('%s in an open transaction', (_name, send) => {
   const start = () => lab.start({ dedup_key: 'order' });
 
   test('delays no heartbeat, step or report, and no other signal', async () => {
@@ -74,7 +74,7 @@ describe.each(Object.entries(WAYS))('K.2 %s in an open transaction', (_name, sen
   });
 });
 
-test('K.2 a job that waits for another signal is replayed once, and goes on waiting', async () => {
+test('a job that waits for another signal is replayed once, and goes on waiting', async () => {
   const job = await lab.start();
   await lab.waitFor(job);
   await callRow(db.sql, 'signal', { job_id: job.job_id, name: 'other' });
@@ -83,7 +83,7 @@ test('K.2 a job that waits for another signal is replayed once, and goes on wait
   expect(await lab.wakes()).toBe(false);
 });
 
-test('K.2 a signal that is repeated during its transaction is stored once', async () => {
+test('a signal that is repeated during its transaction is stored once', async () => {
   const { job_id } = await lab.start();
   const signal_id = uuidv7();
   const send = (sql: Sql) => callRow(sql, 'signal', { job_id, name: 'go', signal_id });

@@ -61,7 +61,7 @@ const OPERATIONS = Object.entries<(sql: Sql, family: Family) => Promise<unknown>
 // Each operation writes an event after its first locks. While the log is locked, the first operation stops there, and the
 // second takes the locks that it can get. Then both continue.
 test.each(OPERATIONS)(
-  'D.16 %s deadlocks with no operation that starts in its middle',
+  '%s deadlocks with no operation that starts in its middle',
   async (_, first) => {
     for (const [name, second] of OPERATIONS) {
       const family = await createFamily();
@@ -86,7 +86,7 @@ test.each(OPERATIONS)(
   },
 );
 
-test('D.16 a cancelled job that waits locks its key before its row', async () => {
+test('a cancelled job that waits locks its key before its row', async () => {
   const job = await lab.start({ ordering_key: 'k' });
   await callValue(db.sql, 'cancel', { job_id: job.job_id, actor: 'tom' });
   const answer = await lab.overlap(
@@ -97,7 +97,7 @@ test('D.16 a cancelled job that waits locks its key before its row', async () =>
   expect(answer.outcome).toBe('cancelled');
 });
 
-test('D.16 a retry of a parent and its child does not deadlock with discarding that child', async () => {
+test('a retry of a parent and its child does not deadlock with discarding that child', async () => {
   const [parent, child] = await lab.family();
   await lab.kill(parent);
   await lab.kill(child);

@@ -12,7 +12,7 @@ const lab = await createStepLab();
 const { db } = lab;
 
 describe('leasehold.wait and leasehold.suspend', () => {
-  test('D.5 a waiting job has no lease, no place in a limit, and spends no attempt', async () => {
+  test('a waiting job has no lease, no place in a limit, and spends no attempt', async () => {
     await lab.configure({ concurrency: 1 });
     const job = await lab.start({ max_attempts: 1 });
     await lab.waitFor(job, { forever: true });
@@ -26,7 +26,7 @@ describe('leasehold.wait and leasehold.suspend', () => {
     expect(await lab.claim()).toMatchObject({ job_id: job.job_id, attempt: 1, fencing_token: '2' });
   });
 
-  test('K.7 a job that is replaced while it runs keeps its first wait, and ends before the new job', async () => {
+  test('a job that is replaced while it runs keeps its first wait, and ends before the new job', async () => {
     const first = await lab.start({ dedup_key: 'k' });
     const next = await addJob(db.sql, {
       queue: lab.queue,
@@ -41,7 +41,7 @@ describe('leasehold.wait and leasehold.suspend', () => {
     expect(await lab.claim()).toMatchObject({ job_id: next });
   });
 
-  test('D.5 leasehold.pause spends an attempt only without progress', async () => {
+  test('leasehold.pause spends an attempt only without progress', async () => {
     const first = await lab.start({ max_attempts: 1 });
     await lab.save(first, 'a');
     expect((await pause(db.sql, first)).outcome).toBe('pending');
@@ -52,7 +52,7 @@ describe('leasehold.wait and leasehold.suspend', () => {
   });
 
   test.each([{ rate_limit_jobs: 2 }, { key_rate_limit_jobs: 2 }])(
-    'D.5 only the first claim counts towards %j',
+    'only the first claim counts towards %j',
     async (limit) => {
       await lab.configure(limit);
       let job = await lab.start({ ordering_key: 'a' });
@@ -135,7 +135,7 @@ describe('leasehold.wait and leasehold.suspend', () => {
 });
 
 describe('signals, and leasehold.decide_wait', () => {
-  test('D.3 a signal wakes the job, also if the answers of both calls were lost', async () => {
+  test('a signal wakes the job, also if the answers of both calls were lost', async () => {
     const job = await lab.start();
     const input = {
       job_id: job.job_id,
@@ -154,7 +154,7 @@ describe('signals, and leasehold.decide_wait', () => {
     expect((await callRow(db.sql, 'signal', input)).outcome).toBe('woken');
   });
 
-  test('D.4 a signal that is sent after the timeout loses, and is kept for a later wait', async () => {
+  test('a signal that is sent after the timeout loses, and is kept for a later wait', async () => {
     const job = await lab.start();
     await lab.waitFor(job);
     await lab.passTimeout(job);
@@ -164,14 +164,14 @@ describe('signals, and leasehold.decide_wait', () => {
     expect((await lab.waitFor(resumed, { name: 'later' })).result).toContain('go');
   });
 
-  test('D.4 a signal that is sent in time wins, although the job resumes after the timeout', async () => {
+  test('a signal that is sent in time wins, although the job resumes after the timeout', async () => {
     const job = await lab.start();
     await lab.waitFor(job);
     await lab.signal(job);
     expect((await lab.waitFor(await lab.resumeAfterTimeout(job))).result).toContain('go');
   });
 
-  test('D.3 1,000 other signals do not keep out one that comes before its wait', async () => {
+  test('1,000 other signals do not keep out one that comes before its wait', async () => {
     const job = await lab.start();
     await db.pool.query(`select leasehold.signal($1, 'other') from generate_series(1, 1000)`, [
       job.job_id,
@@ -181,7 +181,7 @@ describe('signals, and leasehold.decide_wait', () => {
     expect((await lab.waitFor(job)).result).toContain('go');
   });
 
-  test('D.4 each signal is taken once, in the order of arrival', async () => {
+  test('each signal is taken once, in the order of arrival', async () => {
     const job = await lab.start();
     const ids = [uuidv7(), uuidv7()].toReversed();
     for (const id of ids) await lab.signal(job, { id });

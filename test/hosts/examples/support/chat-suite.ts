@@ -70,7 +70,7 @@ export function testChat(pairs: readonly Pair[]): void {
     });
 
     test.for(pairs)(
-      'A.2 on %s with %s, three kills and four reloads change neither the page, the saved messages nor the last prompt',
+      'on %s with %s, three kills and four reloads change neither the page, the saved messages nor the last prompt',
       { timeout: LONG_MS },
       async (pair) => {
         const stage = await deploy(installed, browser, pair);
@@ -100,7 +100,7 @@ export function testChat(pairs: readonly Pair[]): void {
     );
 
     test.for(pairs)(
-      'A.8 A.9 on %s with %s, a kill and a reload while a document streams leave the page of an undisturbed run, and the message of the plain SDK',
+      'on %s with %s, a kill and a reload while a document streams leave the page of an undisturbed run, and the message of the plain SDK',
       { timeout: LONG_MS },
       async (pair) => {
         const stage = await deploy(installed, browser, pair);
@@ -121,7 +121,7 @@ export function testChat(pairs: readonly Pair[]): void {
     );
 
     test.for(pairs)(
-      'A.1 on %s with %s, stop keeps the words so far, and regenerate replaces them',
+      'on %s with %s, stop keeps the words so far, and regenerate replaces them',
       { timeout: LONG_MS },
       async (pair) => {
         const { script, openChat } = await deploy(installed, browser, pair);

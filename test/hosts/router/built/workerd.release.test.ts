@@ -10,7 +10,7 @@ import { withRouter } from '../support/with-router.ts';
 
 const receiver = await useReceiver();
 
-withRouter('X.1 through a shard router, in workerd', () => {
+withRouter('through a shard router, in workerd', () => {
   const cleanup = new AsyncDisposableStack();
   let cluster: Cluster;
   let api: Api;
@@ -33,7 +33,7 @@ withRouter('X.1 through a shard router, in workerd', () => {
 
   serviceSuite(async () => ({ api }), receiver);
 
-  test('X.1 those jobs have run in both databases, without a fault', async () => {
+  test('those jobs have run in both databases, without a fault', async () => {
     const { faults, reports } = await checkDatabases([cluster.home, cluster.second]);
     expect(faults).toEqual([]);
     expect(reports['home']?.succeeded).toBeGreaterThan(0);

@@ -11,7 +11,7 @@ import { checkDatabases } from '../support/check-databases.ts';
 import { fillQueue, rowsOf } from './support/full-queue.ts';
 import { createTwoDatabases, ENQUEUE, valueOf } from './support/two-databases.ts';
 
-test('X.2 each table and each sequence either moves or is named as staying', async () => {
+test('each table and each sequence either moves or is named as staying', async () => {
   const { home } = await createTwoDatabases();
   const names = `array(select relname::text from pg_class where relnamespace = 'leasehold'::regnamespace
     and relkind = $1 and relname <> all ($2) order by relname)`;
@@ -29,7 +29,7 @@ test('X.2 each table and each sequence either moves or is named as staying', asy
   ]);
 });
 
-test('X.2 every row arrives unchanged, leaves nothing behind, and can move back', async () => {
+test('every row arrives unchanged, leaves nothing behind, and can move back', async () => {
   const { home, second, move } = await createTwoDatabases();
   await fillQueue(home);
   const [full, empty] = [await rowsOf(home), await rowsOf(second)];
@@ -44,7 +44,7 @@ test('X.2 every row arrives unchanged, leaves nothing behind, and can move back'
   );
 });
 
-test('X.2 changes to jobs that were already copied arrive too', async () => {
+test('changes to jobs that were already copied arrive too', async () => {
   const { home, second, move } = await createTwoDatabases();
   await fillQueue(home);
   let frozen;
@@ -60,7 +60,7 @@ test('X.2 changes to jobs that were already copied arrive too', async () => {
   expect(await rowsOf(second)).toEqual(frozen);
 });
 
-test('X.2 a dedup key can pass from a copied job to the next one', async () => {
+test('a dedup key can pass from a copied job to the next one', async () => {
   const { home, second, move } = await createTwoDatabases();
   const first = await addJob(home.sql, { dedup_key: 'd' });
   await home.pool.query(`${ENQUEUE} from generate_series(1, 1001)`);
@@ -79,7 +79,7 @@ test('X.2 a dedup key can pass from a copied job to the next one', async () => {
   ).toEqual([1001, 1]);
 });
 
-test('X.2 a lease, the history and an ordering key continue in the new database', async () => {
+test('a lease, the history and an ordering key continue in the new database', async () => {
   const { home, second, move } = await createTwoDatabases();
   const other = await addJob(home.sql, { queue: 'other' });
   const first = await addJob(home.sql, { ordering_key: 'k' });
@@ -96,7 +96,7 @@ test('X.2 a lease, the history and an ordering key continue in the new database'
   expect(faults).toEqual([]);
 });
 
-test('X.2 parents and children move only together, also if a child is added during the move', async () => {
+test('parents and children move only together, also if a child is added during the move', async () => {
   const { home, second, move } = await createTwoDatabases();
   await addJob(home.sql);
   const { job_id: jobId } = await claimJob(home.sql);
@@ -125,7 +125,7 @@ test.for([
     `create function public.clock_timestamp() returns timestamptz return now() + interval '1 minute';
      do $$ begin execute format('alter database %I set search_path = public, pg_catalog', current_database()); end $$`,
   ],
-] as const)('X.2 a move that would do damage is refused: %s', async ([message, name, change]) => {
+] as const)('a move that would do damage is refused: %s', async ([message, name, change]) => {
   const databases = await createTwoDatabases();
   await addJob(databases.home.sql);
   await databases[name].pool.query(change);

@@ -7,7 +7,7 @@ import { createTwoDatabases, ENQUEUE, openSession, valueOf } from './support/two
 
 const JOBS = 'select count(*)::int from leasehold.jobs';
 
-test('X.2 a new queue can be created only in the database where it was placed', async () => {
+test('a new queue can be created only in the database where it was placed', async () => {
   const { home, second, move } = await createTwoDatabases();
   await expect(second.pool.query(ENQUEUE)).rejects.toThrow('"emails" lives in another database');
   expect(await move('second')).toMatchObject({ moved: [], placed: ['emails'] });
@@ -22,7 +22,7 @@ test('X.2 a new queue can be created only in the database where it was placed', 
   await expect(producer.query(ENQUEUE)).rejects.toThrow('lives in another database');
 });
 
-test('X.2 a frozen queue refuses each kind of write, and other queues work', async () => {
+test('a frozen queue refuses each kind of write, and other queues work', async () => {
   const { home, move } = await createTwoDatabases();
   await fillQueue(home);
   await addJob(home.sql);
@@ -52,7 +52,7 @@ test('X.2 a frozen queue refuses each kind of write, and other queues work', asy
   });
 });
 
-test('X.2 a move waits for a transaction that has added a job, and takes the job along', async () => {
+test('a move waits for a transaction that has added a job, and takes the job along', async () => {
   const { home, second, move } = await createTwoDatabases();
   await addJob(home.sql);
   const producer = await openSession(home, 'begin');
@@ -74,7 +74,7 @@ test('X.2 a move waits for a transaction that has added a job, and takes the job
   expect([await valueOf(home, JOBS), await valueOf(second, JOBS)]).toEqual([0, 2]);
 });
 
-test('X.2 a transaction with a snapshot from before the move cannot add a job to the old database', async () => {
+test('a transaction with a snapshot from before the move cannot add a job to the old database', async () => {
   const { home, move } = await createTwoDatabases();
   await addJob(home.sql);
   const producer = await openSession(home, 'begin isolation level repeatable read; select');
@@ -82,7 +82,7 @@ test('X.2 a transaction with a snapshot from before the move cannot add a job to
   await expect(producer.query(ENQUEUE)).rejects.toMatchObject({ code: '40001' });
 });
 
-test('X.2 the old rows stay while a call that has read the old placement is under way', async () => {
+test('the old rows stay while a call that has read the old placement is under way', async () => {
   const { home, router, move } = await createTwoDatabases();
   await addJob(home.sql);
   const call = await openSession(router, 'begin; table leasehold_router.placements');
@@ -98,7 +98,7 @@ test('X.2 the old rows stay while a call that has read the old placement is unde
   await moving;
 });
 
-test('X.2 retention in the new database leaves the copies alone until their settings have arrived', async () => {
+test('retention in the new database leaves the copies alone until their settings have arrived', async () => {
   const { home, second, move } = await createTwoDatabases();
   await home.pool.query(`
     select leasehold.configure_queue('emails', '{"retention_days": 90}');

@@ -12,7 +12,7 @@ test.for([
   ['switched', [false, true]],
   ['deleting', [false, true]],
 ] as const)(
-  'X.2 a move that is killed in the phase "%s" can be undone or finished',
+  'a move that is killed in the phase "%s" can be undone or finished',
   async ([phase, writable]) => {
     const { home, second, router, move } = await createTwoDatabases();
     await fillQueue(home);
@@ -40,7 +40,7 @@ test.for([
   },
 );
 
-test('X.2 if the new database is lost during the freeze, the queue continues in the old one', async () => {
+test('if the new database is lost during the freeze, the queue continues in the old one', async () => {
   const { home, second, move } = await createTwoDatabases();
   await fillQueue(home);
   await expect(move('second', { frozen: () => disconnectMove(second) })).rejects.toThrow(
@@ -49,7 +49,7 @@ test('X.2 if the new database is lost during the freeze, the queue continues in 
   expect([await isWritable(home), await isWritable(second)]).toEqual([true, false]);
 });
 
-test('X.2 a second move is refused while one runs', async () => {
+test('a second move is refused while one runs', async () => {
   const { move } = await createTwoDatabases();
   await move('second', {
     live: async () => {

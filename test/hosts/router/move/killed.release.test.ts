@@ -9,7 +9,7 @@ import { withRouter } from '../support/with-router.ts';
 import { runOnce, valueOf } from './support/two-databases.ts';
 import type { Hooks } from './support/two-databases.ts';
 
-withRouter('X.2 a move whose command is killed', () => {
+withRouter('a move whose command is killed', () => {
   const cluster = useCluster();
   const move = (queue: string, hooks: Hooks = {}) =>
     moveQueues(cluster.addresses, { queues: [queue], to: 'second', onProgress: runOnce(hooks) });
@@ -32,7 +32,7 @@ withRouter('X.2 a move whose command is killed', () => {
     ['copied', 'home'],
     ['committed', 'second'],
   ] as const)(
-    'X.2 in the phase "%s" lets the next write continue in "%s"',
+    'in the phase "%s" lets the next write continue in "%s"',
     async ([phase, database]) => {
       await killMove(phase, phase);
       await addJob(cluster.router.sql, { queue: phase });
@@ -47,14 +47,14 @@ withRouter('X.2 a move whose command is killed', () => {
     },
   );
 
-  test('X.2 ends with the next tick, for code that connects directly', async () => {
+  test('ends with the next tick, for code that connects directly', async () => {
     await killMove('direct', 'frozen');
     await call(cluster.router, 'check_environment', 'test');
     await addJob(cluster.home.sql, { queue: 'direct' });
     expect(await jobsIn(cluster.home, 'direct')).toBe(2);
   });
 
-  test('X.2 is left alone while its commit can still come', async () => {
+  test('is left alone while its commit can still come', async () => {
     await addJob(cluster.router.sql, { queue: 'alive' });
     const copied = async (): Promise<void> => {
       await disconnect(cluster.router, cluster.home);

@@ -8,7 +8,7 @@ import { withRouter } from '../support/with-router.ts';
 import { Load } from './support/load.ts';
 import { openSession, runOnce, valueOf } from './support/two-databases.ts';
 
-withRouter('X.2 moving a queue behind the shard router', () => {
+withRouter('moving a queue behind the shard router', () => {
   let cluster: Cluster;
   beforeAll(async () => {
     cluster = await startCluster();
@@ -16,7 +16,7 @@ withRouter('X.2 moving a queue behind the shard router', () => {
   }, 120_000);
   afterAll(() => cluster.close());
 
-  test('X.2 10,000 jobs move while producers and workers run: none is lost, doubled or out of order', async ({
+  test('10,000 jobs move while producers and workers run: none is lost, doubled or out of order', async ({
     annotate,
   }) => {
     const { router, home, second, addresses } = cluster;
@@ -68,7 +68,7 @@ withRouter('X.2 moving a queue behind the shard router', () => {
     ]);
   }, 300_000);
 
-  test('X.2 lists show a job and its queue once while both databases have them', async () => {
+  test('lists show a job and its queue once while both databases have them', async () => {
     const { router, addresses } = cluster;
     await valueOf(
       router,
@@ -84,7 +84,7 @@ withRouter('X.2 moving a queue behind the shard router', () => {
     await moveQueues(addresses, { queues: ['pdfs'], to: 'second', onProgress });
   });
 
-  test('X.2 the command shows its progress, and finishes a move that was killed', async () => {
+  test('the command shows its progress, and finishes a move that was killed', async () => {
     const { router, home, second } = cluster;
     const add = `leasehold.enqueue(leasehold.new_job_id(), 'reports', 'report', '{}')`;
     await valueOf(router, add);

@@ -7,7 +7,7 @@ import { addJob } from '../../../support/sql/lease-core.ts';
 import { call, useCluster } from '../support/sql-router.ts';
 import { withRouter } from '../support/with-router.ts';
 
-withRouter('X.1 leasehold router', () => {
+withRouter('leasehold router', () => {
   const cluster = useCluster();
   let cli: CliHarness;
   beforeAll(async () => {
@@ -24,14 +24,14 @@ withRouter('X.1 leasehold router', () => {
       },
     });
 
-  test('X.1 it prints SQL that runs and has no password', async () => {
+  test('it prints SQL that runs and has no password', async () => {
     const { out } = await run('router --print');
     expect(out).toContain('language plproxy');
     expect(out.includes(new URL(cluster.second.pgUrl).password)).toBe(false);
     await cluster.router.pool.query(out);
   });
 
-  test('X.1 it runs again while jobs are added, and keeps the placements', async () => {
+  test('it runs again while jobs are added, and keeps the placements', async () => {
     const done = new AbortController();
     const applied = run('router').finally(() => done.abort());
     while (!done.signal.aborted) await addJob(cluster.router.sql, { queue: 'in-second' });
@@ -39,7 +39,7 @@ withRouter('X.1 leasehold router', () => {
     expect((await run('router status')).out).toMatch(/^second +up +in-second$/m);
   });
 
-  test('X.1 it refuses addresses that would hide jobs', async () => {
+  test('it refuses addresses that would hide jobs', async () => {
     const other = cli.app.database.pgUrl;
     await addJob(cli.app.database.sql);
     for (const [env, text] of [
@@ -57,7 +57,7 @@ withRouter('X.1 leasehold router', () => {
     }
   });
 
-  test('X.1 with a file, it takes no database from the environment', async () => {
+  test('with a file, it takes no database from the environment', async () => {
     const folder = mkdtempSync(join(tmpdir(), 'leasehold-router-'));
     onTestFinished(() => rmSync(folder, { recursive: true }));
     const file = join(folder, 'router.env');
@@ -68,14 +68,14 @@ withRouter('X.1 leasehold router', () => {
     expect((await run(`router --env-file ${file}`)).err).toContain('Set DATABASE_URL_SECOND');
   });
 
-  test('X.1 it updates a shard router whose helpers had other signatures', async () => {
+  test('it updates a shard router whose helpers had other signatures', async () => {
     await cluster.router.pool.query(`drop function leasehold_router.database_of;
       create function leasehold_router.database_of(text) returns int return 1`);
     expect(await run('router')).toMatchObject({ code: 0, err: '' });
     expect(await call(cluster.router, 'has_due', 'in-second')).toEqual([true]);
   });
 
-  test('X.1 migrate refuses the shard router, and works in a database behind it', async () => {
+  test('migrate refuses the shard router, and works in a database behind it', async () => {
     expect((await run('migrate')).err).toContain(
       'This is a shard router. Migrate each of its databases',
     );
@@ -86,7 +86,7 @@ withRouter('X.1 leasehold router', () => {
     expect(await call(cluster.router, 'has_due', 'in-second')).toEqual([true]);
   });
 
-  test('X.1 doctor and status name a database that is down', async () => {
+  test('doctor and status name a database that is down', async () => {
     expect((await run('doctor')).out).toMatch(/^ok +database\.router/m);
     await cluster.second.stop();
     expect((await run('doctor')).out).toMatch(
@@ -97,7 +97,7 @@ withRouter('X.1 leasehold router', () => {
     expect(code).toBe(1);
   });
 
-  test('X.1 it adds a further database', async () => {
+  test('it adds a further database', async () => {
     await cluster.second.pool.query('create database third');
     const url = new URL('third', cluster.second.pgUrl).href;
     await run('migrate', { DATABASE_URL: url });
@@ -109,7 +109,7 @@ withRouter('X.1 leasehold router', () => {
     );
   });
 
-  test('X.1 the databases are updated in turn, and then the shard router', async () => {
+  test('the databases are updated in turn, and then the shard router', async () => {
     const update = `drop function leasehold.blocked_keys;
       create function leasehold.blocked_keys(p_queue text, p_after text, p_limit int, p_more int default 7)
       returns table (ordering_key text, waiting int, blocked_by uuid, blocked_by_state text, more int)

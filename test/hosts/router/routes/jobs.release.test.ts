@@ -11,14 +11,14 @@ import { call, stoppedJob, useCluster } from '../support/sql-router.ts';
 import { POLLING } from '../support/two-queues.ts';
 import { withRouter } from '../support/with-router.ts';
 
-withRouter('X.1 jobs in two databases', () => {
+withRouter('jobs in two databases', () => {
   const cluster = useCluster();
   const running = async (queue: string): Promise<string> => {
     await addJob(cluster.router.sql, { queue });
     return (await claimJob(cluster.router.sql, queue, 'w')).job_id;
   };
 
-  test('X.1 a person who takes any job gets the oldest, and the same one in a repeat', async () => {
+  test('a person who takes any job gets the oldest, and the same one in a repeat', async () => {
     const { router } = cluster;
     const ids = [];
     for (const queue of ['in-second', 'in-home', 'in-second'])
@@ -37,7 +37,7 @@ withRouter('X.1 jobs in two databases', () => {
     });
   });
 
-  test('M.4 each database enforces maxConcurrency for its own queues', async () => {
+  test('each database enforces maxConcurrency for its own queues', async () => {
     const { sql } = cluster.router;
     const queues = ['in-home', 'in-home', 'in-second', 'in-second'];
     const claims = [];
@@ -73,7 +73,7 @@ withRouter('X.1 jobs in two databases', () => {
     await callSql(sql, 'cancel_matching', { actor: 'tom', type: 'retried' });
   });
 
-  test('K.6 a cancel by a tag reaches both databases', async () => {
+  test('a cancel by a tag reaches both databases', async () => {
     const { sql } = cluster.router;
     const queues = ['in-home', 'in-second'];
     const [job_id = ''] = await Promise.all(
@@ -90,7 +90,7 @@ withRouter('X.1 jobs in two databases', () => {
     expect(await call(cluster.router, 'has_due', 'in-second')).toEqual([false]);
   });
 
-  test('X.1 a batch of reports keeps its order, also when the shard router has forgotten the jobs', async () => {
+  test('a batch of reports keeps its order, also when the shard router has forgotten the jobs', async () => {
     const ids = [await running('in-second'), randomUUID(), await running('in-home')];
     await cluster.router.pool.query('truncate leasehold_router.claimed_jobs');
     ids.push(await running('in-second'));
@@ -100,7 +100,7 @@ withRouter('X.1 jobs in two databases', () => {
     );
   });
 
-  test('R.9 a batch of steps keeps its order, and a database that is down stops only its own', async () => {
+  test('a batch of steps keeps its order, and a database that is down stops only its own', async () => {
     const ids = [await running('in-second'), await running('in-home'), await running('in-second')];
     const save = (name: string) =>
       call(
@@ -120,7 +120,7 @@ withRouter('X.1 jobs in two databases', () => {
     ]);
   });
 
-  test('X.1 a batch over two databases, or children in another one, are refused by name', async () => {
+  test('a batch over two databases, or children in another one, are refused by name', async () => {
     const jobs = [newJob({ queue: 'in-home' }), newJob({ queue: 'in-second' })];
     const names = 'the queue "in-home" lives in the database "home", and "in-second" in "second"';
     await expect(enqueueBatch(cluster.router.sql, { jobs, actor: 'test' })).rejects.toThrow(names);
@@ -137,7 +137,7 @@ withRouter('X.1 jobs in two databases', () => {
   });
 
   test.each(['race-in-home', 'in-second'])(
-    'R.1 several waits, their output and a resume reach a job of %s',
+    'several waits, their output and a resume reach a job of %s',
     async (queue) => {
       const { router } = cluster;
       const id = await running(queue);
@@ -158,7 +158,7 @@ withRouter('X.1 jobs in two databases', () => {
     },
   );
 
-  test('K.9 jobs move to another queue only within their database', async () => {
+  test('jobs move to another queue only within their database', async () => {
     const { router } = cluster;
     const id = await addJob(router.sql, { queue: 'was-in-home', type: 'mail' });
     await expect(call(router, 'move_jobs', 'mail', 'was-in-home', 'in-second')).rejects.toThrow(
@@ -168,7 +168,7 @@ withRouter('X.1 jobs in two databases', () => {
     expect(await claimJob(router.sql, 'now-in-home', 'w')).toMatchObject({ job_id: id });
   });
 
-  test('K.8 a worker reads the children of its job in pages', async () => {
+  test('a worker reads the children of its job in pages', async () => {
     const id = await running('in-second');
     const jobs = [1, 2].map(() => newJob({ queue: 'in-second', delay_ms: 3_600_000 }));
     await call(cluster.router, 'spawn', id, 'w', 1, 'parts', jobs);
@@ -180,7 +180,7 @@ withRouter('X.1 jobs in two databases', () => {
   test.each([
     ['discard', 'discarded'],
     ['retry', 'retried'],
-  ])('X.1 %s takes dead jobs of both databases', async (routine, outcome) => {
+  ])('%s takes dead jobs of both databases', async (routine, outcome) => {
     const ids = [
       await stoppedJob(cluster.router, 'in-second', 'dead'),
       await stoppedJob(cluster.router, 'in-home', 'dead'),
@@ -193,7 +193,7 @@ withRouter('X.1 jobs in two databases', () => {
     ]);
   });
 
-  test('T.2 a dead job runs again as a new job of its database', async () => {
+  test('a dead job runs again as a new job of its database', async () => {
     const id = await stoppedJob(cluster.router, 'in-second', 'dead');
     const [added] = await call(cluster.router, 'rerun', id, 'fixed', 'maria');
     expect(added).toMatchObject({ outcome: 'added', queue: 'in-second' });
@@ -202,7 +202,7 @@ withRouter('X.1 jobs in two databases', () => {
     ]);
   });
 
-  test('X.1 a job that becomes due during the statement of the dispatcher is not missed', async () => {
+  test('a job that becomes due during the statement of the dispatcher is not missed', async () => {
     await addJob(cluster.router.sql, { queue: 'soon', delay_ms: 500 });
     const { rows } = await cluster.router.pool.query(
       `select (select count(*) from leasehold.due_queues(9, 1) where queue = 'soon') = 1
@@ -211,7 +211,7 @@ withRouter('X.1 jobs in two databases', () => {
     expect(rows).toEqual([{ is_noticed: true }]);
   });
 
-  test('X.1 W.1 launches are recorded and counted in the database of their queue', async () => {
+  test('launches are recorded and counted in the database of their queue', async () => {
     const launches = ['in-home', 'in-second'].map((queue) => ({ queue, launch_id: newJob().id }));
     for (const { queue } of launches) await addJob(cluster.router.sql, { queue });
     const countLaunching = async () => {
@@ -231,7 +231,7 @@ withRouter('X.1 jobs in two databases', () => {
     expect(await countLaunching()).toEqual([1, 0]);
   });
 
-  test('X.1 W.1 one dispatcher has the lease, also while the home database is down', async () => {
+  test('one dispatcher has the lease, also while the home database is down', async () => {
     const elect = (holder: string) => call(cluster.router, 'elect_leader', ['q'], holder, 600);
     const [one, other] = [newJob().id, newJob().id];
     expect([await elect(one), await elect(other)]).toEqual([[true], [false]]);
@@ -239,7 +239,7 @@ withRouter('X.1 jobs in two databases', () => {
     expect([await elect(other), await elect(one)]).toEqual([[true], [false]]);
   });
 
-  test('X.1 the shard router records an alert once', async () => {
+  test('the shard router records an alert once', async () => {
     const problems = [{ kind: 'dead', queue: 'in-second' }];
     const report = { at: new Date().toISOString(), problems };
     await callSql(cluster.router.sql, 'record_alerts', { report });
@@ -250,7 +250,7 @@ withRouter('X.1 jobs in two databases', () => {
     expect(added.rowCount).toBe(1);
   });
 
-  test('X.1 a stale connection does not fail the first call', async () => {
+  test('a stale connection does not fail the first call', async () => {
     await withClient(cluster.router.pgUrl, async (client) => {
       await client.query(`select leasehold.has_due('in-second')`);
       await cluster.second.pool.query(
@@ -260,7 +260,7 @@ withRouter('X.1 jobs in two databases', () => {
     });
   });
 
-  test('X.1 a hanging database is left out without being asked again, until it answers', async () => {
+  test('a hanging database is left out without being asked again, until it answers', async () => {
     await setUpRouter({ ...cluster.addresses, timeoutSeconds: 4 });
     const earlier = cluster.router.log.length;
     const timeOuts = (): number =>

@@ -9,7 +9,7 @@ import { withRouter } from '../support/with-router.ts';
 
 const QUEUES = ['in-second', 'in-home', 'in-home', 'in-home', 'in-second', 'in-second', 'last'];
 
-withRouter('X.1 merged answers', () => {
+withRouter('merged answers', () => {
   const cluster = useCluster();
   const dead: string[] = [];
   const escalated: string[] = [];
@@ -30,7 +30,7 @@ withRouter('X.1 merged answers', () => {
     }
   });
 
-  test.each([1, 2, 3, 200])('X.1 pages of %i show everything once, in order', async (limit) => {
+  test.each([1, 2, 3, 200])('pages of %i show everything once, in order', async (limit) => {
     const now = new Date();
     const schedules = QUEUES.map((_, at) => `s${at}`);
     const all = (list: string, page: ReadPage): Promise<unknown[]> => readPages(list, limit, page);
@@ -62,7 +62,7 @@ withRouter('X.1 merged answers', () => {
     expect(matching.map((row) => row['job_id'])).toEqual(dead.slice(0, limit));
   });
 
-  test('X.1 a merged answer has the fields of a single database', async () => {
+  test('a merged answer has the fields of a single database', async () => {
     for (const [routine, ...given] of [
       ['metrics'],
       ['overview'],
@@ -81,7 +81,7 @@ withRouter('X.1 merged answers', () => {
     );
   });
 
-  test('X.1 overview, metrics, charts, errors and the past dashboard count all databases', async () => {
+  test('overview, metrics, charts, errors and the past dashboard count all databases', async () => {
     expect(await read('overview', null, 2)).toMatchObject({
       queues: [{ name: 'in-second' }, { name: 'in-home' }],
       left_out: 1,
@@ -120,14 +120,14 @@ withRouter('X.1 merged answers', () => {
     expect(workers.reduce((sum, { failed }) => sum + failed, 0)).toBe(7);
   });
 
-  test('X.1 a search finds an id or a similar name in any database', async () => {
+  test('a search finds an id or a similar name in any database', async () => {
     expect(await read('list_jobs', { search: dead[0] }, 5, null)).toMatchObject({
       jobs: [{ id: dead[0] }],
     });
     expect(await call(cluster.router, 'suggest_name', 'queue', 'in-secnod')).toEqual(['in-second']);
   });
 
-  test('X.1 a page ends where one database has stopped searching', async () => {
+  test('a page ends where one database has stopped searching', async () => {
     // The past dashboard reads 2,000 jobs per call, so the first call does not reach the dead jobs of this database.
     for (let batch = 0; batch < 2; batch += 1) {
       await call(
@@ -143,7 +143,7 @@ withRouter('X.1 merged answers', () => {
     ).toEqual(dead.toSorted().toReversed());
   });
 
-  test('X.1 rows of a queue that lives elsewhere are not shown', async () => {
+  test('rows of a queue that lives elsewhere are not shown', async () => {
     await cluster.second.pool.query(`select leasehold_guard.set_state('{last}', 'here')`);
     const copy = await addJob(cluster.second.sql, { queue: 'last' });
     expect(await read('overview')).toMatchObject({ queues: { length: 3 } });

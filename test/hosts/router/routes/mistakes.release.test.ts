@@ -10,10 +10,10 @@ import type { Server } from '../support/server.ts';
 import { call, useCluster } from '../support/sql-router.ts';
 import { withRouter } from '../support/with-router.ts';
 
-withRouter('X.1 mistakes of operators and callers', () => {
+withRouter('mistakes of operators and callers', () => {
   const cluster = useCluster();
 
-  test('X.1 a new shard router finds the queues of a lost one, and needs all their databases', async () => {
+  test('a new shard router finds the queues of a lost one, and needs all their databases', async () => {
     await addJob(cluster.router.sql, { queue: 'in-second' });
     const router = await createDatabase(cluster.router);
     await expect(
@@ -25,7 +25,7 @@ withRouter('X.1 mistakes of operators and callers', () => {
     expect(rows).toEqual([{ has_due: true }]);
   });
 
-  test('X.2 a move refuses a database that the shard router does not use', async () => {
+  test('a move refuses a database that the shard router does not use', async () => {
     await addJob(cluster.router.sql, { queue: 'orders' });
     const staging = await createDatabase(cluster.second);
     await migrate({ connectionString: staging.pgUrl, log: () => undefined });
@@ -37,7 +37,7 @@ withRouter('X.1 mistakes of operators and callers', () => {
     expect(await call(cluster.router, 'has_due', 'orders')).toEqual([true]);
   });
 
-  test('X.2 a move refuses an invalid name, and a queue that an outdated shard router expects in the wrong database', async () => {
+  test('a move refuses an invalid name, and a queue that an outdated shard router expects in the wrong database', async () => {
     const move = (queue: string) =>
       moveQueues(cluster.addresses, { queues: [queue], to: 'second' });
     await expect(move('')).rejects.toThrow('give 1 to 128 characters');
@@ -45,7 +45,7 @@ withRouter('X.1 mistakes of operators and callers', () => {
     await expect(move('gone')).rejects.toThrow('The shard router is out of date');
   });
 
-  test('X.1 the date style of a caller does not change when its job is due', async () => {
+  test('the date style of a caller does not change when its job is due', async () => {
     const due = new Date(Date.now() + 86_400_000);
     await openSession(
       cluster.router,
@@ -57,7 +57,7 @@ withRouter('X.1 mistakes of operators and callers', () => {
     ).toEqual(due);
   });
 
-  test('X.1 a reader with a short time-out does not stop the claims of a database', async () => {
+  test('a reader with a short time-out does not stop the claims of a database', async () => {
     await addJob(cluster.router.sql, { queue: 'in-second' });
     const blocker = await openSession(cluster.second, 'begin; lock leasehold.queues');
     const reader = await openSession(
@@ -74,7 +74,7 @@ withRouter('X.1 mistakes of operators and callers', () => {
   });
 
   test.each(['SIGINT', 'SIGTERM'] as const)(
-    'X.2 %s ends a freeze, also when npx sends it again',
+    '%s ends a freeze, also when npx sends it again',
     async (signal) => {
       await addJob(cluster.router.sql, { queue: 'in-home' });
       const blocker = await openSession(

@@ -30,7 +30,7 @@ const newEvent = () => ({
   payload: {},
 });
 
-withRouter('X.1 what the shard router refuses', () => {
+withRouter('what the shard router refuses', () => {
   const cluster = useCluster();
   const run = (text: string, values: readonly unknown[] = [], before = '') =>
     withClient(cluster.router.pgUrl, async (client) => {
@@ -38,7 +38,7 @@ withRouter('X.1 what the shard router refuses', () => {
       return await client.query(text, [...values]);
     });
 
-  test('X.1 a call that would commit with a transaction is refused, and names the right database', async () => {
+  test('a call that would commit with a transaction is refused, and names the right database', async () => {
     await addJob(cluster.router.sql, { queue: 'in-second' });
     const lease = await claimJob(cluster.router.sql, 'in-second');
     for (const [database, { text, values }] of [
@@ -72,12 +72,12 @@ withRouter('X.1 what the shard router refuses', () => {
        create trigger on_order after insert on orders execute function on_order();
        insert into orders values (1) /* autocommit */`,
     ],
-  ])('X.1 enqueue in plain SQL is refused %s', async (_, text) => {
+  ])('enqueue in plain SQL is refused %s', async (_, text) => {
     await expect(run(text)).rejects.toMatchObject({ code: 'LH0F1' });
     expect(await call(cluster.second, 'has_due', 'in-second')).toEqual([false]);
   });
 
-  test('X.1 a marked statement adds its job in the name of the user at the shard router', async () => {
+  test('a marked statement adds its job in the name of the user at the shard router', async () => {
     await run(
       `select ${ENQUEUE} /* autocommit */;`,
       [],
@@ -88,7 +88,7 @@ withRouter('X.1 what the shard router refuses', () => {
     ]);
   });
 
-  test('X.1 only the home database accepts events, because no relay reads the others', async () => {
+  test('only the home database accepts events, because no relay reads the others', async () => {
     await expect(append(cluster.second.sql)).rejects.toThrow(
       'the outbox is in the database "home"',
     );
@@ -96,7 +96,7 @@ withRouter('X.1 what the shard router refuses', () => {
   });
 
   test.each([...ROLES, 'public'])(
-    'X.1 %s has the rights that it has in a database, and no more',
+    '%s has the rights that it has in a database, and no more',
     async (role) => {
       expect((await run(ALLOWED, [role])).rows).toEqual(
         (await cluster.second.pool.query(ALLOWED, [role])).rows,
@@ -110,32 +110,28 @@ withRouter('X.1 what the shard router refuses', () => {
     },
   );
 
-  test.each(ROLES)(
-    'X.1 each routine accepts or refuses %s as it does in a database',
-    async (role) => {
-      const routines = (await withClient(cluster.home.pgUrl, readSignatures)).filter(
-        ({ isPublic }) => isPublic,
-      );
-      const outcomes = (url: string) =>
-        withClient(url, async (client) => {
-          await client.query(`set role ${role}`);
-          const found: Record<string, string> = {};
-          for (const { name, parameters } of routines) {
-            found[name] = await client
-              .query(
-                `select * from leasehold.${name}(${parameters.map(({ type }) => `null::${type}`).join(', ')}) /* autocommit */`,
-              )
-              .then(
-                ({ fields }) =>
-                  fields.map((field) => `${field.name} ${field.dataTypeID}`).join(', '),
-                String,
-              );
-          }
-          return found;
-        });
-      expect(await outcomes(cluster.router.pgUrl)).toEqual(await outcomes(cluster.home.pgUrl));
-    },
-  );
+  test.each(ROLES)('each routine accepts or refuses %s as it does in a database', async (role) => {
+    const routines = (await withClient(cluster.home.pgUrl, readSignatures)).filter(
+      ({ isPublic }) => isPublic,
+    );
+    const outcomes = (url: string) =>
+      withClient(url, async (client) => {
+        await client.query(`set role ${role}`);
+        const found: Record<string, string> = {};
+        for (const { name, parameters } of routines) {
+          found[name] = await client
+            .query(
+              `select * from leasehold.${name}(${parameters.map(({ type }) => `null::${type}`).join(', ')}) /* autocommit */`,
+            )
+            .then(
+              ({ fields }) => fields.map((field) => `${field.name} ${field.dataTypeID}`).join(', '),
+              String,
+            );
+        }
+        return found;
+      });
+    expect(await outcomes(cluster.router.pgUrl)).toEqual(await outcomes(cluster.home.pgUrl));
+  });
 
   const storedLogin = async () =>
     (
@@ -145,7 +141,7 @@ withRouter('X.1 what the shard router refuses', () => {
       )
     ).rows[0]?.login as { user: string; password: string };
 
-  test('X.1 the login that the shard router keeps can run its routines, and read no table', async () => {
+  test('the login that the shard router keeps can run its routines, and read no table', async () => {
     await cluster.second.pool.query('create table public.customers (name text)');
     const { user, password } = await storedLogin();
     const url = new URL(cluster.second.pgUrl);
@@ -163,7 +159,7 @@ withRouter('X.1 what the shard router refuses', () => {
     });
   });
 
-  test('X.1 a role cannot read the password of a database', async () => {
+  test('a role cannot read the password of a database', async () => {
     const { rows } = await run(
       `select umoptions::text from pg_user_mappings union all select srvoptions::text from pg_foreign_server
        union all select prosrc from pg_proc`,

@@ -8,7 +8,7 @@ import { withRouter } from '../support/with-router.ts';
 
 const DAILY = { cron: '0 0 * * *', time_zone: 'UTC', type: 'report' };
 
-withRouter('X.1 schedules in two databases', () => {
+withRouter('schedules in two databases', () => {
   const cluster = useCluster();
   const put = (name: string, queue: string, more: Row = {}) =>
     call(cluster.router, 'put_schedule', { name, queue, ...DAILY, ...more }, new Date(0), 'maria');
@@ -30,7 +30,7 @@ withRouter('X.1 schedules in two databases', () => {
     return (await pool.query<Row>('select * from leasehold_shard.sent_schedules()')).rows[0] ?? {};
   };
 
-  test('X.1 a schedule follows its queue with its settings, its pause and its decided slots', async () => {
+  test('a schedule follows its queue with its settings, its pause and its decided slots', async () => {
     await put('follows', 'in-home', { payload: { n: 1 }, tags: ['a'] });
     const [before] = await call(cluster.router, 'set_schedule_paused', 'follows', true);
     const [after] = await put('follows', 'in-second', { priority: 'high' });
@@ -43,7 +43,7 @@ withRouter('X.1 schedules in two databases', () => {
     expect(await placesOf('follows')).toEqual(['second']);
   });
 
-  test('J.9 the shard router rejects a change of a schedule that must commit with the app', async () => {
+  test('the shard router rejects a change of a schedule that must commit with the app', async () => {
     await put('kept', 'in-second');
     const job = defineJob({ type: 'report', queue: 'in-second' });
     const writes = [
@@ -57,7 +57,7 @@ withRouter('X.1 schedules in two databases', () => {
     expect([await placesOf('new'), await placesOf('kept')]).toEqual([[], ['second']]);
   });
 
-  test('X.1 a refused change leaves the schedule where it is', async () => {
+  test('a refused change leaves the schedule where it is', async () => {
     await put('stays', 'in-second');
     await expect(put('stays', ' bad')).rejects.toMatchObject({ code: 'LH001' });
     await expect(put('stays', 'in-home', { colour: 1 })).rejects.toMatchObject({ code: 'LH001' });
@@ -68,7 +68,7 @@ withRouter('X.1 schedules in two databases', () => {
     expect(await placesOf('stays')).toEqual(['second']);
   });
 
-  test('X.1 two callers cannot create one name in two databases', async () => {
+  test('two callers cannot create one name in two databases', async () => {
     const first = await cluster.router.pool.connect();
     await first.query(`begin; select leasehold.get_schedule('raced')`);
     const second = put('raced', 'in-second');
@@ -86,14 +86,14 @@ withRouter('X.1 schedules in two databases', () => {
     expect(await placesOf('raced')).toEqual(['second']);
   });
 
-  test('X.1 the tick delivers a schedule that a crash has left under way', async () => {
+  test('the tick delivers a schedule that a crash has left under way', async () => {
     await sendOnly('crashed');
     expect(await placesOf('crashed')).toEqual([]);
     expect(JSON.stringify(await call(cluster.router, 'due_schedules', 100))).toContain('crashed');
     expect(await placesOf('crashed')).toEqual(['second']);
   });
 
-  test('X.1 a repeated delivery does not bring a deleted schedule back', async () => {
+  test('a repeated delivery does not bring a deleted schedule back', async () => {
     const { id, schedule } = await sendOnly('deleted');
     await cluster.second.pool.query(`select leasehold_shard.receive_schedule($1, $2, 'maria')`, [
       id,
@@ -103,7 +103,7 @@ withRouter('X.1 schedules in two databases', () => {
     expect(await call(cluster.router, 'get_schedule', 'deleted')).toEqual([null]);
   });
 
-  test('X.1 declarations keep a schedule that a move has copied, before the shard router has switched', async () => {
+  test('declarations keep a schedule that a move has copied, before the shard router has switched', async () => {
     const schedules = { copied: { ...DAILY, queue: 'moving' } };
     await cluster.second.pool.query(`select leasehold_guard.set_state('{moving}', 'here')`);
     for (const database of [cluster.home, cluster.second, cluster.router]) {
@@ -112,7 +112,7 @@ withRouter('X.1 schedules in two databases', () => {
     expect(await placesOf('copied')).toEqual(['home', 'second']);
   });
 
-  test('X.1 declarations go to the database of their queue, and keep what a person has changed', async () => {
+  test('declarations go to the database of their queue, and keep what a person has changed', async () => {
     const declare = (schedules: Row) =>
       call(cluster.router, 'apply_declarations', 'shop', schedules, {
         'in-second': { concurrency: 3 },

@@ -18,12 +18,12 @@ type Row = [scenario: Scenario, theirs: Side, ours: Side, result: unknown, ourRe
 
 /** @param rows by their first cell in the tables of the page */
 export function testRows(page: string, theirs: Open, ours: Open, rows: Record<string, Row>): void {
-  test(`N.9 each row of ${page} has a test`, () => {
+  test(`each row of ${page} has a test`, () => {
     const cells = readFileSync(page, 'utf8').matchAll(/^\| ([^|]*`[^|]*?) +\|/gm);
     expect([...cells].map(([, cell]) => cell?.replaceAll('`', ''))).toEqual(Object.keys(rows));
   });
   test.each(Object.entries(rows))(
-    'N.9 %s',
+    '%s',
     async (_, [scenario, theirSide, ourSide, result, ourResult = result]) => {
       expect(
         await Promise.all([play(scenario, theirs, theirSide), play(scenario, ours, ourSide)]),

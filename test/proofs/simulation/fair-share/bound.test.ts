@@ -8,7 +8,7 @@ const SEEDS = Number(process.env['FAIR_SHARE_SEEDS'] ?? 12);
 const timeout = SEEDS * 10_000;
 
 test(
-  'X.3 while a job waits for its turn, no tenant starts more jobs than it has places',
+  'while a job waits for its turn, no tenant starts more jobs than it has places',
   { timeout },
   async () => {
     const db = await createSimulatedDatabase();
@@ -82,15 +82,11 @@ const BROKEN: Readonly<Record<string, Fault>> = {
   },
 };
 
-test.each(Object.entries(BROKEN))(
-  'X.3 the bound is violated if %s',
-  { timeout },
-  async (_, fault) => {
-    const db = await createSimulatedDatabase([fault]);
-    onTestFinished(() => db.drop());
-    let violations: string[] = [];
-    for (let seed = 1; seed <= SEEDS && violations.length === 0; seed += 1)
-      ({ violations } = await runTenants(db, seed));
-    expect(violations).not.toEqual([]);
-  },
-);
+test.each(Object.entries(BROKEN))('the bound is violated if %s', { timeout }, async (_, fault) => {
+  const db = await createSimulatedDatabase([fault]);
+  onTestFinished(() => db.drop());
+  let violations: string[] = [];
+  for (let seed = 1; seed <= SEEDS && violations.length === 0; seed += 1)
+    ({ violations } = await runTenants(db, seed));
+  expect(violations).not.toEqual([]);
+});

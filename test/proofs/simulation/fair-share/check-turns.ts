@@ -97,7 +97,7 @@ export async function checkTurns(pool: pg.Pool, queue: string, places: number): 
     turns.seen.add(kind);
     if (kind === 'restart_after_step') return;
     const what = `${kind}s of ${tenant}`;
-    // W.6: a claim that has a recovered job may have to leave other recovered jobs waiting.
+    // A claim that has a recovered job may have to leave other recovered jobs waiting.
     const hasRecovered = claims.get(at)?.some(({ id }) => recovered.has(id)) === true;
     for (const [waiting, jobs] of live) {
       for (const { id, passedBy } of jobs.filter(({ hasPlace, due }) => hasPlace && due <= at)) {

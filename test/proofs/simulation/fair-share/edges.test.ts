@@ -25,21 +25,21 @@ async function run(count: number): Promise<string> {
   return `${job.ordering_key ?? '-'}${await run(count - 1)}`;
 }
 
-test('X.3 tenants get equal shares, whatever their backlogs', async () => {
+test('tenants get equal shares, whatever their backlogs', async () => {
   await tenants.add('a', 1000);
   await tenants.add('b', 6);
   await tenants.add('c', 3);
   expect(await run(19)).toBe('aabbccaabbcaabbaaaa');
 });
 
-test('X.3 a burst of delayed jobs takes turns too', async () => {
+test('a burst of delayed jobs takes turns too', async () => {
   await tenants.add('a', 100, { delay_ms: MINUTE });
   await tenants.pass(2 * MINUTE);
   await tenants.add('b', 1);
   expect(await run(4)).toBe('aaba');
 });
 
-test('X.3 a tenant at its rate limit does not hold up the others', async () => {
+test('a tenant at its rate limit does not hold up the others', async () => {
   await db.pool.query('select leasehold.configure_queue($1, $2)', [
     tenants.queue,
     { key_rate_limit_jobs: 1, key_rate_limit_per_ms: MINUTE },
@@ -49,13 +49,13 @@ test('X.3 a tenant at its rate limit does not hold up the others', async () => {
   expect(await run(4)).toBe('ab');
 });
 
-test('X.3 a tenant alone gets no more workers than it has places', async () => {
+test('a tenant alone gets no more workers than it has places', async () => {
   await tenants.add('a', 100);
   expect(await tenants.claim(10)).toHaveLength(2);
   expect(await tenants.claim(10, 'idle')).toEqual([]);
 });
 
-test('X.3 a higher priority skips the turns, for five minutes per level', async () => {
+test('a higher priority skips the turns, for five minutes per level', async () => {
   await tenants.add('a', 100, { priority: 'high' });
   await tenants.add('b', 1);
   await tenants.pass(5 * MINUTE - 1000);
@@ -64,13 +64,13 @@ test('X.3 a higher priority skips the turns, for five minutes per level', async 
   expect(await run(4)).toBe('aaba');
 });
 
-test('X.3 a higher priority does not pass the backlog of its own tenant', async () => {
+test('a higher priority does not pass the backlog of its own tenant', async () => {
   await tenants.add('a', 2);
   await tenants.add('a', 1, { priority: 'urgent' });
   expect(await tenants.claim(3)).toMatchObject([{ priority: 'normal' }, { priority: 'normal' }]);
 });
 
-test('X.3 all older jobs without a key go first', async () => {
+test('all older jobs without a key go first', async () => {
   await tenants.add(null, 6);
   await tenants.add('a', 1);
   await tenants.add(null, 1);
@@ -80,7 +80,7 @@ test('X.3 all older jobs without a key go first', async () => {
 test.each([
   ['sleeping', `wait($1, $2, $3, '[{"name": "nap", "kind": "sleep", "timeout_ms": ${MINUTE}}]')`],
   ['retrying', `fail($1, $2, $3, '{"code": "busy", "message": "Busy."}', 'transient', ${MINUTE})`],
-])('K.5 delayed and %s jobs hold up nobody', async (_, call) => {
+])('delayed and %s jobs hold up nobody', async (_, call) => {
   await tenants.add('a', 1, { delay_ms: MINUTE });
   await tenants.add('a', 2);
   const [job] = await tenants.claim(1);

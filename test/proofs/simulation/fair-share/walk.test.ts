@@ -10,13 +10,13 @@ const timeout = 180_000;
 const db = await createTestDatabase({ clock: 'running' });
 afterAll(() => db.drop());
 
-test('K.5 a recursive walk of 1,000 folders ends', { timeout }, async () => {
+test('a recursive walk of 1,000 folders ends', { timeout }, async () => {
   const { jobs, root } = await startWalk(db, 'walk', FOLDERS);
   expect(await jobs.result(root.id, { timeout: '3 min' })).toBe(FOLDERS);
 });
 
 test(
-  'K.6 after a cancel of its root has returned, no job of the walk starts',
+  'after a cancel of its root has returned, no job of the walk starts',
   { timeout },
   async () => {
     const value = async (text: string, ...values: unknown[]) =>
