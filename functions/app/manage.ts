@@ -30,7 +30,7 @@ import type { Overview, QueueDocument } from '../../shared/queues/schemas.ts';
 import { listSettings, toQueueSettings } from '../../shared/queues/settings.ts';
 import type { QueueOptions } from '../../shared/queues/settings.ts';
 import { SCHEDULE_API, storeSchedule, wakeAtNextSlot } from '../../shared/api/schedules.ts';
-import type { Schedule, ScheduleSummary } from '../../shared/api/schedules.ts';
+import type { Schedule, ScheduleSummary } from '../../shared/schedules/schemas.ts';
 import { parseOptions, parseSchedule } from '../../shared/schedules/write.ts';
 import type { Start } from '../../shared/transaction/transaction.ts';
 import type {

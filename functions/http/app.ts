@@ -9,7 +9,7 @@
  * 4. If the route uses the database, the version of the schema is checked.
  * 5. idempotency.ts replays the response to an `Idempotency-Key` that it has seen.
  * 6. The route runs. For a call of the API, operations.ts parses the input (body.ts), checks the queue, calls the handler in
- *    shared/<subject>/api.ts, and sends the wake-ups for what has changed. It masks signal URLs and watch tokens in the response.
+ *    shared/api/<subject>.ts, and sends the wake-ups for what has changed. It masks signal URLs and watch tokens in the response.
  * 7. problems.ts turns any error into a problem document. Each response gets the security headers and a line in the log.
  *
  * Routes have fixed paths, `/v1/…` and `/dashboard/…`. If an app serves Leasehold under a path, mount.ts translates.

@@ -1,8 +1,8 @@
 import * as z from 'zod';
 
-import { allowsQueue, requireAllQueues, requireQueue, isClaimable } from '../api/access.ts';
-import { DATABASE_ERRORS, operation } from '../api/operation.ts';
-import type { CallContext } from '../api/operation.ts';
+import { allowsQueue, requireAllQueues, requireQueue, isClaimable } from './access.ts';
+import { DATABASE_ERRORS, operation } from './operation.ts';
+import type { CallContext } from './operation.ts';
 import { callValue } from '../database/call-sql.ts';
 import { checkSchema, SCHEMA_VERSION } from '../database/schema.ts';
 import { describeProblem, readProblems } from '../health/problems.ts';

@@ -14,7 +14,7 @@
  * `Idempotency-Key`, a repeat has the same outcomes and changes nothing, even if a job has died again.
  *
  * A job is escalated when a worker asks a person, or when its queue has `on_exhausted: escalate`. Retry and rerun work for
- * these too. Or a person claims one with `as_person`, and ends the lease like a worker does: see `shared/leases/`.
+ * these too. Or a person claims one with `as_person`, and ends the lease like a worker does: see `leases.ts`.
  */
 import * as z from 'zod';
 
@@ -24,9 +24,9 @@ import {
   requireExisting,
   requireQueue,
   requirePublicJob,
-} from '../api/access.ts';
-import { operation } from '../api/operation.ts';
-import type { CallContext } from '../api/operation.ts';
+} from './access.ts';
+import { operation } from './operation.ts';
+import type { CallContext } from './operation.ts';
 import { callRow, callSql, callValue } from '../database/call-sql.ts';
 import type { Changed } from '../jobs/changed.ts';
 import { countMessages, job, jobPage, messageCounts } from '../jobs/schemas.ts';

@@ -1,14 +1,14 @@
 /**
- * The calls of the HTTP API that read the event log. log.ts has the overview.
+ * The calls of the HTTP API that read the event log. `shared/history/log.ts` has the overview.
  */
 import * as z from 'zod';
 
-import { noSuchJob, requireQueue } from '../api/access.ts';
-import { DATABASE_ERRORS, operation } from '../api/operation.ts';
-import type { CallContext } from '../api/operation.ts';
+import { noSuchJob, requireQueue } from './access.ts';
+import { DATABASE_ERRORS, operation } from './operation.ts';
+import type { CallContext } from './operation.ts';
 import { callValue } from '../database/call-sql.ts';
 import type { Args } from '../database/call-sql.ts';
-import { JOB_STATES, jobSummary } from '../jobs/schemas.ts';
+import { JOB_STATES } from '../jobs/schemas.ts';
 import { defined } from '../lib/collections.ts';
 import {
   anyJson,
@@ -34,34 +34,10 @@ import { stating } from '../lib/parse.ts';
 import type { Sql } from '../lib/ports.ts';
 import { CHANGE_TYPES, createStreamResponse, LOG_EVENT_TYPES } from '../history/log.ts';
 import type { LiveFeed } from '../history/log.ts';
+import { logEvent } from '../history/schemas.ts';
 
 /** The position in the log of the last event that was read. */
 const logCursor = pageCursor(/^[0-9]{1,19}_[jq][0-9]{1,18}$/, 'must be the cursor of an event');
-
-/** One row of the event log. */
-const logEvent = named(
-  'LogEvent',
-  z.object({
-    /** Unique in the database. `j…` is an event of a job, `q…` an event of a queue. */
-    id: z.string(),
-    /**
-     * Send it to read the events after this one. It is null while a transaction that began earlier is still running. When
-     * that transaction has ended, the event comes again with the same id and a cursor.
-     */
-    cursor: z.string().nullable(),
-    /** Null for an event of a queue. */
-    job_id: uuidText.nullable(),
-    /** Null when the job has been deleted by retention. */
-    queue: z.string().nullable(),
-    job_type: z.string().nullable(),
-    type: openEnum(LOG_EVENT_TYPES),
-    /** Who did it, for example the subject of a token. */
-    actor: z.string(),
-    at: instantText,
-    fencing_token: bigIntText.nullable(),
-    details: anyJson,
-  }),
-);
 
 /**
  * Read on with `next_cursor`, without a pause while `more` is true. With the oldest events first, `next_cursor` is null only
@@ -84,9 +60,6 @@ const historyPage = named(
     next_after: z.string().nullable(),
   }),
 );
-
-/** The data of the stream's message `change`: events, and the current state of their jobs from the same snapshot. */
-const logChanges = z.object({ events: z.array(logEvent), jobs: z.array(jobSummary) });
 
 /** The state of a job at a past moment. */
 const pastJob = z.object({
@@ -135,10 +108,8 @@ const pastDashboard = named(
   }),
 );
 
-export type LogEvent = z.infer<typeof logEvent>;
 export type LogEventPage = z.infer<typeof logEventPage>;
 export type JobHistory = z.infer<typeof historyPage>;
-export type LogChanges = z.infer<typeof logChanges>;
 export type PastDashboard = z.infer<typeof pastDashboard>;
 
 /** One action on a queue, a schedule or jobs. */

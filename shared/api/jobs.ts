@@ -4,14 +4,14 @@
  * A job is `pending` until a worker claims it, and then `running`. It ends as `succeeded` or `cancelled`. A failed attempt makes
  * it `pending` again, or `dead` when no attempt is left. An `escalated` job waits for a person.
  *
- * The other files of this folder:
+ * The engine has the rest, in `shared/jobs/`:
  *
  * - errors.ts, attempt-error.ts: what a handler throws, and how that is stored.
  * - options.ts, payload.ts: what a new job consists of, and how it is checked.
  * - enqueue.ts, cancel.ts, result.ts: how a job is added, cancelled and awaited.
  * - schemas.ts: a stored job as the API shows it. job-status.ts: the part that `jobs.get` returns.
  *
- * `shared/handlers/` defines jobs, `shared/worker/` runs them, and `shared/escalation/` resolves the dead and escalated ones.
+ * `shared/handlers/` defines jobs, `shared/worker/` runs them, and `escalation.ts` resolves the dead and escalated ones.
  */
 import * as z from 'zod';
 
@@ -25,9 +25,9 @@ import {
   requirePublic,
   requirePublicJob,
   requireScope,
-} from '../api/access.ts';
-import { operation, waitForCaller } from '../api/operation.ts';
-import type { CallContext } from '../api/operation.ts';
+} from './access.ts';
+import { operation, waitForCaller } from './operation.ts';
+import type { CallContext } from './operation.ts';
 import { callValue } from '../database/call-sql.ts';
 import { defined } from '../lib/collections.ts';
 import { LeaseholdError } from '../lib/errors.ts';

@@ -1,8 +1,8 @@
 /** `GET /metrics` in the text format of Prometheus. Only apps with the extension bundle it. */
 import * as z from 'zod';
 
-import { DATABASE_ERRORS, operation } from '../api/operation.ts';
-import type { CallContext } from '../api/operation.ts';
+import { DATABASE_ERRORS, operation } from './operation.ts';
+import type { CallContext } from './operation.ts';
 import { groupBy } from '../lib/collections.ts';
 import { stating } from '../lib/parse.ts';
 import type {

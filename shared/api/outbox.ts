@@ -3,8 +3,8 @@
  */
 import * as z from 'zod';
 
-import { operation } from '../api/operation.ts';
-import type { CallContext } from '../api/operation.ts';
+import { operation } from './operation.ts';
+import type { CallContext } from './operation.ts';
 import { callRow, callSql, callValue } from '../database/call-sql.ts';
 import { toEventError } from '../database/errors.ts';
 import type { Routines } from '../database/routines.ts';

@@ -1,9 +1,9 @@
 /** The HTTP calls for the output of a job: a worker adds to it, an operator reads its logs, and a user watches it. */
 import * as z from 'zod';
 
-import { CHALLENGE, checkRate, noSuchJob } from '../api/access.ts';
-import { DATABASE_ERRORS, operation } from '../api/operation.ts';
-import type { CallContext } from '../api/operation.ts';
+import { CHALLENGE, checkRate, noSuchJob } from './access.ts';
+import { DATABASE_ERRORS, operation } from './operation.ts';
+import type { CallContext } from './operation.ts';
 import { callSql, callValue } from '../database/call-sql.ts';
 import { ensureSchema } from '../database/schema.ts';
 import type { DispatchDeps } from '../dispatch/platform.ts';

@@ -1,20 +1,4 @@
-/**
- * Schedules: a cron expression in a time zone that adds a job at each of its times.
- *
- * Each such time is a slot. A row of `leasehold.schedules` holds the job to add, the next slot (`next_slot_at`), and the time up
- * to which all slots are handled (`decided_until`). Postgres cannot read cron expressions, so this code calculates the slots.
- *
- * 1. An operator stores a schedule with the calls in this file, or an app declares `cron` on a job, or calls
- *    `jobs.schedules.upsert` (`write.ts`).
- * 2. At `next_slot_at` the dispatcher wakes up and calls `fireSchedules` in `fire.ts`.
- * 3. `slots.ts` decides which slots since `decided_until` get a job. Slots during a pause get none, and the policy `missed`
- *    decides about slots that an outage has missed.
- * 4. `leasehold.fire_schedule` adds the jobs and moves both times, in one transaction. It changes nothing if `decided_until` has
- *    moved meanwhile, so each slot adds exactly one job.
- *
- * A schedule that cannot add its job is quarantined and retried later. The other schedules continue, and the API shows the
- * reason in `failure`.
- */
+/** The calls of the HTTP API for schedules. `shared/schedules/fire.ts` has the overview. */
 import * as z from 'zod';
 
 import {
@@ -23,97 +7,22 @@ import {
   requireScope,
   throwNotFound,
   requirePublicInDatabase,
-} from '../api/access.ts';
-import { operation } from '../api/operation.ts';
-import type { CallContext } from '../api/operation.ts';
+} from './access.ts';
+import { operation } from './operation.ts';
+import type { CallContext } from './operation.ts';
 import { callValue } from '../database/call-sql.ts';
 import type { Changed } from '../jobs/changed.ts';
-import { PRIORITIES } from '../jobs/options.ts';
 import { applyDefinition } from '../jobs/payload.ts';
-import { shownJobOptions } from '../jobs/schemas.ts';
 import { defined } from '../lib/collections.ts';
 import { LeaseholdError } from '../lib/errors.ts';
-import {
-  anyJson,
-  anyObject,
-  count,
-  coverage,
-  instantText,
-  named,
-  nextCursor,
-  openEnum,
-  pageLimit,
-  SCHEDULE,
-  scheduleName,
-  uuidText,
-} from '../lib/fields.ts';
+import { coverage, named, nextCursor, pageLimit, SCHEDULE, scheduleName } from '../lib/fields.ts';
 import { editScheduleRequest, scheduleRequest } from '../schedules/request.ts';
-import {
-  cronProblem,
-  MISSED_POLICIES,
-  OVERLAP_POLICIES,
-  slotTimes,
-  zoneProblem,
-} from '../schedules/slots.ts';
+import { cronProblem, slotTimes, zoneProblem } from '../schedules/slots.ts';
+import { schedule, scheduleSummary } from '../schedules/schemas.ts';
+import type { Schedule } from '../schedules/schemas.ts';
 
 /** Upcoming times in a response about a schedule. */
 const SHOWN_SLOTS = 5;
-
-const summaryFields = {
-  name: z.string(),
-  /** A cron expression with five fields. */
-  cron: z.string(),
-  /** IANA time zone. */
-  time_zone: z.string(),
-  queue: z.string(),
-  type: z.string(),
-  /** Null for this or one of the next options means what the definition of the job says, or the default of a new job. */
-  priority: z.enum(PRIORITIES).nullable(),
-  max_attempts: count.nullable(),
-  ...shownJobOptions,
-  schema_version: count.nullable(),
-  ordering_key: z.string().nullable(),
-  dedup_key: z.string().nullable(),
-  on_duplicate: openEnum(['return', 'replace']).nullable(),
-  unique_key: z.string().nullable(),
-  debounce_key: z.string().nullable(),
-  debounce_seconds: z.number().nullable(),
-  max_wait_seconds: z.number().nullable(),
-  expires_in_seconds: z.number().nullable(),
-  tags: z.array(z.string()).nullable(),
-  missed: openEnum(MISSED_POLICIES),
-  missed_limit: count,
-  overlap: openEnum(OVERLAP_POLICIES),
-  paused: z.boolean(),
-  /** Why the schedule could not add its last job, or null. */
-  failure: z
-    .object({ message: z.string(), since: instantText, failures: count, retry_at: instantText })
-    .nullable(),
-  next_slot_at: instantText.nullable(),
-  /** The scheduled times up to this moment have been handled. */
-  decided_until: instantText,
-  last_job_id: uuidText.nullable(),
-  created_at: instantText,
-  created_by: z.string(),
-  /** Whether the `cron` of a job in an app's code has created it. */
-  from_code: z.boolean(),
-  updated_at: instantText,
-};
-
-/** A schedule as lists show it, without payload and headers, which may be large. */
-const scheduleSummary = named('ScheduleSummary', z.object(summaryFields));
-
-/** A schedule and its next times. There are none while it is paused, or when this version cannot read its times. */
-const schedule = named(
-  'Schedule',
-  z.object({
-    ...summaryFields,
-    payload: anyJson,
-    payload_types: anyJson,
-    headers: anyObject.nullable(),
-    next_slots: z.array(instantText),
-  }),
-);
 
 const schedulePage = named(
   'SchedulePage',
@@ -122,11 +31,6 @@ const schedulePage = named(
     next_cursor: nextCursor,
   }),
 );
-
-export type ScheduleSummary = z.infer<typeof scheduleSummary>;
-export type ScheduleAnswer = z.infer<typeof schedule>;
-/** A schedule as the database stores it. */
-export type Schedule = Omit<ScheduleAnswer, 'next_slots'>;
 
 const params = { name: scheduleName };
 const responses = { 200: { description: 'The schedule as it is now.', body: schedule } };

@@ -3,9 +3,9 @@
  */
 import * as z from 'zod';
 
-import { requireExisting, requireQueue } from '../api/access.ts';
-import { operation } from '../api/operation.ts';
-import type { CallContext } from '../api/operation.ts';
+import { requireExisting, requireQueue } from './access.ts';
+import { operation } from './operation.ts';
+import type { CallContext } from './operation.ts';
 import { defined } from '../lib/collections.ts';
 import { getErrorCode, errorFields } from '../lib/errors.ts';
 import {

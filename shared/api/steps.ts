@@ -4,14 +4,9 @@
  */
 import * as z from 'zod';
 
-import {
-  allowedJobs,
-  allowsQueue,
-  requireOperatorOrLease,
-  requirePublicJob,
-} from '../api/access.ts';
-import { operation } from '../api/operation.ts';
-import type { CallContext } from '../api/operation.ts';
+import { allowedJobs, allowsQueue, requireOperatorOrLease, requirePublicJob } from './access.ts';
+import { operation } from './operation.ts';
+import type { CallContext } from './operation.ts';
 import { callRow, callSql, callValue } from '../database/call-sql.ts';
 import { CHILD_STATES } from '../jobs/schemas.ts';
 import type { Job } from '../jobs/schemas.ts';

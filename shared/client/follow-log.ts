@@ -1,4 +1,4 @@
-import type { LogChanges, LogEvent } from '../api/history.ts';
+import type { LogChanges, LogEvent } from '../history/schemas.ts';
 import { pause, waitAtMost } from '../lib/async.ts';
 import { EventStreamParser } from '../lib/event-stream.ts';
 import type { StreamMessage } from '../lib/event-stream.ts';

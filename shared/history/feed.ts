@@ -28,7 +28,7 @@ import {
   STREAM_HEARTBEAT_MS,
 } from '../lib/limits.ts';
 import type { Random, Sql, WaitPorts } from '../lib/ports.ts';
-import type { LogChanges, LogEvent } from '../api/history.ts';
+import type { LogChanges, LogEvent } from './schemas.ts';
 import type { LiveFeed, ViewerRequest } from './log.ts';
 import { Viewer, Viewers } from './viewers.ts';
 import type { SharedTexts } from './viewers.ts';

@@ -8,7 +8,7 @@
  * - A stable event has a cursor. Nothing can appear before it any more.
  * - An early event is committed, but its cursor is still null. It comes again with the same id when it is stable.
  *
- * api.ts reads the log in pages: one job's history, all events, what people changed, and the dashboard at a past time. feed.ts
+ * shared/api/history.ts reads the log in pages: one job's history, all events, what people changed, and the dashboard at a past time. feed.ts
  * follows the log live, and viewers.ts writes that to each open stream.
  *
  * The dashboard imports this file, so it has only types, lists of words, and what a host needs before its first viewer.

@@ -16,7 +16,7 @@ import {
 } from '../lib/limits.ts';
 import { maskTokens } from '../lib/mask.ts';
 import type { Random } from '../lib/ports.ts';
-import type { LogChanges } from '../api/history.ts';
+import type { LogChanges } from './schemas.ts';
 import type { ViewerRequest } from './log.ts';
 
 /** Encoded messages, shared by viewers with the same filter. */

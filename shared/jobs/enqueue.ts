@@ -2,7 +2,7 @@
  * Adding a job.
  *
  * An app calls `jobs.enqueue(job, payload, options)`. `createNewJob` checks the payload and converts the options (options.ts).
- * Another service calls `POST /v1/jobs` (api.ts), whose body has the SQL names already. Both get a `NewJob`.
+ * Another service calls `POST /v1/jobs` (shared/api/jobs.ts), whose body has the SQL names already. Both get a `NewJob`.
  *
  * `leasehold.enqueue_batch` stores the jobs, and returns an `EnqueuedJob` for each. This file calls it in a transaction of its
  * own, and transaction.ts in the app's transaction. After the commit, `afterCommit` starts workers for the rows. The app gets an

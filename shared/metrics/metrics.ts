@@ -1,5 +1,5 @@
 /**
- * Reads the metrics, and caches them until something changes. api.ts formats them.
+ * Reads the metrics, and caches them until something changes. shared/api/metrics.ts formats them.
  */
 import { callValue } from '../database/call-sql.ts';
 import { ensureSchema } from '../database/schema.ts';

@@ -12,7 +12,7 @@
  * 4. After its last attempt, or if the receiver rejects it, the event is quarantined. A person replays or skips it.
  * 5. `retain_outbox` deletes first the payload, and later the event.
  *
- * This file has the types of an event, and api.ts the HTTP calls. relay.ts runs steps 2 and 3, publish.ts sends events
+ * This file has the types of an event, and shared/api/outbox.ts the HTTP calls. relay.ts runs steps 2 and 3, publish.ts sends events
  * over HTTP, and cloud-events.ts formats them. Only extensions import code from those three, so that an app without events does
  * not bundle them. The receiving side is shared/inbox.
  */

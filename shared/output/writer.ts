@@ -2,7 +2,7 @@
  * Output is what a job writes while it runs: log lines for operators, and progress and streams for the user who waits.
  *
  *     ctx.stream('Hello ')  ─▶  buffer  ─▶  append_output  ─▶  watch_job  ─▶  GET /v1/watch  ─▶  watch()  ─▶  useJob()
- *                               this file   under the lease    reader.ts      api.ts             shared/client/
+ *                               this file   under the lease    reader.ts      shared/api/        shared/client/
  *
  * Three rules make a reader end with exactly the right text:
  * 1. Output is stored before its step or its job is. The journal and the attempt call `flush` first. If they cannot wait for it,

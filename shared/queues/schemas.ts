@@ -1,4 +1,4 @@
-/** The settings and the state of queues, as the API accepts and returns them. See `api.ts` for an overview. */
+/** The settings and the state of queues, as the API accepts and returns them. See `shared/api/queues.ts` for an overview. */
 import * as z from 'zod';
 
 import { PROBLEM_CAUSES, PROBLEM_KINDS } from '../health/problems.ts';

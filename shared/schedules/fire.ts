@@ -1,11 +1,27 @@
-/** Adds the jobs of due schedules. See `api.ts` for an overview. */
+/**
+ * Schedules: a cron expression in a time zone that adds a job at each of its times.
+ *
+ * Each such time is a slot. A row of `leasehold.schedules` holds the job to add, the next slot (`next_slot_at`), and the time up
+ * to which all slots are handled (`decided_until`). Postgres cannot read cron expressions, so this code calculates the slots.
+ *
+ * 1. An operator stores a schedule over HTTP, or an app declares `cron` on a job, or calls
+ *    `jobs.schedules.upsert` (`write.ts`).
+ * 2. At `next_slot_at` the dispatcher wakes up and calls `fireSchedules`.
+ * 3. `slots.ts` decides which slots since `decided_until` get a job. Slots during a pause get none, and the policy `missed`
+ *    decides about slots that an outage has missed.
+ * 4. `leasehold.fire_schedule` adds the jobs and moves both times, in one transaction. It changes nothing if `decided_until` has
+ *    moved meanwhile, so each slot adds exactly one job.
+ *
+ * A schedule that cannot add its job is quarantined and retried later. The other schedules continue, and the API shows the
+ * reason in `failure`.
+ */
 import { callSql, callValue } from '../database/call-sql.ts';
 import { applyDefinition } from '../jobs/payload.ts';
 import type { PayloadRules } from '../jobs/payload.ts';
 import { inParallel } from '../lib/async.ts';
 import { errorFields, LeaseholdError } from '../lib/errors.ts';
 import type { Logger, Random, Sql } from '../lib/ports.ts';
-import type { Schedule, ScheduleSummary } from '../api/schedules.ts';
+import type { Schedule, ScheduleSummary } from './schemas.ts';
 import { slotJobId, slotsToFire, slotTimes, withEarlierCrons } from './slots.ts';
 import type { EarlierCron, SchedulePause } from './slots.ts';
 

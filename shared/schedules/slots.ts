@@ -1,4 +1,4 @@
-/** Calculates the times (slots) of a cron expression, which of them get a job, and that job's id. See `api.ts` for an overview. */
+/** Calculates the times (slots) of a cron expression, which of them get a job, and that job's id. See `fire.ts` for an overview. */
 import { Cron } from 'croner';
 
 import { invalidRequest } from '../lib/errors.ts';

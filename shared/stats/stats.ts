@@ -8,7 +8,7 @@
  * Times are stored as histograms. Each histogram is one large number with twelve digits per bin, so Postgres adds histograms
  * with `sum`. `percentileMs` reads them.
  *
- * api.ts has the HTTP calls. The metrics for monitoring are in `shared/metrics/`, and problems in `shared/health/`.
+ * shared/api/stats.ts has the HTTP calls. The metrics for monitoring are in `shared/metrics/`, and problems in `shared/health/`.
  */
 import { MAX_STATS_GROUPS } from '../lib/limits.ts';
 import type { Sql } from '../lib/ports.ts';

@@ -7,7 +7,7 @@ import {
   withOlder,
   type LogList,
 } from '../../functions/dashboard/client/event-log.ts';
-import type { LogEvent } from '../../shared/api/history.ts';
+import type { LogEvent } from '../../shared/history/schemas.ts';
 import { logEvent } from './support.ts';
 
 /** An event at this second of the day, in a transaction. */

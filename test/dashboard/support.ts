@@ -1,4 +1,4 @@
-import type { LogEvent } from '../../shared/api/history.ts';
+import type { LogEvent } from '../../shared/history/schemas.ts';
 import type { JobSummary } from '../../shared/jobs/schemas.ts';
 
 /** A job as in a list. The ids only need to be sortable. */

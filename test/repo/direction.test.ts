@@ -12,23 +12,23 @@ const LAYERS = [
   'functions/dashboard/client',
   'functions/service',
   'functions/package',
+  'functions/testing',
   'functions/platforms',
   'functions',
   'shared/client',
+  'shared/api',
   'shared',
   'shared/database',
   'shared/lib',
 ];
-/** The subjects of `shared/`, from top to bottom. Only an `api.ts` may import upwards: its handlers use the whole app. */
+/** The subjects of `shared/`, from top to bottom. */
 const SUBJECTS = [
-  'api',
   'alerts',
   'dispatch',
   'worker',
   'metrics',
   'stats',
   'history',
-  'escalation',
   'queues',
   'health',
   'handlers',
@@ -38,7 +38,6 @@ const SUBJECTS = [
   'output',
   'outbox',
   'inbox',
-  'claims',
   'leases',
   'jobs',
 ];
@@ -69,17 +68,14 @@ describe('the direction of imports', () => {
     ).toEqual([]);
   });
 
-  test('no subject imports a higher one, apart from its api.ts', () => {
+  test('no subject imports a higher one', () => {
     const isSubject = (path: string) => LAYERS[getLayer(path)] === 'shared';
     const getRank = (path: string) => SUBJECTS.indexOf(path.split('/')[1] ?? '');
     expect(find(({ path }) => isSubject(path) && getRank(path) < 0)).toEqual([]);
     expect(
       find(
         ({ path, target = '' }) =>
-          isSubject(path) &&
-          isSubject(target) &&
-          !path.endsWith('/api.ts') &&
-          getRank(target) < getRank(path),
+          isSubject(path) && isSubject(target) && getRank(target) < getRank(path),
       ),
     ).toEqual([]);
   });
@@ -122,8 +118,7 @@ describe('the direction of imports', () => {
   });
 
   test('the pages of the dashboard load no code of the server', () => {
-    const server =
-      /^(?:functions\/(?!dashboard\/client\/)|shared\/(?:api|database)\/|.*\/api\.ts$)/;
+    const server = /^(?:functions\/(?!dashboard\/client\/)|shared\/(?:api|database)\/)/;
     expect(
       find(
         ({ path, target = '', typeOnly }) =>
@@ -143,7 +138,7 @@ describe('the direction of imports', () => {
   });
 });
 
-/** The longest name wins: `shared/lib/json.ts` is in `shared/lib`, and `shared/api/jobs.ts` is in `shared`. */
+/** The longest name wins: `shared/lib/json.ts` is in `shared/lib`, and `shared/jobs/keys.ts` is in `shared`. */
 function getLayer(path: string): number {
   const names = LAYERS.filter((layer) => path.startsWith(`${layer}/`));
   return LAYERS.indexOf(names.toSorted((one, other) => other.length - one.length)[0] ?? '');

@@ -19,6 +19,7 @@ const BANNED: Readonly<Record<string, string>> = {
 const IMPLEMENTS_PORTS = new Set([
   'shared/lib/web-ports.ts',
   'functions/dashboard/client/browser-ports.ts',
+  'functions/testing/pglite.ts', // It is the clock and the host of an app's tests.
 ]);
 /** There, the settings are in the environment of the process, and `leasehold()` reads them. */
 const IN_NODE = /^functions\/platforms\/(?:aws|node|serverless)\//;

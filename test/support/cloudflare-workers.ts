@@ -2,7 +2,7 @@
  * Stands in for the module `cloudflare:workers` in Node. Test files share their modules, and the timer keeps the one that it has
  * imported first. So all of them must use this one, and set what they need.
  *
- * @example vi.mock('cloudflare:workers', () => import('../support/cloudflare-workers.ts'));
+ * @example vi.mock('cloudflare:workers', () => import('./cloudflare-workers.ts'));
  */
 export class DurableObject {
   readonly ctx: object;

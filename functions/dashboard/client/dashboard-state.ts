@@ -5,7 +5,7 @@
 import { computed, signal } from '@preact/signals';
 
 import { connect } from '../../../shared/client/connection.ts';
-import type { LogChanges, LogEvent } from '../../../shared/api/history.ts';
+import type { LogChanges, LogEvent } from '../../../shared/history/schemas.ts';
 import type { JobSummary } from '../../../shared/jobs/schemas.ts';
 import { webTimer } from '../../../shared/lib/web-ports.ts';
 import type { Overview } from '../../../shared/queues/schemas.ts';

@@ -1,5 +1,5 @@
 /** The event log from the newest event down to a certain place. New events are added. */
-import type { LogEvent } from '../../../shared/api/history.ts';
+import type { LogEvent } from '../../../shared/history/schemas.ts';
 import { compare } from './job-list.ts';
 import { dayText, minuteText, stepTitle, words } from './parts/format.ts';
 

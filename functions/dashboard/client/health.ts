@@ -1,6 +1,6 @@
 /** What the dashboard derives from the overview. Whether a queue has a problem is decided by `leasehold.problems` alone. */
 import type { Problem } from '../../../shared/health/problems.ts';
-import type { LogEvent } from '../../../shared/api/history.ts';
+import type { LogEvent } from '../../../shared/history/schemas.ts';
 import type { CappedCount } from '../../../shared/lib/fields.ts';
 import type { Overview, QueueOverview } from '../../../shared/queues/schemas.ts';
 import type { Stats } from '../../../shared/api/stats.ts';

@@ -4,7 +4,7 @@ import { useLayoutEffect, useMemo, useRef } from 'preact/hooks';
 
 import type { CallName } from '../../../shared/api/calls.ts';
 import type { ApiInput, ApiResult } from '../../../shared/client/connection.ts';
-import type { LogEvent } from '../../../shared/api/history.ts';
+import type { LogEvent } from '../../../shared/history/schemas.ts';
 import { nowMs } from './browser-ports.ts';
 import { call, clock, generation, onChange, type FreshChange } from './dashboard-state.ts';
 

@@ -1,5 +1,5 @@
 /** Lists of jobs: how they follow the event stream, and which rows are in sight. */
-import type { LogChanges, LogEvent } from '../../../shared/api/history.ts';
+import type { LogChanges, LogEvent } from '../../../shared/history/schemas.ts';
 import type { JobSummary } from '../../../shared/jobs/schemas.ts';
 
 export interface ListKind {

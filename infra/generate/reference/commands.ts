@@ -1,8 +1,8 @@
 import type { Argument, Command } from 'commander';
 
-import { createProgram } from '../../../infra/cli/program.ts';
-import type { Terminal } from '../../../infra/cli/terminal.ts';
-import { markdownTable } from '../../../infra/site/markdown.ts';
+import { createProgram } from '../../cli/program.ts';
+import type { Terminal } from '../../cli/terminal.ts';
+import { markdownTable } from '../../site/markdown.ts';
 import { sections, sentence } from './table.ts';
 
 /** Nothing is printed, so nothing else of a terminal is needed. */

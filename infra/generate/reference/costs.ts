@@ -1,5 +1,5 @@
 /** The tables of docs/run/costs.md: the counts of `npm run bench -- bill`, times list prices. */
-import { markdownTable } from '../../../infra/site/markdown.ts';
+import { markdownTable } from '../../site/markdown.ts';
 import { readBenchTable } from './table.ts';
 
 const NOTED = 'December 2026';

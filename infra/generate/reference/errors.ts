@@ -1,4 +1,4 @@
-import { markdownTable } from '../../../infra/site/markdown.ts';
+import { markdownTable } from '../../site/markdown.ts';
 import { PROBLEMS } from '../../../shared/lib/error-codes.ts';
 
 export function errorTable(): string {

@@ -1,5 +1,5 @@
 import * as limits from '../../../shared/lib/limits.ts';
-import { markdownTable } from '../../../infra/site/markdown.ts';
+import { markdownTable } from '../../site/markdown.ts';
 import { sections } from './table.ts';
 
 type Row = readonly [what: string, limit: string];

@@ -1,4 +1,4 @@
-import { readContents } from '../../../infra/site/pages.ts';
+import { readContents } from '../../site/pages.ts';
 
 /** The text of docs/llms.txt (llmstxt.org). Its links work in the repository, in the package and on the site. */
 export function createLlmsText(): string {

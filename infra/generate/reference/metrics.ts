@@ -1,5 +1,5 @@
 import { MEASURES } from '../../../shared/api/metrics.ts';
-import { markdownTable } from '../../../infra/site/markdown.ts';
+import { markdownTable } from '../../site/markdown.ts';
 
 export function metricTable(): string {
   return markdownTable(

@@ -1,6 +1,6 @@
 /** The table of docs/limitations.md that lists each target which a published benchmark has missed. */
-import { markdownTable } from '../../../infra/site/markdown.ts';
-import type { Target } from '../../../test/bench/support/bench.ts';
+import { markdownTable } from '../../site/markdown.ts';
+import type { Target } from './results.ts';
 import { sourceFiles } from '../source-files.ts';
 
 interface Report {

@@ -1,7 +1,7 @@
 import { readFileSync } from 'node:fs';
 import { fileURLToPath } from 'node:url';
 
-import { markdownTable } from '../../../infra/site/markdown.ts';
+import { markdownTable } from '../../site/markdown.ts';
 import { listSettings } from '../../../shared/queues/settings.ts';
 
 const TARGET = ['functions/extensions/event-target.ts', 'TargetOptions'] as const;

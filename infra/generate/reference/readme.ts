@@ -1,5 +1,5 @@
 /** The README's figures, from the stored results of the benchmarks. */
-import { markdownTable } from '../../../infra/site/markdown.ts';
+import { markdownTable } from '../../site/markdown.ts';
 import { readBill } from './costs.ts';
 import { readBenchTable } from './table.ts';
 

@@ -2,7 +2,7 @@ import {
   readPublicRoutines,
   readRoutines,
 } from '../../../functions/platforms/node/migrations/routines.ts';
-import { markdownTable } from '../../../infra/site/markdown.ts';
+import { markdownTable } from '../../site/markdown.ts';
 import { sections, sentence } from './table.ts';
 
 /** The roles whose functions an app may call. */

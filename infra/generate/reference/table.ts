@@ -1,5 +1,5 @@
 import { readFileSync } from 'node:fs';
-import type { Table } from '../../../test/bench/support/bench.ts';
+import type { Table } from './results.ts';
 
 /** Reads the first table of a benchmark's stored result, or the first that has this column. */
 export function readBenchTable(bench: string, column?: string): Table {

@@ -1,6 +1,9 @@
 import type { BenchServer } from './bench-database.ts';
 import type { Chart } from './chart.ts';
 import type { Progress } from './progress.ts';
+import type { Table, Target } from '../../../infra/generate/reference/results.ts';
+
+export type { Table, Target };
 
 /**
  * Values by name. The command line can set each: `seconds` as `--seconds 5`, `clients` as `--clients 1,8`. From a list of words
@@ -40,22 +43,6 @@ export interface BenchResult {
 /** Written as `<name>.svg`, or as `<name>-<suffix>.svg` if a benchmark has several charts. */
 export interface NamedChart extends Chart {
   readonly suffix?: string;
-}
-
-export interface Table {
-  readonly title: string;
-  readonly columns: readonly string[];
-  readonly rows: readonly (readonly (string | number | null)[])[];
-}
-
-export interface Target {
-  /** What is measured: `jobs per second with 8 clients: Leasehold ÷ pg-boss`. */
-  readonly name: string;
-  readonly measured: number;
-  readonly bound: number;
-  /** `least`: the value must be at least the bound. `most`: it must be at most the bound. */
-  readonly kind: 'least' | 'most';
-  readonly unit?: string;
 }
 
 /** Whether the target is reached. `NaN` means that nothing was measured, and reaches no target. */

@@ -4,7 +4,7 @@
  */
 import { describe, expect, test } from 'vitest';
 
-import type { LogEvent } from '../../../shared/api/history.ts';
+import type { LogEvent } from '../../../shared/history/schemas.ts';
 import {
   catchUp,
   compareCursors,

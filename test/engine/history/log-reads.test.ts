@@ -4,7 +4,8 @@ import { uuidv7 } from 'uuidv7';
 import { afterAll, afterEach, beforeAll, describe, expect, test } from 'vitest';
 
 import { callValue } from '../../../shared/database/call-sql.ts';
-import type { JobHistory, LogEvent, LogEventPage } from '../../../shared/api/history.ts';
+import type { JobHistory, LogEventPage } from '../../../shared/api/history.ts';
+import type { LogEvent } from '../../../shared/history/schemas.ts';
 import { readChanges } from '../../../shared/history/feed.ts';
 import type { LogChangesPage, LogPosition } from '../../../shared/history/feed.ts';
 import { addJob, claimJob } from '../../support/sql/lease-core.ts';

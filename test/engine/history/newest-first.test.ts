@@ -3,7 +3,8 @@ import { uuidv7 } from 'uuidv7';
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 
 import { callValue } from '../../../shared/database/call-sql.ts';
-import type { LogEvent, LogEventPage } from '../../../shared/api/history.ts';
+import type { LogEventPage } from '../../../shared/api/history.ts';
+import type { LogEvent } from '../../../shared/history/schemas.ts';
 import { createAppHarness } from '../../api/support/app-harness.ts';
 import { addJob, claimJob } from '../../support/sql/lease-core.ts';
 import { createTestDatabase } from '../../support/database.ts';

@@ -1,7 +1,7 @@
 /** Unsettled events in the memory of the feed. Their number is limited, and an old state never replaces a newer one. */
 import { describe, expect, test } from 'vitest';
 
-import type { LogEvent } from '../../../shared/api/history.ts';
+import type { LogEvent } from '../../../shared/history/schemas.ts';
 import { RecentChanges } from '../../../shared/history/feed.ts';
 import type { LogChangesPage } from '../../../shared/history/feed.ts';
 import { MAX_RECENT_EVENTS } from '../../../shared/lib/limits.ts';

@@ -3,7 +3,7 @@ import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 
 import { createApp } from '../../../functions/http/app.ts';
 import { createRemoteFeed } from '../../../functions/platforms/cloudflare/remote.ts';
-import type { LogEvent } from '../../../shared/api/history.ts';
+import type { LogEvent } from '../../../shared/history/schemas.ts';
 import { FeedHub } from '../../../shared/history/feed.ts';
 import type { LogChangesPage } from '../../../shared/history/feed.ts';
 import { Viewer, Viewers } from '../../../shared/history/viewers.ts';

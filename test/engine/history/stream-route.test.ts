@@ -9,7 +9,7 @@ import {
 } from '../../../functions/platforms/cloudflare/remote.ts';
 import { dispatch } from '../../../shared/dispatch/dispatcher.ts';
 import { createStreamResponse } from '../../../shared/history/log.ts';
-import type { LogEvent } from '../../../shared/api/history.ts';
+import type { LogEvent } from '../../../shared/history/schemas.ts';
 import { createPacedFeed, createSingleBatchFeed } from '../../../shared/history/feed.ts';
 import type { FeedHub } from '../../../shared/history/feed.ts';
 import type { LiveFeed, ViewerRequest } from '../../../shared/history/log.ts';

@@ -6,7 +6,7 @@ import { defineJob } from '../../../shared/handlers/define-job.ts';
 import { queueSettings } from '../../../shared/queues/schemas.ts';
 import type { QueueDocument } from '../../../shared/queues/schemas.ts';
 import type { QueueOptions } from '../../../shared/queues/settings.ts';
-import type { Schedule } from '../../../shared/api/schedules.ts';
+import type { Schedule } from '../../../shared/schedules/schemas.ts';
 import { fireSchedules } from '../../../shared/schedules/fire.ts';
 import { declare } from './support/declare.ts';
 import type { Declarations, DeclaredSchedule } from './support/declare.ts';

@@ -2,7 +2,7 @@ import { uuidv7 } from 'uuidv7';
 import { afterAll, beforeAll, beforeEach, describe, expect, test } from 'vitest';
 
 import { callValue } from '../../../shared/database/call-sql.ts';
-import type { Schedule } from '../../../shared/api/schedules.ts';
+import type { Schedule } from '../../../shared/schedules/schemas.ts';
 import type { ScheduleSettings } from './support/tick-world.ts';
 import { createTestDatabase } from '../../support/database.ts';
 import type { TestDatabase } from '../../support/database.ts';

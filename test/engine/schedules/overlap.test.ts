@@ -1,7 +1,7 @@
 import { afterAll, beforeAll, beforeEach, describe, expect, test } from 'vitest';
 
 import { callValue } from '../../../shared/database/call-sql.ts';
-import type { Schedule } from '../../../shared/api/schedules.ts';
+import type { Schedule } from '../../../shared/schedules/schemas.ts';
 import { slotJobId } from '../../../shared/schedules/slots.ts';
 import { createTickWorld, dailyAt } from './support/tick-world.ts';
 import type { TickWorld } from './support/tick-world.ts';

@@ -1,6 +1,6 @@
 import pg from 'pg';
 import { migrate } from '../../../infra/migrate.ts';
-import { prepareGround, type Ground } from '../simulation/world/ground.ts';
+import { prepareGround, type Ground } from './world/ground.ts';
 import type { Lab } from '../experiment.ts';
 
 const TEMPLATE = 'simulation_template';

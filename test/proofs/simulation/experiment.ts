@@ -1,5 +1,5 @@
 import { simulatedGround } from './experiment-ground.ts';
-import { runSeed, type SeedResult } from '../simulation/world/run-seed.ts';
+import { runSeed, type SeedResult } from './world/run-seed.ts';
 import type { Experiment, Lab } from '../experiment.ts';
 
 const SEEDS = 500;

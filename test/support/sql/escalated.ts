@@ -6,7 +6,7 @@ import type { FailureClass } from '../../../shared/jobs/errors.ts';
 import type { NewJob } from '../../../shared/jobs/options.ts';
 import type { QueueDocument } from '../../../shared/queues/schemas.ts';
 import type { QueueSettings } from '../../../shared/queues/settings.ts';
-import type { TestDatabase } from '../../support/database.ts';
+import type { TestDatabase } from '../database.ts';
 import { addJob, claimJob, makeDue, tryClaimAsPerson } from './lease-core.ts';
 import type { ClaimedJob, Lease } from './lease-core.ts';
 

@@ -8,7 +8,7 @@ import type { NewJob } from '../../../shared/jobs/options.ts';
 import type { LeaseRow } from '../../../shared/api/claims.ts';
 import type { Sql, SqlOptions } from '../../../shared/lib/ports.ts';
 import type { Lease as ContextLease } from '../../../shared/leases/store.ts';
-import { advanceClockTo } from '../../support/clock.ts';
+import { advanceClockTo } from '../clock.ts';
 
 /** A row of `leasehold.claim`. */
 export type ClaimedJob = LeaseRow;

@@ -1,9 +1,9 @@
 import pg from 'pg';
 
 import { createPgSql } from '../../../functions/platforms/node/pg.ts';
-import { JITTER, setRandom } from '../../support/clock.ts';
-import type { TestDatabase } from '../../support/database.ts';
-import { NODE_PORTS } from '../../support/node-ports.ts';
+import { JITTER, setRandom } from '../clock.ts';
+import type { TestDatabase } from '../database.ts';
+import { NODE_PORTS } from '../node-ports.ts';
 
 /**
  * Runs a test of a distribution on one connection, whose `random()` is that of Postgres with a fixed seed. So each run gets

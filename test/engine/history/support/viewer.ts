@@ -1,6 +1,6 @@
 import { createParser } from 'eventsource-parser';
 
-import type { LogChanges, LogEvent } from '../../../../shared/api/history.ts';
+import type { LogChanges, LogEvent } from '../../../../shared/history/schemas.ts';
 
 export interface Message {
   readonly event: string;

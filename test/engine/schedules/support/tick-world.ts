@@ -5,7 +5,7 @@ import { callValue } from '../../../../shared/database/call-sql.ts';
 import { createDispatchState, tick } from '../../../../shared/dispatch/dispatcher.ts';
 import type { Task } from '../../../../shared/dispatch/platform.ts';
 import { defineJob } from '../../../../shared/handlers/define-job.ts';
-import type { Schedule } from '../../../../shared/api/schedules.ts';
+import type { Schedule } from '../../../../shared/schedules/schemas.ts';
 import type { scheduleRequest } from '../../../../shared/schedules/request.ts';
 import { slotTimes } from '../../../../shared/schedules/slots.ts';
 import { createAppHarness } from '../../../api/support/app-harness.ts';

@@ -1,6 +1,7 @@
 import { useRef, useState } from 'preact/hooks';
 
-import type { Change, ChangePage, LogEvent } from '../../../../../shared/api/history.ts';
+import type { Change, ChangePage } from '../../../../../shared/api/history.ts';
+import type { LogEvent } from '../../../../../shared/history/schemas.ts';
 import { CHANGE_TYPES } from '../../../../../shared/history/log.ts';
 import { stored } from '../../browser-ports.ts';
 import { ask, call, clock, may, session } from '../../dashboard-state.ts';

@@ -1,7 +1,8 @@
 import { useMemo, useState } from 'preact/hooks';
 
 import type { ApiInput } from '../../../../../shared/client/connection.ts';
-import type { LogEvent, PastDashboard } from '../../../../../shared/api/history.ts';
+import type { PastDashboard } from '../../../../../shared/api/history.ts';
+import type { LogEvent } from '../../../../../shared/history/schemas.ts';
 import { LOG_EVENT_TYPES } from '../../../../../shared/history/log.ts';
 import { call, clock, go } from '../../dashboard-state.ts';
 import {

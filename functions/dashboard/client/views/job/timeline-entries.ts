@@ -1,5 +1,5 @@
 /** Merges the attempts, steps and events of a job into one list. */
-import type { LogEvent } from '../../../../../shared/api/history.ts';
+import type { LogEvent } from '../../../../../shared/history/schemas.ts';
 import type { Job, JobAttempt, JobStep } from '../../../../../shared/jobs/schemas.ts';
 import { describeEvent } from '../../event-log.ts';
 import { stepTitle } from '../../parts/format.ts';

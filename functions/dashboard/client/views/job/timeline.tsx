@@ -1,7 +1,7 @@
 import { useEffect, useMemo, useState } from 'preact/hooks';
 
 import type { ApiResult } from '../../../../../shared/client/connection.ts';
-import type { LogEvent } from '../../../../../shared/api/history.ts';
+import type { LogEvent } from '../../../../../shared/history/schemas.ts';
 import type { Job, JobStep } from '../../../../../shared/jobs/schemas.ts';
 import type { LogLine } from '../../../../../shared/api/output.ts';
 import { ask, call, clock, may, session } from '../../dashboard-state.ts';

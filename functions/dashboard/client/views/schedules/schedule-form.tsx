@@ -3,7 +3,7 @@ import { useLayoutEffect, useRef, useState } from 'preact/hooks';
 
 import { orOn, type ApiInput } from '../../../../../shared/client/connection.ts';
 import { createIds } from '../../../../../shared/lib/web-ports.ts';
-import type { ScheduleAnswer } from '../../../../../shared/api/schedules.ts';
+import type { ScheduleAnswer } from '../../../../../shared/schedules/schemas.ts';
 import { cronProblem, slotTimes, zoneProblem } from '../../../../../shared/schedules/slots.ts';
 import { ask, call, clock, go, may, notify, overview } from '../../dashboard-state.ts';
 import { useChanges, useLoaded } from '../../hooks.ts';

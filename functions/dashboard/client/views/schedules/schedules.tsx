@@ -1,7 +1,7 @@
 import { useMemo } from 'preact/hooks';
 
 import type { ApiResult } from '../../../../../shared/client/connection.ts';
-import type { ScheduleSummary } from '../../../../../shared/api/schedules.ts';
+import type { ScheduleSummary } from '../../../../../shared/schedules/schemas.ts';
 import { call, clock, may } from '../../dashboard-state.ts';
 import { useReloads, useResource } from '../../hooks.ts';
 import { dayText, midnight, minuteText, plural, shortId, viewerZone } from '../../parts/format.ts';

@@ -1,0 +1,76 @@
+/** A stored schedule, as the database returns it. */
+import * as z from 'zod';
+
+import { PRIORITIES } from '../jobs/options.ts';
+import { shownJobOptions } from '../jobs/schemas.ts';
+import {
+  anyJson,
+  anyObject,
+  count,
+  instantText,
+  named,
+  openEnum,
+  uuidText,
+} from '../lib/fields.ts';
+import { MISSED_POLICIES, OVERLAP_POLICIES } from './slots.ts';
+
+const summaryFields = {
+  name: z.string(),
+  /** A cron expression with five fields. */
+  cron: z.string(),
+  /** IANA time zone. */
+  time_zone: z.string(),
+  queue: z.string(),
+  type: z.string(),
+  /** Null for this or one of the next options means what the definition of the job says, or the default of a new job. */
+  priority: z.enum(PRIORITIES).nullable(),
+  max_attempts: count.nullable(),
+  ...shownJobOptions,
+  schema_version: count.nullable(),
+  ordering_key: z.string().nullable(),
+  dedup_key: z.string().nullable(),
+  on_duplicate: openEnum(['return', 'replace']).nullable(),
+  unique_key: z.string().nullable(),
+  debounce_key: z.string().nullable(),
+  debounce_seconds: z.number().nullable(),
+  max_wait_seconds: z.number().nullable(),
+  expires_in_seconds: z.number().nullable(),
+  tags: z.array(z.string()).nullable(),
+  missed: openEnum(MISSED_POLICIES),
+  missed_limit: count,
+  overlap: openEnum(OVERLAP_POLICIES),
+  paused: z.boolean(),
+  /** Why the schedule could not add its last job, or null. */
+  failure: z
+    .object({ message: z.string(), since: instantText, failures: count, retry_at: instantText })
+    .nullable(),
+  next_slot_at: instantText.nullable(),
+  /** The scheduled times up to this moment have been handled. */
+  decided_until: instantText,
+  last_job_id: uuidText.nullable(),
+  created_at: instantText,
+  created_by: z.string(),
+  /** Whether the `cron` of a job in an app's code has created it. */
+  from_code: z.boolean(),
+  updated_at: instantText,
+};
+
+/** A schedule as lists show it, without payload and headers, which may be large. */
+export const scheduleSummary = named('ScheduleSummary', z.object(summaryFields));
+
+/** A schedule and its next times. There are none while it is paused, or when this version cannot read its times. */
+export const schedule = named(
+  'Schedule',
+  z.object({
+    ...summaryFields,
+    payload: anyJson,
+    payload_types: anyJson,
+    headers: anyObject.nullable(),
+    next_slots: z.array(instantText),
+  }),
+);
+
+export type ScheduleSummary = z.infer<typeof scheduleSummary>;
+export type ScheduleAnswer = z.infer<typeof schedule>;
+/** A schedule as the database stores it. */
+export type Schedule = Omit<ScheduleAnswer, 'next_slots'>;
