@@ -623,13 +623,13 @@ function extendContext(app: App): NonNullable<Hooks['extendContext']> {
       }),
     );
   // This runs for every job. No spread: V8 adds each field after one in a slow way.
-  return (context, flush, onCancel, hold, skipOutput) => ({
+  return (context, { lease, flush, onCancel, hold, skipOutput }) => ({
     env: app.env,
     schedules,
     enqueue: (job, ...args) =>
-      hold(createGuarded(context.lease.jobId, onCancel).enqueue(job, ...args), 'enqueue'),
+      hold(createGuarded(lease.jobId, onCancel).enqueue(job, ...args), 'enqueue'),
     publish: (event, ...args) =>
-      hold(createGuarded(context.lease.jobId, onCancel).publish(event, ...args), 'publish'),
+      hold(createGuarded(lease.jobId, onCancel).publish(event, ...args), 'publish'),
     transaction: (
       name: string,
       db: unknown,
@@ -641,7 +641,7 @@ function extendContext(app: App): NonNullable<Hooks['extendContext']> {
         async (step) => {
           const { commitStep } = await loadCommit();
           const getHooks = hooksWith(transaction);
-          const holder = { lease: context.lease, flush, skipOutput, getHooks };
+          const holder = { lease, flush, skipOutput, getHooks };
           return await commitStep(holder, db, work, step.name);
         },
         { ...options, '~commits': true },
@@ -650,7 +650,7 @@ function extendContext(app: App): NonNullable<Hooks['extendContext']> {
       hold(
         loadCommit().then(({ finish }) => {
           const [result, options] = isList(work) ? [third, ofList] : [undefined, third];
-          const holder = { lease: context.lease, flush, skipOutput, getHooks: hooksWith(options) };
+          const holder = { lease, flush, skipOutput, getHooks: hooksWith(options) };
           return finish(holder, db, work, result);
         }),
         'finish',

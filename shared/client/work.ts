@@ -13,7 +13,7 @@ import { MAX_CLAIM_BATCH } from '../lib/limits.ts';
 import type { Logger } from '../lib/ports.ts';
 import { milliseconds, toSeconds } from '../lib/time.ts';
 import type { Duration } from '../lib/time.ts';
-import { toHandlerJob } from '../worker/attempt.ts';
+import { toHandlerJob } from '../worker/context.ts';
 import type { ReportResult } from '../worker/report.ts';
 import { Worker } from '../worker/worker.ts';
 import { isRetryable, LeaseholdApiError, orOn } from './connection.ts';

@@ -1,5 +1,5 @@
 /**
- * The two arguments of a handler, `run(job, context)`, as types. `shared/worker/attempt.ts` creates them.
+ * The two arguments of a handler, `run(job, context)`, as types. `shared/worker/context.ts` creates them.
  *
  * The context has three parts: `AttemptContext` comes from the worker, `Steps` from `shared/steps/`, and the rest from the app.
  */
@@ -7,6 +7,7 @@ import type { NeonHttp, Transactional, TransactionOptions } from '../database/ad
 import type { Publish } from '../jobs/define-event.ts';
 import type { Enqueue } from '../jobs/enqueue.ts';
 import type { Chain, EnqueueMiddleware } from '../jobs/middleware.ts';
+import type { HeldLease } from '../leases/held-lease.ts';
 import type { Lease } from '../leases/store.ts';
 import type { JsonObject } from '../lib/json.ts';
 import type { Clock, Logger, Sql } from '../lib/ports.ts';
@@ -256,19 +257,10 @@ type AppContext = Omit<JobContext, keyof AttemptContext | keyof Steps<unknown>>;
 export interface Hooks {
   /**
    * Called before the handler, and before each iteration of a loop.
-   *
-   * @param flush stores the job's output. Call it before a step or the end of the job commits in another way. With `isEnd`,
-   * it first waits until the job may end: see `shared/steps/branch-guard.ts`. It throws if the handler may have stopped on its signal
-   * @param onCancel stops the attempt, because the database has said that the job was cancelled
-   * @param hold keeps the job from being suspended for a wait beside this work, and says which function has begun it
-   * @param skipOutput call it before a commit that cannot wait for `flush`, so that the output is marked as truncated
    */
   readonly extendContext?: (
-    context: AttemptContext & Pick<JobContext, 'step'>,
-    flush: (isEnd?: true) => Promise<void> | undefined,
-    onCancel: () => void,
-    hold: <Value>(work: Promise<Value>, effect: string) => Promise<Value>,
-    skipOutput: () => void,
+    context: Pick<JobContext, 'step'>,
+    attempt: AttemptControl,
   ) => AppContext;
   /** Gets what handlers write to their log. Default: the worker's own. */
   readonly handlerLog?: Logger | undefined;
@@ -279,4 +271,20 @@ export interface Hooks {
   readonly runHooks?: readonly Middleware[] | undefined;
   /** For `spawn`. */
   readonly enqueueHooks?: Chain | undefined;
+}
+
+/** What the app's part of a context needs of the attempt. */
+export interface AttemptControl {
+  readonly lease: HeldLease;
+  /**
+   * Stores the job's output. Call it before a step or the end of the job commits in another way. With `isEnd`, it first waits
+   * until the job may end: see `shared/steps/branch-guard.ts`. It throws if the handler may have stopped on its signal.
+   */
+  readonly flush: (isEnd?: true) => Promise<void> | undefined;
+  /** Call it before a commit that cannot wait for `flush`, so that the output is marked as truncated. */
+  readonly skipOutput: () => void;
+  /** Stops the attempt, because the database has said that the job was cancelled. */
+  readonly onCancel: () => void;
+  /** Keeps the job from being suspended for a wait beside this work, and says which function has begun it. */
+  readonly hold: <Value>(work: Promise<Value>, effect: string) => Promise<Value>;
 }

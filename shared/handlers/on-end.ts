@@ -9,6 +9,7 @@ import { callSql } from '../database/call-sql.ts';
 import type { AttemptError } from '../jobs/attempt-error.ts';
 import { PermanentError } from '../jobs/errors.ts';
 import { checkPayload } from '../jobs/payload.ts';
+import type { HeldLease } from '../leases/held-lease.ts';
 import { LeaseLost } from '../leases/handler-result.ts';
 import type { Lease, StepValue } from '../leases/store.ts';
 import type { StandardSchema } from '../lib/standard-schema.ts';
@@ -106,7 +107,7 @@ export async function runOnEnd(
   job: HandlerJob<unknown>,
   context: JobContext,
 ): Promise<unknown> {
-  const origin = context.lease['~getJob']?.().origin;
+  const { origin }: Partial<HeldLease> = context.lease;
   const end = origin?.[handler === 'onDead' ? 'dead_job' : 'cancelled_job'] as
     End | null | undefined;
   if (typeof end?.id !== 'string')

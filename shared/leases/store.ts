@@ -14,8 +14,6 @@ export interface Lease {
   readonly owner: string;
   /** From the claim. A 64-bit number as text. */
   readonly fencingToken: string;
-  /** @internal */
-  readonly '~getJob'?: () => ClaimedJob;
 }
 
 /** The worker's last acknowledged writes, by which the database detects a failover: see `migrations/routines/leases/fence.sql`. */
@@ -25,13 +23,6 @@ export type Seen = Readonly<{
   stream?: number;
   log?: number;
 }>;
-
-/** Matches no step. A worker that sends it gets `lease_lost` for every write under a lease that still exists. */
-export const NEVER_STORED: Seen = { position: 0, name: '' };
-
-export function noteSeen(lease: LeaseArgs, seen: Seen): void {
-  if (lease.seen?.name !== '') lease.seen = { ...lease.seen, ...seen };
-}
 
 /** Picks the fields that each write under a lease sends. */
 export function toLeaseArgs({ job_id, fencing_token, claim_id, seen }: LeaseArgs): LeaseArgs {
@@ -66,9 +57,9 @@ export type ClaimedJob = {
   readonly is_limited?: boolean;
   /** Whether an earlier attempt has recorded a step. */
   readonly has_steps?: boolean;
-  /** The worker adds these two. */
+  readonly is_first_lease?: boolean;
+  /** The worker adds it. */
   claim_id?: string | undefined;
-  seen?: Seen | undefined;
 };
 
 /** The routines that end an attempt in another way than with a success. */
@@ -201,7 +192,9 @@ export interface StepStore {
   ): Promise<readonly (StepValue & { readonly is_last: boolean })[]>;
 }
 
-export type LeaseArgs = Pick<ClaimedJob, 'job_id' | 'fencing_token' | 'claim_id' | 'seen'>;
+export type LeaseArgs = Readonly<
+  Pick<ClaimedJob, 'job_id' | 'fencing_token' | 'claim_id'> & { seen?: Seen | undefined }
+>;
 
 /** A routine that writes a step, and its arguments. Inside a loop, the name starts with `<loop>/<iteration>/`. */
 export type StepWrite = { readonly name: string } & (
@@ -323,6 +316,3 @@ export type StepWritten =
 
 /** No wait is over. The earliest timeout is in `due_ms`. */
 export type StillOpen = { readonly outcome: 'open'; readonly due_ms: string | null };
-
-/** The jobs whose handler waits for the `commit` of `ctx.transaction` or `ctx.finish`. */
-export const COMMITTING = new WeakSet<object>();

@@ -14,8 +14,8 @@
  */
 import { toStorableResult } from '../jobs/payload.ts';
 import { sendUntilKnown } from '../leases/lease.ts';
-import { noteSeen } from '../leases/store.ts';
-import type { Chunk, LeaseArgs, OutputStored } from '../leases/store.ts';
+import type { HeldLease } from '../leases/held-lease.ts';
+import type { Chunk, OutputStored } from '../leases/store.ts';
 import { errorFields } from '../lib/errors.ts';
 import { safeText } from '../lib/json.ts';
 import type { JsonValue } from '../lib/json.ts';
@@ -103,7 +103,7 @@ interface WriterInput extends WaitPorts {
   /** Local milliseconds after which a call is not repeated. */
   readonly getUntil: () => number;
   readonly onCancel: () => void;
-  readonly lease: LeaseArgs;
+  readonly lease: HeldLease;
 }
 
 interface Buffered extends Omit<Chunk, 'seq' | 'value'> {
@@ -171,7 +171,7 @@ export class OutputWriter {
       chunk.seq ??= this.#seq += 1;
       const { lease } = this.#input;
       const { kind, seq } = chunk;
-      if (kind !== 'progress' && seq > (lease.seen?.[kind] ?? 0)) noteSeen(lease, { [kind]: seq });
+      if (kind !== 'progress' && seq > (lease.seen?.[kind] ?? 0)) lease.noteSeen({ [kind]: seq });
     }
   }
 

@@ -4,7 +4,7 @@ import type { NeonHttp, Statement } from '../database/adapters.ts';
 import { JobStopped } from '../jobs/errors.ts';
 import { toStorableResult } from '../jobs/payload.ts';
 import { LeaseLost } from '../leases/handler-result.ts';
-import { COMMITTING, NEVER_STORED, noteSeen } from '../leases/store.ts';
+import type { HeldLease } from '../leases/held-lease.ts';
 import type { Lease } from '../leases/store.ts';
 import { waitAtMost } from '../lib/async.ts';
 import { webTimer } from '../lib/web-ports.ts';
@@ -19,9 +19,9 @@ const CANCEL_REQUESTED = 'LH008';
 
 const CONCURRENT_FLUSH_MS = 2000;
 
-/** `Hooks.extendContext` explains the functions for output. */
+/** `AttemptControl` explains the functions for output. */
 interface Holder {
-  readonly lease: Lease;
+  readonly lease: HeldLease;
   readonly flush: (isEnd?: true) => Promise<void> | undefined;
   readonly skipOutput: () => void;
   readonly getHooks: () => Promise<TransactionHooks>;
@@ -66,8 +66,7 @@ export async function finish(
       throw new LeaseLost('Another worker may have this job. Your changes were rolled back.');
   }
   // If a failover loses this commit, the worker's own report must not end the job without the app's rows.
-  const job = lease['~getJob']?.();
-  if (job) noteSeen(job, NEVER_STORED);
+  lease.giveUp();
   return value as never;
 }
 
@@ -79,7 +78,6 @@ async function commit(
 ): Promise<unknown> {
   const hooks = await getHooks();
   if (isList(work)) return await runTransactionList(db as NeonHttp, work, hooks, getLast());
-  const job = lease['~getJob']?.() ?? lease;
   return await runTransaction(db, work, hooks, async (tx, result) => {
     // The transaction may hold the last connection of the pool, so the wait for the output has a limit.
     const flushing = flush();
@@ -89,8 +87,8 @@ async function commit(
     )
       skipOutput();
     await tx.run(getLast(result));
-    COMMITTING.add(job);
-  }).finally(() => COMMITTING.delete(job));
+    lease.isCommitting = true;
+  }).finally(() => (lease.isCommitting = false));
 }
 
 /**
@@ -127,7 +125,7 @@ export function stepStatement(lease: Lease, name: string, result?: unknown): Sta
   };
 }
 
-function toFence(lease: Lease): (string | null)[] {
-  const { claim_id = null, seen } = lease['~getJob']?.() ?? {};
-  return [claim_id, seen ? JSON.stringify(seen) : null];
+/** A lease that was claimed by plain SQL or over HTTP has neither. */
+function toFence({ claim_id, seen }: Lease & Partial<HeldLease>): (string | null)[] {
+  return [claim_id ?? null, seen ? JSON.stringify(seen) : null];
 }

@@ -22,7 +22,8 @@ import type { ClaimedJob, Store } from '../leases/store.ts';
 import { inParallel, waitAtMost } from '../lib/async.ts';
 import { HANDLER_GRACE_MS, MAX_CLAIM_BATCH, MIN_SECONDS_PER_JOB } from '../lib/limits.ts';
 import type { Ids, WaitPorts } from '../lib/ports.ts';
-import { Attempt, createJobLog } from './attempt.ts';
+import { createJobLog } from './attempt-output.ts';
+import { Attempt } from './attempt.ts';
 import type { AttemptDeps, AttemptInput } from './attempt.ts';
 import { createBatchCall } from './batch.ts';
 import type { BatchCall } from './batch.ts';
@@ -99,8 +100,12 @@ export class Worker {
   #whenIdle: (() => void)[] = [];
 
   constructor({ clock, timer, log, ids, fetch }: WorkerPorts, options: WorkerOptions) {
-    const { deadline = Infinity, maxSteps = Infinity } = options;
-    const shared = { deadline, stepBudget: { left: maxSteps }, stopping: this.#stopping.signal };
+    const { deadline = Infinity, maxSteps } = options;
+    const shared = {
+      deadline,
+      stepBudget: { left: maxSteps ?? Infinity, isLimited: maxSteps !== undefined },
+      stopping: this.#stopping.signal,
+    };
     this.#options = options;
     this.#ids = ids;
     this.#deps = { clock, timer, log, fetch, ...shared };
@@ -173,15 +178,15 @@ export class Worker {
 
   /** Never rejects. */
   async #claim(claim: SentClaim): Promise<void> {
-    const { clock, deadline, stopping } = this.#deps;
-    const { store, onClaimError } = this.#options;
+    const { clock, stopping } = this.#deps;
+    const { store, deadline, onClaimError } = this.#options;
     const { queue, limit, recovered } = claim;
     const request = {
       queue: queue.name,
       claim_id: this.#ids.uuidv7(),
       limit,
       lease_seconds: queue.jobs.leaseSeconds,
-      lease_at_most: deadline < Infinity ? leaseAtMost(clock.now(), deadline) : undefined,
+      lease_at_most: deadline === undefined ? undefined : leaseAtMost(clock.now(), deadline),
       // `claim` returns only as many jobs as fit into the lease one after another. Ours run concurrently, so ask for the
       // minimum.
       seconds_per_job: MIN_SECONDS_PER_JOB,
@@ -331,7 +336,14 @@ export class Worker {
     });
     const released = inParallel(jobs, RELEASES_AT_ONCE, async ({ job, queue }) => {
       const log = createJobLog(this.#deps.log, job);
-      const input = { ...this.#deps, log, job, store, complete: this.#complete, getUntil: () => 0 };
+      const input = {
+        ...this.#deps,
+        log,
+        lease: job,
+        store,
+        complete: this.#complete,
+        getUntil: () => 0,
+      };
       this.#ledger.beginReport();
       this.#end(queue, job, await report(input, { kind: 'released', reason }));
       this.wake(queue.name);

@@ -13,6 +13,7 @@ import type { OnError } from '../handlers/context.ts';
 import { AskPerson, Snooze } from '../jobs/errors.ts';
 import { Interruption, keepsLease, LeaseLost, SHUTTING_DOWN } from '../leases/handler-result.ts';
 import type { HandlerResult } from '../leases/handler-result.ts';
+import type { ClaimedJob } from '../leases/store.ts';
 import { waitAtMost, waitFields } from '../lib/async.ts';
 import { errorFields, isKind } from '../lib/errors.ts';
 import { MIDDLEWARE_GRACE_MS } from '../lib/limits.ts';
@@ -26,6 +27,7 @@ interface WrapUpInput extends Omit<ReportInput, 'runMs' | 'steps'> {
   readonly deadline: number;
   /** Fires when the worker stops. */
   readonly stopping: AbortSignal;
+  readonly job: ClaimedJob;
   readonly onError: OnError | undefined;
 }
 
@@ -63,7 +65,7 @@ export class WrapUp {
   }
 
   async run(handled: Handled): Promise<ReportResult> {
-    const { clock, timer, log, job, store, complete, getUntil, stopping } = this.#input;
+    const { clock, timer, log, job, lease, store, complete, getUntil, stopping } = this.#input;
     const { deferred, hooks, runMs, graceMs, steps, minDelayMs } = handled;
     // A handler that hangs, or returns on its signal, has thrown nothing. So `onError` gets the reason for which it was
     // stopped.
@@ -81,7 +83,18 @@ export class WrapUp {
     const leaving = handled.leave(keepsLease(final));
     await (leaving && this.#delayReport(leaving, graceMs));
 
-    const input = { clock, timer, log, job, store, complete, getUntil, runMs, steps, minDelayMs };
+    const input = {
+      clock,
+      timer,
+      log,
+      lease,
+      store,
+      complete,
+      getUntil,
+      runMs,
+      steps,
+      minDelayMs,
+    };
     const outcome = await report(input, final);
     handled.onReported();
 

@@ -83,15 +83,15 @@ export function createServerlessJobs<const List extends readonly Job[]>(
   const { env } = process;
   const host = detectHost();
   const isDev = host === undefined && isDevServer();
-  const seconds =
-    checkCount('maxDuration', options.maxDuration, 86_400) ?? host?.seconds ?? Infinity;
-  if (options.waitUntil !== undefined && seconds === Infinity) {
+  const seconds = checkCount('maxDuration', options.maxDuration, 86_400) ?? host?.seconds;
+  if (options.waitUntil !== undefined && seconds === undefined) {
     const message = 'is required with waitUntil: the seconds after which your host ends a function';
     throw settingError('maxDuration', message);
   }
   // A process begins jobs only in the first half of its life.
-  const usable = host?.startedAt === undefined ? seconds : Math.floor(seconds / 2);
-  if (usable <= OVERHEAD_SECONDS)
+  const usable =
+    seconds === undefined || host?.startedAt === undefined ? seconds : Math.floor(seconds / 2);
+  if (usable !== undefined && usable <= OVERHEAD_SECONDS)
     throw settingError('maxDuration', 'is too short for any job. Give the function at least 12 s');
   if (options.url && !/^https?:$/.test(URL.parse(options.url)?.protocol ?? ''))
     throw settingError('url', 'must be a URL such as https://www.example.com, or false');
@@ -112,7 +112,7 @@ export function createServerlessJobs<const List extends readonly Job[]>(
         : accepts(ofFramework ?? options.waitUntil) || hasClient(),
     getLifetime: () => {
       const start = host?.startedAt ?? webClock.now();
-      return { start, deadline: host?.getDeadline?.() || start + seconds * 1000 };
+      return { start, deadline: host?.getDeadline?.() || start + (seconds ?? Infinity) * 1000 };
     },
     getUrl: () => {
       const url = options.url === false ? false : options.url || host?.getUrl();
@@ -150,7 +150,7 @@ export function createServerlessJobs<const List extends readonly Job[]>(
     isInRequest: functions.isInRequest,
     getSettings: () => ({
       timeLimit:
-        usable < Infinity && !isDev
+        usable !== undefined && !isDev
           ? { name: 'its function', maxTimeoutSeconds: usable - OVERHEAD_SECONDS }
           : undefined,
       environment: host ? host.getEnvironment() : isFunction ? 'production' : undefined,

@@ -49,6 +49,7 @@
 --
 -- Returns the jobs, or no row: nothing is due, the queue is paused, or a limit is reached. note comes from a person who sent
 -- the job back. is_limited says that other jobs may wait for the slot: see leasehold.needs_dispatcher.
+-- With is_first_lease, no attempt has run yet, so the worker has nothing to load.
 -- Raises LH001. An error of class 22, 23, 54, P0 or XX comes from the data of one job: call
 -- leasehold.quarantine_broken, then claim again.
 -- Example: select * from leasehold.claim('emails', 'worker-7', gen_random_uuid());
@@ -115,7 +116,7 @@ begin
     return query
     select job_id, queue, type, payload, payload_types, headers, schema_version, priority, fencing_token, attempt, max_attempts,
       lease_seconds, lease_expires_at, lease_remaining_ms, run_deadline_at, run_remaining_ms, created_at, ordering_key, manual_retries,
-      note, recovered, origin, v_is_limited or q.concurrency is not null, has_steps
+      note, recovered, origin, v_is_limited or q.concurrency is not null, is_first_lease, has_steps
     from leasehold.claimed_leases(p_claim_id, p_owner, leasehold.lane('leased')) l where l.queue = p_queue;
     return;
   end if;
@@ -153,7 +154,7 @@ begin
     return query
     select job_id, queue, type, payload, payload_types, headers, schema_version, priority, fencing_token, attempt, max_attempts,
       lease_seconds, lease_expires_at, lease_remaining_ms, run_deadline_at, run_remaining_ms, created_at, ordering_key, manual_retries,
-      note, recovered, origin, v_is_limited or q.concurrency is not null, has_steps
+      note, recovered, origin, v_is_limited or q.concurrency is not null, is_first_lease, has_steps
     from leasehold.start_leases(
       v_locked.ctids, v_locked.run_ats, leasehold.lane('leased'), p_owner, p_claim_id, v_lease_seconds, q.timeout_seconds, p_worker_id
     );
@@ -266,7 +267,7 @@ begin
   select j.id, j.queue, j.type, j.payload, j.payload_types, j.headers, j.schema_version, leasehold.lane_priority(t.home_lane),
     t.fencing_token, t.attempt, j.max_attempts, p_lease_seconds, v_until, p_lease_seconds * 1000::bigint, v_deadline,
     p_run_seconds * 1000::bigint, j.created_at, j.ordering_key, t.manual_retries, t.note, t.lease_expiries > 0, j.origin,
-    false, t.has_steps is true
+    false, t.fencing_token = 1, t.has_steps is true
   from taken t
   join leasehold.jobs j on j.id = t.job_id;
 end
@@ -318,7 +319,7 @@ as $$
     s.fencing_token, s.attempt, s.max_attempts, s.lease_seconds, s.run_at,
     floor(extract(epoch from s.run_at - clock_timestamp()) * 1000)::bigint, s.run_deadline_at,
     floor(extract(epoch from s.run_deadline_at - clock_timestamp()) * 1000)::bigint, j.created_at, j.ordering_key, s.manual_retries,
-    s.note, s.lease_expiries > 0, j.origin, false, s.has_steps is true
+    s.note, s.lease_expiries > 0, j.origin, false, s.fencing_token = 1, s.has_steps is true
   from leasehold.job_state s
   join leasehold.jobs j on j.id = s.job_id
   where s.claim_id = p_claim_id and s.owner = p_owner and s.lane + 0 = p_lane and s.run_at > clock_timestamp()

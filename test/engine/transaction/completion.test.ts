@@ -17,7 +17,7 @@ import { untilBlocked } from '../../support/locks.ts';
 import { faultyPool } from './support/faulty-pool.ts';
 import type { AroundCommit } from './support/faulty-pool.ts';
 import { heldLease } from './support/held-lease.ts';
-import type { HeldLease } from './support/held-lease.ts';
+import type { Claimed } from './support/held-lease.ts';
 import { createJobsHarness } from './support/jobs-harness.ts';
 import type { JobsHarness } from './support/jobs-harness.ts';
 import { createNotes, notes } from './support/notes.ts';
@@ -105,8 +105,8 @@ describe('a job that finishes in its own transaction', () => {
   });
 
   const endLease = {
-    expired: (lease: HeldLease) => expireLease(db.pool, lease.job_id),
-    released: (lease: HeldLease) => callRow(db.sql, 'release', lease),
+    expired: (lease: Claimed) => expireLease(db.pool, lease.job_id),
+    released: (lease: Claimed) => callRow(db.sql, 'release', lease),
   };
   test.each([
     ['read committed', 'expired', LEASE_LOST],
@@ -174,7 +174,7 @@ describe('a job that finishes in its own transaction', () => {
 });
 
 /** The end of one attempt: it saves a note, which is also the result of the job. */
-async function finish(lease: HeldLease, note: string, around: AroundCommit = {}): Promise<void> {
+async function finish(lease: Claimed, note: string, around: AroundCommit = {}): Promise<void> {
   await harness.holderOf(lease).finish(faultyPool(db.pool, around), async (tx) => {
     await tx.query('insert into notes (note) values ($1)', [note]);
     return note;

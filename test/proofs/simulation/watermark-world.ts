@@ -10,7 +10,7 @@ import type { Row } from './open-transactions.ts';
 import { installFaults } from './routine-faults.ts';
 import type { Fault } from './routine-faults.ts';
 
-interface HeldLease {
+interface Claimed {
   readonly job_id: string;
   readonly owner: string;
   readonly token: string;
@@ -38,7 +38,7 @@ export class WatermarkWorld {
   readonly queue = `watermarks ${uuidv7()}`;
   readonly pool: pg.Pool;
   readonly transactions: OpenTransactions;
-  readonly #leases: HeldLease[] = [];
+  readonly #leases: Claimed[] = [];
   readonly #jobs: string[] = [];
   #reader: pg.PoolClient | undefined;
 

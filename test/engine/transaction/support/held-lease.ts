@@ -3,10 +3,10 @@ import { randomUUID } from 'node:crypto';
 import type { Sql } from '../../../../shared/lib/ports.ts';
 import { addJob, claimJob } from '../../../support/sql/lease-core.ts';
 
-export type HeldLease = Awaited<ReturnType<typeof claimJob>>;
+export type Claimed = Awaited<ReturnType<typeof claimJob>>;
 
 /** A new job in its own queue, claimed by `worker-a`. */
-export async function heldLease(sql: Sql): Promise<HeldLease> {
+export async function heldLease(sql: Sql): Promise<Claimed> {
   const queue = randomUUID();
   await addJob(sql, { queue });
   return await claimJob(sql, queue);

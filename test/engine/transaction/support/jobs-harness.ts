@@ -8,8 +8,8 @@ import { createRegistry } from '../../../../shared/handlers/registry.ts';
 import type { Job as JobDocument } from '../../../../shared/jobs/schemas.ts';
 import { createAppHarness } from '../../../api/support/app-harness.ts';
 import type { Answer, AppHarness, Overrides } from '../../../api/support/app-harness.ts';
-import { toContextLease } from '../../../support/sql/lease-core.ts';
-import type { HeldLease } from './held-lease.ts';
+import { HeldLease } from '../../../../shared/leases/held-lease.ts';
+import type { Claimed } from './held-lease.ts';
 
 /** What `leasehold()` returns, over a real database. Wake-ups are recorded, and start nothing. */
 export interface JobsHarness {
@@ -25,7 +25,7 @@ export interface JobsHarness {
   /** Runs the next job of a queue, as the service does. */
   work(queue: string, overrides?: Overrides): Promise<Answer>;
   /** What a job with this lease gets to finish itself. */
-  holderOf(lease: HeldLease): Pick<JobContext, 'finish'>;
+  holderOf(lease: Claimed): Pick<JobContext, 'finish'>;
 }
 
 export async function createJobsHarness(
@@ -33,7 +33,7 @@ export async function createJobsHarness(
   onError: OnError = () => undefined,
 ): Promise<JobsHarness> {
   const app = await createAppHarness({ jobs: list });
-  const leases = new WeakMap<HeldLease, JobContext['lease']>();
+  const leases = new WeakMap<Claimed, HeldLease>();
   const seen: Promise<number>[] = [];
   const countJobs = async (): Promise<number> => {
     const { rows } = await app.database.pool.query<{ n: number }>(
@@ -72,16 +72,17 @@ export async function createJobsHarness(
       ),
     holderOf: (held) => {
       // An attempt has one lease, however often it calls `finish`.
-      const lease = leases.get(held) ?? toContextLease(held);
+      const lease = leases.get(held) ?? new HeldLease(held, held.owner);
       leases.set(held, lease);
       const extend = hooks.extendContext as NonNullable<typeof hooks.extendContext>;
-      return extend(
-        { lease, attempt: 1 } as unknown as JobContext,
-        () => undefined,
-        () => undefined,
-        (work) => work,
-        () => undefined,
-      );
+      const ignore = (): undefined => undefined;
+      return extend({} as JobContext, {
+        lease,
+        flush: ignore,
+        onCancel: ignore,
+        skipOutput: ignore,
+        hold: (work) => work,
+      });
     },
   };
 }

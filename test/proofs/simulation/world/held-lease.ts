@@ -3,7 +3,7 @@ import type { Actor } from './actor.ts';
 import type { QueueName } from './world.ts';
 
 /** A lease that a process holds. */
-export interface HeldLease {
+export interface Claimed {
   readonly job_id: string;
   readonly owner: string;
   readonly fencing_token: string;
@@ -15,7 +15,7 @@ export interface HeldLease {
 }
 
 /** Takes from a claimed job what its holder needs. */
-export function toHeldLease(actor: Actor, owner: string, job: ClaimedJob): HeldLease {
+export function toHeldLease(actor: Actor, owner: string, job: ClaimedJob): Claimed {
   return {
     job_id: job.job_id,
     owner,

@@ -5,7 +5,7 @@ import type { Decision } from '../../../support/sql/decisions.ts';
 import { tryClaimAsPerson } from '../../../support/sql/lease-core.ts';
 import type { Actor, Steps } from './actor.ts';
 import { toHeldLease } from './held-lease.ts';
-import type { HeldLease } from './held-lease.ts';
+import type { Claimed } from './held-lease.ts';
 import { short } from './producer.ts';
 
 /** One person may have several windows open. */
@@ -58,7 +58,7 @@ export async function* decide(actor: Actor): Steps {
  * Takes any job, a job of one queue, or a job from a list that may be outdated. Sometimes repeats the call with the
  * same claim id.
  */
-async function* take(actor: Actor): Steps<HeldLease | undefined> {
+async function* take(actor: Actor): Steps<Claimed | undefined> {
   const { random, world } = actor;
   const owner = random.pick(OWNERS);
   const wish = random.weighted({ any: 3, queue: 2, job: 3 });
@@ -95,14 +95,14 @@ function claim(
   actor: Actor,
   what: string,
   input: Args<'claim_as_person'> & { readonly owner: string },
-): Steps<HeldLease | undefined> {
+): Steps<Claimed | undefined> {
   return actor.ask(what, async (sql) => {
     const job = await tryClaimAsPerson(sql, input);
     return job && toHeldLease(actor, input.owner, job);
   });
 }
 
-async function* renew(actor: Actor, lease: HeldLease): Steps {
+async function* renew(actor: Actor, lease: Claimed): Steps {
   yield* actor.ask(
     `beat ${name(lease)}`,
     async (sql) =>
@@ -111,7 +111,7 @@ async function* renew(actor: Actor, lease: HeldLease): Steps {
   );
 }
 
-function decisionOn({ random }: Actor, { fencing_token: fencingToken, type }: HeldLease): Decision {
+function decisionOn({ random }: Actor, { fencing_token: fencingToken, type }: Claimed): Decision {
   const text = `token ${fencingToken} decides`;
   switch (
     random.weighted({
@@ -132,7 +132,7 @@ function decisionOn({ random }: Actor, { fencing_token: fencingToken, type }: He
   }
 }
 
-function settle(actor: Actor, lease: HeldLease, decision: Decision): Steps<string | null> {
+function settle(actor: Actor, lease: Claimed, decision: Decision): Steps<string | null> {
   const { job_id: jobId, owner } = lease;
   return actor.ask(
     `${decision.action} ${name(lease)} as ${owner}`,
@@ -141,6 +141,6 @@ function settle(actor: Actor, lease: HeldLease, decision: Decision): Steps<strin
   );
 }
 
-function name({ job_id: jobId, fencing_token: fencingToken }: HeldLease): string {
+function name({ job_id: jobId, fencing_token: fencingToken }: Claimed): string {
   return `${short(jobId)} (${fencingToken})`;
 }

@@ -4,7 +4,7 @@ import { callRow, callSql } from '../../../../shared/database/call-sql.ts';
 import { FAILURE_CLASSES } from '../../../../shared/jobs/errors.ts';
 import type { Sql } from '../../../../shared/lib/ports.ts';
 import type { Actor, Steps } from './actor.ts';
-import type { HeldLease } from './held-lease.ts';
+import type { Claimed } from './held-lease.ts';
 import { short } from './producer.ts';
 import { runSteps } from './run-steps.ts';
 
@@ -17,7 +17,7 @@ const MOST_BEATS = 4;
  * so that the history shows a report accepted under the wrong lease. The job may take longer than the lease, with or
  * without the holder noticing.
  */
-export async function* runJob(actor: Actor, lease: HeldLease): Steps {
+export async function* runJob(actor: Actor, lease: Claimed): Steps {
   const { random, world } = actor;
   if (lease.type === 'plain' && lease.fencing_token !== '1') yield* reportLate(actor, lease);
   if (!(yield* runSteps(actor, lease))) return;
@@ -59,7 +59,7 @@ export async function* runJob(actor: Actor, lease: HeldLease): Steps {
 }
 
 /** The report of the previous attempt arrives late, under the same owner name. Only its token shows that it is old. */
-async function* reportLate(actor: Actor, lease: HeldLease): Steps {
+async function* reportLate(actor: Actor, lease: Claimed): Steps {
   const old = { ...lease, fencing_token: String(Number(lease.fencing_token) - 1) };
   const late = { ...old, result: resultOf(old) };
   const text = `token ${old.fencing_token} is late`;
@@ -79,7 +79,7 @@ async function* reportLate(actor: Actor, lease: HeldLease): Steps {
 export async function* completeTogether(
   actor: Actor,
   owner: string,
-  leases: readonly HeldLease[],
+  leases: readonly Claimed[],
 ): Steps {
   const { random, world } = actor;
   yield* actor.pause(random.chance(0.4) ? random.between(15, 90) : random.below(6));
@@ -93,7 +93,7 @@ export async function* completeTogether(
   world.tally.leasesLost += outcomes.filter((outcome) => outcome === 'lease_lost').length;
 }
 
-async function* report(actor: Actor, lease: HeldLease, calledOff: boolean): Steps {
+async function* report(actor: Actor, lease: Claimed, calledOff: boolean): Steps {
   const { random, world } = actor;
   const reason = `token ${lease.fencing_token} gives it back`;
   const end = random.weighted({
@@ -170,7 +170,7 @@ async function* report(actor: Actor, lease: HeldLease, calledOff: boolean): Step
 }
 
 /** Writes the handler's own rows and completes the job in one transaction, as shared/transaction does. */
-async function* succeedInTransaction(actor: Actor, lease: HeldLease): Steps<string> {
+async function* succeedInTransaction(actor: Actor, lease: Claimed): Steps<string> {
   const { job_id: jobId, owner, fencing_token: fencingToken } = lease;
   try {
     return yield* ask(actor, lease, `complete ${name(lease)} in a transaction`, async (sql) => {
@@ -190,18 +190,18 @@ async function* succeedInTransaction(actor: Actor, lease: HeldLease): Steps<stri
   }
 }
 
-function resultOf({ fencing_token: fencingToken }: HeldLease): { fencing_token: string } {
+function resultOf({ fencing_token: fencingToken }: Claimed): { fencing_token: string } {
   return { fencing_token: fencingToken };
 }
 
-function name({ job_id: jobId, fencing_token: fencingToken }: HeldLease): string {
+function name({ job_id: jobId, fencing_token: fencingToken }: Claimed): string {
   return `${short(jobId)} (${fencingToken})`;
 }
 
 /** A call by the holder of the lease. */
 function ask<Answer>(
   actor: Actor,
-  lease: HeldLease,
+  lease: Claimed,
   what: string,
   call: (sql: Sql) => Promise<Answer>,
 ): Steps<Answer> {

@@ -3,7 +3,7 @@ import pg from 'pg';
 import { callStep, pause } from '../../../support/sql/step-calls.ts';
 import type { StepAnswer } from '../../../support/sql/step-calls.ts';
 import type { Actor, Steps } from './actor.ts';
-import type { HeldLease } from './held-lease.ts';
+import type { Claimed } from './held-lease.ts';
 import { short, STEP_TYPES } from './producer.ts';
 
 type StepArgs =
@@ -15,11 +15,11 @@ class Stopped extends Error {}
 /** One attempt of a job with steps. Its methods with the name of a job type are the handlers. */
 class Attempt {
   readonly #actor: Actor;
-  readonly #lease: HeldLease;
+  readonly #lease: Claimed;
   readonly #sent: StepArgs[] = [];
   #recorded = new Map<string, { state: string; count: number }>();
 
-  constructor(actor: Actor, lease: HeldLease) {
+  constructor(actor: Actor, lease: Claimed) {
     this.#actor = actor;
     this.#lease = lease;
   }
@@ -175,7 +175,7 @@ const raceWait: typeof callStep = async (sql, lease, _routine, name, kind, timeo
  *
  * @returns whether the handler has reached its end
  */
-export async function* runSteps(actor: Actor, lease: HeldLease): Steps<boolean> {
+export async function* runSteps(actor: Actor, lease: Claimed): Steps<boolean> {
   const type = STEP_TYPES.find((one) => one === lease.type);
   if (type === undefined) return true;
   const attempt = new Attempt(actor, lease);
