@@ -15,7 +15,7 @@ import { Waits } from '../../shared/api/operation.ts';
 import type { SqlPorts } from '../../shared/database/driver.ts';
 import type { SchemaGate } from '../../shared/database/schema.ts';
 import { createDeclared, hashCode } from '../../shared/dispatch/declarations.ts';
-import { createDispatchState } from '../../shared/dispatch/dispatcher.ts';
+import { createDispatchState } from '../../shared/dispatch/platform.ts';
 import type {
   Declared,
   DispatchDeps,

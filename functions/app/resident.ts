@@ -10,7 +10,6 @@ import { callSql } from '../../shared/database/call-sql.ts';
 import { isDatabaseDown } from '../../shared/database/errors.ts';
 import { ensureSchema, reportMismatch } from '../../shared/database/schema.ts';
 import { GONE_AFTER_SECONDS } from '../../shared/dispatch/declarations.ts';
-import { nextPassAt, wake } from '../../shared/dispatch/dispatcher.ts';
 import { createLoop } from '../../shared/dispatch/loop.ts';
 import type { DispatchDeps, Platform } from '../../shared/dispatch/platform.ts';
 import { createLazyFeed } from '../../shared/history/log.ts';
@@ -240,6 +239,7 @@ async function createProcessWorker(
   // Until the schema is checked and the limits of the code are written, only the dispatcher wakes the worker.
   let isPrepared = await prepare(idle, declarer);
 
+  const { nextPassAt, wake } = await import('../../shared/dispatch/dispatcher.ts');
   const poll = async (deps: DispatchDeps, stopping: AbortSignal): Promise<number> => {
     // Polls go on after a failure, so log only the ticks, which back off. The driver logs an outage itself.
     const isLogged = dispatcher.tick.state === 'failed' && clock.now() < dispatcher.tick.until;

@@ -19,6 +19,8 @@
  * the next pass counts it. A *poke* is the same task without a record: a producer sends it, so that a new job need not wait for
  * a pass.
  *
+ * Most invocations only add or run a job, so the hosts load this file on first use.
+ *
  * - `platform.ts`: what a host provides, above all `launch` and `wakeAt`. The hosts are in `functions/platforms/`.
  * - `poll.ts`: the statements of a pass. `launches.ts` shares the slots, and `tasks.ts` is what a launched invocation does.
  * - `wake-timer.ts`: sets the timer, and stands in for one that the host refuses.
@@ -59,19 +61,6 @@ const SLOW_MS = 5000;
 const MAX_QUEUES = 1000;
 const MAX_MAINTAINED = 20;
 const MAINTENANCE = { limit: 100, actor: 'dispatcher' };
-
-/** What a process knows before its first pass. */
-export function createDispatchState(): Pick<DispatchDeps, 'dispatcher' | 'sent'> {
-  return {
-    dispatcher: {
-      tick: { state: 'due' },
-      activity: { load: 'idle', changedAt: 0, minPauseMs: 0 },
-      launched: new Map(),
-      relay: undefined,
-    },
-    sent: { pokes: [], watchdogs: [] },
-  };
-}
 
 /**
  * What the timer calls. At most once a minute it is a full tick, and otherwise it only dispatches.

@@ -171,6 +171,19 @@ export interface DispatchState {
   relay: Launched | undefined;
 }
 
+/** What a process knows before its first pass. */
+export function createDispatchState(): Pick<DispatchDeps, 'dispatcher' | 'sent'> {
+  return {
+    dispatcher: {
+      tick: { state: 'due' },
+      activity: { load: 'idle', changedAt: 0, minPauseMs: 0 },
+      launched: new Map(),
+      relay: undefined,
+    },
+    sent: { pokes: [], watchdogs: [] },
+  };
+}
+
 /** The latest launches for a queue, or of the relay. */
 export interface Launched {
   readonly at: number;

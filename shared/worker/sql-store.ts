@@ -1,5 +1,12 @@
 /** The SQL functions as a worker's store. After each call, the live feed learns that something has changed. */
-import { callRow, callSql, callValue, queryClaim, underLease } from '../database/call-sql.ts';
+import {
+  AUTOCOMMIT,
+  callRow,
+  callSql,
+  callValue,
+  queryClaim,
+  underLease,
+} from '../database/call-sql.ts';
 import { reportUnlisted } from '../handlers/registry.ts';
 import type { JobRegistry } from '../handlers/registry.ts';
 import type { Changed } from '../jobs/changed.ts';
@@ -52,6 +59,7 @@ export function createSqlStore(deps: SqlStoreDeps, options: SqlStoreOptions): St
   const { owner, invocationId, wake, keepAlive } = options;
   const changed = (): void => deps.feed.changed();
   let { launchId } = options;
+  let forSuccess = sql;
   const held = <Args>(lease: LeaseArgs, args: Args) => ({ ...args, ...toLeaseArgs(lease), owner });
   return {
     owner,
@@ -81,6 +89,8 @@ export function createSqlStore(deps: SqlStoreDeps, options: SqlStoreOptions): St
       const jobs = await queryClaim(deps.sql, args.queue, claim);
       if (jobs[0] !== undefined) {
         changed();
+        if (invocationId !== undefined && jobs[0].is_limited)
+          forSuccess = withMoreDue(sql, deps.handlers.queues);
         options.onClaim?.(jobs[0]);
       }
       return { jobs, sentAt };
@@ -94,8 +104,8 @@ export function createSqlStore(deps: SqlStoreDeps, options: SqlStoreOptions): St
       const [only] = reports;
       const ends: Promise<Completed[]> =
         only && mayWait
-          ? callSql(sql, 'complete', { ...only, owner })
-          : callSql(sql, 'complete_batch', { reports, owner, wait: false });
+          ? callSql(forSuccess, 'complete', { ...only, owner })
+          : callSql(forSuccess, 'complete_batch', { reports, owner, wait: false });
       return ends.finally(changed);
     },
     report: async (name, request) => {
@@ -149,5 +159,18 @@ export function createSqlStore(deps: SqlStoreDeps, options: SqlStoreOptions): St
         return written;
       },
     },
+  };
+}
+
+/** Lets a report also ask whether another job waits for the slot that it frees, so that this costs no further statement. */
+function withMoreDue(sql: Sql, served: readonly string[]): Sql {
+  return {
+    query: (text, values, options) =>
+      sql.query(
+        `with reported as materialized (${text})
+         select *, (select leasehold.needs_dispatcher($${values.length + 1}::jsonb)) as more_due from reported ${AUTOCOMMIT}`,
+        [...values, JSON.stringify(served)],
+        options,
+      ),
   };
 }

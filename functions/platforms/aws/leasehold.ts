@@ -2,7 +2,6 @@
 import process from 'node:process';
 import type { Writable } from 'node:stream';
 
-import { tick, wake } from '../../../shared/dispatch/dispatcher.ts';
 import { runTask } from '../../../shared/dispatch/tasks.ts';
 import type { Job } from '../../../shared/handlers/define-job.ts';
 import { createRegistry } from '../../../shared/handlers/registry.ts';
@@ -213,6 +212,7 @@ export function leasehold<const List extends readonly Job[]>(
         return await runTask(deps, { task, queue, launch_id, watchdog_at });
       }
       if (task === 'relay' || task === 'maintenance') return await runTask(deps, { task });
+      const { tick, wake } = await import('../../../shared/dispatch/dispatcher.ts');
       await pause(webTimer, event.delay_ms);
       const leftMs = Math.max(0, deadline - webClock.now() - 3 * END_MARGIN_MS);
       await (task === 'wake' ? wake : tick)(deps, AbortSignal.timeout(leftMs));

@@ -1,6 +1,5 @@
 import { noDatabaseChosen } from '../../../shared/database/errors.ts';
 import { openNeon } from '../../../shared/database/neon.ts';
-import { tick } from '../../../shared/dispatch/dispatcher.ts';
 import type { DispatchDeps, Platform } from '../../../shared/dispatch/platform.ts';
 import { runTask } from '../../../shared/dispatch/tasks.ts';
 import type { Env } from '../../../shared/handlers/context.ts';
@@ -106,7 +105,9 @@ export function leasehold<const List extends readonly Job[]>(
       if (cached === undefined) await loadIsolate().catch(() => undefined);
     },
     onCron: async () => {
-      if (!(await checkTimer())) await tick(await getDeps({ wakeAt: () => Promise.resolve() }));
+      if (await checkTimer()) return;
+      const { tick } = await import('../../../shared/dispatch/dispatcher.ts');
+      await tick(await getDeps({ wakeAt: () => Promise.resolve() }));
     },
   };
   // In a Worker, a framework's bundle may have its own copies of the apps. Only those of the main file's bundle run jobs.

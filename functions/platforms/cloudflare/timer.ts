@@ -2,7 +2,6 @@ import * as workers from 'cloudflare:workers';
 
 import { AlarmTimer } from '../../../shared/dispatch/alarm-timer.ts';
 import type { AlarmStorage } from '../../../shared/dispatch/alarm-timer.ts';
-import { tick, wake } from '../../../shared/dispatch/dispatcher.ts';
 import type { Task } from '../../../shared/dispatch/platform.ts';
 import { askTimer } from '../../../shared/dispatch/wake-timer.ts';
 import type { FeedHub } from '../../../shared/history/feed.ts';
@@ -125,6 +124,7 @@ class WakeTimer extends AlarmTimer {
   }
 
   async #tick(signal: AbortSignal): Promise<void> {
+    const { tick, wake } = await import('../../../shared/dispatch/dispatcher.ts');
     const isolate = getIsolate(this.#app);
     const deps = isolate.runtime.createDeps({
       ...createPlatform(isolate),

@@ -14,7 +14,6 @@
  */
 import { AsyncLocalStorage } from 'node:async_hooks';
 
-import { tick, wake } from '../../../shared/dispatch/dispatcher.ts';
 import type { DispatchDeps, Platform, Task } from '../../../shared/dispatch/platform.ts';
 import { runTask } from '../../../shared/dispatch/tasks.ts';
 import type { Config } from '../../../shared/lib/config.ts';
@@ -186,6 +185,7 @@ export function createFunctionHost(settings: FunctionSettings) {
     const deadline = (): number => invocation.halfway + 2 * REPORT_MARGIN_MS;
     const shortened = { ...current, platform: { ...platform, deadline } };
     try {
+      const { tick, wake } = await import('../../../shared/dispatch/dispatcher.ts');
       await (task === 'tick' ? tick(shortened, undefined, onPolled) : wake(shortened));
     } catch (error) {
       log.error('poll_failed', errorFields(error));

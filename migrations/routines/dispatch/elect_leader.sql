@@ -27,13 +27,13 @@ comment on function leasehold.elect_leader is 'roles: service; router: home or n
 -- leasehold.needs_dispatcher: whether a job could start, and nobody is about to launch its worker. The dispatcher does not poll
 -- while jobs wait for a slot, so a function that has freed one asks this, and then wakes it. A leader polls once more after its
 -- lease, and a queue with a probe on its way gets no launch, so neither needs a wake-up.
+-- It is volatile, so that it sees the end of a job in the same statement.
 --
 --   p_served  a JSON array with the queues that the caller has handlers for
 -- Example: select leasehold.needs_dispatcher('["emails"]');
 create or replace function leasehold.needs_dispatcher(p_served jsonb)
 returns boolean
 language sql
-stable
 security definer
 set search_path = pg_catalog, pg_temp
 as $$

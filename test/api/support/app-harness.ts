@@ -7,7 +7,7 @@ import { createApp, ROUTES } from '../../../functions/http/app.ts';
 import type { HttpDeps, Route } from '../../../functions/http/route.ts';
 import { connectFeed } from '../../../functions/app/leasehold.ts';
 import { Waits } from '../../../shared/api/operation.ts';
-import { createDispatchState } from '../../../shared/dispatch/dispatcher.ts';
+import { createDispatchState } from '../../../shared/dispatch/platform.ts';
 import type { Platform, Task } from '../../../shared/dispatch/platform.ts';
 import { createFeedHub } from '../../../shared/history/feed.ts';
 import type { Job } from '../../../shared/handlers/define-job.ts';

@@ -6,7 +6,7 @@ import { createApp } from '../../../functions/http/app.ts';
 import type { App } from '../../../functions/http/app.ts';
 import type { HttpDeps } from '../../../functions/http/route.ts';
 import { Waits } from '../../../shared/api/operation.ts';
-import { createDispatchState } from '../../../shared/dispatch/dispatcher.ts';
+import { createDispatchState } from '../../../shared/dispatch/platform.ts';
 import { createSingleBatchFeed } from '../../../shared/history/feed.ts';
 import { createRegistry } from '../../../shared/handlers/registry.ts';
 import { MAX_POLL_MS, waitAtMost } from '../../../shared/lib/async.ts';

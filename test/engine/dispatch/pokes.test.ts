@@ -151,21 +151,18 @@ describe('a poked worker', () => {
     await poll();
     const statements = await lab.countStatements(async () => {
       await post('a', 1);
-      await runTask(
-        lab.deps({ config: { ...lab.deps().config, maxConcurrency: undefined } }),
-        app.launched[0] ?? POKE,
-      );
+      await lab.work();
       expect(isDispatchAsked()).toBe(false);
       expect(await poll()).toEqual({ launches: {}, inMs: Infinity });
     });
     expect([lab.ran.length, statements]).toEqual([1, 4]);
   });
 
-  test('under a limit, wakes the dispatcher at its end only if another job can start, for one more statement', async () => {
+  test('under a limit, wakes the dispatcher at its end only if another job can start, without a further statement', async () => {
     await add('a', 2);
     await runTask(lab.deps(), POKE);
     expect(isDispatchAsked()).toBe(true);
-    expect(await lab.countStatements(() => runTask(lab.deps(), POKE))).toBe(3);
+    expect(await lab.countStatements(() => runTask(lab.deps(), POKE))).toBe(2);
     expect(isDispatchAsked()).toBe(false);
   });
 

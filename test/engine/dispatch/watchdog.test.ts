@@ -2,7 +2,7 @@
 import { expect, test } from 'vitest';
 
 import { createJobs } from '../../../functions/app/jobs.ts';
-import { createDispatchState } from '../../../shared/dispatch/dispatcher.ts';
+import { createDispatchState } from '../../../shared/dispatch/platform.ts';
 import { runTask } from '../../../shared/dispatch/tasks.ts';
 import { defineJob } from '../../../shared/handlers/define-job.ts';
 import { createRegistry } from '../../../shared/handlers/registry.ts';

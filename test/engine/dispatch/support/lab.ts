@@ -2,7 +2,8 @@ import { afterAll, beforeEach } from 'vitest';
 import { z } from 'zod';
 
 import type { HttpDeps } from '../../../../functions/http/route.ts';
-import { createDispatchState, dispatch } from '../../../../shared/dispatch/dispatcher.ts';
+import { dispatch } from '../../../../shared/dispatch/dispatcher.ts';
+import { createDispatchState } from '../../../../shared/dispatch/platform.ts';
 import { runTask } from '../../../../shared/dispatch/tasks.ts';
 import { defineJob } from '../../../../shared/handlers/define-job.ts';
 import { enqueueBatch } from '../../../../shared/jobs/enqueue.ts';

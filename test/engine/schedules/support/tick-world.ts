@@ -2,7 +2,8 @@ import { z } from 'zod';
 
 import type { HttpDeps } from '../../../../functions/http/route.ts';
 import { callValue } from '../../../../shared/database/call-sql.ts';
-import { createDispatchState, tick } from '../../../../shared/dispatch/dispatcher.ts';
+import { tick } from '../../../../shared/dispatch/dispatcher.ts';
+import { createDispatchState } from '../../../../shared/dispatch/platform.ts';
 import type { Task } from '../../../../shared/dispatch/platform.ts';
 import { defineJob } from '../../../../shared/handlers/define-job.ts';
 import type { Schedule } from '../../../../shared/schedules/schemas.ts';
