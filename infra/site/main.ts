@@ -11,7 +11,7 @@ import { collectSite } from './pages.ts';
 
 const SITE = join(ROOT, 'infra/site');
 const SOURCE = join(SITE, 'dist/pages');
-const WATCHED = ['.', 'guides', 'run', 'reference'];
+const WATCHED = ['.', 'guides', 'run', 'reference', 'internals'];
 
 const { values } = parseArgs({
   options: {

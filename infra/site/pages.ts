@@ -69,7 +69,7 @@ export function collectSite() {
   const sidebar = readContents().map(({ title, pages }) => ({
     text: title,
     collapsed: title !== 'Start',
-    items: pages.map(({ title: text, path }) => ({ text, link: `/${path}` })),
+    items: pages.map(({ title: text, path }) => ({ text, link: `/${toSitePath(`docs/${path}`)}` })),
   }));
   files.set('sidebar.json', JSON.stringify([...sidebar, reference.sidebar]));
   files.set('public/logo.svg', read('infra/site/logo.svg'));
