@@ -7,14 +7,15 @@ import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 
 import type { Finding } from '../../infra/cli/doctor/finding.ts';
 import { LEASEHOLD_AUTH_SECRET, signToken } from '../api/support/app-harness.ts';
-import { askDoctor, createDoctorHarness } from './support/ask-doctor.ts';
+import { askDoctor } from './support/ask-doctor.ts';
 import type { Report } from './support/ask-doctor.ts';
+import { createCliHarness } from './support/cli-harness.ts';
 import type { CliHarness } from './support/cli-harness.ts';
 
 let cli: CliHarness;
 let folder: string;
 beforeAll(async () => {
-  cli = await createDoctorHarness();
+  cli = await createCliHarness({ clock: 'running' });
   folder = mkdtempSync(join(tmpdir(), 'leasehold-doctor-'));
 });
 afterAll(async () => {

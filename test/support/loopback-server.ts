@@ -1,4 +1,6 @@
 import { createServer, type IncomingMessage, type ServerResponse } from 'node:http';
+import { buffer } from 'node:stream/consumers';
+import { pipeline } from 'node:stream/promises';
 
 /** A fake external HTTP server, on a free port of this machine. */
 export interface LoopbackServer {
@@ -31,4 +33,30 @@ export async function startLoopbackServer(): Promise<LoopbackServer> {
         server.closeAllConnections();
       }),
   };
+}
+
+/** Puts a fetch handler behind a real socket. Responses are streamed, and a request is aborted when its caller leaves. */
+export async function serveFetch(
+  handle: (request: Request) => Response | Promise<Response>,
+): Promise<LoopbackServer> {
+  const answer = async (incoming: IncomingMessage, outgoing: ServerResponse): Promise<void> => {
+    const { method = 'GET', url = '/' } = incoming;
+    const gone = new AbortController();
+    outgoing.once('close', () => gone.abort());
+    const body = await buffer(incoming).catch(() => undefined);
+    if (body === undefined) return; // the caller left before it had sent everything
+    const request = new Request(new URL(url, `http://${incoming.headers.host}`), {
+      method,
+      headers: incoming.headers as Record<string, string>,
+      signal: gone.signal,
+      ...(body.length === 0 ? {} : { body: Uint8Array.from(body) }),
+    });
+    const response = await handle(request);
+    outgoing.writeHead(response.status, Object.fromEntries(response.headers));
+    // It fails when the caller leaves, which is how a live stream ends.
+    await pipeline(response.body ?? [], outgoing).catch(() => undefined);
+  };
+  const server = await startLoopbackServer();
+  server.serve((incoming, outgoing) => void answer(incoming, outgoing));
+  return server;
 }

@@ -20,7 +20,7 @@ import { webClock, webIds, webOutbound, webTimer } from '../../../shared/lib/web
 import { relayPass } from '../../../shared/outbox/relay.ts';
 import { createIsolateMetrics } from '../../../shared/metrics/metrics.ts';
 import { createTestDatabase } from '../../support/database.ts';
-import type { TestDatabase } from '../../support/database.ts';
+import type { TestDatabase, TestDatabaseOptions } from '../../support/database.ts';
 import { createHttpSql } from '../../support/http-sql.ts';
 import type { HttpSql } from '../../support/http-sql.ts';
 import { RecordingLog } from '../../support/recording-log.ts';
@@ -80,8 +80,8 @@ export interface AppHarness {
   close(): Promise<void>;
 }
 
-export interface HarnessOptions extends ConfigOptions {
-  /** Default: a new one. `close` drops it. */
+export interface HarnessOptions extends ConfigOptions, TestDatabaseOptions {
+  /** Default: a new one, with the given `clock`. `close` drops it. */
   readonly database?: TestDatabase;
   /** The jobs that the app runs. */
   readonly jobs?: readonly Job[];
@@ -89,7 +89,7 @@ export interface HarnessOptions extends ConfigOptions {
 }
 
 export async function createAppHarness(options: HarnessOptions = {}): Promise<AppHarness> {
-  const database = options.database ?? (await createTestDatabase());
+  const database = options.database ?? (await createTestDatabase(options));
   // No jitter, so the driver repeats a statement without a pause.
   const http = await createHttpSql(database, { ports: { random: { next: () => 0 } } });
   const log = new RecordingLog();

@@ -1,6 +1,4 @@
 import type { Finding } from '../../../infra/cli/doctor/finding.ts';
-import { createTestDatabase } from '../../support/database.ts';
-import { createCliHarness } from './cli-harness.ts';
 import type { CliHarness, RunOptions } from './cli-harness.ts';
 
 /** The doctor's report, as JSON. */
@@ -9,12 +7,7 @@ export interface Report {
   readonly findings: readonly Finding[];
 }
 
-/** A deployment whose database has a running clock. The doctor would report a paused one as wrong. */
-export async function createDoctorHarness(): Promise<CliHarness> {
-  return await createCliHarness({ database: await createTestDatabase({ clock: 'running' }) });
-}
-
-/** Runs the doctor on the deployment of a test. */
+/** Runs the doctor on the deployment of a test. It reports a paused clock as wrong, so a healthy one needs `clock: 'running'`. */
 export async function askDoctor(
   cli: CliHarness,
   options: RunOptions = {},

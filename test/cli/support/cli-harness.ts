@@ -1,12 +1,3 @@
-import { once } from 'node:events';
-import { createServer } from 'node:http';
-import type { IncomingMessage, ServerResponse } from 'node:http';
-import type { AddressInfo } from 'node:net';
-import { Readable } from 'node:stream';
-import { buffer } from 'node:stream/consumers';
-import { pipeline } from 'node:stream/promises';
-import type { ReadableStream } from 'node:stream/web';
-
 import { createApp } from '../../../functions/http/app.ts';
 import { runCommandLine } from '../../../infra/cli/program.ts';
 import type { Terminal } from '../../../infra/cli/terminal.ts';
@@ -15,6 +6,7 @@ import type { Client } from '../../../shared/client/client.ts';
 import { SCOPES } from '../../../shared/lib/names.ts';
 import { createAppHarness, signToken } from '../../api/support/app-harness.ts';
 import type { AppHarness, HarnessOptions } from '../../api/support/app-harness.ts';
+import { serveFetch } from '../../support/loopback-server.ts';
 
 /** How a command ended: its exit code and its output. */
 export interface CommandResult {
@@ -56,13 +48,16 @@ export async function createCliHarness(appOptions?: HarnessOptions): Promise<Cli
   const app = await createAppHarness(appOptions);
   const requests: string[] = [];
   const questions: string[] = [];
-  const server = createServer((incoming, outgoing) => {
-    requests.push(`${incoming.method} ${incoming.url}`);
-    void serve(app, incoming, outgoing);
+  const server = await serveFetch((request) => {
+    const { pathname, search } = new URL(request.url);
+    requests.push(`${request.method} ${pathname}${search}`);
+    // In an app, Leasehold is under a path.
+    const path = pathname.replace(/^\/leasehold(?=\/)/, '');
+    return createApp(app.deps()).fetch(
+      new Request(`https://leasehold.test${path}${search}`, request),
+    );
   });
-  server.listen(0, '127.0.0.1');
-  await once(server, 'listening');
-  const url = `http://127.0.0.1:${(server.address() as AddressInfo).port}`;
+  const url = server.url('');
   const token = await signToken(SCOPES.join(' '), { subject: 'cli-tests' });
 
   const terminalOf = (
@@ -113,38 +108,8 @@ export async function createCliHarness(appOptions?: HarnessOptions): Promise<Cli
       return JSON.parse(out) as Value;
     },
     close: async () => {
-      server.closeAllConnections();
-      server.close();
+      await server.close();
       await app.close();
     },
   };
-}
-
-async function serve(
-  app: AppHarness,
-  incoming: IncomingMessage,
-  outgoing: ServerResponse,
-): Promise<void> {
-  const { method = 'GET', url = '/' } = incoming;
-  // In an app, Leasehold is under a path.
-  const path = url.replace(/^\/leasehold(?=\/)/, '');
-  const body = await buffer(incoming);
-  const gone = new AbortController();
-  outgoing.on('close', () => gone.abort());
-  const request = new Request(new URL(path, 'https://leasehold.test'), {
-    method,
-    headers: incoming.headers as Record<string, string>,
-    signal: gone.signal,
-    ...(body.length === 0 ? {} : { body: Uint8Array.from(body) }),
-  });
-  const response = await createApp(app.deps()).fetch(request);
-  outgoing.writeHead(response.status, Object.fromEntries(response.headers));
-  if (response.body === null) {
-    outgoing.end();
-    return;
-  }
-  // Ignore a reader that has gone.
-  await pipeline(Readable.fromWeb(response.body as ReadableStream), outgoing).catch(
-    () => undefined,
-  );
 }

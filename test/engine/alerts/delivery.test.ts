@@ -7,7 +7,6 @@ import type { Runtime } from '../../../functions/app/leasehold.ts';
 import { defineJob, PermanentError } from '../../../functions/package/index.ts';
 import type { Alert } from '../../../functions/package/index.ts';
 import { leasehold } from '../../../functions/package/node.ts';
-import { leasehold as serverless } from '../../../functions/package/serverless.ts';
 import { createIdlePlatform } from '../../../functions/app/resident.ts';
 import { wake } from '../../../shared/dispatch/dispatcher.ts';
 import type { Platform } from '../../../shared/dispatch/platform.ts';
@@ -17,6 +16,7 @@ import { claimJob } from '../../support/sql/lease-core.ts';
 import { advanceClock, shareClock } from '../../support/clock.ts';
 import { createTestDatabase } from '../../support/database.ts';
 import type { TestDatabase } from '../../support/database.ts';
+import { createFunctionApp } from '../../support/function-app.ts';
 import { RecordingLog } from '../../support/recording-log.ts';
 
 let db: TestDatabase;
@@ -199,15 +199,13 @@ test('a monitor learns only the names that its token allows, and a stranger caus
 
 test('the cron route fails while the database is down', async () => {
   vi.stubEnv('CRON_SECRET', 'secret');
-  const tasks: Promise<unknown>[] = [];
-  const host = { waitUntil: (task: Promise<unknown>) => void tasks.push(task), maxDuration: 60 };
-  const jobs = serverless({ ...getOptions(), ...host, url: false });
+  const { jobs, idle } = createFunctionApp(getOptions());
   const callCron = async (): Promise<number> => {
     const headers = { authorization: 'Bearer secret' };
     const { status } = await jobs.fetch(
       new Request('https://app.test/leasehold/cron', { headers }),
     );
-    for (const task of tasks) await task;
+    await idle();
     return status;
   };
   expect(await callCron()).toBe(202);

@@ -3,14 +3,14 @@ import { afterAll, expect, test } from 'vitest';
 import { z } from 'zod';
 
 import { defineJob, PermanentError } from '../../../functions/package/index.ts';
-import type { Cancellation, Job, JobOptions } from '../../../functions/package/index.ts';
+import type { Cancellation, JobOptions } from '../../../functions/package/index.ts';
 import { leasehold } from '../../../functions/package/node.ts';
-import { leasehold as serverless } from '../../../functions/package/serverless.ts';
 import { runOnCancelOnce } from '../../../functions/package/testing.ts';
 import { callRow, callValue } from '../../../shared/database/call-sql.ts';
 import { claimJob, expireLease } from '../../support/sql/lease-core.ts';
 import { advanceClock } from '../../support/clock.ts';
 import { createTestDatabase } from '../../support/database.ts';
+import { createFunctionApp } from '../../support/function-app.ts';
 import { RecordingLog } from '../../support/recording-log.ts';
 
 const db = await createTestDatabase();
@@ -33,16 +33,6 @@ function createApp(type: string, options: Partial<JobOptions<string, Payload, Pa
     ...options,
   });
   return { job, calls, jobs: leasehold({ ...app, jobs: [job] }) };
-}
-
-/** An app in a function, which runs only what its wake-ups start. */
-function createFunction(job: Job) {
-  const tasks: Promise<unknown>[] = [];
-  const host = { waitUntil: (task: Promise<unknown>) => void tasks.push(task), maxDuration: 60 };
-  const idle = async () => {
-    for (const task of tasks) await task;
-  };
-  return { jobs: serverless({ ...app, ...host, url: false, jobs: [job] }), idle };
 }
 
 test('onCancel runs once for a cancel, with who did it and why', async () => {
@@ -98,7 +88,7 @@ test.for([
   'onCancel starts at once for a job that %s has replaced',
   async ([type, defined, given]) => {
     const { job, calls } = createApp(type, defined);
-    const { jobs, idle } = createFunction(job);
+    const { jobs, idle } = createFunctionApp({ ...app, jobs: [job] });
     const first = await jobs.enqueue(job, FILE, given);
     const second = await jobs.enqueue(job, { file: 'b.csv' }, given);
     await idle();
@@ -136,7 +126,7 @@ test('in a function, onCancel starts by itself', async () => {
       await ctx.sleep('rest', '1 h');
     },
   });
-  const { jobs, idle } = createFunction(job);
+  const { jobs, idle } = createFunctionApp({ ...app, jobs: [job] });
   await jobs.enqueue(job, FILE);
   await idle();
   expect(calls).toMatchObject([{ reason: 'cancelled' }]);

@@ -5,11 +5,11 @@ import { z } from 'zod';
 import { defineJob, PermanentError } from '../../../functions/package/index.ts';
 import type { DeadJob, DeadJobError, Job, JobOptions } from '../../../functions/package/index.ts';
 import { leasehold } from '../../../functions/package/node.ts';
-import { leasehold as serverless } from '../../../functions/package/serverless.ts';
 import { runOnDeadOnce } from '../../../functions/package/testing.ts';
 import { callRow, callSql, callValue } from '../../../shared/database/call-sql.ts';
 import { addJob, claimJob, expireLease } from '../../support/sql/lease-core.ts';
 import { createTestDatabase } from '../../support/database.ts';
+import { createFunctionApp } from '../../support/function-app.ts';
 import { RecordingLog } from '../../support/recording-log.ts';
 
 const db = await createTestDatabase();
@@ -240,10 +240,9 @@ test('onDead is a job with its own attempts and steps, and has no onDead', async
 
 test('in a function, onDead starts by itself, also before the first tick of a deployment', async () => {
   const { job, calls } = dying('first');
-  const tasks: Promise<unknown>[] = [];
-  const host = { waitUntil: (task: Promise<unknown>) => void tasks.push(task), maxDuration: 60 };
-  await serverless({ ...app, ...host, url: false, jobs: [job] }).enqueue(job, FILE);
-  for (const task of tasks) await task;
+  const { jobs, idle } = createFunctionApp({ ...app, jobs: [job] });
+  await jobs.enqueue(job, FILE);
+  await idle();
   expect(calls).toHaveLength(1);
 });
 

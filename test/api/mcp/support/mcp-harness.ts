@@ -1,12 +1,8 @@
-import { createServer } from 'node:http';
-import type { IncomingMessage, ServerResponse } from 'node:http';
-import type { AddressInfo } from 'node:net';
-import { buffer } from 'node:stream/consumers';
-
 import { createApp } from '../../../../functions/http/app.ts';
 import { SCOPES } from '../../../../shared/lib/names.ts';
 import { createAppHarness, signToken } from '../../support/app-harness.ts';
 import type { AppHarness, HarnessOptions } from '../../support/app-harness.ts';
+import { serveFetch } from '../../../support/loopback-server.ts';
 import type { Agent } from './agent.ts';
 import { connectAgent } from './connect-agent.ts';
 import type { Era } from './connect-agent.ts';
@@ -32,13 +28,12 @@ export interface McpHarness {
 export async function createMcpHarness(options: HarnessOptions = {}): Promise<McpHarness> {
   const app = await createAppHarness(options);
   const requests: string[] = [];
-  const server = createServer(
-    (incoming, outgoing) => void serve(app, requests, incoming, outgoing),
-  );
-  await new Promise<void>((resolve) => {
-    server.listen(0, '127.0.0.1', resolve);
+  const server = await serveFetch((request) => {
+    const { pathname, search } = new URL(request.url);
+    requests.push(`${request.method} ${pathname}${search}`);
+    return createApp(app.deps()).fetch(request);
   });
-  const url = `http://127.0.0.1:${(server.address() as AddressInfo).port}`;
+  const url = server.url('');
   const agents: Agent[] = [];
   return {
     app,
@@ -52,31 +47,8 @@ export async function createMcpHarness(options: HarnessOptions = {}): Promise<Mc
     },
     close: async () => {
       await Promise.all(agents.map((agent) => agent.close()));
-      server.closeAllConnections();
-      server.close();
+      await server.close();
       await app.close();
     },
   };
-}
-
-async function serve(
-  app: AppHarness,
-  requests: string[],
-  incoming: IncomingMessage,
-  outgoing: ServerResponse,
-): Promise<void> {
-  const { method = 'GET', url = '/' } = incoming;
-  requests.push(`${method} ${url}`);
-  const gone = new AbortController();
-  outgoing.once('close', () => gone.abort());
-  const body = await buffer(incoming);
-  const request = new Request(new URL(url, `http://${incoming.headers.host}`), {
-    method,
-    headers: incoming.headers as Record<string, string>,
-    signal: gone.signal,
-    ...(body.length === 0 ? {} : { body: Uint8Array.from(body) }),
-  });
-  const response = await createApp(app.deps()).fetch(request);
-  outgoing.writeHead(response.status, Object.fromEntries(response.headers));
-  outgoing.end(new Uint8Array(await response.arrayBuffer()));
 }
