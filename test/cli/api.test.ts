@@ -7,7 +7,7 @@ import { uuidv7 } from 'uuidv7';
 import { afterAll, expect, onTestFinished, test } from 'vitest';
 
 import { readIfPresent } from '../../infra/generate/source-files.ts';
-import { createCliHarness } from './support/cli-harness.ts';
+import { createCliHarness } from '../support/cli-harness.ts';
 
 const cli = await createCliHarness();
 afterAll(() => cli.close());

@@ -13,8 +13,8 @@ import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 import { EXIT } from '../../infra/cli/errors.ts';
 import { createSilentProgram } from '../../infra/generate/reference/commands.ts';
 import { readIfPresent, ROOT } from '../../infra/generate/source-files.ts';
-import { createCliHarness } from './support/cli-harness.ts';
-import type { CliHarness } from './support/cli-harness.ts';
+import { createCliHarness } from '../support/cli-harness.ts';
+import type { CliHarness } from '../support/cli-harness.ts';
 
 const BIN = join(ROOT, 'infra/cli/main.ts');
 /** Nothing answers there. */

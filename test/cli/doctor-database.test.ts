@@ -2,8 +2,8 @@
 import { afterAll, expect, onTestFinished, test, vi } from 'vitest';
 
 import { advanceClock } from '../support/clock.ts';
-import { askDoctor } from './support/ask-doctor.ts';
-import { createCliHarness } from './support/cli-harness.ts';
+import { askDoctor } from '../support/ask-doctor.ts';
+import { createCliHarness } from '../support/cli-harness.ts';
 
 const cli = await createCliHarness();
 const { pool, pgUrl } = cli.app.database;

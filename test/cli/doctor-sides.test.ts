@@ -6,11 +6,11 @@ import { join } from 'node:path';
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 
 import type { Finding } from '../../infra/cli/doctor/finding.ts';
-import { LEASEHOLD_AUTH_SECRET, signToken } from '../api/support/app-harness.ts';
-import { askDoctor } from './support/ask-doctor.ts';
-import type { Report } from './support/ask-doctor.ts';
-import { createCliHarness } from './support/cli-harness.ts';
-import type { CliHarness } from './support/cli-harness.ts';
+import { LEASEHOLD_AUTH_SECRET, signToken } from '../support/app-harness.ts';
+import { askDoctor } from '../support/ask-doctor.ts';
+import type { Report } from '../support/ask-doctor.ts';
+import { createCliHarness } from '../support/cli-harness.ts';
+import type { CliHarness } from '../support/cli-harness.ts';
 
 let cli: CliHarness;
 let folder: string;

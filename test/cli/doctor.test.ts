@@ -5,9 +5,9 @@ import type { Finding } from '../../infra/cli/doctor/finding.ts';
 import { checkVacuum } from '../../infra/cli/doctor/tables.ts';
 import { SCHEMA_VERSION } from '../../shared/database/schema.ts';
 import { advanceClock } from '../support/clock.ts';
-import { askDoctor } from './support/ask-doctor.ts';
-import { createCliHarness } from './support/cli-harness.ts';
-import type { CliHarness } from './support/cli-harness.ts';
+import { askDoctor } from '../support/ask-doctor.ts';
+import { createCliHarness } from '../support/cli-harness.ts';
+import type { CliHarness } from '../support/cli-harness.ts';
 
 const HOUR_MS = 3_600_000;
 const DAY_MS = 24 * HOUR_MS;

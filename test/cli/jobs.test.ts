@@ -9,8 +9,8 @@ import { claim, claimBatch, complete, fail } from '../../shared/client/leases.ts
 import { defineJob } from '../../shared/handlers/define-job.ts';
 import type { Job, JobPage } from '../../shared/jobs/schemas.ts';
 import { startJob } from '../api/support/steps.ts';
-import { createCliHarness } from './support/cli-harness.ts';
-import type { CliHarness } from './support/cli-harness.ts';
+import { createCliHarness } from '../support/cli-harness.ts';
+import type { CliHarness } from '../support/cli-harness.ts';
 
 let cli: CliHarness;
 let folder: string;

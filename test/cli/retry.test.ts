@@ -5,8 +5,8 @@ import { claim, fail } from '../../shared/client/leases.ts';
 import { MAX_RESOLVED_JOBS } from '../../shared/lib/limits.ts';
 import { dieAfterUndo } from '../api/support/steps.ts';
 import { waitForStableLog } from '../support/stable-log.ts';
-import { createCliHarness } from './support/cli-harness.ts';
-import type { CliHarness } from './support/cli-harness.ts';
+import { createCliHarness } from '../support/cli-harness.ts';
+import type { CliHarness } from '../support/cli-harness.ts';
 
 let cli: CliHarness;
 beforeAll(async () => {

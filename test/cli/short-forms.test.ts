@@ -2,8 +2,8 @@ import { uuidv7 } from 'uuidv7';
 import { afterAll, expect, test } from 'vitest';
 
 import { pastTime } from '../../infra/cli/options.ts';
-import { signToken } from '../api/support/app-harness.ts';
-import { createCliHarness } from './support/cli-harness.ts';
+import { signToken } from '../support/app-harness.ts';
+import { createCliHarness } from '../support/cli-harness.ts';
 
 const cli = await createCliHarness();
 afterAll(() => cli.close());

@@ -4,7 +4,7 @@ import { afterAll, beforeAll, expect, test } from 'vitest';
 import { startJob } from '../api/support/steps.ts';
 import { addJob, claimJob, report } from '../api/support/pull.ts';
 import { advanceClock, readClock } from '../support/clock.ts';
-import { createCliHarness, type CliHarness } from './support/cli-harness.ts';
+import { createCliHarness, type CliHarness } from '../support/cli-harness.ts';
 
 let cli: CliHarness;
 beforeAll(async () => {

@@ -10,8 +10,8 @@ import {
   createAppHarness,
   LEASEHOLD_AUTH_SECRET,
   signToken,
-} from '../support/app-harness.ts';
-import type { Answer, AppHarness } from '../support/app-harness.ts';
+} from '../../support/app-harness.ts';
+import type { Answer, AppHarness } from '../../support/app-harness.ts';
 
 let app: AppHarness;
 beforeAll(async () => {

@@ -5,8 +5,8 @@ import type { LeaseholdOptions } from '../../../functions/app/options.ts';
 import { defined } from '../../../shared/lib/collections.ts';
 import { parseConfig } from '../../../shared/lib/config.ts';
 import { SCOPES } from '../../../shared/lib/names.ts';
-import { createAppHarness, signToken } from '../support/app-harness.ts';
-import type { Answer, AppHarness, CallOptions } from '../support/app-harness.ts';
+import { createAppHarness, signToken } from '../../support/app-harness.ts';
+import type { Answer, AppHarness, CallOptions } from '../../support/app-harness.ts';
 import { ORIGIN, OWN_PAGE } from '../support/dashboard-calls.ts';
 
 let app: AppHarness;

@@ -1,8 +1,8 @@
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 
 import { SCOPES } from '../../../shared/lib/names.ts';
-import { ALL_ROUTES, createAppHarness, signToken } from '../support/app-harness.ts';
-import type { AppHarness } from '../support/app-harness.ts';
+import { ALL_ROUTES, createAppHarness, signToken } from '../../support/app-harness.ts';
+import type { AppHarness } from '../../support/app-harness.ts';
 import { dashboardCalls, codeOf, ORIGIN, OWN_PAGE } from '../support/dashboard-calls.ts';
 
 let app: AppHarness;

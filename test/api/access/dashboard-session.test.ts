@@ -3,8 +3,8 @@ import { afterAll, beforeAll, describe, expect, onTestFinished, test, vi } from 
 import { DASHBOARD_ROUTES } from '../../../functions/dashboard/routes.ts';
 import { MAX_SESSION_SECONDS, MAX_SESSION_TOKEN_CHARS } from '../../../shared/lib/limits.ts';
 import { webClock } from '../../../shared/lib/web-ports.ts';
-import { createAppHarness, signToken } from '../support/app-harness.ts';
-import type { AppHarness } from '../support/app-harness.ts';
+import { createAppHarness, signToken } from '../../support/app-harness.ts';
+import type { AppHarness } from '../../support/app-harness.ts';
 import { dashboardCalls, codeOf, ORIGIN, OWN_PAGE } from '../support/dashboard-calls.ts';
 
 let app: AppHarness;

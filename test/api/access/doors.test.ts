@@ -7,7 +7,7 @@ import { leasehold } from '../../../functions/package/serverless.ts';
 import { startDashboard } from '../../../functions/platforms/node/dashboard.ts';
 import { signJwt } from '../../../shared/lib/jwt.ts';
 import { createTestDatabase } from '../../support/database.ts';
-import { createAppHarness, LEASEHOLD_AUTH_SECRET, signToken } from '../support/app-harness.ts';
+import { createAppHarness, LEASEHOLD_AUTH_SECRET, signToken } from '../../support/app-harness.ts';
 
 const app = await createAppHarness();
 const db = await createTestDatabase({ clock: 'running' });

@@ -14,7 +14,7 @@ import { leasehold } from '../../../functions/package/node.ts';
 import { toAlert } from '../../../shared/alerts/alerts.ts';
 import { createRegistry } from '../../../shared/handlers/registry.ts';
 import { addJob, claimJob } from '../../support/sql/lease-core.ts';
-import { createJobsHarness } from '../../engine/transaction/support/jobs-harness.ts';
+import { createJobsHarness } from '../../support/jobs-harness.ts';
 
 const paid = defineEvent({ type: 'order.paid', schema: unchecked<string>(), key: (id) => id });
 const die = () => Promise.reject(new PermanentError('no', 'No.'));

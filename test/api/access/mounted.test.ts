@@ -6,8 +6,8 @@ import { PAGES } from '../../../functions/dashboard/client/router.ts';
 import type { Visitor } from '../../../functions/http/route.ts';
 import { createApp } from '../../../functions/http/app.ts';
 import { toAddress, mountedRequest, parseMount } from '../../../functions/http/mount.ts';
-import { ALL_ROUTES, createAppHarness, signToken } from '../support/app-harness.ts';
-import type { AppHarness } from '../support/app-harness.ts';
+import { ALL_ROUTES, createAppHarness, signToken } from '../../support/app-harness.ts';
+import type { AppHarness } from '../../support/app-harness.ts';
 import { OWN_PAGE } from '../support/dashboard-calls.ts';
 
 const PATH = '/leasehold';

@@ -1,8 +1,8 @@
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 
 import { createApp } from '../../../functions/http/app.ts';
-import { ALL_ROUTES, createAppHarness, signToken } from '../support/app-harness.ts';
-import type { AppHarness } from '../support/app-harness.ts';
+import { ALL_ROUTES, createAppHarness, signToken } from '../../support/app-harness.ts';
+import type { AppHarness } from '../../support/app-harness.ts';
 
 let app: AppHarness;
 beforeAll(async () => {

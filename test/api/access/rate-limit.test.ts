@@ -2,8 +2,8 @@ import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 
 import type { RateLimitedCall, RateVerdict } from '../../../shared/dispatch/platform.ts';
 import { createSignalUrl, createWatchToken } from '../../../shared/output/tokens.ts';
-import { createAppHarness } from '../support/app-harness.ts';
-import type { Answer, AppHarness, CallOptions } from '../support/app-harness.ts';
+import { createAppHarness } from '../../support/app-harness.ts';
+import type { Answer, AppHarness, CallOptions } from '../../support/app-harness.ts';
 
 let app: AppHarness;
 beforeAll(async () => {

@@ -7,8 +7,8 @@ import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 
 import type { Identify } from '../../../functions/http/route.ts';
 import { ROOT } from '../../../infra/generate/source-files.ts';
-import { createAppHarness, signToken } from '../support/app-harness.ts';
-import type { AppHarness } from '../support/app-harness.ts';
+import { createAppHarness, signToken } from '../../support/app-harness.ts';
+import type { AppHarness } from '../../support/app-harness.ts';
 import { OWN_PAGE } from '../support/dashboard-calls.ts';
 import { startKeyProvider } from '../support/key-provider.ts';
 import type { KeyProvider } from '../support/key-provider.ts';

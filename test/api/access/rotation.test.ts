@@ -2,8 +2,8 @@ import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 
 import { webIds } from '../../../shared/lib/web-ports.ts';
 import { seededRandom } from '../../support/seeded-random.ts';
-import { createAppHarness } from '../support/app-harness.ts';
-import type { AppHarness } from '../support/app-harness.ts';
+import { createAppHarness } from '../../support/app-harness.ts';
+import type { AppHarness } from '../../support/app-harness.ts';
 import { addJob } from '../support/pull.ts';
 import type { PulledJob } from '../support/pull.ts';
 

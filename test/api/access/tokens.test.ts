@@ -4,8 +4,8 @@ import { uuidv7 } from 'uuidv7';
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 
 import { parseConfig } from '../../../shared/lib/config.ts';
-import { createAppHarness, LEASEHOLD_AUTH_SECRET, signToken } from '../support/app-harness.ts';
-import type { AppHarness } from '../support/app-harness.ts';
+import { createAppHarness, LEASEHOLD_AUTH_SECRET, signToken } from '../../support/app-harness.ts';
+import type { AppHarness } from '../../support/app-harness.ts';
 
 let app: AppHarness;
 beforeAll(async () => {

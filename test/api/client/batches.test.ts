@@ -3,7 +3,7 @@ import { afterAll, expect, test } from 'vitest';
 
 import { work } from '../../../shared/client/work.ts';
 import { addJob, claimJob, readJob } from '../support/pull.ts';
-import { createClientHarness } from './support/client-harness.ts';
+import { createClientHarness } from '../../support/client-harness.ts';
 
 const harness = await createClientHarness();
 const { app } = harness;

@@ -13,8 +13,8 @@ import {
 import type { LeaseName } from '../../../shared/client/leases.ts';
 import type { LeasedJob } from '../../../shared/api/claims.ts';
 import { webIds } from '../../../shared/lib/web-ports.ts';
-import { createClientHarness } from './support/client-harness.ts';
-import type { ClientHarness } from './support/client-harness.ts';
+import { createClientHarness } from '../../support/client-harness.ts';
+import type { ClientHarness } from '../../support/client-harness.ts';
 
 let harness: ClientHarness;
 beforeAll(async () => {

@@ -5,10 +5,10 @@ import { z } from 'zod';
 import type { Client } from '../../../shared/client/client.ts';
 import { claimBatch } from '../../../shared/client/leases.ts';
 import { defineJob } from '../../../shared/handlers/define-job.ts';
-import { signToken } from '../support/app-harness.ts';
+import { signToken } from '../../support/app-harness.ts';
 import { readClock } from '../../support/clock.ts';
-import { createClientHarness } from './support/client-harness.ts';
-import type { ClientHarness } from './support/client-harness.ts';
+import { createClientHarness } from '../../support/client-harness.ts';
+import type { ClientHarness } from '../../support/client-harness.ts';
 
 const welcome = defineJob({
   type: 'email.welcome',

@@ -11,8 +11,8 @@ import type { Client } from '../../../shared/client/client.ts';
 import { followLog } from '../../../shared/client/follow-log.ts';
 import type { Followed } from '../../../shared/client/follow-log.ts';
 import { claim } from '../../../shared/client/leases.ts';
-import { createAppHarness, signToken } from '../support/app-harness.ts';
-import type { AppHarness } from '../support/app-harness.ts';
+import { createAppHarness, signToken } from '../../support/app-harness.ts';
+import type { AppHarness } from '../../support/app-harness.ts';
 import { waitForStableLog } from '../../support/stable-log.ts';
 
 let app: AppHarness;

@@ -14,8 +14,8 @@ import {
   snooze,
 } from '../../../shared/client/leases.ts';
 import type { LeasedJob } from '../../../shared/api/claims.ts';
-import { createClientHarness } from './support/client-harness.ts';
-import type { ClientHarness } from './support/client-harness.ts';
+import { createClientHarness } from '../../support/client-harness.ts';
+import type { ClientHarness } from '../../support/client-harness.ts';
 
 let harness: ClientHarness;
 beforeAll(async () => {

@@ -5,8 +5,8 @@ import { heartbeat } from '../../../shared/client/leases.ts';
 import { work } from '../../../shared/client/work.ts';
 import type { PullHandler, WorkOptions } from '../../../shared/client/work.ts';
 import { ManualClock } from '../../support/manual-clock.ts';
-import { createClientHarness } from './support/client-harness.ts';
-import type { ClientHarness } from './support/client-harness.ts';
+import { createClientHarness } from '../../support/client-harness.ts';
+import type { ClientHarness } from '../../support/client-harness.ts';
 
 let harness: ClientHarness;
 beforeAll(async () => {

@@ -2,8 +2,8 @@ import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 
 import { runRelay } from '../../../shared/dispatch/tasks.ts';
 import { webIds } from '../../../shared/lib/web-ports.ts';
-import { createClientHarness } from './support/client-harness.ts';
-import type { ClientHarness } from './support/client-harness.ts';
+import { createClientHarness } from '../../support/client-harness.ts';
+import type { ClientHarness } from '../../support/client-harness.ts';
 
 let harness: ClientHarness;
 beforeAll(async () => {

@@ -10,8 +10,8 @@ import { createClient } from '../../../shared/client/client.ts';
 import type { Client } from '../../../shared/client/client.ts';
 import { work } from '../../../shared/client/work.ts';
 import { SCOPES } from '../../../shared/lib/names.ts';
-import { createAppHarness, signToken } from '../support/app-harness.ts';
-import type { AppHarness } from '../support/app-harness.ts';
+import { createAppHarness, signToken } from '../../support/app-harness.ts';
+import type { AppHarness } from '../../support/app-harness.ts';
 
 let app: AppHarness;
 let server: Server;

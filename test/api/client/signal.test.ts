@@ -1,7 +1,7 @@
 import { afterAll, expect, test } from 'vitest';
 
 import { signalsOf, startJob } from '../support/steps.ts';
-import { createClientHarness } from './support/client-harness.ts';
+import { createClientHarness } from '../../support/client-harness.ts';
 
 const harness = await createClientHarness();
 const { app, client } = harness;

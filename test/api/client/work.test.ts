@@ -7,8 +7,8 @@ import { PermanentError, TransientError } from '../../../shared/jobs/errors.ts';
 import { JobStopped } from '../../../shared/jobs/errors.ts';
 import { advanceClock } from '../../support/clock.ts';
 import { ManualClock } from '../../support/manual-clock.ts';
-import { createClientHarness } from './support/client-harness.ts';
-import type { ClientHarness } from './support/client-harness.ts';
+import { createClientHarness } from '../../support/client-harness.ts';
+import type { ClientHarness } from '../../support/client-harness.ts';
 
 let harness: ClientHarness;
 beforeAll(async () => {

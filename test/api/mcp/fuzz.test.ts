@@ -7,8 +7,8 @@ import { objectSchema } from '../../../functions/mcp/server.ts';
 import { TOOLS } from '../../../functions/mcp/tools.ts';
 import { MAX_POLL_MS } from '../../../shared/lib/async.ts';
 import { webTimer } from '../../../shared/lib/web-ports.ts';
-import { createAppHarness } from '../support/app-harness.ts';
-import type { AppHarness } from '../support/app-harness.ts';
+import { createAppHarness } from '../../support/app-harness.ts';
+import type { AppHarness } from '../../support/app-harness.ts';
 import { anyField, fieldOf } from '../support/fuzz-values.ts';
 import { timerOf } from '../../support/timer-of.ts';
 

@@ -1,6 +1,6 @@
 import { afterAll, beforeAll, describe, expect, test, vi } from 'vitest';
 
-import type { Answer } from '../support/app-harness.ts';
+import type { Answer } from '../../support/app-harness.ts';
 import { Agent } from './support/agent.ts';
 import type { HeldJob } from './support/agent.ts';
 import { createMcpHarness } from './support/mcp-harness.ts';

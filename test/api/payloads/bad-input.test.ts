@@ -3,7 +3,7 @@ import { afterAll, describe, expect, test } from 'vitest';
 
 import { defineJob, unchecked } from '../../../functions/package/index.ts';
 import { leasehold } from '../../../functions/package/node.ts';
-import { createAppHarness } from '../support/app-harness.ts';
+import { createAppHarness } from '../../support/app-harness.ts';
 import { addJob, claimJob, report } from '../support/pull.ts';
 import { startJob } from '../support/steps.ts';
 import { RecordingLog } from '../../support/recording-log.ts';

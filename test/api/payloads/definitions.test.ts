@@ -7,7 +7,7 @@ import { defineJob } from '../../../functions/package/index.ts';
 import { leasehold } from '../../../functions/package/node.ts';
 import { runOnce } from '../../../functions/package/testing.ts';
 import { fireSchedules } from '../../../shared/schedules/fire.ts';
-import { createCliHarness } from '../../cli/support/cli-harness.ts';
+import { createCliHarness } from '../../support/cli-harness.ts';
 import { advanceAllClocksTo } from '../../support/clock.ts';
 import { createTestDatabase } from '../../support/database.ts';
 import { RecordingLog } from '../../support/recording-log.ts';

@@ -3,8 +3,8 @@ import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 
 import { append } from '../../engine/outbox/support/outbox.ts';
 import { eventTypes } from '../../support/sql/lease-core.ts';
-import { createAppHarness } from '../support/app-harness.ts';
-import type { AppHarness } from '../support/app-harness.ts';
+import { createAppHarness } from '../../support/app-harness.ts';
+import type { AppHarness } from '../../support/app-harness.ts';
 import { startJob } from '../support/steps.ts';
 
 /** Only quotes: each takes twice the space in JSON. */

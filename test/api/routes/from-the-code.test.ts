@@ -3,7 +3,7 @@ import { afterAll, expect, test } from 'vitest';
 
 import { declare } from '../../engine/schedules/support/declare.ts';
 import { defineJob } from '../../../shared/handlers/define-job.ts';
-import { createAppHarness } from '../support/app-harness.ts';
+import { createAppHarness } from '../../support/app-harness.ts';
 
 const app = await createAppHarness({
   jobs: [

@@ -6,8 +6,8 @@ import { LeaseholdError } from '../../../shared/lib/errors.ts';
 import type { Sql } from '../../../shared/lib/ports.ts';
 import { webIds } from '../../../shared/lib/web-ports.ts';
 import { advanceClockTo } from '../../support/clock.ts';
-import { createAppHarness } from '../support/app-harness.ts';
-import type { Answer, AppHarness, CallOptions } from '../support/app-harness.ts';
+import { createAppHarness } from '../../support/app-harness.ts';
+import type { Answer, AppHarness, CallOptions } from '../../support/app-harness.ts';
 import { addDeadJob, addJob, claimJob, readJob } from '../support/pull.ts';
 import type { PulledJob } from '../support/pull.ts';
 

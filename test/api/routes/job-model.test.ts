@@ -1,8 +1,8 @@
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 
 import { webClock, webIds } from '../../../shared/lib/web-ports.ts';
-import { createAppHarness } from '../support/app-harness.ts';
-import type { Answer, AppHarness } from '../support/app-harness.ts';
+import { createAppHarness } from '../../support/app-harness.ts';
+import type { Answer, AppHarness } from '../../support/app-harness.ts';
 import { addDeadJob, addJob, claimJob, claimJobs, readJob, report } from '../support/pull.ts';
 import { createSteppedTime } from '../support/stepped-time.ts';
 

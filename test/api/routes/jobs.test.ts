@@ -1,8 +1,8 @@
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 
 import { webIds } from '../../../shared/lib/web-ports.ts';
-import { createAppHarness } from '../support/app-harness.ts';
-import type { AppHarness } from '../support/app-harness.ts';
+import { createAppHarness } from '../../support/app-harness.ts';
+import type { AppHarness } from '../../support/app-harness.ts';
 
 let app: AppHarness;
 beforeAll(async () => {

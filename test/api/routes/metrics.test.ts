@@ -6,8 +6,8 @@ import { MEASURES } from '../../../shared/api/metrics.ts';
 import { addJob, claimJob } from '../../support/sql/lease-core.ts';
 import { parsePrometheus } from '../../engine/metrics/support/parse-prometheus.ts';
 import type { ParsedSample } from '../../engine/metrics/support/parse-prometheus.ts';
-import { createAppHarness } from '../support/app-harness.ts';
-import type { AppHarness, CallOptions } from '../support/app-harness.ts';
+import { createAppHarness } from '../../support/app-harness.ts';
+import type { AppHarness, CallOptions } from '../../support/app-harness.ts';
 
 let app: AppHarness;
 beforeAll(async () => {

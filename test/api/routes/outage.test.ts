@@ -3,8 +3,8 @@ import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 import { dispatch } from '../../../shared/dispatch/dispatcher.ts';
 import { createHttpSql } from '../../support/http-sql.ts';
 import type { HttpSql } from '../../support/http-sql.ts';
-import { createAppHarness } from '../support/app-harness.ts';
-import type { Answer, AppHarness } from '../support/app-harness.ts';
+import { createAppHarness } from '../../support/app-harness.ts';
+import type { Answer, AppHarness } from '../../support/app-harness.ts';
 
 let app: AppHarness;
 let http: HttpSql;

@@ -10,8 +10,8 @@ import type { OutboxEventDetails } from '../../../shared/api/outbox.ts';
 import { append, pendingCount } from '../../engine/outbox/support/outbox.ts';
 import { scriptedPublisher } from '../../engine/outbox/support/scripted-publisher.ts';
 import { ManualClock } from '../../support/manual-clock.ts';
-import { createAppHarness } from '../support/app-harness.ts';
-import type { AppHarness } from '../support/app-harness.ts';
+import { createAppHarness } from '../../support/app-harness.ts';
+import type { AppHarness } from '../../support/app-harness.ts';
 
 let app: AppHarness;
 beforeAll(async () => {

@@ -3,8 +3,8 @@ import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 import type { Route } from '../../../functions/http/route.ts';
 import { ERROR_CODES, PROBLEMS } from '../../../shared/lib/error-codes.ts';
 import { LeaseholdError } from '../../../shared/lib/errors.ts';
-import { createAppHarness } from '../support/app-harness.ts';
-import type { AppHarness } from '../support/app-harness.ts';
+import { createAppHarness } from '../../support/app-harness.ts';
+import type { AppHarness } from '../../support/app-harness.ts';
 
 let app: AppHarness;
 beforeAll(async () => {

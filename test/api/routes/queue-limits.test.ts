@@ -1,7 +1,7 @@
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 
-import { createAppHarness } from '../support/app-harness.ts';
-import type { Answer, AppHarness } from '../support/app-harness.ts';
+import { createAppHarness } from '../../support/app-harness.ts';
+import type { Answer, AppHarness } from '../../support/app-harness.ts';
 import { addDeadJob, addJob, claimJob, readJob, report } from '../support/pull.ts';
 
 let app: AppHarness;

@@ -3,8 +3,8 @@ import { z } from 'zod';
 
 import { defineJob } from '../../../shared/handlers/define-job.ts';
 import { waitForStableLog } from '../../support/stable-log.ts';
-import { createAppHarness } from '../support/app-harness.ts';
-import type { AppHarness } from '../support/app-harness.ts';
+import { createAppHarness } from '../../support/app-harness.ts';
+import type { AppHarness } from '../../support/app-harness.ts';
 import { addDeadJob, addJob, claimJob, claimJobs, readJob } from '../support/pull.ts';
 
 let app: AppHarness;

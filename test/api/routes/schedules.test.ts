@@ -3,8 +3,8 @@ import { afterAll, beforeAll, beforeEach, describe, expect, test } from 'vitest'
 import { tick } from '../../../shared/dispatch/dispatcher.ts';
 import type { Clock } from '../../../shared/lib/ports.ts';
 import { readClock } from '../../support/clock.ts';
-import { createAppHarness } from '../support/app-harness.ts';
-import type { Answer, AppHarness, CallOptions } from '../support/app-harness.ts';
+import { createAppHarness } from '../../support/app-harness.ts';
+import type { Answer, AppHarness, CallOptions } from '../../support/app-harness.ts';
 
 let app: AppHarness;
 beforeAll(async () => {

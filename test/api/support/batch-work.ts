@@ -3,7 +3,7 @@ import type { NewJob } from '../../../shared/jobs/options.ts';
 import { createRegistry } from '../../../shared/handlers/registry.ts';
 import type { Sql } from '../../../shared/lib/ports.ts';
 import { addJob } from '../../support/sql/lease-core.ts';
-import type { AppHarness, Overrides } from './app-harness.ts';
+import type { AppHarness, Overrides } from '../../support/app-harness.ts';
 import { readJob } from './pull.ts';
 
 /** A worker for the queue of the first job. Its clock stands still, so jobs count as short on a busy machine too. */

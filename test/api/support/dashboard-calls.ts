@@ -1,7 +1,7 @@
 import type { HttpDeps } from '../../../functions/http/route.ts';
 import { createApp } from '../../../functions/http/app.ts';
-import { signToken } from './app-harness.ts';
-import type { AppHarness } from './app-harness.ts';
+import { signToken } from '../../support/app-harness.ts';
+import type { AppHarness } from '../../support/app-harness.ts';
 
 export const ORIGIN = 'https://leasehold.test';
 /** The header that a browser sends with a request from a page of the same origin. */

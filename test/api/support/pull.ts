@@ -1,4 +1,4 @@
-import type { Answer, AppHarness, CallOptions } from './app-harness.ts';
+import type { Answer, AppHarness, CallOptions } from '../../support/app-harness.ts';
 
 /** A leased job, as the API returns it. */
 export interface PulledJob {

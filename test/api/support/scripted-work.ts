@@ -4,8 +4,8 @@ import type { JobContext } from '../../../shared/handlers/context.ts';
 import { defineJob } from '../../../shared/handlers/define-job.ts';
 import { webIds } from '../../../shared/lib/web-ports.ts';
 import { ManualClock } from '../../support/manual-clock.ts';
-import { createAppHarness } from './app-harness.ts';
-import type { Answer, AppHarness, Overrides } from './app-harness.ts';
+import { createAppHarness } from '../../support/app-harness.ts';
+import type { Answer, AppHarness, Overrides } from '../../support/app-harness.ts';
 
 const LEASE_SECONDS = 30;
 /** A worker sends a heartbeat after each third of its lease. */

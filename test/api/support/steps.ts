@@ -3,7 +3,7 @@ import { uuidv7 } from 'uuidv7';
 import { callSql } from '../../../shared/database/call-sql.ts';
 import type { Job } from '../../../shared/jobs/schemas.ts';
 import { toWaits } from '../../support/sql/step-calls.ts';
-import type { AppHarness } from './app-harness.ts';
+import type { AppHarness } from '../../support/app-harness.ts';
 import { addJob, claimJob, report } from './pull.ts';
 
 /** A running job. Its methods record steps in the database, as a handler would. */

@@ -6,7 +6,7 @@ import { SCOPES } from '../../../shared/lib/names.ts';
 import type { Cluster } from '../../hosts/router/support/cluster.ts';
 import { routerOf, startWithTwoQueues } from '../../hosts/router/support/two-queues.ts';
 import { withRouter } from '../../hosts/router/support/with-router.ts';
-import { signToken } from '../../api/support/app-harness.ts';
+import { signToken } from '../../support/app-harness.ts';
 import { axeFaults } from './support/axe.ts';
 import { newPerson } from './support/dashboard-harness.ts';
 import { launchChromium, withBrowser } from './support/chromium.ts';

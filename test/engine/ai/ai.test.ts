@@ -11,7 +11,7 @@ import type { JobContext } from '../../../functions/package/index.ts';
 import { runOnce } from '../../../functions/package/testing.ts';
 import { startModelServer } from '../output/support/anthropic.ts';
 import type { Reply } from '../output/support/anthropic.ts';
-import { createGates, QUICK_RETRY, startApp } from '../output/support/app.ts';
+import { createGates, QUICK_RETRY, startApp } from '../../support/node-app.ts';
 import { redact } from '../output/support/redact.ts';
 
 const scripts: ((ctx: JobContext, attempt: number) => unknown)[] = [];

@@ -11,7 +11,7 @@ import { openChat } from '../../../functions/package/chat.ts';
 import { expireLease } from '../../support/sql/lease-core.ts';
 import { startModelServer } from '../output/support/anthropic.ts';
 import type { Reply } from '../output/support/anthropic.ts';
-import { createGates, QUICK_RETRY, startApp } from '../output/support/app.ts';
+import { createGates, QUICK_RETRY, startApp } from '../../support/node-app.ts';
 import { redact } from '../output/support/redact.ts';
 
 interface Script {

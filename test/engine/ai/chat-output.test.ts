@@ -4,7 +4,7 @@ import type { UIMessage } from 'ai';
 import { describe, expect, test } from 'vitest';
 
 import type { Reply } from '../output/support/anthropic.ts';
-import { createGates } from '../output/support/app.ts';
+import { createGates } from '../../support/node-app.ts';
 import { startChatApp } from '../output/support/chat-app.ts';
 
 const { jobs, begin } = await startChatApp();

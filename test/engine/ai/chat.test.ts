@@ -21,7 +21,7 @@ import { defineJob } from '../../../functions/package/index.ts';
 import type { JobContext } from '../../../functions/package/index.ts';
 import { startModelServer } from '../output/support/anthropic.ts';
 import type { Reply } from '../output/support/anthropic.ts';
-import { createGates, QUICK_RETRY, startApp } from '../output/support/app.ts';
+import { createGates, QUICK_RETRY, startApp } from '../../support/node-app.ts';
 import { openPage } from '../output/support/page.ts';
 import { expireLease } from '../../support/sql/lease-core.ts';
 

@@ -11,7 +11,7 @@ import { createIdlePlatform } from '../../../functions/app/resident.ts';
 import { wake } from '../../../shared/dispatch/dispatcher.ts';
 import type { Platform } from '../../../shared/dispatch/platform.ts';
 import { runTask } from '../../../shared/dispatch/tasks.ts';
-import { LEASEHOLD_AUTH_SECRET, signToken } from '../../api/support/app-harness.ts';
+import { LEASEHOLD_AUTH_SECRET, signToken } from '../../support/app-harness.ts';
 import { claimJob } from '../../support/sql/lease-core.ts';
 import { advanceClock, shareClock } from '../../support/clock.ts';
 import { createTestDatabase } from '../../support/database.ts';

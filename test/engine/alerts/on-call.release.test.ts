@@ -8,7 +8,7 @@ import { leasehold } from '../../../functions/package/node.ts';
 import { relay } from '../../../functions/package/relay.ts';
 import { runCommandLine } from '../../../infra/cli/program.ts';
 import { PROBLEM_KINDS } from '../../../shared/health/problems.ts';
-import { LEASEHOLD_AUTH_SECRET, signToken } from '../../api/support/app-harness.ts';
+import { LEASEHOLD_AUTH_SECRET, signToken } from '../../support/app-harness.ts';
 import { advanceClock, shareClock } from '../../support/clock.ts';
 import { createTestDatabase } from '../../support/database.ts';
 import { startLoopbackServer } from '../../support/loopback-server.ts';

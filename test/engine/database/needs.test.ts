@@ -13,8 +13,8 @@ import { defineJob } from '../../../functions/package/index.ts';
 import { leasehold } from '../../../functions/package/node.ts';
 import { migrationsFolder } from '../../../functions/platforms/node/migrations/folder.ts';
 import { readRoutines } from '../../../functions/platforms/node/migrations/routines.ts';
-import { askDoctor } from '../../cli/support/ask-doctor.ts';
-import { createCliHarness } from '../../cli/support/cli-harness.ts';
+import { askDoctor } from '../../support/ask-doctor.ts';
+import { createCliHarness } from '../../support/cli-harness.ts';
 import { toPublishArgs } from '../outbox/support/outbox.ts';
 import { RecordingLog } from '../../support/recording-log.ts';
 

@@ -12,7 +12,7 @@ import type { Task } from '../../../shared/dispatch/platform.ts';
 import { runTask } from '../../../shared/dispatch/tasks.ts';
 import { MAX_POKED_WORKERS, MAX_POKES_PER_COMMIT } from '../../../shared/lib/limits.ts';
 import { webIds, webTimer } from '../../../shared/lib/web-ports.ts';
-import { createAppHarness } from '../../api/support/app-harness.ts';
+import { createAppHarness } from '../../support/app-harness.ts';
 import { advanceClock, advanceClockTo, shareClock } from '../../support/clock.ts';
 
 const SLOTS = 8;

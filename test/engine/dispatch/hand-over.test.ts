@@ -5,8 +5,8 @@ import { z } from 'zod';
 import { afterCommit } from '../../../shared/dispatch/wake-ups.ts';
 import { defineJob } from '../../../shared/handlers/define-job.ts';
 import { Snooze, TransientError } from '../../../shared/jobs/errors.ts';
-import { createAppHarness } from '../../api/support/app-harness.ts';
-import type { AppHarness } from '../../api/support/app-harness.ts';
+import { createAppHarness } from '../../support/app-harness.ts';
+import type { AppHarness } from '../../support/app-harness.ts';
 import { addJob, claimJob, report } from '../../api/support/pull.ts';
 import { shareClock } from '../../support/clock.ts';
 

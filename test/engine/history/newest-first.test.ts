@@ -5,7 +5,7 @@ import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 import { callValue } from '../../../shared/database/call-sql.ts';
 import type { LogEventPage } from '../../../shared/api/history.ts';
 import type { LogEvent } from '../../../shared/history/schemas.ts';
-import { createAppHarness } from '../../api/support/app-harness.ts';
+import { createAppHarness } from '../../support/app-harness.ts';
 import { addJob, claimJob } from '../../support/sql/lease-core.ts';
 import { createTestDatabase } from '../../support/database.ts';
 import type { TestDatabase } from '../../support/database.ts';

@@ -6,7 +6,7 @@ import { createApp } from '../../../functions/http/app.ts';
 import { connect } from '../../../shared/client/connection.ts';
 import { createPacedFeed, createSingleBatchFeed } from '../../../shared/history/feed.ts';
 import { FEED_PACE_MS } from '../../../shared/lib/limits.ts';
-import { createAppHarness } from '../../api/support/app-harness.ts';
+import { createAppHarness } from '../../support/app-harness.ts';
 import { waitForStableLog } from '../../support/stable-log.ts';
 import { ManualClock } from '../../support/manual-clock.ts';
 

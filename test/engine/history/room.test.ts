@@ -15,8 +15,8 @@ import {
   STREAM_LINGER_MS,
 } from '../../../shared/lib/limits.ts';
 import { webClock, webTimer } from '../../../shared/lib/web-ports.ts';
-import { createAppHarness } from '../../api/support/app-harness.ts';
-import type { AppHarness } from '../../api/support/app-harness.ts';
+import { createAppHarness } from '../../support/app-harness.ts';
+import type { AppHarness } from '../../support/app-harness.ts';
 import { RecordingLog } from '../../support/recording-log.ts';
 import { view } from './support/viewer.ts';
 

@@ -6,7 +6,7 @@ import { httpRequest } from '../../../functions/package/http-request.ts';
 import { defineJob } from '../../../shared/handlers/define-job.ts';
 import type { Job } from '../../../shared/handlers/define-job.ts';
 import type { Outbound } from '../../../shared/lib/ports.ts';
-import { createAppHarness } from '../../api/support/app-harness.ts';
+import { createAppHarness } from '../../support/app-harness.ts';
 import { SIGNING_KEY } from '../../support/receiver.ts';
 import { HOSTILE_HOSTS } from './support/hostile-hosts.ts';
 

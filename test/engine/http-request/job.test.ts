@@ -8,8 +8,8 @@ import { httpRequest } from '../../../functions/package/http-request.ts';
 import type { HttpRequestOptions } from '../../../functions/package/http-request.ts';
 import { signingKey } from '../../../infra/dev/secrets.ts';
 import { callSql } from '../../../shared/database/call-sql.ts';
-import { createAppHarness } from '../../api/support/app-harness.ts';
-import type { Answer, Overrides } from '../../api/support/app-harness.ts';
+import { createAppHarness } from '../../support/app-harness.ts';
+import type { Answer, Overrides } from '../../support/app-harness.ts';
 import { makeDue } from '../../support/sql/lease-core.ts';
 import { startLoopbackServer } from '../../support/loopback-server.ts';
 

@@ -14,8 +14,8 @@ import { defineJob } from '../../../shared/handlers/define-job.ts';
 import { MAX_BODY_BYTES } from '../../../shared/lib/limits.ts';
 import { createEventRequest } from '../../../shared/outbox/publish.ts';
 import { publishedEvent } from '../../proofs/brokers/support/published-event.ts';
-import { createAppHarness } from '../../api/support/app-harness.ts';
-import type { AppHarness } from '../../api/support/app-harness.ts';
+import { createAppHarness } from '../../support/app-harness.ts';
+import type { AppHarness } from '../../support/app-harness.ts';
 import { createNotes, notes } from '../transaction/support/notes.ts';
 import { orderEvents } from './support/ordered-consumer.ts';
 

@@ -3,7 +3,7 @@ import { afterAll, expect, test } from 'vitest';
 
 import { defineEvent, defineJob, unchecked } from '../../../functions/package/index.ts';
 import { runOnce } from '../../../functions/package/testing.ts';
-import { createJobsHarness } from '../transaction/support/jobs-harness.ts';
+import { createJobsHarness } from '../../support/jobs-harness.ts';
 
 const paid = defineEvent({
   type: 'paid',

@@ -3,7 +3,7 @@ import { afterAll, beforeEach, expect, expectTypeOf, test, vi } from 'vitest';
 
 import { defineJob, PermanentError, unchecked } from '../../../functions/package/index.ts';
 import { claimJob } from '../../support/sql/lease-core.ts';
-import { createJobsHarness } from '../transaction/support/jobs-harness.ts';
+import { createJobsHarness } from '../../support/jobs-harness.ts';
 
 const at = new Date(0);
 const job = defineJob({

@@ -9,7 +9,7 @@ import { addJob, claimJob, makeDue, newJob } from '../../support/sql/lease-core.
 import { callStep } from '../../support/sql/step-calls.ts';
 import { advanceClock } from '../../support/clock.ts';
 import { untilBlocked } from '../../support/locks.ts';
-import { createJobsHarness } from '../transaction/support/jobs-harness.ts';
+import { createJobsHarness } from '../../support/jobs-harness.ts';
 
 const schema = z.object({ id: z.string(), n: z.number() });
 const sync = defineJob({

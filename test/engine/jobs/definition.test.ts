@@ -4,7 +4,7 @@ import { z } from 'zod';
 
 import { defineJob } from '../../../functions/package/index.ts';
 import { leasehold } from '../../../functions/package/node.ts';
-import { createCliHarness } from '../../cli/support/cli-harness.ts';
+import { createCliHarness } from '../../support/cli-harness.ts';
 import { advanceAllClocksTo } from '../../support/clock.ts';
 import { RecordingLog } from '../../support/recording-log.ts';
 

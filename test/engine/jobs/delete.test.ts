@@ -9,7 +9,7 @@ import {
 } from '../../../functions/package/index.ts';
 import { leasehold } from '../../../functions/package/node.ts';
 import { advanceAllClocks } from '../../support/clock.ts';
-import { createJobsHarness } from '../transaction/support/jobs-harness.ts';
+import { createJobsHarness } from '../../support/jobs-harness.ts';
 
 let secret = '';
 const schema = unchecked<string>();

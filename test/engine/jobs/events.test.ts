@@ -8,7 +8,7 @@ import { defineEvent, defineJob } from '../../../functions/package/index.ts';
 import type { Middleware } from '../../../functions/package/index.ts';
 import { leasehold } from '../../../functions/package/node.ts';
 import { runOnce } from '../../../functions/package/testing.ts';
-import { createCliHarness } from '../../cli/support/cli-harness.ts';
+import { createCliHarness } from '../../support/cli-harness.ts';
 import { untilBlocked } from '../../support/locks.ts';
 import { RecordingLog } from '../../support/recording-log.ts';
 

@@ -7,7 +7,7 @@ import { callRow, callSql, callValue } from '../../../shared/database/call-sql.t
 import { addJob, claimJob, claimJobs, expireLease, makeDue } from '../../support/sql/lease-core.ts';
 import { wakeParents } from '../../support/sql/step-calls.ts';
 import { advanceAllClocks, advanceClock } from '../../support/clock.ts';
-import { createJobsHarness } from '../transaction/support/jobs-harness.ts';
+import { createJobsHarness } from '../../support/jobs-harness.ts';
 
 const code = defineJob({ type: 'code', expiresIn: '1 h', run: () => 'sent' });
 const sleeper = defineJob({

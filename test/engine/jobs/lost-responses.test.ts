@@ -8,7 +8,7 @@ import {
   PermanentError,
   unchecked,
 } from '../../../functions/package/index.ts';
-import { createJobsHarness } from '../transaction/support/jobs-harness.ts';
+import { createJobsHarness } from '../../support/jobs-harness.ts';
 
 type State = 'new' | 'dead' | 'retrying' | 'waiting' | 'asking';
 const placed = defineEvent({

@@ -8,7 +8,7 @@ import type { Job } from '../../../functions/package/index.ts';
 import { leasehold } from '../../../functions/package/node.ts';
 import { runOnce } from '../../../functions/package/testing.ts';
 import { advanceAllClocks } from '../../support/clock.ts';
-import { createJobsHarness } from '../transaction/support/jobs-harness.ts';
+import { createJobsHarness } from '../../support/jobs-harness.ts';
 import { RecordingLog } from '../../support/recording-log.ts';
 
 const synced: { customer: string; run: string }[] = [];

@@ -6,7 +6,7 @@ import { enqueueBatch } from '../../../shared/jobs/enqueue.ts';
 import type { NewJob } from '../../../shared/jobs/options.ts';
 import { newJob } from '../../support/sql/lease-core.ts';
 import { untilBlocked } from '../../support/locks.ts';
-import { createJobsHarness } from '../transaction/support/jobs-harness.ts';
+import { createJobsHarness } from '../../support/jobs-harness.ts';
 
 const schema = z.object({ event: z.string(), cents: z.number().optional() });
 const book = defineJob({

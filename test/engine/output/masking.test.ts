@@ -3,8 +3,8 @@ import { afterAll, expect, test } from 'vitest';
 
 import { createSignalUrl, createWatchToken } from '../../../shared/output/tokens.ts';
 import { readPage } from '../../../shared/output/reader.ts';
-import { createCliHarness } from '../../cli/support/cli-harness.ts';
-import { signToken } from '../../api/support/app-harness.ts';
+import { createCliHarness } from '../../support/cli-harness.ts';
+import { signToken } from '../../support/app-harness.ts';
 import { addJob, claimJob, report } from '../../api/support/pull.ts';
 import { waitForStableLog } from '../../support/stable-log.ts';
 import { startChatApp } from './support/chat-app.ts';

@@ -6,7 +6,7 @@ import type { JobContext } from '../../../functions/package/index.ts';
 import { runOnce } from '../../../functions/package/testing.ts';
 import { work } from '../../../functions/package/worker.ts';
 import { expireLease } from '../../support/sql/lease-core.ts';
-import { createGates, QUICK_RETRY, startApp } from './support/app.ts';
+import { createGates, QUICK_RETRY, startApp } from '../../support/node-app.ts';
 
 type Script = (ctx: JobContext, attempt: number) => unknown;
 const scripts: Script[] = [];

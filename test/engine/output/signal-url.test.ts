@@ -4,7 +4,7 @@ import { expect, onTestFinished, test, vi } from 'vitest';
 import { defineJob, unchecked } from '../../../functions/package/index.ts';
 import type { JobContext } from '../../../functions/package/index.ts';
 import { runOnce } from '../../../functions/package/testing.ts';
-import { createGates, startApp } from './support/app.ts';
+import { createGates, startApp } from '../../support/node-app.ts';
 
 type Script = (ctx: JobContext, urls: string[]) => Promise<unknown>;
 const runs: { script: Script; urls: string[] }[] = [];

@@ -15,7 +15,7 @@ import { getPauseMs } from '../../../shared/output/reader.ts';
 import { createSignalUrl, createWatchToken } from '../../../shared/output/tokens.ts';
 import { advanceClock } from '../../support/clock.ts';
 import { startLoopbackServer } from '../../support/loopback-server.ts';
-import { createGates, SECRET, startApp } from './support/app.ts';
+import { createGates, SECRET, startApp } from '../../support/node-app.ts';
 
 const gates = createGates();
 const talk = defineJob({

@@ -7,7 +7,7 @@ import { afterAll, expect, test } from 'vitest';
 import { callRow } from '../../../shared/database/call-sql.ts';
 import { describeError } from '../../../shared/jobs/attempt-error.ts';
 import { invalidPayload } from '../../../shared/leases/handler-result.ts';
-import { createCliHarness } from '../../cli/support/cli-harness.ts';
+import { createCliHarness } from '../../support/cli-harness.ts';
 import { addJob, claimJob } from '../../support/sql/lease-core.ts';
 import { advanceClock, shareClock } from '../../support/clock.ts';
 import { rollUpAll } from './support/history.ts';

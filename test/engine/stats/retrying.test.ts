@@ -2,7 +2,7 @@
 import { afterAll, expect, test } from 'vitest';
 
 import { callSql, callValue } from '../../../shared/database/call-sql.ts';
-import { createCliHarness } from '../../cli/support/cli-harness.ts';
+import { createCliHarness } from '../../support/cli-harness.ts';
 import {
   addJob,
   claimJob,

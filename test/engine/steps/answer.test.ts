@@ -2,7 +2,7 @@
 import { expect, test } from 'vitest';
 
 import { defineJob } from '../../../functions/package/index.ts';
-import { startApp } from '../output/support/app.ts';
+import { startApp } from '../../support/node-app.ts';
 import { advanceClock } from '../../support/clock.ts';
 
 const refund = defineJob({

@@ -3,8 +3,8 @@ import { beforeEach, describe, expect, test, vi } from 'vitest';
 
 import { PermanentError } from '../../../functions/package/index.ts';
 import type { JobContext } from '../../../functions/package/index.ts';
-import { createStepsHarness, double } from './support/steps-harness.ts';
-import type { Script } from './support/steps-harness.ts';
+import { createStepsHarness, double } from '../../support/steps-harness.ts';
+import type { Script } from '../../support/steps-harness.ts';
 
 const { add, run, runLater, runToEnd, jobs, pool, sql } = await createStepsHarness();
 const CHANGED = { outcome: 'dead', code: 'branch_changed' };

@@ -4,8 +4,8 @@ import { expect, test } from 'vitest';
 import { RetryAfter, Snooze, TransientError } from '../../../functions/package/index.ts';
 import type { JobContext } from '../../../functions/package/index.ts';
 import { faultyPool } from '../transaction/support/faulty-pool.ts';
-import { createStepsHarness } from './support/steps-harness.ts';
-import type { Script } from './support/steps-harness.ts';
+import { createStepsHarness } from '../../support/steps-harness.ts';
+import type { Script } from '../../support/steps-harness.ts';
 
 const { add, run, runLater, app, pool } = await createStepsHarness();
 const backOff = (ctx: JobContext) =>

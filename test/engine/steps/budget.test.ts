@@ -2,7 +2,7 @@
 import { setTimeout } from 'node:timers/promises';
 import { expect, test, vi } from 'vitest';
 import { TransientError } from '../../../functions/package/index.ts';
-import { createStepsHarness } from './support/steps-harness.ts';
+import { createStepsHarness } from '../../support/steps-harness.ts';
 
 const { add, run, app } = await createStepsHarness();
 

@@ -2,7 +2,7 @@ import { afterAll, expect, test } from 'vitest';
 import { z } from 'zod';
 import { defineJob } from '../../../functions/package/index.ts';
 import { makeDue } from '../../support/sql/lease-core.ts';
-import { createJobsHarness } from '../transaction/support/jobs-harness.ts';
+import { createJobsHarness } from '../../support/jobs-harness.ts';
 
 let fits = true;
 let charges = 0;

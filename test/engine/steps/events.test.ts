@@ -9,9 +9,9 @@ import { rehearse, runOnce } from '../../../functions/package/testing.ts';
 import { wakeParents } from '../../support/sql/step-calls.ts';
 import { advanceAllClocks } from '../../support/clock.ts';
 import { untilBlocked } from '../../support/locks.ts';
-import { createJobsHarness } from '../transaction/support/jobs-harness.ts';
-import { double } from './support/steps-harness.ts';
-import type { Script } from './support/steps-harness.ts';
+import { createJobsHarness } from '../../support/jobs-harness.ts';
+import { double } from '../../support/steps-harness.ts';
+import type { Script } from '../../support/steps-harness.ts';
 
 type Order = { key: string; at?: Date };
 const about = { schema: unchecked<Order>(), key: (data: Order) => data.key };

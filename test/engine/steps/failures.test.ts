@@ -7,7 +7,7 @@ import type { JobContext, StepContext } from '../../../functions/package/index.t
 import { callValue } from '../../../shared/database/call-sql.ts';
 import { webClock } from '../../../shared/lib/web-ports.ts';
 import { ManualClock } from '../../support/manual-clock.ts';
-import { createStepsHarness, double } from './support/steps-harness.ts';
+import { createStepsHarness, double } from '../../support/steps-harness.ts';
 
 const { add, run, runToEnd, resultOf, stored, errors, app, jobs, pool, sql } =
   await createStepsHarness();

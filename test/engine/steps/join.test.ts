@@ -5,7 +5,7 @@ import { rehearse, runOnce } from '../../../functions/package/testing.ts';
 import { callRow, callSql } from '../../../shared/database/call-sql.ts';
 import { claimJob } from '../../support/sql/lease-core.ts';
 import { wakeParents } from '../../support/sql/step-calls.ts';
-import { createStepsHarness, double } from './support/steps-harness.ts';
+import { createStepsHarness, double } from '../../support/steps-harness.ts';
 
 const { add, run, runLater, resultOf, work, wakeUps, jobs, sql } = await createStepsHarness();
 

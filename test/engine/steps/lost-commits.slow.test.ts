@@ -9,8 +9,8 @@ import { completeStatement, stepStatement } from '../../../shared/transaction/co
 import { webClock } from '../../../shared/lib/web-ports.ts';
 import { expireLease } from '../../support/sql/lease-core.ts';
 import { readClock } from '../../support/clock.ts';
-import { createStepsHarness, double } from './support/steps-harness.ts';
-import type { Script } from './support/steps-harness.ts';
+import { createStepsHarness, double } from '../../support/steps-harness.ts';
+import type { Script } from '../../support/steps-harness.ts';
 
 const { add, run, runToEnd, app, jobs, pool, errors } = await createStepsHarness();
 await pool.query('create table ledger (entry text)');

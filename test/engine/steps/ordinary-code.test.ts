@@ -9,8 +9,8 @@ import {
 } from '../../../functions/package/index.ts';
 import type { Duration } from '../../../functions/package/index.ts';
 import { runOnce } from '../../../functions/package/testing.ts';
-import { createStepsHarness, double } from './support/steps-harness.ts';
-import type { Script } from './support/steps-harness.ts';
+import { createStepsHarness, double } from '../../support/steps-harness.ts';
+import type { Script } from '../../support/steps-harness.ts';
 
 const { add, run, runLater, resultOf, errors, jobs } = await createStepsHarness();
 const jobOf = (script: Script) => defineJob({ type: 'flow', run: (_job, ctx) => script(ctx) });

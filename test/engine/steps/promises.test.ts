@@ -14,8 +14,8 @@ import type { StepContext } from '../../../functions/package/index.ts';
 import { wakeParents } from '../../support/sql/step-calls.ts';
 import { advanceAllClocks } from '../../support/clock.ts';
 import { answerQuestion } from './support/answer-question.ts';
-import { createStepsHarness, double } from './support/steps-harness.ts';
-import type { Script } from './support/steps-harness.ts';
+import { createStepsHarness, double } from '../../support/steps-harness.ts';
+import type { Script } from '../../support/steps-harness.ts';
 
 const { add, run, runLater, resultOf, work, app, jobs, pool, sql } = await createStepsHarness();
 const away = (): Promise<string> => Promise.reject(new TransientError('away', 'No answer.'));

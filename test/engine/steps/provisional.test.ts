@@ -4,7 +4,7 @@ import { expect, test, vi } from 'vitest';
 import { PermanentError, Snooze, TransientError } from '../../../functions/package/index.ts';
 import type { JobContext } from '../../../functions/package/index.ts';
 import { callRow } from '../../../shared/database/call-sql.ts';
-import { createStepsHarness } from './support/steps-harness.ts';
+import { createStepsHarness } from '../../support/steps-harness.ts';
 
 const { add, run, runLater, resultOf, jobs, sql } = await createStepsHarness();
 const BAD = new TransientError('bad_answer', 'That is no answer.');

@@ -7,7 +7,7 @@ import type { JobContext, StepContext } from '../../../functions/package/index.t
 import { ABORT_GRACE_MS } from '../../../shared/lib/limits.ts';
 import { webClock } from '../../../shared/lib/web-ports.ts';
 import { faultyPool } from '../transaction/support/faulty-pool.ts';
-import { createStepsHarness, double } from './support/steps-harness.ts';
+import { createStepsHarness, double } from '../../support/steps-harness.ts';
 
 const { add, run, runLater, runToEnd, resultOf, app, jobs, pool } = await createStepsHarness();
 const away = (): Promise<string> => Promise.reject(new TransientError('away', 'No answer.'));

@@ -7,8 +7,8 @@ import { rehearse, runOnDeadOnce } from '../../../functions/package/testing.ts';
 import { samplesOf } from '../../repo/docs/support/pages.ts';
 import { advanceClock } from '../../support/clock.ts';
 import { readIfPresent } from '../../../infra/generate/source-files.ts';
-import { createStepsHarness } from './support/steps-harness.ts';
-import type { Script } from './support/steps-harness.ts';
+import { createStepsHarness } from '../../support/steps-harness.ts';
+import type { Script } from '../../support/steps-harness.ts';
 
 const GUIDES = ['workflows', 'sagas']
   .map((name) => readIfPresent(`docs/guides/${name}.md`))

@@ -11,7 +11,7 @@ import type { EnqueueOptions, JobContext, StepContext } from '../../../functions
 import { claimJob } from '../../support/sql/lease-core.ts';
 import { advanceAllClocks } from '../../support/clock.ts';
 import { untilBlocked } from '../../support/locks.ts';
-import { createJobsHarness } from '../transaction/support/jobs-harness.ts';
+import { createJobsHarness } from '../../support/jobs-harness.ts';
 import { ManualClock } from '../../support/manual-clock.ts';
 
 type Script = (ctx: JobContext, payload: unknown) => Promise<unknown>;

@@ -9,8 +9,8 @@ import type { Timer } from '../../../shared/lib/ports.ts';
 import { webTimer } from '../../../shared/lib/web-ports.ts';
 import { tryClaimAsPerson } from '../../support/sql/lease-core.ts';
 import { seededRandom } from '../../support/seeded-random.ts';
-import { createStepsHarness } from './support/steps-harness.ts';
-import type { Script } from './support/steps-harness.ts';
+import { createStepsHarness } from '../../support/steps-harness.ts';
+import type { Script } from '../../support/steps-harness.ts';
 
 const { add, run, runLater, resultOf, errors, app, jobs, pool, sql } = await createStepsHarness();
 const AWAY = new TransientError('away', 'No answer.');

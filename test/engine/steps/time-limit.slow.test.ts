@@ -6,8 +6,8 @@ import { afterAll, beforeEach, expect, test, vi } from 'vitest';
 import { defineJob } from '../../../functions/package/index.ts';
 import { ABORT_GRACE_MS, REPORT_MARGIN_MS } from '../../../shared/lib/limits.ts';
 import { webClock } from '../../../shared/lib/web-ports.ts';
-import { createJobsHarness } from '../transaction/support/jobs-harness.ts';
-import type { Script } from './support/steps-harness.ts';
+import { createJobsHarness } from '../../support/jobs-harness.ts';
+import type { Script } from '../../support/steps-harness.ts';
 
 let script: Script;
 const brief = defineJob({ type: 'brief', timeout: '2 s', run: (_job, ctx) => script(ctx) });

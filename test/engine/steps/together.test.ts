@@ -6,7 +6,7 @@ import type { JobContext } from '../../../functions/package/index.ts';
 import { createRegistry } from '../../../shared/handlers/registry.ts';
 import type { Sql, SqlValue } from '../../../shared/lib/ports.ts';
 import { addJob } from '../../support/sql/lease-core.ts';
-import { createStepsHarness } from './support/steps-harness.ts';
+import { createStepsHarness } from '../../support/steps-harness.ts';
 
 const { app, pool, sql } = await createStepsHarness();
 

@@ -2,8 +2,8 @@ import { neon } from '@neondatabase/serverless';
 import { beforeEach, expect, test } from 'vitest';
 import { faultyPool } from '../transaction/support/faulty-pool.ts';
 import { createNotes, notes } from '../transaction/support/notes.ts';
-import { createStepsHarness } from './support/steps-harness.ts';
-import type { Script } from './support/steps-harness.ts';
+import { createStepsHarness } from '../../support/steps-harness.ts';
+import type { Script } from '../../support/steps-harness.ts';
 
 const { add, run, runLater, resultOf, app, jobs, pool } = await createStepsHarness();
 await createNotes(pool);

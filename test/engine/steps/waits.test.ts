@@ -3,7 +3,7 @@ import { expect, test, vi } from 'vitest';
 import { dispatch } from '../../../shared/dispatch/dispatcher.ts';
 import { wakeParents } from '../../support/sql/step-calls.ts';
 import { answerQuestion } from './support/answer-question.ts';
-import { createStepsHarness, double } from './support/steps-harness.ts';
+import { createStepsHarness, double } from '../../support/steps-harness.ts';
 
 const { add, run, runLater, resultOf, work, wakeUps, app, jobs, pool, sql } =
   await createStepsHarness();

@@ -15,8 +15,8 @@ import { newEvent, toPublishArgs } from '../outbox/support/outbox.ts';
 import { expireLease } from '../../support/sql/lease-core.ts';
 import { DRIVERS } from './support/drivers.ts';
 import type { Driver, OpenForJobs } from './support/drivers.ts';
-import { createJobsHarness } from './support/jobs-harness.ts';
-import type { JobsHarness } from './support/jobs-harness.ts';
+import { createJobsHarness } from '../../support/jobs-harness.ts';
+import type { JobsHarness } from '../../support/jobs-harness.ts';
 import { createNotes, notes } from './support/notes.ts';
 
 /** Values that some drivers encode in their own way. */

@@ -16,10 +16,10 @@ import type { TestDatabase } from '../../support/database.ts';
 import { untilBlocked } from '../../support/locks.ts';
 import { faultyPool } from './support/faulty-pool.ts';
 import type { AroundCommit } from './support/faulty-pool.ts';
-import { heldLease } from './support/held-lease.ts';
-import type { Claimed } from './support/held-lease.ts';
-import { createJobsHarness } from './support/jobs-harness.ts';
-import type { JobsHarness } from './support/jobs-harness.ts';
+import { heldLease } from '../../support/held-lease.ts';
+import type { Claimed } from '../../support/held-lease.ts';
+import { createJobsHarness } from '../../support/jobs-harness.ts';
+import type { JobsHarness } from '../../support/jobs-harness.ts';
 import { createNotes, notes } from './support/notes.ts';
 
 const LEASE_LOST = { name: 'LeaseLost' };

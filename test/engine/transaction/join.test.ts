@@ -14,7 +14,7 @@ import { DRIVERS, openDriver } from './support/drivers.ts';
 import type { Driver } from './support/drivers.ts';
 import { HOSTS } from './support/hosts.ts';
 import type { InProcessHost } from './support/hosts.ts';
-import { createJobsHarness } from './support/jobs-harness.ts';
+import { createJobsHarness } from '../../support/jobs-harness.ts';
 
 /** Characters that a library might take for a parameter. */
 const AWKWARD = `? $1 $& :name \\ ' " 🚀`;

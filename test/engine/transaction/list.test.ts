@@ -12,8 +12,8 @@ import type { JobContext } from '../../../shared/handlers/context.ts';
 import { defineEvent } from '../../../shared/jobs/define-event.ts';
 import { defineJob } from '../../../shared/handlers/define-job.ts';
 import { expireLease } from '../../support/sql/lease-core.ts';
-import { createJobsHarness } from './support/jobs-harness.ts';
-import type { JobsHarness } from './support/jobs-harness.ts';
+import { createJobsHarness } from '../../support/jobs-harness.ts';
+import type { JobsHarness } from '../../support/jobs-harness.ts';
 import { createNotes, notes } from './support/notes.ts';
 
 const send = defineJob({

@@ -2,7 +2,7 @@ import pg from 'pg';
 import postgres from 'postgres';
 import { afterAll, beforeAll, beforeEach, describe, expect, test } from 'vitest';
 import { defineJob } from '../../../shared/handlers/define-job.ts';
-import { createJobsHarness, type JobsHarness } from './support/jobs-harness.ts';
+import { createJobsHarness, type JobsHarness } from '../../support/jobs-harness.ts';
 import { createNotes, notes } from './support/notes.ts';
 import { testServer } from '../../support/server.ts';
 

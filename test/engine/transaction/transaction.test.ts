@@ -9,7 +9,7 @@ import type { Enqueue } from '../../../shared/jobs/enqueue.ts';
 import { createTestDatabase, type TestDatabase } from '../../support/database.ts';
 import { openDriver } from './support/drivers.ts';
 import { faultyPool } from './support/faulty-pool.ts';
-import { createJobsHarness, type JobsHarness } from './support/jobs-harness.ts';
+import { createJobsHarness, type JobsHarness } from '../../support/jobs-harness.ts';
 import { createNotes, notes } from './support/notes.ts';
 
 const send = defineJob({

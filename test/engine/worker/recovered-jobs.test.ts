@@ -7,7 +7,7 @@ import { work } from '../../../shared/client/work.ts';
 import { createWorker } from '../../../shared/dispatch/tasks.ts';
 import type { RecoveredJobs } from '../../../shared/worker/policy.ts';
 import type { Worker } from '../../../shared/worker/worker.ts';
-import { createClientHarness } from '../../api/client/support/client-harness.ts';
+import { createClientHarness } from '../../support/client-harness.ts';
 import { advanceClock } from '../../support/clock.ts';
 
 /** The names of the handlers that have begun, and what ends each of them. */

@@ -1,7 +1,7 @@
 /** The shard router and the databases crash while producers and workers use the HTTP API. */
 import { uuidv7 } from 'uuidv7';
 import { afterAll, beforeAll, expect, onTestFinished, test } from 'vitest';
-import { createAppHarness, type Answer, type AppHarness } from '../../api/support/app-harness.ts';
+import { createAppHarness, type Answer, type AppHarness } from '../../support/app-harness.ts';
 import { checkDatabases } from './support/check-databases.ts';
 import type { Cluster } from './support/cluster.ts';
 import { HttpLoad, postUntilAnswered, type Lease } from './support/http-load.ts';

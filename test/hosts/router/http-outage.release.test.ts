@@ -4,9 +4,9 @@ import { afterAll, beforeAll, describe, expect, onTestFinished, test, vi } from 
 
 import { dispatch, tick } from '../../../shared/dispatch/dispatcher.ts';
 import { defineJob } from '../../../shared/handlers/define-job.ts';
-import { createCliHarness } from '../../cli/support/cli-harness.ts';
-import type { CliHarness } from '../../cli/support/cli-harness.ts';
-import type { AppHarness } from '../../api/support/app-harness.ts';
+import { createCliHarness } from '../../support/cli-harness.ts';
+import type { CliHarness } from '../../support/cli-harness.ts';
+import type { AppHarness } from '../../support/app-harness.ts';
 import type { Cluster } from './support/cluster.ts';
 import type { Lease } from './support/http-load.ts';
 import { routerOf, POLLING, startWithTwoQueues } from './support/two-queues.ts';

@@ -1,7 +1,7 @@
 import { createApp } from '../../../../functions/http/app.ts';
 import { SCOPES } from '../../../../shared/lib/names.ts';
-import { createAppHarness, signToken } from '../../support/app-harness.ts';
-import type { AppHarness, HarnessOptions } from '../../support/app-harness.ts';
+import { createAppHarness, signToken } from '../../../support/app-harness.ts';
+import type { AppHarness, HarnessOptions } from '../../../support/app-harness.ts';
 import { serveFetch } from '../../../support/loopback-server.ts';
 import type { Agent } from './agent.ts';
 import { connectAgent } from './connect-agent.ts';

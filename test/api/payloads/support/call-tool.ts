@@ -1,5 +1,5 @@
 import { createApp } from '../../../../functions/http/app.ts';
-import type { AppHarness } from '../../support/app-harness.ts';
+import type { AppHarness } from '../../../support/app-harness.ts';
 
 export interface ToolResult {
   readonly isError?: boolean;

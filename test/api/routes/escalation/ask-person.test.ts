@@ -4,10 +4,10 @@ import { z } from 'zod';
 import { work } from '../../../../shared/client/work.ts';
 import { defineJob } from '../../../../shared/handlers/define-job.ts';
 import { AskPerson } from '../../../../shared/jobs/errors.ts';
-import { createClientHarness } from '../../client/support/client-harness.ts';
-import type { ClientHarness } from '../../client/support/client-harness.ts';
-import { createAppHarness } from '../../support/app-harness.ts';
-import type { AppHarness } from '../../support/app-harness.ts';
+import { createClientHarness } from '../../../support/client-harness.ts';
+import type { ClientHarness } from '../../../support/client-harness.ts';
+import { createAppHarness } from '../../../support/app-harness.ts';
+import type { AppHarness } from '../../../support/app-harness.ts';
 import { addJob, readJob } from '../../support/pull.ts';
 
 const QUESTION = 'Which of the two addresses counts?';

@@ -7,8 +7,8 @@ import type { Change } from '../../../../shared/api/history.ts';
 import { addJob, claimJob } from '../../../support/sql/lease-core.ts';
 import { advanceAllClocks, advanceClock, readClock } from '../../../support/clock.ts';
 import { waitForStableLog } from '../../../support/stable-log.ts';
-import { createAppHarness } from '../../support/app-harness.ts';
-import type { CallOptions } from '../../support/app-harness.ts';
+import { createAppHarness } from '../../../support/app-harness.ts';
+import type { CallOptions } from '../../../support/app-harness.ts';
 
 const app = await createAppHarness();
 afterAll(() => app.close());

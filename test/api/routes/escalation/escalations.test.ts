@@ -4,8 +4,8 @@ import { z } from 'zod';
 import { defineJob } from '../../../../shared/handlers/define-job.ts';
 import { PermanentError } from '../../../../shared/jobs/errors.ts';
 import { webIds } from '../../../../shared/lib/web-ports.ts';
-import { createAppHarness } from '../../support/app-harness.ts';
-import type { Answer, AppHarness, CallOptions } from '../../support/app-harness.ts';
+import { createAppHarness } from '../../../support/app-harness.ts';
+import type { Answer, AppHarness, CallOptions } from '../../../support/app-harness.ts';
 import { addJob, claimJob, claimJobs, readJob, report } from '../../support/pull.ts';
 
 const notes: (string | null)[] = [];

@@ -3,7 +3,7 @@ import { afterAll, expect, test } from 'vitest';
 
 import { createClient } from '../../../../shared/client/client.ts';
 import { advanceClockTo } from '../../../support/clock.ts';
-import { createAppHarness, signToken } from '../../support/app-harness.ts';
+import { createAppHarness, signToken } from '../../../support/app-harness.ts';
 import { createApp } from '../../../../functions/http/app.ts';
 
 const app = await createAppHarness();

@@ -2,8 +2,8 @@ import { afterAll, describe, expect, test } from 'vitest';
 
 import { dispatch } from '../../../../shared/dispatch/dispatcher.ts';
 import type { Claim } from '../../../../shared/api/claims.ts';
-import { createAppHarness } from '../../support/app-harness.ts';
-import type { CallOptions } from '../../support/app-harness.ts';
+import { createAppHarness } from '../../../support/app-harness.ts';
+import type { CallOptions } from '../../../support/app-harness.ts';
 import { addJob, claimJob, readJob, report } from '../../support/pull.ts';
 import { startJob } from '../../support/steps.ts';
 

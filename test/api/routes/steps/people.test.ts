@@ -1,8 +1,8 @@
 import { afterAll, expect, test } from 'vitest';
 
 import type { Claim } from '../../../../shared/api/claims.ts';
-import { createAppHarness } from '../../support/app-harness.ts';
-import type { CallOptions } from '../../support/app-harness.ts';
+import { createAppHarness } from '../../../support/app-harness.ts';
+import type { CallOptions } from '../../../support/app-harness.ts';
 import { addJob, claimJob, claimJobs, readJob } from '../../support/pull.ts';
 import { startJob } from '../../support/steps.ts';
 

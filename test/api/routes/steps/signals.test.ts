@@ -3,8 +3,8 @@ import { afterAll, expect, test } from 'vitest';
 
 import { defineJob } from '../../../../shared/handlers/define-job.ts';
 import { MAX_STEP_INPUT_BYTES } from '../../../../shared/lib/limits.ts';
-import { createAppHarness } from '../../support/app-harness.ts';
-import type { CallOptions } from '../../support/app-harness.ts';
+import { createAppHarness } from '../../../support/app-harness.ts';
+import type { CallOptions } from '../../../support/app-harness.ts';
 import { signalsOf, startJob } from '../../support/steps.ts';
 
 const app = await createAppHarness({

@@ -2,8 +2,8 @@ import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 
 import { Waits } from '../../../../shared/api/operation.ts';
 import { webIds } from '../../../../shared/lib/web-ports.ts';
-import { createAppHarness } from '../../support/app-harness.ts';
-import type { Answer, AppHarness } from '../../support/app-harness.ts';
+import { createAppHarness } from '../../../support/app-harness.ts';
+import type { Answer, AppHarness } from '../../../support/app-harness.ts';
 import { addJob, claimJob, claimJobs } from '../../support/pull.ts';
 import type { PulledJob } from '../../support/pull.ts';
 import { createSteppedTime } from '../../support/stepped-time.ts';

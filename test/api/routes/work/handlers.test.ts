@@ -1,8 +1,8 @@
 import { afterAll, describe, expect, test } from 'vitest';
 
 import { csvReport } from '../../../../docs/examples/csv-report/csv-report.ts';
-import { createAppHarness } from '../../support/app-harness.ts';
-import type { Answer } from '../../support/app-harness.ts';
+import { createAppHarness } from '../../../support/app-harness.ts';
+import type { Answer } from '../../../support/app-harness.ts';
 
 const app = await createAppHarness({ jobs: [csvReport] });
 afterAll(() => app.close());

@@ -5,7 +5,7 @@ import type { Sql } from '../../../../shared/lib/ports.ts';
 import { claimJob } from '../../../support/sql/lease-core.ts';
 import { advanceClock } from '../../../support/clock.ts';
 import { ManualClock } from '../../../support/manual-clock.ts';
-import type { AppHarness } from '../../support/app-harness.ts';
+import type { AppHarness } from '../../../support/app-harness.ts';
 import { addJobs, afterStatement, expireOneLease, workOnce } from '../../support/counted-work.ts';
 import { createScriptedWork } from '../../support/scripted-work.ts';
 import type { ScriptedWork } from '../../support/scripted-work.ts';

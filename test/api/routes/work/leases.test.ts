@@ -5,8 +5,8 @@ import { defineJob } from '../../../../shared/handlers/define-job.ts';
 import { webIds } from '../../../../shared/lib/web-ports.ts';
 import { makeDue } from '../../../support/sql/lease-core.ts';
 import { readClock } from '../../../support/clock.ts';
-import { createAppHarness } from '../../support/app-harness.ts';
-import type { AppHarness } from '../../support/app-harness.ts';
+import { createAppHarness } from '../../../support/app-harness.ts';
+import type { AppHarness } from '../../../support/app-harness.ts';
 import { addJob, claimJob, claimJobs, readJob, report } from '../../support/pull.ts';
 
 let app: AppHarness;

@@ -3,7 +3,7 @@ import { z } from 'zod';
 
 import { callValue } from '../../../../shared/database/call-sql.ts';
 import { defineJob } from '../../../../shared/handlers/define-job.ts';
-import { createAppHarness } from '../../support/app-harness.ts';
+import { createAppHarness } from '../../../support/app-harness.ts';
 
 test.each([
   ['its own length, if it has one', '7 s', 7],

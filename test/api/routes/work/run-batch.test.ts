@@ -7,7 +7,7 @@ import { PermanentError, Snooze } from '../../../../shared/jobs/errors.ts';
 import { createRegistry } from '../../../../shared/handlers/registry.ts';
 import { makeDue } from '../../../support/sql/lease-core.ts';
 import { ManualClock } from '../../../support/manual-clock.ts';
-import { createAppHarness } from '../../support/app-harness.ts';
+import { createAppHarness } from '../../../support/app-harness.ts';
 import { createBatchWork } from '../../support/batch-work.ts';
 import { afterStatement } from '../../support/counted-work.ts';
 

@@ -7,7 +7,7 @@ import type { Run } from '../../../../shared/handlers/define-job.ts';
 import { LeaseholdError } from '../../../../shared/lib/errors.ts';
 import type { Sql } from '../../../../shared/lib/ports.ts';
 import { readClock } from '../../../support/clock.ts';
-import { createAppHarness } from '../../support/app-harness.ts';
+import { createAppHarness } from '../../../support/app-harness.ts';
 import { createBatchWork } from '../../support/batch-work.ts';
 import { expireOneLease } from '../../support/counted-work.ts';
 

@@ -1,7 +1,7 @@
 import { createApp } from '../../../../functions/http/app.ts';
 import { mountedRequest, parseMount } from '../../../../functions/http/mount.ts';
-import { createAppHarness } from '../../../api/support/app-harness.ts';
-import type { AppHarness, HarnessOptions } from '../../../api/support/app-harness.ts';
+import { createAppHarness } from '../../../support/app-harness.ts';
+import type { AppHarness, HarnessOptions } from '../../../support/app-harness.ts';
 import { serveFetch } from '../../../support/loopback-server.ts';
 
 /** A web app that serves Leasehold under a path. It has no pages of its own. */

@@ -5,8 +5,8 @@ import type { Platform } from '../../../../shared/dispatch/platform.ts';
 import { runTask } from '../../../../shared/dispatch/tasks.ts';
 import type { Job } from '../../../../shared/handlers/define-job.ts';
 import { webClock, webTimer } from '../../../../shared/lib/web-ports.ts';
-import { createAppHarness } from '../../../api/support/app-harness.ts';
-import type { Answer, AppHarness, CallOptions } from '../../../api/support/app-harness.ts';
+import { createAppHarness } from '../../../support/app-harness.ts';
+import type { Answer, AppHarness, CallOptions } from '../../../support/app-harness.ts';
 import { advanceClock, shareClock } from '../../../support/clock.ts';
 import { FakeAlarm } from './fake-alarm.ts';
 

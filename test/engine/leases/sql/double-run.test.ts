@@ -6,7 +6,7 @@ import { callValue } from '../../../../shared/database/call-sql.ts';
 import { runWork } from '../../../../shared/dispatch/tasks.ts';
 import { defineJob } from '../../../../shared/handlers/define-job.ts';
 import { createRegistry } from '../../../../shared/handlers/registry.ts';
-import { createAppHarness } from '../../../api/support/app-harness.ts';
+import { createAppHarness } from '../../../support/app-harness.ts';
 import { addJob, tryClaim } from '../../../support/sql/lease-core.ts';
 import { createTestDatabase } from '../../../support/database.ts';
 

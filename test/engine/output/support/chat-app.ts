@@ -8,7 +8,7 @@ import { defineChat } from '../../../../functions/package/ai.ts';
 import type { StoredChat } from '../../../../functions/package/ai.ts';
 import { startModelServer } from './anthropic.ts';
 import type { Reply } from './anthropic.ts';
-import { QUICK_RETRY, startApp } from './app.ts';
+import { QUICK_RETRY, startApp } from '../../../support/node-app.ts';
 import { openPage } from './page.ts';
 
 export async function startChatApp() {

@@ -2,7 +2,7 @@ import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { afterAll, beforeAll, expect, onTestFinished, test } from 'vitest';
-import { createCliHarness, type CliHarness } from '../../../cli/support/cli-harness.ts';
+import { createCliHarness, type CliHarness } from '../../../support/cli-harness.ts';
 import { addJob } from '../../../support/sql/lease-core.ts';
 import { call, useCluster } from '../support/sql-router.ts';
 import { withRouter } from '../support/with-router.ts';

@@ -1,6 +1,6 @@
 import { setTimeout as pause } from 'node:timers/promises';
 import { uuidv7 } from 'uuidv7';
-import type { Answer, AppHarness } from '../../../api/support/app-harness.ts';
+import type { Answer, AppHarness } from '../../../support/app-harness.ts';
 
 const KEYS_PER_QUEUE = 2;
 const WORKERS = 3;

@@ -1,11 +1,11 @@
-import { createApp } from '../../../../functions/http/app.ts';
-import { createClient } from '../../../../shared/client/client.ts';
-import type { Client, UntypedOptions } from '../../../../shared/client/client.ts';
-import type { ClientOptions } from '../../../../shared/client/connection.ts';
-import type { Enqueued } from '../../../../shared/jobs/enqueue.ts';
-import { SCOPES } from '../../../../shared/lib/names.ts';
-import { createAppHarness, signToken } from '../../support/app-harness.ts';
-import type { AppHarness, HarnessOptions } from '../../support/app-harness.ts';
+import { createApp } from '../../functions/http/app.ts';
+import { createClient } from '../../shared/client/client.ts';
+import type { Client, UntypedOptions } from '../../shared/client/client.ts';
+import type { ClientOptions } from '../../shared/client/connection.ts';
+import type { Enqueued } from '../../shared/jobs/enqueue.ts';
+import { SCOPES } from '../../shared/lib/names.ts';
+import { createAppHarness, signToken } from './app-harness.ts';
+import type { AppHarness, HarnessOptions } from './app-harness.ts';
 
 /** A request that the client sent. */
 export interface SentRequest {

@@ -3,15 +3,15 @@ import { createServer } from 'node:http';
 import type { AddressInfo } from 'node:net';
 import { afterAll, expect, vi } from 'vitest';
 
-import { createClient, watch } from '../../../../functions/package/client.ts';
-import type { WatchedJob, WatchOptions } from '../../../../functions/package/client.ts';
-import type { Enqueued, Job } from '../../../../functions/package/index.ts';
-import { leasehold } from '../../../../functions/package/node.ts';
-import type { NodeJobs, NodeOptions } from '../../../../functions/package/node.ts';
-import { signJwt } from '../../../../shared/lib/jwt.ts';
-import { SCOPES } from '../../../../shared/lib/names.ts';
-import { createTestDatabase } from '../../../support/database.ts';
-import { RecordingLog } from '../../../support/recording-log.ts';
+import { createClient, watch } from '../../functions/package/client.ts';
+import type { WatchedJob, WatchOptions } from '../../functions/package/client.ts';
+import type { Enqueued, Job } from '../../functions/package/index.ts';
+import { leasehold } from '../../functions/package/node.ts';
+import type { NodeJobs, NodeOptions } from '../../functions/package/node.ts';
+import { signJwt } from '../../shared/lib/jwt.ts';
+import { SCOPES } from '../../shared/lib/names.ts';
+import { createTestDatabase } from './database.ts';
+import { RecordingLog } from './recording-log.ts';
 
 export const SECRET = 'only-for-the-tests-of-output-0123456789abcdef';
 export const QUICK_RETRY = { backoff: { initial: '50 ms', max: '50 ms' } } as const;

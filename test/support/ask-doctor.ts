@@ -1,4 +1,4 @@
-import type { Finding } from '../../../infra/cli/doctor/finding.ts';
+import type { Finding } from '../../infra/cli/doctor/finding.ts';
 import type { CliHarness, RunOptions } from './cli-harness.ts';
 
 /** The doctor's report, as JSON. */

@@ -1,10 +1,10 @@
 import { afterAll, beforeEach } from 'vitest';
-import type { Overrides } from '../../../api/support/app-harness.ts';
-import { PermanentError, defineJob, unchecked } from '../../../../functions/package/index.ts';
-import type { EnqueueOptions, JobContext } from '../../../../functions/package/index.ts';
-import { advanceAllClocksTo } from '../../../support/clock.ts';
-import { createJobsHarness } from '../../transaction/support/jobs-harness.ts';
-import { ManualClock } from '../../../support/manual-clock.ts';
+import type { Overrides } from './app-harness.ts';
+import { PermanentError, defineJob, unchecked } from '../../functions/package/index.ts';
+import type { EnqueueOptions, JobContext } from '../../functions/package/index.ts';
+import { advanceAllClocksTo } from './clock.ts';
+import { createJobsHarness } from './jobs-harness.ts';
+import { ManualClock } from './manual-clock.ts';
 
 export type Script = (ctx: JobContext) => unknown;
 

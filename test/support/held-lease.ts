@@ -1,7 +1,7 @@
 import { randomUUID } from 'node:crypto';
 
-import type { Sql } from '../../../../shared/lib/ports.ts';
-import { addJob, claimJob } from '../../../support/sql/lease-core.ts';
+import type { Sql } from '../../shared/lib/ports.ts';
+import { addJob, claimJob } from './sql/lease-core.ts';
 
 export type Claimed = Awaited<ReturnType<typeof claimJob>>;
 

@@ -1,14 +1,14 @@
-import type { HttpDeps } from '../../../../functions/http/route.ts';
-import { createJobHooks, createJobs } from '../../../../functions/app/jobs.ts';
-import type { Jobs } from '../../../../functions/app/jobs.ts';
-import { callValue } from '../../../../shared/database/call-sql.ts';
-import type { JobContext, OnError } from '../../../../shared/handlers/context.ts';
-import type { Job } from '../../../../shared/handlers/define-job.ts';
-import { createRegistry } from '../../../../shared/handlers/registry.ts';
-import type { Job as JobDocument } from '../../../../shared/jobs/schemas.ts';
-import { createAppHarness } from '../../../api/support/app-harness.ts';
-import type { Answer, AppHarness, Overrides } from '../../../api/support/app-harness.ts';
-import { HeldLease } from '../../../../shared/leases/held-lease.ts';
+import type { HttpDeps } from '../../functions/http/route.ts';
+import { createJobHooks, createJobs } from '../../functions/app/jobs.ts';
+import type { Jobs } from '../../functions/app/jobs.ts';
+import { callValue } from '../../shared/database/call-sql.ts';
+import type { JobContext, OnError } from '../../shared/handlers/context.ts';
+import type { Job } from '../../shared/handlers/define-job.ts';
+import { createRegistry } from '../../shared/handlers/registry.ts';
+import type { Job as JobDocument } from '../../shared/jobs/schemas.ts';
+import { createAppHarness } from './app-harness.ts';
+import type { Answer, AppHarness, Overrides } from './app-harness.ts';
+import { HeldLease } from '../../shared/leases/held-lease.ts';
 import type { Claimed } from './held-lease.ts';
 
 /** What `leasehold()` returns, over a real database. Wake-ups are recorded, and start nothing. */

@@ -1,12 +1,12 @@
-import { createApp } from '../../../functions/http/app.ts';
-import { runCommandLine } from '../../../infra/cli/program.ts';
-import type { Terminal } from '../../../infra/cli/terminal.ts';
-import { createClient } from '../../../shared/client/client.ts';
-import type { Client } from '../../../shared/client/client.ts';
-import { SCOPES } from '../../../shared/lib/names.ts';
-import { createAppHarness, signToken } from '../../api/support/app-harness.ts';
-import type { AppHarness, HarnessOptions } from '../../api/support/app-harness.ts';
-import { serveFetch } from '../../support/loopback-server.ts';
+import { createApp } from '../../functions/http/app.ts';
+import { runCommandLine } from '../../infra/cli/program.ts';
+import type { Terminal } from '../../infra/cli/terminal.ts';
+import { createClient } from '../../shared/client/client.ts';
+import type { Client } from '../../shared/client/client.ts';
+import { SCOPES } from '../../shared/lib/names.ts';
+import { createAppHarness, signToken } from './app-harness.ts';
+import type { AppHarness, HarnessOptions } from './app-harness.ts';
+import { serveFetch } from './loopback-server.ts';
 
 /** How a command ended: its exit code and its output. */
 export interface CommandResult {
