@@ -72,9 +72,11 @@ function planLaunches(
   const isFull = slots >= (config.maxConcurrency ?? DEFAULT_MAX_CONCURRENCY);
   const lingerMs =
     platform.leaderWaitMs === undefined ? 0 : Math.min(slots * LINGER_MS.perWorker, LINGER_MS.max);
+  // Lambda repeats a throttled probe after 1, 3 and 7 seconds. If the leader had left by then, each would invoke a new one.
+  const probeMs = platform.leaderWaitMs === undefined ? PROBE_MS : LAUNCH_MS;
   const isWatched = ({ isDue, launching, stalledMs, last }: Demand): boolean => {
     const sinceLaunchMs = now - (last?.at ?? 0);
-    if (stalledMs !== undefined) return launching > 0 && sinceLaunchMs < PROBE_MS;
+    if (stalledMs !== undefined) return launching > 0 && sinceLaunchMs < probeMs;
     return (
       launching > 0 || (isDue && (platform.pollsForSlots === true || sinceLaunchMs < lingerMs))
     );
