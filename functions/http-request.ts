@@ -168,7 +168,7 @@ async function send(
     // The guard has rejected the URL.
     if (isKind(cause, ClassedError)) throw cause;
     const message = `The receiver did not respond${networkReason(cause)}.`;
-    throw new TransientError('http_unreachable', message, { cause });
+    throw new TransientError(message, { code: 'http_unreachable', cause });
   }
 }
 
@@ -176,11 +176,11 @@ function toFailure(response: Response, text: string, nowMs: number): Error {
   const { status, headers } = response;
   const code = statusCode(status);
   if (isRedirectStatus(status))
-    return new PermanentError(code, 'The receiver sent a redirect, which is not followed.');
+    return new PermanentError('The receiver sent a redirect, which is not followed.', { code });
   const message = `The receiver responded with ${status}${text === '' ? '' : `: ${text}`}`;
-  if (!isTransientStatus(status)) return new PermanentError(code, message);
+  if (!isTransientStatus(status)) return new PermanentError(message, { code });
   const seconds = parseRetryAfter(headers.get('retry-after'), nowMs);
   return seconds === undefined
-    ? new TransientError(code, message)
+    ? new TransientError(message, { code })
     : new RetryAfter(`${seconds} s`, message, { code });
 }

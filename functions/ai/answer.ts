@@ -92,10 +92,9 @@ export class AnswerWriter {
     await readResult(this.agent, result, (part, call) => {
       if (part.type === 'start-step') this.#call += 1;
       if (this.#call > 0 && call === undefined)
-        throw new PermanentError(
-          'config_invalid',
-          '"answer" must pass ai.model(model) to streamText.',
-        );
+        throw new PermanentError('"answer" must pass ai.model(model) to streamText.', {
+          code: 'config_invalid',
+        });
       for (const chunk of this.#toChunks(part)) this.#add(chunk, call?.step);
     });
     this.#isClosed = true;
@@ -105,10 +104,9 @@ export class AnswerWriter {
   /** See `ChatWriter`. */
   write(given: UIMessageChunk): void {
     if (!/^(data|source)-/.test(given.type))
-      throw new PermanentError(
-        'config_invalid',
-        `"writer" takes data parts and sources, but no "${given.type}".`,
-      );
+      throw new PermanentError(`"writer" takes data parts and sources, but no "${given.type}".`, {
+        code: 'config_invalid',
+      });
     if (this.#isClosed) return;
     // The app may go on changing its object, and the page gets only JSON.
     const chunk = JSON.parse(JSON.stringify(given)) as UIMessageChunk;
@@ -179,14 +177,14 @@ export class AnswerWriter {
       const bytes = tool.bytes + toBytes(chunk) - (before ? toBytes(before.chunk) : 0);
       if (bytes > MAX_TOOL_DATA_BYTES)
         throw new PermanentError(
-          'tool_result_too_large',
           'The data parts of a tool may have 1 MiB. Store more in your own table.',
+          { code: 'tool_result_too_large' },
         );
       tool.bytes = bytes;
       tool.parts.set(slot, { call, order, ...before, chunk });
     } else if (step !== undefined && !this.agent.modelSteps.has(step)) {
       const message = `A later attempt skips step "${step}", and would lose this part. Return its data, and write it after the step.`;
-      throw new PermanentError('invalid_step', message);
+      throw new PermanentError(message, { code: 'invalid_step' });
     }
     this.#collect({ call, chunk, isOfTool: tool !== undefined }, key);
   }

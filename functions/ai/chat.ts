@@ -178,7 +178,9 @@ async function runTurn(
     return turn === id ? toResult('other', stored.messages) : undefined;
   }
   if (!('approvals' in input) && !fits(stored.messages, input, true))
-    throw new PermanentError('invalid_payload', 'A message may replace only one of the user.');
+    throw new PermanentError('A message may replace only one of the user.', {
+      code: 'invalid_payload',
+    });
   const history = addInput(stored.messages, input);
   await ctx.step('save the input', async () => {
     await options.save({ ...chat, messages: history, version: version + VERSION.withInput });
@@ -201,7 +203,7 @@ async function runTurn(
     const messages = await addAnswer(history, [start, ...chunks, start]);
     if (isFinalAnswer(chunks)) {
       await result.output.then(undefined, (error: Error) =>
-        Promise.reject(new TransientError('answer_rejected', error.message)),
+        Promise.reject(new TransientError(error.message, { code: 'answer_rejected' })),
       );
       await options.check?.(messages.at(-1) as UIMessage);
     }
@@ -228,8 +230,8 @@ async function checkFence(store: ChatStore, old: Parameters<ChatStore['save']>[0
   const { version } = (await store.load(old)) ?? NEW_CHAT;
   if (Number.isInteger(version) && version > old.version) return;
   throw new PermanentError(
-    'config_invalid',
     '"save" must write only if its version is higher than the stored one, and "load" must return that number.',
+    { code: 'config_invalid' },
   );
 }
 

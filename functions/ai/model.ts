@@ -238,7 +238,7 @@ async function runStep<Answer extends StreamedAnswer | GenerateResult>(
   };
   if (stored.hash !== hash) {
     const message = `Step "${name}" has answered other messages in an earlier attempt. Read what may change in a step, and give parallel conversations their own models.`;
-    throw new PermanentError('request_changed', message);
+    throw new PermanentError(message, { code: 'request_changed' });
   }
   const calls = [...stored.answer.content].filter((part) => part.type === 'tool-call');
   for (const [at, { toolCallId: id, input }] of calls.entries())

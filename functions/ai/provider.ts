@@ -63,7 +63,7 @@ export async function streamAnswer(
       if (hasOutput) for (const one of held.splice(0)) onPart(one);
       if (part.type === 'finish') return;
     }
-    throw new TransientError('model_unavailable', 'The answer of the model broke off.');
+    throw new TransientError('The answer of the model broke off.', { code: 'model_unavailable' });
   };
   // The SDK cannot take parts back. So after the first one, only a new attempt can ask again.
   await tryModels(request, read, () => !hasOutput);
@@ -113,10 +113,11 @@ interface Failure {
 function toFailure(error: unknown, nowMs: number): Failure {
   const { message = 'The model has failed.', isRetryable } = Object(error) as Partial<APICallError>;
   if (error instanceof Error && isRetryable === undefined) return { error };
-  if (isRetryable === false) return { error: new PermanentError('model_rejected', message) };
+  if (isRetryable === false)
+    return { error: new PermanentError(message, { code: 'model_rejected' }) };
   const header = APICallError.isInstance(error) ? error.responseHeaders?.['retry-after'] : null;
   const seconds = parseRetryAfter(header ?? null, nowMs);
   const code = 'model_unavailable';
-  if (seconds === undefined) return { error: new TransientError(code, message) };
+  if (seconds === undefined) return { error: new TransientError(message, { code }) };
   return { error: new RetryAfter(`${seconds} s`, message, { code }), afterMs: seconds * 1000 };
 }

@@ -35,7 +35,7 @@ export interface DurableToolOptions<Tools> {
   /** How long a question stays open. No answer means no. Default: no limit. */
   readonly askTimeout?: Duration;
   /** How often a tool that throws is tried before the model is told of its error. Each try is an attempt of the job. Default: 1. */
-  readonly attempts?: number;
+  readonly maxAttempts?: number;
 }
 
 type ToolInput<Tool> = Tool extends {
@@ -48,7 +48,7 @@ type ToolInput<Tool> = Tool extends {
 export function wrapTools<Tools extends ToolSet>(
   agent: Agent,
   tools: Tools,
-  { ask = [], askTimeout, attempts = 1 }: DurableToolOptions<Tools> = {},
+  { ask = [], askTimeout, maxAttempts = 1 }: DurableToolOptions<Tools> = {},
 ): Tools {
   const questions = toQuestions(ask, Object.keys(tools));
   const entries = Object.entries(tools).map(([toolName, tool]) => {
@@ -65,7 +65,7 @@ export function wrapTools<Tools extends ToolSet>(
         if (verdict?.answer !== 'yes')
           throw new Error('A person has declined this call. Do not try it again.');
       }
-      return await runStep(agent, name, attempts, (step) =>
+      return await runStep(agent, name, maxAttempts, (step) =>
         getLast(run?.call(tool, input, Object.assign(stoppable(call, step), { step })), onResult),
       );
     };
@@ -125,7 +125,7 @@ function toKey(value: unknown): string {
 async function runStep(
   agent: Agent,
   name: string,
-  attempts: number,
+  maxAttempts: number,
   run: (step: StepContext) => Promise<unknown>,
 ): Promise<unknown> {
   const { ctx, chat } = agent;
@@ -145,13 +145,13 @@ async function runStep(
     agent.resultBytes += tool.bytes;
     if (bytes > Math.min(MAX_RESULT_BYTES, MAX_TOTAL_BYTES - agent.resultBytes)) {
       const message = `The tool has run, but its result of ${bytes} bytes is too large. It begins: ${json.slice(0, EXCERPT_CHARS)}`;
-      throw new PermanentError('tool_result_too_large', message);
+      throw new PermanentError(message, { code: 'tool_result_too_large' });
     }
     agent.resultBytes += bytes;
     return chat ? { output, ...getParts() } : output;
   };
   const stored = await ctx
-    .step(name, work, { attempts, '~errorFields': getParts })
+    .step(name, work, { maxAttempts, '~errorFields': getParts })
     .catch((error: unknown) => {
       replay(error);
       throw error;

@@ -279,7 +279,7 @@ export const FIELD_NOTES: Readonly<Record<string, string> & Record<JobOptionName
   max_attempts: "How many attempts the job gets. Default: the queue's setting.",
   max_unknown_attempts:
     "A smaller number of attempts for failures with the class `unknown`. Default: the queue's setting. Queues have none by default.",
-  retry_budget_seconds: 'No retry starts later than this many seconds after the first due time.',
+  retry_for_seconds: 'No retry starts later than this many seconds after the first due time.',
   escalate_after:
     "After this many failed attempts the job needs a person, if its queue has `on_exhausted: escalate`. Default: the queue's setting.",
   max_snoozes: 'How often a job can be snoozed.',

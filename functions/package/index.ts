@@ -56,7 +56,7 @@ export type { AddingJob } from '../../shared/jobs/middleware.ts';
 export { unchecked } from '../../shared/lib/standard-schema.ts';
 export type { StandardSchema } from '../../shared/lib/standard-schema.ts';
 export {
-  AskPerson,
+  Escalate,
   JobStopped,
   PermanentError,
   RetryAfter,

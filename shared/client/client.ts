@@ -1,6 +1,6 @@
 /**
  * The client. `createClient` here is that of `leasehold/client`, which has at most 5 KB and so knows only plain JSON.
- * full-client.ts passes other `Parts` to the same `buildClient`, for `leasehold/worker`.
+ * full-client.ts passes other `Parts` to the same `buildClient`, for `leasehold/pull`.
  */
 import type { Job } from '../handlers/define-job.ts';
 import type { Enqueued, JobInput, PayloadArgs } from '../jobs/enqueue.ts';
@@ -93,7 +93,7 @@ export interface Client<App = AnyApp, Values extends ValueKind = 'json'> extends
  * Creates a client of an app that runs Leasehold. It knows the types of the app's jobs, and holds none of their code.
  *
  * Payloads and results are plain JSON. For a `Date`, `BigInt`, `Map`, `Set` or bytes, and for `result` and middleware, import
- * `createFullClient` from `leasehold/worker`.
+ * `createFullClient` from `leasehold/pull`.
  *
  * When a request gets no response, the client retries it with backoff and jitter. Writes are idempotent: the service recognises
  * a retry by a job id, a claim id, a fencing token or an `Idempotency-Key`.
@@ -199,7 +199,7 @@ function encodeJson(payload: unknown): PayloadFields {
       value instanceof Error || value instanceof RegExp
         ? value.constructor.name
         : value?.[Symbol.toStringTag];
-    if (tag) throw new TypeError(`${tag} is not JSON: use createFullClient of leasehold/worker.`);
+    if (tag) throw new TypeError(`${tag} is not JSON: use createFullClient of leasehold/pull.`);
     return value;
   });
   return { payload: payload as JsonValue };
@@ -247,7 +247,7 @@ type Sendable<Value, Values> = Values extends 'json' ? JsonOnly<Value> : Value;
 type JsonOnly<Value> = Value extends JsonValue
   ? Value
   : Value extends Date | bigint | Uint8Array | ReadonlyMap<unknown, unknown> | ReadonlySet<unknown>
-    ? { 'This is not JSON: use createFullClient of leasehold/worker': never }
+    ? { 'This is not JSON: use createFullClient of leasehold/pull': never }
     : Value extends readonly (infer Item)[]
       ? Item[] extends Value
         ? readonly JsonOnly<Item>[]

@@ -54,7 +54,7 @@ export interface Connection extends ClientPorts {
   /** The header with the token. */
   readonly authorization: () => Promise<Readonly<Record<string, string>>>;
   readonly fetch: (request: Request) => Promise<Response>;
-  /** Only the client of `leasehold/worker` has middleware. */
+  /** Only the client of `leasehold/pull` has middleware. */
   readonly use?: readonly Middleware[] | undefined;
   readonly send: Send;
 }

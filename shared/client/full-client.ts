@@ -1,4 +1,4 @@
-/** The client of `leasehold/worker`: that of client.ts, with the parts that do not fit into its 5 KB. */
+/** The client of `leasehold/pull`: that of client.ts, with the parts that do not fit into its 5 KB. */
 import type { Middleware } from '../handlers/context.ts';
 import type { Enqueued } from '../jobs/enqueue.ts';
 import type { JobResult, ResultOptions } from '../jobs/job-status.ts';

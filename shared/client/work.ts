@@ -67,7 +67,7 @@ export interface WorkOptions {
  * when its lease is lost, its time is up or the job is cancelled.
  *
  * The return value of the handler is stored as the result. An error ends the attempt. Throw `PermanentError`, `TransientError`,
- * `RetryAfter`, `Snooze` or `AskPerson` to choose what happens next.
+ * `RetryAfter`, `Snooze` or `Escalate` to choose what happens next.
  *
  * @throws {LeaseholdApiError} when the service rejects the worker because of its token, scope or request
  * @throws {RangeError} when `concurrency` or `batchSize` is out of range

@@ -75,7 +75,7 @@ export function createDeclared(app: App): Declared {
   return {
     hash: hashCode(declarations),
     hasSettings,
-    forJobs: new Map(pick(/^(?:max_\w*attempts|retry_budget_seconds)$/)),
+    forJobs: new Map(pick(/^(?:max_\w*attempts|retry_for_seconds)$/)),
     apply: async (deps, declarer = FUNCTION) => {
       const done = await apply(deps, declarer).catch((error: unknown) => {
         // Once they are written, a database that is down behind a shard router must not fail each tick.

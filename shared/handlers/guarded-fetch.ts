@@ -39,5 +39,5 @@ export function guardedFetch(outbound: Outbound): GuardedFetch {
 }
 
 function rejected(problem: string): PermanentError {
-  return new PermanentError('target_rejected', `The URL ${problem}.`);
+  return new PermanentError(`The URL ${problem}.`, { code: 'target_rejected' });
 }

@@ -111,7 +111,9 @@ export async function runOnEnd(
   const end = origin?.[handler === 'onDead' ? 'dead_job' : 'cancelled_job'] as
     End | null | undefined;
   if (typeof end?.id !== 'string')
-    throw new PermanentError('invalid_payload', `Only the end of a job adds "${job.type}".`);
+    throw new PermanentError(`Only the end of a job adds "${job.type}".`, {
+      code: 'invalid_payload',
+    });
   const stepResults = () => loadStepResults(hooks, context.lease) as Promise<never>;
   const ended = await toEndedJob(definition, { ...job, stepResults }, end);
   if (handler === 'onCancel')
@@ -145,7 +147,9 @@ async function toEndedJob(
   if (checked.ok) return ended;
   const message = `The payload of the ended job does not fit its schema. In onDead and onCancel, check "hasValidPayload" and read "rawPayload".`;
   const get = (): never => {
-    throw 'thrown' in checked ? checked.thrown : new PermanentError('invalid_payload', message);
+    throw 'thrown' in checked
+      ? checked.thrown
+      : new PermanentError(message, { code: 'invalid_payload' });
   };
   // Not enumerable, so that the job can be copied and logged.
   return Object.defineProperty(ended, 'payload', { get, enumerable: false });
@@ -165,7 +169,8 @@ type EndedStep =
 /** The database finds the ended job from the lease, because a producer could name any job. */
 async function loadStepResults({ getSql }: Hooks, lease: Lease): Promise<object> {
   const sql = await getSql?.();
-  if (sql === undefined) throw new PermanentError('invalid_step', 'Pull workers have no steps.');
+  if (sql === undefined)
+    throw new PermanentError('Pull workers have no steps.', { code: 'invalid_step' });
   const args = { job_id: lease.jobId, owner: lease.owner, fencing_token: lease.fencingToken };
   // Without a prototype, a step may have any name, such as "constructor".
   const results = Object.create(null) as Record<string, unknown>;
@@ -178,10 +183,9 @@ async function loadStepResults({ getSql }: Hooks, lease: Lease): Promise<object>
       if (row.outcome !== 'step') throw toLoadError(row.outcome);
       const { name } = row;
       const get = (): never => {
-        throw new PermanentError(
-          'result_not_stored',
-          `Step "${name}" has no stored result: ${row.result_problem}`,
-        );
+        throw new PermanentError(`Step "${name}" has no stored result: ${row.result_problem}`, {
+          code: 'result_not_stored',
+        });
       };
       if (row.result_problem === null) results[name] = parseResult(row);
       else Object.defineProperty(results, name, { get, enumerable: true });
@@ -196,12 +200,12 @@ function toLoadError(outcome: string): Error {
   if (outcome === 'lease_lost') return new LeaseLost('Another worker may have this job.');
   return outcome === 'retried'
     ? new PermanentError(
-        'job_retried',
         'A person has retried the dead job, so its steps must not be undone. Discard this job.',
+        { code: 'job_retried' },
       )
     : new PermanentError(
-        'invalid_payload',
         'This job was not added by the end of a job in this database, so it has no steps to read.',
+        { code: 'invalid_payload' },
       );
 }
 

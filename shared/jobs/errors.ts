@@ -16,6 +16,8 @@ export const FAILURE_CLASSES = ['permanent', 'transient', 'unknown'] as const;
 export type FailureClass = (typeof FAILURE_CLASSES)[number];
 
 interface HandlerErrorOptions {
+  /** Up to 100 letters, digits and `_ - . : /`, without data of the job, because it is logged. Default: `handler_error`. */
+  readonly code?: string | undefined;
   readonly cause?: unknown;
 }
 
@@ -28,14 +30,13 @@ export abstract class ClassedError extends Error {
   readonly code: string;
   abstract readonly failureClass: Exclude<FailureClass, 'unknown'>;
 
-  constructor(code: string, message: string, options: HandlerErrorOptions = {}) {
-    // In JavaScript, people pass only a text, or a text and options, as to any other error.
-    const isOnlyText = message === undefined || message?.constructor === Object;
-    const { cause } = isOnlyText ? { ...options, ...(message as unknown as object) } : options;
-    super(isOnlyText ? code : message, cause === undefined ? undefined : { cause });
-    if (isErrorCode(code)) this.code = code;
-    else if (isOnlyText || code === undefined) this.code = NO_CODE;
-    else throw invalidCode(code, message);
+  constructor(message: string, options: HandlerErrorOptions = {}) {
+    const { code = NO_CODE, cause } = options;
+    super(message, cause === undefined ? undefined : { cause });
+    if (typeof options !== 'object')
+      throw new LeaseholdError('invalid_request', 'An error takes (message, { code, cause }).');
+    if (!isErrorCode(code)) throw invalidCode(code, message);
+    this.code = code;
   }
 
   get [ERROR_KIND]() {
@@ -68,10 +69,9 @@ export const RECORDED_CLASSES = Symbol.for('leasehold.v1.recordedClasses');
 /**
  * Says that a retry cannot help: the job is dead at once.
  *
- * @param code up to 100 letters, digits and `_ - . : /`, without data of the job
  * @param message for people; stored with the attempt, never logged
- * @throws {LeaseholdError} `invalid_request` for any other code
- * @example throw new PermanentError('card_declined', 'The bank said no.')
+ * @throws {LeaseholdError} `invalid_request` for an invalid `code`
+ * @example throw new PermanentError('The bank said no.', { code: 'card_declined' })
  */
 export class PermanentError extends ClassedError {
   override readonly name: string = 'PermanentError';
@@ -93,7 +93,7 @@ export class PermanentError extends ClassedError {
  * Says that the problem is temporary, such as a time-out, a 429 or a 5xx. The job is retried after the queue's backoff.
  *
  * @throws {LeaseholdError} `invalid_request` for a code that `PermanentError` would reject
- * @example throw new TransientError('bank_unreachable', 'The bank did not respond.', { cause })
+ * @example throw new TransientError('The bank did not respond.', { code: 'bank_unreachable', cause })
  */
 export class TransientError extends ClassedError {
   override readonly name: 'TransientError' | 'RetryAfter' = 'TransientError';
@@ -117,9 +117,9 @@ export class RetryAfter extends TransientError {
   constructor(
     after: Duration | Date,
     message = 'The other service asked to retry later.',
-    options: HandlerErrorOptions & { readonly code?: string } = {},
+    options: HandlerErrorOptions = {},
   ) {
-    super(options.code ?? 'retry_after', message, options);
+    super(message, { ...options, code: options.code ?? 'retry_after' });
     this.retryAfter = checkTime(after);
   }
 }
@@ -154,10 +154,10 @@ export class Snooze extends Error {
  * with a note, which the next attempt finds in `ctx.note`.
  *
  * @param question what the person should decide or do, up to 4,000 characters; stored in the job's history
- * @example throw new AskPerson('The order has two addresses: which one counts?')
+ * @example throw new Escalate('The order has two addresses: which one counts?')
  */
-export class AskPerson extends Error {
-  override readonly name = 'AskPerson';
+export class Escalate extends Error {
+  override readonly name = 'Escalate';
   readonly question: string;
 
   constructor(question: string) {
@@ -166,7 +166,7 @@ export class AskPerson extends Error {
   }
 
   get [ERROR_KIND]() {
-    return 'ask_person' as const;
+    return 'escalate' as const;
   }
 }
 

@@ -141,7 +141,7 @@ export function createOptionSchemas(array: typeof Zod.array, fields: typeof Fiel
       /** Failed attempts until the job needs a person, in a queue that escalates. */
       escalate_after: integer(1, MAX_ATTEMPTS),
       /** No retry starts later than this after the first due time. */
-      retry_budget_seconds: integer(1, MAX_DELAY_SECONDS),
+      retry_for_seconds: integer(1, MAX_DELAY_SECONDS),
       schema_version: integer(1, MAX_SCHEMA_VERSION),
       ordering_key: keyText(MAX_KEY_CHARS),
       dedup_key: keyText(MAX_KEY_CHARS),
@@ -158,7 +158,7 @@ export function createOptionSchemas(array: typeof Zod.array, fields: typeof Fiel
     // Null means the setting of the queue.
     response: {
       max_unknown_attempts: count.nullable(),
-      retry_budget_seconds: count.nullable(),
+      retry_for_seconds: count.nullable(),
       escalate_after: count.nullable(),
     },
   };
@@ -175,7 +175,7 @@ export type AppOptionName = Exclude<
   JobOptionName,
   | 'max_unknown_attempts'
   | 'escalate_after'
-  | 'retry_budget_seconds'
+  | 'retry_for_seconds'
   | 'schema_version'
   | 'payload_types'
 >;

@@ -8,7 +8,7 @@
 import { describeError } from '../jobs/attempt-error.ts';
 import type { AttemptError } from '../jobs/attempt-error.ts';
 import {
-  AskPerson,
+  Escalate,
   ClassedError,
   FAILURE_CLASSES,
   millisecondsUntil,
@@ -80,7 +80,7 @@ export function invalidPayload(problems: readonly FieldProblem[]): HandlerResult
  * Decides how an attempt ends after its handler threw. Errors without a failure class are `unknown`. This function never throws.
  *
  * @param nowMs local milliseconds, to convert dates to delays
- * @example resultOfThrow(new PermanentError('card_declined', 'no'), clock.now()) // failed, permanent
+ * @example resultOfThrow(new PermanentError('no', { code: 'card_declined' }), clock.now()) // failed, permanent
  */
 export function resultOfThrow(thrown: unknown, nowMs: number): HandlerResult {
   try {
@@ -101,7 +101,7 @@ function classify(thrown: unknown, nowMs: number): HandlerResult {
       reason: thrown.reason,
     };
   }
-  if (isKind(thrown, AskPerson)) return { kind: 'asked', question: thrown.question };
+  if (isKind(thrown, Escalate)) return { kind: 'asked', question: thrown.question };
   const error = describeError(thrown);
   if (isKind(thrown, ClassedError)) {
     const after =

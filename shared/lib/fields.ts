@@ -353,7 +353,7 @@ export const JOB: JsonObject = {
   payload_types: null,
   headers: {},
   max_unknown_attempts: null,
-  retry_budget_seconds: null,
+  retry_for_seconds: null,
   escalate_after: null,
   unique_key: null,
   debounce: null,

@@ -1,6 +1,6 @@
 /**
- * The settings of a queue. Each has the same words everywhere. SQL and HTTP write `retry_budget_seconds` and `backoff_max_ms`,
- * and an app's code writes `retryBudget` and `backoff: { max }`, with durations such as `'1 hour'`.
+ * The settings of a queue. Each has the same words everywhere. SQL and HTTP write `retry_for_seconds` and `backoff_max_ms`,
+ * and an app's code writes `retryFor` and `backoff: { max }`, with durations such as `'1 hour'`.
  *
  * `QUEUE_SETTINGS` lists them with their units and ranges. The schema of the API derives from it (schemas.ts), and so does
  * `toQueueSettings`, the only conversion. This file imports no zod, because each function loads it at a cold start.
@@ -54,7 +54,7 @@ export interface QueueOptions {
   /** The `sla` of its jobs that have none. Default: none. */
   readonly sla?: Duration | null;
   /** No retry starts later than this after the job was first due. Default: 7 days. */
-  readonly retryBudget?: Duration;
+  readonly retryFor?: Duration;
   /** Whether a job that keeps failing is `'dead'`, or goes to a person: `'escalate'` (docs/guides/human-in-the-loop.md). Default: `'dead'`. */
   readonly onExhausted?: 'dead' | 'escalate';
   /** With `'escalate'`, a job goes to a person after this many failed attempts, 1 to 100. Default: 3. */
@@ -100,7 +100,7 @@ const QUEUE_SETTINGS = {
   backoff_initial_ms: { group: 'backoff', range: BACKOFF_MS, unit: 'ms' },
   backoff_max_ms: { group: 'backoff', range: BACKOFF_MS, unit: 'ms' },
   backoff_jitter: { group: 'backoff', range: [0, 1], fraction: true },
-  retry_budget_seconds: { range: [1, MAX_DELAY_SECONDS], unit: 'seconds' },
+  retry_for_seconds: { range: [1, MAX_DELAY_SECONDS], unit: 'seconds' },
   sla_seconds: { range: [1, MAX_DELAY_SECONDS], unit: 'seconds', nullable: true },
   weight: { range: [1, MAX_WEIGHT] },
   concurrency: { range: JOBS, nullable: true },

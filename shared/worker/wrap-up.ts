@@ -10,7 +10,7 @@
  * The heartbeats go on until the report is stored.
  */
 import type { OnError } from '../handlers/context.ts';
-import { AskPerson, Snooze } from '../jobs/errors.ts';
+import { Escalate, Snooze } from '../jobs/errors.ts';
 import { Interruption, keepsLease, LeaseLost, SHUTTING_DOWN } from '../leases/handler-result.ts';
 import type { HandlerResult } from '../leases/handler-result.ts';
 import type { ClaimedJob } from '../leases/store.ts';
@@ -199,7 +199,7 @@ const ENDS = new Set<ReportResult['outcome']>(['succeeded', 'cancelled', 'dead',
 function isFailure(error: unknown): boolean {
   return !(
     isKind(error, Snooze) ||
-    isKind(error, AskPerson) ||
+    isKind(error, Escalate) ||
     isKind(error, LeaseLost) ||
     isKind(error, Interruption)
   );

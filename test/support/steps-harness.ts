@@ -13,7 +13,7 @@ export const double = defineJob({
   type: 'double',
   schema: unchecked<number>(),
   run: ({ payload }) => {
-    if (payload < 0) throw new PermanentError('negative', 'Too small.');
+    if (payload < 0) throw new PermanentError('Too small.', { code: 'negative' });
     return payload * 2;
   },
 });

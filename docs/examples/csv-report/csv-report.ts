@@ -36,10 +36,9 @@ export const csvReport = defineJob({
     const rows = job.payload.rows.map(flattenRow);
     const columns = job.payload.columns ?? listColumns(rows);
     if (columns.length > MAX_COLUMNS) {
-      throw new PermanentError(
-        'too_many_columns',
-        `The rows have more than ${MAX_COLUMNS} columns.`,
-      );
+      throw new PermanentError(`The rows have more than ${MAX_COLUMNS} columns.`, {
+        code: 'too_many_columns',
+      });
     }
     let csv = csvHeader(columns);
     for (let start = 0; start < rows.length; start += ROWS_PER_CHUNK) {
@@ -53,8 +52,8 @@ export const csvReport = defineJob({
     const bytes = new TextEncoder().encode(csv).length;
     if (bytes > MAX_CSV_BYTES) {
       throw new PermanentError(
-        'report_too_large',
         `The report has ${bytes} bytes, but at most ${MAX_CSV_BYTES} can be stored. Send fewer rows or name fewer columns.`,
+        { code: 'report_too_large' },
       );
     }
     return { title: job.payload.title ?? null, rows: rows.length, columns: columns.length, csv };

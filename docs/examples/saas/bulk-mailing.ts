@@ -13,7 +13,7 @@ const sendMail = defineJob({
   backoff: { initial: '100 ms', max: '1 s' },
   run: ({ payload: { to } }) => {
     // Your mail service goes here.
-    if (!to.includes('@')) throw new PermanentError('bad_address', 'This is no address.');
+    if (!to.includes('@')) throw new PermanentError('This is no address.', { code: 'bad_address' });
     if (to.endsWith('@down.example')) throw new Error('The mail server does not answer.');
   },
   onDead: async ({ payload }, error, ctx) => {

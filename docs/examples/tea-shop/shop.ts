@@ -14,9 +14,10 @@ const sendMail = defineJob({
   backoff: { initial: '5 s', max: '1 min' },
   run: async ({ payload: { to }, attempt }, ctx) => {
     await work(150);
-    if (to.endsWith('.invalid')) throw new PermanentError('no_mailbox', `No mailbox ${to}.`);
+    if (to.endsWith('.invalid'))
+      throw new PermanentError(`No mailbox ${to}.`, { code: 'no_mailbox' });
     if (attempt === 1 && to.startsWith('alan'))
-      throw new TransientError('smtp_busy', 'The mail server is busy (421).');
+      throw new TransientError('The mail server is busy (421).', { code: 'smtp_busy' });
     ctx.log.info('Sent', { to });
     return { messageId: ctx.idempotencyKey };
   },

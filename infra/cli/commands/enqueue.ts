@@ -48,7 +48,7 @@ const HELP: Readonly<Record<string, readonly [value: string, description: string
   max_attempts: ['n', "instead of the queue's setting"],
   max_unknown_attempts: ['n', 'attempts after unclassified errors'],
   escalate_after: ['n', 'failures until the job needs a person, if the queue allows that'],
-  retry_budget_seconds: ['duration', 'start no retry later than this after the first due time'],
+  retry_for_seconds: ['duration', 'start no retry later than this after the first due time'],
   schema_version: ['n', 'schema version of the payload'],
   ordering_key: ['key', 'jobs with the same key run one after another'],
   dedup_key: ['key', 'allow only one unfinished job with this key'],
@@ -131,7 +131,7 @@ function storedText({ terminal }: Cli, job: ApiResult<'enqueueJob'>): string {
 /**
  * Creates the option for a field. The service checks what the option cannot check.
  *
- * `max_attempts` becomes `--max-attempts`. `retry_budget_seconds` becomes `--retry-budget`, and takes a duration. A list or an
+ * `max_attempts` becomes `--max-attempts`. `retry_for_seconds` becomes `--retry-for`, and takes a duration. A list or an
  * object becomes a singular that can be repeated: `--tag`, `--header`.
  */
 function createOption(name: string, schema: z.ZodType): Option {

@@ -277,7 +277,7 @@ begin
     unknown_failures = 0,
     lease_expiries = 0,
     max_unknown_attempts = coalesce(j.max_unknown_attempts, q.max_unknown_attempts),
-    retry_until = p_run_at + leasehold.retry_budget(j.id),
+    retry_until = p_run_at + leasehold.retry_for(j.id),
     ordering_key = j.ordering_key,
     dedup_key = j.dedup_key,
     expires_at = null,

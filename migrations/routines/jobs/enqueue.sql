@@ -41,7 +41,7 @@ create or replace function leasehold.enqueue(
   p_on_duplicate text default 'return',
   p_tags text[] default null,
   p_max_unknown_attempts int default null,
-  p_retry_budget_seconds int default null,
+  p_retry_for_seconds int default null,
   p_escalate_after int default null,
   p_payload_types jsonb default null,
   p_unique_key text default null,
@@ -89,7 +89,7 @@ as $$
         'expires_in_seconds', p_expires_in_seconds,
         'tags', to_jsonb(p_tags),
         'max_unknown_attempts', p_max_unknown_attempts,
-        'retry_budget_seconds', p_retry_budget_seconds,
+        'retry_for_seconds', p_retry_for_seconds,
         'escalate_after', p_escalate_after
       )
     ),
@@ -113,7 +113,7 @@ comment on function leasehold.enqueue is 'roles: producer; router: after require
 --              max_attempts, max_unknown_attempts   1 to 100 (default: the queue's)
 --              escalate_after  1 to 100: if the queue escalates, the job needs a person after this many failed attempts
 --                              (default: the queue's)
---              retry_budget_seconds  up to 366 days: no retry starts later than this after the job was first due
+--              retry_for_seconds  up to 366 days: no retry starts later than this after the job was first due
 --              headers         a small JSON object, e.g. the trace (default {})
 --              defaults        the values in the payload that a schema has filled in (see leasehold.with_defaults). A
 --                              repeat with the same id may have other values there
@@ -266,7 +266,7 @@ declare
   v_new_queue leasehold.queues;
 begin
   select array_agg(x.name) as names, array_agg(x.max_attempts) as attempts, array_agg(x.max_unknown_attempts) as unknown_attempts,
-    array_agg(x.retry_budget_seconds) as budgets
+    array_agg(x.retry_for_seconds) as budgets
   into q
   from leasehold.queues x
   where x.name = any (p_queues);
@@ -288,12 +288,12 @@ begin
     -- Insert in the order of ids, so that two batches with the same ids wait for each other instead of deadlocking.
     insert into leasehold.jobs
       (id, queue, type, payload, payload_types, headers, schema_version, home_lane, max_attempts, max_unknown_attempts,
-        retry_budget_seconds, escalate_after, ordering_key, dedup_key, unique_key, debounce_until, expires_in_seconds,
+        retry_for_seconds, escalate_after, ordering_key, dedup_key, unique_key, debounce_until, expires_in_seconds,
         key_seq, tags, run_at, created_at, created_by, origin, cancel_on, nonce, build, has_own_attempts)
     select
       n.id, n.queue, n.type, coalesce(n.payload, 'null'), n.payload_types,
       coalesce(n.headers, '{}'), coalesce(n.schema_version, 1),
-      leasehold.priority_lane(n.final_priority), n.final_attempts, n.max_unknown_attempts, n.retry_budget_seconds,
+      leasehold.priority_lane(n.final_priority), n.final_attempts, n.max_unknown_attempts, n.retry_for_seconds,
       n.escalate_after, n.ordering_key, n.dedup_key, n.unique_key, p_debounce_until, n.expires_in_seconds,
       case when n.ordering_key is not null then p_key_seq + n.ordinality - 1 end,
       case when n.tags is not null then array(select distinct jsonb_array_elements_text(n.tags) order by 1) end,
@@ -301,7 +301,7 @@ begin
     from input n
     order by n.id, n.ordinality
     on conflict do nothing
-    returning id, expires_in_seconds, queue, run_at, max_attempts, max_unknown_attempts, retry_budget_seconds, home_lane, ordering_key,
+    returning id, expires_in_seconds, queue, run_at, max_attempts, max_unknown_attempts, retry_for_seconds, home_lane, ordering_key,
       dedup_key, key_seq, tags, cancel_on, leasehold.response_bytes(payload) + leasehold.response_bytes(payload_types)
         + leasehold.response_bytes(nullif(headers, '{}')) + leasehold.response_bytes(origin) as response_bytes
   ),
@@ -312,7 +312,7 @@ begin
     select
       j.id, j.run_at, j.max_attempts,
       coalesce(j.max_unknown_attempts, q.unknown_attempts[array_position(q.names, j.queue)]),
-      j.run_at + coalesce(j.retry_budget_seconds, q.budgets[array_position(q.names, j.queue)], v_new_queue.retry_budget_seconds)
+      j.run_at + coalesce(j.retry_for_seconds, q.budgets[array_position(q.names, j.queue)], v_new_queue.retry_for_seconds)
         * interval '1 second',
       case when j.ordering_key is null and p_after_job_id is null then j.home_lane else leasehold.lane('parked') end,
       j.home_lane, j.queue, j.ordering_key, j.dedup_key, j.key_seq, j.run_at + j.expires_in_seconds * interval '1 second',

@@ -32,7 +32,7 @@ as $$
       'headers', j.headers,
       'event', j.origin -> 'event',
       'max_unknown_attempts', j.max_unknown_attempts,
-      'retry_budget_seconds', j.retry_budget_seconds,
+      'retry_for_seconds', j.retry_for_seconds,
       'escalate_after', j.escalate_after,
       'on_dead_job_id', (
         select e.details -> 'on_dead_job_id' from leasehold.job_events e where e.job_id = j.id and e.type = 'dead' order by e.id desc limit 1

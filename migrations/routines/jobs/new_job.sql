@@ -38,8 +38,8 @@ begin
         when i.max_attempts not between 1 and 100 then 'max_attempts: must be between 1 and 100'
         when i.max_unknown_attempts not between 1 and 100 then 'max_unknown_attempts: must be between 1 and 100'
         when i.escalate_after not between 1 and 100 then 'escalate_after: must be between 1 and 100'
-        when i.retry_budget_seconds not between 1 and 31622400
-          then 'retry_budget_seconds: must be between 1 and 31622400'
+        when i.retry_for_seconds not between 1 and 31622400
+          then 'retry_for_seconds: must be between 1 and 31622400'
         when jsonb_typeof(i.headers) <> 'object' or leasehold.json_problem(i.headers, 8192) is not null
           then 'headers: must be an object of at most 8192 bytes'
         when i.schema_version not between 1 and 1000000 then 'schema_version: must be between 1 and 1000000'

@@ -42,7 +42,7 @@ begin
   insert into leasehold.job_state
     (job_id, queue, run_at, lane, home_lane, max_attempts, max_unknown_attempts, retry_until, response_bytes)
   values (j.id, r.queue, v_now, r.home_lane, r.home_lane, q.max_attempts, q.max_unknown_attempts,
-    v_now + q.retry_budget_seconds * interval '1 second',
+    v_now + q.retry_for_seconds * interval '1 second',
     leasehold.response_bytes(j.payload) + leasehold.response_bytes(j.payload_types) + leasehold.response_bytes(j.headers)
       + leasehold.response_bytes(j.origin));
   insert into leasehold.job_events (job_id, at, type, actor) values (j.id, v_now, 'created', p_actor);

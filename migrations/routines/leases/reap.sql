@@ -67,7 +67,7 @@ $$;
 -- has locked the row. Internal: reap_or_quarantine and cancel call it. The attempt ends as lease_expired. Returns one
 -- word:
 --   cancelled  the job was cancelled while it was running
---   dead       the attempts or the retry budget are used up
+--   dead       the attempts or the retry time are used up
 --   escalated  the same in a queue that escalates, or escalate_after attempts have failed: the job needs a person
 --   pending    not the first expiry: the job goes back to its lane with backoff, so that a job that crashes its
 --              function does not restart all the time. Also when the ordering key has reached its rate limit

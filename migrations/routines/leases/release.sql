@@ -116,7 +116,7 @@ begin
       perform leasehold.hand_over_logs(r.job_id);
     end if;
     if p_delay_ms > 0 then
-      -- The requested delay must not use up the retry budget, so the budget ends later by the same time. A job could
+      -- The requested delay must not use up the retry time, so it ends later by the same time. A job could
       -- postpone its end forever this way, so the number of snoozes is limited: see leasehold.snooze.
       update leasehold.job_state s
       set retry_until = s.retry_until + make_interval(secs => p_delay_ms / 1000.0),

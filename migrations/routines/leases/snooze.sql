@@ -1,5 +1,5 @@
 -- leasehold.snooze: the worker postpones a job. The attempt does not count, and the delay does not use up the retry
--- budget.
+-- time.
 --
 --   p_job_id, p_owner, p_fencing_token  the lease, not expired
 --   p_claim_id, p_seen  for a failover: see leases/fence.sql

@@ -20,7 +20,7 @@
 --       heartbeats
 --     max_attempts 1 to 100 (15); max_unknown_attempts 1 to 100 or null: a smaller number for errors without a class.
 --       Both apply to jobs that are added later
---     backoff_initial_ms, backoff_max_ms 0 to 30 days (30000, 3600000); retry_budget_seconds 1 to 366 days (7 days)
+--     backoff_initial_ms, backoff_max_ms 0 to 30 days (30000, 3600000); retry_for_seconds 1 to 366 days (7 days)
 --     backoff_jitter 0 to 1 (1): the share of each pause that is random
 --     sla_seconds 1 to 366 days or null: a job is late if it has not ended this long after it was first due
 --     weight 1 to 100 (1): the queue's share when several queues have due jobs
@@ -50,7 +50,7 @@ as $$
 declare
   v_ranges constant jsonb := '{
     "lease_seconds": [1, 3600], "timeout_seconds": [1, 86400], "max_attempts": [1, 100], "max_unknown_attempts": [1, 100],
-    "backoff_initial_ms": [0, 2592000000], "backoff_max_ms": [0, 2592000000], "retry_budget_seconds": [1, 31622400],
+    "backoff_initial_ms": [0, 2592000000], "backoff_max_ms": [0, 2592000000], "retry_for_seconds": [1, 31622400],
     "sla_seconds": [1, 31622400], "weight": [1, 100], "concurrency": [1, 10000], "rate_limit_jobs": [1, 10000], "rate_limit_per_ms": [100, 86400000],
     "key_concurrency": [1, 100], "key_rate_limit_jobs": [1, 10000], "key_rate_limit_per_ms": [100, 86400000],
     "retention_days": [1, 3650], "dead_retention_days": [1, 3650], "escalate_after": [1, 100], "max_snoozes": [1, 100000]
@@ -108,7 +108,7 @@ begin
     backoff_initial_ms = q.backoff_initial_ms,
     backoff_max_ms = q.backoff_max_ms,
     backoff_jitter = q.backoff_jitter,
-    retry_budget_seconds = q.retry_budget_seconds,
+    retry_for_seconds = q.retry_for_seconds,
     sla_seconds = q.sla_seconds,
     weight = q.weight,
     concurrency = q.concurrency,

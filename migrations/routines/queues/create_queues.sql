@@ -18,7 +18,7 @@ begin
     perform leasehold.require_room_for_queues((select min(n) from unnest(p_queues) n));
   end if;
   q.max_attempts := leasehold.default_setting('max_attempts');
-  q.retry_budget_seconds := leasehold.default_setting('retry_budget_seconds');
+  q.retry_for_seconds := leasehold.default_setting('retry_for_seconds');
   return q;
 end
 $$;

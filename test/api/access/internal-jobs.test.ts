@@ -4,7 +4,7 @@ import { afterAll, beforeEach, describe, expect, test } from 'vitest';
 
 import { defineChat } from '../../../functions/package/ai.ts';
 import {
-  AskPerson,
+  Escalate,
   defineEvent,
   defineJob,
   PermanentError,
@@ -17,7 +17,7 @@ import { addJob, claimJob } from '../../support/sql/lease-core.ts';
 import { createJobsHarness } from '../../support/jobs-harness.ts';
 
 const paid = defineEvent({ type: 'order.paid', schema: unchecked<string>(), key: (id) => id });
-const die = () => Promise.reject(new PermanentError('no', 'No.'));
+const die = () => Promise.reject(new PermanentError('No.', { code: 'no' }));
 const chat = defineChat({
   type: 'chat',
   access: () => true,
@@ -28,7 +28,7 @@ const chat = defineChat({
 const refund = defineJob({
   type: 'refund',
   internal: true,
-  run: () => Promise.reject(new AskPerson('Really?')),
+  run: () => Promise.reject(new Escalate('Really?')),
 });
 const ship = defineJob({ type: 'ship', run: die, onDead: die });
 const report = defineJob({

@@ -137,7 +137,10 @@ describe('S3.7 a pull worker', () => {
   });
 
   test('retries a transient error, and lets a job with a permanent error die', async () => {
-    const faults = [new TransientError('busy', 'Later.'), new PermanentError('no', 'Never.')];
+    const faults = [
+      new TransientError('Later.', { code: 'busy' }),
+      new PermanentError('Never.', { code: 'no' }),
+    ];
     const outcomes = await workOff('faulty', 2, () => {
       throw faults.shift() ?? new Error('no fault left');
     });

@@ -128,14 +128,14 @@ describe('retry limits of one job', () => {
   });
 
   test('S1.9 a job can have its own time limit for retries', async () => {
-    await addJob(app, 'time-budget', { retry_budget_seconds: 1 });
+    await addJob(app, 'time-budget', { retry_for_seconds: 1 });
     const job = await claimJob(app, 'time-budget');
     await report(app, job, 'fail', {
       error: { code: 'e', message: 'm' },
       class: 'transient',
       retry_after_seconds: 60,
     });
-    expect(await readJob(app, job.id)).toMatchObject({ dead: { reason: 'retry_budget_used_up' } });
+    expect(await readJob(app, job.id)).toMatchObject({ dead: { reason: 'retry_time_used_up' } });
   });
 });
 

@@ -67,7 +67,7 @@ const EDGES: readonly Row[] = [
   [enqueueRequest, JOB, 'dedup_key', '🐘'.repeat(MAX_KEY_CHARS), ''],
   [enqueueRequest, JOB, 'tags', Array(MAX_TAGS).fill('t'), Array(MAX_TAGS + 1).fill('t')],
   [enqueueRequest, JOB, 'max_unknown_attempts', 100, 101],
-  [enqueueRequest, JOB, 'retry_budget_seconds', MAX_DELAY_SECONDS, MAX_DELAY_SECONDS + 1],
+  [enqueueRequest, JOB, 'retry_for_seconds', MAX_DELAY_SECONDS, MAX_DELAY_SECONDS + 1],
   // A time in the past means "now". Text that is not a time is refused.
   [enqueueRequest, JOB, 'run_at', '0000-01-01T00:00:00Z', '2030-01-01'],
   [enqueueRequest, JOB, 'run_at', '2030-01-01T00:00:00+23:59', '2030-01-01T00:00:00'],

@@ -73,7 +73,7 @@ const FIELDS: Readonly<Record<string, fc.Arbitrary<unknown>>> = {
   max_unknown_attempts: fc.integer({ min: 1, max: 100 }),
   escalate_after: fc.integer({ min: 1, max: 100 }),
   max_snoozes: fc.integer({ min: 1, max: 100_000 }),
-  retry_budget_seconds: fc.integer({ min: 1, max: 31_622_400 }),
+  retry_for_seconds: fc.integer({ min: 1, max: 31_622_400 }),
   schema_version: fc.constant(1),
   ordering_key: fc.constantFrom('a', 'b'),
   dedup_key: fc.constantFrom('d', 'é'),

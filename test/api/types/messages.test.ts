@@ -17,7 +17,7 @@ import { defineEvent, defineJob, unchecked } from 'leasehold';
 import { createClient } from 'leasehold/client';
 import { leasehold } from 'leasehold/node';
 import { runOnce } from 'leasehold/testing';
-import { createFullClient, work } from 'leasehold/worker';
+import { createFullClient, work } from 'leasehold/pull';
 
 const welcome = defineJob({
   type: 'email.welcome',
@@ -100,7 +100,7 @@ const RIGHT = [
   'jobs.transaction(http, [http`select 1`, welcome.job({ to })]).then(([, added]) => added.outcome)',
 ];
 
-const NOT_JSON = 'This is not JSON: use createFullClient of leasehold/worker';
+const NOT_JSON = 'This is not JSON: use createFullClient of leasehold/pull';
 
 /** The mark `‸` stands where the compiler must point. */
 const WRONG: readonly (readonly [code: string, message: string])[] = [
@@ -217,7 +217,7 @@ let faults: readonly TypeFault[];
 beforeAll(async () => {
   const wrong = ALL_WRONG.map(([code]) => code.replace('‸', ''));
   const lines = [...APP, ...[...RIGHT, ...wrong].map(inFunction)];
-  faults = await compile(lines, ['client', 'node', 'testing', 'worker']);
+  faults = await compile(lines, ['client', 'node', 'testing', 'pull']);
 }, 180_000);
 
 test('right uses compile, with schemas of zod, valibot and arktype', () => {

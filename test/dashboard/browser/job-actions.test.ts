@@ -61,7 +61,7 @@ withBrowser('actions on one job', () => {
       max_attempts: 9,
       max_unknown_attempts: 4,
       escalate_after: 7,
-      retry_budget_seconds: 600,
+      retry_for_seconds: 600,
       schema_version: 2,
       headers: { tenant: 'acme' },
       payload_types: { at: 'Date' },

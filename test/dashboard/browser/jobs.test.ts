@@ -22,7 +22,7 @@ const sync = defineJob({
 const importFile = defineJob({
   type: 'file.import',
   run: () => {
-    throw new PermanentError('broken', 'The file is broken.');
+    throw new PermanentError('The file is broken.', { code: 'broken' });
   },
   onDead: run,
 });

@@ -15,7 +15,9 @@ const chat = defineJob({
   type: 'chat',
   run: (_, ctx) =>
     ctx
-      .step('tool', () => Promise.reject(new PermanentError('no_tool', 'The tool is gone.')))
+      .step('tool', () =>
+        Promise.reject(new PermanentError('The tool is gone.', { code: 'no_tool' })),
+      )
       .catch(() => 'Sorry.'),
 });
 const code = defineJob({ type: 'code', run: () => undefined });
@@ -27,7 +29,7 @@ const trial = defineJob({
 });
 const sync = defineJob({
   type: 'sync',
-  run: () => Promise.reject(new TransientError('busy', 'The CRM is busy.')),
+  run: () => Promise.reject(new TransientError('The CRM is busy.', { code: 'busy' })),
 });
 
 withBrowser('quiet outcomes on the dashboard', () => {

@@ -2,7 +2,7 @@
 import type { Locator, Page } from 'playwright-core';
 import { afterAll, beforeAll, beforeEach, expect, test } from 'vitest';
 import {
-  AskPerson,
+  Escalate,
   defineJob,
   PermanentError,
   unchecked,
@@ -19,7 +19,8 @@ import { openLive } from './support/job-pages.ts';
 const down = new Set<string>();
 const done: string[] = [];
 const call = ({ name }: { readonly name: string }): void => {
-  if (down.has(name)) throw new PermanentError('REJECTED', `The service rejects “${name}”.`);
+  if (down.has(name))
+    throw new PermanentError(`The service rejects “${name}”.`, { code: 'REJECTED' });
   done.push(name);
 };
 
@@ -41,7 +42,7 @@ const pay = defineJob({
   run: async ({ payload }, ctx) => {
     await ctx.step('card', call).catch(() => ctx.step('wallet', call));
     if (payload.asks && ctx.note === null && down.size > 0)
-      throw new AskPerson('Is the wallet fine?');
+      throw new Escalate('Is the wallet fine?');
     await ctx.step('receipt', call);
   },
 });

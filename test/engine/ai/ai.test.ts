@@ -263,7 +263,7 @@ test('what a tool streams stays once when the tool beside it is tried again', as
       inputSchema: z.object({}),
       execute: (_input, call) => (getStep(call).stream('[fast]'), gates.open('fast'), 'ok'),
     });
-    const tools = ai.tools({ slow, fast }, { attempts: 2 });
+    const tools = ai.tools({ slow, fast }, { maxAttempts: 2 });
     return streamText({ model: ai.model(model), tools, prompt: 'Hi', stopWhen: isStepCount(3) })
       .text;
   };
@@ -575,7 +575,7 @@ test('the model gets the start of a result that is too large, and the tool runs 
     ({ ai, model }) =>
       streamText({
         model: ai.model(model),
-        tools: ai.tools({ dump }, { attempts: 3 }),
+        tools: ai.tools({ dump }, { maxAttempts: 3 }),
         prompt: 'Hi',
         stopWhen: isStepCount(3),
       }).text,

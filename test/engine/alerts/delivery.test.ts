@@ -33,7 +33,7 @@ const plain = defineJob({ type: 'plain', run: () => undefined });
 const remote = defineJob({ type: 'remote' });
 const dying = defineJob({
   type: 'dying',
-  run: () => Promise.reject(new PermanentError('no', 'No.')),
+  run: () => Promise.reject(new PermanentError('No.', { code: 'no' })),
 });
 const onAlert = ({ status, kind }: Alert): void => void told.push(`${status} ${kind}`);
 const getOptions = () => ({

@@ -36,7 +36,7 @@ const mail = defineJob({ type: 'mail', run });
 const charge = defineJob({
   type: 'charge',
   run: () => {
-    if (isDown) throw new PermanentError('declined', 'The card was declined.');
+    if (isDown) throw new PermanentError('The card was declined.', { code: 'declined' });
   },
 });
 
@@ -240,7 +240,8 @@ const OUTCOMES: [title: string, kind: Alert['kind'], words: RegExp, Scene][] = [
         type: 'turn',
         ...numbered,
         run: ({ payload }) => {
-          if (isDown) throw new PermanentError(payload < 0 ? 'rejected' : 'bad_key', 'No.');
+          if (isDown)
+            throw new PermanentError('No.', { code: payload < 0 ? 'rejected' : 'bad_key' });
         },
       });
       const jobs = await app.deploy([turn]);

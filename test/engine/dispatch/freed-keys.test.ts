@@ -16,7 +16,7 @@ test('a change of the queue settings starts the jobs that waited for their order
     type: 'order.bill',
     schema: z.string(),
     run: ({ payload }) => {
-      if (payload === 'broken') throw new PermanentError('broken', 'No.');
+      if (payload === 'broken') throw new PermanentError('No.', { code: 'broken' });
       payloads.add(payload);
     },
   });

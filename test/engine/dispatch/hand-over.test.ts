@@ -113,7 +113,7 @@ describe('S1.16 attempts', () => {
     expect(await work()).toMatchObject({ outcome: 'snoozed' });
     expect(await wakes()).toEqual([near(LEASE_SECONDS), near(500)]);
     run = () => {
-      throw new TransientError('again', 'Again.');
+      throw new TransientError('Again.', { code: 'again' });
     };
     await addJob(app, MINE);
     await forget();
@@ -199,7 +199,7 @@ describe('S1.16 changes by people', () => {
 
   test('retrying or discarding dead jobs runs the dispatcher', async () => {
     run = () => {
-      throw new TransientError('never', 'Never.');
+      throw new TransientError('Never.', { code: 'never' });
     };
     const ids = [
       await addJob(app, MINE, { max_attempts: 1 }),

@@ -27,7 +27,8 @@ async function start(options: Partial<WakeWorldOptions> = {}): Promise<void> {
     type: 't',
     schema: z.number(),
     run: (job) => {
-      if (job.payload % 3 === 0 && job.attempt === 1) throw new TransientError('once', 'Again.');
+      if (job.payload % 3 === 0 && job.attempt === 1)
+        throw new TransientError('Again.', { code: 'once' });
     },
   });
   world = await createWakeWorld({ jobs: [job], ...options });

@@ -16,20 +16,22 @@ const others = (await secondCopy(
 )) as typeof import('../../../shared/lib/errors.ts');
 
 test('the second copy has its own classes', () => {
-  expect(new errors.PermanentError('card_declined', 'no')).not.toBeInstanceOf(PermanentError);
+  expect(new errors.PermanentError('no', { code: 'card_declined' })).not.toBeInstanceOf(
+    PermanentError,
+  );
   expect(new others.LeaseholdError('not_found', 'no')).not.toBeInstanceOf(LeaseholdError);
 });
 
 test.each([
   [
     'PermanentError',
-    new errors.PermanentError('card_declined', 'no'),
+    new errors.PermanentError('no', { code: 'card_declined' }),
     'fail',
     { failureClass: 'permanent', error: { code: 'card_declined' } },
   ],
   [
     'TransientError',
-    new errors.TransientError('bank_away', 'later'),
+    new errors.TransientError('later', { code: 'bank_away' }),
     'fail',
     { failureClass: 'transient' },
   ],
@@ -40,7 +42,7 @@ test.each([
     { failureClass: 'transient', retryAfterMs: 90_000 },
   ],
   ['Snooze', new errors.Snooze('60 s', 'closed'), 'snooze', { delayMs: 60_000, reason: 'closed' }],
-  ['AskPerson', new errors.AskPerson('Which one?'), 'escalate', { question: 'Which one?' }],
+  ['Escalate', new errors.Escalate('Which one?'), 'escalate', { question: 'Which one?' }],
   [
     'LeaseholdError',
     new others.LeaseholdError('database_unavailable', 'away'),

@@ -12,7 +12,7 @@ const job = defineJob({
   run: async ({ payload }, ctx) => {
     await ctx.step('read', () => payload.at);
     if (payload.does === 'wait') await ctx.waitFor('go');
-    if (payload.does === 'die') throw new PermanentError('no', 'No.');
+    if (payload.does === 'die') throw new PermanentError('No.', { code: 'no' });
     if (payload.does === 'grow')
       for (const name of ['a', 'b']) await ctx.step(name, () => 'x'.repeat(600_000));
   },

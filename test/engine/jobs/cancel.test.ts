@@ -62,7 +62,7 @@ describe('a cancel reaches all descendants', () => {
   const join = (ctx: JobContext) => ctx.join('all');
   const end = () => undefined;
   const sleep = (ctx: JobContext) => ctx.sleep('rest', '1 day');
-  const die = () => Promise.reject(new PermanentError('broken', 'Broken.'));
+  const die = () => Promise.reject(new PermanentError('Broken.', { code: 'broken' }));
 
   test.for([
     ['wait', { root: join, child: join }, 'cancelled', 'cancelled'],

@@ -28,7 +28,7 @@ const fail = defineJob({
   type: 'fail',
   schema,
   run: ({ payload }, ctx) =>
-    ctx.step('send', () => Promise.reject(new PermanentError('no', payload))),
+    ctx.step('send', () => Promise.reject(new PermanentError(payload, { code: 'no' }))),
   onDead: (_job, error) => error.message,
 });
 const ask = defineJob({
@@ -49,7 +49,7 @@ const parent = defineJob({
   },
 });
 const refund = defineJob({ type: 'refund', internal: true, run: () => 1 });
-const die = () => Promise.reject(new PermanentError('no', 'No.'));
+const die = () => Promise.reject(new PermanentError('No.', { code: 'no' }));
 
 const list = [echo, fail, ask, parent, refund];
 const { app, jobs, ...harness } = await createJobsHarness(list);

@@ -20,8 +20,8 @@ afterAll(() => db.drop());
 const app = { database: db.pool, logger: new RecordingLog(), ...NO_GRACE };
 
 const CONSTRUCTORS = [
-  (code: string) => new PermanentError(code, 'No.'),
-  (code: string) => new TransientError(code, 'No.'),
+  (code: string) => new PermanentError('No.', { code }),
+  (code: string) => new TransientError('No.', { code }),
   (code: string) => new RetryAfter('1 s', 'No.', { code }),
 ];
 const readCode = (error: unknown): unknown => (error as { code: unknown }).code;
@@ -46,22 +46,21 @@ test.for(['The card was declined', '', 'x'.repeat(101), 'a\n', 402])(
   },
 );
 
-test('JavaScript may pass only a text, as to any other error', () => {
+test('an error takes its message first, as any other does', () => {
   const create = (...args: unknown[]): unknown => Reflect.construct(PermanentError, args);
   const text = { code: 'handler_error', message: 'Only a text' };
   expect(create('Only a text')).toMatchObject(text);
   expect(create('Only a text', { cause: 7 })).toMatchObject({ ...text, cause: 7 });
-  expect(create(undefined, 'Only a text')).toMatchObject(text);
-  expect(create('GONE')).toMatchObject({ code: 'GONE', message: 'GONE' });
+  expect(() => create('gone', 'A text')).toThrow('takes (message, { code, cause })');
 });
 
 test.for([
-  ['class', new PermanentError('Card.DECLINED', 'No.'), { code: 'Card.DECLINED' }],
+  ['class', new PermanentError('No.', { code: 'Card.DECLINED' }), { code: 'Card.DECLINED' }],
   ['text', withCode('ECONNRESET'), { code: 'handler_error', own_code: 'ECONNRESET' }],
   ['number', withCode(11_000), { code: 'handler_error', own_code: 11_000 }],
   [
     'field',
-    withCode('No funds', new PermanentError('x', 'No.')),
+    withCode('No funds', new PermanentError('No.', { code: 'x' })),
     { code: 'handler_error', own_code: 'No funds' },
   ],
 ] as const)(
@@ -77,12 +76,12 @@ test.for([
     const stepped = defineJob({
       type: `${name}.stepped`,
       ...options,
-      run: (_job, ctx) => ctx.step('a', fail, { attempts: 1 }),
+      run: (_job, ctx) => ctx.step('a', fail, { maxAttempts: 1 }),
     });
     const parent = defineJob({
       type: name,
       run: async (_job, ctx) => [
-        await ctx.step('own', fail, { attempts: 1 }).catch(readCode),
+        await ctx.step('own', fail, { maxAttempts: 1 }).catch(readCode),
         await ctx.call('plain', plain).catch(readCode),
         await ctx.call('stepped', stepped).catch(readCode),
       ],

@@ -26,7 +26,7 @@ async function declare(options: NodeOptions): Promise<void> {
 test('a small tenant waits for ten jobs of a large one, and a dead job stops neither', async () => {
   const started: string[] = [];
   const report = fairJob('report').implement(({ payload }) => {
-    if (started.push(payload.tenant) === 1) throw new PermanentError('broken', 'Broken.');
+    if (started.push(payload.tenant) === 1) throw new PermanentError('Broken.', { code: 'broken' });
   });
   const options = { ...app, jobs: [report], queues: { report: { concurrency: 1 } } };
   await declare(options);

@@ -21,7 +21,7 @@ const order = defineJob({
   type: 'order',
   on: [placed],
   run: async ({ payload }, ctx) => {
-    if (payload === 'dead') throw new PermanentError('no', 'No.');
+    if (payload === 'dead') throw new PermanentError('No.', { code: 'no' });
     if (payload === 'retrying') throw new Error('Later.');
     await (payload === 'asking' ? ctx.askPerson('go', 'Well?') : ctx.waitFor('go'));
   },

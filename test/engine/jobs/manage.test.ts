@@ -24,7 +24,8 @@ const mail = defineJob({
   type: 'mail.send',
   schema: z.object({ to: z.string().transform((to) => to.toUpperCase()) }),
   run: ({ payload }) => {
-    if (isMailDown && payload.to.startsWith('BAD')) throw new PermanentError('bounced', 'No box.');
+    if (isMailDown && payload.to.startsWith('BAD'))
+      throw new PermanentError('No box.', { code: 'bounced' });
   },
 });
 const DAILY = { cron: '0 6 * * *', timeZone: 'Asia/Tokyo' };

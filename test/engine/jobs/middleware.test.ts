@@ -8,7 +8,7 @@ import { defineJob, PermanentError, Snooze } from '../../../functions/package/in
 import type { Job, Middleware } from '../../../functions/package/index.ts';
 import { leasehold } from '../../../functions/package/node.ts';
 import { rehearse, runBatchOnce, runOnce } from '../../../functions/package/testing.ts';
-import { createFullClient, work } from '../../../functions/package/worker.ts';
+import { createFullClient, work } from '../../../functions/package/pull.ts';
 import type { JobOptions } from '../../../shared/handlers/define-job.ts';
 import { createTestDatabase } from '../../support/database.ts';
 import type { TestDatabase } from '../../support/database.ts';
@@ -264,7 +264,7 @@ describe('running', () => {
     const final: Middleware = {
       run: async (_job, _context, next) => {
         await next().catch(() => undefined);
-        throw new PermanentError('mapped', 'No use.');
+        throw new PermanentError('No use.', { code: 'mapped' });
       },
     };
     expect((await runWith([final], { run: fail }))?.state).toBe('dead');
@@ -314,7 +314,7 @@ describe('running', () => {
         await expect(ctx.willRetry()).rejects.toThrow('after next()');
         await next().catch(() => undefined);
         hear(job.type, await ctx.willRetry());
-        throw new PermanentError('too_late', 'This changes nothing.');
+        throw new PermanentError('This changes nothing.', { code: 'too_late' });
       },
     };
     const guard: Middleware = { run: (job, _ctx, next) => (job.type === 'kept' ? fail() : next()) };
@@ -322,7 +322,10 @@ describe('running', () => {
       defineJob({ type: 'again', run: fail }),
       defineJob({ type: 'kept', run: () => 1 }),
       defineJob({ type: 'used.up', run: fail, maxAttempts: 1 }),
-      defineJob({ type: 'final', run: () => Promise.reject(new PermanentError('no', 'No.')) }),
+      defineJob({
+        type: 'final',
+        run: () => Promise.reject(new PermanentError('No.', { code: 'no' })),
+      }),
       defineJob({ type: 'escalates', run: fail }),
       defineJob({ type: 'fine', run: () => 1 }),
     ];

@@ -108,7 +108,8 @@ test('the claim that ends a late job takes its onCancel job', async () => {
 test('onCancel does not run for a job that succeeds, dies or is discarded', async () => {
   const { job, jobs, calls } = createApp('others', {
     run: ({ payload }) => {
-      if (payload.file === 'broken') throw new PermanentError('broken', 'The file is broken.');
+      if (payload.file === 'broken')
+        throw new PermanentError('The file is broken.', { code: 'broken' });
     },
   });
   const added = await jobs.enqueueAll([job.job(FILE), job.job({ file: 'broken' })]);

@@ -21,7 +21,7 @@ type Payload = z.infer<typeof schema>;
 const FILE = { file: 'a.csv' };
 
 function broken(): never {
-  throw new PermanentError('broken', 'The file is broken.');
+  throw new PermanentError('The file is broken.', { code: 'broken' });
 }
 
 /** A job that dies, and the calls of its `onDead`. */

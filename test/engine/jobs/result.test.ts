@@ -3,7 +3,7 @@ import { afterAll, describe, expect, test, vi } from 'vitest';
 import { z } from 'zod';
 
 import {
-  AskPerson,
+  Escalate,
   defineJob,
   JobFailedError,
   PermanentError,
@@ -12,7 +12,7 @@ import {
 import type { Enqueued, ResultOptions } from '../../../functions/package/index.ts';
 import { leasehold } from '../../../functions/package/node.ts';
 import { runOnce } from '../../../functions/package/testing.ts';
-import { createFullClient } from '../../../functions/package/worker.ts';
+import { createFullClient } from '../../../functions/package/pull.ts';
 import { advanceClock } from '../../support/clock.ts';
 import { createTestDatabase } from '../../support/database.ts';
 import { RecordingLog } from '../../support/recording-log.ts';
@@ -45,8 +45,9 @@ const troubled = defineJob({
   type: 'troubled',
   schema: z.enum(['dead', 'escalated', 'result_not_stored']),
   run: ({ payload }) => {
-    if (payload === 'dead') throw new PermanentError('card_declined', 'The bank said no.');
-    if (payload === 'escalated') throw new AskPerson('Is this Ada?');
+    if (payload === 'dead')
+      throw new PermanentError('The bank said no.', { code: 'card_declined' });
+    if (payload === 'escalated') throw new Escalate('Is this Ada?');
     return 'x'.repeat(300_000);
   },
 });

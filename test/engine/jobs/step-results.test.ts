@@ -15,7 +15,8 @@ const db = await createTestDatabase();
 afterAll(() => db.drop());
 
 const CHARGE = { id: 'ch_1', at: new Date('2030-01-01T00:00:00Z'), cents: 1200n };
-const noStock = (): Promise<never> => Promise.reject(new PermanentError('no_stock', 'None left.'));
+const noStock = (): Promise<never> =>
+  Promise.reject(new PermanentError('None left.', { code: 'no_stock' }));
 
 async function charge(ctx: JobContext): Promise<void> {
   await ctx.step('reserve', () => undefined);

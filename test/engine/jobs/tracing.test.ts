@@ -15,7 +15,7 @@ import { defineJob } from '../../../functions/package/index.ts';
 import { leasehold } from '../../../functions/package/node.ts';
 import type { NodeJobs } from '../../../functions/package/node.ts';
 import { tracing } from '../../../functions/package/tracing.ts';
-import { createFullClient, work } from '../../../functions/package/worker.ts';
+import { createFullClient, work } from '../../../functions/package/pull.ts';
 import { createTestDatabase } from '../../support/database.ts';
 import type { TestDatabase } from '../../support/database.ts';
 import { RecordingLog } from '../../support/recording-log.ts';

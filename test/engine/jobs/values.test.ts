@@ -14,7 +14,7 @@ import {
 import type { Enqueued, Stored } from '../../../functions/package/index.ts';
 import { leasehold } from '../../../functions/package/node.ts';
 import { rehearse, runOnce } from '../../../functions/package/testing.ts';
-import { createFullClient, work } from '../../../functions/package/worker.ts';
+import { createFullClient, work } from '../../../functions/package/pull.ts';
 import { callSql } from '../../../shared/database/call-sql.ts';
 import { decode, encode } from '../../../shared/lib/values.ts';
 import { advanceAllClocksTo } from '../../support/clock.ts';
@@ -96,7 +96,7 @@ const dying = defineJob({
   type: 'dying',
   schema,
   cron: { pattern: '0 3 1 1 *', payload: VALUE },
-  run: () => Promise.reject(new PermanentError('broken', 'It is broken.')),
+  run: () => Promise.reject(new PermanentError('It is broken.', { code: 'broken' })),
   onDead: ({ payload }) => void mourned.push(payload),
 });
 const refused = () => Object.assign(new Error('refused'), { code: 'ECONNREFUSED' });
@@ -108,7 +108,7 @@ const catching = defineJob({
     const [settled] = await ctx.step('all', () => Promise.allSettled([fail()]));
     return [
       (settled as PromiseRejectedResult).reason as unknown,
-      await ctx.step('one', fail, { attempts: 1 }).catch((error: unknown) => error),
+      await ctx.step('one', fail, { maxAttempts: 1 }).catch((error: unknown) => error),
       await ctx.call('child', failing).catch((error: unknown) => error),
     ];
   },
@@ -197,7 +197,7 @@ describe('leasehold/client has only JSON', () => {
     ['BigInt', 1n],
     ['Uint8Array', VALUE.file],
   ] as const)('a payload with a %s throws, and names the other client', async ([name, value]) => {
-    const message = `${name} is not JSON: use createFullClient of leasehold/worker.`;
+    const message = `${name} is not JSON: use createFullClient of leasehold/pull.`;
     const payload: unknown = { list: [value] };
     await expect(small.enqueue('echo', payload)).rejects.toThrow(message);
     await expect(small.enqueueAll([{ type: 'echo', payload }])).rejects.toThrow(message);

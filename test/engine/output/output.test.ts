@@ -4,7 +4,7 @@ import { describe, expect, test } from 'vitest';
 import { defineJob, PermanentError, unchecked } from '../../../functions/package/index.ts';
 import type { JobContext } from '../../../functions/package/index.ts';
 import { runOnce } from '../../../functions/package/testing.ts';
-import { work } from '../../../functions/package/worker.ts';
+import { work } from '../../../functions/package/pull.ts';
 import { expireLease } from '../../support/sql/lease-core.ts';
 import { createGates, QUICK_RETRY, startApp } from '../../support/node-app.ts';
 
@@ -248,7 +248,7 @@ describe('the text ends exactly right', () => {
       await ctx.step('two', () => ctx.stream(isMended ? 'B ' : 'wrong '));
       ctx.stream('C');
       await ctx.step('three', () =>
-        isMended ? 1 : Promise.reject(new PermanentError('no', 'No.')),
+        isMended ? 1 : Promise.reject(new PermanentError('No.', { code: 'no' })),
       );
     });
     expect(await readAll(job)).toMatchObject({ state: 'dead', text: 'A wrong C' });

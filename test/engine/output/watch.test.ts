@@ -26,7 +26,7 @@ const talk = defineJob({
     await ctx.step(`step-${secret}`, () => (ctx.stream(`${name} 1 `), `step-result-${secret}`));
     await gates.wait(name);
     ctx.stream(`${name} 2`);
-    if (fails) throw new PermanentError('failed', `error-${secret}`);
+    if (fails) throw new PermanentError(`error-${secret}`, { code: 'failed' });
     return name;
   },
 });

@@ -21,7 +21,7 @@ const OPTIONS = {
   max_attempts: 7,
   max_unknown_attempts: 2,
   escalate_after: 4,
-  retry_budget_seconds: 3600,
+  retry_for_seconds: 3600,
   schema_version: 2,
   ordering_key: 'customer 1',
   dedup_key: 'nightly',

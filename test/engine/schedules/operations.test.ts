@@ -26,7 +26,7 @@ const SETTINGS: ScheduleSettings = {
   max_unknown_attempts: 2,
   escalate_after: null,
   payload_types: null,
-  retry_budget_seconds: null,
+  retry_for_seconds: null,
   schema_version: 2,
   ordering_key: null,
   dedup_key: null,

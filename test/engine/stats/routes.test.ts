@@ -167,7 +167,7 @@ test.each(['two\nlines', '\u001b[31mred'])(
   },
 );
 
-test('waiting for its turn in a slow retry costs a job none of its retry budget', async () => {
+test('waiting for its turn in a slow retry costs a job none of its retry time', async () => {
   await addJobs('paced', 3);
   await buryAll('paced');
   await retryMatching({

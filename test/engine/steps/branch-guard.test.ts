@@ -47,7 +47,7 @@ describe('after a refund for an error outside of steps', () => {
   });
 
   test('only "Retry anyway" ships', async () => {
-    const id = await add(saga(ship, new PermanentError('no_address', 'No.')));
+    const id = await add(saga(ship, new PermanentError('No.', { code: 'no_address' })));
     await run();
     await jobs.retry(id);
     expect(await run()).toMatchObject(CHANGED);

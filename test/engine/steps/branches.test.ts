@@ -9,7 +9,7 @@ import type { Script } from '../../support/steps-harness.ts';
 
 const { add, run, runLater, app, pool } = await createStepsHarness();
 const backOff = (ctx: JobContext) =>
-  ctx.step('flaky', () => Promise.reject(new TransientError('away', 'No answer.')), {
+  ctx.step('flaky', () => Promise.reject(new TransientError('No answer.', { code: 'away' })), {
     backoff: '1 hour',
   });
 
@@ -96,7 +96,8 @@ test.each<[string, Script, number?]>([
     'beside an iteration that has ended since',
     async (ctx) => {
       const loop = ctx.loop('loop', 0, async (at, iteration) => {
-        if (at > 0 && ctx.fencingToken === '1') throw new TransientError('away', 'No answer.');
+        if (at > 0 && ctx.fencingToken === '1')
+          throw new TransientError('No answer.', { code: 'away' });
         return await iteration.step('page', () => (at > 0 ? undefined : 1));
       });
       ctx.stream('once');
@@ -110,7 +111,7 @@ test.each<[string, Script, number?]>([
       const loop = (name: string) =>
         ctx.loop(name, 0, (at, iteration) => {
           if (at === 0) return 1;
-          if (ctx.fencingToken === '1') throw new TransientError('away', 'No answer.');
+          if (ctx.fencingToken === '1') throw new TransientError('No answer.', { code: 'away' });
           iteration.stream(pieces.shift() ?? '');
           return undefined;
         });

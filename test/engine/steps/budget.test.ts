@@ -57,7 +57,7 @@ test('a job that was prefetched spends no attempt when the steps are used up', a
 
 test('a backoff that ends during an attempt leaves the budget to its step', async () => {
   const ask = vi.fn<() => Promise<number>>(async () => 1);
-  ask.mockRejectedValueOnce(new TransientError('away', 'No answer.'));
+  ask.mockRejectedValueOnce(new TransientError('No answer.', { code: 'away' }));
   await add((ctx) => ctx.step('ask', ask, { backoff: '1 min' }));
   await run();
   const { pool } = app.database;

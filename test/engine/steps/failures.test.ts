@@ -11,7 +11,8 @@ import { createStepsHarness, double } from '../../support/steps-harness.ts';
 
 const { add, run, runToEnd, resultOf, stored, errors, app, jobs, pool, sql } =
   await createStepsHarness();
-const away = (): Promise<string> => Promise.reject(new TransientError('away', 'No answer.'));
+const away = (): Promise<string> =>
+  Promise.reject(new TransientError('No answer.', { code: 'away' }));
 const never = (): Promise<never> => new Promise(() => undefined);
 const codeOf = (error: unknown): string => (error as PermanentError).code;
 const rowsOf = async (query: string, ...values: unknown[]) =>
@@ -25,7 +26,7 @@ async function configure(settings: object): Promise<void> {
   const set = (to: object) => callValue(sql, 'configure_queue', { queue: 'flow', settings: to });
   await set(settings);
   onTestFinished(
-    async () => void (await set({ max_unknown_attempts: null, retry_budget_seconds: 604_800 })),
+    async () => void (await set({ max_unknown_attempts: null, retry_for_seconds: 604_800 })),
   );
 }
 
@@ -133,8 +134,8 @@ describe('each step counts its own errors', () => {
     ]);
   });
 
-  test('the retry budget ends a step with an error that the handler can catch', async () => {
-    await configure({ retry_budget_seconds: 60 });
+  test('the retry time ends a step with an error that the handler can catch', async () => {
+    await configure({ retry_for_seconds: 60 });
     const id = await add((ctx) => ctx.step('a', away, { backoff: '40 s' }).catch(codeOf));
     expect(await runToEnd()).toEqual(['retrying', 'succeeded']);
     expect(await resultOf(id)).toBe('away');
@@ -142,7 +143,7 @@ describe('each step counts its own errors', () => {
 
   test('a job that wraps the last error of a step is dead at once', async () => {
     await add((ctx) =>
-      ctx.step('a', away, { attempts: 1 }).catch((cause: unknown) => {
+      ctx.step('a', away, { maxAttempts: 1 }).catch((cause: unknown) => {
         throw new Error('The order has failed.', { cause: new Error('Between.', { cause }) });
       }),
     );
@@ -164,7 +165,7 @@ describe('each step counts its own errors', () => {
     async (found, result) => {
       const charge = vi.fn<typeof never>(never);
       const id = await add((ctx) =>
-        ctx.step<string>('charge', charge, { attempts: 1, check: () => found }).catch(codeOf),
+        ctx.step<string>('charge', charge, { maxAttempts: 1, check: () => found }).catch(codeOf),
       );
       expect(await runToEnd(5, SHORT)).toEqual(['retrying', 'succeeded']);
       expect(await resultOf(id)).toBe(result);
@@ -204,7 +205,7 @@ describe('code outside of steps', () => {
     ['calls a step', (ctx) => ctx.step('mail', () => 1), 'succeeded'],
     ['adds a job', (ctx) => ctx.enqueue(double, 1), 'succeeded'],
     ['returns', () => 1, 'succeeded'],
-    ['throws', () => Promise.reject(new PermanentError('gone', 'No such user.')), 'dead'],
+    ['throws', () => Promise.reject(new PermanentError('No such user.', { code: 'gone' })), 'dead'],
   ])('resumes the job if it %s after the suspension', async (_, next, outcome) => {
     const lookup = Promise.withResolvers<void>();
     let signal!: AbortSignal;
@@ -380,7 +381,7 @@ describe('no finished work is thrown away', () => {
       await begun.promise;
       await ctx.step('other', () => 1);
       thrown.resolve();
-      throw new PermanentError('invalid_order', 'No address.');
+      throw new PermanentError('No address.', { code: 'invalid_order' });
     });
     expect(await run()).toMatchObject({ outcome: 'dead', code: 'invalid_order' });
     expect((await stored(id))?.steps).toContainEqual(

@@ -3,7 +3,7 @@ import pg from 'pg';
 import { drizzle } from 'drizzle-orm/node-postgres';
 import { beforeEach, describe, expect, onTestFinished, test, vi } from 'vitest';
 
-import { AskPerson, Snooze } from '../../../functions/package/index.ts';
+import { Escalate, Snooze } from '../../../functions/package/index.ts';
 import type { JobContext } from '../../../functions/package/index.ts';
 import { completeStatement, stepStatement } from '../../../shared/transaction/commit.ts';
 import { webClock } from '../../../shared/lib/web-ports.ts';
@@ -45,7 +45,7 @@ describe.each([
     ['succeed', () => 1],
     ['fail', () => Promise.reject(new Error('No.'))],
     ['snooze', () => Promise.reject(new Snooze('1 min'))],
-    ['ask a person', () => Promise.reject(new AskPerson('Well?'))],
+    ['ask a person', () => Promise.reject(new Escalate('Well?'))],
   ])('a holder cannot %s', async (_what, next) => {
     const id = await add(async (ctx) => {
       await book(ctx, 'debit');

@@ -92,7 +92,7 @@ describe('an error that is checkpointed', () => {
     const seen: unknown[] = [];
     const script: Script = async (ctx) => {
       seen.push(
-        await ctx.step('charge', () => Promise.reject(thrown), { attempts: 1 }).catch(look),
+        await ctx.step('charge', () => Promise.reject(thrown), { maxAttempts: 1 }).catch(look),
       );
       await ctx.sleep('rest', '1 day');
     };
@@ -104,7 +104,7 @@ describe('an error that is checkpointed', () => {
   }
 
   test('is an instance of its own subclass of PermanentError, in every attempt', async () => {
-    const seen = await catchEach(new CardDeclined('card_declined', 'No.'), (error) => [
+    const seen = await catchEach(new CardDeclined('No.', { code: 'card_declined' }), (error) => [
       [OutOfStock, TransientError, PermanentError, PaymentError].map((one) => error instanceof one),
       error instanceof CardDeclined && [error.name, error.code, error.advice()],
     ]);
@@ -122,8 +122,9 @@ describe('an error that is checkpointed', () => {
   });
 
   test('ends the job if nobody catches it, also out of a loop', async () => {
-    const busy = (): Promise<never> => Promise.reject(new TransientError('busy', 'Later.'));
-    await add((ctx) => ctx.loop('all', 0, (_at, { step }) => step('a', busy, { attempts: 1 })));
+    const busy = (): Promise<never> =>
+      Promise.reject(new TransientError('Later.', { code: 'busy' }));
+    await add((ctx) => ctx.loop('all', 0, (_at, { step }) => step('a', busy, { maxAttempts: 1 })));
     expect(await run()).toMatchObject({ outcome: 'dead', code: 'busy' });
     expect(errors).toMatchObject([{ name: 'TransientError' }]);
   });
@@ -131,7 +132,7 @@ describe('an error that is checkpointed', () => {
   test('fails a test that asks for a class which it cannot keep', async () => {
     const job = jobOf((ctx) =>
       ctx
-        .step('charge', () => Promise.reject(new BankError('Down.')), { attempts: 1 })
+        .step('charge', () => Promise.reject(new BankError('Down.')), { maxAttempts: 1 })
         .catch((error: unknown) => error instanceof BankError),
     );
     await expect(runOnce(job)).rejects.toThrow(/Step "charge": .*instanceof BankError.*`name`/);

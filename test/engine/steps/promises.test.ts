@@ -18,7 +18,8 @@ import { createStepsHarness, double } from '../../support/steps-harness.ts';
 import type { Script } from '../../support/steps-harness.ts';
 
 const { add, run, runLater, resultOf, work, app, jobs, pool, sql } = await createStepsHarness();
-const away = (): Promise<string> => Promise.reject(new TransientError('away', 'No answer.'));
+const away = (): Promise<string> =>
+  Promise.reject(new TransientError('No answer.', { code: 'away' }));
 const never = (): Promise<never> => new Promise(() => undefined);
 const codeOf = (error: unknown): string => (error as PermanentError).code;
 const count = async (from: string, ...values: unknown[]) =>
@@ -244,7 +245,7 @@ describe('steps', () => {
   test('an error may wait for its await, and a step without one still runs', async () => {
     const forgotten = vi.fn<() => void>();
     const id = await add(async (ctx) => {
-      const failing = ctx.step('fails', away, { attempts: 1 });
+      const failing = ctx.step('fails', away, { maxAttempts: 1 });
       await ctx.step('slow', () =>
         until(`steps where job_id = $1 and state = 'failed'`, ctx.lease.jobId),
       );
@@ -287,7 +288,7 @@ describe('the options of a step', () => {
     const hang = ({ signal }: StepContext) => (signals.push(signal), never());
     const id = await add(
       (ctx) =>
-        ctx.step('call', hang, { timeout: '5 ms', attempts: 3, backoff: '1 ms' }).catch(codeOf),
+        ctx.step('call', hang, { timeout: '5 ms', maxAttempts: 3, backoff: '1 ms' }).catch(codeOf),
       { maxAttempts: 1 },
     );
     for (const outcome of ['retrying', 'retrying', 'succeeded'])
@@ -304,7 +305,7 @@ describe('the options of a step', () => {
       (ctx) =>
         Promise.all([
           ctx
-            .step('call', call, { attempts: 3, backoff: { initial: '70 s', jitter: 0 } })
+            .step('call', call, { maxAttempts: 3, backoff: { initial: '70 s', jitter: 0 } })
             .catch(codeOf),
           ctx.waitFor('go'),
         ]),
@@ -342,12 +343,12 @@ describe('the options of a step', () => {
       const error = errors.shift();
       if (error) throw new StepNotDone(error);
     };
-    await add((ctx) => ctx.step('charge', charge, { check: 'person', attempts: 2 }));
+    await add((ctx) => ctx.step('charge', charge, { check: 'person', maxAttempts: 2 }));
     for (const outcome of ['snoozed', 'snoozed', 'retrying', 'succeeded'])
       expect(await runLater()).toMatchObject({ outcome });
   });
 
-  test.each([{ timeout: 'soon' }, { backoff: 5 }, { attempts: 0 }])(
+  test.each([{ timeout: 'soon' }, { backoff: 5 }, { maxAttempts: 0 }])(
     '%j fails before any work',
     async (options) => {
       await add((ctx) => ctx.step('a', never, options as object));

@@ -7,7 +7,7 @@ import { callRow } from '../../../shared/database/call-sql.ts';
 import { createStepsHarness } from '../../support/steps-harness.ts';
 
 const { add, run, runLater, resultOf, jobs, sql } = await createStepsHarness();
-const BAD = new TransientError('bad_answer', 'That is no answer.');
+const BAD = new TransientError('That is no answer.', { code: 'bad_answer' });
 
 /** Its answers are 1, 2, 3 and so on. */
 function createModel() {
@@ -66,7 +66,7 @@ test('five rejections in an iteration end the job, and a retry by a person asks 
   expect(await jobs.get(id)).toMatchObject({ state: 'succeeded' });
 });
 
-test.for([new Snooze('1 s'), new PermanentError('no', 'No.')])(
+test.for([new Snooze('1 s'), new PermanentError('No.', { code: 'no' })])(
   'a $name rejects nothing, but a later attempt still can',
   async (first) => {
     const model = createModel();

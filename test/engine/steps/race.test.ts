@@ -10,7 +10,8 @@ import { faultyPool } from '../transaction/support/faulty-pool.ts';
 import { createStepsHarness, double } from '../../support/steps-harness.ts';
 
 const { add, run, runLater, runToEnd, resultOf, app, jobs, pool } = await createStepsHarness();
-const away = (): Promise<string> => Promise.reject(new TransientError('away', 'No answer.'));
+const away = (): Promise<string> =>
+  Promise.reject(new TransientError('No answer.', { code: 'away' }));
 const never = (): Promise<never> => new Promise(() => undefined);
 const statesOf = async (id: string) => {
   const query =
@@ -48,7 +49,7 @@ test('a last error at the time limit does not wait for the backoff of another st
   const undo = vi.fn<() => void>();
   await add((ctx) =>
     Promise.all([
-      ctx.step('last', never, { attempts: 1 }).catch(() => ctx.step('undo', undo)),
+      ctx.step('last', never, { maxAttempts: 1 }).catch(() => ctx.step('undo', undo)),
       ctx.step('other', never, { backoff: '1 hour' }),
     ]),
   );
@@ -241,7 +242,7 @@ describe('ctx.race', () => {
         paid: () => ctx.waitFor('paid'),
         quick: () => ctx.step('a', () => 1),
       });
-      if (isBroken) throw new TransientError('away', 'No answer.');
+      if (isBroken) throw new TransientError('No answer.', { code: 'away' });
       ctx.stream('done');
     });
     await run();
@@ -258,7 +259,7 @@ describe('ctx.race', () => {
         ctx.race('first', { only: () => ctx.step('a', () => 1) }),
         ctx.step('b', () => 2).then(() => ctx.stream('beside')),
       ]);
-      if (isBroken) throw new TransientError('away', 'No answer.');
+      if (isBroken) throw new TransientError('No answer.', { code: 'away' });
     });
     await run();
     // As after a crash that came before the output was stored.
@@ -289,7 +290,7 @@ describe('ctx.race', () => {
 
   test('throws the error of the first branch, and a retry continues that branch', async () => {
     const charge = vi.fn<() => Promise<string>>(async () => 'ch_1');
-    charge.mockRejectedValueOnce(new PermanentError('declined', 'No.'));
+    charge.mockRejectedValueOnce(new PermanentError('No.', { code: 'declined' }));
     const id = await add((ctx) =>
       ctx.race('first', {
         card: () => ctx.step('charge', charge),
@@ -310,7 +311,7 @@ describe('ctx.race', () => {
         paid: () => ctx.waitFor('paid'),
         polled: () => ctx.step('poll', () => (isBroken ? 1 : never())),
       });
-      if (isBroken) throw new PermanentError('wrong', 'The poll was wrong.');
+      if (isBroken) throw new PermanentError('The poll was wrong.', { code: 'wrong' });
       return winner;
     });
     await run();

@@ -40,7 +40,9 @@ test.each([
 test('rehearse accepts random results, caught errors, parallel steps, signals and loops', async () => {
   const job = jobOf(async (ctx) => [
     await Promise.all([ctx.step('id', () => Math.random()), ctx.step('now', () => Date.now())]),
-    await ctx.step('fails', () => Promise.reject(new PermanentError('no', 'No.'))).catch(String),
+    await ctx
+      .step('fails', () => Promise.reject(new PermanentError('No.', { code: 'no' })))
+      .catch(String),
     await ctx.waitFor('go'),
     await ctx.loop('count', 0, (at) => (at < 1 ? at + 1 : undefined)).then(() => 'counted'),
   ]);
@@ -95,7 +97,7 @@ test('a step in runBatch fails all jobs of the call, and none hangs', async () =
 test.each([
   ['the default of a queue', {}, {}, 15],
   ['the maxAttempts of its job', { maxAttempts: 3 }, {}, 3],
-  ['its own attempts', { maxAttempts: 3 }, { attempts: 4 }, 4],
+  ['its own attempts', { maxAttempts: 3 }, { maxAttempts: 4 }, 4],
 ])('a test reaches the catch of a step after %s', async (_limit, ofJob, ofStep, last) => {
   const attempts: number[] = [];
   const mail = ({ attempt }: StepContext): never => {
@@ -121,14 +123,14 @@ test('in rehearse, each step has its own attempts, also beyond 100 in all', asyn
   const job = jobOf(async (ctx) => {
     let caught = 0;
     for (let at = 0; at < 2; at += 1)
-      await ctx.step(`mail ${at}`, down, { attempts: 60 }).catch(() => (caught += 1));
+      await ctx.step(`mail ${at}`, down, { maxAttempts: 60 }).catch(() => (caught += 1));
     return caught;
   });
   expect(await rehearse(job)).toMatchObject({ result: 2 });
 });
 
 test('rehearse gives up on a step with unlimited attempts', async () => {
-  const job = jobOf((ctx) => ctx.step('mail', down, { attempts: Infinity }));
+  const job = jobOf((ctx) => ctx.step('mail', down, { maxAttempts: Infinity }));
   await expect(rehearse(job)).rejects.toThrow('Down.');
 });
 

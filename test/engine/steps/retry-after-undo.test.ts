@@ -20,7 +20,7 @@ const step = (ctx: JobContext, name: string, before?: () => unknown) =>
   ctx.step(name, async () => {
     await before?.();
     ran.push(name);
-    if (broken.includes(name)) throw new PermanentError('broken', 'No.');
+    if (broken.includes(name)) throw new PermanentError('No.', { code: 'broken' });
   });
 const ship = defineJob({ type: 'ship', run: (_job, ctx) => step(ctx, 'ship') });
 const pack = defineJob({ type: 'pack', run: (_job, ctx) => ctx.call('ship', ship) });

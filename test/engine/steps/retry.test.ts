@@ -2,7 +2,7 @@
 import { afterAll, beforeEach, describe, expect, test } from 'vitest';
 
 import {
-  AskPerson,
+  Escalate,
   defineJob,
   PermanentError,
   unchecked,
@@ -39,7 +39,7 @@ beforeEach(async () => {
 const work = (name: string) => (context: StepContext) => {
   ran.push(name);
   keys.push(context.idempotencyKey);
-  if (broken.has(name)) throw new PermanentError(`${name}_failed`, 'No.');
+  if (broken.has(name)) throw new PermanentError('No.', { code: `${name}_failed` });
   return name;
 };
 const step = (ctx: JobContext, name: string) => ctx.step(name, work(name));
@@ -147,7 +147,7 @@ describe('a retry stays on the branch that the handler has taken', () => {
 
   test('nor after a second death, before the handler has reached its steps', async () => {
     const id = await start(pay, ['card', 'receipt']);
-    script = () => Promise.reject(new PermanentError('bad_deploy', 'No.'));
+    script = () => Promise.reject(new PermanentError('No.', { code: 'bad_deploy' }));
     await jobs.retry(id);
     await run();
     script = pay;
@@ -209,7 +209,7 @@ describe('a retry stays on the branch that the handler has taken', () => {
 
   test.each([
     ['names its cause', (cause: unknown) => new Error('Not shipped.', { cause })],
-    ['hides its cause', () => new PermanentError('not_shipped', 'No.')],
+    ['hides its cause', () => new PermanentError('No.', { code: 'not_shipped' })],
   ])('"anyway" forgets only the last error, if the handler %s', async (_, wrap) => {
     const handler: Script = async (ctx) => {
       await step(ctx, 'card').catch(() => step(ctx, 'wallet'));
@@ -310,7 +310,7 @@ describe('an escalated job follows the same rule', () => {
 
   test('a step runs again if the handler has only asked for a person after its error', async () => {
     const handler: Script = (ctx) =>
-      pay(ctx, null).catch(() => Promise.reject(new AskPerson('No receipt?')));
+      pay(ctx, null).catch(() => Promise.reject(new Escalate('No receipt?')));
     const id = await start(handler, ['card', 'receipt']);
     await post(`leases/${id}/send-back`, { ...(await take(id)), note: 'Again.' });
     expect(await run()).toEqual(['receipt']);

@@ -13,7 +13,7 @@ import { createStepsHarness } from '../../support/steps-harness.ts';
 import type { Script } from '../../support/steps-harness.ts';
 
 const { add, run, runLater, resultOf, errors, app, jobs, pool, sql } = await createStepsHarness();
-const AWAY = new TransientError('away', 'No answer.');
+const AWAY = new TransientError('No answer.', { code: 'away' });
 const away = (): Promise<string> => Promise.reject(AWAY);
 const codeOf = (error: unknown): string => (error as PermanentError).code;
 
@@ -80,7 +80,7 @@ describe('a handler only gets errors that are checkpointed', () => {
     const work = vi.fn<typeof away>(away);
     const caught: string[] = [];
     await add(async (ctx) => {
-      caught.push(await ctx.step('a', work, { attempts: 2 }).catch(codeOf));
+      caught.push(await ctx.step('a', work, { maxAttempts: 2 }).catch(codeOf));
       await ctx.sleep('rest', '1 day');
     });
     expect([await run(), await runLater(), await runLater()].map((end) => end['outcome'])).toEqual([
@@ -98,7 +98,7 @@ describe('a handler only gets errors that are checkpointed', () => {
       ctx
         .step('a', async () => {
           await pool.query('update leasehold.job_state set fencing_token = 9');
-          throw new PermanentError('declined', 'No.');
+          throw new PermanentError('No.', { code: 'declined' });
         })
         .catch(caught),
     );
@@ -111,9 +111,11 @@ describe('a handler only gets errors that are checkpointed', () => {
     await add(async (ctx) => {
       const slow = ctx.step('slow', async () => {
         await untilStored('quick', 'failed');
-        throw new PermanentError('slow', 'No.');
+        throw new PermanentError('No.', { code: 'slow' });
       });
-      const quick = ctx.step('quick', () => Promise.reject(new PermanentError('quick', 'No.')));
+      const quick = ctx.step('quick', () =>
+        Promise.reject(new PermanentError('No.', { code: 'quick' })),
+      );
       caught.push(await Promise.all([slow, quick]).catch(codeOf));
       await ctx.sleep('rest', '1 day');
     });
@@ -147,7 +149,9 @@ describe('S1.12 a step that must not run twice', () => {
   });
 
   test('is checked before its last attempt counts as failed', async () => {
-    const id = await add((ctx) => ctx.step('charge', away, { check: () => 'ch_1', attempts: 1 }));
+    const id = await add((ctx) =>
+      ctx.step('charge', away, { check: () => 'ch_1', maxAttempts: 1 }),
+    );
     await run();
     await run();
     expect(await resultOf(id)).toBe('ch_1');

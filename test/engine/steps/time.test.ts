@@ -60,7 +60,7 @@ test('the error of a step is reported, also if a step beside it hangs until the 
     (ctx) =>
       Promise.all([
         ctx.step('hangs', () => new Promise(() => undefined)),
-        ctx.step('fails', () => Promise.reject(new TransientError('away', 'No answer.'))),
+        ctx.step('fails', () => Promise.reject(new TransientError('No answer.', { code: 'away' }))),
       ]),
     { steps: store(), invocationMs: 100_000 },
   );

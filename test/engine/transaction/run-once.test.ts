@@ -30,7 +30,7 @@ test('returns the result and the added jobs, which do not run', async () => {
 });
 
 test('throws what the job throws', async () => {
-  const error = new PermanentError('no_such_user', 'The user is gone.');
+  const error = new PermanentError('The user is gone.', { code: 'no_such_user' });
   await expect(
     runOnce(
       welcome(() => Promise.reject(error)),

@@ -1,12 +1,12 @@
 import { expect, test } from 'vitest';
 
-import { AskPerson } from '../../../shared/jobs/errors.ts';
+import { Escalate } from '../../../shared/jobs/errors.ts';
 import { LeaseholdError } from '../../../shared/lib/errors.ts';
 import { MAX_NOTE_CHARS } from '../../../shared/lib/limits.ts';
 import { JOB_ID, scriptedRun } from '../../support/scripted-run.ts';
 
 const ask = (question: string) => () => {
-  throw new AskPerson(question);
+  throw new Escalate(question);
 };
 
 test('asking a person ends the attempt with the question, not as a failure', async () => {

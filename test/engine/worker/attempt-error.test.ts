@@ -48,7 +48,10 @@ describe('every reported value becomes an error that can be stored', () => {
   test('errors whose properties a handler has changed', () => {
     fc.assert(
       fc.property(text, reported, (code, cause) => {
-        const thrown = Object.assign(new PermanentError('declined', 'No.'), { code, cause });
+        const thrown = Object.assign(new PermanentError('No.', { code: 'declined' }), {
+          code,
+          cause,
+        });
         const error = describeError(thrown);
         expect(error).toMatchObject({ name: 'PermanentError', message: 'No.' });
         expect(isStorable(error)).toBe(true);

@@ -114,7 +114,7 @@ describe('a description is short, can be stored, and keeps the original message'
 });
 
 test('a PermanentError sets its own code', () => {
-  const thrown = new PermanentError('card_declined', 'The bank said no.');
+  const thrown = new PermanentError('The bank said no.', { code: 'card_declined' });
   expect(describeError(thrown)).toMatchObject({
     code: 'card_declined',
     name: 'PermanentError',

@@ -16,8 +16,18 @@ describe('S1.8 each error has a class, which decides about retries', () => {
     ['an error without a class', new Error('x'), 'unknown', 'handler_error'],
     ['a time-out in the handler', AbortSignal.abort().reason, 'unknown', 'handler_error'],
     ['null', null, 'unknown', 'handler_error'],
-    ['a PermanentError', new PermanentError('card_declined', 'no'), 'permanent', 'card_declined'],
-    ['a TransientError', new TransientError('bank_away', 'later'), 'transient', 'bank_away'],
+    [
+      'a PermanentError',
+      new PermanentError('no', { code: 'card_declined' }),
+      'permanent',
+      'card_declined',
+    ],
+    [
+      'a TransientError',
+      new TransientError('later', { code: 'bank_away' }),
+      'transient',
+      'bank_away',
+    ],
     ['a RetryAfter', new RetryAfter('5 s'), 'transient', 'retry_after'],
     [
       'an unavailable Leasehold database',
@@ -42,7 +52,7 @@ describe('S1.8 each error has a class, which decides about retries', () => {
   test('the report contains the class', async () => {
     const run = scriptedRun();
     await run.start(() => {
-      throw new TransientError('bank_away', 'later');
+      throw new TransientError('later', { code: 'bank_away' });
     });
     expect(run.calls.fail).toMatchObject([
       { failureClass: 'transient', error: { code: 'bank_away', message: 'later' } },

@@ -1,7 +1,7 @@
 import { expect, test } from 'vitest';
 
 import type { OnError } from '../../../shared/handlers/context.ts';
-import { AskPerson, PermanentError, Snooze } from '../../../shared/jobs/errors.ts';
+import { Escalate, PermanentError, Snooze } from '../../../shared/jobs/errors.ts';
 import { JOB_ID, scriptedRun } from '../../support/scripted-run.ts';
 
 /** Runs a job that throws this. Returns how it ended, and the calls of `onError`. */
@@ -15,7 +15,7 @@ async function runThrowing(thrown: unknown) {
 
 test.each([
   ['an error that is retried', new Error('boom'), 'retrying'],
-  ['a permanent error', new PermanentError('card_declined', 'No.'), 'retrying'],
+  ['a permanent error', new PermanentError('No.', { code: 'card_declined' }), 'retrying'],
   ['something else than an error', null, 'retrying'],
 ])('`onError` gets %s, with its job', async (_name, thrown, outcome) => {
   const job = { id: JOB_ID, type: 't', queue: 'q', attempt: 2, maxAttempts: 5, willRetry: true };
@@ -24,7 +24,7 @@ test.each([
 
 test.each([
   ['a job that waits', new Snooze('1 min'), 'snoozed'],
-  ['a job that asks a person', new AskPerson('Which address?'), 'escalated'],
+  ['a job that asks a person', new Escalate('Which address?'), 'escalated'],
 ])('`onError` is not called for %s', async (_name, thrown, outcome) => {
   expect(await runThrowing(thrown)).toEqual({ outcome, calls: [] });
 });

@@ -153,7 +153,7 @@ describe('a process that runs jobs', () => {
     const jobs = await startProcess({ pollInterval: false });
     work.set('ada', () => ({ sent: true }));
     work.set('eve', () => {
-      throw new PermanentError('no_such_address', 'Eve has moved.');
+      throw new PermanentError('Eve has moved.', { code: 'no_such_address' });
     });
     const sent = await jobs.enqueue(sendMail, 'ada');
     const failed = await jobs.enqueue(sendMail, 'eve');

@@ -78,7 +78,7 @@ describe('an attempt', () => {
     const run = scriptedRun();
     run.script.fail = async () => ({ outcome: 'dead', moreDue: true });
     const outcome = await run.start(() => {
-      throw new PermanentError('card_declined', 'no');
+      throw new PermanentError('no', { code: 'card_declined' });
     });
     expect(outcome).toEqual({ outcome: 'dead', code: 'card_declined', moreDue: true });
     expect(run.calls.fail).toMatchObject([

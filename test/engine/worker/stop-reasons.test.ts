@@ -1,7 +1,7 @@
 /** Every reason to stop a handler, against every way in which it can then end. The store only records, so that time can be faked. */
 import { afterEach, beforeEach, describe, expect, test, vi } from 'vitest';
 
-import { AskPerson, PermanentError, Snooze } from '../../../functions/package/index.ts';
+import { Escalate, PermanentError, Snooze } from '../../../functions/package/index.ts';
 import type { JobContext } from '../../../functions/package/index.ts';
 import type { StopReason } from '../../../shared/jobs/errors.ts';
 import { HANDLER_GRACE_MS } from '../../../shared/lib/limits.ts';
@@ -39,9 +39,9 @@ const CAUSES: Record<StopReason, Cause> = {
 const ENDS: Record<string, () => unknown> = {
   returns: () => '14 of 40 rows',
   throws: () => Promise.reject(new Error('Aborted.')),
-  'throws for good': () => Promise.reject(new PermanentError('aborted', 'Aborted.')),
+  'throws for good': () => Promise.reject(new PermanentError('Aborted.', { code: 'aborted' })),
   snoozes: () => Promise.reject(new Snooze('1 min')),
-  'asks a person': () => Promise.reject(new AskPerson('And now?')),
+  'asks a person': () => Promise.reject(new Escalate('And now?')),
   'hangs, and throws much later': () =>
     webTimer.sleep(60_000).then(() => Promise.reject(new Error('Late.'))),
 };

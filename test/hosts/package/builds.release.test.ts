@@ -41,7 +41,7 @@ async function createDatabase(): Promise<{ DATABASE_URL: string }> {
 
 const JOB = `defineJob({ type: 'mail', schema: z.object({ to: z.string() }), run: async (job, ctx) => {
   await ctx.step('send', () => job.payload.to);
-  if (job.payload.to === 'nobody') throw new PermanentError('no_address', 'No.');
+  if (job.payload.to === 'nobody') throw new PermanentError('No.', { code: 'no_address' });
 } })`;
 
 describe('the package in the build of an app', { timeout: LONG_MS }, () => {

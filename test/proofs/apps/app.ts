@@ -301,7 +301,7 @@ async function runScript(
 
   const noteFinished = (part: string, mayRepeat = false): void =>
     note({ kind: 'finished', id, part, mayRepeat: mayRepeat || ctx.timeLeftMs() === 0 });
-  const runStep = (part: string, run?: () => void, options?: { attempts: number }) =>
+  const runStep = (part: string, run?: () => void, options?: { maxAttempts: number }) =>
     ctx.step(
       part,
       () => {
@@ -346,7 +346,7 @@ async function runScript(
           if (visit(scope, place) <= (action.isPermanent ? 1 : 2)) throw createError(action);
         };
         try {
-          return await runStep('ship', ship, { attempts: 2 });
+          return await runStep('ship', ship, { maxAttempts: 2 });
         } catch (error) {
           await runStep('undo');
           if (action.rethrows) throw error;
@@ -428,7 +428,7 @@ async function runScript(
     const lose = (): Promise<unknown> =>
       race.loser === 'step'
         ? ctx
-            .step(`loser ${place}`, hang, race.attempts ? { attempts: race.attempts } : {})
+            .step(`loser ${place}`, hang, race.maxAttempts ? { maxAttempts: race.maxAttempts } : {})
             .catch(() => ctx.sleep(`rest ${place}`, LONG))
         : ctx.sleep(`loser ${place}`, LONG);
     if (race.with === 'ctx.race')
@@ -461,7 +461,7 @@ async function runScript(
 }
 
 function createError({ isPermanent }: { readonly isPermanent?: boolean }): Error {
-  return isPermanent === true ? new PermanentError(PLANNED, PLANNED) : new Error(PLANNED);
+  return isPermanent === true ? new PermanentError(PLANNED, { code: PLANNED }) : new Error(PLANNED);
 }
 
 function hang({ signal }: StepContext): Promise<void> {

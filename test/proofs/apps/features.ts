@@ -172,7 +172,7 @@ const FEATURES = {
         name: 'draft',
         ms: 0,
         speaks: random.chance(0.5),
-        options: { provisional: true, attempts: 20 },
+        options: { provisional: true, maxAttempts: 20 },
       }),
   },
   nestedSteps: {
@@ -253,7 +253,7 @@ const FEATURES = {
       action.race = {
         with: random.pick(RACES),
         loser: 'step',
-        ...(random.chance(0.8) && { attempts: 2 }),
+        ...(random.chance(0.8) && { maxAttempts: 2 }),
       };
       // A running step keeps its slot until the time limit, also while the job waits for others. The default is 15 minutes.
       const isStopped = action.race.with === 'ctx.race' || action === script.at(-1);

@@ -74,7 +74,7 @@ export type Action = Deed & {
   race?: {
     readonly with: 'race' | 'any' | 'ctx.race';
     readonly loser: 'sleep' | 'step';
-    readonly attempts?: number;
+    readonly maxAttempts?: number;
   };
 };
 
@@ -90,7 +90,7 @@ type Deed =
       options?: {
         readonly backoff?: Duration;
         readonly timeout?: Duration;
-        readonly attempts?: number;
+        readonly maxAttempts?: number;
         /** The handler rejects the result of its first run. */
         readonly provisional?: true;
       };

@@ -163,7 +163,7 @@ testRows('docs/guides/coming-from-bullmq.md', bullmq, ours, {
   UnrecoverableError: [
     runs(1),
     { add: { attempts: 3 }, handle: () => Promise.reject(new UnrecoverableError('No.')) },
-    { handle: () => Promise.reject(new PermanentError('no', 'No.')) },
+    { handle: () => Promise.reject(new PermanentError('No.', { code: 'no' })) },
     [1],
   ],
   moveToDelayed: [

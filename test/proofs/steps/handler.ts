@@ -192,7 +192,7 @@ function callLeaf(leaf: Part, scope: Scope, signal: string, onRun: () => void): 
   if (kind === 'child') return ctx.call(name, child, { step });
   if (kind === 'backoff' || kind === 'timeout')
     return ctx.step(name, work, { backoff: `${ms} ms`, timeout: '2 s' });
-  if (kind === 'limited') return ctx.step(name, work, { attempts: getAttempts(leaf) });
+  if (kind === 'limited') return ctx.step(name, work, { maxAttempts: getAttempts(leaf) });
   if (kind !== 'transaction') return ctx.step(name, work);
   return ctx.transaction(name, scope.pool, async (tx) => {
     const result = await work();
@@ -229,8 +229,9 @@ async function runStep(leaf: Part, scope: Scope, context?: StepContext): Promise
   trace.signals.delete(step);
   if (wasStopped && draw(true, false)) return HALF_DONE;
   signal?.throwIfAborted();
-  if (kind === 'final') throw new PermanentError('planned', `${step}#${count}`);
-  if (trace.failing.includes(step)) throw new TransientError('planned', `${step}#${count}`);
+  if (kind === 'final') throw new PermanentError(`${step}#${count}`, { code: 'planned' });
+  if (trace.failing.includes(step))
+    throw new TransientError(`${step}#${count}`, { code: 'planned' });
   return `${step}#${count}`;
 }
 

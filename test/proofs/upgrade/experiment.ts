@@ -2,7 +2,7 @@ import { setTimeout as pause } from 'node:timers/promises';
 
 import { createClient } from '../../../shared/client/client.ts';
 import { work as workOn } from '../../../shared/client/work.ts';
-import { AskPerson } from '../../../shared/jobs/errors.ts';
+import { Escalate } from '../../../shared/jobs/errors.ts';
 import type { Experiment, Lab } from '../experiment.ts';
 import { checkUpgraded, shapeOf } from './check-upgraded.ts';
 import { fillHistory, removeHistory } from './fill-history.ts';
@@ -175,5 +175,5 @@ function fail(): void {
 }
 
 function ask(): void {
-  throw new AskPerson('Which of the two addresses?');
+  throw new Escalate('Which of the two addresses?');
 }

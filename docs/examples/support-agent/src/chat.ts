@@ -50,7 +50,7 @@ export const chat = defineChat({
       writer.write({ type: 'data-title', data: text, transient: true });
     };
     // It runs beside the first answer, which does not fail with it.
-    const title = messages.length === 1 && ctx.step('title', addTitle, { attempts: 1 });
+    const title = messages.length === 1 && ctx.step('title', addTitle, { maxAttempts: 1 });
     const model = chooseModel(ctx.env, context.model);
     return streamText({
       model: ai.model(model), // each call of the model or of a tool becomes a step

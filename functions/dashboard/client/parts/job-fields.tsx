@@ -52,7 +52,7 @@ export const JOB_OPTIONS = {
   max_attempts: { label: 'Attempts', kind: 'number' },
   max_unknown_attempts: { label: 'Attempts for unclassified errors', kind: 'number' },
   escalate_after: { label: 'Failures until it needs a person', kind: 'number' },
-  retry_budget_seconds: { label: 'Stop retrying after (seconds)', kind: 'number' },
+  retry_for_seconds: { label: 'Stop retrying after (seconds)', kind: 'number' },
   schema_version: { label: 'Schema version', kind: 'number' },
 } satisfies Record<JobOptionName, Fields[string]>;
 

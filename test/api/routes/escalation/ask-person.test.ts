@@ -3,7 +3,7 @@ import { z } from 'zod';
 
 import { work } from '../../../../shared/client/work.ts';
 import { defineJob } from '../../../../shared/handlers/define-job.ts';
-import { AskPerson } from '../../../../shared/jobs/errors.ts';
+import { Escalate } from '../../../../shared/jobs/errors.ts';
 import { createClientHarness } from '../../../support/client-harness.ts';
 import type { ClientHarness } from '../../../support/client-harness.ts';
 import { createAppHarness } from '../../../support/app-harness.ts';
@@ -14,7 +14,7 @@ const QUESTION = 'Which of the two addresses counts?';
 
 /** Asks a person when there is no note yet. Otherwise returns the note. */
 const askOrReturn = (note: string | null): string => {
-  if (note === null) throw new AskPerson(QUESTION);
+  if (note === null) throw new Escalate(QUESTION);
   return note;
 };
 

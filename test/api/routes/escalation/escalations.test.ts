@@ -15,7 +15,7 @@ const needsNote = defineJob({
   schema: z.unknown(),
   run: (_job, { note }) => {
     notes.push(note);
-    if (note === null) throw new PermanentError('no_address', 'Nobody told me how.');
+    if (note === null) throw new PermanentError('Nobody told me how.', { code: 'no_address' });
   },
 });
 

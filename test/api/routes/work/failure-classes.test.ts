@@ -1,7 +1,7 @@
 import { afterAll, beforeAll, beforeEach, describe, expect, test } from 'vitest';
 
 import {
-  AskPerson,
+  Escalate,
   PermanentError,
   RetryAfter,
   Snooze,
@@ -32,14 +32,19 @@ async function runUntilEnded(): Promise<unknown[]> {
 describe('S1.8 the class of an error decides how often a job is tried', () => {
   test.each([
     ['an error without a class: all attempts', new Error('x'), 15, 'attempts_used_up'],
-    ['transient: all attempts', new TransientError('away', 'x'), 15, 'attempts_used_up'],
+    ['transient: all attempts', new TransientError('x', { code: 'away' }), 15, 'attempts_used_up'],
     [
       'an error with a retry time from the called service: all attempts',
       new RetryAfter('1 s'),
       15,
       'attempts_used_up',
     ],
-    ['permanent: one attempt', new PermanentError('declined', 'x'), 1, 'permanent_failure'],
+    [
+      'permanent: one attempt',
+      new PermanentError('x', { code: 'declined' }),
+      1,
+      'permanent_failure',
+    ],
   ])('%s', async (_name, thrown, attempts, reason) => {
     scripted.behaviours.set('fails', () => Promise.reject(thrown));
     const id = await scripted.enqueue('fails');
@@ -69,13 +74,17 @@ test.each([
   ],
   [
     'a long code',
-    withProperties(new TransientError('x', 'y'), { code: 'c'.repeat(9000) }),
+    withProperties(new TransientError('y', { code: 'x' }), { code: 'c'.repeat(9000) }),
     'retrying',
   ],
-  ['U+0000 as code', withProperties(new TransientError('x', 'y'), { code: '\u0000' }), 'retrying'],
+  [
+    'U+0000 as code',
+    withProperties(new TransientError('y', { code: 'x' }), { code: '\u0000' }),
+    'retrying',
+  ],
   [
     'an unknown class',
-    withProperties(new TransientError('x', 'y'), { failureClass: 'bad' }),
+    withProperties(new TransientError('y', { code: 'x' }), { failureClass: 'bad' }),
     'retrying',
   ],
   [
@@ -85,7 +94,7 @@ test.each([
   ],
   [
     'a question that is not text',
-    withProperties(new AskPerson('x'), { question: undefined }),
+    withProperties(new Escalate('x'), { question: undefined }),
     'escalated',
   ],
 ])('%s is still reported', async (_name, thrown, outcome) => {

@@ -19,7 +19,7 @@ describe('what a handler passes to other services', () => {
     const seen: { key: string; token: string }[] = [];
     scripted.behaviours.set('fails', ({ idempotencyKey, fencingToken }) => {
       seen.push({ key: idempotencyKey, token: fencingToken });
-      throw new TransientError('away', 'x');
+      throw new TransientError('x', { code: 'away' });
     });
     const id = await scripted.enqueue('fails', { max_attempts: 2 });
     await scripted.work();

@@ -49,7 +49,7 @@ test('each job has its own outcome, and a thrown error fails only the rest', asy
     schema,
     runBatch: ([good, bad, later]) => {
       good?.succeed('done');
-      bad?.fail(new PermanentError('bad', 'It is bad.'));
+      bad?.fail(new PermanentError('It is bad.', { code: 'bad' }));
       later?.fail(new Snooze('1 h'));
       throw new Error('the rest');
     },
@@ -166,7 +166,7 @@ test('the worker reports the time of each job, not that of its batch', async () 
     type: 'timed',
     schema,
     runBatch: async ([quick]) => {
-      quick?.fail(new PermanentError('bad', 'It is bad.'));
+      quick?.fail(new PermanentError('It is bad.', { code: 'bad' }));
       await time.advance(60);
     },
   });

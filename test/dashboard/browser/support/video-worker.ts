@@ -9,10 +9,9 @@ const render = defineJob({
   run: (_job, { idempotencyKey }) => {
     if (failed.has(idempotencyKey)) return;
     failed.add(idempotencyKey);
-    throw new PermanentError(
-      'handler_error',
-      'ffmpeg could not write the rendition: no space left on the device',
-    );
+    throw new PermanentError('ffmpeg could not write the rendition: no space left on the device', {
+      code: 'handler_error',
+    });
   },
 });
 const upload = defineJob({

@@ -129,9 +129,9 @@ describe('leasehold.escalates_after: a job needs a person', () => {
     expect(await failUntilOut(db, 'budgets', attempts)).toEqual([2, 'escalated']);
     expect(await reasonOf(attempts)).toBe('attempts_used_up');
 
-    const late = await addJob(db.sql, { queue: 'budgets', retry_budget_seconds: 1 });
+    const late = await addJob(db.sql, { queue: 'budgets', retry_for_seconds: 1 });
     expect(await failUntilOut(db, 'budgets', late)).toEqual([1, 'escalated']);
-    expect(await reasonOf(late)).toBe('retry_budget_used_up');
+    expect(await reasonOf(late)).toBe('retry_time_used_up');
 
     const crashed = await addJob(db.sql, { queue: 'budgets', max_attempts: 1 });
     await claimJob(db.sql, 'budgets');

@@ -79,7 +79,7 @@ test('a very large payload is searched at the top level and by whole paths', asy
 test('a job shows its own options and the start of its last error', async () => {
   expect(await callValue(db.sql, 'get_job', { job_id: refund })).toMatchObject({
     escalate_after: 4,
-    retry_budget_seconds: null,
+    retry_for_seconds: null,
     last_error: null,
   });
   expect(await callValue(db.sql, 'get_job', { job_id: retrying })).toMatchObject({

@@ -41,7 +41,7 @@ async function secondsUntilDue(jobId: string): Promise<number> {
 
 describe('leasehold.decline', () => {
   test('returns the job at growing intervals; after seven days it is dead and says why', async () => {
-    const jobId = await addJob(db.sql, { queue: 'new', max_attempts: 1, retry_budget_seconds: 60 });
+    const jobId = await addJob(db.sql, { queue: 'new', max_attempts: 1, retry_for_seconds: 60 });
     for (const [minutes, seconds] of [
       [0, 5],
       [1, 11],
@@ -92,7 +92,7 @@ describe('leasehold.decline', () => {
   });
 
   test('the time starts again after a person retries the job, and after a worker that knows it', async () => {
-    const jobId = await addJob(db.sql, { queue: 'again', retry_budget_seconds: 30 * 86_400 });
+    const jobId = await addJob(db.sql, { queue: 'again', retry_for_seconds: 30 * 86_400 });
     await claimAndDecline('again');
     await passMinutes(WEEK_MINUTES);
     expect(await claimAndDecline('again')).toMatchObject({ outcome: 'dead' });

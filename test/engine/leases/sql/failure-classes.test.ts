@@ -109,7 +109,7 @@ describe('the number of attempts', () => {
 
   test('S1.9 no retry starts after the time limit for retries, even with attempts left', async () => {
     await updateQueue('budget', { max_attempts: 100, backoff_initial_ms: 0 });
-    const jobId = await addJob(db.sql, { queue: 'budget', retry_budget_seconds: 60 });
+    const jobId = await addJob(db.sql, { queue: 'budget', retry_for_seconds: 60 });
     expect(
       (
         await callRow(db.sql, 'fail', {
@@ -123,7 +123,7 @@ describe('the number of attempts', () => {
     expect(await failUntilDead('budget', jobId, twentyTimes('transient'))).toBe(1);
     expect(
       (await callValue<'get_job', Job | null>(db.sql, 'get_job', { job_id: jobId }))?.dead?.reason,
-    ).toBe('retry_budget_used_up');
+    ).toBe('retry_time_used_up');
   });
 
   test('S1.9 Retry-After can delay a retry up to an hour or the longest backoff, but never shorten it', async () => {
@@ -180,9 +180,7 @@ describe('the number of attempts', () => {
       );
     }
     for (const bad of [0, 31_622_401]) {
-      await expect(addJob(db.sql, { retry_budget_seconds: bad })).rejects.toThrow(
-        /retry_budget_seconds/,
-      );
+      await expect(addJob(db.sql, { retry_for_seconds: bad })).rejects.toThrow(/retry_for_seconds/);
     }
   });
 });

@@ -84,9 +84,9 @@ describe('leasehold.save_step, with leasehold.enter_step, leasehold.write_step a
     ['begun', 'dead'],
     ['retrying', 'dead'],
   ])(
-    'only progress gives back the attempts and leasehold.retry_budget: after %s, the job is %s',
+    'only progress gives back the attempts and leasehold.retry_for: after %s, the job is %s',
     async (state, outcome) => {
-      const { job_id: jobId } = await lab.start({ max_attempts: 2, retry_budget_seconds: 40 });
+      const { job_id: jobId } = await lab.start({ max_attempts: 2, retry_for_seconds: 40 });
       await expireLease(db.pool, jobId);
       const last = await lab.claim();
       await advanceClock(db.pool, '11 s');

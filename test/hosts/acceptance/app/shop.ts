@@ -9,7 +9,7 @@
  * that response ends. Without `OBSERVER_URL`, it just takes `ms`.
  */
 import { AsyncLocalStorage } from 'node:async_hooks';
-import { AskPerson, defineJob, unchecked } from 'leasehold';
+import { Escalate, defineJob, unchecked } from 'leasehold';
 import type { Alert, Duration, Enqueue, Enqueued, EnqueueOptions } from 'leasehold';
 import type { HandlerJob, Job, JobContext, JobRequest, Schedules } from 'leasehold';
 
@@ -247,7 +247,7 @@ function defineJobs({ lease, longTimeout, cron = '0 3 1 1 *' }: ShopSettings): J
           ['ada', 'bob'].map(async (user) => {
             await ctx.step(`mail ${user}`, (step) => visit(`${user}/mail`, step), {
               timeout: '2 s',
-              attempts: 3,
+              maxAttempts: 3,
               backoff: '100 ms',
             });
             await ctx.sleep(`pause ${user}`, '200 ms');
@@ -437,7 +437,7 @@ function defineTradeJobs(release: 1 | 2): Job[] {
     defineJob({
       ...common,
       type: 'crm.merge',
-      run: () => Promise.reject(new AskPerson('Are these two the same customer?')),
+      run: () => Promise.reject(new Escalate('Are these two the same customer?')),
     }),
     defineJob({
       ...common,

@@ -33,7 +33,7 @@ declare global {
   }
 
   // Imports
-  const { AskPerson, defineEvent, defineJob, PermanentError, StepNotDone }: typeof leaseholdCore;
+  const { Escalate, defineEvent, defineJob, PermanentError, StepNotDone }: typeof leaseholdCore;
   const { leasehold }: typeof leaseholdInNode;
   const { processInOrder }: typeof leaseholdInbox;
   const { rehearse, runOnce }: typeof leaseholdTesting;

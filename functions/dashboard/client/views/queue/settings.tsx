@@ -56,7 +56,7 @@ export const SETTINGS: Readonly<Record<keyof QueueSettings, FieldSpec>> = {
     kind: 'fraction',
     required: true,
   },
-  retry_budget_seconds: { label: 'Stop retrying after', unitMs: UNITS.s, required: true },
+  retry_for_seconds: { label: 'Stop retrying after', unitMs: UNITS.s, required: true },
   sla_seconds: {
     label: 'SLA',
     hint: 'A job is late if it has not ended by then',
