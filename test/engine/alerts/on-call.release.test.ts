@@ -186,7 +186,7 @@ const INCIDENTS: Record<Alert['kind'], Incident> = {
 
 const times = <Item>(count: number, create: (at: number) => Item): Item[] =>
   Array.from({ length: count }, (_, at) => create(at));
-const ONCE = { attempts: 1 };
+const ONCE = { maxAttempts: 1 };
 
 /** `traffic` comes every 30 seconds, before and after the remedy. */
 type Scene = (app: App) => Promise<{ traffic?: () => Promise<unknown>; remedy?: () => unknown }>;

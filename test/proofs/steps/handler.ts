@@ -97,7 +97,7 @@ async function runOutage(outage: Program['outage'], scope: Scope): Promise<void>
     run({ kind: 'step', name, parts: [], ms: 0, readMs: 0, streams: false }, scope);
   if (scope.witness.isOutageOver) return void (await step('ship'));
   if (outage === 'undo') await step('refund');
-  throw new (scope.draw(true, false) ? TransientError : PermanentError)('outage', OUTAGE);
+  throw new (scope.draw(true, false) ? TransientError : PermanentError)(OUTAGE, { code: 'outage' });
 }
 
 async function run(part: Part, scope: Scope): Promise<unknown> {
