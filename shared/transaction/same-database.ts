@@ -24,7 +24,7 @@ const INSTANCES = new WeakMap<Sql, string | undefined>();
 /** Each method throws `invalid_request` if its connection leads to another database than `sql`. */
 export function checkSameDatabase({ sql, timer }: { readonly sql: Sql; readonly timer: Timer }) {
   const compare = async (result: unknown): Promise<void> => {
-    const theirs = resultRows(result, ['instance'])[0]?.text('instance');
+    const theirs = resultRows(result, ['instance']).at(0)?.text('instance');
     const fits = (): boolean => [theirs, ROUTER].includes(INSTANCES.get(sql));
     if (fits()) return;
     // Ask again before an error, because the value changes when the server restarts.
