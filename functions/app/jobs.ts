@@ -5,8 +5,16 @@
  *
  * `extendContext` gives a running job the same abilities: `ctx.enqueue`, `ctx.publish`, `ctx.transaction` and `ctx.finish`.
  */
+import type { ActionContext } from '../../shared/actions/context.ts';
+import type {
+  AnswerOutcome,
+  DeleteOutcome,
+  RerunOutcome,
+  RescheduleOutcome,
+  RetryOutcome,
+} from '../../shared/actions/jobs.ts';
 import type { WatchedJob } from '../../shared/client/watch.ts';
-import { AUTOCOMMIT, callRow, callValue } from '../../shared/database/call-sql.ts';
+import { AUTOCOMMIT, callValue } from '../../shared/database/call-sql.ts';
 import { toEventError } from '../../shared/database/errors.ts';
 import { isList } from '../../shared/database/adapters.ts';
 import type {
@@ -23,7 +31,7 @@ import type { Env, Hooks } from '../../shared/handlers/context.ts';
 import type { Job } from '../../shared/handlers/define-job.ts';
 import { reportUnlisted } from '../../shared/handlers/registry.ts';
 import { unlessCancelled } from '../../shared/jobs/cancel-guard.ts';
-import type { JobKey } from '../../shared/jobs/keys.ts';
+import type { JobRef } from '../../shared/jobs/keys.ts';
 import type { EventRequest, Publish, Published } from '../../shared/jobs/define-event.ts';
 import {
   APP,
@@ -43,22 +51,20 @@ import type {
   JobDetails,
   JobResult,
   ResultOptions,
+  SingleResult,
 } from '../../shared/jobs/job-status.ts';
 import { addThrough } from '../../shared/jobs/middleware.ts';
 import type { NewJob } from '../../shared/jobs/options.ts';
-import { checkStorable, encodePayload } from '../../shared/jobs/payload.ts';
 import type { Job as JobDocument } from '../../shared/jobs/schemas.ts';
 import { checkKnownOptions, errorFields } from '../../shared/lib/errors.ts';
 import type { JsonValue } from '../../shared/lib/json.ts';
 import { MAX_CONCURRENCY } from '../../shared/lib/limits.ts';
-import { isUuid } from '../../shared/lib/names.ts';
 import type { Sql } from '../../shared/lib/ports.ts';
 import { checkCount } from '../../shared/lib/settings.ts';
 import type { Duration } from '../../shared/lib/time.ts';
 import type { WatchToken } from '../../shared/output/tokens.ts';
-import type { QueueOptions } from '../../shared/queues/settings.ts';
 import { deleteQuery, upsertQuery } from '../../shared/schedules/queries.ts';
-import type { SignalOutcome, SignalRow, StepOptions } from '../../shared/steps/types.ts';
+import type { SignalOutcome, StepOptions } from '../../shared/steps/types.ts';
 import type {
   InTransaction,
   ListResults,
@@ -67,26 +73,16 @@ import type {
   Work,
 } from '../../shared/transaction/transaction.ts';
 import type {
-  AnswerOutcome,
-  CancelFilter,
-  DeleteResult,
-  DiscardOutcome,
-  JobCounts,
+  ChangeJobs,
   ListJobs,
-  PageOptions,
-  QueueList,
-  QueueStatus,
+  Queues,
   ReasonOption,
-  RerunResult,
   RescheduleOptions,
-  RescheduleOutcome,
-  ResolveJobs,
   RetryOptions,
-  RetryOutcome,
   Schedules,
   StoredPayload,
-} from './manage-types.ts';
-import type * as Manage from './manage.ts';
+} from './action-types.ts';
+import type * as Actions from './actions.ts';
 
 /** Adds jobs and follows them. */
 export interface Jobs<List extends readonly Job[] = readonly Job[]> extends JobsApi {
@@ -160,9 +156,7 @@ export interface JobsApi {
     options?: TransactionOptions<Db>,
   ): Promise<Value>;
   /** Reads a job by its id or key, with its state, payload and results. Undefined: there is none. */
-  get<J = unknown>(
-    job: Enqueued<J> | JobKey<J> | string,
-  ): Promise<JobDetails<JobResult<J>, StoredPayload<J>> | undefined>;
+  get<J = unknown>(job: JobRef<J>): Promise<JobDetails<JobResult<J>, StoredPayload<J>> | undefined>;
   get<J extends Job>(
     definition: J,
     id: string,
@@ -171,24 +165,25 @@ export interface JobsApi {
    * Waits for a job, and returns what its `run` has returned (docs/guides/results.md). If a newer job replaces it, you
    * get the result of that one.
    *
-   * @param job what `enqueue` has returned, or an id. With a definition before it, an id has a typed result too
+   * @param job what `enqueue` has returned, an id or a key. With a definition before it, an id has a typed result too
    * @throws {JobFailedError} if the job is dead, was cancelled, has expired or needs a person
    * @throws {ResultTimeoutError} when `timeout` is over. The job goes on
    * @throws {LeaseholdError} `not_found` if there is no such job
    * @example const { url } = await jobs.result(await jobs.enqueue(buildReport, { month }), { timeout: '20 s' });
    */
-  result<J = unknown>(job: Enqueued<J> | string, options?: ResultOptions): Promise<JobResult<J>>;
+  result<J = unknown>(job: JobRef<J>, options?: ResultOptions): Promise<JobResult<J>>;
   result<J extends Job>(definition: J, id: string, options?: ResultOptions): Promise<JobResult<J>>;
   /**
    * Lets a browser follow this job with `useJob` or `watch`: its state, progress, streams and result. Check first that the user
-   * may see it (docs/guides/progress-and-streaming.md). It does not query the database.
+   * may see it (docs/guides/progress-and-streaming.md).
    *
-   * @param job what `enqueue` has returned, or an id
+   * @param job what `enqueue` has returned, an id or a key
    * @param expiresIn up to 1 day. Default: `'15 min'`
-   * @throws {LeaseholdError} `config_invalid` without `LEASEHOLD_AUTH_SECRET`
+   * @throws {LeaseholdError} `config_invalid` without `LEASEHOLD_AUTH_SECRET`; `not_found` if there is no such job. What
+   *   `enqueue` has returned is not looked up, so that works before its commit
    * @example return Response.json(await jobs.watchToken(await jobs.enqueue(assistant, { question })));
    */
-  watchToken<J = unknown>(job: Enqueued<J> | string, expiresIn?: Duration): Promise<WatchToken<J>>;
+  watchToken<J = unknown>(job: JobRef<J>, expiresIn?: Duration): Promise<WatchToken<J>>;
   /**
    * Follows a job on your server, until it has succeeded, was cancelled or is dead. It yields what `watch` yields in a browser, and
    * reads the database up to ten times per second.
@@ -198,55 +193,49 @@ export interface JobsApi {
    * @example for await (const { text } of jobs.watch(id)) await updateMessage(text);
    */
   watch<J = unknown>(
-    job: Enqueued<J> | string,
+    job: JobRef<J>,
     options?: { readonly signal?: AbortSignal | undefined },
   ): AsyncGenerator<WatchedJob<JobResult<J>>, void>;
   /**
-   * Cancels a job and all its descendants. Running ones are asked to stop (docs/guides/cancel-jobs.md).
+   * Cancels one job, a list, or the matches of a filter, with their descendants. Running ones are asked to stop
+   * (docs/guides/cancel-jobs.md). It reaches dead jobs only with `state: 'dead'`.
    *
-   * @param job its id or key. If a newer job has replaced it, that one is cancelled
-   * @example await jobs.cancel({ job: sendReminder, dedupKey: booking.id }, { unlessStarted: true });
-   */
-  cancel(job: string | JobKey, options?: CancelOptions): Promise<CancelOutcome>;
-  /**
-   * Cancels all unfinished jobs of a tag, a type or a queue, with their descendants.
+   * If a newer job has replaced the one that you name, that one is cancelled.
    *
-   * @returns how many it has ended or asked to stop, with the matches that they have added meanwhile with `ctx`. Above 1,000,
-   *   workers may take over a part, which is not counted
    * @throws {LeaseholdError} `invalid_request` for an empty filter, or an undefined field; `not_found` for an unknown queue
-   * @example const count = await jobs.cancelAll({ tag: `import:${id}` }, { reason: 'The wrong file.' });
+   * @example const { outcome } = await jobs.cancel({ job: sendReminder, dedupKey: booking.id }, { unlessStarted: true });
+   * @example const { count } = await jobs.cancel({ tag: `import:${id}` }, { reason: 'The wrong file.' });
    */
-  cancelAll(filter: CancelFilter, options?: ReasonOption): Promise<number>;
+  readonly cancel: ChangeJobs<CancelOptions, CancelOutcome>;
   /**
    * Sends a signal for `waitFor`. `woken`: the job continues now. `buffered`: a later wait will find the signal. `ended` and
    * `not_found`: nothing was stored.
    *
-   * @param to the id of the job, or its queue and dedup key
    * @param payload up to 64 KiB as JSON. Dates and the other types of `Stored` survive
    * @param options.id a UUID. If you send a signal again with the same id, nothing changes
-   * @example await jobs.sendSignal({ queue: fulfilOrder.queue, dedupKey: order.id }, 'accepted', { by: 'ada' });
+   * @example await jobs.sendSignal({ job: fulfilOrder, dedupKey: order.id }, 'accepted', { by: 'ada' });
    */
   sendSignal(
-    to: string | { readonly queue: string; readonly dedupKey: string },
+    job: JobRef,
     name: string,
     payload?: unknown,
     options?: { readonly id?: string },
-  ): Promise<SignalOutcome>;
+  ): Promise<SingleResult<SignalOutcome>>;
   /**
    * Answers the `askPerson` of a job, as a person does on the dashboard (docs/guides/human-in-the-loop.md). It is safe to repeat.
    *
-   * @param id the job that asks
+   * @param job the job that asks
    * @param name that of the question. Inside a loop, `<loop>/<iteration>/<name>`
    * @param options.by who answers, for the handler and the history. Default: `'app'`
    * @throws {LeaseholdError} `invalid_request` if the answer is none of the `choices`, or has more than 64 KiB
    * @example await jobs.answer(id, 'approve', 'yes', { by: user.email });
    */
   answer(
-    id: string,
+    job: JobRef,
     name: string,
     answer: JsonValue,
     options?: { readonly by?: string },
-  ): Promise<AnswerOutcome>;
+  ): Promise<SingleResult<AnswerOutcome>>;
   /**
    * Finds jobs, the newest first, in pages. With a definition, they have typed payloads.
    *
@@ -254,62 +243,33 @@ export interface JobsApi {
    */
   readonly list: ListJobs;
   /**
-   * Retries a dead or escalated job, or up to 1,000. Each gets all its attempts again.
+   * Retries a dead or escalated job, a list, or the dead jobs that match a filter. Each gets all its attempts again.
    *
    * A failed step runs again only if the handler has called nothing since its error, so the job stays on the branch that it has taken.
    */
-  readonly retry: ResolveJobs<RetryOptions, RetryOutcome>;
+  readonly retry: ChangeJobs<RetryOptions, RetryOutcome>;
   /**
-   * Runs a dead or escalated job again as a new job.
+   * Runs a dead or escalated job again as a new job, whose `id` it returns.
    *
    * That starts from the first step, with its own id and idempotency keys. It has the same payload and options, and takes over the
    * dedup, unique and ordering keys. The old job ends as replaced, without `onCancel`. A repeat returns the same new job.
    *
-   * @example if ((await jobs.retry(id)) === 'error_handled') await jobs.rerun(id);
+   * @example if ((await jobs.retry(id)).outcome === 'error_handled') await jobs.rerun(id);
    */
-  rerun(id: string, options?: ReasonOption): Promise<RerunResult>;
-  /** Gives up a dead job, or up to 1,000. Each ends as cancelled, and cannot be retried. */
-  readonly discard: ResolveJobs<ReasonOption, DiscardOutcome>;
+  rerun(job: JobRef, options?: ReasonOption): Promise<SingleResult<RerunOutcome>>;
   /**
-   * Erases ended and dead jobs with their history (docs/guides/personal-data.md).
+   * Erases ended and dead jobs with their history: one, a list, or the matches of a filter (docs/guides/personal-data.md).
    *
-   * @param jobs an id, up to 1,000 ids, or a tag. Their `onDead` and `onCancel` jobs go too, but not their children
-   * @returns also the jobs that were `kept`. The others no longer hold their `uniqueKey`
-   * @throws {LeaseholdError} `invalid_request` for an empty tag, or a list with something else than ids
-   * @example const { kept } = await jobs.delete({ tag: `user:${id}` }, { reason: 'Erasure request 17.' });
+   * Their `onDead` and `onCancel` jobs go too, but not their children. Their unique keys become free.
+   *
+   * @throws {LeaseholdError} `invalid_request` for an empty filter, or an undefined field
+   * @example const { count, results: kept } = await jobs.delete({ tag: `user:${id}` }, { reason: 'Erasure request 17.' });
    */
-  delete(
-    jobs: string | readonly string[] | { readonly tag: string },
-    options?: ReasonOption,
-  ): Promise<DeleteResult>;
+  readonly delete: ChangeJobs<ReasonOption, DeleteOutcome>;
   /** Changes the time or the priority of a pending job. */
-  reschedule(job: string | JobKey, options: RescheduleOptions): Promise<RescheduleOutcome>;
-  /**
-   * No more jobs of this queue start. Running jobs continue, and you can still add jobs. False: it was paused already.
-   *
-   * @param queue its name, or the definition of one of its jobs
-   * @throws {LeaseholdError} `not_found`, with the most similar name
-   */
-  pauseQueue(queue: string | Pick<Job, 'queue'>, options?: ReasonOption): Promise<boolean>;
-  /** Lets the jobs of a paused queue start again. False: it was not paused. */
-  resumeQueue(queue: string | Pick<Job, 'queue'>, options?: ReasonOption): Promise<boolean>;
-  /**
-   * Counts the unfinished jobs of a queue by their state. Each count stops at 1,000.
-   *
-   * @example const { due, running } = await jobs.countJobs(sendMail);
-   */
-  countJobs(queue: string | Pick<Job, 'queue'>): Promise<JobCounts>;
-  /** Reads the settings of a queue, and whether it is paused. Undefined: it does not exist yet. */
-  getQueue(queue: string | Pick<Job, 'queue'>): Promise<QueueStatus | undefined>;
-  /** Lists all queues in pages, sorted by name. */
-  listQueues(options?: PageOptions): Promise<QueueList>;
-  /**
-   * Creates a queue or changes its settings. What you leave out keeps its value, and `null` removes a limit.
-   *
-   * @throws {LeaseholdError} `invalid_request` naming the setting
-   * @example await jobs.configureQueue(sendMail, { concurrency: 5, rateLimit: { jobs: 100, per: '1 min' } });
-   */
-  configureQueue(queue: string | Pick<Job, 'queue'>, settings: QueueOptions): Promise<QueueStatus>;
+  reschedule(job: JobRef, options: RescheduleOptions): Promise<SingleResult<RescheduleOutcome>>;
+  /** Reads, counts, configures and pauses queues. */
+  readonly queues: Queues;
   /** Creates, reads, pauses and deletes schedules, such as one per customer (docs/guides/manage-jobs-in-code.md). */
   readonly schedules: Schedules;
   /** Starts all work that is due. Call it after the commit when you add jobs by plain SQL. */
@@ -384,42 +344,13 @@ export function createJobs<List extends readonly Job[]>(ports: JobsPorts): Jobs<
     '~hooks': async () => createHooks(ports, await depsToWrite(ports)),
     get: async (...args: unknown[]) =>
       (await (await loadResult()).getDetails(await ports.deps('read'), read, args)) as never,
-    result: async (...args: unknown[]) =>
-      (await (await loadResult()).waitForResult(await ports.deps('read'), read, args)) as never,
-    watchToken: async (...args) =>
-      await (await loadTokens()).createWatchToken(await ports.deps('read'), ...args),
+    result: async (...args: unknown[]) => {
+      const deps = await ports.deps('read');
+      const { replaceKey, waitForResult } = await loadResult();
+      return (await waitForResult(deps, read, await replaceKey(deps.sql, args))) as never;
+    },
     async *watch(...args) {
       yield* (await import('./watch.ts')).watchJob(await ports.deps('read'), ...args);
-    },
-    cancel: async (...args) => {
-      const deps = await depsToWrite(ports);
-      const { cancelTarget } = await import('../../shared/jobs/cancel.ts');
-      return await cancelTarget(deps, createStart(ports, deps), ...args);
-    },
-    sendSignal: async (to, name, payload, options = {}) => {
-      checkKnownOptions('sendSignal', options, ['id']);
-      const { id } = options;
-      if (typeof to === 'string' && !isUuid(to)) return 'not_found';
-      checkStorable({ id, to, name });
-      const [text, payload_types] = payload === undefined ? [] : encodePayload(name, payload);
-      const deps = await ports.deps();
-      const input = {
-        name,
-        payload: text,
-        payload_types,
-        signal_id: id ?? deps.ids.uuidv7(),
-        autocommit: true,
-        ...APP,
-      };
-      const sent: SignalRow = await (typeof to === 'string'
-        ? callRow(deps.sql, 'signal', { ...input, job_id: to })
-        : callRow(deps.sql, 'signal_by_key', {
-            ...input,
-            queue: to.queue,
-            dedup_key: to.dedupKey,
-          }));
-      await createStart(ports, deps)({ queues: sent.is_due ? [sent.queue] : [] });
-      return sent.outcome;
     },
     runDue: async (options = {}) => {
       checkKnownOptions('runDue', options, ['concurrency', 'stopAfter']);
@@ -526,38 +457,49 @@ function createAdders(
 
 /** The calls that do what the dashboard can. Their code loads on first use. */
 function createManagement(ports: JobsPorts) {
-  const call = async <Value>(
-    run: (manage: typeof Manage, app: Manage.App) => Promise<Value>,
-    purpose?: 'read',
+  const act = async <Value>(
+    run: (actions: typeof Actions, app: ActionContext) => Promise<Value>,
+    purpose?: 'read' | 'cancel',
   ) => {
-    const deps = await ports.deps(purpose);
-    return await run(await import('./manage.ts'), { deps, start: createStart(ports, deps) });
+    const deps = await (purpose === 'cancel' ? depsToWrite(ports) : ports.deps(purpose));
+    const context = { ...deps, ...APP, changed: createStart(ports, deps) };
+    return await explainMissingTables(run(await import('./actions.ts'), context));
   };
-  type Overloaded = 'list' | 'retry' | 'discard';
-  const overloaded = (name: Overloaded, purpose?: 'read') => (first: never, options?: object) =>
-    call<unknown>((manage, app) => manage[name](app, first, options), purpose);
+  type Overloaded = 'list' | 'cancel' | 'retry' | 'deleteJobs';
+  const overloaded =
+    (name: Overloaded, purpose?: 'read' | 'cancel') => (first: never, options?: object) =>
+      act<unknown>((actions, app) => actions[name](app, first, options), purpose);
   return {
     list: overloaded('list', 'read') as Jobs['list'],
+    cancel: overloaded('cancel', 'cancel') as Jobs['cancel'],
     retry: overloaded('retry') as Jobs['retry'],
-    discard: overloaded('discard') as Jobs['discard'],
-    rerun: (...args) => call((manage, app) => manage.rerun(app, ...args)),
-    cancelAll: (...args) => call((manage, app) => manage.cancelAll(app, ...args)),
-    delete: (...args) => call((manage, app) => manage.deleteJobs(app, ...args)),
-    answer: (...args) => call((manage, app) => manage.answer(app, ...args)),
-    reschedule: (...args) => call((manage, app) => manage.reschedule(app, ...args)),
-    pauseQueue: (...args) => call((manage, app) => manage.setQueuePaused(app, true, ...args)),
-    resumeQueue: (...args) => call((manage, app) => manage.setQueuePaused(app, false, ...args)),
-    countJobs: (queue) => call((manage, app) => manage.countJobs(app, queue), 'read'),
-    getQueue: (queue) => call((manage, app) => manage.getQueue(app, queue), 'read'),
-    listQueues: (options) => call((manage, app) => manage.listQueues(app, options), 'read'),
-    configureQueue: (...args) => call((manage, app) => manage.configureQueue(app, ...args)),
+    delete: overloaded('deleteJobs') as Jobs['delete'],
+    rerun: (...args) => act((actions, app) => actions.rerun(app, ...args)),
+    answer: (...args) => act((actions, app) => actions.answer(app, ...args)),
+    reschedule: (...args) => act((actions, app) => actions.reschedule(app, ...args)),
+    sendSignal: (...args) => act((actions, app) => actions.sendSignal(app, ...args)),
+    watchToken: async (job, expiresIn) => {
+      const added = job as Enqueued | undefined;
+      const id = added?.outcome
+        ? added.id
+        : await act((actions, app) => actions.requireId(app, job), 'read');
+      return await (await loadTokens()).createWatchToken(await ports.deps('read'), id, expiresIn);
+    },
+    queues: {
+      get: (queue) => act((actions, app) => actions.getQueue(app, queue), 'read'),
+      list: (options) => act((actions, app) => actions.listQueues(app, options), 'read'),
+      configure: (...args) => act((actions, app) => actions.configureQueue(app, ...args)),
+      pause: (...args) => act((actions, app) => actions.setQueuePaused(app, true, ...args)),
+      resume: (...args) => act((actions, app) => actions.setQueuePaused(app, false, ...args)),
+      count: (queue) => act((actions, app) => actions.countJobs(app, queue), 'read'),
+    },
     schedules: {
-      upsert: (...args) => call((manage, app) => manage.upsertSchedule(app, ...args)),
-      get: (name) => call((manage, app) => manage.getSchedule(app, name), 'read'),
-      list: (options) => call((manage, app) => manage.listSchedules(app, options), 'read'),
-      pause: (name) => call((manage, app) => manage.setSchedulePaused(app, true, name)),
-      resume: (name) => call((manage, app) => manage.setSchedulePaused(app, false, name)),
-      delete: (name) => call((manage, app) => manage.deleteSchedule(app, name)),
+      upsert: (...args) => act((actions, app) => actions.upsertSchedule(app, ...args)),
+      get: (name) => act((actions, app) => actions.getSchedule(app, name), 'read'),
+      list: (options) => act((actions, app) => actions.listSchedules(app, options), 'read'),
+      pause: (name) => act((actions, app) => actions.setSchedulePaused(app, true, name)),
+      resume: (name) => act((actions, app) => actions.setSchedulePaused(app, false, name)),
+      delete: (name) => act((actions, app) => actions.deleteSchedule(app, name)),
       upsertQuery,
       deleteQuery,
     },

@@ -134,6 +134,7 @@ function createCall(context: RouteContext, deps: HttpDeps): AppCall {
     scopes: context.get('scopes'),
     startedAt: context.get('startedAt'),
     request: req.raw,
+    changed: (changed) => afterCommit(deps, changed),
     ...defined({ trace: readTraceContext(req.header('traceparent'), req.header('tracestate')) }),
   };
 }

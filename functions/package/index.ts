@@ -25,17 +25,20 @@ export type {
 export type { Debounce, EnqueueOptions } from '../../shared/jobs/options.ts';
 export type {
   JobCounts,
-  CancelFilter,
+  JobSelection,
+  Queues,
   JobFilter,
   QueueStatus,
   ListedJob,
   ListedSchedule,
   Schedules,
   ScheduleStatus,
-} from '../app/manage-types.ts';
+} from '../app/action-types.ts';
 export type { ScheduleOptions, ScheduleWriter } from '../../shared/schedules/write.ts';
-export type { JobKey } from '../../shared/jobs/keys.ts';
+export type { JobKey, JobRef } from '../../shared/jobs/keys.ts';
 export type {
+  ActionResult,
+  SingleResult,
   JobDetails,
   JobProgress,
   JobResult,

@@ -1,22 +1,18 @@
 /** Authorization: which queues, jobs and scopes a caller may use. functions/http/auth.ts has authenticated the caller. */
-import { callSql, callValue } from '../database/call-sql.ts';
+import { allowedJobs, allowsQueue } from '../actions/context.ts';
+import { callValue } from '../database/call-sql.ts';
 import type { DispatchDeps, RateLimitedCall, RateVerdict } from '../dispatch/platform.ts';
 import type { Job } from '../jobs/schemas.ts';
 import { errorFields, HttpError, invalidRequest, LeaseholdError } from '../lib/errors.ts';
 import { ALERT_TYPE } from '../lib/names.ts';
 import type { RouteScope } from '../lib/names.ts';
 import type { Sql } from '../lib/ports.ts';
-import type { QueueDocument } from '../queues/schemas.ts';
 import type { CallContext } from './operation.ts';
 
 /** The part of a caller that queue checks need. */
 type Caller = Pick<CallContext, 'onlyQueues'>;
 
 type CallerWithSql = Caller & { readonly sql: Sql };
-
-export function allowsQueue({ onlyQueues }: Caller, queue: string): boolean {
-  return onlyQueues?.includes(queue) ?? true;
-}
 
 /** @throws {LeaseholdError} `forbidden` */
 export function requireQueue(caller: Caller, queue: string): void {
@@ -48,20 +44,6 @@ export async function requireJob(caller: CallerWithSql, jobId: string): Promise<
   if ((await allowedJobs(caller, [jobId])).length === 0) throw noSuchJob();
 }
 
-/** Returns the jobs that the caller may use, in the given order. */
-export async function allowedJobs(
-  caller: CallerWithSql,
-  jobIds: readonly string[],
-): Promise<readonly string[]> {
-  if (caller.onlyQueues === undefined || jobIds.length === 0) return jobIds;
-  const rows = await callSql(caller.sql, 'job_queues', { job_ids: jobIds });
-  const found = new Map(rows.map((row) => [row.job_id, row.queue]));
-  return jobIds.filter((id) => {
-    const queue = found.get(id);
-    return typeof queue === 'string' && allowsQueue(caller, queue);
-  });
-}
-
 /**
  * Decides which queue a list shows: the requested one, or the only one that the token may use. Undefined: all queues.
  *
@@ -90,13 +72,13 @@ export function listedQueue(
  *
  * @throws {LeaseholdError} `forbidden`
  */
-export function requirePublic({ handlers, isApp }: CallContext, { queue, type }: Target): void {
+export function requirePublic({ handlers }: CallContext, { queue, type }: Target): void {
   const isInternal =
     queue === ALERT_TYPE ||
     handlers.jobs.some(
       (job) => job['~options'].internal && (job.queue === queue || job.type === type),
     );
-  if (isInternal && !isApp) throw internal();
+  if (isInternal) throw internal();
 }
 
 type Target = { readonly queue: string; readonly type?: string };
@@ -120,12 +102,11 @@ export function isClaimable({ handlers }: CallContext, queue: string): boolean {
 /** The same for a call whose routine does not check the declarations. */
 export async function requirePublicInDatabase(call: CallContext, target: Target): Promise<void> {
   requirePublic(call, target);
-  if (!call.isApp && (await callValue(call.sql, 'is_internal_queue', target))) throw internal();
+  if (await callValue(call.sql, 'is_internal_queue', target)) throw internal();
 }
 
 /** The same for a stored job. An unknown id passes, and so does a question, which no handler runs. */
 export async function requirePublicJob(call: CallContext, job_id: string): Promise<void> {
-  if (call.isApp) return;
   const job: Job | null = await callValue(call.sql, 'get_job', { job_id, explain: false });
   if (job === null || job.type === 'leasehold.question') return;
   if (job.dead_job_id ?? job.cancelled_job_id) throw internal();
@@ -185,29 +166,6 @@ export async function requireOperatorOrLease(
     'forbidden',
     'Claim the job as a person first, or use the scope "operate".',
   );
-}
-
-/**
- * Returns the queue that the request names. A misspelt name must fail, or it would look like a success.
- *
- * @throws {LeaseholdError} `not_found`, with the most similar name
- */
-export async function requireExisting(call: CallContext, queue: string): Promise<QueueDocument> {
-  const found: QueueDocument | null = await callValue(call.sql, 'queue_document', { queue });
-  return found ?? (await throwNotFound(call, 'queue', queue));
-}
-
-/** Throws `not_found` for an unknown name. Suggests a similar one, but only if the caller may see it. */
-export async function throwNotFound(
-  { sql, onlyQueues }: CallContext,
-  kind: 'queue' | 'schedule',
-  name: string,
-): Promise<never> {
-  const similar = await callValue(sql, 'suggest_name', { kind, name, only: onlyQueues });
-  const howToCreate =
-    kind === 'queue' ? ' Its first job creates it, or PUT /v1/queues/{queue}.' : '';
-  const suggestion = similar === null ? howToCreate : ` Did you mean "${similar}"?`;
-  throw new LeaseholdError('not_found', `There is no ${kind} "${name}".${suggestion}`);
 }
 
 /** Whether signal URLs and watch tokens would give the caller nothing new. One may belong to a job of any queue. */

@@ -1,6 +1,7 @@
 import * as z from 'zod';
 
-import { allowsQueue, requireAllQueues, requireQueue, isClaimable } from './access.ts';
+import { allowsQueue } from '../actions/context.ts';
+import { requireAllQueues, requireQueue, isClaimable } from './access.ts';
 import { DATABASE_ERRORS, operation } from './operation.ts';
 import type { CallContext } from './operation.ts';
 import { callValue } from '../database/call-sql.ts';

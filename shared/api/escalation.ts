@@ -18,13 +18,8 @@
  */
 import * as z from 'zod';
 
-import {
-  allowedJobs,
-  listedQueue,
-  requireExisting,
-  requireQueue,
-  requirePublicJob,
-} from './access.ts';
+import { allowedJobs, requireExisting } from '../actions/context.ts';
+import { listedQueue, requireQueue, requirePublicJob } from './access.ts';
 import { operation } from './operation.ts';
 import type { CallContext } from './operation.ts';
 import { callRow, callSql, callValue } from '../database/call-sql.ts';

@@ -15,13 +15,14 @@
  */
 import * as z from 'zod';
 
+import { allowsQueue, requireExisting } from '../actions/context.ts';
+import { reschedule } from '../actions/jobs.ts';
+import { listJobs, listRequest } from '../actions/select.ts';
 import {
-  allowsQueue,
   listedQueue,
   noSuchJob,
   requireOperatorOrLease,
   requireQueue,
-  requireExisting,
   requirePublic,
   requirePublicJob,
   requireScope,
@@ -46,7 +47,6 @@ import {
   keyText,
   named,
   newJobType,
-  oneOf,
   pageLimit,
   queueName,
   reportedText,
@@ -61,7 +61,6 @@ import {
   MAX_BATCH_JOBS,
   MAX_DELAY_SECONDS,
   MAX_ERROR_CODE_CHARS,
-  MAX_KEY_CHARS,
   MAX_PAYLOAD_BYTES,
   MAX_REASON_CHARS,
   MAX_TAG_CHARS,
@@ -69,22 +68,14 @@ import {
 } from '../lib/limits.ts';
 import { stating } from '../lib/parse.ts';
 import { getVisibleJob } from './steps.ts';
-import { cancelJob, cancelMatching } from '../jobs/cancel.ts';
+import { cancelJob, cancelMatching } from '../actions/cancel.ts';
 import { enqueue, enqueueBatch } from '../jobs/enqueue.ts';
 import type { EnqueuedJob } from '../jobs/enqueue.ts';
 import { PRIORITIES } from '../jobs/options.ts';
 import type { NewJob } from '../jobs/options.ts';
 import { applyDefinition } from '../jobs/payload.ts';
-import {
-  countMessages,
-  job,
-  DELAYS,
-  JOB_STATES,
-  jobOptions,
-  jobSearchPage,
-  messageCounts,
-} from '../jobs/schemas.ts';
-import type { Job, JobSearchPage, JobState } from '../jobs/schemas.ts';
+import { countMessages, job, jobOptions, jobSearchPage, messageCounts } from '../jobs/schemas.ts';
+import type { Job, JobState } from '../jobs/schemas.ts';
 
 /** One new job. Unknown fields are rejected, because a job with a misspelt `delay_second` would run at once. */
 export const enqueueRequest = named(
@@ -307,7 +298,6 @@ const retriesRun = named(
 export type RetriesRun = z.infer<typeof retriesRun>;
 export type EnqueueRequest = z.infer<typeof enqueueRequest>;
 
-const MAX_SEARCH_CHARS = 300;
 const params = { id: jobId };
 
 const jobTypes = named(
@@ -401,29 +391,7 @@ export const JOB_API = {
         'Newest first, without payloads and results. A page can be short or empty although more pages follow: continue until `next_cursor` is null. `search` has up to five words, and each must match: an id or its last 8 characters, a part of the type, a part of the first 500 characters of an unfinished job’s last error, a tag, a key, a whole value in the payload (`cus_4711`), or a field at any depth with its value (`customer.id:cus_4711`). Put a value with spaces in double quotes. In a payload that takes more than 128 KiB in Postgres, only top-level values and fields with their whole path are found, and nothing in arrays. `fingerprint` is that of `last_error`. `include=payload_preview` adds the first 120 characters of each payload of up to about 2 kB. `state=retrying` selects the pending jobs that wait in a backoff. `due` selects the other pending jobs, whose time has come (`now`) or not (`later`).',
       access: 'read',
       queueCheck: 'handler',
-      query: z.strictObject({
-        queue: queueName.optional(),
-        state: oneOf([...JOB_STATES, 'retrying']).optional(),
-        type: typeName.optional(),
-        tag: keyText(MAX_TAG_CHARS).optional(),
-        ordering_key: keyText(MAX_KEY_CHARS).optional(),
-        dedup_key: keyText(MAX_KEY_CHARS).optional(),
-        lease: oneOf(['expired'])
-          .optional()
-          .meta({ description: 'selects the jobs that have a `lost_worker`' }),
-        search: keyText(MAX_SEARCH_CHARS).optional(),
-        fingerprint: reportedTextFilter(MAX_ERROR_CODE_CHARS).optional(),
-        include: oneOf(['payload_preview']).optional(),
-        due: oneOf(['now', 'later']).optional(),
-        waiting_for: oneOf(DELAYS).optional().describe('narrows `due=later`'),
-        past_error: reportedTextFilter(MAX_ERROR_CODE_CHARS)
-          .optional()
-          .describe('is a fingerprint in the history, also of a caught error; or `expired`'),
-        from: instant.optional(),
-        until: instant.optional(),
-        limit: pageLimit,
-        cursor: z.uuid(stating(CURSOR_RULE)).optional(),
-      }),
+      query: listRequest.extend({ limit: pageLimit }),
       responses: {
         200: {
           description: 'A page of jobs.',
@@ -432,11 +400,9 @@ export const JOB_API = {
         },
       },
     },
-    async ({ limit, cursor, ...query }, call) => {
-      const filter = { ...query, queue: listedQueue(call, query.queue, 'queue') };
-      const args = { filter, limit, before: cursor ?? null };
-      return { body: await callValue<'list_jobs', JobSearchPage>(call.sql, 'list_jobs', args) };
-    },
+    async (query, call) => ({
+      body: await listJobs(call, { ...query, queue: listedQueue(call, query.queue, 'queue') }),
+    }),
   ),
   listJobTypes: operation(
     {
@@ -503,26 +469,13 @@ export const JOB_API = {
       },
       errors: ['not_found', 'job_not_pending'],
     },
-    async ({ id, run_at = null, priority = null }, call) => {
+    async ({ id, ...edit }, call) => {
       await requirePublicJob(call, id);
-      const edit = {
-        job_id: id,
-        request_id: call.ids.uuidv7(),
-        run_at,
-        priority,
-        actor: call.actor,
-      };
-      const outcome = await callValue(call.sql, 'edit_job', edit);
+      const { outcome } = await reschedule(call, { ...edit, job: id });
       if (outcome === 'not_found') throw noSuchJob();
       if (outcome === 'not_pending')
         throw new LeaseholdError('job_not_pending', 'The job is running or has ended.');
-      const job = await requireVisibleJob(call, id);
-      const due = new Date(job.run_at);
-      const isDue = due.getTime() <= call.clock.now();
-      if (isDue) return { body: job, changed: { queues: [job.queue] } };
-      // With fair scheduling, a postponed job frees its tenant's slot, so the next one may start now.
-      const queues = job.ordering_key === null ? [] : [job.queue];
-      return { body: job, changed: { queues, runAt: [due] } };
+      return { body: await requireVisibleJob(call, id) };
     },
   ),
   runRetries: operation(
@@ -598,7 +551,10 @@ export const JOB_API = {
       }
       // An `onCancel`, the next job of an ordering key, or a parent may start now.
       const changed = { dispatch: true };
-      const body = { id, outcome: end === 'already_ended' ? 'cancelled' : end } as const;
+      const body = {
+        id,
+        outcome: end === 'already_ended' || end === 'not_dead' ? 'cancelled' : end,
+      } as const;
       return { status: end === 'cancel_requested' ? 202 : 200, body, changed };
     },
   ),
@@ -660,7 +616,7 @@ export const JOB_API = {
         ...request,
         actor: call.actor,
         only: call.onlyQueues,
-        internal: call.isApp ? undefined : internal.map((job) => job.queue),
+        internal: internal.map((job) => job.queue),
         request_id: call.ids.uuidv7(),
       });
       // A deleted dead job no longer blocks its ordering key, where another job may have been added meanwhile.

@@ -2,19 +2,18 @@
 import * as z from 'zod';
 
 import {
-  allowsQueue,
-  requireQueue,
-  requireScope,
-  throwNotFound,
-  requirePublicInDatabase,
-} from './access.ts';
+  deleteSchedule,
+  getAllowedSchedule,
+  listSchedules,
+  setSchedulePaused,
+  storeSchedule,
+} from '../actions/schedules.ts';
+import { requireQueue, requireScope, requirePublicInDatabase } from './access.ts';
 import { operation } from './operation.ts';
 import type { CallContext } from './operation.ts';
 import { callValue } from '../database/call-sql.ts';
-import type { Changed } from '../jobs/changed.ts';
 import { applyDefinition } from '../jobs/payload.ts';
 import { defined } from '../lib/collections.ts';
-import { LeaseholdError } from '../lib/errors.ts';
 import { coverage, named, nextCursor, pageLimit, SCHEDULE, scheduleName } from '../lib/fields.ts';
 import { editScheduleRequest, scheduleRequest } from '../schedules/request.ts';
 import { cronProblem, slotTimes, zoneProblem } from '../schedules/slots.ts';
@@ -53,11 +52,7 @@ export const SCHEDULE_API = {
       query: z.strictObject({ limit: pageLimit, cursor: scheduleName.optional() }),
       responses: { 200: { description: 'A page of schedules.', body: schedulePage } },
     },
-    async ({ limit, cursor }, { sql, onlyQueues }) => {
-      const args = { limit, after: cursor ?? null, only: onlyQueues };
-      const body: z.infer<typeof schedulePage> = await callValue(sql, 'list_schedules', args);
-      return { body };
-    },
+    async (page, call) => ({ body: await listSchedules(call, page) }),
   ),
   getSchedule: operation(
     {
@@ -96,7 +91,12 @@ export const SCHEDULE_API = {
       await requireOwnName(call, name);
       // The defaults are not stored here: each job of the schedule gets its own.
       const { schemaVersion: schema_version = null } = await applyDefinition(definition, request);
-      return toReply(call, await storeSchedule(call, { ...request, name, queue, schema_version }));
+      return {
+        body: withNextSlots(
+          call,
+          await storeSchedule(call, { ...request, name, queue, schema_version }),
+        ),
+      };
     },
   ),
   editSchedule: operation(
@@ -125,7 +125,7 @@ export const SCHEDULE_API = {
       // Store both together. Then the next slot fits them, even if another request changes one of them meanwhile.
       const times = { cron: edit.cron ?? cron, time_zone: edit.time_zone ?? time_zone };
       const edited = { ...edit, ...version, ...times, name };
-      return toReply(call, await storeSchedule(call, edited, { must_exist: true }));
+      return { body: withNextSlots(call, await storeSchedule(call, edited, { must_exist: true })) };
     },
   ),
   deleteSchedule: operation(
@@ -138,7 +138,7 @@ export const SCHEDULE_API = {
     },
     async ({ name }, call) => {
       await requirePublicInDatabase(call, await getAllowedSchedule(call, name));
-      await callValue(call.sql, 'delete_schedule', { name, actor: call.actor });
+      await deleteSchedule(call, { name });
       return { status: 204 };
     },
   ),
@@ -150,7 +150,9 @@ export const SCHEDULE_API = {
       description:
         'The schedule adds no jobs until you resume it. Times during the pause are skipped.',
     },
-    async ({ name }, call) => ({ body: withNextSlots(call, await setPaused(call, name, true)) }),
+    async ({ name }, call) => ({
+      body: withNextSlots(call, await setSchedulePaused(call, { name, paused: true })),
+    }),
   ),
   resumeSchedule: operation(
     {
@@ -160,7 +162,9 @@ export const SCHEDULE_API = {
       description:
         'If a time had come before the pause and was not handled yet, its job is added now. A schedule that failed is retried immediately.',
     },
-    async ({ name }, call) => toReply(call, await setPaused(call, name, false)),
+    async ({ name }, call) => ({
+      body: withNextSlots(call, await setSchedulePaused(call, { name, paused: false })),
+    }),
   ),
 };
 
@@ -179,46 +183,6 @@ async function checkEditedJob(
   return defined({ schema_version: checked.schemaVersion });
 }
 
-function toReply(call: CallContext, schedule: Schedule) {
-  return { body: withNextSlots(call, schedule), changed: wakeAtNextSlot(schedule) };
-}
-
-export function wakeAtNextSlot({ next_slot_at: nextSlotAt }: Schedule): Changed {
-  return nextSlotAt === null ? {} : { runAt: [new Date(nextSlotAt)] };
-}
-
-/**
- * Stores a schedule with its next slot. The database's clock decides what "next" means, and the stored row returns its time.
- * If our clock was ahead and skipped a slot, this stores the schedule again with the right slot.
- */
-export async function storeSchedule<
-  Fields extends { readonly cron: string; readonly time_zone: string },
->(
-  { sql, clock, actor }: CallContext,
-  schedule: Fields,
-  options?: { readonly must_exist: true },
-): Promise<Schedule> {
-  const put = async (slot: number | null) => {
-    const next_slot_at = slot === null ? null : new Date(slot).toISOString();
-    return requireStored(
-      await callValue(sql, 'put_schedule', { schedule, next_slot_at, actor, ...options }),
-    );
-  };
-  const times = slotTimes(schedule.cron, schedule.time_zone);
-  const stored = await put(times.nextAfter(clock.now()));
-  const next = times.nextAfter(Date.parse(stored.decided_until));
-  const isLate =
-    next !== null && stored.next_slot_at !== null && Date.parse(stored.next_slot_at) > next;
-  return isLate ? await put(next) : stored;
-}
-
-async function setPaused(call: CallContext, name: string, paused: boolean): Promise<Schedule> {
-  await getAllowedSchedule(call, name);
-  return requireStored(
-    await callValue(call.sql, 'set_schedule_paused', { name, paused, actor: call.actor }),
-  );
-}
-
 /** Adds the next slots. They are empty if plain SQL has stored a time or zone that this code does not understand. */
 function withNextSlots({ clock }: CallContext, schedule: Schedule) {
   const isKnown =
@@ -234,23 +198,10 @@ function withNextSlots({ clock }: CallContext, schedule: Schedule) {
   return { ...schedule, next_slots: slots };
 }
 
-/** Returns a schedule, or throws `not_found` when the token may not use its queue. */
-async function getAllowedSchedule(call: CallContext, name: string): Promise<Schedule> {
-  const schedule: Schedule | null = await callValue(call.sql, 'get_schedule', { name });
-  if (schedule !== null && allowsQueue(call, schedule.queue)) return schedule;
-  return await throwNotFound(call, 'schedule', name);
-}
-
 /** Stops a token from replacing the schedule of an internal queue, or of one that it may not use. */
 async function requireOwnName(call: CallContext, name: string): Promise<void> {
   const existing: Schedule | null = await callValue(call.sql, 'get_schedule', { name });
   if (existing === null) return;
   requireQueue(call, existing.queue);
   await requirePublicInDatabase(call, existing);
-}
-
-/** Throws if another request has deleted the schedule since we read it. */
-function requireStored(schedule: Schedule | null): Schedule {
-  if (schedule !== null) return schedule;
-  throw new LeaseholdError('not_found', 'The schedule was deleted meanwhile.');
 }

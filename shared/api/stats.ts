@@ -3,7 +3,8 @@
  */
 import * as z from 'zod';
 
-import { requireExisting, requireQueue } from './access.ts';
+import { requireExisting } from '../actions/context.ts';
+import { requireQueue } from './access.ts';
 import { operation } from './operation.ts';
 import type { CallContext } from './operation.ts';
 import { defined } from '../lib/collections.ts';

@@ -4,7 +4,8 @@
  */
 import * as z from 'zod';
 
-import { allowedJobs, allowsQueue, requireOperatorOrLease, requirePublicJob } from './access.ts';
+import { allowedJobs, allowsQueue } from '../actions/context.ts';
+import { requireOperatorOrLease, requirePublicJob } from './access.ts';
 import { operation } from './operation.ts';
 import type { CallContext } from './operation.ts';
 import { callRow, callSql, callValue } from '../database/call-sql.ts';

@@ -60,7 +60,27 @@ export interface JobDetails<Result = unknown, Payload = unknown> extends JobStat
   readonly omittedSteps: readonly string[];
 }
 
+/** What a write has done to one job. */
+export interface JobOutcome<Outcome> {
+  /** Undefined: no job has the key. */
+  readonly id: string | undefined;
+  readonly outcome: Outcome;
+}
+
+/** What every write on existing jobs returns. */
+export interface ActionResult<Outcome> {
+  /** How many of the selected jobs it has changed, without their descendants. In a dry run: how many match. */
+  readonly count: number;
+  /** One for each reference, in their order. For a filter: up to 1,000 matches that it has left unchanged. */
+  readonly results: readonly JobOutcome<Outcome>[];
+}
+
+/** The result for one reference also has its `outcome` and `id` at the top. */
+export interface SingleResult<Outcome> extends ActionResult<Outcome>, JobOutcome<Outcome> {}
+
 export interface CancelOptions {
+  /** Gives up dead jobs, and no others. They end as cancelled, without `onCancel`. Default: dead jobs stay. */
+  readonly state?: 'dead';
   /** Why you do it, for the history. Up to 1,000 characters. */
   readonly reason?: string;
   /** Spares a job that is running, or has recorded a step or a wait, and its descendants. Default: false. */
@@ -72,7 +92,8 @@ export interface CancelOptions {
  * - `cancel_requested`: the job is running, and hears of it at its next write or heartbeat. The job then ends as cancelled, even
  *   if the worker reports success.
  * - `descendants_cancelled`: the job had ended, but some of its descendants had not.
- * - `already_ended`: the job had succeeded, was cancelled or is dead. Dead jobs can be discarded instead.
+ * - `already_ended`: the job had succeeded, was cancelled or is dead. To give up a dead job, pass `state: 'dead'`.
+ * - `not_dead`: the call names the state `dead`, and the job is in another one.
  * - `already_started`: `unlessStarted` has spared the job.
  */
 export type CancelOutcome =
@@ -81,6 +102,7 @@ export type CancelOutcome =
   | 'descendants_cancelled'
   | 'already_ended'
   | 'already_started'
+  | 'not_dead'
   | 'not_found';
 
 /** Restores dates and other types. `leasehold/client` leaves values as plain JSON. */

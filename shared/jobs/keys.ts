@@ -1,14 +1,16 @@
-/** Finds jobs by their key, for `get`, `cancel` and `reschedule`. */
+/** References to jobs: how code names a job, and how its id is found. */
 import { callSql } from '../database/call-sql.ts';
 import { LeaseholdError } from '../lib/errors.ts';
 import { isUuid } from '../lib/names.ts';
 import type { Sql } from '../lib/ports.ts';
+import type { Enqueued } from './enqueue.ts';
 import { checkStorable } from './payload.ts';
 
 type Definition = { readonly type: string; readonly queue: string };
 
 /**
  * Names a job by a key. A job has its dedup or debounce key only while it waits or runs, and its unique key until it is deleted.
+ * Calls that resolve dead jobs, such as `retry`, also find these by their dedup key.
  *
  * @example { job: sendReminder, dedupKey: booking.id }
  */
@@ -18,33 +20,64 @@ export type JobKey<J = Definition> =
   | { readonly job: J & Definition; readonly debounceKey: string }
   | { readonly job: J & Definition; readonly uniqueKey: string };
 
-type Fields = Partial<Record<'queue' | 'dedupKey' | 'debounceKey' | 'uniqueKey', string>> & {
+/** Names one job: by its id, by what `enqueue`, `get` or `list` has returned, or by a key. */
+export type JobRef<J = unknown> = string | Pick<Enqueued<J>, 'id' | '~job'> | JobKey<J>;
+
+/** A key by the names of `leasehold.find_by_key`. */
+export type Key = { readonly queue: string } & {
+  readonly [Field in 'type' | 'dedup_key' | 'debounce_key' | 'unique_key']?: string | undefined;
+};
+
+/** An id or a key. */
+export type Ref = string | Key;
+
+type Fields = Partial<Record<'id' | 'queue' | 'dedupKey' | 'debounceKey' | 'uniqueKey', string>> & {
   readonly job?: Definition;
 };
 
-/**
- * Returns the ids that an id or a key stands for, the newest first. A key has two while a job waits to replace one that has begun.
- *
- * @throws {LeaseholdError} `invalid_request` unless it has exactly one key
- */
-export async function findIds(sql: Sql, target: string | JobKey): Promise<string[]> {
-  if (typeof target !== 'object' || target === null) return isUuid(target) ? [target] : [];
-  const { job, queue = job?.queue, dedupKey, debounceKey, uniqueKey }: Fields = target;
+/** @throws {LeaseholdError} `invalid_request` unless it has an id, or exactly one key */
+export function parseRef(given: unknown): Ref {
+  if (typeof given === 'string') return given;
+  const {
+    id,
+    job,
+    queue = job?.queue,
+    dedupKey,
+    debounceKey,
+    uniqueKey,
+    ...unknown
+  }: Fields = given ?? {};
+  if (typeof id === 'string') return id;
   const keys = [dedupKey, debounceKey, uniqueKey].filter((key) => typeof key === 'string');
-  if (queue === undefined || keys.length !== 1 || (job ?? dedupKey) === undefined) {
+  if (
+    typeof queue !== 'string' ||
+    keys.length !== 1 ||
+    (job ?? dedupKey) === undefined ||
+    Object.keys(unknown).length > 0
+  ) {
     throw new LeaseholdError(
       'invalid_request',
-      'Name the job by its id, by { queue, dedupKey }, or by { job } with one of "dedupKey", "debounceKey" and "uniqueKey".',
+      'Name the job by its id, by what enqueue has returned, by { queue, dedupKey }, or by { job } with one of "dedupKey", "debounceKey" and "uniqueKey". A key is a string, and options go last.',
     );
   }
   checkStorable({ queue, dedupKey, debounceKey, uniqueKey });
-  const rows = await callSql<'find_by_key', { job_id: string; type: string }>(sql, 'find_by_key', {
+  return {
     queue,
     type: job?.type,
     dedup_key: dedupKey,
     debounce_key: debounceKey,
     unique_key: uniqueKey,
-  });
+  };
+}
+
+/** Returns the ids that a reference stands for, the newest first. A key has two while a job waits to replace one that has begun. */
+export async function findIds(sql: Sql, ref: Ref): Promise<string[]> {
+  if (typeof ref === 'string') return isUuid(ref) ? [ref.toLowerCase()] : [];
+  const rows = await callSql<'find_by_key', { job_id: string; type: string }>(
+    sql,
+    'find_by_key',
+    ref,
+  );
   // A dedup key is unique per queue, so a job of another type may hold it.
-  return rows.filter(({ type }) => type === (job?.type ?? type)).map((row) => row.job_id);
+  return rows.filter(({ type }) => type === (ref.type ?? type)).map((row) => row.job_id);
 }

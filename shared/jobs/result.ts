@@ -6,13 +6,12 @@
  * wait on the server. The pauses grow, so a short job is seen soon, and a long wait fits into the 50 subrequests of a Worker.
  */
 import { MAX_POLL_MS, pollUntil, waitAtMost } from '../lib/async.ts';
-import { LeaseholdError } from '../lib/errors.ts';
+import { checkKnownOptions, LeaseholdError } from '../lib/errors.ts';
 import { isUuid } from '../lib/names.ts';
 import type { Clock, Sql, Timer } from '../lib/ports.ts';
 import { milliseconds } from '../lib/time.ts';
 import { decode } from '../lib/values.ts';
-import { findIds } from './keys.ts';
-import type { JobKey } from './keys.ts';
+import { findIds, parseRef } from './keys.ts';
 import { toJobStatus } from './job-status.ts';
 import type { JobDetails, ResultOptions } from './job-status.ts';
 import { JobFailedError, ResultTimeoutError } from './result-errors.ts';
@@ -47,13 +46,19 @@ export async function getDetails(
   read: ReadJob,
   args: readonly unknown[],
 ): Promise<JobDetails | undefined> {
-  const [first] = args;
-  const isKey = typeof first === 'object' && first !== null && !('id' in first || 'type' in first);
-  const named = isKey ? (await findIds(sql, first as JobKey)).slice(0, 1) : args;
+  const named = await replaceKey(sql, args);
   const job = await findJob(read, parseTarget(named), 0);
   // A newer job has taken the key between the two reads, so return that one.
-  if (isKey && job?.replaced_by) return await getDetails({ sql }, read, [job.replaced_by]);
+  if (named !== args && job?.replaced_by) return await getDetails({ sql }, read, [job.replaced_by]);
   return job && toJobDetails(job);
+}
+
+/** If the arguments of a read begin with a key, this puts the id of its job there. Otherwise it returns the same list. */
+export async function replaceKey(sql: Sql, args: readonly unknown[]): Promise<readonly unknown[]> {
+  const [first, ...rest] = args;
+  if (typeof first !== 'object' || first === null || '~options' in first) return args;
+  const ref = parseRef(first);
+  return typeof ref === 'string' ? args : [{ id: (await findIds(sql, ref))[0] }, ...rest];
 }
 
 export function toJobDetails(job: Job): JobDetails {
@@ -88,6 +93,7 @@ export async function waitForResult(
   args: readonly unknown[],
 ): Promise<unknown> {
   const target = parseTarget(args);
+  checkKnownOptions('result', target.options, ['timeout', 'signal']);
   const { timeout = DEFAULT_TIMEOUT, signal } = target.options;
   const timeoutMs = milliseconds(timeout);
   if (timeoutMs > MAX_TIMEOUT_MS)
@@ -148,7 +154,7 @@ async function findJob(
 function noSuchJob({ type }: Target): LeaseholdError {
   return new LeaseholdError(
     'not_found',
-    `No job${type === undefined ? '' : ` of the type "${type}"`} has this id. Its transaction has not committed, or it has ended and its history was deleted.`,
+    `No job${type === undefined ? '' : ` of the type "${type}"`} has this id or key. Its transaction has not committed, or it has ended and its history was deleted. A dedup key names only a job that waits or runs.`,
   );
 }
 

@@ -17,6 +17,7 @@ const LAYERS = [
   'functions',
   'shared/client',
   'shared/api',
+  'shared/actions',
   'shared',
   'shared/database',
   'shared/lib',

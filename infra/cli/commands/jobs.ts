@@ -138,6 +138,7 @@ async function cancelOne(cli: Cli, id: string, reason?: string): Promise<void> {
   if (outcome === 'already_ended') throw rejected('job_ended', 'The job has already ended.');
   const text = {
     cancelled: 'Cancelled.',
+    not_dead: 'The job is not dead.',
     already_started: 'The job has started, and continues.',
     cancel_requested: 'The job is running. It stops at its next write or heartbeat.',
     descendants_cancelled: 'The job had ended. Its descendants are cancelled.',

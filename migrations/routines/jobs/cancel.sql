@@ -103,7 +103,7 @@ comment on function leasehold.cancel is 'roles: operator; router: job';
 --   p_actor, p_reason, p_only  as for leasehold.cancel
 --   p_queue, p_type, p_tag     at least one. A job must match all that are given
 --
--- Returns how many jobs it has ended or asked to stop, and whether there is more to do. Repeat it, each time in a new
+-- Returns how many matches this call has found, and whether there is more to do. Repeat it, each time in a new
 -- transaction, until "more" is false. Then it has also cancelled what these jobs have added meanwhile, if that matches.
 -- Dead jobs do not match. Nor do onDead and onCancel jobs, unless p_type names them. Raises LH001.
 -- A repeat with the same p_request_id returns the same.
@@ -132,6 +132,7 @@ declare
   v_id constant uuid := encode(substr(sha256(convert_to(jsonb_build_array(p_queue, p_type, p_tag, p_only)::text, 'utf8')), 1, 16), 'hex');
   c constant leasehold.jobs_to_cancel := leasehold.new_cancel(v_id, p_actor, p_reason, p_only);
   v_found uuid[];
+  v_listed uuid[] := '{}';
   v_first constant jsonb := leasehold.first_response(p_request_id);
 begin
   if v_first is not null then
@@ -158,14 +159,24 @@ begin
       order by s.job_id
       limit v_most
     );
+    -- The count is exact because no listed job can end by itself: we hold its lock, running ones are marked in the first page,
+    -- and no claim starts the others. A job that someone else has locked is left to the next search.
+    v_listed := array(
+      select s.job_id from leasehold.job_state s
+      where s.job_id = any (v_found) and s.lane <> leasehold.lane('dead') and s.cancel_requested_at is null
+      order by s.lane <> leasehold.lane('leased'), s.job_id
+      for update skip locked
+    );
     insert into leasehold.jobs_to_cancel (cancel_id, job_id, actor, reason, only_queues)
-    select c.cancel_id, unnest(v_found), c.actor, c.reason, c.only_queues;
-    perform leasehold.log_job_action('cancelled', v_found, c.actor, c.reason);
+    select c.cancel_id, unnest(v_listed), c.actor, c.reason, c.only_queues;
+    perform leasehold.log_job_action('cancelled', v_listed, c.actor, c.reason);
   end if;
-  select p.count, p.more into count, more from leasehold.cancel_page(v_id) p;
+  -- Count the jobs when they are listed, because workers and the dispatcher also take jobs off the list.
+  count := cardinality(v_listed);
+  select p.more into more from leasehold.cancel_page(v_id) p;
   -- A job that has run may have added another one since the search. So the caller must search again until no match has ever
   -- been claimed.
-  more := more or v_found is null or cardinality(v_found) = v_most
+  more := more or v_found is null or cardinality(v_found) = v_most or cardinality(v_found) > count
     or exists (select from leasehold.job_events e where e.job_id = any (v_found) and e.type = 'claimed');
   perform leasehold.keep_response(p_request_id, jsonb_build_array(count, more));
 end

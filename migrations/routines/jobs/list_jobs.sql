@@ -8,6 +8,7 @@
 --             adds the first 120 characters of each payload that takes at most 2,000 bytes, with ids and names first),
 --             lease (expired: only jobs with a lost_worker), waiting_for (due later, with this leasehold.delay_kind),
 --             past_error (a fingerprint, or "expired", among the newest 5,000 events of the job)
+--             With the field cancellable, only the jobs that leasehold.cancel_matching takes
 --   p_limit   1 to 200
 --   p_before  next_cursor of the previous page, or null
 --
@@ -103,6 +104,11 @@ begin
         x.id,
         (v_queue is null or x.queue = v_queue)
           and (v_type is null or x.type = v_type)
+          and (p_filter ->> 'cancellable' is null or (
+            select s.lane <> leasehold.lane('dead') and s.cancel_requested_at is null
+              and (v_type is not null or not leasehold.is_on_end_job(y))
+            from leasehold.job_state s, leasehold.jobs y where s.job_id = x.id and y.id = x.id
+          ))
           and (v_tag is null or v_tag = any (x.tags))
           and (v_ordering_key is null or x.ordering_key = v_ordering_key)
           and (v_dedup_key is null or x.dedup_key = v_dedup_key)
@@ -214,7 +220,7 @@ declare
     when v_state = 'escalated' then leasehold.lanes('with_person', 'escalated')
     when v_state = 'dead' then leasehold.lanes('dead')
     when v_state = 'pending' or p_due is not null then leasehold.lanes('leased', 'urgent', 'high', 'normal', 'low', 'parked')
-    when p_filter ->> 'fingerprint' is not null
+    when coalesce(p_filter ->> 'fingerprint', p_filter ->> 'cancellable') is not null
       then leasehold.lanes('leased', 'urgent', 'high', 'normal', 'low', 'with_person', 'escalated', 'dead', 'parked')
   end;
   v_ids uuid[];

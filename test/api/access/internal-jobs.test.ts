@@ -122,13 +122,13 @@ describe.each([
     expect(await send('POST', 'dead-jobs/retry', { job_ids: [id], reason: 'Yes.' })).toMatchObject({
       jobs: [{ outcome: 'retried' }],
     });
-    expect(await jobs.reschedule(id, { delay: '1 hour' })).toBe('rescheduled');
+    expect((await jobs.reschedule(id, { delay: '1 hour' })).outcome).toBe('rescheduled');
     expect(await send('POST', `jobs/${id}/cancel`)).toMatchObject({ outcome: 'cancelled' });
     expect(await send('POST', 'jobs/delete', { job_ids: [id], reason: 'Gone.' })).toMatchObject({
       kept: [{ reason: 'internal' }],
     });
     expect(await send('POST', 'queues/refund/pause', {})).toMatchObject({ changed: true });
-    await jobs.resumeQueue(refund);
+    await jobs.queues.resume(refund);
   });
 });
 
@@ -175,16 +175,16 @@ test('a signal neither poses as an event, nor hides one by its id', async () => 
   const [{ id }, eventId] = [await jobs.enqueue(order), uuidv7()];
   await jobs.sendSignal(id, 'order.paid=42', 'forged', { id: eventId });
   expect((await harness.work('order')).body).toMatchObject({ outcome: 'suspended' });
-  expect(await jobs.sendSignal(id, 'order.paid=42', 'forged')).toBe('buffered');
+  expect((await jobs.sendSignal(id, 'order.paid=42', 'forged')).outcome).toBe('buffered');
   await jobs.publish(paid, '42', { id: eventId });
   await pool.query('select leasehold.wake_parents()');
   await harness.work('order');
   expect((await jobs.get(id))?.result).toBe('42');
 });
 
-test('cancelAll takes a type of the app that ends in .onCancel', async () => {
+test('a cancel by a filter takes a type of the app that ends in .onCancel', async () => {
   await addJob(sql, { queue: 'report', type: 'subscription.onCancel' });
-  expect(await jobs.cancelAll({ queue: 'report' })).toBe(1);
+  expect((await jobs.cancel({ queue: 'report' })).count).toBe(1);
 });
 
 test('no caller has the name under which jobs expire', async () => {

@@ -85,7 +85,7 @@ describe('a text for people is cleaned and shortened', () => {
 
   test('the reason of a cancel', async () => {
     const { id } = await jobs.enqueue(any, {});
-    expect(await jobs.cancel(id, { reason: 'a\0b' })).toBe('cancelled');
+    expect((await jobs.cancel(id, { reason: 'a\0b' })).outcome).toBe('cancelled');
     expect(await read(id)).toMatchObject({ reason: 'ab' });
   });
 
@@ -109,8 +109,8 @@ describe('a text for people is cleaned and shortened', () => {
 
 test('an id that is no UUID belongs to no job', async () => {
   expect(await jobs.get('abc')).toBeUndefined();
-  expect(await jobs.cancel('abc')).toBe('not_found');
-  expect(await jobs.sendSignal('abc', 'paid')).toBe('not_found');
+  expect((await jobs.cancel('abc')).outcome).toBe('not_found');
+  expect((await jobs.sendSignal('abc', 'paid')).outcome).toBe('not_found');
 });
 
 const event = { aggregateType: 'order', aggregateId: '1', type: 'placed' };

@@ -137,11 +137,11 @@ describe('a user', () => {
   test('stops an approved tool before its turn has begun, and it never runs', async () => {
     const { page, ran, listTurns } = await begin([PAY, { text: 'Fine.' }]);
     await page.sendMessage({ text: 'Pay.' });
-    await jobs.pauseQueue('chat');
+    await jobs.queues.pause('chat');
     const answered = page.approve();
     await expect.poll(listTurns).toHaveLength(2);
     await Promise.all([page.stopTurn(), answered]);
-    await jobs.resumeQueue('chat');
+    await jobs.queues.resume('chat');
     await page.sendMessage({ text: 'And?' });
     expect([page.texts.at(-1), ran]).toEqual(['Fine.', []]);
     expect(await page.loadMessages()).toEqual(page.messages);
@@ -205,7 +205,7 @@ describe('large results and dead turns', () => {
       expect(lastPrompt()).not.toContain('"content":[]');
       expect(lastPrompt().includes('paid')).toBe(replies[0] === PAY);
 
-      expect(await jobs.retry(id)).toBe('retried');
+      expect((await jobs.retry(id)).outcome).toBe('retried');
       await jobs.result(id);
       expect([model.requests.length, ran.length]).toEqual([
         replies.length + 1,

@@ -102,7 +102,7 @@ test.for(['warm', 'cold'])(
     const dead = await jobs.enqueue(dying);
     expect(await fireAll()).toBeLessThan(10);
     expect(told.splice(0)).toEqual(['firing dead']);
-    await jobs.discard(dead.id);
+    await jobs.cancel(dead.id, { state: 'dead' });
     expect(await fireAll()).toBeLessThan(5);
     expect(told.splice(0)).toEqual(['resolved dead']);
     // No worker of this app is poked for it.
@@ -123,7 +123,7 @@ test('a failing onAlert is retried in order, and only the monitor reports it', a
   });
   const { id } = await jobs.enqueue(dying);
   await work(2, jobs);
-  await jobs.discard(id);
+  await jobs.cancel(id, { state: 'dead' });
   await work(10, jobs);
   expect(await (await monitor(jobs, await signToken('read'))).text()).toContain('leasehold.alert');
   isDown = false;
@@ -138,7 +138,7 @@ test('a rolling deploy tells each change once, and code without onAlert never ch
   await work(2, old);
   expect((await db.pool.query('table leasehold.alerts')).rows).toEqual([]);
   await work(2, old, deploy(), deploy());
-  await old.discard(id);
+  await old.cancel(id, { state: 'dead' });
   await work(4, old, deploy(), deploy());
   expect(told).toEqual(['firing dead', 'resolved dead']);
 });
@@ -159,7 +159,7 @@ test('in a process, an alert needs no free slot', async () => {
   try {
     await started.promise;
     await advanceClock(db.pool, '5 min');
-    await expect.poll(() => jobs.countJobs('leasehold.alert')).toMatchObject({ due: 1 });
+    await expect.poll(() => jobs.queues.count('leasehold.alert')).toMatchObject({ due: 1 });
     await advanceClock(db.pool, '11 s');
     await expect.poll(() => told).toEqual(['firing late']);
   } finally {
@@ -175,7 +175,7 @@ test('in a function, an alert needs no free slot', async () => {
   await web.enqueue(plain);
   await claimJob(db.sql, 'plain', 'busy', 600);
   const beside: unknown[] = [];
-  const count = async () => beside.push(await web.countJobs('plain'));
+  const count = async () => beside.push(await web.queues.count('plain'));
   await createSleeper(false, { maxConcurrency: 1, onAlert: count }).fireAll();
   expect(beside).toMatchObject([{ running: 1 }]);
 });

@@ -144,7 +144,7 @@ const INCIDENTS: Record<Alert['kind'], Incident> = {
     begin: async (app) => {
       const jobs = await app.deploy([charge]);
       const { id } = await jobs.enqueue(charge);
-      return () => jobs.discard(id);
+      return () => jobs.cancel(id, { state: 'dead' });
     },
   },
   late: {
@@ -316,9 +316,9 @@ const OUTCOMES: [title: string, kind: Alert['kind'], words: RegExp, Scene][] = [
     /mail misses its SLA: 32 jobs are late/,
     async (app) => {
       const jobs = await app.deploy([mail], { queues: { mail: { sla: '2 min' } } });
-      await jobs.pauseQueue(mail);
+      await jobs.queues.pause(mail);
       await jobs.enqueueAll(times(32, () => mail.job()));
-      return { remedy: () => jobs.resumeQueue(mail) };
+      return { remedy: () => jobs.queues.resume(mail) };
     },
   ],
 ];

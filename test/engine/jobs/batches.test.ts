@@ -74,12 +74,12 @@ test('publishAll stores all events or none, and is safe to repeat', async () => 
 
 test('jobs counts, reads and sets a queue', async () => {
   const mail = defineJob({ type: 'mail' });
-  expect(await jobs.getQueue(mail)).toBeUndefined();
-  expect(await jobs.countJobs(mail)).toMatchObject({ due: 0, capped: false });
+  expect(await jobs.queues.get(mail)).toBeUndefined();
+  expect(await jobs.queues.count(mail)).toMatchObject({ due: 0, capped: false });
   await jobs.enqueueAll([mail.job(), mail.job(), mail.job(undefined, { delay: '1 h' })]);
-  expect(await jobs.countJobs('mail')).toMatchObject({ due: 2, delayed: 1, running: 0 });
+  expect(await jobs.queues.count('mail')).toMatchObject({ due: 2, delayed: 1, running: 0 });
 
-  const set = await jobs.configureQueue(mail, {
+  const set = await jobs.queues.configure(mail, {
     concurrency: 5,
     rateLimit: { jobs: 9, per: '2 s' },
   });
@@ -89,15 +89,15 @@ test('jobs counts, reads and sets a queue', async () => {
     keyRateLimit: null,
     lease: '30 seconds',
   });
-  expect((await jobs.configureQueue('copy', set.settings)).settings).toEqual(set.settings);
-  await jobs.pauseQueue(mail, { reason: 'down' });
-  const paused = await jobs.getQueue('mail');
+  expect((await jobs.queues.configure('copy', set.settings)).settings).toEqual(set.settings);
+  await jobs.queues.pause(mail, { reason: 'down' });
+  const paused = await jobs.queues.get('mail');
   expect(paused).toEqual({
     ...set,
     paused: { since: expect.any(Date) as Date, by: 'app', reason: 'down' },
   });
-  expect((await jobs.listQueues()).queues).toContainEqual(paused);
-  await expect(jobs.configureQueue(mail, { concurrency: 0 })).rejects.toThrow(
+  expect((await jobs.queues.list()).queues).toContainEqual(paused);
+  await expect(jobs.queues.configure(mail, { concurrency: 0 })).rejects.toThrow(
     '"concurrency" must be an integer from 1 to 10000.',
   );
 });

@@ -34,9 +34,9 @@ test.each([
   ['debounce key', { debounce: { key: LONG, wait: '1 min' } }, { job, debounceKey: LONG }],
 ] as const)('get, reschedule and cancel find a job by its %s', async (_, options, key) => {
   const act = async () => [
-    await jobs.reschedule(key, { priority: 'low' }),
+    (await jobs.reschedule(key, { priority: 'low' })).outcome,
     (await jobs.get(key))?.id,
-    await jobs.cancel(key, { unlessStarted: true }),
+    (await jobs.cancel(key, { unlessStarted: true })).outcome,
   ];
   expect(await act()).toEqual(['not_found', undefined, 'not_found']);
   const { id } = await jobs.enqueue(job, { at }, options);
@@ -46,7 +46,7 @@ test.each([
 
 test('a key finds no job of another type, and a missing key is an error', async () => {
   await jobs.enqueue(other, undefined, { dedupKey: 'k' });
-  expect(await jobs.cancel(KEY)).toBe('not_found');
+  expect((await jobs.cancel(KEY)).outcome).toBe('not_found');
   await expect(jobs.cancel({ job } as never)).rejects.toThrow('"dedupKey"');
 });
 
@@ -56,10 +56,10 @@ test.each([
 ])('cancel reaches both jobs of a key (unlessStarted: %s)', async (unlessStarted, outcome) => {
   const running = await replace();
   await claimJob(app.database.sql, 'remind');
-  expect(await jobs.reschedule(KEY, { delay: '1 min' })).toBe('not_pending');
+  expect((await jobs.reschedule(KEY, { delay: '1 min' })).outcome).toBe('not_pending');
   const next = await replace();
   expect((await jobs.get(KEY))?.id).toBe(next.id);
-  expect(await jobs.cancel(KEY, { unlessStarted })).toBe(outcome);
+  expect((await jobs.cancel(KEY, { unlessStarted })).outcome).toBe(outcome);
   expect(await stateOf(next)).toBe('cancelled');
   expect((await harness.stored(running.id))?.cancel_requested === null).toBe(unlessStarted);
 });
@@ -80,7 +80,10 @@ test('cancel follows a rerun and replacements', async () => {
   await jobs.rerun(id);
   await replace();
   const last = await replace();
-  expect([await jobs.cancel(id), await jobs.cancel(id)]).toEqual(['cancelled', 'already_ended']);
+  expect([await jobs.cancel(id), await jobs.cancel(id)]).toMatchObject([
+    { outcome: 'cancelled' },
+    { outcome: 'already_ended' },
+  ]);
   expect(await stateOf(last)).toBe('cancelled');
 });
 
@@ -93,8 +96,8 @@ test('over HTTP, following gives a person no right, and hides no success', async
 });
 
 test.each([
-  ['cancelled', () => jobs.cancel(KEY)],
-  ['rescheduled', () => jobs.reschedule(KEY, { delay: '1 hour' })],
+  ['cancelled', async () => (await jobs.cancel(KEY)).outcome],
+  ['rescheduled', async () => (await jobs.reschedule(KEY, { delay: '1 hour' })).outcome],
   ['pending', async () => (await jobs.get(KEY))?.state],
 ])('a job that takes the key just after the search is %s', async (outcome, act) => {
   await replace();

@@ -71,10 +71,10 @@ describe('a cancel reaches all descendants', () => {
   ] as const)('50 grandchildren, whose parents %s', async ([name, then, outcome, childState]) => {
     const { jobs, id } = await createTree(name, then);
     expect(await countStates(`${name}.leaf`)).toEqual({ pending: 50 });
-    expect(await jobs.cancel(id)).toBe(outcome);
+    expect((await jobs.cancel(id)).outcome).toBe(outcome);
     expect(await countStates(`${name}.leaf`)).toEqual({ cancelled: 50 });
     expect(await countStates(`${name}.child`)).toEqual({ [childState]: 5 });
-    expect(await jobs.cancel(id)).toBe('already_ended');
+    expect((await jobs.cancel(id)).outcome).toBe('already_ended');
   });
 
   test('the children of earlier iterations of a loop, but no duplicate', async () => {
@@ -188,7 +188,7 @@ test.for<[string, (ctx: JobContext) => unknown]>([
   expect(await countStates('listener')).toEqual({});
 });
 
-describe('cancelAll', () => {
+describe('a cancel by a filter', () => {
   test.for(['tag', 'type', 'queue'] as const)(
     'by %s wins against jobs that add jobs',
     async (field) => {
@@ -211,7 +211,7 @@ describe('cancelAll', () => {
       onTestFinished(() => running.stop());
       await expect.poll(() => ran, { interval: 5 }).toBeGreaterThan(10);
 
-      const count = await jobs.cancelAll({ [field]: name });
+      const { count } = await jobs.cancel({ [field]: name });
       expect((await countStates(name))['pending']).toBeUndefined();
       await expect
         .poll(() => countStates(name))
@@ -220,8 +220,7 @@ describe('cancelAll', () => {
           cancelled: expect.any(Number) as number,
         });
       const { cancelled = 0 } = await countStates(name);
-      // A running job that has heard of the cancel first is not counted.
-      expect(count).toBeLessThanOrEqual(cancelled);
+      expect(count).toBe(cancelled);
       await expect.poll(() => countStates(`${name}.onCancel`)).toEqual({ succeeded: cancelled });
       expect(cleaned.size).toBe(cancelled);
       expect(await countStates(other.type)).toEqual({ pending: 1 });
@@ -232,11 +231,11 @@ describe('cancelAll', () => {
     const job = defineJob({ type: 'mail', run: () => undefined, onCancel: () => undefined });
     const jobs = leasehold({ ...app, jobs: [job] });
     await jobs.enqueueAll(['a', 'a', 'b'].map((tag) => job.job(undefined, { tags: [tag] })));
-    expect(await jobs.cancelAll({ type: 'other', tag: 'a' })).toBe(0);
-    expect(await jobs.cancelAll({ type: job, tag: 'a' })).toBe(2);
-    expect(await jobs.cancelAll({ queue: 'mail' })).toBe(1);
-    expect(await jobs.cancelAll({ type: 'mail.onCancel' })).toBe(3);
-    await expect(jobs.cancelAll({})).rejects.toMatchObject({ code: 'invalid_request' });
-    await expect(jobs.cancelAll({ queue: 'mial' })).rejects.toMatchObject({ code: 'not_found' });
+    expect((await jobs.cancel({ type: 'other', tag: 'a' })).count).toBe(0);
+    expect((await jobs.cancel({ type: job, tag: 'a' })).count).toBe(2);
+    expect((await jobs.cancel({ queue: 'mail' })).count).toBe(1);
+    expect((await jobs.cancel({ type: 'mail.onCancel' })).count).toBe(3);
+    await expect(jobs.cancel({})).rejects.toMatchObject({ code: 'invalid_request' });
+    await expect(jobs.cancel({ queue: 'mial' })).rejects.toMatchObject({ code: 'not_found' });
   });
 });

@@ -106,14 +106,14 @@ test('after a delete by tag, no table has anything of the jobs', async () => {
   await post('jobs/run-retries', { queue: 'pulled', dry_run: true });
   await post('dead-jobs/retry-matching', { filter: { queue: 'fail' }, dry_run: true });
   await pool.query('select leasehold.roll_up_stats(10000)');
-  await jobs.cancelAll({ tag: secret });
+  await jobs.cancel({ tag: secret });
   expect((await search()).join(' ')).toBe(
     'children idempotency_keys job_events job_state job_tags jobs output_chunks outputs signals steps',
   );
 
   expect(await jobs.delete({ tag: secret }, { reason: 'Request 17.' })).toEqual({
-    deleted: 7,
-    kept: [],
+    count: 7,
+    results: [],
   });
   expect(await search()).toEqual([]);
   expect((await pool.query('select from leasehold.job_state')).rowCount).toBe(0);
@@ -126,12 +126,12 @@ test('after a delete by tag, no table has anything of the jobs', async () => {
 test('children stay until their parent has ended, and then leave nothing in its joins', async () => {
   const { id } = await jobs.enqueue(parent);
   await runner.runDue();
-  const { kept } = await jobs.delete({ tag: 'child' });
-  expect(kept.map(({ reason }) => reason)).toEqual(['in_use', 'in_use', 'in_use']);
-  expect(await jobs.delete(id)).toEqual({ deleted: 0, kept: [{ id, reason: 'not_ended' }] });
+  const { results: kept } = await jobs.delete({ tag: 'child' });
+  expect(kept.map(({ outcome }) => outcome)).toEqual(['in_use', 'in_use', 'in_use']);
+  expect(await jobs.delete(id)).toMatchObject({ count: 0, outcome: 'not_ended' });
   await jobs.sendSignal(id, 'go');
   await runner.runDue();
-  expect(await jobs.delete({ tag: 'child' })).toEqual({ deleted: 3, kept: [] });
+  expect(await jobs.delete({ tag: 'child' })).toEqual({ count: 3, results: [] });
   expect(await search()).toEqual([]);
   expect((await jobs.get(id))?.state).toBe('succeeded');
 });
@@ -139,13 +139,13 @@ test('children stay until their parent has ended, and then leave nothing in its 
 test('a dead job stays for its onDead, and for a job behind it', async () => {
   const { id } = await jobs.enqueue(fail, secret, { orderingKey: 'k' });
   await harness.work('fail');
-  expect((await jobs.delete(id)).kept).toEqual([{ id, reason: 'in_use' }]);
+  expect((await jobs.delete(id)).outcome).toBe('in_use');
   const behind = await jobs.enqueue(fail, '', { orderingKey: 'k' });
   await runner.runDue();
-  expect((await jobs.delete(id)).kept).toEqual([{ id, reason: 'in_use' }]);
+  expect((await jobs.delete(id)).outcome).toBe('in_use');
   await jobs.cancel(behind.id);
-  expect(await jobs.delete([id, id])).toEqual({ deleted: 1, kept: [] });
-  expect(await jobs.delete(id)).toEqual({ deleted: 0, kept: [] });
+  expect(await jobs.delete([id, id])).toMatchObject({ count: 1 });
+  expect(await jobs.delete(id)).toMatchObject({ count: 0, outcome: 'not_found' });
 });
 
 test.each([
@@ -164,10 +164,10 @@ test('a tag is deleted in pages, past the jobs that stay', async () => {
     Array.from({ length: 1002 }, () => ask.job('', { tags: [secret] })),
   );
   for (const index of [0, 999, 1000]) await jobs.cancel(added[index]?.id ?? '');
-  const { deleted, kept } = await jobs.delete({ tag: secret });
-  expect([deleted, kept.length]).toEqual([3, 999]);
-  await jobs.cancelAll({ tag: secret });
-  expect(await jobs.delete({ tag: secret })).toEqual({ deleted: 999, kept: [] });
+  const { count, results } = await jobs.delete({ tag: secret });
+  expect([count, results.length]).toEqual([3, 999]);
+  await jobs.cancel({ tag: secret });
+  expect(await jobs.delete({ tag: secret })).toEqual({ count: 999, results: [] });
 });
 
 test('a token needs the scope delete, and reaches no other queues and no internal jobs', async () => {
@@ -185,7 +185,7 @@ test('a token needs the scope delete, and reaches no other queues and no interna
     deleted: 1,
     kept: [{ id, reason: 'internal' }],
   });
-  expect((await jobs.delete(id)).deleted).toBe(1);
+  expect((await jobs.delete(id)).count).toBe(1);
   await expect(jobs.delete({ tag: undefined } as never)).rejects.toThrow('"tag"');
 });
 
@@ -194,8 +194,8 @@ test('deadRetention counts from the death, and takes the onDead job along', asyn
     await advanceAllClocks(pool, time);
     for (const _ of [1, 2]) await pool.query('select leasehold.retain(10000, 24)');
   };
-  expect((await jobs.getQueue(fail))?.settings.deadRetention).toBeNull();
-  await jobs.configureQueue(fail, { deadRetention: '2 days' });
+  expect((await jobs.queues.get(fail))?.settings.deadRetention).toBeNull();
+  await jobs.queues.configure(fail, { deadRetention: '2 days' });
   const [{ id }, blocking, , byDefault] = await jobs.enqueueAll([
     fail.job(secret),
     fail.job('', { orderingKey: 'k' }),

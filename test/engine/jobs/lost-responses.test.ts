@@ -60,7 +60,7 @@ const CALLS: [string, State, (id: string) => Promise<unknown>][] = [
     () => jobs.reschedule({ job: order, dedupKey: 'key' }, { delay: '1 hour' }),
   ],
   ['delete', 'dead', (id) => jobs.delete(id)],
-  ['cancelAll', 'new', () => jobs.cancelAll({ type: order })],
+  ['cancel by a filter', 'new', () => jobs.cancel({ type: order })],
   ['reschedule', 'new', (id) => jobs.reschedule(id, { delay: '1 hour' })],
   ['sendSignal', 'waiting', (id) => jobs.sendSignal(id, 'go')],
   [
@@ -71,10 +71,10 @@ const CALLS: [string, State, (id: string) => Promise<unknown>][] = [
   ['answer', 'asking', (id) => jobs.answer(id, 'go', 'yes')],
   ['retry', 'dead', (id) => jobs.retry(id)],
   ['rerun', 'dead', (id) => jobs.rerun(id)],
-  ['discard', 'dead', (id) => jobs.discard(id)],
-  ['pauseQueue', 'new', () => jobs.pauseQueue(order)],
-  ['resumeQueue', 'new', () => jobs.pauseQueue(order).then(() => jobs.resumeQueue(order))],
-  ['configureQueue', 'new', () => jobs.configureQueue(order, { concurrency: 3 })],
+  ['cancel of a dead job', 'dead', (id) => jobs.cancel(id, { state: 'dead' })],
+  ['queues', 'new', () => jobs.queues.pause(order)],
+  ['queues.resume', 'new', () => jobs.queues.pause(order).then(() => jobs.queues.resume(order))],
+  ['queues.configure', 'new', () => jobs.queues.configure(order, { concurrency: 3 })],
   [
     'schedules',
     'new',
@@ -139,7 +139,7 @@ test.each(CALLS)(
   async (_, state, call) => {
     const observe = async (isLost: boolean): Promise<string> => {
       await app.database.pool.query('delete from leasehold.job_state');
-      await jobs.resumeQueue(order);
+      await jobs.queues.resume(order);
       const { id } = await jobs.enqueue(order, state, { dedupKey: 'key' });
       if (state !== 'new') await harness.work('order');
       await harness.wakeUps();

@@ -86,10 +86,10 @@ test('a bulk mailing lists its failed rows in pages, and retries or discards the
   expect((await jobs.list({ tag: 'march', until: new Date(0) })).jobs).toEqual([]);
 
   const [three = '', two = '', one = ''] = failed.map(({ id }) => id);
-  expect(await jobs.discard(one)).toBe('discarded');
-  expect(await jobs.retry(one)).toBe('not_dead');
-  expect(await jobs.retry([])).toEqual([]);
-  expect(await jobs.retry([two, three], { reason: 'mended' })).toEqual([
+  expect((await jobs.cancel(one, { state: 'dead' })).outcome).toBe('cancelled');
+  expect((await jobs.retry(one)).outcome).toBe('not_dead');
+  expect(await jobs.retry([])).toEqual({ count: 0, results: [] });
+  expect((await jobs.retry([two, three], { reason: 'mended' })).results).toEqual([
     { id: two, outcome: 'retried' },
     { id: three, outcome: 'retried' },
   ]);
@@ -100,17 +100,21 @@ test('a bulk mailing lists its failed rows in pages, and retries or discards the
 });
 
 test('the app moves a pending job, and pauses a queue even before its first job', async () => {
-  expect(await jobs.pauseQueue(unused, { reason: 'not yet' })).toBe(true);
-  expect(await jobs.pauseQueue('unused')).toBe(false);
-  await expect(jobs.pauseQueue('unusde')).rejects.toThrow('Did you mean "unused"?');
+  expect(await jobs.queues.pause(unused, { reason: 'not yet' })).toMatchObject({
+    paused: { reason: 'not yet' },
+  });
+  expect(await jobs.queues.pause('unused')).toMatchObject({ paused: { reason: 'not yet' } });
+  await expect(jobs.queues.pause('unusde')).rejects.toThrow('Did you mean "unused"?');
   const { id } = await jobs.enqueue(unused, undefined, { delay: '1 day' });
-  expect(await jobs.reschedule(id, { delay: '1 min', priority: 'high' })).toBe('rescheduled');
+  expect((await jobs.reschedule(id, { delay: '1 min', priority: 'high' })).outcome).toBe(
+    'rescheduled',
+  );
   await advanceAllClocks(pool, '1 h');
   expect(await jobs.runDue()).toMatchObject({ succeeded: 0 });
-  expect(await jobs.resumeQueue(unused)).toBe(true);
+  expect(await jobs.queues.resume(unused)).toMatchObject({ paused: undefined });
   expect(await jobs.runDue()).toMatchObject({ succeeded: 1 });
-  expect(await jobs.reschedule(id, { priority: 'low' })).toBe('not_pending');
-  expect(await jobs.reschedule('nothing', { priority: 'low' })).toBe('not_found');
+  expect((await jobs.reschedule(id, { priority: 'low' })).outcome).toBe('not_pending');
+  expect((await jobs.reschedule('nothing', { priority: 'low' })).outcome).toBe('not_found');
 });
 
 test('a schedule runs in its time zone with its payload, and can be changed, paused and deleted', async () => {

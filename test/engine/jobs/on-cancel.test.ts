@@ -114,8 +114,8 @@ test('onCancel does not run for a job that succeeds, dies or is discarded', asyn
   });
   const added = await jobs.enqueueAll([job.job(FILE), job.job({ file: 'broken' })]);
   await jobs.runDue();
-  for (const { id } of added) expect(await jobs.cancel(id)).toBe('already_ended');
-  expect(await jobs.discard(added[1].id)).toBe('discarded');
+  for (const { id } of added) expect((await jobs.cancel(id)).outcome).toBe('already_ended');
+  expect((await jobs.cancel(added[1].id, { state: 'dead' })).outcome).toBe('cancelled');
   await jobs.runDue();
   expect(calls).toEqual([]);
 });

@@ -140,7 +140,7 @@ test('onDead cannot undo the steps of a job that a person has retried meanwhile'
   );
   const id = await start();
   ship = () => 'shipped';
-  expect(await jobs.retry(id)).toBe('error_handled');
+  expect((await jobs.retry(id)).outcome).toBe('error_handled');
   await jobs.retry(id, { anyway: true });
   await advanceAllClocks(db.pool, '31 days');
   await jobs.runDue();
@@ -161,7 +161,7 @@ test.each([
       actor: 'maria',
     });
     expect(retried?.outcome).toBe('error_handled');
-    await jobs.discard(job_ids);
+    await jobs.cancel(job_ids, { state: 'dead' });
   },
 );
 

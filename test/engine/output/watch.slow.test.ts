@@ -162,7 +162,9 @@ describe('a watch token', () => {
     const job = await finished('f');
     await expect(jobs.watchToken(job, '2 days')).rejects.toThrow('at most 1 day');
     await expect(jobs.watchToken(talk as never)).rejects.toThrow('what enqueue has returned');
-    await expect(last(await jobs.watchToken(crypto.randomUUID()))).rejects.toMatchObject({
+    await expect(
+      last(await jobs.watchToken({ ...job, id: crypto.randomUUID() })),
+    ).rejects.toMatchObject({
       status: 404,
     });
     await expect(last(await jobs.watchToken(job), { url: undefined })).rejects.toThrow('"url"');

@@ -55,7 +55,7 @@ describe('before any worker has started', () => {
     await app.transaction(pool, (_tx, enqueue) => enqueue(pay));
     await post(app, 'jobs', { type: 'pay', payload: null });
     expect(await getAttempts()).toEqual([1, 1, 1, 1, 4]);
-    expect(await app.getQueue('pay')).toMatchObject({ settings: { maxAttempts: 15 } });
+    expect(await app.queues.get('pay')).toMatchObject({ settings: { maxAttempts: 15 } });
   });
 
   test('a job brings along that the code has removed the limit of unknown errors', async () => {
@@ -85,7 +85,7 @@ describe('before any worker has started', () => {
   test('and later, what a person has set wins over what the producer sends', async () => {
     const app = deploy([pay], { queues });
     await app.runDue();
-    await app.configureQueue('pay', { maxAttempts: 3 });
+    await app.queues.configure('pay', { maxAttempts: 3 });
     await app.enqueue(pay);
     expect(await getAttempts()).toEqual([3]);
   });
@@ -191,7 +191,7 @@ describe('an open wait', () => {
 
   test('takes such a signal also if old code has seen it first', async () => {
     const id = await open();
-    expect(await before().app.sendSignal(id, 'declined')).toBe('buffered');
+    expect((await before().app.sendSignal(id, 'declined')).outcome).toBe('buffered');
     await before().app.runDue();
     await after().runDue();
     expect(await after().get(id)).toMatchObject({ result: 'declined' });
@@ -236,14 +236,14 @@ describe.each([{ name: 'shop' }, {}])('after a change of queue, in the app %j', 
     ) as [Job, Job];
     const old = deploy([before], name);
     await old.runDue();
-    await old.pauseQueue('old');
+    await old.queues.pause('old');
     const { id } = await old.enqueue(before);
     await endOtherVersions();
     const app = deploy([after], name);
     await app.runDue();
     await app.cancel(id);
-    expect(await app.getQueue('old')).toMatchObject({ settings: { concurrency: 1 } });
-    await app.resumeQueue('old');
+    expect(await app.queues.get('old')).toMatchObject({ settings: { concurrency: 1 } });
+    await app.queues.resume('old');
     await app.runDue();
     expect(cancelled).toEqual([id]);
   });
@@ -257,7 +257,7 @@ describe.each([{ name: 'shop' }, {}])('after a change of queue, in the app %j', 
       (await pool.query(`select where leasehold.is_internal_queue('old')`)).rowCount === 1;
     const old = deploy([before, other], name);
     await old.runDue();
-    await old.pauseQueue('old');
+    await old.queues.pause('old');
     const { id } = await old.enqueue(before);
     await endOtherVersions();
     const app = deploy([after, other], name);
@@ -319,7 +319,7 @@ test('in a rollback, limits hold at once, and a schedule that has to wait is log
   await deploy([mail], { name: 'shop' }).runDue();
   const app = deploy([mail, pay], { name: 'shop' });
   await app.runDue();
-  expect(await app.getQueue('pay')).toMatchObject({ settings: { concurrency: 1 } });
+  expect(await app.queues.get('pay')).toMatchObject({ settings: { concurrency: 1 } });
   expect(log.events).toContain('schedule_not_applied');
 });
 

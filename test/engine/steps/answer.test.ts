@@ -21,7 +21,11 @@ async function ask(): Promise<string> {
 test('of two answers one counts, and a repeat gets the same outcome', async () => {
   const id = await ask();
   const answerTwice = () =>
-    Promise.all(['yes', 'no'].map((answer) => jobs.answer(id, 'yes/no', answer, { by: 'ada' })));
+    Promise.all(
+      ['yes', 'no'].map(
+        async (answer) => (await jobs.answer(id, 'yes/no', answer, { by: 'ada' })).outcome,
+      ),
+    );
   const outcomes = await answerTwice();
   expect(outcomes.toSorted()).toEqual(['answered', 'taken']);
   const answer = outcomes[0] === 'answered' ? 'yes' : 'no';
@@ -34,10 +38,10 @@ test('a wrong answer leaves the question open, and only its holder can answer a 
   await expect(jobs.answer(id, 'yes/no', 'maybe')).rejects.toMatchObject({
     code: 'invalid_request',
   });
-  expect(await jobs.answer(id, 'other', 'yes')).toBe('not_found');
+  expect((await jobs.answer(id, 'other', 'yes')).outcome).toBe('not_found');
   await select(`select leasehold.claim_as_person('maria', gen_random_uuid())`);
-  expect(await jobs.answer(id, 'yes/no', 'yes')).toBe('taken');
-  expect(await jobs.answer(id, 'yes/no', 'yes', { by: 'maria' })).toBe('answered');
+  expect((await jobs.answer(id, 'yes/no', 'yes')).outcome).toBe('taken');
+  expect((await jobs.answer(id, 'yes/no', 'yes', { by: 'maria' })).outcome).toBe('answered');
 });
 
 test('an answer after a cancel or after the time-out finds no question', async () => {
@@ -45,5 +49,5 @@ test('an answer after a cancel or after the time-out finds no question', async (
   await jobs.cancel(cancelled);
   await advanceClock(db.pool, '25 hours');
   for (const id of [cancelled, late])
-    expect(await jobs.answer(id, 'yes/no', 'yes')).toBe('not_found');
+    expect((await jobs.answer(id, 'yes/no', 'yes')).outcome).toBe('not_found');
 });

@@ -51,7 +51,7 @@ describe('after a refund for an error outside of steps', () => {
     await run();
     await jobs.retry(id);
     expect(await run()).toMatchObject(CHANGED);
-    expect(await jobs.retry(id)).toBe('error_handled');
+    expect((await jobs.retry(id)).outcome).toBe('error_handled');
     expect(ran).toEqual(['charge', 'refund']);
     await jobs.retry(id, { anyway: true });
     expect(await run()).toMatchObject({ outcome: 'succeeded' });

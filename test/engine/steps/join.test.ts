@@ -61,7 +61,7 @@ test('a child that was dead at the join stays dead for it, also after its retry'
   await callRow(sql, 'fail', { ...first, error: { code: 'broken' }, class: 'permanent' });
   await completeParts(() => ({ result: '.'.repeat(100_000) }));
   await run();
-  expect(await jobs.retry(ids[0] ?? '')).toBe('retried');
+  expect((await jobs.retry(ids[0] ?? '')).outcome).toBe('retried');
   await completeParts(() => ({ result: 1 }));
   await runLater();
   expect(seen).toEqual([

@@ -178,7 +178,7 @@ test.each<[string, Script]>([
   'a %s that hangs reaches onError, and its retry waits beyond the longest backoff',
   async (_, script) => {
     await add(script);
-    await jobs.configureQueue('flow', { backoff: { initial: '1 s', max: '1 s' } });
+    await jobs.queues.configure('flow', { backoff: { initial: '1 s', max: '1 s' } });
     const { run_at: runAt } = await run({ clock: webClock, invocationMs: 5000 });
     expect(errors).toMatchObject([{ code: 'run_deadline_exceeded' }]);
     expect(Date.parse(String(runAt)) - Number(await readClock(pool))).toBeGreaterThan(29_000);

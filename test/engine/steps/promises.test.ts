@@ -166,7 +166,7 @@ describe('waits', () => {
     expect(await run()).toMatchObject({ outcome: 'suspended' });
     expect(poll).toHaveBeenCalledOnce();
     expect(await runLater()).toMatchObject({ outcome });
-    expect(await jobs.sendSignal(id, 'paid')).toBe('woken');
+    expect((await jobs.sendSignal(id, 'paid')).outcome).toBe('woken');
     expect(await run()).toMatchObject({ outcome: 'succeeded' });
     expect(poll).toHaveBeenCalledTimes(2);
   });
@@ -312,7 +312,7 @@ describe('the options of a step', () => {
       { maxAttempts: 1 },
     );
     await run();
-    expect(await jobs.sendSignal(id, 'go')).toBe('woken');
+    expect((await jobs.sendSignal(id, 'go')).outcome).toBe('woken');
     for (const [time, calls] of [
       ['59 s', 1],
       ['17 s', 2],

@@ -126,7 +126,7 @@ describe('ctx.race', () => {
     });
     await run();
     await runLater();
-    expect(await jobs.sendSignal(id, 'paid', 7)).toBe('buffered');
+    expect((await jobs.sendSignal(id, 'paid', 7)).outcome).toBe('buffered');
     await runLater();
     expect(await resultOf(id)).toMatchObject({ payload: 7 });
   });

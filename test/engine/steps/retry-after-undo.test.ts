@@ -99,7 +99,7 @@ test.each<[string, Script]>([
 ])('a dead child can be retried if its parent %s', async (_, handler) => {
   const id = await start(handler, ['a', 'ship']);
   const [child = ''] = await findDeadChildren();
-  expect(await jobs.retry(child)).toBe('retried');
+  expect((await jobs.retry(child)).outcome).toBe('retried');
   await jobs.retry(id);
   expect(await run()).toContain('ship');
   expect((await jobs.get(id))?.state).toBe('succeeded');
@@ -108,7 +108,10 @@ test.each<[string, Script]>([
 test('a parent and then its child can be retried, as in a bulk retry', async () => {
   const id = await start((ctx) => ctx.call('ship', ship), ['ship']);
   const [child = ''] = await findDeadChildren();
-  expect([await jobs.retry(id), await jobs.retry(child)]).toEqual(['retried', 'retried']);
+  expect([await jobs.retry(id), await jobs.retry(child)]).toMatchObject([
+    { count: 1 },
+    { count: 1 },
+  ]);
   expect(await run()).toEqual(['ship']);
 });
 
@@ -126,9 +129,9 @@ test.each<[string, Script]>([
   await start(handler, ['ship', 'mail']);
   expect(ran).toContain('refund');
   const [child = ''] = await findDeadChildren();
-  expect(await jobs.retry(child)).toBe('error_handled');
+  expect((await jobs.retry(child)).outcome).toBe('error_handled');
   expect((await jobs.rerun(child)).outcome).toBe('error_handled');
-  expect(await jobs.retry(child, { anyway: true })).toBe('retried');
+  expect((await jobs.retry(child, { anyway: true })).outcome).toBe('retried');
 });
 
 test.each([
@@ -140,5 +143,5 @@ test.each([
     [failing],
     true,
   );
-  expect(await jobs.retry(id)).toBe(outcome);
+  expect((await jobs.retry(id)).outcome).toBe(outcome);
 });

@@ -101,7 +101,7 @@ describe('a retry stays on the branch that the handler has taken', () => {
       kept_errors: ['card'],
     });
     expect(await caughtSteps(id)).toEqual(['card']);
-    expect(await jobs.retry(id)).toBe('retried');
+    expect((await jobs.retry(id)).outcome).toBe('retried');
     const facts = await pool.query('select failed_step from leasehold.job_state');
     expect(facts.rows).toEqual([{ failed_step: null }]);
     expect(await run()).toEqual(['receipt']);
@@ -142,7 +142,7 @@ describe('a retry stays on the branch that the handler has taken', () => {
       },
       ['card'],
     );
-    expect(await jobs.retry(childId)).toBe(outcome);
+    expect((await jobs.retry(childId)).outcome).toBe(outcome);
   });
 
   test('nor after a second death, before the handler has reached its steps', async () => {
@@ -151,7 +151,7 @@ describe('a retry stays on the branch that the handler has taken', () => {
     await jobs.retry(id);
     await run();
     script = pay;
-    expect(await jobs.retry(id)).toBe('retried');
+    expect((await jobs.retry(id)).outcome).toBe('retried');
     expect(await run()).toEqual(['receipt']);
   });
 
@@ -170,7 +170,7 @@ describe('a retry stays on the branch that the handler has taken', () => {
       retry: { refused: false, failed_step: null, runs_again: [], kept_errors: ['card'] },
     });
     expect(await caughtSteps(id)).toEqual(['card']);
-    expect(await jobs.retry(id)).toBe('retried');
+    expect((await jobs.retry(id)).outcome).toBe('retried');
     expect(await run()).toEqual([]);
     expect((await stored(id)).state).toBe('succeeded');
   });
@@ -179,7 +179,7 @@ describe('a retry stays on the branch that the handler has taken', () => {
     const id = await start(saga, ['ship']);
     const before = await stored(id);
     expect(before.retry).toMatchObject({ refused: true, failed_step: 'ship', runs_again: [] });
-    expect(await jobs.retry(id)).toBe('error_handled');
+    expect((await jobs.retry(id)).outcome).toBe('error_handled');
     const other = await start(saga, ['charge']);
     const all = { filter: { queue: 'order' }, expected_count: 2, reason: 'r' };
     expect((await post('dead-jobs/retry-matching', all)).body).toEqual({
@@ -204,7 +204,7 @@ describe('a retry stays on the branch that the handler has taken', () => {
       },
       ['ship'],
     );
-    expect(await jobs.retry(id)).toBe('error_handled');
+    expect((await jobs.retry(id)).outcome).toBe('error_handled');
   });
 
   test.each([
@@ -219,7 +219,7 @@ describe('a retry stays on the branch that the handler has taken', () => {
       });
     };
     const id = await start(handler, ['card', 'ship']);
-    expect(await jobs.retry(id, { anyway: true })).toBe('retried');
+    expect((await jobs.retry(id, { anyway: true })).outcome).toBe('retried');
     expect(await run()).toEqual(['ship']);
     const { state, steps } = await stored(id);
     expect([state, ...steps.map(({ name }) => name)].join()).toBe(
@@ -230,7 +230,7 @@ describe('a retry stays on the branch that the handler has taken', () => {
 
   test('a retry from a step is exempt', async () => {
     const id = await start(saga, ['ship']);
-    expect(await jobs.retry(id, { fromStep: 'charge' })).toBe('retried');
+    expect((await jobs.retry(id, { fromStep: 'charge' })).outcome).toBe('retried');
     expect(await run()).toEqual(['charge', 'ship']);
     expect(await detailsOf(id, 'retried')).toMatchObject([{ from_step: 'charge' }]);
   });
@@ -291,7 +291,7 @@ describe('a retry stays on the branch that the handler has taken', () => {
 });
 
 describe('an escalated job follows the same rule', () => {
-  beforeEach(() => jobs.configureQueue(order, { onExhausted: 'escalate' }));
+  beforeEach(() => jobs.queues.configure(order, { onExhausted: 'escalate' }));
 
   async function take(id: string) {
     const { body } = await post('claims', { as_person: true, job_id: id });
@@ -303,7 +303,7 @@ describe('an escalated job follows the same rule', () => {
     const id = await start(pay, ['card', 'receipt']);
     expect((await stored(id)).state).toBe('escalated');
     await harness.wakeUps();
-    expect(await jobs.retry(id)).toBe('retried');
+    expect((await jobs.retry(id)).outcome).toBe('retried');
     expect(await harness.wakeUps()).not.toEqual([]);
     expect(await run()).toEqual(['receipt']);
   });
@@ -332,8 +332,8 @@ describe('an escalated job follows the same rule', () => {
   test('while a person holds it, only they can rerun it', async () => {
     const id = await start(saga, ['ship']);
     await take(id);
-    expect(await jobs.retry(id, { anyway: true })).toBe('not_dead');
-    expect(await jobs.rerun(id)).toEqual({ outcome: 'not_dead' });
+    expect((await jobs.retry(id, { anyway: true })).outcome).toBe('not_dead');
+    expect(await jobs.rerun(id)).toMatchObject({ outcome: 'not_dead' });
     expect((await post(`jobs/${id}/rerun`, { reason: 'r' })).status).toBe(200);
     expect((await stored(id)).attempts.at(-1)).toMatchObject({ next_state: 'cancelled' });
     expect(await run()).toEqual(['charge', 'ship']);
@@ -343,7 +343,7 @@ describe('an escalated job follows the same rule', () => {
     const id = await start(saga, ['charge']);
     await take(id);
     await advanceAllClocks(pool, 3_600_000);
-    expect(await jobs.retry(id)).toBe('retried');
+    expect((await jobs.retry(id)).outcome).toBe('retried');
     expect(await run()).toEqual(['charge', 'ship']);
   });
 
@@ -351,8 +351,8 @@ describe('an escalated job follows the same rule', () => {
     const id = await start((ctx) => ctx.askPerson('approve', 'Approve?'), []);
     const question = (await stored(id)).steps[0]?.question_id ?? '';
     expect(await stored(question)).toMatchObject({ state: 'escalated', retry: null });
-    expect(await jobs.retry(question)).toBe('not_dead');
-    expect(await jobs.rerun(question)).toEqual({ outcome: 'not_dead' });
+    expect((await jobs.retry(question)).outcome).toBe('not_dead');
+    expect(await jobs.rerun(question)).toMatchObject({ outcome: 'not_dead' });
   });
 });
 
@@ -389,7 +389,7 @@ describe('a job runs again as a new job', () => {
     });
     expect(await detailsOf(old, 'discarded')).toMatchObject([{ by: id, note: 'They ship again.' }]);
     expect(await detailsOf(id, 'created')).toEqual([{ rerun_of: old }]);
-    expect(await jobs.rerun(old)).toEqual({ outcome: 'added', id });
+    expect(await jobs.rerun(old)).toMatchObject({ outcome: 'added', id });
 
     script = (ctx, given) => (given === 'next' ? step(ctx, 'next') : saga(ctx, given));
     expect(await run()).toEqual(['charge', 'ship', 'next']);
@@ -409,7 +409,7 @@ describe('a job runs again as a new job', () => {
     await untilBlocked(pool);
     await first.query('commit');
     first.release();
-    expect(await second).toEqual({ outcome: 'added', ...added.rows[0] });
+    expect(await second).toMatchObject({ outcome: 'added', ...added.rows[0] });
     expect(await run()).toEqual(['charge', 'ship']);
   });
 
@@ -420,10 +420,10 @@ describe('a job runs again as a new job', () => {
       status: 409,
       body: { code: 'dedup_key_taken', clash },
     });
-    expect(await jobs.rerun(old)).toEqual({ outcome: 'dedup_key_taken' });
-    expect(await jobs.discard(old)).toBe('discarded');
-    for (const id of [old, clash, 'no id'])
-      expect(await jobs.rerun(id)).toEqual({ outcome: 'not_dead' });
+    expect(await jobs.rerun(old)).toMatchObject({ outcome: 'dedup_key_taken' });
+    expect((await jobs.cancel(old, { state: 'dead' })).outcome).toBe('cancelled');
+    for (const id of [old, clash])
+      expect(await jobs.rerun(id)).toMatchObject({ outcome: 'not_dead' });
   });
 
   describe('and its parent', () => {

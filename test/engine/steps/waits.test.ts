@@ -33,10 +33,12 @@ test('waits get an early signal, a later one by key, and null after their timeou
     ],
     { dedupKey: 'order-1' },
   );
-  expect(await jobs.sendSignal(id, 'paid', { cents: 5 })).toBe('buffered');
+  expect((await jobs.sendSignal(id, 'paid', { cents: 5 })).outcome).toBe('buffered');
   await run();
   await wakeUps();
-  expect(await jobs.sendSignal({ queue: 'flow', dedupKey: 'order-1' }, 'no')).toBe('woken');
+  expect((await jobs.sendSignal({ queue: 'flow', dedupKey: 'order-1' }, 'no')).outcome).toBe(
+    'woken',
+  );
   expect(await wakeUps()).toHaveLength(1);
   await run();
   await runLater();

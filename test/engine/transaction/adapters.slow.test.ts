@@ -300,6 +300,6 @@ describe.each(Object.entries(DRIVERS))('%s', (name, connect) => {
     };
     expect((await harness.work('ship')).body).toMatchObject({ outcome: 'lease_lost' });
     expect(await notes(app.database.pool)).toEqual([]);
-    expect(await jobs.cancel(id)).toBe('cancelled');
+    expect((await jobs.cancel(id)).outcome).toBe('cancelled');
   });
 });

@@ -141,7 +141,9 @@ describe('a job that finishes in its own transaction', () => {
 
   test('the changes of a cancelled job are rolled back', async () => {
     const lease = await heldLease(db.sql);
-    expect(await harness.jobs.cancel(lease.job_id, { reason: 'twice' })).toBe('cancel_requested');
+    expect((await harness.jobs.cancel(lease.job_id, { reason: 'twice' })).outcome).toBe(
+      'cancel_requested',
+    );
     await expect(finish(lease, 'too late')).rejects.toMatchObject({ why: 'cancelled' });
     expect(await notes(db.pool)).toEqual([]);
   });

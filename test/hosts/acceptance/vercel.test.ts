@@ -17,7 +17,7 @@ export default async function Page() {
   const jobs = leasehold({ jobs: [job] });
   await jobs.start();
   await jobs.enqueue(job).catch((error) => console.log('enqueue: ' + error.message));
-  console.log('due: ' + (await jobs.countJobs(job)).due);
+  console.log('due: ' + (await jobs.queues.count(job)).due);
   return null;
 }`,
 };

@@ -95,7 +95,7 @@ test.for([
     await jobs.start?.();
     const id = crypto.randomUUID();
     const calls = await Promise.allSettled([jobs.enqueue(job), jobs.enqueueAll([job.job()]), jobs.transaction({}, () => {}),
-      jobs.runDue(), jobs.wake(), jobs.cancel(id), jobs.sendSignal(id, 'go'), jobs.pauseQueue(job), jobs.schedules.delete('a')]);
+      jobs.runDue(), jobs.wake(), jobs.cancel(id), jobs.sendSignal(id, 'go'), jobs.queues.pause(job), jobs.schedules.delete('a')]);
     for (const { reason } of calls) console.log(reason?.message);`;
   expect((await runScript(code, env, entry)).match(/A build cannot/g)).toHaveLength(9);
   expect(await readAttempts()).toEqual([0]);

@@ -351,7 +351,7 @@ async function disturb(
       );
       return await cancel(
         tagged.map(({ id }) => id),
-        () => jobs.cancelAll({ tag }),
+        () => jobs.cancel({ tag }),
       );
     }
     case 'cancelOn': {
@@ -378,13 +378,13 @@ async function disturb(
       return dead.length > 0 && (await jobs.retry(dead.map(({ id }) => id)));
     }
     case 'pause':
-      await jobs.pauseQueue(disturbance.queue);
+      await jobs.queues.pause(disturbance.queue);
       await sleep(disturbance.ms);
-      return await jobs.resumeQueue(disturbance.queue);
+      return await jobs.queues.resume(disturbance.queue);
     case 'configure':
-      await jobs.configureQueue(disturbance.queue, disturbance.during);
+      await jobs.queues.configure(disturbance.queue, disturbance.during);
       await sleep(disturbance.ms);
-      return await jobs.configureQueue(disturbance.queue, disturbance.after);
+      return await jobs.queues.configure(disturbance.queue, disturbance.after);
     case 'restart':
     case 'retire':
       return await workers[disturbance.do]();
@@ -434,9 +434,9 @@ function findHolds(run: Run, job: StoredJob): Hold[] {
   if (state === 'dead') {
     return hold('resolve', async () => {
       const mayRetry = run.plan.retriesDeadJobs === true && getEvents(job, 'retried').length === 0;
-      if (mayRetry && (await jobs.retry(id)) === 'retried') return;
+      if (mayRetry && (await jobs.retry(id)).outcome === 'retried') return;
       run.note({ kind: 'cancelling', id });
-      await jobs.discard(id);
+      await jobs.cancel(id, { state: 'dead' });
     });
   }
   if (state !== 'open' || planned === undefined) return [];

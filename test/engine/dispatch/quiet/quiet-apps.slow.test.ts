@@ -161,7 +161,7 @@ function drawApp({ random, log }: World) {
     (jobs) => jobs.enqueue(plain, undefined, { delay: drawTime() }),
     (jobs) => jobs.enqueue(narrow, undefined, { expiresIn: drawTime() }),
     (jobs) => jobs.enqueueAll(some(() => plain.job(undefined, { orderingKey: 'one' }))),
-    (jobs) => jobs.pauseQueue(paused).then(() => jobs.enqueue(paused)),
+    (jobs) => jobs.queues.pause(paused).then(() => jobs.enqueue(paused)),
     (jobs) => jobs.publishAll(some(() => placed.event(random.below(3)))),
   ];
   const options = {

@@ -144,8 +144,8 @@ test('cancel_matching finds a job that is being added by a job that then ends', 
   });
   await callRow(db.sql, 'complete', job);
   expect([await cancelQueue(), await cancelQueue()]).toEqual([
-    { count: 0, more: true },
     { count: 1, more: false },
+    { count: 0, more: false },
   ]);
   expect(await states()).toEqual(['succeeded', 'cancelled']);
 });

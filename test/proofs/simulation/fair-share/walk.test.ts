@@ -28,7 +28,7 @@ test(
       if (starts === FOLDERS / 5) underWay.resolve();
     });
     await underWay.promise;
-    expect(await jobs.cancel(root.id)).toBe('cancelled');
+    expect((await jobs.cancel(root.id)).outcome).toBe('cancelled');
     const lastEvent = await value(`nextval('leasehold.job_event_id')`);
 
     await expect

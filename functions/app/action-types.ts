@@ -1,7 +1,8 @@
 /** The types of `jobs.list`, `jobs.retry`, `jobs.schedules` and the other calls that do in code what the dashboard can. */
 import type { Job } from '../../shared/handlers/define-job.ts';
 import type { JobInput } from '../../shared/jobs/enqueue.ts';
-import type { JobStatus } from '../../shared/jobs/job-status.ts';
+import type { ActionResult, JobStatus, SingleResult } from '../../shared/jobs/job-status.ts';
+import type { JobRef } from '../../shared/jobs/keys.ts';
 import type { Stored } from '../../shared/lib/values.ts';
 import type { Priority } from '../../shared/jobs/options.ts';
 import type { JobState } from '../../shared/jobs/schemas.ts';
@@ -18,12 +19,12 @@ export interface PageOptions {
   readonly cursor?: string | undefined;
 }
 
-/** Which jobs to list. A job must match every field. */
-export interface JobFilter extends PageOptions {
-  /** The name of a queue. */
-  readonly queue?: string;
-  /** The type of a job. */
-  readonly type?: string;
+/** Which jobs to list, cancel, retry or delete. A job must match every field. */
+export interface JobFilter {
+  /** The name of a queue, or the definition of one of its jobs. */
+  readonly queue?: QueueRef;
+  /** The type of a job, or its definition. */
+  readonly type?: string | Pick<Job, 'type'>;
   /** `'pending'`, `'running'`, `'succeeded'`, `'dead'`, `'escalated'` or `'cancelled'`. `'retrying'`: pending, in a backoff. */
   readonly state?: JobState | 'retrying';
   /** One of the job's `tags`. */
@@ -76,8 +77,11 @@ type PayloadOutput<J extends Job> =
 export type StoredPayload<J> = '~input' extends keyof J ? Stored<JobInput<J>> : unknown;
 
 export interface ListJobs {
-  (filter?: JobFilter): Promise<JobList>;
-  <J extends Job>(job: J, filter?: Omit<JobFilter, 'type'>): Promise<JobList<ListedWithPayload<J>>>;
+  (filter?: JobFilter & PageOptions): Promise<JobList>;
+  <J extends Job>(
+    job: J,
+    filter?: Omit<JobFilter, 'type'> & PageOptions,
+  ): Promise<JobList<ListedWithPayload<J>>>;
 }
 
 export interface ReasonOption {
@@ -85,14 +89,21 @@ export interface ReasonOption {
   readonly reason?: string;
 }
 
-/** Which jobs to cancel. Give at least one field. A job must match all that you give. */
-export interface CancelFilter {
-  /** One of the job's `tags`. */
-  readonly tag?: string;
-  /** The type of a job, or its definition. */
-  readonly type?: string | Pick<Job, 'type'>;
-  /** The name of a queue. */
-  readonly queue?: string;
+/** Up to 1,000 references, or a filter with at least one field. An object with an `id` or a key is a reference. */
+export type JobSelection = JobRef | readonly JobRef[] | Omit<JobFilter, 'dedupKey'>;
+
+/** Safeguards for a write by a filter. */
+export interface FilterOptions {
+  /** Changes nothing, and counts up to 100,000 matches. */
+  readonly dryRun?: boolean;
+  /** Unless exactly this many jobs match, the call changes nothing and throws `count_mismatch`. */
+  readonly expectedCount?: number;
+}
+
+/** A write that takes one job, a list or a filter. */
+export interface ChangeJobs<Options, Outcome> {
+  (job: JobRef, options?: Options): Promise<SingleResult<Outcome>>;
+  (jobs: JobSelection, options?: Options & FilterOptions): Promise<ActionResult<Outcome>>;
 }
 
 export interface RetryOptions extends ReasonOption {
@@ -107,36 +118,6 @@ export interface RetryOptions extends ReasonOption {
   readonly perSecond?: number;
 }
 
-/**
- * - `error_handled`: the handler has built on the error that ended the job, as with a refund. Or `onDead` or the parent
- *   may have undone its work. Use `jobs.rerun`, or `anyway`.
- * - `dedup_key_taken`: another job with its `dedupKey` waits or runs.
- * - `not_dead`: no dead or escalated job has this id, or it is a question, or a person holds it.
- */
-export type RetryOutcome =
-  'retried' | 'error_handled' | 'dedup_key_taken' | 'no_such_step' | 'not_dead';
-/** `id` is the new job. The other outcomes are those of a retry, and nothing has changed. */
-export type RerunResult =
-  | { readonly outcome: 'added'; readonly id: string }
-  | { readonly outcome: 'error_handled' | 'dedup_key_taken' | 'not_dead'; readonly id?: undefined };
-export type DiscardOutcome = 'discarded' | 'not_dead';
-
-export interface DeleteResult {
-  /** How many of the named or tagged jobs are gone now. Unknown ids don't count. */
-  readonly deleted: number;
-  /** `not_ended`: the job waits, runs or needs a person. `in_use`: an unfinished job depends on it, such as its parent or `onDead`. */
-  readonly kept: readonly { readonly id: string; readonly reason: 'not_ended' | 'in_use' }[];
-}
-
-/** Takes one id, or up to 1,000. A list gets one outcome for each id. */
-export interface ResolveJobs<Options, Outcome> {
-  (id: string, options?: Options): Promise<Outcome>;
-  (
-    ids: readonly string[],
-    options?: Options,
-  ): Promise<{ readonly id: string; readonly outcome: Outcome }[]>;
-}
-
 /** Give at least one field, and not both `delay` and `runAt`. */
 export interface RescheduleOptions {
   /** Start after this time, counted from now. */
@@ -145,12 +126,6 @@ export interface RescheduleOptions {
   readonly runAt?: Date;
   readonly priority?: Priority;
 }
-
-/** `not_pending`: the job runs or has ended. */
-export type RescheduleOutcome = 'rescheduled' | 'not_pending' | 'not_found';
-
-/** `taken`: another person holds the question, or it has another answer. `not_found`: the job does not wait for it. */
-export type AnswerOutcome = 'answered' | 'taken' | 'not_found';
 
 /** The unfinished jobs of a queue. Each count stops at 1,000. */
 export interface JobCounts {
@@ -176,7 +151,7 @@ export interface QueueStatus {
   /** Undefined: it is not paused. */
   readonly paused:
     { readonly since: Date; readonly by: string; readonly reason: string | undefined } | undefined;
-  /** All settings, as `configureQueue` takes them. A duration has its stored unit, such as `'30 seconds'`. */
+  /** All settings, as `configure` takes them. A duration has its stored unit, such as `'30 seconds'`. */
   readonly settings: Required<QueueOptions>;
 }
 
@@ -185,6 +160,30 @@ export interface QueueList {
   readonly queues: readonly QueueStatus[];
   /** Undefined: this is the last page. */
   readonly nextCursor: string | undefined;
+}
+
+/** The name of a queue, or the definition of one of its jobs. */
+export type QueueRef = string | Pick<Job, 'queue'>;
+
+/** The queues of the app. */
+export interface Queues {
+  /** Reads the settings of a queue, and whether it is paused. Undefined: it does not exist yet. */
+  get(queue: QueueRef): Promise<QueueStatus | undefined>;
+  /** Lists all queues in pages, sorted by name. */
+  list(options?: PageOptions): Promise<QueueList>;
+  /**
+   * Creates a queue or changes its settings. What you leave out keeps its value, and `null` removes a limit.
+   *
+   * @throws {LeaseholdError} `invalid_request` naming the setting
+   * @example await jobs.queues.configure(sendMail, { concurrency: 5, rateLimit: { jobs: 100, per: '1 min' } });
+   */
+  configure(queue: QueueRef, settings: QueueOptions): Promise<QueueStatus>;
+  /** No more jobs of this queue start. Running jobs continue, and you can still add jobs. An unknown name throws `not_found`. */
+  pause(queue: QueueRef, options?: ReasonOption): Promise<QueueStatus>;
+  /** Ends the pause. An unknown name throws `not_found`. */
+  resume(queue: QueueRef, options?: ReasonOption): Promise<QueueStatus>;
+  /** Counts the unfinished jobs of a queue by their state. Each count stops at 1,000. */
+  count(queue: QueueRef): Promise<JobCounts>;
 }
 
 /** A schedule in a list. */

@@ -1,0 +1,493 @@
+/**
+ * `jobs.cancel`, `jobs.list`, `jobs.queues` and the other calls on what exists already. Each checks the arguments of the app,
+ * calls its action in `shared/actions/`, and converts the result. `jobs.ts` loads this on first use, so a cold start pays nothing.
+ */
+import * as z from 'zod';
+
+import { cancel as cancelJobs } from '../../shared/actions/cancel.ts';
+import { knownJobs } from '../../shared/actions/context.ts';
+import type { ActionContext } from '../../shared/actions/context.ts';
+import * as actions from '../../shared/actions/jobs.ts';
+import * as queues from '../../shared/actions/queues.ts';
+import * as schedules from '../../shared/actions/schedules.ts';
+import { jobFilter, listJobs, listRequest, pageSize } from '../../shared/actions/select.ts';
+import type { Filter, Outcome, Result, Selection } from '../../shared/actions/select.ts';
+import { callValue } from '../../shared/database/call-sql.ts';
+import type { Job } from '../../shared/handlers/define-job.ts';
+import { reportUnlisted } from '../../shared/handlers/registry.ts';
+import { isInCallback } from '../../shared/jobs/enqueue.ts';
+import type {
+  ActionResult,
+  CancelOptions,
+  JobOutcome,
+  SingleResult,
+} from '../../shared/jobs/job-status.ts';
+import { findIds, parseRef } from '../../shared/jobs/keys.ts';
+import type { JobRef } from '../../shared/jobs/keys.ts';
+import {
+  checkPayload,
+  checkStorable,
+  encodePayload,
+  readPayload,
+} from '../../shared/jobs/payload.ts';
+import type { JobSummary } from '../../shared/jobs/schemas.ts';
+import { defined } from '../../shared/lib/collections.ts';
+import { checkKnownOptions, LeaseholdError } from '../../shared/lib/errors.ts';
+import {
+  integer,
+  oneOf,
+  queueName,
+  scheduleName,
+  stepName,
+  textForPeople,
+} from '../../shared/lib/fields.ts';
+import type { JsonValue } from '../../shared/lib/json.ts';
+import { safeText } from '../../shared/lib/json.ts';
+import {
+  MAX_MATCHING_JOBS,
+  MAX_REASON_CHARS,
+  MAX_RESOLVED_JOBS,
+  MAX_RETRIES_PER_SECOND,
+} from '../../shared/lib/limits.ts';
+import { stating } from '../../shared/lib/parse.ts';
+import { delayMilliseconds } from '../../shared/lib/time.ts';
+import type { Overview, QueueDocument } from '../../shared/queues/schemas.ts';
+import { pauseRequest, queueSettings } from '../../shared/queues/schemas.ts';
+import { listSettings, toQueueSettings } from '../../shared/queues/settings.ts';
+import type { QueueOptions } from '../../shared/queues/settings.ts';
+import type { Schedule, ScheduleSummary } from '../../shared/schedules/schemas.ts';
+import { parseOptions, parseSchedule } from '../../shared/schedules/write.ts';
+import type {
+  JobCounts,
+  JobFilter,
+  JobList,
+  JobSelection,
+  ListedJob,
+  ListedSchedule,
+  PageOptions,
+  QueueList,
+  QueueRef,
+  QueueStatus,
+  ReasonOption,
+  RescheduleOptions,
+  RetryOptions,
+  ScheduleList,
+  ScheduleStatus,
+} from './action-types.ts';
+
+const reasonText = textForPeople(1, MAX_REASON_CHARS);
+const flag = z.boolean(stating('must be true or false')).optional();
+const selecting = z.object({
+  dry_run: flag,
+  expected_count: integer(0, MAX_MATCHING_JOBS).optional(),
+});
+const cancelling = selecting.extend({
+  reason: z.string().optional(),
+  unless_started: flag,
+  state: oneOf(['dead']).optional(),
+});
+const retrying = selecting.extend({
+  reason: reasonText.default('Retried by the app.'),
+  per_second: integer(1, MAX_RETRIES_PER_SECOND).optional(),
+  from_step: stepName.optional(),
+  anyway: flag,
+});
+const deleting = selecting.extend({ reason: reasonText.default('Deleted by the app.') });
+const rerunning = z.object({ reason: reasonText.default('Run again by the app.') });
+
+export async function list(
+  app: ActionContext,
+  first: Job | (JobFilter & PageOptions) = {},
+  second: JobFilter & PageOptions = {},
+): Promise<JobList> {
+  const job = '~options' in first ? first : undefined;
+  const filter = job ? { ...second, type: job } : { ...first, ...second };
+  const page = await listJobs(app, parse('list', listRequest, withNames(filter)));
+  const jobs = page.jobs.map(toListedJob);
+  return {
+    jobs: job && jobs.length > 0 ? await withPayloads(app, job, jobs) : jobs,
+    nextCursor: page.next_cursor ?? undefined,
+  };
+}
+
+function toListedJob(job: JobSummary): ListedJob {
+  const { id, type, queue, state, priority, tags, last_error: error } = job;
+  return {
+    id,
+    type,
+    queue,
+    state,
+    priority,
+    attempts: job.attempt,
+    error: error ? { code: error.code, message: error.message } : undefined,
+    tags,
+    orderingKey: job.ordering_key ?? undefined,
+    dedupKey: job.dedup_key ?? undefined,
+    createdAt: new Date(job.created_at),
+    runAt: new Date(job.run_at),
+    finishedAt: job.finished_at === null ? undefined : new Date(job.finished_at),
+  };
+}
+
+/** One round trip for the whole page. Retention may have deleted a job meanwhile, and then it is left out. */
+async function withPayloads(app: ActionContext, { '~options': options }: Job, jobs: ListedJob[]) {
+  const rows = await app.sql.query<{ id: string; payload: JsonValue; payload_types: JsonValue }>(
+    `select id, job -> 'payload' as payload, job -> 'payload_types' as payload_types
+     from jsonb_array_elements_text($1::jsonb) id, leasehold.get_job(id::uuid, false) job where job is not null`,
+    [JSON.stringify(jobs.map(({ id }) => id))],
+  );
+  const payloads = new Map<string, unknown>();
+  for (const row of rows) {
+    const checked = await checkPayload(options.schema, readPayload(row));
+    payloads.set(row.id, checked.ok ? checked.value : undefined);
+  }
+  return jobs
+    .filter(({ id }) => payloads.has(id))
+    .map((job) => ({ ...job, payload: payloads.get(job.id) }));
+}
+
+export async function cancel(app: ActionContext, jobs: JobSelection, options: CancelOptions = {}) {
+  const input = parse('cancel', cancelling, options);
+  return await change(app, cancelJobs, jobs, {
+    ...input,
+    reason: safeText(input.reason, MAX_REASON_CHARS),
+  });
+}
+
+export async function retry(app: ActionContext, jobs: JobSelection, options: RetryOptions = {}) {
+  return await change(app, actions.retry, jobs, parse('retry', retrying, options));
+}
+
+export async function deleteJobs(
+  app: ActionContext,
+  jobs: JobSelection,
+  options: ReasonOption = {},
+) {
+  return await change(app, actions.deleteJobs, jobs, parse('delete', deleting, options));
+}
+
+/** Runs a write for one reference, for a list, or for all pages of a filter. */
+async function change<Input extends Selection, Name>(
+  app: ActionContext,
+  action: (context: ActionContext, input: Input) => Promise<Result<Name>>,
+  given: JobSelection,
+  input: NoInfer<Input>,
+): Promise<ActionResult<Name | 'not_found'>> {
+  if (!isFilter(given)) {
+    if (input.dry_run || input.expected_count !== undefined)
+      throw invalid('"dryRun" and "expectedCount" need a filter, such as { tag }.');
+    const jobs = [given].flat().map((ref) => parseRef(ref));
+    if (jobs.length > MAX_RESOLVED_JOBS)
+      throw invalid(`A list has at most ${MAX_RESOLVED_JOBS} jobs. Split it, or use a filter.`);
+    const done = await action(app, { ...input, jobs });
+    const results = done.results.map(toOutcome);
+    return { ...(!Array.isArray(given) && results[0]), count: done.count, results };
+  }
+  const filter = parseFilter(given);
+  const results: Outcome<Name>[] = [];
+  let count = 0;
+  let cursor: string | undefined;
+  do {
+    const page = await action(app, { ...input, filter, cursor });
+    count += page.count;
+    results.push(...page.results.slice(0, MAX_RESOLVED_JOBS - results.length));
+    cursor = page.next_cursor;
+  } while (cursor !== undefined);
+  return { count, results: results.map(toOutcome) };
+}
+
+function isFilter(given: JobSelection): given is JobFilter {
+  if (typeof given !== 'object' || given === null || Array.isArray(given)) return false;
+  // A definition has `job`, and a promise that lacks its `await` has `then`. Neither must pass for a filter.
+  return !['id', 'job', 'dedupKey', 'debounceKey', 'uniqueKey', 'then'].some(
+    (field) => field in given,
+  );
+}
+
+function parseFilter(given: JobFilter): Filter {
+  const fields = Object.entries(given);
+  if (fields.length === 0)
+    throw invalid('The filter is empty. Give a field, such as "queue", "type" or "tag".');
+  // A tag that is undefined by mistake would select the jobs of all users.
+  const [missing] = fields.find(([, value]) => value === undefined) ?? [];
+  if (missing) throw invalid(`"${missing}" is undefined. Give it a value, or leave it out.`);
+  return parse('a filter', jobFilter, withNames(given));
+}
+
+/** Replaces a definition with its type or its queue. */
+function withNames({ type, queue, ...same }: JobFilter): object {
+  return {
+    ...same,
+    type: (type as Job | undefined)?.type ?? type,
+    queue: (queue as Job | undefined)?.queue ?? queue,
+  };
+}
+
+export async function rerun(app: ActionContext, job: JobRef, options: ReasonOption = {}) {
+  const done = await actions.rerun(app, {
+    ...parse('rerun', rerunning, options),
+    job: parseRef(job),
+  });
+  return toSingle(done, ['added']);
+}
+
+export async function reschedule(app: ActionContext, job: JobRef, options: RescheduleOptions = {}) {
+  checkKnownOptions('reschedule', options, ['delay', 'runAt', 'priority']);
+  const { delay, runAt, priority } = options;
+  if (delay !== undefined && runAt !== undefined)
+    throw invalid('Give either "delay" or "runAt", not both.');
+  if ((delay ?? runAt ?? priority) === undefined)
+    throw invalid('Give "delay", "runAt" or "priority".');
+  checkStorable({ runAt, priority });
+  const at = delay === undefined ? runAt : app.clock.now() + delayMilliseconds(delay);
+  const run_at = at === undefined ? undefined : new Date(at).toISOString();
+  return toSingle(await actions.reschedule(app, { job: parseRef(job), run_at, priority }), [
+    'rescheduled',
+  ]);
+}
+
+export async function sendSignal(
+  app: ActionContext,
+  job: JobRef,
+  name: string,
+  data?: unknown,
+  options: { readonly id?: string } = {},
+) {
+  checkKnownOptions('sendSignal', options, ['id']);
+  checkStorable({ id: options.id, name });
+  const [payload, payload_types] = data === undefined ? [] : encodePayload(name, data);
+  const signal = { job: parseRef(job), name, payload, payload_types, signal_id: options.id };
+  return toSingle(await actions.sendSignal(app, signal), ['woken', 'buffered']);
+}
+
+export async function answer(
+  app: ActionContext,
+  job: JobRef,
+  name: string,
+  value: JsonValue,
+  options: { readonly by?: string } = {},
+) {
+  checkKnownOptions('answer', options, ['by']);
+  const { by: actor = app.actor } = options;
+  checkStorable({ name, answer: value, by: actor });
+  return toSingle(
+    await actions.answer({ ...app, actor }, { job: parseRef(job), name, answer: value }),
+    ['answered'],
+  );
+}
+
+/** @throws {LeaseholdError} `not_found` */
+export async function requireId(app: ActionContext, job: JobRef): Promise<string> {
+  const [id] = await knownJobs(app, await findIds(app.sql, parseRef(job)));
+  if (id === undefined) throw new LeaseholdError('not_found', 'No job has this id or key.');
+  return id;
+}
+
+function toOutcome<Name>({ id, outcome }: Outcome<Name>): JobOutcome<Name | 'not_found'> {
+  return { id: id ?? undefined, outcome };
+}
+
+function toSingle<Name>(
+  done: Outcome<Name>,
+  changes: readonly NoInfer<Name>[],
+): SingleResult<Name | 'not_found'> {
+  const result = toOutcome(done);
+  return { ...result, count: changes.includes(done.outcome as Name) ? 1 : 0, results: [result] };
+}
+
+export async function setQueuePaused(
+  app: ActionContext,
+  paused: boolean,
+  target: QueueRef,
+  options: ReasonOption = {},
+): Promise<QueueStatus> {
+  const { reason } = parse(paused ? 'pause' : 'resume', pauseRequest, options);
+  return toQueueStatus(
+    await queues.setQueuePaused(app, { queue: toQueueName(target), paused, reason }),
+  );
+}
+
+export async function countJobs(app: ActionContext, target: QueueRef): Promise<JobCounts> {
+  const reading = callValue<'overview', Overview>(app.sql, 'overview', {
+    queues: [toQueueName(target)],
+  });
+  const [queue] = (await reading).queues;
+  let capped = false;
+  const count = (state: Exclude<keyof JobCounts, 'capped'> | 'expired'): number => {
+    capped ||= queue?.[state].capped ?? false;
+    return queue?.[state].count ?? 0;
+  };
+  return {
+    due: count('due') + count('expired'),
+    delayed: count('delayed'),
+    retrying: count('retrying'),
+    parked: count('parked'),
+    running: count('running'),
+    dead: count('dead'),
+    escalated: count('escalated'),
+    capped,
+  };
+}
+
+export async function getQueue(
+  app: ActionContext,
+  target: QueueRef,
+): Promise<QueueStatus | undefined> {
+  const queue: QueueDocument | null = await callValue(app.sql, 'queue_document', {
+    queue: toQueueName(target),
+  });
+  return queue ? toQueueStatus(queue) : undefined;
+}
+
+export async function listQueues(
+  app: ActionContext,
+  options: PageOptions = {},
+): Promise<QueueList> {
+  const paging = z.object({ limit: pageSize, cursor: queueName.optional() });
+  const page = await queues.listQueues(app, parse('list', paging, options));
+  return { queues: page.queues.map(toQueueStatus), nextCursor: page.next_cursor ?? undefined };
+}
+
+export async function configureQueue(
+  app: ActionContext,
+  target: QueueRef,
+  options: QueueOptions,
+): Promise<QueueStatus> {
+  const settings = toQueueSettings(
+    options,
+    (option, rule) => new LeaseholdError('invalid_request', `"${option}" ${rule}.`),
+  );
+  return toQueueStatus(
+    await queues.configureQueue(app, {
+      queue: toQueueName(target),
+      settings: defined(parseOptions(queueSettings, settings)),
+    }),
+  );
+}
+
+function toQueueName(target: QueueRef): string {
+  return parseOptions(z.object({ queue: queueName }), withNames({ queue: target })).queue;
+}
+
+function toQueueStatus(queue: QueueDocument): QueueStatus {
+  const settings: Record<string, unknown> = {};
+  for (const { name, rule, option, member } of listSettings()) {
+    const stored = queue[name as keyof QueueDocument] as string | number | null;
+    const value = rule.unit === undefined || stored === null ? stored : `${stored} ${rule.unit}`;
+    // A rate limit without a number of jobs is no limit, whatever its interval.
+    if (member === undefined || stored === null) settings[option] = value;
+    else if (settings[option] !== null)
+      settings[option] = { ...(settings[option] as object), [member]: value };
+  }
+  const { name, paused } = queue;
+  return {
+    name,
+    paused: paused
+      ? { since: new Date(paused.since), by: paused.by, reason: paused.reason ?? undefined }
+      : undefined,
+    settings: settings as QueueStatus['settings'],
+  };
+}
+
+export async function upsertSchedule(
+  app: ActionContext,
+  ...args: Parameters<typeof parseSchedule>
+): Promise<ScheduleStatus> {
+  warnInTransaction(app);
+  const settings = await parseSchedule(...args);
+  const stored = await schedules.storeSchedule(app, settings);
+  reportUnlisted(app, [stored]);
+  return toScheduleStatus(stored);
+}
+
+export async function getSchedule(
+  app: ActionContext,
+  name: string,
+): Promise<ScheduleStatus | undefined> {
+  const schedule: Schedule | null = await callValue(app.sql, 'get_schedule', parseName(name));
+  return schedule ? toScheduleStatus(schedule) : undefined;
+}
+
+export async function listSchedules(
+  app: ActionContext,
+  options: PageOptions = {},
+): Promise<ScheduleList> {
+  const paging = z.object({ limit: pageSize, cursor: scheduleName.optional() });
+  const page = await schedules.listSchedules(app, parse('list', paging, options));
+  return {
+    schedules: page.schedules.map(toListedSchedule),
+    nextCursor: page.next_cursor ?? undefined,
+  };
+}
+
+export async function setSchedulePaused(
+  app: ActionContext,
+  paused: boolean,
+  name: string,
+): Promise<ScheduleStatus> {
+  return toScheduleStatus(await schedules.setSchedulePaused(app, { ...parseName(name), paused }));
+}
+
+export async function deleteSchedule(app: ActionContext, name: string): Promise<boolean> {
+  warnInTransaction(app);
+  return await schedules.deleteSchedule(app, parseName(name));
+}
+
+function parseName(name: string) {
+  return parseOptions(z.object({ name: scheduleName }), { name });
+}
+
+function warnInTransaction(app: ActionContext): void {
+  if (!isInCallback()) return;
+  app.log.warn('schedule_outside_transaction', {
+    advice:
+      'This change stays even if the transaction around it rolls back. Use the schedules of the callback: (tx, enqueue, publish, schedules) => …',
+  });
+}
+
+function toScheduleStatus(schedule: Schedule): ScheduleStatus {
+  return { ...toListedSchedule(schedule), payload: readPayload(schedule) ?? undefined };
+}
+
+function toListedSchedule(schedule: ScheduleSummary): ListedSchedule {
+  const { name, type, queue, cron, missed, overlap, paused, next_slot_at: next } = schedule;
+  return {
+    name,
+    type,
+    queue,
+    cron,
+    timeZone: schedule.time_zone,
+    missed,
+    missedLimit: schedule.missed_limit,
+    overlap,
+    paused,
+    nextRunAt: next === null ? undefined : new Date(next),
+    lastJobId: schedule.last_job_id ?? undefined,
+    failure: schedule.failure?.message,
+    fromCode: schedule.from_code,
+  };
+}
+
+/** Checks options with a schema that has their SQL names, and returns them under those. */
+function parse<Schema extends z.ZodObject>(
+  call: string,
+  schema: Schema,
+  options: object,
+): z.output<Schema> {
+  const names = new Map(
+    Object.keys(schema.shape).map((name) => [
+      name.replaceAll(/_(\w)/g, (_, letter: string) => letter.toUpperCase()),
+      name,
+    ]),
+  );
+  checkKnownOptions(call, options, [...names.keys()]);
+  const fields = Object.entries(options).map(([name, value]: [string, unknown]) => [
+    names.get(name),
+    value instanceof Date ? value.toJSON() : value,
+  ]);
+  return parseOptions(schema, Object.fromEntries(fields) as object);
+}
+
+function invalid(message: string): LeaseholdError {
+  return new LeaseholdError('invalid_request', message);
+}

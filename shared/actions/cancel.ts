@@ -1,0 +1,161 @@
+/**
+ * Cancels, for the app's code and for HTTP. `migrations/routines/jobs/cancel.sql` explains how they work.
+ *
+ * One statement ends at most 1,000 jobs. So a call repeats it up to the limits below, and the dispatcher finishes the rest.
+ */
+import { callRow, callSql, callValue } from '../database/call-sql.ts';
+import type { Args } from '../database/call-sql.ts';
+import type { CancelOutcome } from '../jobs/job-status.ts';
+import { pause } from '../lib/async.ts';
+import { knownJobs } from './context.ts';
+import type { ActionContext } from './context.ts';
+import {
+  changeJobs,
+  checkCount,
+  checkQueue,
+  findMatching,
+  findStopped,
+  hasOnly,
+  wrongState,
+} from './select.ts';
+import type { Filter, Outcome, Result, Selection } from './select.ts';
+
+/** One call sends at most this many pages, and begins none after this time. Both fit into a request on every host. */
+const MAX_PAGES = 20;
+const MAX_PAGES_MS = 10_000;
+/** The pause after a page that has counted no job, because the rest may be locked. */
+const LOCKED_PAUSE_MS = 50;
+
+const CHANGES: readonly CancelOutcome[] = ['cancelled', 'cancel_requested'];
+
+type Page = { count: number; more: boolean };
+
+export interface CancelInput extends Selection {
+  readonly reason?: string | undefined;
+  readonly unless_started?: boolean | undefined;
+  readonly state?: 'dead' | undefined;
+}
+
+/** Cancels jobs with their descendants. It reaches dead jobs only if the input or its filter names that state. */
+export async function cancel(
+  context: ActionContext,
+  input: CancelInput,
+): Promise<Result<CancelOutcome>> {
+  const { reason, unless_started, state = input.filter?.state } = input;
+  if (state !== (input.filter?.state ?? state)) throw wrongState('contradicts the option "state"');
+  if (state === 'dead') return await cancelDead(context, input);
+  if (state === 'succeeded' || state === 'cancelled')
+    throw wrongState('names jobs that have ended: delete them instead');
+  const filter: Filter | undefined = input.filter && { ...input.filter, cancellable: true };
+  if (
+    filter &&
+    !input.dry_run &&
+    !unless_started &&
+    hasOnly(filter, ['queue', 'type', 'tag', 'cancellable'])
+  )
+    return await cancelAtOnce(context, filter, input);
+
+  const apply = async (ids: readonly string[]) => {
+    const results: Outcome<CancelOutcome>[] = [];
+    const args = { actor: context.actor, only: context.onlyQueues, reason, unless_started };
+    try {
+      // Keys and filters give the newest job first. Otherwise the end of an older one would start the one that waits for it.
+      for (const id of ids)
+        results.push({ id, outcome: await cancelJob(context, { ...args, job_id: id }) });
+    } finally {
+      // An `onCancel`, a parent, or the next job of an ordering key may start now.
+      await context.changed({ dispatch: results.some(({ outcome }) => hasCancelled(outcome)) });
+    }
+    return results;
+  };
+  return await changeJobs(context, { ...input, filter }, { changes: CHANGES, apply });
+}
+
+export async function cancelJob(
+  context: ActionContext,
+  args: Args<'cancel'>,
+): Promise<CancelOutcome> {
+  const { sql, ids } = context;
+  const outcome: CancelOutcome = await callValue(sql, 'cancel', {
+    ...args,
+    request_id: ids.uuidv7(),
+  });
+  if (hasCancelled(outcome))
+    await sendPages(context, () => callRow(sql, 'continue_cancel', { job_id: args.job_id }));
+  return outcome;
+}
+
+function hasCancelled(outcome: CancelOutcome): boolean {
+  return CHANGES.includes(outcome) || outcome === 'descendants_cancelled';
+}
+
+async function cancelDead(
+  context: ActionContext,
+  input: CancelInput,
+): Promise<Result<CancelOutcome>> {
+  const { sql, actor, ids } = context;
+  const apply = async (chosen: readonly string[]): Promise<Outcome<CancelOutcome>[]> => {
+    const job_ids = await knownJobs(context, chosen);
+    if (job_ids.length === 0) return [];
+    const reason = input.reason || 'Cancelled by the app.';
+    const rows = await callSql(sql, 'discard', {
+      job_ids,
+      reason,
+      actor,
+      request_id: ids.uuidv7(),
+    });
+    await context.changed({ dispatch: rows.some(({ outcome }) => outcome === 'discarded') });
+    return rows.map(({ job_id: id, outcome }) => ({
+      id,
+      outcome: outcome === 'discarded' ? 'cancelled' : 'not_dead',
+    }));
+  };
+  const filter: Filter | undefined = input.filter && { ...input.filter, state: 'dead' };
+  return await changeJobs(
+    context,
+    { ...input, filter },
+    { changes: CHANGES, find: findStopped, apply },
+  );
+}
+
+/** The database lists all jobs of a tag, a type or a queue in one commit, and also finds the matches that they add meanwhile. */
+async function cancelAtOnce(
+  context: ActionContext,
+  filter: Filter,
+  input: CancelInput,
+): Promise<Result<never>> {
+  const { reason, expected_count, cursor } = input;
+  if (expected_count !== undefined && cursor === undefined) {
+    const { page } = await findMatching(context, filter, input);
+    checkCount(((await context.keepPlan?.(page)) ?? page).count, expected_count);
+  }
+  const { queue, type, tag } = filter;
+  const args = { queue, type, tag, reason, actor: context.actor, only: context.onlyQueues };
+  const { count, more } = await cancelMatching(context, args);
+  if (count === 0) await checkQueue(context, filter);
+  await context.changed({ dispatch: true });
+  // The database knows where to go on, so the cursor only says that the count has been checked.
+  return { count, results: [], ...(more && { next_cursor: '0' }) };
+}
+
+/** Cancels the jobs that match a filter. While `more` is true, the caller must repeat it. */
+export function cancelMatching(ports: ActionContext, args: Args<'cancel_matching'>): Promise<Page> {
+  return sendPages(ports, () =>
+    callRow(ports.sql, 'cancel_matching', { ...args, request_id: ports.ids.uuidv7() }),
+  );
+}
+
+async function sendPages(
+  { clock, timer }: ActionContext,
+  send: () => Promise<Page>,
+): Promise<Page> {
+  const until = clock.now() + MAX_PAGES_MS;
+  let count = 0;
+  for (let pages = 1; ; pages += 1) {
+    const page = await send();
+    count += page.count;
+    if (!page.more || pages === MAX_PAGES || clock.now() >= until)
+      return { count, more: page.more };
+    if (page.count === 0) await pause(timer, LOCKED_PAUSE_MS);
+  }
+}

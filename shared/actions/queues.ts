@@ -1,0 +1,73 @@
+/** Lists, configures and pauses queues. `shared/api/queues.ts` has the overview. */
+import type * as z from 'zod';
+
+import { callValue } from '../database/call-sql.ts';
+import { invalidRequest } from '../lib/errors.ts';
+import type { QueueDocument, queuePage } from '../queues/schemas.ts';
+import type { QueueSettings } from '../queues/settings.ts';
+import { requireExisting } from './context.ts';
+import type { ActionContext } from './context.ts';
+
+export async function listQueues(
+  { sql, onlyQueues: only }: ActionContext,
+  { limit, cursor }: { readonly limit: number; readonly cursor?: string | undefined },
+) {
+  return await callValue<'list_queues', z.infer<typeof queuePage>>(sql, 'list_queues', {
+    limit,
+    after: cursor ?? null,
+    only,
+  });
+}
+
+/** Creates a queue, or changes the settings that are given. */
+export async function configureQueue(
+  context: ActionContext,
+  { queue, settings }: { readonly queue: string; readonly settings: QueueSettings },
+): Promise<QueueDocument> {
+  checkDelivery(context, queue, settings);
+  const stored: QueueDocument = await callValue(context.sql, 'configure_queue', {
+    queue,
+    settings,
+    actor: context.actor,
+  });
+  await context.changed(wakeQueue(queue));
+  return stored;
+}
+
+/** @throws {LeaseholdError} `not_found`, with the most similar name */
+export async function setQueuePaused(
+  context: ActionContext,
+  change: {
+    readonly queue: string;
+    readonly paused: boolean;
+    readonly reason?: string | undefined;
+  },
+) {
+  const { sql, actor, ids, handlers } = context;
+  const { queue, paused } = change;
+  if (!handlers.jobs.some((job) => job.queue === queue)) await requireExisting(context, queue);
+  // The app defines this queue, so the name is right, even if no job has created it yet.
+  else if ((await callValue(sql, 'queue_document', { queue })) === null)
+    await configureQueue(context, { queue, settings: {} });
+  const changed: boolean = await callValue(sql, 'set_queue_paused', {
+    ...change,
+    actor,
+    request_id: ids.uuidv7(),
+  });
+  await context.changed(paused ? {} : wakeQueue(queue));
+  return { ...(await requireExisting(context, queue)), changed };
+}
+
+/** After a change of the queue, its jobs may start: this starts its workers, and lets the dispatcher search for other due jobs. */
+const wakeQueue = (queue: string) => ({ queues: [queue], dispatch: true });
+
+/** Handlers always serve their queue, whatever its setting says. So reject a setting that says something else. */
+function checkDelivery(call: ActionContext, queue: string, { delivery }: QueueSettings): void {
+  if (delivery === undefined || delivery === 'handler' || !call.handlers.serves(queue)) return;
+  throw invalidRequest([
+    {
+      path: 'delivery',
+      message: 'must be "handler", because this deployment has handlers for the queue',
+    },
+  ]);
+}

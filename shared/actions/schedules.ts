@@ -1,0 +1,90 @@
+/** Lists, stores, pauses and deletes schedules. `shared/schedules/fire.ts` has the overview. */
+import { callValue } from '../database/call-sql.ts';
+import type { Changed } from '../jobs/changed.ts';
+import { LeaseholdError } from '../lib/errors.ts';
+import type { Schedule, ScheduleSummary } from '../schedules/schemas.ts';
+import { slotTimes } from '../schedules/slots.ts';
+import { allowsQueue, throwNotFound } from './context.ts';
+import type { ActionContext } from './context.ts';
+
+type SchedulePage = { schedules: ScheduleSummary[]; next_cursor: string | null };
+
+export async function listSchedules(
+  { sql, onlyQueues: only }: ActionContext,
+  { limit, cursor }: { readonly limit: number; readonly cursor?: string | undefined },
+) {
+  return await callValue<'list_schedules', SchedulePage>(sql, 'list_schedules', {
+    limit,
+    after: cursor ?? null,
+    only,
+  });
+}
+
+/** Returns a schedule, or throws `not_found` when the token may not use its queue. */
+export async function getAllowedSchedule(call: ActionContext, name: string): Promise<Schedule> {
+  const schedule: Schedule | null = await callValue(call.sql, 'get_schedule', { name });
+  if (schedule !== null && allowsQueue(call, schedule.queue)) return schedule;
+  return await throwNotFound(call, 'schedule', name);
+}
+
+/**
+ * Stores a schedule with its next slot. The database's clock decides what "next" means, and the stored row returns its time.
+ * If our clock was ahead and skipped a slot, this stores the schedule again with the right slot.
+ */
+export async function storeSchedule<
+  Fields extends { readonly cron: string; readonly time_zone: string },
+>(
+  { sql, clock, actor, changed }: ActionContext,
+  schedule: Fields,
+  options?: { readonly must_exist: true },
+): Promise<Schedule> {
+  const put = async (slot: number | null) => {
+    const next_slot_at = slot === null ? null : new Date(slot).toISOString();
+    return requireStored(
+      await callValue(sql, 'put_schedule', { schedule, next_slot_at, actor, ...options }),
+    );
+  };
+  const times = slotTimes(schedule.cron, schedule.time_zone);
+  const stored = await put(times.nextAfter(clock.now()));
+  const next = times.nextAfter(Date.parse(stored.decided_until));
+  const isLate =
+    next !== null && stored.next_slot_at !== null && Date.parse(stored.next_slot_at) > next;
+  const result = isLate ? await put(next) : stored;
+  await changed(wakeAtNextSlot(result));
+  return result;
+}
+
+/** @throws {LeaseholdError} `not_found`, with the most similar name */
+export async function setSchedulePaused(
+  context: ActionContext,
+  { name, paused }: { readonly name: string; readonly paused: boolean },
+): Promise<Schedule> {
+  await getAllowedSchedule(context, name);
+  const stored = requireStored(
+    await callValue(context.sql, 'set_schedule_paused', { name, paused, actor: context.actor }),
+  );
+  await context.changed(paused ? {} : wakeAtNextSlot(stored));
+  return stored;
+}
+
+/** False: there was no schedule with this name. */
+export async function deleteSchedule(
+  { sql, actor, changed }: ActionContext,
+  { name }: { readonly name: string },
+): Promise<boolean> {
+  // Ask first, because the repeat of a delete whose response was lost finds nothing.
+  if ((await callValue(sql, 'get_schedule', { name })) === null) return false;
+  await callValue(sql, 'delete_schedule', { name, actor });
+  await changed({});
+  return true;
+}
+
+function wakeAtNextSlot({ next_slot_at: nextSlotAt }: Schedule): Changed {
+  return nextSlotAt === null ? {} : { runAt: [new Date(nextSlotAt)] };
+}
+
+/** Throws if another request has deleted the schedule since we read it. */
+function requireStored(schedule: Schedule | null): Schedule {
+  if (schedule !== null) return schedule;
+  throw new LeaseholdError('not_found', 'The schedule was deleted meanwhile.');
+}

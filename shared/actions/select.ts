@@ -1,0 +1,396 @@
+/**
+ * Which jobs a write changes: those of up to 1,000 references, or those that match a filter.
+ *
+ * A filter has the fields of a list. One call changes one page of its matches, and returns a cursor for the next. A dry run
+ * counts them. With `expected_count`, nothing changes unless that many match, so nobody changes more jobs than they have seen.
+ * The search takes no locks: if a job has changed since, its own outcome says so.
+ */
+import * as z from 'zod';
+
+import { callValue } from '../database/call-sql.ts';
+import { findIds } from '../jobs/keys.ts';
+import type { Ref } from '../jobs/keys.ts';
+import { countMessages, DELAYS, JOB_STATES } from '../jobs/schemas.ts';
+import type { Job, JobSearchPage, JobSummary, MessageCounts } from '../jobs/schemas.ts';
+import { defined, groupBy } from '../lib/collections.ts';
+import { invalidRequest, LeaseholdError } from '../lib/errors.ts';
+import {
+  instant,
+  integer,
+  keyText,
+  oneOf,
+  queueName,
+  reportedTextFilter,
+  typeName,
+} from '../lib/fields.ts';
+import {
+  DEFAULT_PAGE_SIZE,
+  MAX_ERROR_CODE_CHARS,
+  MAX_KEY_CHARS,
+  MAX_MATCHING_JOBS,
+  MAX_PAGE_SIZE,
+  MAX_RESOLVED_JOBS,
+  MAX_TAG_CHARS,
+} from '../lib/limits.ts';
+import { stating } from '../lib/parse.ts';
+import { allowedJobs, allowsQueue, requireExisting } from './context.ts';
+import type { ActionContext } from './context.ts';
+
+const MAX_SEARCH_CHARS = 300;
+const MAX_DEAD_REASON_CHARS = 100;
+/** Ids and kinds of errors in the result of a dry run. */
+const MAX_SAMPLE_IDS = 20;
+const MAX_SAMPLE_ERRORS = 5;
+const CURSOR_RULE = 'must be the next_cursor of an earlier response';
+const FILTER_RULE = 'must have at least one field, such as "queue", "type" or "tag"';
+
+export const pageSize = integer(1, MAX_PAGE_SIZE).default(DEFAULT_PAGE_SIZE);
+
+export const listRequest = z.strictObject({
+  queue: queueName.optional(),
+  state: oneOf([...JOB_STATES, 'retrying']).optional(),
+  type: typeName.optional(),
+  tag: keyText(MAX_TAG_CHARS).optional(),
+  ordering_key: keyText(MAX_KEY_CHARS).optional(),
+  dedup_key: keyText(MAX_KEY_CHARS).optional(),
+  lease: oneOf(['expired'])
+    .optional()
+    .meta({ description: 'selects the jobs that have a `lost_worker`' }),
+  search: keyText(MAX_SEARCH_CHARS).optional(),
+  fingerprint: reportedTextFilter(MAX_ERROR_CODE_CHARS).optional(),
+  include: oneOf(['payload_preview']).optional(),
+  due: oneOf(['now', 'later']).optional(),
+  waiting_for: oneOf(DELAYS).optional().describe('narrows `due=later`'),
+  past_error: reportedTextFilter(MAX_ERROR_CODE_CHARS)
+    .optional()
+    .describe('is a fingerprint in the history, also of a caught error; or `expired`'),
+  from: instant.optional(),
+  until: instant.optional(),
+  limit: pageSize,
+  cursor: z.uuid(stating(CURSOR_RULE)).optional(),
+});
+
+/** The filter of a write. An empty one is an error, so that nobody selects all jobs by mistake. */
+export const jobFilter = listRequest
+  .omit({ limit: true, cursor: true, include: true })
+  .extend({
+    // A search without a word matches every job.
+    search: keyText(MAX_SEARCH_CHARS)
+      .refine((text) => /[^\s"]/.test(text), 'must have a word')
+      .optional(),
+    dead_reason: keyText(MAX_DEAD_REASON_CHARS).optional(),
+    died_from: instant.optional(),
+    died_until: instant.optional(),
+  })
+  .refine((fields) => Object.keys(defined(fields)).length > 0, FILTER_RULE)
+  .meta({ minProperties: 1, description: FILTER_RULE });
+
+/** `cancellable` selects the jobs that `leasehold.cancel_matching` takes. */
+export type Filter = z.infer<typeof jobFilter> & { readonly cancellable?: true };
+
+/** Has either `jobs` or `filter`. The other fields belong to a filter. */
+export interface Selection {
+  readonly jobs?: readonly Ref[] | undefined;
+  readonly filter?: Filter | undefined;
+  readonly dry_run?: boolean | undefined;
+  readonly expected_count?: number | undefined;
+  readonly cursor?: string | undefined;
+}
+
+/** `id` is null for a key that no job has. `clash` is the live job that has taken the dedup key of a dead one. */
+export type Outcome<Name> = { id: string | null; outcome: Name | 'not_found'; clash?: string };
+
+export interface Result<Name> {
+  count: number;
+  results: Outcome<Name>[];
+  next_cursor?: string;
+  preview?: {
+    more: boolean;
+    sample: string[];
+    errors: { fingerprint: string; message: string; count: number }[];
+    messages: MessageCounts;
+  };
+}
+
+/** What differs between the writes. */
+interface Write<Name> {
+  /** The outcomes that count as a change. */
+  readonly changes: readonly Name[];
+  /** Default: `findIds`. */
+  readonly find?: (context: ActionContext, ref: Ref) => Promise<string[]>;
+  /** Changes one or more jobs, and may leave out unknown ones. `ahead` counts the jobs of earlier pages. */
+  readonly apply: (ids: readonly string[], ahead: number) => Promise<Outcome<Name>[]>;
+}
+
+/** Reads one page of jobs, the newest first. */
+export async function listJobs(
+  { sql }: ActionContext,
+  { limit, cursor, ...filter }: z.infer<typeof listRequest>,
+): Promise<JobSearchPage> {
+  return await callValue<'list_jobs', JobSearchPage>(sql, 'list_jobs', {
+    filter,
+    limit,
+    before: cursor ?? null,
+  });
+}
+
+/** @throws {LeaseholdError} `count_mismatch`; `not_found` for an unknown queue in a filter */
+export async function changeJobs<Name>(
+  context: ActionContext,
+  selection: Selection,
+  write: Write<Name>,
+): Promise<Result<Name>> {
+  const { jobs = [], filter, dry_run, expected_count, cursor } = selection;
+  if (filter === undefined) return await changeReferenced(context, jobs, write);
+  const found = await findMatching(context, filter, selection);
+  if (dry_run) return await toPreview(context, found);
+  // If this request has run before, the jobs that it changed then no longer match.
+  const { ids, count, rest } = (await context.keepPlan?.(found.page)) ?? found.page;
+  if (cursor === undefined) checkCount(count, expected_count);
+  if (count > MAX_MATCHING_JOBS)
+    throw invalidRequest([
+      {
+        path: 'filter',
+        message: `matches more than ${MAX_MATCHING_JOBS} dead jobs: use a narrower one`,
+      },
+    ]);
+  const { ahead } = parseCursor(cursor);
+  const outcomes = ids.length === 0 ? [] : await write.apply(ids, ahead);
+  const results = outcomes.filter(({ outcome }) => !write.changes.includes(outcome as Name));
+  return {
+    count: outcomes.length - results.length,
+    results,
+    ...(rest !== null && { next_cursor: `${ahead + ids.length}_${rest}` }),
+  };
+}
+
+async function changeReferenced<Name>(
+  context: ActionContext,
+  refs: readonly Ref[],
+  { changes, find, apply }: Write<Name>,
+): Promise<Result<Name>> {
+  const found: string[][] = [];
+  for (const ref of refs) found.push(await (find?.(context, ref) ?? findIds(context.sql, ref)));
+  // A repeated request must not reach a newer job that has taken the key since.
+  const hasKeys = refs.some((ref) => typeof ref !== 'string');
+  const plan = hasKeys && context.keepPlan ? await context.keepPlan({ found }) : { found };
+  const ids = await allowedJobs(context, [...new Set(plan.found.flat())]);
+  const outcomes = ids.length === 0 ? [] : await apply(ids, 0);
+  const byId = new Map(outcomes.map((one) => [one.id, one]));
+  return {
+    count: outcomes.filter(({ outcome }) => changes.includes(outcome as Name)).length,
+    results: refs.map((ref, at) => {
+      const ofRef = plan.found[at]?.flatMap((id) => byId.get(id) ?? []) ?? [];
+      // Of the two jobs of a key, the caller must hear of the one that has not ended yet.
+      const going = ofRef.find(
+        ({ outcome }) => outcome === 'cancel_requested' || outcome === 'already_started',
+      );
+      return going ?? ofRef[0] ?? notFound(ref);
+    }),
+  };
+}
+
+export function notFound(ref: Ref): Outcome<never> {
+  return { id: typeof ref === 'string' ? ref : null, outcome: 'not_found' };
+}
+
+/** Finds one job, and prefers a dead or escalated one. That has given up its dedup key, so `findIds` would miss it. */
+export async function findStopped(context: ActionContext, ref: Ref): Promise<string[]> {
+  if (typeof ref !== 'string' && ref.dedup_key !== undefined) {
+    for (const state of ['dead', 'escalated'] as const)
+      for await (const { id } of listAll(context, { ...ref, state })) return [id];
+  }
+  return (await findIds(context.sql, ref)).slice(0, 1);
+}
+
+export function hasOnly(filter: Filter, fields: readonly (keyof Filter)[]): boolean {
+  return Object.keys(defined(filter)).every((field) => fields.includes(field as keyof Filter));
+}
+
+/** A write rejects a state that it could never change, which would otherwise look like "no matches". */
+export function wrongState(rule: string): LeaseholdError {
+  return invalidRequest([{ path: 'filter.state', message: rule }]);
+}
+
+/** Rejects an unknown queue, or a typo would look like a success. One that the app serves may not have been created yet. */
+export async function checkQueue(context: ActionContext, { queue }: Filter): Promise<void> {
+  if (queue !== undefined && !context.handlers.serves(queue)) await requireExisting(context, queue);
+}
+
+export function checkCount(found: number, expected: number | undefined): void {
+  if (expected === undefined || found === expected) return;
+  const count = Math.min(found, MAX_MATCHING_JOBS);
+  const more = found > count;
+  throw new LeaseholdError(
+    'count_mismatch',
+    `The filter matches ${more ? 'more than ' : ''}${count} jobs, not ${expected}.`,
+    {
+      facts: { actual_count: count, more, expected_count: expected },
+    },
+  );
+}
+
+/** A cursor is `<jobs of earlier pages>_<last id>`. For dead jobs, two times stand between these: see `findDead`. */
+export function parseCursor(cursor = '0') {
+  const [ahead, ...times] = cursor.split('_');
+  const id = times.pop();
+  return { ahead: Number(ahead), id, times };
+}
+
+interface Matches {
+  /** `count` includes later pages, if it was asked for. `rest` is where the next page begins. */
+  page: { ids: string[]; count: number; rest: string | null };
+  errors: { fingerprint: string; count: number; job_id: string }[];
+  messages: string[];
+}
+
+export async function findMatching(
+  context: ActionContext,
+  filter: Filter,
+  { dry_run, expected_count, cursor }: Selection,
+): Promise<Matches> {
+  const countsAll = dry_run || (cursor === undefined && expected_count !== undefined);
+  const most = (countsAll ? MAX_MATCHING_JOBS : MAX_RESOLVED_JOBS) + 1;
+  const isOfDeadJobs =
+    filter.state === 'dead' &&
+    allowsQueue(context, filter.queue ?? '') &&
+    hasOnly(filter, [
+      'state',
+      'queue',
+      'type',
+      'fingerprint',
+      'dead_reason',
+      'died_from',
+      'died_until',
+    ]);
+  const found = await (isOfDeadJobs ? findDead : findListed)(
+    context,
+    filter,
+    most,
+    dry_run ? undefined : cursor,
+  );
+  if (found.page.count === 0) await checkQueue(context, filter);
+  return found;
+}
+
+// Times in cursors are microseconds since 1970.
+const MATCHING_JOBS = `with found as (
+    select m.job_id, m.fingerprint, m.message, (extract(epoch from m.dead_at) * 1000000)::bigint as at, row_number() over (order by m.dead_at, m.job_id) as n
+    from leasehold.matching_dead_jobs(
+      $1::text, $2::text, $3::text, $4::timestamptz,
+      least($5::timestamptz, timestamptz 'epoch' + $8::bigint * interval '1 microsecond'),
+      $6::int, $7::text, timestamptz 'epoch' + $9::bigint * interval '1 microsecond', $10::uuid
+    ) m
+  )
+  select
+    coalesce(jsonb_agg(job_id order by n) filter (where n <= $11::int), '[]') as ids,
+    coalesce(jsonb_agg(message order by n) filter (where n <= $11::int), '[]') as messages,
+    count(*)::int as count,
+    (
+      select coalesce(jsonb_agg(e order by e.count desc, e.fingerprint), '[]')
+      from (
+        select fingerprint, count(*), (array_agg(job_id order by n desc))[1] as job_id
+        from found group by 1 order by 2 desc, 1 limit $12::int
+      ) e
+    ) as errors,
+    coalesce($8::bigint, max(at) + 1) || '_' || max(at || '_' || job_id) filter (where n = $11::int) as rest
+  from found`;
+
+/**
+ * Searches the dead-letter queue in one statement, the oldest first. Later pages end with the newest job that the first page
+ * has seen, so a job that is retried and dies again is not found twice.
+ */
+async function findDead(
+  { sql }: ActionContext,
+  filter: Filter,
+  most: number,
+  cursor: string | undefined,
+): Promise<Matches> {
+  const { queue, type, fingerprint, dead_reason, died_from, died_until } = filter;
+  const {
+    id,
+    times: [end, afterAt],
+  } = parseCursor(cursor);
+  const limit = cursor === undefined ? MAX_MATCHING_JOBS + 1 : most;
+  const matching = [queue, type, dead_reason, died_from, died_until, limit, fingerprint];
+  const values = [...matching, end, afterAt, id, MAX_RESOLVED_JOBS, MAX_SAMPLE_ERRORS];
+  const [row] = await sql.query<Matches['page'] & Omit<Matches, 'page'>>(
+    MATCHING_JOBS,
+    values.map((value) => value ?? null),
+  );
+  if (row === undefined) throw new TypeError('leasehold.matching_dead_jobs returned no row');
+  const { ids, count, rest, ...sample } = row;
+  return { ...sample, page: { ids, count, rest: count > ids.length ? rest : null } };
+}
+
+/** Searches as a list does, the newest first. The errors are those of the first page. */
+async function findListed(
+  context: ActionContext,
+  filter: Filter,
+  most: number,
+  cursor: string | undefined,
+): Promise<Matches> {
+  const jobs: JobSummary[] = [];
+  let count = 0;
+  for await (const job of listAll(context, filter, parseCursor(cursor).id)) {
+    count += 1;
+    if (count <= MAX_RESOLVED_JOBS) jobs.push(job);
+    if (count === most) break;
+  }
+  const ids = jobs.map(({ id }) => id);
+  const failed = jobs.flatMap(({ id, last_error }) => (last_error ? { id, ...last_error } : []));
+  return {
+    page: { ids, count, rest: count > ids.length ? (ids.at(-1) ?? null) : null },
+    errors: [...groupBy(failed, ({ fingerprint }) => fingerprint)]
+      .map(([fingerprint, same]) => ({
+        fingerprint,
+        count: same.length,
+        job_id: same[0]?.id ?? '',
+      }))
+      .toSorted((one, other) => other.count - one.count)
+      .slice(0, MAX_SAMPLE_ERRORS),
+    messages: failed.map(({ message }) => message),
+  };
+}
+
+async function* listAll(context: ActionContext, filter: Filter, before?: string) {
+  const { dead_reason, died_from, died_until, ...listed } = filter;
+  const matches = ({ queue, dead }: JobSummary): boolean => {
+    const diedAt = Date.parse(dead?.since ?? '');
+    return (
+      allowsQueue(context, queue) &&
+      (dead_reason === undefined || dead?.reason === dead_reason) &&
+      (died_from === undefined || diedAt >= Date.parse(died_from)) &&
+      (died_until === undefined || diedAt < Date.parse(died_until))
+    );
+  };
+  let cursor = before;
+  do {
+    const page = await listJobs(context, { ...listed, limit: MAX_PAGE_SIZE, cursor });
+    // Behind a shard router, a list leaves out a database that is down. A write must not take that for all matches.
+    if (page.databases_left_out?.length)
+      throw new LeaseholdError('database_unavailable', 'One of the databases does not respond.');
+    yield* page.jobs.filter(matches);
+    cursor = page.next_cursor ?? undefined;
+  } while (cursor !== undefined);
+}
+
+async function toPreview(
+  { sql }: ActionContext,
+  { page, errors, messages }: Matches,
+): Promise<Result<never>> {
+  const withMessages = errors.map(async ({ job_id, ...error }) => {
+    const job: Job | null = await callValue(sql, 'get_job', { job_id, explain: false });
+    return { ...error, message: job?.last_error?.message ?? '' };
+  });
+  return {
+    count: Math.min(page.count, MAX_MATCHING_JOBS),
+    results: [],
+    preview: {
+      more: page.count > MAX_MATCHING_JOBS,
+      sample: page.ids.slice(0, MAX_SAMPLE_IDS),
+      errors: await Promise.all(withMessages),
+      messages: countMessages(messages),
+    },
+  };
+}
