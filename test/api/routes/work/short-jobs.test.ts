@@ -60,7 +60,13 @@ test('each job of a batch has its own outcome', async () => {
         fencing_token: lease.fencingToken,
         result: 'its own',
       });
-    if (payload === FIRST + 3) await expireOneLease(app.database.pool, id);
+    if (payload === FIRST + 3) {
+      // A report in flight could read its old lease and then the moved clock, so wait for the earlier ones.
+      await expect
+        .poll(async () => (await work.read(FIRST + 1))[0])
+        .toMatchObject({ state: 'cancelled' });
+      await expireOneLease(app.database.pool, id);
+    }
     return 'returned';
   });
   await work.add(FIRST + 5);
