@@ -1,15 +1,15 @@
 /** The list of all tools, and those that add jobs, read them, and decide about them. Those for work are in worker-tools.ts. */
 import * as z from 'zod';
 
+import { ACTION_API } from '../../shared/api/actions.ts';
 import { toCallRequest } from '../../shared/api/calls.ts';
 import { CLAIM_API } from '../../shared/api/claims.ts';
 import { describeProblem, PROBLEM_ADVICE } from '../../shared/health/problems.ts';
 import { JOB_API } from '../../shared/api/jobs.ts';
 import { LEASE_API } from '../../shared/api/leases.ts';
-import { integer, jobId, queueName } from '../../shared/lib/fields.ts';
+import { integer, jobId, keyText, queueName } from '../../shared/lib/fields.ts';
 import type { JsonObject } from '../../shared/lib/json.ts';
-import { MAX_PAGE_SIZE } from '../../shared/lib/limits.ts';
-import { DEAD_JOB_API } from '../../shared/api/escalation.ts';
+import { MAX_KEY_CHARS, MAX_PAGE_SIZE } from '../../shared/lib/limits.ts';
 import type { Overview } from '../../shared/queues/schemas.ts';
 import { STATS_API } from '../../shared/api/stats.ts';
 import { STEP_API } from '../../shared/api/steps.ts';
@@ -201,9 +201,7 @@ const getJobLogs = tool({
   request: (input) => requestOfJob('getJobLogs', input),
 });
 
-const reason = DEAD_JOB_API.retryDeadJobs.body.shape.reason.describe(
-  'Why, for people who read the log.',
-);
+const reason = ACTION_API.rerunJob.body.shape.reason.describe('Why, for people who read the log.');
 
 const fromStep = LEASE_API.sendBackLease.body.shape.from_step.describe(
   'This step and all later ones run again, so a charge or a mail may happen twice. Ask the person first.',
@@ -213,22 +211,26 @@ const anyway = LEASE_API.sendBackLease.body.shape.anyway.describe(
   'Runs the failed step again after `error_handled`. Later steps stay done, so a refunded order may ship. Ask the person first.',
 );
 
+/** These tools name one job, so their result never has the fields of a filter. */
+const actionOutput = ACTION_API.rerunJob.responses[200].body.omit({
+  preview: true,
+  next_cursor: true,
+});
+
 const signal = tool({
   name: 'signal',
   title: 'Send a signal to a job',
   description:
     'Tells a job that something has happened. Name the job by `job_id`, or by `queue` and `dedup_key`. The outcome is `woken` ' +
-    '(it waited for this signal), `buffered` (a running job or a later wait will find it) or `ended` (the signal came too late).',
+    '(it waited for this signal), `buffered` (a running job or a later wait will find it), `ended` (the signal came too late) or `not_found`.',
   scope: 'signal',
   hints: CHANGES,
   input: z
     .strictObject({
       job_id: jobId.optional().describe('`id` of the job.'),
       queue: queueName.optional().describe('The queue of the job.'),
-      dedup_key: STEP_API.signalByKey.body.shape.dedup_key
-        .optional()
-        .describe('The dedup key of the job.'),
-      ...pick(STEP_API.signalByKey.body, {
+      dedup_key: keyText(MAX_KEY_CHARS).optional().describe('The dedup key of the job.'),
+      ...pick(ACTION_API.signalJob.body, {
         name: 'The name that the job waits for.',
         payload: 'Data for the job, as any JSON.',
         signal_id:
@@ -236,14 +238,15 @@ const signal = tool({
       }),
     })
     .refine(
-      (input) => (input.job_id === undefined) !== (input.queue === undefined),
+      (input) =>
+        [input.queue, input.dedup_key].every(
+          (part) => (part === undefined) !== (input.job_id === undefined),
+        ),
       'must have either "job_id", or "queue" and "dedup_key"',
     ),
-  output: STEP_API.signalJob.responses[200].body,
-  request: ({ job_id: id, ...others }) =>
-    id === undefined
-      ? toCallRequest('signalByKey', others)
-      : toCallRequest('signalJob', { id, ...others }),
+  output: actionOutput,
+  request: ({ job_id: id, queue, dedup_key, ...others }) =>
+    toCallRequest('signalJob', { job: id ?? { queue, dedup_key }, ...others }),
 });
 
 const resolveStep = tool({
@@ -283,9 +286,9 @@ const retry = tool({
       'A new text that you choose. If you lose the response, repeat the call with the same one.',
     ),
   }),
-  output: DEAD_JOB_API.retryDeadJobs.responses[200].body,
+  output: actionOutput,
   request: ({ job_id: id, idempotency_key: idempotencyKey, ...others }) => ({
-    ...toCallRequest('retryDeadJobs', { job_ids: [id], ...others }),
+    ...toCallRequest('retryJobs', { job: id, ...others }),
     idempotencyKey,
   }),
 });
@@ -295,12 +298,12 @@ const rerun = tool({
   title: 'Run a job again as a new job',
   description:
     'Replaces a dead or escalated job by a new one with the same payload and keys. All steps run again, with new idempotency keys, ' +
-    'so use it only if the old job has undone its work. Returns the `id` of the new job.',
+    'so use it only if the old job has undone its work. With the outcome `added`, `id` is the new job.',
   scope: 'operate',
   hints: { ...IDEMPOTENT, destructiveHint: true },
   input: z.strictObject({ job_id: job, reason }),
-  output: DEAD_JOB_API.rerunJob.responses[200].body,
-  request: (input) => requestOfJob('rerunJob', input),
+  output: actionOutput,
+  request: ({ job_id: id, ...others }) => toCallRequest('rerunJob', { job: id, ...others }),
 });
 
 const cancel = tool({
@@ -314,9 +317,10 @@ const cancel = tool({
   input: z.strictObject({
     job_id: job,
     reason,
+    ...pick(ACTION_API.cancelJobs.body, { state: 'Pass `dead` to give up a dead job.' }),
   }),
-  output: JOB_API.cancelJob.responses[200].body,
-  request: (input) => requestOfJob('cancelJob', input),
+  output: actionOutput,
+  request: ({ job_id: id, ...others }) => toCallRequest('cancelJobs', { job: id, ...others }),
 });
 
 const FOR_A_PERSON =

@@ -71,10 +71,7 @@ export async function cancel(
   return await changeJobs(context, { ...input, filter }, { changes: CHANGES, apply });
 }
 
-export async function cancelJob(
-  context: ActionContext,
-  args: Args<'cancel'>,
-): Promise<CancelOutcome> {
+async function cancelJob(context: ActionContext, args: Args<'cancel'>): Promise<CancelOutcome> {
   const { sql, ids } = context;
   const outcome: CancelOutcome = await callValue(sql, 'cancel', {
     ...args,
@@ -139,7 +136,7 @@ async function cancelAtOnce(
 }
 
 /** Cancels the jobs that match a filter. While `more` is true, the caller must repeat it. */
-export function cancelMatching(ports: ActionContext, args: Args<'cancel_matching'>): Promise<Page> {
+function cancelMatching(ports: ActionContext, args: Args<'cancel_matching'>): Promise<Page> {
   return sendPages(ports, () =>
     callRow(ports.sql, 'cancel_matching', { ...args, request_id: ports.ids.uuidv7() }),
   );

@@ -196,7 +196,7 @@ export function notFound(ref: Ref): Outcome<never> {
 
 /** Finds one job, and prefers a dead or escalated one. That has given up its dedup key, so `findIds` would miss it. */
 export async function findStopped(context: ActionContext, ref: Ref): Promise<string[]> {
-  if (typeof ref !== 'string' && ref.dedup_key !== undefined) {
+  if (typeof ref !== 'string' && ref.unique_key === undefined) {
     for (const state of ['dead', 'escalated'] as const)
       for await (const { id } of listAll(context, { ...ref, state })) return [id];
   }

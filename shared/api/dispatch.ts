@@ -190,6 +190,7 @@ export const SERVICE_API = {
   readCaller: operation(
     {
       route: 'GET /v1/me',
+      internal: true,
       summary: 'See what your token allows',
       description: 'Its name in the event log, its scopes and queues, and when it expires.',
       access: 'any_token',
@@ -220,6 +221,7 @@ export const SERVICE_API = {
   work: operation(
     {
       route: 'POST /v1/work',
+      internal: true,
       summary: 'Run a job of a queue now',
       description:
         'Takes a due job, runs it, and then responds. A deployment can be configured to run several jobs per call. A Node process that runs jobs only wakes its worker, and says `woken`. With `relay`, the call publishes events of the outbox instead. You rarely need this call: after a job was added, the service starts it by itself. A repeated request does no harm.',

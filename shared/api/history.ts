@@ -238,6 +238,7 @@ export const LOG_API = {
   readPastDashboard: operation(
     {
       route: 'GET /v1/dashboard',
+      internal: true,
       summary: 'See the dashboard at a past moment',
       description:
         'The jobs as they were at that moment, newest first. They are reconstructed from the event log. A page can be short or empty although more pages follow: continue until `next_before` is null. Only the first page has the counts and the queues.',
@@ -296,6 +297,7 @@ export const CHANGE_API = {
   listChanges: operation(
     {
       route: 'GET /v1/changes',
+      internal: true,
       summary: 'See what people changed',
       description:
         'Pauses, settings, schedules and actions on jobs, newest first. A retry or discard of many jobs is one entry per call and queue. Actions on jobs are kept for the `retention_days` of their queue. A page can be short or empty although more pages follow: continue until `next_cursor` is null.',

@@ -1,5 +1,5 @@
 /**
- * The calls of the HTTP API that add, find, read, change, cancel and delete jobs.
+ * The calls of the HTTP API that add, find and read jobs.
  *
  * A job is `pending` until a worker claims it, and then `running`. It ends as `succeeded` or `cancelled`. A failed attempt makes
  * it `pending` again, or `dead` when no attempt is left. An `escalated` job waits for a person.
@@ -8,25 +8,16 @@
  *
  * - errors.ts, attempt-error.ts: what a handler throws, and how that is stored.
  * - options.ts, payload.ts: what a new job consists of, and how it is checked.
- * - enqueue.ts, cancel.ts, result.ts: how a job is added, cancelled and awaited.
+ * - enqueue.ts, result.ts: how a job is added and awaited.
  * - schemas.ts: a stored job as the API shows it. job-status.ts: the part that `jobs.get` returns.
  *
- * `shared/handlers/` defines jobs, `shared/worker/` runs them, and `escalation.ts` resolves the dead and escalated ones.
+ * `shared/handlers/` defines jobs, `shared/worker/` runs them, and `actions.ts` has the calls that change them.
  */
 import * as z from 'zod';
 
 import { allowsQueue, requireExisting } from '../actions/context.ts';
-import { reschedule } from '../actions/jobs.ts';
 import { listJobs, listRequest } from '../actions/select.ts';
-import {
-  listedQueue,
-  noSuchJob,
-  requireOperatorOrLease,
-  requireQueue,
-  requirePublic,
-  requirePublicJob,
-  requireScope,
-} from './access.ts';
+import { listedQueue, noSuchJob, requireQueue, requirePublic, requireScope } from './access.ts';
 import { operation, waitForCaller } from './operation.ts';
 import type { CallContext } from './operation.ts';
 import { callValue } from '../database/call-sql.ts';
@@ -40,19 +31,15 @@ import {
   instantText,
   integerText,
   JOB,
-  JOB_ID,
   JOB_SUMMARY,
   jobId,
   jsonWithin,
-  keyText,
   named,
   newJobType,
   pageLimit,
   queueName,
-  reportedText,
   reportedTextFilter,
   seconds,
-  textForPeople,
   typeName,
   uuidText,
 } from '../lib/fields.ts';
@@ -62,13 +49,10 @@ import {
   MAX_DELAY_SECONDS,
   MAX_ERROR_CODE_CHARS,
   MAX_PAYLOAD_BYTES,
-  MAX_REASON_CHARS,
-  MAX_TAG_CHARS,
   MAX_WAIT_SECONDS,
 } from '../lib/limits.ts';
 import { stating } from '../lib/parse.ts';
 import { getVisibleJob } from './steps.ts';
-import { cancelJob, cancelMatching } from '../actions/cancel.ts';
 import { enqueue, enqueueBatch } from '../jobs/enqueue.ts';
 import type { EnqueuedJob } from '../jobs/enqueue.ts';
 import { PRIORITIES } from '../jobs/options.ts';
@@ -165,109 +149,6 @@ const enqueuedJob = named(
 
 /** The jobs in the order of the request. */
 const enqueuedJobs = named('EnqueuedJobs', z.object({ jobs: z.array(enqueuedJob) }));
-
-const cancelRequest = named(
-  'CancelRequest',
-  z.strictObject(
-    {
-      reason: reportedText(MAX_REASON_CHARS).optional(),
-      unless_started: z
-        .boolean(stating('must be true or false'))
-        .optional()
-        .meta({ description: 'spares a job that is running, or has recorded a step or a wait' }),
-    },
-    stating('must be an object; every field is optional'),
-  ),
-);
-
-/** `cancel_requested`: the job is running. `descendants_cancelled`: it had ended, but some of its descendants had not. */
-const cancelOutcome = named(
-  'CancelOutcome',
-  z.object({
-    id: uuidText,
-    outcome: z.enum(['cancelled', 'cancel_requested', 'descendants_cancelled', 'already_started']),
-  }),
-);
-
-const CANCEL_FILTER_RULE = 'must be an object with any of "queue", "type" and "tag"';
-
-/** Cancels the jobs that match a filter. At least one field is required, so that an empty filter never selects all jobs. */
-const cancelMatchingRequest = named(
-  'CancelMatchingRequest',
-  z.strictObject(
-    {
-      filter: z
-        .strictObject(
-          {
-            queue: queueName.optional(),
-            type: typeName.optional(),
-            tag: keyText(MAX_TAG_CHARS).optional(),
-          },
-          stating(CANCEL_FILTER_RULE),
-        )
-        .refine(
-          (parts) => Object.values(parts).some((part) => part !== undefined),
-          CANCEL_FILTER_RULE,
-        )
-        .meta({ minProperties: 1, description: CANCEL_FILTER_RULE }),
-      reason: reportedText(MAX_REASON_CHARS).optional(),
-    },
-    stating('must be an object with "filter"'),
-  ),
-);
-
-/** How many jobs have ended or were asked to stop, and whether the caller must repeat the call. */
-const cancelledJobs = named('CancelledJobs', z.object({ count, more: z.boolean() }));
-
-const CURSOR_RULE = 'must be the next_cursor of an earlier response';
-const MAX_DELETED_IDS = 1000;
-const IDS_RULE = `must be an array of 1 to ${MAX_DELETED_IDS} ids`;
-
-/** Selects the jobs to delete, by their ids or by a tag. */
-const deleteJobsRequest = named(
-  'DeleteJobsRequest',
-  z
-    .strictObject(
-      {
-        job_ids: z
-          .array(jobId, stating(IDS_RULE))
-          .min(1, IDS_RULE)
-          .max(MAX_DELETED_IDS, IDS_RULE)
-          .optional(),
-        tag: keyText(MAX_TAG_CHARS).optional(),
-        reason: textForPeople(1, MAX_REASON_CHARS),
-        cursor: z.uuid(stating(CURSOR_RULE)).optional(),
-      },
-      stating('must be an object with "reason", and "job_ids" or "tag"'),
-    )
-    .refine(({ job_ids, tag }) => (job_ids === undefined) !== (tag === undefined), {
-      message: 'must have either "job_ids" or "tag"',
-    })
-    .meta({ oneOf: [{ required: ['job_ids'] }, { required: ['tag'] }] }),
-);
-
-/** How many of the selected jobs are gone, and why the others stay. */
-const deletedJobs = named(
-  'DeletedJobs',
-  z.object({
-    deleted: count,
-    kept: z.array(z.object({ id: uuidText, reason: z.enum(['not_ended', 'in_use', 'internal']) })),
-    next_cursor: uuidText.nullable(),
-  }),
-);
-
-const editJobRequest = named(
-  'EditJobRequest',
-  z
-    .strictObject(
-      { run_at: instant.optional(), priority: jobOptions.priority.optional() },
-      stating('must be an object with "run_at" or "priority"'),
-    )
-    .refine((edit) => edit.run_at !== undefined || edit.priority !== undefined, {
-      message: 'must have "run_at" or "priority"',
-    })
-    .meta({ minProperties: 1 }),
-);
 
 /** Selects retrying jobs of one queue. */
 const runRetriesRequest = named(
@@ -407,6 +288,7 @@ export const JOB_API = {
   listJobTypes: operation(
     {
       route: 'GET /v1/job-types',
+      internal: true,
       summary: 'List the job types of the app',
       description:
         'The types that the code of this deployment defines, sorted by name. Other types can be added too, but only a worker elsewhere can run them. A token that is limited to certain queues sees only their types.',
@@ -449,38 +331,10 @@ export const JOB_API = {
       return { body: seen };
     },
   ),
-  editJob: operation(
-    {
-      route: 'PATCH /v1/jobs/:id',
-      summary: 'Change a pending job',
-      description:
-        'Changes the due time or the priority. This works only while the job is pending, not when it is running or has ended.',
-      access: 'operate',
-      queueCheck: 'job',
-      params,
-      body: editJobRequest,
-      example: { priority: 'high' },
-      responses: {
-        200: {
-          description: 'The job as it is now.',
-          body: job,
-          example: { ...JOB, priority: 'high' },
-        },
-      },
-      errors: ['not_found', 'job_not_pending'],
-    },
-    async ({ id, ...edit }, call) => {
-      await requirePublicJob(call, id);
-      const { outcome } = await reschedule(call, { ...edit, job: id });
-      if (outcome === 'not_found') throw noSuchJob();
-      if (outcome === 'not_pending')
-        throw new LeaseholdError('job_not_pending', 'The job is running or has ended.');
-      return { body: await requireVisibleJob(call, id) };
-    },
-  ),
   runRetries: operation(
     {
       route: 'POST /v1/jobs/run-retries',
+      internal: true,
       summary: 'Run retrying jobs now',
       description:
         'Ends the backoff of up to 1,000 retrying jobs, and of their steps. Delays, sleeps and snoozes stay as they are. While the response says `more`, repeat the call with its `failed_before`: jobs that have failed since then are left alone. A dry run counts up to 100,000 jobs. Pass its `failed_before` to run only those.',
@@ -502,125 +356,6 @@ export const JOB_API = {
       if (body.count === 0) await requireExisting(call, request.queue);
       if (request.dry_run) return { body: { ...body, messages: countMessages(messages) } };
       return { body, changed: { queues: [request.queue], dispatch: true } };
-    },
-  ),
-  cancelJob: operation(
-    {
-      route: 'POST /v1/jobs/:id/cancel',
-      summary: 'Cancel a job',
-      description:
-        'Cancels the job and all its descendants, also if the job itself has ended. If a newer job has replaced it, that one is cancelled. After the response, none of them starts. A pending job ends at once. A running job hears of it at its next write or heartbeat, and then ends as cancelled, even if the worker reports success. Dead descendants are discarded. A token that is limited to certain queues reaches only the descendants in these. The scope `human` allows only a job that you have claimed.',
-      access: ['operate', 'human'],
-      queueCheck: 'job',
-      params,
-      body: cancelRequest,
-      bodyOptional: true,
-      example: { reason: 'ordered twice' },
-      responses: {
-        200: {
-          description:
-            'The job is cancelled, or it had ended and its descendants are. Or `unless_started` has spared it.',
-          body: cancelOutcome,
-          example: { id: JOB_ID, outcome: 'cancelled' },
-        },
-        202: {
-          description: 'The job is running. Its worker is asked to stop.',
-          body: cancelOutcome,
-          example: { id: JOB_ID, outcome: 'cancel_requested' },
-        },
-      },
-      errors: ['not_found', 'job_ended'],
-    },
-    async ({ id, reason, unless_started }, call) => {
-      await requireOperatorOrLease(call, id);
-      await call.declared?.applyOnCancel?.(call);
-      const end = await cancelJob(call, {
-        job_id: id,
-        unless_started,
-        actor: call.actor,
-        reason,
-        only: call.onlyQueues,
-      });
-      if (end === 'not_found') throw noSuchJob();
-      // The caller may repeat a request whose response was lost. Then the first call has already cancelled the job.
-      if (end === 'already_ended') {
-        let last = await requireVisibleJob(call, id);
-        while (last.replaced_by) last = await requireVisibleJob(call, last.replaced_by);
-        if (last.state !== 'cancelled')
-          throw new LeaseholdError('job_ended', 'The job has succeeded or is dead.');
-      }
-      // An `onCancel`, the next job of an ordering key, or a parent may start now.
-      const changed = { dispatch: true };
-      const body = {
-        id,
-        outcome: end === 'already_ended' || end === 'not_dead' ? 'cancelled' : end,
-      } as const;
-      return { status: end === 'cancel_requested' ? 202 : 200, body, changed };
-    },
-  ),
-  cancelMatching: operation(
-    {
-      route: 'POST /v1/jobs/cancel-matching',
-      summary: 'Cancel the jobs that match a filter',
-      description:
-        'Cancels each unfinished job that matches all fields of the filter, with its descendants. Repeat the call while the response says `more`. It also finds the matching jobs that these jobs add meanwhile. Dead jobs do not match. Nor do `onDead` and `onCancel` jobs, unless `type` names them. To see the jobs first, list them with the same filter.',
-      access: 'operate',
-      queueCheck: 'handler',
-      body: cancelMatchingRequest,
-      example: { filter: { tag: 'import:17' }, reason: 'the wrong file' },
-      responses: {
-        200: {
-          description: 'What this call has done.',
-          body: cancelledJobs,
-          example: { count: 120, more: false },
-        },
-      },
-      errors: ['not_found'],
-    },
-    async ({ filter, reason }, call) => {
-      if (filter.queue !== undefined) requireQueue(call, filter.queue);
-      await call.declared?.applyOnCancel?.(call);
-      const body = await cancelMatching(call, {
-        ...filter,
-        actor: call.actor,
-        reason,
-        only: call.onlyQueues,
-      });
-      // Reject an unknown queue, or a typo would look like a success. One that the app serves may not have been created yet.
-      if (body.count === 0 && filter.queue !== undefined && !call.handlers.serves(filter.queue))
-        await requireExisting(call, filter.queue);
-      return { body, changed: { dispatch: true } };
-    },
-  ),
-  deleteJobs: operation(
-    {
-      route: 'POST /v1/jobs/delete',
-      summary: 'Delete ended jobs',
-      description:
-        'Erases jobs that have succeeded, were cancelled or are dead, with their payload, steps, output and history, and with their `onDead` and `onCancel` jobs. Their unique keys become free. One event per queue records who did it and why. A job is kept if it has not ended, if an unfinished job depends on it (`in_use`), or if it is internal. Continue with `cursor` until `next_cursor` is null.',
-      access: 'delete',
-      queueCheck: 'handler',
-      body: deleteJobsRequest,
-      example: { tag: 'user:42', reason: 'erasure request 17' },
-      responses: {
-        200: {
-          description: 'What this call has done.',
-          body: deletedJobs,
-          example: { deleted: 12, kept: [{ id: JOB_ID, reason: 'not_ended' }], next_cursor: null },
-        },
-      },
-    },
-    async (request, call) => {
-      const internal = call.handlers.jobs.filter((job) => job['~options'].internal);
-      const body: z.infer<typeof deletedJobs> = await callValue(call.sql, 'delete_jobs', {
-        ...request,
-        actor: call.actor,
-        only: call.onlyQueues,
-        internal: internal.map((job) => job.queue),
-        request_id: call.ids.uuidv7(),
-      });
-      // A deleted dead job no longer blocks its ordering key, where another job may have been added meanwhile.
-      return { body, changed: { dispatch: body.deleted > 0 } };
     },
   ),
 };

@@ -150,6 +150,7 @@ export const STATS_API = {
   readStats: operation(
     {
       route: 'GET /v1/stats',
+      internal: true,
       summary: 'Read throughput, waiting time and run time',
       description:
         'Covers 1 hour, 24 hours (the default) or 7 days. Times are within 10% or 1 ms of the exact value, and leave out the work of people. `parts` lists the 200 busiest queues, or types if you name a queue. Their `failed` adds up `retried`, `dead`, `expired` and `caught`. If a queue has more than 100 types in one step, the rest count as `(other)`.',
@@ -170,6 +171,7 @@ export const STATS_API = {
   listErrors: operation(
     {
       route: 'GET /v1/errors',
+      internal: true,
       summary: 'List errors by queue, type and kind',
       description:
         'Errors are of one kind if they have the same code. Without a code, the name, the function of the app that threw it and the message count, but not the ids, amounts and file names in it. Counts the jobs that are dead or retrying now (up to 100,000 each), and the automatic retries, expiries and caught errors of steps in the range (24 hours by default). Expiries have the fingerprint `expired`. Each database lists up to 200 groups with retrying jobs, 200 others with dead jobs, and 200 with neither. Those with the most dead jobs come first. If a queue has more than 100 groups in one step, the retries of the rest count as `(other)`.',
@@ -192,6 +194,7 @@ export const STATS_API = {
   listWorkers: operation(
     {
       route: 'GET /v1/workers',
+      internal: true,
       summary: 'List the workers and versions that ran jobs lately',
       description:
         'Lists up to 200 workers of the last 24 hours, the last seen first, and up to 200 versions of the last 90 days, the newest first. Workers send no sign of life, so one that has had no job is not listed. The `first_at` of a version marks its deployment.',

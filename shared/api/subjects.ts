@@ -1,3 +1,4 @@
+import { ACTION_API } from './actions.ts';
 import { CLAIM_API } from './claims.ts';
 import { SERVICE_API } from './dispatch.ts';
 import { CHANGE_API, LOG_API } from './history.ts';
@@ -14,8 +15,8 @@ import { STEP_API } from './steps.ts';
 
 /** The calls that every deployment has, under their headings in the OpenAPI document. Those for beginners come first. */
 export const SUBJECTS = {
-  Jobs: JOB_API,
-  'Steps and signals': STEP_API,
+  Jobs: { ...JOB_API, ...ACTION_API },
+  Steps: STEP_API,
   'Logs, progress and streams': OUTPUT_API,
   'Claims and leases': { ...CLAIM_API, ...LEASE_API },
   Queues: QUEUE_API,

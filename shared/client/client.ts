@@ -6,11 +6,13 @@ import type { Job } from '../handlers/define-job.ts';
 import type { Enqueued, JobInput, PayloadArgs } from '../jobs/enqueue.ts';
 import { toJobStatus } from '../jobs/job-status.ts';
 import type {
+  ActionResult,
   CancelOptions,
   CancelOutcome,
   JobDetails,
   JobResult,
   JobStatus,
+  SingleResult,
 } from '../jobs/job-status.ts';
 import { toJobFields } from '../jobs/options.ts';
 import type { EnqueueOptions } from '../jobs/options.ts';
@@ -69,20 +71,24 @@ export interface Client<App = AnyApp, Values extends ValueKind = 'json'> extends
     id: string,
     options?: { readonly wait?: Duration },
   ): Promise<Status<JobResult<Named<AppJob<App>, Type>>, Values> | undefined>;
-  /** Cancels a job and all its descendants. Running ones are asked to stop. For many jobs, there is `api.cancelMatching`. */
-  cancel(id: string, options?: CancelOptions): Promise<CancelOutcome>;
+  /** Cancels a job or a list, with their descendants. Running ones are asked to stop. `api.cancelJobs` also takes a filter. */
+  cancel(job: ClientJobRef<App>, options?: CancelOptions): Promise<SingleResult<CancelOutcome>>;
+  cancel(
+    jobs: readonly ClientJobRef<App>[],
+    options?: CancelOptions,
+  ): Promise<ActionResult<CancelOutcome>>;
   /**
-   * Sends a signal to a job, named by its id or by its queue and dedup key. `buffered`: the job does not wait for it yet.
+   * Sends a signal to a job. `buffered`: the job does not wait for it yet.
    *
    * @param options.id a UUID. If your code repeats the call with the same id, the job gets the signal only once
    * @example await client.sendSignal({ queue: 'orders', dedupKey: 'order-17' }, 'accepted', { by: 'ada' });
    */
   sendSignal<Payload>(
-    job: string | { readonly queue: string; readonly dedupKey: string },
+    job: ClientJobRef<App>,
     name: string,
     payload?: Payload & Sendable<Payload, Values>,
     options?: { readonly id?: string },
-  ): Promise<SignalOutcome>;
+  ): Promise<SingleResult<SignalOutcome>>;
   /** Starts all work that is due. Call it after the commit when you add jobs by plain SQL. */
   wake(): Promise<void>;
   /** Every call of the HTTP API. */
@@ -155,19 +161,16 @@ export function buildClient<App, Values extends ValueKind>(
       // A job of another type counts as missing, because the type of its result would be wrong.
       return (found && (!isTyped || found.type === job) ? toStatus(found) : undefined) as never;
     },
-    cancel: async (id, { reason, unlessStarted } = {}) => {
-      const call = send('cancelJob', { id, reason, unless_started: unlessStarted });
-      const outcome = call.then(({ value }) => value.outcome);
-      const known = orOn('job_ended', 'already_ended' as const, outcome);
-      return await orOn('not_found', 'not_found' as const, known);
+    cancel: async (job: Ref | readonly Ref[], { unlessStarted, ...same }: CancelOptions = {}) => {
+      const named = Array.isArray(job) ? { jobs: job.map(toRef) } : { job: toRef(job as Ref) };
+      if (named.jobs?.length === 0) return { count: 0, results: [] } as never;
+      return toResult(
+        await send('cancelJobs', { ...same, ...named, unless_started: unlessStarted }),
+      );
     },
     sendSignal: async (job, name, payload, { id = ids.uuidv7() } = {}) => {
       const signal = { name, ...(payload !== undefined && encode(payload)), signal_id: id };
-      const call =
-        typeof job === 'string'
-          ? send('signalJob', { id: job, ...signal })
-          : send('signalByKey', { queue: job.queue, dedup_key: job.dedupKey, ...signal });
-      return (await orOn('not_found', undefined, call))?.value.outcome ?? 'not_found';
+      return toResult(await send('signalJob', { job: toRef(job), ...signal }));
     },
     wake: async () => {
       await send('wake', {}, { maxAttempts: 2 });
@@ -186,6 +189,39 @@ export async function readJob(
 ): Promise<ApiResult<'getJob'> | undefined> {
   const wait = Math.min(MAX_WAIT_SECONDS, seconds) || undefined;
   return (await orOn('not_found', undefined, send('getJob', { id, wait }, { signal })))?.value;
+}
+
+/** As `JobRef`, but a key names the type of its job, because a client holds no definitions. */
+type ClientJobRef<App> =
+  | string
+  | { readonly id: string }
+  | { readonly queue: string; readonly dedupKey: string }
+  | ({ readonly job: JobType<App> } & (
+      | { readonly dedupKey: string }
+      | { readonly debounceKey: string }
+      | { readonly uniqueKey: string }
+    ));
+
+type Ref =
+  | string
+  | Partial<Record<'id' | 'job' | 'queue' | 'dedupKey' | 'debounceKey' | 'uniqueKey', string>>;
+
+function toRef(ref: Ref): ApiInput<'signalJob'>['job'] {
+  if (typeof ref === 'string') return ref;
+  return (
+    ref.id ?? {
+      type: ref.job,
+      queue: ref.queue,
+      dedup_key: ref.dedupKey,
+      debounce_key: ref.debounceKey,
+      unique_key: ref.uniqueKey,
+    }
+  );
+}
+
+/** In code, a missing id is undefined. */
+function toResult({ value }: { readonly value: ApiResult<'signalJob'> }): never {
+  return JSON.parse(JSON.stringify(value), (_key, field: unknown) => field ?? undefined) as never;
 }
 
 type GetOptions = { readonly wait?: Duration };

@@ -10,7 +10,7 @@ type Definition = { readonly type: string; readonly queue: string };
 
 /**
  * Names a job by a key. A job has its dedup or debounce key only while it waits or runs, and its unique key until it is deleted.
- * Calls that resolve dead jobs, such as `retry`, also find these by their dedup key.
+ * Calls that resolve dead jobs, such as `retry`, also find these by any key.
  *
  * @example { job: sendReminder, dedupKey: booking.id }
  */

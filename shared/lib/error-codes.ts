@@ -69,16 +69,6 @@ export const PROBLEMS = {
     title: 'The lease is lost',
     remedy: 'Stop working on the job and send no more reports. It runs elsewhere or has ended.',
   },
-  job_not_pending: {
-    status: 409,
-    title: 'The job is not pending',
-    remedy: 'Only a waiting job can be changed. Read the state of this one.',
-  },
-  job_ended: {
-    status: 409,
-    title: 'The job has ended',
-    remedy: 'Read its state. A dead job can be discarded, but not cancelled.',
-  },
   job_running: {
     status: 409,
     title: 'The job is running',

@@ -116,19 +116,21 @@ test('--body takes all fields, and an option wins over it', async () => {
 });
 
 test('a boolean is true with its option, and false with --no-', async () => {
-  const dry = 'discard-matching --filter {"type":"t"} --dry-run';
-  expect((await run(dry)).out).toMatch(/^dry_run +true$/m);
+  const dry = 'retry-jobs --filter {"type":"t"} --dry-run';
+  expect((await run(dry)).out).toMatch(/^preview/m);
   expect((await run(dry, '--no-dry-run')).err).toContain('expected_count');
 });
 
 test('a job can have a short id, and a query can have a short time', async () => {
   const { id } = await cli.client.enqueue('short', 1);
-  await run(`edit-job ${id.slice(-8)} --priority urgent`);
+  await run(`reschedule-job --job ${id.slice(-8)} --priority urgent`);
   expect(await api.getJob({ id })).toMatchObject({ priority: 'urgent' });
   const now = () => Date.parse('2030-03-01T12:00Z');
   await cli.run(['api', 'list-changes', '--since', '2h'], { now });
   expect(cli.requests.at(-1)).toBe('GET /v1/changes?since=2030-03-01T10%3A00%3A00.000Z');
-  expect((await run(`edit-job ${id} --run-at 2h`)).err).toContain('run_at: must be an RFC 3339');
+  expect((await run(`reschedule-job --job ${id} --run-at 2h`)).err).toContain(
+    'run_at: must be an RFC 3339',
+  );
 });
 
 test.each([
@@ -137,10 +139,10 @@ test.each([
   ['put-queue q --body {"max_atempts":3}', 'Did you mean "max_attempts"?'],
   ['put-queue q --body [1]', '--body must be a JSON object.'],
   ['put-queue q --weight heavy', 'It must be a number.'],
-  ['signal-by-key q --dedup-key k --name n --payload yes', 'A text needs double quotes'],
+  ['signal-job --job 456789ab --name n --payload yes', 'A text needs double quotes'],
   ['put-queue', "missing required argument 'queue'"],
   ['delete-queue ..', 'The queue must be 1 to 128 characters'],
-  ['signal-by-key q --name paid', 'This call needs --dedup-key <text>.'],
+  ['signal-job --name paid', 'This call needs --job <job>.'],
 ])('"%s" is wrong usage, and no request is sent', async (line, message) => {
   const before = cli.requests.length;
   const { code, out, err } = await run(line);

@@ -314,7 +314,7 @@ describe('cancel', () => {
     if (claimed !== undefined) await complete(cli.client, claimed);
     const late = await cli.run(['cancel', done, '--json']);
     expect(late.code).toBe(1);
-    expect(JSON.parse(late.err)).toMatchObject({ error: { code: 'job_ended' } });
+    expect(JSON.parse(late.err)).toMatchObject({ error: { code: 'already_ended' } });
     expect(await cli.run(['cancel', uuidv7()])).toMatchObject({ code: 3 });
   });
 
@@ -332,7 +332,7 @@ describe('cancel', () => {
       expect(await cli.run(['cancel', ...wrong])).toMatchObject({ code: 2 });
     expect(await cli.run(['cancel', '--queue', 'emtpied'])).toMatchObject({ code: 3 });
     expect(await cli.run(['cancel', '--queue', 'emptied'])).toMatchObject({
-      out: 'Cancelled 2 jobs.\n',
+      out: 'Cancelled 1 job.\n',
     });
   });
 });

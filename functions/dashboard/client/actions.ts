@@ -1,7 +1,10 @@
 /** The changes that people can make to jobs and queues. Each dialog says beforehand what will happen. */
+import type { ActionResponse } from '../../../shared/api/actions.ts';
+import { OUTCOME_TEXTS } from '../../../shared/client/outcomes.ts';
 import type { Job, JobSummary } from '../../../shared/jobs/schemas.ts';
 import { ask, call, session } from './dashboard-state.ts';
 import { plural, shortId, stepTitle } from './parts/format.ts';
+import { Problem } from './problem.ts';
 
 export const REASON = { name: 'reason', label: 'Reason', required: true, lines: 2, max: 1000 };
 
@@ -28,15 +31,20 @@ export function askCancel(job: JobSummary & Partial<Job>): void {
     danger: true,
     fields: [{ ...REASON, required: false }],
     async run({ reason }) {
-      const { outcome } = await call('cancelJob', { id: job.id, reason: reason || undefined });
-      return {
-        cancelled: 'The job is cancelled.',
-        cancel_requested: 'The worker is asked to stop.',
-        descendants_cancelled: 'Its children are cancelled.',
-        already_started: 'The job has begun, and goes on.',
-      }[outcome];
+      const { outcome } = requireChange(
+        await call('cancelJobs', { job: job.id, reason: reason || undefined }),
+      );
+      if (outcome === 'cancel_requested') return 'The worker is asked to stop.';
+      return outcome === 'cancelled' ? 'The job is cancelled.' : 'Its children are cancelled.';
     },
   });
+}
+
+/** Throws if a write has left its job unchanged, so that the dialog stays open and says why. */
+export function requireChange(done: ActionResponse): ActionResponse {
+  const why = OUTCOME_TEXTS[done.outcome ?? ''];
+  if (why) throw new Problem(why);
+  return done;
 }
 
 export function hasChildren({ steps }: Partial<Job>): boolean {

@@ -16,12 +16,14 @@ import type { DescribedCall } from '../../../shared/api/operations.ts';
 import { toCallRequest } from '../../../shared/api/calls.ts';
 import type { CallName } from '../../../shared/api/calls.ts';
 import { connect, LeaseholdApiError, toApiError } from '../../../shared/client/connection.ts';
+import { OUTCOME_TEXTS } from '../../../shared/client/outcomes.ts';
 import { EventStreamParser } from '../../../shared/lib/event-stream.ts';
 import { isJsonObject, parseJsonString } from '../../../shared/lib/json.ts';
 import type { JsonObject, JsonValue } from '../../../shared/lib/json.ts';
 import { didYouMean } from '../../../shared/lib/suggest.ts';
 import type { Cli, CliCommand } from '../cli.ts';
-import { usageError } from '../errors.ts';
+import { wholeId } from '../cli.ts';
+import { EXIT, usageError } from '../errors.ts';
 import { pastTime, readJsonInput, several, TIME_HELP } from '../options.ts';
 import { facts, printable, printableJson, table } from '../terminal.ts';
 import type { Terminal } from '../terminal.ts';
@@ -70,6 +72,7 @@ function addCall(api: CliCommand, call: DescribedCall, fields: readonly Field[])
   command.runs(async (cli, ...args: unknown[]) => {
     const path = Object.fromEntries(params.map((name, at) => [name, args[at]]));
     const input = { ...(await readInput(cli.terminal, fields, command.opts())), ...path };
+    if (typeof input['job'] === 'string') input['job'] = await wholeId(cli, input['job']);
     checkPath(call, path);
     const isJson = Object.values(call.responses).every(({ mediaType }) => mediaType === undefined);
     await (isJson ? sendJson : sendRaw)(cli, call, input);
@@ -106,7 +109,7 @@ interface Field {
 }
 
 /** How a value is written: `texts` is a repeated option, and `time` may also be `2h` or `yesterday`. */
-type Kind = 'text' | 'texts' | 'number' | 'boolean' | 'time' | 'json';
+type Kind = 'text' | 'texts' | 'number' | 'boolean' | 'time' | 'json' | 'job';
 
 function readFields({ query, body }: DescribedCall): Field[] {
   const input = query ?? body;
@@ -115,7 +118,8 @@ function readFields({ query, body }: DescribedCall): Field[] {
   return Object.entries(rules.properties ?? {}).map(([name, schema]) => {
     const forms = toForms(schema);
     const [form = {}, ...others] = forms.filter(({ type }) => type !== 'null');
-    const kind = others.length > 0 ? 'json' : toKind(form, query !== undefined);
+    const mixed = name === 'job' ? 'job' : 'json';
+    const kind = others.length > 0 ? mixed : toKind(form, query !== undefined);
     const isNullable = forms.some(({ type }) => type === 'null');
     const isRequired = rules.required?.includes(name) === true;
     const help = [
@@ -153,6 +157,8 @@ function toKind({ type, format, items }: Schema, isQuery: boolean): Kind {
 function describe(name: string, kind: Kind, form: Schema): string | undefined {
   if (kind === 'boolean') return `true; for false, use --no-${dashed(name)}`;
   if (kind === 'texts') return 'repeat it for more';
+  if (kind === 'job')
+    return 'its id, or a key as JSON, such as {"queue":"orders","dedup_key":"17"}';
   if (kind === 'time') return TIME_HELP;
   if (kind === 'json') {
     const names = Object.keys(form.properties ?? {});
@@ -204,7 +210,8 @@ async function toValue(
 ): Promise<JsonValue> {
   if (isNullable && String(value) === 'null') return null;
   if (typeof value !== 'string') return value;
-  if (kind === 'json') return await readJsonInput(terminal, `--${dashed(name)}`, value);
+  if (kind === 'json' || (kind === 'job' && value.startsWith('{')))
+    return await readJsonInput(terminal, `--${dashed(name)}`, value);
   if (kind === 'time') return pastTime(value, terminal.now()) ?? null;
   return kind === 'number' ? Number(value) : value;
 }
@@ -224,6 +231,10 @@ async function sendJson(cli: Cli, call: DescribedCall, input: object): Promise<v
     signal,
   });
   const response = (value ?? {}) as JsonObject;
+  // A script has to notice that its job was not changed.
+  const { outcome } = response;
+  if ('results' in response && typeof outcome === 'string' && outcome in OUTCOME_TEXTS)
+    cli.endWith(outcome === 'not_found' ? EXIT.notFound : EXIT.failed);
   cli.print(response, () => {
     const parsed: unknown = Object.values(call.responses)[0]?.body?.safeParse(response).data;
     const sorted = sortLike(parsed as JsonValue, response) as JsonObject;

@@ -1,8 +1,14 @@
 /** The commands that find, show and cancel jobs: `get`, `list`, `logs` and `cancel`. */
 import { Option } from 'commander';
 
-import { defined } from '../../../shared/lib/collections.ts';
-import { DEFAULT_PAGE_SIZE, MAX_WAIT_SECONDS } from '../../../shared/lib/limits.ts';
+import { OUTCOME_TEXTS } from '../../../shared/client/outcomes.ts';
+import { resolveMatching } from '../../../shared/client/resolve-matching.ts';
+import type { JobState } from '../../../shared/jobs/schemas.ts';
+import {
+  DEFAULT_PAGE_SIZE,
+  MAX_MATCHING_JOBS,
+  MAX_WAIT_SECONDS,
+} from '../../../shared/lib/limits.ts';
 import type { LogLine } from '../../../shared/api/output.ts';
 import { ERROR_HELP, findFingerprint, readPages, rejectTypos } from '../cli.ts';
 import type { Cli, PageOptions, Register } from '../cli.ts';
@@ -119,42 +125,50 @@ Example
     .option('--queue <name>', 'instead of one job: the unfinished jobs of this queue')
     .option('--type <type>', 'those of this type')
     .option('--tag <tag>', 'those with this tag')
-    .option('--reason <text>', 'the reason, for the log')
-    .runs(async (cli, id: string | undefined, { reason, queue, type, tag }: CancelOptions) => {
-      if ((id === undefined) === ((queue ?? type ?? tag) === undefined))
-        throw usageError('Give either the id of a job, or any of --queue, --type and --tag.');
-      await (id === undefined
-        ? cancelAll(cli, { queue, type, tag }, reason)
-        : cancelOne(cli, id, reason));
-    });
+    .option('--state <state>', 'those in this state; "dead" gives up dead jobs, also with an id')
+    .option(
+      '--expect <n>',
+      'with a filter: the exact number of jobs; required for dead ones',
+      wholeNumber(0, MAX_MATCHING_JOBS),
+    )
+    .option('--dry-run', 'with a filter: only count the matches')
+    .option('--reason <text>', 'the reason, for the log; required for dead jobs')
+    .runs(cancel);
 };
 
-type CancelFilter = Readonly<Record<'queue' | 'type' | 'tag', string | undefined>>;
-type CancelOptions = CancelFilter & { readonly reason?: string };
-
-async function cancelOne(cli: Cli, id: string, reason?: string): Promise<void> {
-  const outcome = await cli.client().cancel(id, defined({ reason }));
-  if (outcome === 'not_found') throw notFound(`job ${id}`);
-  if (outcome === 'already_ended') throw rejected('job_ended', 'The job has already ended.');
-  const text = {
-    cancelled: 'Cancelled.',
-    not_dead: 'The job is not dead.',
-    already_started: 'The job has started, and continues.',
-    cancel_requested: 'The job is running. It stops at its next write or heartbeat.',
-    descendants_cancelled: 'The job had ended. Its descendants are cancelled.',
-  }[outcome];
-  cli.print({ id, outcome }, () => `${text}\n`);
+interface CancelOptions extends Partial<Record<'queue' | 'type' | 'tag' | 'reason', string>> {
+  readonly state?: JobState;
+  readonly expect?: number;
+  readonly dryRun?: boolean;
 }
 
-async function cancelAll(cli: Cli, filter: CancelFilter, reason?: string): Promise<void> {
+const CANCELLED: Readonly<Record<string, string>> = {
+  cancelled: 'Cancelled.',
+  cancel_requested: 'The job is running. It stops at its next write or heartbeat.',
+  descendants_cancelled: 'The job had ended. Its descendants are cancelled.',
+};
+
+async function cancel(cli: Cli, id: string | undefined, options: CancelOptions): Promise<void> {
+  const { queue, type, tag, state, reason, expect: expected_count, dryRun: dry_run } = options;
+  if ((id === undefined) === ((queue ?? type ?? tag) === undefined))
+    throw usageError('Give either the id of a job, or any of --queue, --type and --tag.');
   const { api } = cli.client();
-  let count = 0;
-  for (let more = true; more;) {
-    const done = await api.cancelMatching({ filter, reason });
-    count += done.count;
-    more = done.more;
+  const how = { reason, expected_count, dry_run };
+  if (id !== undefined) {
+    if (state !== undefined && state !== 'dead')
+      throw usageError('With an id, --state can only be "dead".');
+    const done = await api.cancelJobs({ ...how, job: id, state });
+    const { outcome = '' } = done;
+    if (outcome === 'not_found') throw notFound(`job ${id}`);
+    if (!(outcome in CANCELLED)) throw rejected(outcome, OUTCOME_TEXTS[outcome] ?? outcome);
+    return cli.print(done, () => `${CANCELLED[outcome]}\n`);
   }
-  cli.print({ count }, () => `Cancelled ${count} ${count === 1 ? 'job' : 'jobs'}.\n`);
+  const send = (cursor?: string) =>
+    api.cancelJobs({ ...how, filter: { queue, type, tag, state }, cursor });
+  const total = dry_run ? await send() : { count: 0, results: [] };
+  if (!dry_run) await resolveMatching(total, send, () => true);
+  const jobs = `${total.count} ${total.count === 1 ? 'job' : 'jobs'}`;
+  cli.print(total, () => (dry_run ? `${jobs} would be cancelled.\n` : `Cancelled ${jobs}.\n`));
 }
 
 async function listJobs(cli: Cli, words: readonly string[], options: ListOptions): Promise<void> {

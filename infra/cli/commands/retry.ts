@@ -1,11 +1,12 @@
 /** The commands `retry` and `rerun`. */
-import { resolveMatching } from '../../../shared/client/resolve-matching.ts';
+import { OUTCOME_TEXTS } from '../../../shared/client/outcomes.ts';
+import { resolveMatching, toDryRun } from '../../../shared/client/resolve-matching.ts';
 import { defined } from '../../../shared/lib/collections.ts';
 import { MAX_MATCHING_JOBS, MAX_RETRIES_PER_SECOND } from '../../../shared/lib/limits.ts';
-import type { DryRun, Resolved } from '../../../shared/api/escalation.ts';
+import type { DryRun, ActionResponse } from '../../../shared/api/actions.ts';
 import { ERROR_HELP, findFingerprint, rejectTypos, wholeId } from '../cli.ts';
 import type { Cli, Register } from '../cli.ts';
-import { EXIT, rejected, usageError } from '../errors.ts';
+import { EXIT, notFound, rejected, usageError } from '../errors.ts';
 import { pastTime, SINCE_HELP, wholeNumber } from '../options.ts';
 import { printable, table } from '../terminal.ts';
 import type { Column } from '../terminal.ts';
@@ -42,6 +43,7 @@ export const retryCommands: Register = (program) => {
     .option('--reason <text>', 'the reason, for the log; required except with --dry-run')
     .option('--queue <queue>', 'filter: dead jobs of this queue')
     .option('--type <type>', 'filter: jobs of this type')
+    .option('--tag <tag>', 'filter: jobs with this tag')
     .option('--error <error>', `filter: jobs with this error: ${ERROR_HELP}`)
     .option('--since <time>', `filter: jobs that died ${SINCE_HELP}`)
     .option('--until <time>', 'filter: jobs that died before this time')
@@ -80,6 +82,7 @@ interface RetryOptions {
   readonly anyway?: boolean;
   readonly queue?: string;
   readonly type?: string;
+  readonly tag?: string;
   readonly error?: string;
   readonly since?: string;
   readonly until?: string;
@@ -94,11 +97,11 @@ interface RetryOptions {
  * @throws {CliError} if it is unclear which jobs are meant, or how many
  */
 async function retry(cli: Cli, ids: readonly string[], options: RetryOptions): Promise<void> {
-  const { queue, type, expect, dryRun, yes } = options;
+  const { queue, type, tag, expect, dryRun, yes } = options;
   const from = pastTime(options.since, cli.terminal.now());
   const until = pastTime(options.until, cli.terminal.now());
   const fingerprint = await findFingerprint(cli, options);
-  const filter = defined({ queue, type, fingerprint, from, until });
+  const filter = defined({ queue, type, tag, fingerprint, died_from: from, died_until: until });
   const filtered = Object.keys(filter).length > 0;
   if (filtered === ids.length > 0)
     throw usageError('Pass either job ids or a filter such as --error or --queue.');
@@ -109,16 +112,15 @@ async function retry(cli: Cli, ids: readonly string[], options: RetryOptions): P
       throw usageError('--expect, --dry-run and --yes need a filter.');
     }
     const reason = requireReason(options);
-    const job_ids: string[] = [];
-    for (const id of ids) job_ids.push(await wholeId(cli, id));
+    const jobs: string[] = [];
+    for (const id of ids) jobs.push(await wholeId(cli, id));
     warn(cli, options);
-    report(cli, await api.retryDeadJobs({ job_ids, reason, from_step: options.fromStep, ...how }));
+    report(cli, await api.retryJobs({ jobs, reason, from_step: options.fromStep, ...how }));
     return;
   }
   if (options.fromStep !== undefined) throw usageError('--from-step needs job ids.');
   const countMatching = async (): Promise<DryRun> => {
-    const seen = await api.retryMatching({ filter, dry_run: true });
-    if (!('dry_run' in seen)) throw new Error('The service changed jobs in a dry run.');
+    const seen = toDryRun(await api.retryJobs({ filter, dry_run: true }));
     if (seen.count === 0) await rejectTypos(cli, options);
     return seen;
   };
@@ -130,12 +132,12 @@ async function retry(cli: Cli, ids: readonly string[], options: RetryOptions): P
   warn(cli, options);
   const expected_count = expect ?? (await agreedCount(cli, yes, filter, countMatching));
   const request = { filter, expected_count, reason, ...how };
-  const total: Resolved = { resolved: 0, jobs: [] };
+  const total: ActionResponse = { count: 0, results: [] };
   await resolveMatching(
     total,
-    (cursor) => api.retryMatching({ ...request, cursor }),
+    (cursor) => api.retryJobs({ ...request, cursor }),
     () => {
-      cli.note(`${jobsText(total.resolved)} so far…`);
+      cli.note(`${jobsText(total.count)} so far…`);
       return true;
     },
   );
@@ -144,8 +146,11 @@ async function retry(cli: Cli, ids: readonly string[], options: RetryOptions): P
 
 async function rerun(cli: Cli, id: string, options: { readonly reason?: string }): Promise<void> {
   const reason = requireReason(options);
-  const added = await cli.client().api.rerunJob({ id, reason });
-  cli.print(added, () => `Added the job ${added.id}, which replaces ${added.rerun_of}.\n`);
+  const added = await cli.client().api.rerunJob({ job: id, reason });
+  const { outcome = '' } = added;
+  if (outcome === 'not_found') throw notFound(`job ${id}`);
+  if (outcome !== 'added') throw rejected(outcome, OUTCOME_TEXTS[outcome] ?? outcome);
+  cli.print(added, () => `Added the job ${added.id}, which replaces ${id}.\n`);
 }
 
 /** An ordinary retry replays the branch that the handler has taken. These two options can change it. */
@@ -209,10 +214,10 @@ function errorsText({ count, errors }: DryRun): string {
 }
 
 /** If some of the jobs could not be changed, the exit code says so, because a script has to notice it. */
-function report(cli: Cli, result: Resolved): void {
-  const others = result.jobs.filter(({ outcome }) => outcome !== 'retried');
+function report(cli: Cli, result: ActionResponse): void {
+  const others = result.results.filter(({ outcome }) => outcome !== 'retried');
   cli.print(result, () => {
-    const head = `Retried ${jobsText(result.resolved)}.\n`;
+    const head = `Retried ${jobsText(result.count)}.\n`;
     if (others.length === 0) return head;
     const columns: readonly Column<(typeof others)[number]>[] = [
       { title: 'NOT CHANGED', value: ({ id }) => id },

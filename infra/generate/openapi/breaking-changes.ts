@@ -11,7 +11,7 @@ const PROBLEM_BODY = 'application/problem+json';
  *
  * Breaking: a removed route, parameter, answer, answer field or error code; a new required part of a request; a value
  * that a request may no longer hold; a value that an answer can newly hold; another scope. Not breaking: new routes,
- * optional parameters, answer fields and values of an `x-extensible-enum`.
+ * optional parameters, answer fields and values of an `x-extensible-enum`, and any change of a route with `x-internal`.
  *
  * @param base OpenAPI 3.1 document that clients rely on
  * @example breakingChanges(released, openapiDocument()) // ['GET /v1/jobs: the route is gone']
@@ -21,10 +21,11 @@ export function breakingChanges(base: JsonObject, next: JsonObject): string[] {
   return Object.entries(paths).flatMap(([path, ofPath]) =>
     METHODS.flatMap((method) => {
       const before = objectAt(base, objectAt(base, ofPath)[method]);
-      if (before['responses'] === undefined) return [];
+      if (before['responses'] === undefined || before['x-internal'] === true) return [];
       const place = `${method.toUpperCase()} ${path}`;
       const after = objectAt(next, objectAt(next, objectAt(next, next['paths'])[path])[method]);
       if (after['responses'] === undefined) return [`${place}: the route is gone`];
+      if (after['x-internal'] === true) return [`${place}: the route is internal from now on`];
       const pair: Pair = { base, next, before, after, place };
       return [
         ...changedScope(pair),

@@ -40,9 +40,16 @@ function rowOf(name: string, routine: string): string[] {
   }));
   const needed = given.filter(({ hasDefault }) => !hasDefault).map(({ argument }) => argument);
   const named = given
-    .filter(({ hasDefault }) => hasDefault)
+    .filter(
+      ({ argument, hasDefault }) => hasDefault && !listInternalNames(routine).includes(argument),
+    )
     .map(({ argument }) => `\`${argument}\``);
   return [`\`${name}(${needed.join(', ')})\``, summaryOf(name, routine), named.join(', ')];
+}
+
+/** The arguments and columns that the comment of a routine keeps out of its public signature. */
+export function listInternalNames(routine: string): string[] {
+  return /^-- Only for our own worker: ([^.]*)/m.exec(routine)?.[1]?.match(/\w+/g) ?? [];
 }
 
 /** The first sentence of the comment, without the name of the function. */

@@ -8,7 +8,7 @@
 --             adds the first 120 characters of each payload that takes at most 2,000 bytes, with ids and names first),
 --             lease (expired: only jobs with a lost_worker), waiting_for (due later, with this leasehold.delay_kind),
 --             past_error (a fingerprint, or "expired", among the newest 5,000 events of the job)
---             With the field cancellable, only the jobs that leasehold.cancel_matching takes
+--             With the field cancellable, only the jobs that leasehold.cancel_matching takes. A debounce_key needs the type
 --   p_limit   1 to 200
 --   p_before  next_cursor of the previous page, or null
 --
@@ -35,7 +35,7 @@ declare
   v_state text := p_filter ->> 'state';
   v_tag text := p_filter ->> 'tag';
   v_ordering_key text := p_filter ->> 'ordering_key';
-  v_dedup_key text := p_filter ->> 'dedup_key';
+  v_dedup_key text := coalesce(p_filter ->> 'dedup_key', leasehold.debounce_dedup_key(v_type, p_filter ->> 'debounce_key'));
   v_fingerprint text := p_filter ->> 'fingerprint';
   v_due text := coalesce(p_filter ->> 'due', case when p_filter ->> 'waiting_for' is not null then 'later' end);
   v_waiting_for text := p_filter ->> 'waiting_for';

@@ -52,6 +52,8 @@
 -- With is_first_lease, no attempt has run yet, so the worker has nothing to load.
 -- Raises LH001. An error of class 22, 23, 54, P0 or XX comes from the data of one job: call
 -- leasehold.quarantine_broken, then claim again.
+-- Only for our own worker: p_lease_at_most, p_launch_id, p_recovered, p_worker_id, p_max_concurrency, p_served, p_spare_only,
+-- p_by_token, is_limited, is_first_lease, has_steps. These may change in any version.
 -- Example: select * from leasehold.claim('emails', 'worker-7', gen_random_uuid());
 create or replace function leasehold.claim(
   p_queue text,

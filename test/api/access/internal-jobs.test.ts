@@ -82,10 +82,10 @@ describe.each([
         await send('POST', 'jobs/batch', { jobs: [job] }),
         await send('PUT', 'schedules/new', { ...job, cron: '0 8 * * *', time_zone: 'UTC' }),
         await send('PATCH', 'schedules/own', { queue }),
-        await send('PATCH', `jobs/${id}`, { priority: 'low' }),
-        await send('POST', `jobs/${id}/rerun`, { reason: 'Again.' }),
-        await send('POST', 'dead-jobs/retry', {
-          job_ids: [id],
+        await send('POST', 'jobs/reschedule', { job: id, priority: 'low' }),
+        await send('POST', 'jobs/rerun', { job: id, reason: 'Again.' }),
+        await send('POST', 'jobs/retry', {
+          jobs: [id],
           reason: 'Again.',
           from_step: 'refund',
         }),
@@ -108,7 +108,8 @@ describe.each([
     await harness.work('ship');
     expect(await send('POST', 'queues/ship/claims', {})).toBe('internal');
     expect(
-      await send('PATCH', `jobs/${(await harness.stored(id))?.on_dead_job_id}`, {
+      await send('POST', 'jobs/reschedule', {
+        job: (await harness.stored(id))?.on_dead_job_id,
         priority: 'low',
       }),
     ).toBe('internal');
@@ -119,13 +120,13 @@ describe.each([
     await harness.work('refund');
     expect((await harness.stored(id))?.attempts).toMatchObject([{ owner: 'test-worker' }]);
     expect(await send('POST', 'claims', { as_person: true })).toMatchObject({ jobs: [] });
-    expect(await send('POST', 'dead-jobs/retry', { job_ids: [id], reason: 'Yes.' })).toMatchObject({
-      jobs: [{ outcome: 'retried' }],
+    expect(await send('POST', 'jobs/retry', { jobs: [id], reason: 'Yes.' })).toMatchObject({
+      results: [{ outcome: 'retried' }],
     });
     expect((await jobs.reschedule(id, { delay: '1 hour' })).outcome).toBe('rescheduled');
-    expect(await send('POST', `jobs/${id}/cancel`)).toMatchObject({ outcome: 'cancelled' });
-    expect(await send('POST', 'jobs/delete', { job_ids: [id], reason: 'Gone.' })).toMatchObject({
-      kept: [{ reason: 'internal' }],
+    expect(await send('POST', 'jobs/cancel', { job: id })).toMatchObject({ outcome: 'cancelled' });
+    expect(await send('POST', 'jobs/delete', { jobs: [id], reason: 'Gone.' })).toMatchObject({
+      results: [{ outcome: 'internal' }],
     });
     expect(await send('POST', 'queues/refund/pause', {})).toMatchObject({ changed: true });
     await jobs.queues.resume(refund);

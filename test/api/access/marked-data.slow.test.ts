@@ -189,6 +189,10 @@ function inputsFor(name: string, schemas: readonly unknown[], example: Fields = 
       ...special[name],
     }));
   });
+  // A dry run shows error messages. These go first, because a caller with all queues stops at its first success.
+  if (shape.some(([key]) => key === 'filter'))
+    for (const filter of [{ type: 'task' }, { search: 'task' }, { queue: 'other' }])
+      inputs.unshift({ filter, dry_run: true });
   return [...new Map(inputs.map((input) => [JSON.stringify(input), input])).values()];
 }
 
@@ -197,7 +201,7 @@ function fieldsFor({ id, queue, fencing_token = '1' }: Fields) {
   const common: Fields = {
     id,
     job_id: id,
-    job_ids: [id],
+    job: id,
     event_ids: [id],
     fencing_token,
     reports: [{ id, fencing_token }],
@@ -228,6 +232,7 @@ function fieldsFor({ id, queue, fencing_token = '1' }: Fields) {
   const special: Readonly<Record<string, Fields>> = {
     claimFromQueues: fencing_token === '1' ? {} : { as_person: true },
     deleteQueue: { queue: queue === 'mine' ? 'empty' : queue },
+    deleteJobs: { filter: undefined, job: id },
     listChildren: { step: 'children' },
     followEventLog: { cursor: logStart },
   };

@@ -2,7 +2,6 @@
 import { mkdtempSync, readFileSync, rmSync, symlinkSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
-import { uuidv7 } from 'uuidv7';
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 
 import type { Identify } from '../../../functions/http/route.ts';
@@ -99,7 +98,7 @@ describe.each(RECIPES)('S2.8 the recipe $name', ({ name, actor, claims, toHeader
 
   test('allows changes from a browser only for pages of this origin', async () => {
     const token = await provider.sign(claims);
-    const route = `POST /v1/jobs/${uuidv7()}/cancel`;
+    const route = 'POST /v1/queues/unknown/pause';
     expect((await call(token, route, OWN_PAGE)).status).toBe(404);
     const foreign = await call(token, route, { 'sec-fetch-site': 'cross-site' });
     expect(foreign.body).toMatchObject({ code: 'csrf_rejected' });

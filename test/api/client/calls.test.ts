@@ -78,15 +78,15 @@ describe('producers', () => {
   test('cancel returns an outcome when the job cannot be cancelled', async () => {
     const { client } = harness;
     const { id } = await harness.add('steered', { delay: '1 min' });
-    expect(await client.cancel(id, { reason: 'twice' })).toBe('cancelled');
+    expect((await client.cancel(id, { reason: 'twice' })).outcome).toBe('cancelled');
     expect(await client.api.getJob({ id })).toMatchObject({ state: 'cancelled', reason: 'twice' });
     const running = await leaseNewJob('steered');
-    expect(await client.cancel(running.id)).toBe('cancel_requested');
+    expect((await client.cancel(running.id)).outcome).toBe('cancel_requested');
     expect(await heartbeat(client, running, { step: 1 })).toMatchObject({ cancel_requested: true });
     const done = await leaseNewJob('done');
     await complete(client, done);
-    expect(await client.cancel(done.id)).toBe('already_ended');
-    expect(await client.cancel(webIds.uuidv7())).toBe('not_found');
+    expect((await client.cancel(done.id)).outcome).toBe('already_ended');
+    expect((await client.cancel(webIds.uuidv7())).outcome).toBe('not_found');
   });
 });
 
@@ -179,22 +179,21 @@ describe('operators', () => {
     expect(await api.noteDeadJob({ id: first, owner: 'ada' })).toMatchObject({
       dead: { owner: 'ada' },
     });
-    expect(await api.getDeadJob({ id: webIds.uuidv7() })).toBeUndefined();
     await expect(
       api.resolveStep({ id: first, name: 'none', happened: true }),
     ).rejects.toMatchObject({ code: 'not_found' });
-    expect(await api.retryDeadJobs({ job_ids: [first], reason: 'r' })).toEqual({
-      resolved: 1,
-      jobs: [{ id: first, outcome: 'retried' }],
+    expect(await api.retryJobs({ jobs: [first], reason: 'r' })).toEqual({
+      count: 1,
+      results: [{ id: first, outcome: 'retried' }],
     });
-    expect(await api.discardDeadJobs({ job_ids: [second], reason: 'r' })).toMatchObject({
-      resolved: 1,
-    });
-    const filter = { queue: 'letters' };
-    expect(await api.retryMatching({ filter, dry_run: true })).toMatchObject({
+    expect(await api.cancelJobs({ state: 'dead', jobs: [second], reason: 'r' })).toMatchObject({
       count: 1,
     });
-    const wrong = api.discardMatching({ filter, expected_count: 7, reason: 'r' });
+    const filter = { queue: 'letters' };
+    expect(await api.retryJobs({ filter, dry_run: true })).toMatchObject({
+      count: 1,
+    });
+    const wrong = api.cancelJobs({ state: 'dead', filter, expected_count: 7, reason: 'r' });
     await expect(wrong).rejects.toMatchObject({
       code: 'count_mismatch',
       status: 409,

@@ -108,7 +108,7 @@ describe('a repeat after a lost answer is safe', () => {
   test('cancelling a job: the job is cancelled', async () => {
     const { id } = await harness.add('off');
     harness.befall('/cancel', 'lost');
-    expect(await harness.client.cancel(id)).toBe('cancelled');
+    expect((await harness.client.cancel(id)).outcome).toBe('cancelled');
   });
 
   test('retrying a dead job: retried once, and reported as retried', async () => {
@@ -116,8 +116,8 @@ describe('a repeat after a lost answer is safe', () => {
     await fail(harness.client, job, { error: { code: 'x', message: 'y' }, class: 'permanent' });
     harness.sent.length = 0;
     harness.befall('/retry', 'lost');
-    const order = { job_ids: [job.id], reason: 'r' };
-    expect(await harness.client.api.retryDeadJobs(order)).toMatchObject({ resolved: 1 });
+    const order = { jobs: [job.id], reason: 'r' };
+    expect(await harness.client.api.retryJobs(order)).toMatchObject({ count: 1 });
     expectSameRequests(2);
   });
 

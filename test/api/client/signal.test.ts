@@ -12,14 +12,17 @@ test.each(['id', 'key'])(
   async (queue) => {
     const job = await startJob(app, queue, { dedup_key: 'k' });
     await job.waitFor('paid');
-    harness.befall('/signals', 'lost');
+    harness.befall('/signal', 'lost');
     expect(
-      await client.sendSignal(queue === 'id' ? job.id : { queue, dedupKey: 'k' }, 'paid', 7),
+      (await client.sendSignal(queue === 'id' ? job.id : { queue, dedupKey: 'k' }, 'paid', 7))
+        .outcome,
     ).toBe('woken');
     expect(await signalsOf(app, job.id)).toEqual([{ name: 'paid', payload: 7 }]);
   },
 );
 
 test('a signal without a job is not_found', async () => {
-  expect(await client.sendSignal({ queue: 'none', dedupKey: 'k' }, 'paid')).toBe('not_found');
+  expect((await client.sendSignal({ queue: 'none', dedupKey: 'k' }, 'paid')).outcome).toBe(
+    'not_found',
+  );
 });

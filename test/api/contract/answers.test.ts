@@ -90,9 +90,13 @@ describe('S2.9 real answers match the OpenAPI document', () => {
     await call('GET', '/v1/jobs?queue=jobs&limit=1');
     await call('GET', `/v1/jobs/${id}`);
     expect((await call('GET', `/v1/jobs/${webIds.uuidv7()}`)).status).toBe(404);
-    await call('PATCH', `/v1/jobs/${id}`, { body: { priority: 'high' } });
-    expect((await post(`/v1/jobs/${id}/cancel`)).status).toBe(200);
-    expect((await call('PATCH', `/v1/jobs/${id}`, { body: { priority: 'low' } })).status).toBe(409);
+    await call('POST', '/v1/jobs/reschedule', { body: { job: id, priority: 'high' } });
+    expect((await post('/v1/jobs/cancel', { job: id })).status).toBe(200);
+    expect(
+      (await call('POST', '/v1/jobs/reschedule', { body: { job: id, priority: 'low' } })).body[
+        'outcome'
+      ],
+    ).toBe('not_pending');
     await call('GET', `/v1/jobs/${id}`);
   });
 
@@ -115,7 +119,9 @@ describe('S2.9 real answers match the OpenAPI document', () => {
     await post(`/v1/leases/${id}/output`, { fencing_token, chunks });
     await call('GET', `/v1/jobs/${id}/logs`);
     await call('GET', `/v1/jobs/${id}`);
-    expect((await post(`/v1/jobs/${id}/cancel`, { reason: 'r' })).status).toBe(202);
+    expect((await post('/v1/jobs/cancel', { job: id, reason: 'r' })).body['outcome']).toBe(
+      'cancel_requested',
+    );
     const done = await post(`/v1/leases/${id}/complete`, { fencing_token, result: [1] });
     expect(done.status).toBe(200);
     await call('GET', `/v1/jobs/${id}`);
@@ -130,7 +136,7 @@ describe('S2.9 real answers match the OpenAPI document', () => {
     await call('GET', `/v1/jobs/${failed?.id ?? ''}`);
     await enqueue('called-off');
     const held = await claim('called-off');
-    await post(`/v1/jobs/${held.id}/cancel`);
+    await post('/v1/jobs/cancel', { job: held.id });
     const given = { fencing_token: held.fencing_token };
     expect((await post(`/v1/leases/${held.id}/release`, given)).body['outcome']).toBe('cancelled');
   });
@@ -159,22 +165,22 @@ describe('S2.9 real answers match the OpenAPI document', () => {
     const second = await makeDead('dead');
     await call('GET', '/v1/dead-jobs?limit=1');
     await call('PATCH', `/v1/dead-jobs/${first}`, { body: { owner: 'ada', note: 'asked' } });
-    await call('GET', `/v1/dead-jobs/${first}`);
+    await call('GET', `/v1/jobs/${first}`);
     const filter = { queue: 'dead' };
-    await post('/v1/dead-jobs/retry-matching', { filter, dry_run: true });
+    await post('/v1/jobs/retry', { filter, dry_run: true });
     const wrong = { filter, expected_count: 9, reason: 'r' };
-    expect((await post('/v1/dead-jobs/discard-matching', wrong)).status).toBe(409);
+    expect((await post('/v1/jobs/cancel', { state: 'dead', ...wrong })).status).toBe(409);
     await enqueue('dead', { dedup_key: 'd' });
-    const { body } = await post('/v1/dead-jobs/retry', {
-      job_ids: [first, second],
+    const { body } = await post('/v1/jobs/retry', {
+      jobs: [first, second],
       reason: 'r',
     });
-    expect(body['resolved']).toBe(1);
-    await post('/v1/dead-jobs/discard', { job_ids: [first, second], reason: 'r' });
-    await post(`/v1/jobs/${await makeDead('again')}/rerun`, { reason: 'r' });
+    expect(body['count']).toBe(1);
+    await post('/v1/jobs/cancel', { state: 'dead', jobs: [first, second], reason: 'r' });
+    await post('/v1/jobs/rerun', { job: await makeDead('again'), reason: 'r' });
     await makeDead('bulk');
     const all = { filter: { queue: 'bulk' }, expected_count: 1, reason: 'r' };
-    await post('/v1/dead-jobs/discard-matching', all);
+    await post('/v1/jobs/cancel', { state: 'dead', ...all });
   });
 
   test('steps and signals', async () => {
@@ -184,12 +190,12 @@ describe('S2.9 real answers match the OpenAPI document', () => {
     await call('GET', `/v1/jobs/${await job.ask()}`);
     for (const part of ['', '/children?step=mails']) await call('GET', `/v1/jobs/${job.id}${part}`);
     await post(`/v1/jobs/${job.id}/resolve-step`, { name: 'charge', happened: true });
-    await post(`/v1/jobs/${job.id}/signals`, { name: 'paid' });
-    await post('/v1/queues/steps/signals', { dedup_key: 'k', name: 'paid' });
-    expect((await post(`/v1/jobs/${job.id}/cancel`, {})).status).toBe(200);
+    await post('/v1/jobs/signal', { job: job.id, name: 'paid' });
+    await post('/v1/jobs/signal', { job: { queue: 'steps', dedup_key: 'k' }, name: 'paid' });
+    expect((await post('/v1/jobs/cancel', { job: job.id })).status).toBe(200);
     await post('/v1/jobs/run-retries', { queue: 'steps', dry_run: true });
-    await post('/v1/jobs/cancel-matching', { filter: { queue: 'steps' } });
-    await post('/v1/jobs/delete', { job_ids: [job.id], reason: 'erasure' });
+    await post('/v1/jobs/cancel', { filter: { queue: 'steps' } });
+    await post('/v1/jobs/delete', { jobs: [job.id], reason: 'erasure' });
   });
 
   test('jobs that need a person', async () => {
@@ -215,7 +221,7 @@ describe('S2.9 real answers match the OpenAPI document', () => {
     const clash = await post(`/v1/leases/${again}/send-back`, back);
     expect(clash).toMatchObject({ status: 409, body: { code: 'dedup_key_taken' } });
     await claim('people');
-    await post(`/v1/jobs/${again}/cancel`, { reason: 'r' });
+    await post('/v1/jobs/cancel', { job: again, reason: 'r' });
 
     const asked = await report('escalate', 'asking', { question: 'Which one?' });
     expect(asked.body).toMatchObject({ outcome: 'escalated' });

@@ -23,8 +23,8 @@ const BREAKING: readonly (readonly [name: string, bend: Bend, expected: string])
   ],
   [
     'a removed optional field of an answer',
-    (d) => delete at(schema(d, 'Resolved'), 'properties')['next_cursor'],
-    'POST /v1/dead-jobs/retry: answer 200: body.next_cursor: is gone',
+    (d) => delete at(schema(d, 'ActionResult'), 'properties')['next_cursor'],
+    'POST /v1/jobs/retry: answer 200: body.next_cursor: is gone',
   ],
   [
     'a field of an answer that may be missing',
@@ -46,9 +46,8 @@ const BREAKING: readonly (readonly [name: string, bend: Bend, expected: string])
   ],
   [
     'a new value in a closed list',
-    (d) =>
-      set(field(d, 'CancelOutcome', 'outcome'), 'enum', ['cancelled', 'cancel_requested', 'maybe']),
-    'POST /v1/jobs/{id}/cancel: answer 200: body.outcome: may be "maybe" from now on',
+    (d) => set(field(d, 'EnqueuedJob', 'outcome'), 'enum', ['created', 'exists', 'maybe']),
+    'POST /v1/jobs: answer 200: body.outcome: may be "maybe" from now on',
   ],
   [
     'a removed header',

@@ -127,13 +127,19 @@ const BREAKING: readonly (readonly [name: string, bend: Bend, expected: string])
   ],
   [
     'a body that becomes required',
-    (d) => set(at(d, 'paths', '/v1/jobs/{id}/cancel', 'post', 'requestBody'), 'required', true),
-    'POST /v1/jobs/{id}/cancel: body is required from now on',
+    (d) => set(at(d, 'paths', '/v1/queues/{queue}/pause', 'post', 'requestBody'), 'required', true),
+    'POST /v1/queues/{queue}/pause: body is required from now on',
+  ],
+  [
+    'a route that becomes internal',
+    (d) => set(enqueue(d), 'x-internal', true),
+    'POST /v1/jobs: the route is internal from now on',
   ],
   ['a removed body', (d) => delete enqueue(d)['requestBody'], 'POST /v1/jobs: body is gone'],
 ];
 
 const COMPATIBLE: readonly (readonly [name: string, bend: Bend])[] = [
+  ['a removed internal route', (d) => delete at(d, 'paths')['/v1/stats']],
   ['no change', () => undefined],
   ['a new route', (d) => set(at(d, 'paths'), '/v2/jobs', at(d, 'paths', '/v1/jobs'))],
   [

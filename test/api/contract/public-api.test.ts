@@ -7,10 +7,14 @@
 import { basename } from 'node:path';
 import { expect, onTestFinished, test } from 'vitest';
 
+import { readRoutines } from '../../../functions/platforms/node/migrations/routines.ts';
 import { pages } from '../../repo/docs/support/pages.ts';
 import { errorTable } from '../../../infra/generate/reference/errors.ts';
 import { OPTION_TABLES } from '../../../infra/generate/reference/options.ts';
-import { sqlFunctionTables } from '../../../infra/generate/reference/sql-functions.ts';
+import {
+  listInternalNames,
+  sqlFunctionTables,
+} from '../../../infra/generate/reference/sql-functions.ts';
 import { createTestDatabase } from '../../support/database.ts';
 import { sourceFiles } from '../../../infra/generate/source-files.ts';
 
@@ -45,7 +49,14 @@ test('the listed SQL functions keep their arguments and their results', async ()
      from f join pg_type t on t.oid = prorettype join pg_attribute c on c.attrelid = t.typrelid and c.attnum > 0`,
     [listNames(sqlFunctionTables())],
   );
-  await expect(toText(rows.map(({ line }) => line))).toMatchFileSnapshot('public-sql.txt');
+  const routines = readRoutines();
+  const isPublic = (line: string): boolean => {
+    const [name = '', ...words] = line.split(/:? /);
+    return !listInternalNames(routines.get(name) ?? '').some((one) => words.includes(one));
+  };
+  await expect(toText(rows.map(({ line }) => line).filter(isPublic))).toMatchFileSnapshot(
+    'public-sql.txt',
+  );
 });
 
 /** Lines such as `node: leasehold` and `node: type NodeJobs`. */

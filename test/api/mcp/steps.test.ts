@@ -14,8 +14,8 @@ test('an agent sends a signal by id or by key, and can repeat it', async () => {
   await job.waitFor('paid');
   const signal = { name: 'paid', payload: 7, signal_id: uuidv7() };
   for (const to of [{ queue: 'orders', dedup_key: 'k' }, { job_id: job.id }]) {
-    expect(await agent.done('signal', { ...to, ...signal })).toEqual({
-      job_id: job.id,
+    expect(await agent.done('signal', { ...to, ...signal })).toMatchObject({
+      id: job.id,
       outcome: 'woken',
     });
   }
@@ -52,8 +52,8 @@ test('an agent whose retry is refused can retry anyway, or rerun the job', async
   ];
   const retry = (more = {}) => agent.done('retry', { job_id: one, reason: 'r', ...more });
   expect(await agent.done('get_job', { job_id: one })).toMatchObject({ retry: { refused: true } });
-  expect(await retry()).toMatchObject({ jobs: [{ outcome: 'error_handled' }] });
-  expect(await retry({ anyway: true })).toMatchObject({ jobs: [{ outcome: 'retried' }] });
+  expect(await retry()).toMatchObject({ results: [{ outcome: 'error_handled' }] });
+  expect(await retry({ anyway: true })).toMatchObject({ results: [{ outcome: 'retried' }] });
   const { id } = await agent.done('rerun', { job_id: other, reason: 'r' });
   expect(await agent.done('get_job', { job_id: other })).toMatchObject({ replaced_by: id });
 });

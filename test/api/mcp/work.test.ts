@@ -134,8 +134,8 @@ describe('an agent that uses the Model Context Protocol', () => {
 
   test('is told that its job was cancelled', async () => {
     const job = await held('called-off');
-    const { status } = await dashboard.app.call('POST', `/v1/jobs/${job.id}/cancel`);
-    expect(status).toBe(202);
+    const { body } = await dashboard.app.call('POST', '/v1/jobs/cancel', { body: { job: job.id } });
+    expect(body['outcome']).toBe('cancel_requested');
     const beat = await agent.done('heartbeat', { ...Agent.lease(job), progress: 'on it' });
     expect(beat).toMatchObject({ cancel_requested: true });
     expect(beat['advice']).toContain('release');

@@ -100,9 +100,9 @@ describe('a text for people is cleaned and shortened', () => {
     await report(app, job, 'fail', { class: 'permanent' });
     const noted = await app.call('PATCH', `/v1/dead-jobs/${job.id}`, { body: { note: ODD } });
     expect(noted.body).toMatchObject({ dead: { note: `ab\u001b${'c'.repeat(3996)}…` } });
-    const body = { job_ids: [job.id], reason: ODD };
-    expect((await app.call('POST', '/v1/dead-jobs/retry', { body })).body).toMatchObject({
-      resolved: 1,
+    const body = { jobs: [job.id], reason: ODD };
+    expect((await app.call('POST', '/v1/jobs/retry', { body })).body).toMatchObject({
+      count: 1,
     });
   });
 });
@@ -145,10 +145,10 @@ test('a job without the step does not stop the retry of the others', async () =>
   await withStep.save('pay', 1);
   await withStep.die();
   await without.die();
-  const body = { job_ids: [withStep.id, without.id], reason: 'fixed', from_step: 'pay' };
-  expect((await app.call('POST', '/v1/dead-jobs/retry', { body })).body).toMatchObject({
-    resolved: 1,
-    jobs: [{ outcome: 'retried' }, { outcome: 'no_such_step' }],
+  const body = { jobs: [withStep.id, without.id], reason: 'fixed', from_step: 'pay' };
+  expect((await app.call('POST', '/v1/jobs/retry', { body })).body).toMatchObject({
+    count: 1,
+    results: [{ outcome: 'retried' }, { outcome: 'no_such_step' }],
   });
 });
 

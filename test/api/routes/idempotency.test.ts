@@ -148,7 +148,7 @@ describe('an Idempotency-Key', () => {
     const refused = async (path: string, options: CallOptions): Promise<number> =>
       (await app.call('POST', path, { ...options, headers: { 'idempotency-key': 'may-not' } }))
         .status;
-    const missing = '/v1/jobs/01900000-0000-7000-8000-000000000001/cancel';
+    const missing = '/v1/queues/unknown/pause';
     expect(await refused('/v1/jobs', { body: JOB, scope: null })).toBe(401);
     expect(await refused('/v1/jobs', { body: JOB, scope: 'read' })).toBe(403);
     expect(await refused('/v1/jobs', { body: JOB, queues: ['others'] })).toBe(403);
@@ -162,12 +162,12 @@ describe('an Idempotency-Key', () => {
   test('retries a dead job once', async () => {
     const id = await addDeadJob(app, 'resolved-once');
     const retry = (): Promise<Answer> =>
-      app.call('POST', '/v1/dead-jobs/retry', {
-        body: { job_ids: [id], reason: 'r' },
+      app.call('POST', '/v1/jobs/retry', {
+        body: { jobs: [id], reason: 'r' },
         headers: { 'idempotency-key': 'retry-1' },
       });
     const { body } = await retry();
-    expect(body).toMatchObject({ resolved: 1 });
+    expect(body).toMatchObject({ count: 1 });
     expect((await retry()).body).toEqual(body);
     expect(await readJob(app, id)).toMatchObject({ manual_retries: 1 });
   });
@@ -269,7 +269,9 @@ describe('a request that breaks off', () => {
     const repeated = { ...body, id: webIds.uuidv7() };
     const answered = await send('the duplicate', repeated);
     expect(answered).toMatchObject({ status: 200, body: { outcome: 'duplicate', id: first } });
-    expect((await app.call('POST', `/v1/jobs/${String(first)}/cancel`)).status).toBe(200);
+    expect(
+      (await app.call('POST', '/v1/jobs/cancel', { body: { job: String(first) } })).status,
+    ).toBe(200);
     expect((await send('the duplicate', repeated)).body).toEqual(answered.body);
     expect(await app.call('POST', '/v1/jobs', { body: repeated })).toMatchObject({
       status: 201,

@@ -143,7 +143,12 @@ describe('cancelling and editing a job', () => {
   test('a pending job is cancelled at once, and a repeat gets the same answer', async () => {
     const id = await addJob(app, 'cancelled');
     for (let at = 0; at < 2; at += 1) {
-      expect(await app.call('POST', `/v1/jobs/${id}/cancel`)).toMatchObject({
+      expect(
+        await app.call('POST', '/v1/jobs/cancel', {
+          body: { job: id },
+          headers: { 'idempotency-key': 'off' },
+        }),
+      ).toMatchObject({
         status: 200,
         body: { id, outcome: 'cancelled' },
       });
@@ -151,32 +156,35 @@ describe('cancelling and editing a job', () => {
     expect(await claimJobs(app, 'cancelled')).toEqual([]);
   });
 
-  test('an ended job is 409, an unknown job is 404', async () => {
+  test('an ended job stays as it is', async () => {
     const done = await addJob(app, 'ended');
     await report(app, await claimJob(app, 'ended'), 'complete');
     for (const id of [done, await addDeadJob(app, 'ended')]) {
-      const refused = await app.call('POST', `/v1/jobs/${id}/cancel`);
-      expect(refused).toMatchObject({ status: 409, body: { code: 'job_ended' } });
+      const refused = await app.call('POST', '/v1/jobs/cancel', { body: { job: id } });
+      expect(refused).toMatchObject({ body: { count: 0, outcome: 'already_ended' } });
     }
-    const missing = `/v1/jobs/${webIds.uuidv7()}`;
-    expect((await app.call('POST', `${missing}/cancel`)).status).toBe(404);
-    expect((await app.call('PATCH', missing, { body: { priority: 'low' } })).status).toBe(404);
   });
 
-  test('a pending job gets a new time and priority, a running job is 409', async () => {
+  test('a pending job gets a new time and priority, a running job does not', async () => {
     const id = await addJob(app, 'changed');
-    const path = `/v1/jobs/${id}`;
     const later = new Date(webClock.now() + 3_600_000).toISOString();
-    const changed = await app.call('PATCH', path, { body: { run_at: later, priority: 'urgent' } });
-    expect(changed).toMatchObject({ status: 200, body: { priority: 'urgent' } });
-    expect(Date.parse(changed.body['run_at'] as string)).toBe(Date.parse(later));
-    await app.call('PATCH', path, { body: { run_at: '2020-01-01T00:00:00Z' } });
-    expect((await claimJob(app, 'changed')).id).toBe(id);
-    expect(await app.call('PATCH', path, { body: { priority: 'low' } })).toMatchObject({
-      status: 409,
-      body: { code: 'job_not_pending' },
+    const changed = await app.call('POST', '/v1/jobs/reschedule', {
+      body: { job: id, run_at: later, priority: 'urgent' },
     });
-    const far = await app.call('PATCH', path, { body: { run_at: '2999-01-01T00:00:00Z' } });
+    expect(changed.body).toMatchObject({ outcome: 'rescheduled' });
+    expect(await readJob(app, id)).toMatchObject({ priority: 'urgent', run_at: later });
+    await app.call('POST', '/v1/jobs/reschedule', {
+      body: { job: id, run_at: '2020-01-01T00:00:00Z' },
+    });
+    expect((await claimJob(app, 'changed')).id).toBe(id);
+    expect(
+      await app.call('POST', '/v1/jobs/reschedule', { body: { job: id, priority: 'low' } }),
+    ).toMatchObject({
+      body: { outcome: 'not_pending' },
+    });
+    const far = await app.call('POST', '/v1/jobs/reschedule', {
+      body: { job: id, run_at: '2999-01-01T00:00:00Z' },
+    });
     expect(far).toMatchObject({ status: 400 });
   });
 });
@@ -210,7 +218,7 @@ describe('GET /v1/jobs/{id}?wait', () => {
 
   test('answers at once for a dead or cancelled job', async () => {
     const off = await addJob(app, 'off');
-    await app.call('POST', `/v1/jobs/${off}/cancel`);
+    await app.call('POST', '/v1/jobs/cancel', { body: { job: off } });
     for (const id of [off, await addDeadJob(app, 'awaited-dead')]) {
       const { status } = await app.call('GET', `/v1/jobs/${id}?wait=20`);
       expect(status).toBe(200);

@@ -43,9 +43,9 @@ describe('a token for certain queues', () => {
     ['GET', '/v1/queues/theirs/blocked-keys', undefined],
     ['GET', '/v1/dead-jobs?queue=theirs', undefined],
     ['POST', '/v1/jobs/run-retries', { queue: 'theirs' }],
-    ['POST', '/v1/jobs/cancel-matching', { filter: { queue: 'theirs', tag: 'none' } }],
-    ['POST', '/v1/dead-jobs/retry-matching', { filter: { queue: 'theirs' }, dry_run: true }],
-    ['POST', '/v1/dead-jobs/discard-matching', { filter: { queue: 'theirs' }, dry_run: true }],
+    ['POST', '/v1/jobs/cancel', { filter: { queue: 'theirs', tag: 'none' } }],
+    ['POST', '/v1/jobs/retry', { filter: { queue: 'theirs' }, dry_run: true }],
+    ['POST', '/v1/jobs/cancel', { state: 'dead', filter: { queue: 'theirs' }, dry_run: true }],
   ])('%s %s is 403 for another queue', async (method, path, body) => {
     const refused = await call(method, path, body);
     expect(refused).toMatchObject({ status: 403, body: { code: 'forbidden' } });
@@ -56,12 +56,9 @@ describe('a token for certain queues', () => {
   test.each([
     ['GET', ''],
     ['GET', '?wait=1'],
-    ['PATCH', ''],
-    ['POST', '/cancel'],
   ])('%s of a job in another queue is 404%s', async (method, suffix) => {
     const id = await addJob(app, 'theirs');
-    const body = method === 'PATCH' ? { priority: 'low' } : undefined;
-    const refused = await call(method, `/v1/jobs/${id}${suffix}`, body);
+    const refused = await call(method, `/v1/jobs/${id}${suffix}`);
     expect(refused).toMatchObject({ status: 404, body: { code: 'not_found' } });
     expect(await readJob(app, id)).toMatchObject({ state: 'pending', priority: 'normal' });
   });
@@ -83,20 +80,20 @@ describe('a token for certain queues', () => {
   test('reads and changes only dead jobs of its own queues', async () => {
     const [own, other] = [await addDeadJob(app, 'second'), await addDeadJob(app, 'others dead')];
     const path = `/v1/dead-jobs/${other}`;
-    expect((await call('GET', path)).status).toBe(404);
+    expect((await call('GET', `/v1/jobs/${other}`)).status).toBe(404);
     expect((await call('PATCH', path, { note: 'x' })).status).toBe(404);
-    for (const verb of ['retry', 'discard']) {
-      const order = { job_ids: [other], reason: 'r' };
-      expect((await call('POST', `/v1/dead-jobs/${verb}`, order)).body).toEqual({
-        resolved: 0,
-        jobs: [{ id: other, outcome: 'not_dead' }],
+    for (const [verb, state] of [['retry'], ['cancel', 'dead']]) {
+      const order = { jobs: [other], state, reason: 'r' };
+      expect((await call('POST', `/v1/jobs/${verb}`, order)).body).toEqual({
+        count: 0,
+        results: [{ id: other, outcome: 'not_found' }],
       });
     }
-    const both = { job_ids: [other, own], reason: 'r' };
-    expect((await call('POST', '/v1/dead-jobs/retry', both, TWO)).body).toEqual({
-      resolved: 1,
-      jobs: [
-        { id: other, outcome: 'not_dead' },
+    const both = { jobs: [other, own], reason: 'r' };
+    expect((await call('POST', '/v1/jobs/retry', both, TWO)).body).toEqual({
+      count: 1,
+      results: [
+        { id: other, outcome: 'not_found' },
         { id: own, outcome: 'retried' },
       ],
     });
@@ -115,7 +112,7 @@ describe('a token for certain queues', () => {
     }
     const bulk = await call(
       'POST',
-      '/v1/dead-jobs/retry-matching',
+      '/v1/jobs/retry',
       { filter: { type: 'task' }, dry_run: true },
       TWO,
     );

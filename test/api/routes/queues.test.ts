@@ -70,11 +70,11 @@ describe('a queue', () => {
 
     const waiting = await addJob(app, 'over');
     expect(await remove()).toMatchObject(inUse);
-    await app.call('POST', `/v1/jobs/${waiting}/cancel`, { body: {} });
+    await app.call('POST', '/v1/jobs/cancel', { body: { job: waiting } });
     const jobId = await addDeadJob(app, 'over');
     expect(await remove()).toMatchObject(inUse);
-    const resolved = { job_ids: [jobId], reason: 'over' };
-    await app.call('POST', '/v1/dead-jobs/discard', { body: resolved });
+    const resolved = { jobs: [jobId], reason: 'over' };
+    await app.call('POST', '/v1/jobs/cancel', { body: { state: 'dead', ...resolved } });
 
     expect((await remove()).status).toBe(204);
     expect((await app.call('GET', '/v1/queues/over')).status).toBe(404);
@@ -145,8 +145,8 @@ describe('S1.14 a blocked ordering key', () => {
       keys: [{ ordering_key: 'A', waiting: 3, blocked_by: head, blocked_by_state: 'dead' }],
       next_cursor: null,
     });
-    await app.call('POST', '/v1/dead-jobs/discard', {
-      body: { job_ids: [head], reason: 'given up' },
+    await app.call('POST', '/v1/jobs/cancel', {
+      body: { state: 'dead', jobs: [head], reason: 'given up' },
     });
     expect(await claimJobs(app, 'ordered', { limit: 10 })).toHaveLength(1);
   });

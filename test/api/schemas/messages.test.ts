@@ -1,6 +1,7 @@
 import { describe, expect, test } from 'vitest';
 import type { z } from 'zod';
 
+import { ACTION_API } from '../../../shared/api/actions.ts';
 import { JOB_API } from '../../../shared/api/jobs.ts';
 import { LEASE_API } from '../../../shared/api/leases.ts';
 import { CLAIM_API } from '../../../shared/api/claims.ts';
@@ -35,18 +36,17 @@ import { STEP_API } from '../../../shared/api/steps.ts';
 const claimRequest = CLAIM_API.claimFromQueue.body;
 const claimQueuesRequest = CLAIM_API.claimFromQueues.body;
 const enqueueRequest = JOB_API.enqueueJob.body;
-const editJobRequest = JOB_API.editJob.body;
+const rescheduleRequest = ACTION_API.rescheduleJob.body;
 const waitQuery = JOB_API.getJob.query;
 const heartbeatRequest = LEASE_API.heartbeatLease.body;
 const completeRequest = LEASE_API.completeLease.body;
 const failRequest = LEASE_API.failLease.body;
-const cancelRequest = JOB_API.cancelJob.body;
+const cancelRequest = ACTION_API.cancelJobs.body;
 const escalateRequest = LEASE_API.escalateLease.body;
 const releaseRequest = LEASE_API.releaseLease.body;
 const snoozeRequest = LEASE_API.snoozeLease.body;
 const queueSettingsRequest = QUEUE_API.putQueue.body;
-const retryRequest = DEAD_JOB_API.retryDeadJobs.body;
-const discardMatchingRequest = DEAD_JOB_API.discardMatching.body;
+const retryRequest = ACTION_API.retryJobs.body;
 const noteDeadJobRequest = DEAD_JOB_API.noteDeadJob.body;
 const resolveStepRequest = STEP_API.resolveStep.body;
 const listDeadJobsQuery = DEAD_JOB_API.listDeadJobs.query;
@@ -96,19 +96,19 @@ const EDGES: readonly Row[] = [
   [snoozeRequest, HELD, 'delay_seconds', MAX_DELAY_SECONDS, 0],
   [snoozeRequest, HELD, 'delay_seconds', MIN_SNOOZE_SECONDS, MIN_SNOOZE_SECONDS - 0.001],
   [snoozeRequest, HELD, 'delay_seconds', MAX_DELAY_SECONDS, MAX_DELAY_SECONDS + 1],
-  [editJobRequest, {}, 'priority', 'low', 'lowest'],
-  [retryRequest, { reason: 'r' }, 'job_ids', Array(MAX_RESOLVED_JOBS).fill(ID), []],
-  [retryRequest, { reason: 'r' }, 'job_ids', [ID], Array(MAX_RESOLVED_JOBS + 1).fill(ID)],
-  [retryRequest, { job_ids: [ID] }, 'reason', 'r'.repeat(MAX_REASON_CHARS), ''],
-  [retryRequest, { job_ids: [ID], reason: 'r' }, 'per_second', MAX_RETRIES_PER_SECOND, 0],
+  [rescheduleRequest, { job: ID }, 'priority', 'low', 'lowest'],
+  [retryRequest, { reason: 'r' }, 'jobs', Array(MAX_RESOLVED_JOBS).fill(ID), []],
+  [retryRequest, { reason: 'r' }, 'jobs', [ID], Array(MAX_RESOLVED_JOBS + 1).fill(ID)],
+  [retryRequest, { jobs: [ID] }, 'reason', 'r'.repeat(MAX_REASON_CHARS), ''],
+  [retryRequest, { jobs: [ID], reason: 'r' }, 'per_second', MAX_RETRIES_PER_SECOND, 0],
   [
-    discardMatchingRequest,
+    retryRequest,
     { filter: { queue: 'q' }, reason: 'r' },
     'expected_count',
     MAX_MATCHING_JOBS,
     MAX_MATCHING_JOBS + 1,
   ],
-  [discardMatchingRequest, { expected_count: 1, reason: 'r' }, 'filter', { type: 't' }, {}],
+  [retryRequest, { expected_count: 1, reason: 'r' }, 'filter', { type: 't' }, {}],
   [noteDeadJobRequest, {}, 'note', 'n'.repeat(MAX_NOTE_CHARS), 1],
   [noteDeadJobRequest, {}, 'owner', 'o'.repeat(200), ''],
   [
@@ -153,19 +153,17 @@ describe('each field accepts its limit, and refuses more', () => {
 });
 
 test('a time in any zone becomes UTC', () => {
-  const parsed = parseWith(editJobRequest, { run_at: '2030-01-01T00:00:00.5+23:59' });
-  expect(parsed).toEqual({ ok: true, value: { run_at: '2029-12-31T00:01:00.500Z' } });
+  const parsed = parseWith(rescheduleRequest, { job: ID, run_at: '2030-01-01T00:00:00.5+23:59' });
+  expect(parsed).toEqual({ ok: true, value: { job: ID, run_at: '2029-12-31T00:01:00.500Z' } });
 });
 
-test('retrying or discarding by filter needs a count and a reason, except in a dry run', () => {
-  const parsed = parseWith(discardMatchingRequest, { filter: { queue: 'q' } });
+test('retrying by filter needs a count and a reason, except in a dry run', () => {
+  const parsed = parseWith(retryRequest, { filter: { queue: 'q' } });
   expect(parsed.ok ? [] : parsed.problems.map(({ path }) => path)).toEqual([
     'expected_count',
     'reason',
   ]);
-  expect(parseWith(discardMatchingRequest, { filter: { queue: 'q' }, dry_run: true }).ok).toBe(
-    true,
-  );
+  expect(parseWith(retryRequest, { filter: { queue: 'q' }, dry_run: true }).ok).toBe(true);
 });
 
 /** Each row: the field accepts the first value, and stores the second one. */
@@ -205,7 +203,7 @@ const CUT: readonly Row[] = [
     `${'r'.repeat(MAX_REASON_CHARS - 1)}…`,
   ],
   [snoozeRequest, { ...HELD, delay_seconds: 1 }, 'reason', 'a\u0000\u001b[1mb', 'a\u001b[1mb'],
-  [cancelRequest, {}, 'reason', null, ''],
+  [cancelRequest, { job: ID }, 'reason', null, ''],
   [escalateRequest, HELD, 'question', '\ud800', '\ufffd'],
 ];
 
@@ -233,6 +231,6 @@ test('fields that exclude each other are refused by name', () => {
   expect(path(completeRequest, { ...HELD, result: 1, result_problem: 'x' })).toBe('result_problem');
   expect(path(enqueueRequest, { ...JOB, on_duplicate: 'replace' })).toBe('on_duplicate');
   expect(path(resolveStepRequest, { name: 'n', happened: false, result: 1 })).toBe('result');
-  expect(path(editJobRequest, {})).toBe('$');
+  expect(path(rescheduleRequest, { job: ID })).toBe('$');
   expect(path(noteDeadJobRequest, {})).toBe('$');
 });

@@ -36,7 +36,7 @@ const TEMPLATES: readonly Template[] = [
       'unique_key debounce_key debounce_seconds max_wait_seconds expires_in_seconds',
   },
   { path: '/jobs/batch', body: { jobs: [job, job] }, optional: 'jobs' },
-  { path: '/jobs/:id', body: { priority: 'low' }, optional: 'run_at priority' },
+  { path: '/reschedule', body: { job: ids[0], priority: 'low' }, optional: 'run_at priority' },
   {
     path: '/claims',
     body: { queues: ['fuzz', { name: 'other', weight: 3 }] },
@@ -58,8 +58,12 @@ const TEMPLATES: readonly Template[] = [
   { path: '/snooze', body: { ...held, delay_seconds: 1 }, optional: 'delay_seconds reason' },
   { path: '/escalate', body: { ...held, question: 'q' }, optional: 'question' },
   { path: '/send-back', body: { ...held, note: 'n' }, optional: 'note from_step anyway' },
-  { path: '/rerun', body: { reason: 'r' }, optional: 'reason' },
-  { path: '/cancel', body: {}, optional: 'reason children' },
+  { path: '/rerun', body: { job: ids[0], reason: 'r' }, optional: 'reason' },
+  {
+    path: '/cancel',
+    body: { filter: { tag: 'fuzz' } },
+    optional: 'job reason expected_count dry_run',
+  },
   {
     path: '/queues/:queue',
     body: { weight: 2 },
@@ -70,31 +74,22 @@ const TEMPLATES: readonly Template[] = [
   { path: '/pause', body: {}, optional: 'reason' },
   {
     path: '/retry',
-    body: { job_ids: ids, reason: 'r' },
-    optional: 'job_ids per_second from_step anyway',
-  },
-  { path: '/discard', body: { job_ids: ids, reason: 'r' }, optional: 'job_ids' },
-  {
-    path: '/retry-matching',
-    body: { filter: { queue: 'fuzz' }, expected_count: 0, reason: 'r' },
-    optional: 'filter expected_count dry_run per_second',
-  },
-  {
-    path: '/discard-matching',
-    body: { filter: { queue: 'fuzz' }, dry_run: true },
-    optional: 'filter expected_count dry_run',
+    body: { job: ids[0], reason: 'r' },
+    optional: 'jobs filter expected_count dry_run per_second from_step anyway',
   },
   {
     path: '/run-retries',
     body: { queue: 'fuzz' },
     optional: 'type fingerprint failed_before dry_run',
   },
-  { path: '/jobs/delete', body: { tag: 'fuzz', reason: 'r' }, optional: 'job_ids reason' },
-  { path: '/cancel-matching', body: { filter: { tag: 'fuzz' } }, optional: 'filter reason' },
+  {
+    path: '/jobs/delete',
+    body: { filter: { tag: 'fuzz' }, reason: 'r' },
+    optional: 'jobs filter expected_count dry_run reason',
+  },
   { path: '/dead-jobs/:id', body: { note: 'n' }, optional: 'owner note' },
   { path: '/resolve-step', body: { name: 'n', happened: true }, optional: 'result' },
-  { path: '/:id/signals', body: { name: 'n' }, optional: 'payload signal_id' },
-  { path: '/:queue/signals', body: { name: 'n', dedup_key: 'k' }, optional: 'payload signal_id' },
+  { path: '/jobs/signal', body: { job: ids[0], name: 'n' }, optional: 'payload signal_id' },
   { path: '/work', body: { queue: 'fuzz' }, optional: 'depth' },
   {
     path: '/schedules/:name',

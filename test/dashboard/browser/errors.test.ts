@@ -98,7 +98,7 @@ withBrowser('the Errors page', () => {
       const real = window.fetch;
       window.fetch = async (request, init) => {
         const response = await real(request, init);
-        if (!response.url.endsWith('retry-matching')) return response;
+        if (!response.url.endsWith('jobs/retry')) return response;
         window.fetch = real;
         throw new TypeError('Failed to fetch');
       };

@@ -87,7 +87,10 @@ withBrowser('the list of jobs', () => {
     await page.getByText('210 selected').waitFor();
     await press(page, 'Cancel jobs');
     const [late] = await addJobs(agent, 'many', 1, { tags: ['old'] });
-    await page.route(`**/${ids[100]}/cancel`, (route) => route.abort(), { times: 1 });
+    let requests = 0;
+    await page.route('**/jobs/cancel', (route) =>
+      (requests += 1) === 5 ? route.abort() : route.continue(),
+    );
     await press(page, 'Cancel 210 jobs');
     await page.getByText('The server cannot be reached').waitFor();
     expect(await axeFaults(page)).toEqual([]);
@@ -102,7 +105,7 @@ withBrowser('the list of jobs', () => {
     await page.getByLabel('Select all rows').click();
     await press(page, 'Discard');
     await page.getByLabel('Reason').fill('Too old');
-    await agent.call('POST', '/v1/dead-jobs/retry', { job_ids: [id], reason: 'Fixed' });
+    await agent.call('POST', '/v1/jobs/retry', { jobs: [id], reason: 'Fixed' });
     await page.getByText('Waiting for a worker').waitFor();
     await press(page, 'Discard 3 jobs');
     await page.getByText('now has 2 dead jobs, not 3').waitFor();

@@ -69,7 +69,7 @@ withBrowser('steps on the dashboard', () => {
     await press('Show 8 earlier lines');
     await row('charge').getByText('Try 0.').waitFor();
     await job.wait('go', 'signal', { signals: ['go'] });
-    await agent.call('POST', `/v1/jobs/${job.id}/signals`, { name: 'go' });
+    await agent.call('POST', '/v1/jobs/signal', { job: job.id, name: 'go' });
     job = await agent.claim('logs');
     await write({ name: 'error', value: { message: 'The last words' } });
     await job.complete();
@@ -89,7 +89,7 @@ withBrowser('steps on the dashboard', () => {
     await press('charge');
     await page.getByText('secret').waitFor();
     await job.wait('reply', 'signal', signals);
-    await agent.call('POST', `/v1/jobs/${job.id}/signals`, { name: 'accepted' });
+    await agent.call('POST', '/v1/jobs/signal', { job: job.id, name: 'accepted' });
     await row('reply').getByText('accepted or declined').waitFor();
     job = await agent.claim('live');
     await job.wait('reply', 'signal', signals);

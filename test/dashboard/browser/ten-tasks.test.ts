@@ -308,7 +308,7 @@ withBrowser('the daily tasks', () => {
       expect(await headline.innerText()).not.toContain('No job has started');
       await day.worker.stop();
       // The worker has declined it, so it may be due only in a few seconds. Its queue would have the shortest silence.
-      await api.call('POST', `/v1/jobs/${day.jobs.misspelt}/cancel`, {});
+      await api.call('POST', '/v1/jobs/cancel', { job: day.jobs.misspelt });
       await api.call('POST', '/v1/jobs', { type: 'email.send', queue: 'email', payload: {} });
       await letTimePass(dashboard, '10 minutes');
       await page.reload();

@@ -168,10 +168,12 @@ describe('S1.16 changes by people', () => {
     const id = await addJob(app, MINE, { delay_seconds: 5000 });
     await forget();
     const inAMinute = new Date(Date.now() + 60_000).toISOString();
-    await app.call('PATCH', `/v1/jobs/${id}`, { body: { run_at: inAMinute } });
+    await app.call('POST', '/v1/jobs/reschedule', { body: { job: id, run_at: inAMinute } });
     expect(await wakes()).toEqual([near(60)]);
     await forget();
-    await app.call('PATCH', `/v1/jobs/${id}`, { body: { run_at: '2020-01-01T00:00:00Z' } });
+    await app.call('POST', '/v1/jobs/reschedule', {
+      body: { job: id, run_at: '2020-01-01T00:00:00Z' },
+    });
     expect(await wakes()).toEqual([]);
     expect(app.launched).toEqual([{ task: 'work', queue: MINE }]);
   });
@@ -179,7 +181,7 @@ describe('S1.16 changes by people', () => {
   test('a cancelled job runs the dispatcher for the next job with its ordering key', async () => {
     const id = await addJob(app, MINE, { delay_seconds: 5000, ordering_key: 'k' });
     await forget();
-    await app.call('POST', `/v1/jobs/${id}/cancel`, { body: {} });
+    await app.call('POST', '/v1/jobs/cancel', { body: { job: id } });
     expect(await wakes()).toEqual([near(0)]);
   });
 
@@ -208,14 +210,14 @@ describe('S1.16 changes by people', () => {
     await work();
     await work();
     await forget();
-    await app.call('POST', '/v1/dead-jobs/retry', {
-      body: { job_ids: [ids[0]], reason: 'mended' },
+    await app.call('POST', '/v1/jobs/retry', {
+      body: { jobs: [ids[0]], reason: 'mended' },
     });
     expect(await wakes()).toEqual([near(0)]);
     expect(app.launched).toHaveLength(1);
     await forget();
-    await app.call('POST', '/v1/dead-jobs/discard', {
-      body: { job_ids: [ids[1]], reason: 'no use' },
+    await app.call('POST', '/v1/jobs/cancel', {
+      body: { state: 'dead', jobs: [ids[1]], reason: 'no use' },
     });
     expect(await wakes()).toEqual([near(0)]);
   });

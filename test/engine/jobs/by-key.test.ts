@@ -68,7 +68,9 @@ test('unless_started spares a job that waits after a step', async () => {
   const added = await jobs.enqueue(job, { at, does: 'wait' });
   await harness.work('remind');
   const body = { unless_started: true };
-  expect(await app.call('POST', `/v1/jobs/${added.id}/cancel`, { body })).toMatchObject({
+  expect(
+    await app.call('POST', '/v1/jobs/cancel', { body: { job: added.id, ...body } }),
+  ).toMatchObject({
     body: { outcome: 'already_started' },
   });
   expect(await stateOf(added)).toBe('pending');
@@ -88,11 +90,12 @@ test('cancel follows a rerun and replacements', async () => {
 });
 
 test('over HTTP, following gives a person no right, and hides no success', async () => {
-  const path = `/v1/jobs/${(await replace()).id}/cancel`;
+  const path = '/v1/jobs/cancel';
+  const body = { job: (await replace()).id };
   await replace();
-  expect((await app.call('POST', path, { scope: 'human', actor: 'app' })).status).toBe(403);
+  expect((await app.call('POST', path, { body, scope: 'human', actor: 'app' })).status).toBe(403);
   await harness.work('remind');
-  expect((await app.call('POST', path)).body).toMatchObject({ code: 'job_ended' });
+  expect((await app.call('POST', path, { body })).body).toMatchObject({ outcome: 'already_ended' });
 });
 
 test.each([

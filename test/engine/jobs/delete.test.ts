@@ -104,7 +104,7 @@ test('after a delete by tag, no table has anything of the jobs', async () => {
   };
   await post(`leases/${claimed.id}/fail`, report);
   await post('jobs/run-retries', { queue: 'pulled', dry_run: true });
-  await post('dead-jobs/retry-matching', { filter: { queue: 'fail' }, dry_run: true });
+  await post('jobs/retry', { filter: { queue: 'fail' }, dry_run: true });
   await pool.query('select leasehold.roll_up_stats(10000)');
   await jobs.cancel({ tag: secret });
   expect((await search()).join(' ')).toBe(
@@ -175,15 +175,15 @@ test('a token needs the scope delete, and reaches no other queues and no interna
   const [{ id }] = await jobs.enqueueAll([refund.job(undefined, options), echo.job('', options)]);
   await runner.runDue();
   const send = async (caller: object) =>
-    (await post('jobs/delete', { tag: secret, reason: 'r' }, caller)).body;
+    (await post('jobs/delete', { filter: { tag: secret }, reason: 'r' }, caller)).body;
   expect(await send({ scope: 'operate' })).toMatchObject({ code: 'forbidden' });
-  expect(await send({ queues: ['ask'] })).toMatchObject({ deleted: 0, kept: [] });
+  expect(await send({ queues: ['ask'] })).toMatchObject({ count: 0, results: [] });
   expect(
-    (await post('jobs/delete', { job_ids: [id], reason: 'r' }, { queues: ['ask'] })).body,
-  ).toMatchObject({ kept: [] });
+    (await post('jobs/delete', { jobs: [id], reason: 'r' }, { queues: ['ask'] })).body,
+  ).toMatchObject({ results: [{ outcome: 'not_found' }] });
   expect(await send({ scope: 'delete' })).toMatchObject({
-    deleted: 1,
-    kept: [{ id, reason: 'internal' }],
+    count: 1,
+    results: [{ id, outcome: 'internal' }],
   });
   expect((await jobs.delete(id)).count).toBe(1);
   await expect(jobs.delete({ tag: undefined } as never)).rejects.toThrow('"tag"');

@@ -88,20 +88,21 @@ const CALLS: [string, State, (id: string) => Promise<unknown>][] = [
   ['POST jobs', 'new', () => http('POST', 'jobs', { type: 'order', payload: 'new' })],
   ['POST run-retries', 'retrying', () => http('POST', 'jobs/run-retries', { queue: 'order' })],
   [
-    'POST retry-matching',
+    'POST retry',
     'dead',
     () =>
-      http('POST', 'dead-jobs/retry-matching', {
+      http('POST', 'jobs/retry', {
         filter: { queue: 'order' },
         expected_count: 1,
         reason: 'Mended.',
       }),
   ],
   [
-    'POST discard-matching',
+    'POST cancel',
     'dead',
     () =>
-      http('POST', 'dead-jobs/discard-matching', {
+      http('POST', 'jobs/cancel', {
+        state: 'dead',
         filter: { queue: 'order' },
         expected_count: 1,
         reason: 'Old.',

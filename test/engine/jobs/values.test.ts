@@ -235,7 +235,7 @@ describe('types survive', () => {
     const job = await jobs.enqueue(flow);
     await jobs.runDue();
     await sender.sendSignal(job.id, 'data', VALUE);
-    expect(JSON.stringify(await sender.sendSignal(job.id, 'go'))).toContain('"woken"');
+    expect((await sender.sendSignal(job.id, 'go')).outcome).toBe('woken');
     expect(await resultOf(job)).toEqual(FLOW);
   });
 

@@ -135,9 +135,7 @@ test('a masked copy is rejected, and a retry keeps the URL whole', async () => {
   expect(await send('POST', '/v1/jobs', copy)).toMatchObject(rejected('payload'));
   expect(await send('POST', '/v1/jobs/batch', { jobs: [copy] })).toMatchObject(rejected('jobs'));
   expect(await send('PATCH', '/v1/schedules/any', copy)).toMatchObject(rejected('payload'));
-  expect(
-    (await send('POST', '/v1/dead-jobs/retry', { job_ids: [id], reason: masked })).status,
-  ).toBe(200);
+  expect((await send('POST', '/v1/jobs/retry', { jobs: [id], reason: masked })).status).toBe(200);
   expect((await claimJob(app, 'mail', {}, { scope: 'work' }))['payload']).toEqual({ link, token });
 });
 

@@ -206,7 +206,7 @@ test('the command line names errors by their message, and retries exactly one ki
 
 test('an error is new only if it has not come before, even if those jobs are gone', async () => {
   const id = await failJob('aged', 'Known');
-  await api.discardDeadJobs({ job_ids: [id], reason: 'r' });
+  await api.cancelJobs({ state: 'dead', jobs: [id], reason: 'r' });
   await rollUpAll(cli.app.database);
   expect((await api.listErrors({ queue: 'aged' })).groups).toEqual([]);
   await advanceClock(pool, '3 days');

@@ -68,9 +68,12 @@ test('a backoff is retrying in all lists and counts; a delay, a sleep, a snooze 
   const snoozed = await restartAfterFailure(queue);
   await callSql(sql, 'snooze', { ...snoozed, delay_ms: HOUR_MS });
   const moved = await fail(await start(queue));
-  await api.editJob({ id: moved, run_at: new Date(Date.now() + 48 * HOUR_MS).toISOString() });
+  await api.rescheduleJob({
+    job: moved,
+    run_at: new Date(Date.now() + 48 * HOUR_MS).toISOString(),
+  });
   const retrying = await fail(await start(queue));
-  await api.editJob({ id: retrying, priority: 'high' });
+  await api.rescheduleJob({ job: retrying, priority: 'high' });
 
   const scheduled = new Set([delayed, sleeping.job_id, snoozed.job_id, moved]);
   expect(await list({ queue, state: 'retrying' })).toEqual(new Set([retrying]));
@@ -168,7 +171,7 @@ test('an error has recovered only when a job succeeds after it', async () => {
   expect(await hasRecovered()).toBe(false);
   await complete(lease);
   expect(await hasRecovered()).toBe(true);
-  await api.cancelJob({ id: await fail(await start(queue)) });
+  await api.cancelJobs({ job: await fail(await start(queue)) });
   await advanceClock(pool, '30 min');
   await complete(await start(queue, 'sms'));
   expect(await hasRecovered()).toBe(false);

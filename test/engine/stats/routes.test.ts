@@ -26,7 +26,7 @@ const errors = async (query: string, options?: CallOptions) =>
     (await app.call('GET', `/v1/errors?${query}`, options)).body,
   );
 const retryMatching = async (body: object) =>
-  (await app.call('POST', '/v1/dead-jobs/retry-matching', { body })).body;
+  (await app.call('POST', '/v1/jobs/retry', { body })).body;
 
 /** Adds a job that fails once with each code, and is then dead. */
 async function failWith(queue: string, type: string, codes: readonly string[]): Promise<string> {
@@ -97,7 +97,7 @@ test('errors are grouped by queue, type and code, and one group can be retried',
 
   const filter = { queue: 'pay', type: 'refund', fingerprint: 'auth' };
   expect(await retryMatching({ filter, expected_count: 2, reason: 'r' })).toMatchObject({
-    resolved: 2,
+    count: 2,
   });
   expect((await errors('type=refund&fingerprint=auth')).groups).toMatchObject([
     { dead: 0, retried: 1 },
@@ -141,11 +141,7 @@ test('a large group is retried 1,000 at a time, each job once, at one pace', asy
   const first = await retryMatching(order);
   await buryAll('many');
   const second = await retryMatching({ ...order, cursor: first['next_cursor'] });
-  expect([first['resolved'], second['resolved'], second['next_cursor']]).toEqual([
-    1000,
-    2,
-    undefined,
-  ]);
+  expect([first['count'], second['count'], second['next_cursor']]).toEqual([1000, 2, undefined]);
   const later = await pool.query(
     `select from leasehold.job_state where queue = 'many' and run_at > now() + interval '10 min'`,
   );
@@ -163,7 +159,7 @@ test.each(['two\nlines', '\u001b[31mred'])(
     expect((await app.call('GET', `/v1/jobs?${query}%00`)).status).toBe(400);
     expect(
       await retryMatching({ filter: { fingerprint: code }, expected_count: 1, reason: 'r' }),
-    ).toMatchObject({ resolved: 1 });
+    ).toMatchObject({ count: 1 });
   },
 );
 

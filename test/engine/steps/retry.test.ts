@@ -182,15 +182,13 @@ describe('a retry stays on the branch that the handler has taken', () => {
     expect((await jobs.retry(id)).outcome).toBe('error_handled');
     const other = await start(saga, ['charge']);
     const all = { filter: { queue: 'order' }, expected_count: 2, reason: 'r' };
-    expect((await post('dead-jobs/retry-matching', all)).body).toEqual({
-      resolved: 1,
-      jobs: [
-        { id, outcome: 'error_handled' },
-        { id: other, outcome: 'retried' },
-      ],
+    expect((await post('jobs/retry', all)).body).toEqual({
+      count: 1,
+      results: [{ id, outcome: 'error_handled' }],
     });
+    expect((await stored(other)).manual_retries).toBe(1);
     expect(await stored(id)).toEqual(before);
-    await post('dead-jobs/retry-matching', { ...all, expected_count: 1, anyway: true });
+    await post('jobs/retry', { ...all, expected_count: 1, anyway: true });
     expect((await stored(id)).state).toBe('pending');
   });
 
@@ -334,7 +332,7 @@ describe('an escalated job follows the same rule', () => {
     await take(id);
     expect((await jobs.retry(id, { anyway: true })).outcome).toBe('not_dead');
     expect(await jobs.rerun(id)).toMatchObject({ outcome: 'not_dead' });
-    expect((await post(`jobs/${id}/rerun`, { reason: 'r' })).status).toBe(200);
+    expect((await post('jobs/rerun', { job: id, reason: 'r' })).body['outcome']).toBe('added');
     expect((await stored(id)).attempts.at(-1)).toMatchObject({ next_state: 'cancelled' });
     expect(await run()).toEqual(['charge', 'ship']);
   });
@@ -416,9 +414,8 @@ describe('a job runs again as a new job', () => {
   test('but not if it is live, discarded, or its dedup key is taken', async () => {
     const old = await start(saga, ['ship'], { dedupKey: 'd' });
     const { id: clash } = await jobs.enqueue(order, 1, { dedupKey: 'd' });
-    expect(await post(`jobs/${old}/rerun`, { reason: 'r' })).toMatchObject({
-      status: 409,
-      body: { code: 'dedup_key_taken', clash },
+    expect(await post('jobs/rerun', { job: old, reason: 'r' })).toMatchObject({
+      body: { outcome: 'dedup_key_taken', clash },
     });
     expect(await jobs.rerun(old)).toMatchObject({ outcome: 'dedup_key_taken' });
     expect((await jobs.cancel(old, { state: 'dead' })).outcome).toBe('cancelled');

@@ -92,7 +92,7 @@ export function serviceSuite(
       .poll(() => api.job(id), POLLING)
       .toMatchObject({ state: 'dead', last_error: { code: 'http_redirect' } });
     expect(receiver.received).toEqual([{ id, body }]);
-    await api.call('POST', '/v1/dead-jobs/discard', { job_ids: [id], reason: 'seen' });
+    await api.call('POST', '/v1/jobs/cancel', { state: 'dead', jobs: [id], reason: 'seen' });
   });
 
   test('an operator retries a dead job, pauses its queue, and cancels a debounced job', async () => {
@@ -107,7 +107,7 @@ export function serviceSuite(
     expect(JSON.stringify(await api.call('GET', '/v1/dead-jobs?queue=operated'))).toContain(id);
 
     const reason = 'mended';
-    await api.call('POST', '/v1/dead-jobs/retry', { job_ids: [id], reason });
+    await api.call('POST', '/v1/jobs/retry', { jobs: [id], reason });
     await api.call('POST', '/v1/queues/operated/pause', { reason });
     expect(await claim()).toEqual([]);
     await api.call('POST', '/v1/queues/operated/resume', { reason });
@@ -119,7 +119,7 @@ export function serviceSuite(
     const debounced = { ...job, debounce_key: 'k', debounce_seconds: 3600 };
     await api.enqueue(debounced);
     const last = await api.enqueue({ ...debounced, payload: 'last' });
-    await api.call('POST', `/v1/jobs/${last}/cancel`, {});
+    await api.call('POST', '/v1/jobs/cancel', { job: last });
     expect(await api.job(last)).toMatchObject({ state: 'cancelled', payload: 'last' });
   });
 

@@ -146,7 +146,7 @@ export function acceptanceSuite<D extends Deployment>(host: Host<D>) {
       );
       const retried = observer.started('bob/mail', 2).then(() => observer.release('bob'));
       const [poll] = await observer.started('poll');
-      await api.call('POST', `/v1/jobs/${ids[1]}/signals`, { name: 'paid' });
+      await api.call('POST', '/v1/jobs/signal', { job: ids[1], name: 'paid' });
       const questions = () =>
         shop.select<string>(
           `select job_id from leasehold.job_state where stop_reason = 'question'`,
@@ -197,7 +197,11 @@ export function acceptanceSuite<D extends Deployment>(host: Host<D>) {
       expect(shop.observer.runs().map(({ name }) => name)).toEqual(
         ['charge', 'ship', 'ship', 'ship', 'refund'].map((part) => `saga/${part}`),
       );
-      await shop.api.call('POST', '/v1/dead-jobs/discard', { job_ids: ids, reason: 'refunded' });
+      await shop.api.call('POST', '/v1/jobs/cancel', {
+        state: 'dead',
+        jobs: ids,
+        reason: 'refunded',
+      });
       await shop.finish();
     });
 
@@ -213,7 +217,7 @@ export function acceptanceSuite<D extends Deployment>(host: Host<D>) {
         ids.push(...(await shop.add(...offers.slice(1))));
         await shop.observer.started('mail', 20);
         for (const id of ids)
-          await shop.api.call('POST', `/v1/jobs/${id}/signals`, { name: 'accepted' });
+          await shop.api.call('POST', '/v1/jobs/signal', { job: id, name: 'accepted' });
         await shop.finish();
         const mails = shop.observer.runs('mail').map(({ name }) => name);
         expect(mails.toSorted()).toEqual(offers.map(({ name }) => `mail/${name}`).toSorted());
@@ -481,7 +485,11 @@ export function acceptanceSuite<D extends Deployment>(host: Host<D>) {
         await shop.host.kill();
         const countRuns = () => fireIfDue(shop).then(() => observer.runs('dead/crashed').length);
         await expect.poll(countRuns, { ...POLLING, interval: 250 }).toBe(1);
-        await shop.api.call('POST', '/v1/dead-jobs/discard', { job_ids: dead, reason: 'seen' });
+        await shop.api.call('POST', '/v1/jobs/cancel', {
+          state: 'dead',
+          jobs: dead,
+          reason: 'seen',
+        });
         await shop.finish();
       },
     );
@@ -500,7 +508,7 @@ export function acceptanceSuite<D extends Deployment>(host: Host<D>) {
         return shop.observer.runs('firing/dead').length;
       };
       await expect.poll(countRuns, { ...POLLING, interval: 1000 }).toBeGreaterThan(0);
-      await shop.api.call('POST', '/v1/dead-jobs/discard', { job_ids: dead, reason: 'seen' });
+      await shop.api.call('POST', '/v1/jobs/cancel', { state: 'dead', jobs: dead, reason: 'seen' });
       await shop.finish();
     });
 

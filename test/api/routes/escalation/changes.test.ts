@@ -80,11 +80,15 @@ test('each change of a schedule is logged once, without payload and headers', as
 
 test('an action on jobs is one entry per queue, and is not repeated in the event log', async () => {
   const ids = [await addDead('bulk'), await addDead('bulk'), await addDead('other')];
-  await act('POST', 'dead-jobs/discard', { job_ids: [await addDead('bulk')], reason: 'left' });
-  await act('POST', 'dead-jobs/retry', { job_ids: ids, reason: 'fixed' });
-  await act('POST', 'dead-jobs/retry', { job_ids: ids, reason: 'again' });
-  await act('PATCH', `jobs/${ids[0]}`, { priority: 'high' });
-  await act('POST', `jobs/${ids[0]}/cancel`, { reason: 'twice' });
+  await act('POST', 'jobs/cancel', {
+    state: 'dead',
+    jobs: [await addDead('bulk')],
+    reason: 'left',
+  });
+  await act('POST', 'jobs/retry', { jobs: ids, reason: 'fixed' });
+  await act('POST', 'jobs/retry', { jobs: ids, reason: 'again' });
+  await act('POST', 'jobs/reschedule', { job: ids[0], priority: 'high' });
+  await act('POST', 'jobs/cancel', { job: ids[0], reason: 'twice' });
   expect(await changes('queue=bulk')).toMatchObject([
     { type: 'discarded', count: 1, reason: 'left' },
     { type: 'retried', count: 2, reason: 'fixed', job_id: null, job_type: 'email.send' },
@@ -136,7 +140,7 @@ test('the event log starts or ends at "since"', async () => {
 test('retention deletes old actions on jobs, and keeps settings', async () => {
   await advanceAllClocks(pool, '31 days');
   const id = await addJob(sql, { queue: 'bulk' });
-  await act('POST', `jobs/${id}/cancel`, { reason: 'today' });
+  await act('POST', 'jobs/cancel', { job: id, reason: 'today' });
   await pool.query('select leasehold.retain(100, 24)');
   expect(await changes('queue=bulk')).toMatchObject([{ type: 'cancelled', job_id: id }]);
   expect(await changes('queue=set')).toHaveLength(3);

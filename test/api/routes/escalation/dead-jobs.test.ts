@@ -13,8 +13,11 @@ afterAll(() => app.close());
 
 const TRACE = '00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01';
 
-const post = (verb: string, body: unknown): Promise<Answer> =>
-  app.call('POST', `/v1/dead-jobs/${verb}`, { body, actor: 'maria' });
+const post = (verb: string, body: object): Promise<Answer> =>
+  app.call('POST', `/v1/jobs/${verb}`, {
+    body: verb === 'cancel' ? { ...body, state: 'dead' } : body,
+    actor: 'maria',
+  });
 
 async function addDeadJobs(queue: string, count: number): Promise<string[]> {
   const ids: string[] = [];
@@ -41,7 +44,7 @@ describe('S1.11 reading dead jobs', () => {
       const job = await claimJob(app, 'thrice');
       await report(app, job, 'fail', { error: { code: 'e', message }, class: 'transient' });
     }
-    const { status, body } = await app.call('GET', `/v1/dead-jobs/${id}`);
+    const { status, body } = await app.call('GET', `/v1/jobs/${id}`);
     expect(status).toBe(200);
     expect(body).toMatchObject({
       dead: { reason: 'attempts_used_up', error: { message: 'third' } },
@@ -51,10 +54,9 @@ describe('S1.11 reading dead jobs', () => {
 
   test('a live job is 404 here', async () => {
     const id = await addJob(app, 'alive');
-    expect((await app.call('GET', `/v1/dead-jobs/${id}`)).status).toBe(404);
     const noted = await app.call('PATCH', `/v1/dead-jobs/${id}`, { body: { note: 'x' } });
     expect(noted.status).toBe(404);
-    expect((await app.call('GET', '/v1/dead-jobs/nonsense')).status).toBe(400);
+    expect((await app.call('PATCH', '/v1/dead-jobs/nonsense')).status).toBe(400);
   });
 
   test('a dead job can get an owner and a note', async () => {
@@ -91,7 +93,7 @@ describe('S1.11 retrying dead jobs by id', () => {
         headers: { traceparent: TRACE },
       });
       await report(app, job, 'fail', { error: { code: 'e', message: 'm' }, class: 'transient' });
-      const { body } = await app.call('GET', `/v1/dead-jobs/${id}`);
+      const { body } = await app.call('GET', `/v1/jobs/${id}`);
       expect(body).toMatchObject({
         dead: { reason: 'attempts_used_up' },
         manual_retries,
@@ -99,8 +101,8 @@ describe('S1.11 retrying dead jobs by id', () => {
       });
       expect(body['attempts']).toHaveLength(manual_retries + 1);
       if (manual_retries === 2) break;
-      const sent = await post('retry', { job_ids: [id], reason: `round ${manual_retries}` });
-      expect(sent.body).toEqual({ resolved: 1, jobs: [{ id, outcome: 'retried' }] });
+      const sent = await post('retry', { jobs: [id], reason: `round ${manual_retries}` });
+      expect(sent.body).toEqual({ count: 1, results: [{ id, outcome: 'retried' }] });
     }
     const { rows } = await app.database.pool.query(
       `select actor, details ->> 'reason' as reason
@@ -116,13 +118,13 @@ describe('S1.11 retrying dead jobs by id', () => {
   test('needs a reason and a list of ids', async () => {
     const id = await addDeadJob(app, 'reasons');
     for (const body of [
-      { job_ids: [id] },
-      { job_ids: [id], reason: '' },
-      { job_ids: [], reason: 'r' },
+      { jobs: [id] },
+      { jobs: [id], reason: '' },
+      { jobs: [], reason: 'r' },
       { reason: 'all of them' },
     ]) {
       expect((await post('retry', body)).status).toBe(400);
-      expect((await post('discard', body)).status).toBe(400);
+      expect((await post('cancel', body)).status).toBe(400);
     }
     expect(await readJob(app, id)).toMatchObject({ state: 'dead' });
   });
@@ -132,13 +134,13 @@ describe('S1.11 retrying dead jobs by id', () => {
     const [other = ''] = await addDeadJobs('clash', 1);
     const live = await addJob(app, 'clash', { dedup_key: 'D' });
     const missing = webIds.uuidv7();
-    const { body } = await post('retry', { job_ids: [old, other, missing], reason: 'r' });
+    const { body } = await post('retry', { jobs: [old, other, missing], reason: 'r' });
     expect(body).toEqual({
-      resolved: 1,
-      jobs: [
+      count: 1,
+      results: [
         { id: old, outcome: 'dedup_key_taken', clash: live },
         { id: other, outcome: 'retried' },
-        { id: missing, outcome: 'not_dead' },
+        { id: missing, outcome: 'not_found' },
       ],
     });
     expect(await readJob(app, old)).toMatchObject({ state: 'dead' });
@@ -146,7 +148,7 @@ describe('S1.11 retrying dead jobs by id', () => {
 
   test('a rate spreads the jobs over time', async () => {
     const ids = await addDeadJobs('slowly', 3);
-    await post('retry', { job_ids: ids, reason: 'r', per_second: 1 });
+    await post('retry', { jobs: ids, reason: 'r', per_second: 1 });
     expect(await claimJobs(app, 'slowly', { limit: 10 })).toHaveLength(1);
     const { rows } = await app.database.pool.query<{ spread: number }>(
       `select extract(epoch from max(run_at) - min(run_at))::int as spread
@@ -157,14 +159,14 @@ describe('S1.11 retrying dead jobs by id', () => {
 
   test('dead jobs can be discarded instead', async () => {
     const [id = ''] = await addDeadJobs('given-up', 1);
-    const body = { job_ids: [id, id], reason: 'customer left' };
-    expect((await post('discard', body)).body).toEqual({
-      resolved: 1,
-      jobs: [{ id, outcome: 'discarded' }],
+    const body = { jobs: [id], reason: 'customer left' };
+    expect((await post('cancel', body)).body).toEqual({
+      count: 1,
+      results: [{ id, outcome: 'cancelled' }],
     });
-    expect((await post('discard', body)).body).toEqual({
-      resolved: 0,
-      jobs: [{ id, outcome: 'not_dead' }],
+    expect((await post('cancel', body)).body).toEqual({
+      count: 0,
+      results: [{ id, outcome: 'not_dead' }],
     });
     expect(await readJob(app, id)).toMatchObject({
       state: 'cancelled',
@@ -177,14 +179,16 @@ describe('S1.11 retrying dead jobs by id', () => {
 describe('S1.11 retrying or discarding all jobs that match a filter', () => {
   test('a dry run returns the count and a sample, and changes nothing', async () => {
     const ids = await addDeadJobs('dry', 3);
-    for (const verb of ['retry-matching', 'discard-matching']) {
+    for (const verb of ['retry', 'cancel']) {
       expect((await post(verb, { filter: { queue: 'dry' }, dry_run: true })).body).toEqual({
-        dry_run: true,
         count: 3,
-        more: false,
-        sample: ids,
-        errors: [{ fingerprint: 'broken', message: 'It is broken.', count: 3 }],
-        messages: { different: 1, most_common: [{ message: 'It is broken.', count: 3 }] },
+        results: [],
+        preview: {
+          more: false,
+          sample: ids,
+          errors: [{ fingerprint: 'broken', message: 'It is broken.', count: 3 }],
+          messages: { different: 1, most_common: [{ message: 'It is broken.', count: 3 }] },
+        },
       });
     }
     expect(await readJob(app, ids[0] ?? '')).toMatchObject({ state: 'dead' });
@@ -193,9 +197,9 @@ describe('S1.11 retrying or discarding all jobs that match a filter', () => {
   test('a wrong count is 409 with the actual one, and nothing changes', async () => {
     await addDeadJobs('counted', 2);
     for (const [verb, expected] of [
-      ['retry-matching', 1],
-      ['retry-matching', 3],
-      ['discard-matching', 0],
+      ['retry', 1],
+      ['retry', 3],
+      ['cancel', 0],
     ] as const) {
       const refused = await post(verb, {
         filter: { queue: 'counted' },
@@ -215,15 +219,17 @@ describe('S1.11 retrying or discarding all jobs that match a filter', () => {
     const ids = await addDeadJobs('matched', 2);
     const other = await addDeadJob(app, 'matched', { type: 'other' });
     const order = { filter: { queue: 'matched', type: 'task' }, expected_count: 2, reason: 'r' };
-    const sent = await post('retry-matching', { ...order, per_second: 1000 });
-    expect(sent.body).toMatchObject({ resolved: 2, jobs: ids.map((id) => ({ id })) });
+    const sent = await post('retry', { ...order, per_second: 1000 });
+    expect(sent.body).toMatchObject({ count: 2, results: [] });
+    for (const id of ids) expect(await readJob(app, id)).toMatchObject({ manual_retries: 1 });
     expect(await readJob(app, other)).toMatchObject({ state: 'dead' });
     const rest = { filter: { queue: 'matched' }, expected_count: 1, reason: 'r' };
-    expect((await post('discard-matching', rest)).body).toMatchObject({
-      resolved: 1,
-      jobs: [{ id: other, outcome: 'discarded' }],
+    expect((await post('cancel', rest)).body).toMatchObject({
+      count: 1,
+      results: [],
     });
+    expect(await readJob(app, other)).toMatchObject({ state: 'cancelled' });
     const none = { ...rest, expected_count: 0 };
-    expect((await post('discard-matching', none)).body).toEqual({ resolved: 0, jobs: [] });
+    expect((await post('cancel', none)).body).toEqual({ count: 0, results: [] });
   });
 });

@@ -156,8 +156,9 @@ describe('S2.4 after the third failure a job needs a person', () => {
       status: 200,
       body: { state: 'escalated', escalated: { owner: 'tom', note: 'asked' } },
     });
-    expect((await app.call('GET', path)).status).toBe(404);
-    expect((await app.call('POST', `/v1/jobs/${id}/cancel`)).body['outcome']).toBe('cancelled');
+    expect((await app.call('POST', '/v1/jobs/cancel', { body: { job: id } })).body['outcome']).toBe(
+      'cancelled',
+    );
   });
 });
 

@@ -63,16 +63,16 @@ test.each([false, true])(
     const ids = await addDeadJobs(queue, 3);
     const api = createUnluckyClient(queue, isCutOff);
     const reason = 'r';
-    expect(await api.retryDeadJobs({ job_ids: ids, reason })).toMatchObject({ resolved: 3 });
+    expect(await api.retryJobs({ jobs: ids, reason })).toMatchObject({ count: 3 });
     expect(await retriesPerJob(queue)).toEqual([1]);
-    expect(await api.discardDeadJobs({ job_ids: ids.slice(2), reason })).toMatchObject({
-      resolved: 1,
+    expect(await api.cancelJobs({ state: 'dead', jobs: ids.slice(2), reason })).toMatchObject({
+      count: 1,
     });
     expect(
-      await api.discardMatching({ filter: { queue }, expected_count: 2, reason }),
-    ).toMatchObject({ resolved: 2 });
+      await api.cancelJobs({ state: 'dead', filter: { queue }, expected_count: 2, reason }),
+    ).toMatchObject({ count: 2 });
     const added = await app.call('POST', '/v1/jobs', { body: { queue, type: 't', payload: 0 } });
-    expect(await api.cancelJob({ id: String(added.body['id']) })).toMatchObject({
+    expect(await api.cancelJobs({ job: String(added.body['id']) })).toMatchObject({
       outcome: 'cancelled',
     });
     const { changes } = (await app.call('GET', `/v1/changes?queue=${queue}`)).body;
@@ -85,10 +85,10 @@ test('each page of a retry by filter keeps its jobs when it is cut off and repea
   await addDeadJobs('paged', 2);
   const api = createUnluckyClient('paged', true);
   const request = { filter: { queue: 'paged' }, expected_count: 1002, reason: 'r' };
-  const first = await api.retryMatching(request);
+  const first = await api.retryJobs(request);
   const cursor = 'next_cursor' in first ? first.next_cursor : undefined;
-  const second = await api.retryMatching({ ...request, cursor });
-  expect([first, second]).toMatchObject([{ resolved: 1000 }, { resolved: 2 }]);
+  const second = await api.retryJobs({ ...request, cursor });
+  expect([first, second]).toMatchObject([{ count: 1000 }, { count: 2 }]);
   expect(second).not.toHaveProperty('next_cursor');
   expect(await retriesPerJob('paged')).toEqual([1]);
 });
@@ -96,17 +96,18 @@ test('each page of a retry by filter keeps its jobs when it is cut off and repea
 test.each(['retry', 'discard'])(
   '%s counts right when the response of the database is lost',
   async (verb) => {
-    const body = { job_ids: await addDeadJobs(verb, 2), reason: 'r' };
+    const [path, state] = verb === 'retry' ? ['/v1/jobs/retry'] : ['/v1/jobs/cancel', 'dead'];
+    const body = { jobs: await addDeadJobs(verb, 2), state, reason: 'r' };
     const { fired } = faults.next(
       { kind: 'drop_after_commit' },
       { match: new RegExp(`leasehold\\.${verb}\\(`) },
     );
-    expect((await app.call('POST', `/v1/dead-jobs/${verb}`, { body })).body).toMatchObject({
-      resolved: 2,
+    expect((await app.call('POST', path, { body })).body).toMatchObject({
+      count: 2,
     });
     await fired;
-    expect((await app.call('POST', `/v1/dead-jobs/${verb}`, { body })).body).toMatchObject({
-      resolved: 0,
+    expect((await app.call('POST', path, { body })).body).toMatchObject({
+      count: 0,
     });
   },
 );

@@ -73,13 +73,13 @@ describe('the parent continues after its last child', () => {
   ] as const)('%s of a child that was cancelled while it ran', async (verb, body) => {
     const { parent, id } = await parentOf(verb);
     const child = await claimJob(app, verb);
-    await post(`jobs/${id}/cancel`, {});
+    await post('jobs/cancel', { job: id });
     expect(await wakes(parent, () => report(app, child, verb, body))).toBe(true);
   });
 
   test('the child is cancelled', async () => {
     const { parent, id } = await parentOf('cancelled');
-    expect(await wakes(parent, () => post(`jobs/${id}/cancel`, {}))).toBe(true);
+    expect(await wakes(parent, () => post('jobs/cancel', { job: id }))).toBe(true);
   });
 
   test('the dead child is discarded', async () => {
@@ -87,7 +87,7 @@ describe('the parent continues after its last child', () => {
     const child = await claimJob(app, 'discarded');
     await dispatchesAfter(() => report(app, child, 'fail', { class: 'permanent' }));
     expect(
-      await wakes(parent, () => post('dead-jobs/discard', { job_ids: [id], reason: 'r' })),
+      await wakes(parent, () => post('jobs/cancel', { state: 'dead', jobs: [id], reason: 'r' })),
     ).toBe(true);
   });
 
@@ -113,7 +113,7 @@ describe('cancel', () => {
       (await app.call('GET', `/v1/jobs/${parent.id}/children?step=mails`, options)).body[
         'children'
       ];
-    await post(`jobs/${parent.id}/cancel`, { reason: 'r' }, some);
+    await post('jobs/cancel', { job: parent.id, reason: 'r' }, some);
     expect(await list(some)).toHaveLength(2);
     expect(await list()).toMatchObject([
       { state: 'open' },
@@ -124,7 +124,7 @@ describe('cancel', () => {
       parent_id: parent.id,
       cancel_requested: { reason: 'r' },
     });
-    expect(await post(`jobs/${parent.id}/cancel`, {})).toMatchObject({
+    expect(await post('jobs/cancel', { job: parent.id })).toMatchObject({
       body: { outcome: 'descendants_cancelled' },
     });
     expect(await list()).toMatchObject([{}, {}, { state: 'cancelled' }]);
@@ -134,12 +134,8 @@ describe('cancel', () => {
     const parent = await startJob(app, 'ours', { tags: ['both'] });
     const [own = '', foreign = ''] = await parent.spawn('mails', ['ours', 'theirs']);
     const other = await startJob(app, 'others', { tags: ['both'] });
-    const done = await post(
-      'jobs/cancel-matching',
-      { filter: { tag: 'both' } },
-      { queues: ['ours'] },
-    );
-    expect(done.body).toEqual({ count: 2, more: false });
+    const done = await post('jobs/cancel', { filter: { tag: 'both' } }, { queues: ['ours'] });
+    expect(done.body).toEqual({ count: 1, results: [] });
     expect(await Promise.all([own, foreign, other.id].map((id) => readJob(app, id)))).toMatchObject(
       [{ state: 'cancelled' }, { state: 'pending' }, { cancel_requested: null }],
     );

@@ -57,14 +57,14 @@ test('S2.8 a person cannot claim, report or cancel the jobs of workers', async (
         .status,
     ).toBe(409);
   }
-  expect((await post(`jobs/${id}/cancel`, {}, PERSON)).status).toBe(403);
+  expect((await post('jobs/cancel', { job: id }, PERSON)).status).toBe(403);
   expect(await readJob(app, id)).toMatchObject({ state: 'running', cancel_requested: null });
 });
 
 test('S2.8 a person cancels only the job that they have claimed, and may repeat that', async () => {
   const id = await (await startJob(app, 'cancelled')).ask();
   const cancel = async (body = {}, who = {}) =>
-    (await post(`jobs/${id}/cancel`, body, { ...PERSON, ...who })).status;
+    (await post('jobs/cancel', { job: id, ...body }, { ...PERSON, ...who })).status;
   expect(await cancel()).toBe(403);
   await take(id);
   expect(await cancel({}, { actor: 'eve' })).toBe(403);

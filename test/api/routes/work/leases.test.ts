@@ -175,10 +175,10 @@ describe('reporting about a leased job over HTTP', () => {
   test('heartbeat: says that the job was cancelled', async () => {
     await addJob(app, 'called-off');
     const job = await claimJob(app, 'called-off');
-    const asked = await app.call('POST', `/v1/jobs/${job.id}/cancel`, {
-      body: { reason: 'ordered twice' },
+    const asked = await app.call('POST', '/v1/jobs/cancel', {
+      body: { job: job.id, reason: 'ordered twice' },
     });
-    expect(asked).toMatchObject({ status: 202, body: { outcome: 'cancel_requested' } });
+    expect(asked).toMatchObject({ status: 200, body: { outcome: 'cancel_requested' } });
     const beat = await report(app, job, 'heartbeat', { step: 1 });
     expect(beat.body).toMatchObject({ outcome: 'held', cancel_requested: true });
     expect((await report(app, job, 'complete', { result: 1 })).body).toMatchObject({

@@ -107,7 +107,7 @@ test('cancelling stops one job, and the batch only when no job is left', async (
     lease: '30 s',
     runBatch: async (jobs, { signal }) => {
       for (const { id, context } of jobs) {
-        await app.call('POST', `/v1/jobs/${id}/cancel`);
+        await app.call('POST', '/v1/jobs/cancel', { body: { job: id } });
         // Each job that still runs sends its heartbeat. So may one whose report is on its way.
         beats = 0;
         await time.advance(10_000);

@@ -52,7 +52,7 @@ test.each([
 test('each job of a batch has its own outcome', async () => {
   const work = worker('outcomes', async ({ id, payload }, { lease }) => {
     if (payload === FIRST) throw new Error('broken');
-    if (payload === FIRST + 1) await app.call('POST', `/v1/jobs/${id}/cancel`);
+    if (payload === FIRST + 1) await app.call('POST', '/v1/jobs/cancel', { body: { job: id } });
     if (payload === FIRST + 2)
       await callRow(app.database.sql, 'complete', {
         job_id: id,

@@ -41,8 +41,8 @@ test('after max_snoozes, each further snooze of a handler spends an attempt', as
     },
   });
 
-  const body = { job_ids: [id], reason: 'The parcel is here.' };
-  await scripted.app.call('POST', '/v1/dead-jobs/retry', { body });
+  const body = { jobs: [id], reason: 'The parcel is here.' };
+  await scripted.app.call('POST', '/v1/jobs/retry', { body });
   expect(await scripted.job(id)).toMatchObject({ state: 'pending', snoozes: 0 });
 });
 

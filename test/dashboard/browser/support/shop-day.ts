@@ -215,7 +215,7 @@ async function addOpenJobs(dashboard: ShopHarness, worker: ShopProcess): Promise
 
   const order = await add(repeat(1, 'order.return', { customer_id: 'cus_8810', cents: 128_000 }));
   await find(`j.id = '${order}' and s.waits_for is not null`);
-  await sam.call('POST', `/v1/jobs/${order}/signals`, { name: 'received' });
+  await sam.call('POST', '/v1/jobs/signal', { job: order, name: 'received' });
   await waitUntil(dashboard, `exists (select from leasehold.steps where name = 'approve')`);
   await add(repeat(1, 'crm.merge', { customer_id: 'cus_8810' }));
   await add([...videos('spring-sale.mp4', 'oak-chair.mp4'), ...repeat(2, 'sms.send')]);

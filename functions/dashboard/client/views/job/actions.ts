@@ -1,12 +1,19 @@
 /** The dialogs that change jobs: one job, the selected ones, or a whole group of errors. */
 import type { SendOptions } from '../../../../../shared/client/connection.ts';
-import { resolveMatching } from '../../../../../shared/client/resolve-matching.ts';
-import type { DryRun, Resolved } from '../../../../../shared/api/escalation.ts';
+import { resolveMatching, toDryRun } from '../../../../../shared/client/resolve-matching.ts';
+import type { DryRun, ActionResponse } from '../../../../../shared/api/actions.ts';
 import type { RetriesRun } from '../../../../../shared/api/jobs.ts';
 import type { Job, JobSummary } from '../../../../../shared/jobs/schemas.ts';
 import { MAX_RESOLVED_JOBS } from '../../../../../shared/lib/limits.ts';
 import type { ErrorGroup } from '../../../../../shared/api/stats.ts';
-import { nameOfJobs, REASON, stepsAfterRetry, theJobs, type NamedJob } from '../../actions.ts';
+import {
+  nameOfJobs,
+  REASON,
+  requireChange,
+  stepsAfterRetry,
+  theJobs,
+  type NamedJob,
+} from '../../actions.ts';
 import { newUuid } from '../../browser-ports.ts';
 import {
   ask,
@@ -36,7 +43,14 @@ import { withSteps } from './retry.ts';
 import { getAwaitedSignals, holdsUpJob } from './timeline-entries.ts';
 
 type Decision = 'retry' | 'discard';
-type ResolvedJob = Resolved['jobs'][number];
+type ResolvedJob = ActionResponse['results'][number];
+
+/** To discard a job is to cancel a dead one. */
+function resolve(decision: Decision, body: object, options?: SendOptions): Promise<ActionResponse> {
+  return decision === 'retry'
+    ? call('retryJobs', body, options)
+    : call('cancelJobs', { ...body, state: 'dead' }, options);
+}
 
 /** The dialog of Retry on the page of a job, which knows its steps. */
 export function retryAction(job: Job, fromStep?: string): AskedAction {
@@ -51,14 +65,14 @@ export function resolveAction(
   how: { readonly from_step?: string | undefined; readonly anyway?: true | undefined } = {},
 ): AskedAction {
   const run = inParts<ResolvedJob>(jobs, MAX_RESOLVED_JOBS);
-  const once = idempotent<Resolved>();
+  const once = idempotent<ActionResponse>();
   return {
     ...wording(decision, jobs.length, how.from_step),
     title: `${sentence(decision)} ${nameOfJobs(jobs)}?`,
     async run({ reason = '' }, progress) {
       const outcomes = await run(async (part) => {
-        const body = { job_ids: part.map(({ id }) => id), reason, ...how };
-        return (await once((options) => call(`${decision}DeadJobs`, body, options))).jobs;
+        const body = { jobs: part.map(({ id }) => id), reason, ...how };
+        return (await once((options) => resolve(decision, body, options))).results;
       }, progress);
       return resultText(decision, outcomes);
     },
@@ -77,9 +91,9 @@ export async function askResolveGroup(
 ): Promise<void> {
   const { queue, type, fingerprint } = group;
   const filter = { queue, type, fingerprint };
-  const send = <T>(body: object, options?: SendOptions): Promise<T> =>
-    call(`${decision}Matching`, { filter, ...body }, options) as Promise<T>;
-  const found = await send<DryRun>({ dry_run: true }).catch(notifyError);
+  const send = (body: object, options?: SendOptions) =>
+    resolve(decision, { filter, ...body }, options);
+  const found = await send({ dry_run: true }).then(toDryRun).catch(notifyError);
   if (!found) return;
   const { count, more } = found;
   if (count === 0) return notify('These jobs are no longer dead.');
@@ -89,8 +103,8 @@ export async function askResolveGroup(
       true,
     );
   const words = wording(decision, count);
-  const once = idempotent<Resolved>();
-  const total: Resolved = { resolved: 0, jobs: [] };
+  const once = idempotent<ActionResponse>();
+  const total: ActionResponse = { count: 0, results: [] };
   const action: AskedAction = {
     ...words,
     title: `${sentence(decision)} ${plural(count, 'dead job')} ${fingerprint ? `with ${quoted(found.errors[0]?.message || fingerprint)}` : `of ${queue}`}?`,
@@ -108,7 +122,7 @@ export async function askResolveGroup(
           total,
           (cursor) => once((options) => send({ reason, expected_count: count, cursor }, options)),
           () => {
-            progress(progressText(total.jobs.length, count));
+            progress(progressText(total.count + total.results.length, count));
             return isOpen();
           },
         );
@@ -117,7 +131,7 @@ export async function askResolveGroup(
         await askResolveGroup(decision, group, reason);
         return '';
       }
-      return resultText(decision, total.jobs);
+      return resultText(decision, total.results, total.count);
     },
   };
   ask(action);
@@ -200,13 +214,11 @@ function errorsText({ errors }: DryRun): string {
 
 /** Retries one job and opens it, so that the person can watch it run. */
 function tryOne({ sample: [id = ''] }: DryRun): AskedAction['run'] {
-  const once = idempotent<Resolved>();
+  const once = idempotent<ActionResponse>();
   return async ({ reason = '' }) => {
-    const { jobs } = await once((options) =>
-      call('retryDeadJobs', { job_ids: [id], reason }, options),
-    );
+    const { results } = await once((options) => call('retryJobs', { jobs: [id], reason }, options));
     go(jobPath(id));
-    return resultText('retry', jobs);
+    return resultText('retry', results);
   };
 }
 
@@ -230,18 +242,23 @@ function wording(decision: Decision, count: number, fromStep?: string) {
   };
 }
 
-function resultText(decision: Decision, outcomes: readonly ResolvedJob[]): string {
+/** @param changed for a filter, whose outcomes are only those of unchanged jobs */
+function resultText(
+  decision: Decision,
+  outcomes: readonly ResolvedJob[],
+  changed?: number,
+): string {
   const count = (name: string): number => outcomes.filter(({ outcome }) => outcome === name).length;
   return (
     (decision === 'retry'
-      ? `${plural(count('retried'), 'job')} will run again.`
-      : `${plural(count('discarded'), 'job')} discarded.`) +
+      ? `${plural(changed ?? count('retried'), 'job')} will run again.`
+      : `${plural(changed ?? count('cancelled'), 'job')} discarded.`) +
     skipped(
       count('error_handled'),
       'the code has gone on after the error, as with an undo. Choose Retry on the job’s page',
     ) +
     skipped(count('dedup_key_taken'), 'another job has the same dedup key') +
-    skipped(count('not_dead'), 'no longer dead')
+    skipped(count('not_dead') + count('not_found'), 'no longer dead')
   );
 }
 
@@ -307,22 +324,25 @@ function edit(
   done: string,
   bodyOf: (values: Readonly<Record<string, string>>) => object,
 ): AskedAction['run'] {
-  const run = oneByOne(jobs, done);
+  const run = inParts<boolean>(jobs, CALLS_AT_ONCE);
   return async (values, progress) => {
     const body = bodyOf(values);
     const differs = (job: JobSummary): boolean =>
       Object.entries(body).some(([name, value]) => job[name as keyof JobSummary] !== value);
     const ids = new Set(jobs.filter(differs).map(({ id }) => id));
     if (ids.size === 0) return 'Nothing was changed.';
-    return await run(
-      async (id) => ids.has(id) && (await call('editJob', { id, ...body })),
-      progress,
-    );
+    const send = async ({ id }: NamedJob): Promise<boolean> => {
+      if (!ids.has(id)) return true;
+      const result = await call('rescheduleJob', { job: id, ...body });
+      return (jobs.length === 1 ? requireChange(result) : result).count > 0;
+    };
+    return changedText(await run((part) => Promise.all(part.map(send)), progress), done);
   };
 }
 
 export function cancelAction(jobs: Jobs): AskedAction {
-  const run = oneByOne(jobs, 'cancelled');
+  const run = inParts<boolean>(jobs, CANCELS_PER_CALL);
+  const once = idempotent<ActionResponse>();
   return {
     title: `Cancel ${nameOfJobs(jobs)}?`,
     effect:
@@ -330,8 +350,14 @@ export function cancelAction(jobs: Jobs): AskedAction {
     confirm: `Cancel ${theJobs(jobs.length)}`,
     danger: true,
     fields: [{ ...REASON, required: false }],
-    run: ({ reason }, progress) =>
-      run((id) => call('cancelJob', { id, reason: reason || undefined }), progress),
+    async run({ reason }, progress) {
+      const changed = await run(async (part) => {
+        const body = { jobs: part.map(({ id }) => id), reason: reason || undefined };
+        const { results } = await once((options) => call('cancelJobs', body, options));
+        return results.map(({ outcome }) => outcome !== 'already_ended' && outcome !== 'not_found');
+      }, progress);
+      return changedText(changed, 'cancelled');
+    },
   };
 }
 
@@ -363,7 +389,9 @@ export function signalAction(job: Job, chosen?: string): AskedAction {
     async run({ name = '', data }) {
       const { value: payload, problem } = readJson(data || 'null');
       if (problem) throw new Problem(problem);
-      const { outcome } = await call('signalJob', { id: job.id, name, payload, signal_id });
+      const { outcome = '' } = requireChange(
+        await call('signalJob', { job: job.id, name, payload, signal_id }),
+      );
       return SIGNAL_OUTCOMES[outcome] ?? 'The job got the signal.';
     },
   };
@@ -372,6 +400,8 @@ export function signalAction(job: Job, chosen?: string): AskedAction {
 // Changes the selected jobs, a few at a time.
 
 const CALLS_AT_ONCE = 4;
+/** Each job takes two statements, and a Worker on the free plan may send 50 requests. */
+const CANCELS_PER_CALL = 20;
 
 type Progress = (text: string) => void;
 
@@ -418,21 +448,9 @@ function progressText(done: number, all: number): string {
   return `${wholeNumber(done)} of ${wholeNumber(all)} …`;
 }
 
-/** Like `inParts`, with one request per job. The result is a message that ends with `done`. */
-function oneByOne(jobs: readonly JobSummary[], done: string) {
-  const run = inParts<boolean>(jobs, CALLS_AT_ONCE);
-  const skip = (error: unknown): false => {
-    if (jobs.length > 1 && isRejected(error, 404, 409)) return false;
-    throw error;
-  };
-  return async (send: (id: string) => Promise<unknown>, progress: Progress): Promise<string> => {
-    const results = await run(
-      (part) => Promise.all(part.map(({ id }) => send(id).then(() => true, skip))),
-      progress,
-    );
-    const changed = results.filter(Boolean).length;
-    return `${plural(changed, 'job')} ${done}.${skipped(results.length - changed, 'started or ended in the meantime')}`;
-  };
+function changedText(results: readonly boolean[], done: string): string {
+  const changed = results.filter(Boolean).length;
+  return `${plural(changed, 'job')} ${done}.${skipped(results.length - changed, 'started or ended in the meantime')}`;
 }
 
 function skipped(count: number, why: string): string {

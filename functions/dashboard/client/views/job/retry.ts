@@ -4,7 +4,7 @@
  */
 import { UNDONE_BY } from '../../../../../shared/health/wait-reason.ts';
 import type { Job, JobSummary } from '../../../../../shared/jobs/schemas.ts';
-import { nameOfJob } from '../../actions.ts';
+import { nameOfJob, requireChange } from '../../actions.ts';
 import { call, go, may, type AskedAction } from '../../dashboard-state.ts';
 import { stepTitle, wholeNumber } from '../../parts/format.ts';
 import { jobPath } from '../../router.ts';
@@ -81,8 +81,8 @@ function warnOfLostResults({ steps = [] }: Partial<Job>): string | undefined {
 /** A repeat of the call returns the same new job. */
 function runAsNewJob(job: JobSummary): AskedAction['run'] {
   return async ({ reason, note = '' }) => {
-    const { id } = await call('rerunJob', { id: job.id, reason: reason ?? note });
-    go(jobPath(id));
+    const { id } = requireChange(await call('rerunJob', { job: job.id, reason: reason ?? note }));
+    go(jobPath(id ?? job.id));
     return 'This new job has taken the place of the old one.';
   };
 }

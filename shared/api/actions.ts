@@ -1,0 +1,476 @@
+/**
+ * The calls of the HTTP API that change existing jobs. Each checks what the caller may do, and calls its action in
+ * `shared/actions/`.
+ *
+ * They all name a `job` by its id or by a key. Cancel, retry and delete also take a list of `jobs` or a `filter`. They all respond
+ * with a count and the outcomes, also for a job that is unknown, or in a queue that the caller may not use.
+ *
+ * Dead jobs are resolved with a reason. A filter for them takes two calls: a dry run counts the matches, and the real call must
+ * repeat that count. With the same `Idempotency-Key`, a repeat changes nothing, even if a job has died again.
+ */
+import * as z from 'zod';
+
+import { cancel } from '../actions/cancel.ts';
+import { allowedJobs } from '../actions/context.ts';
+import { deleteJobs, rerun, reschedule, retry, sendSignal } from '../actions/jobs.ts';
+import { findStopped, hasOnly, jobFilter, notFound } from '../actions/select.ts';
+import type { Outcome, Result, Selection } from '../actions/select.ts';
+import type { Ref } from '../jobs/keys.ts';
+import { jobOptions, messageCounts } from '../jobs/schemas.ts';
+import {
+  count,
+  instant,
+  integer,
+  JOB_ID,
+  jobId,
+  jsonWithin,
+  keyText,
+  named,
+  oneOf,
+  openEnum,
+  pageCursor,
+  queueName,
+  reportedText,
+  stepName,
+  textForPeople,
+  typeAnnotations,
+  typeName,
+  uuidText,
+} from '../lib/fields.ts';
+import {
+  MAX_KEY_CHARS,
+  MAX_MATCHING_JOBS,
+  MAX_REASON_CHARS,
+  MAX_RESOLVED_JOBS,
+  MAX_RETRIES_PER_SECOND,
+  MAX_STEP_INPUT_BYTES,
+  MAX_TAG_CHARS,
+} from '../lib/limits.ts';
+import { stating } from '../lib/parse.ts';
+import {
+  listedQueue,
+  requireJob,
+  requireOperatorOrLease,
+  requirePublicInDatabase,
+  requirePublicJob,
+  requireQueue,
+  requireScope,
+} from './access.ts';
+import { operation } from './operation.ts';
+import type { CallContext } from './operation.ts';
+
+const REF_RULE =
+  'must be the id of a job, an object with "queue" and "dedup_key", or one with "type" and one of "dedup_key", "debounce_key" and "unique_key"';
+const JOBS_RULE = `must be an array of 1 to ${MAX_RESOLVED_JOBS} ids or keys`;
+const SELECTION_RULE = 'must be an object with one of "job", "jobs" and "filter"';
+const CURSOR =
+  /^[0-9]{1,9}((_[0-9]{1,16}_[0-9]{1,16})?_[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12})?$/;
+
+const key = keyText(MAX_KEY_CHARS).optional();
+const jobKey = z
+  .strictObject({
+    queue: queueName.optional(),
+    type: typeName.optional(),
+    dedup_key: key,
+    debounce_key: key,
+    unique_key: key,
+  })
+  .refine(
+    ({ queue, type, ...keys }) =>
+      Object.keys(keys).length === 1 && (type ?? (keys.dedup_key && queue)) !== undefined,
+    REF_RULE,
+  );
+const jobRef = z.union([jobId, jobKey], stating(REF_RULE)).meta({ description: REF_RULE });
+const reason = textForPeople(1, MAX_REASON_CHARS);
+const flag = z.boolean(stating('must be true or false')).optional();
+
+const selection = z.strictObject(
+  {
+    job: jobRef.optional(),
+    jobs: z
+      .array(jobRef, stating(JOBS_RULE))
+      .min(1, JOBS_RULE)
+      .max(MAX_RESOLVED_JOBS, JOBS_RULE)
+      .optional(),
+    filter: jobFilter.optional(),
+    dry_run: flag,
+    expected_count: integer(0, MAX_MATCHING_JOBS).optional(),
+    cursor: pageCursor(CURSOR),
+    reason: reason.optional(),
+  },
+  stating(SELECTION_RULE),
+);
+const ONE_SELECTION = {
+  oneOf: [{ required: ['job'] }, { required: ['jobs'] }, { required: ['filter'] }],
+};
+
+type JobRef = z.infer<typeof jobRef>;
+type Request = z.infer<typeof selection>;
+
+const cancelRequest = named(
+  'CancelRequest',
+  selection
+    .extend({
+      reason: reportedText(MAX_REASON_CHARS).optional(),
+      state: oneOf(['dead']).optional().meta({ description: 'gives up dead jobs, and no others' }),
+      unless_started: flag.meta({
+        description: 'spares a job that is running, or has recorded a step or a wait',
+      }),
+    })
+    .superRefine((request, context) =>
+      checkSelection(request, context, isOfDeadJobs(request) ? ['expected_count', 'reason'] : []),
+    )
+    .meta(ONE_SELECTION),
+);
+
+const retryRequest = named(
+  'RetryRequest',
+  selection
+    .extend({
+      per_second: integer(1, MAX_RETRIES_PER_SECOND).optional().meta({
+        description:
+          'limits how many of the jobs become due per second, so that they do not all start at once',
+      }),
+      from_step: stepName.optional(),
+      anyway: flag,
+    })
+    .superRefine((request, context) =>
+      checkSelection(request, context, ['expected_count', 'reason']),
+    )
+    .refine(({ from_step, filter }) => from_step === undefined || filter === undefined, {
+      path: ['from_step'],
+      message: 'needs "job" or "jobs"',
+    })
+    .meta({
+      ...ONE_SELECTION,
+      not: {
+        allOf: [
+          { not: { properties: { dry_run: { const: true } }, required: ['dry_run'] } },
+          {
+            anyOf: [
+              { not: { required: ['reason'] } },
+              { required: ['filter'], not: { required: ['expected_count'] } },
+            ],
+          },
+        ],
+      },
+    }),
+);
+
+const deleteRequest = named(
+  'DeleteJobsRequest',
+  selection
+    .superRefine((request, context) =>
+      checkSelection(
+        request,
+        context,
+        hasOnly(request.filter ?? {}, ['tag']) ? ['reason'] : ['expected_count', 'reason'],
+      ),
+    )
+    .meta(ONE_SELECTION),
+);
+
+function isOfDeadJobs({
+  state,
+  filter,
+}: Request & { readonly state?: 'dead' | undefined }): boolean {
+  return (state ?? filter?.state) === 'dead';
+}
+
+/** @param needs what the call needs, unless it is a dry run. Only a filter needs a count */
+function checkSelection(
+  request: Request,
+  context: z.RefinementCtx,
+  needs: readonly ('expected_count' | 'reason')[],
+): void {
+  const reject = (message: string, ...path: string[]) =>
+    context.addIssue({ code: 'custom', path, message });
+  const { job, jobs, filter } = request;
+  if ([job, jobs, filter].filter((given) => given !== undefined).length !== 1)
+    reject(SELECTION_RULE);
+  for (const field of ['dry_run', 'expected_count', 'cursor'] as const)
+    if (filter === undefined && (request[field] ?? false) !== false)
+      reject('needs a "filter"', field);
+  if (request.dry_run === true) return;
+  for (const field of needs)
+    if ((request[field] ?? '') === '' && (filter !== undefined || field === 'reason'))
+      reject('is required unless "dry_run" is true', field);
+}
+
+const rerunRequest = named(
+  'RerunRequest',
+  z.strictObject({ job: jobRef, reason }, stating('must be an object with "job" and "reason"')),
+);
+
+const rescheduleRequest = named(
+  'RescheduleRequest',
+  z
+    .strictObject(
+      { job: jobRef, run_at: instant.optional(), priority: jobOptions.priority.optional() },
+      stating('must be an object with "job", and "run_at" or "priority"'),
+    )
+    .refine((edit) => edit.run_at !== undefined || edit.priority !== undefined, {
+      message: 'must have "run_at" or "priority"',
+    })
+    .meta({ minProperties: 2 }),
+);
+
+const signalRequest = named(
+  'SignalRequest',
+  z.strictObject(
+    {
+      job: jobRef,
+      name: keyText(MAX_TAG_CHARS),
+      payload: jsonWithin(MAX_STEP_INPUT_BYTES).optional(),
+      payload_types: typeAnnotations.optional(),
+      signal_id: z.uuid(stating('must be a UUID')).optional(),
+    },
+    stating('must be an object with "job" and "name"'),
+  ),
+);
+
+const jobOutcome = z.object({
+  id: uuidText.nullable().meta({ description: 'is null for a key that no job has' }),
+  outcome: openEnum([
+    'not_found',
+    'cancelled',
+    'cancel_requested',
+    'descendants_cancelled',
+    'already_ended',
+    'already_started',
+    'retried',
+    'added',
+    'not_dead',
+    'error_handled',
+    'dedup_key_taken',
+    'no_such_step',
+    'deleted',
+    'not_ended',
+    'in_use',
+    'internal',
+    'rescheduled',
+    'not_pending',
+    'woken',
+    'buffered',
+    'ended',
+  ]),
+  clash: uuidText.optional().meta({ description: 'is the live job that has taken the dedup key' }),
+});
+
+const preview = z.object({
+  more: z.boolean().meta({ description: 'is true if more jobs match than a dry run counts' }),
+  sample: z.array(uuidText),
+  /** The five most common errors of these jobs, each with the message of its newest job. */
+  errors: z.array(z.object({ fingerprint: z.string(), message: z.string(), count })),
+  messages: messageCounts,
+});
+
+/** For a `job`, the fields of its result also stand at the top. */
+const actionResult = named(
+  'ActionResult',
+  jobOutcome.partial().extend({
+    count: count.meta({
+      description: 'counts the changed jobs, without their descendants; in a dry run, the matches',
+    }),
+    results: z.array(jobOutcome).meta({
+      description:
+        'has one entry per id or key; for a filter, the matches that were left unchanged',
+    }),
+    next_cursor: z
+      .string()
+      .optional()
+      .meta({ description: 'is there while a filter may have more matches' }),
+    preview: preview.optional().meta({ description: 'is there after a dry run' }),
+  }),
+);
+
+export type ActionResponse = z.infer<typeof actionResult>;
+export type DryRun = z.infer<typeof preview> & { count: number };
+
+const FILTER_RULES =
+  'Name a `job`, up to 1,000 `jobs`, or a `filter` with the fields of `listJobs`. A `dry_run` counts the matches of a filter. If their number is not the `expected_count`, the call fails with `count_mismatch` and changes nothing. While the response has a `next_cursor`, send the same request again with it as `cursor`, and with a new `Idempotency-Key`.';
+const selecting = { queueCheck: 'handler', errors: ['count_mismatch', 'not_found'] } as const;
+const responses = (outcome: string) => ({
+  200: {
+    description: 'What the call has done. An unknown job has the outcome `not_found`.',
+    body: actionResult,
+    example: { id: JOB_ID, outcome, count: 1, results: [{ id: JOB_ID, outcome }] },
+  },
+});
+
+export const ACTION_API = {
+  cancelJobs: operation(
+    {
+      route: 'POST /v1/jobs/cancel',
+      ...selecting,
+      summary: 'Cancel jobs',
+      description: `Cancels each job and all its descendants. After the response, none of them starts. A job that waits ends at once (\`cancelled\`). A running one hears of it at its next write or heartbeat, and ends as cancelled even if the worker reports success (\`cancel_requested\`). If a newer job has replaced it, that one is cancelled. A token that is limited to certain queues reaches only the descendants in these. The scope \`human\` allows only the id of one \`job\` that you have claimed. Dead jobs are \`already_ended\`, unless the call or its filter has the \`state\` \`dead\`. Then it needs a \`reason\`, and a filter needs \`expected_count\`. A filter takes \`onDead\` and \`onCancel\` jobs only if \`type\` names them. ${FILTER_RULES}`,
+      access: ['operate', 'human'],
+      body: cancelRequest,
+      example: { job: JOB_ID, reason: 'ordered twice' },
+      responses: responses('cancelled'),
+    },
+    async (request, call) => {
+      const { job, state } = request;
+      if (typeof job !== 'string' || state !== undefined) requireScope(call, 'operate');
+      else if (!call.scopes.has('operate')) {
+        await requireJob(call, job);
+        await requireOperatorOrLease(call, job);
+      }
+      await call.declared?.applyOnCancel?.(call);
+      return toReply(
+        request,
+        await cancel(call, { ...request, ...select(call, request, isOfDeadJobs(request)) }),
+      );
+    },
+  ),
+  retryJobs: operation(
+    {
+      route: 'POST /v1/jobs/retry',
+      ...selecting,
+      summary: 'Retry dead or escalated jobs',
+      description: `Each job gets all its attempts again (\`retried\`). A failed step runs again only if the handler has called nothing since its error. If it has built on the error that ended the job, as with a refund, the outcome is \`error_handled\` and nothing changes: call \`rerunJob\`, or repeat with \`anyway\`. A question, or a job that a person holds, is \`not_dead\`. A job also stays dead if a live one has its dedup key (\`dedup_key_taken\`), or if it is one of several and lacks \`from_step\` (\`no_such_step\`). The call needs a \`reason\`. A filter needs \`expected_count\`, and takes escalated jobs only if it names that state. ${FILTER_RULES}`,
+      access: 'operate',
+      body: retryRequest,
+      example: { job: JOB_ID, reason: 'bank is back' },
+      responses: responses('retried'),
+    },
+    async (request, call) => {
+      const selected = select(call, request, true);
+      // That repeats finished steps, such as a refund that a user has approved once.
+      if (request.from_step !== undefined)
+        for (const job of selected.jobs ?? []) await requirePublicRef(call, job);
+      return toReply(request, await retry(call, { reason: '', ...request, ...selected }));
+    },
+  ),
+  deleteJobs: operation(
+    {
+      route: 'POST /v1/jobs/delete',
+      ...selecting,
+      summary: 'Delete ended jobs',
+      description: `Erases jobs that have succeeded, were cancelled or are dead, with their payload, steps, output and history, and with their \`onDead\` and \`onCancel\` jobs (\`deleted\`). Their unique keys become free. One event per queue records who did it, and the \`reason\`. A job stays if it has \`not_ended\`, if an unfinished job depends on it (\`in_use\`), or if it is \`internal\`. A filter with more than a \`tag\` needs \`expected_count\`. Counting needs the scope \`read\`. ${FILTER_RULES}`,
+      access: 'delete',
+      body: deleteRequest,
+      example: { filter: { tag: 'user:42' }, reason: 'erasure request 17' },
+      responses: responses('deleted'),
+    },
+    async (request, call) => {
+      // A dry run shows errors, and the count of a search tells what payloads contain.
+      if (request.dry_run || request.expected_count !== undefined) requireScope(call, 'read');
+      const internal = call.handlers.jobs
+        .filter((job) => job['~options'].internal)
+        .map((job) => job.queue);
+      return toReply(
+        request,
+        await deleteJobs(call, {
+          reason: '',
+          ...request,
+          ...select(call, request, false),
+          internal,
+        }),
+      );
+    },
+  ),
+  rerunJob: operation(
+    {
+      route: 'POST /v1/jobs/rerun',
+      summary: 'Run a dead or escalated job again as a new job',
+      description:
+        'With the outcome `added`, `id` is the new job. The other outcomes are those of a retry. The new job starts from the first step, with its own id and so its own idempotency keys. It has the type, payload, headers, tags and options of the old job, and takes over its dedup, unique and ordering keys. The old job ends as cancelled, with `replaced_by` and without `onCancel`. A repeat with the old id returns the same new job.',
+      access: 'operate',
+      queueCheck: 'handler',
+      body: rerunRequest,
+      example: { job: JOB_ID, reason: 'the parcel service is back' },
+      responses: responses('added'),
+    },
+    async (request, call) =>
+      await changeOne(call, request.job, ['added'], async (job) => {
+        await requirePublicRef(call, job);
+        return await rerun(call, { ...request, job });
+      }),
+  ),
+  rescheduleJob: operation(
+    {
+      route: 'POST /v1/jobs/reschedule',
+      summary: 'Change the time or the priority of a job',
+      description:
+        'The outcome is `rescheduled`, or `not_pending` if the job is running or has ended.',
+      access: 'operate',
+      queueCheck: 'handler',
+      body: rescheduleRequest,
+      example: { job: JOB_ID, priority: 'high' },
+      responses: responses('rescheduled'),
+    },
+    async (request, call) =>
+      await changeOne(call, request.job, ['rescheduled'], async (job) => {
+        await requirePublicRef(call, job);
+        return await reschedule(call, { ...request, job });
+      }),
+  ),
+  signalJob: operation(
+    {
+      route: 'POST /v1/jobs/signal',
+      summary: 'Send a signal to a job',
+      description:
+        '`woken`: the job waited for the signal. `buffered`: a later wait will find it. `ended` and `not_found`: nothing was stored. Choose a new `signal_id` for each signal. If you get no response, repeat the call with the same id: the job gets the signal only once.',
+      access: 'signal',
+      queueCheck: 'handler',
+      body: signalRequest,
+      example: { job: JOB_ID, name: 'accepted', payload: { by: 'ada' } },
+      responses: responses('woken'),
+    },
+    async (request, call) =>
+      await changeOne(call, request.job, ['woken', 'buffered'], (job) =>
+        sendSignal(call, { ...request, job, payload: JSON.stringify(request.payload) }),
+      ),
+  ),
+};
+
+/**
+ * @param needsOneQueue a token for several queues must name one of them in its filter, as for the list of dead jobs
+ * @throws {LeaseholdError} `forbidden` if a key or the filter names a queue that the caller may not use
+ */
+function select(
+  call: CallContext,
+  { job, jobs, filter }: Request,
+  needsOneQueue: boolean,
+): Required<Pick<Selection, 'jobs' | 'filter'>> {
+  const queue =
+    filter && (needsOneQueue || filter.queue !== undefined)
+      ? listedQueue(call, filter.queue, 'filter.queue')
+      : undefined;
+  return {
+    jobs: (job === undefined ? jobs : [job])?.map((one) => toRef(call, one)),
+    filter: filter && { ...filter, queue },
+  };
+}
+
+/** A key without a queue has that of its type, as a new job does. */
+function toRef(call: CallContext, job: JobRef): Ref {
+  if (typeof job === 'string') return job;
+  const { type = '', queue = call.handlers.definition(type)?.queue ?? type } = job;
+  requireQueue(call, queue);
+  return { ...job, queue };
+}
+
+async function requirePublicRef(call: CallContext, job: Ref): Promise<void> {
+  if (typeof job !== 'string') await requirePublicInDatabase(call, { queue: job.queue });
+  for (const id of await allowedJobs(call, await findStopped(call, job)))
+    await requirePublicJob(call, id);
+}
+
+async function changeOne<Name extends string>(
+  call: CallContext,
+  given: JobRef,
+  changes: readonly string[],
+  act: (job: Ref) => Promise<Outcome<Name>>,
+) {
+  const job = toRef(call, given);
+  const isHidden = typeof job === 'string' && (await allowedJobs(call, [job])).length === 0;
+  const done = isHidden ? notFound(job) : await act(job);
+  return toReply({ job }, { count: changes.includes(done.outcome) ? 1 : 0, results: [done] });
+}
+
+function toReply<Name>({ job }: Request, result: Result<Name>) {
+  return { body: { ...(job !== undefined && result.results[0]), ...result } };
+}
