@@ -5,7 +5,7 @@ import type { ActionResult, JobStatus, SingleResult } from '../../shared/jobs/jo
 import type { JobRef } from '../../shared/jobs/keys.ts';
 import type { Stored } from '../../shared/lib/values.ts';
 import type { Priority } from '../../shared/jobs/options.ts';
-import type { JobState } from '../../shared/jobs/schemas.ts';
+import type { CountedState, JobState } from '../../shared/jobs/states.ts';
 import type { Duration } from '../../shared/lib/time.ts';
 import type { QueueOptions } from '../../shared/queues/settings.ts';
 import type { ScheduleQuery } from '../../shared/schedules/queries.ts';
@@ -25,8 +25,8 @@ export interface JobFilter {
   readonly queue?: QueueRef;
   /** The type of a job, or its definition. */
   readonly type?: string | Pick<Job, 'type'>;
-  /** `'pending'`, `'running'`, `'succeeded'`, `'dead'`, `'escalated'` or `'cancelled'`. `'retrying'`: pending, in a backoff. */
-  readonly state?: JobState | 'retrying';
+  /** One of the nine states, such as `'queued'`, `'waiting'` or `'dead'` (docs/concepts.md). */
+  readonly state?: JobState;
   /** One of the job's `tags`. */
   readonly tag?: string;
   /** The job's `orderingKey`. */
@@ -35,8 +35,6 @@ export interface JobFilter {
   readonly dedupKey?: string;
   /** As the search of the dashboard: up to five words, such as `'customerId:cus_4711'`. */
   readonly search?: string;
-  /** Pending jobs whose time has come (`'now'`), or has not (`'later'`). Retrying jobs are neither. */
-  readonly due?: 'now' | 'later';
   /** Jobs that were added at this time or later. */
   readonly from?: Date;
   /** Jobs that were added before this time. */
@@ -128,19 +126,7 @@ export interface RescheduleOptions {
 }
 
 /** The unfinished jobs of a queue. Each count stops at 1,000. */
-export interface JobCounts {
-  /** Jobs that can start now, also after an expired lease. */
-  readonly due: number;
-  /** Jobs that wait for a time, a signal or their children. */
-  readonly delayed: number;
-  /** Jobs that wait in a backoff after a failure. */
-  readonly retrying: number;
-  /** Jobs that wait for an earlier job of their key. */
-  readonly parked: number;
-  readonly running: number;
-  readonly dead: number;
-  /** Jobs that need a person. */
-  readonly escalated: number;
+export interface JobCounts extends Readonly<Record<CountedState, number>> {
   /** Whether there are more jobs than a count says. */
   readonly capped: boolean;
 }

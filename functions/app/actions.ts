@@ -313,15 +313,15 @@ export async function countJobs(app: ActionContext, target: QueueRef): Promise<J
   });
   const [queue] = (await reading).queues;
   let capped = false;
-  const count = (state: Exclude<keyof JobCounts, 'capped'> | 'expired'): number => {
+  const count = (state: Exclude<keyof JobCounts, 'capped'>): number => {
     capped ||= queue?.[state].capped ?? false;
     return queue?.[state].count ?? 0;
   };
   return {
-    due: count('due') + count('expired'),
-    delayed: count('delayed'),
+    scheduled: count('scheduled'),
+    queued: count('queued'),
+    waiting: count('waiting'),
     retrying: count('retrying'),
-    parked: count('parked'),
     running: count('running'),
     dead: count('dead'),
     escalated: count('escalated'),

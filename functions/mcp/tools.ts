@@ -125,7 +125,7 @@ const listJobs = tool({
     ...pick(JOB_API.listJobs.query, {
       queue: 'Only jobs of this queue. Required if your token is limited to several queues.',
       state:
-        'Only jobs in this state. `retrying`: the pending jobs that wait in a backoff after a failure.',
+        'Only jobs in this state. `scheduled`: not due yet. `queued`: due. `waiting`: in a sleep or a wait of its handler. `retrying`: in a backoff.',
       type: 'Only jobs of this type.',
       tag: 'Only jobs with this tag.',
       search:

@@ -27,7 +27,7 @@ groups:
         for: 15m
         labels: { severity: warning }
         annotations:
-          summary: 'Queue {{ $labels.queue }}: due jobs wait because the concurrency limit is reached.'
+          summary: 'Queue {{ $labels.queue }}: jobs stay queued because the concurrency limit is reached.'
           description: Raise concurrency, or make the jobs shorter.
       - alert: LeaseholdHeartbeatsMissing
         expr: leasehold_leases_close_to_expiry > 0
@@ -85,7 +85,7 @@ groups:
         annotations:
           summary: 'No scheduled tick has succeeded for {{ $value | humanizeDuration }}.'
           description: >-
-            Schedules, delayed retries and retention do not run. If the safety sweep is off, or runs less often than every three
+            Schedules, retries and retention do not run. If the safety sweep is off, or runs less often than every three
             hours, raise the limit in this rule.
       - alert: LeaseholdMetricsMissing
         expr: absent(leasehold_read_timestamp_seconds) or leasehold_databases_left_out > 0

@@ -293,10 +293,7 @@ function fieldsText(fields: LogLine['fields']): string {
 
 /** The dashboard's words for the values of the API. With `--json`, the values stay as they are. */
 const WORDS: Readonly<Record<string, string>> = {
-  pending: 'waiting',
-  succeeded: 'done',
   join: 'children',
-  escalated: 'needs a person',
   attempts_used_up: 'out of attempts',
   failures_used_up: 'out of attempts',
   unknown_failures_used_up: 'out of attempts (unclassified error)',
@@ -307,8 +304,7 @@ function inWords(value: string): string {
   return WORDS[value] ?? value.replaceAll('_', ' ');
 }
 
-function stateText({ state, waiting_for: cause, retrying }: JobSummary): string {
-  if (retrying) return 'retrying';
-  if (cause === 'time') return 'scheduled';
-  return cause === null ? inWords(state) : `${inWords(state)} (${inWords(cause)})`;
+function stateText({ state, waiting_for: cause }: JobSummary): string {
+  const isPlain = cause === null || cause === 'time' || state === 'retrying';
+  return isPlain ? state : `${state} (${inWords(cause)})`;
 }

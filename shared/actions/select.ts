@@ -10,7 +10,8 @@ import * as z from 'zod';
 import { callValue } from '../database/call-sql.ts';
 import { findIds } from '../jobs/keys.ts';
 import type { Ref } from '../jobs/keys.ts';
-import { countMessages, DELAYS, JOB_STATES } from '../jobs/schemas.ts';
+import { countMessages, DELAYS } from '../jobs/schemas.ts';
+import { JOB_STATES } from '../jobs/states.ts';
 import type { Job, JobSearchPage, JobSummary, MessageCounts } from '../jobs/schemas.ts';
 import { defined, groupBy } from '../lib/collections.ts';
 import { invalidRequest, LeaseholdError } from '../lib/errors.ts';
@@ -48,7 +49,7 @@ export const pageSize = integer(1, MAX_PAGE_SIZE).default(DEFAULT_PAGE_SIZE);
 
 export const listRequest = z.strictObject({
   queue: queueName.optional(),
-  state: oneOf([...JOB_STATES, 'retrying']).optional(),
+  state: oneOf(JOB_STATES).optional(),
   type: typeName.optional(),
   tag: keyText(MAX_TAG_CHARS).optional(),
   ordering_key: keyText(MAX_KEY_CHARS).optional(),
@@ -59,8 +60,7 @@ export const listRequest = z.strictObject({
   search: keyText(MAX_SEARCH_CHARS).optional(),
   fingerprint: reportedTextFilter(MAX_ERROR_CODE_CHARS).optional(),
   include: oneOf(['payload_preview']).optional(),
-  due: oneOf(['now', 'later']).optional(),
-  waiting_for: oneOf(DELAYS).optional().describe('narrows `due=later`'),
+  waiting_for: oneOf(DELAYS).optional().describe('selects among scheduled and waiting jobs'),
   past_error: reportedTextFilter(MAX_ERROR_CODE_CHARS)
     .optional()
     .describe('is a fingerprint in the history, also of a caught error; or `expired`'),

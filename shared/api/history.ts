@@ -8,7 +8,7 @@ import { DATABASE_ERRORS, operation } from './operation.ts';
 import type { CallContext } from './operation.ts';
 import { callValue } from '../database/call-sql.ts';
 import type { Args } from '../database/call-sql.ts';
-import { JOB_STATES } from '../jobs/schemas.ts';
+import { JOB_STATES } from '../jobs/states.ts';
 import { defined } from '../lib/collections.ts';
 import {
   anyJson,

@@ -1,8 +1,8 @@
 /**
  * The calls of the HTTP API that add, find and read jobs.
  *
- * A job is `pending` until a worker claims it, and then `running`. It ends as `succeeded` or `cancelled`. A failed attempt makes
- * it `pending` again, or `dead` when no attempt is left. An `escalated` job waits for a person.
+ * A job is `queued` until a worker claims it, and then `running`. It ends as `succeeded` or `cancelled`. A failed attempt makes
+ * it `retrying`, or `dead` when no attempt is left. An `escalated` job waits for a person.
  *
  * The engine has the rest, in `shared/jobs/`:
  *
@@ -59,7 +59,8 @@ import { PRIORITIES } from '../jobs/options.ts';
 import type { NewJob } from '../jobs/options.ts';
 import { applyDefinition } from '../jobs/payload.ts';
 import { countMessages, job, jobOptions, jobSearchPage, messageCounts } from '../jobs/schemas.ts';
-import type { Job, JobState } from '../jobs/schemas.ts';
+import type { Job } from '../jobs/schemas.ts';
+import type { JobState } from '../jobs/states.ts';
 
 /** One new job. Unknown fields are rejected, because a job with a misspelt `delay_second` would run at once. */
 export const enqueueRequest = named(
@@ -269,7 +270,7 @@ export const JOB_API = {
       route: 'GET /v1/jobs',
       summary: 'Find jobs',
       description:
-        'Newest first, without payloads and results. A page can be short or empty although more pages follow: continue until `next_cursor` is null. `search` has up to five words, and each must match: an id or its last 8 characters, a part of the type, a part of the first 500 characters of an unfinished job’s last error, a tag, a key, a whole value in the payload (`cus_4711`), or a field at any depth with its value (`customer.id:cus_4711`). Put a value with spaces in double quotes. In a payload that takes more than 128 KiB in Postgres, only top-level values and fields with their whole path are found, and nothing in arrays. `fingerprint` is that of `last_error`. `include=payload_preview` adds the first 120 characters of each payload of up to about 2 kB. `state=retrying` selects the pending jobs that wait in a backoff. `due` selects the other pending jobs, whose time has come (`now`) or not (`later`).',
+        'Newest first, without payloads and results. A page can be short or empty although more pages follow: continue until `next_cursor` is null. `search` has up to five words, and each must match: an id or its last 8 characters, a part of the type, a part of the first 500 characters of an unfinished job’s last error, a tag, a key, a whole value in the payload (`cus_4711`), or a field at any depth with its value (`customer.id:cus_4711`). Put a value with spaces in double quotes. In a payload that takes more than 128 KiB in Postgres, only top-level values and fields with their whole path are found, and nothing in arrays. `fingerprint` is that of `last_error`. `include=payload_preview` adds the first 120 characters of each payload of up to about 2 kB.',
       access: 'read',
       queueCheck: 'handler',
       query: listRequest.extend({ limit: pageLimit }),

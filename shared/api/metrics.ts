@@ -1,6 +1,7 @@
 /** `GET /metrics` in the text format of Prometheus. Only apps with the extension bundle it. */
 import * as z from 'zod';
 
+import { isCounted, JOB_STATES } from '../jobs/states.ts';
 import { DATABASE_ERRORS, operation } from './operation.ts';
 import type { CallContext } from './operation.ts';
 import { groupBy } from '../lib/collections.ts';
@@ -71,6 +72,11 @@ export const MEASURES = {
     labels: ['queue', 'state'],
   },
   leasehold_jobs_counted_up_to: { help: 'Highest exact count of leasehold_jobs.', labels: [] },
+  leasehold_jobs_parked: {
+    help: 'Queued jobs behind an earlier job of their key.',
+    labels: ['queue'],
+  },
+  leasehold_leases_expired: { help: 'Queued jobs whose lease has expired.', labels: ['queue'] },
   leasehold_leases_close_to_expiry: {
     help: 'Running jobs with less than a third of their lease left, because heartbeats are missing.',
     labels: queue,
@@ -160,16 +166,6 @@ export interface Sample {
 /** These state changes are reported even if there were none, so that their graphs have no gaps. */
 const ALWAYS_REPORTED = ['created', 'claimed', 'completed', 'failed', 'lease_expired', 'dead'];
 const WINDOW_MS = 5 * 60_000;
-const STATES = [
-  'due',
-  'delayed',
-  'retrying',
-  'parked',
-  'running',
-  'expired',
-  'dead',
-  'escalated',
-] as const satisfies readonly (keyof QueueMetrics)[];
 
 type Labels = Readonly<Record<string, string>>;
 
@@ -187,7 +183,7 @@ export function toSamples(metrics: Metrics, nowMs: number): readonly Sample[] {
     ...metrics.problems.map(({ queue, kind, since }) =>
       sample('leasehold_problem_age_seconds', age(since, nowMs), { queue: queue ?? '', kind }),
     ),
-    ...metrics.queues.flatMap((queue) => queueSamples(queue, nowMs)),
+    ...metrics.queues.flatMap((queue) => queueSamples(queue, metrics.counted_up_to, nowMs)),
     ...metrics.queues.flatMap(({ name }) =>
       recentSamples(name, isRecent ? metrics.recent.queues[name] : undefined, windowSeconds),
     ),
@@ -219,16 +215,19 @@ export function toSamples(metrics: Metrics, nowMs: number): readonly Sample[] {
   ];
 }
 
-function queueSamples(queue: QueueMetrics, nowMs: number): Sample[] {
+function queueSamples(queue: QueueMetrics, cap: number, nowMs: number): Sample[] {
   const one = (name: MeasureName, value: number, more: Labels = {}): Sample =>
     sample(name, value, { queue: queue.name, ...more });
+  const counts = { ...queue, queued: Math.min(queue.due + queue.parked + queue.expired, cap + 1) };
   const leased = queue.running + queue.expired;
   return [
     one('leasehold_oldest_due_age_seconds', age(queue.first_run_at, nowMs)),
     one('leasehold_oldest_expired_lease_age_seconds', age(queue.first_lease_end_at, nowMs)),
     one('leasehold_oldest_dead_age_seconds', age(queue.oldest_dead_at, nowMs)),
     one('leasehold_oldest_escalated_age_seconds', age(queue.oldest_escalated_at, nowMs)),
-    ...STATES.map((state) => one('leasehold_jobs', queue[state], { state })),
+    ...JOB_STATES.filter(isCounted).map((state) => one('leasehold_jobs', counts[state], { state })),
+    one('leasehold_jobs_parked', queue.parked),
+    one('leasehold_leases_expired', queue.expired),
     one('leasehold_leases_close_to_expiry', queue.close_to_expiry),
     one('leasehold_queue_paused', Number(queue.paused)),
     ...(queue.concurrency === null

@@ -1,7 +1,8 @@
 import type { Duration } from '../lib/time.ts';
 import type { Stored } from '../lib/values.ts';
 import type { Returned } from './enqueue.ts';
-import type { Job, JobState } from './schemas.ts';
+import type { Job } from './schemas.ts';
+import type { JobState } from './states.ts';
 
 /** What a handler has said with `ctx.progress`. */
 export interface JobProgress {
@@ -31,7 +32,7 @@ export interface JobStatus<Result = unknown> {
   readonly id: string;
   readonly type: string;
   readonly queue: string;
-  /** `pending`: it waits. `dead`: it has failed, and a person can retry it. `escalated`: it needs a person's decision. */
+  /** Before and between its attempts, it is `scheduled`, `queued`, `waiting` or `retrying`. `escalated`: it needs a person. */
   readonly state: JobState;
   /** How often it was tried, with the running attempt. */
   readonly attempts: number;

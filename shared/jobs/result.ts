@@ -17,6 +17,7 @@ import type { JobDetails, ResultOptions } from './job-status.ts';
 import { JobFailedError, ResultTimeoutError } from './result-errors.ts';
 import type { NoResultReason } from './result-errors.ts';
 import type { Job } from './schemas.ts';
+import { isPending } from './states.ts';
 
 const DEFAULT_TIMEOUT = '30 s';
 const MAX_TIMEOUT_MS = 86_400_000;
@@ -114,7 +115,7 @@ export async function waitForResult(
           seen = await findJob(read, { ...target, id }, waitMs, stop);
           if (seen === undefined) throw noSuchJob(target);
         } while (seen.replaced_by && !stop.aborted);
-        return seen.state === 'pending' || seen.state === 'running' ? undefined : seen;
+        return isPending(seen.state) || seen.state === 'running' ? undefined : seen;
       },
     );
   // A read that hangs must hold up neither the time-out nor the signal.

@@ -16,16 +16,7 @@ import {
 import * as fields from '../lib/fields.ts';
 import { FAILURE_CLASSES } from './errors.ts';
 import { createOptionSchemas, PRIORITIES } from './options.ts';
-
-export const JOB_STATES = [
-  'pending',
-  'running',
-  'succeeded',
-  'dead',
-  'escalated',
-  'cancelled',
-] as const;
-export type JobState = (typeof JOB_STATES)[number];
+import { JOB_STATES } from './states.ts';
 
 /** How attempts end. `sent_back`: by a person. `suspended`: the handler waits, and continues later. */
 const ATTEMPT_OUTCOMES = [
@@ -38,6 +29,7 @@ const ATTEMPT_OUTCOMES = [
   'sent_back',
   'suspended',
 ] as const;
+/** Where an attempt has left its job. `pending`: back in its queue, where its state depends on the time. */
 const NEXT_STATES = ['succeeded', 'pending', 'dead', 'escalated', 'cancelled'] as const;
 
 /** The options of a job, in requests and in responses. Single jobs, batches and schedules share both lists. */
@@ -69,10 +61,6 @@ const summaryFields = {
   state: openEnum(JOB_STATES),
   /** Why a pending job cannot start yet, or null. Of several open waits, it names one. A step's backoff counts as `sleep`. */
   waiting_for: openEnum([...DELAYS, 'ordering_key', 'dedup_key', 'pause']).nullable(),
-  retrying: z.boolean().meta({
-    description:
-      'is true while a pending job waits in a backoff, because it or one of its steps has failed',
-  }),
   priority: z.enum(PRIORITIES),
   run_at: instantText,
   attempt: count,

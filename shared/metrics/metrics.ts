@@ -180,7 +180,8 @@ export interface QueueMetrics {
   readonly oldest_dead_at: string | null;
   readonly oldest_escalated_at: string | null;
   readonly due: number;
-  readonly delayed: number;
+  readonly scheduled: number;
+  readonly waiting: number;
   readonly retrying: number;
   readonly parked: number;
   readonly running: number;

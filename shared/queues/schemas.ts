@@ -3,6 +3,7 @@ import * as z from 'zod';
 
 import { PROBLEM_CAUSES, PROBLEM_KINDS } from '../health/problems.ts';
 import { waitReason } from '../jobs/schemas.ts';
+import { JOB_STATES } from '../jobs/states.ts';
 import {
   cappedCount,
   count,
@@ -135,7 +136,7 @@ export const blockedKeyPage = named(
         ordering_key: z.string(),
         waiting: count,
         blocked_by: uuidText.nullable(),
-        blocked_by_state: openEnum(['dead', 'escalated', 'running', 'pending']).nullable(),
+        blocked_by_state: openEnum(JOB_STATES).nullable(),
       }),
     ),
     next_cursor: nextCursor,
@@ -153,10 +154,14 @@ const queueOverview = z.object({
   paused,
   delivery: openEnum(DELIVERIES),
   concurrency: count.nullable(),
+  queued: cappedCount.describe('is the sum of `due`, `parked` and `expired`'),
   /** Jobs that can start now. */
   due: cappedCount,
-  delayed: cappedCount,
-  delayed_by: z.record(z.string(), cappedCount).describe('splits `delayed` by `waiting_for`'),
+  scheduled: cappedCount,
+  waiting: cappedCount,
+  delayed_by: z
+    .record(z.string(), cappedCount)
+    .describe('splits `scheduled` and `waiting` by `waiting_for`'),
   retrying: cappedCount,
   /** Jobs that wait for an earlier job of their ordering key. */
   parked: cappedCount,

@@ -165,9 +165,7 @@ describe('get', () => {
     );
     expect(out).not.toContain('secret');
     expect((await cli.run(['get', job.id, '--payload'])).out).toContain('"secret"');
-    expect((await cli.run(['list', '--state', 'needs-a-person'])).out).toContain(
-      '10 %? (yes | no)',
-    );
+    expect((await cli.run(['list', '--state', 'escalated'])).out).toContain('10 %? (yes | no)');
   });
 
   test('exits with 3 for an unknown job, and with 5 when the wait is over', async () => {
@@ -242,7 +240,7 @@ describe('list', () => {
       '--tag',
       'yes',
       '--state',
-      'waiting',
+      'queued',
       '--type',
       'try',
     ]);

@@ -49,7 +49,7 @@ describe('status', () => {
     const oneHourLater = { now: () => Date.now() + 3_600_000, colours: true };
     const { code, out } = await cli.run(['status'], oneHourLater);
     expect(code).toBe(0);
-    expect(out).toMatch(/^QUEUE +STATE +OLDEST JOB +WAITING /);
+    expect(out).toMatch(/^QUEUE +STATE +OLDEST JOB +QUEUED /);
     const line = out.split('\n').find((one) => one.startsWith('fares'));
     expect(line).toContain('\u001b[31mdead');
     expect(line).toContain(' 1 h');

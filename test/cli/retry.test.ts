@@ -40,7 +40,7 @@ describe('retry', () => {
       out: 'Retried 1 job.\n',
       err: '',
     });
-    expect(await stateOf(back)).toBe('pending');
+    expect(await stateOf(back)).toBe('queued');
   });
 
   test('exits with 1 when some jobs could not be changed, and names them', async () => {
@@ -65,7 +65,7 @@ describe('retry', () => {
     const right = await cli.run([...filter, '--expect', '3', '--per-second', '1', ...withReason]);
     expect(right).toMatchObject({ code: 0, out: 'Retried 3 jobs.\n' });
     const jobs = await Promise.all(ids.map(async (id) => await cli.client.api.getJob({ id })));
-    expect(jobs.map((job) => job?.state)).toEqual(['pending', 'pending', 'pending']);
+    expect(jobs.map((job) => job?.state)).toEqual(['queued', 'queued', 'queued']);
     expect(new Set(jobs.map((job) => job?.run_at)).size).toBe(3);
   });
 
@@ -95,7 +95,7 @@ describe('retry', () => {
     expect(cli.questions).toEqual(['Retry 1 job (queue asked)? [y/N] ']);
     expect(await stateOf(id)).toBe('dead');
     expect(await cli.run(retryAsked, { answer: 'y' })).toMatchObject({ code: 0 });
-    expect(await stateOf(id)).toBe('pending');
+    expect(await stateOf(id)).toBe('queued');
   });
 
   test.each([

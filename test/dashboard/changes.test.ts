@@ -31,7 +31,7 @@ describe('changes from the stream', () => {
     memory.take({ events: [], jobs: [jobRow('a', { state: 'succeeded' }), jobRow('b')] });
     expect(memory.changedSince(mark).map(({ id, state }) => `${id} ${state}`)).toEqual([
       'a succeeded',
-      'b pending',
+      'b queued',
     ]);
   });
 
@@ -46,8 +46,8 @@ describe('changes from the stream', () => {
 });
 
 describe('a list of jobs', () => {
-  const pending: ListKind = {
-    holds: ({ state, queue }) => state === 'pending' && queue === 'emails',
+  const queued: ListKind = {
+    holds: ({ state, queue }) => state === 'queued' && queue === 'emails',
     order: (left, right) => right.id.localeCompare(left.id),
   };
   const page = (
@@ -59,13 +59,13 @@ describe('a list of jobs', () => {
   });
 
   test('shows the newest jobs first, page after page', () => {
-    const first = withPage(pending, EMPTY_LIST, page('zyx', 'x'));
-    expect(ids(withPage(pending, first, page('wv', null)))).toBe('zyxwv');
+    const first = withPage(queued, EMPTY_LIST, page('zyx', 'x'));
+    expect(ids(withPage(queued, first, page('wv', null)))).toBe('zyxwv');
   });
 
   test('adds new jobs in the right place and removes jobs that no longer match', () => {
-    const list = withPage(pending, EMPTY_LIST, page('yvt', null));
-    const changed = withChanges(pending, list, [
+    const list = withPage(queued, EMPTY_LIST, page('yvt', null));
+    const changed = withChanges(queued, list, [
       jobRow('z'),
       jobRow('w'),
       jobRow('s'),
@@ -76,19 +76,19 @@ describe('a list of jobs', () => {
   });
 
   test('shows the current state of a changed job', () => {
-    const list = withPage(pending, EMPTY_LIST, page('yv', null));
-    const changed = withChanges(pending, list, [jobRow('v', { type: 'email.goodbye' })]);
+    const list = withPage(queued, EMPTY_LIST, page('yv', null));
+    const changed = withChanges(queued, list, [jobRow('v', { type: 'email.goodbye' })]);
     expect(changed.rows.map(({ type }) => type)).toEqual(['email.welcome', 'email.goodbye']);
   });
 
   test('leaves jobs that belong after the loaded part to the next page', () => {
-    const list = withPage(pending, EMPTY_LIST, page('yv', 'v'));
-    expect(ids(withChanges(pending, list, [jobRow('a'), jobRow('w')]))).toBe('ywv');
+    const list = withPage(queued, EMPTY_LIST, page('yv', 'v'));
+    expect(ids(withChanges(queued, list, [jobRow('a'), jobRow('w')]))).toBe('ywv');
   });
 
   test('is not replaced when a change does not affect it', () => {
-    const list = withPage(pending, EMPTY_LIST, page('yv', null));
-    expect(withChanges(pending, list, [jobRow('z', { queue: 'other' })])).toBe(list);
+    const list = withPage(queued, EMPTY_LIST, page('yv', null));
+    expect(withChanges(queued, list, [jobRow('z', { queue: 'other' })])).toBe(list);
   });
 
   test('shows the jobs that have been dead for the longest time first, when it lists dead jobs', () => {

@@ -15,11 +15,11 @@ test.each([
 });
 
 test.each([
-  [{ tag: 'vip', ordering_key: 'k', dedup_key: 'd', due: 'later' }, true],
+  [{ tag: 'vip', ordering_key: 'k', dedup_key: 'd', state: 'scheduled' }, true],
   [{ tag: 'v' }, false],
   [{ ordering_key: 'other' }, false],
   [{ fingerprint: 'timeout' }, false],
-  [{ due: 'now' }, false],
+  [{ state: 'queued' }, false],
 ])('a job from the stream matches %j: %s', (filter, expected) => {
   const job = jobRow('a', {
     tags: ['vip'],

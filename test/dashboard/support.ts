@@ -7,7 +7,7 @@ export function jobRow(id: string, more: Partial<JobSummary> = {}): JobSummary {
     id,
     queue: 'emails',
     type: 'email.welcome',
-    state: 'pending',
+    state: 'queued',
     tags: [],
     ordering_key: null,
     dedup_key: null,

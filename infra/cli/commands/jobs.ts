@@ -3,7 +3,8 @@ import { Option } from 'commander';
 
 import { OUTCOME_TEXTS } from '../../../shared/client/outcomes.ts';
 import { resolveMatching } from '../../../shared/client/resolve-matching.ts';
-import type { JobState } from '../../../shared/jobs/schemas.ts';
+import { isPending, JOB_STATES } from '../../../shared/jobs/states.ts';
+import type { JobState } from '../../../shared/jobs/states.ts';
 import {
   DEFAULT_PAGE_SIZE,
   MAX_MATCHING_JOBS,
@@ -16,22 +17,9 @@ import { EXIT, notFound, rejected, usageError } from '../errors.ts';
 import { jobColumns, jobText, logColumns } from '../job-text.ts';
 import { pastTime, secondsWithin, SINCE_HELP, wholeNumber } from '../options.ts';
 
-/** The values of `--state`, and their filters. */
-const STATE_FILTERS = {
-  waiting: { state: 'pending', due: 'now' },
-  scheduled: { state: 'pending', due: 'later' },
-  retrying: { state: 'retrying' },
-  pending: { state: 'pending' },
-  running: { state: 'running' },
-  'needs-a-person': { state: 'escalated' },
-  dead: { state: 'dead' },
-  done: { state: 'succeeded' },
-  cancelled: { state: 'cancelled' },
-} as const;
-
 interface ListOptions extends PageOptions {
   readonly queue?: string;
-  readonly state?: keyof typeof STATE_FILTERS;
+  readonly state?: JobState;
   readonly error?: string;
   readonly type?: string;
   readonly tag?: string;
@@ -86,7 +74,7 @@ Example
     )
     .option('--error <error>', `jobs with this last error: ${ERROR_HELP}`)
     .option('--queue <queue>')
-    .addOption(new Option('--state <state>').choices(Object.keys(STATE_FILTERS)))
+    .addOption(new Option('--state <state>').choices(JOB_STATES))
     .option('--type <type>')
     .option('--tag <tag>')
     .option('--ordering-key <key>')
@@ -178,7 +166,7 @@ async function listJobs(cli: Cli, words: readonly string[], options: ListOptions
     queue,
     type,
     tag,
-    ...(state === undefined ? {} : STATE_FILTERS[state]),
+    state,
     search: words.join(' ') || undefined,
     fingerprint: await findFingerprint(cli, options),
     ordering_key: options.orderingKey,
@@ -203,9 +191,6 @@ async function listJobs(cli: Cli, words: readonly string[], options: ListOptions
   cli.note(`${start} use --all, or --cursor ${cursor}`);
 }
 
-/** Wait only for jobs in these states. A job that needs a person may take days, so don't wait for it. */
-const UNENDED = ['pending', 'running'];
-
 /** Long-polls until a job has ended or the time is up. Then prints the job, and sets the exit code by its state. */
 export async function printWhenEnded(
   cli: Cli,
@@ -221,7 +206,8 @@ export async function printWhenEnded(
     const wait = Math.min(left, MAX_WAIT_SECONDS);
     const job = await client.api.getJob({ id, wait }, { signal });
     if (job === undefined) throw notFound(`job ${id}`);
-    const hasEnded = !UNENDED.includes(job.state);
+    // A job that needs a person may take days, so don't wait for it.
+    const hasEnded = !isPending(job.state) && job.state !== 'running';
     if (!hasEnded && now() < until) continue;
     if (job.state !== 'succeeded') cli.endWith(hasEnded ? EXIT.failed : EXIT.timeUp);
     return cli.print(job, () => jobText(cli, job, withPayload));

@@ -89,18 +89,18 @@ function columns(
       value: ({ oldest_job: job }) =>
         job && durationText(Math.max(0, terminal.now() - Date.parse(job.since))),
     },
-    { title: 'WAITING', value: ({ due }) => countText(due) },
+    { title: 'QUEUED', value: ({ queued }) => countText(queued) },
     { title: 'RUNNING', value: ({ running }) => countText(running) },
+    { title: 'WAITING', value: ({ waiting }) => countText(waiting) },
     { title: 'RETRYING', value: ({ retrying }) => countText(retrying) },
-    { title: 'LATER', value: ({ delayed }) => countText(delayed) },
-    { title: 'BLOCKED', value: ({ parked }) => countText(parked) },
+    { title: 'SCHEDULED', value: ({ scheduled }) => countText(scheduled) },
     {
       title: 'DEAD',
       value: ({ dead }) => countText(dead),
       paint: (cell, { dead }) => (dead.count > 0 ? paint(cell, 'red') : cell),
     },
     {
-      title: 'NEEDS A PERSON',
+      title: 'ESCALATED',
       value: ({ escalated }) => countText(escalated),
       paint: (cell, { escalated }) => (escalated.count > 0 ? paint(cell, 'yellow') : cell),
     },

@@ -6,9 +6,9 @@
 -- Returns {"at", "queues": [...], "left_out": number of queues that are not shown}, and the fields of
 -- leasehold.problems. Per queue:
 --   name, paused, delivery, concurrency
---   counts {"count", "capped"} that stop at 1,000: due, delayed, retrying, parked, running, leases_close_to_expiry, expired,
---     dead, escalated
---   delayed_by: such counts for the parts of delayed, by leasehold.delay_kind
+--   counts {"count", "capped"} that stop at 1,000: one per state, except succeeded and cancelled; due, parked and expired,
+--     which are the parts of queued; and leases_close_to_expiry
+--   delayed_by: such counts for the parts of scheduled and waiting, by leasehold.delay_kind
 --   oldest_job: {"id", "since"} of the unfinished job that was due first (leasehold.longest_waiting), or null
 --   wait_reason: why its jobs do not start (leasehold.wait_reasons), or null
 --   times or null: oldest_due_at, next_due_at, oldest_expired_at, oldest_dead_at, oldest_escalated_at
@@ -56,7 +56,7 @@ begin
           limit 1
         ),
         'delayed_by', (
-          select coalesce(jsonb_object_agg(d.kind, leasehold.capped(d.jobs, 1000, leasehold.capped(d.seen, 1000) <> q -> 'delayed' or d.seen > 1000)), '{}')
+          select coalesce(jsonb_object_agg(d.kind, leasehold.capped(d.jobs, 1000, d.seen <> later.jobs or d.seen > 1000)), '{}')
           from (
             select k.kind, count(distinct (x.s).job_id) as jobs, sum(count(distinct (x.s).job_id)) over ()::bigint as seen
             from unnest(leasehold.lanes('urgent', 'high', 'normal', 'low', 'parked')) l (lane)
@@ -67,12 +67,13 @@ begin
               (select s from leasehold.job_state s where s.queue = n.name and s.lane = l.lane and s.run_at > v_now order by s.run_at desc limit v_sample)
             ) x
             cross join lateral (select * from leasehold.delay_kind(x.s) offset 0) k (kind)
-            where q #> '{delayed,count}' <> '0' and (x.s).fingerprint is null and k.kind is not null
+            where later.jobs > 0 and (x.s).fingerprint is null and k.kind is not null
             group by 1
           ) d
         )
       )
-      from jsonb_array_elements(v_queues) q, jsonb_to_record(q) n (name text)
+      from jsonb_array_elements(v_queues) q, jsonb_to_record(q) n (name text),
+        lateral (select leasehold.uncapped(q -> 'scheduled') + leasehold.uncapped(q -> 'waiting')) later (jobs)
     ),
     'left_out', v_total - jsonb_array_length(v_queues)
   );
@@ -126,7 +127,9 @@ begin
       'concurrency', q.concurrency,
       'wait_reason', (select r.by_queue -> q.name from reasons r),
       'due', leasehold.capped(c.due, p_cap),
-      'delayed', leasehold.capped(c.delayed, p_cap, c.has_more_later),
+      'queued', leasehold.capped(c.due + c.parked + c.expired, p_cap),
+      'scheduled', leasehold.capped(c.scheduled, p_cap, c.has_more_later),
+      'waiting', leasehold.capped(c.waiting, p_cap, c.has_more_later),
       'retrying', leasehold.capped(c.retrying, p_cap, c.has_more_later),
       'parked', leasehold.capped(c.parked, p_cap),
       'running', leasehold.capped(c.running, p_cap),
@@ -290,9 +293,8 @@ $$;
 
 -- leasehold.queue_counts: how many jobs of one queue there are of each kind. Each count stops at p_cap + 1, which means
 -- "more than p_cap". Internal: overview and metrics call it.
---   due, delayed      pending jobs that can be claimed now, or later
---   retrying          see leasehold.is_retrying. These do not count as delayed
---   has_more_later    delayed and retrying may be too low: they cover the next 5 * p_cap jobs of each lane
+--   due               jobs that can be claimed now. With parked and expired, they make up the state queued
+--   has_more_later    scheduled, waiting and retrying may be too low: they cover the next 5 * p_cap jobs of each lane
 --   parked            due jobs that wait behind their ordering key
 --   running, expired  jobs whose lease is valid, or has expired
 --   close_to_expiry   running jobs with less than a third of their lease left. Workers that send heartbeats renew
@@ -300,7 +302,8 @@ $$;
 create or replace function leasehold.queue_counts(p_queue text, p_now timestamptz, p_cap int)
 returns table (
   due bigint,
-  delayed bigint,
+  scheduled bigint,
+  waiting bigint,
   retrying bigint,
   has_more_later boolean,
   parked bigint,
@@ -329,7 +332,8 @@ begin
       from unnest(leasehold.lanes('urgent', 'high', 'normal', 'low')) l (lane)
       cross join lateral leasehold.count_lane(p_queue, l.lane, f.watermarks[l.lane + 1], p_now, p_cap) n
     ),
-    least(later.delayed, p_cap + 1)::bigint,
+    least(later.scheduled, p_cap + 1)::bigint,
+    least(later.waiting, p_cap + 1)::bigint,
     least(later.retrying, p_cap + 1)::bigint,
     later.is_cut,
     (select * from leasehold.count_lane(p_queue, leasehold.lane('parked'), f.watermarks[6], p_now, p_cap)),
@@ -352,12 +356,14 @@ begin
       count(*) filter (where lease.run_at < p_now + make_interval(secs => lease.lease_seconds / 3.0)) as close_to_expiry
     from (select l.run_at, l.lease_seconds from leasehold.running_leases(p_queue, p_now, f) l limit p_cap + 1) lease
   ) leased, (
-    select sum(n.jobs - n.retrying) as delayed, sum(n.retrying) as retrying, max(n.jobs) > 5 * p_cap as is_cut
+    select sum(n.jobs - n.waiting - n.retrying) as scheduled, sum(n.waiting) as waiting, sum(n.retrying) as retrying,
+      max(n.jobs) > 5 * p_cap as is_cut
     from unnest(leasehold.lanes('urgent', 'high', 'normal', 'low', 'parked')) l (lane)
     cross join lateral (
-      select count(*) as jobs, count(one.fingerprint) as retrying
+      select count(*) as jobs, count(*) filter (where one.state = 'waiting') as waiting,
+        count(*) filter (where one.state = 'retrying') as retrying
       from (
-        select s.fingerprint
+        select leasehold.later_state(s.fingerprint, s.waits_for) as state
         from leasehold.job_state s
         where s.queue = p_queue and s.lane = l.lane and s.run_at > p_now
         order by s.run_at

@@ -177,7 +177,7 @@ declare
   q leasehold.queues;
 begin
   select x.* into s from leasehold.job_state x where x.job_id = p_job_id;
-  if leasehold.live_state(s) is distinct from 'pending' or s.after_job_id is not null then
+  if leasehold.is_pending(leasehold.live_state(s)) is not true or s.after_job_id is not null then
     return null;
   end if;
   select x.* into q from leasehold.queues x where x.name = s.queue;

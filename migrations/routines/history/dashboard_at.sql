@@ -2,8 +2,7 @@
 -- queues were paused.
 --
 --   p_at      a time in the past
---   p_filter  a JSON object, any of: queue, queues (a list: only these), state at that time (pending, running,
---             succeeded, dead, escalated, cancelled)
+--   p_filter  a JSON object, any of: queue, queues (a list: only these), state at that time (as in leasehold.list_jobs)
 --   p_limit   1 to 200
 --   p_before  "next_before" of the previous page, or null
 --
@@ -45,11 +44,7 @@ begin
   if p_at is null or p_at > clock_timestamp() then
     raise exception using errcode = 'LH001', message = 'at: must be a time in the past';
   end if;
-  if v_state not in ('pending', 'running', 'succeeded', 'dead', 'escalated', 'cancelled') then
-    raise exception using
-      errcode = 'LH001',
-      message = 'state: must be pending, running, succeeded, dead, escalated or cancelled';
-  end if;
+  perform leasehold.check_state(v_state);
   -- Start just above the newest job that existed at that time.
   select coalesce(n.above, v_high) into v_high
   from (
@@ -128,7 +123,8 @@ $$;
 -- time gives its state. Null when the job did not exist yet. Internal: it runs with the settings of dashboard_at.
 --
 -- Events that do not change the state are ignored. The same is true when a person took or released an escalated job,
--- because it stayed escalated. A job whose lease had expired counts as pending, as it does in the present.
+-- because it stayed escalated. A job whose lease had expired counts as queued, as it does in the present. The log does not
+-- say when a child has woken its parent, so that parent counts as waiting until its claim.
 create or replace function leasehold.past_job_document(j leasehold.jobs, p_at timestamptz) returns jsonb
 language plpgsql
 stable
@@ -138,6 +134,7 @@ declare
   c leasehold.job_events;
   h leasehold.job_events;
   v_state text;
+  v_due_at timestamptz;
   v_lease_end timestamptz;
 begin
   select e.* into s
@@ -162,8 +159,25 @@ begin
     when 'escalated' then 'escalated'
     when 'cancelled' then 'cancelled'
     when 'discarded' then 'cancelled'
-    else 'pending'
+    when 'failed' then 'retrying'
+    when 'lease_expired' then 'retrying'
+    when 'suspended' then case when s.details ? 'backoff' then 'retrying' else 'waiting' end
+    else 'scheduled'
   end;
+  if leasehold.is_pending(v_state) then
+    -- A person or a signal may have changed the due time since.
+    select coalesce((e.details ->> 'run_at')::timestamptz, e.at) into v_due_at
+    from leasehold.job_events e
+    where e.job_id = j.id and e.id > s.id and e.at <= p_at
+      and (e.type = 'edited' and e.details ? 'run_at' or e.type = 'signalled' and e.details -> 'woke' = 'true')
+    order by e.id desc
+    limit 1;
+    v_state := case
+      when coalesce(v_due_at, s.run_at, case s.type when 'created' then j.run_at end, s.at) <= p_at then 'queued'
+      when v_state = 'retrying' and v_due_at <> date_trunc('milliseconds', s.run_at) then 'scheduled'
+      else v_state
+    end;
+  end if;
   -- Find the claim that led to this state, unless a retry of the dead job has reset its attempts since.
   if s.type in ('claimed', 'retried') then
     c := s;
@@ -197,7 +211,7 @@ begin
       else (h.details ->> 'lease_expires_at')::timestamptz
     end;
     if v_state = 'running' and v_lease_end <= p_at then
-      v_state := 'pending';
+      v_state := 'queued';
     end if;
   end if;
   return jsonb_build_object(
@@ -205,7 +219,7 @@ begin
     'queue', j.queue,
     'type', j.type,
     'state', v_state,
-    'since', leasehold.iso(case when v_state = 'pending' and s.type = 'claimed' then v_lease_end else s.at end),
+    'since', leasehold.iso(case when v_state = 'queued' and s.type = 'claimed' then v_lease_end else s.at end),
     'event', s.type,
     'reason', s.details ->> 'reason',
     'attempt', case

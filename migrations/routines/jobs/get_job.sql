@@ -151,7 +151,8 @@ declare
 begin
   select x.* into s from leasehold.job_state x where x.job_id = p_job_id and leasehold.is_lease_lost(x);
   if found then
-    select s.job_id, s.fencing_token, s.attempt, s.owner, s.started_at, 'lease_expired', leasehold.live_state(s)
+    select s.job_id, s.fencing_token, s.attempt, s.owner, s.started_at, 'lease_expired',
+      case s.lane when leasehold.lane('leased') then 'pending' else 'escalated' end
     into a.job_id, a.fencing_token, a.attempt, a.owner, a.started_at, a.outcome, a.next_state;
     if s.lane = leasehold.lane('leased') then
       a.error := leasehold.expired_lease_error(s);
@@ -233,7 +234,6 @@ as $$
       when s.job_id is not null and not (s.lane = leasehold.lane('leased') and s.run_at > clock_timestamp())
         and exists (select 1 from leasehold.queues q where q.name = j.queue and q.paused_at is not null) then 'pause'
     end,
-    'retrying', leasehold.is_retrying(s, clock_timestamp()),
     'priority', leasehold.lane_priority(coalesce(s.home_lane, j.home_lane)),
     'run_at', leasehold.iso(case when s.lane > leasehold.lane('leased') and s.stop_reason is null then s.run_at else j.run_at end),
     'attempt', coalesce(s.attempt, f.attempt),
@@ -362,7 +362,8 @@ begin
 end
 $$;
 
--- leasehold.live_state: the state of a job that has not ended for good, as the API names it; null without a row. Internal.
+-- leasehold.live_state: the state of a job that has not ended for good, as the API names it; null without a row.
+-- States are derived, because time alone changes them: a job is queued as soon as its delay, backoff or lease has ended. Internal.
 create or replace function leasehold.live_state(s leasehold.job_state) returns text
 language sql
 as $$
@@ -370,8 +371,40 @@ as $$
     when s.lane = leasehold.lane('leased') and s.run_at > clock_timestamp() then 'running'
     when s.lane = leasehold.lane('dead') then 'dead'
     when s.lane = any (leasehold.lanes('with_person', 'escalated')) then 'escalated'
-    when s.job_id is not null then 'pending'
+    when s.run_at > clock_timestamp() then leasehold.later_state(s.fingerprint, s.waits_for)
+    when s.job_id is not null then 'queued'
   end
+$$;
+
+-- leasehold.later_state: the state of a pending job that is not due yet, from two columns of job_state. A backoff wins over a wait
+-- beside it, because a failure is what a person needs to see. Internal.
+create or replace function leasehold.later_state(p_fingerprint text, p_waits_for text) returns text
+language sql
+immutable
+as $$
+  select case when p_fingerprint is not null then 'retrying' when p_waits_for <> '' then 'waiting' else 'scheduled' end
+$$;
+
+-- leasehold.is_pending: whether a job in this state will be claimed without the help of a person. Internal.
+create or replace function leasehold.is_pending(p_state text) returns boolean
+language sql
+immutable
+as $$
+  select p_state in ('scheduled', 'queued', 'waiting', 'retrying')
+$$;
+
+-- leasehold.check_state: raises LH001 unless p_state is null or the state of a job. Internal.
+create or replace function leasehold.check_state(p_state text) returns void
+language plpgsql
+stable
+as $$
+declare
+  v_states constant text[] := '{scheduled,queued,running,waiting,retrying,escalated,succeeded,dead,cancelled}';
+begin
+  if p_state <> all (v_states) then
+    raise exception using errcode = 'LH001', message = 'state: must be one of ' || array_to_string(v_states, ', ');
+  end if;
+end
 $$;
 
 -- leasehold.last_error: the code, the fingerprint and the start of the message of an unfinished job's newest error, or null.

@@ -1,12 +1,12 @@
 -- leasehold.list_jobs: jobs in pages, newest first.
 --
---   p_filter  a JSON object, any of: queue, type, state (pending, running, succeeded, dead, escalated, cancelled, or
---             retrying: the pending jobs of leasehold.is_retrying), tag,
+--   p_filter  a JSON object, any of: queue, type, state (scheduled, queued, running, waiting, retrying, escalated,
+--             succeeded, dead, cancelled), tag,
 --             ordering_key, dedup_key, from, until (times; they apply to the creation time in the job's id), fingerprint (of
---             leasehold.last_error), due (now or later: pending, and not retrying), search (up to 5 words that must all match:
+--             leasehold.last_error), search (up to 5 words that must all match:
 --             the id of a job, a part of the last error's message, or see leasehold.matches_word), include (payload_preview:
 --             adds the first 120 characters of each payload that takes at most 2,000 bytes, with ids and names first),
---             lease (expired: only jobs with a lost_worker), waiting_for (due later, with this leasehold.delay_kind),
+--             lease (expired: only jobs with a lost_worker), waiting_for (scheduled or waiting, with this leasehold.delay_kind),
 --             past_error (a fingerprint, or "expired", among the newest 5,000 events of the job)
 --             With the field cancellable, only the jobs that leasehold.cancel_matching takes. A debounce_key needs the type
 --   p_limit   1 to 200
@@ -37,7 +37,6 @@ declare
   v_ordering_key text := p_filter ->> 'ordering_key';
   v_dedup_key text := coalesce(p_filter ->> 'dedup_key', leasehold.debounce_dedup_key(v_type, p_filter ->> 'debounce_key'));
   v_fingerprint text := p_filter ->> 'fingerprint';
-  v_due text := coalesce(p_filter ->> 'due', case when p_filter ->> 'waiting_for' is not null then 'later' end);
   v_waiting_for text := p_filter ->> 'waiting_for';
   v_past_error text := p_filter ->> 'past_error';
   v_words text[] := array(
@@ -63,14 +62,7 @@ declare
   v_rows refcursor;
 begin
   perform leasehold.check_range('limit', p_limit, 1, 200);
-  if v_state not in ('pending', 'retrying', 'running', 'succeeded', 'dead', 'escalated', 'cancelled') then
-    raise exception using
-      errcode = 'LH001',
-      message = 'state: must be pending, retrying, running, succeeded, dead, escalated or cancelled';
-  end if;
-  if v_due not in ('now', 'later') then
-    raise exception using errcode = 'LH001', message = 'due: must be now or later';
-  end if;
+  perform leasehold.check_state(v_state);
   if p_filter ->> 'lease' <> 'expired' then
     raise exception using errcode = 'LH001', message = 'lease: must be expired';
   end if;
@@ -88,7 +80,7 @@ begin
     end if;
   end loop;
   v_paths := array(select leasehold.payload_path(w, true) from unnest(v_words) w);
-  v_ids := coalesce(v_ids, leasehold.candidate_jobs(p_filter, v_due, v_low, v_high, v_most_candidates));
+  v_ids := coalesce(v_ids, leasehold.candidate_jobs(p_filter, v_low, v_high, v_most_candidates));
   v_scan := case when v_ids is null then 100000 else v_most_candidates end;
   if v_words <> '{}' and coalesce(v_state, '') not in ('succeeded', 'cancelled') then
     select m.messages, m.last_id into v_messages, v_messages_end
@@ -129,15 +121,13 @@ begin
               and coalesce(strpos(v_messages ->> x.id::text, lower(w.word)), 0) = 0
           ))
           and case
-            when v_state is null and v_due is null and v_fingerprint is null then true
-            when v_state in ('succeeded', 'cancelled') and v_due is null and v_fingerprint is null then
+            when v_state is null and v_waiting_for is null and v_fingerprint is null then true
+            when v_state in ('succeeded', 'cancelled') and v_waiting_for is null and v_fingerprint is null then
               (select f.state = v_state from leasehold.job_end(x.id) f)
             else (
-              select (v_state is null or leasehold.live_state(s) = v_state
-                  or v_state = 'retrying' and leasehold.is_retrying(s, clock_timestamp()))
-                and (v_due is null or leasehold.live_state(s) = 'pending' and (s.run_at > clock_timestamp()) = (v_due = 'later')
-                  and not leasehold.is_retrying(s, clock_timestamp()))
-                and (v_waiting_for is null or v_waiting_for = (select * from leasehold.delay_kind(s)))
+              select (v_state is null or leasehold.live_state(s) = v_state)
+                and (v_waiting_for is null
+                  or leasehold.live_state(s) in ('scheduled', 'waiting') and v_waiting_for = (select * from leasehold.delay_kind(s)))
                 and (v_fingerprint is null or leasehold.last_error(s) ->> 'fingerprint' = v_fingerprint)
               from leasehold.job_state s
               where s.job_id = x.id
@@ -184,8 +174,8 @@ begin
         from leasehold.jobs j
         where j.id = v_last
       );
-      -- The lease may have expired in the meantime. The job is then pending and no longer running.
-      if v_state is null or v_document ->> 'state' = v_state or v_state = 'retrying' and v_document -> 'retrying' = 'true' then
+      -- A lease or a delay may have ended in the meantime. The job is then queued.
+      if v_state is null or v_document ->> 'state' = v_state then
         v_jobs := v_jobs || v_document;
       end if;
     end if;
@@ -204,7 +194,7 @@ $$;
 
 -- leasehold.candidate_jobs: the ids that leasehold.list_jobs has to examine, if an index can narrow them down; else null.
 -- Newest first, from p_low up to but not including p_high. With p_limit ids, more may follow. Internal.
-create or replace function leasehold.candidate_jobs(p_filter jsonb, p_due text, p_low uuid, p_high uuid, p_limit int)
+create or replace function leasehold.candidate_jobs(p_filter jsonb, p_low uuid, p_high uuid, p_limit int)
 returns uuid[]
 language plpgsql
 stable
@@ -213,28 +203,28 @@ declare
   v_now constant timestamptz := clock_timestamp();
   v_state text := p_filter ->> 'state';
   v_queue text := p_filter ->> 'queue';
-  v_due_after timestamptz := case when p_due = 'later' then v_now else '-infinity' end;
-  v_due_until timestamptz := case when p_due = 'now' then v_now else 'infinity' end;
+  v_is_later boolean := v_state in ('scheduled', 'waiting', 'retrying') or p_filter ->> 'waiting_for' is not null;
+  v_due_after timestamptz := case when v_is_later then v_now else '-infinity' end;
+  v_due_until timestamptz := case when v_state = 'queued' then v_now else 'infinity' end;
   v_lanes smallint[] := case
     when v_state = 'running' or p_filter ->> 'lease' is not null then leasehold.lanes('leased')
     when v_state = 'escalated' then leasehold.lanes('with_person', 'escalated')
     when v_state = 'dead' then leasehold.lanes('dead')
-    when v_state = 'pending' or p_due is not null then leasehold.lanes('leased', 'urgent', 'high', 'normal', 'low', 'parked')
+    when v_is_later then leasehold.lanes('urgent', 'high', 'normal', 'low', 'parked')
+    when v_state = 'queued' then leasehold.lanes('leased', 'urgent', 'high', 'normal', 'low', 'parked')
     when coalesce(p_filter ->> 'fingerprint', p_filter ->> 'cancellable') is not null
       then leasehold.lanes('leased', 'urgent', 'high', 'normal', 'low', 'with_person', 'escalated', 'dead', 'parked')
   end;
   v_ids uuid[];
 begin
   if v_state = 'retrying' then
-    -- "offset 0" keeps Postgres from reading all live jobs in the order of their ids.
-    return array(
-      select r.job_id
-      from (select s.job_id, s.queue from leasehold.job_state s where leasehold.is_retrying(s, v_now) offset 0) r
-      where (v_queue is null or r.queue = v_queue) and r.job_id >= p_low and r.job_id < p_high
-      order by 1 desc
-      limit p_limit
-    );
-  elsif v_lanes is not null then
+    -- These have an index of their own, which finds a few of them among any number of scheduled jobs.
+    v_ids := array(select s.job_id from leasehold.job_state s where leasehold.is_retrying(s, v_now) order by s.lane, s.run_at limit p_limit);
+    if cardinality(v_ids) < p_limit then
+      return array(select i from unnest(v_ids) i where i >= p_low and i < p_high order by i desc);
+    end if;
+  end if;
+  if v_lanes is not null then
     -- The claim index is not ordered by id, so it helps only if we can read all jobs of these lanes.
     v_ids := array(
       select s.job_id
@@ -250,7 +240,7 @@ begin
           and x.run_at <= case when l.lane = leasehold.lane('leased') then v_now else v_due_until end
         union all
         select r.job_id from leasehold.running_leases(q.name, v_now, f) r where l.lane = leasehold.lane('leased')
-          and p_due is distinct from 'now'
+          and v_state is distinct from 'queued'
         limit p_limit
       ) s
       limit p_limit

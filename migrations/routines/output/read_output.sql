@@ -42,7 +42,7 @@ begin
     end if;
   end if;
   v_state := coalesce(leasehold.live_state(s), f.state);
-  if v_state = 'pending' then
+  if leasehold.is_pending(v_state) then
     select leasehold.job_document(j) ->> 'waiting_for' into v_waiting_for from leasehold.jobs j where j.id = p_job_id;
   end if;
   select x.* into o from leasehold.outputs x where x.job_id = p_job_id;
@@ -92,7 +92,7 @@ begin
       -- Not p_after: all readers at the end get the same position, and so share their reads.
       select x.position from leasehold.output_chunks x where x.job_id = p_job_id and x.kind = 'stream' order by x.position desc limit 1
     ), 0),
-    'due_ms', case when v_state = 'pending' and s.run_at > v_now and isfinite(s.run_at)
+    'due_ms', case when leasehold.is_pending(v_state) and s.run_at > v_now and isfinite(s.run_at)
       then ceil(extract(epoch from s.run_at - v_now) * 1000) end,
     'quiet_ms', floor(1000 * extract(epoch from v_now - greatest(
       o.at,

@@ -34,11 +34,7 @@ as $$
     p.key,
     w.waiting,
     coalesce(d.job_id, o.job_id),
-    case
-      when d.job_id is not null then d.state
-      when o.lane = leasehold.lane('leased') and o.run_at > clock_timestamp() then 'running'
-      when o.job_id is not null then 'pending'
-    end
+    coalesce(d.state, o.state)
   from parked p
   cross join lateral (
     select count(*)::int
@@ -62,7 +58,7 @@ as $$
     limit 1
   ) d on true
   left join lateral (
-    select s.job_id, s.lane, s.run_at
+    select s.job_id, leasehold.live_state(s) as state
     from leasehold.job_state s
     where s.queue = p_queue and s.ordering_key = p.key and s.lane <= leasehold.lane('low')
     order by s.lane, s.key_seq

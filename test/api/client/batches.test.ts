@@ -35,7 +35,7 @@ async function runTen(queue: string, batchSize = 50): Promise<void> {
   );
   expect(await Promise.all(ids.map((id) => readJob(app, id)))).toMatchObject(
     ids.map((_, result) =>
-      result < 10 ? { attempt: 1, result } : { state: 'pending', attempt: 0 },
+      result < 10 ? { attempt: 1, result } : { state: 'queued', attempt: 0 },
     ),
   );
 }
@@ -62,7 +62,7 @@ test('a claim that is on its way when work stops leaves no job running', async (
   });
   await work(client, 'slow way', () => 'ran', { signal: stop.signal });
   await slow;
-  expect(await readJob(app, id)).toMatchObject({ state: 'pending', attempt: 0 });
+  expect(await readJob(app, id)).toMatchObject({ state: 'queued', attempt: 0 });
 });
 
 test('work repeats the report of a batch after a lost answer', async () => {

@@ -77,7 +77,7 @@ describe('the event log', () => {
     const first = await add();
     const change = await nextOf(stream, 'change');
     expect(change.events).toMatchObject([{ type: 'created', job_id: first.id, queue: 'followed' }]);
-    expect(change.jobs).toMatchObject([{ id: first.id, state: 'pending' }]);
+    expect(change.jobs).toMatchObject([{ id: first.id, state: 'queued' }]);
     for (const socket of streams) socket.destroy();
     const missed = await add();
     await nextOf(stream, 'cut');

@@ -126,7 +126,7 @@ describe('a pull worker', () => {
     await addJobs('stopped', 2);
     const stop = new AbortController();
     await work(harness.client, 'stopped', () => stop.abort(), { signal: stop.signal });
-    const { jobs } = await harness.client.api.listJobs({ queue: 'stopped', state: 'pending' });
+    const { jobs } = await harness.client.api.listJobs({ queue: 'stopped', state: 'queued' });
     expect(jobs).toMatchObject([{ attempt: 0 }]);
   });
 
@@ -140,7 +140,7 @@ describe('a pull worker', () => {
     await work(stopping, 'stopping', (job) => runs.push(job.id), { signal: stop.signal });
     expect(runs).toEqual([]);
     expect(verbs().at(-1)).toBe('release');
-    const { jobs } = await harness.client.api.listJobs({ queue: 'stopping', state: 'pending' });
+    const { jobs } = await harness.client.api.listJobs({ queue: 'stopping', state: 'queued' });
     expect(jobs).toMatchObject([{ attempt: 0, lease: null }]);
   });
 });

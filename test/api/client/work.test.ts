@@ -243,7 +243,7 @@ describe('S3.7 a pull worker', () => {
     );
     expect(outcomes).toEqual(['released']);
     const { jobs } = await harness.client.api.listJobs({ queue: 'stopping' });
-    expect(jobs).toMatchObject([{ state: 'pending', lease: null }]);
+    expect(jobs).toMatchObject([{ state: 'queued', lease: null }]);
   });
 
   test('releases the job of a claim that was aborted', async () => {
@@ -256,7 +256,7 @@ describe('S3.7 a pull worker', () => {
     });
     await work(harness.client, 'broken-off', () => 'never', { signal: stop.signal });
     const { jobs } = await harness.client.api.listJobs({ queue: 'broken-off' });
-    expect(jobs).toMatchObject([{ state: 'pending', lease: null }]);
+    expect(jobs).toMatchObject([{ state: 'queued', lease: null }]);
     expect(harness.sent.some(({ path }) => path.endsWith('/release'))).toBe(true);
   });
 
@@ -306,7 +306,7 @@ describe('S3.7 a pull worker', () => {
     expect(runs).toBe(runsBefore);
     const { jobs } = await harness.client.api.listJobs({ queue: 'thrown' });
     expect(jobs.map(({ state }) => state).toSorted()).toEqual(
-      [3, 2, 1, 0].map((at) => (at < runs ? 'succeeded' : 'pending')),
+      [3, 2, 1, 0].map((at) => (at < runs ? 'succeeded' : 'queued')),
     );
   });
 

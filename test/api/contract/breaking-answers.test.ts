@@ -94,7 +94,7 @@ const COMPATIBLE: readonly (readonly [name: string, bend: Bend])[] = [
   ],
   [
     'a new value in an extensible list',
-    (d) => set(field(d, 'Job', 'state'), 'x-extensible-enum', ['pending', 'escalated']),
+    (d) => set(field(d, 'Job', 'state'), 'x-extensible-enum', ['queued', 'escalated']),
   ],
   [
     'a field that is no longer null',

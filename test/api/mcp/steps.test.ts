@@ -68,7 +68,7 @@ test('an agent settles a step, retries from another, and cancels the job with it
   await agent.done('resolve_step', { job_id, name: 'charge', happened: true, result: 5 });
   await agent.done('retry', { job_id, reason: 'r', from_step: 'label' });
   expect(await agent.done('get_job', { job_id })).toMatchObject({
-    state: 'pending',
+    state: 'queued',
     steps: [{ name: 'mails' }, { name: 'charge', result_json: '5' }],
   });
   expect(await agent.done('cancel', { job_id, reason: 'r' })).toMatchObject({

@@ -198,11 +198,11 @@ describe('an agent that uses the Model Context Protocol', () => {
       await agent.done('enqueue', { queue: 'listed', type: 'write', payload });
     }
     await agent.claim({ queues: ['listed'] });
-    const page = await agent.done('list_jobs', { queue: 'listed', state: 'pending', limit: 1 });
-    expect(page['jobs']).toMatchObject([{ state: 'pending' }]);
+    const page = await agent.done('list_jobs', { queue: 'listed', state: 'queued', limit: 1 });
+    expect(page['jobs']).toMatchObject([{ state: 'queued' }]);
     const next = await agent.done('list_jobs', {
       queue: 'listed',
-      state: 'pending',
+      state: 'queued',
       cursor: page['next_cursor'],
     });
     expect(next['jobs']).toHaveLength(1);

@@ -95,7 +95,7 @@ describe('tags and filters', () => {
     expect(await ids('tag=red&queue=found&type=one')).toEqual([a]);
     expect(await ids('ordering_key=o')).toEqual([a]);
     expect(await ids('dedup_key=d')).toEqual([b]);
-    expect(await ids('queue=found&state=pending')).toHaveLength(3);
+    expect(await ids('queue=found&state=queued')).toHaveLength(3);
     expect(await ids('queue=found&state=dead')).toEqual([]);
     expect(await ids(`queue=found&from=${before}&until=${after}`)).toHaveLength(3);
     expect(await ids(`queue=found&until=${before}`)).toEqual([]);
@@ -234,7 +234,7 @@ describe('GET /v1/jobs/{id}?wait', () => {
       const pause = await Promise.race([time.nextPause(), done.then(() => undefined)]);
       pause?.end();
     }
-    expect((await answer).body).toMatchObject({ id, state: 'pending' });
+    expect((await answer).body).toMatchObject({ id, state: 'queued' });
   });
 
   test.each(['21', '-1', '1.5', 'x', ''])('wait=%s is 400', async (wait) => {

@@ -55,7 +55,7 @@ describe('C.6 producers add jobs with POST', () => {
     const { body } = await app.call('POST', '/v1/jobs', { body: sent });
     const read = await app.call('GET', `/v1/jobs/${String(body['id'])}`);
     expect(read.status).toBe(200);
-    expect(read.body).toMatchObject({ state: 'pending', attempt: 0, created_by: 'route-tests' });
+    expect(read.body).toMatchObject({ state: 'queued', attempt: 0, created_by: 'route-tests' });
     const kept = read.body['payload'] as Record<string, unknown>;
     expect(Object.keys(kept).toSorted()).toEqual(['__proto__', 'list', 'n', 'text']);
     expect(JSON.parse(JSON.stringify(kept))).toEqual(JSON.parse(payload));
@@ -71,10 +71,10 @@ describe('C.6 producers add jobs with POST', () => {
     expect(read.body['headers']).toEqual({ traceparent, tracestate: 'mine=1' });
   });
 
-  test('a delayed job is pending until it is due', async () => {
+  test('a delayed job is scheduled until it is due', async () => {
     const { body } = await app.call('POST', '/v1/jobs', { body: { ...JOB, delay_seconds: 3600 } });
     const read = await app.call('GET', `/v1/jobs/${String(body['id'])}`);
-    expect(read.body).toMatchObject({ state: 'pending', waiting_for: 'time' });
+    expect(read.body).toMatchObject({ state: 'scheduled', waiting_for: 'time' });
   });
 
   test('an error from the database names the field of a single job without a list index', async () => {

@@ -33,7 +33,7 @@ describe('S1.19 GET /metrics', () => {
     const samples = await scrape();
     expect(samples).toContainEqual({
       name: 'leasehold_jobs',
-      labels: { queue: 'q', state: 'due' },
+      labels: { queue: 'q', state: 'queued' },
       value: 1,
     });
     const names = new Set(samples.map(({ name }) => name));

@@ -60,7 +60,7 @@ describe('a token for certain queues', () => {
     const id = await addJob(app, 'theirs');
     const refused = await call(method, `/v1/jobs/${id}${suffix}`);
     expect(refused).toMatchObject({ status: 404, body: { code: 'not_found' } });
-    expect(await readJob(app, id)).toMatchObject({ state: 'pending', priority: 'normal' });
+    expect(await readJob(app, id)).toMatchObject({ state: 'queued', priority: 'normal' });
   });
 
   test.each([

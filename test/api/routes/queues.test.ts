@@ -116,7 +116,7 @@ describe('pause and resume', () => {
       changed: false,
     });
     expect(await claimJobs(app, 'halted')).toEqual([]);
-    expect(await readJob(app, id)).toMatchObject({ state: 'pending', waiting_for: 'pause' });
+    expect(await readJob(app, id)).toMatchObject({ state: 'queued', waiting_for: 'pause' });
     const resumed = await app.call('POST', '/v1/queues/halted/resume');
     expect(resumed.body).toMatchObject({ changed: true, paused: null });
     expect(await claimJobs(app, 'halted')).toHaveLength(1);

@@ -114,7 +114,7 @@ const FIELDS: Readonly<Record<string, fc.Arbitrary<unknown>>> = {
   note: fc.constantFrom('n'),
   question: fc.constantFrom('q', 'x'.repeat(4000)),
   job_id: uuid,
-  state: fc.constantFrom('done', 'not_done', 'dead', 'pending'),
+  state: fc.constantFrom('done', 'not_done', 'dead', 'queued'),
   weight: fc.integer({ min: 1, max: 100 }),
   concurrency: fc.constantFrom(null, 1),
   rate_limit_jobs: fc.constantFrom(null, 10),

@@ -16,8 +16,8 @@ export function pageCalls(jobId: string): Readonly<Record<string, readonly strin
     Jobs: [
       'jobs',
       'jobs?include=payload_preview&limit=200',
-      'jobs?state=pending&due=now',
-      'jobs?state=pending&due=later',
+      'jobs?state=queued',
+      'jobs?state=scheduled',
       'jobs?state=retrying',
       'jobs?waiting_for=signal',
       'jobs?queue=queue-1&type=type.1&past_error=expired&limit=200',

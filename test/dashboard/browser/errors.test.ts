@@ -29,7 +29,7 @@ withBrowser('the Errors page', () => {
     await page.getByLabel('What changed?').fill('New key');
     await confirm(page, 'Retry 3 jobs');
     await page.getByText('2 jobs are dead for 1 reason.').waitFor();
-    expect(await listIds(agent, 'state=pending')).toEqual(refused);
+    expect(await listIds(agent, 'state=queued')).toEqual(refused);
   });
 
   test('a group is not discarded if its count has changed', async () => {
@@ -176,8 +176,8 @@ withBrowser('the Errors page', () => {
     await anna.use(page.getByRole('button', { name: 'Run 4 jobs now' }));
     await row.getByText('No success yet').waitFor();
     expect(anna.count()).toBe(3);
-    expect(await listIds(agent, 'queue=smtp&due=now')).toEqual(held);
-    expect(await listIds(agent, 'queue=smtp&due=later')).toEqual(planned);
+    expect(await listIds(agent, 'queue=smtp&state=queued')).toEqual(held);
+    expect(await listIds(agent, 'queue=smtp&state=scheduled')).toEqual(planned);
     for (const _ of held) await (await agent.claim(queue)).complete();
     await row.getByText('No action needed').waitFor();
 
@@ -202,7 +202,7 @@ withBrowser('the Errors page', () => {
     await page.getByText('20 jobs cancelled.').first().waitFor();
     expect(anna.count()).toBeLessThanOrEqual(5);
     expect(await listIds(agent, 'queue=news&state=cancelled')).toEqual(wrong);
-    expect(await listIds(agent, 'queue=news&state=pending')).toEqual(right);
+    expect(await listIds(agent, 'queue=news&state=queued')).toEqual(right);
   });
 
   test('a person who may only read gets no actions', async () => {

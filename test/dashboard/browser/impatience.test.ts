@@ -180,14 +180,14 @@ withBrowser('an operator in a hurry, on a busy dashboard', () => {
     await page.getByRole('dialog').waitFor();
     expect(await axeFaults(page)).toEqual([]);
     await confirm(page, 'Reschedule 6 jobs');
-    await page.getByRole('grid').getByText('Delayed').nth(5).waitFor();
+    await page.getByRole('grid').getByText('Scheduled').nth(5).waitFor();
     await start('Priority');
     await page.getByLabel('Urgent').check();
     expect(await axeFaults(page)).toEqual([]);
     await confirm(page, 'Change 6 jobs');
     await start('Run now');
     await confirm(page, 'Run 6 jobs now');
-    expect(await agent.call('GET', '/v1/jobs?queue=bulk&due=now')).toMatchObject({
+    expect(await agent.call('GET', '/v1/jobs?queue=bulk&state=queued')).toMatchObject({
       jobs: Array.from({ length: 6 }, () => ({ priority: 'urgent' })),
     });
   });

@@ -21,11 +21,11 @@ withBrowser('the list of jobs', () => {
 
   test('rows stay in place while jobs arrive and end', async () => {
     const [old] = await addJobs(agent, 'busy', 3);
-    await openLive(page, '/jobs?queue=busy&state=pending&due=now');
+    await openLive(page, '/jobs?queue=busy&state=queued');
     const before = await row(old).boundingBox();
     const [added] = await addJobs(agent, 'busy', 12);
     await (await agent.claim('busy')).complete();
-    await row(old).getByText('Done').waitFor();
+    await row(old).getByText('Succeeded').waitFor();
     expect(await row(old).boundingBox()).toEqual(before);
     await press(page, '12 new jobs');
     await row(added).waitFor();
@@ -71,7 +71,7 @@ withBrowser('the list of jobs', () => {
     await page.getByText('1 new job').waitFor();
     await press(page, 'Remove customer_id:cus_4711');
     await row(other).waitFor();
-    await page.getByRole('link', { name: 'Later' }).click();
+    await page.getByRole('link', { name: 'Scheduled' }).click();
     await expect.poll(() => page.getByRole('rowheader').count()).toBe(2);
   });
 
@@ -96,7 +96,7 @@ withBrowser('the list of jobs', () => {
     expect(await axeFaults(page)).toEqual([]);
     await confirm(page, 'Cancel 210 jobs');
     await page.getByText('210 jobs cancelled.').waitFor();
-    expect(await listIds(agent, 'queue=many&state=pending')).toEqual([spared, late]);
+    expect(await listIds(agent, 'queue=many&state=queued')).toEqual([spared, late]);
   }, 120_000);
 
   test('selected jobs are not discarded if one of them was retried in the meantime', async () => {
@@ -113,6 +113,6 @@ withBrowser('the list of jobs', () => {
     await press(page, 'Retry');
     await page.getByLabel('What changed?').fill('Fixed');
     await confirm(page, 'Retry 2 jobs');
-    expect(await listIds(agent, 'queue=dead&state=pending')).toHaveLength(3);
+    expect(await listIds(agent, 'queue=dead&state=queued')).toHaveLength(3);
   });
 });

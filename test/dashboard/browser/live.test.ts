@@ -44,7 +44,7 @@ withBrowser('one dashboard, two people and an agent', () => {
         payload: { iban: 'PT50-secret' },
       })) as { id: string });
       expect(
-        await seen(anna.page.getByRole('row', { name: /refund\.check/ }).getByText('Waiting')),
+        await seen(anna.page.getByRole('row', { name: /refund\.check/ }).getByText('Queued')),
       ).toBe(true);
       expect(await seen(ben.page.getByText('refund.check was added'))).toBe(true);
     });

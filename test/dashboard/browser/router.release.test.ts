@@ -26,7 +26,7 @@ withBrowser('the dashboard', () => {
       browser = await launchChromium();
       ({ page } = await newPerson(browser, { baseURL: app.url }));
       await add('in-home', 'mail.send');
-      await page.goto('/leasehold/jobs?state=pending');
+      await page.goto('/leasehold/jobs?state=queued');
       await page.getByLabel('Token').fill(await signToken(SCOPES.join(' ')));
       await page.keyboard.press('Enter');
     }, 120_000);

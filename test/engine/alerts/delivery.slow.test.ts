@@ -159,7 +159,7 @@ test('in a process, an alert needs no free slot', async () => {
   try {
     await started.promise;
     await advanceClock(db.pool, '5 min');
-    await expect.poll(() => jobs.queues.count('leasehold.alert')).toMatchObject({ due: 1 });
+    await expect.poll(() => jobs.queues.count('leasehold.alert')).toMatchObject({ queued: 1 });
     await advanceClock(db.pool, '11 s');
     await expect.poll(() => told).toEqual(['firing late']);
   } finally {

@@ -66,7 +66,7 @@ test.each([
   await pass(5);
   const id = await add('code', { ...options, expires_in_seconds: 10 });
   await pass(9);
-  expect(await read(id)).toMatchObject({ state: 'pending' });
+  expect(await read(id)).toMatchObject({ state: 'queued' });
   await pass(2);
   expect(await read(id)).toMatchObject(EXPIRED);
 });
@@ -114,7 +114,7 @@ test('a job that cannot be ended delays no other expiry, and is tried again', as
     `alter table leasehold.job_events add constraint broken check (job_id <> '${broken}') not valid`,
   );
   await pass(125);
-  expect([await read(broken), await read(other)]).toMatchObject([{ state: 'pending' }, EXPIRED]);
+  expect([await read(broken), await read(other)]).toMatchObject([{ state: 'scheduled' }, EXPIRED]);
   expect(await world.requests(() => pass(30))).toBe(0);
   await pool.query('alter table leasehold.job_events drop constraint broken');
   await pass(30);

@@ -186,7 +186,7 @@ describe('leasehold.dashboard_at', () => {
     expect(empty).toMatchObject({ jobs: [], next_before: null, counts: {}, queues: [] });
   });
 
-  test('S2.6 shows a job as pending when its lease had expired by then', async () => {
+  test('S2.6 shows a job as queued when its lease had expired by then', async () => {
     await callValue(db.sql, 'configure_queue', {
       queue: 'expired',
       settings: { lease_seconds: 1 },
@@ -214,7 +214,7 @@ describe('leasehold.dashboard_at', () => {
       [id],
     );
     await advanceClockTo(db.pool, 'select $1::timestamptz', [rows[0]?.expires]);
-    expect(await at()).toMatchObject({ state: 'pending', owner: null, since: rows[0]?.expires });
+    expect(await at()).toMatchObject({ state: 'queued', owner: null, since: rows[0]?.expires });
   });
 
   test('S2.6 shows which queues were paused, and by whom', async () => {
@@ -265,7 +265,7 @@ describe('leasehold.dashboard_at', () => {
       before: null,
       filter: { queue: 'paged' },
     });
-    expect(first).toMatchObject({ counts: { pending: 4, running: 1 }, capped: false });
+    expect(first).toMatchObject({ counts: { queued: 4, running: 1 }, capped: false });
     const rest: PastDashboard = await callValue(db.sql, 'dashboard_at', {
       at,
       limit: 3,
@@ -330,5 +330,5 @@ test('jobs that are not on the page count with their state at that time', async 
     before: null,
     filter: { queue },
   });
-  expect(counts).toEqual({ succeeded: 1, pending: 2 });
+  expect(counts).toEqual({ succeeded: 1, queued: 2 });
 });

@@ -119,7 +119,7 @@ describe('a feed with viewers', () => {
     const change = viewer.messages.find(
       ({ event, data }) => event === 'change' && JSON.stringify(data).includes(id),
     );
-    expect(change?.data).toMatchObject({ jobs: [{ id, state: 'pending', queue: 'live' }] });
+    expect(change?.data).toMatchObject({ jobs: [{ id, state: 'queued', queue: 'live' }] });
     expect(JSON.stringify(change?.data)).not.toContain('a@example.com');
     await viewer.leave();
   });

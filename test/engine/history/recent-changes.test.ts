@@ -29,12 +29,12 @@ describe('S2.7 early events', () => {
       recent.add(
         page(
           Array.from({ length: size }, (_, i) => event(at * size + i, false)),
-          'pending',
+          'queued',
         ),
       );
     }
     expect(ids()).toHaveLength(MAX_RECENT_EVENTS);
-    recent.add(page([event(MAX_RECENT_EVENTS, false)], 'pending'));
+    recent.add(page([event(MAX_RECENT_EVENTS, false)], 'queued'));
     expect(ids()).toHaveLength(MAX_RECENT_EVENTS - size + 1);
     expect(ids().at(0)).toBe(`j${size}`);
     expect(ids().at(-1)).toBe(`j${MAX_RECENT_EVENTS}`);

@@ -75,9 +75,9 @@ test('publishAll stores all events or none, and is safe to repeat', async () => 
 test('jobs counts, reads and sets a queue', async () => {
   const mail = defineJob({ type: 'mail' });
   expect(await jobs.queues.get(mail)).toBeUndefined();
-  expect(await jobs.queues.count(mail)).toMatchObject({ due: 0, capped: false });
+  expect(await jobs.queues.count(mail)).toMatchObject({ queued: 0, capped: false });
   await jobs.enqueueAll([mail.job(), mail.job(), mail.job(undefined, { delay: '1 h' })]);
-  expect(await jobs.queues.count('mail')).toMatchObject({ due: 2, delayed: 1, running: 0 });
+  expect(await jobs.queues.count('mail')).toMatchObject({ queued: 2, scheduled: 1, running: 0 });
 
   const set = await jobs.queues.configure(mail, {
     concurrency: 5,

@@ -73,7 +73,7 @@ test('unless_started spares a job that waits after a step', async () => {
   ).toMatchObject({
     body: { outcome: 'already_started' },
   });
-  expect(await stateOf(added)).toBe('pending');
+  expect(await stateOf(added)).toBe('waiting');
 });
 
 test('cancel follows a rerun and replacements', async () => {
@@ -101,7 +101,7 @@ test('over HTTP, following gives a person no right, and hides no success', async
 test.each([
   ['cancelled', async () => (await jobs.cancel(KEY)).outcome],
   ['rescheduled', async () => (await jobs.reschedule(KEY, { delay: '1 hour' })).outcome],
-  ['pending', async () => (await jobs.get(KEY))?.state],
+  ['queued', async () => (await jobs.get(KEY))?.state],
 ])('a job that takes the key just after the search is %s', async (outcome, act) => {
   await replace();
   const { sql } = app.deps();

@@ -70,7 +70,7 @@ describe('a cancel reaches all descendants', () => {
     ['are dead', { root: sleep, child: die }, 'cancelled', 'cancelled'],
   ] as const)('50 grandchildren, whose parents %s', async ([name, then, outcome, childState]) => {
     const { jobs, id } = await createTree(name, then);
-    expect(await countStates(`${name}.leaf`)).toEqual({ pending: 50 });
+    expect(await countStates(`${name}.leaf`)).toEqual({ scheduled: 50 });
     expect((await jobs.cancel(id)).outcome).toBe(outcome);
     expect(await countStates(`${name}.leaf`)).toEqual({ cancelled: 50 });
     expect(await countStates(`${name}.child`)).toEqual({ [childState]: 5 });
@@ -98,8 +98,8 @@ describe('a cancel reaches all descendants', () => {
     const { id } = await jobs.enqueue(root);
     await jobs.runDue();
     await jobs.cancel(id);
-    expect(await countStates('iteration.leaf')).toEqual({ cancelled: 3, pending: 1 });
-    expect(await jobs.get(other.id)).toMatchObject({ state: 'pending' });
+    expect(await countStates('iteration.leaf')).toEqual({ cancelled: 3, scheduled: 1 });
+    expect(await jobs.get(other.id)).toMatchObject({ state: 'scheduled' });
   });
 
   test('below jobs that retention has deleted', async () => {
@@ -117,7 +117,7 @@ describe('a cancel reaches all descendants', () => {
     await jobs.runDue();
     await advanceAllClocks(db.pool, '8 days');
     await db.pool.query('select leasehold.retain(10000, 24)');
-    expect(await countStates('chain')).toEqual({ pending: 2, succeeded: 1 });
+    expect(await countStates('chain')).toEqual({ waiting: 2, succeeded: 1 });
     await jobs.cancel(id);
     expect(await countStates('chain')).toEqual({ cancelled: 2, succeeded: 1 });
   });
@@ -212,7 +212,7 @@ describe('a cancel by a filter', () => {
       await expect.poll(() => ran, { interval: 5 }).toBeGreaterThan(10);
 
       const { count } = await jobs.cancel({ [field]: name });
-      expect((await countStates(name))['pending']).toBeUndefined();
+      expect((await countStates(name))['queued']).toBeUndefined();
       await expect
         .poll(() => countStates(name))
         .toEqual({
@@ -223,7 +223,7 @@ describe('a cancel by a filter', () => {
       expect(count).toBe(cancelled);
       await expect.poll(() => countStates(`${name}.onCancel`)).toEqual({ succeeded: cancelled });
       expect(cleaned.size).toBe(cancelled);
-      expect(await countStates(other.type)).toEqual({ pending: 1 });
+      expect(await countStates(other.type)).toEqual({ scheduled: 1 });
     },
   );
 

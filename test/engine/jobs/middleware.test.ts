@@ -257,7 +257,7 @@ describe('running', () => {
     const seen: unknown[] = [];
     const later: Middleware = { run: () => Promise.reject(new Snooze('1 h')) };
     expect((await runWith([watch(seen), later], { run: fail, maxAttempts: 1 }))?.state).toBe(
-      'pending',
+      'scheduled',
     );
     expect(seen).toEqual([{ outcome: 'waiting' }]);
 
@@ -347,7 +347,7 @@ describe('running', () => {
       });
     expect([heard['fine'], heard['fine onError']]).toEqual([[false], undefined]);
     const states = await Promise.all(added.map(async ({ id }) => (await app.get(id))?.state));
-    expect(states).toEqual(['pending', 'pending', 'dead', 'dead', 'escalated', 'succeeded']);
+    expect(states).toEqual(['retrying', 'retrying', 'dead', 'dead', 'escalated', 'succeeded']);
   });
 
   test("hooks wrap each job of a batch, and the batch runs as nobody's tenant", async () => {

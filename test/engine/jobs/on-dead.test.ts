@@ -118,7 +118,7 @@ describe('onDead gets the job and its error', () => {
     const next = await jobs.enqueue(job, FILE, { orderingKey: 'k' });
     await jobs.runDue();
     expect(calls.map((call) => call.job.payload.file.length)).toEqual([file.length]);
-    expect(await jobs.get(next.id)).toMatchObject({ state: 'pending' });
+    expect(await jobs.get(next.id)).toMatchObject({ state: 'queued' });
   });
 
   test('with the dates of its payload', async () => {

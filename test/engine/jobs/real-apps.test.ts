@@ -248,7 +248,7 @@ test('an option that a call would ignore is an error, and so is a filter that wo
   await expect(app.cancel({ type: 'job', tag: undefined } as never)).rejects.toThrow(
     '"tag" is undefined',
   );
-  expect((await app.get(id))?.state).toBe('pending');
+  expect((await app.get(id))?.state).toBe('queued');
 });
 
 test('the tags of an event let its jobs be erased', async () => {

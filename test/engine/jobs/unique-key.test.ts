@@ -73,7 +73,7 @@ test('a batch has the result of adding its jobs one after another', async () => 
   expect(added.map(({ job_id }) => batch.findIndex(({ id }) => id === job_id))).toEqual([
     0, 0, 0, 3, 3, 5,
   ]);
-  expect(await jobs.get(batch[0]?.id ?? '')).toMatchObject({ state: 'pending' });
+  expect(await jobs.get(batch[0]?.id ?? '')).toMatchObject({ state: 'queued' });
 });
 
 test('50 parallel adds make one job', async () => {
@@ -104,7 +104,7 @@ test.each([
       await other.query(end);
       const added = await second;
       expect([added.outcome, added.id === first?.job_id]).toEqual([outcome, end === 'commit']);
-      expect(await jobs.get(added.id)).toMatchObject({ state: 'pending' });
+      expect(await jobs.get(added.id)).toMatchObject({ state: 'queued' });
     } finally {
       other.release(true);
     }

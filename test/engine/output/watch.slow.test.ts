@@ -214,7 +214,7 @@ describe.for(['succeeded', 'running'] as const)('600 requests for a job that is 
         await (
           await get(other.token, { 'last-event-id': '0_0' }, '/v1/watch?buffered=true')
         ).text(),
-      ).toContain('pending');
+      ).toContain('scheduled');
       clock.mockRestore();
       gates.open(gate);
       expect((await app.readAll(job)).streams['rows']).toHaveLength(600);
@@ -277,9 +277,9 @@ describe('a reader', () => {
   test('stops with its signal', async () => {
     const stop = new AbortController();
     const reader = await follow(await jobs.enqueue(wait), { signal: stop.signal });
-    await reader.until({ state: 'pending', waitingFor: 'signal' });
+    await reader.until({ state: 'waiting', waitingFor: 'signal' });
     stop.abort();
-    expect((await reader.ended).state).toBe('pending');
+    expect((await reader.ended).state).toBe('waiting');
   });
 
   test('of a job that has waited for long is sent away, so that the database can sleep', async () => {
@@ -290,7 +290,7 @@ describe('a reader', () => {
     expect(Number(/retry: (\d+)/.exec(body)?.[1])).toBeGreaterThan(5 * 60_000);
     expect(reads()).toBe(1);
     // It is back when the job is due.
-    expect(getPauseMs({ state: 'pending', more: false, quiet_ms: 900_000, due_ms: 4000 })).toBe(
+    expect(getPauseMs({ state: 'queued', more: false, quiet_ms: 900_000, due_ms: 4000 })).toBe(
       4000,
     );
   });

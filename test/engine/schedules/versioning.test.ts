@@ -71,7 +71,7 @@ describe('before any worker has started', () => {
       await addJob(sql, { queue: 'pay', type: 'pay', max_attempts: 15 }),
     ];
     await deploy([pay], { queues }).runDue();
-    expect(await Promise.all(ids.map(getState))).toEqual(['dead', 'pending']);
+    expect(await Promise.all(ids.map(getState))).toEqual(['dead', 'retrying']);
   });
 
   test('a claim over HTTP respects the limits of the code', async () => {
@@ -109,7 +109,7 @@ describe('old code that gets a new payload', () => {
     async (_, job: Job, payload) => {
       const { id } = await deploy([job]).enqueue(job, payload as never, { maxAttempts: 1 });
       await deploy([narrow]).runDue();
-      expect(await getState(id)).toBe('pending');
+      expect(await getState(id)).toBe('scheduled');
       await advanceClock(pool, '6 s');
       await deploy([job]).runDue();
       expect(await getState(id)).toBe('succeeded');
@@ -120,7 +120,7 @@ describe('old code that gets a new payload', () => {
     await deploy([wide]).runDue();
     const id = await addBySql();
     await deploy([narrow]).runDue();
-    expect(await getState(id)).toBe('pending');
+    expect(await getState(id)).toBe('scheduled');
     await endOtherVersions();
     await deploy([narrow]).runDue();
     expect(await deploy([]).get(id)).toMatchObject({

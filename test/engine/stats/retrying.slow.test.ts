@@ -75,14 +75,15 @@ test('a backoff is retrying in all lists and counts; a delay, a sleep, a snooze 
   const retrying = await fail(await start(queue));
   await api.rescheduleJob({ job: retrying, priority: 'high' });
 
-  const scheduled = new Set([delayed, sleeping.job_id, snoozed.job_id, moved]);
+  const scheduled = new Set([delayed, snoozed.job_id, moved]);
+  expect(await list({ queue, state: 'waiting' })).toEqual(new Set([sleeping.job_id]));
   expect(await list({ queue, state: 'retrying' })).toEqual(new Set([retrying]));
-  expect(await list({ queue, due: 'later' })).toEqual(scheduled);
+  expect(await list({ queue, state: 'scheduled' })).toEqual(scheduled);
   expect(await callValue(sql, 'overview', {})).toMatchObject({
-    queues: [{ delayed: { count: 4 }, retrying: { count: 1 } }],
+    queues: [{ scheduled: { count: 3 }, waiting: { count: 1 }, retrying: { count: 1 } }],
   });
   expect(await callValue(sql, 'metrics', {})).toMatchObject({
-    queues: [{ delayed: 4, retrying: 1 }],
+    queues: [{ scheduled: 3, waiting: 1, retrying: 1 }],
   });
   expect(await list({ waiting_for: 'time' })).toEqual(new Set([delayed, moved]));
   expect(await list({ waiting_for: 'snooze' })).toEqual(new Set([snoozed.job_id]));
@@ -92,7 +93,7 @@ test('a backoff is retrying in all lists and counts; a delay, a sleep, a snooze 
 
   const { out } = await cli.run(['api', 'run-retries', '--queue', queue, '--json']);
   expect(JSON.parse(out)).toMatchObject({ count: 1 });
-  expect(await list({ queue, due: 'later' })).toEqual(scheduled);
+  expect(await list({ queue, state: 'scheduled' })).toEqual(scheduled);
   expect((await claimJob(sql, queue)).job_id).toBe(retrying);
 });
 
@@ -144,7 +145,7 @@ test('only the retries that a dry run has counted run now, and a repeat runs non
   await advanceClock(pool, 2);
   await fail(await start(queue));
   expect(await api.runRetries({ ...filter, failed_before })).toMatchObject({ count: 1 });
-  expect(await list({ queue, due: 'now' })).toEqual(new Set([id]));
+  expect(await list({ queue, state: 'queued' })).toEqual(new Set([id]));
   await fail(await claimJob(sql, queue));
   expect(await api.runRetries({ ...filter, failed_before })).toMatchObject({ count: 0 });
 });

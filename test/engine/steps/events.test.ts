@@ -122,7 +122,7 @@ test('cancelOn holds from the commit on, and spares the job that the event start
   });
   await expect(rolledBack).rejects.toThrow('undo');
   await expectRun('suspended', 'draft');
-  expect(await statesOf(ids)).toEqual(['cancelled', 'pending']);
+  expect(await statesOf(ids)).toEqual(['cancelled', 'waiting']);
 
   const options = { id: uuidv7() };
   const other = await jobs.enqueue(draft, { key: 'another' });
@@ -133,8 +133,8 @@ test('cancelOn holds from the commit on, and spares the job that the event start
   expect(await statesOf([...ids, other.id, later.id])).toEqual([
     'cancelled',
     'cancelled',
-    'pending',
-    'pending',
+    'queued',
+    'queued',
   ]);
 });
 
@@ -175,7 +175,7 @@ test.each<[string, () => Promise<unknown>]>([
     await expectRun(outcome);
   }
   await pool.query('select leasehold.continue_cancel()');
-  expect(await statesOf(ids)).toEqual(['succeeded', 'cancelled', 'pending', 'pending']);
+  expect(await statesOf(ids)).toEqual(['succeeded', 'cancelled', 'waiting', 'queued']);
 });
 
 test('the role producer is enough to wake and cancel jobs, and worker to wait', async () => {
@@ -276,7 +276,7 @@ test.each(['job', 'iteration'])(
       'select id from leasehold.jobs where $1 = any (tags) order by payload',
       [key],
     );
-    expect(await statesOf(rows.map(({ id }) => id))).toEqual(['pending', 'pending', 'cancelled']);
+    expect(await statesOf(rows.map(({ id }) => id))).toEqual(['queued', 'queued', 'cancelled']);
   },
 );
 

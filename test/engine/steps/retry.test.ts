@@ -189,7 +189,7 @@ describe('a retry stays on the branch that the handler has taken', () => {
     expect((await stored(other)).manual_retries).toBe(1);
     expect(await stored(id)).toEqual(before);
     await post('jobs/retry', { ...all, expected_count: 1, anyway: true });
-    expect((await stored(id)).state).toBe('pending');
+    expect((await stored(id)).state).toBe('queued');
   });
 
   test('a call outside of steps counts as building on the error', async () => {
@@ -322,7 +322,7 @@ describe('an escalated job follows the same rule', () => {
       body: { code: 'error_handled' },
     });
     const sent = await post(`leases/${id}/send-back`, { ...body, anyway: true });
-    expect(sent.body).toMatchObject({ outcome: 'pending' });
+    expect(sent.body).toMatchObject({ outcome: 'queued' });
     expect(await run()).toEqual(['ship']);
     expect(await detailsOf(id, 'retried')).toMatchObject([{ anyway: true, note: 'Again.' }]);
   });
@@ -375,7 +375,7 @@ describe('a job runs again as a new job', () => {
       ordering_key: 'ada',
       dedup_key: 'd',
       unique_key: 'u',
-      state: 'pending',
+      state: 'queued',
       steps: [],
     });
     expect((await jobs.enqueue(order, 1, { dedupKey: 'd' })).id).toBe(id);

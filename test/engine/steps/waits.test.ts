@@ -71,7 +71,7 @@ test.each([
     },
   ],
   ['fail', { state: 'dead', error: { code: 'child_failed' } }],
-  ['wait', { state: 'pending' }],
+  ['wait', { state: 'waiting' }],
 ] as const)(
   'a join with a dead child and onDeadChild "%s" is resolved by one poll',
   async (onDeadChild, end) => {
@@ -148,6 +148,6 @@ test('jobs that sleep in an automatic batch do not hold up the others', async ()
   expect(Math.max(...claimed.map((rows) => rows.length))).toBe(29);
   const states = await Promise.all(ran.map(async (id) => (await jobs.get(id))?.state));
   expect(states).toEqual(
-    Array.from({ length: 30 }, (_, at) => (at % 2 === 0 ? 'succeeded' : 'pending')),
+    Array.from({ length: 30 }, (_, at) => (at % 2 === 0 ? 'succeeded' : 'waiting')),
   );
 });

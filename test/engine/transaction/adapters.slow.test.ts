@@ -84,7 +84,7 @@ describe.each(Object.entries(DRIVERS))('%s', (name, connect) => {
     expect(await harness.wakeUps()).toEqual([0]);
     const stored = await harness.stored(added.id);
     expect(stored).toMatchObject({
-      state: 'pending',
+      state: 'queued',
       created_by: 'app',
       payload: { to: 'ada' },
       max_attempts: 7,
@@ -212,7 +212,7 @@ describe.each(Object.entries(DRIVERS))('%s', (name, connect) => {
       await execute('rollback to mine');
       return await enqueue(send, null);
     });
-    expect(await harness.stored(id)).toMatchObject({ state: 'pending' });
+    expect(await harness.stored(id)).toMatchObject({ state: 'queued' });
   });
 
   test('`transaction`, `finish` and a step pass the options of the library on', async () => {
@@ -245,7 +245,7 @@ describe.each(Object.entries(DRIVERS))('%s', (name, connect) => {
       void enqueue(send, null, { id: kept });
       await write('order');
     });
-    expect(await harness.stored(kept)).toMatchObject({ state: 'pending' });
+    expect(await harness.stored(kept)).toMatchObject({ state: 'queued' });
     let late: Promise<unknown> | undefined;
     const failing = driver.save(jobs, async ({ enqueue }) => {
       late = enqueue(send, null, { id: lost });
@@ -287,7 +287,7 @@ describe.each(Object.entries(DRIVERS))('%s', (name, connect) => {
       state: 'succeeded',
       result: ['a', ['b'], '1'],
     });
-    expect(await harness.stored(next)).toMatchObject({ state: 'pending' });
+    expect(await harness.stored(next)).toMatchObject({ state: 'queued' });
     expect(await notes(app.database.pool)).toEqual(['shipped']);
   });
 

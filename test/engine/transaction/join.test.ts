@@ -208,7 +208,7 @@ test('`ctx.enqueue` and `ctx.publish` join, add nothing after a cancel, and work
     await tx.query('commit');
   };
   await harness.work('parent');
-  await expect.poll(() => seen).toEqual([undefined, undefined, 'pending', 'pending', 'AbortError']);
+  await expect.poll(() => seen).toEqual([undefined, undefined, 'queued', 'queued', 'AbortError']);
   handle = (context) =>
     Promise.all([
       context.enqueue(mail, unique(), { tx }),

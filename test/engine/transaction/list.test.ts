@@ -133,7 +133,7 @@ describe('jobs.transaction with a list', () => {
     const id = uuidv7();
     harness.app.http.endpoint.faults.next({ kind: 'drop_after_commit' }, { match: /enqueue/ });
     await expect(harness.jobs.transaction(sql, [send.job(ADA, { id })])).rejects.toThrow(/./);
-    expect(await harness.stored(id)).toMatchObject({ state: 'pending' });
+    expect(await harness.stored(id)).toMatchObject({ state: 'queued' });
     expect(await harness.wakeUps()).toEqual([0]);
   });
 });

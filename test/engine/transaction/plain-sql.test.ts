@@ -26,7 +26,7 @@ describe('plain SQL', () => {
     await client.query('commit');
     client.release();
     expect(await callValue(db.sql, 'get_job', { job_id: jobId })).toMatchObject({
-      state: 'pending',
+      state: 'queued',
       queue: 'emails',
       payload: { to: ['a@example.com', '1'] },
     });

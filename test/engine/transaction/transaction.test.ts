@@ -61,7 +61,7 @@ test('calls that follow each other without await all belong to the transaction',
     })();
   });
   const states = await Promise.all(ids.map(async (id) => (await harness.stored(id))?.state));
-  expect(states).toEqual(['pending', 'pending', 'pending']);
+  expect(states).toEqual(['queued', 'queued', 'queued']);
   expect(await harness.wakeUps()).toEqual([0]);
 });
 
@@ -82,7 +82,7 @@ test('a job starts although the answer to the commit was lost', async () => {
     enqueue(send, ADA, { id }),
   );
   await expect(failing).rejects.toThrow('connection lost');
-  expect(await harness.stored(id)).toMatchObject({ state: 'pending' });
+  expect(await harness.stored(id)).toMatchObject({ state: 'queued' });
   expect(await harness.wakeUps()).toEqual([0]);
 });
 

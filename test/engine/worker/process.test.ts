@@ -79,7 +79,7 @@ async function untilStarted(...payloads: string[]): Promise<void> {
 /** Waits until a job is not waiting or running any more, and returns its state. */
 async function endOf(jobs: NodeJobs, id: string): Promise<string | undefined> {
   const state = async (): Promise<string | undefined> => (await jobs.get(id))?.state;
-  await expect.poll(state, WITHIN).not.toMatch(/pending|running/);
+  await expect.poll(state, WITHIN).not.toMatch(/scheduled|queued|waiting|retrying|running/);
   return await state();
 }
 
@@ -130,7 +130,7 @@ describe('a process that runs jobs', () => {
     await untilStarted('a', 'b');
     const { id } = await jobs.enqueue(sendMail, 'c');
     await jobs.wake();
-    expect(await jobs.get(id)).toMatchObject({ state: 'pending' });
+    expect(await jobs.get(id)).toMatchObject({ state: 'queued' });
     for (const { end } of held) end();
     expect(await endOf(jobs, id)).toBe('succeeded');
   });
@@ -254,7 +254,7 @@ describe('a process that runs jobs', () => {
       }),
     );
     expect(await response.json()).toMatchObject({ outcome: 'woken' });
-    expect(await jobs.get(second.id)).toMatchObject({ state: 'pending' });
+    expect(await jobs.get(second.id)).toMatchObject({ state: 'queued' });
     held.end();
     expect(await endOf(jobs, second.id)).toBe('succeeded');
   });
@@ -370,7 +370,7 @@ describe('a process that stops', () => {
     held.end();
     await stopping;
     expect(await jobs.get(id)).toMatchObject({ state: 'succeeded' });
-    expect(await jobs.get(left.id)).toMatchObject({ state: 'pending', attempts: 0 });
+    expect(await jobs.get(left.id)).toMatchObject({ state: 'queued', attempts: 0 });
   });
 
   test('waits for a job that it found by polling, and polls no more', async () => {
@@ -384,7 +384,7 @@ describe('a process that stops', () => {
     held.end();
     await stopping;
     expect(await other.get(id)).toMatchObject({ state: 'succeeded' });
-    expect(await other.get(left.id)).toMatchObject({ state: 'pending', attempts: 0 });
+    expect(await other.get(left.id)).toMatchObject({ state: 'queued', attempts: 0 });
   });
 
   test('does not wait longer than the caller allows', async () => {

@@ -17,7 +17,7 @@ export default async function Page() {
   const jobs = leasehold({ jobs: [job] });
   await jobs.start();
   await jobs.enqueue(job).catch((error) => console.log('enqueue: ' + error.message));
-  console.log('due: ' + (await jobs.queues.count(job)).due);
+  console.log('queued: ' + (await jobs.queues.count(job)).queued);
   return null;
 }`,
 };
@@ -44,7 +44,7 @@ const withCron = acceptanceSuite(vercelHost('cron', undefined, build));
 
 test('a page that next build prerenders adds and claims nothing, and learns why', () => {
   expect(built.output).toContain('enqueue: A build cannot add, change or run jobs');
-  expect(built.output).toContain('due: 1');
+  expect(built.output).toContain('queued: 1');
   expect(built.jobs).toEqual([{ attempt: 0 }]);
 });
 

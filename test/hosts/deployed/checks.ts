@@ -7,6 +7,7 @@ import { setTimeout as sleep } from 'node:timers/promises';
 import { createClient, watch } from '../../../functions/package/client.ts';
 import type { WatchToken } from '../../../functions/package/client.ts';
 import { localToken } from '../../../infra/dev/secrets.ts';
+import { isPending } from '../../../shared/jobs/states.ts';
 import type { Order } from '../acceptance/app/shop.ts';
 import { addJobs } from '../support/host.ts';
 import { HOSTS, MAX_CONCURRENCY } from './apps.ts';
@@ -54,7 +55,7 @@ export async function connect(url: string, secret: string, isShort: boolean) {
       const runs = job.attempts.map(({ started_at, ended_at, version }) => {
         return { from: Date.parse(started_at), to: Date.parse(ended_at ?? ''), version };
       });
-      if (job.state !== 'pending' && job.state !== 'running')
+      if (!isPending(job.state) && job.state !== 'running')
         return {
           ...job,
           runs,

@@ -57,7 +57,7 @@ test.concurrent.for(Object.entries(TEMPLATES))(
       }, POLLING);
     const request = curl.replace(`localhost:${template.port}`, url);
     expect(await app.run('sh', ['-c', `${request} -sS`])).toBe('Check your inbox.');
-    await expectTimeline('pending: welcome pause');
+    await expectTimeline('waiting: welcome pause');
     await expectPrinted(first, 'Welcome, ada@example.com!');
     await interrupt(first);
     expect(first.output()).not.toMatch(/Tips for|Reminded|cannot_call_itself/);

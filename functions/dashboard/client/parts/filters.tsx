@@ -4,16 +4,6 @@ import { overview } from '../dashboard-state.ts';
 import type { Query } from '../router.ts';
 import { sentence } from './format.ts';
 
-/** The states of a job, in the order in which the dashboard offers them. */
-export const STATES = ['pending', 'running', 'escalated', 'dead', 'succeeded', 'cancelled'];
-
-const WORDS: Readonly<Record<string, string>> = {
-  pending: 'Waiting',
-  escalated: 'Needs a person',
-  succeeded: 'Done',
-};
-const optionText = (option: string): string => WORDS[option] ?? sentence(option);
-
 interface FilterProps {
   readonly value: string | undefined;
   /** Gets the filter's new value, by its name in the address. */
@@ -29,7 +19,7 @@ interface SelectProps extends FilterProps {
   readonly textOf?: (option: string) => string;
 }
 
-export function FilterSelect({ textOf = optionText, ...props }: SelectProps) {
+export function FilterSelect({ textOf = sentence, ...props }: SelectProps) {
   return (
     <label class="select">
       <span class="unseen">{props.label}</span>

@@ -2,19 +2,19 @@ import type { ComponentChildren } from 'preact';
 
 import { describeSetback, describeWait } from '../../../../shared/health/wait-reason.ts';
 import type { JobSummary, WaitReason } from '../../../../shared/jobs/schemas.ts';
+import { getState, isPending } from '../../../../shared/jobs/states.ts';
 import { clockTime, relative } from './format.ts';
 import { Icon } from './icon.tsx';
 
 const LOOKS = {
+  queued: { icon: 'waiting', word: 'Queued' },
   waiting: { icon: 'waiting', word: 'Waiting' },
-  scheduled: { icon: 'later', word: 'Delayed' },
-  sleep: { icon: 'later', word: 'Sleeping' },
-  snooze: { icon: 'later', word: 'Snoozed' },
+  scheduled: { icon: 'later', word: 'Scheduled' },
   retrying: { icon: 'retrying', word: 'Retrying' },
   running: { icon: 'running', word: 'Running' },
-  person: { icon: 'ask', word: 'Needs a person' },
+  person: { icon: 'ask', word: 'Escalated' },
   dead: { icon: 'dead', word: 'Dead' },
-  done: { icon: 'done', word: 'Done' },
+  done: { icon: 'done', word: 'Succeeded' },
   cancelled: { icon: 'off', word: 'Cancelled' },
   discarded: { icon: 'off', word: 'Discarded' },
   paused: { icon: 'paused', word: 'Paused' },
@@ -45,12 +45,8 @@ export function getStateLook(state: string): Look {
   return Object.hasOwn(LOOKS, state) ? (state as Look) : 'waiting';
 }
 
-/** Like `getStateLook`, but also tells the kinds of pending jobs apart. */
 export function getLook(job: JobSummary, nowMs: number): Look {
-  if (job.state !== 'pending') return getStateLook(job.state);
-  if (Date.parse(job.run_at) <= nowMs || lacksHandler(job)) return 'waiting';
-  if (job.retrying) return 'retrying';
-  return job.waiting_for === 'time' ? 'scheduled' : getStateLook(job.waiting_for ?? '');
+  return getStateLook(getState(job, nowMs));
 }
 
 /** The initials of a person in a circle, or of an agent in a square. */
@@ -99,8 +95,8 @@ export function waitingFor(job: JobSummary, now: number, reason?: WaitReason | n
     (reason?.cause === 'ordering_key') === (waiting_for === 'ordering_key');
   if (reason && isCurrent) return describeWait(reason, now, job);
   if (waiting_for === 'ordering_key') return `Waiting for an earlier job of ${job.ordering_key}`;
-  const runs = job.attempt > 0 || job.retrying ? 'Runs again' : 'Runs';
-  const later = `${waiting_for === 'sleep' && !job.retrying ? 'Sleeping, continues' : runs} ${relative(run_at, now)}`;
+  const runs = job.attempt > 0 || job.state === 'retrying' ? 'Runs again' : 'Runs';
+  const later = `${waiting_for === 'sleep' && job.state === 'waiting' ? 'Sleeping, continues' : runs} ${relative(run_at, now)}`;
   const isDue = waiting_for === null || Date.parse(run_at) <= now;
   return REASONS[waiting_for ?? ''] ?? (isDue ? 'Waiting for a worker' : later);
 }
@@ -111,16 +107,18 @@ export function setbackText(job: JobSummary, now: number): string | undefined {
 }
 
 /** Whether only a time holds the job back, which a person may skip. */
-export function waitsForTime({ waiting_for, retrying }: JobSummary): boolean {
-  return retrying || waiting_for === 'time' || waiting_for === 'snooze';
+export function waitsForTime({ waiting_for, state }: JobSummary): boolean {
+  return state === 'retrying' || waiting_for === 'time' || waiting_for === 'snooze';
 }
 
 /** Whether the job's own handler waits. Its last error, if any, is then over. */
-export function waitsInStep({ waiting_for, retrying }: JobSummary): boolean {
-  return !retrying && ['sleep', 'signal', 'join', 'question'].includes(waiting_for ?? '');
+export function waitsInStep({ waiting_for, state }: JobSummary): boolean {
+  return (
+    state !== 'retrying' && ['sleep', 'signal', 'join', 'question'].includes(waiting_for ?? '')
+  );
 }
 
 /** Whether the last worker that claimed a pending job had no handler for its type. That is not a failed attempt. */
 export function lacksHandler(job: JobSummary): boolean {
-  return job.state === 'pending' && job.last_error?.code === 'unknown_type' && !waitsInStep(job);
+  return isPending(job.state) && job.last_error?.code === 'unknown_type' && !waitsInStep(job);
 }

@@ -26,6 +26,7 @@ import {
   plural,
   secondsSince,
   wholeNumber,
+  sentence,
 } from '../parts/format.ts';
 import { Icon } from '../parts/icon.tsx';
 import { Answer, Columns, Head } from '../parts/page.tsx';
@@ -150,6 +151,9 @@ function Summary({ seen: { queues, problems, left_out } }: { readonly seen: Over
   );
 }
 
+/** The columns of counts. Dead and escalated jobs are problems, and stand in the status. */
+const COUNTED = ['scheduled', 'queued', 'running', 'waiting', 'retrying'] as const;
+
 const IDLE: Status = { look: 'waiting', title: 'Idle' };
 const WELL = 'Keeps up';
 
@@ -187,7 +191,7 @@ function QueueTable(props: {
           <th scope="col">
             <span class="unseen">Status</span>
           </th>
-          <Columns numbers={['Oldest', 'Waiting', 'Retrying', 'Later', 'Running', 'Success']} />
+          <Columns numbers={['Oldest', ...COUNTED.map(sentence), 'Success']} />
           <th scope="col" class="num total" colspan={2}>
             Done in {RANGES[props.range]}
           </th>
@@ -238,7 +242,7 @@ function Row(props: {
   readonly now: number;
 }) {
   const { queue, status, part } = props;
-  const { name, due, parked, oldest_job: oldest } = queue;
+  const { name, oldest_job: oldest } = queue;
   const rate = part?.total.success_rate ?? null;
   const link = (
     <Link to={queuePath(name)} class="name clip">
@@ -284,10 +288,7 @@ function Row(props: {
           '–'
         )}
       </td>
-      {countCell('Waiting', total([due, parked]), { state: 'pending', due: 'now' })}
-      {countCell('Retrying', queue.retrying, { state: 'retrying' })}
-      {countCell('Later', queue.delayed, { state: 'pending', due: 'later' })}
-      {countCell('Running', queue.running, { state: 'running' })}
+      {COUNTED.map((state) => countCell(sentence(state), queue[state], { state }))}
       <td class={rate === null ? 'num zero' : 'num'} data-label="Success">
         {percent(rate)}
       </td>

@@ -137,7 +137,7 @@ describe('cancel', () => {
     const done = await post('jobs/cancel', { filter: { tag: 'both' } }, { queues: ['ours'] });
     expect(done.body).toEqual({ count: 1, results: [] });
     expect(await Promise.all([own, foreign, other.id].map((id) => readJob(app, id)))).toMatchObject(
-      [{ state: 'cancelled' }, { state: 'pending' }, { cancel_requested: null }],
+      [{ state: 'cancelled' }, { state: 'queued' }, { cancel_requested: null }],
     );
   });
 });

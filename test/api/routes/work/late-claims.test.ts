@@ -82,6 +82,6 @@ describe('after a slow answer, no attempt is wasted', () => {
     const { body } = await workOnce(scripted, { clock: time, sql });
     expect(body).toMatchObject({ outcome: 'released' });
     expect(runs).toBe(0);
-    expect(await scripted.job(id)).toMatchObject({ state: 'pending', attempt: 0 });
+    expect(await scripted.job(id)).toMatchObject({ state: 'queued', attempt: 0 });
   });
 });

@@ -94,7 +94,7 @@ describe('reporting about a leased job over HTTP', () => {
     expect(retry).toMatchObject({ status: 200, body: { outcome: 'pending' } });
     expect(Date.parse(String(retry.body['run_at']))).toBeGreaterThan(0);
     expect(await readJob(app, first.id)).toMatchObject({
-      state: 'pending',
+      state: 'retrying',
       attempts: [{ outcome: 'failed', failure_class: 'transient', error: ERROR }],
     });
     await addJob(app, 'fails for good');
@@ -164,7 +164,7 @@ describe('reporting about a leased job over HTTP', () => {
     const later = await report(app, second, 'snooze', { delay_seconds: 60 }, { actor: 'agent-2' });
     expect(later.body).toMatchObject({ outcome: 'pending' });
     expect(await readJob(app, first.id)).toMatchObject({
-      state: 'pending',
+      state: 'scheduled',
       waiting_for: 'snooze',
       attempt: 0,
       attempts: [{ outcome: 'released' }, { outcome: 'snoozed' }],

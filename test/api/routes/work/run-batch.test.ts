@@ -62,8 +62,8 @@ test('each job has its own outcome, and a thrown error fails only the rest', asy
     { state: 'dead', attempts: [{ error: { code: 'invalid_payload' } }] },
     { state: 'succeeded', result: 'done' },
     { state: 'dead', attempts: [{ error: { code: 'bad' } }] },
-    { state: 'pending', attempt: 0 },
-    { state: 'pending', attempts: [{ error: { message: 'the rest' } }] },
+    { state: 'scheduled', attempt: 0 },
+    { state: 'retrying', attempts: [{ error: { message: 'the rest' } }] },
   ]);
 });
 

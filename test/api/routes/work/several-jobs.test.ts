@@ -41,7 +41,7 @@ describe('a function that may take several jobs', () => {
   test('goes on after a failure', async () => {
     const [, failed] = await addJobs(scripted, ['fine', 'fails', 'fine', 'fine']);
     expect((await workOnce(scripted)).body).toMatchObject({ jobs_run: 4 });
-    expect(await scripted.job(failed ?? '')).toMatchObject({ state: 'pending', attempt: 1 });
+    expect(await scripted.job(failed ?? '')).toMatchObject({ state: 'retrying', attempt: 1 });
   });
 
   test('S1.17 takes each job with a lease that ends with the function', async () => {
@@ -65,7 +65,7 @@ describe('a function that may take several jobs', () => {
     const [, left] = await addJobs(scripted, ['slow', 'fine']);
     const { body } = await workOnce(scripted, { clock: time });
     expect(body).toMatchObject({ jobs_run: 1, more_due: true });
-    expect(await scripted.job(left ?? '')).toMatchObject({ state: 'pending', attempts: [] });
+    expect(await scripted.job(left ?? '')).toMatchObject({ state: 'queued', attempts: [] });
     expect(scripted.app.wakes).toContain(time.now());
   });
 
@@ -76,7 +76,7 @@ describe('a function that may take several jobs', () => {
     const { body } = await workOnce(scripted, { clock: time });
     await updateQueue('rate_limit_jobs = null');
     expect(body).toMatchObject({ jobs_run: 2 });
-    expect(await scripted.job(left ?? '')).toMatchObject({ state: 'pending', attempt: 0 });
+    expect(await scripted.job(left ?? '')).toMatchObject({ state: 'queued', attempt: 0 });
     expect(scripted.app.wakes).toContain(time.now());
   });
 

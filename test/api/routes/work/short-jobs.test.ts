@@ -17,7 +17,7 @@ afterAll(() => app.close());
 /** The first job runs alone, because the worker has not timed one yet. It prefetches the others. */
 const FIRST = 1;
 const SUCCEEDED = { state: 'succeeded', attempt: 1 };
-const RELEASED = { state: 'pending', attempt: 0 };
+const RELEASED = { state: 'queued', attempt: 0 };
 
 /** Its leases are shorter than the first backoff, so one can expire while a retry still waits. */
 function worker(type: string, run: Run<number> = (job) => job.payload, batchSize = 50) {
@@ -73,7 +73,7 @@ test('each job of a batch has its own outcome', async () => {
   await work.poke();
   const jobs = await work.read(FIRST);
   expect(jobs).toMatchObject([
-    { state: 'pending', attempt: 1 },
+    { state: 'retrying', attempt: 1 },
     { state: 'cancelled' },
     { ...SUCCEEDED, result: 'its own' },
     { result: null },

@@ -22,9 +22,13 @@ test('after max_snoozes, each further snooze of a handler spends an attempt', as
   });
   const id = await scripted.enqueue('waits');
   const outcomes: unknown[] = [];
-  for (const snoozes of [1, 2, 2]) {
+  for (const [state, snoozes] of [
+    ['scheduled', 1],
+    ['scheduled', 2],
+    ['retrying', 2],
+  ]) {
     outcomes.push((await scripted.work()).body['outcome']);
-    expect(await scripted.job(id)).toMatchObject({ state: 'pending', snoozes });
+    expect(await scripted.job(id)).toMatchObject({ state, snoozes });
     await makeDue(pool, id);
   }
   outcomes.push((await scripted.work()).body['outcome']);
@@ -43,7 +47,7 @@ test('after max_snoozes, each further snooze of a handler spends an attempt', as
 
   const body = { jobs: [id], reason: 'The parcel is here.' };
   await scripted.app.call('POST', '/v1/jobs/retry', { body });
-  expect(await scripted.job(id)).toMatchObject({ state: 'pending', snoozes: 0 });
+  expect(await scripted.job(id)).toMatchObject({ state: 'queued', snoozes: 0 });
 });
 
 test('over HTTP, a snooze beyond the limit is refused, and the worker keeps its lease', async () => {
@@ -63,7 +67,7 @@ test('over HTTP, a snooze beyond the limit is refused, and the worker keeps its 
     return { status: answer.status, ...answer.body };
   };
   for (let at = 0; at < 2; at += 1) {
-    expect(await report('snooze', { delay_seconds: 60 })).toMatchObject({ outcome: 'pending' });
+    expect(await report('snooze', { delay_seconds: 60 })).toMatchObject({ outcome: 'queued' });
     await makeDue(pool, id);
   }
   expect(await report('snooze', { delay_seconds: 60 })).toMatchObject({

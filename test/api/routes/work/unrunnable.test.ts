@@ -53,7 +53,7 @@ describe('a stored job that no handler can run', () => {
       reasons.push((job['dead'] as { error: { code: string } }).error.code);
     }
     expect(reasons).toEqual(['invalid_payload', 'invalid_payload']);
-    expect(await scripted.job(unknown)).toMatchObject({ state: 'pending', attempt: 0 });
+    expect(await scripted.job(unknown)).toMatchObject({ state: 'scheduled', attempt: 0 });
   });
 
   test('leasehold.bury_orphans: the jobs of a deleted queue are dead with that reason, and no claim returns them', async () => {
@@ -96,7 +96,7 @@ describe('a deployment that does not know the queue or the type', () => {
     expect(scripted.app.launched).toEqual([]);
     for (const id of [known, unknown]) {
       expect(await scripted.job(id)).toMatchObject({
-        state: 'pending',
+        state: 'queued',
         attempt: 1,
         payload: { kept: true },
       });
@@ -111,6 +111,6 @@ describe('a deployment that does not know the queue or the type', () => {
       state: 'dead',
       dead: { reason: 'lease_expired' },
     });
-    expect(await scripted.job(unknown)).toMatchObject({ state: 'pending', attempt: 2 });
+    expect(await scripted.job(unknown)).toMatchObject({ state: 'retrying', attempt: 2 });
   });
 });

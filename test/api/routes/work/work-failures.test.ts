@@ -27,7 +27,7 @@ describe('S1.10 an attempt counts from the moment the job is taken', () => {
       outcome: 'retrying',
       code: 'handler_error',
     });
-    expect(await scripted.job(id)).toMatchObject({ state: 'pending', attempt: 1 });
+    expect(await scripted.job(id)).toMatchObject({ state: 'retrying', attempt: 1 });
     await makeDue(scripted.app.database.pool, id);
     expect((await scripted.work()).body).toMatchObject({
       outcome: 'dead',
@@ -65,7 +65,7 @@ test('a job of an unknown type or schema version waits for a newer deployment, w
   for (const _ of jobs) await scripted.work(older);
   for (const { code, id } of jobs) {
     expect(await scripted.job(id)).toMatchObject({
-      state: 'pending',
+      state: 'scheduled',
       waiting_for: 'time',
       attempt: 0,
       attempts: [{ outcome: 'released', error: { code } }],
@@ -92,7 +92,7 @@ describe('anything that a handler throws is stored, and the lease ends', () => {
     const id = await scripted.enqueue('throws');
     expect((await scripted.work()).body).toMatchObject({ outcome: 'retrying' });
     const stored = await scripted.job(id);
-    expect(stored).toMatchObject({ state: 'pending', waiting_for: 'time', lease: null });
+    expect(stored).toMatchObject({ state: 'retrying', waiting_for: 'time', lease: null });
     const [attempt] = stored['attempts'] as { error: { message: string } }[];
     expect(attempt?.error.message).not.toBe('');
   });

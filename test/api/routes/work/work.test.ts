@@ -27,7 +27,7 @@ describe('C.2 POST /v1/work takes one job and runs it', () => {
       result: { rows: 3 },
       finished_by: 'route-tests',
     });
-    expect(await scripted.job(left)).toMatchObject({ state: 'pending', attempt: 0 });
+    expect(await scripted.job(left)).toMatchObject({ state: 'queued', attempt: 0 });
   });
 
   test('an empty queue is not an error', async () => {
@@ -45,7 +45,7 @@ describe('C.2 POST /v1/work takes one job and runs it', () => {
     });
     expect(body).toEqual({ outcome: 'no_handler', queue: 'elsewhere' });
     expect(scripted.app.http.endpoint.requests).toBe(before);
-    expect(await scripted.job(id)).toMatchObject({ state: 'pending', attempt: 0 });
+    expect(await scripted.job(id)).toMatchObject({ state: 'queued', attempt: 0 });
   });
 
   test('the lease ends with the function', async () => {
@@ -73,7 +73,7 @@ describe('C.2 POST /v1/work takes one job and runs it', () => {
       outcome: 'no_time',
       queue: 'scripted',
     });
-    expect(await scripted.job(id)).toMatchObject({ state: 'pending', attempt: 0 });
+    expect(await scripted.job(id)).toMatchObject({ state: 'queued', attempt: 0 });
   });
 });
 

@@ -108,7 +108,7 @@ describe('leasehold.retry and leasehold.lock_dedup_keys', () => {
         { job_id: jobId, outcome: 'retried', clash: null },
       ]);
       expect(await callValue(db.sql, 'get_job', { job_id: jobId })).toMatchObject({
-        state: 'pending',
+        state: 'queued',
         attempt: 0,
         manual_retries: round + 1,
       });

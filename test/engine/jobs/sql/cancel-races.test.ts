@@ -188,5 +188,5 @@ test('a delete waits for the retry of a dead job, and keeps it', async () => {
     (sql) => callSql(sql, 'retry', args),
     (sql) => callValue(sql, 'delete_jobs', args),
   );
-  expect(await states()).toEqual(['pending']);
+  expect(await states()).toEqual(['queued']);
 });

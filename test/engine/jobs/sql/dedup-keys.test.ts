@@ -226,7 +226,7 @@ describe('a dedup key', () => {
         expect(rows).toMatchObject([{ outcome: 'created' }]);
         expect(await callValue(db.sql, 'get_job', { job_id: rows[0]?.job_id ?? '' })).toMatchObject(
           {
-            state: 'pending',
+            state: 'queued',
           },
         );
       } finally {
@@ -244,7 +244,7 @@ describe('a dedup key', () => {
       expect(ids.size).toBe(1);
       const [jobId] = ids;
       expect(await callValue(db.sql, 'get_job', { job_id: jobId ?? '' })).toMatchObject({
-        state: 'pending',
+        state: 'queued',
       });
     }
     expect(answers.filter((one) => one.outcome === 'created')).toHaveLength(3);

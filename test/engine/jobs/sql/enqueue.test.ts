@@ -44,7 +44,7 @@ describe('leasehold.enqueue_batch', () => {
     expect(jobs[0]).toMatchObject({ payload: job.payload, created_by: 'shop' });
     expect(await eventTypes(db.pool, job.id)).toEqual(['created']);
     expect(await callValue(db.sql, 'get_job', { job_id: job.id })).toMatchObject({
-      state: 'pending',
+      state: 'queued',
       attempts: [],
     });
   });
@@ -189,7 +189,7 @@ describe('leasehold.enqueue', () => {
       ]);
       await client.query('commit');
       expect(await callValue(db.sql, 'get_job', { job_id: jobId })).toMatchObject({
-        state: 'pending',
+        state: 'scheduled',
         waiting_for: 'time',
       });
     } finally {

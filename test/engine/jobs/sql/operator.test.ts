@@ -189,7 +189,7 @@ describe('leasehold.snooze, leasehold.release, leasehold.release_lease and lease
       expect(first.outcome).toBe('pending');
       expect(await callRow(db.sql, 'snooze', { ...job, delay_ms: 3_600_000 })).toEqual(first);
       expect(await callValue(db.sql, 'get_job', { job_id: jobId })).toMatchObject({
-        state: 'pending',
+        state: 'scheduled',
         waiting_for: 'snooze',
         attempt: 0,
       });

@@ -39,9 +39,8 @@ describe('leasehold.get_job and leasehold.job_document', () => {
     });
     await expireLease(db.pool, jobId);
     expect(await callValue(db.sql, 'get_job', { job_id: jobId })).toMatchObject({
-      state: 'pending',
+      state: 'queued',
       waiting_for: null,
-      retrying: false,
       lease: null,
     });
   });
@@ -103,7 +102,7 @@ describe('leasehold.list_jobs', () => {
       class: 'permanent',
     });
     await claimJob(db.sql, 'list');
-    const states = async (state: 'pending' | 'running' | 'succeeded' | 'dead'): Promise<number> =>
+    const states = async (state: 'queued' | 'running' | 'succeeded' | 'dead'): Promise<number> =>
       (
         await callValue<'list_jobs', JobSearchPage>(db.sql, 'list_jobs', {
           filter: { queue: 'list', state },
@@ -112,7 +111,7 @@ describe('leasehold.list_jobs', () => {
         })
       ).jobs.length;
     expect([
-      await states('pending'),
+      await states('queued'),
       await states('running'),
       await states('succeeded'),
       await states('dead'),
@@ -181,7 +180,7 @@ describe('leasehold.list_jobs', () => {
         await client.query('select leasehold.list_jobs($1, 10, null)', [filter]);
       }
       expect(await documents()).toBe(0);
-      await client.query(`select leasehold.list_jobs('{"state": "pending"}', 10, null)`);
+      await client.query(`select leasehold.list_jobs('{"state": "queued"}', 10, null)`);
       expect(await documents()).toBe(10);
     } finally {
       await client.query('rollback');

@@ -67,7 +67,7 @@ describe('a job that replaces a running one', () => {
     const fresh = await add(queue);
     expect(fresh).toMatchObject({ outcome: 'created' });
     expect(await callValue(db.sql, 'get_job', { job_id: fresh.job_id })).toMatchObject({
-      state: 'pending',
+      state: 'queued',
       waiting_for: 'dedup_key',
       run_at: fresh.run_at.toISOString(),
     });

@@ -122,8 +122,8 @@ describe('behind many newer jobs', () => {
   test('unfinished jobs and whole ids come on the first page, and others by cursor', async () => {
     await addRows(100_000, 1);
     for (const [filter, id] of [
-      [{ due: 'now' }, refund],
-      [{ state: 'pending', due: 'later' }, retrying],
+      [{ state: 'queued' }, refund],
+      [{ state: 'scheduled' }, retrying],
       [{ state: 'running' }, running],
       [{ state: 'dead' }, dead],
       [{ fingerprint: 'permanent' }, dead],
@@ -143,9 +143,9 @@ describe('behind many newer jobs', () => {
        select id, 1, 3, 3, run_at, queue from leasehold.jobs where queue = 'done' limit 5100`,
     );
     expect(await pages({ state: 'running' })).toEqual([[running]]);
-    expect(await pages({ due: 'later' })).toEqual([[retrying]]);
-    expect((await pages({ due: 'now', type: 'Refund.issue' })).flat()).toEqual([refund]);
-    const ids = (await pages({ due: 'now' })).flat();
+    expect(await pages({ state: 'scheduled' })).toEqual([[retrying]]);
+    expect((await pages({ state: 'queued', type: 'Refund.issue' })).flat()).toEqual([refund]);
+    const ids = (await pages({ state: 'queued' })).flat();
     expect(ids).toHaveLength(5101);
     expect(ids).toEqual([...new Set(ids)].sort().reverse());
   });

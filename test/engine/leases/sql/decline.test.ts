@@ -53,7 +53,7 @@ describe('leasehold.decline', () => {
       expect(await claimAndDecline('new')).toMatchObject({ outcome: 'pending', more_due: false });
       expect(await secondsUntilDue(jobId)).toBeCloseTo(seconds, 0);
       expect(await callValue(db.sql, 'get_job', { job_id: jobId })).toMatchObject({
-        state: 'pending',
+        state: 'scheduled',
         attempt: 0,
       });
     }

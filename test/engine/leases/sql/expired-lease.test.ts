@@ -71,7 +71,7 @@ describe('leasehold.reap_expired_lease, as part of a claim', () => {
       await tryClaim(db.sql, { queue: 'killer', owner: 'w', claim_id: uuidv7() }),
     ).toBeUndefined();
     const job = await callValue<'get_job', Job | null>(db.sql, 'get_job', { job_id: killer });
-    expect(job).toMatchObject({ state: 'pending', waiting_for: 'time', attempt: 2 });
+    expect(job).toMatchObject({ state: 'retrying', waiting_for: 'time', attempt: 2 });
   });
 
   test('S1.10 a job that never reports is dead after its last attempt, with the reason', async () => {

@@ -28,7 +28,7 @@ describe('leasehold.reap', () => {
     await advanceClock(db.pool, '31 s');
     expect(await callValue(db.sql, 'reap', { queue: 'nobody', limit: 10, actor: 'tick' })).toBe(2);
     expect(await callValue(db.sql, 'get_job', { job_id: again })).toMatchObject({
-      state: 'pending',
+      state: 'queued',
       attempt: 1,
       lease: null,
     });

@@ -82,7 +82,7 @@ describe('leasehold.reap', () => {
     await settleTen(queue);
     expect(await tryClaim(db.sql, { queue, owner: 'w', claim_id: uuidv7() })).toBeUndefined();
     expect(await callValue(db.sql, 'get_job', { job_id: jobId })).toMatchObject({
-      state: 'pending',
+      state: 'retrying',
       waiting_for: 'time',
     });
     // The third expiry causes backoff too.

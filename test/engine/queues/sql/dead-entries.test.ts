@@ -96,7 +96,7 @@ describe('behind an open transaction', () => {
       'has_due($queue)',
       'metrics()',
       'overview()',
-      `list_jobs('{"state": "pending"}', 10, null)`,
+      `list_jobs('{"state": "queued"}', 10, null)`,
       `reap($queue, 10, 'test')`,
       'quarantine_broken($queue)',
       'retain(100, 24)',

@@ -223,5 +223,5 @@ test('a sleeping job without a place shows as sleeping, and its history does not
       'select to_jsonb(c) from leasehold.queue_counts($1, clock_timestamp(), 9) c',
       lab.queue,
     ),
-  ).toMatchObject({ delayed: 1, parked: 1 });
+  ).toMatchObject({ waiting: 1, parked: 1 });
 });

@@ -40,7 +40,7 @@ describe('an ordering key', () => {
     ).toEqual([b1, free]);
     await expectEmpty('order');
     expect(await callValue(db.sql, 'get_job', { job_id: a2 })).toMatchObject({
-      state: 'pending',
+      state: 'queued',
       waiting_for: 'ordering_key',
     });
     expect(

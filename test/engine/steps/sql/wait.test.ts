@@ -17,7 +17,7 @@ describe('leasehold.wait and leasehold.suspend', () => {
     const job = await lab.start({ max_attempts: 1 });
     await lab.waitFor(job, { forever: true });
     expect(await callValue(db.sql, 'get_job', { job_id: job.job_id })).toMatchObject({
-      state: 'pending',
+      state: 'waiting',
       lease: null,
       waiting_for: 'signal',
     });
@@ -107,7 +107,7 @@ describe('leasehold.wait and leasehold.suspend', () => {
     });
     await callStep(db.sql, await lab.resumeEarly(job), 'wait', 'nap', 'sleep', 0);
     expect(await callValue(db.sql, 'get_job', { job_id: job.job_id })).toMatchObject({
-      state: 'pending',
+      state: 'waiting',
       run_at: before?.run_at,
     });
   });

@@ -52,7 +52,7 @@ describe('C.1 C.6 the service on Cloudflare', { timeout: 60_000 }, () => {
     const id = await api.enqueue(TEST_JOB);
     const poked = await api.send('POST', '/v1/work', { queue: TEST_JOB.type });
     expect(await poked.json()).toMatchObject({ code: 'environment_mismatch' });
-    expect(await api.job(id)).toMatchObject({ state: 'pending' });
+    expect(await api.job(id)).toMatchObject({ state: 'queued' });
   });
 
   test('a caller that sends too many requests gets 429 from the binding, and other callers do not', async () => {
@@ -173,7 +173,7 @@ describe('without pokes and without a timer', { timeout: 60_000 }, () => {
     const { api, host } = await deployQuiet();
     const countDue = async (query = ''): Promise<string | undefined> => {
       const metrics = await (await api.send('GET', `/metrics${query}`)).text();
-      return /^leasehold_jobs\{queue="pulled",state="due"\} (\d+)/m.exec(metrics)?.[1];
+      return /^leasehold_jobs\{queue="pulled",state="queued"\} (\d+)/m.exec(metrics)?.[1];
     };
     await api.enqueue(PULLED_JOB);
     expect(await countDue('?fresh=1')).toBe('1');

@@ -4,6 +4,7 @@ import type { ApiInput } from '../../../../../shared/client/connection.ts';
 import type { PastDashboard } from '../../../../../shared/api/history.ts';
 import type { LogEvent } from '../../../../../shared/history/schemas.ts';
 import { LOG_EVENT_TYPES } from '../../../../../shared/history/log.ts';
+import { JOB_STATES } from '../../../../../shared/jobs/states.ts';
 import { call, clock, go } from '../../dashboard-state.ts';
 import {
   describeEvent,
@@ -15,7 +16,7 @@ import {
   type LogList,
 } from '../../event-log.ts';
 import { useResource, type Loaded } from '../../hooks.ts';
-import { FilterSelect, QueueSelect, STATES } from '../../parts/filters.tsx';
+import { FilterSelect, QueueSelect } from '../../parts/filters.tsx';
 import {
   clockTime,
   localInput,
@@ -95,7 +96,7 @@ function PastJobs({ query, change }: TabProps) {
           name="state"
           label="State"
           all="All states"
-          options={STATES}
+          options={JOB_STATES}
           value={state}
           change={change}
         />
@@ -184,7 +185,7 @@ function Past(filter: {
 
 /** How many jobs were in each state, and which queues were paused. */
 function Then({ first }: { readonly first: PastDashboard }) {
-  const counts = STATES.map((state) => {
+  const counts = JOB_STATES.map((state) => {
     const count = first.counts?.[state as keyof typeof first.counts] ?? 0;
     return (
       count > 0 && (

@@ -269,7 +269,7 @@ type Jobs = readonly JobSummary[];
 const HOUR_MS = 3_600_000;
 
 export function runNowAction(jobs: Jobs): AskedAction {
-  const planned = jobs.filter(({ retrying }) => !retrying).length;
+  const planned = jobs.filter(({ state }) => state !== 'retrying').length;
   return {
     title: `Run ${nameOfJobs(jobs)} now?`,
     effect: 'The scheduled time no longer applies.',

@@ -3,6 +3,7 @@ import { useRef } from 'preact/hooks';
 
 import { NO_WORKER_ADVICE } from '../../../../../shared/health/wait-reason.ts';
 import type { Job } from '../../../../../shared/jobs/schemas.ts';
+import { isPending } from '../../../../../shared/jobs/states.ts';
 import { isReservedType } from '../../../../../shared/lib/names.ts';
 import { getTypeWarning } from '../../../../../shared/lib/suggest.ts';
 import { askAssign, askCancel, canRetry, hasChildren } from '../../actions.ts';
@@ -107,7 +108,7 @@ function Facts({ job }: { readonly job: Job }) {
     'Runs at the latest': isDebouncing(job) && job.debounce?.latest_at && (
       <Moment at={job.debounce.latest_at} />
     ),
-    Expires: job.state === 'pending' && job.expires_at && <Moment at={job.expires_at} />,
+    Expires: isPending(job.state) && job.expires_at && <Moment at={job.expires_at} />,
     Ended: ended && <Moment at={ended} />,
     'Why it ended': job.dead && sentence(job.dead.reason),
     Attempts: job.attempt > 0 && `${job.attempt} of ${job.max_attempts}`,
@@ -215,7 +216,7 @@ function useJob(id: string): Loaded<Job> {
       !isSettled && Date.parse(value?.wait_reason?.until ?? value?.run_at ?? '') <= clock.peek();
     // Nor does one say that its lease has expired.
     const isLost = Date.parse(value?.lease?.expires_at ?? '') <= clock.peek();
-    if (stale.current || (isAsked && (value.state === 'pending' ? mayWait : isLost))) reload();
+    if (stale.current || (isAsked && (isPending(value.state) ? mayWait : isLost))) reload();
     stale.current = false;
   });
   useChanges(({ jobs, events }) => {
@@ -307,7 +308,7 @@ function toSentences(job: Job, now: number): Sentence[] {
       job.attempts.at(-1)?.outcome === 'failed' && error && `Last error: ${error}`,
     ];
   const when = relative(job.finished_at, now);
-  if (job.state === 'succeeded') return ['Done', `${job.finished_by} finished it ${when}`];
+  if (job.state === 'succeeded') return ['Succeeded', `${job.finished_by} finished it ${when}`];
   if (job.reason === 'expired' && job.expires_in_seconds !== null) {
     const what =
       job.attempts.length === 0 ? 'It did not start' : 'Its next attempt could not start';
@@ -322,13 +323,13 @@ function toSentences(job: Job, now: number): Sentence[] {
 /** `waiting_for` names only one of several waits. */
 function describeBranches(job: Job): string | undefined {
   const { length } = job.steps.filter(isWaiting);
-  return length > 1 && (waitsInStep(job) || job.retrying) && !job.wait_reason
+  return length > 1 && (waitsInStep(job) || job.state === 'retrying') && !job.wait_reason
     ? `${length} waits are open`
     : undefined;
 }
 
 function isDebouncing(job: Job): boolean {
-  return job.debounce !== null && job.state === 'pending' && job.attempts.length === 0;
+  return job.debounce !== null && isPending(job.state) && job.attempts.length === 0;
 }
 
 /** The id of the job that has taken over the dedup key. */
@@ -353,9 +354,9 @@ function Others({ group }: { readonly group: Record<'queue' | 'type' | 'fingerpr
 /** Everything that this person may do with the job in its present state. */
 function JobActions({ job }: { readonly job: Job }) {
   const state = may('operate') ? job.state : undefined;
-  const isLive = job.state === 'pending' || job.state === 'running';
+  const isLive = isPending(job.state) || job.state === 'running';
   // The database rejects an edit while the job has its expired lease. With dead children, an edit would not help.
-  const mayEdit = state === 'pending' && !job.lost_worker && job.dead_children === 0;
+  const mayEdit = isPending(state) && !job.lost_worker && job.dead_children === 0;
   const deadChildren = plural(job.dead_children, 'child', 'children');
   // The children of a job that has ended may still run.
   const mayCancel =

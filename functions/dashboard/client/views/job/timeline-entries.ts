@@ -1,6 +1,7 @@
 /** Merges the attempts, steps and events of a job into one list. */
 import type { LogEvent } from '../../../../../shared/history/schemas.ts';
 import type { Job, JobAttempt, JobStep } from '../../../../../shared/jobs/schemas.ts';
+import { isPending } from '../../../../../shared/jobs/states.ts';
 import { describeEvent } from '../../event-log.ts';
 import { stepTitle } from '../../parts/format.ts';
 
@@ -62,7 +63,7 @@ export function toEntries(job: Job, events: readonly LogEvent[], allEvents: bool
   }
   // One branch can fail while another has an open wait.
   const isSuspended = last?.outcome === 'suspended' && job.steps.some(isWaiting);
-  if (lease === null && (job.state === 'pending' || job.escalated) && !isSuspended) {
+  if (lease === null && (isPending(job.state) || job.escalated) && !isSuspended) {
     entries.push({
       key: 'next',
       name: job.escalated ? 'Needs a person' : 'Next attempt',

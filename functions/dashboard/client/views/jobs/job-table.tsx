@@ -1,6 +1,7 @@
 import { useEffect, useLayoutEffect, useRef, useState } from 'preact/hooks';
 
 import type { JobSummary, WaitReason } from '../../../../../shared/jobs/schemas.ts';
+import { isPending } from '../../../../../shared/jobs/states.ts';
 import { stored } from '../../browser-ports.ts';
 import { clock, go, may, overview } from '../../dashboard-state.ts';
 import { rowAfterKey, rowWindow } from '../../job-list.ts';
@@ -220,9 +221,9 @@ function JobCells({ job }: { readonly job: JobSummary }) {
 function latest(job: JobSummary, now: number, reason: WaitReason | null | undefined): string {
   if (lacksHandler(job) && job.waiting_for !== 'pause')
     return `No worker had code for the type ${job.type}`;
-  if (job.retrying && job.last_error?.message)
+  if (job.state === 'retrying' && job.last_error?.message)
     return `${job.last_error.message} · ${waitingFor(job, now, reason)}`;
-  if (job.state === 'pending') return waitingFor(job, now, reason);
+  if (isPending(job.state)) return waitingFor(job, now, reason);
   const owner = (job.dead ?? job.escalated)?.owner;
   const parts = job.lease
     ? [job.lease.progress, job.lease.owner]

@@ -1,11 +1,12 @@
 import { useEffect, useMemo, useRef, useState } from 'preact/hooks';
 
 import type { JobSummary } from '../../../../../shared/jobs/schemas.ts';
+import { isCounted, isPending, JOB_STATES } from '../../../../../shared/jobs/states.ts';
 import { canRetry } from '../../actions.ts';
 import { newUuid } from '../../browser-ports.ts';
 import { ask, clock, go, may, overview, type AskedAction } from '../../dashboard-state.ts';
 import { total } from '../../health.ts';
-import { clockTime, counted, plural, wholeNumber } from '../../parts/format.ts';
+import { clockTime, counted, plural, wholeNumber, sentence } from '../../parts/format.ts';
 import { Icon } from '../../parts/icon.tsx';
 import { Fresh, Head, PinButton } from '../../parts/page.tsx';
 import { Button, Empty, Failure, Link, Loading, Moment } from '../../parts/parts.tsx';
@@ -23,28 +24,13 @@ import { JobTable } from './job-table.tsx';
 import { SEARCH_HELP, toFilter, TOKENS, toWords, withTyped } from './search.ts';
 import { MAX_FRESH_JOBS, useStillList, type ListState, type StillList } from './still-list.ts';
 
-/** The name of a tab, its filters `state` and `due`, and the counts of the overview that it adds up. */
-const TABS = [
-  ['All', '', '', []],
-  ['Waiting', 'pending', 'now', ['due', 'parked', 'expired']],
-  ['Retrying', 'retrying', '', ['retrying']],
-  ['Later', 'pending', 'later', ['delayed']],
-  ['Running', 'running', '', ['running']],
-  ['Needs a person', 'escalated', '', ['escalated']],
-  ['Dead', 'dead', '', ['dead']],
-  ['Done', 'succeeded', '', []],
-  ['Cancelled', 'cancelled', '', []],
-] as const;
-
 export function JobsView({ query }: { readonly query: Filters }) {
   const filter = toFilter(query);
   const path = pathTo('jobs', filter);
   // Each visit has a list of its own, even with the same filter.
   const visit = useMemo(newUuid, [query]);
-  const { state: _state, due: _due, ...tokens } = filter;
-  const name = [getTab(filter), ...Object.values(tokens)]
-    .filter((part) => part && part !== 'All')
-    .join(', ');
+  const { state = '', ...tokens } = filter;
+  const name = [sentence(state), ...Object.values(tokens)].filter(Boolean).join(', ');
   return (
     <>
       <Head title="Jobs">
@@ -57,14 +43,10 @@ export function JobsView({ query }: { readonly query: Filters }) {
         )}
       </Head>
       <SearchBox filter={filter} />
-      <Tabs tokens={tokens} current={getTab(filter)} />
+      <Tabs tokens={tokens} current={state} />
       <Results key={visit} filter={filter} />
     </>
   );
-}
-
-function getTab({ due = '', state = due && 'pending' }: Filters): string {
-  return TABS.find((tab) => tab[1] === state && tab[2] === due)?.[0] ?? state;
 }
 
 function Tabs({ tokens, current }: { readonly tokens: Filters; readonly current: string }) {
@@ -80,11 +62,11 @@ function Tabs({ tokens, current }: { readonly tokens: Filters; readonly current:
   }, [current]);
   return (
     <nav class="tabs" aria-label="State">
-      {TABS.map(([name, state, due, fields]) => {
-        const jobs = total(queues.flatMap((one) => fields.map((field) => one[field])));
+      {(['', ...JOB_STATES] as const).map((state) => {
+        const jobs = total(state && isCounted(state) ? queues.map((one) => one[state]) : []);
         return (
-          <Link to={pathTo('jobs', { ...tokens, state, due })} current={name === current}>
-            {name}{' '}
+          <Link to={pathTo('jobs', { ...tokens, state })} current={state === current}>
+            {sentence(state || 'all')}{' '}
             {jobs.count > 0 && <span class={state === 'dead' ? 'act' : ''}>{counted(jobs)}</span>}
           </Link>
         );
@@ -235,17 +217,17 @@ interface BulkAction {
 }
 
 const isDead = (job: JobSummary): boolean => job.state === 'dead';
-const isPending = (job: JobSummary): boolean => job.state === 'pending';
+const isPendingJob = (job: JobSummary): boolean => isPending(job.state);
 
 const ACTIONS: readonly BulkAction[] = [
   { name: 'Retry', applies: canRetry, dialog: (jobs) => resolveAction('retry', jobs) },
   { name: 'Discard', applies: isDead, dialog: (jobs) => resolveAction('discard', jobs) },
   { name: 'Run now', applies: waitsForTime, dialog: runNowAction },
-  { name: 'Run later', applies: isPending, dialog: rescheduleAction },
-  { name: 'Priority', applies: isPending, dialog: priorityAction },
+  { name: 'Run later', applies: isPendingJob, dialog: rescheduleAction },
+  { name: 'Priority', applies: isPendingJob, dialog: priorityAction },
   {
     name: 'Cancel jobs',
-    applies: (job) => isPending(job) || job.state === 'running',
+    applies: (job) => isPendingJob(job) || job.state === 'running',
     dialog: cancelAction,
   },
 ];

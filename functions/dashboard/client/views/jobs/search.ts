@@ -1,6 +1,7 @@
 /** The filters of the Jobs page. They have the names of `listJobs`. */
 import type { ApiInput } from '../../../../../shared/client/connection.ts';
 import type { JobSearchPage, JobSummary } from '../../../../../shared/jobs/schemas.ts';
+import { getState } from '../../../../../shared/jobs/states.ts';
 import { midnight } from '../../parts/format.ts';
 import type { ApiCaller } from '../../problem.ts';
 import { omitEmpty, type Filters } from '../../router.ts';
@@ -25,7 +26,7 @@ export const SEARCH_HELP =
 const UNIT_MS: Readonly<Record<string, number>> = { m: 60_000, h: 3_600_000, d: 86_400_000 };
 
 export function toFilter(query: Filters): Filters {
-  const names = ['state', 'due', 'search', ...TOKENS.map(([, name]) => name)];
+  const names = ['state', 'search', ...TOKENS.map(([, name]) => name)];
   return omitEmpty(Object.fromEntries(names.map((name) => [name, query[name]])));
 }
 
@@ -62,18 +63,16 @@ function toInstant(text: string, now: number): string {
 /** Tests everything but `search` and `past_error`, for which the server must read payloads or histories. */
 export function matches(filter: Filters, job: JobSummary, now: number): boolean {
   const { state, tag, fingerprint, waiting_for, from, until } = filter;
-  const due = filter['due'] ?? (waiting_for && 'later');
   const created = Date.parse(job.created_at);
-  const isLater = job.waiting_for !== null && Date.parse(job.run_at) > now;
-  const isRetrying = isLater && job.retrying;
+  const current = getState(job, now);
   return (
     (['queue', 'type', 'ordering_key', 'dedup_key', 'waiting_for'] as const).every(
       (name) => !filter[name] || filter[name] === job[name],
     ) &&
-    (!state || state === job.state || (state === 'retrying' && isRetrying)) &&
+    (!state || state === current) &&
     (!tag || job.tags.includes(tag)) &&
     (!fingerprint || job.last_error?.fingerprint === fingerprint) &&
-    (!due || (job.state === 'pending' && !isRetrying && isLater === (due === 'later'))) &&
+    (!waiting_for || current === 'scheduled' || current === 'waiting') &&
     (!from || created >= Date.parse(from)) &&
     (!until || created < Date.parse(until))
   );

@@ -109,7 +109,7 @@ function Summary(props: { readonly queue: QueueOverview; readonly groups: readon
       {(problems.length === 0 || queue.paused) && <strong>{status?.title ?? NO_PROBLEM}. </strong>}
       {status?.detail ||
         [
-          `${counted(queue.running)} running, ${counted(queue.due)} due now`,
+          `${counted(queue.running)} running, ${counted(queue.queued)} queued`,
           ...describeHeld(queue),
         ].join(', ')}
       .{!isSaid && ` ${why}.`}
@@ -180,19 +180,19 @@ function Keys({ queue, groups }: Parameters<typeof Errors>[0]) {
 /** How many jobs of a queue wait, and for what. */
 function Waiting({ queue }: { readonly queue: QueueOverview }) {
   const list = (filter: Filters): string => pathTo('jobs', { queue: queue.name, ...filter });
-  const due = list({ state: 'pending', due: 'now' });
+  const due = list({ state: 'queued' });
   const rows = [
-    { name: 'Due now', jobs: queue.due, to: due, at: queue.oldest_due_at },
-    { name: 'Behind an earlier job of the same key', jobs: queue.parked, to: due },
+    { name: 'Queued', jobs: queue.due, to: due, at: queue.oldest_due_at },
+    { name: 'Queued behind an earlier job of the same key', jobs: queue.parked, to: due },
     { name: 'Retrying', jobs: queue.retrying, to: list({ state: 'retrying' }) },
     ...Object.entries(queue.delayed_by).map(([waiting_for, jobs]) => ({
       name: DELAY_WORDS[waiting_for],
       jobs,
-      to: list({ due: 'later', waiting_for }),
+      to: list({ waiting_for }),
       at: null,
     })),
     {
-      name: 'Needs a person',
+      name: 'Escalated',
       jobs: queue.escalated,
       to: pathTo('needs-a-person', { queue: queue.name }),
       at: queue.oldest_escalated_at,
@@ -201,7 +201,7 @@ function Waiting({ queue }: { readonly queue: QueueOverview }) {
   return (
     <section aria-labelledby="waiting-title">
       <div class="section-head">
-        <h2 id="waiting-title">Waiting</h2>
+        <h2 id="waiting-title">Not running</h2>
         <Link to={pathTo('jobs', { queue: queue.name })} class="end small">
           Show all jobs
         </Link>

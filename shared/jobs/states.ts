@@ -1,0 +1,42 @@
+/** The states of a job, on every surface. `leasehold.live_state` derives them. The dashboard imports this file, so it has no zod. */
+
+export const JOB_STATES = [
+  'scheduled',
+  'queued',
+  'running',
+  'waiting',
+  'retrying',
+  'escalated',
+  'succeeded',
+  'dead',
+  'cancelled',
+] as const;
+
+/**
+ * - `scheduled`: its time has not come, because of a delay, a debounce or a snooze.
+ * - `queued`: it is due, and starts when a worker, its queue's limits and its key allow.
+ * - `running`: a worker holds its lease.
+ * - `waiting`: its handler sleeps, or waits for a signal, an event, an answer or its children.
+ * - `retrying`: it or one of its steps has failed, and the backoff is not over.
+ * - `escalated`: it needs a person's decision.
+ * - `succeeded`, `cancelled`: it has ended for good.
+ * - `dead`: it has failed, and runs again only if someone retries it.
+ */
+export type JobState = (typeof JOB_STATES)[number];
+
+/** The states that are counted per queue. Jobs that have ended for good are only in the history, where counting is slow. */
+export type CountedState = Exclude<JobState, 'succeeded' | 'cancelled'>;
+
+export function isCounted(state: JobState): state is CountedState {
+  return state !== 'succeeded' && state !== 'cancelled';
+}
+
+/** Whether a job in this state will be claimed without the help of a person. */
+export function isPending(state: string): boolean {
+  return ['scheduled', 'queued', 'waiting', 'retrying'].includes(state);
+}
+
+/** The state of a job that was read earlier. No event says that a job has become due, so a live view must look at the clock. */
+export function getState(job: { state: JobState; run_at: string }, nowMs: number): JobState {
+  return isPending(job.state) && Date.parse(job.run_at) <= nowMs ? 'queued' : job.state;
+}
