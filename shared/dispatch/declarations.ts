@@ -188,12 +188,21 @@ function withTimeouts(queues: Queues, jobs: readonly Job[]): Queues {
   return limits;
 }
 
+const DEFINED_LIMITS = [
+  'concurrency',
+  'rateLimit',
+  'keyConcurrency',
+  'keyRateLimit',
+  'keyAfterDeath',
+  'backoff',
+] as const;
+
 /** A limit in a definition holds for the whole queue, so its jobs must agree. `queues` wins over them. */
 function withDefinedLimits(queues: Queues, jobs: readonly Job[]) {
   const limits = { ...queues };
   const first = new Map<string, { readonly type: string; readonly settings: string }>();
   for (const { type, queue, '~options': options } of jobs) {
-    for (const name of ['concurrency', 'rateLimit', 'backoff'] as const) {
+    for (const name of DEFINED_LIMITS) {
       if (options[name] === undefined) continue;
       const limit = { [name]: options[name] };
       const settings = JSON.stringify(toSettings(queue, limit));

@@ -62,7 +62,13 @@ export interface JobOptions<
   readonly concurrency?: number;
   /** How many jobs of its queue may start within a time: `{ jobs: 100, per: '1 min' }`. Default: no limit. */
   readonly rateLimit?: RateLimit;
-  /** The pause before a retry, for all jobs of its queue: a fixed duration, or `{ initial, max, jitter }`, which doubles. Default: 30 s, 1 hour and full jitter. */
+  /** How many jobs of one `fairShare` tenant or `orderingKey` may run at the same time, 1 to 100. Default: 1, in strict order; 10 with `fairShare`. */
+  readonly keyConcurrency?: number;
+  /** How many jobs of one `fairShare` tenant or `orderingKey` may start within a time. Default: no limit. */
+  readonly keyRateLimit?: RateLimit;
+  /** Whether the next jobs of an `orderingKey` wait for a dead job (`'block'`), or run (`'continue'`). Default: `'block'`; `'continue'` with `fairShare`. */
+  readonly keyAfterDeath?: 'block' | 'continue';
+  /** The pause before a retry, for all jobs of its queue: a fixed duration, or `{ initial, max, factor, jitter }`. Default: 30 s, 1 hour, doubling, and full jitter. */
   readonly backoff?: Backoff;
   /** A job is reported as late if it has not ended this long after it was first due. It still runs. Default: it is late after 4 minutes without a slot. */
   readonly sla?: Duration;

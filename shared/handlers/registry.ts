@@ -186,6 +186,9 @@ const JOB_OPTIONS: Readonly<Record<keyof JobDefinition, true>> = {
   schemaVersions: true,
   concurrency: true,
   rateLimit: true,
+  keyConcurrency: true,
+  keyRateLimit: true,
+  keyAfterDeath: true,
   backoff: true,
   sla: true,
   on: true,
@@ -232,6 +235,9 @@ function findProblem(definition: JobDefinition, limit: TimeLimit | undefined): s
     return 'has both run and runBatch: remove one of them';
   if (definition.fairShare !== undefined && definition.orderingKey !== undefined)
     return 'has both fairShare and orderingKey: remove one of them';
+  const { keyConcurrency, keyRateLimit, fairShare, orderingKey } = definition;
+  if ((keyConcurrency ?? keyRateLimit) && !(fairShare ?? orderingKey))
+    return 'has a limit per key, but no key: add fairShare or orderingKey';
   if (debounce !== undefined && definition.dedupKey !== undefined)
     return 'has both debounce and dedupKey: remove one of them';
   if (debounce && (typeof debounce.key !== 'function' || !debounce.wait))

@@ -4,7 +4,7 @@ import type { Duration } from '../lib/time.ts';
 
 /**
  * The pause before a retry. A duration alone is a fixed pause. An object is exponential backoff with jitter: after the n-th error,
- * the pause is `min(initial * 2 ** (n - 1), max) * (1 - jitter * random())`. Source: "Exponential Backoff And Jitter", AWS
+ * the pause is `min(initial * factor ** (n - 1), max) * (1 - jitter * random())`. Source: "Exponential Backoff And Jitter", AWS
  * Architecture Blog, 2015.
  *
  * @example backoff: '10 s'
@@ -16,12 +16,17 @@ export type Backoff =
       readonly initial: Duration;
       /** Default: 1 hour, or `initial` if that is longer. */
       readonly max?: Duration;
+      /** By how much each pause grows, from 1 to 100. Default: 2. */
+      readonly factor?: number;
       /** The share of each pause that is random, from 0 to 1. Default: 1, so a pause may be close to zero. */
       readonly jitter?: number;
     };
 
 /** A backoff as a queue stores it. */
-export type BackoffSettings = Record<`backoff_${'initial_ms' | 'max_ms' | 'jitter'}`, number>;
+export type BackoffSettings = Record<
+  `backoff_${'initial_ms' | 'max_ms' | 'factor' | 'jitter'}`,
+  number
+>;
 
 const HOUR_MS = 3_600_000;
 export const MAX_BACKOFF_MS = 30 * 24 * HOUR_MS;
@@ -35,6 +40,7 @@ export function parseBackoff(
   const {
     initial,
     max,
+    factor = 2,
     jitter = 1,
     ...others
   } = isFixed ? { initial: backoff, max: backoff, jitter: 0 } : backoff;
@@ -52,13 +58,20 @@ export function parseBackoff(
   };
   const [unknown] = Object.keys(others);
   if (unknown !== undefined)
-    throw reject(`backoff.${unknown}`, 'is no setting: use initial, max, jitter');
+    throw reject(`backoff.${unknown}`, 'is no setting: use initial, max, factor, jitter');
   const initialMs = toMs('initial', initial);
   const maxMs = max === undefined ? Math.max(initialMs, HOUR_MS) : toMs('max', max);
   if (initialMs > maxMs) throw reject('backoff.initial', 'must be at most backoff.max');
+  if (typeof factor !== 'number' || !(factor >= 1 && factor <= 100))
+    throw reject('backoff.factor', 'must be a number from 1 to 100');
   if (typeof jitter !== 'number' || !(jitter >= 0 && jitter <= 1))
     throw reject('backoff.jitter', 'must be a number from 0 to 1');
-  return { backoff_initial_ms: initialMs, backoff_max_ms: maxMs, backoff_jitter: jitter };
+  return {
+    backoff_initial_ms: initialMs,
+    backoff_max_ms: maxMs,
+    backoff_factor: factor,
+    backoff_jitter: jitter,
+  };
 }
 
 /**
@@ -72,7 +85,7 @@ export function getPauseMs(
   retryAfterMs = 0,
 ): number {
   const { backoff_initial_ms: initialMs, backoff_max_ms: maxMs, backoff_jitter: jitter } = backoff;
-  const limitMs = Math.min(initialMs * 2 ** (failures - 1) || 0, maxMs);
+  const limitMs = Math.min(initialMs * backoff.backoff_factor ** (failures - 1) || 0, maxMs);
   return Math.round(
     Math.max(limitMs * (1 - jitter * random), Math.min(retryAfterMs, Math.max(maxMs, HOUR_MS))),
   );

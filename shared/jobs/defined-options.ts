@@ -14,8 +14,8 @@ export type KeyFunction<Payload> = (payload: Payload) => string | undefined;
 
 /** The options of `defineJob` that each new job gets, unless the call that adds it has its own. */
 export interface DefinedOptions<Payload> {
-  /** Jobs with a higher priority usually start first. Default: `'normal'`. */
-  readonly priority?: Priority;
+  /** Jobs with a higher priority usually start first. May be a function of the payload. Default: `'normal'`. */
+  readonly priority?: Priority | ((payload: Payload) => Priority | undefined);
   /** Attempts before the job is dead, 1 to 100. Default: the setting of the queue. */
   readonly maxAttempts?: number;
   /** Returns a key of 1 to 200 characters. Jobs with the same key run one after another, in the order in which you add them. */
@@ -77,6 +77,7 @@ export function withDefinedOptions(
   const debounce = call.dedup_key === undefined ? definition.debounce : undefined;
   const debounceKey = call.debounce_key ?? key('debounce.key', debounce?.key);
   const waits = debounceKey === undefined ? undefined : debounce;
+  const { priority } = definition;
   let cancel_on: string[] | undefined;
   for (const on of definition.cancelOn ?? []) {
     const value = key('cancelOn', on.key);
@@ -85,7 +86,11 @@ export function withDefinedOptions(
   return defined({
     ...call,
     cancel_on,
-    priority: call.priority ?? definition.priority,
+    priority:
+      call.priority ??
+      (typeof priority === 'function'
+        ? (key('priority', priority) as Priority | undefined)
+        : priority),
     max_attempts: call.max_attempts ?? definition.maxAttempts,
     ordering_key:
       call.ordering_key ??

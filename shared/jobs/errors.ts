@@ -106,22 +106,31 @@ export class TransientError extends ClassedError {
  * Says that the problem is temporary, and when to retry. The retry never comes earlier than the queue's backoff, and `after`
  * counts up to an hour, or up to the queue's longest backoff if that is longer.
  *
- * @param after how long from now, or a date; a date in the past means now
+ * @param after a duration, a date, or the text of a `Retry-After` header: seconds or an HTTP date. Without a header, or with a
+ *   date in the past, the backoff decides
  * @throws {LeaseholdError} `invalid_request` when it is not a duration or a valid date, or for an invalid `code`
  * @example throw new RetryAfter('2 min', 'The mail service is busy.')
+ * @example throw new RetryAfter(response.headers.get('retry-after'))
  */
 export class RetryAfter extends TransientError {
   override readonly name = 'RetryAfter';
   override readonly retryAfter: Duration | Date;
 
   constructor(
-    after: Duration | Date,
+    after: Duration | Date | (string & {}) | null | undefined,
     message = 'The other service asked to retry later.',
     options: HandlerErrorOptions = {},
   ) {
     super(message, { ...options, code: options.code ?? 'retry_after' });
-    this.retryAfter = checkTime(after);
+    this.retryAfter = checkTime(fromHeader(after || '0'));
   }
+}
+
+/** Smaller than `parseRetryAfter`, because the bundle of `leasehold` has a size limit. The oldest form of date omits its zone. */
+function fromHeader(after: string | Date): Duration | Date {
+  if (typeof after !== 'string') return after;
+  if (after.includes(':')) return new Date(after.replace(/ \d{4}$/, '$& GMT'));
+  return after.replace(/\d$/, '$& s') as Duration;
 }
 
 /**

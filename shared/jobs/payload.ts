@@ -146,7 +146,7 @@ export async function applyDefinition(
     // This code cannot read the payload, so only the options that don't depend on it apply.
     const always = defined({
       type: '',
-      priority: rules?.priority,
+      priority: typeof rules?.priority === 'function' ? undefined : rules?.priority,
       maxAttempts: rules?.maxAttempts,
       expiresIn: rules?.expiresIn,
     } satisfies Record<Exclude<keyof DefinedOptions<never>, NeedsPayload> | 'type', unknown>);

@@ -65,6 +65,7 @@ const queueFields = {
   /** 0 to 30 days; default 3,600,000. */
   backoff_max_ms: count,
   /** The share of each pause that is random, 0 to 1; default 1. */
+  backoff_factor: z.number(),
   backoff_jitter: z.number(),
   /** 1 s to 366 days; default 7 days. No retry starts later than this after the first due time. */
   retry_for_seconds: count,

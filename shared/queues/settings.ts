@@ -99,6 +99,7 @@ const QUEUE_SETTINGS = {
   max_unknown_attempts: { range: [1, MAX_ATTEMPTS], nullable: true },
   backoff_initial_ms: { group: 'backoff', range: BACKOFF_MS, unit: 'ms' },
   backoff_max_ms: { group: 'backoff', range: BACKOFF_MS, unit: 'ms' },
+  backoff_factor: { group: 'backoff', range: [1, 100], fraction: true },
   backoff_jitter: { group: 'backoff', range: [0, 1], fraction: true },
   retry_for_seconds: { range: [1, MAX_DELAY_SECONDS], unit: 'seconds' },
   sla_seconds: { range: [1, MAX_DELAY_SECONDS], unit: 'seconds', nullable: true },

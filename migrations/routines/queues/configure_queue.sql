@@ -21,6 +21,7 @@
 --     max_attempts 1 to 100 (15); max_unknown_attempts 1 to 100 or null: a smaller number for errors without a class.
 --       Both apply to jobs that are added later
 --     backoff_initial_ms, backoff_max_ms 0 to 30 days (30000, 3600000); retry_for_seconds 1 to 366 days (7 days)
+--     backoff_factor 1 to 100 (2): by how much each pause grows
 --     backoff_jitter 0 to 1 (1): the share of each pause that is random
 --     sla_seconds 1 to 366 days or null: a job is late if it has not ended this long after it was first due
 --     weight 1 to 100 (1): the queue's share when several queues have due jobs
@@ -76,6 +77,7 @@ begin
           or not v_value between v_ranges -> v_name -> 0 and v_ranges -> v_name -> 1
           then format('must be a whole number between %s and %s', v_ranges -> v_name ->> 0, v_ranges -> v_name ->> 1)
       end
+      when v_name = 'backoff_factor' then case when not v_value between '1' and '100' then 'must be a number from 1 to 100' end
       when v_name = 'backoff_jitter' then case when not v_value between '0' and '1' then 'must be a number from 0 to 1' end
       when v_name = 'key_mode' then case when v_value #>> '{}' not in ('ordered', 'fair') then 'must be ordered or fair' end
       when v_name = 'key_after_death' then case when v_value #>> '{}' not in ('block', 'continue') then 'must be block or continue' end
@@ -107,6 +109,7 @@ begin
     max_unknown_attempts = q.max_unknown_attempts,
     backoff_initial_ms = q.backoff_initial_ms,
     backoff_max_ms = q.backoff_max_ms,
+    backoff_factor = q.backoff_factor,
     backoff_jitter = q.backoff_jitter,
     retry_for_seconds = q.retry_for_seconds,
     sla_seconds = q.sla_seconds,

@@ -36,6 +36,17 @@ test.each<[Backoff, Error, [least: number, most: number][]]>([
     ],
   ],
   ['10 s', new RetryAfter('2 min'), [[120, 120]]],
+  ['10 s', new RetryAfter('90'), [[90, 90]]],
+  ['10 s', new RetryAfter(null), [[10, 10]]],
+  [
+    { initial: '8 s', factor: 2.5, jitter: 0 },
+    new Error('No.'),
+    [
+      [8, 8],
+      [20, 20],
+      [50, 50],
+    ],
+  ],
   [
     { initial: '8 s', max: '20 s', jitter: 0 },
     new Error('No.'),
@@ -72,6 +83,50 @@ test.each<[Backoff, Error, [least: number, most: number][]]>([
     ).toEqual([]);
     await advanceClock(pool, '170 s');
   }
+});
+
+test.each([
+  'Sun, 06 Nov 1994 08:49:37 GMT',
+  'Sunday, 06-Nov-94 08:49:37 GMT',
+  'Sun Nov  6 08:49:37 1994',
+])('RetryAfter takes the header %s', (header) => {
+  expect(new RetryAfter(header).retryAfter).toEqual(new Date('1994-11-06T08:49:37Z'));
+});
+
+test('the settings of a key stand beside it, and need it', async () => {
+  const limits = {
+    keyConcurrency: 3,
+    keyRateLimit: { jobs: 5, per: '1 min' },
+    keyAfterDeath: 'block',
+  } as const;
+  const job = defineJob({ type: 'job', fairShare: () => 'acme', ...limits, run: () => 1 });
+  const app = createApp([job]);
+  for (let count = 0; count < 7; count += 1) await app.enqueue(job);
+  expect(await app.runDue()).toMatchObject({ succeeded: 5 });
+  const { rows } = await pool.query(`select * from leasehold.queues where name = 'job'`);
+  expect(rows).toMatchObject([{ key_mode: 'fair', key_concurrency: 3, key_after_death: 'block' }]);
+  const keyless = defineJob({ type: 'job', ...limits, run: () => 1 });
+  await expect(async () => await createApp([keyless]).enqueue(keyless)).rejects.toThrow(
+    'add fairShare or orderingKey',
+  );
+});
+
+test('the priority of a listener may depend on the event', async () => {
+  const paid = defineEvent({ type: 'paid', schema: z.object({ cents: z.number() }) });
+  const job = defineJob({
+    type: 'ranked',
+    on: [paid],
+    priority: ({ cents }) => (cents > 100 ? 'urgent' : undefined),
+    run: () => 1,
+  });
+  const app = createApp([job]);
+  await app.publish(paid, { cents: 500 });
+  await app.publish(paid, { cents: 5 });
+  await app.enqueue(job, { cents: 500 }, { priority: 'low' });
+  const { rows } = await pool.query(
+    `select leasehold.lane_priority(lane) as priority from leasehold.job_state order by job_id`,
+  );
+  expect(rows.map(({ priority }) => priority)).toEqual(['urgent', 'normal', 'low']);
 });
 
 test('a wrong jitter names the option', () => {

@@ -275,6 +275,7 @@ describe('a limit in the code', () => {
       max_unknown_attempts: 4,
       backoff_initial_ms: 1000,
       backoff_max_ms: 300_000,
+      backoff_factor: 2,
       backoff_jitter: 0.25,
       retry_for_seconds: 86_400,
       sla_seconds: 600,

@@ -348,7 +348,7 @@ describe('the options of a step', () => {
       expect(await runLater()).toMatchObject({ outcome });
   });
 
-  test.each([{ timeout: 'soon' }, { backoff: 5 }, { maxAttempts: 0 }])(
+  test.each([{ timeout: 'soon' }, { backoff: 5 }, { maxAttempts: 0 }, { attempts: 2 }])(
     '%j fails before any work',
     async (options) => {
       await add((ctx) => ctx.step('a', never, options as object));

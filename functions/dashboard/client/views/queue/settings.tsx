@@ -50,6 +50,12 @@ export const SETTINGS: Readonly<Record<keyof QueueSettings, FieldSpec>> = {
     kind: 'number',
   },
   backoff_max_ms: { label: 'Longest wait for a retry', unitMs: 1, required: true },
+  backoff_factor: {
+    label: 'Backoff factor',
+    hint: 'By how much each wait grows, 1 to 100',
+    kind: 'fraction',
+    required: true,
+  },
   backoff_jitter: {
     label: 'Jitter',
     hint: 'The random share of each wait, 0 to 1',
