@@ -211,7 +211,7 @@ export interface JobsApi {
    * Sends a signal for `waitFor`. `woken`: the job continues now. `buffered`: a later wait will find the signal. `ended` and
    * `not_found`: nothing was stored.
    *
-   * @param payload up to 64 KiB as JSON. Dates and the other types of `Stored` survive
+   * @param payload up to 1 MiB as JSON. Dates and the other types of `Stored` survive
    * @param options.id a UUID. If you send a signal again with the same id, nothing changes
    * @example await jobs.sendSignal({ job: fulfilOrder, dedupKey: order.id }, 'accepted', { by: 'ada' });
    */

@@ -232,6 +232,7 @@ function createRuntime(options: LeaseholdOptions, parts: RuntimeOptions & CorePa
   };
   const middleware = { enqueueHooks, runHooks: pickChain(use, 'run') };
   const handlers = createRegistry(jobs, defined({ timeLimit, onError, ...middleware, ...hooks }));
+  if (timeLimit) handlers.capTimeouts(timeLimit, log);
   const switches = use.find((part) => part.switches)?.switches;
   const parsed = parseConfig(variables, { ...options, ...switches });
   const url = parsed.url && options.name && options.path && toAppUrl(parsed.url, options.path);

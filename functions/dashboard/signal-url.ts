@@ -11,7 +11,7 @@ import { afterCommit } from '../../shared/dispatch/wake-ups.ts';
 import { LeaseholdError } from '../../shared/lib/errors.ts';
 import { isJsonMediaType } from '../../shared/lib/http.ts';
 import { isExactJsonNumber, parseJsonString, utf8Bytes } from '../../shared/lib/json.ts';
-import { MAX_STEP_INPUT_BYTES } from '../../shared/lib/limits.ts';
+import { MAX_PAYLOAD_BYTES } from '../../shared/lib/limits.ts';
 import { takePermit } from '../../shared/lib/permits.ts';
 import { readToken } from '../../shared/output/tokens.ts';
 import type { SignalRow } from '../../shared/steps/types.ts';
@@ -96,15 +96,15 @@ export const sendSignal: Route = {
 
 /** Returns the body as JSON text. Undefined without a body. */
 async function readPayload(context: RouteContext): Promise<string | undefined> {
-  context.set('bodyLimit', { ...TOKEN_BODY, maxBytes: MAX_STEP_INPUT_BYTES });
+  context.set('bodyLimit', { ...TOKEN_BODY, maxBytes: MAX_PAYLOAD_BYTES });
   const bytes = await readBody(context);
   if (bytes.length === 0) return undefined;
   const text = new TextDecoder().decode(bytes).replaceAll('\0', '\ufffd');
   const payload = JSON.stringify(parseCallback(text, context.req.header('content-type') ?? ''));
-  if (utf8Bytes(payload) <= MAX_STEP_INPUT_BYTES) return payload;
+  if (utf8Bytes(payload) <= MAX_PAYLOAD_BYTES) return payload;
   throw new LeaseholdError(
     'body_too_large',
-    `As JSON, the body is larger than ${MAX_STEP_INPUT_BYTES} bytes.`,
+    `As JSON, the body is larger than ${MAX_PAYLOAD_BYTES} bytes.`,
   );
 }
 

@@ -117,7 +117,12 @@ function progressText(
 ): string | undefined {
   if (progress === null || finished_at !== null) return undefined;
   const percent = progress.fraction !== null && `${Math.floor(progress.fraction * 100)} %`;
-  return [percent, progress.text, describeStandstill(progress_at, nowMs)]
+  return [
+    percent,
+    progress.text,
+    JSON.stringify(progress.data),
+    describeStandstill(progress_at, nowMs),
+  ]
     .filter(Boolean)
     .join(', ');
 }

@@ -163,7 +163,7 @@ export const OUTPUT_API = {
       ...ofJob,
       summary: 'Add logs, progress or pieces of streams',
       description:
-        'Number the chunks of an attempt with `seq`, from 1. A repeat changes nothing. A `log` has its level as `name`, and `{message, fields}` as `value`. A `stream` has any `name` and `value`; readers join the strings of each stream. `progress` has `{fraction, text}`. A job keeps 1 MiB of logs and 4 MiB of streams, and drops the rest. The streams start over with the next attempt. This call does not renew the lease.',
+        'Number the chunks of an attempt with `seq`, from 1. A repeat changes nothing. A `log` has its level as `name`, and `{message, fields}` as `value`. A `stream` has any `name` and `value`; readers join the strings of each stream. `progress` has `{fraction, text, data}`. A job keeps 1 MiB of logs and 4 MiB of streams, and drops the rest. The streams start over with the next attempt. This call does not renew the lease.',
       access: 'work',
       isUnderLease: true,
       body: outputRequest,

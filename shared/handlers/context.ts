@@ -48,12 +48,19 @@ export interface AttemptContext {
   readonly signal: AbortSignal;
   /**
    * Says how far the job is: a fraction from 0 to 1, a text of up to 200 characters, or both. Any other number counts as a text.
+   * The last argument may be an object of up to 4 KiB as plain JSON, which watchers get as `progress.data`.
    * The dashboard shows it, and so can the user who waits (docs/guides/progress-and-streaming.md). Call it as often as you like.
    * A job with `progressEvery` must call it with a new value that often, or the attempt ends.
    *
+   * @throws {LeaseholdError} `invalid_request` if the object is too large, or no JSON
    * @example ctx.progress(done / total, `${done} of ${total} rows`);
+   * @example ctx.progress(done / total, { imported, skipped });
    */
-  readonly progress: (fractionOrText: number | string, text?: string) => void;
+  readonly progress: (
+    fractionTextOrData: number | string | object,
+    textOrData?: string | object,
+    data?: object,
+  ) => void;
   /** Sends something to those who watch the job, such as the next word of an answer. */
   readonly stream: Stream;
   /** The id of the job, so it is the same in every attempt. Pass it to services that accept an idempotency key. */

@@ -50,7 +50,7 @@ export interface JobOptions<
   readonly queue?: string;
   /** Checks the payload: a schema of zod, valibot, arktype or another library with Standard Schema. Default: that of the events in `on`, or no payload. */
   readonly schema?: StandardSchema<Input, Output>;
-  /** The longest time of one attempt, up to the limit of the platform. Default: the setting of the queue, 15 minutes; 25 s on Cloudflare. */
+  /** The longest time of one attempt. Above the limit of the platform, it is capped with a warning. Default: the setting of the queue, 15 minutes; 25 s on Cloudflare. */
   readonly timeout?: Duration;
   /** If an attempt has not called `progress` with a new value for this long, its lease is no longer renewed. It is stopped when that ends. Default: no such limit. */
   readonly progressEvery?: Duration;

@@ -36,11 +36,22 @@ export interface JobRegistry {
   definition(type: string): Job | undefined;
   /** All jobs that this deployment adds or runs. */
   readonly jobs: readonly Job[];
+  /** Lowers each `timeout` to what the platform allows, with a warning. Otherwise no invocation would have time to begin the job. */
+  capTimeouts(limit: TimeLimit, log: Logger): void;
 }
+
+/** A definition as this deployment runs it. */
+export interface RegisteredJob extends JobDefinition {
+  /** Its `timeout` is that of the platform, and the app has asked for more. */
+  readonly isCapped?: true;
+}
+
+export const CAP_ADVICE =
+  'Split the work into shorter steps, raise the time limit of the function, or run the job in a Node process.';
 
 /** The jobs that a worker can run in one queue. A claim does not know the type of the next job, so it uses these limits. */
 export interface QueueJobs {
-  find(type: string): JobDefinition | undefined;
+  find(type: string): RegisteredJob | undefined;
   readonly hooks?: Hooks | undefined;
   /** The longest `lease` of its jobs. Undefined: that of the queue. */
   readonly leaseSeconds?: number | undefined;
@@ -54,7 +65,7 @@ export interface QueueJobs {
 
 /** How long a platform lets an attempt run. */
 export interface TimeLimit {
-  /** Names the platform in errors. */
+  /** Names the platform in the warning about a longer `timeout`. */
   readonly name: string;
   /** The longest `timeout`. The invocation must have a few seconds more, for the claim and the report. */
   readonly maxTimeoutSeconds: number;
@@ -65,16 +76,15 @@ export interface TimeLimit {
 /**
  * Checks the jobs that a deployment can run, and creates their registry. Jobs without `run` or `runBatch` serve no queue.
  *
- * @param timeLimit of the platform; without it, any `timeout` is allowed
- * @throws {LeaseholdError} `config_invalid` if two jobs have the same queue and type, if a name or a time is invalid, or if a
- *   `timeout` is longer than the platform allows
+ * @param timeLimit gives the default `timeout` of the platform
+ * @throws {LeaseholdError} `config_invalid` if two jobs have the same queue and type, or if a name or a time is invalid
  * @example const registry = createRegistry([sendWelcome, resizeImage]);
  */
 export function createRegistry(
   jobs: readonly Job[],
   { timeLimit, ...hooks }: Hooks & { readonly timeLimit?: TimeLimit | undefined } = {},
 ): JobRegistry {
-  const byQueue = new Map<string, Map<string, JobDefinition>>();
+  const byQueue = new Map<string, Map<string, RegisteredJob>>();
   for (const job of jobs) {
     checkOptions(job);
     if (job['~options'].run === undefined && job['~options'].runBatch === undefined) continue;
@@ -82,8 +92,8 @@ export function createRegistry(
       { ...job['~options'], schemaVersions: job['~options'].schemaVersions ?? [1] },
       timeLimit?.defaultTimeoutSeconds,
     );
-    const byType = byQueue.get(job.queue) ?? new Map<string, JobDefinition>();
-    const problem = findProblem(definition, timeLimit);
+    const byType = byQueue.get(job.queue) ?? new Map<string, RegisteredJob>();
+    const problem = findProblem(definition);
     if (problem !== undefined) throw invalidJob(job, problem);
     if (byType.has(job.type)) throw invalidJob(job, 'is defined twice');
     byQueue.set(job.queue, byType.set(job.type, definition));
@@ -110,6 +120,16 @@ export function createRegistry(
     maxJobsPerCall: Math.max(1, ...[...queues.values()].map(({ jobsPerCall = 1 }) => jobsPerCall)),
     definition: (type) => allByType.get(type),
     jobs,
+    capTimeouts: ({ name: host, maxTimeoutSeconds: seconds }, log) => {
+      for (const [queue, byType] of byQueue) {
+        for (const [type, definition] of byType) {
+          if ((toSeconds(definition.timeout) ?? 0) <= seconds) continue;
+          log.warn('timeout_capped', { type, host, seconds, advice: CAP_ADVICE });
+          byType.set(type, { ...definition, timeout: `${seconds} s`, isCapped: true });
+          queues.set(queue, toQueueJobs(byType, hooks));
+        }
+      }
+    },
   };
 }
 
@@ -224,7 +244,7 @@ const FUNCTIONS = [
 ] as const;
 
 /** Returns what is wrong with a job, as the rest of a sentence that begins with its name. */
-function findProblem(definition: JobDefinition, limit: TimeLimit | undefined): string | undefined {
+function findProblem(definition: JobDefinition): string | undefined {
   const { type, queue = type, schemaVersions = [1], batchSize = 1, debounce } = definition;
   const wrong = FUNCTIONS.find(
     (name) => definition[name] && typeof definition[name] !== 'function',
@@ -262,13 +282,7 @@ function findProblem(definition: JobDefinition, limit: TimeLimit | undefined): s
     return `has schemaVersions that are not one or more integers from 1 to ${MAX_SCHEMA_VERSION}`;
   if (!isCount(batchSize, MAX_CLAIM_BATCH))
     return `has a batchSize that is not an integer from 1 to ${MAX_CLAIM_BATCH}`;
-  // Otherwise the platform would stop the job in each attempt, until none is left.
-  const timeout = toSeconds(definition.timeout) ?? 0;
-  if (limit === undefined || timeout <= limit.maxTimeoutSeconds) return undefined;
-  return (
-    `has a timeout of ${timeout} s, but ${limit.name} stops a job after ${limit.maxTimeoutSeconds} s: split the work into ` +
-    'shorter jobs, or set the delivery of the queue to "pull" to run it elsewhere'
-  );
+  return undefined;
 }
 
 function isCount(value: number, most: number): boolean {
@@ -282,7 +296,7 @@ function invalidJob({ type, queue }: Job, problem: string): LeaseholdError {
   });
 }
 
-function toQueueJobs(byType: ReadonlyMap<string, JobDefinition>, hooks: Hooks): QueueJobs {
+function toQueueJobs(byType: ReadonlyMap<string, RegisteredJob>, hooks: Hooks): QueueJobs {
   const definitions = [...byType.values()];
   const pick = (choose: typeof Math.max, read: (one: JobDefinition) => number | undefined) => {
     const declared = definitions.flatMap((one) => read(one) ?? []);

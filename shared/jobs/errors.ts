@@ -137,7 +137,7 @@ function fromHeader(after: string | Date): Duration | Date {
  * Postpones the job without spending an attempt. Use it when the job cannot run yet, for example because a shop is closed or
  * a quota is used up. The queue's setting `max_snoozes` limits how often. After that, each snooze counts as a failed attempt.
  *
- * @param after how long from now, or a date; the shortest wait is 1 second, the longest 366 days
+ * @param after how long from now, or a date; the shortest wait is 1 second, the longest 10 years
  * @param reason for people, stored in the job's history; up to 1,000 characters are stored
  * @throws {LeaseholdError} `invalid_request` when it is not a duration or a valid date
  * @example throw new Snooze('1 hour', 'The shop opens at nine.')

@@ -9,6 +9,8 @@ export interface JobProgress {
   /** From 0 to 1. */
   readonly fraction: number | null;
   readonly text: string | null;
+  /** The object of that call as plain JSON, if it had one. */
+  readonly data?: Readonly<Record<string, unknown>> | undefined;
 }
 
 /**

@@ -33,7 +33,7 @@ export type Priority = (typeof PRIORITIES)[number];
 export interface EnqueueOptions {
   /** UUID version 7. If you add a job again with the same id, nothing changes. Default: a new id. */
   readonly id?: string;
-  /** Start after this time, such as `'10 min'`. At most 366 days. */
+  /** Start after this time, such as `'10 min'`. At most 10 years. */
   readonly delay?: Duration;
   /** Start at this time. */
   readonly runAt?: Date;

@@ -240,6 +240,7 @@ export const waitReason = named(
 export const jobProgress = z.object({
   fraction: z.number().nullable(),
   text: z.string().nullable(),
+  data: z.record(z.string(), anyJson).optional(),
 });
 
 export const progressAt = instantText.nullable().meta({

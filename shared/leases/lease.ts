@@ -9,12 +9,15 @@
  */
 import type { StopReason } from '../jobs/errors.ts';
 import type { JobProgress } from '../jobs/job-status.ts';
+import { toStorableResult } from '../jobs/payload.ts';
 import { pause, waitAtMost, waitFields } from '../lib/async.ts';
-import { errorFields, isRejection } from '../lib/errors.ts';
-import { safeText } from '../lib/json.ts';
+import { errorFields, isRejection, LeaseholdError } from '../lib/errors.ts';
+import { isJsonObject, safeText, utf8Bytes } from '../lib/json.ts';
+import type { JsonObject } from '../lib/json.ts';
 import {
   LEASE_MARGIN_MS,
   MAX_LEASE_SECONDS,
+  MAX_PROGRESS_BYTES,
   MAX_PROGRESS_CHARS,
   MIN_LEASE_SECONDS,
   REPORT_RETRY_MS,
@@ -280,7 +283,7 @@ export class Progress {
   readonly #clock: Clock;
   #everyMs: number;
   #marker: string | undefined;
-  #value: unknown;
+  #last: string | undefined;
   #movedAt: number;
   #moves = 0;
   #movesSent = 0;
@@ -292,16 +295,20 @@ export class Progress {
   }
 
   /** Takes the arguments of `ctx.progress`. Returns undefined if they are the same as last time, which is no progress. */
-  report(value: string | number, label?: string): JobProgress | undefined {
+  report(...args: unknown[]): (JobProgress & JsonObject) | undefined {
+    const object = args.find((one) => typeof one === 'object');
+    const [value, label] = args.filter((one) => typeof one !== 'object');
+    const data = object ? toProgressData(object) : undefined;
     const fraction = typeof value === 'number' && value >= 0 && value <= 1 ? value : null;
     const given = label ?? (fraction === null ? value : undefined);
     const text = given === undefined ? null : safeText(given, MAX_PROGRESS_CHARS);
-    const marker = text ?? `${Math.floor(Number(fraction) * 100)} %`;
-    if (marker === this.#marker && value === this.#value) return undefined;
+    const marker = text ?? (fraction === null ? undefined : `${Math.floor(fraction * 100)} %`);
+    const all = JSON.stringify([String(value), marker, data]);
+    if (all === this.#last) return undefined;
     this.#marker = marker;
-    this.#value = value;
+    this.#last = all;
     this.move();
-    return { fraction, text };
+    return { fraction, text, ...(data && { data }) };
   }
 
   /** Reports progress without a new marker, such as a finished step. */
@@ -349,4 +356,13 @@ export async function sendUntilKnown<Outcome>(
       if (!again || !(await pause(timer, REPORT_RETRY_MS))) return { outcome: 'unknown' };
     }
   }
+}
+
+function toProgressData(object: object): JsonObject {
+  const { result = null } = toStorableResult(object, 'ignore');
+  if (isJsonObject(result) && utf8Bytes(JSON.stringify(result)) <= MAX_PROGRESS_BYTES)
+    return result;
+  const message =
+    'The data of "progress" must be a JSON object of at most 4 KiB. Use "stream" for more.';
+  throw new LeaseholdError('invalid_request', message);
 }

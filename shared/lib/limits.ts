@@ -4,6 +4,8 @@ export const MAX_QUEUE_NAME_CHARS = 128;
 export const MAX_TYPE_NAME_CHARS = 128;
 export const MAX_OWNER_CHARS = 200;
 export const MAX_PROGRESS_CHARS = 200;
+/** Size of the object in a job's progress, as JSON text. Every watcher gets it with each update. */
+export const MAX_PROGRESS_BYTES = 4 * 1024;
 /** What a job keeps of its logs and of its streams, in bytes. */
 export const MAX_LOG_BYTES = 1024 * 1024;
 export const MAX_STREAM_BYTES = 4 * 1024 * 1024;
@@ -16,7 +18,7 @@ export const MAX_OPEN_BODY_BYTES = 16 * 1024;
 /** Time for the whole body to arrive. The shorter limit applies until the caller is verified. */
 export const BODY_TIMEOUT_MS = 60_000;
 export const OPEN_BODY_TIMEOUT_MS = 10_000;
-/** Size of the payload of a job or an event as compact JSON text. `leasehold.json_problem` counts the same way. */
+/** Size of the payload of a job, an event or a signal as compact JSON text. `leasehold.json_problem` counts the same way. */
 export const MAX_PAYLOAD_BYTES = 1024 * 1024;
 /** Size of a job's result as JSON text. */
 export const MAX_RESULT_BYTES = 256 * 1024;
@@ -36,8 +38,8 @@ export const MAX_COMMIT_JOBS = 100_000;
 export const MAX_COMMIT_BYTES = 32 * 1024 * 1024;
 
 export const MAX_ATTEMPTS = 100;
-/** Longest delay of a job. */
-export const MAX_DELAY_SECONDS = 366 * 24 * 60 * 60;
+/** Longest delay of a job: ten years, as for a sleep. */
+export const MAX_DELAY_SECONDS = 3660 * 24 * 60 * 60;
 
 export const MIN_LEASE_SECONDS = 1;
 export const MAX_LEASE_SECONDS = 60 * 60;
@@ -141,7 +143,7 @@ export const MAX_STEP_NAME_CHARS = 500;
 /** The default of `suspendGrace`, and that on hosts that bill the time for which an invocation waits. */
 export const SUSPEND_GRACE_MS = 3000;
 export const BILLED_SUSPEND_GRACE_MS = 1000;
-/** Size of what a job gets from outside, as JSON text: a signal's payload, or the result that a person gives a step. */
+/** Size of the result that a person gives a step, as JSON text. */
 export const MAX_STEP_INPUT_BYTES = 64 * 1024;
 
 /** Queues in a token that is limited to certain queues. */

@@ -67,9 +67,9 @@ const queueFields = {
   /** The share of each pause that is random, 0 to 1; default 1. */
   backoff_factor: z.number(),
   backoff_jitter: z.number(),
-  /** 1 s to 366 days; default 7 days. No retry starts later than this after the first due time. */
+  /** 1 s to 10 years; default 7 days. No retry starts later than this after the first due time. */
   retry_for_seconds: count,
-  /** 1 s to 366 days, or null. A job is late if it has not ended this long after it was first due. */
+  /** 1 s to 10 years, or null. A job is late if it has not ended this long after it was first due. */
   sla_seconds: count.nullable(),
   /** 1 to 100; default 1. A queue with a higher weight is served more often. */
   weight: count,

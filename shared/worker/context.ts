@@ -46,9 +46,9 @@ export function createContext(parts: ContextParts): WorkerContext {
   const { clock, fetch } = parts.ports;
   const { stream, log } = createOutputFunctions(write);
   const context: Omit<WorkerContext, 'signal'> & WithSignal = {
-    progress: (value, text) => {
-      const reported = progress.report(value, text);
-      if (reported !== undefined) write({ kind: 'progress', value: { ...reported } });
+    progress: (...args) => {
+      const reported = progress.report(...args);
+      if (reported !== undefined) write({ kind: 'progress', value: reported });
     },
     stream,
     idempotencyKey: lease.jobId,

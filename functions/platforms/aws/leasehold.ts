@@ -4,7 +4,6 @@ import type { Writable } from 'node:stream';
 
 import { runTask } from '../../../shared/dispatch/tasks.ts';
 import type { Job } from '../../../shared/handlers/define-job.ts';
-import { createRegistry } from '../../../shared/handlers/registry.ts';
 import type { TimeLimit } from '../../../shared/handlers/registry.ts';
 import { createLazyFeed } from '../../../shared/history/log.ts';
 import { pause, waitAtMost, waitFields } from '../../../shared/lib/async.ts';
@@ -65,7 +64,7 @@ export interface LambdaJobs<List extends readonly Job[] = readonly Job[]> extend
 /** Time reserved at the end of an invocation, so that it ends by itself before Lambda stops it. */
 const END_MARGIN_MS = 1000;
 /** The time-out of the function that runs jobs. A new function has three seconds, which is too short for most jobs. */
-const TIME_OUT_SECONDS = { least: 10, most: 900 };
+const MIN_TIME_OUT_SECONDS = 10;
 /** Few, because Lambda may start hundreds of containers, and a Postgres accepts only some hundred connections. */
 const CONNECTIONS_PER_CONTAINER = 2;
 
@@ -156,7 +155,6 @@ export function leasehold<const List extends readonly Job[]>(
         openDatabase(options.database, env, log, { max: CONNECTIONS_PER_CONTAINER }),
       ),
       outbound: nodeOutbound,
-      timeLimit: toTimeLimit(TIME_OUT_SECONDS.most),
       limitConfig: (config) => fitIntoQuota(config, settings.quota / apps.all().length),
     });
     const instance = `${env['AWS_LAMBDA_FUNCTION_NAME']}/${webIds.uuidv7().slice(-8)}`;
@@ -202,10 +200,11 @@ export function leasehold<const List extends readonly Job[]>(
   const work = async (event: WorkEvent | undefined, deadline: number): Promise<void> => {
     try {
       if (event === undefined) throw new TypeError('The event has an unknown shape.');
-      if (!hasTime) checkTimeOut(options.jobs, deadline - webClock.now());
-      hasTime = true;
+      const timeLimit = hasTime ? undefined : toTimeLimit(deadline - webClock.now());
       current = { deadline, event };
       const deps = await core.getDeps();
+      if (timeLimit) deps.handlers.capTimeouts(timeLimit, log);
+      hasTime = true;
       const { leasehold: task } = event;
       if (task === 'work') {
         const { queue, launch_id, watchdog_at } = event;
@@ -251,21 +250,17 @@ export function leasehold<const List extends readonly Job[]>(
 }
 
 /**
- * Compares the time-out of the function that runs jobs with the `timeout` of each job. Only a running function knows its limit.
+ * How long a job may run in this function. Only a running function knows its limit.
  *
  * @param remainingMs at the start of an invocation
  * @throws {LeaseholdError} `config_invalid` when the function has too little time
  */
-export function checkTimeOut(jobs: readonly Job[], remainingMs: number): void {
+export function toTimeLimit(remainingMs: number): TimeLimit {
   const seconds = Math.ceil(remainingMs / 1000);
-  if (seconds < TIME_OUT_SECONDS.least) {
-    const message = `is ${seconds} s. Set it to at least ${TIME_OUT_SECONDS.least} s, or better to 15 minutes`;
+  if (seconds < MIN_TIME_OUT_SECONDS) {
+    const message = `is ${seconds} s. Set it to at least ${MIN_TIME_OUT_SECONDS} s, or better to 15 minutes`;
     throw settingError('The time-out of the function that runs jobs', message);
   }
-  createRegistry(jobs, { timeLimit: toTimeLimit(seconds) });
-}
-
-function toTimeLimit(timeOutSeconds: number): TimeLimit {
-  const name = `AWS Lambda with a time-out of ${timeOutSeconds} s`;
-  return { name, maxTimeoutSeconds: timeOutSeconds - OVERHEAD_SECONDS };
+  const name = `AWS Lambda with a time-out of ${seconds} s`;
+  return { name, maxTimeoutSeconds: seconds - OVERHEAD_SECONDS };
 }

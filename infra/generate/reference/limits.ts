@@ -47,6 +47,7 @@ function running(): readonly Row[] {
     ['lease; the default is 30 seconds', time(limits.MAX_LEASE_SECONDS)],
     ['time to clean up after `signal` has fired', time(limits.ABORT_GRACE_MS / 1000)],
     ['text for `progress`', characters(limits.MAX_PROGRESS_CHARS)],
+    ['object for `progress`', `${limits.MAX_PROGRESS_BYTES / 1024} KiB`],
     ['logs of a job; later lines are dropped', bytes(limits.MAX_LOG_BYTES)],
     ['streams of a job; later pieces are dropped', bytes(limits.MAX_STREAM_BYTES)],
     [

@@ -1,7 +1,7 @@
 -- leasehold.edit_job: changes the due time or the priority of a pending job.
 --
 --   p_job_id    the job
---   p_run_at    up to 366 days ahead; a time in the past means now; null: unchanged
+--   p_run_at    up to 10 years ahead; a time in the past means now; null: unchanged
 --   p_priority  urgent, high, normal or low; null: unchanged
 --   p_actor     who changes it, 1 to 200 characters
 --
@@ -36,8 +36,8 @@ begin
   if p_priority is not null and v_lane is null then
     raise exception using errcode = 'LH001', message = 'priority: must be urgent, high, normal or low';
   end if;
-  if p_run_at > clock_timestamp() + interval '366 days' then
-    raise exception using errcode = 'LH001', message = 'run_at: must be at most 366 days ahead';
+  if p_run_at > clock_timestamp() + interval '3660 days' then
+    raise exception using errcode = 'LH001', message = 'run_at: must be at most 10 years ahead';
   end if;
   select s.* into r from leasehold.job_state s
   where s.job_id = p_job_id and s.stop_reason is null and s.lane + 0 <> leasehold.lane('leased')

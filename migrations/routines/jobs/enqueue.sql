@@ -107,13 +107,13 @@ comment on function leasehold.enqueue is 'roles: producer; router: after require
 --              payload         any JSON value up to 1 MiB and 60 levels
 --              payload_types   which of its values a handler gets as a Date or another type, such as {"at": "Date"}. They count
 --                              as part of its size. A repeat with the same id keeps those of the first call
---              delay_ms        0 to 366 days in milliseconds (default 0); or
---              run_at          a time, at most 366 days ahead; the past means now
+--              delay_ms        0 to 10 years in milliseconds (default 0); or
+--              run_at          a time, at most 10 years ahead; the past means now
 --              priority        urgent, high, normal (default) or low
 --              max_attempts, max_unknown_attempts   1 to 100 (default: the queue's)
 --              escalate_after  1 to 100: if the queue escalates, the job needs a person after this many failed attempts
 --                              (default: the queue's)
---              retry_for_seconds  up to 366 days: no retry starts later than this after the job was first due
+--              retry_for_seconds  up to 10 years: no retry starts later than this after the job was first due
 --              headers         a small JSON object, e.g. the trace (default {})
 --              defaults        the values in the payload that a schema has filled in (see leasehold.with_defaults). A
 --                              repeat with the same id may have other values there
@@ -297,7 +297,8 @@ begin
       n.escalate_after, n.ordering_key, n.dedup_key, n.unique_key, p_debounce_until, n.expires_in_seconds,
       case when n.ordering_key is not null then p_key_seq + n.ordinality - 1 end,
       case when n.tags is not null then array(select distinct jsonb_array_elements_text(n.tags) order by 1) end,
-      n.final_run_at, p_now, p_actor, n.origin, n.cancel_on, n.nonce, n.build, case when n.max_attempts is not null then true end
+      n.final_run_at, p_now, p_actor, n.origin, leasehold.short_topics(n.cancel_on), n.nonce, n.build,
+      case when n.max_attempts is not null then true end
     from input n
     order by n.id, n.ordinality
     on conflict do nothing

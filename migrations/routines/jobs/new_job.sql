@@ -31,15 +31,15 @@ begin
         when leasehold.json_problem(i.payload, 1048576) is not null then 'payload: ' || leasehold.json_problem(i.payload, 1048576)
         when leasehold.types_problem(i.payload_types, i.payload, 1048576) is not null
           then 'payload_types: ' || leasehold.types_problem(i.payload_types, i.payload, 1048576)
-        when i.delay_ms not between 0 and 31622400000 then 'delay_ms: must be between 0 and 31622400000'
-        when i.run_at > p_now + interval '366 days' then 'run_at: must be at most 366 days ahead'
+        when i.delay_ms not between 0 and 316224000000 then 'delay_ms: must be between 0 and 316224000000'
+        when i.run_at > p_now + interval '3660 days' then 'run_at: must be at most 10 years ahead'
         when i.priority is not null and leasehold.priority_lane(i.priority) is null
           then 'priority: must be urgent, high, normal or low'
         when i.max_attempts not between 1 and 100 then 'max_attempts: must be between 1 and 100'
         when i.max_unknown_attempts not between 1 and 100 then 'max_unknown_attempts: must be between 1 and 100'
         when i.escalate_after not between 1 and 100 then 'escalate_after: must be between 1 and 100'
-        when i.retry_for_seconds not between 1 and 31622400
-          then 'retry_for_seconds: must be between 1 and 31622400'
+        when i.retry_for_seconds not between 1 and 316224000
+          then 'retry_for_seconds: must be between 1 and 316224000'
         when jsonb_typeof(i.headers) <> 'object' or leasehold.json_problem(i.headers, 8192) is not null
           then 'headers: must be an object of at most 8192 bytes'
         when i.schema_version not between 1 and 1000000 then 'schema_version: must be between 1 and 1000000'
@@ -49,12 +49,12 @@ begin
           then 'dedup_key: give 1 to 200 characters, no control characters'
         when i.on_duplicate not in ('return', 'replace') then 'on_duplicate: must be return or replace'
         when char_length(i.unique_key) not between 1 and 200 then 'unique_key: give 1 to 200 characters'
-        when i.expires_in_seconds not between 0.001 and 31622400 then 'expires_in_seconds: must be between 0.001 and 31622400'
+        when i.expires_in_seconds not between 0.001 and 316224000 then 'expires_in_seconds: must be between 0.001 and 316224000'
         when num_nonnulls(i.debounce_key, i.debounce_seconds, i.max_wait_seconds) > 0 and leasehold.debounce_problem(i.value) is not null
           then leasehold.debounce_problem(i.value)
         when i.tags is not null and leasehold.tags_problem(i.tags) is not null then leasehold.tags_problem(i.tags)
-        when i.cancel_on is not null and leasehold.tags_problem(to_jsonb(i.cancel_on)) is not null
-          then 'cancel_on: give at most 20 topics of 1 to 100 characters'
+        when i.cancel_on is not null and leasehold.tags_problem(to_jsonb(leasehold.short_topics(i.cancel_on))) is not null
+          then 'cancel_on: give at most 20 topics without control characters'
       end as problem,
       bool_or(i.by_token) as by_token,
       min(i.ordinality) as ord,
@@ -138,10 +138,10 @@ begin
     when i.debounce_key is null or char_length(i.debounce_key) not between 1 and 200 or i.debounce_key ~ '[[:cntrl:]]'
       then 'debounce_key: to debounce, give 1 to 200 characters, no control characters'
     when i.dedup_key is not null then 'debounce_key: cannot be given together with dedup_key'
-    when i.debounce_seconds is null or i.debounce_seconds not between 0.001 and 31622400
-      then 'debounce_seconds: to debounce, give a wait between 0.001 and 31622400'
-    when i.max_wait_seconds not between i.debounce_seconds and 31622400
-      then 'max_wait_seconds: must be between debounce_seconds and 31622400'
+    when i.debounce_seconds is null or i.debounce_seconds not between 0.001 and 316224000
+      then 'debounce_seconds: to debounce, give a wait between 0.001 and 316224000'
+    when i.max_wait_seconds not between i.debounce_seconds and 316224000
+      then 'max_wait_seconds: must be between debounce_seconds and 316224000'
   end;
 end
 $$;

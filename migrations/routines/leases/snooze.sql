@@ -3,7 +3,7 @@
 --
 --   p_job_id, p_owner, p_fencing_token  the lease, not expired
 --   p_claim_id, p_seen  for a failover: see leases/fence.sql
---   p_delay_ms  from 1 ms to 366 days
+--   p_delay_ms  from 1 ms to 10 years
 --   p_reason    for people, up to 1,000 characters
 --   p_step, p_has_work  if only this step snoozes; as for leasehold.fail
 --
@@ -32,8 +32,8 @@ declare
   v_limit int;
 begin
   p_fencing_token := leasehold.fence(p_job_id, p_owner, p_fencing_token, p_claim_id, p_seen);
-  if p_delay_ms is null or p_delay_ms not between 1 and 31622400000 then
-    raise exception using errcode = 'LH001', message = 'delay_ms: must be between 1 and 31622400000';
+  if p_delay_ms is null or p_delay_ms not between 1 and 316224000000 then
+    raise exception using errcode = 'LH001', message = 'delay_ms: must be between 1 and 316224000000';
   end if;
   select q.max_snoozes into v_limit
   from leasehold.job_state s

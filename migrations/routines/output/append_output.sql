@@ -19,7 +19,7 @@
 --             call that comes again or late changes nothing
 --     kind    log, stream or progress
 --     name    log: debug, info, warn or error. stream: its name, 1 to 100 characters; readers join its strings
---     value   up to 256 KiB. log: {"message", "fields"}. stream: any JSON. progress: {"fraction", "text"}. Without a value, the
+--     value   up to 256 KiB. log: {"message", "fields"}. stream: any JSON. progress: {"fraction", "text", "data"}. Without a value, the
 --             chunk tells readers that something was dropped here. So does one whose value is too large or too deep
 --     step    the step that wrote it, if any
 --     after_call  for a log line outside of steps, and for output concurrent with an unfinished step or wait: the name that
@@ -95,7 +95,8 @@ begin
     continue when (c ->> 'seq')::int <= o.seq;
     o.seq := c ->> 'seq';
     if c ->> 'kind' = 'progress' then
-      v_progress := jsonb_build_object('fraction', c #> '{value,fraction}', 'text', c #> '{value,text}');
+      v_progress := jsonb_build_object('fraction', c #> '{value,fraction}', 'text', c #> '{value,text}')
+        || case when c -> 'value' ? 'data' then jsonb_build_object('data', c #> '{value,data}') else '{}' end;
       o.progress_at := case when v_progress = o.progress then o.progress_at else o.at end;
       o.progress := v_progress;
       continue;
@@ -148,6 +149,8 @@ begin
         or char_length(c #>> '{value,fraction}') > 400 then 'fraction must be from 0 to 1'
       when jsonb_typeof(c #> '{value,text}') not in ('string', 'null') or char_length(c #>> '{value,text}') > 200
         then 'text must have at most 200 characters'
+      when jsonb_typeof(c #> '{value,data}') <> 'object' or leasehold.json_problem(c #> '{value,data}', 4096) is not null
+        then 'data must be an object of at most 4096 bytes'
     end
     else 'kind must be log, stream or progress'
   end;

@@ -20,10 +20,10 @@
 --       heartbeats
 --     max_attempts 1 to 100 (15); max_unknown_attempts 1 to 100 or null: a smaller number for errors without a class.
 --       Both apply to jobs that are added later
---     backoff_initial_ms, backoff_max_ms 0 to 30 days (30000, 3600000); retry_for_seconds 1 to 366 days (7 days)
+--     backoff_initial_ms, backoff_max_ms 0 to 30 days (30000, 3600000); retry_for_seconds 1 to 10 years (7 days)
 --     backoff_factor 1 to 100 (2): by how much each pause grows
 --     backoff_jitter 0 to 1 (1): the share of each pause that is random
---     sla_seconds 1 to 366 days or null: a job is late if it has not ended this long after it was first due
+--     sla_seconds 1 to 10 years or null: a job is late if it has not ended this long after it was first due
 --     weight 1 to 100 (1): the queue's share when several queues have due jobs
 --     concurrency 1 to 10000 or null: how many jobs may run at the same time
 --     rate_limit_jobs 1 to 10000 or null: how many jobs may start within any rate_limit_per_ms, 100 to 86400000 (60000)
@@ -51,8 +51,8 @@ as $$
 declare
   v_ranges constant jsonb := '{
     "lease_seconds": [1, 3600], "timeout_seconds": [1, 86400], "max_attempts": [1, 100], "max_unknown_attempts": [1, 100],
-    "backoff_initial_ms": [0, 2592000000], "backoff_max_ms": [0, 2592000000], "retry_for_seconds": [1, 31622400],
-    "sla_seconds": [1, 31622400], "weight": [1, 100], "concurrency": [1, 10000], "rate_limit_jobs": [1, 10000], "rate_limit_per_ms": [100, 86400000],
+    "backoff_initial_ms": [0, 2592000000], "backoff_max_ms": [0, 2592000000], "retry_for_seconds": [1, 316224000],
+    "sla_seconds": [1, 316224000], "weight": [1, 100], "concurrency": [1, 10000], "rate_limit_jobs": [1, 10000], "rate_limit_per_ms": [100, 86400000],
     "key_concurrency": [1, 100], "key_rate_limit_jobs": [1, 10000], "key_rate_limit_per_ms": [100, 86400000],
     "retention_days": [1, 3650], "dead_retention_days": [1, 3650], "escalate_after": [1, 100], "max_snoozes": [1, 100000]
   }';

@@ -6,7 +6,7 @@
 
 -- leasehold.publish_keyed_events: stores events for the jobs that wait for them, and cancels the jobs that have asked for it.
 --
---   p_events  an array of {"id", "topic": up to 100 characters, "payload": JSON as text, up to 1 MiB, "payload_types"}.
+--   p_events  an array of {"id", "topic", "payload": JSON as text, up to 1 MiB, "payload_types"}.
 --             An entry without a topic only takes its place in the order: no event cancels a job that it, or a later one, starts
 --   p_actor   who publishes them, 1 to 200 characters
 --
@@ -40,8 +40,9 @@ begin
       jsonb_to_record(i.event) x (id uuid, topic text, payload text, payload_types jsonb, defaults boolean)
     where x.topic is not null
   loop
+    e.topic := leasehold.short_topic(e.topic);
     if e.id is null or leasehold.tags_problem(jsonb_build_array(e.topic)) is not null then
-      raise exception using errcode = 'LH001', message = 'events: give each an id, and a topic of up to 100 characters';
+      raise exception using errcode = 'LH001', message = 'events: give each an id, and a topic without control characters';
     elsif greatest(octet_length(e.payload), octet_length(e.payload_types::text)) > 1048576 then
       raise exception using errcode = 'LH001', message = 'payload: must be at most 1048576 bytes';
     end if;
@@ -96,6 +97,29 @@ begin
     select t.job_id from leasehold.steps t where (t.options ->> 'topic') collate "C" = e.topic and t.state = 'open';
     update leasehold.keyed_events x set is_new = false where x.id = e.id;
   end loop;
+end
+$$;
+
+-- leasehold.short_topic: a topic as it is stored. It is indexed, and names a signal, so a long one keeps only its start, and a hash
+-- of the whole. Keys often come from users, so the hash must resist collisions: one would cancel another user's job. Internal.
+create or replace function leasehold.short_topic(p_topic text) returns text
+language sql
+stable
+as $$
+  select case
+    when char_length(p_topic) > 100 then left(p_topic, 59) || '#' || left(encode(sha256(convert_to(p_topic, 'UTF8')), 'hex'), 40)
+    else p_topic
+  end
+$$;
+
+-- leasehold.short_topics: the same for a list. It is strict, so that a job without topics costs no call. Internal.
+create or replace function leasehold.short_topics(p_topics text[]) returns text[]
+language plpgsql
+stable
+strict
+as $$
+begin
+  return array(select leasehold.short_topic(t) from unnest(p_topics) t);
 end
 $$;
 

@@ -4,10 +4,10 @@
 --
 --   p_job_id     the job
 --   p_name       1 to 100 characters
---   p_payload    any JSON value up to 64 KiB
+--   p_payload    any JSON value up to 1 MiB
 --   p_signal_id  a new UUID for each signal. A repeat with the same id returns the first result, and changes nothing
 --   p_actor      who sends it, 1 to 200 characters. The wait returns it as "by"
---   p_payload_types  which values of the payload are a Date or another type, such as {"at": "Date"}; up to 64 KiB
+--   p_payload_types  which values of the payload are a Date or another type, such as {"at": "Date"}; up to 1 MiB
 --   p_step       the full name of the only wait that may take it. That wait gets one such signal
 --   p_autocommit  true only if this call is a transaction of its own. It then locks the job, and makes it due itself. The outcome
 --                is exact then; otherwise the job may move on before the commit
@@ -42,9 +42,9 @@ as $$
 declare
   v_problem constant text := case
     when leasehold.tags_problem(jsonb_build_array(p_name)) is not null then 'name: give 1 to 100 characters, no control characters'
-    when octet_length(p_payload::text) > 65536 then 'payload: must be at most 65536 bytes'
-    when leasehold.json_problem(p_payload_types, 65536) is not null
-      then 'payload_types: ' || leasehold.json_problem(p_payload_types, 65536)
+    when octet_length(p_payload::text) > 1048576 then 'payload: must be at most 1048576 bytes'
+    when leasehold.json_problem(p_payload_types, 1048576) is not null
+      then 'payload_types: ' || leasehold.json_problem(p_payload_types, 1048576)
     when char_length(p_step) not between 1 and 500 then 'step: give 1 to 500 characters'
     when p_signal_id is null then 'signal_id: give a new UUID for each signal'
     when p_actor is null or char_length(p_actor) not between 1 and 200 then 'actor: give 1 to 200 characters'

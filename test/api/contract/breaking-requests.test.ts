@@ -77,7 +77,7 @@ const BREAKING: readonly (readonly [name: string, bend: Bend, expected: string])
   [
     'a smaller maximum',
     (d) => set(field(d, 'EnqueueRequest', 'delay_seconds'), 'maximum', 60),
-    'POST /v1/jobs: body.delay_seconds: maximum 31622400 → 60',
+    'POST /v1/jobs: body.delay_seconds: maximum 316224000 → 60',
   ],
   [
     'a larger minimum',

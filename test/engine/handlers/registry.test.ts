@@ -1,9 +1,10 @@
-import { expect, test } from 'vitest';
+import { expect, test, vi } from 'vitest';
 import { z } from 'zod';
 
 import { defineJob } from '../../../shared/handlers/define-job.ts';
 import type { Job } from '../../../shared/handlers/define-job.ts';
 import { createRegistry } from '../../../shared/handlers/registry.ts';
+import { RecordingLog } from '../../support/recording-log.ts';
 
 function job(fields: object = {}): Job {
   return defineJob({
@@ -51,16 +52,20 @@ test.each<[string, object[]]>([
   expect(() => createRegistry(handlers.map((fields) => job(fields)))).toThrow(fault);
 });
 
-test('C.1 refuses at start a handler that may run longer than its host allows', () => {
+test('C.1 caps a timeout that is longer than its host allows, and warns at the start', () => {
   const seconds = 60;
   const timeLimit = { name: 'The host', maxTimeoutSeconds: seconds };
   const most = job({ timeout: `${seconds} s` });
-  expect(createRegistry([most, job({ type: 'u' })], { timeLimit }).serves('q')).toBe(true);
-  const longer = job({ timeout: `${seconds + 1} s` });
-  expect(() => createRegistry([longer], { timeLimit })).toThrow(
-    `has a timeout of ${seconds + 1} s, but The host stops a job after ${seconds} s: split the work into ` +
-      'shorter jobs, or set the delivery of the queue to "pull"',
-  );
+  const registry = createRegistry([most, job({ type: 'u', timeout: `${seconds + 1} s` })]);
+  const log = new RecordingLog();
+  const warn = vi.spyOn(log, 'warn');
+  registry.capTimeouts(timeLimit, log);
+  expect(warn.mock.calls).toMatchObject([['timeout_capped', { type: 'u', seconds }]]);
+  expect(registry.getQueue('q')?.timeoutSeconds).toBe(seconds);
+  expect(['t', 'u'].map((type) => registry.getQueue('q')?.find(type)?.isCapped)).toEqual([
+    undefined,
+    true,
+  ]);
 });
 
 test('leaves out jobs that this app only adds', () => {

@@ -129,6 +129,48 @@ test('the priority of a listener may depend on the event', async () => {
   expect(rows.map(({ priority }) => priority)).toEqual(['urgent', 'normal', 'low']);
 });
 
+test('a delay may last ten years, and a signal may be as large as a payload', async () => {
+  const job = defineJob({
+    type: 'job',
+    run: async (_, ctx) => String((await ctx.waitFor('go'))?.payload).length,
+  });
+  const app = createApp([job]);
+  const late = await app.enqueue(job, undefined, { delay: '3660 days' });
+  await expect(app.enqueue(job, undefined, { delay: '3661 days' })).rejects.toThrow('delay');
+  const { id } = await app.enqueue(job);
+  await app.runDue();
+  const length = 1024 * 1024 - 2;
+  await expect(app.sendSignal(id, 'go', 'x'.repeat(length + 1))).rejects.toThrow('payload');
+  await app.sendSignal(id, 'go', 'x'.repeat(length));
+  await app.runDue();
+  expect([await app.get(id), await app.get(late.id)]).toMatchObject([
+    { result: length },
+    { state: 'scheduled' },
+  ]);
+});
+
+test.each<[Parameters<JobContext['progress']>, object]>([
+  [[{ rows: 2 }], { progress: { fraction: null, text: null, data: { rows: 2 } } }],
+  [[0.5, { rows: 2 }], { progress: { fraction: 0.5, text: null, data: { rows: 2 } } }],
+  [
+    [0.5, 'Half', { a: 'x'.repeat(4088) }],
+    { progress: { text: 'Half', data: { a: 'x'.repeat(4088) } } },
+  ],
+  [[0.5, { a: 'x'.repeat(4089) }], { error: { message: expect.stringContaining('4 KiB') } }],
+])('progress may carry a small object: %#', async (args, expected) => {
+  const job = defineJob({
+    type: 'job',
+    run: (_, ctx) => {
+      ctx.progress(0.5, { rows: 1 });
+      ctx.progress(...args);
+    },
+  });
+  const app = createApp([job]);
+  const { id } = await app.enqueue(job);
+  await app.runDue();
+  expect(await app.get(id)).toMatchObject(expected);
+});
+
 test('a wrong jitter names the option', () => {
   const job = defineJob({ type: 'job', backoff: { initial: '1 s', jitter: 25 }, run: () => 1 });
   expect(() => createApp([job])).toThrow(

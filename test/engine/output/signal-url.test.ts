@@ -135,7 +135,7 @@ test('a forged or expired URL, and too large a body, change nothing', async () =
     404, 404, 404,
   ]);
   expect(await status(first, { body: '"'.repeat(40_000) })).toBe(413);
-  expect(await status(first, { body: 'x'.repeat(70_000) })).toBe(413);
+  expect(await status(first, { body: 'x'.repeat(1_100_000) })).toBe(413);
   expect(
     (
       await fetch(`${url}/v1/watch`, {

@@ -239,8 +239,35 @@ test('runOnce and rehearse take events', async () => {
   expect(await rehearse(flow, undefined, { events })).toMatchObject({ result: { key } });
 });
 
+test.each([58, 59, 5000])(
+  'keys with %i more characters wake and cancel only their own jobs',
+  async (length) => {
+    const [one, other] = ['1', '2'].map((end) => key + '/'.repeat(length) + end) as [
+      string,
+      string,
+    ];
+    script = (ctx) =>
+      Promise.all([ctx.waitFor(paid, { key: one }), ctx.waitFor(paid, { key: other })]);
+    const id = await add();
+    for (const each of [one, other]) {
+      await expectRun('suspended');
+      await jobs.publish(paid, { key: each });
+    }
+    await expectRun('succeeded');
+    expect(await resultOf(id)).toEqual([{ key: one }, { key: other }]);
+
+    const drafts = [
+      await jobs.enqueue(draft, { key: one }),
+      await jobs.enqueue(draft, { key: other }),
+    ];
+    await jobs.publish(edited, { key: one });
+    await expectRun('suspended', 'draft');
+    expect(await statesOf(drafts.map((added) => added.id))).toEqual(['cancelled', 'waiting']);
+  },
+);
+
 test('what cannot work gets a clear error', async () => {
-  await expect(jobs.publish(paid, { key: 'x'.repeat(96) })).rejects.toThrow('99 characters');
+  await expect(jobs.publish(paid, { key: 'a\nb' })).rejects.toThrow('control characters');
   script = (ctx) => ctx.waitFor(defineEvent({ type: 'plain' }), { key });
   await expect(runOnce(flow)).rejects.toThrow('missing in defineEvent');
   const behindRouter = jobs.transaction(pool, async (tx, _add, publish) => {

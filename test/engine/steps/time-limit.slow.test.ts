@@ -4,6 +4,7 @@ import { setTimeout as sleep } from 'node:timers/promises';
 import { afterAll, beforeEach, expect, test, vi } from 'vitest';
 
 import { defineJob } from '../../../functions/package/index.ts';
+import { createRegistry } from '../../../shared/handlers/registry.ts';
 import { ABORT_GRACE_MS, REPORT_MARGIN_MS } from '../../../shared/lib/limits.ts';
 import { webClock } from '../../../shared/lib/web-ports.ts';
 import { createJobsHarness } from '../../support/jobs-harness.ts';
@@ -79,4 +80,27 @@ test('brief code that is late twice under a short time limit still resumes its j
     await expect.poll(async () => (await pool.query(query)).rowCount, { timeout: 10_000 }).toBe(1);
     await pool.query('update leasehold.job_state set run_at = now()');
   }
+});
+
+const hang = ({ signal }: { signal: AbortSignal }) => once(signal, 'abort');
+const CAPPED = {
+  state: 'dead',
+  error: { code: 'timeout_capped', message: expect.stringContaining('shorter steps') },
+};
+
+test.each<[string, Script, object]>([
+  ['a plain job dies', hang, CAPPED],
+  ['a job in its first step dies', (ctx) => ctx.step('long', hang), CAPPED],
+  [
+    'a job that has finished a step goes on',
+    (ctx) => ctx.step('short', () => 1).then(() => ctx.step('long', hang, { backoff: '1 h' })),
+    { state: 'retrying' },
+  ],
+])('at a timeout that the host has capped, %s', async (_, handler, expected) => {
+  script = handler;
+  const handlers = createRegistry([defineJob({ ...brief['~options'], timeout: '30 min' })]);
+  handlers.capTimeouts({ name: 'The host', maxTimeoutSeconds: 2 }, app.log);
+  const { id } = await jobs.enqueue(brief);
+  await work('brief', { handlers, clock: webClock, invocationMs: 60_000 });
+  expect(await jobs.get(id)).toMatchObject(expected);
 });

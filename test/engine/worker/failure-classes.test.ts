@@ -142,7 +142,7 @@ describe('snooze', () => {
   test.each<[string, Duration | Date, number]>([
     ['no time, which would cause a busy loop', '0 s', 1000],
     ['the past', new Date(NOW - 1), 1000],
-    ['two years', '104 weeks', 366 * 86_400_000],
+    ['twenty years', '1040 weeks', 3660 * 86_400_000],
   ])('of %s is changed to a valid time', (_name, after, delayMs) => {
     expect(resultOfThrow(new Snooze(after, 'x'), NOW)).toMatchObject({ kind: 'snoozed', delayMs });
   });

@@ -593,24 +593,20 @@ export function acceptanceSuite<D extends Deployment>(host: Host<D>) {
 
     databasesSuite(deploy);
 
-    const { rejected } = promises.longTimeout;
-    test.runIf(rejected)('a timeout that the host cannot give is rejected', async () => {
-      const complaint = async (settings: DeploySettings): Promise<string> => {
-        const shop = await deploy(settings);
-        await shop.add({ type: 'video.export', name: 'long' }).catch((error: unknown) => {
-          throw new Error(`${String(error)}\n${shop.host.output()}`);
-        });
-        await expect.poll(() => shop.host.output(), POLLING).toContain('video.export');
-        expect(shop.observer.runs()).toHaveLength(0);
-        return shop.host.output();
-      };
-      const said = await complaint({ longTimeout: rejected ?? '0 s' }).catch((error: Error) => {
-        if (error.name === 'AssertionError') throw error;
-        return error.message;
-      });
-      expect(said).toContain('video.export');
-      expect(said).toContain('timeout');
-    });
+    const { capped } = promises.longTimeout;
+    test.runIf(capped)(
+      'a timeout that the host cannot give is capped, with a warning',
+      async () => {
+        const shop = await deploy({ longTimeout: capped ?? '0 s' });
+        await shop.add({ type: 'video.export', name: 'long', ms: 0 });
+        await shop.finish();
+        const [{ timeLeftMs }] = await shop.observer.started('long');
+        expect(timeLeftMs).toBeLessThanOrEqual((Number.parseFloat(capped ?? '') - 5) * 1000);
+        await expect
+          .poll(() => shop.host.output(), POLLING)
+          .toMatch(/timeout_capped.*video\.export/s);
+      },
+    );
   });
   return { deploy, usual };
 }

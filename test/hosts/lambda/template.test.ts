@@ -1,7 +1,8 @@
 /** Checks the SAM template against the specification of AWS, and against the code that it deploys. */
 import { describe, expect, test } from 'vitest';
 
-import { checkTimeOut } from '../../../functions/platforms/aws/leasehold.ts';
+import { toSeconds } from '../../../shared/lib/time.ts';
+import { toTimeLimit } from '../../../functions/platforms/aws/leasehold.ts';
 import { parseWorkEvent } from '../../../functions/platforms/aws/platform.ts';
 import { LAMBDA_SETTINGS } from '../../../functions/platforms/aws/settings.ts';
 import { JOBS } from '../../../functions/service/all-jobs.ts';
@@ -53,7 +54,9 @@ describe('C.6 the SAM template', () => {
   test('the shortest allowed run time of a worker is long enough for its jobs', () => {
     const { WorkerTimeout: timeout } = template.Parameters;
     const seconds = Number(timeout?.['MinValue']);
-    expect(() => checkTimeOut(JOBS, seconds * 1000)).not.toThrow();
+    const { maxTimeoutSeconds } = toTimeLimit(seconds * 1000);
+    for (const job of JOBS)
+      expect(toSeconds(job['~options'].timeout) ?? 0).toBeLessThanOrEqual(maxTimeoutSeconds);
   });
 
   test('the check also covers the settings that all functions share', () => {

@@ -24,8 +24,8 @@ export interface Promises {
   readonly letsDatabaseSleep: boolean;
   /** The most that `timeLeftMs` may say in a job that declares no `timeout`. */
   readonly defaultTimeoutMs: number;
-  /** A `timeout` that the host can give, and one that it must reject. A process rejects none. */
-  readonly longTimeout: { readonly given: `${number} s`; readonly rejected?: `${number} s` };
+  /** A `timeout` that the host can give, and one that it must cap. A process caps none. */
+  readonly longTimeout: { readonly given: `${number} s`; readonly capped?: `${number} s` };
   /** A job can kill its process, and the emulator then starts another. False on Cloudflare. */
   readonly hasProcesses: boolean;
 }

@@ -29,6 +29,7 @@ import {
   getExclusiveKeys,
   getExpected,
   getJob,
+  getKeyConcurrency,
   LONG,
   OLD_PREFIX,
   PLANNED,
@@ -102,7 +103,9 @@ export function createApp(scope: Scope): App {
       cancelOn: [{ event: withdrawn, key: ({ name }: Payload) => getJob(plan, name).cancelKey }],
       ...(queue === plan.fairQueue && {
         fairShare: ({ name }: Payload) => getJob(plan, name).tenant ?? '',
+        keyConcurrency: getKeyConcurrency(plan, queue),
       }),
+      priority: ({ name }: Payload) => getJob(plan, name).options.priority,
       ...Object.fromEntries(
         plan.hooks.map((hook) => [
           hook,
@@ -213,16 +216,19 @@ function createJobs({ plan, host }: Scope, options: NodeOptions): NodeJobs {
   });
 }
 
+/** Makes type and key too long to be stored without a hash. */
+const LONG_NAME = 'x'.repeat(90);
+
 /** Its data is the id of the job that waits. */
 export const replied = defineEvent({
-  type: 'replied',
+  type: `replied.${LONG_NAME}`,
   schema: unchecked<string>(),
   key: (id) => id,
 });
 
 /** Its data is the `cancelKey` of jobs. */
 export const withdrawn = defineEvent({
-  type: 'withdrawn',
+  type: `withdrawn.${LONG_NAME}`,
   schema: unchecked<string>(),
   key: (key) => key,
 });
@@ -411,6 +417,7 @@ async function runScript(
       case 'log':
         return ctx.log.info(action.text);
       case 'stream':
+        ctx.progress({ streamed: action.text });
         return ctx.stream(action.text);
       case 'fail':
         if (visit(scope, place) > action.times) return undefined;

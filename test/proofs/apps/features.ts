@@ -150,7 +150,7 @@ const FEATURES = {
     app: ({ queues }, random) =>
       (queues[pickQueue(random)].backoff = random.chance(0.5)
         ? '30 ms'
-        : { initial: '20 ms', max: '80 ms', jitter: random.pick([0, 0.3]) }),
+        : { initial: '20 ms', max: '80 ms', factor: 1.5, jitter: random.pick([0, 0.3]) }),
   },
   sla: { app: ({ queues }, random) => (queues[pickQueue(random)].sla = '1 s') },
   queueSlots: { app: (plan, random) => (plan.queueSlots = random.between(1, 3)) },

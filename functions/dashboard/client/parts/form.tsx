@@ -16,6 +16,8 @@ export interface FieldSpec {
   readonly hint?: string;
   /** Default: a text without spaces at its ends. A `key` keeps them. A `list` has one text per line. */
   readonly kind?: 'number' | 'fraction' | 'json' | 'list' | 'key' | 'time';
+  /** For a fraction. Default: 0 to 1. */
+  readonly range?: readonly [least: number, most: number];
   /** For a duration: the milliseconds in one unit of the API's number. */
   readonly unitMs?: number;
   /** Labels by value. */
@@ -137,7 +139,7 @@ function toText({ kind, unitMs, required }: FieldSpec, value: unknown): string {
 }
 
 /** The value for the API. The server checks the range. */
-function parseText({ kind, unitMs, required }: FieldSpec, input: string): ReadJson {
+function parseText({ kind, unitMs, range, required }: FieldSpec, input: string): ReadJson {
   const text = input.trim();
   if (text === '' && !required) return { value: null };
   if (unitMs !== undefined) {
@@ -153,10 +155,11 @@ function parseText({ kind, unitMs, required }: FieldSpec, input: string): ReadJs
   }
   if (kind === 'number')
     return /^\d{1,15}$/.test(text) ? { value: Number(text) } : { problem: 'Enter a whole number.' };
+  const [least, most] = range ?? [0, 1];
   if (kind === 'fraction')
-    return Number(text) >= 0 && Number(text) <= 1
+    return Number(text) >= least && Number(text) <= most
       ? { value: Number(text) }
-      : { problem: 'Enter a number from 0 to 1.' };
+      : { problem: `Enter a number from ${least} to ${most}.` };
   if (kind === 'time')
     return Date.parse(text)
       ? { value: new Date(text).toISOString() }

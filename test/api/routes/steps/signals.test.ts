@@ -2,7 +2,7 @@ import { uuidv7 } from 'uuidv7';
 import { afterAll, expect, test } from 'vitest';
 
 import { defineJob } from '../../../../shared/handlers/define-job.ts';
-import { MAX_STEP_INPUT_BYTES } from '../../../../shared/lib/limits.ts';
+import { MAX_PAYLOAD_BYTES } from '../../../../shared/lib/limits.ts';
 import { createAppHarness } from '../../../support/app-harness.ts';
 import type { CallOptions } from '../../../support/app-harness.ts';
 import { signalsOf, startJob } from '../../support/steps.ts';
@@ -117,7 +117,7 @@ test('lists, history and log show neither results of steps nor payloads of signa
   expect(shown).not.toContain('secret-');
 });
 
-test('the payload of a signal can have 64 KiB, and no more', async () => {
+test('the payload of a signal can have 1 MiB, and no more', async () => {
   const { id } = await startJob(app, 'large');
   const send = (bytes: number) =>
     post('jobs/signal', { job: id, name: 'n', payload: 'x'.repeat(bytes - 2) });

@@ -42,7 +42,7 @@ describe('leasehold.enqueue_batch at its limits', () => {
     expect(await callValue(db.sql, 'get_job', { job_id: late.id })).toBeNull();
   });
 
-  test('a due time can be up to 366 days ahead', async () => {
+  test('a due time can be up to 10 years ahead', async () => {
     const limit = (await readClock(db.pool)) + MAX_DELAY_SECONDS * 1000;
     const at = (ms: number): string => new Date(ms).toISOString();
     await addJob(db.sql, { run_at: at(limit - SLACK_MS) });

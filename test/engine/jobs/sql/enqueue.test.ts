@@ -126,7 +126,7 @@ describe('leasehold.enqueue_batch', () => {
     ['queue', { queue: 'q'.repeat(129) }, /1 to 128/],
     ['type', { type: 'a\u0007' }, /control/],
     ['delay_ms', { delay_ms: -1 }, /between 0 and/],
-    ['run_at', { run_at: '2999-01-01T00:00:00Z' }, /366 days/],
+    ['run_at', { run_at: '2999-01-01T00:00:00Z' }, /10 years/],
     ['max_attempts', { max_attempts: 0 }, /between 1 and 100/],
     ['max_attempts', { max_attempts: 101 }, /between 1 and 100/],
     ['schema_version', { schema_version: 0 }, /between 1 and/],

@@ -226,7 +226,7 @@ describe('leasehold.snooze, leasehold.release, leasehold.release_lease and lease
     });
     expect(await callRow(db.sql, 'release', job)).toMatchObject({ outcome: 'lease_lost' });
     expect(await snapshot(db.pool, jobId)).toBe(before);
-    for (const delayMs of [0, 31_622_400_001]) {
+    for (const delayMs of [0, 316_224_000_001]) {
       await expect(callRow(db.sql, 'snooze', { ...job, delay_ms: delayMs })).rejects.toThrow(
         /delay_ms: must be/,
       );

@@ -179,7 +179,7 @@ describe('the number of attempts', () => {
         /max_unknown_attempts/,
       );
     }
-    for (const bad of [0, 31_622_401]) {
+    for (const bad of [0, 316_224_001]) {
       await expect(addJob(db.sql, { retry_for_seconds: bad })).rejects.toThrow(/retry_for_seconds/);
     }
   });

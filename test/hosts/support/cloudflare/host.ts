@@ -85,7 +85,7 @@ export const cloudflare: Host<CloudflareDeployment> = {
     timer: 'exact',
     letsDatabaseSleep: true,
     defaultTimeoutMs: FREE_PLAN.waitUntilMs,
-    longTimeout: { given: '840 s', rejected: '900 s' },
+    longTimeout: { given: '840 s', capped: '900 s' },
     hasProcesses: false,
   },
   install: async () => {

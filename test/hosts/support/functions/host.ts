@@ -121,8 +121,8 @@ export function functionHost(name: 'netlify' | 'supabase'): Host {
       defaultTimeoutMs: seconds * 1000,
       longTimeout:
         name === 'netlify'
-          ? { given: '50 s', rejected: '60 s' }
-          : { given: '190 s', rejected: '200 s' },
+          ? { given: '50 s', capped: '60 s' }
+          : { given: '190 s', capped: '200 s' },
       hasProcesses: true,
     },
     install: async () => {

@@ -72,7 +72,7 @@ export function lambdaHost(options: LambdaOptions = {}, other?: OtherApp): Host<
       timer: 'coarse',
       letsDatabaseSleep: true,
       defaultTimeoutMs: WORK_TIMEOUT_MS,
-      longTimeout: { given: '240 s', rejected: '600 s' },
+      longTimeout: { given: '240 s', capped: '600 s' },
       hasProcesses: true,
     },
     install: async () => {

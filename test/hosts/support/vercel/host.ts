@@ -78,7 +78,7 @@ export function vercelHost(
       timer: hasQueues ? 'exact' : 'coarse',
       letsDatabaseSleep: hasQueues,
       defaultTimeoutMs: MAX_DURATION_SECONDS * 1000,
-      longTimeout: { given: '240 s', rejected: '400 s' },
+      longTimeout: { given: '240 s', capped: '400 s' },
       hasProcesses: true,
     },
     install: async () => {

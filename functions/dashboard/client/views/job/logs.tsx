@@ -87,7 +87,8 @@ function toFieldsText(fields: unknown): string {
 export function JobProgress({ progress, progress_at }: Logs) {
   const standstill = describeStandstill(progress_at, clock.value);
   if (progress === null) return null;
-  const { fraction, text } = progress;
+  const { fraction, data } = progress;
+  const text = progress.text ?? (data ? JSON.stringify(data).slice(0, 200) : null);
   return (
     <p class="job-progress small quiet">
       {fraction !== null && <progress value={fraction} aria-label="Progress" />}

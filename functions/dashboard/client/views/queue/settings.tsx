@@ -53,6 +53,7 @@ export const SETTINGS: Readonly<Record<keyof QueueSettings, FieldSpec>> = {
   backoff_factor: {
     label: 'Backoff factor',
     hint: 'By how much each wait grows, 1 to 100',
+    range: [1, 100],
     kind: 'fraction',
     required: true,
   },
