@@ -43,7 +43,7 @@ import {
   MAX_REASON_CHARS,
   MAX_RESOLVED_JOBS,
   MAX_RETRIES_PER_SECOND,
-  MAX_STEP_INPUT_BYTES,
+  MAX_PAYLOAD_BYTES,
   MAX_TAG_CHARS,
 } from '../lib/limits.ts';
 import { stating } from '../lib/parse.ts';
@@ -221,7 +221,7 @@ const signalRequest = named(
     {
       job: jobRef,
       name: keyText(MAX_TAG_CHARS),
-      payload: jsonWithin(MAX_STEP_INPUT_BYTES).optional(),
+      payload: jsonWithin(MAX_PAYLOAD_BYTES).optional(),
       payload_types: typeAnnotations.optional(),
       signal_id: z.uuid(stating('must be a UUID')).optional(),
     },

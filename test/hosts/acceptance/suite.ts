@@ -14,7 +14,7 @@ import { RecordingLog } from '../../support/recording-log.ts';
 import type { Order, Work } from './app/shop.ts';
 import { databasesSuite } from './databases-suite.ts';
 import { httpSuite } from './http-suite.ts';
-import { POLLING, useHost, type DeploySettings, type Shop } from '../support/deploy.ts';
+import { POLLING, useHost, type Shop } from '../support/deploy.ts';
 import { addJobs, AUTH_SECRET, type Deployment, type Host } from '../support/host.ts';
 
 /** One more than a producer launches, so that only the dispatcher can fill them. */

@@ -6,7 +6,7 @@ import { csvReport } from '../../../docs/examples/csv-report/csv-report.ts';
 test('report.csv stops after the current part when it is aborted', async () => {
   const rows = Array.from({ length: 250 }, (_, n) => ({ n }));
   const stop = new AbortController();
-  const markers: (string | number)[] = [];
+  const markers: unknown[] = [];
   const running = runOnce(
     csvReport,
     { rows },

@@ -65,6 +65,5 @@ test.each([
     (node) => (node['Actual Rows'] ?? 0) + (node['Rows Removed by Filter'] ?? 0),
   );
   expect(Math.max(...read)).toBeLessThanOrEqual(MAX_ROWS);
-  console.log('PAGES', values, Math.max(...plans.map(buffers)));
   expect(Math.max(...plans.map(buffers))).toBeLessThan(MAX_BUFFERS);
 });

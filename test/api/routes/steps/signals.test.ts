@@ -121,8 +121,6 @@ test('the payload of a signal can have 1 MiB, and no more', async () => {
   const { id } = await startJob(app, 'large');
   const send = (bytes: number) =>
     post('jobs/signal', { job: id, name: 'n', payload: 'x'.repeat(bytes - 2) });
-  expect((await send(MAX_STEP_INPUT_BYTES)).status).toBe(200);
-  expect((await send(MAX_STEP_INPUT_BYTES + 1)).body['problems']).toMatchObject([
-    { path: 'payload' },
-  ]);
+  expect((await send(MAX_PAYLOAD_BYTES)).status).toBe(200);
+  expect((await send(MAX_PAYLOAD_BYTES + 1)).body['problems']).toMatchObject([{ path: 'payload' }]);
 });

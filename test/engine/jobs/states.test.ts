@@ -1,0 +1,88 @@
+/** One job in each state. Every surface must agree on which it is. */
+import { afterAll, beforeAll, expect, test } from 'vitest';
+
+import {
+  defineJob,
+  Escalate,
+  PermanentError,
+  RetryAfter,
+  unchecked,
+} from '../../../functions/package/index.ts';
+import { toSamples } from '../../../shared/api/metrics.ts';
+import { callValue } from '../../../shared/database/call-sql.ts';
+import { isCounted, isPending, JOB_STATES } from '../../../shared/jobs/states.ts';
+import type { JobState } from '../../../shared/jobs/states.ts';
+import type { Metrics } from '../../../shared/metrics/metrics.ts';
+import { advanceClock, readClock } from '../../support/clock.ts';
+import { createJobsHarness } from '../../support/jobs-harness.ts';
+import { claimJob } from '../../support/sql/lease-core.ts';
+
+const job = defineJob({
+  type: 'any',
+  schema: unchecked<JobState>(),
+  run: async ({ payload }, ctx) => {
+    if (payload === 'waiting') await ctx.sleep('nap', '1 h');
+    if (payload === 'retrying') throw new RetryAfter('1 h');
+    if (payload === 'escalated') throw new Escalate('Which one?');
+    if (payload === 'dead') throw new PermanentError('No.');
+  },
+});
+const { app, jobs, work } = await createJobsHarness([job]);
+const { pool, sql } = app.database;
+afterAll(() => app.close());
+
+const ids = {} as Record<JobState, string>;
+let before: Date;
+beforeAll(async () => {
+  for (const state of JOB_STATES.filter((one) => one !== 'queued')) {
+    ids[state] = (await jobs.enqueue(job, state, state === 'scheduled' ? { delay: '1 h' } : {})).id;
+    if (state === 'cancelled') await jobs.cancel(ids[state]);
+    else await (state === 'running' ? claimJob(sql, job.queue) : work(job.queue));
+  }
+  ids.queued = (await jobs.enqueue(job, 'queued')).id;
+  await advanceClock(pool, '1 s');
+  before = new Date(await readClock(pool));
+});
+
+test.each(JOB_STATES)(
+  'get, list, HTTP and the history agree on a job that is %s',
+  async (state) => {
+    const page = { jobs: [{ id: ids[state], state }] };
+    expect(await jobs.get(ids[state])).toMatchObject({ state });
+    expect(await jobs.list({ state })).toMatchObject(page);
+    expect((await app.call('GET', `/v1/jobs?state=${state}`)).body).toMatchObject(page);
+    const past = { at: before.toISOString(), filter: { state }, limit: 10, before: null };
+    expect(await callValue(sql, 'dashboard_at', past)).toMatchObject(page);
+  },
+);
+
+test('counts and metrics have each unfinished job once', async () => {
+  const counts = JOB_STATES.filter(isCounted).map((state) => [state, 1]);
+  expect(await jobs.queues.count(job)).toEqual({ ...Object.fromEntries(counts), capped: false });
+  const metrics = await callValue<'metrics', Metrics>(sql, 'metrics', {});
+  const samples = toSamples(metrics, before.getTime()).filter(
+    ({ name }) => name === 'leasehold_jobs',
+  );
+  expect(samples.map(({ labels, value }) => [labels['state'], value])).toEqual(counts);
+});
+
+test.each(JOB_STATES.filter(isCounted))(
+  'a cancel selects the one job that is %s',
+  async (state) => {
+    expect(await jobs.cancel({ state }, { dryRun: true })).toMatchObject({ count: 1 });
+  },
+);
+
+test('time alone makes a job queued, after a delay, a sleep, a backoff or a lease', async () => {
+  await advanceClock(pool, '2 h');
+  expect(await jobs.queues.count(job)).toMatchObject({
+    queued: 5,
+    scheduled: 0,
+    running: 0,
+    waiting: 0,
+    retrying: 0,
+  });
+  expect(await jobs.cancel({ state: 'queued' })).toMatchObject({ count: 5 });
+  for (const state of JOB_STATES.filter(isPending))
+    expect(await jobs.get(ids[state])).toMatchObject({ state: 'cancelled' });
+});
