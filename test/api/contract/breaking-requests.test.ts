@@ -51,7 +51,7 @@ const BREAKING: readonly (readonly [name: string, bend: Bend, expected: string])
   ],
   [
     'a shorter page',
-    (d) => set(at(d, 'paths', '/v1/jobs', 'get', 'parameters', '15', 'schema'), 'maximum', 100),
+    (d) => set(at(d, 'paths', '/v1/jobs', 'get', 'parameters', '14', 'schema'), 'maximum', 100),
     'GET /v1/jobs: query parameter limit: maximum 200 → 100',
   ],
   [
@@ -160,7 +160,7 @@ const COMPATIBLE: readonly (readonly [name: string, bend: Bend])[] = [
   ],
   [
     'a larger maximum',
-    (d) => set(field(d, 'EnqueueRequest', 'delay_seconds'), 'maximum', 99_999_999),
+    (d) => set(field(d, 'EnqueueRequest', 'delay_seconds'), 'maximum', 999_999_999),
   ],
   ['no maximum at all', (d) => delete field(d, 'EnqueueRequest', 'queue')['maxLength']],
   ['a removed pattern', (d) => delete field(d, 'EnqueueRequest', 'dedup_key')['pattern']],

@@ -124,7 +124,7 @@ withBrowser('steps on the dashboard', () => {
     await (await agent.claim('family')).complete();
     await row('mails').getByText('2 open, 1 succeeded').waitFor();
     expect(await axeFaults(page)).toEqual([]);
-    await children.filter({ hasText: 'Done' }).getByRole('link').click();
+    await children.filter({ hasText: 'Succeeded' }).getByRole('link').click();
     await page.getByRole('heading', { name: 'email.notify' }).waitFor();
     await page.getByRole('link', { name: 'Parent job' }).click();
     await page.getByText('Waiting for its children').waitFor();

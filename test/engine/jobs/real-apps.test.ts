@@ -126,7 +126,7 @@ test('the priority of a listener may depend on the event', async () => {
   const { rows } = await pool.query(
     `select leasehold.lane_priority(lane) as priority from leasehold.job_state order by job_id`,
   );
-  expect(rows.map(({ priority }) => priority)).toEqual(['urgent', 'normal', 'low']);
+  expect(rows).toEqual(['urgent', 'normal', 'low'].map((priority) => ({ priority })));
 });
 
 test('a delay may last ten years, and a signal may be as large as a payload', async () => {
@@ -156,7 +156,10 @@ test.each<[Parameters<JobContext['progress']>, object]>([
     [0.5, 'Half', { a: 'x'.repeat(4088) }],
     { progress: { text: 'Half', data: { a: 'x'.repeat(4088) } } },
   ],
-  [[0.5, { a: 'x'.repeat(4089) }], { error: { message: expect.stringContaining('4 KiB') } }],
+  [
+    [0.5, { a: 'x'.repeat(4089) }],
+    { error: { message: expect.stringContaining('4 KiB') as string } },
+  ],
 ])('progress may carry a small object: %#', async (args, expected) => {
   const job = defineJob({
     type: 'job',

@@ -134,7 +134,7 @@ test('a forged or expired URL, and too large a body, change nothing', async () =
   expect([await status(urls[1]), await status(forged), await status(first.slice(0, -1))]).toEqual([
     404, 404, 404,
   ]);
-  expect(await status(first, { body: '"'.repeat(40_000) })).toBe(413);
+  expect(await status(first, { body: '"'.repeat(600_000) })).toBe(413);
   expect(await status(first, { body: 'x'.repeat(1_100_000) })).toBe(413);
   expect(
     (

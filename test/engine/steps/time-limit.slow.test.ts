@@ -85,7 +85,7 @@ test('brief code that is late twice under a short time limit still resumes its j
 const hang = ({ signal }: { signal: AbortSignal }) => once(signal, 'abort');
 const CAPPED = {
   state: 'dead',
-  error: { code: 'timeout_capped', message: expect.stringContaining('shorter steps') },
+  error: { code: 'timeout_capped', message: expect.stringContaining('shorter steps') as string },
 };
 
 test.each<[string, Script, object]>([

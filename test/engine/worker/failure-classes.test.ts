@@ -113,7 +113,7 @@ describe('RetryAfter sets the time of the next attempt', () => {
     expect(resultOfThrow(new RetryAfter(after), NOW)).toMatchObject({ retryAfterMs });
   });
 
-  test.each([120, '120', new Date(Number.NaN)])('%j is refused', (wrong) => {
+  test.each([120, 'soon', new Date(Number.NaN)])('%j is refused', (wrong) => {
     const after = wrong as Duration; // the compiler does not see plain JavaScript
     expect(() => new RetryAfter(after)).toThrow(/is not (?:a duration|valid)/);
     expect(() => new Snooze(after, 'x')).toThrow(/is not (?:a duration|valid)/);

@@ -54,7 +54,7 @@ test.each([
   ...JOB_STATES.filter(isCounted).map((state) => [{ state, queue: 'rare' }, 1] as const),
 ])('the first page of %j has %i jobs, and comes from indexes', async (filter, length) => {
   const values = [JSON.stringify(filter)];
-  const { rows } = await client.query(LIST, values);
+  const { rows } = await client.query<{ jobs: unknown }>(LIST, values);
   expect(rows[0].jobs).toMatchObject(
     Array.from({ length }, () => ({ ...filter, type: filter.state })),
   );

@@ -356,7 +356,8 @@ function JobActions({ job }: { readonly job: Job }) {
   const state = may('operate') ? job.state : undefined;
   const isLive = isPending(job.state) || job.state === 'running';
   // The database rejects an edit while the job has its expired lease. With dead children, an edit would not help.
-  const mayEdit = isPending(state) && !job.lost_worker && job.dead_children === 0;
+  const mayEdit =
+    may('operate') && isPending(job.state) && !job.lost_worker && job.dead_children === 0;
   const deadChildren = plural(job.dead_children, 'child', 'children');
   // The children of a job that has ended may still run.
   const mayCancel =
