@@ -149,7 +149,7 @@ async function renewToken({ jobs, job, chatId }: Route, id: string): Promise<Tur
   const isTurn = found?.type === job.type && found.queue === job.queue;
   if (!isTurn || (found.payload as TurnPayload).chatId !== chatId)
     throw new Rejection(404, 'This chat has no such turn.');
-  return await jobs.watchToken(id, TOKEN_LIFE);
+  return await jobs.watchToken(id, { expiresIn: TOKEN_LIFE });
 }
 
 async function readChat(route: Route): Promise<ChatState> {
@@ -252,7 +252,7 @@ async function toTurn(
   { version, input }: Omit<TurnPayload, 'chatId'>,
 ): Promise<Turn> {
   return {
-    token: await jobs.watchToken(jobId, TOKEN_LIFE),
+    token: await jobs.watchToken(jobId, { expiresIn: TOKEN_LIFE }),
     messageId: getMessageId(jobId, input),
     version: version + VERSION.withAnswer,
   };

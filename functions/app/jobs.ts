@@ -178,12 +178,15 @@ export interface JobsApi {
    * may see it (docs/guides/progress-and-streaming.md).
    *
    * @param job what `enqueue` has returned, an id or a key
-   * @param expiresIn up to 1 day. Default: `'15 min'`
+   * @param options.expiresIn up to 1 day. Default: `'15 min'`
    * @throws {LeaseholdError} `config_invalid` without `LEASEHOLD_AUTH_SECRET`; `not_found` if there is no such job. What
    *   `enqueue` has returned is not looked up, so that works before its commit
    * @example return Response.json(await jobs.watchToken(await jobs.enqueue(assistant, { question })));
    */
-  watchToken<J = unknown>(job: JobRef<J>, expiresIn?: Duration): Promise<WatchToken<J>>;
+  watchToken<J = unknown>(
+    job: JobRef<J>,
+    options?: { readonly expiresIn?: Duration },
+  ): Promise<WatchToken<J>>;
   /**
    * Follows a job on your server, until it has succeeded, was cancelled or is dead. It yields what `watch` yields in a browser, and
    * reads the database up to ten times per second.
@@ -478,12 +481,17 @@ function createManagement(ports: JobsPorts) {
     answer: (...args) => act((actions, app) => actions.answer(app, ...args)),
     reschedule: (...args) => act((actions, app) => actions.reschedule(app, ...args)),
     sendSignal: (...args) => act((actions, app) => actions.sendSignal(app, ...args)),
-    watchToken: async (job, expiresIn) => {
+    watchToken: async (job, options = {}) => {
+      checkKnownOptions('watchToken', options, ['expiresIn']);
+      // Its transaction may still be open, so what `enqueue` has returned is not looked up.
       const added = job as Enqueued | undefined;
-      const id = added?.outcome
-        ? added.id
-        : await act((actions, app) => actions.requireId(app, job), 'read');
-      return await (await loadTokens()).createWatchToken(await ports.deps('read'), id, expiresIn);
+      const id =
+        added?.outcome && added.runAt
+          ? added.id
+          : await act((actions, app) => actions.requireId(app, job), 'read');
+      return await (
+        await loadTokens()
+      ).createWatchToken(await ports.deps('read'), id, options.expiresIn);
     },
     queues: {
       get: (queue) => act((actions, app) => actions.getQueue(app, queue), 'read'),

@@ -48,7 +48,7 @@ describe('retry', () => {
     const other = uuidv7();
     const result = await cli.run(['retry', id, other, ...withReason]);
     expect(result.code).toBe(1);
-    expect(result.out).toMatch(new RegExp(`^Retried 1 job\\.\nNOT CHANGED.*\n${other} +not_dead`));
+    expect(result.out).toMatch(new RegExp(`^Retried 1 job\\.\nNOT CHANGED.*\n${other} +not_found`));
   });
 
   test('a filter changes exactly the expected number of jobs, or none', async () => {

@@ -190,7 +190,8 @@ function inputsFor(name: string, schemas: readonly unknown[], example: Fields = 
     }));
   });
   // A dry run shows error messages. These go first, because a caller with all queues stops at its first success.
-  if (shape.some(([key]) => key === 'filter'))
+  // No single scope allows the dry run of a delete.
+  if (name === 'cancelJobs' || name === 'retryJobs')
     for (const filter of [{ type: 'task' }, { search: 'task' }, { queue: 'other' }])
       inputs.unshift({ filter, dry_run: true });
   return [...new Map(inputs.map((input) => [JSON.stringify(input), input])).values()];

@@ -122,7 +122,7 @@ describe('a watch token', () => {
 
   test('expires, also in an open stream, and then refresh continues', async () => {
     const job = await jobs.enqueue(talk, { name: 'long' });
-    const token = await jobs.watchToken(job, '1 s');
+    const token = await jobs.watchToken(job, { expiresIn: '1 s' });
     const refresh = vi.fn<() => Promise<WatchToken>>(
       () => (gates.open('long'), jobs.watchToken(job)),
     );
@@ -160,7 +160,7 @@ describe('a watch token', () => {
 
   test('says what is wrong', async () => {
     const job = await finished('f');
-    await expect(jobs.watchToken(job, '2 days')).rejects.toThrow('at most 1 day');
+    await expect(jobs.watchToken(job, { expiresIn: '2 days' })).rejects.toThrow('at most 1 day');
     await expect(jobs.watchToken(talk as never)).rejects.toThrow('what enqueue has returned');
     await expect(
       last(await jobs.watchToken({ ...job, id: crypto.randomUUID() })),
@@ -208,7 +208,9 @@ describe.for(['succeeded', 'running'] as const)('600 requests for a job that is 
         await Promise.all(Array.from({ length: 30 }, (_, at) => read(toCursor(from + at))));
       expect(reads()).toBeGreaterThan(0);
       expect(reads()).toBeLessThanOrEqual(20);
-      expect(await read('', (await jobs.watchToken(job, '1 h')).token)).toBeGreaterThan(400_000);
+      expect(
+        await read('', (await jobs.watchToken(job, { expiresIn: '1 h' })).token),
+      ).toBeGreaterThan(400_000);
       const other = await jobs.watchToken(await jobs.enqueue(wait, undefined, { delay: '1 day' }));
       expect(
         await (

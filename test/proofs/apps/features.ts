@@ -396,9 +396,9 @@ const FEATURES = {
       plan.queues.main.deadRetention = '1 day';
     },
   },
-  cancelAll: {
+  cancelTag: {
     share: 0.15,
-    app: (plan, random) => disturb(plan, random, { do: 'cancelAll', tag: TAG }),
+    app: (plan, random) => disturb(plan, random, { do: 'cancelTag', tag: TAG }),
     job: (job) => (job.options.tags = [TAG]),
   },
   cancelOn: {
@@ -411,6 +411,14 @@ const FEATURES = {
       plan.retriesDeadJobs = true;
       disturb(plan, random, { do: 'retry' });
     },
+  },
+  retryTag: {
+    share: 0.15,
+    app: (plan, random) => {
+      plan.retriesDeadJobs = true;
+      disturb(plan, random, { do: 'retryTag', tag: TAG });
+    },
+    job: (job) => (job.options.tags = [TAG]),
   },
   reschedule: {
     share: 0.1,

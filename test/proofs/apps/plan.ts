@@ -135,7 +135,8 @@ export interface Producer {
 export type Disturbance = { readonly afterNotes: number } & (
   | { readonly do: 'cancel' | 'signal' | 'answer' | 'reschedule'; readonly job: string }
   | { readonly do: 'byKey'; readonly job: string; readonly unlessStarted: boolean }
-  | { readonly do: 'cancelAll'; readonly tag: string }
+  | { readonly do: 'cancelTag'; readonly tag: string }
+  | { readonly do: 'retryTag'; readonly tag: string }
   | { readonly do: 'cancelOn'; readonly key: string }
   | { readonly do: 'pause'; readonly queue: Queue; readonly ms: number }
   | {

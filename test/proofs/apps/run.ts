@@ -344,7 +344,7 @@ async function disturb(
         unlessStarted: disturbance.unlessStarted,
       });
     }
-    case 'cancelAll': {
+    case 'cancelTag': {
       const { tag } = disturbance;
       const tagged = (await readJobs(observer, plan)).filter(({ planned }) =>
         planned?.options.tags?.includes(tag),
@@ -375,8 +375,10 @@ async function disturb(
       return undefined;
     case 'retry': {
       const dead = (await readJobs(observer, plan)).filter((job) => getState(job) === 'dead');
-      return dead.length > 0 && (await jobs.retry(dead.map(({ id }) => id)));
+      return await jobs.retry(dead);
     }
+    case 'retryTag':
+      return await jobs.retry({ tag: disturbance.tag });
     case 'pause':
       await jobs.queues.pause(disturbance.queue);
       await sleep(disturbance.ms);
