@@ -14,7 +14,7 @@ import { cancel } from '../actions/cancel.ts';
 import { allowedJobs } from '../actions/context.ts';
 import { deleteJobs, rerun, reschedule, retry, sendSignal } from '../actions/jobs.ts';
 import { findStopped, hasOnly, jobFilter, notFound } from '../actions/select.ts';
-import type { Outcome, Result, Selection } from '../actions/select.ts';
+import type { Outcome, Result } from '../actions/select.ts';
 import type { Ref } from '../jobs/keys.ts';
 import { jobOptions, messageCounts } from '../jobs/schemas.ts';
 import {
@@ -430,11 +430,7 @@ export const ACTION_API = {
  * @param needsOneQueue a token for several queues must name one of them in its filter, as for the list of dead jobs
  * @throws {LeaseholdError} `forbidden` if a key or the filter names a queue that the caller may not use
  */
-function select(
-  call: CallContext,
-  { job, jobs, filter }: Request,
-  needsOneQueue: boolean,
-): Required<Pick<Selection, 'jobs' | 'filter'>> {
+function select(call: CallContext, { job, jobs, filter }: Request, needsOneQueue: boolean) {
   const queue =
     filter && (needsOneQueue || filter.queue !== undefined)
       ? listedQueue(call, filter.queue, 'filter.queue')

@@ -13,7 +13,9 @@ declare module 'vitest' {
 
 /** Installs the shop once for all tests in a browser. A run without such tests installs nothing. */
 export default async function setup(project: TestProject): Promise<(() => void) | undefined> {
-  const isNeeded = project.vitest.state.getPaths().some((path) => path.includes('/test/browser/'));
+  const isNeeded = project.vitest.state
+    .getPaths()
+    .some((path) => path.includes('/dashboard/browser/'));
   if (!isNeeded || chromiumBinary() === undefined) return undefined;
   const main = readFileSync(
     new URL('../../../hosts/acceptance/app/node.ts', import.meta.url),
