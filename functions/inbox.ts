@@ -14,9 +14,7 @@ import type {
 } from '../shared/inbox/inbox.ts';
 import { isOrdered, receiveSignedEvent as readSignedEvent } from '../shared/inbox/receive.ts';
 import type { SignedEventOutcome } from '../shared/inbox/receive.ts';
-import type { Publish } from '../shared/jobs/define-event.ts';
 import { explainMissingTables } from '../shared/jobs/enqueue.ts';
-import type { Enqueue } from '../shared/jobs/enqueue.ts';
 import { LeaseholdError } from '../shared/lib/errors.ts';
 import { MAX_BODY_BYTES } from '../shared/lib/limits.ts';
 import { webClock } from '../shared/lib/web-ports.ts';
@@ -31,7 +29,7 @@ import { readAtMost } from './http/body.ts';
 import type { Jobs } from './app/jobs.ts';
 
 interface WithJobs {
-  /** The result of `leasehold()`. With it, the jobs that you add start by themselves, and you can `publish`. */
+  /** The result of `leasehold()`. With it, the jobs of a list start by themselves, and it may have events. */
   readonly jobs?: Pick<Jobs, '~hooks'>;
 }
 
@@ -56,7 +54,7 @@ export function processOnce<const Queries extends readonly unknown[]>(
  * Applies an event once, in your own transaction. `run` is called only if the event is new. Its changes and the record of the
  * event are committed together or not at all. So acknowledge the event after this, not before.
  *
- * Jobs that you add with `enqueue` belong to the transaction too. They start at once if you pass `jobs`, or call `jobs.wake()` afterwards.
+ * Jobs that you add with `{ tx }` belong to the transaction too.
  *
  * @param db a `pg` Pool, or the client of postgres, Drizzle, Kysely or Prisma
  * @throws what `run` throws; then nothing was saved, and the event can come again
@@ -85,10 +83,8 @@ export async function processOnce(
   }
   return await runTransaction(
     db,
-    async (tx, enqueue, publish, schedules, adapter) =>
-      await explainMissingTables(
-        processOnceIn(adapter, receipt, () => work(tx, enqueue, publish, schedules)),
-      ),
+    async (tx, adapter) =>
+      await explainMissingTables(processOnceIn(adapter, receipt, () => work(tx))),
     hooks,
   );
 }
@@ -107,12 +103,7 @@ export async function processOnce(
 export async function processInOrder<Db, Event extends DeliveredEvent>(
   db: Db & Transactional<Db>,
   receipt: Omit<Receipt, 'policy' | 'event'> & WithJobs & { readonly event: Event },
-  run: (
-    tx: TransactionClient<Db>,
-    event: Event & OrderedEvent,
-    enqueue: Enqueue,
-    publish: Publish,
-  ) => Promise<unknown>,
+  run: (tx: TransactionClient<Db>, event: Event & OrderedEvent) => Promise<unknown>,
 ): Promise<OrderedOutcome> {
   const { event: first } = receipt;
   if (!isOrdered(first)) {
@@ -129,7 +120,7 @@ export async function processInOrder<Db, Event extends DeliveredEvent>(
         await processOnce<Db, unknown>(
           db,
           { ...receipt, event, policy: 'strict' },
-          async (tx, enqueue, publish) => await run(tx, event, enqueue, publish),
+          async (tx) => await run(tx, event),
         ),
     },
     first,

@@ -1,4 +1,5 @@
 /** The types of `jobs.list`, `jobs.retry`, `jobs.schedules` and the other calls that do in code what the dashboard can. */
+import type { TxOption } from '../../shared/database/adapters.ts';
 import type { Job } from '../../shared/handlers/define-job.ts';
 import type { JobInput } from '../../shared/jobs/enqueue.ts';
 import type { ActionResult, JobStatus, SingleResult } from '../../shared/jobs/job-status.ts';
@@ -206,17 +207,17 @@ export interface Schedules {
    * @throws {LeaseholdError} `invalid_request` naming the option, or the field of the payload
    * @example await jobs.schedules.upsert(`sync:${id}`, syncCustomer, { cron: '0 6 * * *', timeZone, payload: { id } });
    */
-  readonly upsert: Upsert<Promise<ScheduleStatus>>;
+  readonly upsert: Upsert<Promise<ScheduleStatus>, TxOption>;
   /** Reads a schedule with its payload. Undefined: there is none with this name. */
   get(name: string): Promise<ScheduleStatus | undefined>;
   /** Lists all schedules in pages, sorted by name, without payloads. */
   list(options?: PageOptions): Promise<ScheduleList>;
   /** The schedule adds no jobs until you resume it. Times during the pause are skipped. An unknown name throws `not_found`. */
-  pause(name: string): Promise<ScheduleStatus>;
+  pause(name: string, options?: TxOption): Promise<ScheduleStatus>;
   /** Ends the pause. An unknown name throws `not_found`. */
-  resume(name: string): Promise<ScheduleStatus>;
+  resume(name: string, options?: TxOption): Promise<ScheduleStatus>;
   /** Deletes a schedule. Jobs that it has added stay. False: there was none with this name. */
-  readonly delete: (name: string) => Promise<boolean>;
+  readonly delete: (name: string, options?: TxOption) => Promise<boolean>;
   /** `upsert` as a query for the list of a `transaction`. Alone, it does nothing. */
   readonly upsertQuery: Upsert<ScheduleQuery>;
   /** `delete` as a query for the list of a `transaction`. Alone, it does nothing. */

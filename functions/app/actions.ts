@@ -15,7 +15,6 @@ import type { Filter, Outcome, Result, Selection } from '../../shared/actions/se
 import { callValue } from '../../shared/database/call-sql.ts';
 import type { Job } from '../../shared/handlers/define-job.ts';
 import { reportUnlisted } from '../../shared/handlers/registry.ts';
-import { isInCallback } from '../../shared/jobs/enqueue.ts';
 import type {
   ActionResult,
   CancelOptions,
@@ -232,7 +231,7 @@ export async function rerun(app: ActionContext, job: JobRef, options: ReasonOpti
 }
 
 export async function reschedule(app: ActionContext, job: JobRef, options: RescheduleOptions = {}) {
-  checkKnownOptions('reschedule', options, ['delay', 'runAt', 'priority']);
+  checkKnownOptions('reschedule', options, ['delay', 'runAt', 'priority', 'tx']);
   const { delay, runAt, priority } = options;
   if (delay !== undefined && runAt !== undefined)
     throw invalid('Give either "delay" or "runAt", not both.');
@@ -253,7 +252,7 @@ export async function sendSignal(
   data?: unknown,
   options: { readonly id?: string } = {},
 ) {
-  checkKnownOptions('sendSignal', options, ['id']);
+  checkKnownOptions('sendSignal', options, ['id', 'tx']);
   checkStorable({ id: options.id, name });
   const [payload, payload_types] = data === undefined ? [] : encodePayload(name, data);
   const signal = { job: parseRef(job), name, payload, payload_types, signal_id: options.id };
@@ -393,7 +392,6 @@ export async function upsertSchedule(
   app: ActionContext,
   ...args: Parameters<typeof parseSchedule>
 ): Promise<ScheduleStatus> {
-  warnInTransaction(app);
   const settings = await parseSchedule(...args);
   const stored = await schedules.storeSchedule(app, settings);
   reportUnlisted(app, [stored]);
@@ -424,25 +422,23 @@ export async function setSchedulePaused(
   app: ActionContext,
   paused: boolean,
   name: string,
+  options: object,
 ): Promise<ScheduleStatus> {
+  checkKnownOptions(paused ? 'pause' : 'resume', options, ['tx']);
   return toScheduleStatus(await schedules.setSchedulePaused(app, { ...parseName(name), paused }));
 }
 
-export async function deleteSchedule(app: ActionContext, name: string): Promise<boolean> {
-  warnInTransaction(app);
+export async function deleteSchedule(
+  app: ActionContext,
+  name: string,
+  options: object,
+): Promise<boolean> {
+  checkKnownOptions('delete', options, ['tx']);
   return await schedules.deleteSchedule(app, parseName(name));
 }
 
 function parseName(name: string) {
   return parseOptions(z.object({ name: scheduleName }), { name });
-}
-
-function warnInTransaction(app: ActionContext): void {
-  if (!isInCallback()) return;
-  app.log.warn('schedule_outside_transaction', {
-    advice:
-      'This change stays even if the transaction around it rolls back. Use the schedules of the callback: (tx, enqueue, publish, schedules) => …',
-  });
 }
 
 function toScheduleStatus(schedule: Schedule): ScheduleStatus {

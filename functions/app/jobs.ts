@@ -14,12 +14,10 @@ import type {
   RetryOutcome,
 } from '../../shared/actions/jobs.ts';
 import type { WatchedJob } from '../../shared/client/watch.ts';
-import { AUTOCOMMIT, callValue } from '../../shared/database/call-sql.ts';
-import { toEventError } from '../../shared/database/errors.ts';
+import { callValue } from '../../shared/database/call-sql.ts';
 import { isList } from '../../shared/database/adapters.ts';
 import type {
   NeonHttp,
-  Transaction,
   Transactional,
   TransactionOptions,
   TxOption,
@@ -32,18 +30,17 @@ import type { Job } from '../../shared/handlers/define-job.ts';
 import { reportUnlisted } from '../../shared/handlers/registry.ts';
 import { unlessCancelled } from '../../shared/jobs/cancel-guard.ts';
 import type { JobRef } from '../../shared/jobs/keys.ts';
-import type { EventRequest, Publish, Published } from '../../shared/jobs/define-event.ts';
+import type { Publish } from '../../shared/jobs/define-event.ts';
 import {
   APP,
-  createNewJob,
+  createNewJobs,
   enqueue,
   enqueueBatch,
   explainMissingTables,
-  isInCallback,
-  splitTx,
+  splitArgs,
   toEnqueued,
 } from '../../shared/jobs/enqueue.ts';
-import type { Enqueue, Enqueued, EnqueuedJob, JobRequest } from '../../shared/jobs/enqueue.ts';
+import type { Enqueue, Enqueued } from '../../shared/jobs/enqueue.ts';
 import { JobStopped } from '../../shared/jobs/errors.ts';
 import type {
   CancelOptions,
@@ -56,6 +53,8 @@ import type {
 import { addThrough } from '../../shared/jobs/middleware.ts';
 import type { NewJob } from '../../shared/jobs/options.ts';
 import type { Job as JobDocument } from '../../shared/jobs/schemas.ts';
+import { OWN_TRANSACTIONS, withoutTx } from '../../shared/jobs/tx.ts';
+import type { OwnTransaction } from '../../shared/jobs/tx.ts';
 import { checkKnownOptions, errorFields } from '../../shared/lib/errors.ts';
 import type { JsonValue } from '../../shared/lib/json.ts';
 import { MAX_CONCURRENCY } from '../../shared/lib/limits.ts';
@@ -93,34 +92,22 @@ export interface Jobs<List extends readonly Job[] = readonly Job[]> extends Jobs
 /** It has no type parameter, because an editor would print all jobs of the app in the hover of each call. */
 export interface JobsApi {
   /**
-   * Adds one job. It starts at once, or at its time. With `{ tx }`, it commits with your open transaction.
+   * Adds one job, or a list of up to 100,000: all of them or none. With `{ tx }`, they commit with your open transaction.
    *
-   * @throws {LeaseholdError} `invalid_request` when the payload does not fit its schema; then nothing was added
+   * @throws {LeaseholdError} `invalid_request` when a payload does not fit its schema, or a list has more than 32 MiB of JSON
+   *   (10 MiB with Neon over HTTP); then nothing was added
+   * @example await jobs.enqueue(sendWelcome, { to }, { delay: '10 min' });
+   * @example await jobs.enqueue(users.map(({ email }) => sendWelcome.job({ to: email })), { tx });
    */
   readonly enqueue: Enqueue;
   /**
-   * Adds up to 100,000 jobs in one commit: all of them or none. The result has the same order.
-   *
-   * @throws {LeaseholdError} `invalid_request` for more jobs, or more than 32 MiB of JSON. Neon over HTTP takes 10 MiB
-   */
-  enqueueAll<const Requests extends readonly JobRequest[]>(
-    jobs: Requests,
-    options?: TxOption,
-  ): Promise<ListResults<Requests>>;
-  /**
-   * Publishes an event: adds a job for each listener, all or none (docs/guides/events.md).
+   * Publishes an event, or a list: adds a job for each listener, all or none (docs/guides/events.md). The limits of `enqueue` hold.
    *
    * @throws {LeaseholdError} `invalid_request` when the data does not fit the event or a listener; then nothing was added
    * @example await jobs.publish(userSignedUp, { email });
+   * @example await jobs.publish(users.map(({ email }) => userSignedUp.event({ email })), { tx });
    */
   readonly publish: Publish;
-  /**
-   * Publishes many events in one commit: all of them or none. The limits of `enqueueAll` hold for the jobs of their listeners.
-   *
-   * @throws {LeaseholdError} as `publish` and `enqueueAll` do
-   * @example await jobs.publishAll(users.map(({ email }) => userSignedUp.event({ email })));
-   */
-  publishAll(events: readonly EventRequest[], options?: TxOption): Promise<Published[]>;
   /** @internal For the transactions of `leasehold/inbox`. */
   readonly '~hooks': () => Promise<TransactionHooks>;
   /**
@@ -137,17 +124,17 @@ export interface JobsApi {
     options?: object,
   ): Promise<ListResults<Queries>>;
   /**
-   * Runs your transaction. Jobs that you add with `enqueue` exist only if it commits, and start by themselves. The same holds
-   * for events that you `publish`. With Neon over HTTP, pass a list of queries and jobs in place of the callback.
+   * Runs your transaction. What you write with `{ tx }` counts only if it commits, and its jobs then start by themselves. A write
+   * that lacks `tx` throws. With Neon over HTTP, pass a list of queries and jobs in place of the callback.
    *
    * @param db a `pg` Pool, or the client of postgres, Drizzle, Kysely, Prisma, Knex, TypeORM, Sequelize or MikroORM
    * @param options go to your library, such as its isolation level or time-out
    * @throws what `run` throws, or a {LeaseholdError} `database_error` if the transaction has failed or ended while `run` went on;
    *   `database_unavailable` if the pool has no free connection for 15 seconds
    * @example
-   * await jobs.transaction(db, async (tx, enqueue) => {
+   * await jobs.transaction(db, async (tx) => {
    *   await tx.insert(orders).values(order);
-   *   await enqueue(sendWelcome, { to: order.email });
+   *   await jobs.enqueue(sendWelcome, { to: order.email }, { tx });
    * });
    */
   transaction<Db, Value>(
@@ -203,13 +190,14 @@ export interface JobsApi {
    * Cancels one job, a list, or the matches of a filter, with their descendants. Running ones are asked to stop
    * (docs/guides/cancel-jobs.md). It reaches dead jobs only with `state: 'dead'`.
    *
-   * If a newer job has replaced the one that you name, that one is cancelled.
+   * If a newer job has replaced the one that you name, that one is cancelled. With `{ tx }`, a job that has begun goes on until
+   * the commit, and may finish before it.
    *
    * @throws {LeaseholdError} `invalid_request` for an empty filter, or an undefined field; `not_found` for an unknown queue
    * @example const { outcome } = await jobs.cancel({ job: sendReminder, dedupKey: booking.id }, { unlessStarted: true });
    * @example const { count } = await jobs.cancel({ tag: `import:${id}` }, { reason: 'The wrong file.' });
    */
-  readonly cancel: ChangeJobs<CancelOptions, CancelOutcome>;
+  readonly cancel: ChangeJobs<CancelOptions & TxOption, CancelOutcome>;
   /**
    * Sends a signal for `waitFor`. `woken`: the job continues now. `buffered`: a later wait will find the signal. `ended` and
    * `not_found`: nothing was stored.
@@ -222,7 +210,7 @@ export interface JobsApi {
     job: JobRef,
     name: string,
     payload?: unknown,
-    options?: { readonly id?: string },
+    options?: { readonly id?: string } & TxOption,
   ): Promise<SingleResult<SignalOutcome>>;
   /**
    * Answers the `askPerson` of a job, as a person does on the dashboard (docs/guides/human-in-the-loop.md). It is safe to repeat.
@@ -270,7 +258,10 @@ export interface JobsApi {
    */
   readonly delete: ChangeJobs<ReasonOption, DeleteOutcome>;
   /** Changes the time or the priority of a pending job. */
-  reschedule(job: JobRef, options: RescheduleOptions): Promise<SingleResult<RescheduleOutcome>>;
+  reschedule(
+    job: JobRef,
+    options: RescheduleOptions & TxOption,
+  ): Promise<SingleResult<RescheduleOutcome>>;
   /** Reads, counts, configures and pauses queues. */
   readonly queues: Queues;
   /** Creates, reads, pauses and deletes schedules, such as one per customer (docs/guides/manage-jobs-in-code.md). */
@@ -303,22 +294,6 @@ const loadResult = () => import('../../shared/jobs/result.ts');
 
 /** Creates what `leasehold()` returns on every platform. */
 export function createJobs<List extends readonly Job[]>(ports: JobsPorts): Jobs<List> {
-  const enqueueAll = async (
-    requests: readonly JobRequest[],
-    options: TxOption = {},
-  ): Promise<Enqueued[]> => {
-    // With `tx` in place of `{ tx }`, or under another name, the jobs would silently survive a rollback.
-    checkKnownOptions('enqueueAll', options, ['tx']);
-    const { deps, sql, start } = await openWriter(ports, options.tx);
-    const jobs = await Promise.all(requests.map((request) => request['~newJob']()));
-    if (jobs.length === 0) return [];
-    return await addThrough(deps.enqueueHooks, jobs, async (all) => {
-      const watchdog = armDuringEnqueue(deps, all);
-      const added = await explainMissingTables(enqueueBatch(sql, { jobs: all, ...APP }));
-      await start({ added, watchdog });
-      return added.map(toEnqueued);
-    });
-  };
   const read = async (job_id: string): Promise<JobDocument | null> =>
     await callValue<'get_job', JobDocument | null>((await ports.deps('read')).sql, 'get_job', {
       job_id,
@@ -326,7 +301,6 @@ export function createJobs<List extends readonly Job[]>(ports: JobsPorts): Jobs<
     });
   return {
     ...createManagement(ports),
-    enqueueAll: enqueueAll as Jobs['enqueueAll'],
     ...createAdders(ports),
     transaction: async (db: unknown, work: Work, options?: unknown) => {
       const deps = await depsToWrite(ports);
@@ -336,13 +310,7 @@ export function createJobs<List extends readonly Job[]>(ports: JobsPorts): Jobs<
       const { runTransaction, runTransactionList } = await loadTransaction();
       return (await (isList(work)
         ? runTransactionList(db as NeonHttp, work, hooks)
-        : runTransaction(db, work, hooks, check?.beforeCommit))) as never;
-    },
-    publishAll: async (events, options = {}) => {
-      checkKnownOptions('publishAll', options, ['tx']);
-      const { deps, sql, start } = await openWriter(ports, options.tx);
-      const { publishAll } = await import('../../shared/transaction/publish-all.ts');
-      return await publishAll(sql, events, { ...createHooks(ports, deps), start });
+        : runTransaction(db, (tx) => work(tx), hooks, check?.beforeCommit))) as never;
     },
     '~hooks': async () => createHooks(ports, await depsToWrite(ports)),
     get: async (...args: unknown[]) =>
@@ -377,31 +345,34 @@ async function depsToWrite(ports: JobsPorts): Promise<DispatchDeps> {
   return deps;
 }
 
-/** The apps that have logged `enqueue_outside_transaction`. */
-const WARNED = new WeakSet<DispatchDeps['handlers']>();
+/** Where a call writes, and how it starts the work that has become due. */
+interface Writer {
+  readonly deps: DispatchDeps;
+  readonly sql: Sql;
+  readonly start: Start;
+  readonly own?: OwnTransaction | undefined;
+}
 
-/** Returns where a call writes its jobs, and how it starts them: in the app's transaction, or in one of its own. */
-async function openWriter(
+/** Runs a write that takes `{ tx }`: in that transaction, or else in one of its own. `run` gets the other options. */
+function write<Value>(
   ports: JobsPorts,
-  tx: TxOption['tx'],
-): Promise<{ deps: DispatchDeps; sql: Sql; start: Start }> {
-  if (tx) {
-    const deps = await ports.deps();
+  options: TxOption | undefined,
+  payload: unknown,
+  run: (writer: Writer, options: never) => Promise<Value>,
+): Promise<Value> {
+  const tx = options?.tx;
+  const own = OWN_TRANSACTIONS.get(tx as object);
+  const call = async () => {
+    const rest = withoutTx(options, payload) as never;
+    const deps = await (tx ? ports.deps() : depsToWrite(ports));
+    const start = createStart(ports, deps);
+    if (!tx) return await run({ deps, sql: deps.sql, start }, rest);
     const { useAppTransaction } = await import('../../shared/dispatch/app-transaction.ts');
-    const writer = await useAppTransaction(deps, tx, createStart(ports, deps), !!ports.flush);
+    const writer = await useAppTransaction(deps, tx, start, !!ports.flush, own);
     await (await createDatabaseCheck(ports, deps))?.inTransaction(tx);
-    return { deps, ...writer };
-  }
-  // Inside a transaction's callback, a job without `tx` is usually a mistake, but it can be deliberate. So it only warns.
-  const isInside = isInCallback();
-  const deps = await depsToWrite(ports);
-  if (isInside && !WARNED.has(deps.handlers)) {
-    WARNED.add(deps.handlers);
-    deps.log.warn('enqueue_outside_transaction', {
-      advice: 'This job exists even if the transaction around it rolls back. Pass { tx }.',
-    });
-  }
-  return { deps, sql: deps.sql, start: createStart(ports, deps) };
+    return await run({ deps, own, ...writer }, rest);
+  };
+  return own ? own.track(call()) : call();
 }
 
 /** It costs a statement, so the only app of a process goes without. */
@@ -415,72 +386,89 @@ function createAdders(
   ports: JobsPorts,
   guard = (sql: Sql) => sql,
 ): Pick<Jobs, 'enqueue' | 'publish'> {
-  return {
-    enqueue: async (job, ...given) => {
-      const [tx, args] = splitTx(given);
-      const { deps, sql: unguarded, start } = await openWriter(ports, tx);
-      const newJob = await createNewJob(job, args);
-      return await addThrough(deps.enqueueHooks, [newJob], async ([one]) => {
-        const sql = guard(unguarded);
-        const { enqueueTogether } = deps.platform;
-        const watchdog = armDuringEnqueue(deps, [one as NewJob]);
-        // Don't batch with a `tx` or a guard, which belong to one caller, or with the app's own id, which may wait for a lock.
-        const added = await explainMissingTables(
-          enqueueTogether && sql === deps.sql && args[1]?.id === undefined
-            ? enqueueTogether(one as NewJob)
-            : enqueue(sql, { job: one as NewJob, ...APP }),
-        );
-        await start({ added: [added], watchdog });
-        return toEnqueued(added);
+  const toMethod =
+    (add: typeof addJobs | typeof addEvents) =>
+    (what: unknown, ...args: unknown[]) => {
+      const [payload, given] = splitArgs(what, args);
+      return write(ports, given, payload, async (writer, options) => {
+        const sql = writer.own?.isFenced ? writer.sql : guard(writer.sql);
+        const results = await add({ ...writer, sql }, what, payload, options);
+        return (Array.isArray(what) ? results : results[0]) as never;
       });
-    },
-    publish: async (event, ...given) => {
-      const [tx, args] = splitTx(given);
-      const { deps, sql: unguarded, start } = await openWriter(ports, tx);
-      const hooks = createHooks(ports, deps);
-      const alone: Transaction = {
-        run: ({ text, values }) => guard(unguarded).query(`${text} ${AUTOCOMMIT}`, values),
-      };
-      const added: EnqueuedJob[] = [];
-      const { publishIn } = await loadTransaction();
-      const published = await publishIn(alone, event.event(...args), hooks, added).catch(
-        (error: unknown) => {
-          throw toEventError(error);
-        },
-      );
-      await start({
-        added,
-        relay: published.outbox !== undefined,
-        dispatch: !!event['~options'].key,
-      });
-      return published;
-    },
-  };
+    };
+  return { enqueue: toMethod(addJobs), publish: toMethod(addEvents) };
+}
+
+async function addJobs(
+  { deps, sql, start, own }: Writer,
+  what: unknown,
+  payload: unknown,
+  options: { readonly id?: string },
+) {
+  const jobs = await createNewJobs(what, payload, options);
+  if (jobs.length === 0) return [];
+  const { enqueueTogether } = deps.platform;
+  // Don't batch with a `tx` or a guard, which belong to one caller, or with the app's own id, which may wait for a lock.
+  const addOne = async (job: NewJob) => [
+    await (enqueueTogether && sql === deps.sql && options.id === undefined
+      ? enqueueTogether(job)
+      : enqueue(sql, { job, ...APP })),
+  ];
+  return await addThrough(deps.enqueueHooks, jobs, async (all) => {
+    const watchdog = own ? undefined : armDuringEnqueue(deps, all);
+    const added = await explainMissingTables(
+      Array.isArray(what) ? enqueueBatch(sql, { jobs: all, ...APP }) : addOne(all[0] as NewJob),
+    );
+    await start({ added, watchdog });
+    return added.map(toEnqueued);
+  });
+}
+
+async function addEvents({ deps, sql, start }: Writer, ...args: [unknown, unknown, object]) {
+  const { createPublications } = await import('../../shared/transaction/publish.ts');
+  const { publishEvents } = await import('../../shared/transaction/publish-events.ts');
+  const events = await createPublications(...args, deps.handlers.jobs);
+  return await publishEvents(sql, events, { enqueueHooks: deps.enqueueHooks, start });
 }
 
 /** The calls that do what the dashboard can. Their code loads on first use. */
 function createManagement(ports: JobsPorts) {
-  const act = async <Value>(
-    run: (actions: typeof Actions, app: ActionContext) => Promise<Value>,
-    purpose?: 'read' | 'cancel',
+  type Run<Value> = (actions: typeof Actions, app: ActionContext, options: never) => Promise<Value>;
+  const runWith = async <Value>(
+    run: Run<Value>,
+    { deps, sql, start }: Writer,
+    options?: object,
   ) => {
-    const deps = await (purpose === 'cancel' ? depsToWrite(ports) : ports.deps(purpose));
-    const context = { ...deps, ...APP, changed: createStart(ports, deps) };
-    return await explainMissingTables(run(await import('./actions.ts'), context));
+    const context = { ...deps, ...APP, sql, changed: start, isInTransaction: sql !== deps.sql };
+    return await explainMissingTables(run(await import('./actions.ts'), context, options as never));
   };
-  type Overloaded = 'list' | 'cancel' | 'retry' | 'deleteJobs';
-  const overloaded =
-    (name: Overloaded, purpose?: 'read' | 'cancel') => (first: never, options?: object) =>
-      act<unknown>((actions, app) => actions[name](app, first, options), purpose);
+  const act = async <Value>(run: Run<Value>, purpose?: 'read') => {
+    const deps = await ports.deps(purpose);
+    return await runWith(run, { deps, sql: deps.sql, start: createStart(ports, deps) });
+  };
+  const actWithTx = <Value>(options: TxOption | undefined, run: Run<Value>, payload?: unknown) =>
+    write(ports, options, payload, (writer, rest) => runWith(run, writer, rest));
+  type Overloaded = 'list' | 'retry' | 'deleteJobs';
+  const overloaded = (name: Overloaded, purpose?: 'read') => (first: never, options?: object) =>
+    act<unknown>((actions, app) => actions[name](app, first, options), purpose);
   return {
     list: overloaded('list', 'read') as Jobs['list'],
-    cancel: overloaded('cancel', 'cancel') as Jobs['cancel'],
+    cancel: ((jobs: never, options?: TxOption) =>
+      actWithTx(options, (actions, app, rest) =>
+        actions.cancel(app, jobs, rest),
+      )) as Jobs['cancel'],
     retry: overloaded('retry') as Jobs['retry'],
     delete: overloaded('deleteJobs') as Jobs['delete'],
     rerun: (...args) => act((actions, app) => actions.rerun(app, ...args)),
     answer: (...args) => act((actions, app) => actions.answer(app, ...args)),
-    reschedule: (...args) => act((actions, app) => actions.reschedule(app, ...args)),
-    sendSignal: (...args) => act((actions, app) => actions.sendSignal(app, ...args)),
+    reschedule: (job, options) =>
+      actWithTx(options, (actions, app, rest) => actions.reschedule(app, job, rest)),
+    sendSignal: (job, name, data, options) =>
+      actWithTx(
+        options,
+        (actions, app, rest) => actions.sendSignal(app, job, name, data, rest),
+        data,
+      ),
     watchToken: async (job, options = {}) => {
       checkKnownOptions('watchToken', options, ['expiresIn']);
       // Its transaction may still be open, so what `enqueue` has returned is not looked up.
@@ -502,12 +490,20 @@ function createManagement(ports: JobsPorts) {
       count: (queue) => act((actions, app) => actions.countJobs(app, queue), 'read'),
     },
     schedules: {
-      upsert: (...args) => act((actions, app) => actions.upsertSchedule(app, ...args)),
+      upsert: (name, job, options) =>
+        actWithTx(options, (actions, app, rest) => actions.upsertSchedule(app, name, job, rest)),
       get: (name) => act((actions, app) => actions.getSchedule(app, name), 'read'),
       list: (options) => act((actions, app) => actions.listSchedules(app, options), 'read'),
-      pause: (name) => act((actions, app) => actions.setSchedulePaused(app, true, name)),
-      resume: (name) => act((actions, app) => actions.setSchedulePaused(app, false, name)),
-      delete: (name) => act((actions, app) => actions.deleteSchedule(app, name)),
+      pause: (name, options) =>
+        actWithTx(options, (actions, app, rest) =>
+          actions.setSchedulePaused(app, true, name, rest),
+        ),
+      resume: (name, options) =>
+        actWithTx(options, (actions, app, rest) =>
+          actions.setSchedulePaused(app, false, name, rest),
+        ),
+      delete: (name, options) =>
+        actWithTx(options, (actions, app, rest) => actions.deleteSchedule(app, name, rest)),
       upsertQuery,
       deleteQuery,
     },

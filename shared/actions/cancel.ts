@@ -49,6 +49,7 @@ export async function cancel(
   const filter: Filter | undefined = input.filter && { ...input.filter, cancellable: true };
   if (
     filter &&
+    !context.isInTransaction &&
     !input.dry_run &&
     !unless_started &&
     hasOnly(filter, ['queue', 'type', 'tag', 'cancellable'])
@@ -73,6 +74,8 @@ export async function cancel(
 
 async function cancelJob(context: ActionContext, args: Args<'cancel'>): Promise<CancelOutcome> {
   const { sql, ids } = context;
+  if (context.isInTransaction)
+    return await callValue<'cancel_at_commit', CancelOutcome>(sql, 'cancel_at_commit', args);
   const outcome: CancelOutcome = await callValue(sql, 'cancel', {
     ...args,
     request_id: ids.uuidv7(),

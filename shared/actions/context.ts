@@ -19,6 +19,8 @@ import type { QueueDocument } from '../queues/schemas.ts';
 
 export interface ActionContext extends WaitPorts {
   readonly sql: Sql;
+  /** `sql` runs in a transaction of the app. That may stay open for long, so the action must not lock a running job. */
+  readonly isInTransaction?: boolean;
   /** The subject of a token, or the name that the app gives. The log uses only this name, never one from a body. */
   readonly actor: string;
   /** The only queues that the caller may use. Undefined: all. */

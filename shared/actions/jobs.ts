@@ -9,7 +9,15 @@ import type { JsonValue } from '../lib/json.ts';
 import type { SignalOutcome, SignalRow } from '../steps/types.ts';
 import { knownJobs } from './context.ts';
 import type { ActionContext } from './context.ts';
-import { changeJobs, findStopped, hasOnly, notFound, parseCursor, wrongState } from './select.ts';
+import {
+  changeJobs,
+  findLive,
+  findStopped,
+  hasOnly,
+  notFound,
+  parseCursor,
+  wrongState,
+} from './select.ts';
 import type { Outcome, Result, Selection } from './select.ts';
 
 /**
@@ -166,7 +174,7 @@ export async function reschedule(
   const { job, run_at = null, priority = null } = input;
   // If a newer job takes the key between the search and the edit, the next search finds that one.
   for (let tried: string | undefined; ;) {
-    const [id = tried] = await findIds(sql, job);
+    const [id = tried] = await findLive(context, job);
     if (id === undefined) return notFound(job);
     if (id === tried) return { id, outcome: 'not_pending' };
     const outcome = await callValue(sql, 'edit_job', {
@@ -206,7 +214,12 @@ export async function sendSignal(
   { job, ...signal }: SignalInput,
 ): Promise<Outcome<SignalOutcome>> {
   const { sql, actor, ids } = context;
-  const args = { ...signal, signal_id: signal.signal_id ?? ids.uuidv7(), autocommit: true, actor };
+  const args = {
+    ...signal,
+    signal_id: signal.signal_id ?? ids.uuidv7(),
+    autocommit: !context.isInTransaction,
+    actor,
+  };
   let sent: SignalRow;
   if (typeof job !== 'string' && job.dedup_key !== undefined) {
     const holders = job.type === undefined ? [] : await callSql(sql, 'find_by_key', job);
@@ -223,7 +236,10 @@ export async function sendSignal(
     sent = await callRow<'signal', SignalRow>(sql, 'signal', { ...args, job_id });
   }
   if (sent.outcome === 'not_found') return notFound(job);
-  await context.changed({ queues: sent.is_due ? [sent.queue] : [] });
+  // In a transaction, the signal does not lock the job, and the dispatcher makes it due.
+  await context.changed(
+    context.isInTransaction ? { dispatch: true } : { queues: sent.is_due ? [sent.queue] : [] },
+  );
   return { id: sent.job_id, outcome: sent.outcome };
 }
 

@@ -116,7 +116,7 @@ export interface Result<Name> {
 interface Write<Name> {
   /** The outcomes that count as a change. */
   readonly changes: readonly Name[];
-  /** Default: `findIds`. */
+  /** Default: `findLive`. */
   readonly find?: (context: ActionContext, ref: Ref) => Promise<string[]>;
   /** Changes one or more jobs, and may leave out unknown ones. `ahead` counts the jobs of earlier pages. */
   readonly apply: (ids: readonly string[], ahead: number) => Promise<Outcome<Name>[]>;
@@ -170,7 +170,7 @@ async function changeReferenced<Name>(
   { changes, find, apply }: Write<Name>,
 ): Promise<Result<Name>> {
   const found: string[][] = [];
-  for (const ref of refs) found.push(await (find?.(context, ref) ?? findIds(context.sql, ref)));
+  for (const ref of refs) found.push(await (find ?? findLive)(context, ref));
   // A repeated request must not reach a newer job that has taken the key since.
   const hasKeys = refs.some((ref) => typeof ref !== 'string');
   const plan = hasKeys && context.keepPlan ? await context.keepPlan({ found }) : { found };
@@ -192,6 +192,15 @@ async function changeReferenced<Name>(
 
 export function notFound(ref: Ref): Outcome<never> {
   return { id: typeof ref === 'string' ? ref : null, outcome: 'not_found' };
+}
+
+/** In a transaction, this locks the key first, so that it also finds the job that another transaction is adding. */
+export async function findLive(
+  { sql, isInTransaction }: ActionContext,
+  ref: Ref,
+): Promise<string[]> {
+  if (isInTransaction && typeof ref !== 'string') await callValue(sql, 'lock_job_key', ref);
+  return await findIds(sql, ref);
 }
 
 /** Finds one job, and prefers a dead or escalated one. That has given up its dedup key, so `findIds` would miss it. */

@@ -42,6 +42,12 @@ import type {
  */
 export interface Client<App = AnyApp, Values extends ValueKind = 'json'> extends Connected {
   /**
+   * Adds up to 10,000 jobs, or 4 MiB, in one request: all of them or none. The result has the same order.
+   *
+   * @example await client.enqueue([{ type: 'email.welcome', payload: { to }, delay: '10 min' }]);
+   */
+  enqueue(jobs: readonly ClientJobRequest<App, Values>[]): Promise<Enqueued[]>;
+  /**
    * Adds one job.
    *
    * @throws {LeaseholdApiError}
@@ -51,12 +57,6 @@ export interface Client<App = AnyApp, Values extends ValueKind = 'json'> extends
     type: Type,
     ...args: EnqueueArgs<App, Type, Values, Payload>
   ): Promise<Enqueued<Named<AppJob<App>, Type>>>;
-  /**
-   * Adds up to 10,000 jobs, or 4 MiB, in one request: all of them or none. The result has the same order.
-   *
-   * @example await client.enqueueAll([{ type: 'email.welcome', payload: { to }, delay: '10 min' }]);
-   */
-  enqueueAll(jobs: readonly ClientJobRequest<App, Values>[]): Promise<Enqueued[]>;
   /**
    * Reads a job with its state, attempts, progress and result. Undefined: there is no such job.
    *
@@ -140,18 +140,19 @@ export function buildClient<App, Values extends ValueKind>(
     return { ...job, delay_seconds: delayMs && delayMs / 1000 } as NewJob;
   };
   return {
-    enqueue: async (type, ...[payload, options]) => {
-      const { value } = await add([toNewJob({ ...options, type, payload })], ([job]) =>
-        send('enqueueJob', job as NewJob, { keyed: false }),
-      );
-      return toEnqueued(value);
-    },
-    enqueueAll: async (requests: readonly Request[]) => {
-      if (requests.length === 0) return [];
-      const { value } = await add(requests.map(toNewJob), (jobs) =>
+    enqueue: async (what: string | readonly Request[], ...[payload, options]: unknown[]) => {
+      if (typeof what === 'string') {
+        const { value } = await add(
+          [toNewJob({ ...(options as object), type: what, payload })],
+          ([job]) => send('enqueueJob', job as NewJob, { keyed: false }),
+        );
+        return toEnqueued(value) as never;
+      }
+      if (what.length === 0) return [] as never;
+      const { value } = await add(what.map(toNewJob), (jobs) =>
         send('enqueueJobs', { jobs: jobs as NewJob[] }, { keyed: false }),
       );
-      return value.jobs.map((job) => toEnqueued(job));
+      return value.jobs.map((job) => toEnqueued(job)) as never;
     },
     get: async (job: Enqueued | string, second?: string | GetOptions, third?: GetOptions) => {
       const isTyped = typeof second === 'string';
@@ -306,5 +307,5 @@ type RequestFor<J extends Job, Values> = J extends Job
         : { readonly payload: Sendable<JobInput<J>, Values> } & EnqueueOptions)
   : never;
 
-/** One job for `enqueueAll`: its type, its payload and its options. */
+/** One job for the list of an `enqueue`: its type, its payload and its options. */
 export type ClientJobRequest<App, Values = 'json'> = RequestFor<AppJob<App>, Values>;

@@ -14,7 +14,7 @@ import { connect } from './connection.ts';
 import type { ClientOptions } from './connection.ts';
 
 export interface FullClientOptions extends ClientOptions {
-  /** Middleware, outermost first. `enqueue` hooks see `enqueue` and `enqueueAll`, and `run` hooks the jobs of `work`. */
+  /** Middleware, outermost first. `enqueue` hooks see each new job, and `run` hooks the jobs of `work`. */
   readonly use?: readonly Middleware[];
   /** Gets what an `enqueue` hook throws after its job is written, such as `console`. Default: no log. */
   readonly logger?: Logger;

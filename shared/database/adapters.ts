@@ -36,14 +36,15 @@ export interface Transaction {
   run(statement: Statement): PromiseLike<unknown>;
 }
 
-/** Adds jobs or events in a transaction that your app has opened (docs/guides/transactions.md). */
+/** Makes a write part of an open transaction (docs/guides/transactions.md). */
 export interface TxOption {
   /**
    * The open transaction of postgres, Drizzle, Kysely, Prisma, Knex, TypeORM, Sequelize or MikroORM, or a `pg` client after `begin`.
-   * For another library, a function that runs SQL with `$1`, `$2`, … in it, and returns the rows. The jobs exist only if it commits,
-   * and then start by themselves. If it is not open, the call throws and adds nothing. Default: a transaction of their own.
+   * For another library, a function that runs SQL with `$1`, `$2`, … in it, and returns the rows. The write counts only if it commits.
+   * If it is not open, or undefined, the call throws and writes nothing. `null`: no transaction. That is the default, except inside
+   * the callback of `transaction`, `finish` or `processOnce`, where you must choose.
    */
-  readonly tx?: RunSql | object | null | undefined;
+  readonly tx?: RunSql | object | null;
 }
 
 type RunSql = (text: string, values: (string | null)[]) => PromiseLike<unknown>;

@@ -21,6 +21,8 @@ const MAX_CLAIM_RECOVERIES = 3;
 
 /** Ends a statement that runs outside of a transaction. A shard router adds jobs and events only for such statements. */
 export const AUTOCOMMIT = '/* autocommit */';
+/** A shard router rejects statements with this comment, because it would commit them at once. */
+export const IN_TRANSACTION = '/* in transaction */';
 
 /** How many connections in an open transaction one call skips. It ends the search if each new connection begins one. */
 export const MAX_DISCARDS = 32;

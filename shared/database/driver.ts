@@ -151,7 +151,7 @@ function unavailable(failure: DatabaseFailure, address = failure.address): Lease
 function outOfSubrequests(cause: DatabaseFailure): LeaseholdError {
   return new LeaseholdError(
     'database_unavailable',
-    "This invocation has used all of its subrequests, which are 50 on Cloudflare's free plan. Add many jobs with one enqueueAll, split a job's requests into steps, or use the paid plan.",
+    "This invocation has used all of its subrequests, which are 50 on Cloudflare's free plan. Add many jobs as one list, split a job's requests into steps, or use the paid plan.",
     { cause, retryAfterSeconds: RETRY_AFTER_SECONDS },
   );
 }

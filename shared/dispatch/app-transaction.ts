@@ -1,14 +1,17 @@
 /**
- * `{ tx }`: adds jobs in a transaction that the app has opened, and starts them when the app commits it (docs/internals/jobs.md).
+ * `{ tx }`: writes in an open transaction, and starts the work when that commits (docs/internals/jobs.md).
  *
- * Libraries don't tell us of the commit, so there are two ways to learn of it:
+ * If the app has opened it, its library doesn't tell us of the commit, so there are two ways to learn of it:
  * - The producer asks Postgres how the transaction has ended, on another connection and for about a second. That is the quick way.
  * - Each statement announces the commit (`announce_commit.sql`), and the timer is set before the call returns. So the dispatcher
  *   finds the jobs if the transaction takes longer, or if the producer is dead or frozen by then.
  */
 import { errorWithState, resultRows, toAdapter } from '../database/adapters.ts';
 import type { Transaction } from '../database/adapters.ts';
+import { IN_TRANSACTION } from '../database/call-sql.ts';
+import { mergeChanges } from '../jobs/changed.ts';
 import type { Changed } from '../jobs/changed.ts';
+import type { OwnTransaction } from '../jobs/tx.ts';
 import { waitAtMost } from '../lib/async.ts';
 import { LeaseholdError } from '../lib/errors.ts';
 import type { Sql } from '../lib/ports.ts';
@@ -41,11 +44,17 @@ export async function useAppTransaction(
   tx: object,
   start: Start,
   freezes: boolean,
+  own: OwnTransaction | undefined,
 ): Promise<{ sql: Sql; start: Start }> {
   const { platform, timer } = deps;
   const adapter = toAdapter(tx);
   // This needs a second connection, and `tx` may hold the pool's last one. So limit the wait; it then runs after the commit.
   await waitAtMost(timer, WAIT_MS, async () => await deps.declared?.applyOnCancel?.(deps));
+  if (own)
+    return {
+      sql: createTransactionSql(own),
+      start: async (changed) => own.afterCommit(start, changed),
+    };
   const xid = await selectText(adapter, 'select pg_catalog.pg_current_xact_id()::text as value');
   return {
     sql: createTransactionSql(adapter, xid),
@@ -60,20 +69,36 @@ export async function useAppTransaction(
 /**
  * A statement runs only in the transaction `xid`. On a pool, or after the commit, each statement has another id, so nothing is
  * written. Values and rows travel as text, because libraries differ in how they encode other types and name columns.
+ *
+ * @param xid undefined for a transaction of ours, whose adapter has such a check
  */
-function createTransactionSql(adapter: Transaction, xid: string): Sql {
+function createTransactionSql(adapter: Transaction, xid?: string): Sql {
   return {
     query: async (text, values) => {
-      const inner = text.replaceAll(/\$\d+/g, '$&::text');
-      const rows = await selectText(
-        adapter,
-        `select (select coalesce(json_agg(added), '[]')::text from (${inner}) added) as value
-         where pg_catalog.pg_current_xact_id()::text = $${values.length + 1}::text and (select leasehold.announce_commit())`,
-        [...values.map((value) => (value === null ? null : String(value))), xid],
-      );
-      return JSON.parse(rows) as never;
+      const inner = text
+        .replaceAll(
+          /p_(\w+) => \$(\d+)(?=[,)])/g,
+          (all, name: string, at: string) => `${all}::${toType(name, values[Number(at) - 1])}`,
+        )
+        .replaceAll(/\$\d+/g, '$&::text');
+      let select = `select (select coalesce(json_agg(added), '[]')::text from (${inner}) added) as value ${IN_TRANSACTION}`;
+      const texts = values.map((value) => (value === null ? null : String(value)));
+      if (xid !== undefined) {
+        texts.push(xid);
+        select += ` where pg_catalog.pg_current_xact_id()::text = $${texts.length}::text and (select leasehold.announce_commit())`;
+      }
+      return JSON.parse(await selectText(adapter, select, texts)) as never;
     },
   };
+}
+
+/** `callSql` casts only `jsonb`, and Postgres converts text to no other type by itself. Our routines name their parameters alike. */
+function toType(parameter: string, value: unknown): string {
+  if (typeof value === 'boolean') return 'boolean';
+  if (typeof value === 'number') return 'int';
+  if (/_id$|^before$/.test(parameter)) return 'uuid';
+  if (/_at$|^(?:from|until)$/.test(parameter)) return 'timestamptz';
+  return parameter === 'payload' ? 'json' : 'text';
 }
 
 async function selectText(adapter: Transaction, text: string, values: (string | null)[] = []) {
@@ -86,7 +111,7 @@ async function selectText(adapter: Transaction, text: string, values: (string | 
   }
   throw new LeaseholdError(
     'invalid_request',
-    '"tx" is not in a transaction, or that has failed or ended. Nothing was added. Pass what your transaction\'s callback gets, and await the call there. With Neon over HTTP, use jobs.transaction.',
+    '"tx" is not in a transaction, or that has failed or ended. Nothing was written. Pass what your transaction\'s callback gets, and await the call there. With Neon over HTTP, use jobs.transaction.',
   );
 }
 
@@ -108,12 +133,7 @@ async function startAfterCommit(
     watched.delete(xid);
     if (status === 'aborted') return;
     if (status !== 'committed') return await start({ dispatch: true });
-    await start({
-      ...changed,
-      added: changes.flatMap(({ added = [] }) => added),
-      relay: changes.some(({ relay }) => relay),
-      dispatch: changes.some(({ dispatch }) => dispatch),
-    });
+    await start(mergeChanges(changes));
   });
   deps.platform.waitUntil(starting);
   await armed;

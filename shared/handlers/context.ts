@@ -4,8 +4,8 @@
  * The context has three parts: `AttemptContext` comes from the worker, `Steps` from `shared/steps/`, and the rest from the app.
  */
 import type { NeonHttp, Transactional, TransactionOptions } from '../database/adapters.ts';
-import type { Publish } from '../jobs/define-event.ts';
-import type { Enqueue } from '../jobs/enqueue.ts';
+import type { Publish, PublishAsStep } from '../jobs/define-event.ts';
+import type { Enqueue, EnqueueAsStep } from '../jobs/enqueue.ts';
 import type { Chain, EnqueueMiddleware } from '../jobs/middleware.ts';
 import type { HeldLease } from '../leases/held-lease.ts';
 import type { Lease } from '../leases/store.ts';
@@ -15,6 +15,7 @@ import type { IfStorable, Stored } from '../lib/values.ts';
 import type { JobLog, Stream } from '../output/writer.ts';
 import type { ScheduleWriter } from '../schedules/write.ts';
 import type { SignalUrlPort, StepOptions, Steps } from '../steps/types.ts';
+import type { Listener } from '../transaction/publish.ts';
 import type { InTransaction } from '../transaction/transaction.ts';
 import type { GuardedFetch } from './guarded-fetch.ts';
 
@@ -116,10 +117,19 @@ export type Env = [keyof Cloudflare.Env] extends [never]
 export interface JobContext extends AttemptContext, Steps<JobContext> {
   /** The bindings and variables of your app. */
   readonly env: Env;
-  /** Adds another job. If this job was cancelled, it adds none, and throws `JobStopped`. */
-  readonly enqueue: Enqueue;
-  /** Publishes an event: adds a job for each listener. Each attempt does so again, unless the call is in a step. */
-  readonly publish: Publish;
+  /**
+   * Adds another job, or a list. With a name before it, the call is a step, which adds up to 10,000 jobs exactly once. A job with steps
+   * needs that name, except inside a step or with the `tx` of `finish`. Without it, each retry adds the job again. A cancelled job adds none.
+   *
+   * @example await ctx.enqueue('welcome', sendMail, { to });
+   */
+  readonly enqueue: EnqueueAsStep & Enqueue;
+  /**
+   * Publishes an event, or a list: adds a job for each listener. With a name before it, the call is a step, as for `enqueue`.
+   *
+   * @example await ctx.publish('paid', orderPaid, { orderId });
+   */
+  readonly publish: PublishAsStep & Publish;
   /** Creates, changes and deletes schedules, as `jobs.schedules` does. */
   readonly schedules: ScheduleWriter;
   /**
@@ -177,10 +187,19 @@ export interface JobContext extends AttemptContext, Steps<JobContext> {
   ): Promise<Result>;
 }
 
+/** The forms that need no steps. */
+interface Unnamed {
+  /** Adds another job, or a list. */
+  readonly enqueue: Enqueue;
+  /** Publishes an event, or a list. */
+  readonly publish: Publish;
+}
+
 /** One job, as `runBatch` gets it. Its first outcome counts, and is saved at once. */
 export interface BatchJob<Payload> extends HandlerJob<Payload> {
   /** What `run` would get for this job, such as its own `signal`, `log` and `finish`. It has no steps, because one job would stop all others. */
-  readonly context: Omit<JobContext, keyof Steps<unknown> | 'transaction'>;
+  readonly context: Omit<JobContext, keyof Steps<unknown> | keyof Unnamed | 'transaction'> &
+    Unnamed;
   /** This job succeeds with this result, even if `runBatch` throws later. */
   succeed(result?: unknown): void;
   /** This job ends as if its `run` had thrown the error. `PermanentError`, `Snooze` and the others work too. */
@@ -188,10 +207,7 @@ export interface BatchJob<Payload> extends HandlerJob<Payload> {
 }
 
 /** What the whole batch may use. `signal` fires when all of its jobs without an outcome must stop, and `progress` counts for all of them. */
-export type BatchContext = Pick<
-  JobContext,
-  'env' | 'enqueue' | 'publish' | 'signal' | 'progress' | 'timeLeftMs'
->;
+export type BatchContext = Unnamed & Pick<JobContext, 'env' | 'signal' | 'progress' | 'timeLeftMs'>;
 
 /** Does the work of many jobs. Jobs without an outcome of their own succeed when it returns, and fail when it throws. */
 export type RunBatch<Output> = (
@@ -258,7 +274,8 @@ export type AttemptEnd =
   | { readonly outcome: 'stopped' };
 
 /** What the app adds to the context of a job. */
-type AppContext = Omit<JobContext, keyof AttemptContext | keyof Steps<unknown>>;
+type AppContext = Omit<JobContext, keyof AttemptContext | keyof Steps<unknown> | keyof Unnamed> &
+  Unnamed;
 
 /** How the app takes part in each attempt. Pull workers have only `runHooks`. */
 export interface Hooks {
@@ -276,7 +293,9 @@ export interface Hooks {
   readonly getSql?: (() => Promise<Sql>) | undefined;
   readonly onError?: OnError | undefined;
   readonly runHooks?: readonly Middleware[] | undefined;
-  /** For `spawn`. */
+  /** All jobs of the app, for a named `publish`. */
+  readonly listeners?: readonly Listener[] | undefined;
+  /** For the steps that add jobs. */
   readonly enqueueHooks?: Chain | undefined;
 }
 

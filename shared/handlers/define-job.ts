@@ -133,7 +133,7 @@ export type JobDefinition = JobOptions<string, any, any>;
 export interface Job<Type extends string = string, Input = any, Output = any, Handler = unknown> {
   readonly type: Type;
   readonly queue: string;
-  /** This job with a payload, for `enqueueAll`, the list of a `transaction` and `spawn`. */
+  /** This job with a payload, for the list of an `enqueue`, a `transaction` or a `spawn`. */
   job(...args: PayloadArgs<Input>): JobRequest<Job<Type, Input, Output, Handler>>;
   /**
    * Declares the result of a job without `run`, for apps that import only its definition. The compiler checks the `run` that

@@ -15,3 +15,15 @@ export interface Changed {
   /** From `armDuringEnqueue`. The pokes wait for it, and tell their workers its time. */
   readonly watchdog?: Promise<number | undefined> | undefined;
 }
+
+/** Merges what the calls of one transaction have changed. */
+export function mergeChanges(all: readonly Changed[]): Changed {
+  return {
+    added: all.flatMap(({ added = [] }) => added),
+    queues: all.flatMap(({ queues = [] }) => [...queues]),
+    runAt: all.flatMap(({ runAt = [] }) => runAt),
+    dispatch: all.some(({ dispatch }) => dispatch),
+    relay: all.some(({ relay }) => relay),
+    watchdog: all[0]?.watchdog,
+  };
+}

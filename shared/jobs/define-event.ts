@@ -46,7 +46,7 @@ export interface PublishOptions {
 // oxlint-disable-next-line typescript/no-explicit-any -- a list may hold events with any data
 export interface EventDefinition<Type extends string = string, Input = any, Output = any> {
   readonly type: Type;
-  /** This event with its data, for the list of a `transaction`. */
+  /** This event with its data, for the list of a `publish` or a `transaction`. */
   event(...args: DataArgs<Input>): EventRequest;
   /** @internal Only a type. */
   readonly '~data'?: { readonly input: Input; readonly output: Output };
@@ -72,11 +72,20 @@ export interface EventRequest {
   };
 }
 
-/** Publishes one event: adds a job for each listener, all or none. */
-export type Publish = <Event extends EventDefinition>(
+/** Publishes one event, or a list: adds a job for each listener, all or none. */
+export type Publish = <Event extends EventDefinition | readonly EventRequest[]>(
   event: Event,
-  ...args: DataArgs<EventInput<Event>, PublishOptions & TxOption>
-) => Promise<Published>;
+  ...args: [Event] extends [EventDefinition]
+    ? DataArgs<EventInput<Event>, PublishOptions & TxOption>
+    : [options?: TxOption]
+) => Promise<Event extends readonly unknown[] ? Published[] : Published>;
+
+/** `Publish` as a step of the running job. */
+export type PublishAsStep = <Event extends EventDefinition | readonly EventRequest[]>(
+  name: string,
+  event: Event,
+  ...args: [Event] extends [EventDefinition] ? DataArgs<EventInput<Event>> : []
+) => Promise<Event extends readonly unknown[] ? Published[] : Published>;
 
 /** The result of publishing an event. */
 export interface Published {

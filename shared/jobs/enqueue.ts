@@ -14,9 +14,8 @@ import { AUTOCOMMIT, selectList } from '../database/call-sql.ts';
 import { NO_GRANT, toEventError } from '../database/errors.ts';
 import { errorWithState } from '../database/adapters.ts';
 import type { TxOption } from '../database/adapters.ts';
-import { LeaseholdError } from '../lib/errors.ts';
+import { checkKnownOptions, LeaseholdError } from '../lib/errors.ts';
 import type { Sql } from '../lib/ports.ts';
-import { createAsyncScope } from '../lib/web-ports.ts';
 import { toJobsJson } from './batch.ts';
 import type { EnqueueOptions, NewJob, Priority } from './options.ts';
 
@@ -50,11 +49,25 @@ export type Returned<J> = J extends { readonly '~run'?: (...args: never) => infe
     : Awaited<Value>
   : unknown;
 
-/** Adds one job. The payload's type follows from the job alone, so the compiler points at the wrong field. */
-export type Enqueue = <J extends AnyJob>(
+/** Adds one job, or a list. It has no overloads, so that the compiler points at the wrong field of a payload. */
+export type Enqueue = <const J extends AnyJob | readonly JobRequest[]>(
   job: J,
-  ...args: PayloadArgs<JobInput<J>, EnqueueOptions & TxOption>
-) => Promise<Enqueued<J>>;
+  ...args: [J] extends [AnyJob]
+    ? PayloadArgs<JobInput<J>, EnqueueOptions & TxOption>
+    : [options?: TxOption]
+) => Promise<EnqueueResult<J>>;
+
+/** `Enqueue` as a step of the running job. */
+export type EnqueueAsStep = <const J extends AnyJob | readonly JobRequest[]>(
+  name: string,
+  job: J,
+  ...args: [J] extends [AnyJob] ? PayloadArgs<JobInput<J>> : []
+) => Promise<EnqueueResult<J>>;
+
+/** For a list, one result per job, in its order. */
+type EnqueueResult<J> = J extends readonly unknown[]
+  ? { -readonly [At in keyof J]: J[At] extends JobRequest<infer One> ? Enqueued<One> : never }
+  : Enqueued<J>;
 
 /** A job with its payload, ready to be added. */
 export interface JobRequest<J = unknown> {
@@ -69,10 +82,34 @@ export interface AnyJob {
   job(...args: never): JobRequest;
 }
 
-/** Takes `tx` out of the arguments that follow the job or the event. */
-export function splitTx<Args extends readonly unknown[]>(args: Args): [TxOption['tx'], Args] {
-  const { tx, ...options } = (args[1] ?? {}) as TxOption;
-  return [tx, [args[0], options] as never];
+/** Checks the arguments of `enqueue` for one job or a list, without `tx`, and returns the jobs for the database. */
+export async function createNewJobs(
+  what: unknown,
+  payload: unknown,
+  options: object,
+): Promise<NewJob[]> {
+  if (!Array.isArray(what)) return [await createNewJob(what as AnyJob, [payload, options])];
+  checkList(what, '~newJob', options);
+  return await Promise.all(what.map((request: JobRequest) => request['~newJob']()));
+}
+
+export function checkList(
+  list: readonly unknown[],
+  mark: '~newJob' | '~event',
+  options: object,
+): void {
+  // With `tx` in place of `{ tx }`, or under another name, the jobs would silently survive a rollback.
+  checkKnownOptions('a list', options, ['tx']);
+  if (!list.every((entry) => mark in Object(entry)))
+    throw new LeaseholdError(
+      'invalid_request',
+      'Write a list as enqueue([mail.job(payload)]) or publish([paid.event(data)]).',
+    );
+}
+
+/** Returns the payload and the options among the arguments after `what`. A list has only options. */
+export function splitArgs(what: unknown, args: readonly unknown[]): [unknown, TxOption] {
+  return Array.isArray(what) ? [undefined, args[0] ?? {}] : [args[0], args[1] ?? {}];
 }
 
 /** Checks the arguments of `enqueue`, and returns the job for the database. */
@@ -264,16 +301,4 @@ function isMissing(error: unknown): boolean {
       'leasehold',
     ),
   );
-}
-
-const callbacks = /* @__PURE__ */ createAsyncScope();
-
-/** Whether the caller runs inside the callback of a transaction. `jobs.enqueue` warns then, because it is not part of it. */
-export function isInCallback(): boolean {
-  return callbacks.get() !== undefined;
-}
-
-/** Runs the callback of a transaction, so that `isInCallback` is true inside it. */
-export function runCallback<Value>(run: () => Promise<Value>): Promise<Value> {
-  return callbacks.run({}, run);
 }

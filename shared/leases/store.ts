@@ -231,6 +231,7 @@ export type StepWrite = { readonly name: string } & (
       readonly losers: readonly Pick<LoadedStep, 'name' | 'kind'>[];
     }
   /** Adds children and records their ids, in one commit. */
+  | ({ readonly routine: 'add_as_step' } & Additions)
   | {
       readonly routine: 'spawn';
       readonly jobs: readonly NewJob[];
@@ -316,3 +317,16 @@ export type StepWritten =
 
 /** No wait is over. The earliest timeout is in `due_ms`. */
 export type StillOpen = { readonly outcome: 'open'; readonly due_ms: string | null };
+
+/** The arguments of `leasehold.add_as_step`. */
+export interface Additions {
+  readonly jobs: readonly NewJob[];
+  readonly events: readonly {
+    readonly id: string;
+    readonly jobs: number;
+    readonly outbox: unknown;
+  }[];
+  readonly actor: string;
+  /** The same events, for the test kit. */
+  readonly published: readonly { readonly type: string; readonly data: unknown }[];
+}

@@ -6,7 +6,8 @@
  */
 import * as z from 'zod';
 
-import type { Statement } from '../database/adapters.ts';
+import type { Statement, TxOption } from '../database/adapters.ts';
+import { IN_TRANSACTION } from '../database/call-sql.ts';
 import type { Changed } from '../jobs/changed.ts';
 import { createNewJob } from '../jobs/enqueue.ts';
 import type { AnyJob, JobInput } from '../jobs/enqueue.ts';
@@ -40,18 +41,18 @@ export type ScheduleOptions<Input> = ScheduleTimes &
   ([Input] extends [undefined] ? { readonly payload?: Input } : { readonly payload: Input });
 
 /** The payload's type follows from the job alone, so the compiler points at the wrong field. */
-export type Upsert<Result> = <J extends AnyJob>(
+export type Upsert<Result, More = unknown> = <J extends AnyJob>(
   name: string,
   job: J,
-  options: ScheduleOptions<JobInput<J>>,
+  options: ScheduleOptions<JobInput<J>> & More,
 ) => Result;
 
-/** What a transaction and a handler can do with schedules. `jobs.schedules` describes both calls. */
+/** What a handler can do with schedules. `jobs.schedules` describes both calls. */
 export interface ScheduleWriter {
   /** Creates the schedule with this name, or replaces it. */
-  readonly upsert: Upsert<Promise<unknown>>;
+  readonly upsert: Upsert<Promise<unknown>, TxOption>;
   /** Deletes the schedule with this name, if there is one. */
-  readonly delete: (name: string) => Promise<unknown>;
+  readonly delete: (name: string, options?: TxOption) => Promise<unknown>;
 }
 
 /** A statement for the app's transaction, and the wake-ups that must follow the commit. */
@@ -59,9 +60,6 @@ export interface ScheduleWrite {
   readonly statement: Statement;
   readonly changed: Changed;
 }
-
-/** A shard router rejects statements with this comment, because it would commit them at once. */
-const IN_TRANSACTION = '/* in transaction */';
 
 /**
  * Our clock may be ahead of the database's. A next slot that is too early does no harm: the dispatcher adds no job for it, and

@@ -21,6 +21,7 @@ export function bindSteps<Context>(withSteps: WithSteps<Context>): Steps<Context
     spawn: (...args) => call((steps) => steps.spawn(...args)),
     join: (...args) => call((steps) => steps.join(...args)),
     call: (name, job, ...args) => call((steps) => steps.call(name, job, ...args)),
+    '~add': (...args) => call((steps) => steps['~add'](...args)),
     '~fail': (error) => call((steps) => steps['~fail'](error)),
     race: (...args) => call((steps) => steps.race(...args)),
     loop: ((...args: [never, never, never]) => call((steps) => steps.loop(...args))) as never,

@@ -78,17 +78,22 @@ async function commit(
 ): Promise<unknown> {
   const hooks = await getHooks();
   if (isList(work)) return await runTransactionList(db as NeonHttp, work, hooks, getLast());
-  return await runTransaction(db, work, hooks, async (tx, result) => {
-    // The transaction may hold the last connection of the pool, so the wait for the output has a limit.
-    const flushing = flush();
-    if (
-      flushing &&
-      (await waitAtMost(webTimer, CONCURRENT_FLUSH_MS, () => flushing)).kind !== 'value'
-    )
-      skipOutput();
-    await tx.run(getLast(result));
-    lease.isCommitting = true;
-  }).finally(() => (lease.isCommitting = false));
+  return await runTransaction(
+    db,
+    (tx) => work(tx),
+    { ...hooks, isFenced: true },
+    async (tx, result) => {
+      // The transaction may hold the last connection of the pool, so the wait for the output has a limit.
+      const flushing = flush();
+      if (
+        flushing &&
+        (await waitAtMost(webTimer, CONCURRENT_FLUSH_MS, () => flushing)).kind !== 'value'
+      )
+        skipOutput();
+      await tx.run(getLast(result));
+      lease.isCommitting = true;
+    },
+  ).finally(() => (lease.isCommitting = false));
 }
 
 /**

@@ -3,8 +3,9 @@
  * define-event.ts for an overview. Only an app that publishes loads this file.
  */
 import type { Statement } from '../database/adapters.ts';
-import type { EventRequest } from '../jobs/define-event.ts';
+import type { EventDefinition, EventRequest } from '../jobs/define-event.ts';
 import type { DefinedOptions } from '../jobs/defined-options.ts';
+import { checkList } from '../jobs/enqueue.ts';
 import type { JobRequest } from '../jobs/enqueue.ts';
 import type { EnqueueOptions, NewJob } from '../jobs/options.ts';
 import { checkStorable, encodePayload, parseNewPayload, readPayload } from '../jobs/payload.ts';
@@ -29,6 +30,7 @@ export interface Listener {
 /** What one `publish` stores. */
 export interface Publication {
   readonly id: string;
+  readonly type: string;
   /** With the defaults of its schema. */
   readonly data: unknown;
   readonly jobs: readonly NewJob[];
@@ -37,6 +39,22 @@ export interface Publication {
   readonly keyed?: { readonly topic: string } | undefined;
   /** Makes a statement store that entry too. */
   readonly extend: (statement: Statement, actor: string) => Statement;
+}
+
+/** Checks the arguments of `publish` for one event or a list, without `tx`. */
+export async function createPublications(
+  what: unknown,
+  data: unknown,
+  options: object,
+  jobs: readonly Listener[],
+): Promise<Publication[]> {
+  if (Array.isArray(what)) checkList(what, '~event', options);
+  else if (!('event' in Object(what)))
+    throw invalid('publish takes the result of defineEvent. For a job, use enqueue.');
+  const requests: EventRequest[] = Array.isArray(what)
+    ? what
+    : [(what as EventDefinition).event(data, options)];
+  return await Promise.all(requests.map((request) => createPublication(request, jobs)));
 }
 
 /**
@@ -90,6 +108,7 @@ export async function createPublication(
   });
   return {
     id: eventId,
+    type,
     keyed,
     extend: ({ text, values }, actor) => {
       if (keyed === undefined) return { text, values };

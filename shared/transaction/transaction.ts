@@ -1,7 +1,7 @@
 /**
  * Adds jobs and events in the app's own transaction, so that Postgres saves them with the app's changes, or not at all.
  *
- * - `runTransaction` opens the transaction, and gives the callback `enqueue`, `publish` and `schedules`.
+ * - `runTransaction` opens the transaction, which the callback's writes join with `{ tx }`.
  * - `runTransactionList` does the same for Neon over HTTP, which sends one list of queries.
  *
  * `jobs.transaction` takes either. Both can end with one more statement of ours. `ctx.transaction` saves its step with it, and
@@ -28,38 +28,30 @@ import type {
   TransactionClient,
 } from '../database/adapters.ts';
 import { toJobsJson } from '../jobs/batch.ts';
+import { mergeChanges } from '../jobs/changed.ts';
 import type { Changed } from '../jobs/changed.ts';
-import type { EventRequest, Publish, Published } from '../jobs/define-event.ts';
+import type { EventRequest, Published } from '../jobs/define-event.ts';
 import {
   APP,
-  createNewJob,
   ENQUEUED_COLUMNS,
   explainMissingTables,
-  runCallback,
-  splitTx,
   toEnqueued,
   withExpiries,
 } from '../jobs/enqueue.ts';
-import type { Enqueue, Enqueued, EnqueuedJob, JobRequest } from '../jobs/enqueue.ts';
+import type { Enqueued, EnqueuedJob, JobRequest } from '../jobs/enqueue.ts';
 import { addThrough } from '../jobs/middleware.ts';
 import type { Chain } from '../jobs/middleware.ts';
 import { PRIORITIES } from '../jobs/options.ts';
 import type { NewJob } from '../jobs/options.ts';
+import { OWN_TRANSACTIONS, runCallback } from '../jobs/tx.ts';
 import { LeaseholdError } from '../lib/errors.ts';
 import { newEventValues } from '../outbox/events.ts';
 import type { NewEvent } from '../outbox/events.ts';
 import type { ScheduleQuery } from '../schedules/queries.ts';
-import { deleteQuery, upsertQuery } from '../schedules/queries.ts';
-import type { ScheduleWriter } from '../schedules/write.ts';
 import type { Listener, Publication } from './publish.ts';
 
 /** The callback of `jobs.transaction`. */
-export type InTransaction<Db, Value> = (
-  tx: TransactionClient<Db>,
-  enqueue: Enqueue,
-  publish: Publish,
-  schedules: ScheduleWriter,
-) => Promise<Value>;
+export type InTransaction<Db, Value> = (tx: TransactionClient<Db>) => Promise<Value>;
 
 /** What the caller passes for a transaction: a callback, or a list of queries for Neon over HTTP. */
 export type Work = InTransaction<unknown, unknown> | readonly unknown[];
@@ -77,6 +69,8 @@ export interface TransactionHooks {
   readonly poolLimit?: PoolLimit | undefined;
   /** For the library that opens the transaction: see `TransactionOptions`. */
   readonly options?: unknown;
+  /** See `OwnTransaction`. */
+  readonly isFenced?: true;
 }
 
 /**
@@ -86,102 +80,51 @@ export interface TransactionHooks {
  */
 export async function runTransaction<Db, Value>(
   db: Db,
-  run: (
-    ...inside: [...Parameters<InTransaction<Db, Value>>, adapter: Transaction]
-  ) => Promise<Value>,
-  hooks: TransactionHooks,
+  run: (tx: TransactionClient<Db>, adapter: Transaction) => Promise<Value>,
+  { poolLimit, options, isFenced }: Pick<TransactionHooks, 'poolLimit' | 'options' | 'isFenced'>,
   last: (adapter: Transaction, value: Value) => Promise<unknown> = checkOpen,
 ): Promise<Value> {
-  const { start, enqueueHooks, poolLimit } = hooks;
-  const added: EnqueuedJob[] = [];
-  const runAt: Date[] = [];
-  let relay = false;
-  let dispatch = false;
+  const changes: Changed[] = [];
+  let start: Start | undefined;
   let mayHaveCommitted = false;
   try {
-    const open = createOpener(db, poolLimit, hooks.options);
+    const open = createOpener(db, poolLimit, options);
     return await open(async (tx, adapter) => {
-      const { call, close, flush } = trackCalls(adapter);
-      const enqueue: Enqueue = (job, ...args) =>
-        call(async (inside) => {
-          const newJob = await createNewJob(job, withoutTx(args, tx));
-          const stored = await addThrough(enqueueHooks, [newJob], (jobs) =>
-            explainMissingTables(enqueueIn(inside, jobs, APP)),
-          );
-          added.push(...stored);
-          return toEnqueued(only(stored));
-        });
-      const publish: Publish = (event, ...args) =>
-        call(async (inside) => {
-          const request = event.event(...withoutTx(args, tx));
-          const published = await publishIn(inside, request, hooks, added);
-          relay ||= published.outbox !== undefined;
-          dispatch ||= !!event['~options'].key;
-          return published;
-        });
-      const write = (query: ScheduleQuery) =>
-        call(async (inside) => {
-          const { statement, changed } = await query['~schedule']();
-          await explainMissingTables(inside.run(statement));
-          runAt.push(...(changed.runAt ?? []));
-        });
-      const schedules: ScheduleWriter = {
-        upsert: (...args) => write(upsertQuery(...args)),
-        delete: (name) => write(deleteQuery(name)),
-      };
+      const calls: Promise<unknown>[] = [];
+      let isOpen = true;
+      OWN_TRANSACTIONS.set(tx as object, {
+        isFenced,
+        run: async (statement) => {
+          // A late call would otherwise use the connection after the rollback.
+          if (!isOpen) throw hasEnded();
+          return await adapter.run(statement);
+        },
+        track: (call) => {
+          call.catch(() => undefined);
+          calls.push(call);
+          return call;
+        },
+        afterCommit: (startInApp, changed) => {
+          start = startInApp;
+          changes.push(changed);
+        },
+      });
       try {
-        const value = await runCallback(() => run(tx, enqueue, publish, schedules, adapter));
-        await flush();
+        const value = await runCallback(() => run(tx, adapter));
+        // Not `Promise.all`, because the list can grow while we wait.
+        for (const call of calls) await call;
         await last(adapter, value);
         mayHaveCommitted = true;
         return value;
       } finally {
-        close();
+        isOpen = false;
+        OWN_TRANSACTIONS.delete(tx as object);
       }
     });
   } finally {
     // If the commit itself fails, its response may only be lost. So start the jobs anyway. After a rollback there are none.
-    if (mayHaveCommitted && (added.length + runAt.length > 0 || relay || dispatch))
-      await start({ added, relay, runAt, dispatch });
+    if (mayHaveCommitted) await start?.(mergeChanges(changes));
   }
-}
-
-/** Shared code may not know whether it has this `enqueue` or `jobs.enqueue`, so `{ tx }` is allowed if it is this transaction. */
-function withoutTx<Args extends readonly unknown[]>(given: Args, own: unknown): Args {
-  const [tx, args] = splitTx(given);
-  if (!tx || tx === own) return args;
-  throw new LeaseholdError(
-    'invalid_request',
-    '"tx" is not the transaction of this callback. Leave it out, or call jobs.enqueue.',
-  );
-}
-
-/** Tracks the calls of a callback, because it may not await all of them. */
-function trackCalls(adapter: Transaction) {
-  const calls: Promise<unknown>[] = [];
-  let isOpen = true;
-  const inside: Transaction = {
-    run: async (statement) => {
-      if (!isOpen) throw hasEnded();
-      return await adapter.run(statement);
-    },
-  };
-  return {
-    call: <Value>(run: (inside: Transaction) => Promise<Value>): Promise<Value> => {
-      const running = isOpen ? run(inside) : Promise.reject(hasEnded());
-      running.catch(() => undefined); // `flush` reports it, even if the caller does not await the call.
-      calls.push(running);
-      return running;
-    },
-    flush: async () => {
-      // Not `Promise.all`, because the list can grow while we wait.
-      for (const running of calls) await running;
-    },
-    // A late call would otherwise use the connection after the rollback, and its job would exist.
-    close: () => {
-      isOpen = false;
-    },
-  };
 }
 
 function hasEnded(): LeaseholdError {
@@ -279,24 +222,6 @@ async function sendWithJobs<const Queries extends readonly unknown[]>(
   });
   if (hasWork) await start({ added: withExpiries(jobs, added), relay, runAt, dispatch });
   return values as ListResults<Queries>;
-}
-
-/**
- * Adds the jobs of an event's listeners, and with `outbox` the event itself. It is one statement, so it needs no transaction.
- *
- * @param added gets the jobs, which the caller starts after the commit
- */
-export async function publishIn(
-  transaction: Transaction,
-  request: EventRequest,
-  hooks: TransactionHooks,
-  added: EnqueuedJob[],
-): Promise<Published> {
-  const event = await prepareEvent(request, hooks);
-  const result = await addThrough(hooks.enqueueHooks, event.jobs, (jobs) =>
-    explainMissingTables(transaction.run(event.extend(publishStatement(event, jobs), APP.actor))),
-  );
-  return readPublished(event, result, added);
 }
 
 async function prepareEvent(request: EventRequest, hooks: TransactionHooks): Promise<Publication> {

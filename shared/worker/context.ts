@@ -73,6 +73,7 @@ export function createContext(parts: ContextParts): WorkerContext {
     call: steps.call,
     race: steps.race,
     loop: steps.loop,
+    '~add': steps['~add'],
     '~fail': steps['~fail'],
     // Keep it last, because fields after a computed one are slow too.
     [GET_SIGNAL]: () => signal.read(),

@@ -145,10 +145,15 @@ export function createSqlStore(deps: SqlStoreDeps, options: SqlStoreOptions): St
         const args = held(lease, write);
         const rows: Promise<StepWritten[]> = callSql(sql, write.routine, args);
         const [written = LEASE_LOST] = await rows.finally(changed);
-        if (write.routine === 'spawn') {
+        if ('jobs' in write) {
           reportUnlisted(deps, write.jobs);
           const queues = [...new Set(write.jobs.map(({ queue }) => queue))];
-          wake({ queues: queues.slice(0, MAX_WAKE_QUEUES), dispatch: true });
+          const relay = 'events' in write && write.events.some(({ outbox }) => outbox);
+          wake({
+            queues: queues.slice(0, MAX_WAKE_QUEUES),
+            dispatch: true,
+            ...(relay && { relay }),
+          });
         }
         // The losers' children were cancelled, which may have added `onCancel` jobs or unblocked ordering keys.
         if (

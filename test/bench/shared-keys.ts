@@ -107,10 +107,10 @@ async function measure(
     const produce = async ([first, second]: readonly [string, string]): Promise<void> => {
       while (performance.now() - begun < seconds * 1000) {
         await jobs
-          .transaction(pool, async (_, enqueue) => {
-            await enqueue(job, first);
+          .transaction(pool, async (tx) => {
+            await jobs.enqueue(job, first, { tx });
             await sleep(openMs);
-            await enqueue(job, second);
+            await jobs.enqueue(job, second, { tx });
           })
           .then(
             () => (commits += 1),

@@ -25,7 +25,7 @@ export interface JobsHarness {
   /** Runs the next job of a queue, as the service does. */
   work(queue: string, overrides?: Overrides): Promise<Answer>;
   /** What a job with this lease gets to finish itself. */
-  holderOf(lease: Claimed): Pick<JobContext, 'finish'>;
+  holderOf(lease: Claimed): Pick<JobContext, 'finish'> & Pick<Jobs, 'enqueue' | 'publish'>;
 }
 
 export async function createJobsHarness(
@@ -44,7 +44,12 @@ export async function createJobsHarness(
   const ports = { deps: async (): Promise<HttpDeps> => createDeps() };
   const jobs = createJobs(ports);
   const hooks = createJobHooks({ ...ports, env: {} });
-  const handlers = createRegistry(list, { ...hooks, handlerLog: app.log, onError });
+  const handlers = createRegistry(list, {
+    ...hooks,
+    listeners: list,
+    handlerLog: app.log,
+    onError,
+  });
   const record = async (): Promise<void> => void seen.push(countJobs());
   const createDeps = (overrides: Overrides = {}) =>
     app.deps({

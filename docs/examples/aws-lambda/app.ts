@@ -21,9 +21,9 @@ pool.on('error', (error) => console.warn(error.message));
 export async function signup(event: APIGatewayProxyEventV2) {
   const body = Buffer.from(event.body ?? '{}', event.isBase64Encoded ? 'base64' : 'utf8');
   const { email } = JSON.parse(body.toString()) as { email: string };
-  await jobs.transaction(pool, async (tx, enqueue) => {
+  await jobs.transaction(pool, async (tx) => {
     await tx.query('insert into users (email) values ($1)', [email]);
-    await enqueue(sendWelcome, { to: email }); // exists only if the user does
+    await jobs.enqueue(sendWelcome, { to: email }, { tx }); // exists only if the user does
   });
   return { statusCode: 200, body: 'Check your inbox.' };
 }

@@ -17,9 +17,9 @@ await jobs.start();
 
 createServer(async (request, response) => {
   const email = new URL(request.url!, 'http://localhost').searchParams.get('email')!;
-  const adding = jobs.transaction(db, async (tx, enqueue) => {
+  const adding = jobs.transaction(db, async (tx) => {
     await tx.insert(users).values({ email });
-    await enqueue(sendWelcome, { to: email }); // exists only if the user does
+    await jobs.enqueue(sendWelcome, { to: email }, { tx }); // exists only if the user does
   });
   await adding.catch(() => response.writeHead(500));
   response.end('Check your inbox.');

@@ -25,13 +25,13 @@ const orderChanged = defineEvent({
 /** Saves an order and its event in one transaction, so that both are saved or neither. Returns false if the order exists. */
 export async function placeOrder({ jobs, pool }: Shop, order: Order): Promise<boolean> {
   const { id, sku, quantity } = order;
-  return await jobs.transaction(pool, async (tx, _enqueue, publish) => {
+  return await jobs.transaction(pool, async (tx) => {
     const placed = await tx.query(
       `insert into orders (id, sku, quantity, state) values ($1, $2, $3, 'placed') on conflict do nothing`,
       [id, sku, quantity],
     );
     if (placed.rowCount === 0) return false; // an earlier run of the service has placed it
-    await publish(orderPlaced, { id, sku, quantity });
+    await jobs.publish(orderPlaced, { id, sku, quantity }, { tx });
     return true;
   });
 }
@@ -42,13 +42,13 @@ export async function changeQuantity(
   id: string,
   quantity: number,
 ): Promise<boolean> {
-  return await jobs.transaction(pool, async (tx, _enqueue, publish) => {
+  return await jobs.transaction(pool, async (tx) => {
     const changed = await tx.query(
       `update orders set quantity = $2, state = 'changed' where id = $1 and state = 'placed'`,
       [id, quantity],
     );
     if (changed.rowCount === 0) return false;
-    await publish(orderChanged, { id, quantity });
+    await jobs.publish(orderChanged, { id, quantity }, { tx });
     return true;
   });
 }

@@ -27,20 +27,21 @@ const jobs = leasehold({ jobs: [syncCustomer], database: pool });
 await jobs.start();
 
 function signUp(id: string, timeZone: string) {
-  return jobs.transaction(pool, async (tx, _enqueue, _publish, schedules) => {
+  return jobs.transaction(pool, async (tx) => {
     await tx.query('insert into customers (id) values ($1)', [id]);
-    await schedules.upsert(`sync:${id}`, syncCustomer, {
+    await jobs.schedules.upsert(`sync:${id}`, syncCustomer, {
       cron: '0 6 * * *',
       timeZone,
       payload: { id },
+      tx,
     });
   });
 }
 
 function leave(id: string) {
-  return jobs.transaction(pool, async (tx, _enqueue, _publish, schedules) => {
+  return jobs.transaction(pool, async (tx) => {
     await tx.query('delete from customers where id = $1', [id]);
-    await schedules.delete(`sync:${id}`);
+    await jobs.schedules.delete(`sync:${id}`, { tx });
   });
 }
 

@@ -21,9 +21,9 @@ const bookPayment = defineJob({
   uniqueKey: ({ id }) => id,
   // The row, the event and the end of this job are one commit, so a crash cannot book twice.
   run: ({ payload: { customer, cents, paidAt } }, ctx) =>
-    ctx.finish(pool, async (tx, _enqueue, publish) => {
+    ctx.finish(pool, async (tx) => {
       await tx.query('insert into payments values ($1, $2, $3)', [customer, cents, paidAt]);
-      await publish(paymentBooked, { customer, cents, paidAt });
+      await ctx.publish(paymentBooked, { customer, cents, paidAt }, { tx });
     }),
 });
 

@@ -25,9 +25,9 @@ function openShard(name: string, variable: string) {
   const jobs = leasehold({ name, path: `/leasehold/${name}`, database: pool, jobs: [sendWelcome] });
 
   const signUp = (tenant: string, email: string) =>
-    jobs.transaction(pool, async (tx, enqueue) => {
+    jobs.transaction(pool, async (tx) => {
       await tx.query('insert into members (tenant, email) values ($1, $2)', [tenant, email]);
-      await enqueue(sendWelcome, { tenant, email }); // exists only if the member does
+      await jobs.enqueue(sendWelcome, { tenant, email }, { tx }); // exists only if the member does
     });
   return { jobs, signUp };
 }

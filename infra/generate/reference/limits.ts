@@ -27,7 +27,7 @@ function jobs(): readonly Row[] {
     ['levels of JSON in a payload or a result', count(limits.MAX_PAYLOAD_DEPTH)],
     ['result; a larger one is left out, and the job is still done', bytes(limits.MAX_RESULT_BYTES)],
     ['stored error of an attempt; a longer one is shortened', bytes(limits.MAX_ERROR_BYTES)],
-    ['jobs per `enqueueAll`, `spawn` or `publishAll`', count(limits.MAX_COMMIT_JOBS)],
+    ['jobs per `enqueue`, `spawn` or `publish`', count(limits.MAX_COMMIT_JOBS)],
     ['their size as JSON', `${bytes(limits.MAX_COMMIT_BYTES)}; 10 MiB with Neon over HTTP`],
     ['jobs per batch of the API and its clients', count(limits.MAX_BATCH_JOBS)],
     ['delay', time(limits.MAX_DELAY_SECONDS)],

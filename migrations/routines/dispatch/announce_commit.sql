@@ -48,10 +48,12 @@ begin
   if leasehold.log_snapshot()::text = p_seen::text then
     return v_wait;
   elsif leasehold.has_deferred_work()
-    or exists (select from leasehold.job_events e where e.xact_id = any (v_running) and e.type = 'created')
-    or exists (select from leasehold.job_events e where e.xact_id >= pg_snapshot_xmax(p_seen) and e.type = 'created')
+    or exists (select from leasehold.job_events e where e.xact_id = any (v_running) and e.type in ('created', 'edited', 'cancelled'))
+    or exists (select from leasehold.job_events e where e.xact_id >= pg_snapshot_xmax(p_seen) and e.type in ('created', 'edited', 'cancelled'))
     or exists (select from leasehold.outbox_events e where e.xact_id = any (v_running))
     or exists (select from leasehold.outbox_events e where e.xact_id >= pg_snapshot_xmax(p_seen))
+    or exists (select from leasehold.queue_events e where e.xact_id = any (v_running))
+    or exists (select from leasehold.queue_events e where e.xact_id >= pg_snapshot_xmax(p_seen))
   then
     return v_soon;
   end if;

@@ -44,4 +44,7 @@ begin
   perform leasehold.log_job_action('discarded', v_discarded, p_actor, p_reason);
 end
 $$;
-comment on function leasehold.discard is 'roles: operator; router: by hand';
+comment on function leasehold.discard is $$
+  roles: operator;
+  router: after reject_marked_transaction(leasehold_router.queue_of_job((p_job_ids ->> 0)::uuid)): by hand
+$$;

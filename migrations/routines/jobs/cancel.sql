@@ -32,7 +32,7 @@
 --   not_found
 -- After the commit, no descendant starts. Dead ones are discarded. This call ends the first 1,000, and leasehold.continue_cancel
 -- the others. A job that a spawn has returned as a duplicate is no descendant. Safe to repeat.
--- It locks running jobs, so end your transaction soon. If that outlasts a lease and then rolls back, the job runs again.
+-- It locks running jobs, so in a transaction with other work, call leasehold.cancel_at_commit instead.
 -- A repeat with the same p_request_id returns the same.
 -- Example: select leasehold.cancel('…', 'maria', 'ordered twice');
 create or replace function leasehold.cancel(
@@ -318,13 +318,7 @@ begin
     r.cancel_reason := coalesce(r.cancel_reason, p_reason);
     perform leasehold.reap_expired_lease(r, clock_timestamp(), p_actor);
   else
-    if r.cancel_requested_at is null then
-      update leasehold.job_state
-      set cancel_requested_at = clock_timestamp(), cancel_requested_by = p_actor, cancel_reason = p_reason
-      where job_id = r.job_id;
-      insert into leasehold.job_events (job_id, type, actor, fencing_token, details)
-      values (r.job_id, 'cancel_requested', p_actor, r.fencing_token, jsonb_build_object('reason', p_reason));
-    end if;
+    perform leasehold.request_cancel(r, p_actor, p_reason);
     if r.lane = leasehold.lane('with_person') and r.owner = p_actor then
       if (select g.outcome from leasehold.release(r.job_id, r.owner, r.fencing_token) g) = 'cancelled' then
         return 'cancelled';

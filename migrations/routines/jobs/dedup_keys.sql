@@ -39,7 +39,7 @@ begin
     end if;
     if n.dedup_key is not null and v_duplicate_id is null then
       r := leasehold.job_of_dedup_key(n.queue, n.dedup_key);
-      if n.on_duplicate is distinct from 'replace' and not leasehold.will_expire(r, p_now) then
+      if n.on_duplicate is distinct from 'replace' and not leasehold.will_expire(r, p_now) and not leasehold.is_being_cancelled(r) then
         v_duplicate_id := r.job_id;
       end if;
     end if;
@@ -97,25 +97,41 @@ $$;
 
 -- leasehold.job_of_dedup_key: the newest live job with a dedup key, or null. Internal.
 -- A job that has not begun is locked, so it starts after the caller's commit, and sees the caller's rows.
--- If the job starts while we wait for its lock, we must release the lock, or it would block the worker. That takes a
--- subtransaction, but Postgres caches only 64 committed ones per transaction, and more slow down all sessions. So after 16, we
--- always roll back, and lock again without waiting. If a whole claim fits into that gap, the job's heartbeats and report wait
--- for the caller's commit.
 create or replace function leasehold.job_of_dedup_key(p_queue text, p_key text) returns leasehold.job_state
 language plpgsql
 as $$
 declare
-  v_kept constant int := coalesce(nullif(current_setting('leasehold.subtransactions', true), ''), '0');
-  v_is_waiting boolean;
   r leasehold.job_state;
 begin
   loop
     select s.* into r from leasehold.job_state s where s.queue = p_queue and s.dedup_key = p_key order by s.after_job_id is null limit 1;
-    exit when not found or leasehold.has_begun(r);
+    exit when not found;
+    r := leasehold.lock_if_waiting(r, false);
+    exit when r.dedup_key = p_key;
+  end loop;
+  return r;
+end
+$$;
+
+-- leasehold.lock_if_waiting: locks a job that the caller has read, if it waits to be claimed. Returns its current row. Internal.
+--   p_if_begun  also if it has recorded a step or a wait
+-- If the job starts while we wait for its lock, we must release the lock, or it would block the worker. That takes a
+-- subtransaction, but Postgres caches only 64 committed ones per transaction, and more slow down all sessions. So after 16, we
+-- always roll back, and lock again without waiting. If a whole claim fits into that gap, the job's heartbeats and report wait
+-- for the caller's commit.
+create or replace function leasehold.lock_if_waiting(r leasehold.job_state, p_if_begun boolean) returns leasehold.job_state
+language plpgsql
+as $$
+declare
+  v_kept constant int := coalesce(nullif(current_setting('leasehold.subtransactions', true), ''), '0');
+  v_seen leasehold.job_state;
+begin
+  while r.stop_reason is null and r.lane <> leasehold.lane('leased') and (p_if_begun or not leasehold.has_begun(r)) loop
+    -- Each claim raises the fencing token, so with the same token, the job still waits.
+    v_seen := r;
     begin
-      select s.* into r from leasehold.job_state s where s.job_id = r.job_id for no key update;
-      v_is_waiting := r.dedup_key = p_key and not leasehold.has_begun(r);
-      if v_is_waiting and v_kept < 16 then
+      select s.* into r from leasehold.job_state s where s.job_id = v_seen.job_id for no key update;
+      if r.fencing_token = v_seen.fencing_token and v_kept < 16 then
         perform set_config('leasehold.subtransactions', (v_kept + 1)::text, true);
         exit;
       end if;
@@ -123,9 +139,11 @@ begin
     exception
       when object_in_use then null;
     end;
-    continue when v_is_waiting is not true;
-    select s.* into r from leasehold.job_state s where s.job_id = r.job_id and s.fencing_token = r.fencing_token for no key update skip locked;
-    exit when r.dedup_key = p_key;
+    continue when r.fencing_token is distinct from v_seen.fencing_token;
+    select s.* into r from leasehold.job_state s where s.job_id = v_seen.job_id and s.fencing_token = v_seen.fencing_token
+    for no key update skip locked;
+    exit when found;
+    r := v_seen;
   end loop;
   return r;
 end

@@ -39,10 +39,9 @@ begin
   if p_run_at > clock_timestamp() + interval '3660 days' then
     raise exception using errcode = 'LH001', message = 'run_at: must be at most 10 years ahead';
   end if;
-  select s.* into r from leasehold.job_state s
-  where s.job_id = p_job_id and s.stop_reason is null and s.lane + 0 <> leasehold.lane('leased')
-  for no key update;
-  if r.job_id is null then
+  select s.* into r from leasehold.job_state s where s.job_id = p_job_id;
+  r := leasehold.lock_if_waiting(r, true);
+  if r.job_id is null or r.stop_reason is not null or r.lane = leasehold.lane('leased') then
     if exists (select 1 from leasehold.jobs j where j.id = p_job_id) then
       return 'not_pending';
     end if;
@@ -55,7 +54,10 @@ begin
   return leasehold.keep_response(p_request_id, text 'edited');
 end
 $$;
-comment on function leasehold.edit_job is 'roles: operator; router: job';
+comment on function leasehold.edit_job is $$
+  roles: operator;
+  router: after reject_marked_transaction(leasehold_router.queue_of_job(p_job_id)): job
+$$;
 
 -- leasehold.edit_pending: changes a pending job, and writes its event. A new time replaces the backoff of the job and of its
 -- steps, so the job is no longer retrying. The caller has locked its row. Returns {"run_at", "priority"}. Internal.

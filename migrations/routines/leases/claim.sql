@@ -205,7 +205,7 @@ begin
     ) due
   );
   for r in
-    select s.ctid as tid, s.run_at, s.response_bytes, s.expires_at, s.is_linked,
+    select s.ctid as tid, s.run_at, s.response_bytes, s.expires_at, s.is_linked is true or s.fencing_token > 0 as may_be_listed,
       s.lease_expiries > 0 and s.attempt + 1 >= s.max_attempts as is_last_recovery
     from leasehold.job_state s
     where is_plain and s.queue = q.name and s.lane = leasehold.lane('normal')
@@ -215,7 +215,7 @@ begin
     for no key update skip locked
   loop
     -- Only the slow path handles a recovered job's last attempt, an expired job, and one that a cancel has yet to reach.
-    if r.is_last_recovery or r.expires_at <= clock_timestamp() or r.is_linked is true and leasehold.is_cancel_pending() then
+    if r.is_last_recovery or r.expires_at <= clock_timestamp() or r.may_be_listed and leasehold.is_cancel_pending() then
       is_plain := false;
       return;
     end if;
@@ -259,7 +259,7 @@ begin
       worker_id = p_worker_id
     from (select unnest(p_ctids), unnest(p_run_ats)) l (tid, run_at)
     -- Cancels skip locked rows, so one may have committed since our lock. Its job gets no lease, and continue_cancel ends it.
-    where s.ctid = l.tid and (s.is_linked is not true or (leasehold.pending_cancel(s.job_id)).job_id is null)
+    where s.ctid = l.tid and (s.is_linked is not true and s.fencing_token = 0 or (leasehold.pending_cancel(s.job_id)).job_id is null)
     returning s.job_id, s.fencing_token, s.attempt, s.home_lane, s.manual_retries, s.note, s.lease_expiries, s.has_steps, l.run_at as since
   ),
   logged as (

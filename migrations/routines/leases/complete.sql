@@ -77,6 +77,7 @@ begin
     and s.ordering_key is null
     and s.cancel_requested_by is null
     and s.replaced_by is null
+    and (select true from leasehold.jobs_to_cancel x where x.job_id = s.job_id limit 1) is null
   returning s.attempt, s.started_at into v_attempt, v_started_at;
   if found then
     insert into leasehold.job_events

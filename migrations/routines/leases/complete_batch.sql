@@ -71,6 +71,7 @@ begin
         and s.ordering_key is null
         and s.cancel_requested_by is null
         and s.replaced_by is null
+        and (select true from leasehold.jobs_to_cancel x where x.job_id = s.job_id limit 1) is null
       returning s.job_id, s.started_at, s.fencing_token, s.attempt, array_position(v_ids, s.job_id) as ord
     ),
     logged as (

@@ -25,7 +25,7 @@ begin
   if not found then
     return null;
   end if;
-  return r;
+  return leasehold.take_cancel(r);
 end
 $$;
 
@@ -180,8 +180,15 @@ language plpgsql
 set search_path = pg_catalog, pg_temp
 as $$
 declare
-  v_details jsonb := jsonb_build_object('reason', left(p_reason, 1000));
+  -- A cancel that has yet to reach the job goes before a replacement. Otherwise its id would stand for the next job of its key.
+  c constant leasehold.jobs_to_cancel := case p_reason when 'replaced' then leasehold.pending_cancel(r.job_id) end;
+  v_details jsonb;
 begin
+  if c.job_id is not null then
+    p_actor := c.actor;
+    p_reason := c.reason;
+  end if;
+  v_details := jsonb_build_object('reason', left(p_reason, 1000));
   delete from leasehold.job_state where job_id = r.job_id;
   if p_reason = 'replaced' and r.replaced_by is not null then
     v_details := v_details || jsonb_build_object('by', r.replaced_by);

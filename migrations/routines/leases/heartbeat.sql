@@ -58,6 +58,7 @@ begin
     return;
   end if;
 
+  r := leasehold.take_cancel(r);
   v_moved := p_progress is not null and p_progress is distinct from r.progress;
   if v_moved or p_step > r.step then
     update leasehold.job_state s

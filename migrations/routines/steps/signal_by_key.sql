@@ -37,7 +37,7 @@ begin
       (
         select s.job_id from leasehold.job_state s
         where s.queue = p_queue and s.dedup_key = p_dedup_key
-        order by leasehold.has_progress(s.job_id) desc, s.after_job_id is null
+        order by leasehold.is_being_cancelled(s), leasehold.has_progress(s.job_id) desc, s.after_job_id is null
         limit 1
       )
     ),
@@ -45,4 +45,7 @@ begin
   ) a;
 end
 $$;
-comment on function leasehold.signal_by_key is 'roles: signaler; router: queue';
+comment on function leasehold.signal_by_key is $$
+  roles: signaler;
+  router: after reject_marked_transaction(p_queue): queue
+$$;

@@ -44,7 +44,7 @@ describe('producers', () => {
   });
 
   test('a batch returns an outcome for each job', async () => {
-    const stored = await harness.client.enqueueAll([
+    const stored = await harness.client.enqueue([
       { queue: 'batch', ...JOB },
       { queue: 'batch', ...JOB, tags: ['second'] },
     ]);
@@ -64,7 +64,7 @@ describe('producers', () => {
 
   test('reads a list page by page', async () => {
     const { client } = harness;
-    await client.enqueueAll(Array.from({ length: 5 }, () => ({ queue: 'paged', ...JOB })));
+    await client.enqueue(Array.from({ length: 5 }, () => ({ queue: 'paged', ...JOB })));
     const seen: string[] = [];
     let cursor: string | undefined;
     do {

@@ -29,7 +29,7 @@ afterAll(() => harness.close());
 test('a job gets the queue and the attempts of its definition, even if this deployment cannot run it', async () => {
   const { id } = await client.enqueue('email.welcome', { to: 'ada' });
   expect(await client.api.getJob({ id })).toMatchObject({ queue: 'emails', max_attempts: 7 });
-  const [one, two] = await client.enqueueAll([
+  const [one, two] = await client.enqueue([
     { type: 'email.welcome', payload: { to: 'ada' }, maxAttempts: 2 },
     { type: 'nightly' },
   ]);
@@ -58,7 +58,7 @@ test('a token for another queue is refused, although the request names no queue'
   const job = { type: 'email.welcome', payload: { to: 'ada' } };
   for (const refused of [
     () => limited.enqueue(job.type, job.payload),
-    () => limited.enqueueAll([{ ...job, queue: 'email.welcome' }, job]),
+    () => limited.enqueue([{ ...job, queue: 'email.welcome' }, job]),
     () => limited.api.putSchedule({ name: 'c', type: job.type, ...times }),
   ]) {
     await expect(refused()).rejects.toMatchObject({ code: 'forbidden' });
@@ -98,7 +98,7 @@ test('every option arrives', async () => {
 });
 
 test('the ids of a batch have its order, and so have its jobs', async () => {
-  const added = await harness.client.enqueueAll(
+  const added = await harness.client.enqueue(
     Array.from({ length: 50 }, (_, payload) => ({ type: 'in-order', payload })),
   );
   const ids = added.map(({ id }) => id);

@@ -55,7 +55,7 @@ describe('a repeat after a lost answer is safe', () => {
 
   test('adding a batch: each job once', async () => {
     harness.befall('/v1/jobs/batch', 'lost');
-    const stored = await harness.client.enqueueAll([
+    const stored = await harness.client.enqueue([
       { queue: 'batch', ...JOB },
       { queue: 'batch', ...JOB },
     ]);
@@ -65,7 +65,7 @@ describe('a repeat after a lost answer is safe', () => {
   });
 
   test('taking a job: the same lease, not a second one', async () => {
-    await harness.client.enqueueAll([
+    await harness.client.enqueue([
       { queue: 'claimed', ...JOB },
       { queue: 'claimed', ...JOB },
     ]);

@@ -20,7 +20,7 @@ beforeEach(() => {
 const JOB = { type: 'try', payload: { a: 1 } };
 
 async function addJobs(queue: string, count: number): Promise<void> {
-  await harness.client.enqueueAll(Array.from({ length: count }, () => ({ queue, ...JOB })));
+  await harness.client.enqueue(Array.from({ length: count }, () => ({ queue, ...JOB })));
   harness.sent.length = 0;
 }
 

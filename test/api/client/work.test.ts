@@ -29,7 +29,7 @@ async function workOff(
   options: Partial<WorkOptions> = {},
   client = harness.client,
 ): Promise<string[]> {
-  await harness.client.enqueueAll(Array.from({ length: jobs }, () => ({ queue, ...JOB })));
+  await harness.client.enqueue(Array.from({ length: jobs }, () => ({ queue, ...JOB })));
   const stop = new AbortController();
   const outcomes: string[] = [];
   await work(client, queue, handler, {
@@ -284,7 +284,7 @@ describe('S3.7 a pull worker', () => {
   });
 
   test('begins no further job when onEnd throws, and waits for the running jobs', async () => {
-    await harness.client.enqueueAll(Array.from({ length: 4 }, () => ({ queue: 'thrown', ...JOB })));
+    await harness.client.enqueue(Array.from({ length: 4 }, () => ({ queue: 'thrown', ...JOB })));
     const thrown = Promise.withResolvers<void>();
     const endless = new AbortController();
     let runs = 0;

@@ -115,7 +115,7 @@ test('an id that is no UUID belongs to no job', async () => {
 
 const event = { aggregateType: 'order', aggregateId: '1', type: 'placed' };
 const publish = (fields: object) =>
-  jobs.transaction(pool, (_tx, _enqueue, send) => send(...toPublishArgs({ ...event, ...fields })));
+  jobs.transaction(pool, (tx) => jobs.publish(...toPublishArgs({ ...event, ...fields }, tx)));
 const key = { queue: 'any', dedupKey: 'k' };
 
 test.each<[string, () => Promise<unknown>]>([
@@ -124,7 +124,7 @@ test.each<[string, () => Promise<unknown>]>([
   ['maxAttempts', () => jobs.enqueue(any, {}, { maxAttempts: 1.5 })],
   ['runAt', () => jobs.enqueue(any, {}, { runAt: new Date(Number.NaN) })],
   ['tags', () => jobs.enqueue(any, {}, { tags: ['\0'] })],
-  ['dedup_key', () => jobs.transaction(pool, (_tx, enqueue) => enqueue(any, {}, { dedupKey: '' }))],
+  ['dedup_key', () => jobs.transaction(pool, (tx) => jobs.enqueue(any, {}, { dedupKey: '', tx }))],
   ['name', () => jobs.sendSignal(key, '\0')],
   ['id', () => jobs.sendSignal(key, 'paid', null, { id: 'abc' })],
   ['aggregateId', () => publish({ aggregateId: '\0' })],

@@ -86,10 +86,10 @@ describe('a new job has the newest version of its definition, and the defaults o
   const job = { type: 'stored', payload };
   test.each<[string, () => Promise<unknown>]>([
     ['enqueue', async () => (await jobs.enqueue(stored, payload)).id],
-    ['enqueueAll', async () => (await jobs.enqueueAll([stored.job(payload)]))[0]?.id],
+    ['enqueue of a list', async () => (await jobs.enqueue([stored.job(payload)]))[0]?.id],
     [
       'a transaction',
-      async () => (await jobs.transaction(pool, (_tx, enqueue) => enqueue(stored, payload))).id,
+      async () => (await jobs.transaction(pool, (tx) => jobs.enqueue(stored, payload, { tx }))).id,
     ],
     ['spawn', async () => ((await resultOf((await jobs.enqueue(parent)).id)) as string[])[0]],
     ['HTTP', async () => (await post('/v1/jobs', job)).body['id']],
@@ -174,7 +174,7 @@ describe('defaults and transforms', () => {
   const random = () => crypto.randomUUID();
   const storedBy = async (own: z.ZodType, payload: unknown): Promise<unknown> => {
     const job = defineJob({ type: 'any', schema: own });
-    const [added] = await jobs.enqueueAll([job.job(payload)]);
+    const [added] = await jobs.enqueue([job.job(payload)]);
     return (await row(added?.id)).payload;
   };
   const text = expect.any(String) as string;

@@ -67,8 +67,8 @@ test.each<[string, (payload: object) => Promise<unknown>]>([
   [
     'publish',
     (payload) =>
-      jobs.transaction(pool, (_tx, _enqueue, publish) =>
-        publish(...toPublishArgs({ ...event, payload: payload as never })),
+      jobs.transaction(pool, (tx) =>
+        jobs.publish(...toPublishArgs({ ...event, payload: payload as never }, tx)),
       ),
   ],
   [

@@ -70,7 +70,7 @@ async function openLeasehold(
     // `leasehold migrate` has created the tables.
     fill: async (payloads) => {
       const all = payloads.map((payload) => pick(definitions, payload).job(payload));
-      while (all.length > 0) await jobs.enqueueAll(all.splice(0, MAX_ENQUEUE_ALL));
+      while (all.length > 0) await jobs.enqueue(all.splice(0, MAX_ENQUEUE_ALL));
     },
     start: async () => {
       if (hasWakeUrl) await serve(port, jobs.fetch);

@@ -51,7 +51,7 @@ withBrowser('quiet outcomes on the dashboard', () => {
     await jobs.cancel((await jobs.enqueue(code)).id);
     for (const orderingKey of ['acme', 'acme', 'globex'])
       await jobs.enqueue(chat, undefined, { orderingKey });
-    await jobs.enqueueAll([order.job(), order.job(), trial.job(), sync.job()]);
+    await jobs.enqueue([order.job(), order.job(), trial.job(), sync.job()]);
     await advanceClock(pool, '2 s');
     await jobs.runDue();
     for (let version = 1; version <= 5; version += 1) {

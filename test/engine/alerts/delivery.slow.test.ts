@@ -154,7 +154,7 @@ test('in a process, an alert needs no free slot', async () => {
     },
   });
   const jobs = leasehold({ ...getOptions(), jobs: [long], maxConcurrency: 1, onAlert });
-  await jobs.enqueueAll([long.job(), long.job()]);
+  await jobs.enqueue([long.job(), long.job()]);
   const running = await jobs.start();
   try {
     await started.promise;

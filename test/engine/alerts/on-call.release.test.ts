@@ -161,7 +161,7 @@ const INCIDENTS: Record<Alert['kind'], Incident> = {
           return ended.promise;
         },
       });
-      await (await app.deploy([video])).enqueueAll([video.job(), video.job()]);
+      await (await app.deploy([video])).enqueue([video.job(), video.job()]);
       const busy = leasehold({ jobs: [video], database: app.pool }).runDue();
       const finish = async (): Promise<void> => {
         ended.resolve();
@@ -193,7 +193,7 @@ type Scene = (app: App) => Promise<{ traffic?: () => Promise<unknown>; remedy?: 
 
 async function steady(app: App, job: Job<string, number>, count: number) {
   const jobs = await app.deploy([job]);
-  return { traffic: () => jobs.enqueueAll(times(count, (at) => job.job(at))) };
+  return { traffic: () => jobs.enqueue(times(count, (at) => job.job(at))) };
 }
 const numbered = { schema: unchecked<number>() };
 
@@ -228,7 +228,7 @@ const OUTCOMES: [title: string, kind: Alert['kind'], words: RegExp, Scene][] = [
         run,
       });
       const jobs = await app.deploy([push]);
-      return { traffic: () => jobs.enqueueAll(times(isDown ? 10 : 1, () => push.job())) };
+      return { traffic: () => jobs.enqueue(times(isDown ? 10 : 1, () => push.job())) };
     },
   ],
   [
@@ -303,7 +303,7 @@ const OUTCOMES: [title: string, kind: Alert['kind'], words: RegExp, Scene][] = [
     async (app) => {
       const order = defineJob({ type: 'order', sla: '1 h', run: (_, ctx) => ctx.waitFor('paid') });
       const jobs = await app.deploy([order]);
-      const added = await jobs.enqueueAll(times(26, () => order.job()));
+      const added = await jobs.enqueue(times(26, () => order.job()));
       await app.work();
       expect(app.alerts).toEqual([]);
       await advanceClock(app.pool, '55 min');
@@ -317,7 +317,7 @@ const OUTCOMES: [title: string, kind: Alert['kind'], words: RegExp, Scene][] = [
     async (app) => {
       const jobs = await app.deploy([mail], { queues: { mail: { sla: '2 min' } } });
       await jobs.queues.pause(mail);
-      await jobs.enqueueAll(times(32, () => mail.job()));
+      await jobs.enqueue(times(32, () => mail.job()));
       return { remedy: () => jobs.queues.resume(mail) };
     },
   ],
@@ -506,7 +506,7 @@ withBrowser('on call', () => {
       },
     });
     const jobs = await app.deploy([flaky]);
-    await app.work(() => jobs.enqueueAll(Array.from({ length: 50 }, () => flaky.job())));
+    await app.work(() => jobs.enqueue(Array.from({ length: 50 }, () => flaky.job())));
     expect(attempts).toBeGreaterThan(500);
     expect(await app.readSurfaces()).toMatchObject({ doctorExit: 0, monitor: 200 });
     expect(app.alerts).toEqual([]);

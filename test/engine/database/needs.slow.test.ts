@@ -110,10 +110,10 @@ describe('works without', () => {
     const at = new Date(Date.now() + 86_400_000);
     const added = [
       await jobs.enqueue(mails, '', { runAt: at }),
-      ...(await jobs.enqueueAll(Array.from({ length: 20 }, () => mails.job('', { runAt: at })))),
-      await jobs.transaction(pool, async (_, enqueue, publish) => {
-        await publish(...toPublishArgs(EVENT));
-        return await enqueue(mails, '', { runAt: at });
+      ...(await jobs.enqueue(Array.from({ length: 20 }, () => mails.job('', { runAt: at })))),
+      await jobs.transaction(pool, async (tx) => {
+        await jobs.publish(...toPublishArgs(EVENT, tx));
+        return await jobs.enqueue(mails, '', { runAt: at, tx });
       }),
     ];
     expect(added.map(({ runAt }) => new Date(runAt))).toEqual(added.map(() => at));
@@ -176,7 +176,7 @@ describe('names the cause and the remedy', () => {
     await db.pool.query(`create role ${user} login password 'secret'`);
     const url = urlWith({ username: user, password: 'secret' });
     const { jobs, pool } = appAt(url);
-    const add = () => jobs.transaction(pool, (_, enqueue) => enqueue(mails, ''));
+    const add = () => jobs.transaction(pool, (tx) => jobs.enqueue(mails, '', { tx }));
     const remedy = 'grant leasehold_service to';
     await expect(jobs.start()).rejects.toThrow(remedy);
     await expect(jobs.enqueue(mails, '')).rejects.toThrow(remedy);

@@ -118,9 +118,9 @@ describe('the examples for producers in other languages work as documented', () 
 
 test('jobs of a transaction start by themselves after the commit, a delayed one at its time', async () => {
   const jobs = createJobs({ deps: async () => world.deps });
-  await jobs.transaction(world.app.database.pool, async (_tx, enqueue) => {
-    await enqueue(sendEmail, 'now');
-    await enqueue(sendEmail, 'later', { delay: '5 s' });
+  await jobs.transaction(world.app.database.pool, async (tx) => {
+    await jobs.enqueue(sendEmail, 'now', { tx });
+    await jobs.enqueue(sendEmail, 'later', { delay: '5 s', tx });
     await world.app.backgroundDone();
     expect(payloads).toEqual([]);
   });

@@ -61,7 +61,7 @@ test('enqueue does not wait for the wake-up, and those that come meanwhile share
   await jobs.enqueue(report);
   const { runAt } = await jobs.enqueue(mail, undefined, { delay: '1 min' });
   await jobs.enqueue(mail, undefined, { delay: '1 h' });
-  await jobs.enqueueAll([mail.job(), mail.job()]);
+  await jobs.enqueue([mail.job(), mail.job()]);
   first.response.writeHead(202).end();
   const second = await request(1);
   second.response.writeHead(202).end();

@@ -4,6 +4,7 @@ import { neon } from '@neondatabase/serverless';
 import { afterAll, beforeAll, beforeEach, describe, expect, test } from 'vitest';
 import { z } from 'zod';
 
+import { createJobs } from '../../../functions/app/jobs.ts';
 import {
   processInOrder,
   processOnce,
@@ -42,9 +43,13 @@ describe('S4.5 an event that comes twice', () => {
     const { pool } = app.database;
     const event = newEvent();
     const apply = async (fails: boolean) =>
-      await processOnce(pool, { consumer: 'stock', event }, async (tx, enqueue) => {
+      await processOnce(pool, { consumer: 'stock', event }, async (tx) => {
         await tx.query(INSERT, ['reserved']);
-        await enqueue(ship, { order: event.aggregateId });
+        await createJobs({ deps: async () => app.deps() }).enqueue(
+          ship,
+          { order: event.aggregateId },
+          { tx },
+        );
         if (fails) throw new Error('no stock');
         return 'done';
       });

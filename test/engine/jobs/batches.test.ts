@@ -43,24 +43,24 @@ test('a spawn of more than 1,000 children returns their ids, also if its respons
 
 test('too many jobs, or too many bytes, get an error that names the limit', async () => {
   const one = await item.job('')['~newJob']();
-  await expect(
-    jobs.enqueueAll(Array(100_001).fill({ '~newJob': async () => one })),
-  ).rejects.toThrow('jobs: one call takes 100,000, not 100001. Split them into several calls.');
+  await expect(jobs.enqueue(Array(100_001).fill({ '~newJob': async () => one }))).rejects.toThrow(
+    'jobs: one call takes 100,000, not 100001. Split them into several calls.',
+  );
   await expect(runOnce(parent, { items: 34, bytes: 1_000_000 })).rejects.toMatchObject({
     code: 'invalid_step',
     message: expect.stringContaining('32 MiB') as string,
   });
 });
 
-test('publishAll stores all events or none, and is safe to repeat', async () => {
+test('publish with a list stores all events or none, and is safe to repeat', async () => {
   const events = [paid.event(1, { id: uuidv7() }), unheard.event(), seen.event(2), paid.event(3)];
-  await expect(jobs.publishAll([...events, paid.event(4, { version: 9 })])).rejects.toMatchObject({
+  await expect(jobs.publish([...events, paid.event(4, { version: 9 })])).rejects.toMatchObject({
     code: 'version_conflict',
   });
   expect(await countStored('count')).toBe(0);
 
   app.http.endpoint.faults.next({ kind: 'drop_after_commit' }, { match: /append_event/ });
-  const published = await jobs.publishAll(events);
+  const published = await jobs.publish(events);
   expect(published).toMatchObject([
     { jobs: [{ type: 'bill' }, { type: 'count' }], outbox: { version: 1 } },
     { jobs: [] },
@@ -69,14 +69,14 @@ test('publishAll stores all events or none, and is safe to repeat', async () => 
   ]);
   expect(await stored(published[2]?.jobs[0]?.id ?? '')).toMatchObject({ payload: 2 });
   expect(await countStored('count')).toBe(3);
-  expect(await jobs.publishAll([unheard.event()])).toMatchObject([{ jobs: [] }]);
+  expect(await jobs.publish([unheard.event()])).toMatchObject([{ jobs: [] }]);
 });
 
 test('jobs counts, reads and sets a queue', async () => {
   const mail = defineJob({ type: 'mail' });
   expect(await jobs.queues.get(mail)).toBeUndefined();
   expect(await jobs.queues.count(mail)).toMatchObject({ queued: 0, capped: false });
-  await jobs.enqueueAll([mail.job(), mail.job(), mail.job(undefined, { delay: '1 h' })]);
+  await jobs.enqueue([mail.job(), mail.job(), mail.job(undefined, { delay: '1 h' })]);
   expect(await jobs.queues.count('mail')).toMatchObject({ queued: 2, scheduled: 1, running: 0 });
 
   const set = await jobs.queues.configure(mail, {

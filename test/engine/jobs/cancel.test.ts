@@ -147,7 +147,7 @@ describe('a cancel reaches all descendants', () => {
     rootId = (await jobs.enqueue(step, 'root')).id;
     await jobs.runDue();
     // Quick jobs come first, so that the worker prefetches.
-    await jobs.enqueueAll(times(10, () => step.job('plain')));
+    await jobs.enqueue(times(10, () => step.job('plain')));
     await advanceClock(db.pool, '2 s');
     // With a stopped clock they are quick on any machine.
     vi.spyOn(Date, 'now').mockReturnValue(Date.now());
@@ -230,7 +230,7 @@ describe('a cancel by a filter', () => {
   test('matches all fields, and takes onCancel jobs only by their type', async () => {
     const job = defineJob({ type: 'mail', run: () => undefined, onCancel: () => undefined });
     const jobs = leasehold({ ...app, jobs: [job] });
-    await jobs.enqueueAll(['a', 'a', 'b'].map((tag) => job.job(undefined, { tags: [tag] })));
+    await jobs.enqueue(['a', 'a', 'b'].map((tag) => job.job(undefined, { tags: [tag] })));
     expect((await jobs.cancel({ type: 'other', tag: 'a' })).count).toBe(0);
     expect((await jobs.cancel({ type: job, tag: 'a' })).count).toBe(2);
     expect((await jobs.cancel({ queue: 'mail' })).count).toBe(1);

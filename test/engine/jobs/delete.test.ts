@@ -84,10 +84,7 @@ test('after a delete by tag, no table has anything of the jobs', async () => {
   await jobs.cancel((await jobs.enqueue(echo, secret, options)).id);
   await jobs.enqueue(echo, secret, { ...options, uniqueKey: secret });
   const dead = await jobs.enqueue(fail, secret, options);
-  const [answered, open] = await jobs.enqueueAll([
-    ask.job(secret, options),
-    ask.job(secret, options),
-  ]);
+  const [answered, open] = await jobs.enqueue([ask.job(secret, options), ask.job(secret, options)]);
   await runner.runDue();
   await jobs.rerun(dead.id);
   await jobs.answer(answered.id, 'ok', secret);
@@ -160,7 +157,7 @@ test.each([
 });
 
 test('a tag is deleted in pages, past the jobs that stay', async () => {
-  const added = await jobs.enqueueAll(
+  const added = await jobs.enqueue(
     Array.from({ length: 1002 }, () => ask.job('', { tags: [secret] })),
   );
   for (const index of [0, 999, 1000]) await jobs.cancel(added[index]?.id ?? '');
@@ -172,7 +169,7 @@ test('a tag is deleted in pages, past the jobs that stay', async () => {
 
 test('a token needs the scope delete, and reaches no other queues and no internal jobs', async () => {
   const options = { tags: [secret] };
-  const [{ id }] = await jobs.enqueueAll([refund.job(undefined, options), echo.job('', options)]);
+  const [{ id }] = await jobs.enqueue([refund.job(undefined, options), echo.job('', options)]);
   await runner.runDue();
   const send = async (caller: object) =>
     (await post('jobs/delete', { filter: { tag: secret }, reason: 'r' }, caller)).body;
@@ -196,7 +193,7 @@ test('deadRetention counts from the death, and takes the onDead job along', asyn
   };
   expect((await jobs.queues.get(fail))?.settings.deadRetention).toBeNull();
   await jobs.queues.configure(fail, { deadRetention: '2 days' });
-  const [{ id }, blocking, , byDefault] = await jobs.enqueueAll([
+  const [{ id }, blocking, , byDefault] = await jobs.enqueue([
     fail.job(secret),
     fail.job('', { orderingKey: 'k' }),
     fail.job('', { orderingKey: 'k' }),

@@ -62,10 +62,13 @@ test.each<[string, EnqueueOptions]>([
   ['debounce key', { debounce: { key: 'a', wait: '1 min' } }],
 ])('a job whose %s an open transaction holds keeps no other job waiting', async (_, options) => {
   let blocked: Promise<Enqueued> | undefined;
-  await jobs.transaction(db.pool, async (_tx, enqueue) => {
-    await enqueue(mail, 1, options);
-    blocked = jobs.enqueue(mail, 1, options);
-    const first = await Promise.race([blocked, jobs.enqueue(mail, 2).then(() => 'free')]);
+  await jobs.transaction(db.pool, async (tx) => {
+    await jobs.enqueue(mail, 1, { ...options, tx });
+    blocked = jobs.enqueue(mail, 1, { ...options, tx: null });
+    const first = await Promise.race([
+      blocked,
+      jobs.enqueue(mail, 2, { tx: null }).then(() => 'free'),
+    ]);
     expect(first).toBe('free');
   });
   await blocked;

@@ -40,8 +40,8 @@ const relayer = defineJob({
     const data = { user: way.slice(0, 10) };
     if (way === 'publish') await context.publish(signedUp, data);
     else if (way === 'finish')
-      await context.finish(pool, (_tx, _add, publish) => publish(signedUp, data));
-    else await context.transaction('tell', pool, (_tx, _add, publish) => publish(signedUp, data));
+      await context.finish(pool, (tx) => context.publish(signedUp, data, { tx }));
+    else await context.transaction('tell', pool, (tx) => context.publish(signedUp, data, { tx }));
   },
 });
 const ALL = [welcome, sync, relayer];
@@ -61,8 +61,8 @@ async function outboxOf(id: string): Promise<number | null> {
 }
 
 test('each listener gets a job with the same data and its own options, and the outbox gets nothing', async () => {
-  const { id, jobs: added } = await jobs.transaction(pool, (_tx, _add, publish) =>
-    publish(signedUp, { user: 'ada' }),
+  const { id, jobs: added } = await jobs.transaction(pool, (tx) =>
+    jobs.publish(signedUp, { user: 'ada' }, { tx }),
   );
   expect(added).toMatchObject([
     { type: 'welcome', outcome: 'created' },
@@ -84,8 +84,8 @@ test('each listener gets a job with the same data and its own options, and the o
 });
 
 test('a rollback, wrong data, or one listener that rejects the data leaves no job', async () => {
-  const failing = jobs.transaction(pool, async (_tx, _add, publish) => {
-    await publish(signedUp, { user: 'undone' });
+  const failing = jobs.transaction(pool, async (tx) => {
+    await jobs.publish(signedUp, { user: 'undone' }, { tx });
     throw new Error('Undo.');
   });
   await expect(failing).rejects.toThrow('Undo.');
@@ -98,9 +98,9 @@ test('a rollback, wrong data, or one listener that rejects the data leaves no jo
 
 test('a repeat with the same id adds nothing twice, also while the first is not committed', async () => {
   const id = uuidv7();
-  const { again } = await jobs.transaction(pool, async (_tx, _add, publish) => {
-    await publish(signedUp, { user: 'twice' }, { id });
-    const repeat = jobs.publish(signedUp, { user: 'twice' }, { id });
+  const { again } = await jobs.transaction(pool, async (tx) => {
+    await jobs.publish(signedUp, { user: 'twice' }, { id, tx });
+    const repeat = jobs.publish(signedUp, { user: 'twice' }, { id, tx: null });
     await untilBlocked(pool);
     return { again: repeat };
   });
@@ -138,13 +138,10 @@ test.each(['publish', 'transaction', 'finish'] as const)(
   },
 );
 
-test('the inbox publishes only if it knows the jobs, so that it skips no listener', async () => {
-  const receive = (app: { jobs?: typeof jobs }) =>
-    processOnce(pool, { consumer: 'c', event: { id: uuidv7() }, ...app }, (_tx, _add, publish) =>
-      publish(signedUp, { user: 'inbox' }),
-    );
-  await expect(receive({})).rejects.toThrow('pass your jobs');
-  await receive({ jobs });
+test('an event in the transaction of the inbox reaches all listeners', async () => {
+  await processOnce(pool, { consumer: 'c', event: { id: uuidv7() } }, (tx) =>
+    jobs.publish(signedUp, { user: 'inbox' }, { tx }),
+  );
   expect(await jobsOf('inbox')).toEqual(['sync', 'welcome']);
 });
 

@@ -31,7 +31,7 @@ test('a small tenant waits for ten jobs of a large one, and a dead job stops nei
   const options = { ...app, jobs: [report], queues: { report: { concurrency: 1 } } };
   await declare(options);
   const jobs = leasehold(options);
-  await jobs.enqueueAll(Array.from({ length: 30 }, () => report.job({ tenant: 'large' })));
+  await jobs.enqueue(Array.from({ length: 30 }, () => report.job({ tenant: 'large' })));
   await jobs.enqueue(report, { tenant: 'small' });
 
   const running = await jobs.start();

@@ -42,22 +42,22 @@ const countCommits = async () =>
     )
   ).rows[0];
 
-test('enqueueAll adds 100,000 jobs over HTTP in one commit, also if the response is lost', async () => {
+test('enqueue with a list adds 100,000 jobs over HTTP in one commit, also if the response is lost', async () => {
   app.http.endpoint.faults.next({ kind: 'drop_after_commit' }, { match: /enqueue_batch/ });
-  const added = await overHttp.enqueueAll(times(MOST, (at) => item.job(at)));
+  const added = await overHttp.enqueue(times(MOST, (at) => item.job(at)));
   expect(await countCommits()).toEqual({ jobs: MOST, commits: 1 });
   expect((await app.call('GET', `/v1/jobs/${added.at(-1)?.id}`)).body['payload']).toBe(MOST - 1);
 });
 
 test('more than Neon takes over HTTP gets an error that names the limit', async () => {
   const tags = ['.'.repeat(100)];
-  await expect(overHttp.enqueueAll(times(MOST, (at) => item.job(at, { tags })))).rejects.toThrow(
+  await expect(overHttp.enqueue(times(MOST, (at) => item.job(at, { tags })))).rejects.toThrow(
     'Neon over HTTP takes 10 MiB',
   );
 });
 
-test('enqueueAll adds 100,000 jobs with keys, and a later job comes after them', async () => {
-  await overTcp.enqueueAll(
+test('enqueue with a list adds 100,000 jobs with keys, and a later job comes after them', async () => {
+  await overTcp.enqueue(
     times(MOST, (at) => item.job(at, { uniqueKey: `${at}`, orderingKey: 'k' })),
   );
   const { id } = await overTcp.enqueue(item, 0, { orderingKey: 'k' });
@@ -68,8 +68,8 @@ test('enqueueAll adds 100,000 jobs with keys, and a later job comes after them',
   expect(rows).toEqual([{ job_id: id }]);
 });
 
-test('publishAll publishes 100,000 events in one commit', async () => {
-  expect(await overTcp.publishAll(times(MOST, (at) => happened.event(at)))).toHaveLength(MOST);
+test('publish with a list publishes 100,000 events in one commit', async () => {
+  expect(await overTcp.publish(times(MOST, (at) => happened.event(at)))).toHaveLength(MOST);
   expect(await countCommits()).toEqual({ jobs: MOST, commits: 1 });
 });
 

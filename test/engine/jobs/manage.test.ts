@@ -33,8 +33,8 @@ const onboard = defineJob({
   type: 'customer.onboard',
   run: async (_, ctx) => {
     await ctx.schedules.upsert('plain', sync, { ...DAILY, payload: { customer: 'a' } });
-    await ctx.finish(pool, (_tx, _enqueue, _publish, schedules) =>
-      schedules.upsert('finished', sync, { ...DAILY, payload: { customer: 'b' } }),
+    await ctx.finish(pool, (tx) =>
+      ctx.schedules.upsert('finished', sync, { ...DAILY, payload: { customer: 'b' }, tx }),
     );
   },
 });
@@ -67,7 +67,7 @@ const names = async () => (await jobs.schedules.list()).schedules.map(({ name })
 
 test('a bulk mailing lists its failed rows in pages, and retries or discards them', async () => {
   const rows = ['bad-1', 'ada', 'bad-2', 'bad-3'];
-  await jobs.enqueueAll(rows.map((to) => mail.job({ to }, { tags: ['march'] })));
+  await jobs.enqueue(rows.map((to) => mail.job({ to }, { tags: ['march'] })));
   await jobs.enqueue(mail, { to: 'bad-4' }, { tags: ['april'] });
   await jobs.runDue();
 
@@ -183,8 +183,12 @@ test('a wrong payload or option is rejected under the name that the code uses', 
 
 test('a schedule commits with the transaction, and the dispatcher hears of it only then', async () => {
   const signUp = (fails: boolean) =>
-    harness.jobs.transaction(pool, async (_tx, _enqueue, _publish, schedules) => {
-      await schedules.upsert('sync:1', sync, { ...DAILY, payload: { customer: '1' } });
+    harness.jobs.transaction(pool, async (tx) => {
+      await harness.jobs.schedules.upsert('sync:1', sync, {
+        ...DAILY,
+        payload: { customer: '1' },
+        tx,
+      });
       expect([await names(), await harness.wakeUps()]).toEqual([[], []]);
       if (fails) throw new Error('Rolled back.');
     });
@@ -194,8 +198,8 @@ test('a schedule commits with the transaction, and the dispatcher hears of it on
   expect([await names(), await harness.wakeUps()]).toEqual([['sync:1'], [0]]);
 
   const leave = (fails: boolean) =>
-    jobs.transaction(pool, async (_tx, _enqueue, _publish, schedules) => {
-      await schedules.delete('sync:1');
+    jobs.transaction(pool, async (tx) => {
+      await jobs.schedules.delete('sync:1', { tx });
       if (fails) throw new Error('Rolled back.');
     });
   await expect(leave(true)).rejects.toThrow('Rolled back.');
@@ -249,9 +253,13 @@ test(
   { timeout: 200_000 },
   async () => {
     const customers = 520;
-    await jobs.transaction(pool, async (_tx, _enqueue, _publish, schedules) => {
+    await jobs.transaction(pool, async (tx) => {
       for (let at = 0; at < customers; at += 1)
-        await schedules.upsert(`sync:${at}`, sync, { ...DAILY, payload: { customer: String(at) } });
+        await jobs.schedules.upsert(`sync:${at}`, sync, {
+          ...DAILY,
+          payload: { customer: String(at) },
+          tx,
+        });
     });
     await advanceAllClocks(pool, '1 day');
     await jobs.runDue();

@@ -83,13 +83,13 @@ describe('adding', () => {
     const parent = defineJob({
       type: 'parent',
       run: async (_job, ctx) => {
-        await ctx.enqueue(note, 'ctx.enqueue');
+        await ctx.enqueue('note', note, 'ctx.enqueue');
         await ctx.spawn('children', [note.job('spawn')]);
-        await ctx.transaction('a', db.pool, async (_tx, add) => {
-          await add(note, 'ctx.transaction');
+        await ctx.transaction('a', db.pool, async (tx) => {
+          await ctx.enqueue(note, 'ctx.transaction', { tx });
         });
         await ctx.transaction('b', sql, [note.job('ctx.transaction with a list')]);
-        await ctx.finish(db.pool, (_tx, add) => add(note, 'finish'));
+        await ctx.finish(db.pool, (tx) => ctx.enqueue(note, 'finish', { tx }));
       },
     });
     const last = defineJob({
@@ -99,8 +99,8 @@ describe('adding', () => {
     const web = createApp([note, parent, last], [tenants]);
     const request = async (): Promise<void> => {
       await web.enqueue(note, 'enqueue');
-      await web.enqueueAll([note.job('enqueueAll'), parent.job(), last.job()]);
-      await web.transaction(db.pool, (_tx, add) => add(note, 'transaction'));
+      await web.enqueue([note.job('enqueue of a list'), parent.job(), last.job()]);
+      await web.transaction(db.pool, (tx) => web.enqueue(note, 'transaction', { tx }));
       await web.transaction(sql, [sql`select 1`, note.job('transaction with a list')]);
     };
     await Promise.all([tenant.run('acme', request), tenant.run('globex', request)]);
@@ -111,7 +111,7 @@ describe('adding', () => {
       way,
       `ctx.${way}`,
     ]);
-    ways.push('enqueueAll', 'spawn', 'finish', 'finish with a list');
+    ways.push('enqueue of a list', 'spawn', 'finish', 'finish with a list');
     const expected = ways.flatMap((way) => [`${way} acme`, `${way} globex`]);
     expect(seen.toSorted()).toEqual([...expected, 'alone undefined'].toSorted());
   });
@@ -145,7 +145,7 @@ describe('adding', () => {
     };
     const app = createApp([whoAmI], [picky]);
     const add = (what: string) =>
-      app.enqueueAll([whoAmI.job(), whoAmI.job(undefined, { headers: { do: what } })]);
+      app.enqueue([whoAmI.job(), whoAmI.job(undefined, { headers: { do: what } })]);
     await expect(add('throw')).rejects.toThrow('No tenant.');
     await expect(add('forget')).rejects.toThrow('"enqueue" hook of a middleware ended without');
     // The hook swallows the database's error, and the caller still gets it.
@@ -169,8 +169,8 @@ describe('adding', () => {
       const app = createApp([whoAmI, parent], [tenants, { enqueue }], log);
       const added = [
         await app.enqueue(parent),
-        ...(await app.enqueueAll([whoAmI.job()])),
-        await app.transaction(db.pool, (_tx, add) => add(whoAmI)),
+        ...(await app.enqueue([whoAmI.job()])),
+        await app.transaction(db.pool, (tx) => app.enqueue(whoAmI, undefined, { tx })),
       ];
       await app.runDue();
       for (const { id } of added) expect(await app.get(id)).toMatchObject({ state: 'succeeded' });
@@ -289,7 +289,7 @@ describe('running', () => {
     const batch = defineJob({ type: 'mails', runBatch: () => void (mails += 1) });
     const log = new RecordingLog();
     const app = createApp([mail, batch], [flush], log);
-    await app.enqueueAll([mail.job(), batch.job()]);
+    await app.enqueue([mail.job(), batch.job()]);
     expect(await app.runDue()).toMatchObject({ succeeded: 2, failed: 0 });
     expect(log.events.filter((event) => event === 'middleware_failed')).toHaveLength(2);
 
@@ -337,7 +337,7 @@ describe('running', () => {
       logger: new RecordingLog(),
       database: db.pool,
     });
-    const added = await tenant.run('acme', () => app.enqueueAll(jobs.map((job) => job.job())));
+    const added = await tenant.run('acme', () => app.enqueue(jobs.map((job) => job.job())));
     await app.runDue();
     const retries = { again: true, kept: true, 'used.up': false, final: false, escalates: false };
     for (const [type, willRetry] of Object.entries(retries))
@@ -373,7 +373,7 @@ test('the client and a pull worker carry a tenant over HTTP', async () => {
   const url = 'https://shop.test/leasehold';
   const client = createFullClient({ url, fetch: (request) => app.fetch(request), use: [tenants] });
   await tenant.run('acme', () => client.enqueue('pulled'));
-  await tenant.run('globex', () => client.enqueueAll([{ type: 'pulled' }]));
+  await tenant.run('globex', () => client.enqueue([{ type: 'pulled' }]));
   const seen: unknown[] = [];
   const stop = new AbortController();
   const run = (): void => void (seen.push(tenant.getStore()) === 2 && stop.abort());

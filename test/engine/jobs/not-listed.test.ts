@@ -27,10 +27,16 @@ const fromJob =
 
 test.each<[string, Add]>([
   ['enqueue', (jobs, job) => jobs.enqueue(job)],
-  ['enqueueAll', (jobs, job) => jobs.enqueueAll([job.job()])],
-  ['transaction', (jobs, job) => jobs.transaction(db.pool, (_tx, enqueue) => enqueue(job))],
+  ['enqueue of a list', (jobs, job) => jobs.enqueue([job.job()])],
+  [
+    'transaction',
+    (jobs, job) => jobs.transaction(db.pool, (tx) => jobs.enqueue(job, undefined, { tx })),
+  ],
   ['ctx.enqueue', fromJob((ctx, job) => ctx.enqueue(job))],
-  ['ctx.finish', fromJob((ctx, job) => ctx.finish(db.pool, (_tx, enqueue) => enqueue(job)))],
+  [
+    'ctx.finish',
+    fromJob((ctx, job) => ctx.finish(db.pool, (tx) => ctx.enqueue(job, undefined, { tx }))),
+  ],
   ['ctx.spawn', fromJob((ctx, job) => ctx.spawn('child', [job.job()]))],
 ])('%s reports it once, but not a job for another service', async (_name, add) => {
   const log = new RecordingLog();

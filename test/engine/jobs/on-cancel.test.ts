@@ -112,7 +112,7 @@ test('onCancel does not run for a job that succeeds, dies or is discarded', asyn
         throw new PermanentError('The file is broken.', { code: 'broken' });
     },
   });
-  const added = await jobs.enqueueAll([job.job(FILE), job.job({ file: 'broken' })]);
+  const added = await jobs.enqueue([job.job(FILE), job.job({ file: 'broken' })]);
   await jobs.runDue();
   for (const { id } of added) expect((await jobs.cancel(id)).outcome).toBe('already_ended');
   expect((await jobs.cancel(added[1].id, { state: 'dead' })).outcome).toBe('cancelled');

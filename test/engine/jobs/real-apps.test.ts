@@ -70,7 +70,7 @@ test.each<[Backoff, Error, [least: number, most: number][]]>([
   const job = defineJob({ type: 'job', backoff, run: fail });
   const step = defineJob({ type: 'step', run: (_, ctx) => ctx.step('a', fail, { backoff }) });
   const app = createApp([job, step]);
-  await app.enqueueAll(Array.from({ length: 10 }, () => [job.job(), step.job()]).flat());
+  await app.enqueue(Array.from({ length: 10 }, () => [job.job(), step.job()]).flat());
   for (const [least, most] of ranges) {
     expect((await app.runDue()).failed).toBe(20);
     const { rows } = await pool.query<{ pauses: number[] }>(
@@ -195,7 +195,7 @@ test('a process runs only its queues, each in its own slots, and declares the wh
   const running = await app.start({ queues: { mail: 12, export: 2 } });
   onTestFinished(() => (mayEnd.resolve(), running.stop()));
   await expect(app.start({ queues: { other: 1 } })).rejects.toThrow('in one call');
-  for (const job of all) await app.enqueueAll(Array.from({ length: 15 }, () => job.job()));
+  for (const job of all) await app.enqueue(Array.from({ length: 15 }, () => job.job()));
   await expect.poll(() => started).toEqual({ export: 2, mail: 12, other: 0 });
   mayEnd.resolve();
   await expect.poll(() => started).toEqual({ export: 15, mail: 15, other: 0 });
@@ -253,7 +253,7 @@ test('any string survives in a payload, a default, a signal, a child and a resul
   });
   const app = createApp([parent, child]);
   const texts = ['😀'.slice(0, 1), ...fc.sample(oddText, { numRuns: 10, seed: 1 })];
-  const added = await app.enqueueAll(texts.map((text) => parent.job({ text })));
+  const added = await app.enqueue(texts.map((text) => parent.job({ text })));
   for (const [at, { id }] of added.entries()) await app.sendSignal(id, 'go', texts[at]);
   await app.runDue();
   expect(await Promise.all(added.map((job) => app.result(job)))).toEqual(

@@ -95,8 +95,8 @@ test.each([
       await other.query('begin');
       const [first] = (await other.query<Row>(ADD.replace(`'sql', 't'`, `'book', 'book'`), [end]))
         .rows;
-      const second = jobs.transaction(pool, async (tx, enqueue) => {
-        const added = await enqueue(book, { event: end });
+      const second = jobs.transaction(pool, async (tx) => {
+        const added = await jobs.enqueue(book, { event: end }, { tx });
         await tx.query('select 1');
         return added;
       });

@@ -200,7 +200,7 @@ describe('leasehold/client has only JSON', () => {
     const message = `${name} is not JSON: use createFullClient of leasehold/pull.`;
     const payload: unknown = { list: [value] };
     await expect(small.enqueue('echo', payload)).rejects.toThrow(message);
-    await expect(small.enqueueAll([{ type: 'echo', payload }])).rejects.toThrow(message);
+    await expect(small.enqueue([{ type: 'echo', payload }])).rejects.toThrow(message);
     await expect(small.sendSignal(uuidv7(), 'data', payload)).rejects.toThrow(message);
   });
 });
@@ -209,7 +209,7 @@ describe('types survive', () => {
   test.for(
     Object.entries({
       enqueue: () => jobs.enqueue(typed, VALUE),
-      'a transaction': () => jobs.transaction(db.pool, (_tx, enqueue) => enqueue(typed, VALUE)),
+      'a transaction': () => jobs.transaction(db.pool, (tx) => jobs.enqueue(typed, VALUE, { tx })),
       'the client': () => client.enqueue('typed', VALUE),
       'a job with a key': () => jobs.enqueue(typed, VALUE, { orderingKey: 'ada' }),
       finish: () => jobs.enqueue(finishing, VALUE),
@@ -224,7 +224,7 @@ describe('types survive', () => {
 
   test('in batches', async () => {
     const keys = [{}, {}, {}, { dedupKey: 'a' }];
-    const added = await jobs.enqueueAll(keys.map((key) => batch.job(VALUE, key)));
+    const added = await jobs.enqueue(keys.map((key) => batch.job(VALUE, key)));
     for (const job of added) expect(await resultOf(job)).toEqual(VALUE);
   });
 

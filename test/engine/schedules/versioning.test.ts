@@ -51,8 +51,8 @@ describe('before any worker has started', () => {
   test('each way to add a job sends the attempts of its queue, and stores no setting', async () => {
     const app = deploy([pay], { queues, access });
     await app.enqueue(pay);
-    await app.enqueueAll([pay.job(), pay.job(undefined, { maxAttempts: 4 })]);
-    await app.transaction(pool, (_tx, enqueue) => enqueue(pay));
+    await app.enqueue([pay.job(), pay.job(undefined, { maxAttempts: 4 })]);
+    await app.transaction(pool, (tx) => app.enqueue(pay, undefined, { tx }));
     await post(app, 'jobs', { type: 'pay', payload: null });
     expect(await getAttempts()).toEqual([1, 1, 1, 1, 4]);
     expect(await app.queues.get('pay')).toMatchObject({ settings: { maxAttempts: 15 } });
@@ -77,7 +77,7 @@ describe('before any worker has started', () => {
   test('a claim over HTTP respects the limits of the code', async () => {
     const pulled = defineJob({ type: 'pay' });
     const app = deploy([pulled], { queues: { pay: { delivery: 'pull', concurrency: 1 } }, access });
-    await app.enqueueAll([pulled.job(), pulled.job()]);
+    await app.enqueue([pulled.job(), pulled.job()]);
     const claimed = await post(app, 'queues/pay/claims', { limit: 2 });
     expect(await claimed.json()).toMatchObject({ jobs: [{ type: 'pay' }] });
   });

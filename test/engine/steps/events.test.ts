@@ -36,7 +36,7 @@ beforeEach(async () => {
   await pool.query('delete from leasehold.job_state');
 });
 
-const add = async () => (await jobs.enqueue(flow)).id;
+const add = async () => (await jobs.enqueue(flow, undefined, { tx: null })).id;
 const resultOf = async (id: string) => (await jobs.get(id))?.result;
 const statesOf = (ids: string[]) => Promise.all(ids.map(async (id) => (await jobs.get(id))?.state));
 async function expectRun(outcome: string, queue = 'flow'): Promise<void> {
@@ -46,8 +46,8 @@ async function expectRun(outcome: string, queue = 'flow'): Promise<void> {
 
 test.each<[string, () => Promise<unknown>]>([
   ['publish', () => jobs.publish(paid, { key })],
-  ['publishAll', () => jobs.publishAll([paid.event({ key })])],
-  ['a transaction', () => jobs.transaction(pool, (_tx, _add, publish) => publish(paid, { key }))],
+  ['publish of a list', () => jobs.publish([paid.event({ key })])],
+  ['a transaction', () => jobs.transaction(pool, (tx) => jobs.publish(paid, { key }, { tx }))],
   ['a list', () => jobs.transaction(neon(app.http.connectionString), [paid.event({ key })])],
   ['ctx.publish', () => jobs.enqueue(pay).then(() => work('pay'))],
 ])('%s wakes all jobs that wait for the key', async (_way, publish) => {
@@ -84,8 +84,8 @@ test('events count once, from the creation of the job until the time-out', async
 });
 
 test('a job that is added and waits while the publisher is open gets the event', async () => {
-  const id = await jobs.transaction(pool, async (_tx, _add, publish) => {
-    await publish(paid, { key });
+  const id = await jobs.transaction(pool, async (tx) => {
+    await jobs.publish(paid, { key }, { tx });
     const added = await add();
     await expectRun('suspended');
     await expectRun('empty');
@@ -105,7 +105,7 @@ test('a wait that commits after the event and the dispatcher gets the event', as
   );
   await jobs.transaction(pool, async (tx) => {
     await tx.query(`select from leasehold.wait($1, 'w', 1, $2)`, [id, JSON.stringify(waits)]);
-    await jobs.publish(paid, { key });
+    await jobs.publish(paid, { key }, { tx: null });
     await wakeParents(sql);
   });
   await expectRun('succeeded');
@@ -113,10 +113,10 @@ test('a wait that commits after the event and the dispatcher gets the event', as
 });
 
 test('cancelOn holds from the commit on, and spares the job that the event starts', async () => {
-  const published = await jobs.publishAll([edited.event({ key }), edited.event({ key })]);
+  const published = await jobs.publish([edited.event({ key }), edited.event({ key })]);
   const ids = published.flatMap((event) => event.jobs.map(({ id }) => id));
-  const rolledBack = jobs.transaction(pool, async (_tx, _add, publish) => {
-    await publish(edited, { key });
+  const rolledBack = jobs.transaction(pool, async (tx) => {
+    await jobs.publish(edited, { key }, { tx });
     await pool.query('select from leasehold.job_state for update nowait');
     throw new Error('undo');
   });
@@ -154,7 +154,7 @@ const toReceipt = () => ({
 test.each<[string, () => Promise<unknown>]>([
   [
     'processOnce',
-    () => processOnce(pool, toReceipt(), (_tx, _add, publish) => publish(edited, { key })),
+    () => processOnce(pool, toReceipt(), (tx) => jobs.publish(edited, { key }, { tx })),
   ],
   [
     'processOnce with a list',
@@ -162,8 +162,7 @@ test.each<[string, () => Promise<unknown>]>([
   ],
   [
     'processInOrder',
-    () =>
-      processInOrder(pool, toReceipt(), (_tx, _event, _add, publish) => publish(edited, { key })),
+    () => processInOrder(pool, toReceipt(), (tx) => jobs.publish(edited, { key }, { tx })),
   ],
 ])('%s wakes and cancels jobs only at the first delivery', async (_, deliver) => {
   script = (ctx) => ctx.waitFor(edited, { key });
@@ -187,10 +186,10 @@ test('the role producer is enough to wake and cancel jobs, and worker to wait', 
     await tx.query(`select from leasehold.claim('flow', 'w', $1)`, [uuidv7()]);
     await tx.query(`select from leasehold.wait($1, 'w', 1, $2)`, [id, JSON.stringify(waits)]);
   });
-  await jobs.transaction(pool, async (tx, _add, publish) => {
+  await jobs.transaction(pool, async (tx) => {
     await tx.query('set local role leasehold_producer');
-    await publish(paid, { key });
-    await publish(edited, { key });
+    await jobs.publish(paid, { key }, { tx });
+    await jobs.publish(edited, { key }, { tx });
   });
   await pool.query(
     'set local role leasehold_service; select leasehold.wake_parents(), leasehold.continue_cancel()',
@@ -270,9 +269,9 @@ test('what cannot work gets a clear error', async () => {
   await expect(jobs.publish(paid, { key: 'a\nb' })).rejects.toThrow('control characters');
   script = (ctx) => ctx.waitFor(defineEvent({ type: 'plain' }), { key });
   await expect(runOnce(flow)).rejects.toThrow('missing in defineEvent');
-  const behindRouter = jobs.transaction(pool, async (tx, _add, publish) => {
+  const behindRouter = jobs.transaction(pool, async (tx) => {
     await tx.query('create schema leasehold_shard');
-    await publish(paid, { key });
+    await jobs.publish(paid, { key }, { tx });
   });
   await expect(behindRouter).rejects.toThrow('several databases');
 });

@@ -203,7 +203,7 @@ describe('code outside of steps', () => {
 
   test.each<[string, (ctx: JobContext) => unknown, string]>([
     ['calls a step', (ctx) => ctx.step('mail', () => 1), 'succeeded'],
-    ['adds a job', (ctx) => ctx.enqueue(double, 1), 'succeeded'],
+    ['adds a job', (ctx) => ctx.enqueue('add', double, 1), 'succeeded'],
     ['returns', () => 1, 'succeeded'],
     ['throws', () => Promise.reject(new PermanentError('No such user.', { code: 'gone' })), 'dead'],
   ])('resumes the job if it %s after the suspension', async (_, next, outcome) => {

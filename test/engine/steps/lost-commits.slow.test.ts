@@ -118,7 +118,7 @@ test.each([
   );
   const added = await Promise.all(
     Array.from({ length: 20 }, () =>
-      jobs.transaction(wrap(own), (_tx, enqueue) => enqueue(double, 1)),
+      jobs.transaction(wrap(own), (tx) => jobs.enqueue(double, 1, { tx })),
     ),
   );
   expect(new Set(added.map(({ outcome }) => outcome))).toEqual(new Set(['created']));

@@ -60,7 +60,11 @@ test.each<[string, Script]>([
       await ctx.step('b', () => total);
     },
   ],
-  ['"enqueued" was', (ctx) => ctx.enqueue(jobOf(() => 1)).then(() => ctx.sleep('a', '1 day'))],
+  ['"enqueued" was', (ctx) => ctx.step('a', () => ctx.enqueue(jobOf(() => 1)).then(() => 1))],
+  [
+    'Make the call a step',
+    (ctx) => ctx.enqueue(jobOf(() => 1)).then(() => ctx.sleep('a', '1 day')),
+  ],
   ['"observed" was 2 instead of 1', (ctx) => ctx.sleep('a', `${(mails += 1)} days`)],
   ['"result" was', (ctx) => ctx.sleep('a', '1 day').then(() => ctx.fencingToken)],
   ['Names must not depend on time or chance', (ctx) => ctx.step(String(Math.random()), () => 1)],
@@ -259,11 +263,16 @@ test.each<[string, string, Script]>([
   ],
   [
     'a backoff',
-    'called "enqueue"',
+    'called "add"',
     (ctx) =>
       Promise.all([
         ctx.step('a', ({ attempt }) => attempt > 1 || down()),
-        setTimeout(20).then(() => ctx.enqueue(jobOf(() => 1))),
+        setTimeout(20).then(() =>
+          ctx.enqueue(
+            'add',
+            jobOf(() => 1),
+          ),
+        ),
       ]),
   ],
 ])('rehearse reports code outside of steps beside %s', async (_wait, then, script) => {

@@ -196,7 +196,7 @@ describe('a retry stays on the branch that the handler has taken', () => {
     const id = await start(
       async (ctx) => {
         await step(ctx, 'ship').catch(async (error: unknown) => {
-          await ctx.enqueue(order, 'refund', { delay: '1 day' });
+          await ctx.fetch('http://127.0.0.1/refund').catch(() => undefined);
           throw new Error('Not shipped.', { cause: error });
         });
       },

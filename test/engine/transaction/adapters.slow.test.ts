@@ -192,7 +192,7 @@ describe.each(Object.entries(DRIVERS))('%s', (name, connect) => {
 
     test('the transaction and the inbox throw, although no call of ours follows', async () => {
       await expect(driver.save(harness.jobs, run)).rejects.toMatchObject(ENDED);
-      await expect(driver.receive(uuidv7(), run)).rejects.toMatchObject(ENDED);
+      await expect(driver.receive(harness.jobs, uuidv7(), run)).rejects.toMatchObject(ENDED);
     });
 
     test.each(['finish', 'step'] as const)('`%s` records no success', async (call) => {

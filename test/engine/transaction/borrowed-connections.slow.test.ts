@@ -108,8 +108,8 @@ describe('a connection that the app has released inside a transaction', () => {
     ],
   ])('is not committed by a transaction over %s', async (name, connect) => {
     const { jobs } = createApp(db.pool);
-    const { id } = await jobs.transaction((await connect()) as pg.Pool, (_tx, enqueue) =>
-      enqueue(send),
+    const { id } = await jobs.transaction((await connect()) as pg.Pool, (tx) =>
+      jobs.enqueue(send, undefined, { tx }),
     );
     const receipt = { consumer: name, event: { id } };
     const processed = await processOnce((await connect()) as pg.Pool, receipt, async () => 1);
@@ -129,7 +129,8 @@ test('Drizzle on a single client loses no statement that runs beside a transacti
     await query(...begin);
     return await orm.execute(drizzleSql`insert into notes (note) values ('beside')`);
   }) as never);
-  await createApp(db.pool).jobs.transaction(orm, (_tx, enqueue) => enqueue(send));
+  const { jobs } = createApp(db.pool);
+  await jobs.transaction(orm, (tx) => jobs.enqueue(send, undefined, { tx }));
   expect(await notes(db.pool)).toEqual(['beside']);
 });
 
@@ -157,9 +158,9 @@ test.each(['no transaction', 'the next transaction'])(
 
     useFakeTimeouts();
     const failing = jobs
-      .transaction(prisma, async (tx, enqueue) => {
+      .transaction(prisma, async (tx) => {
         await tx.$executeRawUnsafe(`insert into notes (note) values ('user')`);
-        await enqueue(send);
+        await jobs.enqueue(send, undefined, { tx });
       })
       .catch((error: unknown) => error);
     await waiting.promise;
@@ -177,41 +178,24 @@ test.each(['no transaction', 'the next transaction'])(
 );
 
 describe('`jobs.enqueue` inside the callback of a transaction', () => {
-  test.each(['enqueue', 'enqueueAll'])('warns once, and still adds its job: %s', async (call) => {
-    const { jobs, warnings, advice } = createApp(db.pool);
-    const failing = jobs.transaction(db.pool, async (tx) => {
-      await tx.query('select 1');
-      for (let i = 0; i < 2; i += 1) {
-        await (call === 'enqueue' ? jobs.enqueue(send) : jobs.enqueueAll([send.job()]));
-      }
-      throw new Error('no stock');
-    });
-    await expect(failing).rejects.toThrow('no stock');
-    expect(await jobIds()).toHaveLength(2);
-    expect(warnings).toEqual(['enqueue_outside_transaction']);
-    expect(advice()).toContain('{ tx }');
-  });
-
-  test('warns before it waits for the only connection, also in the inbox', async () => {
+  test('throws before it waits for the only connection, also in the inbox', async () => {
     const pool = createPool({ max: 1 });
-    const { jobs, warnings, warned } = createApp(pool);
-    let adding: Promise<unknown> | undefined;
-    await processOnce(pool, { consumer: 'stock', event: { id: 'one' } }, async () => {
-      adding = jobs.enqueue(send);
-      await warned;
-    });
-    await adding;
-    expect(warnings).toEqual(['enqueue_outside_transaction']);
+    const { jobs } = createApp(pool);
+    const receipt = { consumer: 'stock', event: { id: 'one' } };
+    await expect(processOnce(pool, receipt, () => jobs.enqueue(send))).rejects.toThrow(
+      'pass { tx }',
+    );
+    expect(await jobIds()).toEqual([]);
   });
 
   test('is told from a call beside the transaction, and from one after it', async () => {
     const { jobs, warnings } = createApp(db.pool);
     const [began, beside, ended] = [signal(), signal(), signal()];
     let later: Promise<unknown> | undefined;
-    const transaction = jobs.transaction(db.pool, async (_tx, enqueue) => {
+    const transaction = jobs.transaction(db.pool, async (tx) => {
       later = ended.promise.then(() => jobs.enqueue(send));
       began.resolve();
-      await enqueue(send);
+      await jobs.enqueue(send, undefined, { tx });
       await beside.promise;
     });
     await began.promise;

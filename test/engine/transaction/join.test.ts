@@ -112,13 +112,13 @@ describe.each(Object.keys(DRIVERS))('with %s', (name) => {
 
   test('batches and events join too, and a savepoint takes its jobs back', async () => {
     const addAll = async (tx: object) => [
-      ...(await jobs.enqueueAll([mail.job(unique())], { tx })),
-      ...(await jobs.enqueueAll(
+      ...(await jobs.enqueue([mail.job(unique())], { tx })),
+      ...(await jobs.enqueue(
         Array.from({ length: 20 }, () => parent.job(undefined, { delay: '1 h' })),
         { tx },
       )),
       ...(await jobs.publish(placed, unique(), { tx })).jobs,
-      ...(await jobs.publishAll([placed.event(unique())], { tx })).flatMap((event) => event.jobs),
+      ...(await jobs.publish([placed.event(unique())], { tx })).flatMap((event) => event.jobs),
     ];
     const lists = await driver.begin(async ({ tx, execute }) => {
       await execute('savepoint mine');
@@ -178,10 +178,10 @@ test('a transaction that is not passed as `{ tx }` is an error', async () => {
   for (const options of [tx, { transaction: tx }] as never[]) {
     for (const add of [
       () => jobs.enqueue(mail, unique(), options),
-      () => jobs.enqueueAll([mail.job(unique())], options),
+      () => jobs.enqueue([mail.job(unique())], options),
       () => jobs.publish(placed, unique(), options),
-      () => jobs.publishAll([placed.event(unique())], options),
-      () => jobs.transaction(pool, (_, enqueue) => enqueue(mail, unique(), { tx })),
+      () => jobs.publish([placed.event(unique())], options),
+      () => jobs.transaction(pool, () => jobs.enqueue(mail, unique())),
       () => jobs.transaction(pool, async () => 1, { isolationLevel: '; select 1' as never }),
     ])
       await expect(add()).rejects.toMatchObject({ code: 'invalid_request' });

@@ -31,9 +31,9 @@ describe.runIf(testServer().pooler !== undefined)('behind PgBouncer in transacti
     const sql = postgres({ ...address(), prepare: false, max: CLIENTS });
     const added = await Promise.all(
       ROUNDS.map((note) =>
-        harness.jobs.transaction(sql, async (tx, enqueue) => {
+        harness.jobs.transaction(sql, async (tx) => {
           await tx`insert into notes (note) values (${note})`;
-          return await enqueue(send);
+          return await harness.jobs.enqueue(send, undefined, { tx });
         }),
       ),
     );
@@ -48,9 +48,9 @@ describe.runIf(testServer().pooler !== undefined)('behind PgBouncer in transacti
     const pool = new pg.Pool({ ...address(), max: CLIENTS });
     const added = await Promise.all(
       ROUNDS.map((note) =>
-        harness.jobs.transaction(pool, async (tx, enqueue) => {
+        harness.jobs.transaction(pool, async (tx) => {
           await tx.query('insert into notes (note) values ($1)', [note]);
-          return await enqueue(send);
+          return await harness.jobs.enqueue(send, undefined, { tx });
         }),
       ),
     );

@@ -65,10 +65,10 @@ describe("a job that ends with its own changes uses the test's database", () => 
   });
 
   test('in a transaction', async () => {
-    const job = welcome(async (_job, { finish }) => {
-      await finish(db.pool, async (tx, enqueue) => {
+    const job = welcome(async (_job, { enqueue, finish }) => {
+      await finish(db.pool, async (tx) => {
         await tx.query("insert into notes (note) values ('welcome')");
-        await enqueue(sendTips, TO);
+        await enqueue(sendTips, TO, { tx });
         return 'sent';
       });
     });

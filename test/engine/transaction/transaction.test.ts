@@ -5,7 +5,6 @@ import { uuidv7 } from 'uuidv7';
 import { afterAll, beforeAll, beforeEach, describe, expect, test } from 'vitest';
 import { z } from 'zod';
 import { defineJob } from '../../../shared/handlers/define-job.ts';
-import type { Enqueue } from '../../../shared/jobs/enqueue.ts';
 import { createTestDatabase, type TestDatabase } from '../../support/database.ts';
 import { openDriver } from './support/drivers.ts';
 import { faultyPool } from './support/faulty-pool.ts';
@@ -33,9 +32,9 @@ beforeEach(async () => {
 afterAll(() => harness.app.close());
 
 test('a payload that does not fit its schema rolls everything back', async () => {
-  const failing = harness.jobs.transaction(db.pool, async (tx, enqueue) => {
+  const failing = harness.jobs.transaction(db.pool, async (tx) => {
     await tx.query(`insert into notes (note) values ('order')`);
-    await enqueue(send, { to: 7 } as unknown as typeof ADA);
+    await harness.jobs.enqueue(send, { to: 7 } as unknown as typeof ADA, { tx });
   });
   await expect(failing).rejects.toMatchObject({
     code: 'invalid_request',
@@ -45,19 +44,19 @@ test('a payload that does not fit its schema rolls everything back', async () =>
 });
 
 test('a call after the end is refused', async () => {
-  let late: Enqueue | undefined;
-  await harness.jobs.transaction(db.pool, async (_tx, enqueue) => {
-    late = enqueue;
-  });
-  await expect(late?.(send, ADA)).rejects.toThrow('This transaction has ended');
-  expect(await harness.wakeUps()).toEqual([]);
+  const ended = await harness.jobs.transaction(db.pool, async (tx) => ({ tx }));
+  const id = uuidv7();
+  await expect(harness.jobs.enqueue(send, ADA, { id, ...ended })).rejects.toThrow(
+    'has failed or ended',
+  );
+  expect(await harness.stored(id)).toBeNull();
 });
 
 test('calls that follow each other without await all belong to the transaction', async () => {
   const ids = [uuidv7(), uuidv7(), uuidv7()];
-  await harness.jobs.transaction(db.pool, async (_tx, enqueue) => {
+  await harness.jobs.transaction(db.pool, async (tx) => {
     void (async () => {
-      for (const id of ids) await enqueue(send, ADA, { id });
+      for (const id of ids) await harness.jobs.enqueue(send, ADA, { id, tx });
     })();
   });
   const states = await Promise.all(ids.map(async (id) => (await harness.stored(id))?.state));
@@ -67,8 +66,8 @@ test('calls that follow each other without await all belong to the transaction',
 
 test('an error that the callback has caught is reported at the end, because Postgres rolls back', async () => {
   const id = uuidv7();
-  const failing = harness.jobs.transaction(db.pool, async (tx, enqueue) => {
-    await enqueue(send, ADA, { id });
+  const failing = harness.jobs.transaction(db.pool, async (tx) => {
+    await harness.jobs.enqueue(send, ADA, { id, tx });
     await tx.query('insert into notes (note) values (null)').catch(() => undefined);
   });
   await expect(failing).rejects.toThrow('The transaction was rolled back');
@@ -78,8 +77,8 @@ test('an error that the callback has caught is reported at the end, because Post
 test('a job starts although the answer to the commit was lost', async () => {
   const id = uuidv7();
   const after = (): Promise<never> => Promise.reject(new Error('connection lost'));
-  const failing = harness.jobs.transaction(faultyPool(db.pool, { after }), (_tx, enqueue) =>
-    enqueue(send, ADA, { id }),
+  const failing = harness.jobs.transaction(faultyPool(db.pool, { after }), (tx) =>
+    harness.jobs.enqueue(send, ADA, { id, tx }),
   );
   await expect(failing).rejects.toThrow('connection lost');
   expect(await harness.stored(id)).toMatchObject({ state: 'queued' });
@@ -87,8 +86,8 @@ test('a job starts although the answer to the commit was lost', async () => {
 });
 
 test('a connection that breaks fails the transaction, and not the process', async () => {
-  const failing = harness.jobs.transaction(db.pool, async (tx, enqueue) => {
-    await enqueue(send, ADA);
+  const failing = harness.jobs.transaction(db.pool, async (tx) => {
+    await harness.jobs.enqueue(send, ADA, { tx });
     await tx.query('select pg_terminate_backend(pg_backend_pid())');
   });
   await expect(failing).rejects.toThrow(/terminat/);

@@ -125,8 +125,8 @@ describe('a process that runs jobs', () => {
   test('runs at most `concurrency` jobs at a time, and then the others', async () => {
     const jobs = await startProcess({ concurrency: 2, pollInterval: false });
     const held = ['a', 'b'].map(holdBack);
-    await jobs.enqueueAll([sendMail.job('a')]);
-    await jobs.enqueueAll([makeReport.job('b')]);
+    await jobs.enqueue([sendMail.job('a')]);
+    await jobs.enqueue([makeReport.job('b')]);
     await untilStarted('a', 'b');
     const { id } = await jobs.enqueue(sendMail, 'c');
     await jobs.wake();

@@ -41,7 +41,7 @@ test('runs a backlog, children, their parent and the jobs of a key, and tells wh
     },
   });
   const jobs = createJobs([child, parent]);
-  await jobs.enqueueAll([
+  await jobs.enqueue([
     parent.job(),
     child.job('bad', { maxAttempts: 1 }),
     ...Array.from({ length: 250 }, () => child.job('c')),
@@ -59,11 +59,11 @@ test('a job of another queue starts while a backlog still runs', async () => {
   const bulk = defineJob({ type: 'bulk', run: () => (started.push('bulk'), gate.promise) });
   const urgent = defineJob({ type: 'urgent', run: () => void started.push('urgent') });
   const jobs = createJobs([bulk, urgent]);
-  await jobs.enqueueAll([bulk.job(), bulk.job()]);
+  await jobs.enqueue([bulk.job(), bulk.job()]);
   const running = jobs.runDue({ concurrency: 3 });
   try {
     await expect.poll(() => started).toHaveLength(2);
-    await createJobs([urgent]).enqueueAll([urgent.job()]);
+    await createJobs([urgent]).enqueue([urgent.job()]);
     await expect.poll(() => started, { timeout: 10_000 }).toContain('urgent');
   } finally {
     gate.resolve();
@@ -81,7 +81,7 @@ test.each([
   const listed = () => db.sql.query('select from leasehold.quarantined_jobs(10)', []);
   const older = createJobs([known]);
   await older.runDue();
-  await older.enqueueAll([added.job()]);
+  await older.enqueue([added.job()]);
   expect(await older.runDue()).toMatchObject({ failed: 1 });
   expect(await listed()).toHaveLength(0);
   await advanceAllClocks(db.pool, '30 min');
@@ -104,7 +104,7 @@ test('after stopAfter it begins no job, and lets those that run finish', async (
   const run = () => ((begun += 1), late.promise);
   const long = defineJob({ type: 'long', lease: '5 min', timeout: '5 min', maxAttempts: 1, run });
   const jobs = createJobs([long]);
-  await jobs.enqueueAll([long.job(), long.job(), long.job()]);
+  await jobs.enqueue([long.job(), long.job(), long.job()]);
   const running = jobs.runDue({ stopAfter: '1 min', concurrency: 2 });
   await expect.poll(() => begun).toBe(2);
   await advanceAllClocks(db.pool, '1 min');

@@ -167,10 +167,10 @@ test.each([15, 1])(
     const first = await jobs.enqueue(job, undefined, tenant);
     await expect.poll(() => runs, POLLING).toEqual([first.id]);
 
-    const added = await jobs.transaction(db.pool, async (_, addOne) => {
-      const one = await addOne(job, undefined, tenant);
-      return await jobs.transaction(db.pool, async (_other, addOther) => {
-        const other = await addOther(job, undefined, tenant);
+    const added = await jobs.transaction(db.pool, async (tx) => {
+      const one = await jobs.enqueue(job, undefined, { ...tenant, tx });
+      return await jobs.transaction(db.pool, async (otherTx) => {
+        const other = await jobs.enqueue(job, undefined, { ...tenant, tx: otherTx });
         end();
         await expect.poll(() => read([first]), POLLING).toEqual(['succeeded']);
         return [one, other];
@@ -184,7 +184,7 @@ test.each([15, 1])(
 test('a transaction that has locked running jobs delays no other report, and holds up no connection', async () => {
   const { job, jobs, runs, read, end } = await startJobs('locked');
   const add = (key: string) =>
-    jobs.enqueueAll([job.job(), job.job(), job.job(undefined, { orderingKey: key })]);
+    jobs.enqueue([job.job(), job.job(), job.job(undefined, { orderingKey: key })]);
   const [held, free] = [await add('a'), await add('b')];
   await expect.poll(() => runs, POLLING).toHaveLength(6);
 
@@ -205,7 +205,7 @@ test('the output and reports of a pull worker get past a full pool and a locked 
   const access = () => ({ name: 'puller', scopes: 'everything' as const });
   const jobs = leasehold({ jobs: [], database: pool, access, logger: new RecordingLog() });
   const client = createFullClient({ url: 'https://shop.test/leasehold', fetch: jobs.fetch });
-  const [locked, free] = await client.enqueueAll([{ type: 'pulled' }, { type: 'pulled' }]);
+  const [locked, free] = await client.enqueue([{ type: 'pulled' }, { type: 'pulled' }]);
   const [mayEnd, stop] = [Promise.withResolvers<void>(), new AbortController()];
   const contexts: PullContext[] = [];
   const working = work(client, 'pulled', (_, ctx) => (contexts.push(ctx), mayEnd.promise), {

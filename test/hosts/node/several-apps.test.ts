@@ -81,7 +81,7 @@ test('a transaction of the other database adds nothing, in each of its forms', a
   url.port = String(endpoint.port);
   useLocalEndpoint();
   const forms: ((app: typeof right) => Promise<unknown>)[] = [
-    (app) => app.transaction(eu.pool, (_, enqueue) => enqueue(mail)),
+    (app) => app.transaction(eu.pool, (tx) => app.enqueue(mail, undefined, { tx })),
     (app) => app.transaction(neon(url.href), [mail.job()]),
     (app) => app.enqueue(mail, undefined, { tx }),
   ];

@@ -24,8 +24,8 @@ test('a transaction, a retry, a sleep and a cron, on the entry for Workers', { t
   const before = Date.now();
   const queue = await createTestQueue(jobs, pglite, { env: { SHOP: 'shop' } });
   const db = drizzle(pglite);
-  await expect(jobs.transaction(db, (tx, enqueue) => enqueue(order).then(() => Promise.reject(new Error('No.'))))).rejects.toThrow('No.');
-  await jobs.transaction(db, (tx, enqueue) => enqueue(order));
+  await expect(jobs.transaction(db, (tx) => jobs.enqueue(order, undefined, { tx }).then(() => Promise.reject(new Error('No.'))))).rejects.toThrow('No.');
+  await jobs.transaction(db, (tx) => jobs.enqueue(order, undefined, { tx }));
   expect(seen).toEqual([]);
 
   const { failed } = await queue.runDue();

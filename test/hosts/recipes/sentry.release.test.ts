@@ -20,7 +20,7 @@ const nap = defineJob({ type: 'nap', run: (job, ctx) => ctx.sleep('nap', '1 h') 
 const jobs = leasehold({ jobs: [charge, nap], use: [sentry] });
 if (process.argv[2] === 'run') await jobs.runDue();
 else await Sentry.startSpan({ name: 'request' }, async (span) => {
-  const [{ id }] = await jobs.enqueueAll([charge.job(), nap.job()]);
+  const [{ id }] = await jobs.enqueue([charge.job(), nap.job()]);
   console.log('added', id, span.spanContext().traceId);
 });
 process.exit(0);`;

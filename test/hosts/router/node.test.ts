@@ -61,7 +61,7 @@ withRouter('the package on two databases', () => {
       database: cluster.router.pool,
       logger: new RecordingLog(),
     });
-    for (const publish of [() => jobs.publish(paid), () => jobs.publishAll([paid.event()])]) {
+    for (const publish of [() => jobs.publish(paid), () => jobs.publish([paid.event()])]) {
       await expect(publish()).rejects.toMatchObject({
         code: 'invalid_request',
         message: expect.stringContaining('several databases. Remove its key') as unknown,

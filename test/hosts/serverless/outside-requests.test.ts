@@ -94,7 +94,7 @@ test.for([
   const code = `const jobs = create();
     await jobs.start?.();
     const id = crypto.randomUUID();
-    const calls = await Promise.allSettled([jobs.enqueue(job), jobs.enqueueAll([job.job()]), jobs.transaction({}, () => {}),
+    const calls = await Promise.allSettled([jobs.enqueue(job), jobs.enqueue([job.job()]), jobs.transaction({}, () => {}),
       jobs.runDue(), jobs.wake(), jobs.cancel(id), jobs.sendSignal(id, 'go'), jobs.queues.pause(job), jobs.schedules.delete('a')]);
     for (const { reason } of calls) console.log(reason?.message);`;
   expect((await runScript(code, env, entry)).match(/A build cannot/g)).toHaveLength(9);

@@ -58,11 +58,11 @@ export interface Scope {
 export interface App {
   readonly jobs: NodeJobs;
   start(): Promise<Running>;
-  enqueue(name: string, through?: Enqueue): Promise<Enqueued>;
+  enqueue(name: string, through?: Enqueue, tx?: object): Promise<Enqueued>;
   request(name: string): JobRequest;
   call(ctx: JobContext, name: string): Promise<unknown>;
   /** Publishes one event for each of these jobs. */
-  publishAll(names: readonly string[]): Promise<Enqueued[]>;
+  publishList(names: readonly string[]): Promise<Enqueued[]>;
   /** Sends the statements of an open transaction. */
   write(
     by: string,
@@ -155,9 +155,9 @@ export function createApp(scope: Scope): App {
         }),
         ...(plan.hasNoPolls === true && { pollInterval: false }),
       }),
-    enqueue: (name, through = jobs.enqueue) => {
+    enqueue: (name, through = jobs.enqueue, tx) => {
       const { type, options } = getJob(plan, name);
-      return through(definitions[type], toPayload(name), options);
+      return through(definitions[type], toPayload(name), { ...options, tx: tx ?? null });
     },
     request: (name) => {
       const { type, options } = getJob(plan, name);
@@ -167,11 +167,11 @@ export function createApp(scope: Scope): App {
       const { type, options } = getJob(plan, name);
       return ctx.call('child', definitions[type], toPayload(name), options);
     },
-    publishAll: async (names) => {
+    publishList: async (names) => {
       const events = names.map((name) =>
         defineEventFor(getJob(plan, name).type).event(toPayload(name)),
       );
-      return (await jobs.publishAll(events)).flatMap((event) => event.jobs);
+      return (await jobs.publish(events)).flatMap((event) => event.jobs);
     },
     write: async (by, tx, enqueue, writes, job) => {
       const keys = getExclusiveKeys(plan, getAdded(writes));
@@ -183,7 +183,7 @@ export function createApp(scope: Scope): App {
         else {
           const { add: name, isUndone = false } = write;
           if (isUndone) await tx.query('savepoint adding');
-          const { id, outcome } = await app.enqueue(name, enqueue);
+          const { id, outcome } = await app.enqueue(name, enqueue, tx);
           if (isUndone) await tx.query('rollback to savepoint adding');
           note({ kind: 'added', by, id, isCreated: outcome === 'created', isUndone });
         }
@@ -295,11 +295,11 @@ async function runScript(
   const commit = async (
     part: string,
     writes: readonly Write[],
-    open: (run: (tx: pg.ClientBase, enqueue: Enqueue) => Promise<void>) => Promise<unknown>,
+    open: (run: (tx: pg.ClientBase) => Promise<void>) => Promise<unknown>,
   ): Promise<void> => {
     const by = `${job.name} ${part} ${randomUUID().slice(0, 8)}`;
-    await open(async (tx, enqueue) => {
-      await app.write(by, tx, enqueue, writes, id);
+    await open(async (tx) => {
+      await app.write(by, tx, ctx.enqueue, writes, id);
       await tx.query('insert into effects values ($1)', [`${job.name} ${part}`]);
     });
     note({ kind: 'closed', by, isCommitted: true });
@@ -459,7 +459,7 @@ async function runScript(
   const result = { ...getExpected({ ...job, text: payload.text ?? '' }).result, steps };
   if (job.finish !== undefined) {
     await commit('finish', job.finish, (run) =>
-      ctx.finish(pool, (tx, enqueue) => run(tx, enqueue).then(() => result)),
+      ctx.finish(pool, (tx) => run(tx).then(() => result)),
     );
   }
   // Only a handler that has read its signal anyway, because reading it changes how an attempt ends.

@@ -96,7 +96,7 @@ export const FAULTS: readonly Fault[] = [
   {
     rule: 10,
     name: 'the database forgets a concurrency',
-    features: ['concurrency', 'enqueueAll'],
+    features: ['concurrency', 'enqueueList'],
     on: ['before insert or update', 'queues'],
     body: 'new.concurrency := null',
   },

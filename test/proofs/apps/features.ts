@@ -326,7 +326,7 @@ const FEATURES = {
   willRetry: { app: ({ middleware }) => middleware.push('asksWillRetry') },
 
   // Producers
-  enqueueAll: { producer: (producer) => (producer.way = 'enqueueAll') },
+  enqueueList: { producer: (producer) => (producer.way = 'enqueueList') },
   transactions: {
     share: 0.6,
     app: ({ rounds }) =>
@@ -473,10 +473,10 @@ const FEATURES = {
   },
 
   // It comes last, because the job of an event has no options.
-  publishAll: {
+  publishList: {
     share: 0.15,
     producer: (producer, _random, plan) => {
-      producer.way = 'publishAll';
+      producer.way = 'publishList';
       for (const name of getAdded(producer.writes)) getJob(plan, name).options = {};
     },
   },

@@ -123,7 +123,7 @@ export type Write =
   | { readonly pauseMs: number };
 
 export interface Producer {
-  way: 'enqueue' | 'enqueueAll' | 'publishAll' | 'transaction';
+  way: 'enqueue' | 'enqueueList' | 'publishList' | 'transaction';
   readonly writes: Write[];
   /** The app opens the transaction itself, and passes `{ tx }`. */
   passesTx?: boolean;

@@ -14,7 +14,6 @@ import { JobFailedError } from 'leasehold';
 import type pg from 'pg';
 
 import { createOpener } from '../../../shared/database/adapters.ts';
-import type { Enqueue } from '../../../shared/jobs/enqueue.ts';
 import { createApp, getPid, toAnswer, replied, withdrawn } from './app.ts';
 import type { App, Scope } from './app.ts';
 import { getEvents, getNotes, getState, readEvidence, readJobs } from './evidence.ts';
@@ -215,21 +214,15 @@ async function addInTransaction(
   writing: Set<Producer>,
 ): Promise<void> {
   const { app, pool, note } = run;
-  const transaction = (work: (tx: pg.PoolClient, enqueue: Enqueue) => Promise<void>) =>
-    producer.passesTx
-      ? createOpener(pool)((tx) =>
-          work(tx, (job, ...args) =>
-            app.jobs.enqueue(job, ...([args[0], { ...args[1], tx }] as typeof args)),
-          ),
-        )
-      : app.jobs.transaction(pool, work);
+  const transaction = (work: (tx: pg.PoolClient) => Promise<void>) =>
+    producer.passesTx ? createOpener(pool)(work) : app.jobs.transaction(pool, work);
   let isCommitted = false;
   await call(run, by, async () => {
     try {
-      await transaction(async (tx, enqueue) => {
+      await transaction(async (tx) => {
         if (producer.isRepeatableRead === true)
           await tx.query('set transaction isolation level repeatable read');
-        await app.write(by, tx, enqueue, producer.writes);
+        await app.write(by, tx, app.jobs.enqueue, producer.writes);
         writing.delete(producer);
         do await sleep(HOLD_MS);
         while (!(await noteBlocked(run, by, getPid(tx))) && writing.size > 0);
@@ -262,7 +255,7 @@ async function noteBlocked({ observer, note }: Run, by: string, pid: number): Pr
 async function addDirectly(run: Run, producer: string, { way, writes }: Producer): Promise<void> {
   const { app, plan, note } = run;
   const addAll = (names: readonly string[]) =>
-    way === 'publishAll' ? app.publishAll(names) : app.jobs.enqueueAll(names.map(app.request));
+    way === 'publishList' ? app.publishList(names) : app.jobs.enqueue(names.map(app.request));
   const add = async (by: string, names: readonly string[]): Promise<void> => {
     note({ kind: 'opened', by, keys: getExclusiveKeys(plan, names) });
     await call(run, by, async () => {

@@ -111,9 +111,12 @@ export async function startApp({
   const running = await jobs.start({ concurrency: 200, pollInterval: '200 ms' });
   return {
     order: (kind, delayMs = 0) =>
-      jobs.transaction(db, async (tx, enqueue) => {
+      jobs.transaction(db, async (tx) => {
         const runAt = new Date(Date.now() + delayMs);
-        const { id } = await enqueue(definitions[KINDS.indexOf(kind)]!, undefined, { runAt });
+        const { id } = await jobs.enqueue(definitions[KINDS.indexOf(kind)]!, undefined, {
+          runAt,
+          tx,
+        });
         await tx.query('insert into orders values ($1, $2)', [id, kind]);
         return id;
       }),

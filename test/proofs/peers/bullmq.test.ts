@@ -112,7 +112,7 @@ testRows('docs/guides/coming-from-bullmq.md', bullmq, ours, {
   addBulk: [
     runs(0),
     { act: ({ api }) => api.addBulk([1, 2].map((n) => ({ name: 'job', data: { n } }))) },
-    { work: ONE, act: ({ api, job }) => api.enqueueAll([1, 2].map((n) => job.job({ n }))) },
+    { work: ONE, act: ({ api, job }) => api.enqueue([1, 2].map((n) => job.job({ n }))) },
     [1, 2],
   ],
   upsertJobScheduler: [

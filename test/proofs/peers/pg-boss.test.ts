@@ -204,7 +204,7 @@ testRows('docs/guides/coming-from-pg-boss.md', openPgBoss(boss, db), openLeaseho
   insert: [
     runs(0),
     { act: ({ name }) => boss.insert(name, [{ data: { n: 1 } }, { data: { n: 1 } }]) },
-    { act: ({ api, job }) => api.enqueueAll([1, 1].map((n) => job.job({ n }))) },
+    { act: ({ api, job }) => api.enqueue([1, 1].map((n) => job.job({ n }))) },
     [1, 1],
   ],
   schedule: [

@@ -275,7 +275,7 @@ async function simulate(ground: Ground, seed: number): Promise<string[]> {
             queue === 'keyed' ? { ...options, orderingKey: 'one' } : options,
           );
         });
-        await createJobs({ deps: async () => deps }).enqueueAll(requests);
+        await createJobs({ deps: async () => deps }).enqueue(requests);
       }, false);
     });
   }

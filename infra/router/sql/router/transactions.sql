@@ -17,11 +17,11 @@ begin
   end if;
 end $$;
 
--- People change schedules outside of transactions, and need no comment. The package marks its calls inside of one.
+-- People change jobs and schedules outside of transactions, and need no comment. The package marks its calls inside of one.
 create or replace function leasehold_router.reject_marked_transaction(p_queue text)
 returns void language plpgsql as $$
 begin
-  if current_query() like '%/* in transaction */' then
+  if current_query() like '%/* in transaction */%' then
     perform leasehold_router.reject_transaction(p_queue);
   end if;
 end $$;

@@ -23,6 +23,7 @@ const PRODUCER = [
   'append_event',
   'publish_keyed_events',
   'spawn',
+  'add_as_step',
 ];
 const SIGNALER = ['signal', 'signal_by_key'];
 const WORKER = [
@@ -101,6 +102,8 @@ const READER = [
 const OPERATOR = [
   ...READER,
   'cancel',
+  'cancel_at_commit',
+  'lock_job_key',
   'cancel_matching',
   'run_retries',
   'continue_cancel',

@@ -70,7 +70,7 @@ test('S1.16 jobs behind a rate never stall, although claims commit in the middle
   const world = await createWorld(1);
   const rated = defineJob({ type: 'rated', rateLimit: { jobs: 1, per: '2 s' }, run: () => 1 });
   const jobs = await HOSTS.Cloudflare.deploy(world, { jobs: [rated], logger: world.log });
-  void jobs.enqueueAll(Array.from({ length: 60 }, () => rated.job()));
+  void jobs.enqueue(Array.from({ length: 60 }, () => rated.job()));
   await check(world, HOSTS.Cloudflare);
   expect(await countRows(world, 'finished_jobs')).toBe(60);
 });
@@ -109,7 +109,7 @@ test('100 jobs cause at most 200 invocations while the host starts none, and the
   const plain = defineJob({ type: 'plain', run: () => undefined });
   const jobs = await HOSTS.Cloudflare.deploy(world, { jobs: [plain], logger: world.log });
   world.faults.push({ kind: 'throttled', from: 0, until: world.start + 10 * MINUTE_MS });
-  world.after(5000, () => void jobs.enqueueAll(Array.from({ length: 100 }, () => plain.job())));
+  world.after(5000, () => void jobs.enqueue(Array.from({ length: 100 }, () => plain.job())));
   await check(world, HOSTS.Cloudflare);
   expect(world.bill.invocations).toBeLessThanOrEqual(200);
   expect(world.log.events).toContain('launches_stalled');
@@ -155,14 +155,14 @@ function drawApp({ random, log }: World) {
   const some = <Item>(create: () => Item) => Array.from({ length: random.between(1, 7) }, create);
   const actions: ((jobs: Jobs) => Promise<unknown>)[] = [
     ...[plain, narrow, narrow, rated, flaky].map(
-      (job) => (jobs: Jobs) => jobs.enqueueAll(some(() => job.job())),
+      (job) => (jobs: Jobs) => jobs.enqueue(some(() => job.job())),
     ),
-    (jobs) => jobs.enqueueAll([flow.job(), flow.job()]),
+    (jobs) => jobs.enqueue([flow.job(), flow.job()]),
     (jobs) => jobs.enqueue(plain, undefined, { delay: drawTime() }),
     (jobs) => jobs.enqueue(narrow, undefined, { expiresIn: drawTime() }),
-    (jobs) => jobs.enqueueAll(some(() => plain.job(undefined, { orderingKey: 'one' }))),
+    (jobs) => jobs.enqueue(some(() => plain.job(undefined, { orderingKey: 'one' }))),
     (jobs) => jobs.queues.pause(paused).then(() => jobs.enqueue(paused)),
-    (jobs) => jobs.publishAll(some(() => placed.event(random.below(3)))),
+    (jobs) => jobs.publish(some(() => placed.event(random.below(3)))),
   ];
   const options = {
     jobs: [plain, paused, narrow, rated, flaky, flow, ...(random.chance(0.3) ? [cron] : [])],

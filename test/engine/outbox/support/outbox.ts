@@ -145,10 +145,11 @@ export async function clearOutbox(pool: pg.Pool): Promise<void> {
 }
 
 /** The arguments with which `publish` appends this event. */
-export function toPublishArgs(event: NewEvent) {
+export function toPublishArgs(event: NewEvent, tx?: object) {
   const { type, aggregateType, aggregateId, schemaVersion, payload, headers, occurredAt } = event;
   const outbox = { aggregateType, aggregateId: () => aggregateId, ...defined({ schemaVersion }) };
   const options = defined({
+    tx,
     id: event.id,
     version: event.version,
     headers: headers as Record<string, string> | undefined,

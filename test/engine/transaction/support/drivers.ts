@@ -46,7 +46,7 @@ export interface Driver {
   /** Runs a step of a job as a transaction. */
   step(context: JobContext, run: (open: OpenForJobs) => Promise<void>): Promise<unknown>;
   /** Applies an event of the inbox. */
-  receive(eventId: string, run: (open: OpenForJobs) => Promise<void>): Promise<unknown>;
+  receive(jobs: Jobs, eventId: string, run: (open: OpenForJobs) => Promise<void>): Promise<unknown>;
   /** Runs a transaction for code that needs only the adapter. */
   transact<Value>(run: (open: OpenTransaction) => Promise<Value>): Promise<Value>;
   close(): Promise<void>;
@@ -247,26 +247,33 @@ function driverOf<Db>(
     db,
     begin: (run) => begin(db, (tx) => run({ ...writable(tx as TransactionClient<Db>), tx })),
     save: async <Value>(jobs: Jobs, run: (open: OpenForJobs) => Promise<Value>) =>
-      await jobs.transaction<Db, Value>(db, (tx, enqueue, publish) =>
-        run({ ...writable(tx), tx, enqueue, publish }),
-      ),
+      await jobs.transaction<Db, Value>(db, (tx) => run({ ...writable(tx), ...bindTx(jobs, tx) })),
     finish: async (context, run) => {
-      await context.finish<Db, unknown>(db, (tx, enqueue, publish) =>
-        run({ ...writable(tx), tx, enqueue, publish }),
+      await context.finish<Db, unknown>(db, (tx) =>
+        run({ ...writable(tx), ...bindTx(context, tx) }),
       );
     },
     step: async (context, run) =>
-      await context.transaction<Db, void>('step', db, (tx, enqueue, publish) =>
-        run({ ...writable(tx), tx, enqueue, publish }),
+      await context.transaction<Db, void>('step', db, (tx) =>
+        run({ ...writable(tx), ...bindTx(context, tx) }),
       ),
-    receive: async (id, run) =>
-      await processOnce<Db, void>(db, { consumer: 'test', event: { id } }, (tx, enqueue, publish) =>
-        run({ ...writable(tx), tx, enqueue, publish }),
+    receive: async (jobs, id, run) =>
+      await processOnce<Db, void>(db, { consumer: 'test', event: { id } }, (tx) =>
+        run({ ...writable(tx), ...bindTx(jobs, tx) }),
       ),
     transact: async (run) =>
       await createOpener<Db>(db)((tx, transaction) => run({ ...writable(tx), transaction })),
     close,
   };
+}
+
+/** Passes `tx` with each call for one job or event. */
+function bindTx(from: Pick<Jobs, 'enqueue' | 'publish'>, tx: unknown) {
+  const bind =
+    (call: unknown) =>
+    (what: unknown, ...[payload, options]: unknown[]) =>
+      (call as (...args: unknown[]) => never)(what, payload, { ...(options as object), tx });
+  return { tx: tx as object, enqueue: bind(from.enqueue), publish: bind(from.publish) };
 }
 
 async function begin<Value>(db: unknown, run: (tx: object) => Promise<Value>): Promise<Value> {

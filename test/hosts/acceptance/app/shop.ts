@@ -11,7 +11,7 @@
 import { AsyncLocalStorage } from 'node:async_hooks';
 import { Escalate, defineJob, unchecked } from 'leasehold';
 import type { Alert, Duration, Enqueue, Enqueued, EnqueueOptions } from 'leasehold';
-import type { HandlerJob, Job, JobContext, JobRequest, Schedules } from 'leasehold';
+import type { HandlerJob, Job, JobContext, Schedules } from 'leasehold';
 
 /** The variable `SHOP_SETTINGS`, as JSON. */
 export interface ShopSettings {
@@ -120,7 +120,6 @@ export interface TradeOrder extends Sale, Pick<Order, 'options'> {
 
 interface Jobs {
   readonly enqueue: Enqueue;
-  enqueueAll(jobs: readonly JobRequest[]): Promise<Enqueued[]>;
   result(job: Enqueued): Promise<unknown>;
   watchToken(job: Enqueued): Promise<unknown>;
   readonly schedules: Schedules;
@@ -492,10 +491,8 @@ async function addJobs(orders: Order[], all: Job[], jobs: Jobs): Promise<Enqueue
     const tx = txUrl
       ? async (text: string, values: unknown[]) =>
           (await fetch(txUrl, { method: 'POST', body: JSON.stringify({ text, values }) })).json()
-      : undefined;
+      : null;
     return [await jobs.enqueue(only.job, only.payload, { ...only.options, tx })];
   }
-  return await jobs.enqueueAll(
-    wanted.map(({ job, payload, options }) => job.job(payload, options)),
-  );
+  return await jobs.enqueue(wanted.map(({ job, payload, options }) => job.job(payload, options)));
 }

@@ -5,9 +5,9 @@ const pool = new Pool({ connectionString: process.env.DATABASE_URL });
 
 export async function POST(request: Request) {
   const { email } = await request.json();
-  await jobs.transaction(pool, async (tx, enqueue) => {
+  await jobs.transaction(pool, async (tx) => {
     await tx.query('insert into users (email) values ($1)', [email]);
-    await enqueue(sendWelcome, { to: email }); // exists only if the user does
+    await jobs.enqueue(sendWelcome, { to: email }, { tx }); // exists only if the user does
   });
   return new Response('Check your inbox.');
 }

@@ -1,8 +1,8 @@
-/** `jobs.publishAll`: many events in one statement, with the jobs of their listeners. Only an app that calls it loads this file. */
+/** `publish`: one or many events in one statement, with the jobs of their listeners. Only an app that calls it loads this file. */
 import { AUTOCOMMIT } from '../database/call-sql.ts';
 import { toEventError } from '../database/errors.ts';
 import { toBatchJson, toJobsJson } from '../jobs/batch.ts';
-import type { EventRequest, Published } from '../jobs/define-event.ts';
+import type { Published } from '../jobs/define-event.ts';
 import {
   APP,
   explainMissingTables,
@@ -15,7 +15,7 @@ import type { EnqueuedGroup } from '../jobs/enqueue.ts';
 import { addThrough } from '../jobs/middleware.ts';
 import type { Sql } from '../lib/ports.ts';
 import { newEventValues } from '../outbox/events.ts';
-import { createPublication } from './publish.ts';
+import type { Publication } from './publish.ts';
 import type { TransactionHooks } from './transaction.ts';
 
 /** Each entry of `$3` has the arguments of one call. Events of one aggregate get their versions in the order of the list. */
@@ -34,12 +34,11 @@ const KEYED = `, leasehold.publish_keyed_events($4::jsonb, $2::text) from leaseh
 type Row = { jobs: EnqueuedGroup[] | null; appended: NonNullable<Published['outbox']>[] | null };
 
 /** Publishes all events or none, and starts their jobs. Safe to repeat with the same ids. */
-export async function publishAll(
+export async function publishEvents(
   sql: Sql,
-  requests: readonly EventRequest[],
+  events: readonly Publication[],
   hooks: TransactionHooks,
 ): Promise<Published[]> {
-  const events = await Promise.all(requests.map((one) => createPublication(one, hooks.jobs)));
   const toAppend = events.flatMap(({ outbox }) =>
     outbox ? [newEventValues(outbox, APP.actor)] : [],
   );

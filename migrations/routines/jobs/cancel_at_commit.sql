@@ -1,0 +1,156 @@
+-- A cancel in a transaction of the app, which may stay open for longer than a lease. It follows four rules:
+--
+-- 1. Lock the dedup key before the look-up (lock_job_key). Otherwise two transactions that move the same reminder would both
+--    find the old job, and the second would miss the one that the first has added.
+-- 2. End a job at once only if it has not begun. List any other in jobs_to_cancel, without a lock, so that its heartbeats and
+--    reports go on until the commit.
+-- 3. A job that is being cancelled is nobody's duplicate (is_being_cancelled). The next job of its key waits for its end.
+-- 4. Heartbeats, checkpoints, reports (take_cancel) and claims read that list, so the cancel holds from the commit on.
+
+-- leasehold.lock_job_key: locks a dedup or debounce key until the commit, so that no other transaction adds a job with it. Call
+-- it before leasehold.find_by_key, with the same arguments. Returns true.
+-- Example: select leasehold.lock_job_key('orders', p_dedup_key => 'order-17');
+create or replace function leasehold.lock_job_key(
+  p_queue text,
+  p_type text default null,
+  p_dedup_key text default null,
+  p_debounce_key text default null
+)
+returns boolean
+language plpgsql
+security definer
+set search_path = pg_catalog, pg_temp
+as $$
+declare
+  v_key constant text := coalesce(p_dedup_key, leasehold.debounce_dedup_key(p_type, p_debounce_key));
+begin
+  if p_queue is not null and v_key is not null then
+    perform leasehold.lock_keys(array[leasehold.key_lock_id('dedup', p_queue, v_key)]);
+  end if;
+  return true;
+end
+$$;
+comment on function leasehold.lock_job_key is 'roles: operator; router: after reject_marked_transaction(p_queue): queue';
+
+-- leasehold.cancel_at_commit: cancels a job and its descendants in your own transaction, without a lock on a running job.
+--
+-- The parameters and outcomes are those of leasehold.cancel. But the outcome is cancel_requested for each job that has begun,
+-- has a parent or needs a person, and such a job may still finish before your commit. Wake the app after the commit, as after
+-- leasehold.enqueue: leasehold.continue_cancel then ends these jobs.
+-- Example: select leasehold.cancel_at_commit('…', 'shop');
+create or replace function leasehold.cancel_at_commit(
+  p_job_id uuid,
+  p_actor text,
+  p_reason text default null,
+  p_unless_started boolean default false
+)
+returns text
+language plpgsql
+security definer
+set search_path = pg_catalog, pg_temp
+set enable_seqscan = off
+set jit = off
+as $$
+declare
+  v_outcome text := 'already_ended';
+  v_id uuid := p_job_id;
+  v_ids uuid[];
+  c leasehold.jobs_to_cancel := leasehold.new_cancel(p_job_id, p_actor, p_reason, null);
+  r leasehold.job_state;
+begin
+  if not exists (select from leasehold.jobs j where j.id = p_job_id) then
+    return 'not_found';
+  end if;
+  perform leasehold.lock_dedup_keys(array[p_job_id]);
+  while v_id is not null loop
+    v_ids := v_ids || v_id;
+    select s.* into r from leasehold.job_state s where s.job_id = v_id;
+    r := leasehold.lock_if_waiting(r, false);
+    exit when r.lane <> leasehold.lane('dead');
+    v_id := leasehold.last_replacement(v_id);
+  end loop;
+
+  if v_id is null then
+    null;
+  elsif p_unless_started and (leasehold.has_begun(r) or r.lane = leasehold.lane('with_person')) then
+    return 'already_started';
+  elsif leasehold.is_being_cancelled(r) then
+    v_outcome := 'cancel_requested';
+  else
+    perform leasehold.log_job_action('cancelled', array[v_id], c.actor, c.reason);
+    -- The end of a child writes to rows that its running parent may need.
+    if r.stop_reason is null and r.is_linked is null and not leasehold.has_begun(r) then
+      v_outcome := leasehold.cancel_locked(r, c.actor, c.reason);
+    else
+      insert into leasehold.jobs_to_cancel (cancel_id, job_id, actor, reason) values (c.cancel_id, v_id, c.actor, c.reason);
+      v_outcome := 'cancel_requested';
+    end if;
+  end if;
+
+  -- A listed job stands for its descendants. Those of a job that has ended need entries of their own.
+  if v_outcome = 'cancel_requested' then
+    v_ids := array_remove(v_ids, v_id);
+  end if;
+  if p_unless_started is not true and exists (
+    with recursive tree (id) as (
+      select x.child_id from leasehold.children x where x.parent_id = any (v_ids) and x.is_own
+      union all
+      select x.child_id from tree t join leasehold.children x on x.parent_id = t.id and x.is_own
+    )
+    select from tree t where (select true from leasehold.job_state s where s.job_id = t.id)
+  ) then
+    foreach v_id in array v_ids loop
+      c.job_id := v_id;
+      perform leasehold.list_children_to_cancel(c);
+    end loop;
+    v_outcome := case v_outcome when 'already_ended' then 'descendants_cancelled' else v_outcome end;
+  end if;
+  return v_outcome;
+end
+$$;
+comment on function leasehold.cancel_at_commit is $$
+  roles: operator;
+  router: after reject_marked_transaction(leasehold_router.queue_of_job(p_job_id)): job
+$$;
+
+-- leasehold.is_being_cancelled: whether a live job will end as cancelled. Internal.
+create or replace function leasehold.is_being_cancelled(r leasehold.job_state) returns boolean
+language plpgsql
+stable
+as $$
+begin
+  return r.job_id is not null and (r.cancel_requested_at is not null or (leasehold.pending_cancel(r.job_id)).job_id is not null);
+end
+$$;
+
+-- leasehold.take_cancel: marks a held job that a listed cancel has yet to reach, and returns its row. The caller has locked it.
+-- Internal.
+create or replace function leasehold.take_cancel(r leasehold.job_state) returns leasehold.job_state
+language plpgsql
+as $$
+declare
+  c constant leasehold.jobs_to_cancel := leasehold.pending_cancel(r.job_id);
+begin
+  if c.job_id is null then
+    return r;
+  end if;
+  return leasehold.request_cancel(r, c.actor, c.reason);
+end
+$$;
+
+-- leasehold.request_cancel: asks the holder of a locked job to stop, unless that has happened. Returns its row. Internal.
+create or replace function leasehold.request_cancel(r leasehold.job_state, p_actor text, p_reason text) returns leasehold.job_state
+language plpgsql
+as $$
+begin
+  if r.cancel_requested_at is null then
+    update leasehold.job_state s
+    set cancel_requested_at = clock_timestamp(), cancel_requested_by = p_actor, cancel_reason = p_reason
+    where s.job_id = r.job_id
+    returning s.* into r;
+    insert into leasehold.job_events (job_id, type, actor, fencing_token, details)
+    values (r.job_id, 'cancel_requested', p_actor, r.fencing_token, jsonb_build_object('reason', p_reason));
+  end if;
+  return r;
+end
+$$;

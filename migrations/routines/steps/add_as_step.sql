@@ -1,0 +1,92 @@
+-- leasehold.add_as_step: adds jobs and events, and records that as a step, in one commit. The jobs are no children.
+--
+--   p_job_id, p_owner, p_fencing_token, p_name  as for leasehold.save_step
+--   p_claim_id, p_seen  for a failover: see leases/fence.sql
+--   p_jobs, p_actor  as for leasehold.enqueue_batch, but 0 to 10,000 jobs
+--   p_events  0 to 10,000 of {"id", "jobs", "outbox", "keyed"}: how many of the jobs are its listeners, and optionally the
+--             arguments of leasehold.append_event as an array, and its entry for leasehold.publish_keyed_events
+--
+-- The outcome is saved; cancel_requested, without any job; or a rejection by leasehold.enter_step. The result is
+-- {"jobs": [{"id", "outcome", "type", "run_at"}], "events": [{"id", "jobs", "outbox"}]}. A repeat gets that of the first call.
+-- Raises LH001 and LH002.
+-- Example: select * from leasehold.add_as_step('…', 'worker-7', 3, 'mail', '[{"id": "…", "queue": "emails", "type": "email.send"}]');
+create or replace function leasehold.add_as_step(
+  p_job_id uuid,
+  p_owner text,
+  p_fencing_token bigint,
+  p_name text,
+  p_jobs jsonb,
+  p_events jsonb default '[]',
+  p_actor text default 'app',
+  p_claim_id uuid default null,
+  p_seen jsonb default null
+)
+returns leasehold.step_result
+language plpgsql
+security definer
+set search_path = pg_catalog, pg_temp
+set enable_seqscan = off
+set jit = off
+as $$
+declare
+  v_jobs json := '[]';
+  v_events jsonb[] := '{}';
+  v_event jsonb;
+  v jsonb;
+  a leasehold.step_result;
+  e record;
+  t leasehold.steps;
+begin
+  p_fencing_token := leasehold.fence(p_job_id, p_owner, p_fencing_token, p_claim_id, p_seen);
+  if jsonb_typeof(p_jobs) is distinct from 'array' or jsonb_array_length(p_jobs) > 10000 then
+    raise exception using errcode = 'LH001', message = 'jobs: give an array of at most 10000 jobs';
+  elsif jsonb_typeof(p_events) is distinct from 'array' or jsonb_array_length(p_events) > 10000 then
+    raise exception using errcode = 'LH001', message = 'events: give an array of at most 10000 events';
+  end if;
+
+  -- Keys and aggregates may wait for a transaction of the app. So add first, and lock the job last, or its heartbeats would wait too.
+  begin
+    if not exists (select from leasehold.steps x where x.job_id = p_job_id and x.name = p_name and x.position is not null) then
+      if p_jobs <> '[]' then
+        select json_agg(json_build_object('id', b.job_id, 'outcome', b.outcome, 'type', b.type, 'run_at', leasehold.iso(b.run_at)))
+        into v_jobs
+        from leasehold.enqueue_batch(p_jobs, p_actor) b;
+      end if;
+      for v_event, v in select x - 'keyed', x -> 'outbox' from jsonb_array_elements(p_events) x loop
+        if v is not null then
+          select v_event || jsonb_build_object('outbox', jsonb_build_object('outcome', o.outcome, 'version', o.version))
+          into v_event
+          from leasehold.append_event((v ->> 0)::uuid, v ->> 1, v ->> 2, v ->> 3, (v ->> 4)::jsonb, (v ->> 5)::bigint, (v ->> 6)::int,
+            (v ->> 7)::jsonb, (v ->> 8)::timestamptz, v ->> 9, (v ->> 10)::int) o;
+        end if;
+        v_events := array_append(v_events, v_event);
+      end loop;
+    end if;
+    e := leasehold.enter_step(p_job_id, p_owner, p_fencing_token, p_name, 'step');
+    if e.rejection is not null or leasehold.check_cancelled(p_job_id) then
+      raise object_in_use;
+    end if;
+  exception
+    -- This takes the jobs and events back.
+    when object_in_use then
+      return leasehold.to_step_result(coalesce(e.rejection, 'cancel_requested'), e.job, e.step);
+  end;
+
+  -- After the check, because such an event may cancel this very job.
+  if p_events @? '$[*].keyed' then
+    perform leasehold.publish_keyed_events(jsonb_agg(coalesce(x -> 'keyed', jsonb_build_object('id', x -> 'id'))), p_actor)
+    from jsonb_array_elements(p_events) x;
+  end if;
+  t := e.step;
+  t.state := 'done';
+  t.result := json_build_object('jobs', v_jobs, 'events', v_events);
+  t.result_types := null;
+  a := leasehold.write_step(e.job, t);
+  a.result := t.result;
+  return a;
+end
+$$;
+comment on function leasehold.add_as_step is $$
+  roles: producer;
+  router: queue of leasehold_router.queue_of_batch(p_jobs, leasehold_router.queue_of_job(p_job_id))
+$$;

@@ -1,0 +1,59 @@
+/** The option `tx`, and the callbacks of our own transactions. It is apart from `shared/transaction/`, which loads on first use. */
+import type { Transaction, TxOption } from '../database/adapters.ts';
+import { LeaseholdError } from '../lib/errors.ts';
+import { createAsyncScope } from '../lib/web-ports.ts';
+import type { Changed } from './changed.ts';
+
+/** A transaction that `runTransaction` has opened. We see its commit, so nobody has to poll for it. */
+export interface OwnTransaction extends Transaction {
+  /** Its last statement fails if the running job was cancelled. */
+  readonly isFenced: boolean | undefined;
+  /** The commit waits for this call, and its error rolls everything back, because the callback may not await it. */
+  track<Value>(call: Promise<Value>): Promise<Value>;
+  /** Starts the work after the commit, in one call for all changes. */
+  afterCommit(start: (changed: Changed) => Promise<void>, changed: Changed): void;
+}
+
+/** By the `tx` of their callbacks, while they are open. */
+export const OWN_TRANSACTIONS = /* @__PURE__ */ new WeakMap<object, OwnTransaction>();
+
+/** A transaction of each library that is no function has one of these. */
+const METHODS = ['query', 'execute', 'executeQuery', '$queryRaw', 'commit'];
+
+/**
+ * Returns the options of a write without `tx`.
+ *
+ * @param payload the argument before the options, where `{ tx }` lands if the caller has left out the payload
+ * @throws {LeaseholdError} `invalid_request` for each mistake after which the write would survive a rollback
+ */
+export function withoutTx(options: TxOption = {}, payload?: unknown): object {
+  const { tx, ...rest } = options;
+  const misplaced = (payload as { tx?: Record<string, unknown> } | undefined)?.tx;
+  const fail = (message: string) => new LeaseholdError('invalid_request', message);
+  if (
+    [misplaced, ...METHODS.map((name) => misplaced?.[name])].some((is) => typeof is === 'function')
+  )
+    throw fail('"tx" is in the payload. Without a payload, pass undefined before { tx }.');
+  if (tx || tx === null) return rest;
+  if ('tx' in options) throw fail(`"tx" is ${tx}. Pass the transaction, or null for none.`);
+  if (isInCallback())
+    throw fail('Inside a transaction, pass { tx }, or { tx: null } to write outside of it.');
+  return rest;
+}
+
+const callbacks = /* @__PURE__ */ createAsyncScope<{ readonly isInside: boolean }>();
+
+/** Whether the caller runs inside the callback of one of our transactions. Always false without `AsyncLocalStorage`. */
+export function isInCallback(): boolean {
+  return callbacks.get()?.isInside === true;
+}
+
+/** Runs the callback of a transaction, so that `isInCallback` is true inside it. */
+export function runCallback<Value>(run: () => Promise<Value>): Promise<Value> {
+  return callbacks.run({ isInside: true }, run);
+}
+
+/** For an attempt. If a callback has woken its worker, it has that async context, but is no part of the transaction. */
+export function outsideCallback<Value>(run: () => Promise<Value>): Promise<Value> {
+  return isInCallback() ? callbacks.run({ isInside: false }, run) : run();
+}

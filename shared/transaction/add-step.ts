@@ -1,0 +1,76 @@
+/** `ctx.enqueue('name', …)` and `ctx.publish('name', …)`: what `leasehold.add_as_step` gets, and what the handler gets back. */
+import { toBatchJson } from '../jobs/batch.ts';
+import type { Published } from '../jobs/define-event.ts';
+import { APP, createNewJobs, splitArgs } from '../jobs/enqueue.ts';
+import type { Enqueued } from '../jobs/enqueue.ts';
+import { addThrough } from '../jobs/middleware.ts';
+import type { Chain } from '../jobs/middleware.ts';
+import { withoutTx } from '../jobs/tx.ts';
+import type { Additions } from '../leases/store.ts';
+import { newEventValues } from '../outbox/events.ts';
+import { misuse } from '../steps/errors.ts';
+import { createPublications } from './publish.ts';
+import type { Listener } from './publish.ts';
+
+/** Their results must fit into the row of one step. */
+const MAX_ADDED = 10_000;
+
+/** The result of the step, as it is stored. Each event has the next `jobs` entries of the list of jobs. */
+export interface StoredAdditions {
+  readonly jobs: readonly (Omit<Enqueued, 'runAt'> & { type: string; run_at: string })[];
+  readonly events: readonly (Omit<Published, 'jobs'> & { jobs: number })[];
+}
+
+/** Checks the arguments after the name, and stores the jobs and events through the app's middleware. */
+export async function writeAdded(
+  verb: 'enqueue' | 'publish',
+  name: string,
+  [what, ...args]: readonly unknown[],
+  app: {
+    readonly enqueueHooks?: Chain | undefined;
+    readonly listeners?: readonly Listener[] | undefined;
+  },
+  store: (additions: Additions) => Promise<unknown>,
+): Promise<void> {
+  const [payload, given] = splitArgs(what, args);
+  if (given.tx)
+    throw misuse(
+      'invalid_step',
+      name,
+      'It commits by itself. To add jobs with your rows, use ctx.transaction.',
+    );
+  const options = withoutTx(given, payload);
+  const published =
+    verb === 'publish' ? await createPublications(what, payload, options, app.listeners ?? []) : [];
+  const all =
+    verb === 'publish'
+      ? published.flatMap(({ jobs }) => jobs)
+      : await createNewJobs(what, payload, options);
+  if (Math.max(all.length, published.length) > MAX_ADDED)
+    throw misuse(
+      'invalid_step',
+      name,
+      `One step adds at most ${MAX_ADDED} jobs or events. Split the list, or use ctx.spawn.`,
+    );
+  const events = published.map(({ id, jobs, outbox, keyed }) => ({
+    id,
+    jobs: jobs.length,
+    outbox: outbox && newEventValues(outbox, APP.actor),
+    keyed,
+  }));
+  toBatchJson(events, 'events');
+  await addThrough(app.enqueueHooks, all, (jobs) => store({ jobs, events, published, ...APP }));
+}
+
+/** Returns what the unnamed form returns. */
+export function readAdded(verb: 'enqueue' | 'publish', what: unknown, stored: unknown): unknown {
+  // Before a deploy, a `ctx.step` around the unnamed form may have had this name.
+  if (!('events' in Object(stored))) return stored;
+  const { jobs, events } = stored as StoredAdditions;
+  const added = jobs.map(({ run_at, ...job }) => ({ ...job, runAt: new Date(run_at) }));
+  const results =
+    verb === 'publish'
+      ? events.map((event) => ({ ...event, jobs: added.splice(0, event.jobs) }))
+      : added.map(({ type: _, ...job }) => job);
+  return Array.isArray(what) ? results : results[0];
+}
