@@ -195,7 +195,7 @@ export function defineJob<
         if (fairShare !== undefined && enqueueOptions.orderingKey !== undefined)
           throw new LeaseholdError(
             'invalid_request',
-            'Use "fairShare" or "orderingKey", not both.',
+            'Give either "fairShare" or "orderingKey", not both.',
           );
         checkStorable(enqueueOptions);
         if (enqueueOptions.delay !== undefined && enqueueOptions.runAt !== undefined)

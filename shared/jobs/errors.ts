@@ -33,9 +33,11 @@ export abstract class ClassedError extends Error {
   constructor(message: string, options: HandlerErrorOptions = {}) {
     const { code = NO_CODE, cause } = options;
     super(message, cause === undefined ? undefined : { cause });
-    if (typeof options !== 'object')
-      throw new LeaseholdError('invalid_request', 'An error takes (message, { code, cause }).');
-    if (!isErrorCode(code)) throw invalidCode(code, message);
+    if (typeof options !== 'object' || !isErrorCode(code)) {
+      const rule =
+        'An error takes (message, { code, cause }), with a code of up to 100 letters, digits and _-.:/';
+      throw new LeaseholdError('invalid_request', rule, { cause: message });
+    }
     this.code = code;
   }
 
@@ -52,12 +54,6 @@ export function isErrorCode(code: unknown): code is string {
   return (
     typeof code === 'string' && code.length <= MAX_ERROR_CODE_CHARS && /^[\w.:/-]+$/.test(code)
   );
-}
-
-function invalidCode(code: unknown, message: string): LeaseholdError {
-  const given = typeof code === 'string' ? `"${code.slice(0, 100)}"` : `A ${typeof code}`;
-  const rule = `${given} is no error code. Use up to 100 letters, digits and _-.:/`;
-  return new LeaseholdError('invalid_request', rule, { cause: message });
 }
 
 /** The key under which the recorded error of a step has its stored code. Its `code` may be that of a library's error. */

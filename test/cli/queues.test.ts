@@ -54,7 +54,7 @@ describe('status', () => {
     expect(line).toContain('\u001b[31mdead');
     expect(line).toContain(' 1 h');
     const plain = await cli.run(['status']);
-    expect(plain.out).toMatch(/\nfares +dead +\d+ m?s +1 +0 +0 +1 +0 +1 +0 +0 +1\n/);
+    expect(plain.out).toMatch(/\nfares +dead +\d+ m?s +1 +0 +0 +0 +1 +1 +0 +0 +1\n/);
     expect(await cli.json(['status'])).toMatchObject({ left_out: 0 });
   });
 });

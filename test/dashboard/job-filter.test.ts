@@ -25,6 +25,7 @@ test.each([
     tags: ['vip'],
     ordering_key: 'k',
     dedup_key: 'd',
+    state: 'scheduled',
     waiting_for: 'time',
     run_at: '2026-03-02T00:00:00Z',
   });

@@ -24,7 +24,7 @@ withBrowser('an empty dashboard', () => {
 
   test('one click sends a test job, and the page shows it finish', async () => {
     await page.getByRole('button', { name: 'Send a test job' }).click();
-    await page.getByText(/Done after \d/).waitFor();
+    await page.getByText(/Succeeded after \d/).waitFor();
     expect(await axeFaults(page)).toEqual([]);
     expect(await agent.call('GET', '/v1/jobs')).toMatchObject({
       jobs: [{ state: 'succeeded', created_by: 'anna' }],

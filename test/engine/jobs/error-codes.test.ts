@@ -42,7 +42,7 @@ test.for(['The card was declined', '', 'x'.repeat(101), 'a\n', 402])(
   'the code %j is rejected at once',
   (code) => {
     for (const create of CONSTRUCTORS)
-      expect(() => create(code as string)).toThrow(/is no error code\. Use up to 100 letters/);
+      expect(() => create(code as string)).toThrow('a code of up to 100 letters');
   },
 );
 

@@ -95,7 +95,7 @@ function Snippet({ title, about, code }: (typeof SNIPPETS)[number]) {
 const STEPS = [
   ['Stored', 'in your Postgres'],
   ['Taken', 'by a worker'],
-  ['Done', 'and kept in Jobs'],
+  ['Succeeded', 'and kept in Jobs'],
 ];
 
 /** Follows the newest test job, whether the button or a snippet has added it. */
