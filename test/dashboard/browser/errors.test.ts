@@ -202,7 +202,7 @@ withBrowser('the Errors page', () => {
     await page.getByText('20 jobs cancelled.').first().waitFor();
     expect(anna.count()).toBeLessThanOrEqual(5);
     expect(await listIds(agent, 'queue=news&state=cancelled')).toEqual(wrong);
-    expect(await listIds(agent, 'queue=news&state=queued')).toEqual(right);
+    expect(await listIds(agent, 'queue=news&state=scheduled')).toEqual(right);
   });
 
   test('a person who may only read gets no actions', async () => {
