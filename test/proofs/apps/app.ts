@@ -61,6 +61,7 @@ export interface App {
   enqueue(name: string, through?: Enqueue, tx?: object): Promise<Enqueued>;
   request(name: string): JobRequest;
   call(ctx: JobContext, name: string): Promise<unknown>;
+  addAsStep(ctx: JobContext, action: Action & { do: 'add' }): Promise<readonly Enqueued[]>;
   /** Publishes one event for each of these jobs. */
   publishList(names: readonly string[]): Promise<Enqueued[]>;
   /** Sends the statements of an open transaction. */
@@ -166,6 +167,14 @@ export function createApp(scope: Scope): App {
     call: (ctx, name) => {
       const { type, options } = getJob(plan, name);
       return ctx.call('child', definitions[type], toPayload(name), options);
+    },
+    addAsStep: async (ctx, { job: name, as }) => {
+      const { type, options } = getJob(plan, name);
+      // An event cannot give its listener options.
+      if (as === 'event' && Object.keys(options).length === 0)
+        return (await ctx.publish('add', defineEventFor(type), toPayload(name))).jobs;
+      if (as === 'list') return await ctx.enqueue('add', [app.request(name)]);
+      return [await ctx.enqueue('add', definitions[type], toPayload(name), options)];
     },
     publishList: async (names) => {
       const events = names.map((name) =>
@@ -376,6 +385,19 @@ async function runScript(
         return await commit('transaction', action.writes, (run) =>
           ctx.transaction('write', pool, run),
         );
+      case 'add': {
+        const by = `${job.name} add ${randomUUID().slice(0, 8)}`;
+        note({ kind: 'opened', by, job: id, keys: getExclusiveKeys(plan, [action.job]) });
+        for (const added of await app.addAsStep(ctx, action))
+          note({
+            kind: 'added',
+            by,
+            id: added.id,
+            isCreated: added.outcome === 'created',
+            step: place,
+          });
+        return note({ kind: 'closed', by, isCommitted: true });
+      }
       case 'sleep':
         return await ctx.sleep(`sleep ${place}`, action.time);
       case 'waitFor':

@@ -22,7 +22,7 @@ export type Fact =
   /** `mayRepeat`: it was told to stop before it returned, or its result is provisional. */
   | { kind: 'finished'; id: string; part: string; mayRepeat: boolean }
   | { kind: 'opened'; by: string; job?: string; keys: string[]; pid?: number }
-  | { kind: 'added'; by: string; id: string; isCreated: boolean; isUndone?: boolean }
+  | { kind: 'added'; by: string; id: string; isCreated: boolean; isUndone?: boolean; step?: string }
   | { kind: 'closed'; by: string; isCommitted: boolean }
   /** The backend `pid` waits for the idle transaction `by`. */
   | { kind: 'blocked'; by: string; pid: number; query: string }

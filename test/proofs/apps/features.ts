@@ -77,6 +77,16 @@ const FEATURES = {
     job: (job, random, plan) =>
       insertStep(job, random, { do: 'transaction', writes: createWrites(job, 't', random, plan) }),
   },
+  namedAdds: {
+    job: (job, random, plan) =>
+      job.type !== 'bulk' &&
+      job.level < LAST_LEVEL &&
+      insert(job, random, {
+        do: 'add',
+        job: addJob(plan, `${job.name}n`, LAST_LEVEL, random),
+        as: random.pick(['job', 'list', 'event'] as const),
+      }),
+  },
 
   // Handlers
   join: {
@@ -355,6 +365,10 @@ const FEATURES = {
     producer: ({ writes }, random) =>
       writes.map((write) => 'add' in write && (write.isUndone = random.chance(0.5))),
   },
+  actionsWithTx: {
+    share: 0.4,
+    app: (plan, random) => (plan.actsIn = random.pick(['ours', 'its own'] as const)),
+  },
   watch: { app: (plan) => (plan.watches = true) },
 
   // Processes
@@ -605,7 +619,7 @@ function insertStep(job: PlannedJob, random: SeededRandom, action: Action): void
 /** A step or a wait that streams nothing, and that no join needs. So the job says the same, whenever it ends. */
 function isQuietStep(action: Action | undefined): boolean {
   if (action?.do === 'step') return action.speaks !== true;
-  return ['sleep', 'waitFor', 'askPerson', 'join', 'call', 'transaction'].includes(
+  return ['sleep', 'waitFor', 'askPerson', 'join', 'call', 'transaction', 'add'].includes(
     action?.do ?? '',
   );
 }

@@ -27,6 +27,8 @@ export interface Plan {
   queueSlots?: number;
   /** Without polls, a lost wake-up stops the app. */
   hasNoPolls?: boolean;
+  /** The app cancels, reschedules and signals in a transaction: one of Leasehold, or one that it opens itself. */
+  actsIn?: 'ours' | 'its own';
   sharesPool?: boolean;
   retriesDeadJobs?: boolean;
   /** At its end, the app deletes all jobs that it has added. */
@@ -106,6 +108,7 @@ type Deed =
   /** Code outside of steps and then a step, beside a wait that nobody ends. */
   | { readonly do: 'lookup'; readonly ms: number }
   | { readonly do: 'transaction'; readonly writes: Write[] }
+  | { readonly do: 'add'; readonly job: string; readonly as: 'job' | 'list' | 'event' }
   | { readonly do: 'sleep'; readonly time: Duration }
   | { readonly do: 'waitFor'; readonly timeout?: Duration; isEvent?: boolean }
   | { readonly do: 'askPerson' }

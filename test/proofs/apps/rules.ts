@@ -76,7 +76,9 @@ function* checkFinishedWork({ plan, jobs, notes, effects }: Evidence): Iterable<
 function* checkEnds({ jobs, notes }: Evidence): Iterable<string> {
   for (const job of jobs)
     if (getState(job) === 'open') yield `${job.name} (${job.type}) has not ended`;
-  for (const { by, id, isCreated, isUndone } of getNotes(notes, 'added')) {
+  for (const { by, id, isCreated, isUndone, step } of getNotes(notes, 'added')) {
+    if (step && getNotes(notes, 'added').some((other) => other.step === step && other.id !== id))
+      yield `${by} has added its job twice`;
     const closed = findNote(notes, 'closed', by);
     if (!isCreated || closed === undefined) continue;
     const exists = jobs.some((job) => job.id === id);
@@ -87,9 +89,9 @@ function* checkEnds({ jobs, notes }: Evidence): Iterable<string> {
   }
 }
 
-/** What a worker sends for a running job. If that waits for a transaction of the app, the job can lose its lease. */
+/** What a worker sends for a running job. If that waits for a transaction of the app, the job can lose its lease. A step that adds jobs may wait for their keys. */
 const UNDER_LEASE =
-  /leasehold\.(complete|fail|heartbeat|snooze|wait|append_output|\w+_steps?)\w*\(/;
+  /leasehold\.(complete|fail|heartbeat|snooze|wait|append_output|(?!add_as)\w+_steps?)\w*\(/;
 
 const SERIALIZATION_FAILURE = '40001';
 

@@ -320,7 +320,8 @@ async function disturb(
   };
   switch (disturbance.do) {
     case 'cancel':
-      for (const id of await find(disturbance.job)) await cancel([id], () => jobs.cancel(id));
+      for (const id of await find(disturbance.job))
+        await cancel([id], () => withTx(run, (tx) => jobs.cancel(id, { tx })));
       return undefined;
     case 'byKey': {
       const { type, options } = getJob(plan, disturbance.job);
@@ -330,12 +331,15 @@ async function disturb(
       const key = dedupKey === undefined ? other : { job, dedupKey };
       const found = await jobs.get(key);
       if (found !== undefined && found.type !== type) throw new Error(`get found ${found.type}`);
-      await jobs.reschedule(key, { priority: 'high' });
+      await withTx(run, (tx) => jobs.reschedule(key, { priority: 'high', tx }));
       if (found && !disturbance.unlessStarted) note({ kind: 'cancelling', id: found.id });
-      return await jobs.cancel(key, {
-        reason: disturbance.unlessStarted ? 'unstarted' : 'key',
-        unlessStarted: disturbance.unlessStarted,
-      });
+      return await withTx(run, (tx) =>
+        jobs.cancel(key, {
+          tx,
+          reason: disturbance.unlessStarted ? 'unstarted' : 'key',
+          unlessStarted: disturbance.unlessStarted,
+        }),
+      );
     }
     case 'cancelTag': {
       const { tag } = disturbance;
@@ -389,9 +393,17 @@ async function disturb(
   }
 }
 
-function makeDue({ app, note }: Run, id: string): Promise<unknown> {
-  note({ kind: 'rescheduling', id });
-  return app.jobs.reschedule(id, { delay: '0 s' });
+function withTx(
+  { app, plan, pool }: Run,
+  write: (tx: object | null) => Promise<unknown>,
+): Promise<unknown> {
+  if (plan.actsIn === undefined) return write(null);
+  return plan.actsIn === 'ours' ? app.jobs.transaction(pool, write) : createOpener(pool)(write);
+}
+
+function makeDue(run: Run, id: string): Promise<unknown> {
+  run.note({ kind: 'rescheduling', id });
+  return withTx(run, (tx) => run.app.jobs.reschedule(id, { delay: '0 s', tx }));
 }
 
 /** A reason to wait that only the app can end. */
@@ -457,10 +469,14 @@ function wasKilledInLookup({ notes }: Run, id: string): boolean {
   return last !== undefined && getNotes(notes, 'killed').some(({ at }) => at >= last.at);
 }
 
-function reply({ app: { jobs }, plan }: Run, name: string, id: string): Promise<unknown> {
+function reply(run: Run, name: string, id: string): Promise<unknown> {
+  const {
+    app: { jobs },
+    plan,
+  } = run;
   return findAction(getJob(plan, name), 'waitFor')?.isEvent
     ? jobs.publish(replied, id)
-    : jobs.sendSignal(id, 'signal');
+    : withTx(run, (tx) => jobs.sendSignal(id, 'signal', undefined, { tx }));
 }
 
 async function waitForRest(
