@@ -65,7 +65,8 @@ describe('retry', () => {
     const right = await cli.run([...filter, '--expect', '3', '--per-second', '1', ...withReason]);
     expect(right).toMatchObject({ code: 0, out: 'Retried 3 jobs.\n' });
     const jobs = await Promise.all(ids.map(async (id) => await cli.client.api.getJob({ id })));
-    expect(jobs.map((job) => job?.state)).toEqual(['queued', 'queued', 'queued']);
+    // The later two become due within seconds.
+    expect(jobs.map((job) => job?.state).join()).toMatch(/^queued(?:,queued|,scheduled){2}$/);
     expect(new Set(jobs.map((job) => job?.run_at)).size).toBe(3);
   });
 
