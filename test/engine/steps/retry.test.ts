@@ -322,7 +322,7 @@ describe('an escalated job follows the same rule', () => {
       body: { code: 'error_handled' },
     });
     const sent = await post(`leases/${id}/send-back`, { ...body, anyway: true });
-    expect(sent.body).toMatchObject({ outcome: 'queued' });
+    expect(sent.body).toMatchObject({ outcome: 'pending' });
     expect(await run()).toEqual(['ship']);
     expect(await detailsOf(id, 'retried')).toMatchObject([{ anyway: true, note: 'Again.' }]);
   });
