@@ -55,7 +55,7 @@ test.each([
 ])('the first page of %j has %i jobs, and comes from indexes', async (filter, length) => {
   const values = [JSON.stringify(filter)];
   const { rows } = await client.query<{ jobs: unknown }>(LIST, values);
-  expect(rows[0].jobs).toMatchObject(
+  expect(rows[0]?.jobs).toMatchObject(
     Array.from({ length }, () => ({ ...filter, type: filter.state })),
   );
   const plans = (await explain(client, LIST, values)).map(({ plan }) => plan);
