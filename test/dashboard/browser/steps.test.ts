@@ -213,7 +213,7 @@ withBrowser('steps on the dashboard', () => {
     await confirm(button);
     await row('upload').waitFor({ state: 'detached' });
     expect(await dashboard.worker.job(job.id)).toMatchObject({
-      state: 'waiting',
+      state: 'queued',
       steps: [{ name: 'load' }],
     });
   });
