@@ -46,7 +46,7 @@ export interface Client<App = AnyApp, Values extends ValueKind = 'json'> extends
    *
    * @example await client.enqueue([{ type: 'email.welcome', payload: { to }, delay: '10 min' }]);
    */
-  enqueue(jobs: readonly ClientJobRequest<App, Values>[]): Promise<Enqueued[]>;
+  enqueue(jobs: ListOfJobsOrTypeWithPayload<App, Values>): Promise<Enqueued[]>;
   /**
    * Adds one job.
    *
@@ -306,6 +306,12 @@ type RequestFor<J extends Job, Values> = J extends Job
         ? { readonly payload?: undefined } & EnqueueOptions
         : { readonly payload: Sendable<JobInput<J>, Values> } & EnqueueOptions)
   : never;
+
+/** The compiler shows this name if a call lacks its payload, because only the form with a list has one argument. */
+type ListOfJobsOrTypeWithPayload<App, Values extends ValueKind> = readonly ClientJobRequest<
+  App,
+  Values
+>[];
 
 /** One job for the list of an `enqueue`: its type, its payload and its options. */
 export type ClientJobRequest<App, Values = 'json'> = RequestFor<AppJob<App>, Values>;

@@ -30,7 +30,7 @@ begin
   return true;
 end
 $$;
-comment on function leasehold.lock_job_key is 'roles: operator; router: after reject_marked_transaction(p_queue): queue';
+comment on function leasehold.lock_job_key is 'roles: operator; router: after require_autocommit(p_queue): queue';
 
 -- leasehold.cancel_at_commit: cancels a job and its descendants in your own transaction, without a lock on a running job.
 --
@@ -110,7 +110,7 @@ end
 $$;
 comment on function leasehold.cancel_at_commit is $$
   roles: operator;
-  router: after reject_marked_transaction(leasehold_router.queue_of_job(p_job_id)): job
+  router: after require_autocommit(leasehold_router.queue_of_job(p_job_id)): job
 $$;
 
 -- leasehold.is_being_cancelled: whether a live job will end as cancelled. Internal.

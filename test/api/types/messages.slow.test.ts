@@ -139,7 +139,7 @@ const WRONG: readonly (readonly [code: string, message: string])[] = [
     `Property 'too' does not exist on type '{ to: string; }'`,
   ],
   [`client.enqueue('email.welcome', { ‸too: to })`, `'too' does not exist in type '{ to: string;`],
-  [`client.‸enqueue('email.welcome')`, `Expected 2-3 arguments, but got 1`],
+  [`client.enqueue(‸'email.welcome')`, `ListOfJobsOrTypeWithPayload`],
   [
     `client.enqueue(‸'email.welcom', { to })`,
     `Argument of type '"email.welcom"' is not assignable`,
