@@ -6,7 +6,8 @@ import type { JobInput } from '../../shared/jobs/enqueue.ts';
 import { LeaseholdError } from '../../shared/lib/errors.ts';
 import { parseResult, toStepValue } from '../../shared/steps/result.ts';
 import { runOnce } from './run-once.ts';
-import type { Ran, TestContext } from './run-once.ts';
+import type { TestContext } from './context.ts';
+import type { Ran } from './run-once.ts';
 
 /** Parts of what the handler gets. */
 type OnEndContext = TestContext & {

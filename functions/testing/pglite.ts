@@ -15,6 +15,7 @@ import { delayMilliseconds } from '../../shared/lib/time.ts';
 import type { Duration } from '../../shared/lib/time.ts';
 import { webClock, webRandom, webTimer } from '../../shared/lib/web-ports.ts';
 import { migrationSql } from '../platforms/node/migrations/sql.ts';
+import { replaceDate } from './replace-date.ts';
 
 /** What we use of `PGlite` from `@electric-sql/pglite`. */
 export interface PGliteDatabase {
@@ -100,18 +101,4 @@ function createPGliteSql(database: PGliteDatabase): Sql {
     },
     { clock: webClock, timer: webTimer, random: webRandom, log: console },
   );
-}
-
-/** Replaces the global `Date` by one that reads the time from `now`. Returns the function that undoes this. */
-export function replaceDate(now: () => number): () => void {
-  const real = Date;
-  const shifted = new Proxy(real, {
-    construct: (_, args, target) =>
-      Reflect.construct(real, args.length === 0 ? [now()] : args, target) as Date,
-    get: (_, name) => (name === 'now' ? now : (Reflect.get(real, name) as unknown)),
-  });
-  globalThis.Date = shifted;
-  return () => {
-    if (globalThis.Date === shifted) globalThis.Date = real;
-  };
 }

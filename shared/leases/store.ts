@@ -328,5 +328,5 @@ export interface Additions {
   }[];
   readonly actor: string;
   /** The same events, for the test kit. */
-  readonly published: readonly { readonly type: string; readonly data: unknown }[];
+  readonly published: readonly { readonly id: string; readonly type: string; readonly data: unknown }[];
 }

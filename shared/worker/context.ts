@@ -21,6 +21,7 @@ type WithSignal = { readonly [GET_SIGNAL]: () => AbortSignal };
 /** An own property, so that `{ ...ctx }` has it too. All contexts share this getter, or V8 would make each a slow dictionary. */
 const LAZY_SIGNAL = {
   enumerable: true,
+  configurable: true,
   get(this: WithSignal): AbortSignal {
     return this[GET_SIGNAL]();
   },

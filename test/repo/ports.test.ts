@@ -20,6 +20,7 @@ const IMPLEMENTS_PORTS = new Set([
   'shared/lib/web-ports.ts',
   'functions/dashboard/client/browser-ports.ts',
   'functions/testing/pglite.ts', // It is the clock and the host of an app's tests.
+  'functions/testing/world.ts', // It is time and chance for a job under test.
 ]);
 /** There, the settings are in the environment of the process, and `leasehold()` reads them. */
 const IN_NODE = /^functions\/platforms\/(?:aws|node|serverless)\//;

@@ -12,7 +12,7 @@
  */
 import type pg from 'pg';
 
-import { replaceDate } from '../../functions/testing/pglite.ts';
+import { replaceDate } from '../../functions/testing/replace-date.ts';
 import { delayMilliseconds } from '../../shared/lib/time.ts';
 import type { Duration } from '../../shared/lib/time.ts';
 

@@ -7,7 +7,7 @@ import { setImmediate } from 'node:timers/promises';
 import pg from 'pg';
 import { onTestFinished, vi } from 'vitest';
 
-import { replaceDate } from '../../../../functions/testing/pglite.ts';
+import { replaceDate } from '../../../../functions/testing/replace-date.ts';
 import { createSql, createTypeParsers } from '../../../../shared/database/driver.ts';
 import { DatabaseFailure } from '../../../../shared/database/errors.ts';
 import type { SqlValue } from '../../../../shared/lib/ports.ts';

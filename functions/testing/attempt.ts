@@ -1,0 +1,237 @@
+/**
+ * One attempt of a job under test. It is the worker's own `Attempt`, with its context, middleware, steps and time limits. Only
+ * what the database would keep is in memory: `memory-steps.ts` and `memory-jobs.ts`.
+ */
+import type { Middleware } from '../../shared/handlers/context.ts';
+import type { Job } from '../../shared/handlers/define-job.ts';
+import { guardedFetch } from '../../shared/handlers/guarded-fetch.ts';
+import { createRegistry } from '../../shared/handlers/registry.ts';
+import { createNewJob } from '../../shared/jobs/enqueue.ts';
+import { addThrough, pickChain } from '../../shared/jobs/middleware.ts';
+import type { NewJob } from '../../shared/jobs/options.ts';
+import { toStorableResult } from '../../shared/jobs/payload.ts';
+import { LeaseLost } from '../../shared/leases/handler-result.ts';
+import type { ClaimedJob, StepStore, Store } from '../../shared/leases/store.ts';
+import { defined } from '../../shared/lib/collections.ts';
+import { MAX_RUN_SECONDS } from '../../shared/lib/limits.ts';
+import type { LogFields, Timer } from '../../shared/lib/ports.ts';
+import { toSeconds } from '../../shared/lib/time.ts';
+import { decode } from '../../shared/lib/values.ts';
+import { webOutbound, webTimer } from '../../shared/lib/web-ports.ts';
+import { createOutputFunctions } from '../../shared/output/writer.ts';
+import { Attempt } from '../../shared/worker/attempt.ts';
+import type { BatchCall } from '../../shared/worker/batch.ts';
+import { extendInTest } from './context.ts';
+import type { TestContext } from './context.ts';
+import { invalid, toStoredHeaders } from './memory-jobs.ts';
+import type { MemoryJobs } from './memory-jobs.ts';
+import { getAttempts } from './memory-steps.ts';
+
+export interface TestRun {
+  readonly jobs: MemoryJobs;
+  readonly steps: StepStore;
+  readonly batchCall?: BatchCall;
+  /** The attempt goes on after its waits. It then has no time limit and an endless lease, because it may span days. */
+  readonly isUnbroken?: boolean;
+  /** Gets the name of each step whose function runs. */
+  readonly started?: Set<string>;
+  /** Ends the attempt, although a step may still run. */
+  readonly crash?: Promise<void>;
+  /** Watches for code that goes on after the attempt has ended. */
+  readonly watch?: Watch | undefined;
+}
+
+export interface Watch {
+  /** Until then, the handler's signal does not fire, so that nothing goes on because of it. */
+  readonly ended: Promise<void>;
+  /** Gets the fields of the warning `handler_late`. */
+  readonly onLate: (fields: LogFields) => void;
+}
+
+export interface Succeeded {
+  readonly result: unknown;
+  readonly resultProblem?: string | undefined;
+}
+
+/** That of a new queue. */
+const LEASE_SECONDS = 30;
+const QUIET = createOutputFunctions(() => undefined).log;
+/** Sleeps without a real timer, so that it also works in a test with fake ones. */
+const NO_DELAY: Timer = {
+  ...webTimer,
+  sleep: () => Promise.resolve(),
+  turn: async () => {
+    // Enough ticks for the handler to reach its next step.
+    for (let tick = 0; tick < 200; tick += 1) await Promise.resolve();
+  },
+};
+
+/** Creates the job under test, as `jobs.enqueue` would. */
+export async function addInTest(
+  job: Job,
+  payload: unknown,
+  { use, headers = {} }: TestContext,
+): Promise<NewJob> {
+  const added = await createNewJob(job, [payload, { headers }]);
+  const chain = { hooks: pickChain(use, 'enqueue') };
+  return await addThrough(chain, [added], async ([one]) => one as NewJob);
+}
+
+/** Returns the job's result, or undefined if it continues after a wait or a pause. Throws any error that has ended the attempt. */
+export async function runAttempt(
+  job: Job,
+  added: NewJob,
+  given: TestContext,
+  run: TestRun,
+): Promise<Succeeded | undefined> {
+  const { jobs, batchCall, crash, watch } = run;
+  const { world } = jobs;
+  const { use = [], log = QUIET } = given;
+  const restores: (() => void)[] = [];
+  let success: Succeeded | undefined;
+  let failure: { readonly error: unknown } | undefined;
+  let isHandled = false;
+  const succeed = (value: unknown): void => {
+    const { result, resultTypes, resultProblem } = toStorableResult(value);
+    success ??= { result: decode(result, resultTypes), resultProblem };
+  };
+  const outermost: Middleware = {
+    run: (_job, _ctx, next) => next().catch((error: unknown) => (failure = { error })),
+  };
+  const queue = createRegistry([job], {
+    handlerLog: log,
+    runHooks: pickChain([outermost, ...use], 'run'),
+    enqueueHooks: { hooks: pickChain(use, 'enqueue') },
+    createSignalUrl: async ({ signal }) =>
+      `https://leasehold.test/signal/${encodeURIComponent(signal)}`,
+    extendContext: extendInTest(given, { ...run, restores, onFinish: succeed }),
+  }).getQueue(job.queue);
+  const definition = queue?.find(job.type);
+  if (!queue || !definition) throw invalid(`The job "${job.type}" has no \`run\` function.`);
+  const { timeout: _timeout, ...unlimited } = definition;
+  const claim = toClaim(job, added, given, run);
+  const attempt = new Attempt(
+    {
+      clock: world,
+      timer: webTimer,
+      stepTimer: watch ? createWatchTimer(watch, () => isHandled) : NO_DELAY,
+      log: {
+        ...QUIET,
+        warn: (event, fields = {}) =>
+          event === 'handler_late' ? watch?.onLate(fields) : log.warn(event, fields),
+      },
+      fetch: given.fetch ?? guardedFetch(webOutbound),
+      deadline: Infinity,
+      stepBudget: { left: Infinity },
+      stopping: new AbortController().signal,
+    },
+    {
+      job: claim,
+      definition: run.isUnbroken ? unlimited : definition,
+      queue,
+      store: createStore(claim, given, run),
+      complete: async ({ result, result_types, result_problem }) => {
+        const resultProblem = result_problem ?? undefined;
+        success ??= { result: decode(result, result_types), resultProblem };
+        return { outcome: 'succeeded' };
+      },
+      claimSentAt: world.now(),
+      batchCall,
+      onHandled: () => void (isHandled = true),
+    },
+  );
+  const crashes = crash ? [crash.then(() => void attempt.interrupt())] : [];
+  const end = await world.run(() => Promise.race([attempt.run(), ...crashes]));
+  for (const restore of restores.toReversed()) restore();
+  if (world.unknown) throw world.unknown;
+  if (success) return success;
+  given.signal?.throwIfAborted();
+  if (end?.outcome === 'suspended') return undefined;
+  if (failure) throw failure.error;
+  throw attempt.thrown ?? new LeaseLost('The attempt was cut off.');
+}
+
+/** With real turns, a long chain of promises is not taken for late code. The grace for such code lasts as long as the watch. */
+function createWatchTimer(watch: Watch, isHandled: () => boolean): Timer {
+  return {
+    ...webTimer,
+    sleep: NO_DELAY.sleep,
+    after: (milliseconds, fire) => {
+      if (!isHandled()) return webTimer.after(milliseconds, fire);
+      void watch.ended.then(fire);
+      return () => undefined;
+    },
+  };
+}
+
+function toClaim(job: Job, added: NewJob, given: TestContext, run: TestRun): ClaimedJob {
+  const lease_seconds = toSeconds(job['~options'].lease) ?? LEASE_SECONDS;
+  const toRemaining = (seconds: number) => String(run.isUnbroken ? Infinity : seconds * 1000);
+  return {
+    // The keys of steps derive from it. In a batch, each job needs its own.
+    job_id: (run.batchCall ? undefined : given.idempotencyKey) ?? added.id,
+    queue: added.queue,
+    type: added.type,
+    // A copy, because a handler may change its payload.
+    payload: JSON.parse(JSON.stringify(added.payload)) as NewJob['payload'],
+    payload_types: added.payload_types ?? null,
+    headers: toStoredHeaders(added.headers),
+    schema_version: added.schema_version ?? 1,
+    fencing_token: given.fencingToken ?? '1',
+    attempt: given.attempt ?? 1,
+    max_attempts: getAttempts(added),
+    lease_seconds,
+    lease_remaining_ms: toRemaining(lease_seconds),
+    run_remaining_ms: toRemaining(MAX_RUN_SECONDS),
+    run_deadline_at: new Date(run.jobs.world.now() + MAX_RUN_SECONDS * 1000),
+    // The time in the UUID, so that all attempts get the same.
+    created_at: new Date(Number.parseInt(added.id.replace('-', '').slice(0, 12), 16)),
+    ordering_key: added.ordering_key ?? null,
+    note: given.note ?? null,
+    recovered: false,
+    origin: defined({ slot_at: given.scheduledAt?.toISOString(), event: given.event }),
+  };
+}
+
+function createStore(claim: ClaimedJob, { stream }: TestContext, run: TestRun): Store {
+  const { steps, isUnbroken } = run;
+  const { world } = run.jobs;
+  const held = { lease_remaining_ms: claim.lease_remaining_ms, cancel_requested: false };
+  return {
+    owner: 'test',
+    claim: async () => ({ jobs: [], sentAt: world.now() }),
+    complete: async () => [],
+    heartbeat: async () => ({
+      ...held,
+      outcome: 'held',
+      lease_expires_at: new Date(world.now() + claim.lease_seconds * 1000),
+    }),
+    report: async (name, request) => {
+      if (name === 'escalate') return { outcome: 'escalated' };
+      const isPermanent = 'class' in request && request.class === 'permanent';
+      const isLast = name === 'fail' && claim.attempt >= claim.max_attempts;
+      return { outcome: isPermanent || isLast ? 'dead' : 'pending' };
+    },
+    output: stream && {
+      append: async (_lease, chunks) => {
+        for (const { kind, name = 'text', value } of chunks) {
+          if (kind !== 'stream') continue;
+          if (name === 'text') stream(value as string);
+          else stream(value, name);
+        }
+        return { ...held, outcome: 'stored' };
+      },
+    },
+    steps: {
+      ...steps,
+      write: async (...args) => ({ ...(await steps.write(...args)), ...held }),
+      wait: async (lease, waits, suspend, known) => {
+        const rows = await steps.wait(lease, waits, suspend, known);
+        // The wait is over, but in production only a later attempt would learn that.
+        if (suspend && !isUnbroken && rows.length > 0)
+          return [{ outcome: 'suspended', run_at: new Date(world.now()) }];
+        return rows.map((row) => ({ ...row, ...held }));
+      },
+    },
+  };
+}

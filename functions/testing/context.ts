@@ -1,0 +1,226 @@
+/**
+ * The app's part of the context of a job under test, and the parts that the test replaces. `watchErrors` is stricter than
+ * production, so that a test finds the mistake.
+ */
+import { checkOpen, createOpener, isList, sendList } from '../../shared/database/adapters.ts';
+import type { NeonHttp } from '../../shared/database/adapters.ts';
+import type {
+  Env,
+  HandlerJob,
+  Hooks,
+  JobContext,
+  Middleware,
+} from '../../shared/handlers/context.ts';
+import { createNewJobs, splitArgs } from '../../shared/jobs/enqueue.ts';
+import { PermanentError } from '../../shared/jobs/errors.ts';
+import { addThrough, pickChain } from '../../shared/jobs/middleware.ts';
+import { runCallback, withoutTx } from '../../shared/jobs/tx.ts';
+import { isKind } from '../../shared/lib/errors.ts';
+import { webClock } from '../../shared/lib/web-ports.ts';
+import { deleteQuery, upsertQuery } from '../../shared/schedules/queries.ts';
+import { misuse, StepNotDone } from '../../shared/steps/errors.ts';
+import type { StepContext, StepOptions } from '../../shared/steps/types.ts';
+import { createPublications } from '../../shared/transaction/publish.ts';
+import type { Work } from '../../shared/transaction/transaction.ts';
+import type { MemoryJobs, Undo } from './memory-jobs.ts';
+import type { Replies } from './memory-steps.ts';
+
+/** Parts of what the job gets. A test names only the bindings that the job uses. */
+export type TestContext = Partial<Omit<JobContext, 'env' | 'loop'>> &
+  Replies &
+  Pick<HandlerJob<unknown>, 'scheduledAt' | 'event'> & {
+    /** The `attempt` of the job, and of each of its steps. Default: 1. */
+    readonly attempt?: number;
+    readonly env?: Partial<Env>;
+    /** The app's middleware. It sees how the job is added, its attempt, and the jobs that it adds. */
+    readonly use?: readonly Middleware[];
+    /** The headers with which the job is added. */
+    readonly headers?: Readonly<Record<string, string>>;
+  };
+
+interface Surroundings {
+  readonly jobs: MemoryJobs;
+  readonly started?: Set<string>;
+  /** Gets the functions to call after the attempt. */
+  readonly restores: (() => void)[];
+  readonly onFinish: (result: unknown) => void;
+}
+
+/** The attempt itself passes these on to the test, so they don't replace a part of the context. */
+const PASSED_ON = new Set(['signal', 'log', 'stream', 'fetch']);
+
+export function extendInTest(
+  given: TestContext,
+  { jobs, started, restores, onFinish }: Surroundings,
+): NonNullable<Hooks['extendContext']> {
+  const { env = {}, attempt = 1, signal } = given;
+  const replaced = Object.fromEntries(Object.entries(given).filter(([key]) => !PASSED_ON.has(key)));
+  const { enqueue, publish, schedules, commit } = createWriters(given, jobs);
+  const finish = async (db: unknown, work: Work, third?: unknown, ofList?: unknown) => {
+    const result = await commit(db, work, isList(work) ? ofList : third, third);
+    onFinish(result);
+    return result as never;
+  };
+  const onStart = (step: StepContext): void => {
+    started?.add(step.name);
+    Object.assign(step, { attempt: step.attempt + attempt - 1 });
+  };
+  // With middleware, the attempt extends the same context twice.
+  const prepared = new WeakSet<object>();
+  return (context, { hold, onCancel }) => {
+    if (!prepared.has(context)) {
+      prepared.add(context);
+      Object.assign(context, { step: watchErrors(context.step, restores, onStart) });
+      if (signal) restores.push(cancelOn(signal, context as JobContext, onCancel));
+    }
+    /** As in a worker, the attempt does not end for its waits during these calls, also if the test has replaced them. */
+    const held = <Call extends (...args: never[]) => unknown>(effect: string, call: Call): Call =>
+      ((...args) => hold(Promise.resolve(call(...args)), effect)) as Call;
+    return {
+      clock: webClock,
+      schedules,
+      transaction: (
+        name: string,
+        db: unknown,
+        work: Work,
+        { transaction, ...options }: StepOptions<unknown, never> & { transaction?: unknown } = {},
+      ) => context.step(name, () => commit(db, work, transaction), options),
+      ...replaced,
+      env: env as Env,
+      enqueue: held('enqueue', given.enqueue ?? enqueue),
+      publish: held('publish', given.publish ?? publish),
+      finish: held('finish', given.finish ?? finish),
+    };
+  };
+}
+
+/** The test's signal cancels the job, and the handler sees that at once. Returns the function that stops listening. */
+function cancelOn(signal: AbortSignal, context: JobContext, onCancel: () => void): () => void {
+  Object.defineProperty(context, 'signal', { value: AbortSignal.any([signal, context.signal]) });
+  if (signal.aborted) queueMicrotask(onCancel);
+  signal.addEventListener('abort', onCancel);
+  return () => signal.removeEventListener('abort', onCancel);
+}
+
+function createWriters(given: TestContext, jobs: MemoryJobs) {
+  const chain = { hooks: pickChain(given.use, 'enqueue') };
+  const open = new Map<unknown, { readonly undo: Undo; readonly calls: Promise<unknown>[] }>();
+  const toAdder =
+    (add: (what: unknown, payload: unknown, options: object, undo?: Undo) => Promise<unknown[]>) =>
+    async (what: unknown, ...args: unknown[]): Promise<never> => {
+      const [payload, options] = splitArgs(what, args);
+      const own = open.get(options.tx);
+      if (options.tx && !own)
+        throw jobs.world.cannotKnow(
+          'whether your own transaction commits',
+          'Open it with ctx.transaction or ctx.finish',
+        );
+      const call = add(what, payload, withoutTx(options, payload), own?.undo);
+      own?.calls.push(call);
+      return (Array.isArray(what) ? await call : (await call)[0]) as never;
+    };
+  const enqueue = toAdder(async (what, payload, options, undo) => {
+    const list = await createNewJobs(what, payload, options);
+    return await addThrough(chain, list, async (sent) => jobs.add(sent, undo));
+  });
+  const publish = toAdder(async (what, data, options, undo) => {
+    const events = await createPublications(what, data, options, []);
+    jobs.publish(events, undo);
+    return events.map(({ id }) => ({ id, jobs: [] }));
+  });
+  // Only checks the arguments. To see the calls, a test passes `schedules` of its own.
+  const schedules = given.schedules ?? {
+    upsert: async (name, job, options) =>
+      await upsertQuery(name, job, withoutTx(options) as never)['~schedule'](),
+    delete: async (name, options) => {
+      withoutTx(options);
+      return await deleteQuery(name)['~schedule']();
+    },
+  };
+  // The test's own database: there, your changes are committed, and no table of Leasehold is needed.
+  const commit = async (db: unknown, work: Work, options: unknown, resultOfList?: unknown) => {
+    if (isList(work)) {
+      await sendList(db as NeonHttp, work, options);
+      return resultOfList;
+    }
+    const undo: Undo = [];
+    try {
+      return await createOpener(
+        db,
+        undefined,
+        options,
+      )(async (tx, adapter) => {
+        const calls: Promise<unknown>[] = [];
+        open.set(tx, { undo, calls });
+        try {
+          const value = await runCallback(() => work(tx));
+          // As in production, a call that has failed rolls everything back, also if the callback has caught its error.
+          await Promise.all(calls);
+          await checkOpen(adapter);
+          return value;
+        } finally {
+          await Promise.allSettled(calls);
+          open.delete(tx);
+        }
+      });
+    } catch (error) {
+      for (const one of undo.toReversed()) one();
+      throw error;
+    }
+  };
+  return { enqueue, publish, schedules, commit };
+}
+
+/** A recorded error loses its class, so in production `instanceof` is just false. A test fails instead, and says why. */
+function watchErrors(
+  step: JobContext['step'],
+  restores: (() => void)[],
+  onStart: (step: StepContext) => void,
+): JobContext['step'] {
+  return (name, run, options) => {
+    let thrown: unknown;
+    const watched = async (context: StepContext) => {
+      onStart(context);
+      try {
+        return await run(context);
+      } catch (error) {
+        thrown = isKind(error, StepNotDone) ? error.failure : error;
+        throw error;
+      }
+    };
+    const result = step(name, watched, options);
+    result.catch((recorded: unknown) => {
+      if (thrown instanceof PermanentError || !(thrown instanceof Error)) return;
+      for (
+        let at = Reflect.getPrototypeOf(thrown);
+        at instanceof Error;
+        at = Reflect.getPrototypeOf(at)
+      ) {
+        restores.push(rejectInstanceof(at.constructor, recorded, name));
+      }
+    });
+    return result;
+  };
+}
+
+/** Makes `recorded instanceof lost` throw. Returns the function that undoes this. */
+function rejectInstanceof(
+  lost: object & { readonly name: string },
+  recorded: unknown,
+  step: string,
+): () => void {
+  const own = Reflect.getOwnPropertyDescriptor(lost, Symbol.hasInstance);
+  const usual = Reflect.get(lost, Symbol.hasInstance) as (value: unknown) => boolean;
+  Reflect.defineProperty(lost, Symbol.hasInstance, {
+    configurable: true,
+    value(this: unknown, value: unknown): boolean {
+      if (value !== recorded || this !== lost) return usual.call(this, value);
+      const rule = `Its error is stored as JSON, so \`instanceof ${lost.name}\` never matches. Compare its \`name\` or \`code\`, or throw a subclass of PermanentError.`;
+      throw misuse('invalid_step', step, rule);
+    },
+  });
+  return () => {
+    if (own === undefined) Reflect.deleteProperty(lost, Symbol.hasInstance);
+    else Reflect.defineProperty(lost, Symbol.hasInstance, own);
+  };
+}

@@ -1,0 +1,234 @@
+/**
+ * The jobs that a job under test adds. It follows `leasehold.enqueue_batch` in a database that has no other jobs.
+ * `test/engine/handlers/test-kit.test.ts` compares the two.
+ */
+import * as z from 'zod';
+
+import { toBatchJson } from '../../shared/jobs/batch.ts';
+import type { Enqueued } from '../../shared/jobs/enqueue.ts';
+import { createOptionSchemas } from '../../shared/jobs/options.ts';
+import type { EnqueueOptions, NewJob } from '../../shared/jobs/options.ts';
+import { readPayload } from '../../shared/jobs/payload.ts';
+import { defined } from '../../shared/lib/collections.ts';
+import { LeaseholdError } from '../../shared/lib/errors.ts';
+import * as fields from '../../shared/lib/fields.ts';
+import { utf8Bytes } from '../../shared/lib/json.ts';
+import { MAX_DELAY_SECONDS, MAX_PAYLOAD_BYTES } from '../../shared/lib/limits.ts';
+import { encode } from '../../shared/lib/values.ts';
+import { currentStep } from '../../shared/steps/run-step.ts';
+import type { World } from './world.ts';
+
+export interface AddedJob {
+  readonly type: string;
+  readonly payload: unknown;
+  /** Those of the call and of the definition, with durations in milliseconds. Only if it has any. */
+  readonly options?: Omit<EnqueueOptions, 'id' | 'headers' | 'delay' | 'expiresIn' | 'debounce'> & {
+    readonly delayMs?: number;
+    readonly expiresInMs?: number;
+    readonly debounce?: { key: string; waitMs?: number; maxWaitMs?: number };
+  };
+  /** Only if it has any. */
+  readonly headers?: Readonly<Record<string, string>>;
+  /** Only for an event that the job has published. Its listeners are not added. */
+  readonly isEvent?: true;
+}
+
+interface Entry {
+  readonly id: string;
+  /** Undefined for a job under test. */
+  readonly added: AddedJob | undefined;
+  readonly dueAt: number;
+  /** `World.waits` when it was added. */
+  readonly waits: number;
+  /** The run of a step that has added it. */
+  readonly step: { readonly name: string } | undefined;
+  state: 'live' | 'ended' | 'replaced';
+}
+
+/** Undoes the writes of a transaction, if they are called from the last to the first. */
+export type Undo = (() => unknown)[];
+
+export const OPTION_SCHEMAS = createOptionSchemas(z.array, fields).request;
+const UUID_V7 = /^[\da-f]{8}-[\da-f]{4}-7[\da-f]{3}-[89ab][\da-f]{3}-[\da-f]{12}$/i;
+
+export class MemoryJobs {
+  readonly world: World;
+  readonly #byId = new Map<string, Entry>();
+  readonly #byKey = new Map<string | undefined, Entry | undefined>();
+
+  /** @param running the jobs under test, which hold their keys */
+  constructor(world: World, running: readonly NewJob[]) {
+    this.world = world;
+    for (const job of running) {
+      checkNewJob(job, world.now());
+      this.#store(job.id, undefined, world.now(), toKeys(job), []);
+    }
+  }
+
+  list(): AddedJob[] {
+    return [...this.#byId.values()].flatMap(({ added, state }) =>
+      added && state !== 'replaced' ? [added] : [],
+    );
+  }
+
+  /** Adds all jobs or none. */
+  add(jobs: readonly NewJob[], undo: Undo = []): Enqueued[] {
+    toBatchJson(jobs);
+    for (const job of jobs) {
+      checkNewJob(job, this.world.now());
+      const same = this.#byId.get(job.id);
+      if (same && describe(same.added) !== describe(toAddedJob(job)))
+        throw new LeaseholdError('job_id_conflict', 'id: already belongs to another job');
+    }
+    return jobs.map((job) => {
+      const [outcome, { id, dueAt }] = this.#addOne(job, undo);
+      return { id, outcome, runAt: new Date(dueAt) };
+    });
+  }
+
+  /** Adds all events or none. */
+  publish(events: readonly { id: string; type: string; data: unknown }[], undo: Undo = []): void {
+    for (const { data } of events) {
+      const [text = 'null', types] = encode(data);
+      checkPayloadSize(JSON.parse(text), types);
+    }
+    for (const { id, type, data } of events)
+      if (!this.#byId.has(id)) this.#store(id, { type, payload: data, isEvent: true }, 0, [], undo);
+  }
+
+  /** A child that has ended frees its dedup key. */
+  end(id: string): void {
+    const entry = this.#byId.get(id);
+    if (entry?.added && entry.state === 'live') entry.state = 'ended';
+  }
+
+  /** Returns a step that has added the same type in two of its attempts. */
+  findRepeatingStep(): string | undefined {
+    const runs = new Map<string, object>();
+    for (const { step, added, state } of this.#byId.values()) {
+      if (!step || state === 'replaced' || added?.options?.uniqueKey) continue;
+      const key = JSON.stringify([step.name, added?.type, added?.options?.dedupKey]);
+      if ((runs.get(key) ?? step) !== step) return step.name;
+      runs.set(key, step);
+    }
+    return undefined;
+  }
+
+  #addOne(job: NewJob, undo: Undo): [Enqueued['outcome'], Entry] {
+    const now = this.world.now();
+    const same = this.#byId.get(job.id);
+    if (same) return ['exists', same];
+    const keys = toKeys(job);
+    const [unique, holder] = keys.map((key) => this.#byKey.get(key));
+    if (unique) return ['duplicate', unique];
+    if (holder?.state === 'live') {
+      if (holder.added && holder.waits < this.world.waits && holder.dueAt <= now)
+        throw this.world.cannotKnow(
+          `whether the earlier "${job.type}" with this key has ended during the wait`,
+          'Give each its own key',
+        );
+      if (job.on_duplicate !== 'replace' && job.debounce_key === undefined)
+        return ['duplicate', holder];
+      holder.state = 'replaced';
+      undo.push(() => (holder.state = 'live'));
+    }
+    const dueAt = Math.max(getRunAt(job, now), now + (toMs(job.debounce_seconds) ?? 0));
+    return ['created', this.#store(job.id, toAddedJob(job), dueAt, keys, undo)];
+  }
+
+  #store(
+    id: string,
+    added: Entry['added'],
+    dueAt: number,
+    keys: readonly (string | undefined)[],
+    undo: Undo,
+  ): Entry {
+    const { waits } = this.world;
+    const entry: Entry = { id, added, dueAt, waits, step: currentStep.get(), state: 'live' };
+    this.#byId.set(id, entry);
+    undo.push(() => this.#byId.delete(id));
+    for (const key of keys.filter(Boolean)) {
+      const before = this.#byKey.get(key);
+      this.#byKey.set(key, entry);
+      undo.push(() => this.#byKey.set(key, before));
+    }
+    return entry;
+  }
+}
+
+/** The unique key and the dedup key, each with its scope. */
+function toKeys({ queue, type, unique_key, dedup_key, debounce_key }: NewJob) {
+  const dedup = debounce_key === undefined ? dedup_key : `${type}:${debounce_key}`;
+  return [
+    unique_key && JSON.stringify([queue, type, unique_key]),
+    dedup && JSON.stringify([queue, dedup]),
+  ];
+}
+
+function describe(job: AddedJob | undefined): string | undefined {
+  return job && encode([job.type, job.payload])[0];
+}
+
+function getRunAt({ run_at, delay_ms = 0 }: NewJob, now: number): number {
+  return run_at === undefined ? now + delay_ms : Date.parse(run_at);
+}
+
+/** The options go through the schemas of the HTTP API, which have the limits of `leasehold.check_new_jobs`. */
+function checkNewJob(job: NewJob, now: number): void {
+  if (!UUID_V7.test(job.id)) throw invalid('id: must be a UUID version 7');
+  checkPayloadSize(job.payload, job.payload_types);
+  const sent: Record<string, unknown> = { ...job, headers: toStoredHeaders(job.headers) };
+  for (const [name, schema] of Object.entries(OPTION_SCHEMAS)) {
+    const value = sent[name] ?? undefined;
+    const issue = value === undefined ? undefined : schema.safeParse(value).error?.issues[0];
+    if (issue) throw invalid(`${name}: ${issue.message}`);
+  }
+  if (getRunAt(job, now) > now + MAX_DELAY_SECONDS * 1000)
+    throw invalid(`${job.run_at ? 'run_at' : 'delay_ms'}: must be at most 10 years ahead`);
+  if (job.debounce_key !== undefined && job.dedup_key !== undefined)
+    throw invalid('debounce_key: cannot be given together with dedup_key');
+  if ((job.max_wait_seconds ?? Infinity) < (job.debounce_seconds ?? 0))
+    throw invalid('max_wait_seconds: must be at least debounce_seconds');
+}
+
+export function checkPayloadSize(payload: unknown, types?: unknown): void {
+  if (utf8Bytes(JSON.stringify(payload) + (JSON.stringify(types) ?? '')) > MAX_PAYLOAD_BYTES)
+    throw invalid(`payload: must be at most ${MAX_PAYLOAD_BYTES} bytes as JSON text`);
+}
+
+export function invalid(message: string): LeaseholdError {
+  return new LeaseholdError('invalid_request', message);
+}
+
+export function toAddedJob(job: NewJob): AddedJob {
+  const headers = toStoredHeaders(job.headers);
+  const waits = { waitMs: toMs(job.debounce_seconds), maxWaitMs: toMs(job.max_wait_seconds) };
+  const options = defined({
+    delayMs: job.delay_ms,
+    runAt: job.run_at === undefined ? undefined : new Date(job.run_at),
+    priority: job.priority,
+    dedupKey: job.dedup_key,
+    onDuplicate: job.on_duplicate,
+    uniqueKey: job.unique_key,
+    debounce: job.debounce_key ? { key: job.debounce_key, ...defined(waits) } : undefined,
+    expiresInMs: toMs(job.expires_in_seconds),
+    orderingKey: job.ordering_key,
+    maxAttempts: job.max_attempts,
+    tags: job.tags,
+  } satisfies Record<keyof NonNullable<AddedJob['options']>, unknown>);
+  return {
+    type: job.type,
+    payload: readPayload(job),
+    ...(Object.keys(options).length > 0 && { options }),
+    ...(Object.keys(headers).length > 0 && { headers }),
+  };
+}
+
+function toMs(seconds: number | undefined): number | undefined {
+  return seconds && Math.round(seconds * 1000);
+}
+
+/** Middleware may set a header to undefined. */
+export function toStoredHeaders(headers: NewJob['headers']): Record<string, string> {
+  return JSON.parse(JSON.stringify(headers ?? {})) as Record<string, string>;
+}

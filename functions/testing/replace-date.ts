@@ -1,0 +1,13 @@
+/** Replaces the global `Date` by one that reads the time from `now`. Returns the function that undoes this. */
+export function replaceDate(now: () => number): () => void {
+  const real = Date;
+  const shifted = new Proxy(real, {
+    construct: (_, args, target) =>
+      Reflect.construct(real, args.length === 0 ? [now()] : args, target) as Date,
+    get: (_, name) => (name === 'now' ? now : (Reflect.get(real, name) as unknown)),
+  });
+  globalThis.Date = shifted;
+  return () => {
+    if (globalThis.Date === shifted) globalThis.Date = real;
+  };
+}
