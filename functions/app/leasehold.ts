@@ -230,11 +230,12 @@ function createRuntime(options: LeaseholdOptions, parts: RuntimeOptions & CorePa
     log,
     stamp: (job) => ({ build, declared: declared.forJobs?.get(job.queue), ...job }),
   };
-  const middleware = { enqueueHooks, runHooks: pickChain(use, 'run') };
-  const handlers = createRegistry(
-    jobs,
-    defined({ timeLimit, onError, listeners: jobs, ...middleware, ...hooks }),
-  );
+  const middleware = {
+    enqueueHooks,
+    runHooks: pickChain(use, 'run'),
+    errorHooks: pickChain(use, 'mapError'),
+  };
+  const handlers = createRegistry(jobs, defined({ timeLimit, onError, listeners: jobs, ...middleware, ...hooks }));
   if (timeLimit) handlers.capTimeouts(timeLimit, log);
   const switches = use.find((part) => part.switches)?.switches;
   const parsed = parseConfig(variables, { ...options, ...switches });

@@ -101,6 +101,7 @@ export async function runAttempt(
   const queue = createRegistry([job], {
     handlerLog: log,
     runHooks: pickChain([outermost, ...use], 'run'),
+    errorHooks: pickChain(use, 'mapError'),
     enqueueHooks: { hooks: pickChain(use, 'enqueue') },
     createSignalUrl: async ({ signal }) =>
       `https://leasehold.test/signal/${encodeURIComponent(signal)}`,

@@ -1,5 +1,6 @@
 /** `runOnDeadOnce` and `runOnCancelOnce` of `leasehold/testing`. */
 import type { Job } from '../../shared/handlers/define-job.ts';
+import { toDeadJobError } from '../../shared/handlers/on-end.ts';
 import type { Cancellation } from '../../shared/handlers/on-end.ts';
 import { describeError } from '../../shared/jobs/attempt-error.ts';
 import type { JobInput } from '../../shared/jobs/enqueue.ts';
@@ -32,7 +33,7 @@ export async function runOnDeadOnce<J extends Job>(
   if (!onDead) throw noHandler(job, 'onDead');
   const death = { reason: 'attempts_used_up', ...describeEnd(payload, stepResults) };
   const handler: Job = job.implement((dead, own): unknown =>
-    onDead({ ...dead, ...death }, describeError(thrown), own),
+    onDead({ ...dead, ...death }, toDeadJobError(describeError(thrown)), own),
   );
   return await runOnce(handler, payload, context);
 }

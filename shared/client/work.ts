@@ -101,7 +101,10 @@ export async function work(
   };
   const jobs = {
     find: () => definition,
-    hooks: { runHooks: pickChain(connection.use, 'run') },
+    hooks: {
+      runHooks: pickChain(connection.use, 'run'),
+      errorHooks: pickChain(connection.use, 'mapError'),
+    },
     leaseSeconds: toSeconds(lease),
     timeoutSeconds: toSeconds(timeout),
     batchSize,

@@ -245,12 +245,23 @@ export type OnError = (
 export interface Middleware extends EnqueueMiddleware {
   /**
    * Runs around each attempt. `next` checks the payload and calls the handler. It rejects only if the attempt has failed, and
-   * catching that error does not save the job. What you throw before `next`, or after a failure, counts as the handler's
+   * catching that error does not save the job. What you throw before `next`, or after a failure outside of steps, counts as the handler's
    * error. Any other error is only logged. If you never call `next`, the attempt fails. After `next`, you have up to 5 seconds.
    *
    * @param job its payload is as it was stored, and not checked yet
    */
   run?(job: HandlerJob<unknown>, ctx: MiddlewareContext, next: () => Promise<AttemptEnd>): unknown;
+  /**
+   * Classifies what a step or a handler has thrown, before anything is stored. Return the error that counts instead, or nothing
+   * to keep it. It never gets Leasehold's own errors, such as a `PermanentError`. If it has a bug, the first error stays.
+   *
+   * @param where `step` is undefined outside of steps. The job's payload is as it was stored
+   * @example mapError: (error) => (isRateLimit(error) ? new RetryAfter('5 min') : undefined)
+   */
+  mapError?(
+    error: unknown,
+    where: { readonly job: HandlerJob<unknown>; readonly step: string | undefined },
+  ): Error | void | Promise<Error | void>;
 }
 
 /** What a `run` hook may use. A pull worker has no `env`. */
@@ -277,7 +288,7 @@ export type AttemptEnd =
 type AppContext = Omit<JobContext, keyof AttemptContext | keyof Steps<unknown> | keyof Unnamed> &
   Unnamed;
 
-/** How the app takes part in each attempt. Pull workers have only `runHooks`. */
+/** How the app takes part in each attempt. Pull workers have only `runHooks` and `errorHooks`. */
 export interface Hooks {
   /**
    * Called before the handler, and before each iteration of a loop.
@@ -292,6 +303,7 @@ export interface Hooks {
   /** For `onDead` and `onCancel`, which read the steps of the job that has ended. */
   readonly getSql?: (() => Promise<Sql>) | undefined;
   readonly onError?: OnError | undefined;
+  readonly errorHooks?: readonly Middleware[] | undefined;
   readonly runHooks?: readonly Middleware[] | undefined;
   /** All jobs of the app, for a named `publish`. */
   readonly listeners?: readonly Listener[] | undefined;

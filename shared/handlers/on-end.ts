@@ -14,6 +14,7 @@ import { LeaseLost } from '../leases/handler-result.ts';
 import type { Lease, StepValue } from '../leases/store.ts';
 import type { StandardSchema } from '../lib/standard-schema.ts';
 import type { Stored } from '../lib/values.ts';
+import { recordedError } from '../steps/errors.ts';
 import { parseResult } from '../steps/result.ts';
 import type { HandlerJob, Hooks, JobContext } from './context.ts';
 
@@ -46,8 +47,8 @@ export interface DeadJob<Payload> extends EndedJob<Payload> {
   readonly reason: string;
 }
 
-/** The error of the last attempt, as it is stored: plain JSON, and no instance of `Error`. */
-export type DeadJobError = AttemptError & { readonly name?: string; readonly stack?: string };
+/** The error of the last attempt, rebuilt from its stored name, message, code, stack and causes. It has lost its own class. */
+export type DeadJobError = Error & AttemptError;
 
 /** Runs as a job of its own after a job has died. `context` belongs to that new job. */
 export type OnDead<Output> = (
@@ -84,7 +85,7 @@ type End = {
   readonly max_attempts: number;
   readonly created_at: string;
 };
-type Death = End & { readonly reason: string; readonly error: DeadJobError | null };
+type Death = End & { readonly reason: string; readonly error: AttemptError | null };
 type Cancel = End & {
   readonly reason: string | null;
   readonly actor: string;
@@ -120,7 +121,18 @@ export async function runOnEnd(
     return await definition.onCancel?.(ended, toCancellation(end as Cancel), context);
   const { reason, error } = end as Death;
   const dead = Object.assign(ended, { reason });
-  return await definition.onDead?.(dead, error ?? { code: reason, message: '' }, context);
+  return await definition.onDead?.(
+    dead,
+    toDeadJobError(error ?? { code: reason, message: '' }),
+    context,
+  );
+}
+
+export function toDeadJobError(stored: AttemptError): DeadJobError {
+  const { cause } = recordedError(stored);
+  const error = new Error(stored.message, cause === undefined ? {} : { cause });
+  // Without a stored stack, an error tracker would blame this function.
+  return Object.assign(error, { stack: String(error) }, stored);
 }
 
 async function toEndedJob(

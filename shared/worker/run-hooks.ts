@@ -4,7 +4,7 @@
  * They cannot simply wrap the handler: when a job waits, or ignores its signal, the handler's promise never ends. So `next`
  * starts the handler, but waits for the attempt's `HandlerResult`. The caller passes that to `close`, and reports what comes back.
  *
- * A hook can keep the handler from running, and replace the error of a failure. It cannot change any other result.
+ * A hook can keep the handler from running, and replace the error of a failure outside of steps. It cannot change any other result.
  */
 import type {
   AttemptEnd,
@@ -24,6 +24,8 @@ import type { JobLog } from '../output/writer.ts';
 export interface Ended {
   readonly result: HandlerResult;
   readonly thrown?: unknown;
+  /** The step whose error this is. That is stored with its class and its backoff, so it is too late to replace it. */
+  readonly step?: string | null | undefined;
 }
 
 interface HooksInput {
@@ -109,8 +111,10 @@ export function openHooks(chain: readonly Middleware[], input: HooksInput): Open
       }
       if (thrown === before.thrown) return before;
       // A hook may replace the error of a failure. That excludes a declined job, which another deployment may still run.
-      if (isFailed(before.result) && before.result.kind !== 'declined' && !isSealed) return own;
-      log.warn('middleware_failed', errorFields(thrown));
+      if (isFailed(before.result) && before.result.kind !== 'declined' && !isSealed && !before.step)
+        return own;
+      const advice = before.step && { advice: "To replace a step's error, use mapError." };
+      log.warn('middleware_failed', { ...errorFields(thrown), ...advice });
       return before;
     }
   };

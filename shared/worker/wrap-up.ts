@@ -156,7 +156,9 @@ export class WrapUp {
     if (hooks !== undefined) {
       // Start storing the handler's output now, because a slow hook may leave no time for that.
       if (hasLease) void getOutput()?.flush();
-      const closing = hooks.close({ result, thrown }).then((ended) => onResult(ended.result));
+      const closing = hooks
+        .close({ result, thrown, step: handled.steps?.step })
+        .then((ended) => onResult(ended.result));
       await this.#waitUntil(this.#getGraceEnd(), closing);
     }
     if (hasLease) await getOutput()?.flush();
