@@ -313,6 +313,7 @@ const LASTING = new Set<Problem['kind']>([
   'quarantined',
   'dead',
   'dead_children',
+  'stalled',
   'blocked_key',
   'unanswered',
 ]);

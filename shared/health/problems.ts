@@ -13,6 +13,7 @@ export const PROBLEM_KINDS = [
   'quarantined',
   'blocked_key',
   'dead_children',
+  'stalled',
   'dead',
   'late',
   'unanswered',
@@ -124,6 +125,8 @@ export function describeProblem(problem: Problem, nowMs: number): string {
       return `${some('ordering key is', 'ordering keys are')} blocked in ${queue}`;
     case 'dead_children':
       return `${some('job waits', 'jobs wait')} for dead children in ${queue}`;
+    case 'stalled':
+      return `${jobsAre} stalled until a wait ends in ${queue}`;
     case 'dead':
       return `${jobsAre} dead in ${queue}`;
     case 'late':
@@ -146,6 +149,8 @@ export const PROBLEM_ADVICE: Readonly<Record<Problem['kind'], string>> = {
   quarantined: 'Repair the rows that the doctor names, or cancel the jobs',
   blocked_key: 'Retry, complete or discard the job in front',
   dead_children: 'Retry or discard the children',
+  stalled:
+    'Race waits with ctx.race, and put slow code into steps. End the wait, or cancel the jobs',
   dead: 'Retry or discard the dead jobs',
   late: 'See what its oldest job waits for. If that is a slot, add workers or raise the limits',
   unanswered: 'Answer on the dashboard, under Needs a person',

@@ -65,6 +65,7 @@ export const LOG_EVENT_TYPES = [
   'step',
   'step_resolved',
   'suspended',
+  'stalled',
   'signalled',
   ...SETTING_EVENT_TYPES,
   'jobs_deleted',

@@ -183,6 +183,8 @@ export interface StepStore {
     keepAlive(task: Promise<unknown>): void;
     /** Makes a job due whose attempt has ended too early. `leasehold.resume` explains it. */
     resume(lease: LeaseArgs, idleMs: number): void;
+    /** For a job that another attempt would not help. `leasehold.record_stall` explains it. */
+    recordStall(lease: LeaseArgs): Promise<unknown>;
   };
   loadConcurrentOutput?(lease: LeaseArgs): Promise<readonly ConcurrentOutput[]>;
   /** Reads a page of the list of a spawn or a join, after its first `after` entries. Only if the step has no result. */

@@ -14,7 +14,9 @@ import type { JournalInput, StepJournal } from './journal.ts';
 export const MIN_IDLE_MS = 1000;
 const BRIEF_TRIES = 10;
 
-const ADVICE = 'During a wait, put all that you await into steps.';
+export const RACE_ADVICE =
+  'A wait that loses Promise.race stays open, and can stall the code after it. Use ctx.race.';
+const ADVICE = `During a wait, put all that you await into steps. ${RACE_ADVICE}`;
 
 export interface LateCodeInput extends JournalInput {
   /** The handler's abort signal. */
@@ -57,7 +59,10 @@ export class LateCode {
     const { timer, store } = this.#input;
     const resumed = this.#activity.then((activity) => this.#resume(activity));
     const graceMs = Math.min(store.lateCode?.graceMs ?? 0, leftMs);
-    const watching = waitAtMost(timer, graceMs, () => resumed).then(fireSignal);
+    // One more turn, so that the invocation is still there to record a handler that ends on its signal.
+    const watching = waitAtMost(timer, graceMs, () => resumed)
+      .then(fireSignal)
+      .then(() => timer.turn?.());
     store.lateCode?.keepAlive(watching);
   }
 
@@ -74,7 +79,11 @@ export class LateCode {
     // limit, one slow query could cause that, so brief code gets `BRIEF_TRIES`, each of which adds `MIN_IDLE_MS` to `idleMs`.
     const leastMs = fields.after_ms < MIN_IDLE_MS ? BRIEF_TRIES * MIN_IDLE_MS : 0;
     const fitsNoAttempt = !hasProgress && idleMs > Math.max((deadlineAt - startedAt) / 2, leastMs);
-    if (mayBeDueToAbort || fitsNoAttempt) return log.error('branch_stalled', fields);
+    if (mayBeDueToAbort || fitsNoAttempt) {
+      log.error('branch_stalled', fields);
+      // If this fails, the log still has it.
+      return store.lateCode?.keepAlive(store.lateCode.recordStall(lease).catch(() => undefined));
+    }
     log.warn('handler_late', fields);
     store.lateCode?.resume(
       lease,

@@ -128,6 +128,12 @@ export function createSqlStore(deps: SqlStoreDeps, options: SqlStoreOptions): St
       lateCode: {
         graceMs: options.suspendGraceMs,
         keepAlive,
+        // The dispatcher checks for problems, and so tells `onAlert`.
+        recordStall: ({ job_id, fencing_token }) =>
+          callValue(sql, 'record_stall', { job_id, fencing_token }).then((isNew) => {
+            changed();
+            wake({ dispatch: isNew === true });
+          }),
         resume: ({ job_id, fencing_token }, idle_ms) =>
           keepAlive(
             callValue(sql, 'resume', { job_id, fencing_token, idle_ms })

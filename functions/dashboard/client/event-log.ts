@@ -116,6 +116,7 @@ const PHRASES: Readonly<Record<string, readonly [what: string, tone: Tone]>> = {
   step: ['Step', 'active'],
   step_resolved: ['Step resolved', 'plain'],
   suspended: ['Suspended', 'plain'],
+  stalled: ['Stalled outside of steps', 'warn'],
   signalled: ['Signal', 'active'],
 };
 

@@ -4,7 +4,7 @@
 -- explains a bad answer, and tells a person what to do.
 --
 --   Do its jobs end well?    ends_well     failing, dead
---   Do they end in time?     ends_in_time  late; unanswered, blocked_key and dead_children if a person must act
+--   Do they end in time?     ends_in_time  late; unanswered, blocked_key, dead_children and stalled if a person must act
 --   Can work happen at all?  can_work      no_worker, unknown_type, quarantined, missed_schedule, stuck_relay
 --
 -- The answers come from the state of each queue (overview.sql), and from recent outcomes and a sample of live jobs (outcomes.sql).
@@ -80,7 +80,7 @@ as $$
     select p from unnest(p_problems) p
     order by
       array_position(
-        '{no_worker,failing,missed_schedule,unknown_type,stuck_relay,quarantined,blocked_key,dead_children,dead,late,unanswered}',
+        '{no_worker,failing,missed_schedule,unknown_type,stuck_relay,quarantined,blocked_key,dead_children,stalled,dead,late,unanswered}',
         p ->> 'kind'
       ),
       case p ->> 'kind' when 'dead' then p -> 'count' end desc, p ->> 'since', (p ->> 'queue') collate "C"
@@ -175,6 +175,10 @@ as $$
     limit 1
   ) p
   group by p.queue
+  union all
+  select 'stalled', t.queue, min(t.since), min(t.since), count(*), jsonb_build_object('job_id', (array_agg(t.job_id order by t.since))[1])
+  from leasehold.stalled_jobs() t
+  group by t.queue
 $$;
 
 -- leasehold.can_work: whether workers come and can run the jobs, schedules add theirs, and the relay publishes. Internal.

@@ -138,6 +138,18 @@ const INCIDENTS: Record<Alert['kind'], Incident> = {
       return () => jobs.retry(children);
     },
   },
+  stalled: {
+    words: /stalled until a wait ends in offer/,
+    toldBy: 'onAlert',
+    begin: async (app) => {
+      const offer = defineJob({ type: 'offer', run: (_, ctx) => ctx.waitFor('reply') });
+      const jobs = await app.deploy([offer]);
+      const { id } = await jobs.enqueue(offer);
+      await jobs.runDue();
+      await app.pool.query('select leasehold.record_stall($1, 1)', [id]);
+      return () => jobs.sendSignal(id, 'reply');
+    },
+  },
   dead: {
     words: /1 job is dead in charge/,
     toldBy: 'onAlert',

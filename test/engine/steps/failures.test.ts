@@ -259,8 +259,8 @@ describe('code outside of steps', () => {
     expect(sent).toBe(1);
   });
 
-  test('that only answers its signal is logged, and does not wake the job again and again', async () => {
-    await add((ctx) => {
+  test('that only answers its signal is a problem of its queue, and does not wake the job again and again', async () => {
+    const id = await add((ctx) => {
       const stopped = new Promise((_, reject) => ctx.signal.addEventListener('abort', reject));
       return Promise.race([ctx.waitFor('never'), stopped]);
     });
@@ -271,6 +271,25 @@ describe('code outside of steps', () => {
     expect(
       await rowsOf('select from leasehold.job_state where run_at <= clock_timestamp()'),
     ).toEqual([]);
+    const stalls = () =>
+      rowsOf(
+        `select p ->> 'job_id' as id from jsonb_array_elements(leasehold.problems() -> 'problems') p where p ->> 'kind' = 'stalled'`,
+      );
+    expect(await stalls()).toEqual([{ id }]);
+    await rowsOf(`select leasehold.record_stall('${id}', 1)`);
+    expect(
+      await rowsOf(`select from leasehold.job_events where job_id = '${id}' and type = 'stalled'`),
+    ).toHaveLength(1);
+    await rowsOf(`select leasehold.signal('${id}', 'never')`);
+    await run();
+    expect(await stalls()).toEqual([]);
+  });
+
+  test('after a Promise.race that a wait has lost is pointed to ctx.race', async () => {
+    await add((ctx) => Promise.race([ctx.waitFor('never'), ctx.step('a', () => 1)]));
+    app.log.lines.length = 0;
+    await run();
+    expect(JSON.stringify(app.log.lines)).toMatch(/wait_left_open.*Use ctx\.race/);
   });
 });
 

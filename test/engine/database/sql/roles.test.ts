@@ -44,6 +44,7 @@ const WORKER = [
   'load_ended_steps',
   'load_concurrent_output',
   'resume',
+  'record_stall',
   'save_step',
   'save_steps',
   'next_iteration',

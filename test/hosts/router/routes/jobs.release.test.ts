@@ -153,6 +153,7 @@ withRouter('jobs in two databases', () => {
       expect(await call(router, 'wait', id, 'w', 1, [later])).toMatchObject([
         { outcome: 'suspended' },
       ]);
+      expect(await call(router, 'record_stall', id, 1)).toEqual([true]);
       expect(await call(router, 'resume', id, 1, 1200)).toEqual([true]);
       expect(await claimJob(router.sql, queue, 'w')).toMatchObject({ job_id: id });
     },

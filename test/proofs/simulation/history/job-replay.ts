@@ -136,6 +136,7 @@ export class JobReplay {
         this.follows = false;
         this.unparked = false;
         return;
+      case 'stalled':
       case 'unparked':
         this.unparked = true;
         return;

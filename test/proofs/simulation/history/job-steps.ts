@@ -40,6 +40,7 @@ export const STEPS: Readonly<Record<string, Step>> = {
   retried: { from: ['dead', 'escalated'], to: 'pending' },
   discarded: { from: ['dead'], to: 'cancelled' },
   noted: { from: ['dead', 'escalated', 'held'] },
+  stalled: { from: ['pending'] },
   unparked: { from: ['pending'] },
   edited: { from: ['pending'] },
 };

@@ -39,6 +39,7 @@ const WORDS: Readonly<Record<string, readonly [title: string, action?: string]>>
   unknown_type: ['Unknown type'],
   quarantined: ['Quarantined job'],
   blocked_key: ['Blocked key'],
+  stalled: ['Stalled'],
   dead_children: ['Dead children'],
   dead: ['Dead jobs', 'Open errors'],
   late: ['Late', 'Open queue'],
