@@ -235,7 +235,10 @@ function createRuntime(options: LeaseholdOptions, parts: RuntimeOptions & CorePa
     runHooks: pickChain(use, 'run'),
     errorHooks: pickChain(use, 'mapError'),
   };
-  const handlers = createRegistry(jobs, defined({ timeLimit, onError, listeners: jobs, ...middleware, ...hooks }));
+  const handlers = createRegistry(
+    jobs,
+    defined({ timeLimit, onError, listeners: jobs, ...middleware, ...hooks }),
+  );
   if (timeLimit) handlers.capTimeouts(timeLimit, log);
   const switches = use.find((part) => part.switches)?.switches;
   const parsed = parseConfig(variables, { ...options, ...switches });

@@ -4,3 +4,4 @@ export type { Rehearsed, RehearseOptions } from '../testing/rehearse.ts';
 export { runBatchOnce, runOnce } from '../testing/run-once.ts';
 export type { Ran, RanBatch } from '../testing/run-once.ts';
 export { runOnCancelOnce, runOnDeadOnce } from '../testing/on-end.ts';
+export { clearJobs } from '../testing/clear-jobs.ts';

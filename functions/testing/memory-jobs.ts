@@ -1,6 +1,6 @@
 /**
  * The jobs that a job under test adds. It follows `leasehold.enqueue_batch` in a database that has no other jobs.
- * `test/engine/handlers/test-kit.test.ts` compares the two.
+ * `test/engine/handlers/test-kit.slow.test.ts` compares the two.
  */
 import * as z from 'zod';
 
@@ -12,8 +12,12 @@ import { readPayload } from '../../shared/jobs/payload.ts';
 import { defined } from '../../shared/lib/collections.ts';
 import { LeaseholdError } from '../../shared/lib/errors.ts';
 import * as fields from '../../shared/lib/fields.ts';
-import { utf8Bytes } from '../../shared/lib/json.ts';
-import { MAX_DELAY_SECONDS, MAX_PAYLOAD_BYTES } from '../../shared/lib/limits.ts';
+import { exceededJsonBound, utf8Bytes } from '../../shared/lib/json.ts';
+import {
+  MAX_DELAY_SECONDS,
+  MAX_PAYLOAD_BYTES,
+  MAX_PAYLOAD_DEPTH,
+} from '../../shared/lib/limits.ts';
 import { encode } from '../../shared/lib/values.ts';
 import { currentStep } from '../../shared/steps/run-step.ts';
 import type { World } from './world.ts';
@@ -178,7 +182,7 @@ function checkNewJob(job: NewJob, now: number): void {
   if (!UUID_V7.test(job.id)) throw invalid('id: must be a UUID version 7');
   checkPayloadSize(job.payload, job.payload_types);
   const sent: Record<string, unknown> = { ...job, headers: toStoredHeaders(job.headers) };
-  for (const [name, schema] of Object.entries(OPTION_SCHEMAS)) {
+  for (const [name, schema] of Object.entries(OPTION_SCHEMAS as object) as [string, z.ZodType][]) {
     const value = sent[name] ?? undefined;
     const issue = value === undefined ? undefined : schema.safeParse(value).error?.issues[0];
     if (issue) throw invalid(`${name}: ${issue.message}`);
@@ -191,8 +195,11 @@ function checkNewJob(job: NewJob, now: number): void {
     throw invalid('max_wait_seconds: must be at least debounce_seconds');
 }
 
-export function checkPayloadSize(payload: unknown, types?: unknown): void {
-  if (utf8Bytes(JSON.stringify(payload) + (JSON.stringify(types) ?? '')) > MAX_PAYLOAD_BYTES)
+function checkPayloadSize(payload: unknown, types?: unknown): void {
+  const text = JSON.stringify(payload) + (JSON.stringify(types) ?? '');
+  const exceeded = exceededJsonBound(text, MAX_PAYLOAD_DEPTH);
+  if (exceeded !== undefined) throw invalid(`payload: ${exceeded}`);
+  if (utf8Bytes(text) > MAX_PAYLOAD_BYTES)
     throw invalid(`payload: must be at most ${MAX_PAYLOAD_BYTES} bytes as JSON text`);
 }
 

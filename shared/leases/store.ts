@@ -330,5 +330,9 @@ export interface Additions {
   }[];
   readonly actor: string;
   /** The same events, for the test kit. */
-  readonly published: readonly { readonly id: string; readonly type: string; readonly data: unknown }[];
+  readonly published: readonly {
+    readonly id: string;
+    readonly type: string;
+    readonly data: unknown;
+  }[];
 }

@@ -103,7 +103,7 @@ export function openHooks(chain: readonly Middleware[], input: HooksInput): Open
       if (inner === undefined) throw missingNext('run');
       return await inner;
     } catch (thrown) {
-      const own = { result: resultOfThrow(thrown, clock.now()), thrown };
+      const own: Ended = { result: resultOfThrow(thrown, clock.now()), thrown };
       const before = await (inner ??= Promise.resolve(own)); // A late `next` now starts nothing.
       if (before === own) {
         input.onError(thrown);

@@ -280,7 +280,7 @@ describe('code outside of steps', () => {
     expect(
       await rowsOf(`select from leasehold.job_events where job_id = '${id}' and type = 'stalled'`),
     ).toHaveLength(1);
-    await rowsOf(`select leasehold.signal('${id}', 'never')`);
+    await rowsOf(`select leasehold.signal('${id}', 'never', p_autocommit => true)`);
     await run();
     expect(await stalls()).toEqual([]);
   });

@@ -1,14 +1,16 @@
 /** Steps against the lease and the time limit, with a fake database and a clock that the test moves. */
 import { expect, test, vi } from 'vitest';
 
+import { MemoryJobs } from '../../../functions/testing/memory-jobs.ts';
 import { createMemorySteps } from '../../../functions/testing/memory-steps.ts';
+import { World } from '../../../functions/testing/world.ts';
 import { TransientError } from '../../../shared/jobs/errors.ts';
 import type { StepStore } from '../../../shared/leases/store.ts';
 import { scriptedRun } from '../../support/scripted-run.ts';
 
 function store(): StepStore {
   const job = { id: 'job', queue: 'flow', type: 'flow', payload: null };
-  return createMemorySteps(job, {}, [], (step, save) => ({
+  return createMemorySteps(job, {}, new MemoryJobs(new World(), []), (step, save) => ({
     ...save(step),
     lease_remaining_ms: '30000',
   }));

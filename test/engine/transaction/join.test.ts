@@ -214,7 +214,7 @@ test('`ctx.enqueue` and `ctx.publish` join, add nothing after a cancel, and work
       context.enqueue(mail, unique(), { tx }),
       context.publish(placed, unique(), { tx }),
     ]);
-  await runOnce(parent);
+  await expect(runOnce(parent)).rejects.toThrow('cannot know whether your own transaction commits');
 });
 
 test('leasehold.announce_commit, leasehold.wait_for_commits and leasehold.announcement_lock: polls go on until one has seen the commit', async () => {

@@ -25,7 +25,7 @@ test('returns the result and the added jobs, which do not run', async () => {
   });
   expect(await runOnce(job, TO, { env: { MAIL_KEY: 'test' } })).toEqual({
     result: 'ada@example.com with test',
-    enqueued: [{ type: 'email.tips', payload: TO }],
+    enqueued: [{ type: 'email.tips', payload: TO, options: { delayMs: 259_200_000 } }],
   });
 });
 

@@ -136,7 +136,6 @@ export class JobReplay {
         this.follows = false;
         this.unparked = false;
         return;
-      case 'stalled':
       case 'unparked':
         this.unparked = true;
         return;

@@ -1,0 +1,33 @@
+/** These tables describe the installation and the app's code, and not what a test has done. */
+const KEPT =
+  'installation,migrations,maintenance,queues,queue_events,schedules,code_versions,outbox_shards';
+
+// One statement, so that the order of foreign keys does not matter. The history rejects `truncate`.
+const CLEAR = `do $$
+declare
+  v_environment constant text := (select environment from leasehold.installation);
+begin
+  if v_environment not in ('test', 'development') then
+    raise exception 'clearJobs is only for tests, and this database belongs to "%". Check DATABASE_URL.', v_environment;
+  end if;
+  execute (
+    select 'with ' || string_agg(format('%1$I as (delete from leasehold.%1$I)', tablename), ', ') || ' select'
+    from pg_catalog.pg_tables
+    where schemaname = 'leasehold' and tablename <> all ('{${KEPT}}')
+  );
+end
+$$`;
+
+/**
+ * Deletes all jobs and events of a test database, with their keys and history. Queues, schedules and your own tables stay.
+ * Call it while no job runs.
+ *
+ * @param database a `pg` pool, PGlite or `neon(url)`, as the owner of the tables
+ * @throws the driver's error if the database belongs to an environment other than `test` or `development`
+ * @example beforeEach(() => clearJobs(pool));
+ */
+export async function clearJobs(database: {
+  query(text: string): PromiseLike<unknown>;
+}): Promise<void> {
+  await database.query(CLEAR);
+}

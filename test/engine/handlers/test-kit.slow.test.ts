@@ -1,0 +1,283 @@
+/** The test kit against Postgres: the same handler must end in the same way, and add the same jobs. */
+import { setTimeout } from 'node:timers/promises';
+import fc from 'fast-check';
+import { afterAll, describe, expect, onTestFinished, test, vi } from 'vitest';
+import { z } from 'zod';
+
+import {
+  defineEvent,
+  defineJob,
+  PermanentError,
+  Snooze,
+} from '../../../functions/package/index.ts';
+import type { EnqueueOptions, JobContext } from '../../../functions/package/index.ts';
+import { leasehold } from '../../../functions/package/node.ts';
+import { clearJobs, rehearse, runOnce } from '../../../functions/package/testing.ts';
+import * as limits from '../../../shared/lib/limits.ts';
+import { createTestDatabase } from '../../support/database.ts';
+import { RecordingLog } from '../../support/recording-log.ts';
+import type { Script } from '../../support/steps-harness.ts';
+
+const db = await createTestDatabase();
+afterAll(() => db.drop());
+
+const mail = defineJob({ type: 'mail', schema: z.unknown() });
+const paid = defineEvent({ type: 'paid', schema: z.unknown() });
+const listener = defineJob({ type: 'paid', on: [paid] });
+const jobOf = (script: Script, more: { timeout?: '1 s'; maxAttempts?: number } = {}) =>
+  defineJob({ type: 'flow', ...more, run: (_job, ctx) => script(ctx) });
+const codeOf = (error: unknown) => (error as { code?: string }).code;
+const fail = () => Promise.reject(new PermanentError('No.', { code: 'no' }));
+
+async function compare(script: Script, more: { timeout?: '1 s' } = {}) {
+  const job = jobOf(script, { ...more, maxAttempts: 1 });
+  const inKit = await runOnce(job)
+    .then(({ result, enqueued }) => ({
+      result,
+      added: enqueued.map(({ type, payload, options }) => ({
+        type,
+        size: JSON.stringify(payload).length,
+        unique_key: options?.uniqueKey ?? null,
+        ordering_key: options?.orderingKey ?? null,
+        max_attempts: options?.maxAttempts ?? 15,
+      })),
+    }))
+    .catch((error: unknown) => ({ code: codeOf(error) }));
+
+  await clearJobs(db.pool);
+  const app = { database: db.pool, logger: new RecordingLog(), suspendGrace: '0 s' } as const;
+  const jobs = leasehold({ ...app, jobs: [job, mail, listener] });
+  const { id } = await jobs.enqueue(job);
+  await jobs.runDue();
+  const { rows: added } = await db.pool.query(
+    `select type, char_length(payload::text) as size, unique_key, j.ordering_key, j.max_attempts
+     from leasehold.jobs j join leasehold.job_state s on s.job_id = j.id
+     where type <> 'flow' order by (select min(e.id) from leasehold.job_events e where e.job_id = j.id)`,
+  );
+  const { rows: errors } = await db.pool.query<{ code: string }>(
+    `select coalesce(error ->> 'own_code', error ->> 'code') as code from leasehold.job_state where job_id = $1`,
+    [id],
+  );
+  const onPostgres =
+    errors[0] ??
+    (await jobs.result(id, { timeout: '1 s' }).then(
+      (result) => ({ result, added }),
+      (thrown: unknown) => ({ code: codeOf(thrown) }),
+    ));
+  expect(inKit).toEqual(onPostgres);
+  return inKit;
+}
+
+/** A text with this many bytes as JSON. */
+const sized = (bytes: number) => 'x'.repeat(bytes - 2);
+const names = (count: number) => Array.from({ length: count }, (_, at) => `n${at}`);
+const key = (over: number) => '😀'.repeat(limits.MAX_KEY_CHARS + over);
+const longest = (over: number) => `${limits.MAX_DELAY_SECONDS + over} s` as const;
+const nested = (depth: number): unknown => (depth === 0 ? 1 : [nested(depth - 1)]);
+const NOW = { timeout: '0 s' } as const;
+
+/** Each is at its limit for 0, and above it for 1. */
+const OPTIONS: Record<string, (over: number) => EnqueueOptions> = {
+  uniqueKey: (over) => ({ uniqueKey: key(over) }),
+  dedupKey: (over) => ({ dedupKey: key(over) }),
+  replace: (over) => ({ dedupKey: key(over), onDuplicate: 'replace' }),
+  debounce: (over) => ({ debounce: { key: key(over), wait: '1 h' } }),
+  maxWait: (over) => ({ debounce: { key: 'a', wait: `${60 + over} s`, maxWait: '60 s' } }),
+  orderingKey: (over) => ({ orderingKey: key(over) }),
+  delay: (over) => ({ delay: longest(over) }),
+  expiresIn: (over) => ({ expiresIn: longest(over) }),
+  maxAttempts: (over) => ({ maxAttempts: limits.MAX_ATTEMPTS + over }),
+  tags: (over) => ({ tags: names(limits.MAX_TAGS + over) }),
+  tag: (over) => ({ tags: ['x'.repeat(limits.MAX_TAG_CHARS + over)] }),
+  headers: (over) => ({ headers: { a: sized(limits.MAX_JOB_HEADERS_BYTES - 6 + over) } }),
+};
+
+type Call = (ctx: JobContext, name: string, over: number) => Promise<unknown>;
+const CALLS: Record<string, Call> = {
+  payload: (ctx, name, over) => ctx.enqueue(name, mail, sized(limits.MAX_PAYLOAD_BYTES + over)),
+  depth: (ctx, name, over) => ctx.enqueue(name, mail, nested(limits.MAX_PAYLOAD_DEPTH + over)),
+  event: (ctx, name, over) => ctx.publish(name, paid, sized(limits.MAX_PAYLOAD_BYTES + over)),
+  'step result': (ctx, name, over) => ctx.step(name, () => sized(4 * 1024 * 1024 + over)),
+  'step name': (ctx, name, over) =>
+    ctx.step(name.padEnd(limits.MAX_STEP_NAME_CHARS + over, 'x'), () => 1),
+  signals: (ctx, name, over) => ctx.waitFor(name, { ...NOW, signals: names(20 + over) }),
+  sleep: (ctx, name, over) =>
+    ctx.race(name, {
+      a: () => ctx.sleep(`${name}a`, longest(over)),
+      b: () => ctx.sleep(`${name}b`, '0 s'),
+    }),
+};
+
+type Add = (ctx: JobContext, name: string, options: EnqueueOptions) => Promise<unknown>;
+const ADDS: Record<string, Add> = {
+  unnamed: (ctx, name, options) => ctx.enqueue(mail, name, options),
+  named: (ctx, name, options) => ctx.enqueue(name, mail, name, options),
+  list: (ctx, name, options) => ctx.enqueue(name, [mail.job(1, options), mail.job(2, options)]),
+  step: (ctx, name, options) => ctx.step(name, () => ctx.enqueue(mail, name, options)),
+  spawn: (ctx, name, options) => ctx.spawn(name, [mail.job(name, options)]),
+  commit: (ctx, name, options) =>
+    ctx.transaction(name, db.pool, (tx) => ctx.enqueue(mail, name, { ...options, tx })),
+  rollback: (ctx, name, options) =>
+    ctx.transaction(name, db.pool, (tx) => ctx.enqueue(mail, name, { ...options, tx }).then(fail)),
+};
+const toOutcome = (value: unknown) => (value as { outcome?: string } | null)?.outcome ?? 'ok';
+
+describe('the kit agrees with Postgres', () => {
+  test.for<[string, Call]>([
+    ...Object.entries(CALLS),
+    ...Object.entries(OPTIONS).map(([name, get]): [string, Call] => [
+      name,
+      (ctx, _name, over) => ctx.enqueue(mail, 1, get(over)),
+    ]),
+  ])('at and above the limit: %s', async ([, call]) => {
+    expect(await compare((ctx) => call(ctx, 'a', 0).then(toOutcome))).toHaveProperty('result');
+    expect(await compare((ctx) => call(ctx, 'a', 1).then(toOutcome))).toHaveProperty('code');
+  });
+
+  test.for<[string, Script]>([
+    ['result', () => sized(limits.MAX_RESULT_BYTES)],
+    ['code', () => sized(limits.MAX_RESULT_BYTES + 1)],
+    ['result', () => [new Date(0), new URL('https://shop.test')]],
+    ['result', (ctx) => ctx.finish(db.pool, async () => 'first').then(() => 'second')],
+    ['code', (ctx) => ctx.fetch('http://127.0.0.1:1')],
+  ])('on the %s of a plain job', async ([part, script]) => {
+    expect(await compare(script)).toHaveProperty(part);
+  });
+
+  test('on an overrun timeout', async () => {
+    const end = await compare(({ signal }) => setTimeout(60_000, 1, { signal }), {
+      timeout: '1 s',
+    });
+    expect(end).toEqual({ code: 'run_deadline_exceeded' });
+  });
+
+  test('on random handlers', { timeout: 120_000 }, async () => {
+    const pick = (from: object) => fc.constantFrom(...Object.keys(from));
+    const line = fc.record({
+      how: fc.oneof({ arbitrary: pick(ADDS), weight: 9 }, pick(CALLS)),
+      // Keys come more often, so that they meet.
+      option: fc.oneof(pick(OPTIONS), fc.constantFrom('uniqueKey', 'dedupKey', 'replace')),
+      over: fc.constantFrom(0, 0, 0, 0, 0, 0, 0, 1),
+    });
+    const property = fc.asyncProperty(
+      fc.array(line, { minLength: 2, maxLength: 5 }),
+      async (lines) => {
+        await compare(async (ctx) => {
+          const seen: unknown[] = [];
+          for (const [at, { how, option, over }] of lines.entries()) {
+            // Its length tells the payloads apart. With the delay, no added job can end during a wait.
+            const name = 's'.repeat(at + 1);
+            const options = { delay: '1 day', ...OPTIONS[option]?.(over) } as const;
+            const call = ADDS[how]?.(ctx, name, options) ?? CALLS[how]?.(ctx, name, over);
+            seen.push(await call?.then(toOutcome, codeOf));
+          }
+          return seen;
+        });
+      },
+    );
+    await fc.assert(property, { numRuns: 40 });
+  });
+});
+
+test('a drip campaign shows its three mails with their options, and without names fails with the cure', async () => {
+  const drip = (send: (ctx: JobContext, name: string) => Promise<unknown>) =>
+    jobOf(async (ctx) => {
+      for (const name of names(3)) {
+        await send(ctx, name);
+        await ctx.sleep(`after ${name}`, '1 day');
+      }
+    });
+  const named = drip((ctx, name) => ctx.enqueue(name, mail, name, { delay: '1 s' }));
+  const mails = names(3).map((payload) => ({ type: 'mail', payload, options: { delayMs: 1000 } }));
+  expect((await runOnce(named)).enqueued).toEqual(mails);
+  expect((await rehearse(named)).enqueued).toEqual(mails);
+  await expect(runOnce(drip((ctx, name) => ctx.enqueue(mail, name)))).rejects.toThrow(
+    "ctx.enqueue('a name'",
+  );
+});
+
+test('runOnce replays after each wait and moves the clock of the job alone, also with fake timers', async () => {
+  vi.useFakeTimers({ now: 1e12 });
+  onTestFinished(() => void vi.useRealTimers());
+  const hours: number[] = [];
+  await runOnce(
+    jobOf(async (ctx) => {
+      hours.push((Date.now() - 1e12) / 3_600_000);
+      await ctx.sleep('a', '1 h');
+      await ctx.sleep('b', new Date(1e12 + 3 * 3_600_000));
+    }),
+  );
+  expect([hours, Date.now()]).toEqual([[0, 1, 3], 1e12]);
+});
+
+test('runOnce throws a Snooze as it is', async () => {
+  const snooze = new Snooze('1 h');
+  await expect(runOnce(jobOf(() => Promise.reject(snooze)))).rejects.toBe(snooze);
+});
+
+test.for<[string, Script]>([
+  ['what the call "a" returns', (ctx) => ctx.call('a', mail, 1).catch(String)],
+  [
+    'whether your own transaction commits',
+    (ctx) => ctx.enqueue(mail, 1, { tx: db.pool as never }).catch(String),
+  ],
+  [
+    'whether the earlier "mail" with this key has ended',
+    async (ctx) => {
+      await ctx.enqueue('a', mail, 1, { dedupKey: 'k' });
+      await ctx.sleep('b', '1 h');
+      await ctx.enqueue('c', mail, 1, { dedupKey: 'k' });
+    },
+  ],
+])('the kit says that it cannot know %s', async ([what, script]) => {
+  await expect(runOnce(jobOf(script))).rejects.toThrow(`cannot know ${what}`);
+});
+
+test.for<[string, Script]>([
+  [
+    'depends on the clock',
+    async (ctx) => {
+      const until = Date.now() + 9_000_000;
+      for (let at = 0; Date.now() < until; at += 1) await ctx.sleep(`poll ${at}`, '1 h');
+    },
+  ],
+  [
+    'depends on Math.random()',
+    async (ctx) => {
+      if (Math.random() < 0.0001) await ctx.step('audit', () => 1);
+      await ctx.step('ship', () => 1);
+    },
+  ],
+  [
+    '"a" added its jobs again',
+    (ctx) =>
+      ctx.step('a', async ({ attempt }) => {
+        await ctx.enqueue(mail, 1);
+        if (attempt === 1) throw new Error('Down.');
+      }),
+  ],
+])('rehearse reports: %s', async ([message, script]) => {
+  await expect(rehearse(jobOf(script))).rejects.toThrow(message);
+});
+
+test('rehearse accepts time and chance in steps and payloads, and a loop that they pace', async () => {
+  const job = jobOf(async (ctx) => {
+    const until = await ctx.step('until', () => Date.now() + 9_000_000);
+    await ctx.step('tell', () => ctx.publish(paid, [Date.now(), Math.random()]));
+    await ctx.enqueue('later', mail, Date.now(), { runAt: new Date(Date.now() + 1000) });
+    return await ctx.loop('poll', 0, async (count, iteration) => {
+      if (await iteration.step('late', () => Date.now() > until)) return iteration.end(count);
+      await iteration.sleep('pause', '1 h');
+      return count + 1;
+    });
+  });
+  expect((await rehearse(job)).result).toBe(3);
+});
+
+test('clearJobs refuses a database of production', async () => {
+  const adopt = (name: string | null) =>
+    db.pool.query('update leasehold.installation set environment = $1', [name]);
+  await adopt('production');
+  onTestFinished(async () => void (await adopt(null)));
+  await expect(clearJobs(db.pool)).rejects.toThrow('belongs to "production"');
+});
