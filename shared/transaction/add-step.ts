@@ -71,6 +71,6 @@ export function readAdded(verb: 'enqueue' | 'publish', what: unknown, stored: un
   const results =
     verb === 'publish'
       ? events.map((event) => ({ ...event, jobs: added.splice(0, event.jobs) }))
-      : added.map(({ type: _, ...job }) => job);
+      : added.map(({ id, outcome, runAt }) => ({ id, outcome, runAt }));
   return Array.isArray(what) ? results : results[0];
 }

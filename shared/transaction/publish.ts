@@ -52,7 +52,7 @@ export async function createPublications(
   else if (!('event' in Object(what)))
     throw invalid('publish takes the result of defineEvent. For a job, use enqueue.');
   const requests: EventRequest[] = Array.isArray(what)
-    ? what
+    ? (what as EventRequest[])
     : [(what as EventDefinition).event(data, options)];
   return await Promise.all(requests.map((request) => createPublication(request, jobs)));
 }

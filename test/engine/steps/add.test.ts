@@ -91,7 +91,7 @@ test('a replay, and the repeat after a lost response, get the results of the fir
   });
   const event = { jobs: [{ type: 'mail', outcome: 'created' }], outbox: { outcome: 'appended' } };
   expect(seen[0]).toMatchObject([
-    [{ outcome: 'created', runAt: expect.any(Date) }, { outcome: 'duplicate' }],
+    [{ outcome: 'created', runAt: expect.any(Date) as unknown }, { outcome: 'duplicate' }],
     [],
     [event, event],
   ]);
@@ -142,7 +142,7 @@ test.each<[string, string, number, Script]>([
   await work('flow');
   expect(await jobs.get(added)).toMatchObject({
     state: 'dead',
-    error: { message: expect.stringContaining(cure) },
+    error: { message: expect.stringContaining(cure) as unknown },
   });
   expect(await takeMails()).toHaveLength(mails);
 });

@@ -311,13 +311,15 @@ describe('leasehold.cancel_at_commit', () => {
             .transaction(pool, async (tx) => {
               const holders = await jobs.cancel({ job: remind, dedupKey }, { tx });
               const { id, outcome } = await jobs.enqueue(remind, undefined, { dedupKey, tx });
-              expect(outcome).toBe('created');
+              if (outcome !== 'created') throw new Error(`Move ${at} has lost its reminder.`);
               if (at % 10 === 0) throw ROLLBACK;
               // The key is locked until the commit, so this is the order of the commits.
               committed[at % 3] = id;
               moved.add(holders.outcome);
             })
-            .catch((error: unknown) => expect(error).toBe(ROLLBACK));
+            .catch((error: unknown) => {
+              if (error !== ROLLBACK) throw error;
+            });
         }
       };
       const runDue = async () => {
