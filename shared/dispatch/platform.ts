@@ -59,6 +59,8 @@ export interface Platform {
    * as the leader. Undefined: the timer is exact, and runs one dispatcher at a time.
    */
   readonly leaderWaitMs?: number;
+  /** The host's cron ticks at least this often, whatever happens to the timer. Undefined: there is no such cron. */
+  readonly sweepMs?: number | undefined;
   /** Only for an exact timer, after `wakeAt` has failed: has something else call it until that succeeds. */
   readonly wakeByBackup?: () => Promise<unknown>;
   /** The workers of this dispatcher cannot wake another one when they end. So it keeps polling while jobs wait for a slot. */

@@ -13,6 +13,7 @@ import type { DispatchDeps, Platform } from './platform.ts';
 /** A dispatcher that waits in place of the timer asks it again this often. Its lease covers two such rounds. */
 const ROUND_MS = 10_000;
 const STAND_IN_SECONDS = 30;
+const REFUSED = 'The host has refused to wake the dispatcher. See wake_failed in the log.';
 
 type TimerDeps = Pick<DispatchDeps, 'clock' | 'log' | 'timer'> & {
   readonly platform: Pick<Platform, 'wakeAt' | 'wakeByBackup' | 'leaderWaitMs'>;
@@ -33,7 +34,7 @@ export async function setWakeTimer(
 /**
  * Ensures a successor for a dispatcher that is about to end. Returns who that is: the timer, or a dispatcher that runs already.
  *
- * @throws {Error} if the host refuses every way to wake
+ * @throws {Error} if the host refuses, and only its cron is left
  */
 export async function handOver(
   deps: DispatchDeps,
@@ -44,14 +45,14 @@ export async function handOver(
   if (platform.leaderWaitMs === undefined) return await platform.wakeAt(time).then(() => 'timer');
   if (!isNear(deps, time)) {
     if (await askTimer(deps, time)) return 'timer';
+    // A tick comes long before that time, and asks again. Otherwise a missing permission would keep a function up for good.
+    if (time > clock.now() + 2 * (platform.sweepMs ?? Infinity)) throw new Error(REFUSED);
     const successor = await standIn(deps, time, platform.leaderWaitMs / 2, signal);
     if (successor) return successor;
   }
   if (await askTimer(deps, isNear(deps, time) ? time : clock.now())) return 'dispatcher';
   if (await askOtherWay(deps, true)) return 'timer';
-  throw new Error(
-    'The host has refused every way to wake the dispatcher. See wake_failed in the log.',
-  );
+  throw new Error(REFUSED);
 }
 
 /**

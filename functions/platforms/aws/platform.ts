@@ -75,7 +75,7 @@ export function fitIntoQuota(config: Config, quota: number): Config {
   };
 }
 
-type Launcher = Pick<Platform, 'launch' | 'wakeAt' | 'leaderWaitMs' | 'pollsForSlots'>;
+type Launcher = Pick<Platform, 'launch' | 'wakeAt' | 'leaderWaitMs' | 'pollsForSlots' | 'sweepMs'>;
 
 /**
  * Returns the function that creates the launcher of one invocation. What the container remembers between them only spares
@@ -131,6 +131,7 @@ export function createLaunchers(
 
     return {
       leaderWaitMs: LEADER_WAIT_MS,
+      sweepMs: config.safetySweepMs,
       // The chain needs room for the next dispatcher, and for its workers.
       pollsForSlots: room < 2 || !config.timedWakes,
       launch: async (tasks) => {
