@@ -141,15 +141,15 @@ export async function runAttempt(
       onHandled: () => void (isHandled = true),
     },
   );
-  const crashes = crash ? [crash.then(() => void attempt.interrupt())] : [];
+  const crashes = crash ? [crash.then(() => attempt.interrupt())] : [];
   const end = await world.run(() => Promise.race([attempt.run(), ...crashes]));
   for (const restore of restores.toReversed()) restore();
   if (world.unknown) throw world.unknown;
   if (success) return success;
   given.signal?.throwIfAborted();
-  if (end?.outcome === 'suspended') return undefined;
+  if (end && end.outcome === 'suspended') return undefined;
   if (failure) throw failure.error;
-  throw attempt.thrown ?? new LeaseLost('The attempt was cut off.');
+  throw (attempt.thrown as Error | undefined) ?? new LeaseLost('The attempt was cut off.');
 }
 
 /** With real turns, a long chain of promises is not taken for late code. The grace for such code lasts as long as the watch. */

@@ -175,7 +175,7 @@ describe('the kit agrees with Postgres', () => {
         });
       },
     );
-    await fc.assert(property, { numRuns: 40 });
+    await expect(fc.assert(property, { numRuns: 40 })).resolves.toBeUndefined();
   });
 });
 

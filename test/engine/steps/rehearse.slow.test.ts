@@ -60,7 +60,19 @@ test.each<[string, Script]>([
       await ctx.step('b', () => total);
     },
   ],
-  ['"enqueued" was', (ctx) => ctx.step('a', () => ctx.enqueue(jobOf(() => 1)).then(() => 1))],
+  [
+    '"enqueued" was',
+    async (ctx) => {
+      let tag = 'unknown';
+      await ctx.step('a', () => void (tag = 'known'));
+      await ctx.enqueue(
+        'b',
+        jobOf(() => 1),
+        undefined,
+        { tags: [tag] },
+      );
+    },
+  ],
   [
     'Make the call a step',
     (ctx) => ctx.enqueue(jobOf(() => 1)).then(() => ctx.sleep('a', '1 day')),
