@@ -1,5 +1,6 @@
 import type { Argument, Command } from 'commander';
 
+import { groupBy } from '../../../shared/lib/collections.ts';
 import { createProgram } from '../../cli/program.ts';
 import type { Terminal } from '../../cli/terminal.ts';
 import { markdownTable } from '../../site/markdown.ts';
@@ -15,7 +16,7 @@ export function createSilentProgram(): Command {
 
 /** The commands of the command line, in the groups of its help. */
 export function commandTables(): string {
-  const groups = Map.groupBy(createSilentProgram().commands, (command) => command.helpGroup());
+  const groups = groupBy(createSilentProgram().commands, (command) => command.helpGroup());
   return sections(
     [...groups].map(([heading, commands]) => [
       heading.replace(/:$/, ''),

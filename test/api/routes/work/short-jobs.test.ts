@@ -1,4 +1,4 @@
-import { afterAll, expect, test } from 'vitest';
+import { afterAll, expect, test, vi } from 'vitest';
 import { z } from 'zod';
 
 import { callRow } from '../../../../shared/database/call-sql.ts';
@@ -62,9 +62,10 @@ test('each job of a batch has its own outcome', async () => {
       });
     if (payload === FIRST + 3) {
       // A report in flight could read its old lease and then the moved clock, so wait for the earlier ones.
-      await expect
-        .poll(async () => (await work.read(FIRST + 1))[0])
-        .toMatchObject({ state: 'cancelled' });
+      await vi.waitUntil(
+        async () => (await work.read(FIRST + 1))[0]?.state === 'cancelled',
+        10_000,
+      );
       await expireOneLease(app.database.pool, id);
     }
     return 'returned';

@@ -185,9 +185,9 @@ async function deployFunction(
   };
   const use = [...(options.use ?? []), ...(timer === 'queue' ? [{ messageQueue }] : [])];
   const jobs = onServerless({ ...options, url, use, database: () => world.sql });
-  vi.stubGlobal('fetch', async (address: string, { signal: _, ...init }: RequestInit) => {
+  vi.stubGlobal('fetch', async (address: string, init: RequestInit) => {
     await world.callHost('launch fails');
-    return await jobs.fetch(new Request(address, init));
+    return await jobs.fetch(new Request(address, { ...init, signal: null }));
   });
   const runCron = (): void => {
     const headers = { authorization: `Bearer ${secret}` };

@@ -51,7 +51,7 @@ describe.each(Object.entries(HOSTS))('a quiet app on %s', (name, host) => {
       const until = from + random.pick([0.2, 3, 5, 30]) * MINUTE_MS;
       if (random.chance(0.6)) faults.push({ kind, from, until });
     }
-    await check(world, host, options.maxConcurrency);
+    await expectWakeUps(world, host, options.maxConcurrency);
   });
 
   test('goes on after the database and the timer have both failed for five minutes', async () => {
@@ -61,7 +61,7 @@ describe.each(Object.entries(HOSTS))('a quiet app on %s', (name, host) => {
     world.after(5000, () => void jobs.enqueue(later, undefined, { delay: '1 min' }), 'script');
     const [from, until] = [world.start + 20_000, world.start + 6 * MINUTE_MS];
     world.faults.push({ kind: 'refuses', from, until }, { kind: 'timer fails', from, until });
-    await check(world, host);
+    await expectWakeUps(world, host);
     expect(await countRows(world, 'finished_jobs')).toBe(1);
   });
 });
@@ -71,7 +71,7 @@ test('S1.16 jobs behind a rate never stall, although claims commit in the middle
   const rated = defineJob({ type: 'rated', rateLimit: { jobs: 1, per: '2 s' }, run: () => 1 });
   const jobs = await HOSTS.Cloudflare.deploy(world, { jobs: [rated], logger: world.log });
   void jobs.enqueue(Array.from({ length: 60 }, () => rated.job()));
-  await check(world, HOSTS.Cloudflare);
+  await expectWakeUps(world, HOSTS.Cloudflare);
   expect(await countRows(world, 'finished_jobs')).toBe(60);
 });
 
@@ -110,7 +110,7 @@ test('100 jobs cause at most 200 invocations while the host starts none, and the
   const jobs = await HOSTS.Cloudflare.deploy(world, { jobs: [plain], logger: world.log });
   world.faults.push({ kind: 'throttled', from: 0, until: world.start + 10 * MINUTE_MS });
   world.after(5000, () => void jobs.enqueue(Array.from({ length: 100 }, () => plain.job())));
-  await check(world, HOSTS.Cloudflare);
+  await expectWakeUps(world, HOSTS.Cloudflare);
   expect(world.bill.invocations).toBeLessThanOrEqual(200);
   expect(world.log.events).toContain('launches_stalled');
 });
@@ -199,7 +199,7 @@ const EARLIEST = `
   select what, at from times where at < now() + interval '1 day' order by at limit 1`;
 
 /** Runs the app until long after the last fault, and checks the two rules on the way. All work must be done by then. */
-async function check(world: World, host: Host, maxConcurrency?: number): Promise<void> {
+async function expectWakeUps(world: World, host: Host, maxConcurrency?: number): Promise<void> {
   const { start, faults, pool } = world;
   const end = Math.max(start, ...faults.map(({ until }) => until)) + 20 * MINUTE_MS;
   const show = (time: number) => `${Math.round((time - start) / 1000)} s`;
@@ -218,9 +218,9 @@ async function check(world: World, host: Host, maxConcurrency?: number): Promise
     // The app cannot know when a fault will end, so it must be ready for that at any time.
     const wakeUp = world.getWakeUpIfIdle() ?? 0;
     if (wakeUp > getLatest(begun.map(({ until }) => Math.min(until, Date.now()))))
-      expect.fail(`${context}. The next wake-up is at ${show(wakeUp)}.`);
+      throw new Error(`${context}. The next wake-up is at ${show(wakeUp)}.`);
     if (pauseEnd > getLatest(begun.map(({ until }) => until)))
-      expect.fail(`${context}. Nothing happens until ${show(pauseEnd)}.`);
+      throw new Error(`${context}. Nothing happens until ${show(pauseEnd)}.`);
   });
   const left = `job_state where lane <> leasehold.lane('dead')`;
   expect([await countRows(world, left), await countRows(world, 'outbox_pending')]).toEqual([0, 0]);

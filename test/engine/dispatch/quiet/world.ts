@@ -77,7 +77,7 @@ export async function createWorld(seed: number) {
   const restoreDate = replaceDate(() => now);
   const realTimer = { ...webTimer };
   Object.assign(webTimer, {
-    after: (ms: number, fire: () => void) => after(ms, () => void fire()),
+    after: (ms: number, fire: () => unknown) => after(ms, () => void fire()),
     turn: () => new Promise((resolve) => after(0, resolve)),
   });
   vi.spyOn(webRandom, 'next').mockImplementation(() => random.next());
@@ -102,7 +102,7 @@ export async function createWorld(seed: number) {
        set test.readings = ${rival ? random.between(1, random.pick([4, 30])) : 0}`,
     );
     const send = () =>
-      client.query({ text, values: [...values], types: createTypeParsers(pg.types) });
+      client.query<object>({ text, values: [...values], types: createTypeParsers(pg.types) });
     return (await (rival ? withCommitInside(send, rival) : send())).rows;
   };
   const withCommitInside = async <Result>(send: () => Promise<Result>, rival: SimulatedEvent) => {
