@@ -485,7 +485,9 @@ function getStarts({ events }: StoredJob): JobEvent[] {
 
 /** Jobs have an order if one call has added them, or if one was committed before the other's call began. */
 function* checkOrder({ notes }: Evidence, jobs: readonly StoredJob[]): Iterable<string> {
-  const added = getNotes(notes, 'added').flatMap(({ id, by, isCreated }) => {
+  const added = getNotes(notes, 'added').flatMap(({ id, by, isCreated, step }) => {
+    // A replay notes the job of a step again, so that note does not say when it was added.
+    if (step !== undefined) return [];
     const job = jobs.find((one) => one.id === id);
     const from = findNote(notes, 'opened', by)?.at ?? 0;
     return job !== undefined && isCreated
