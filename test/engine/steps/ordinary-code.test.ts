@@ -87,7 +87,7 @@ describe('an error that is checkpointed', () => {
     readonly amount = 10n;
   }
 
-  /** Returns what each of two attempts has caught, and what `runOnce` has. */
+  /** Returns what each of two attempts has caught, on Postgres and in `runOnce`. */
   async function catchEach(thrown: Error, look: (error: unknown) => unknown): Promise<unknown[]> {
     const seen: unknown[] = [];
     const script: Script = async (ctx) => {
@@ -112,13 +112,13 @@ describe('an error that is checkpointed', () => {
       [false, false, true, true],
       ['CardDeclined', 'card_declined', 'Replace 4242.'],
     ];
-    expect(seen).toEqual([each, each, each]);
+    expect(seen).toEqual([each, each, each, each]);
   });
 
   test('keeps its name, its code and the fields that are small, plain data', async () => {
     const seen = await catchEach(new BankError('Down.'), (error) => ({ ...(error as object) }));
     const each = { name: 'BankError', code: 'ECONNRESET', status: 502, failureClass: 'permanent' };
-    expect(seen).toEqual([each, each, each]);
+    expect(seen).toEqual([each, each, each, each]);
   });
 
   test('ends the job if nobody catches it, also out of a loop', async () => {
