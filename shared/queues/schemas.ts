@@ -22,8 +22,6 @@ import { stating } from '../lib/parse.ts';
 import { DELIVERIES, listSettings } from './settings.ts';
 import type { QueueSettings, SettingRule } from './settings.ts';
 
-const FRACTION_RULE = 'must be a number from 0 to 1';
-
 /** Settings that are left out keep their value. Null removes a limit. */
 export const queueSettings = named(
   'QueueSettings',
@@ -40,8 +38,11 @@ export const queueSettings = named(
 );
 
 function toField(rule: SettingRule): z.ZodType {
-  if (rule.fraction)
-    return z.number(stating(FRACTION_RULE)).min(0, FRACTION_RULE).max(1, FRACTION_RULE);
+  if (rule.fraction && 'range' in rule) {
+    const [least, most] = rule.range;
+    const text = `must be a number from ${least} to ${most}`;
+    return z.number(stating(text)).min(least, text).max(most, text);
+  }
   const field = 'words' in rule ? oneOf(rule.words) : integer(...rule.range);
   return rule.nullable ? field.nullable() : field;
 }
