@@ -21,7 +21,7 @@ import type {
   JobOutcome,
   SingleResult,
 } from '../../shared/jobs/job-status.ts';
-import { findIds, parseRef } from '../../shared/jobs/keys.ts';
+import { noSuchJob, findIds, parseRef } from '../../shared/jobs/keys.ts';
 import type { JobRef } from '../../shared/jobs/keys.ts';
 import {
   checkPayload,
@@ -278,7 +278,7 @@ export async function answer(
 /** @throws {LeaseholdError} `not_found` */
 export async function requireId(app: ActionContext, job: JobRef): Promise<string> {
   const [id] = await knownJobs(app, await findIds(app.sql, parseRef(job)));
-  if (id === undefined) throw new LeaseholdError('not_found', 'No job has this id or key.');
+  if (id === undefined) throw noSuchJob();
   return id;
 }
 

@@ -152,7 +152,8 @@ export interface JobsApi {
    * Waits for a job, and returns what its `run` has returned (docs/guides/results.md). If a newer job replaces it, you
    * get the result of that one.
    *
-   * @param job what `enqueue` has returned, an id or a key. With a definition before it, an id has a typed result too
+   * @param job what `enqueue` has returned, an id or a key. With a definition before it, an id has a typed result too.
+   *   A `dedupKey` names a job only until it ends, so use a `uniqueKey` here
    * @throws {JobFailedError} if the job is dead, was cancelled, has expired or needs a person
    * @throws {ResultTimeoutError} when `timeout` is over. The job goes on
    * @throws {LeaseholdError} `not_found` if there is no such job

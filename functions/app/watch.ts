@@ -1,10 +1,9 @@
 /** `jobs.watch`: follows a job from the app's own server. It reads the database, where a browser reads `GET /v1/watch`. */
 import { append, NO_OUTPUT, toWatchedJob } from '../../shared/client/watch.ts';
 import type { WatchedJob, WatchOptions } from '../../shared/client/watch.ts';
-import { findIds, parseRef } from '../../shared/jobs/keys.ts';
+import { noSuchJob, findIds, parseRef } from '../../shared/jobs/keys.ts';
 import type { JobRef } from '../../shared/jobs/keys.ts';
 import { pause } from '../../shared/lib/async.ts';
-import { LeaseholdError } from '../../shared/lib/errors.ts';
 import type { Sql, Timer } from '../../shared/lib/ports.ts';
 import { getPauseMs, readPage } from '../../shared/output/reader.ts';
 
@@ -20,7 +19,7 @@ export async function* watchJob(
   let [output, resets, after, shown] = [NO_OUTPUT, -1, 0, ''];
   while (!signal.aborted) {
     const page = job_id ? await readPage(sql, { job_id, resets, after }) : undefined;
-    if (page === undefined) throw new LeaseholdError('not_found', 'No job has this id or key.');
+    if (page === undefined) throw noSuchJob();
     [output, resets, after] = [append(output, page), page.resets, page.position];
     if (page.more) continue;
     const now = JSON.stringify([resets, after, page.state, page.waiting_for, page.progress]);

@@ -81,3 +81,11 @@ export async function findIds(sql: Sql, ref: Ref): Promise<string[]> {
   // A dedup key is unique per queue, so a job of another type may hold it.
   return rows.filter(({ type }) => type === (ref.type ?? type)).map((row) => row.job_id);
 }
+
+/** The error of a call that cannot do without its job. */
+export function noSuchJob({ type }: { readonly type?: string | undefined } = {}): LeaseholdError {
+  return new LeaseholdError(
+    'not_found',
+    `No job${type === undefined ? '' : ` of the type "${type}"`} has this id or key. A dedupKey or debounceKey names a job only until it ends: to read it later, use its id or a uniqueKey. Otherwise its transaction has not committed, or its history was deleted.`,
+  );
+}

@@ -11,7 +11,7 @@ import { isUuid } from '../lib/names.ts';
 import type { Clock, Sql, Timer } from '../lib/ports.ts';
 import { milliseconds } from '../lib/time.ts';
 import { decode } from '../lib/values.ts';
-import { findIds, parseRef } from './keys.ts';
+import { findIds, noSuchJob, parseRef } from './keys.ts';
 import { toJobStatus } from './job-status.ts';
 import type { JobDetails, ResultOptions } from './job-status.ts';
 import { JobFailedError, ResultTimeoutError } from './result-errors.ts';
@@ -150,13 +150,6 @@ async function findJob(
 ): Promise<Job | undefined> {
   const job = isUuid(id) ? await read(id, waitMs, signal) : undefined;
   return job && (type === undefined || job.type === type) ? job : undefined;
-}
-
-function noSuchJob({ type }: Target): LeaseholdError {
-  return new LeaseholdError(
-    'not_found',
-    `No job${type === undefined ? '' : ` of the type "${type}"`} has this id or key. Its transaction has not committed, or it has ended and its history was deleted. A dedup key names only a job that waits or runs.`,
-  );
 }
 
 function toResult(document: Job): unknown {

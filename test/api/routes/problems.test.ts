@@ -94,7 +94,7 @@ test.each([
   ['GET', '/v1/jobs/batch', 405, 'POST'],
   ['GET', '/v1/work', 405, 'POST'],
   ['POST', '/v1/health', 405, 'GET, HEAD'],
-  ['OPTIONS', '/v1/jobs/01900000-0000-7000-8000-000000000001', 405, 'GET, HEAD, PATCH'],
+  ['OPTIONS', '/v1/jobs/01900000-0000-7000-8000-000000000001', 405, 'GET, HEAD'],
 ])('%s %s is %i', async (method, path, status, allow) => {
   const answer = await app.call(method, path, { scope: null });
   expect(answer.status).toBe(status);

@@ -217,8 +217,8 @@ describe('the app does not start with', () => {
     [5, 'The settings of queue "sync" must be an object'],
     [null, 'The settings of queue "sync" must be an object'],
     [
-      { backoff: { initial: '1 s', max: '2 s', factor: 3 } },
-      'The backoff.factor of queue "sync" is no setting: use initial, max, jitter.',
+      { backoff: { initial: '1 s', max: '2 s', multiplier: 3 } },
+      'The backoff.multiplier of queue "sync" is no setting: use initial, max, factor, jitter.',
     ],
     [
       { backoff: { initial: '1 min', max: '59 s' } },

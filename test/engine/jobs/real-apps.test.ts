@@ -338,8 +338,8 @@ test('an option that a call would ignore is an error, and so is a filter that wo
   const { id } = await app.enqueue(job);
   const tx = { tx: pool } as never;
   for (const call of [
-    () => app.cancel(id, tx),
-    () => app.sendSignal(id, 'go', 1, tx),
+    () => app.retry(id, tx),
+    () => app.delete(id, tx),
     () => app.answer(id, 'ok', 1, tx),
     () => app.start(tx),
   ])

@@ -63,7 +63,7 @@ test('each job of a batch has its own outcome', async () => {
     if (payload === FIRST + 3) {
       // A report in flight could read its old lease and then the moved clock, so wait for the earlier ones.
       await vi.waitUntil(
-        async () => (await work.read(FIRST + 1))[0]?.state === 'cancelled',
+        async () => (await work.read(FIRST + 1))[0]?.['state'] === 'cancelled',
         10_000,
       );
       await expireOneLease(app.database.pool, id);

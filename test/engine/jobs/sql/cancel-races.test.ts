@@ -74,7 +74,8 @@ test.each([1, 10])(
     });
     await callRow(db.sql, 'complete', child);
     expect(await claim(limit)).toEqual([]);
-    expect(await states()).toEqual(['stopping', 'succeeded', 'cancelled', 'cancelled']);
+    // The cancel has listed the child that it could not lock, and the child's report reads that list.
+    expect(await states()).toEqual(['stopping', 'cancelled', 'cancelled', 'cancelled']);
     expect(await continueCancel(root)).toEqual({ count: 0, more: false });
   },
 );

@@ -54,7 +54,7 @@ test('S1.9 the time limit also applies to a job whose function crashed', async (
   const settings = { backoff_initial_ms: thirtyDays, backoff_max_ms: thirtyDays };
   await callValue(db.sql, 'configure_queue', { queue: 'killed', settings, actor: 'test' });
   const jobId = await addJob(db.sql, { queue: 'killed', retry_for_seconds: 3600 });
-  for (const state of ['pending', 'dead']) {
+  for (const state of ['queued', 'dead']) {
     await claimJob(db.sql, 'killed');
     await expireLease(db.pool, jobId);
     await callValue(db.sql, 'reap', { queue: 'killed', limit: 1, actor: 'tick' });
