@@ -216,7 +216,7 @@ export interface JobsApi {
   /**
    * Answers the `askPerson` of a job, as a person does on the dashboard (docs/guides/human-in-the-loop.md). It is safe to repeat.
    *
-   * @param job the job that asks
+   * @param job the job that asks, or its question, as `jobs.list({ type: 'leasehold.question', state: 'escalated' })` finds it
    * @param name that of the question. Inside a loop, `<loop>/<iteration>/<name>`
    * @param options.by who answers, for the handler and the history. Default: `'app'`
    * @throws {LeaseholdError} `invalid_request` if the answer is none of the `choices`, or has more than 64 KiB

@@ -34,7 +34,10 @@ export interface JobStatus<Result = unknown> {
   readonly id: string;
   readonly type: string;
   readonly queue: string;
-  /** Before and between its attempts, it is `scheduled`, `queued`, `waiting` or `retrying`. `escalated`: it needs a person. */
+  /**
+   * Before and between its attempts, it is `scheduled`, `queued`, `waiting` or `retrying`. `escalated`: it needs a person.
+   * A job in `askPerson` is `waiting`. Its question is an `escalated` job of the type `leasehold.question`, in the same queue.
+   */
   readonly state: JobState;
   /** How often it was tried, with the running attempt. */
   readonly attempts: number;

@@ -19,6 +19,7 @@ export const JOB_STATES = [
  * - `waiting`: its handler sleeps, or waits for a signal, an event, an answer or its children.
  * - `retrying`: it or one of its steps has failed, and the backoff is not over.
  * - `escalated`: it needs a person's decision.
+ *   A job in `askPerson` is `waiting`. Its question is an `escalated` job of the type `leasehold.question`, in the same queue.
  * - `succeeded`, `cancelled`: it has ended for good.
  * - `dead`: it has failed, and runs again only if someone retries it.
  */

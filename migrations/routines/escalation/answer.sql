@@ -1,6 +1,6 @@
 -- leasehold.answer: answers the question that a job has asked. It takes the question and completes it, in one commit.
 --
---   p_job_id  the job that asks
+--   p_job_id  the job that asks, or its question
 --   p_name    the name of its step. Inside a loop, "<loop>/<iteration>/<name>"
 --   p_answer  up to 64 KiB; one of the choices, if the question has any
 --   p_actor   who answers
@@ -20,6 +20,7 @@ declare
   v_question_id uuid;
   v_token bigint;
 begin
+  p_job_id := coalesce((select j.ended_job_id from leasehold.jobs j where j.id = p_job_id and j.type = 'leasehold.question'), p_job_id);
   select c.child_id into v_question_id
   from leasehold.steps t
   join leasehold.children c on c.parent_id = t.job_id and c.step_id = t.id

@@ -33,6 +33,13 @@ test('of two answers one counts, and a repeat gets the same outcome', async () =
   expect(await answerTwice()).toEqual(outcomes);
 });
 
+test('a question that a list has found can be answered', async () => {
+  const id = await ask();
+  const open = await jobs.list({ type: 'leasehold.question', state: 'escalated' });
+  for (const question of open.jobs) await jobs.answer(question, 'yes/no', 'no', { by: 'ada' });
+  expect(await jobs.result(id)).toEqual({ answer: 'no', by: 'ada' });
+});
+
 test('a wrong answer leaves the question open, and only its holder can answer a taken one', async () => {
   const id = await ask();
   await expect(jobs.answer(id, 'yes/no', 'maybe')).rejects.toMatchObject({
