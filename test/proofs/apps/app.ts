@@ -4,7 +4,7 @@ import { appendFileSync, statSync } from 'node:fs';
 import { join } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { isDeepStrictEqual } from 'node:util';
-import { defineEvent, defineJob, PermanentError, Snooze, unchecked } from 'leasehold';
+import { defineEvent, defineJob, PermanentError, RetryAfter, Snooze, unchecked } from 'leasehold';
 import type {
   BatchJob,
   Enqueue,
@@ -30,12 +30,13 @@ import {
   getExpected,
   getJob,
   getKeyConcurrency,
+  getSignalPayload,
   LONG,
   OLD_PREFIX,
   PLANNED,
   QUEUE_BY_TYPE,
 } from './plan.ts';
-import type { Action, Change, Plan, Result, Type, Write } from './plan.ts';
+import type { Action, Change, Plan, PlannedJob, Result, Type, Write } from './plan.ts';
 
 /** What the instances of an app in one process share. */
 export interface Scope {
@@ -60,6 +61,8 @@ export interface App {
   start(): Promise<Running>;
   enqueue(name: string, through?: Enqueue, tx?: object): Promise<Enqueued>;
   request(name: string): JobRequest;
+  /** Adds a schedule that is not due while the app runs. */
+  schedule(name: string, tx: object | null): Promise<unknown>;
   call(ctx: JobContext, name: string): Promise<unknown>;
   addAsStep(ctx: JobContext, action: Action & { do: 'add' }): Promise<readonly Enqueued[]>;
   /** Publishes one event for each of these jobs. */
@@ -96,6 +99,7 @@ export function createApp(scope: Scope): App {
     const options = {
       type,
       queue: prefix + queue,
+      ...(plan.hasLongTimeouts === true && { timeout: '30 min' as const }),
       ...plan.limits[type],
       on: [defineEventFor(type)],
       schema: isOld && has('schema') ? NARROW : unchecked<Payload>(),
@@ -164,6 +168,12 @@ export function createApp(scope: Scope): App {
       const { type, options } = getJob(plan, name);
       return definitions[type].job(toPayload(name), options);
     },
+    schedule: (name, tx) =>
+      jobs.schedules.upsert(name, definitions.mail, {
+        cron: '0 0 29 2 *',
+        payload: toPayload('j0'),
+        tx,
+      }),
     call: (ctx, name) => {
       const { type, options } = getJob(plan, name);
       return ctx.call('child', definitions[type], toPayload(name), options);
@@ -171,8 +181,11 @@ export function createApp(scope: Scope): App {
     addAsStep: async (ctx, { job: name, as }) => {
       const { type, options } = getJob(plan, name);
       // An event cannot give its listener options.
-      if (as === 'event' && Object.keys(options).length === 0)
-        return (await ctx.publish('add', defineEventFor(type), toPayload(name))).jobs;
+      if (as === 'event' && Object.keys(options).length === 0) {
+        const [event, data] = [defineEventFor(type), toPayload(name)];
+        if (plan.passesLists !== true) return (await ctx.publish('add', event, data)).jobs;
+        return (await ctx.publish('add', [event.event(data)])).flatMap((one) => one.jobs);
+      }
       if (as === 'list') return await ctx.enqueue('add', [app.request(name)]);
       return [await ctx.enqueue('add', definitions[type], toPayload(name), options)];
     },
@@ -270,6 +283,9 @@ const MIDDLEWARE: Record<Plan['middleware'][number], (scope: Scope) => Middlewar
       );
     },
   }),
+  mapsErrors: () => ({
+    mapError: (error) => (error instanceof ForeignError ? (error.cause as Error) : undefined),
+  }),
   // As a flush of traces does, while their collector is down.
   throwsAfter: (scope) => ({
     enqueue: (_job, next) => next().then(() => Promise.reject(new Error(PLANNED))),
@@ -345,7 +361,7 @@ async function runScript(
             if (action.nests === true && run === 1) await ctx.step('inner', () => undefined);
             if (action.hangs === true && run === 1) await hang(step);
             if (action.ms > 0) await sleep(action.ms);
-            if (run <= (action.failures ?? 0)) throw createError(action);
+            if (run <= (action.failures ?? 0)) throw createError(plan, job, action);
             if (isProvisional && run === 1) return PLANNED;
             // Any error of the handler may reject a provisional result.
             noteFinished(action.name, isProvisional);
@@ -358,7 +374,8 @@ async function runScript(
       }
       case 'saga': {
         const ship = (): void => {
-          if (visit(scope, place) <= (action.isPermanent ? 1 : 2)) throw createError(action);
+          if (visit(scope, place) <= (action.isPermanent ? 1 : 2))
+            throw createError(plan, job, action);
         };
         try {
           return await runStep('ship', ship, { maxAttempts: 2 });
@@ -400,17 +417,21 @@ async function runScript(
       }
       case 'sleep':
         return await ctx.sleep(`sleep ${place}`, action.time);
-      case 'waitFor':
+      case 'waitFor': {
         if (action.isEvent)
           return await ctx.waitFor(replied, {
             key: id,
             name: 'signal',
             ...(action.timeout && { timeout: action.timeout }),
           });
-        return await ctx.waitFor('signal', {
+        const received = await ctx.waitFor('signal', {
           signals: [scope.isOld && plan.changes.includes('wait') ? 'earlier' : 'signal'],
           ...(action.timeout && { timeout: action.timeout }),
         });
+        if (received !== null && (received.payload ?? undefined) !== getSignalPayload(job))
+          throw new PermanentError('The signal has another payload than was sent.');
+        return received;
+      }
       case 'askPerson':
         return note({ kind: 'heard', id, reply: await ctx.askPerson('question', 'Who are you?') });
       case 'spawn': {
@@ -443,7 +464,7 @@ async function runScript(
         return ctx.stream(action.text);
       case 'fail':
         if (visit(scope, place) > action.times) return undefined;
-        throw createError(action);
+        throw createError(plan, job, action);
       case 'snooze':
         if (visit(scope, place) > 1) return undefined;
         throw new Snooze(action.time, PLANNED);
@@ -489,8 +510,17 @@ async function runScript(
   return result;
 }
 
-function createError({ isPermanent }: { readonly isPermanent?: boolean }): Error {
-  return isPermanent === true ? new PermanentError(PLANNED, { code: PLANNED }) : new Error(PLANNED);
+/** Its cause is the planned error. If it is stored instead, that breaks rule 6. */
+class ForeignError extends Error {}
+
+function createError(
+  { middleware }: Plan,
+  { retryAfter }: PlannedJob,
+  { isPermanent }: { readonly isPermanent?: boolean },
+): Error {
+  const transient = retryAfter ? new RetryAfter(retryAfter, PLANNED) : new Error(PLANNED);
+  const cause = isPermanent === true ? new PermanentError(PLANNED, { code: PLANNED }) : transient;
+  return middleware.includes('mapsErrors') ? new ForeignError('not mapped', { cause }) : cause;
 }
 
 function hang({ signal }: StepContext): Promise<void> {

@@ -273,6 +273,12 @@ const FEATURES = {
   },
   internal: { job: ({ type }, _random, { limits }) => (limits[type].internal = true) },
   largeResults: { share: 0.08, job: (job) => (job.resultBytes = 70_000) },
+  largeSignals: { job: (job, random) => (job.signalBytes = random.pick([81_000, 1_000_000])) },
+  retryAfter: {
+    job: (job, random) =>
+      (job.retryAfter = random.pick(['0', '1', 'Sun, 06 Nov 1994 08:49:37 GMT'])),
+  },
+  cappedTimeouts: { share: 0, functionShare: 0.3, app: (plan) => (plan.hasLongTimeouts = true) },
   onDead: { share: 0.4, app: ({ hooks }) => hooks.push('onDead') },
   onCancel: { share: 0.4, app: ({ hooks }) => hooks.push('onCancel') },
 
@@ -334,6 +340,7 @@ const FEATURES = {
   throwBeforeNext: { share: 0.1, app: ({ middleware }) => middleware.push('throwsBefore') },
   throwAfterNext: { share: 0.1, app: ({ middleware }) => middleware.unshift('throwsAfter') },
   willRetry: { app: ({ middleware }) => middleware.push('asksWillRetry') },
+  mapError: { app: ({ middleware }) => middleware.push('mapsErrors') },
 
   // Producers
   enqueueList: { producer: (producer) => (producer.way = 'enqueueList') },
@@ -369,6 +376,7 @@ const FEATURES = {
     share: 0.4,
     app: (plan, random) => (plan.actsIn = random.pick(['ours', 'its own'] as const)),
   },
+  lists: { app: (plan) => (plan.passesLists = true) },
   watch: { app: (plan) => (plan.watches = true) },
 
   // Processes
@@ -438,6 +446,7 @@ const FEATURES = {
     share: 0.1,
     job: (job, random, plan) => disturb(plan, random, { do: 'reschedule', job: job.name }),
   },
+  schedules: { share: 0.1, app: (plan, random) => disturb(plan, random, { do: 'schedule' }) },
   pause: {
     share: 0.15,
     app: (plan, random) =>

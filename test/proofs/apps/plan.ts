@@ -14,11 +14,15 @@ export interface Plan {
   readonly rounds: Producer[][];
   readonly disturbances: Disturbance[];
   readonly hooks: ('onDead' | 'onCancel')[];
-  readonly middleware: ('passes' | 'throwsBefore' | 'throwsAfter' | 'asksWillRetry')[];
+  readonly middleware: (
+    'passes' | 'throwsBefore' | 'throwsAfter' | 'asksWillRetry' | 'mapsErrors'
+  )[];
   /** The limits in the definitions. */
   readonly limits: Record<Type, { timeout?: Duration; progressEvery?: Duration; internal?: true }>;
   /** If it is set, the app runs as functions that live for this many seconds. */
   maxDuration?: number;
+  /** Definitions without a `timeout` in `limits` ask for more than a function has. */
+  hasLongTimeouts?: boolean;
   losesResponses?: boolean;
   workers: number;
   /** The slots of each worker. */
@@ -29,6 +33,8 @@ export interface Plan {
   hasNoPolls?: boolean;
   /** The app cancels, reschedules and signals in a transaction: one of Leasehold, or one that it opens itself. */
   actsIn?: 'ours' | 'its own';
+  /** The app passes lists to `cancel` and to a named `publish`. */
+  passesLists?: boolean;
   sharesPool?: boolean;
   retriesDeadJobs?: boolean;
   /** At its end, the app deletes all jobs that it has added. */
@@ -63,6 +69,9 @@ export interface PlannedJob {
   /** What the job writes in `ctx.finish`. */
   finish?: Write[];
   resultBytes?: number;
+  signalBytes?: number;
+  /** Its transient errors are `RetryAfter`, with this text of a header. */
+  retryAfter?: string;
   /** It goes into the payload and the result. */
   text?: string;
   /** The key of the event that cancels it. */
@@ -149,7 +158,7 @@ export type Disturbance = { readonly afterNotes: number } & (
       readonly during: QueueSettings;
       readonly after: QueueSettings;
     }
-  | { readonly do: 'retry' | 'restart' | 'kill' | 'retire' }
+  | { readonly do: 'retry' | 'restart' | 'kill' | 'retire' | 'schedule' }
 );
 
 /** A wait of this length ends only when the app ends it. It does so when all else has come to rest. */
@@ -176,6 +185,10 @@ export function findAction<Kind extends Action['do']>(
   kind: Kind,
 ): (Action & { do: Kind }) | undefined {
   return script.find((action): action is Action & { do: Kind } => action.do === kind);
+}
+
+export function getSignalPayload({ signalBytes }: PlannedJob): string | undefined {
+  return signalBytes === undefined ? undefined : 'x'.repeat(signalBytes);
 }
 
 export function getChildren({ script }: PlannedJob): string[] {

@@ -417,6 +417,7 @@ function* checkOrderAndLimits(evidence: Evidence): Iterable<string> {
   });
   for (const key of unique) if (count(unique, key) > 1) yield `two jobs have the unique key ${key}`;
   yield* checkDelays(evidence);
+  yield* checkRetryAfter(evidence);
 }
 
 /** Where a job was at this event. While only the old version runs, jobs move back to it. */
@@ -520,6 +521,22 @@ function* checkDelays({ jobs, notes }: Evidence): Iterable<string> {
     if (getNotes(notes, 'rescheduling').some(({ id }) => id === job.id)) continue;
     if (start.at < (job.events[0]?.at ?? 0) + milliseconds(delay))
       yield `${job.name} has started before its delay of ${delay}`;
+  }
+}
+
+/** Only for jobs without steps, because another branch may wake a job during the pause of a step. */
+function* checkRetryAfter({ jobs, notes }: Evidence): Iterable<string> {
+  for (const job of jobs) {
+    if (job.events.some(({ type }) => ['step', 'suspended', 'retried'].includes(type))) continue;
+    if (getNotes(notes, 'rescheduling').some(({ id }) => id === job.id)) continue;
+    const seconds = Number(job.planned?.retryAfter) || 0;
+    const claims = getEvents(job, 'claimed');
+    for (const { id, error } of getEvents(job, 'failed')) {
+      const from = claims.findLast((claim) => claim.id < id)?.at ?? 0;
+      const to = claims.find((claim) => claim.id > id)?.at ?? Infinity;
+      if (error?.code === 'retry_after' && to < from + seconds * 1000)
+        yield `${job.name} was retried before its Retry-After of ${seconds} s`;
+    }
   }
 }
 

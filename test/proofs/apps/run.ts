@@ -25,6 +25,7 @@ import {
   getChildren,
   getExclusiveKeys,
   getJob,
+  getSignalPayload,
   LONG,
   QUEUE_BY_TYPE,
 } from './plan.ts';
@@ -321,7 +322,9 @@ async function disturb(
   switch (disturbance.do) {
     case 'cancel':
       for (const id of await find(disturbance.job))
-        await cancel([id], () => withTx(run, (tx) => jobs.cancel(id, { tx })));
+        await cancel([id], () =>
+          withTx(run, (tx) => jobs.cancel(plan.passesLists ? [{ id }] : id, { tx })),
+        );
       return undefined;
     case 'byKey': {
       const { type, options } = getJob(plan, disturbance.job);
@@ -376,6 +379,10 @@ async function disturb(
     }
     case 'retryTag':
       return await jobs.retry({ tag: disturbance.tag });
+    case 'schedule':
+      await withTx(run, (tx) => app.schedule('leap-day', tx));
+      if (!(await jobs.schedules.get('leap-day'))) throw new Error('The schedule is missing.');
+      return await withTx(run, (tx) => jobs.schedules.delete('leap-day', { tx }));
     case 'pause':
       await jobs.queues.pause(disturbance.queue);
       await sleep(disturbance.ms);
@@ -476,7 +483,9 @@ function reply(run: Run, name: string, id: string): Promise<unknown> {
   } = run;
   return findAction(getJob(plan, name), 'waitFor')?.isEvent
     ? jobs.publish(replied, id)
-    : withTx(run, (tx) => jobs.sendSignal(id, 'signal', undefined, { tx }));
+    : withTx(run, (tx) =>
+        jobs.sendSignal(id, 'signal', getSignalPayload(getJob(plan, name)), { tx }),
+      );
 }
 
 async function waitForRest(
