@@ -218,6 +218,10 @@ test('runOnce throws a Snooze as it is', async () => {
 test.for<[string, Script]>([
   ['what the call "a" returns', (ctx) => ctx.call('a', mail, 1).catch(String)],
   [
+    'how the children of "a" end',
+    (ctx) => ctx.spawn('a', [mail.job(1)]).then(() => ctx.join('a').catch(String)),
+  ],
+  [
     'whether your own transaction commits',
     (ctx) => ctx.enqueue(mail, 1, { tx: db.pool as never }).catch(String),
   ],

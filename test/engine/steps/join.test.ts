@@ -138,6 +138,7 @@ test('a join in runOnce and rehearse fails as it does in production', async () =
   });
   const childId = expect.any(String) as string;
   await expect(runOnce(walk, 'loop')).rejects.toMatchObject({ code: 'join_cycle', childId });
+  await expect(rehearse(walk, 'a')).rejects.toThrow('cannot know how the children of "all" end');
   await expect(
     runOnce(walk, 'a', { children: () => ({ result: '.'.repeat(300_000) }) }),
   ).rejects.toMatchObject({ code: 'result_not_stored', childId });

@@ -26,6 +26,7 @@ test.each([
     {
       env: { SERVICES_URL: services.url },
       answers,
+      children: () => ({ state: 'succeeded' }),
       reset: services.reset,
       observe: () => services.effects,
     },
