@@ -14,7 +14,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: 'Queue {{ $labels.queue }}: a job has been {{ $labels.kind }} for {{ $value | humanizeDuration }}.'
-          description: Retry, answer or discard it on the dashboard.
+          description: Retry, answer or cancel it on the dashboard.
       - alert: LeaseholdClaimsLate
         expr: leasehold_claim_latency_seconds{quantile="0.95"} > 60
         for: 10m

@@ -231,7 +231,7 @@ export const ERROR_HELP =
 
 /**
  * Returns the fingerprint that `--error` names. A single word is never taken for a part of a message: a script that
- * discards the code `timeout` must not hit other errors on a day without that code.
+ * cancels the code `timeout` must not hit other errors on a day without that code.
  *
  * @throws {CliError} unless the words fit exactly one kind of error
  */

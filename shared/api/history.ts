@@ -300,7 +300,7 @@ export const CHANGE_API = {
       internal: true,
       summary: 'See what people changed',
       description:
-        'Pauses, settings, schedules and actions on jobs, newest first. A retry or discard of many jobs is one entry per call and queue. Actions on jobs are kept for the `retention_days` of their queue. A page can be short or empty although more pages follow: continue until `next_cursor` is null.',
+        'Pauses, settings, schedules and actions on jobs, newest first. A retry or cancel of many jobs is one entry per call and queue. Actions on jobs are kept for the `retention_days` of their queue. A page can be short or empty although more pages follow: continue until `next_cursor` is null.',
       access: 'read',
       queueCheck: 'handler',
       query: z.strictObject({

@@ -49,7 +49,7 @@ const totals = z.object({
   done: count,
   /** Failed attempts and expired leases after which the job runs again. */
   retried: count,
-  /** Jobs that died, even if they were retried or discarded later. */
+  /** Jobs that died, even if they were retried or cancelled later. */
   dead: count,
   expired: count.meta({ description: 'counts the jobs that expired before an attempt' }),
   caught: count.meta({ description: 'counts the failed steps that did not end their job' }),

@@ -212,7 +212,7 @@ function toLoadError(outcome: string): Error {
   if (outcome === 'lease_lost') return new LeaseLost('Another worker may have this job.');
   return outcome === 'retried'
     ? new PermanentError(
-        'A person has retried the dead job, so its steps must not be undone. Discard this job.',
+        'A person has retried the dead job, so its steps must not be undone. Cancel this job.',
         { code: 'job_retried' },
       )
     : new PermanentError(

@@ -35,7 +35,7 @@ export interface Problem {
   readonly kind: (typeof PROBLEM_KINDS)[number];
   /** Null for the relay. */
   readonly queue: string | null;
-  /** ISO 8601. It can move while the problem lasts, as when the oldest job is discarded. */
+  /** ISO 8601. It can move while the problem lasts, as when the oldest job is cancelled. */
   readonly since: string;
   /** How many jobs, schedules, keys or events it concerns. */
   readonly count: number;
@@ -147,11 +147,11 @@ export const PROBLEM_ADVICE: Readonly<Record<Problem['kind'], string>> = {
   unknown_type: 'Deploy a worker that knows the type and its schema version, or cancel its jobs',
   stuck_relay: 'Check the relay and its receiver, and replay or skip quarantined events',
   quarantined: 'Repair the rows that the doctor names, or cancel the jobs',
-  blocked_key: 'Retry, complete or discard the job in front',
-  dead_children: 'Retry or discard the children',
+  blocked_key: 'Retry, complete or cancel the job in front',
+  dead_children: 'Retry or cancel the children',
   stalled:
     'Race waits with ctx.race, and put slow code into steps. End the wait, or cancel the jobs',
-  dead: 'Retry or discard the dead jobs',
+  dead: 'Retry or cancel the dead jobs',
   late: 'See what its oldest job waits for. If that is a slot, add workers or raise the limits',
   unanswered: 'Answer on the dashboard, under Needs a person',
 };

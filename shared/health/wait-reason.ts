@@ -80,8 +80,8 @@ export function describeSetback(
   timeText: (instant: string) => string,
 ): string | undefined {
   if (lost) return `${lost.owner} stopped reporting ${timeText(lost.last_report_at)}`;
-  if (dead === 1) return '1 child is dead. Retry or discard it';
-  return dead > 1 ? `${dead} children are dead. Retry or discard them` : undefined;
+  if (dead === 1) return '1 child is dead. Retry or cancel it';
+  return dead > 1 ? `${dead} children are dead. Retry or cancel them` : undefined;
 }
 
 const STANDSTILL_MS = 60_000;

@@ -155,7 +155,7 @@ export class Snooze extends Error {
 }
 
 /**
- * Asks a person to decide. The attempt ends, and the job waits. The person completes the job, discards it, or sends it back
+ * Asks a person to decide. The attempt ends, and the job waits. The person completes the job, cancels it, or sends it back
  * with a note, which the next attempt finds in `ctx.note`.
  *
  * @param question what the person should decide or do, up to 4,000 characters; stored in the job's history

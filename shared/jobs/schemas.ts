@@ -92,7 +92,7 @@ const summaryFields = {
       'is the worker whose lease has expired, until a claim or the dispatcher has noticed it',
   }),
   dead_children: count.meta({
-    description: 'is how many dead children the job waits for. Retry or discard them',
+    description: 'is how many dead children the job waits for. Retry or cancel them',
   }),
   finished_at: instantText.nullable(),
   finished_by: z.string().nullable(),

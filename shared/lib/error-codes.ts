@@ -83,7 +83,7 @@ export const PROBLEMS = {
     status: 409,
     title: 'The queue is in use',
     remedy:
-      'Finish or cancel its jobs, retry or discard its dead jobs, and delete its schedules. Then repeat the request.',
+      'Finish or cancel its jobs, retry or cancel its dead jobs, and delete its schedules. Then repeat the request.',
   },
   count_mismatch: {
     status: 409,

@@ -131,7 +131,7 @@ export const MAX_REASON_CHARS = 1000;
 export const MAX_NOTE_CHARS = 4000;
 /** Longest lease of a person. The default is 15 minutes. */
 export const MAX_PERSON_LEASE_SECONDS = 24 * 60 * 60;
-/** Dead jobs that one call can retry or discard. */
+/** Dead jobs that one call can retry or cancel. */
 export const MAX_RESOLVED_JOBS = 1000;
 /** Dead jobs that one filter may match. Each call resolves `MAX_RESOLVED_JOBS` of them. */
 export const MAX_MATCHING_JOBS = 100_000;

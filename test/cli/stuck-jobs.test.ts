@@ -83,7 +83,7 @@ test.each([
   for (let count = 0; count < 2; count += 1)
     await report(cli.app, await claimJob(cli.app, queue), 'fail', { class: 'permanent' });
   for (const text of [await show('get', job.id), await show('list', '--queue', mode)]) {
-    expect(text.includes('2 children are dead. Retry or discard them')).toBe(isHeld);
+    expect(text.includes('2 children are dead. Retry or cancel them')).toBe(isHeld);
     expect(text).toContain('after its children');
     expect(text).not.toMatch(/in 36\d d|joined/);
   }

@@ -72,7 +72,7 @@ function requests(): readonly Row[] {
     ['`wait`', time(limits.MAX_WAIT_SECONDS)],
     ['requests per caller that wait, in one process', count(limits.MAX_WAITS_PER_ACTOR)],
     ['rows per page of a list', count(limits.MAX_PAGE_SIZE)],
-    ['dead jobs to retry or discard in one call', count(limits.MAX_RESOLVED_JOBS)],
+    ['dead jobs to retry or cancel in one call', count(limits.MAX_RESOLVED_JOBS)],
     ['queues in a token', count(limits.MAX_TOKEN_QUEUES)],
     [
       'live streams per caller, and in all',

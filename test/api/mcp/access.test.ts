@@ -47,7 +47,7 @@ describe('S2.8 an agent may do only what its token allows', () => {
     const agent = await dashboard.agent('on call', { scope: 'read', queues: ['ours'] });
     expect(await agent.done('list_problems')).toMatchObject({
       problems: [
-        { kind: 'dead', message: '1 job is dead in ours. Retry or discard the dead jobs.' },
+        { kind: 'dead', message: '1 job is dead in ours. Retry or cancel the dead jobs.' },
       ],
     });
   });

@@ -32,17 +32,17 @@ withBrowser('the Errors page', () => {
     expect(await listIds(agent, 'state=queued')).toEqual(refused);
   });
 
-  test('a group is not discarded if its count has changed', async () => {
+  test('a group is not cancelled if its count has changed', async () => {
     await addDeadJobs(agent, 'parcels', 2, 'The printer is jammed');
     await openLive(page, '/errors?queue=parcels');
-    await press(page, 'Discard 2');
+    await press(page, 'Cancel 2');
     await page.getByLabel('Reason').fill('Old labels');
     await addDeadJobs(agent, 'parcels', 1, 'The printer is jammed');
-    await press(page, 'Discard 2 jobs');
+    await press(page, 'Cancel 2 jobs');
     await page.getByText('The number has changed').waitFor();
     expect(await listIds(agent, 'queue=parcels&state=dead')).toHaveLength(3);
     expect(await page.getByLabel('Reason').inputValue()).toBe('Old labels');
-    await confirm(page, 'Discard 3 jobs');
+    await confirm(page, 'Cancel 3 jobs');
     expect(await listIds(agent, 'queue=parcels&state=dead')).toEqual([]);
   });
 
@@ -211,7 +211,7 @@ withBrowser('the Errors page', () => {
     for (const path of ['/errors?queue=audit', '/jobs?queue=audit', `/jobs/${id}`]) {
       await openLive(reader.page, path);
       await reader.page.getByText('The gateway said no').first().waitFor();
-      expect(await reader.page.getByText(/^(Retry\b|Discard|Assign|New job|Run as)/).count()).toBe(
+      expect(await reader.page.getByText(/^(Retry\b|Cancel\b|Assign|New job|Run as)/).count()).toBe(
         0,
       );
       expect(await reader.page.getByRole('checkbox').count()).toBe(0);

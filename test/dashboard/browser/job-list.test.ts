@@ -99,17 +99,17 @@ withBrowser('the list of jobs', () => {
     expect(await listIds(agent, 'queue=many&state=queued')).toEqual([spared, late]);
   }, 120_000);
 
-  test('selected jobs are not discarded if one of them was retried in the meantime', async () => {
+  test('selected jobs are not cancelled if one of them was retried in the meantime', async () => {
     const [id] = await addDeadJobs(agent, 'dead', 3, 'Gateway answered 401');
     await openLive(page, '/jobs?queue=dead');
     await page.getByLabel('Select all rows').click();
-    await press(page, 'Discard');
+    await press(page, 'Cancel dead jobs');
     await page.getByLabel('Reason').fill('Too old');
     await agent.call('POST', '/v1/jobs/retry', { jobs: [id], reason: 'Fixed' });
     await page.getByText('Waiting for a worker').waitFor();
-    await press(page, 'Discard 3 jobs');
+    await press(page, 'Cancel 3 jobs');
     await page.getByText('now has 2 dead jobs, not 3').waitFor();
-    await confirm(page, 'Cancel');
+    await confirm(page, 'Go back');
     await press(page, 'Retry');
     await page.getByLabel('What changed?').fill('Fixed');
     await confirm(page, 'Retry 2 jobs');

@@ -57,7 +57,7 @@ const DIALOGS = [
   ['Search or jump to', ''],
   ['Pause email', ''],
   ['Retry 28', '/errors'],
-  ['Discard', '/jobs/:dead'],
+  ['Cancel', '/jobs/:dead'],
   ['Reschedule', '/jobs/:delayed'],
   ['Cancel', '/jobs/:running'],
   ['I did it myself', '/needs-a-person?job=:asked'],

@@ -297,8 +297,8 @@ function Details({ group }: { readonly group: ErrorGroup }) {
         )}
         <Link to={jobPath(group.sample.job_id)}>Open the latest job</Link>
         {dead > 0 && may('operate') && (
-          <Button class="link" onClick={() => void askResolveGroup('discard', group)}>
-            Discard {wholeNumber(dead)}
+          <Button class="link" onClick={() => void askResolveGroup('cancel', group)}>
+            Cancel {wholeNumber(dead)}
           </Button>
         )}
       </p>

@@ -181,7 +181,7 @@ function getWarnings(form: Form, source?: Job, queues?: readonly QueueOverview[]
     name && queues && !queue && `“${name}” is not a known queue. Adding the job creates it.`,
     queue?.paused && `${name} is paused. The job waits until you resume it.`,
     isBlocked &&
-      'The original blocks this ordering key. The copy waits until the original is finished or discarded.',
+      'The original blocks this ordering key. The copy waits until the original is finished or cancelled.',
   ].flatMap((text) => text || []);
 }
 

@@ -42,10 +42,9 @@ import { jobPath } from '../../router.ts';
 import { withSteps } from './retry.ts';
 import { getAwaitedSignals, holdsUpJob } from './timeline-entries.ts';
 
-type Decision = 'retry' | 'discard';
+type Decision = 'retry' | 'cancel';
 type ResolvedJob = ActionResponse['results'][number];
 
-/** To discard a job is to cancel a dead one. */
 function resolve(decision: Decision, body: object, options?: SendOptions): Promise<ActionResponse> {
   return decision === 'retry'
     ? call('retryJobs', body, options)
@@ -184,7 +183,7 @@ function listMessages({ count, messages }: DryRun | RetriesRun): AskedAction['li
   };
 }
 
-/** Retries or discards the dead children that a job waits for. */
+/** Retries or cancels the dead children that a job waits for. */
 export async function askResolveChildren(decision: Decision, job: Job): Promise<void> {
   const lists = await Promise.all(
     job.steps
@@ -252,7 +251,7 @@ function resultText(
   return (
     (decision === 'retry'
       ? `${plural(changed ?? count('retried'), 'job')} will run again.`
-      : `${plural(changed ?? count('cancelled'), 'job')} discarded.`) +
+      : `${plural(changed ?? count('cancelled'), 'job')} cancelled.`) +
     skipped(
       count('error_handled'),
       'the code has gone on after the error, as with an undo. Choose Retry on the job’s page',

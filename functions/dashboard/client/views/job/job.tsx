@@ -366,7 +366,7 @@ function JobActions({ job }: { readonly job: Job }) {
     <>
       {state && mayCancel && !job.cancel_requested && (
         <Button class="plain" onClick={() => askCancel(job)}>
-          Cancel
+          {state === 'dead' ? 'Cancel children' : 'Cancel'}
         </Button>
       )}
       {state === 'dead' && (
@@ -375,8 +375,8 @@ function JobActions({ job }: { readonly job: Job }) {
         </Button>
       )}
       {state === 'dead' && (
-        <Button class="plain" onClick={() => ask(resolveAction('discard', [job]))}>
-          Discard
+        <Button class="plain" onClick={() => ask(resolveAction('cancel', [job]))}>
+          Cancel
         </Button>
       )}
       {mayEdit && (
@@ -411,8 +411,8 @@ function JobActions({ job }: { readonly job: Job }) {
       )}
       {state && job.dead_children > 0 && (
         <>
-          <Button onClick={() => void askResolveChildren('discard', job)}>
-            Discard {deadChildren}
+          <Button onClick={() => void askResolveChildren('cancel', job)}>
+            Cancel {deadChildren}
           </Button>
           <Button class="primary" onClick={() => void askResolveChildren('retry', job)}>
             <Icon name="retry" />

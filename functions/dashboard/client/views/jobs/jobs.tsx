@@ -221,7 +221,7 @@ const isPendingJob = (job: JobSummary): boolean => isPending(job.state);
 
 const ACTIONS: readonly BulkAction[] = [
   { name: 'Retry', applies: canRetry, dialog: (jobs) => resolveAction('retry', jobs) },
-  { name: 'Discard', applies: isDead, dialog: (jobs) => resolveAction('discard', jobs) },
+  { name: 'Cancel dead jobs', applies: isDead, dialog: (jobs) => resolveAction('cancel', jobs) },
   { name: 'Run now', applies: waitsForTime, dialog: runNowAction },
   { name: 'Run later', applies: isPendingJob, dialog: rescheduleAction },
   { name: 'Priority', applies: isPendingJob, dialog: priorityAction },
