@@ -17,6 +17,8 @@ export default function handle(request: Request): Promise<Response> {
   const folder = request.headers.get('x-folder') ?? '';
   if (current?.folder !== folder) {
     const plan = JSON.parse(readFileSync(join(folder, 'plan.json'), 'utf8')) as Plan;
+    // The cron reaches all apps of a process. An earlier one with another name would run the jobs of this one.
+    Reflect.deleteProperty(globalThis, Symbol.for('leasehold.v1.apps'));
     const app = createApp({
       plan,
       pool: plan.sharesPool === true ? database : pool,
