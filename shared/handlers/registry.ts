@@ -46,6 +46,15 @@ export interface RegisteredJob extends JobDefinition {
   readonly isCapped?: true;
 }
 
+/**
+ * How much time an invocation must have left to begin this job. The cap is nearly a whole invocation, so a capped job takes what
+ * is left of one. Otherwise it would never begin after a slow start, or in the invocation of a dispatcher.
+ */
+export function getNeededSeconds({ timeout, isCapped }: RegisteredJob): number | undefined {
+  const seconds = toSeconds(timeout);
+  return seconds && (isCapped ? seconds / 2 : seconds);
+}
+
 export const CAP_ADVICE =
   'Split the work into shorter steps, raise the time limit of the function, or run the job in a Node process.';
 
@@ -55,7 +64,7 @@ export interface QueueJobs {
   readonly hooks?: Hooks | undefined;
   /** The longest `lease` of its jobs. Undefined: that of the queue. */
   readonly leaseSeconds?: number | undefined;
-  /** The longest `timeout` of its jobs. */
+  /** The time that an invocation must have left for any of its jobs. */
   readonly timeoutSeconds?: number | undefined;
   /** The most jobs of one claim. Default: 100. */
   readonly batchSize?: number | undefined;
@@ -309,7 +318,7 @@ function toQueueJobs(byType: ReadonlyMap<string, RegisteredJob>, hooks: Hooks): 
     find: (type) => byType.get(type),
     hooks,
     leaseSeconds: pick(Math.max, ({ lease }) => toSeconds(lease)),
-    timeoutSeconds: pick(Math.max, ({ timeout }) => toSeconds(timeout)),
+    timeoutSeconds: pick(Math.max, getNeededSeconds),
     batchSize,
     jobsPerCall: hasBatches ? batchSize : undefined,
   };

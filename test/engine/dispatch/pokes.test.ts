@@ -158,6 +158,22 @@ describe('a poked worker', () => {
     expect([lab.ran.length, statements]).toEqual([1, 4]);
   });
 
+  test('begins a job whose timeout is capped, also after a slow start', async () => {
+    const handlers = createRegistry([
+      defineJob({
+        queue: 'a',
+        type: 't',
+        schema: z.unknown(),
+        timeout: '30 min',
+        run: () => lab.ran.push(1),
+      }),
+    ]);
+    handlers.capTimeouts({ name: 'its function', maxTimeoutSeconds: 295 }, app.log);
+    await add('a');
+    await runTask(lab.deps({ handlers, invocationMs: 280_000 }), POKE);
+    expect(lab.ran).toHaveLength(1);
+  });
+
   test('under a limit, wakes the dispatcher at its end only if another job can start, without a further statement', async () => {
     await add('a', 2);
     await runTask(lab.deps(), POKE);

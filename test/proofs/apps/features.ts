@@ -278,8 +278,7 @@ const FEATURES = {
     job: (job, random) =>
       (job.retryAfter = random.pick(['0', '1', 'Sun, 06 Nov 1994 08:49:37 GMT'])),
   },
-  // Only with `--features`, because of a known fault: a worker whose invocation is over 3 s old claims no job at the cap.
-  cappedTimeouts: { share: 0, app: (plan) => (plan.hasLongTimeouts = true) },
+  cappedTimeouts: { share: 0, functionShare: 0.3, app: (plan) => (plan.hasLongTimeouts = true) },
   onDead: { share: 0.4, app: ({ hooks }) => hooks.push('onDead') },
   onCancel: { share: 0.4, app: ({ hooks }) => hooks.push('onCancel') },
 

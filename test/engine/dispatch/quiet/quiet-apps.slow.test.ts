@@ -51,7 +51,7 @@ describe.each(Object.entries(HOSTS))('a quiet app on %s', (name, host) => {
       const until = from + random.pick([0.2, 3, 5, 30]) * MINUTE_MS;
       if (random.chance(0.6)) faults.push({ kind, from, until });
     }
-    await expectWakeUps(world, host, options.maxConcurrency);
+    await expect(expectWakeUps(world, host, options.maxConcurrency)).resolves.toBeUndefined();
   });
 
   test('goes on after the database and the timer have both failed for five minutes', async () => {
