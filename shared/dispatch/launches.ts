@@ -74,12 +74,11 @@ function planLaunches(
     platform.leaderWaitMs === undefined ? 0 : Math.min(slots * LINGER_MS.perWorker, LINGER_MS.max);
   // Lambda repeats a throttled probe after 1, 3 and 7 seconds. If the leader had left by then, each would invoke a new one.
   const probeMs = platform.leaderWaitMs === undefined ? PROBE_MS : LAUNCH_MS;
+  const mustPoll = slots > (platform.maxWakingWorkers ?? Infinity);
   const isWatched = ({ isDue, launching, stalledMs, last }: Demand): boolean => {
     const sinceLaunchMs = now - (last?.at ?? 0);
     if (stalledMs !== undefined) return launching > 0 && sinceLaunchMs < probeMs;
-    return (
-      launching > 0 || (isDue && (platform.pollsForSlots === true || sinceLaunchMs < lingerMs))
-    );
+    return launching > 0 || (isDue && (mustPoll || sinceLaunchMs < lingerMs));
   };
   // A launch of any queue may hold the slot that a due job needs. If no job is due, nothing depends on launches.
   const relevant = demands.some(({ isDue }) => isDue) ? demands : [];

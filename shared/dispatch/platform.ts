@@ -63,8 +63,8 @@ export interface Platform {
   readonly sweepMs?: number | undefined;
   /** Only for an exact timer, after `wakeAt` has failed: has something else call it until that succeeds. */
   readonly wakeByBackup?: () => Promise<unknown>;
-  /** The workers of this dispatcher cannot wake another one when they end. So it keeps polling while jobs wait for a slot. */
-  readonly pollsForSlots?: boolean;
+  /** How many workers may each start a dispatcher when they end. With more, this one polls for their slots. Default: any number. */
+  readonly maxWakingWorkers?: number;
   /** This process only adds jobs, so `launch` and `wakeAt` do nothing. Unless it has `forward`, it has nobody to wake. */
   readonly isProducerOnly?: boolean;
   /** The default of `suspendGrace`, on a host that bills the time for which an invocation waits. */

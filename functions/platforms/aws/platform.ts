@@ -75,14 +75,17 @@ export function fitIntoQuota(config: Config, quota: number): Config {
   };
 }
 
-type Launcher = Pick<Platform, 'launch' | 'wakeAt' | 'leaderWaitMs' | 'pollsForSlots' | 'sweepMs'>;
+type Launcher = Pick<
+  Platform,
+  'launch' | 'wakeAt' | 'leaderWaitMs' | 'maxWakingWorkers' | 'sweepMs'
+>;
 
 /**
  * Returns the function that creates the launcher of one invocation. What the container remembers between them only spares
  * requests, and may be lost.
  */
 export function createLaunchers(
-  { workerFunction, allowsLoops, schedule }: LambdaSettings,
+  { workerFunction, allowsLoops, schedule, quota }: LambdaSettings,
   { clock, config, log }: Pick<DispatchDeps, 'clock' | 'config' | 'log'>,
   name?: string,
 ): (event?: WorkEvent) => Launcher {
@@ -132,8 +135,9 @@ export function createLaunchers(
     return {
       leaderWaitMs: LEADER_WAIT_MS,
       sweepMs: config.safetySweepMs,
-      // The chain needs room for the next dispatcher, and for its workers.
-      pollsForSlots: room < 2 || !config.timedWakes,
+      // The chain needs room for the next dispatcher, and for its workers. And if all workers end at once, the quota must
+      // hold them, a dispatcher for each, and their successors.
+      maxWakingWorkers: room < 2 || !config.timedWakes ? 0 : quota / 3,
       launch: async (tasks) => {
         if (room < 0) return await endChain(clock.now());
         const errors: unknown[] = [];

@@ -124,7 +124,7 @@ describe('the limits of a queue', () => {
     await poll();
     lab.clock.jump(HOUR_MS);
     expect(await poll()).toEqual({ launches: {}, inMs: almost(600_000) });
-    expect((await poll({ platform: { pollsForSlots: true } })).inMs).toBeLessThanOrEqual(1000);
+    expect((await poll({ platform: { maxWakingWorkers: 1 } })).inMs).toBeLessThanOrEqual(1000);
     await lab.finish(1);
     expect(await launched()).toEqual({ a: 1 });
   });
