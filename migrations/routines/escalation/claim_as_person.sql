@@ -41,7 +41,7 @@ begin
   end);
   perform pg_advisory_xact_lock(uuid_hash_extended(p_claim_id, 0));
   select l.* into v_held
-  from unnest(array[p_claim_id, (select s.claim_id from leasehold.job_state s where s.job_id = p_job_id)]) c (id),
+  from unnest(array_remove(array[p_claim_id, (select s.claim_id from leasehold.job_state s where s.job_id = p_job_id)], null)) c (id),
     leasehold.claimed_leases(c.id, p_owner, leasehold.lane('with_person')) l;
   if v_held.job_id <> p_job_id or not p_queues ? v_held.queue then
     raise exception using errcode = 'LH001', message = 'claim_id: is in use; give a new UUID for each claim';

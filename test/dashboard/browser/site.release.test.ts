@@ -78,8 +78,8 @@ withBrowser('the site', () => {
       await expectPage(/^Debounce, throttle/);
 
       await open('http/');
-      await page.getByRole('link', { name: 'Cancel a job' }).click();
-      await expectPage(/^Cancel a job/);
+      await page.getByRole('link', { name: 'Cancel jobs' }).click();
+      await expectPage(/^Cancel jobs/);
       expect(await page.locator('main').textContent()).toContain('on_duplicate');
       expect(faults).toEqual([]);
     },

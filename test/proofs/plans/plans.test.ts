@@ -104,7 +104,10 @@ describe('query plans of the most frequent calls', () => {
     const tables = statements
       .flatMap(({ plan }) => nodes(plan))
       .flatMap((node) => node['Relation Name'] ?? []);
-    expect(new Set(tables)).toEqual(new Set(['queues', 'jobs', 'job_state', 'job_events']));
+    // A cancel in the app's transaction may not lock a running job, so each report looks its job up in `jobs_to_cancel`.
+    expect(new Set(tables)).toEqual(
+      new Set(['queues', 'jobs', 'job_state', 'job_events', 'jobs_to_cancel']),
+    );
   });
 
   test('a batch reads only its own jobs, with statistics from a moment without leases', async () => {

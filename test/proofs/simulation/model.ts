@@ -21,6 +21,8 @@ export interface ModelJob {
   manual_retries: number;
   /** Waits for an earlier job of its ordering key. */
   parked: boolean;
+  /** The job whose dedup key it takes over, until that one's cancel has ended it. */
+  after: ModelJob | undefined;
   /** Due in the future. */
   delayed: boolean;
   cancel_requested: boolean;
@@ -53,7 +55,7 @@ export class Model {
   }
 
   holderOfDedup(dedup: string): ModelJob | undefined {
-    return this.live.find((job) => job.dedup === dedup);
+    return this.live.findLast((job) => job.dedup === dedup);
   }
 
   add(
@@ -61,6 +63,7 @@ export class Model {
     options: { key: string | null; dedup: string | null; maxAttempts: number; delayed: boolean },
   ): void {
     this.#seq += 1;
+    const after = options.dedup === null ? undefined : this.holderOfDedup(options.dedup);
     this.jobs.set(id, {
       id,
       seq: this.#seq,
@@ -73,7 +76,8 @@ export class Model {
       unknownFailures: 0,
       expiries: 0,
       manual_retries: 0,
-      parked: options.key !== null,
+      parked: options.key !== null || after !== undefined,
+      after,
       delayed: options.delayed,
       cancel_requested: false,
       owner: null,
@@ -266,6 +270,10 @@ export class Model {
   #end(job: ModelJob, state: 'dead' | 'escalated' | 'succeeded' | 'cancelled'): void {
     this.#seq += 1;
     Object.assign(job, { state, hold: 'none', owner: null, parked: false, escalatedAt: this.#seq });
+    for (const next of this.live.filter(({ after }) => after === job)) {
+      Object.assign(next, { after: undefined, parked: next.key !== null });
+      this.#unpark(next.key);
+    }
     this.#unpark(job.key);
   }
 
@@ -277,6 +285,6 @@ export class Model {
     const live = ofKey.filter((job) => ['pending', 'running', 'expired'].includes(job.state));
     if (live.some((job) => !job.parked)) return;
     const next = live.sort((a, b) => a.seq - b.seq)[0];
-    if (next !== undefined) next.parked = false;
+    if (next !== undefined && next.after === undefined) next.parked = false;
   }
 }

@@ -172,7 +172,9 @@ async function add(world: World, step: Extract<Step, { do: 'enqueue' }>): Promis
     ...(step.delayed && { delay_ms: 3_600_000 }),
   };
   const answer = await enqueue(sql, { job, actor: 'model' });
-  const holder = dedup === null ? undefined : model.holderOfDedup(dedup);
+  const newest = dedup === null ? undefined : model.holderOfDedup(dedup);
+  // A job that is being cancelled is nobody's duplicate.
+  const holder = newest?.cancel_requested ? undefined : newest;
   equal(
     [answer.outcome, answer.job_id],
     holder === undefined ? ['created', job.id] : ['duplicate', holder.id],
