@@ -83,7 +83,13 @@ export interface ListJobs {
   ): Promise<JobList<ListedWithPayload<J>>>;
 }
 
-export interface ReasonOption {
+/** For a write that cannot join a transaction. */
+export interface NoTxOption {
+  /** In the callback of a transaction, the call throws unless this is `null`, because a rollback would not undo it. */
+  readonly tx?: null;
+}
+
+export interface ReasonOption extends NoTxOption {
   /** Why you do it, for the history. Up to 1,000 characters. */
   readonly reason?: string;
 }
@@ -164,7 +170,7 @@ export interface Queues {
    * @throws {LeaseholdError} `invalid_request` naming the setting
    * @example await jobs.queues.configure(sendMail, { concurrency: 5, rateLimit: { jobs: 100, per: '1 min' } });
    */
-  configure(queue: QueueRef, settings: QueueOptions): Promise<QueueStatus>;
+  configure(queue: QueueRef, settings: QueueOptions & NoTxOption): Promise<QueueStatus>;
   /** No more jobs of this queue start. Running jobs continue, and you can still add jobs. An unknown name throws `not_found`. */
   pause(queue: QueueRef, options?: ReasonOption): Promise<QueueStatus>;
   /** Ends the pause. An unknown name throws `not_found`. */

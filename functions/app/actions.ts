@@ -101,7 +101,11 @@ export async function list(
 ): Promise<JobList> {
   const job = '~options' in first ? first : undefined;
   const filter = job ? { ...second, type: job } : { ...first, ...second };
-  const page = await listJobs(app, parse('list', listRequest, withNames(filter)));
+  const request = parse('list', listRequest, withNames(filter));
+  // A question has a type of its own, so a filter by type would hide it. The job that asks stands in for it.
+  const orAsking =
+    request.state === 'escalated' && ![undefined, 'leasehold.question'].includes(request.type);
+  const page = await listJobs(app, orAsking ? { ...request, or_asking: true } : request);
   const jobs = page.jobs.map(toListedJob);
   return {
     jobs: job && jobs.length > 0 ? await withPayloads(app, job, jobs) : jobs,

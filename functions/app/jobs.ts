@@ -29,6 +29,7 @@ import type { Env, Hooks } from '../../shared/handlers/context.ts';
 import type { Job } from '../../shared/handlers/define-job.ts';
 import { reportUnlisted } from '../../shared/handlers/registry.ts';
 import { unlessCancelled } from '../../shared/jobs/cancel-guard.ts';
+import { currentHandler } from '../../shared/jobs/current-handler.ts';
 import type { JobRef } from '../../shared/jobs/keys.ts';
 import type { Publish } from '../../shared/jobs/define-event.ts';
 import {
@@ -74,6 +75,7 @@ import type {
 import type {
   ChangeJobs,
   ListJobs,
+  NoTxOption,
   Queues,
   ReasonOption,
   RescheduleOptions,
@@ -216,7 +218,7 @@ export interface JobsApi {
   /**
    * Answers the `askPerson` of a job, as a person does on the dashboard (docs/guides/human-in-the-loop.md). It is safe to repeat.
    *
-   * @param job the job that asks, or its question, as `jobs.list({ type: 'leasehold.question', state: 'escalated' })` finds it
+   * @param job the job that asks, as `jobs.list(definition, { state: 'escalated' })` finds it, or its question
    * @param name that of the question. Inside a loop, `<loop>/<iteration>/<name>`
    * @param options.by who answers, for the handler and the history. Default: `'app'`
    * @throws {LeaseholdError} `invalid_request` if the answer is none of the `choices`, or has more than 64 KiB
@@ -226,10 +228,12 @@ export interface JobsApi {
     job: JobRef,
     name: string,
     answer: JsonValue,
-    options?: { readonly by?: string },
+    options?: { readonly by?: string } & NoTxOption,
   ): Promise<SingleResult<AnswerOutcome>>;
   /**
    * Finds jobs, the newest first, in pages. With a definition, they have typed payloads.
+   *
+   * With a definition or a type, `state: 'escalated'` finds all its jobs that need a person, also those that are `waiting` in `askPerson`.
    *
    * @example const { jobs: failed, nextCursor } = await jobs.list(sendMail, { state: 'dead', tag: mailing.id });
    */
@@ -300,9 +304,15 @@ export function createJobs<List extends readonly Job[]>(ports: JobsPorts): Jobs<
       job_id,
       explain: false,
     });
+  const adders = createAdders(ports);
+  const unlessReplayed =
+    (verb: keyof typeof adders) =>
+    (...args: unknown[]) =>
+      (currentHandler.get()?.(verb, args) ?? Reflect.apply(adders[verb], undefined, args)) as never;
   return {
     ...createManagement(ports),
-    ...createAdders(ports),
+    enqueue: unlessReplayed('enqueue'),
+    publish: unlessReplayed('publish'),
     transaction: async (db: unknown, work: Work, options?: unknown) => {
       const deps = await depsToWrite(ports);
       const hooks = { ...createHooks(ports, deps), options };
@@ -443,25 +453,30 @@ function createManagement(ports: JobsPorts) {
     const context = { ...deps, ...APP, sql, changed: start, isInTransaction: sql !== deps.sql };
     return await explainMissingTables(run(await import('./actions.ts'), context, options as never));
   };
-  const act = async <Value>(run: Run<Value>, purpose?: 'read') => {
+  const act = async <Value>(run: Run<Value>, purpose: 'read' | undefined, options?: object) => {
     const deps = await ports.deps(purpose);
-    return await runWith(run, { deps, sql: deps.sql, start: createStart(ports, deps) });
+    return await runWith(run, { deps, sql: deps.sql, start: createStart(ports, deps) }, options);
   };
+  const read = <Value>(run: Run<Value>) => act(run, 'read');
+  const actAlone = async <Value>(options: object | undefined, run: Run<Value>) =>
+    await act(run, undefined, withoutTx(options, undefined, false));
   const actWithTx = <Value>(options: TxOption | undefined, run: Run<Value>, payload?: unknown) =>
     write(ports, options, payload, (writer, rest) => runWith(run, writer, rest));
-  type Overloaded = 'list' | 'retry' | 'deleteJobs';
-  const overloaded = (name: Overloaded, purpose?: 'read') => (first: never, options?: object) =>
-    act<unknown>((actions, app) => actions[name](app, first, options), purpose);
+  const overloaded = (name: 'retry' | 'deleteJobs') => (first: never, options?: object) =>
+    actAlone<unknown>(options, (actions, app, rest) => actions[name](app, first, rest));
   return {
-    list: overloaded('list', 'read') as Jobs['list'],
+    list: ((first: never, options?: object) =>
+      read((actions, app) => actions.list(app, first, options))) as Jobs['list'],
     cancel: ((jobs: never, options?: TxOption) =>
       actWithTx(options, (actions, app, rest) =>
         actions.cancel(app, jobs, rest),
       )) as Jobs['cancel'],
     retry: overloaded('retry') as Jobs['retry'],
     delete: overloaded('deleteJobs') as Jobs['delete'],
-    rerun: (...args) => act((actions, app) => actions.rerun(app, ...args)),
-    answer: (...args) => act((actions, app) => actions.answer(app, ...args)),
+    rerun: (job, options) =>
+      actAlone(options, (actions, app, rest) => actions.rerun(app, job, rest)),
+    answer: (job, name, answer, options) =>
+      actAlone(options, (actions, app, rest) => actions.answer(app, job, name, answer, rest)),
     reschedule: (job, options) =>
       actWithTx(options, (actions, app, rest) => actions.reschedule(app, job, rest)),
     sendSignal: (job, name, data, options) =>
@@ -477,24 +492,27 @@ function createManagement(ports: JobsPorts) {
       const id =
         added?.outcome && added.runAt
           ? added.id
-          : await act((actions, app) => actions.requireId(app, job), 'read');
+          : await read((actions, app) => actions.requireId(app, job));
       return await (
         await loadTokens()
       ).createWatchToken(await ports.deps('read'), id, options.expiresIn);
     },
     queues: {
-      get: (queue) => act((actions, app) => actions.getQueue(app, queue), 'read'),
-      list: (options) => act((actions, app) => actions.listQueues(app, options), 'read'),
-      configure: (...args) => act((actions, app) => actions.configureQueue(app, ...args)),
-      pause: (...args) => act((actions, app) => actions.setQueuePaused(app, true, ...args)),
-      resume: (...args) => act((actions, app) => actions.setQueuePaused(app, false, ...args)),
-      count: (queue) => act((actions, app) => actions.countJobs(app, queue), 'read'),
+      get: (queue) => read((actions, app) => actions.getQueue(app, queue)),
+      list: (options) => read((actions, app) => actions.listQueues(app, options)),
+      configure: (queue, options) =>
+        actAlone(options, (actions, app, rest) => actions.configureQueue(app, queue, rest)),
+      pause: (queue, options) =>
+        actAlone(options, (actions, app, rest) => actions.setQueuePaused(app, true, queue, rest)),
+      resume: (queue, options) =>
+        actAlone(options, (actions, app, rest) => actions.setQueuePaused(app, false, queue, rest)),
+      count: (queue) => read((actions, app) => actions.countJobs(app, queue)),
     },
     schedules: {
       upsert: (name, job, options) =>
         actWithTx(options, (actions, app, rest) => actions.upsertSchedule(app, name, job, rest)),
-      get: (name) => act((actions, app) => actions.getSchedule(app, name), 'read'),
-      list: (options) => act((actions, app) => actions.listSchedules(app, options), 'read'),
+      get: (name) => read((actions, app) => actions.getSchedule(app, name)),
+      list: (options) => read((actions, app) => actions.listSchedules(app, options)),
       pause: (name, options) =>
         actWithTx(options, (actions, app, rest) =>
           actions.setSchedulePaused(app, true, name, rest),
@@ -529,7 +547,7 @@ function createStart({ flush }: Pick<JobsPorts, 'flush'>, deps: DispatchDeps): S
     try {
       reportUnlisted(deps, changed.added ?? []);
       deps.feed.changed();
-      afterCommit(deps, changed);
+      currentHandler.exit(() => afterCommit(deps, changed));
       await flush?.();
     } catch (error) {
       deps.log.warn('wake_failed', { reason: 'error', ...errorFields(error) });

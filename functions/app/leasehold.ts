@@ -28,6 +28,7 @@ import type { Job } from '../../shared/handlers/define-job.ts';
 import { checkFormat, createRegistry, testJob } from '../../shared/handlers/registry.ts';
 import type { JobRegistry, TimeLimit } from '../../shared/handlers/registry.ts';
 import type { LiveFeed } from '../../shared/history/log.ts';
+import { pickEnqueueHooks } from '../../shared/jobs/current-handler.ts';
 import { pickChain } from '../../shared/jobs/middleware.ts';
 import type { Chain } from '../../shared/jobs/middleware.ts';
 import { defined } from '../../shared/lib/collections.ts';
@@ -226,7 +227,7 @@ function createRuntime(options: LeaseholdOptions, parts: RuntimeOptions & CorePa
   const onError = options.onError ?? (isDevelopment(variables) ? logErrors(log) : undefined);
   const build = hashCode([getWorkerName('', options, variables), options.jobs]);
   const enqueueHooks: Chain = {
-    hooks: pickChain(use, 'enqueue'),
+    hooks: pickEnqueueHooks(use),
     log,
     stamp: (job) => ({ build, declared: declared.forJobs?.get(job.queue), ...job }),
   };

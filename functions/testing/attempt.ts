@@ -7,6 +7,7 @@ import type { Job } from '../../shared/handlers/define-job.ts';
 import { guardedFetch } from '../../shared/handlers/guarded-fetch.ts';
 import { createRegistry } from '../../shared/handlers/registry.ts';
 import { createNewJob } from '../../shared/jobs/enqueue.ts';
+import { pickEnqueueHooks } from '../../shared/jobs/current-handler.ts';
 import { addThrough, pickChain } from '../../shared/jobs/middleware.ts';
 import type { NewJob } from '../../shared/jobs/options.ts';
 import { toStorableResult } from '../../shared/jobs/payload.ts';
@@ -73,7 +74,7 @@ export async function addInTest(
   { use, headers = {} }: TestContext,
 ): Promise<NewJob> {
   const added = await createNewJob(job, [payload, { headers }]);
-  const chain = { hooks: pickChain(use, 'enqueue') };
+  const chain = { hooks: pickEnqueueHooks(use) };
   return await addThrough(chain, [added], async ([one]) => one as NewJob);
 }
 
@@ -102,7 +103,7 @@ export async function runAttempt(
     handlerLog: log,
     runHooks: pickChain([outermost, ...use], 'run'),
     errorHooks: pickChain(use, 'mapError'),
-    enqueueHooks: { hooks: pickChain(use, 'enqueue') },
+    enqueueHooks: { hooks: pickEnqueueHooks(use) },
     createSignalUrl: async ({ signal }) =>
       `https://leasehold.test/signal/${encodeURIComponent(signal)}`,
     extendContext: extendInTest(given, { ...run, restores, onFinish: succeed }),

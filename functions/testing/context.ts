@@ -13,7 +13,8 @@ import type {
 } from '../../shared/handlers/context.ts';
 import { createNewJobs, splitArgs } from '../../shared/jobs/enqueue.ts';
 import { PermanentError } from '../../shared/jobs/errors.ts';
-import { addThrough, pickChain } from '../../shared/jobs/middleware.ts';
+import { pickEnqueueHooks } from '../../shared/jobs/current-handler.ts';
+import { addThrough } from '../../shared/jobs/middleware.ts';
 import { runCallback, withoutTx } from '../../shared/jobs/tx.ts';
 import { isKind } from '../../shared/lib/errors.ts';
 import { webClock } from '../../shared/lib/web-ports.ts';
@@ -103,7 +104,7 @@ function cancelOn(signal: AbortSignal, context: JobContext, onCancel: () => void
 }
 
 function createWriters(given: TestContext, jobs: MemoryJobs) {
-  const chain = { hooks: pickChain(given.use, 'enqueue') };
+  const chain = { hooks: pickEnqueueHooks(given.use) };
   const open = new Map<unknown, { readonly undo: Undo; readonly calls: Promise<unknown>[] }>();
   const toAdder =
     (add: (what: unknown, payload: unknown, options: object, undo?: Undo) => Promise<unknown[]>) =>

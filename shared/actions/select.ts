@@ -125,7 +125,7 @@ interface Write<Name> {
 /** Reads one page of jobs, the newest first. */
 export async function listJobs(
   { sql }: ActionContext,
-  { limit, cursor, ...filter }: z.infer<typeof listRequest>,
+  { limit, cursor, ...filter }: z.infer<typeof listRequest> & { readonly or_asking?: true },
 ): Promise<JobSearchPage> {
   return await callValue<'list_jobs', JobSearchPage>(sql, 'list_jobs', {
     filter,

@@ -433,7 +433,7 @@ async function withPool<Value>(
   client.on('error', onError);
   let isBroken = false;
   try {
-    const value = await run(client, toAdapter(client));
+    const value = await run(createAlias(client), toAdapter(client));
     const { command } = await client.query('commit');
     // A statement that the callback did not await can fail after our check.
     if (command === 'ROLLBACK') throw rolledBack();
@@ -445,6 +445,17 @@ async function withPool<Value>(
     client.off('error', onError);
     client.release(isBroken);
   }
+}
+
+/** A pool reuses its clients. Only if each transaction has a `tx` of its own can we tell a late call from one of the next. */
+function createAlias(client: object): object {
+  return new Proxy(client, {
+    get: (_, name): unknown => {
+      const value: unknown = Reflect.get(client, name);
+      // Bound, because a method cannot read private fields through a proxy.
+      return typeof value === 'function' && name !== 'constructor' ? value.bind(client) : value;
+    },
+  });
 }
 
 function rolledBack(): LeaseholdError {

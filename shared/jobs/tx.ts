@@ -14,7 +14,7 @@ export interface OwnTransaction extends Transaction {
   afterCommit(start: (changed: Changed) => Promise<void>, changed: Changed): void;
 }
 
-/** By the `tx` of their callbacks, while they are open. */
+/** By the `tx` of their callbacks. One that has ended stays, so that it rejects late calls. */
 export const OWN_TRANSACTIONS = /* @__PURE__ */ new WeakMap<object, OwnTransaction>();
 
 /** A transaction of each library that is no function has one of these. */
@@ -24,9 +24,10 @@ const METHODS = ['query', 'execute', 'executeQuery', '$queryRaw', 'commit'];
  * Returns the options of a write without `tx`.
  *
  * @param payload the argument before the options, where `{ tx }` lands if the caller has left out the payload
+ * @param canJoin false for a write that always commits by itself, and so takes only `tx: null`
  * @throws {LeaseholdError} `invalid_request` for each mistake after which the write would survive a rollback
  */
-export function withoutTx(options: TxOption = {}, payload?: unknown): object {
+export function withoutTx(options: TxOption = {}, payload?: unknown, canJoin = true): object {
   const { tx, ...rest } = options;
   const misplaced = (payload as { tx?: Record<string, unknown> } | undefined)?.tx;
   const fail = (message: string) => new LeaseholdError('invalid_request', message);
@@ -34,6 +35,10 @@ export function withoutTx(options: TxOption = {}, payload?: unknown): object {
     [misplaced, ...METHODS.map((name) => misplaced?.[name])].some((is) => typeof is === 'function')
   )
     throw fail('"tx" is in the payload. Without a payload, pass undefined before { tx }.');
+  if (!canJoin && tx !== null && ('tx' in options || isInCallback()))
+    throw fail(
+      'This call cannot join a transaction. Make it after the commit, or pass { tx: null }.',
+    );
   if (tx || tx === null) return rest;
   if ('tx' in options) throw fail(`"tx" is ${tx}. Pass the transaction, or null for none.`);
   if (isInCallback())
@@ -41,19 +46,19 @@ export function withoutTx(options: TxOption = {}, payload?: unknown): object {
   return rest;
 }
 
-const callbacks = /* @__PURE__ */ createAsyncScope<{ readonly isInside: boolean }>();
+const callbacks = /* @__PURE__ */ createAsyncScope<object>();
 
 /** Whether the caller runs inside the callback of one of our transactions. Always false without `AsyncLocalStorage`. */
 export function isInCallback(): boolean {
-  return callbacks.get()?.isInside === true;
+  return callbacks.get() !== undefined;
 }
 
 /** Runs the callback of a transaction, so that `isInCallback` is true inside it. */
 export function runCallback<Value>(run: () => Promise<Value>): Promise<Value> {
-  return callbacks.run({ isInside: true }, run);
+  return callbacks.run({}, run);
 }
 
 /** For an attempt. If a callback has woken its worker, it has that async context, but is no part of the transaction. */
 export function outsideCallback<Value>(run: () => Promise<Value>): Promise<Value> {
-  return isInCallback() ? callbacks.run({ isInside: false }, run) : run();
+  return callbacks.exit(run);
 }

@@ -97,7 +97,7 @@ export function createAsyncStorage<Store>(): AsyncStorage<Store> | undefined {
 
 /** An async context that ends with its call of `run`: `get` finds the entry after an `await`, but not in a later timer. */
 export function createAsyncScope<Entry extends object>() {
-  const storage = createAsyncStorage<Entry>();
+  const storage = createAsyncStorage<Entry | undefined>();
   // Weak, because a call that waits in a suspended job never ends.
   const running = new WeakSet<Entry>();
   let count = 0;
@@ -106,6 +106,10 @@ export function createAsyncScope<Entry extends object>() {
     get(): Entry | undefined {
       const entry = storage?.getStore();
       return entry && running.has(entry) ? entry : undefined;
+    },
+    /** Hides the entry from `run`, and from all that it starts. */
+    exit<Value>(run: () => Value): Value {
+      return storage?.getStore() ? storage.run(undefined, run) : run();
     },
     async run<Value>(entry: Entry, run: () => Value | PromiseLike<Value>): Promise<Value> {
       running.add(entry);

@@ -95,7 +95,7 @@ export async function runTransaction<Db, Value>(
       OWN_TRANSACTIONS.set(tx as object, {
         isFenced,
         run: async (statement) => {
-          // A late call would otherwise use the connection after the rollback.
+          // A late call would otherwise use the connection after the rollback, or in its next transaction.
           if (!isOpen) throw hasEnded();
           return await adapter.run(statement);
         },
@@ -118,7 +118,8 @@ export async function runTransaction<Db, Value>(
         return value;
       } finally {
         isOpen = false;
-        OWN_TRANSACTIONS.delete(tx as object);
+        // The manager of a TypeORM query runner is its own `tx`, also in a later transaction that the app opens.
+        if ((tx as unknown) === db) OWN_TRANSACTIONS.delete(tx as object);
       }
     });
   } finally {

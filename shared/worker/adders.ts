@@ -4,16 +4,22 @@
  *
  * A plain job needs no names, and a step would make it a workflow. So an unnamed call is an error only once the attempt has also
  * reached a step, in either order. The handler cannot catch that error, because it would then go on adding jobs twice.
+ *
+ * The same holds for `jobs.enqueue` and `jobs.publish`, which find their attempt through the async context (`watch`).
  */
 import type { Hooks, JobContext } from '../handlers/context.ts';
 import { splitArgs } from '../jobs/enqueue.ts';
 import { PermanentError } from '../jobs/errors.ts';
+import { currentHandler } from '../jobs/current-handler.ts';
 import { isInCallback } from '../jobs/tx.ts';
 
 type Verb = 'enqueue' | 'publish';
 type Call = (...args: unknown[]) => Promise<never>;
 
 const loadAddStep = () => import('../transaction/add-step.ts');
+
+/** The definitions whose latest watched attempt in this process has reached no step. */
+const PLAIN = /* @__PURE__ */ new WeakSet<object>();
 
 /** The rule for one attempt. */
 export class Adders {
@@ -39,9 +45,29 @@ export class Adders {
     return (
       verb &&
       invalid(
-        `This job has steps, so each replay would repeat its ctx.${verb}. Make the call a step: ctx.${verb}('a name', …).`,
+        `This job has steps, so each replay would repeat its ${verb}. Make the call a step: ctx.${verb}('a name', …).`,
       )
     );
+  }
+
+  /**
+   * Starts a handler so that the rule also holds for its calls of `jobs.*`.
+   *
+   * Before Node 24, an async context slows down every promise, so a type that has run without steps goes without. If such a job
+   * then reaches a step after all, its replay fails before it adds anything twice.
+   *
+   * @param run resolves when the attempt ends, which a suspended handler never does
+   */
+  watch(
+    definition: object,
+    isReplay: boolean | undefined,
+    context: Pick<JobContext, '~fail'>,
+    run: () => Promise<unknown>,
+  ): void {
+    if (!isReplay && PLAIN.has(definition)) return void run();
+    void currentHandler
+      .run((verb, [first, ...args]) => this.#check(context, verb, first, args, isReplay), run)
+      .then(() => (this.#hasSteps ? PLAIN.delete(definition) : PLAIN.add(definition)));
   }
 
   /** Changes a context in place, whose `enqueue` and `publish` know only the unnamed forms. */
@@ -75,16 +101,27 @@ export class Adders {
         read: async (stored) => (await loadAddStep()).readAdded(verb, args[0], stored),
       });
     }
+    return this.#check(context, verb, first, args) ?? unnamed(first, ...args);
+  }
+
+  /** Notes a call without a name. If it must not run, this fails the job, and returns what the caller gets instead. */
+  #check(
+    context: Pick<JobContext, '~fail'>,
+    verb: Verb,
+    first: unknown,
+    args: unknown[],
+    isReplay?: boolean,
+  ): Promise<never> | undefined {
     if (!this.#isInStep() && !(this.#isFinishing && splitArgs(first, args)[1].tx)) {
       this.#unnamed ??= verb;
-      if (this.#hasSteps) {
+      if (this.#hasSteps || isReplay) {
         const error = this.noteStep();
         const failing = context['~fail'](error);
         // That promise stays pending, which would keep a transaction open for ever.
         return isInCallback() || splitArgs(first, args)[1].tx ? Promise.reject(error) : failing;
       }
     }
-    return unnamed(first, ...args);
+    return undefined;
   }
 }
 

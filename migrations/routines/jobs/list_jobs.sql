@@ -9,6 +9,7 @@
 --             lease (expired: only jobs with a lost_worker), waiting_for (scheduled or waiting, with this leasehold.delay_kind),
 --             past_error (a fingerprint, or "expired", among the newest 5,000 events of the job)
 --             With the field cancellable, only the jobs that leasehold.cancel_matching takes. A debounce_key needs the type
+--             With the field or_asking, the state escalated also selects the jobs that have an open question
 --   p_limit   1 to 200
 --   p_before  next_cursor of the previous page, or null
 --
@@ -125,7 +126,12 @@ begin
             when v_state in ('succeeded', 'cancelled') and v_waiting_for is null and v_fingerprint is null then
               (select f.state = v_state from leasehold.job_end(x.id) f)
             else (
-              select (v_state is null or leasehold.live_state(s) = v_state)
+              select (v_state is null or leasehold.live_state(s) = v_state or p_filter ->> 'or_asking' is not null and exists (
+                  select from leasehold.steps t
+                  join leasehold.children c on c.parent_id = t.job_id and c.step_id = t.id
+                  join leasehold.job_state q on q.job_id = c.child_id
+                  where t.job_id = x.id and t.kind = 'question' and leasehold.live_state(q) = v_state
+                ))
                 and (v_waiting_for is null
                   or leasehold.live_state(s) in ('scheduled', 'waiting') and v_waiting_for = (select * from leasehold.delay_kind(s)))
                 and (v_fingerprint is null or leasehold.last_error(s) ->> 'fingerprint' = v_fingerprint)
@@ -175,7 +181,7 @@ begin
         where j.id = v_last
       );
       -- A lease or a delay may have ended in the meantime. The job is then queued.
-      if v_state is null or v_document ->> 'state' = v_state then
+      if v_state is null or v_document ->> 'state' = v_state or p_filter ->> 'or_asking' is not null then
         v_jobs := v_jobs || v_document;
       end if;
     end if;
@@ -246,6 +252,12 @@ begin
       limit p_limit
     );
     if cardinality(v_ids) < p_limit then
+      if p_filter ->> 'or_asking' is not null then
+        v_ids := array(
+          select distinct case when j.type = 'leasehold.question' then j.ended_job_id else j.id end
+          from leasehold.jobs j where j.id = any (v_ids)
+        );
+      end if;
       return array(select i from unnest(v_ids) i where i >= p_low and i < p_high order by i desc);
     end if;
   end if;
@@ -257,7 +269,7 @@ begin
       order by t.job_id desc
       limit p_limit
     );
-  elsif v_state in ('dead', 'escalated') then
+  elsif v_state in ('dead', 'escalated') and p_filter ->> 'or_asking' is null then
     return array(
       select d.job_id from leasehold.dead_jobs d where d.job_id >= p_low and d.job_id < p_high order by 1 desc limit p_limit
     );

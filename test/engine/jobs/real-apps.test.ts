@@ -341,9 +341,9 @@ test('an option that a call would ignore is an error, and so is a filter that wo
     () => app.retry(id, tx),
     () => app.delete(id, tx),
     () => app.answer(id, 'ok', 1, tx),
-    () => app.start(tx),
   ])
-    await expect(call()).rejects.toThrow('"tx" is no option');
+    await expect(call()).rejects.toThrow('cannot join a transaction');
+  await expect(app.start(tx)).rejects.toThrow('"tx" is no option');
   await expect(app.enqueue(job, undefined, { trx: pool } as never)).rejects.toThrow('as "tx"');
   await expect(app.cancel({ type: 'job', tag: undefined } as never)).rejects.toThrow(
     '"tag" is undefined',

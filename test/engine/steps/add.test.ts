@@ -147,6 +147,84 @@ test.each<[string, string, number, Script]>([
   expect(await takeMails()).toHaveLength(mails);
 });
 
+test.each<[string, number, Script]>([
+  ['before a wait', 1, (ctx) => jobs.enqueue(mail, 'a').then(() => ctx.sleep('b', '1 h'))],
+  [
+    'after a step',
+    0,
+    (ctx) => ctx.step('a', () => 1).then(() => jobs.publish(told, 'a').catch(() => 1)),
+  ],
+  [
+    'in a loop',
+    0,
+    (ctx) => ctx.loop('a', 0, async () => void (await jobs.enqueue([mail.job('a')]))),
+  ],
+])('a call on `jobs` %s fails in its first run with the same cure', async (_, mails, wrong) => {
+  script = (ctx) => ctx.sleep('a', '1 h');
+  await runToEnd();
+  script = wrong;
+  const added = await jobs.enqueue(flow);
+  await work('flow');
+  expect((await jobs.get(added))?.error?.message).toContain(CURE);
+  expect(await takeMails()).toHaveLength(mails);
+  await expect(runOnce(flow)).rejects.toThrow(CURE);
+});
+
+test('after a run without steps, a call on `jobs` still fails before it is repeated', async () => {
+  script = () => jobs.enqueue(mail, 'plain');
+  expect(await runToEnd()).toMatchObject({ state: 'succeeded' });
+  script = (ctx) => jobs.enqueue(mail, 'a').then(() => ctx.sleep('b', '1 h'));
+  expect((await runToEnd())?.error?.message).toContain(CURE);
+  expect(await takeMails()).toEqual(['a', 'plain']);
+});
+
+test('steps, `finish`, hooks, requests and other jobs may call `jobs` while a workflow runs', async () => {
+  const calls: Promise<unknown>[] = [];
+  const note = async (from: string): Promise<undefined> => {
+    calls.push(jobs.enqueue(mail, from, { tx: null }));
+    await calls.at(-1);
+  };
+  let reach: () => void;
+  const reached = new Promise<void>((resolve) => (reach = resolve));
+  const request = reached.then(() => note('request'));
+  const other = defineJob({ type: 'other', run: () => note('job') });
+  script = async (ctx) => {
+    await ctx.step('a', () => note('step'));
+    await ctx.step('b', () => void reached.then(() => note('after its step')));
+    await ctx.enqueue('c', other);
+    await ctx.step('d', () => Promise.reject(new Error('No.')), { maxAttempts: 1 }).catch(() => 1);
+    reach();
+    await request;
+    await runOnce(other, undefined, {
+      use: [{ run: (_job, _ctx, next) => note('its hook').then(next) }],
+    });
+    await ctx.finish(pool, (tx) => jobs.enqueue(mail, 'finish', { tx }));
+  };
+  await runOnce(flow, undefined, {
+    use: [
+      {
+        run: (_job, _ctx, next) => note('run').then(next),
+        enqueue: (_jobs, next) => note('enqueue').then(() => next()),
+        mapError: () => note('mapError'),
+      },
+    ],
+  });
+  await Promise.all(calls);
+  expect(new Set(await takeMails())).toEqual(
+    new Set([
+      'after its step',
+      'enqueue',
+      'finish',
+      'its hook',
+      'job',
+      'mapError',
+      'request',
+      'run',
+      'step',
+    ]),
+  );
+});
+
 test('a step, a transaction and `finish` need no name, and each iteration has its own', async () => {
   script = async (ctx) => {
     await ctx.step('a', () => ctx.enqueue([mail.job('a')]));

@@ -40,6 +40,22 @@ test('a question that a list has found can be answered', async () => {
   expect(await jobs.result(id)).toEqual({ answer: 'no', by: 'ada' });
 });
 
+test('the escalated jobs of a type include those that ask, until they have their answer', async () => {
+  const ids = [await ask(), await ask()];
+  const first = await jobs.list(refund, { state: 'escalated', limit: 1 });
+  const second = await jobs.list({
+    type: refund,
+    state: 'escalated',
+    limit: 1,
+    cursor: first.nextCursor,
+  });
+  const open = [...second.jobs, ...first.jobs];
+  expect(open).toMatchObject(ids.map((id) => ({ id, state: 'waiting' })));
+  for (const job of open) expect((await jobs.answer(job, 'yes/no', 'no')).count).toBe(1);
+  const left = await jobs.list(refund, { state: 'escalated' });
+  expect(left.jobs.filter(({ id }) => ids.includes(id))).toEqual([]);
+});
+
 test('a wrong answer leaves the question open, and only its holder can answer a taken one', async () => {
   const id = await ask();
   await expect(jobs.answer(id, 'yes/no', 'maybe')).rejects.toMatchObject({

@@ -1,5 +1,5 @@
 /** Cancels, reschedules, signals and schedules with `{ tx }`. The rules of a cancel are in `cancel_at_commit.sql`. */
-import type pg from 'pg';
+import pg from 'pg';
 import { uuidv7 } from 'uuidv7';
 import { afterAll, beforeEach, describe, expect, onTestFinished, test } from 'vitest';
 
@@ -120,6 +120,40 @@ test.each<[string, (options: { tx?: null }) => Promise<unknown>]>([
   await expect(write({ tx: undefined as never })).rejects.toThrow('"tx" is undefined');
   await expect(jobs.transaction(pool, () => write({}))).rejects.toThrow('pass { tx }');
   await jobs.transaction(pool, () => write({ tx: null }));
+});
+
+test.each<[string, (options: { tx?: null }) => Promise<unknown>]>([
+  ['retry', (options) => jobs.retry(KEY, options)],
+  ['rerun', (options) => jobs.rerun(KEY, options)],
+  ['delete', (options) => jobs.delete(KEY, options)],
+  ['answer', (options) => jobs.answer(KEY, 'ok', 1, options)],
+  ['configure', (options) => jobs.queues.configure(child, options)],
+  ['pause', (options) => jobs.queues.pause(child, options)],
+  ['resume', (options) => jobs.queues.resume(child, options)],
+])(
+  '%s cannot join a transaction, and runs in a callback only with `tx: null`',
+  async (_, write) => {
+    await expect(jobs.transaction(pool, () => write({}))).rejects.toThrow('after the commit');
+    await expect(jobs.transaction(pool, (tx) => write({ tx: tx as never }))).rejects.toThrow(
+      'after the commit',
+    );
+    await jobs.transaction(pool, () => write({ tx: null }));
+  },
+);
+
+test('a late call does not join the next transaction of its connection', async () => {
+  const single = new pg.Pool({ connectionString: pgUrl, max: 1 });
+  onTestFinished(() => single.end());
+  const late = await jobs.transaction(single, async (tx) => () => add(tx));
+  await jobs.transaction(single, () =>
+    expect(late()).rejects.toThrow('This transaction has ended'),
+  );
+  const client = await single.connect();
+  onTestFinished(() => client.release(true));
+  await client.query('begin');
+  await expect(late()).rejects.toThrow('This transaction has ended');
+  expect((await add(client)).outcome).toBe('created');
+  await client.query('commit');
 });
 
 test('`{ tx }` in the place of a payload is an error, but data may have a field with that name', async () => {
