@@ -318,6 +318,16 @@ const FEATURES = {
   },
   delay: { job: (job, random) => (job.options.delay = shortOrLong(random)) },
 
+  signalsByKey: {
+    share: 0.6,
+    app: (plan, random) => {
+      plan.signalsByKey = true;
+      for (const job of plan.jobs)
+        if (findAction(job, 'waitFor') && getExclusiveKeys(plan, [job.name]).length === 0)
+          job.options[random.pick(['dedupKey', 'uniqueKey'] as const)] = job.name;
+    },
+  },
+
   // Limits
   concurrency: {
     app: ({ queues }, random) => (queues[pickQueue(random)].concurrency = random.between(1, 2)),
@@ -377,6 +387,7 @@ const FEATURES = {
     app: (plan, random) => (plan.actsIn = random.pick(['ours', 'its own'] as const)),
   },
   lists: { app: (plan) => (plan.passesLists = true) },
+  dryRuns: { share: 0.4, app: (plan) => (plan.countsFirst = true) },
   watch: { app: (plan) => (plan.watches = true) },
 
   // Processes

@@ -35,6 +35,10 @@ export interface Plan {
   actsIn?: 'ours' | 'its own';
   /** The app passes lists to `cancel` and to a named `publish`. */
   passesLists?: boolean;
+  /** Whenever the app is at rest, it tries dry runs and expected counts on its jobs. */
+  countsFirst?: boolean;
+  /** A signal names its job by a key, if it has one. */
+  signalsByKey?: boolean;
   sharesPool?: boolean;
   retriesDeadJobs?: boolean;
   /** At its end, the app deletes all jobs that it has added. */

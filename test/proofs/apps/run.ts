@@ -103,6 +103,8 @@ export async function runApp(plan: Plan, database: Database): Promise<Evidence> 
   }
   notes.sort((left, right) => left.at - right.at);
   const evidence = await readEvidence(database.observer, plan, notes);
+  if (plan.countsFirst === true && evidence.jobs.every((job) => getState(job) !== 'open'))
+    await call(run, 'counted delete', () => deleteCounted(run, 'mail'));
   if (plan.deletes === true && evidence.jobs.every((job) => getState(job) !== 'open'))
     await call(run, 'delete', () => deleteAll(run, evidence.jobs));
   return evidence;
@@ -327,11 +329,8 @@ async function disturb(
         );
       return undefined;
     case 'byKey': {
-      const { type, options } = getJob(plan, disturbance.job);
-      const { dedupKey, debounce, uniqueKey = 'none' } = options;
-      const job = { type, queue: QUEUE_BY_TYPE[type] };
-      const other = debounce ? { job, debounceKey: debounce.key } : { job, uniqueKey };
-      const key = dedupKey === undefined ? other : { job, dedupKey };
+      const { type } = getJob(plan, disturbance.job);
+      const key = toKey(plan, disturbance.job);
       const found = await jobs.get(key);
       if (found !== undefined && found.type !== type) throw new Error(`get found ${found.type}`);
       await withTx(run, (tx) => jobs.reschedule(key, { priority: 'high', tx }));
@@ -400,10 +399,18 @@ async function disturb(
   }
 }
 
-function withTx(
+function toKey(plan: Plan, name: string) {
+  const { type, options } = getJob(plan, name);
+  const { dedupKey, debounce, uniqueKey = 'none' } = options;
+  const job = { type, queue: QUEUE_BY_TYPE[type] };
+  const other = debounce ? { job, debounceKey: debounce.key } : { job, uniqueKey };
+  return dedupKey === undefined ? other : { job, dedupKey };
+}
+
+function withTx<Result>(
   { app, plan, pool }: Run,
-  write: (tx: object | null) => Promise<unknown>,
-): Promise<unknown> {
+  write: (tx: object | null) => Promise<Result>,
+): Promise<Result> {
   if (plan.actsIn === undefined) return write(null);
   return plan.actsIn === 'ours' ? app.jobs.transaction(pool, write) : createOpener(pool)(write);
 }
@@ -429,12 +436,68 @@ async function endAllJobs(run: Run): Promise<StoredJob[]> {
     const { jobs, stalled } = await waitForRest(run, (job) => getHolds(job).length > 0);
     for (const { id } of stalled) run.note({ kind: 'stalled', id });
     const holds = jobs.flatMap(getHolds);
+    if (run.plan.countsFirst === true) await call(run, 'dry run', () => tryCounts(run));
     if (holds.length === 0) return jobs;
     for (const { key, release } of holds) {
       released.add(key);
       await call(run, key, release);
     }
   }
+}
+
+/** A dry run counts what the history shows. Neither it nor a write with another expected count changes a job. */
+async function tryCounts({ app, observer, plan }: Run): Promise<void> {
+  const reason = 'only counted';
+  const before = await readJobs(observer, plan);
+  const wrong: string[] = [];
+  for (const type of new Set(plan.jobs.map((job) => job.type))) {
+    for (const [verb, state] of [
+      ['cancel', 'open'],
+      ['retry', 'dead'],
+    ] as const) {
+      const expected = before.filter((job) => job.type === type && getState(job) === state).length;
+      const write = (options: { dryRun?: boolean; expectedCount?: number }) =>
+        verb === 'cancel'
+          ? app.jobs.cancel({ type }, { reason, ...options })
+          : app.jobs.retry({ type }, { reason, ...options });
+      const { count } = await write({ dryRun: true });
+      if (count !== expected) wrong.push(`${verb} counts ${count} of ${expected} ${type}`);
+      await expectMismatch(write({ expectedCount: 999 }));
+    }
+  }
+  const changes = await observer.query(
+    'select from leasehold.job_events e where strpos(e::text, $1) > 0',
+    [reason],
+  );
+  if (changes.rowCount !== 0) throw new Error('A job has changed.');
+  // Even at rest, a job may expire or reach a time-out meanwhile.
+  const [first, last] = [before, await readJobs(observer, plan)].map(
+    (jobs) => jobs.flatMap(({ events }) => events).length,
+  );
+  if (first === last && wrong.length > 0) throw new Error(wrong.join(', '));
+}
+
+/** With the count of its dry run, a write goes through. */
+async function deleteCounted({ app, observer }: Run, type: string): Promise<void> {
+  const read = async () =>
+    Number((await observer.query('select from leasehold.jobs where type = $1', [type])).rowCount);
+  const stored = await read();
+  const { count } = await app.jobs.delete({ type }, { dryRun: true });
+  for (const expectedCount of [count - 1, count + 1].filter((one) => one >= 0))
+    await expectMismatch(app.jobs.delete({ type }, { expectedCount }));
+  const kept = await read();
+  await app.jobs.delete({ type }, { expectedCount: count });
+  const left = await read();
+  if (count !== stored || kept !== stored || left > 0)
+    throw new Error(`Of ${stored} ${type}, ${count} were counted, ${kept} kept, and ${left} left.`);
+}
+
+async function expectMismatch(write: Promise<unknown>): Promise<void> {
+  const code = await write.then(
+    () => 'no error',
+    (error: { code?: string }) => error.code,
+  );
+  if (code !== 'count_mismatch') throw new Error(`A wrong expected count gives ${code}.`);
 }
 
 function findHolds(run: Run, job: StoredJob): Hold[] {
@@ -467,7 +530,28 @@ function findHolds(run: Run, job: StoredJob): Hold[] {
   if (job.waits.includes('nudge') && wasKilledInLookup(run, id))
     return hold('nudge', () => jobs.sendSignal(id, 'nudge'));
   if (job.waits.includes('question')) return hold('answer', () => jobs.answer(id, 'question', id));
-  return job.waits.includes('signal') ? hold('signal', () => reply(run, planned.name, id)) : [];
+  if (!job.waits.includes('signal')) return [];
+  const isByKey =
+    run.plan.signalsByKey === true &&
+    !findAction(planned, 'waitFor')?.isEvent &&
+    getExclusiveKeys(run.plan, [planned.name]).length > 0 &&
+    !job.isInOldQueue &&
+    job.rivals.every((rival) => rival === id);
+  return hold('signal', () => (isByKey ? replyByKey : reply)(run, planned.name, id));
+}
+
+/** The key must name this job, unless that has ended or got a successor meanwhile. */
+async function replyByKey(run: Run, name: string, id: string): Promise<unknown> {
+  const { app, observer, plan } = run;
+  const payload = getSignalPayload(getJob(plan, name));
+  const sent = await withTx(run, (tx) =>
+    app.jobs.sendSignal(toKey(plan, name), 'signal', payload, { tx }),
+  );
+  if (sent.id === id) return undefined;
+  const job = (await readJobs(observer, plan)).find((one) => one.id === id);
+  if (job && getState(job) === 'open' && job.rivals.every((rival) => rival === id))
+    throw new Error(`The key of ${name} names ${sent.id}: ${sent.outcome}`);
+  return await reply(run, name, id);
 }
 
 /** The one exception of rule 11: a crash in code outside of steps can stall its branch until the wait beside it ends. */
