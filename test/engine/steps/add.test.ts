@@ -51,7 +51,7 @@ const onboarding: Script = async (ctx) => {
   await ctx.publish('offer', told, '3');
 };
 
-test('three mails are three, in `runOnce`, and with a kill before each statement of the worker', async () => {
+test('three mails are three, in `runOnce`, and with a lost lease before each statement of the worker', async () => {
   script = onboarding;
   expect((await runOnce(flow)).enqueued.map(({ payload }) => payload)).toEqual(['1', '2', '3']);
   let kills = 0;
