@@ -96,7 +96,7 @@ async function tryModels<Value>(
     const pauseMs = Math.min(
       ...transient.map(({ afterMs }) => afterMs ?? FIRST_PAUSE_MS * 2 ** (tries - 1)),
     );
-    if (tries === TRIES || pauseMs > Math.min(MAX_PAUSE_MS, ctx.timeLeftMs() / 2))
+    if (tries === TRIES || pauseMs > MAX_PAUSE_MS || pauseMs > ctx.timeLeftMs() / 2)
       throw (transient[0] ?? failures[0])?.error;
     await webTimer.sleep(pauseMs, abortSignal);
     left = transient.map(({ model }) => model);

@@ -6,6 +6,7 @@ import type { Middleware } from '../../shared/handlers/context.ts';
 import type { Job } from '../../shared/handlers/define-job.ts';
 import { guardedFetch } from '../../shared/handlers/guarded-fetch.ts';
 import { createRegistry } from '../../shared/handlers/registry.ts';
+import type { RegisteredJob } from '../../shared/handlers/registry.ts';
 import { createNewJob } from '../../shared/jobs/enqueue.ts';
 import { pickEnqueueHooks } from '../../shared/jobs/current-handler.ts';
 import { addThrough, pickChain } from '../../shared/jobs/middleware.ts';
@@ -26,7 +27,15 @@ import { extendInTest } from './context.ts';
 import type { TestContext } from './context.ts';
 import { invalid, toStoredHeaders } from './memory-jobs.ts';
 import type { MemoryJobs } from './memory-jobs.ts';
-import { getAttempts } from './memory-steps.ts';
+import { asParent, getAttempts } from './memory-steps.ts';
+import {
+  checkRetryPolicy,
+  forbidRead,
+  getQueueOptions,
+  knowsTimeLimit,
+  PASS_QUEUES,
+  SAFE_SECONDS,
+} from './unknowns.ts';
 
 export interface TestRun {
   readonly jobs: MemoryJobs;
@@ -96,20 +105,55 @@ export async function runAttempt(
     const { result, resultTypes, resultProblem } = toStorableResult(value);
     success ??= { result: decode(result, resultTypes), resultProblem };
   };
-  const outermost: Middleware = {
-    run: (_job, _ctx, next) => next().catch((error: unknown) => (failure = { error })),
+  const settings = getQueueOptions(job, given);
+  const knowsAttempts = (added.max_attempts ?? settings) !== undefined;
+  const toUnknown = () => world.cannotKnow('how many attempts the job has', PASS_QUEUES);
+  const hide = <Seen extends object>(seen: Seen): Seen => {
+    if (!knowsAttempts) forbidRead(seen, 'maxAttempts', toUnknown);
+    return seen;
   };
-  const queue = createRegistry([job], {
+  let isRetryable = false;
+  const outermost: Middleware = {
+    run: (seen, ctx, next) => {
+      hide(seen);
+      const { willRetry } = ctx;
+      const checked = async (): Promise<boolean> => {
+        const answer = await willRetry();
+        if (isRetryable && !knowsAttempts) throw toUnknown();
+        if (isRetryable) checkRetryPolicy(world, settings);
+        return answer;
+      };
+      Object.assign(ctx, { willRetry: checked });
+      return next().catch((error: unknown) => (failure = { error }));
+    },
+  };
+  const knowsTime = knowsTimeLimit(job, given);
+  const seconds = toSeconds(given.timeLimit);
+  const timeLimit = seconds
+    ? { name: 'test', maxTimeoutSeconds: seconds, defaultTimeoutSeconds: seconds }
+    : undefined;
+  const registry = createRegistry([job], {
+    timeLimit,
     handlerLog: log,
     runHooks: pickChain([outermost, ...use], 'run'),
-    errorHooks: pickChain(use, 'mapError'),
+    errorHooks: pickChain(use, 'mapError')?.map((hook) => ({
+      mapError: (error, where) => hook.mapError?.(error, { ...where, job: hide(where.job) }),
+    })),
     enqueueHooks: { hooks: pickEnqueueHooks(use) },
     createSignalUrl: async ({ signal }) =>
       `https://leasehold.test/signal/${encodeURIComponent(signal)}`,
-    extendContext: extendInTest(given, { ...run, restores, onFinish: succeed }),
-  }).getQueue(job.queue);
-  const definition = queue?.find(job.type);
-  if (!queue || !definition) throw invalid(`The job "${job.type}" has no \`run\` function.`);
+    extendContext: extendInTest(given, { ...run, restores, knowsTime, onFinish: succeed }),
+  });
+  if (timeLimit) registry.capTimeouts(timeLimit, QUIET);
+  const queue = registry.getQueue(job.queue);
+  const found = queue?.find(job.type);
+  if (!queue || !found) throw invalid(`The job "${job.type}" has no \`run\` function.`);
+  const { run: runOne, runBatch } = found;
+  const definition: RegisteredJob = {
+    ...found,
+    ...(runOne && { run: (seen, ctx): unknown => runOne(hide(seen), ctx) }),
+    ...(runBatch && { runBatch: (all, ctx): unknown => runBatch(all.map(hide), ctx) }),
+  };
   const { timeout: _timeout, ...unlimited } = definition;
   const claim = toClaim(job, added, given, run);
   const attempt = new Attempt(
@@ -131,7 +175,7 @@ export async function runAttempt(
       job: claim,
       definition: run.isUnbroken ? unlimited : definition,
       queue,
-      store: createStore(claim, given, run),
+      store: createStore(claim, given, run, () => (isRetryable = true)),
       complete: async ({ result, result_types, result_problem }) => {
         const resultProblem = result_problem ?? undefined;
         success ??= { result: decode(result, result_types), resultProblem };
@@ -143,10 +187,17 @@ export async function runAttempt(
     },
   );
   const crashes = crash ? [crash.then(() => attempt.interrupt())] : [];
+  const startedAt = world.now() - world.skippedMs;
   const end = await world.run(() => Promise.race([attempt.run(), ...crashes]));
   for (const restore of restores.toReversed()) restore();
   if (world.unknown) throw world.unknown;
-  if (success) return success;
+  const tookMs = world.now() - world.skippedMs - startedAt;
+  if (!knowsTime && !run.isUnbroken && tookMs > SAFE_SECONDS * 1000)
+    throw world.cannotKnow(
+      `whether your host allows an attempt of more than ${SAFE_SECONDS} s`,
+      'Pass `timeLimit`',
+    );
+  if (success) return jobs.hideListeners(success);
   given.signal?.throwIfAborted();
   if (end && end.outcome === 'suspended') return undefined;
   if (failure) throw failure.error;
@@ -167,7 +218,9 @@ function createWatchTimer(watch: Watch, isHandled: () => boolean): Timer {
 }
 
 function toClaim(job: Job, added: NewJob, given: TestContext, run: TestRun): ClaimedJob {
-  const lease_seconds = toSeconds(job['~options'].lease) ?? LEASE_SECONDS;
+  const parent = asParent(job, added, given);
+  const lease_seconds = toSeconds(job['~options'].lease ?? parent.settings?.lease) ?? LEASE_SECONDS;
+  const runSeconds = toSeconds(parent.settings?.timeout) ?? MAX_RUN_SECONDS;
   const toRemaining = (seconds: number) => String(run.isUnbroken ? Infinity : seconds * 1000);
   return {
     // The keys of steps derive from it. In a batch, each job needs its own.
@@ -181,11 +234,11 @@ function toClaim(job: Job, added: NewJob, given: TestContext, run: TestRun): Cla
     schema_version: added.schema_version ?? 1,
     fencing_token: given.fencingToken ?? '1',
     attempt: given.attempt ?? 1,
-    max_attempts: getAttempts(added),
+    max_attempts: getAttempts(parent),
     lease_seconds,
     lease_remaining_ms: toRemaining(lease_seconds),
-    run_remaining_ms: toRemaining(MAX_RUN_SECONDS),
-    run_deadline_at: new Date(run.jobs.world.now() + MAX_RUN_SECONDS * 1000),
+    run_remaining_ms: toRemaining(runSeconds),
+    run_deadline_at: new Date(run.jobs.world.now() + runSeconds * 1000),
     // The time in the UUID, so that all attempts get the same.
     created_at: new Date(Number.parseInt(added.id.replace('-', '').slice(0, 12), 16)),
     ordering_key: added.ordering_key ?? null,
@@ -195,7 +248,12 @@ function toClaim(job: Job, added: NewJob, given: TestContext, run: TestRun): Cla
   };
 }
 
-function createStore(claim: ClaimedJob, { stream }: TestContext, run: TestRun): Store {
+function createStore(
+  claim: ClaimedJob,
+  { stream }: TestContext,
+  run: TestRun,
+  onRetryable: () => void,
+): Store {
   const { steps, isUnbroken } = run;
   const { world } = run.jobs;
   const held = { lease_remaining_ms: claim.lease_remaining_ms, cancel_requested: false };
@@ -211,6 +269,7 @@ function createStore(claim: ClaimedJob, { stream }: TestContext, run: TestRun): 
     report: async (name, request) => {
       if (name === 'escalate') return { outcome: 'escalated' };
       const isPermanent = 'class' in request && request.class === 'permanent';
+      if (name === 'fail' && !isPermanent) onRetryable();
       const isLast = name === 'fail' && claim.attempt >= claim.max_attempts;
       return { outcome: isPermanent || isLast ? 'dead' : 'pending' };
     },

@@ -25,10 +25,12 @@ import { createPublications } from '../../shared/transaction/publish.ts';
 import type { Work } from '../../shared/transaction/transaction.ts';
 import type { MemoryJobs, Undo } from './memory-jobs.ts';
 import type { Replies } from './memory-steps.ts';
+import type { AppSettings } from './unknowns.ts';
 
 /** Parts of what the job gets. A test names only the bindings that the job uses. */
 export type TestContext = Partial<Omit<JobContext, 'env' | 'loop'>> &
   Replies &
+  AppSettings &
   Pick<HandlerJob<unknown>, 'scheduledAt' | 'event'> & {
     /** The `attempt` of the job, and of each of its steps. Default: 1. */
     readonly attempt?: number;
@@ -45,6 +47,7 @@ interface Surroundings {
   /** Gets the functions to call after the attempt. */
   readonly restores: (() => void)[];
   readonly onFinish: (result: unknown) => void;
+  readonly knowsTime: boolean;
 }
 
 /** The attempt itself passes these on to the test, so they don't replace a part of the context. */
@@ -52,7 +55,7 @@ const PASSED_ON = new Set(['signal', 'log', 'stream', 'fetch']);
 
 export function extendInTest(
   given: TestContext,
-  { jobs, started, restores, onFinish }: Surroundings,
+  { jobs, started, restores, onFinish, knowsTime }: Surroundings,
 ): NonNullable<Hooks['extendContext']> {
   const { env = {}, attempt = 1, signal } = given;
   const replaced = Object.fromEntries(Object.entries(given).filter(([key]) => !PASSED_ON.has(key)));
@@ -66,12 +69,16 @@ export function extendInTest(
     started?.add(step.name);
     Object.assign(step, { attempt: step.attempt + attempt - 1 });
   };
+  const timeLeftMs = (): never => {
+    throw jobs.world.cannotKnow('how much time your host gives', 'Pass `timeLimit`');
+  };
   // With middleware, the attempt extends the same context twice.
   const prepared = new WeakSet<object>();
   return (context, { hold, onCancel }) => {
     if (!prepared.has(context)) {
       prepared.add(context);
       Object.assign(context, { step: watchErrors(context.step, restores, onStart) });
+      hideListeners(context as JobContext, jobs);
       if (signal) restores.push(cancelOn(signal, context as JobContext, onCancel));
     }
     /** As in a worker, the attempt does not end for its waits during these calls, also if the test has replaced them. */
@@ -86,6 +93,7 @@ export function extendInTest(
         work: Work,
         { transaction, ...options }: StepOptions<unknown, never> & { transaction?: unknown } = {},
       ) => context.step(name, () => commit(db, work, transaction), options),
+      ...(!knowsTime && { timeLeftMs }),
       ...replaced,
       env: env as Env,
       enqueue: held('enqueue', given.enqueue ?? enqueue),
@@ -93,6 +101,30 @@ export function extendInTest(
       finish: held('finish', given.finish ?? finish),
     };
   };
+}
+
+/** For the results of `publish` that come back from a step. */
+function hideListeners(context: JobContext, jobs: MemoryJobs): void {
+  const { step, '~add': add } = context;
+  Object.assign(context, {
+    step: (name, run, options) => {
+      const result = step(name, run, options);
+      result.then(
+        (value) => jobs.hideListeners(value),
+        () => undefined,
+      );
+      return result;
+    },
+    '~add': (name, { write, read }) =>
+      add(name, {
+        write,
+        read: async (stored) => {
+          const added = await read(stored);
+          for (const one of [added].flat()) Reflect.deleteProperty(one as object, 'jobs');
+          return jobs.hideListeners(added);
+        },
+      }),
+  } satisfies Partial<JobContext>);
 }
 
 /** The test's signal cancels the job, and the handler sees that at once. Returns the function that stops listening. */
@@ -127,7 +159,7 @@ function createWriters(given: TestContext, jobs: MemoryJobs) {
   const publish = toAdder(async (what, data, options, undo) => {
     const events = await createPublications(what, data, options, []);
     jobs.publish(events, undo);
-    return events.map(({ id }) => ({ id, jobs: [] }));
+    return jobs.hideListeners(events.map(({ id }) => ({ id })));
   });
   // Only checks the arguments. To see the calls, a test passes `schedules` of its own.
   const schedules = given.schedules ?? {

@@ -20,6 +20,7 @@ import {
 } from '../../shared/lib/limits.ts';
 import { encode } from '../../shared/lib/values.ts';
 import { currentStep } from '../../shared/steps/run-step.ts';
+import { forbidRead } from './unknowns.ts';
 import type { World } from './world.ts';
 
 export interface AddedJob {
@@ -98,6 +99,26 @@ export class MemoryJobs {
     }
     for (const { id, type, data } of events)
       if (!this.#byId.has(id)) this.#store(id, { type, payload: data, isEvent: true }, 0, [], undo);
+  }
+
+  /** Finds the results of `publish` in a value, also in one that was stored, and makes a read of their `jobs` throw. */
+  hideListeners<Value>(value: Value): Value {
+    // The loop also visits what it adds.
+    const parts = new Set<unknown>([value]);
+    for (const part of parts) {
+      if (typeof part !== 'object' || part === null || ArrayBuffer.isView(part)) continue;
+      const { id } = part as { id?: unknown };
+      for (const inner of Object.values(part)) parts.add(inner);
+      const event = typeof id === 'string' ? this.#byId.get(id)?.added : undefined;
+      if (event?.isEvent && !Object.hasOwn(part, 'jobs'))
+        forbidRead(part, 'jobs', () =>
+          this.world.cannotKnow(
+            `the listeners of "${event.type}"`,
+            'Do not read the `jobs` that publish returns',
+          ),
+        );
+    }
+    return value;
   }
 
   /** A child that has ended frees its dedup key. */

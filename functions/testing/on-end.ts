@@ -33,7 +33,7 @@ export async function runOnDeadOnce<J extends Job>(
   if (!onDead) throw noHandler(job, 'onDead');
   const death = { reason: 'attempts_used_up', ...describeEnd(payload, stepResults) };
   const handler: Job = job.implement((dead, own): unknown =>
-    onDead({ ...dead, ...death }, toDeadJobError(describeError(thrown)), own),
+    onDead(Object.assign(dead, death), toDeadJobError(describeError(thrown)), own),
   );
   return await runOnce(handler, payload, context);
 }
@@ -55,7 +55,7 @@ export async function runOnCancelOnce<J extends Job>(
   if (!onCancel) throw noHandler(job, 'onCancel');
   const why: Cancellation = { reason: 'cancelled', by: 'test', ...cancellation };
   const handler: Job = job.implement((ended, own): unknown =>
-    onCancel({ ...ended, ...describeEnd(payload, stepResults) }, why, own),
+    onCancel(Object.assign(ended, describeEnd(payload, stepResults)), why, own),
   );
   return await runOnce(handler, payload, context);
 }

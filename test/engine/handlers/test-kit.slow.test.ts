@@ -10,7 +10,7 @@ import {
   PermanentError,
   Snooze,
 } from '../../../functions/package/index.ts';
-import type { EnqueueOptions, JobContext } from '../../../functions/package/index.ts';
+import type { EnqueueOptions, JobContext, Middleware } from '../../../functions/package/index.ts';
 import { leasehold } from '../../../functions/package/node.ts';
 import { clearJobs, rehearse, runOnce } from '../../../functions/package/testing.ts';
 import * as limits from '../../../shared/lib/limits.ts';
@@ -216,6 +216,13 @@ test('runOnce throws a Snooze as it is', async () => {
 });
 
 test.for<[string, Script]>([
+  ['the listeners of "paid"', async (ctx) => (await ctx.publish(paid, 1)).jobs],
+  ['the listeners of "paid"', async (ctx) => (await ctx.publish('a', [paid.event(1)]))[0]?.jobs],
+  [
+    'the listeners of "paid"',
+    async (ctx) => (await ctx.step('a', () => ctx.publish(paid, 1))).jobs,
+  ],
+  ['how much time your host gives', (ctx) => ctx.timeLeftMs()],
   ['what the call "a" returns', (ctx) => ctx.call('a', mail, 1).catch(String)],
   [
     'how the children of "a" end',
@@ -261,7 +268,7 @@ test.for<[string, Script]>([
       }),
   ],
 ])('rehearse reports: %s', async ([message, script]) => {
-  await expect(rehearse(jobOf(script))).rejects.toThrow(message);
+  await expect(rehearse(jobOf(script, { maxAttempts: 2 }))).rejects.toThrow(message);
 });
 
 test('rehearse accepts time and chance in steps and payloads, and a loop that they pace', async () => {
@@ -276,6 +283,53 @@ test('rehearse accepts time and chance in steps and payloads, and a loop that th
     });
   });
   expect((await rehearse(job)).result).toBe(3);
+});
+
+const flaky = (ctx: JobContext) =>
+  ctx.step('a', ({ attempt }) => (attempt < 3 ? Promise.reject(new Error('Down.')) : 'up'));
+
+test('the kit takes the attempts from `queues`, and does not guess them', async () => {
+  const queues = { flow: { maxAttempts: 2 } };
+  const job = jobOf((ctx) => flaky(ctx).catch(() => 'caught'));
+  await expect(rehearse(job)).rejects.toThrow('cannot know how many attempts the step "a" has');
+  expect((await rehearse(job, undefined, { queues: {} })).result).toBe('up');
+  expect((await rehearse(job, undefined, { queues })).result).toBe('caught');
+  await expect(rehearse(job, undefined, { queues: { flow: { retryFor: '1 s' } } })).rejects.toThrow(
+    'cannot know whether `retryFor`',
+  );
+
+  const reads = defineJob({ type: 'flow', run: ({ maxAttempts }) => maxAttempts });
+  await expect(runOnce(reads)).rejects.toThrow('cannot know how many attempts the job has');
+  expect((await runOnce(reads, undefined, { queues })).result).toBe(2);
+
+  const use: Middleware[] = [{ run: (_job, ctx, next) => next().catch(() => ctx.willRetry()) }];
+  const fails = jobOf(() => Promise.reject(new Error('Down.')));
+  await expect(runOnce(fails, undefined, { use })).rejects.toThrow('cannot know how many');
+  await expect(runOnce(fails, undefined, { use, queues })).rejects.toThrow('Down.');
+});
+
+test('the kit takes a backoff that decides a race from `queues`', async () => {
+  const job = jobOf(
+    (ctx) => ctx.race('r', { a: () => flaky(ctx), b: () => ctx.sleep('b', '10 s') }),
+    { maxAttempts: 3 },
+  );
+  await expect(rehearse(job)).rejects.toThrow('cannot know whether the backoff of "a" ends first');
+  const { result } = await rehearse(job, undefined, { queues: { flow: { backoff: '1 s' } } });
+  expect(result).toMatchObject({ winner: 'a' });
+});
+
+test('a long attempt needs the time limit of the host, and keeps it', async () => {
+  vi.useFakeTimers();
+  onTestFinished(() => void vi.useRealTimers());
+  const job = jobOf(async (ctx) => {
+    await vi.advanceTimersByTimeAsync(26_000);
+    return ctx.signal.aborted;
+  });
+  await expect(runOnce(job)).rejects.toThrow('cannot know whether your host allows');
+  expect((await runOnce(job, undefined, { timeLimit: '55 s' })).result).toBe(false);
+  await expect(runOnce(job, undefined, { timeLimit: '25 s' })).rejects.toMatchObject({
+    code: 'run_deadline_exceeded',
+  });
 });
 
 test('clearJobs refuses a database of production', async () => {

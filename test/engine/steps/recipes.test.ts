@@ -43,7 +43,7 @@ async function finish(id: string) {
 
 function rehearseRecipe(script: Script, options: Parameters<typeof rehearse>[2] = {}) {
   const job = defineJob({ type: 'recipe', maxAttempts: 3, run: (_job, ctx) => script(ctx) });
-  return rehearse(job, undefined, options);
+  return rehearse(job, undefined, { queues: {}, ...options });
 }
 
 describe('the saga', () => {

@@ -13,6 +13,7 @@ import type { Script } from '../../support/steps-harness.ts';
 const services = await startServices();
 afterAll(() => services.close());
 const jobOf = (script: Script) => defineJob({ type: 'flow', run: (_job, ctx) => script(ctx) });
+const queues = {};
 const never = (): Promise<never> => new Promise(() => undefined);
 const down = (): Promise<never> => Promise.reject(new Error('Down.'));
 
@@ -127,12 +128,14 @@ test.each([
     run: (_job, ctx) => ctx.step('mail', mail, ofStep).catch(() => 'caught'),
   });
   const reset = () => attempts.splice(0);
-  expect(await rehearse(job, undefined, { reset })).toMatchObject({ result: 'caught' });
+  expect(await rehearse(job, undefined, { reset, queues })).toMatchObject({ result: 'caught' });
   expect(attempts).toEqual(Array.from({ length: last }, (_, at) => at + 1));
 
   reset();
-  await expect(runOnce(job, undefined, { attempt: last - 1 })).rejects.toThrow('Down.');
-  expect(await runOnce(job, undefined, { attempt: last })).toMatchObject({ result: 'caught' });
+  await expect(runOnce(job, undefined, { attempt: last - 1, queues })).rejects.toThrow('Down.');
+  expect(await runOnce(job, undefined, { attempt: last, queues })).toMatchObject({
+    result: 'caught',
+  });
   expect(attempts).toEqual([last - 1, last]);
 });
 
@@ -162,7 +165,7 @@ test('rehearse also cuts off a saga that dies, and finds an undo outside of step
       throw error;
     }
   });
-  const fakes = { reset: () => (refunds = 0), observe: () => refunds };
+  const fakes = { reset: () => (refunds = 0), observe: () => refunds, queues };
   await expect(rehearse(job, undefined, fakes)).rejects.toThrow(
     'Cut off after "apologize", "observed" was 2 instead of 1',
   );
@@ -202,7 +205,7 @@ test.each([
         late: () => ctx.sleep('limit', '10 s'),
       }),
   });
-  expect(await rehearse(job)).toMatchObject({ result: { winner } });
+  expect(await rehearse(job, undefined, { queues })).toMatchObject({ result: { winner } });
 });
 
 test('in a test, deferred functions run after a failed step, the last first, also if one throws', async () => {
@@ -289,9 +292,9 @@ test.each<[string, string, Script]>([
       ]),
   ],
 ])('rehearse reports code outside of steps beside %s', async (_wait, then, script) => {
-  await expect(rehearse(jobOf(script), undefined, { signals: [{ signal: 'go' }] })).rejects.toThrow(
-    `the job awaited something outside of steps, and then ${then}.`,
-  );
+  await expect(
+    rehearse(jobOf(script), undefined, { signals: [{ signal: 'go' }], queues }),
+  ).rejects.toThrow(`the job awaited something outside of steps, and then ${then}.`);
 });
 
 test.each<[string, Script]>([
@@ -391,7 +394,7 @@ test.each<[string, Script]>([
     const winner = await race(ctx);
     return await ctx.step(`after ${String(winner)}`, () => winner);
   });
-  expect(await rehearse(job, undefined, { signals: [{ signal: 'won' }] })).toMatchObject({
+  expect(await rehearse(job, undefined, { signals: [{ signal: 'won' }], queues })).toMatchObject({
     result: 'won',
   });
 });

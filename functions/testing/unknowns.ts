@@ -1,0 +1,51 @@
+/** What only the app or its host knows. A test fails where it would use a guess. */
+import type { Job } from '../../shared/handlers/define-job.ts';
+import { LeaseholdError } from '../../shared/lib/errors.ts';
+import { toSeconds } from '../../shared/lib/time.ts';
+import type { Duration } from '../../shared/lib/time.ts';
+import { toQueueSettings } from '../../shared/queues/settings.ts';
+import type { QueueOptions } from '../../shared/queues/settings.ts';
+import type { World } from './world.ts';
+
+/** A test needs these only if its outcome depends on them, and then says so. */
+export interface AppSettings {
+  /** The `queues` of your `leasehold()`, or `{}` if it has none. */
+  readonly queues?: Readonly<Record<string, QueueOptions>>;
+  /** The longest attempt on your host (docs/reference/hosts.md), such as `'55 s'`. */
+  readonly timeLimit?: Duration;
+}
+
+export const PASS_QUEUES = "Pass your app's `queues` ({} if it has none)";
+/** The shortest time limit that a host sets by itself: the default on Cloudflare. */
+export const SAFE_SECONDS = 25;
+
+/** Undefined: the test does not say. */
+export function getQueueOptions({ queue }: Job, { queues }: AppSettings): QueueOptions | undefined {
+  if (!queues) return undefined;
+  const options = queues[queue] ?? {};
+  toQueueSettings(
+    options,
+    (option, rule) =>
+      new LeaseholdError('config_invalid', `${option} of queue "${queue}" ${rule}.`),
+  );
+  return options;
+}
+
+/** Only the database applies these settings to a failure. */
+export function checkRetryPolicy(world: World, queue: QueueOptions = {}): void {
+  for (const name of ['maxUnknownAttempts', 'retryFor', 'onExhausted'] as const)
+    if (queue[name] && queue[name] !== 'dead')
+      throw world.cannotKnow(`whether \`${name}\` allows a retry`, 'Leave it out of `queues`');
+}
+
+export function knowsTimeLimit(job: Job, { timeLimit }: AppSettings): boolean {
+  return timeLimit !== undefined || Number(toSeconds(job['~options'].timeout)) <= SAFE_SECONDS;
+}
+
+/** Makes a read of the field throw. It is not enumerable, so that the object can still be logged and stored. */
+export function forbidRead(object: object, field: string, toError: () => Error): void {
+  const get = (): never => {
+    throw toError();
+  };
+  Object.defineProperty(object, field, { get, enumerable: false, configurable: true });
+}
