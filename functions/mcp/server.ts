@@ -140,7 +140,14 @@ async function callTool(
 ): Promise<CallToolResult> {
   let request;
   try {
-    request = tool.request(parseOrThrow(tool.input, args), caller);
+    let input = parseOrThrow(tool.input, args);
+    const search = tool.find?.(input);
+    if (search !== undefined) {
+      const found = await callApi(search);
+      if (found.status >= 400) return toToolResult(tool, found);
+      input = { ...(input as object), job_id: found.body['id'] };
+    }
+    request = tool.request(input, caller);
   } catch (error) {
     if (!(error instanceof LeaseholdError)) throw error;
     const body = JSON.parse(JSON.stringify(problemDocument(error, requestId))) as JsonObject;

@@ -2,6 +2,7 @@
 import type { CallToolResult, ToolAnnotations } from '@modelcontextprotocol/server';
 import * as z from 'zod';
 
+import { jobKey } from '../../shared/api/actions.ts';
 import { toCallRequest } from '../../shared/api/calls.ts';
 import type { CallName } from '../../shared/api/calls.ts';
 import { defined } from '../../shared/lib/collections.ts';
@@ -38,7 +39,9 @@ export interface Tool<Input = unknown> {
   readonly scope: Scope | readonly Scope[];
   readonly hints: ToolAnnotations;
   readonly input: z.ZodType<Input>;
-  /** Creates the only API call that the tool makes, from the parsed input. */
+  /** For a call that has an id in its path: the call that finds `job_id` first, if the input has a key instead. */
+  find?(input: Input): ApiRequest | undefined;
+  /** Creates the API call that the tool makes, from the parsed input. */
   request(input: Input, caller: ToolCaller): ApiRequest;
   /** Schema of a successful result. Undefined: the result is the document that the description names. */
   readonly output?: z.ZodType;
@@ -93,9 +96,47 @@ export const adviceField = {
 /** Creates an API call about one job. The API names the job `id`, the tools name it `job_id`. */
 export function requestOfJob(
   name: CallName,
-  { job_id, ...others }: { readonly job_id: string; readonly [field: string]: unknown },
+  input: JobFields & Readonly<Record<string, unknown>>,
 ): ApiRequest {
-  return toCallRequest(name, { id: job_id, ...others });
+  const { job, ...others } = withJob(input);
+  return toCallRequest(name, { id: job, ...others });
+}
+
+const jobFields = z.strictObject({
+  job_id: jobId.optional().describe('`id` of the job. Or name the job by one of its keys.'),
+  ...pick(jobKey, {
+    queue: 'The queue of the job, for a key.',
+    type: 'The type of the job, for a key.',
+    dedup_key: 'Needs `queue` or `type`.',
+    debounce_key: 'Needs `type`.',
+    unique_key: 'Needs `type`.',
+  }),
+});
+
+type JobFields = z.infer<typeof jobFields>;
+
+/** The input of a tool that names one job, by its id or by a key. */
+export function jobInput<Shape extends z.ZodRawShape>(shape: Shape) {
+  return jobFields.extend(shape).refine((input) => {
+    const { job_id: id, ...others } = input as JobFields;
+    const { job: key } = withJob(others);
+    return id === undefined ? jobKey.safeParse(key).success : Object.keys(key).length === 0;
+  }, 'must have either "job_id", or "queue" and "dedup_key", or "type" and one key');
+}
+
+/** Replaces the fields that name a job by the `job` of the API. */
+export function withJob<Input extends JobFields>(input: Input) {
+  const { job_id, queue, type, dedup_key, debounce_key, unique_key, ...others } = input;
+  return {
+    job: job_id ?? defined({ queue, type, dedup_key, debounce_key, unique_key }),
+    ...others,
+  };
+}
+
+/** See `Tool.find`. */
+export function findByKey(input: JobFields, prefer?: 'stopped'): ApiRequest | undefined {
+  const { job } = withJob(input);
+  return typeof job === 'string' ? undefined : toCallRequest('findJob', { ...job, prefer });
 }
 
 /** A lost lease is an expected outcome, not an error. The agent must learn that it has to stop. */

@@ -7,22 +7,25 @@ import { CLAIM_API } from '../../shared/api/claims.ts';
 import { describeProblem, PROBLEM_ADVICE } from '../../shared/health/problems.ts';
 import { JOB_API } from '../../shared/api/jobs.ts';
 import { LEASE_API } from '../../shared/api/leases.ts';
-import { integer, jobId, keyText, queueName } from '../../shared/lib/fields.ts';
+import { integer, queueName } from '../../shared/lib/fields.ts';
 import type { JsonObject } from '../../shared/lib/json.ts';
-import { MAX_KEY_CHARS, MAX_PAGE_SIZE } from '../../shared/lib/limits.ts';
+import { MAX_PAGE_SIZE } from '../../shared/lib/limits.ts';
 import type { Overview } from '../../shared/queues/schemas.ts';
 import { STATS_API } from '../../shared/api/stats.ts';
 import { STEP_API } from '../../shared/api/steps.ts';
 import { FIELD_NOTES } from '../http/openapi.ts';
 import {
   CHANGES,
+  findByKey,
+  IDEMPOTENT,
+  jobInput,
   leaseFields,
   leaseOutput,
   pick,
   READ_ONLY,
-  IDEMPOTENT,
   requestOfJob,
   tool,
+  withJob,
 } from './tool.ts';
 import type { Tool } from './tool.ts';
 import { oneJob, WORKER_TOOLS } from './worker-tools.ts';
@@ -74,7 +77,6 @@ const DEFAULT_PAGE_SIZE = 20;
 const limit = integer(1, MAX_PAGE_SIZE)
   .default(DEFAULT_PAGE_SIZE)
   .describe('Maximum number of entries.');
-const job = jobId.describe('`id` of the job.');
 const cursor = z.string().optional().describe('`next_cursor` of the previous page.');
 
 const listQueues = tool({
@@ -166,7 +168,8 @@ export const getJob = tool({
     'This does not take the job: only the worker with the lease may work on it.',
   scope: 'read',
   hints: READ_ONLY,
-  input: z.strictObject({ job_id: job }),
+  input: jobInput({}),
+  find: (input) => findByKey(input),
   request: (input) => requestOfJob('getJob', input),
 });
 
@@ -178,11 +181,11 @@ const getJobHistory = tool({
     'claims, progress, failures, escalations and notes. Returns `{events, next_after}`; `next_after` is null on the last page.',
   scope: 'read',
   hints: READ_ONLY,
-  input: z.strictObject({
-    job_id: job,
+  input: jobInput({
     limit,
     after: z.string().optional().describe('`next_after` of the previous page.'),
   }),
+  find: (input) => findByKey(input),
   request: (input) => requestOfJob('getJobHistory', input),
 });
 
@@ -194,10 +197,10 @@ const getJobLogs = tool({
     'While `more` is true, call again with `position` as `after`.',
   scope: 'read',
   hints: READ_ONLY,
-  input: z.strictObject({
-    job_id: job,
+  input: jobInput({
     after: z.int().min(0).optional().describe('`position` of the previous page.'),
   }),
+  find: (input) => findByKey(input),
   request: (input) => requestOfJob('getJobLogs', input),
 });
 
@@ -221,32 +224,20 @@ const signal = tool({
   name: 'signal',
   title: 'Send a signal to a job',
   description:
-    'Tells a job that something has happened. Name the job by `job_id`, or by `queue` and `dedup_key`. The outcome is `woken` ' +
+    'Tells a job that something has happened. The outcome is `woken` ' +
     '(it waited for this signal), `buffered` (a running job or a later wait will find it), `ended` (the signal came too late) or `not_found`.',
   scope: 'signal',
   hints: CHANGES,
-  input: z
-    .strictObject({
-      job_id: jobId.optional().describe('`id` of the job.'),
-      queue: queueName.optional().describe('The queue of the job.'),
-      dedup_key: keyText(MAX_KEY_CHARS).optional().describe('The dedup key of the job.'),
-      ...pick(ACTION_API.signalJob.body, {
-        name: 'The name that the job waits for.',
-        payload: 'Data for the job, as any JSON.',
-        signal_id:
-          'A new UUID that you create. If you lose the response, repeat the call with the same one.',
-      }),
-    })
-    .refine(
-      (input) =>
-        [input.queue, input.dedup_key].every(
-          (part) => (part === undefined) !== (input.job_id === undefined),
-        ),
-      'must have either "job_id", or "queue" and "dedup_key"',
-    ),
+  input: jobInput({
+    ...pick(ACTION_API.signalJob.body, {
+      name: 'The name that the job waits for.',
+      payload: 'Data for the job, as any JSON.',
+      signal_id:
+        'A new UUID that you create. If you lose the response, repeat the call with the same one.',
+    }),
+  }),
   output: actionOutput,
-  request: ({ job_id: id, queue, dedup_key, ...others }) =>
-    toCallRequest('signalJob', { job: id ?? { queue, dedup_key }, ...others }),
+  request: (input) => toCallRequest('signalJob', withJob(input)),
 });
 
 const resolveStep = tool({
@@ -257,8 +248,7 @@ const resolveStep = tool({
     'Then continue the job with `send_back` or `retry`. For a person, take the job with `claim_as_person` first.',
   scope: ['operate', 'human'],
   hints: IDEMPOTENT,
-  input: z.strictObject({
-    job_id: job,
+  input: jobInput({
     ...pick(STEP_API.resolveStep.body, {
       name: 'The name of the step.',
       happened: 'False: the next attempt runs the step.',
@@ -266,6 +256,7 @@ const resolveStep = tool({
     }),
   }),
   output: STEP_API.resolveStep.responses[200].body,
+  find: (input) => findByKey(input, 'stopped'),
   request: (input) => requestOfJob('resolveStep', input),
 });
 
@@ -277,8 +268,7 @@ const retry = tool({
     'the handler has built on the error, as with a refund, and nothing has changed: use `rerun`.',
   scope: 'operate',
   hints: CHANGES,
-  input: z.strictObject({
-    job_id: job,
+  input: jobInput({
     reason,
     from_step: fromStep,
     anyway,
@@ -287,8 +277,8 @@ const retry = tool({
     ),
   }),
   output: actionOutput,
-  request: ({ job_id: id, idempotency_key: idempotencyKey, ...others }) => ({
-    ...toCallRequest('retryJobs', { job: id, ...others }),
+  request: ({ idempotency_key: idempotencyKey, ...others }) => ({
+    ...toCallRequest('retryJobs', withJob(others)),
     idempotencyKey,
   }),
 });
@@ -301,9 +291,9 @@ const rerun = tool({
     'so use it only if the old job has undone its work. With the outcome `added`, `id` is the new job.',
   scope: 'operate',
   hints: { ...IDEMPOTENT, destructiveHint: true },
-  input: z.strictObject({ job_id: job, reason }),
+  input: jobInput({ reason }),
   output: actionOutput,
-  request: ({ job_id: id, ...others }) => toCallRequest('rerunJob', { job: id, ...others }),
+  request: (input) => toCallRequest('rerunJob', withJob(input)),
 });
 
 const cancel = tool({
@@ -314,13 +304,12 @@ const cancel = tool({
     '`claim_as_person` first.',
   scope: ['operate', 'human'],
   hints: { ...IDEMPOTENT, destructiveHint: true },
-  input: z.strictObject({
-    job_id: job,
+  input: jobInput({
     reason,
     ...pick(ACTION_API.cancelJobs.body, { state: 'Pass `dead` to give up a dead job.' }),
   }),
   output: actionOutput,
-  request: ({ job_id: id, ...others }) => toCallRequest('cancelJobs', { job: id, ...others }),
+  request: (input) => toCallRequest('cancelJobs', withJob(input)),
 });
 
 const FOR_A_PERSON =
@@ -382,7 +371,7 @@ const sendBack = tool({
     anyway,
   }),
   output: leaseOutput(LEASE_API.sendBackLease.responses[200].body, [
-    'pending',
+    'queued',
     'escalated',
     'cancelled',
   ]),

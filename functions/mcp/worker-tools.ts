@@ -173,7 +173,7 @@ const fail = tool({
   title: 'Report failure',
   description:
     'Ends your attempt as failed. The job is retried later, by any worker. After its last attempt, it goes to people or is dead. ' +
-    'Say exactly what went wrong in `message`, because the next worker and people read it. The outcome is `pending` (retried at ' +
+    'Say exactly what went wrong in `message`, because the next worker and people read it. The outcome is `retrying` (retried at ' +
     '`run_at`), `escalated` (people have the job now), `dead` (no more retries) or `cancelled`. ' +
     `If only a person can help, use \`ask_a_human\`. If you just do not want the job, use \`release\`. ${LOST}`,
   scope: 'work',
@@ -193,7 +193,12 @@ const fail = tool({
         'Retry no earlier than after this many seconds, for example because another service said so.',
     }),
   }),
-  output: leaseOutput(failLease.responses[200].body, ['pending', 'escalated', 'dead', 'cancelled']),
+  output: leaseOutput(failLease.responses[200].body, [
+    'retrying',
+    'escalated',
+    'dead',
+    'cancelled',
+  ]),
   request: ({ code, message, ...others }) =>
     requestOfJob('failLease', { ...others, error: { code, message } }),
   toResult: (end) =>
@@ -214,7 +219,12 @@ const release = tool({
     ...leaseFields,
     ...pick(releaseLease.body, { reason: 'Why you return it, for people.' }),
   }),
-  output: leaseOutput(releaseLease.responses[200].body, ['pending', 'escalated', 'cancelled']),
+  output: leaseOutput(releaseLease.responses[200].body, [
+    'queued',
+    'scheduled',
+    'escalated',
+    'cancelled',
+  ]),
   request: (input) => requestOfJob('releaseLease', input),
 });
 
@@ -234,7 +244,7 @@ const snooze = tool({
       reason: 'What the job waits for, for people.',
     }),
   }),
-  output: leaseOutput(snoozeLease.responses[200].body, ['pending', 'escalated', 'cancelled']),
+  output: leaseOutput(snoozeLease.responses[200].body, ['scheduled', 'escalated', 'cancelled']),
   request: (input) => requestOfJob('snoozeLease', input),
 });
 

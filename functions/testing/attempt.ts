@@ -271,7 +271,7 @@ function createStore(
       const isPermanent = 'class' in request && request.class === 'permanent';
       if (name === 'fail' && !isPermanent) onRetryable();
       const isLast = name === 'fail' && claim.attempt >= claim.max_attempts;
-      return { outcome: isPermanent || isLast ? 'dead' : 'pending' };
+      return { outcome: isPermanent || isLast ? 'dead' : 'retrying' };
     },
     output: stream && {
       append: async (_lease, chunks) => {

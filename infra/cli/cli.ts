@@ -108,16 +108,32 @@ export class CliCommand extends Command {
 
   /**
    * Sets the action of the command. It gets the arguments of the command, and then its options. If the first argument is named
-   * `job`, a short id arrives as the whole id.
+   * `job`, a short id or a key arrives as the whole id. With `takesKey`, a key arrives unchanged, for `parseJob`.
    */
-  runs<Args extends unknown[]>(action: (cli: Cli, ...args: Args) => Promise<void>): this {
+  runs<Args extends unknown[]>(
+    action: (cli: Cli, ...args: Args) => Promise<void>,
+    { takesKey = false } = {},
+  ): this {
     return this.action(async (...args: Args) => {
       const cli = this.#open(this.optsWithGlobals());
       if (this.registeredArguments[0]?.name() === 'job' && typeof args[0] === 'string') {
-        args[0] = await wholeId(cli, args[0]);
+        const job = parseJob(args[0]);
+        if (typeof job === 'string') args[0] = await wholeId(cli, job);
+        else if (!takesKey) args[0] = (await cli.client().api.findJob(job)).id;
       }
       await action(cli, ...args);
     });
+  }
+}
+
+export const JOB_HELP = `its id, or a key such as '{"type":"remind","dedup_key":"42"}'`;
+
+/** Reads a key, whose fields the service checks. Returns an id unchanged. */
+export function parseJob(text: string): string | Record<string, string> {
+  try {
+    return text.startsWith('{') ? (JSON.parse(text) as Record<string, string>) : text;
+  } catch {
+    throw usageError(`The key is not JSON. Name a job by ${JOB_HELP}.`);
   }
 }
 

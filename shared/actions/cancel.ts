@@ -98,16 +98,16 @@ async function cancelDead(
     const job_ids = await knownJobs(context, chosen);
     if (job_ids.length === 0) return [];
     const reason = input.reason || 'Cancelled by the app.';
-    const rows = await callSql(sql, 'discard', {
+    const rows = await callSql(sql, 'cancel_dead', {
       job_ids,
       reason,
       actor,
       request_id: ids.uuidv7(),
     });
-    await context.changed({ dispatch: rows.some(({ outcome }) => outcome === 'discarded') });
+    await context.changed({ dispatch: rows.some(({ outcome }) => outcome === 'cancelled') });
     return rows.map(({ job_id: id, outcome }) => ({
       id,
-      outcome: outcome === 'discarded' ? 'cancelled' : 'not_dead',
+      outcome: outcome === 'cancelled' ? 'cancelled' : 'not_dead',
     }));
   };
   const filter: Filter | undefined = input.filter && { ...input.filter, state: 'dead' };

@@ -67,7 +67,7 @@ const CURSOR =
   /^[0-9]{1,9}((_[0-9]{1,16}_[0-9]{1,16})?_[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12})?$/;
 
 const key = keyText(MAX_KEY_CHARS).optional();
-const jobKey = z
+export const jobKey = z
   .strictObject({
     queue: queueName.optional(),
     type: typeName.optional(),
@@ -76,8 +76,9 @@ const jobKey = z
     unique_key: key,
   })
   .refine(
-    ({ queue, type, ...keys }) =>
-      Object.keys(keys).length === 1 && (type ?? (keys.dedup_key && queue)) !== undefined,
+    ({ queue, type, dedup_key, debounce_key, unique_key }) =>
+      [dedup_key, debounce_key, unique_key].filter((one) => one !== undefined).length === 1 &&
+      (type ?? (dedup_key && queue)) !== undefined,
     REF_RULE,
   );
 const jobRef = z.union([jobId, jobKey], stating(REF_RULE)).meta({ description: REF_RULE });
@@ -442,7 +443,7 @@ function select(call: CallContext, { job, jobs, filter }: Request, needsOneQueue
 }
 
 /** A key without a queue has that of its type, as a new job does. */
-function toRef(call: CallContext, job: JobRef): Ref {
+export function toRef(call: CallContext, job: JobRef): Ref {
   if (typeof job === 'string') return job;
   const { type = '', queue = call.handlers.definition(type)?.queue ?? type } = job;
   requireQueue(call, queue);

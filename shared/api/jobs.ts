@@ -16,8 +16,10 @@
 import * as z from 'zod';
 
 import { allowsQueue, requireExisting } from '../actions/context.ts';
-import { listJobs, listRequest } from '../actions/select.ts';
+import { findLive, findStopped, listJobs, listRequest } from '../actions/select.ts';
+import { noSuchJob as noJobWithKey } from '../jobs/keys.ts';
 import { listedQueue, noSuchJob, requireQueue, requirePublic, requireScope } from './access.ts';
+import { jobKey, toRef } from './actions.ts';
 import { operation, waitForCaller } from './operation.ts';
 import type { CallContext } from './operation.ts';
 import { callValue } from '../database/call-sql.ts';
@@ -34,8 +36,10 @@ import {
   JOB_SUMMARY,
   jobId,
   jsonWithin,
+  JOB_ID,
   named,
   newJobType,
+  oneOf,
   pageLimit,
   queueName,
   reportedTextFilter,
@@ -305,6 +309,35 @@ export const JOB_API = {
           .toSorted((one, other) => (one.type < other.type ? -1 : 1)),
       },
     }),
+  ),
+  // Before `getJob`, whose path also matches.
+  findJob: operation(
+    {
+      route: 'GET /v1/jobs/find',
+      summary: 'Find a job by a key',
+      description:
+        'Returns the id for the calls that have one in their path. Give `queue` and `dedup_key`, or `type` and one key. A job has its dedup or debounce key only while it waits or runs, and its unique key until it is deleted.',
+      access: 'read',
+      queueCheck: 'handler',
+      query: jobKey.safeExtend({
+        prefer: oneOf(['stopped'])
+          .optional()
+          .describe('first looks for a dead or escalated job that had the key, as a retry does'),
+      }),
+      responses: {
+        200: {
+          description: 'The newest job with this key.',
+          body: named('FoundJob', z.object({ id: uuidText })),
+          example: { id: JOB_ID },
+        },
+      },
+      errors: ['not_found'],
+    },
+    async ({ prefer, ...key }, call) => {
+      const [id] = await (prefer ? findStopped : findLive)(call, toRef(call, key));
+      if (id === undefined) throw noJobWithKey(key);
+      return { body: { id } };
+    },
   ),
   getJob: operation(
     {

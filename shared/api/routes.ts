@@ -5,6 +5,7 @@ export const CALLS = {
   enqueueJobs: 'POST /v1/jobs/batch',
   listJobs: 'GET /v1/jobs',
   listJobTypes: 'GET /v1/job-types',
+  findJob: 'GET /v1/jobs/find',
   getJob: 'GET /v1/jobs/:id',
   runRetries: 'POST /v1/jobs/run-retries',
   cancelJobs: 'POST /v1/jobs/cancel',

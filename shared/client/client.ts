@@ -62,8 +62,12 @@ export interface Client<App = AnyApp, Values extends ValueKind = 'json'> extends
    *
    * @param options.wait waits for the job to end, but at most this long, up to `'20 s'`
    */
+  get<Type extends JobType<App>>(
+    job: TypedKey<Type>,
+    options?: { readonly wait?: Duration },
+  ): Promise<Status<JobResult<Named<AppJob<App>, Type>>, Values> | undefined>;
   get<J = unknown>(
-    job: Enqueued<J> | string,
+    job: ClientJobRef<App, J>,
     options?: { readonly wait?: Duration },
   ): Promise<Status<JobResult<J>, Values> | undefined>;
   get<Type extends JobType<App>>(
@@ -154,9 +158,9 @@ export function buildClient<App, Values extends ValueKind>(
       );
       return value.jobs.map((job) => toEnqueued(job)) as never;
     },
-    get: async (job: Enqueued | string, second?: string | GetOptions, third?: GetOptions) => {
+    get: async (job: Ref, second?: string | GetOptions, third?: GetOptions) => {
       const isTyped = typeof second === 'string';
-      const id = isTyped ? second : typeof job === 'string' ? job : job.id;
+      const id = isTyped ? second : await findId(connection, job);
       const seconds = toSeconds((isTyped ? third : second)?.wait);
       const found = isUuid(id) && (await readJob(connection, id, seconds));
       // A job of another type counts as missing, because the type of its result would be wrong.
@@ -181,6 +185,17 @@ export function buildClient<App, Values extends ValueKind>(
   };
 }
 
+/** Returns the id that a reference stands for, or `''` if no job has the key. */
+export async function findId(
+  { send }: Connection,
+  job: Ref,
+  signal?: AbortSignal,
+): Promise<string> {
+  const ref = toRef(job);
+  if (typeof ref === 'string') return ref;
+  return (await orOn('not_found', undefined, send('findJob', ref, { signal })))?.value.id ?? '';
+}
+
 /** Reads a job. The server waits up to `seconds` for its end. */
 export async function readJob(
   { send }: Connection,
@@ -193,17 +208,17 @@ export async function readJob(
 }
 
 /** As `JobRef`, but a key names the type of its job, because a client holds no definitions. */
-type ClientJobRef<App> =
+export type ClientJobRef<App, J = unknown> =
   | string
-  | { readonly id: string }
+  | Pick<Enqueued<J>, 'id' | '~job'>
   | { readonly queue: string; readonly dedupKey: string }
-  | ({ readonly job: JobType<App> } & (
-      | { readonly dedupKey: string }
-      | { readonly debounceKey: string }
-      | { readonly uniqueKey: string }
-    ));
+  | TypedKey<JobType<App>>;
 
-type Ref =
+export type TypedKey<Type> = { readonly job: Type } & (
+  { readonly dedupKey: string } | { readonly debounceKey: string } | { readonly uniqueKey: string }
+);
+
+export type Ref =
   | string
   | Partial<Record<'id' | 'job' | 'queue' | 'dedupKey' | 'debounceKey' | 'uniqueKey', string>>;
 

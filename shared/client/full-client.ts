@@ -1,6 +1,5 @@
 /** The client of `leasehold/pull`: that of client.ts, with the parts that do not fit into its 5 KB. */
 import type { Middleware } from '../handlers/context.ts';
-import type { Enqueued } from '../jobs/enqueue.ts';
 import type { JobResult, ResultOptions } from '../jobs/job-status.ts';
 import { addThrough, pickChain } from '../jobs/middleware.ts';
 import { toJobDetails, waitForResult } from '../jobs/result.ts';
@@ -8,8 +7,17 @@ import type { ReadJob } from '../jobs/result.ts';
 import { guardLogger } from '../lib/guard-logger.ts';
 import type { Logger } from '../lib/ports.ts';
 import { encodeFields } from '../lib/values.ts';
-import { buildClient, readJob } from './client.ts';
-import type { AnyApp, AppJob, Client, JobType, Named } from './client.ts';
+import { buildClient, findId, readJob } from './client.ts';
+import type {
+  AnyApp,
+  AppJob,
+  Client,
+  ClientJobRef,
+  JobType,
+  Named,
+  Ref,
+  TypedKey,
+} from './client.ts';
 import { connect } from './connection.ts';
 import type { ClientOptions } from './connection.ts';
 
@@ -25,11 +33,15 @@ export interface FullClient<App = AnyApp> extends Client<App, 'stored'> {
   /**
    * Waits for a job, and returns what its `run` has returned. The token needs the scope `read`.
    *
-   * @param job what `enqueue` has returned, or an id. With a type before it, an id has a typed result too
+   * @param job what `enqueue` has returned, a key, or an id. With a type before it, an id has a typed result too
    * @throws {JobFailedError | ResultTimeoutError | LeaseholdError} as `jobs.result` does. Import them from `leasehold`
    * @example const { url } = await client.result(await client.enqueue('report.build', { month }), { timeout: '20 s' });
    */
-  result<J = unknown>(job: Enqueued<J> | string, options?: ResultOptions): Promise<JobResult<J>>;
+  result<Type extends JobType<App>>(
+    job: TypedKey<Type>,
+    options?: ResultOptions,
+  ): Promise<JobResult<Named<AppJob<App>, Type>>>;
+  result<J = unknown>(job: ClientJobRef<App, J>, options?: ResultOptions): Promise<JobResult<J>>;
   result<Type extends JobType<App>>(
     type: Type,
     id: string,
@@ -56,6 +68,9 @@ export function createFullClient<App = AnyApp>(options: FullClientOptions): Full
       toStatus: toJobDetails,
       add: (jobs, store) => addThrough(hooks, jobs, store),
     }),
-    result: (...args: unknown[]) => waitForResult(connection, read, args) as never,
+    result: async (job: Ref, ...rest: unknown[]) => {
+      const id = await findId(connection, job, (rest[0] as ResultOptions | undefined)?.signal);
+      return (await waitForResult(connection, read, [id, ...rest])) as never;
+    },
   };
 }

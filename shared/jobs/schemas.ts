@@ -29,8 +29,6 @@ const ATTEMPT_OUTCOMES = [
   'sent_back',
   'suspended',
 ] as const;
-/** Where an attempt has left its job. `pending`: back in its queue, where its state depends on the time. */
-const NEXT_STATES = ['succeeded', 'pending', 'dead', 'escalated', 'cancelled'] as const;
 
 /** The options of a job, in requests and in responses. Single jobs, batches and schedules share both lists. */
 export const { request: jobOptions, response: shownJobOptions } = createOptionSchemas(
@@ -137,7 +135,8 @@ const jobAttempt = named(
     version: z.string().nullable().meta({ description: 'is the version of the app that ran it' }),
     outcome: openEnum(ATTEMPT_OUTCOMES),
     /** The state of the job after this attempt. */
-    next_state: openEnum(NEXT_STATES),
+    /** The state in which the attempt has left its job. */
+    next_state: openEnum(JOB_STATES),
     retry_at: instantText.nullable(),
     failure_class: z.enum(FAILURE_CLASSES).nullable(),
     error: anyJson,

@@ -33,7 +33,7 @@ export function isCounted(state: JobState): state is CountedState {
 }
 
 /** Whether a job in this state will be claimed without the help of a person. */
-export function isPending(state: string): boolean {
+export function isPending(state: string): state is 'scheduled' | 'queued' | 'waiting' | 'retrying' {
   return ['scheduled', 'queued', 'waiting', 'retrying'].includes(state);
 }
 

@@ -6,6 +6,7 @@
 import type { Args } from '../database/call-sql.ts';
 import type { FailureClass } from '../jobs/errors.ts';
 import type { NewJob, Origin } from '../jobs/options.ts';
+import type { JobState } from '../jobs/states.ts';
 import type { JsonObject, JsonValue } from '../lib/json.ts';
 
 /** Identifies a lease. Every call about the lease must send all three values; otherwise it counts as lost. */
@@ -81,7 +82,7 @@ export type Success = Pick<
 
 /** The state of a job after a report. */
 export type Reported = {
-  readonly outcome: 'succeeded' | 'pending' | 'dead' | 'escalated' | 'cancelled' | 'lease_lost';
+  readonly outcome: Exclude<JobState, 'running'> | 'lease_lost';
   readonly run_at?: Date | null;
   readonly more_due?: boolean;
   readonly keyed_queue?: string | null;

@@ -19,7 +19,7 @@ test('an attempt that finishes a step does not repeat the number of an earlier o
     attempt,
     started_at: at(index),
     outcome: 'failed',
-    next_state: 'pending',
+    next_state: 'retrying',
   }));
   const job = { attempts, lease: null, steps: [] } as unknown as Job;
   expect(toEntries(job, [], false).map(({ name }) => name)).toEqual([

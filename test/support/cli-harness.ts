@@ -45,7 +45,11 @@ export interface CliHarness {
 }
 
 export async function createCliHarness(appOptions?: HarnessOptions): Promise<CliHarness> {
-  const app = await createAppHarness(appOptions);
+  return await serveForCli(await createAppHarness(appOptions));
+}
+
+/** For an app that exists already. `close` closes it too. */
+export async function serveForCli(app: AppHarness): Promise<CliHarness> {
   const requests: string[] = [];
   const questions: string[] = [];
   const server = await serveFetch((request) => {

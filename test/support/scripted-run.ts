@@ -85,17 +85,17 @@ export function scriptedRun(): ScriptedRun {
       cancelRequested: false,
     }),
     complete: async () => ({ outcome: 'succeeded', moreDue: false }),
-    fail: async () => ({ outcome: 'pending', runAt: new Date(time.now() + 1000), moreDue: false }),
+    fail: async () => ({ outcome: 'retrying', runAt: new Date(time.now() + 1000), moreDue: false }),
     decline: async () => ({
-      outcome: 'pending',
+      outcome: 'scheduled',
       runAt: new Date(time.now() + 5000),
       moreDue: false,
     }),
     escalate: async () => ({ outcome: 'escalated', moreDue: false }),
-    release: async () => ({ outcome: 'pending', runAt: new Date(time.now()) }),
-    pause: async () => ({ outcome: 'pending', runAt: new Date(0), moreDue: true }),
+    release: async () => ({ outcome: 'queued', runAt: new Date(time.now()) }),
+    pause: async () => ({ outcome: 'queued', runAt: new Date(0), moreDue: true }),
     snooze: async ({ delayMs }) => ({
-      outcome: 'pending',
+      outcome: 'scheduled',
       runAt: new Date(time.now() + delayMs),
     }),
   };

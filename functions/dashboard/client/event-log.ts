@@ -95,7 +95,6 @@ const PHRASES: Readonly<Record<string, readonly [what: string, tone: Tone]>> = {
   escalated: ['Needs a person', 'warn'],
   retried: ['Retried', 'plain'],
   rerun: ['Run again as a new job', 'plain'],
-  discarded: ['Cancelled', 'plain'],
   cancelled: ['Cancelled', 'plain'],
   cancel_requested: ['Asked to stop', 'warn'],
   released: ['Released', 'plain'],

@@ -11,7 +11,7 @@ import {
   MAX_WAIT_SECONDS,
 } from '../../../shared/lib/limits.ts';
 import type { LogLine } from '../../../shared/api/output.ts';
-import { ERROR_HELP, findFingerprint, readPages, rejectTypos } from '../cli.ts';
+import { ERROR_HELP, findFingerprint, JOB_HELP, parseJob, readPages, rejectTypos } from '../cli.ts';
 import type { Cli, PageOptions, Register } from '../cli.ts';
 import { EXIT, notFound, rejected, usageError } from '../errors.ts';
 import { jobColumns, jobText, logColumns } from '../job-text.ts';
@@ -47,7 +47,7 @@ export const jobCommands: Register = (program) => {
   program
     .command('get')
     .description('show a job with its attempts and steps')
-    .argument('<job>', 'its id')
+    .argument('<job>', JOB_HELP)
     .option('--payload', 'also show payload, headers and results')
     .option('--wait <duration>', 'wait this long for the job to end', secondsWithin(1, MAX_WAIT))
     .addHelpText(
@@ -94,7 +94,7 @@ Example
   program
     .command('logs')
     .description('show what a job has logged')
-    .argument('<job>', 'its id')
+    .argument('<job>', JOB_HELP)
     .runs(async (cli, id: string) => {
       const client = cli.client();
       const { items } = await readPages<LogLine>({ all: true }, async (_limit, after) => {
@@ -109,7 +109,7 @@ Example
   program
     .command('cancel')
     .description('cancel a job and its descendants, or all jobs of a filter')
-    .argument('[job]', 'its id')
+    .argument('[job]', JOB_HELP)
     .option('--queue <name>', 'instead of one job: the unfinished jobs of this queue')
     .option('--type <type>', 'those of this type')
     .option('--tag <tag>', 'those with this tag')
@@ -121,7 +121,7 @@ Example
     )
     .option('--dry-run', 'with a filter: only count the matches')
     .option('--reason <text>', 'the reason, for the log; required for dead jobs')
-    .runs(cancel);
+    .runs(cancel, { takesKey: true });
 };
 
 interface CancelOptions extends Partial<Record<'queue' | 'type' | 'tag' | 'reason', string>> {
@@ -145,7 +145,7 @@ async function cancel(cli: Cli, id: string | undefined, options: CancelOptions):
   if (id !== undefined) {
     if (state !== undefined && state !== 'dead')
       throw usageError('With an id, --state can only be "dead".');
-    const done = await api.cancelJobs({ ...how, job: id, state });
+    const done = await api.cancelJobs({ ...how, job: parseJob(id), state });
     const { outcome = '' } = done;
     if (outcome === 'not_found') throw notFound(`job ${id}`);
     if (!(outcome in CANCELLED)) throw rejected(outcome, OUTCOME_TEXTS[outcome] ?? outcome);

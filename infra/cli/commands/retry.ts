@@ -4,7 +4,7 @@ import { resolveMatching, toDryRun } from '../../../shared/client/resolve-matchi
 import { defined } from '../../../shared/lib/collections.ts';
 import { MAX_MATCHING_JOBS, MAX_RETRIES_PER_SECOND } from '../../../shared/lib/limits.ts';
 import type { DryRun, ActionResponse } from '../../../shared/api/actions.ts';
-import { ERROR_HELP, findFingerprint, rejectTypos, wholeId } from '../cli.ts';
+import { ERROR_HELP, findFingerprint, JOB_HELP, parseJob, rejectTypos, wholeId } from '../cli.ts';
 import type { Cli, Register } from '../cli.ts';
 import { EXIT, notFound, rejected, usageError } from '../errors.ts';
 import { pastTime, SINCE_HELP, wholeNumber } from '../options.ts';
@@ -39,7 +39,7 @@ export const retryCommands: Register = (program) => {
   program
     .command('retry')
     .description('retry dead or escalated jobs, with a full set of attempts')
-    .argument('[jobs...]', 'their ids')
+    .argument('[jobs...]', 'their ids or keys')
     .option('--reason <text>', 'the reason, for the log; required except with --dry-run')
     .option('--queue <queue>', 'filter: dead jobs of this queue')
     .option('--type <type>', 'filter: jobs of this type')
@@ -69,10 +69,10 @@ export const retryCommands: Register = (program) => {
   program
     .command('rerun')
     .description('run a dead or escalated job again as a new job')
-    .argument('<job>', 'its id')
+    .argument('<job>', JOB_HELP)
     .option('--reason <text>', 'the reason, for the log; required')
     .addHelpText('after', RERUN_HELP)
-    .runs(rerun);
+    .runs(rerun, { takesKey: true });
 };
 
 interface RetryOptions {
@@ -115,7 +115,15 @@ async function retry(cli: Cli, ids: readonly string[], options: RetryOptions): P
     const jobs: string[] = [];
     for (const id of ids) jobs.push(await wholeId(cli, id));
     warn(cli, options);
-    report(cli, await api.retryJobs({ jobs, reason, from_step: options.fromStep, ...how }));
+    report(
+      cli,
+      await api.retryJobs({
+        jobs: jobs.map(parseJob),
+        reason,
+        from_step: options.fromStep,
+        ...how,
+      }),
+    );
     return;
   }
   if (options.fromStep !== undefined) throw usageError('--from-step needs job ids.');
@@ -146,7 +154,7 @@ async function retry(cli: Cli, ids: readonly string[], options: RetryOptions): P
 
 async function rerun(cli: Cli, id: string, options: { readonly reason?: string }): Promise<void> {
   const reason = requireReason(options);
-  const added = await cli.client().api.rerunJob({ job: id, reason });
+  const added = await cli.client().api.rerunJob({ job: parseJob(id), reason });
   const { outcome = '' } = added;
   if (outcome === 'not_found') throw notFound(`job ${id}`);
   if (outcome !== 'added') throw rejected(outcome, OUTCOME_TEXTS[outcome] ?? outcome);

@@ -115,11 +115,11 @@ return query
     unnest(leasehold_queue.complete_batch(s.queue, p_owner, s.items, p_wait)) with ordinality r
   order by s.indexes[r.ordinality];
 
--- route discard
+-- route cancel_dead
 -- One call per queue.
 return query
   select r.*
-  from leasehold_router.split_by_queue(p_job_ids, 1000) s, unnest(leasehold_queue.discard(s.queue, s.items, p_reason, p_actor, p_request_id)) r
+  from leasehold_router.split_by_queue(p_job_ids, 1000) s, unnest(leasehold_queue.cancel_dead(s.queue, s.items, p_reason, p_actor, p_request_id)) r
   order by r.job_id;
 
 -- route due_queues
@@ -168,7 +168,7 @@ begin
 end;
 
 -- route matching_dead_jobs
--- People retry or discard "all that match" with this response. So it fails instead of leaving a database out.
+-- People retry or cancel "all that match" with this response. So it fails instead of leaving a database out.
 declare
   v_rows leasehold_proxy.matching_dead_jobs[];
   v_left_out text;

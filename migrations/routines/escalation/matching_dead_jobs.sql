@@ -1,6 +1,6 @@
 -- leasehold.matching_dead_jobs: dead jobs that match a filter, oldest first, at most p_limit (up to 100,001). A null
--- matches every job. Takes no locks, because retry and discard check each job again. Used for dry runs and for retrying
--- or discarding many jobs. To continue, pass the last row as p_after_at and p_after_id. Only the first 1,000 have a message.
+-- matches every job. Takes no locks, because retry and cancel_dead check each job again. Used for dry runs and for retrying
+-- or cancelling many jobs. To continue, pass the last row as p_after_at and p_after_id. Only the first 1,000 have a message.
 -- Example: select * from leasehold.matching_dead_jobs('emails', null, 'attempts_used_up', null, null, 1000);
 create or replace function leasehold.matching_dead_jobs(
   p_queue text,

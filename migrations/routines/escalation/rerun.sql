@@ -7,7 +7,7 @@
 --
 -- The new job is due at once. It has the type, payload, headers, tags and options of the old one, and takes over its dedup key, its
 -- unique key and its position in the ordering key. Steps, signals and notes stay with the old job. That ends as replaced, so
--- whoever awaits it gets the outcome of the new one. It gets no onCancel job, as after a discard.
+-- whoever awaits it gets the outcome of the new one. It gets no onCancel job, as after cancel_dead.
 --
 -- Returns one row. A repeat returns the same.
 --   added            with new_job_id, and its queue, so that the caller can wake it
@@ -49,7 +49,7 @@ begin
   if d.job_id is null or d.owner <> p_actor or (leasehold.pending_cancel(p_job_id)).job_id is not null then
     select 'added', e.details ->> 'by', j.queue into outcome, new_job_id, queue
     from leasehold.job_events e
-    where e.job_id = p_job_id and e.type = 'discarded' and e.details ? 'by';
+    where e.job_id = p_job_id and e.type = 'cancelled' and e.details ?& array['by', 'note'];
     outcome := coalesce(outcome, 'not_dead');
     return;
   elsif leasehold.who_may_have_undone(d) = 'parent' then
@@ -70,7 +70,7 @@ begin
     perform leasehold.end_attempt(d, v_now, p_actor, 'released', 'cancelled', null, null, null);
   end if;
   insert into leasehold.job_events (job_id, at, type, actor, fencing_token, attempt, details)
-  values (p_job_id, v_now, 'discarded', p_actor, d.fencing_token, d.attempt,
+  values (p_job_id, v_now, 'cancelled', p_actor, d.fencing_token, d.attempt,
     jsonb_build_object('reason', 'replaced', 'by', new_job_id, 'note', p_reason));
   update leasehold.jobs x set unique_key = null where x.id = p_job_id and x.unique_key is not null;
 

@@ -1,7 +1,7 @@
 -- Escalation: the dead-letter queue, and jobs that wait for a human in the loop. No worker takes either kind.
 --
 -- These jobs stay in job_state, in three lanes. Their stop_reason says why they are there. The view dead_jobs shows them.
---   dead         its attempts are used up, or it has failed for good. A person calls retry, rerun or discard
+--   dead         its attempts are used up, or it has failed for good. A person calls retry, rerun or cancel_dead
 --   escalated    a worker or a step has asked for a person, or its queue escalates failures. A person calls claim_as_person.
 --                Unless it is a question, retry and rerun work too
 --   with_person  a person has a lease on it, with a fencing token like a worker. They call complete_as_person, send_back,

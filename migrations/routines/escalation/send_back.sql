@@ -4,7 +4,7 @@
 --   p_note       required; the first 4,000 characters are stored. The next workers get it with the claim
 --   p_from_step, p_anyway  as for leasehold.retry
 --
--- Returns one row: pending; cancelled; lease_lost; dedup_key_taken: the live job in clash has the same dedup key; or error_handled,
+-- Returns one row: queued; cancelled; lease_lost; dedup_key_taken: the live job in clash has the same dedup key; or error_handled,
 -- as for leasehold.retry. After the last two, the person keeps the lease. A repeat returns the same.
 -- Raises LH001, also for a question.
 -- Example: select * from leasehold.send_back('…', 'maria', 4, 'Use the address on the invoice.');
@@ -35,7 +35,7 @@ begin
   perform leasehold.lock_dedup_keys(array[p_job_id]);
   r := leasehold.take_lease(p_job_id, p_owner, p_fencing_token, leasehold.lanes('with_person'));
   if r.job_id is null then
-    select a.next_state, a.retry_at into outcome, run_at
+    select leasehold.state_after(a.next_state, a.outcome, false), a.retry_at into outcome, run_at
     from leasehold.attempts a
     where a.job_id = p_job_id and a.fencing_token = p_fencing_token and a.owner = p_owner
       and (a.outcome = 'sent_back' or a.outcome = 'released' and a.next_state = 'cancelled');
@@ -51,7 +51,7 @@ begin
     clash := leasehold.revive(
       r, run_at, run_at, p_owner, p_note, jsonb_build_object('reason', 'sent_back', 'note', p_note), p_from_step, p_anyway
     );
-    outcome := case when clash is null then 'pending' else 'dedup_key_taken' end;
+    outcome := case when clash is null then 'queued' else 'dedup_key_taken' end;
     if clash is null then
       perform leasehold.log_job_action('sent_back', array[p_job_id], p_owner, p_note);
     end if;

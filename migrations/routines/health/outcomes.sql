@@ -14,7 +14,7 @@
 -- Chance: if retries have mended a share p of n attempts, a streak of k failures occurs with a probability of about n * p^k. That
 -- must be below 0.001. So three failures are a problem for a type that never fails, but not for one with 30 % of failed attempts.
 -- Jobs that have ended cannot show a recovery. Their problem ends with a later good minute, or after 15 minutes; after 3 if
--- the dead jobs were retried or discarded.
+-- the dead jobs were retried or cancelled.
 create or replace function leasehold.bad_streaks(p_tried leasehold.job_state[]) returns setof leasehold.finding
 language sql
 stable

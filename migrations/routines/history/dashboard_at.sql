@@ -143,7 +143,7 @@ begin
     and e.at <= p_at
     and (
       e.type in (
-        'created', 'completed', 'failed', 'dead', 'escalated', 'snoozed', 'suspended', 'cancelled', 'retried', 'discarded'
+        'created', 'completed', 'failed', 'dead', 'escalated', 'snoozed', 'suspended', 'cancelled', 'retried'
       )
       or e.type in ('claimed', 'released', 'lease_expired') and e.details ->> 'lane' is distinct from 'human'
     )
@@ -158,7 +158,6 @@ begin
     when 'dead' then 'dead'
     when 'escalated' then 'escalated'
     when 'cancelled' then 'cancelled'
-    when 'discarded' then 'cancelled'
     when 'failed' then 'retrying'
     when 'lease_expired' then 'retrying'
     when 'suspended' then case when s.details ? 'backoff' then 'retrying' else 'waiting' end

@@ -27,10 +27,10 @@
 --   cancelled              the job has ended. It was pending, waited for a person, or p_actor was that person
 --   cancel_requested       the job is running. It ends as cancelled when its attempt ends, even if the worker reports success
 --   descendants_cancelled  the job had ended, but some of its descendants had not
---   already_ended          nothing changed. A dead job also counts as ended: discard it instead
+--   already_ended          nothing changed. A dead job also counts as ended: use leasehold.cancel_dead
 --   already_started        nothing changed, because of p_unless_started
 --   not_found
--- After the commit, no descendant starts. Dead ones are discarded. This call ends the first 1,000, and leasehold.continue_cancel
+-- After the commit, no descendant starts. Dead ones are cancelled too. This call ends the first 1,000, and leasehold.continue_cancel
 -- the others. A job that a spawn has returned as a duplicate is no descendant. Safe to repeat.
 -- It locks running jobs, so in a transaction with other work, call leasehold.cancel_at_commit instead.
 -- A repeat with the same p_request_id returns the same.
@@ -308,7 +308,7 @@ language plpgsql
 as $$
 begin
   if r.lane = leasehold.lane('dead') then
-    perform leasehold.discard(jsonb_build_array(r.job_id), coalesce(p_reason, 'cancelled'), p_actor);
+    perform leasehold.cancel_dead(jsonb_build_array(r.job_id), coalesce(p_reason, 'cancelled'), p_actor);
   elsif r.lane <> all (leasehold.lanes('leased', 'with_person')) then
     perform leasehold.end_cancelled(r, p_actor, p_reason);
   elsif r.run_at <= clock_timestamp() then

@@ -71,7 +71,7 @@ as $$
               'run_ms', a.run_ms,
               'version', nullif(leasehold.worker_version(a.owner), ''),
               'outcome', a.outcome,
-              'next_state', a.next_state,
+              'next_state', leasehold.state_after(a.next_state, a.outcome, a.retry_at > a.ended_at, a.is_backoff),
               'retry_at', leasehold.iso(a.retry_at),
               'failure_class', a.failure_class,
               'error', a.error

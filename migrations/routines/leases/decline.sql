@@ -94,7 +94,7 @@ begin
   from leasehold.release_lease(p_job_id, p_owner, p_fencing_token, 'released',
     (1000 * case when v_awaits_deploy then 3600 else least(3600, 5 + extract(epoch from v_waited) / 10) end)::bigint,
     p_error ->> 'message', p_error - 'problems') g;
-  if outcome = 'pending' and (v_awaits_deploy or v_waited >= interval '10 minutes') then
+  if outcome = 'scheduled' and (v_awaits_deploy or v_waited >= interval '10 minutes') then
     insert into leasehold.quarantine as a (kind, id, queue, since, retry_at, failures, sqlstate, message)
     values ('job', p_job_id::text, v_queue, coalesce(v_first_at, clock_timestamp()), run_at, v_declined, p_error ->> 'code',
       left(p_error ->> 'message', 500))

@@ -33,7 +33,7 @@ $$;
 -- the job's row, and moves the job. Internal.
 --
 --   p_type        the type of the event, such as completed, failed or released
---   p_next_state  the state of the job afterwards
+--   p_next_state  the state of the job afterwards, or pending: see leasehold.state_after
 --   p_retry_at    when the job is due again, or null
 --   p_details     for readers of the event log. If p_actor is not the worker, "owner" must name the worker
 create or replace function leasehold.end_attempt(
@@ -204,6 +204,23 @@ begin
 end
 $$;
 
+-- leasehold.state_after: the state in which an attempt has left its job. The history stores pending for a job that is back in
+-- its queue, and callers get this instead. p_is_later: the job was not due at once. Internal.
+create or replace function leasehold.state_after(p_next_state text, p_outcome text, p_is_later boolean, p_is_backoff boolean default false)
+returns text
+language sql
+immutable
+as $$
+  select case
+    when p_next_state is distinct from 'pending' then p_next_state
+    when p_outcome = 'failed' then 'retrying'
+    when p_outcome = 'sent_back' or p_is_later is not true then 'queued'
+    when p_is_backoff then 'retrying'
+    when p_outcome = 'suspended' then 'waiting'
+    else 'scheduled'
+  end
+$$;
+
 -- leasehold.ended_attempt: how this worker's attempt ended, for a repeated report. No row if the attempt did not
 -- end with this kind of report. Internal.
 create or replace function leasehold.ended_attempt(
@@ -217,7 +234,7 @@ language sql
 stable
 set search_path = pg_catalog, pg_temp
 as $$
-  select a.next_state, a.retry_at, leasehold.has_due(j.queue)
+  select leasehold.state_after(a.next_state, a.outcome, a.retry_at > a.ended_at, a.is_backoff), a.retry_at, leasehold.has_due(j.queue)
   from leasehold.attempts a
   join leasehold.jobs j on j.id = a.job_id
   where a.job_id = p_job_id and a.fencing_token = p_fencing_token and a.owner = p_owner and a.outcome = p_outcome

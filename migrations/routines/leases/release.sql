@@ -5,7 +5,7 @@
 --   p_claim_id, p_seen  for a failover: see leases/fence.sql
 --   p_reason  for people, up to 1,000 characters
 --
--- Returns one row: pending; escalated, if a person had the job or needs to check it;
+-- Returns one row: queued; scheduled, if its key is at a rate limit; escalated, if a person had the job or needs to check it;
 -- cancelled, if the job was cancelled while it was running; or lease_lost. Safe to repeat.
 -- Example: select * from leasehold.release('…', 'agent-7', 3, 'not my field');
 create or replace function leasehold.release(
@@ -126,6 +126,6 @@ begin
       update leasehold.job_state s set releases = coalesce(s.releases, 0) + 1 where s.job_id = r.job_id;
     end if;
   end if;
-  return query select v_state, v_run_at;
+  return query select leasehold.state_after(v_state, p_outcome, v_run_at > v_now), v_run_at;
 end
 $$;

@@ -7,7 +7,7 @@
 --   p_reason    for people, up to 1,000 characters
 --   p_step, p_has_work  if only this step snoozes; as for leasehold.fail
 --
--- Returns one row: pending, with the time when the job is due again; cancelled, if the job was cancelled while it was
+-- Returns one row: scheduled, with the time when the job is due again; cancelled, if the job was cancelled while it was
 -- running; or lease_lost. A repeat returns the same.
 -- Raises LH001, also if the job was already snoozed max_snoozes times. The worker then keeps the lease, and must end
 -- the attempt in another way.

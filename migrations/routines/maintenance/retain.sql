@@ -317,7 +317,7 @@ declare
   v_id uuid;
 begin
   for v_id in select s.job_id from leasehold.job_state s where s.job_id = any (p_job_ids) loop
-    perform leasehold.discard(jsonb_build_array(v_id), 'deleted', 'leasehold');
+    perform leasehold.cancel_dead(jsonb_build_array(v_id), 'deleted', 'leasehold');
     -- Its onDead job has its payload and error, and may have a longer retention.
     perform leasehold.remove_jobs(array(select h.id from leasehold.jobs h where h.ended_job_id = v_id and h.id <> all (p_job_ids)));
   end loop;

@@ -84,7 +84,7 @@ $$;
 -- what a dead child means:
 --   continue  it has ended
 --   fail      the join fails at once, also if the child was cancelled
---   wait      it is open until a person retries or discards it
+--   wait      it is open until a person retries or cancels it
 create or replace function leasehold.join_state(t leasehold.steps) returns text
 language plpgsql
 stable

@@ -231,6 +231,7 @@ function fieldsFor({ id, queue, fencing_token = '1' }: Fields) {
     class: 'permanent',
   };
   const special: Readonly<Record<string, Fields>> = {
+    findJob: { queue, dedup_key: 'key' },
     claimFromQueues: fencing_token === '1' ? {} : { as_person: true },
     deleteQueue: { queue: queue === 'mine' ? 'empty' : queue },
     deleteJobs: { filter: undefined, job: id },

@@ -107,10 +107,10 @@ describe('S3.7 a worker that uses the client', () => {
     // this error is larger than the largest request.
     expect(
       await fail(client, await leaseNewJob('huge'), { error: new Error('m'.repeat(5_000_000)) }),
-    ).toMatchObject({ outcome: 'pending' });
+    ).toMatchObject({ outcome: 'retrying' });
     expect(
       await fail(client, await leaseNewJob('failed'), { error: { code: 'x', message: 'y' } }),
-    ).toMatchObject({ outcome: 'pending' });
+    ).toMatchObject({ outcome: 'retrying' });
     expect(
       await fail(client, await leaseNewJob('dead'), {
         error: { code: 'x', message: 'y' },
@@ -118,11 +118,11 @@ describe('S3.7 a worker that uses the client', () => {
       }),
     ).toMatchObject({ outcome: 'dead' });
     expect(await release(client, await leaseNewJob('released'))).toMatchObject({
-      outcome: 'pending',
+      outcome: 'queued',
     });
     expect(await snooze(client, await leaseNewJob('snoozed'), { delay_seconds: 60 })).toMatchObject(
       {
-        outcome: 'pending',
+        outcome: 'scheduled',
       },
     );
   });

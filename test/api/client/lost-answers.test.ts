@@ -90,7 +90,7 @@ describe('a repeat after a lost answer is safe', () => {
     const job = await leaseNewJob('failing');
     harness.befall('/fail', 'lost');
     const end = await fail(harness.client, job, { error: { code: 'x', message: 'y' } });
-    expect(end.outcome).toBe('pending');
+    expect(end.outcome).toBe('retrying');
     expect((await harness.client.api.getJob({ id: job.id }))?.attempts).toHaveLength(1);
   });
 
@@ -101,7 +101,7 @@ describe('a repeat after a lost answer is safe', () => {
       verb === 'release'
         ? await release(harness.client, job)
         : await snooze(harness.client, job, { delay_seconds: 9 });
-    expect(end.outcome).toBe('pending');
+    expect(end.outcome).toBe('scheduled');
     expectSameRequests(2);
   });
 

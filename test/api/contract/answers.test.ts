@@ -171,6 +171,7 @@ describe('S2.9 real answers match the OpenAPI document', () => {
     const wrong = { filter, expected_count: 9, reason: 'r' };
     expect((await post('/v1/jobs/cancel', { state: 'dead', ...wrong })).status).toBe(409);
     await enqueue('dead', { dedup_key: 'd' });
+    for (const key of ['d', 'none']) await call('GET', `/v1/jobs/find?queue=dead&dedup_key=${key}`);
     const { body } = await post('/v1/jobs/retry', {
       jobs: [first, second],
       reason: 'r',

@@ -49,8 +49,8 @@ describe('S2.4 an agent asks a person for help', () => {
 
     const note = 'The one on the invoice.';
     const sent = { ...Agent.lease(hold), note };
-    expect(await maria.done('send_back', sent)).toMatchObject({ outcome: 'pending' });
-    expect(await maria.done('send_back', sent)).toMatchObject({ outcome: 'pending' });
+    expect(await maria.done('send_back', sent)).toMatchObject({ outcome: 'queued' });
+    expect(await maria.done('send_back', sent)).toMatchObject({ outcome: 'queued' });
     const again = (await agent.claim({ queues: ['asked'] })) as HeldJob;
     expect(again).toMatchObject({ id: job.id, note, attempt: 1 });
     expect(await agent.done('complete', Agent.lease(again))).toMatchObject({
@@ -90,10 +90,10 @@ describe('S2.4 an agent asks a person for help', () => {
       const failure = { code: 'no_ink', message: 'The pen is empty.', class: 'transient' };
       const { outcome } = await agent.done('fail', { ...Agent.lease(job), ...failure });
       outcomes.push(outcome);
-      if (outcome !== 'pending') break;
+      if (outcome !== 'retrying') break;
       job = (await agent.claim({ queues: ['thrice'], wait_seconds: 20 })) as HeldJob;
     }
-    expect(outcomes).toEqual(['pending', 'pending', 'escalated']);
+    expect(outcomes).toEqual(['retrying', 'retrying', 'escalated']);
     expect(await agent.claim({ queues: ['thrice'] })).toBeUndefined();
     const { jobs } = await maria.done('list_escalations', { queue: 'thrice' });
     expect(jobs).toMatchObject([{ id: job.id, escalated: { reason: 'failures_used_up' } }]);

@@ -80,7 +80,7 @@ describe('an agent that uses the Model Context Protocol', () => {
       message: 'The pen is empty.',
       class: 'transient',
     });
-    expect(end).toMatchObject({ outcome: 'pending' });
+    expect(end).toMatchObject({ outcome: 'retrying' });
     const { attempts } = await agent.done('get_job', { job_id: lease.job_id });
     expect(attempts).toMatchObject([
       {
@@ -95,7 +95,7 @@ describe('an agent that uses the Model Context Protocol', () => {
     const lease = Agent.lease(await held('odd text'));
     const message = `\u0000a${'b'.repeat(20_000)}`;
     expect(await agent.done('fail', { ...lease, code: '', message })).toMatchObject({
-      outcome: 'pending',
+      outcome: 'retrying',
     });
     const { attempts } = await agent.done('get_job', { job_id: lease.job_id });
     expect(attempts).toMatchObject([
@@ -107,11 +107,11 @@ describe('an agent that uses the Model Context Protocol', () => {
     const job = await held('given-back');
     expect(
       await agent.done('release', { ...Agent.lease(job), reason: 'not my field' }),
-    ).toMatchObject({ outcome: 'pending' });
+    ).toMatchObject({ outcome: 'queued' });
     const again = await agent.claim({ queues: ['given-back'] });
     expect(again).toMatchObject({ id: job.id, attempt: 1 });
     const later = { ...Agent.lease(again as HeldJob), delay_seconds: 3600 };
-    expect(await agent.done('snooze', later)).toMatchObject({ outcome: 'pending' });
+    expect(await agent.done('snooze', later)).toMatchObject({ outcome: 'scheduled' });
     expect(await agent.claim({ queues: ['given-back'] })).toBeUndefined();
   });
 

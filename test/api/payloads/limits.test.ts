@@ -138,7 +138,7 @@ test('after 1,000 releases a job needs a person, and the last release is safe to
     [first.id],
   );
   const last = await report(app, await claimJob(app, 'unwanted'), 'release');
-  expect(last.body).toMatchObject({ outcome: 'pending' });
+  expect(last.body).toMatchObject({ outcome: 'queued' });
   const job = await claimJob(app, 'unwanted');
   expect((await report(app, job, 'release')).body).toEqual({ outcome: 'escalated' });
   expect((await report(app, job, 'release')).body).toEqual({ outcome: 'escalated' });

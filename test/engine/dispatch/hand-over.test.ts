@@ -199,7 +199,7 @@ describe('S1.16 changes by people', () => {
     expect(await wakes()).toEqual([near(seconds)]);
   });
 
-  test('retrying or discarding dead jobs runs the dispatcher', async () => {
+  test('retrying or cancelling dead jobs runs the dispatcher', async () => {
     run = () => {
       throw new TransientError('Never.', { code: 'never' });
     };

@@ -44,8 +44,8 @@ const complete = (lease: Lease) => callRow(db.sql, 'complete', lease);
 const kill = (lease: Lease) => callRow(db.sql, 'fail', { ...lease, error, class: 'permanent' });
 const failForHours = (lease: Lease) =>
   callRow(db.sql, 'fail', { ...lease, error, class: 'transient', retry_after_ms: 36_000_000 });
-const discard = ({ job_id }: Lease) =>
-  callSql(db.sql, 'discard', { job_ids: [job_id], reason: 'r', actor: 'ana' });
+const cancelDead = ({ job_id }: Lease) =>
+  callSql(db.sql, 'cancel_dead', { job_ids: [job_id], reason: 'r', actor: 'ana' });
 const configure = (settings: Record<string, number>) =>
   callValue(db.sql, 'configure_queue', { queue, settings, actor: 'ana' });
 
@@ -247,7 +247,7 @@ test('a dead job blocks its key only if a job waits behind it', async () => {
     `/jobs/${first.job_id}`,
     `/errors?queue=${queue}`,
   ]);
-  await discard(first);
+  await cancelDead(first);
   expect(await kinds()).toEqual([]);
 });
 
@@ -261,7 +261,7 @@ test.each([
   const child = await claimJob(db.sql, 'parts');
   await kill(child);
   expect(await kinds()).toEqual(found);
-  await discard(child);
+  await cancelDead(child);
   expect(await kinds()).toEqual([]);
 });
 
@@ -358,7 +358,7 @@ test('a job that misses its sla between two checks is noticed', async () => {
   expect(await read()).toMatchObject({ problems: [], check_at: null });
 });
 
-test('jobs that die are failing, also if the app discards them at once', async () => {
+test('jobs that die are failing, also if the app cancels them at once', async () => {
   const leases = [await start(), await start(), await start()];
   for (const lease of leases) await kill(lease);
   await rollUp();
@@ -367,7 +367,7 @@ test('jobs that die are failing, also if the app discards them at once', async (
     { cause: 'ends', count: 3, total: 3 },
     { kind: 'dead' },
   ]);
-  for (const lease of leases) await discard(lease);
+  for (const lease of leases) await cancelDead(lease);
   expect(await kinds()).toEqual(['failing']);
   await pass('2 min');
   expect(await kinds()).toEqual([]);

@@ -151,8 +151,8 @@ describe('leasehold.dashboard_at', () => {
     );
     await step('claimed', claims);
     await step('dead again', () => failed(lease, 'permanent'));
-    await step('discarded', () =>
-      callSql(db.sql, 'discard', { job_ids: [second], reason: 'not needed', actor: PERSON }),
+    await step('cancelled when dead', () =>
+      callSql(db.sql, 'cancel_dead', { job_ids: [second], reason: 'not needed', actor: PERSON }),
     );
     let third = '';
     await step('a third', async () => (third = await addJob(db.sql, { queue: QUEUE })));

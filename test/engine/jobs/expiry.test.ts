@@ -109,7 +109,7 @@ test('a running attempt may finish, but no retry starts late, after a failure or
   await advanceClock(pool, '10 s');
   const error = { code: 'timeout', message: 'No answer.' };
   expect(await callRow(sql, 'complete', done)).toMatchObject({ outcome: 'succeeded' });
-  expect(await callRow(sql, 'fail', { ...early, error })).toMatchObject({ outcome: 'pending' });
+  expect(await callRow(sql, 'fail', { ...early, error })).toMatchObject({ outcome: 'retrying' });
   expect(await callRow(sql, 'fail', { ...failed, error })).toMatchObject({ outcome: 'cancelled' });
   await expireLease(pool, crashed.job_id);
   expect(await claim(queue, 5)).not.toContain(crashed.job_id);

@@ -65,7 +65,7 @@ beforeEach(async () => {
 
 const names = async () => (await jobs.schedules.list()).schedules.map(({ name }) => name);
 
-test('a bulk mailing lists its failed rows in pages, and retries or discards them', async () => {
+test('a bulk mailing lists its failed rows in pages, and retries or cancels them', async () => {
   const rows = ['bad-1', 'ada', 'bad-2', 'bad-3'];
   await jobs.enqueue(rows.map((to) => mail.job({ to }, { tags: ['march'] })));
   await jobs.enqueue(mail, { to: 'bad-4' }, { tags: ['april'] });

@@ -105,7 +105,7 @@ test('the claim that ends a late job takes its onCancel job', async () => {
   expect(await claimJob(db.sql, 'claimed')).toMatchObject({ type: 'claimed.onCancel' });
 });
 
-test('onCancel does not run for a job that succeeds, dies or is discarded', async () => {
+test('onCancel does not run for a job that succeeds, dies or is cancelled when dead', async () => {
   const { job, jobs, calls } = createApp('others', {
     run: ({ payload }) => {
       if (payload.file === 'broken')

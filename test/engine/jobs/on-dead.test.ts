@@ -197,7 +197,7 @@ describe('onDead is added once per death', () => {
     await callSql(db.sql, 'retry', decision);
     expect(await onDeadJobs('twice')).toHaveLength(1);
     await jobs.runDue({ concurrency: 1 });
-    await callSql(db.sql, 'discard', decision);
+    await callSql(db.sql, 'cancel_dead', decision);
     await jobs.runDue();
     expect(calls.map(({ error }) => error.message)).toEqual(['First.', 'The file is broken.']);
   });

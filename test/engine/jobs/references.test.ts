@@ -8,7 +8,10 @@ import type {
   JobRef,
   JobSelection,
 } from '../../../functions/package/index.ts';
+import { createFullClient } from '../../../shared/client/full-client.ts';
 import { webIds } from '../../../shared/lib/web-ports.ts';
+import { connectAgent } from '../../api/mcp/support/connect-agent.ts';
+import { serveForCli } from '../../support/cli-harness.ts';
 import { createJobsHarness } from '../../support/jobs-harness.ts';
 import { advanceClock } from '../../support/clock.ts';
 
@@ -26,7 +29,12 @@ const job = defineJob({
 const harness = await createJobsHarness([job]);
 const { jobs, app } = harness;
 const { pool } = app.database;
-afterAll(() => app.close());
+const cli = await serveForCli(app);
+const agent = await connectAgent(`${cli.url}/mcp`, cli.token);
+afterAll(async () => {
+  await agent.close();
+  await cli.close();
+});
 
 let key = '';
 beforeEach(async () => {
@@ -45,7 +53,7 @@ async function add(stage: Stage, options: object = {}): Promise<Enqueued> {
 interface Kind {
   readonly options?: () => object;
   readonly inCode: (id: string) => JobRef;
-  readonly overHttp?: (id: string) => unknown;
+  readonly overHttp?: (id: string) => string | Record<string, string>;
 }
 
 const KINDS = Object.entries<Kind>({
@@ -127,6 +135,9 @@ const WRITES = Object.entries<Write>({
   answer: { stage: 'asking', outcome: 'answered', call: (ref) => jobs.answer(ref, 'go', 'yes') },
 });
 
+const writesOf = (...verbs: string[]) =>
+  WRITES.filter(([, { http }]) => http && verbs.includes(http[0]));
+
 const NOT_FOUND = { outcome: 'not_found', count: 0, results: [{ outcome: 'not_found' }] };
 
 async function changedOne({ id: old }: Enqueued, outcome: string) {
@@ -176,6 +187,75 @@ describe.each(KINDS)('by %s', (_kind, { options, inCode, overHttp }) => {
     await expect(jobs.result(ref, { timeout: '0 s' })).rejects.toMatchObject({ job: { id } });
     expect(await jobs.watch(ref).next()).toMatchObject({ done: false });
     expect(await jobs.watchToken(ref)).toMatchObject({ jobId: id });
+  });
+
+  test('get, result, sendSignal and cancel of the clients', async () => {
+    const inClient = (id: string) => {
+      const ref = inCode(id);
+      return typeof ref === 'object' && 'job' in ref ? { ...ref, job: 'task' } : ref;
+    };
+    const full = createFullClient(cli);
+    expect(await cli.client.get(inClient(key))).toBeUndefined();
+    await expect(full.result(inClient(key))).rejects.toMatchObject({ code: 'not_found' });
+    const { id } = await add('new', options?.());
+    const ref = inClient(id);
+    expect(await cli.client.get(ref)).toMatchObject({ id });
+    await expect(full.result(ref, { timeout: '0 s' })).rejects.toMatchObject({ job: { id } });
+    expect(await cli.client.sendSignal(ref, 'go')).toMatchObject({ id, count: 1 });
+    expect(await cli.client.cancel(ref)).toMatchObject({ id, count: 1 });
+  });
+
+  if (overHttp === undefined) return;
+  const callTool = async (name: string, id: string, fields?: object) => {
+    const ref = overHttp(id);
+    const named = typeof ref === 'string' ? { job_id: ref } : ref;
+    return (await agent.call(name, { ...named, ...fields })).content;
+  };
+  const runCommand = (name: string, id: string, fields: object = {}) => {
+    const ref = overHttp(id);
+    const flags = Object.entries(fields).map(([field, value]) => `--${field}=${value}`);
+    return cli.run([name, typeof ref === 'string' ? ref : JSON.stringify(ref), ...flags, '--json']);
+  };
+
+  test.each(writesOf('cancel', 'retry', 'rerun', 'signal'))(
+    '%s as a tool',
+    async (_name, { stage, outcome, http }) => {
+      const [verb = '', fields] = http ?? [];
+      const all = verb === 'signal' ? fields : { reason, ...fields };
+      expect(await callTool(verb, key, all)).toMatchObject(NOT_FOUND);
+      const added = await add(stage, options?.());
+      expect(await callTool(verb, added.id, all)).toEqual(await changedOne(added, outcome));
+    },
+  );
+
+  test.each(writesOf('cancel', 'retry', 'rerun'))(
+    '%s as a command',
+    async (_name, { stage, outcome, http }) => {
+      const [verb = '', fields] = http ?? [];
+      const added = await add(stage, options?.());
+      const { out } = await runCommand(verb, added.id, fields);
+      const { count, results } = await changedOne(added, outcome);
+      expect(JSON.parse(out)).toMatchObject({ count, results });
+    },
+  );
+
+  test('the tools and commands that read', async () => {
+    expect(await callTool('get_job', key)).toMatchObject({ code: 'not_found' });
+    expect(await runCommand('get', key)).toMatchObject({ code: 3 });
+    const { id } = await add('new', options?.());
+    expect(await callTool('get_job', id)).toMatchObject({ id });
+    expect(await callTool('get_job_history', id)).toMatchObject({ events: [{ type: 'created' }] });
+    expect(await callTool('get_job_logs', id)).toMatchObject({ lines: [] });
+    expect(JSON.parse((await runCommand('get', id)).out)).toMatchObject({ id });
+    expect(await runCommand('logs', id)).toMatchObject({ code: 0 });
+  });
+
+  if (options === undefined) return;
+  test('findJob reaches a dead job if asked, and only in the queues of the token', async () => {
+    const { id } = await add('dead', options());
+    const path = `/v1/jobs/find?prefer=stopped&${new URLSearchParams(overHttp(id)).toString()}`;
+    expect((await app.call('GET', path, { queues: ['tasks'] })).body).toEqual({ id });
+    expect((await app.call('GET', path, { queues: ['others'] })).status).toBe(403);
   });
 });
 

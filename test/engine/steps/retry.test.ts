@@ -322,7 +322,7 @@ describe('an escalated job follows the same rule', () => {
       body: { code: 'error_handled' },
     });
     const sent = await post(`leases/${id}/send-back`, { ...body, anyway: true });
-    expect(sent.body).toMatchObject({ outcome: 'pending' });
+    expect(sent.body).toMatchObject({ outcome: 'queued' });
     expect(await run()).toEqual(['ship']);
     expect(await detailsOf(id, 'retried')).toMatchObject([{ anyway: true, note: 'Again.' }]);
   });
@@ -385,7 +385,7 @@ describe('a job runs again as a new job', () => {
       replaced_by: id,
       on_cancel_job_id: null,
     });
-    expect(await detailsOf(old, 'discarded')).toMatchObject([{ by: id, note: 'They ship again.' }]);
+    expect(await detailsOf(old, 'cancelled')).toMatchObject([{ by: id, note: 'They ship again.' }]);
     expect(await detailsOf(id, 'created')).toEqual([{ rerun_of: old }]);
     expect(await jobs.rerun(old)).toMatchObject({ outcome: 'added', id });
 
@@ -411,7 +411,7 @@ describe('a job runs again as a new job', () => {
     expect(await run()).toEqual(['charge', 'ship']);
   });
 
-  test('but not if it is live, discarded, or its dedup key is taken', async () => {
+  test('but not if it is live, cancelled, or its dedup key is taken', async () => {
     const old = await start(saga, ['ship'], { dedupKey: 'd' });
     const { id: clash } = await jobs.enqueue(order, 1, { dedupKey: 'd' });
     expect(await post('jobs/rerun', { job: old, reason: 'r' })).toMatchObject({

@@ -52,7 +52,7 @@ function setUp(
     },
     report: async (name, { job_id: id }) => {
       calls.reports.push(`${name} ${id}`);
-      return { outcome: 'pending', run_at: new Date() };
+      return { outcome: 'retrying', run_at: new Date() };
     },
   };
   const registry = createRegistry(

@@ -57,7 +57,7 @@ async function runAttempt(
   ) => {
     seen.reports.push(`${name} ${sent.error?.code ?? ''}`.trim());
     seen.minDelayMs = sent.min_delay_ms;
-    return { outcome: 'pending' } as const;
+    return { outcome: 'retrying' } as const;
   };
   const ports = { clock: webClock, timer: webTimer, log: new RecordingLog(), fetch: never };
   const attempt = new Attempt(

@@ -164,9 +164,7 @@ export function getEvents({ events }: StoredJob, ...types: string[]): JobEvent[]
 
 /** The event that has ended the job for good. */
 export function getEnd({ events }: StoredJob): JobEvent | undefined {
-  return events.find(
-    ({ type, succeeded }) => succeeded === true || ['cancelled', 'discarded'].includes(type),
-  );
+  return events.find(({ type, succeeded }) => succeeded === true || type === 'cancelled');
 }
 
 export function getState(job: StoredJob): 'open' | 'dead' | 'succeeded' | 'cancelled' {

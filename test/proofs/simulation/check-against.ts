@@ -36,7 +36,8 @@ export async function checkAgainst(pool: pg.Pool, queue: string, model: Model): 
        f.state as finished,
        (s.job_id is not null)::int + (d.job_id is not null)::int + (f.job_id is not null)::int as places,
        (select count(*)::int from leasehold.attempts a where a.job_id = j.id) as ended,
-       (select jsonb_agg(jsonb_build_object('type', e.type, 'fencing_token', e.fencing_token::text, 'lane', e.details ->> 'lane') order by e.id)
+       (select jsonb_agg(jsonb_build_object('type', e.type, 'fencing_token', e.fencing_token::text, 'lane', e.details ->> 'lane',
+          'state', e.details ->> 'state') order by e.id)
         from leasehold.job_events e where e.job_id = j.id) as events
      from leasehold.jobs j
      left join leasehold.job_state s on s.job_id = j.id and s.lane not in (6, 7, 8)

@@ -4,6 +4,8 @@ export interface LoggedEvent {
   readonly fencing_token: string | null;
   /** `human` for events of a person who holds an escalated job. */
   readonly lane?: string | null;
+  /** `dead` if a cancel has named that state. */
+  readonly state?: string | null;
 }
 
 export interface ReplayedState {
@@ -94,17 +96,14 @@ export function replay(events: readonly LoggedEvent[]): ReplayedState {
       case 'cancelled':
         // A job that was cancelled while it ran ends as cancelled, even if its attempt succeeded. It also ends as
         // cancelled if its worker asked a person.
-        expect(state === 'pending' || state === 'succeeded' || state === 'escalated', event);
+        if (event.state === 'dead') expect(state === 'dead', event);
+        else expect(state === 'pending' || state === 'succeeded' || state === 'escalated', event);
         state = 'cancelled';
         break;
       case 'retried':
         expect(state === 'dead' || state === 'escalated', event);
         state = 'pending';
         manualRetries += 1;
-        break;
-      case 'discarded':
-        expect(state === 'dead', event);
-        state = 'cancelled';
         break;
       case 'unparked':
       case 'edited':

@@ -38,7 +38,7 @@ export async function actAsPerson(world: World, step: HumanStep): Promise<void> 
     }
     case 'complete held':
     case 'send back':
-    case 'discard held':
+    case 'cancel held':
     case 'let go':
       return await settleHeld(world, step);
   }
@@ -53,7 +53,7 @@ async function settleHeld(
     step.pick,
   );
   // Cancelling needs no token, so it cannot be stale.
-  if (job === undefined || (step.stale && step.do === 'discard held')) return;
+  if (job === undefined || (step.stale && step.do === 'cancel held')) return;
   const { decision, applyToModel } = decisionOf(model, job, step.do);
   const outcome = await sendDecision(
     sql,
@@ -83,7 +83,7 @@ function decisionOf(
         applyToModel: () => model.sendBack(job, note),
       };
     }
-    case 'discard held':
+    case 'cancel held':
       return {
         decision: { action: 'cancel', reason: 'r' },
         applyToModel: () => model.cancelHeld(job),

@@ -141,7 +141,7 @@ export class Model {
   fail(
     job: ModelJob,
     failureClass: 'permanent' | 'transient' | 'unknown',
-  ): 'pending' | 'dead' | 'escalated' | 'cancelled' {
+  ): 'retrying' | 'dead' | 'escalated' | 'cancelled' {
     if (failureClass === 'unknown') job.unknownFailures += 1;
     if (job.cancel_requested) {
       this.#end(job, 'cancelled');
@@ -158,7 +158,7 @@ export class Model {
       return this.#exhausted;
     }
     this.#putBack(job, { attempt: job.attempt, expiries: 0, delayed: false });
-    return 'pending';
+    return 'retrying';
   }
 
   /** The worker asks a person. */
@@ -195,20 +195,20 @@ export class Model {
     return 'escalated';
   }
 
-  sendBack(job: ModelJob, note: string): 'pending' | 'cancelled' | 'dedup_key_taken' {
+  sendBack(job: ModelJob, note: string): 'queued' | 'cancelled' | 'dedup_key_taken' {
     if (job.cancel_requested) return this.cancelHeld(job);
     if (job.dedup !== null && this.holderOfDedup(job.dedup) !== undefined) return 'dedup_key_taken';
     this.#revive(job, note);
-    return 'pending';
+    return 'queued';
   }
 
-  giveBack(job: ModelJob, delayed: boolean): 'pending' | 'cancelled' {
+  giveBack(job: ModelJob, delayed: boolean): 'scheduled' | 'queued' | 'cancelled' {
     if (job.cancel_requested) {
       this.#end(job, 'cancelled');
       return 'cancelled';
     }
     this.#putBack(job, { attempt: job.attempt - 1, expiries: job.expiries, delayed });
-    return 'pending';
+    return delayed ? 'scheduled' : 'queued';
   }
 
   cancel(job: ModelJob): 'cancelled' | 'cancel_requested' | 'already_ended' {
@@ -248,11 +248,11 @@ export class Model {
     this.#unpark(job.key);
   }
 
-  discard(job: ModelJob): 'discarded' | 'not_dead' {
+  cancelDead(job: ModelJob): 'cancelled' | 'not_dead' {
     if (job.state !== 'dead') return 'not_dead';
     job.state = 'cancelled';
     this.#unpark(job.key);
-    return 'discarded';
+    return 'cancelled';
   }
 
   #putBack(job: ModelJob, to: { attempt: number; expiries: number; delayed: boolean }): void {

@@ -127,7 +127,7 @@ async function take(world: World, step: Step): Promise<void> {
       return;
     }
     case 'retry':
-    case 'discard': {
+    case 'cancel_dead': {
       const jobs = [...model.jobs.values()];
       const job =
         pickJob(
@@ -137,7 +137,7 @@ async function take(world: World, step: Step): Promise<void> {
       if (job === undefined) return;
       const input = { job_ids: [job.id], reason: 'r', actor: 'model' };
       const [answer] = await callSql(sql, step.do, input);
-      equal(answer?.outcome, step.do === 'retry' ? model.retry(job) : model.discard(job));
+      equal(answer?.outcome, step.do === 'retry' ? model.retry(job) : model.cancelDead(job));
       return;
     }
     case 'complete':
@@ -151,7 +151,7 @@ async function take(world: World, step: Step): Promise<void> {
     case 'hold expires':
     case 'complete held':
     case 'send back':
-    case 'discard held':
+    case 'cancel held':
     case 'let go':
       return await actAsPerson(world, step);
   }

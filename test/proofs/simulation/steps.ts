@@ -27,7 +27,7 @@ export type Step =
       readonly stale: boolean;
     }
   | {
-      readonly do: 'expire' | 'cancel' | 'retry' | 'discard' | 'edit' | 'repeat enqueue';
+      readonly do: 'expire' | 'cancel' | 'retry' | 'cancel_dead' | 'edit' | 'repeat enqueue';
       readonly pick: number;
     };
 
@@ -36,7 +36,7 @@ export type HumanStep =
   | { readonly do: 'take' }
   | { readonly do: 'hold expires'; readonly pick: number }
   | {
-      readonly do: 'complete held' | 'send back' | 'discard held' | 'let go';
+      readonly do: 'complete held' | 'send back' | 'cancel held' | 'let go';
       readonly pick: number;
       readonly stale: boolean;
     };
@@ -107,7 +107,7 @@ export const steps: fc.Arbitrary<Step[]> = fc.array(
           'complete held' as const,
           'send back' as const,
           'send back' as const,
-          'discard held' as const,
+          'cancel held' as const,
           'let go' as const,
         ),
         pick,
@@ -124,7 +124,7 @@ export const steps: fc.Arbitrary<Step[]> = fc.array(
           'cancel' as const,
           'retry' as const,
           'retry' as const,
-          'discard' as const,
+          'cancel_dead' as const,
           'edit' as const,
           'repeat enqueue' as const,
         ),

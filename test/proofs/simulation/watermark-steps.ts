@@ -21,7 +21,7 @@ export interface StepOnJob {
     | 'edit the priority'
     | 'cancel'
     | 'retry'
-    | 'discard';
+    | 'cancel_dead';
   readonly slot: number;
   readonly pick: number;
 }
@@ -104,7 +104,7 @@ const one = fc.oneof(
         'retry' as const,
         'retry' as const,
         'retry' as const,
-        'discard' as const,
+        'cancel_dead' as const,
       ),
       slot: anySlot,
       pick,

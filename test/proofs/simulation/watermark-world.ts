@@ -123,7 +123,7 @@ export class WatermarkWorld {
         return;
       }
       case 'retry':
-      case 'discard':
+      case 'cancel_dead':
         return await this.#resolveDead(step);
       case 'complete':
       case 'fail':
@@ -231,5 +231,5 @@ const CALLS: Readonly<Record<StepOnJob['do'], string>> = {
   // Not for a running job: this would write no lane, but would hide which transaction wrote the lane last.
   cancel: `select leasehold.cancel(s.job_id, 'op') from leasehold.job_state s where s.job_id = $1 and s.lane > 0`,
   retry: `select * from leasehold.retry($1, 'r', 'op')`,
-  discard: `select * from leasehold.discard($1, 'r', 'op')`,
+  cancel_dead: `select * from leasehold.cancel_dead($1, 'r', 'op')`,
 };

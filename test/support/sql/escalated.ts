@@ -45,7 +45,7 @@ export async function failUntilOut(
 ): Promise<readonly [failures: number, outcome: string]> {
   for (let failures = 1; ; failures += 1) {
     const outcome = await failOnce(db, queue, jobId, failureClass);
-    if (outcome !== 'pending') return [failures, outcome];
+    if (outcome !== 'retrying') return [failures, outcome];
   }
 }
 

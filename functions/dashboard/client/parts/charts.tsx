@@ -403,7 +403,7 @@ export function useVersions(queue: string | undefined) {
 }
 
 export function useErrors(filter: ApiInput<'listErrors'>): Loaded<ErrorGroups> {
-  const matters = getEvents(['retried', 'discarded', 'edited', ...OUTCOMES], filter.queue);
+  const matters = getEvents(['retried', 'edited', ...OUTCOMES], filter.queue);
   return useLive('listErrors', filter, matters);
 }
 

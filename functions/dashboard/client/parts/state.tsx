@@ -16,7 +16,6 @@ const LOOKS = {
   dead: { icon: 'dead', word: 'Dead' },
   done: { icon: 'done', word: 'Succeeded' },
   cancelled: { icon: 'off', word: 'Cancelled' },
-  discarded: { icon: 'off', word: 'Cancelled' },
   paused: { icon: 'paused', word: 'Paused' },
   late: { icon: 'late', word: 'Late' },
 } as const;

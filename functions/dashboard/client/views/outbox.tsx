@@ -13,7 +13,7 @@ import { State, type Look } from '../parts/state.tsx';
 
 const LOOKS: Readonly<Record<string, Look>> = {
   published: 'done',
-  skipped: 'discarded',
+  skipped: 'cancelled',
   quarantined: 'dead',
 };
 

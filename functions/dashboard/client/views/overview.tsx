@@ -331,7 +331,6 @@ const LINES: Readonly<Record<string, readonly [Look, string]>> = {
   dead: ['dead', 'is dead'],
   escalated: ['person', 'needs a person'],
   cancelled: ['cancelled', 'was cancelled'],
-  discarded: ['cancelled', 'was cancelled'],
   paused: ['paused', 'was paused'],
   resumed: ['running', 'was resumed'],
   configured: ['done', 'has new settings'],

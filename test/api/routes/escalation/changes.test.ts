@@ -90,7 +90,7 @@ test('an action on jobs is one entry per queue, and is not repeated in the event
   await act('POST', 'jobs/reschedule', { job: ids[0], priority: 'high' });
   await act('POST', 'jobs/cancel', { job: ids[0], reason: 'twice' });
   expect(await changes('queue=bulk')).toMatchObject([
-    { type: 'discarded', count: 1, reason: 'left' },
+    { type: 'cancelled', count: 1, reason: 'left' },
     { type: 'retried', count: 2, reason: 'fixed', job_id: null, job_type: 'email.send' },
     { type: 'edited', fields: [{ name: 'priority', old: 'normal', new: 'high' }] },
     { type: 'cancelled', job_id: ids[0], reason: 'twice' },

@@ -157,7 +157,7 @@ describe('S1.11 retrying dead jobs by id', () => {
     expect(rows[0]?.spread).toBe(1);
   });
 
-  test('dead jobs can be discarded instead', async () => {
+  test('dead jobs can be cancelled instead', async () => {
     const [id = ''] = await addDeadJobs('given-up', 1);
     const body = { jobs: [id], reason: 'customer left' };
     expect((await post('cancel', body)).body).toEqual({
@@ -176,7 +176,7 @@ describe('S1.11 retrying dead jobs by id', () => {
   });
 });
 
-describe('S1.11 retrying or discarding all jobs that match a filter', () => {
+describe('S1.11 retrying or cancelling all jobs that match a filter', () => {
   test('a dry run returns the count and a sample, and changes nothing', async () => {
     const ids = await addDeadJobs('dry', 3);
     for (const verb of ['retry', 'cancel']) {

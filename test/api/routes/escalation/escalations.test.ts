@@ -72,7 +72,7 @@ describe('S2.4 after the third failure a job needs a person', () => {
   test('no worker gets it a fourth time, and a person takes and completes it', async () => {
     await configureQueue('thrice');
     const id = await addJob(app, 'thrice');
-    for (const outcome of ['pending', 'pending', 'escalated']) {
+    for (const outcome of ['retrying', 'retrying', 'escalated']) {
       const job = await claimJob(app, 'thrice', {}, { actor: 'agent-7' });
       const answer = await report(
         app,
@@ -111,7 +111,7 @@ describe('S2.4 after the third failure a job needs a person', () => {
     expect(first.body).toMatchObject({ outcome: 'escalated', job_id: id });
     app.launched.length = 0;
     const sent = await settle(await holdJob(id), 'send-back', { note: 'Use the invoice address.' });
-    expect(sent).toMatchObject({ status: 200, body: { outcome: 'pending' } });
+    expect(sent).toMatchObject({ status: 200, body: { outcome: 'queued' } });
     await app.backgroundDone();
     expect(app.launched).toMatchObject([{ queue: 'handled' }]);
     const second = await app.call('POST', '/v1/work', { body: { queue: 'handled' } });

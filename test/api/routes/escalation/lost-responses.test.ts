@@ -57,7 +57,7 @@ function createUnluckyClient(queue: string, isCutOff: boolean) {
 }
 
 test.each([false, true])(
-  'a repeat of a retry, discard or cancel does nothing twice, and counts right (cut off: %s)',
+  'a repeat of a retry or a cancel does nothing twice, and counts right (cut off: %s)',
   async (isCutOff) => {
     const queue = `chosen-${isCutOff}`;
     const ids = await addDeadJobs(queue, 3);
@@ -76,7 +76,7 @@ test.each([false, true])(
       outcome: 'cancelled',
     });
     const { changes } = (await app.call('GET', `/v1/changes?queue=${queue}`)).body;
-    expect(JSON.stringify(changes).match(/"(retried|discarded|cancelled)"/g)).toHaveLength(4);
+    expect(JSON.stringify(changes).match(/"(retried|cancelled)"/g)).toHaveLength(4);
   },
 );
 
@@ -93,7 +93,7 @@ test('each page of a retry by filter keeps its jobs when it is cut off and repea
   expect(await retriesPerJob('paged')).toEqual([1]);
 });
 
-test.each(['retry', 'discard'])(
+test.each(['retry', 'cancel_dead'])(
   '%s counts right when the response of the database is lost',
   async (verb) => {
     const [path, state] = verb === 'retry' ? ['/v1/jobs/retry'] : ['/v1/jobs/cancel', 'dead'];

@@ -82,9 +82,9 @@ describe('the parent continues after its last child', () => {
     expect(await wakes(parent, () => post('jobs/cancel', { job: id }))).toBe(true);
   });
 
-  test('the dead child is discarded', async () => {
-    const { parent, id } = await parentOf('discarded', { on_dead_child: 'wait' });
-    const child = await claimJob(app, 'discarded');
+  test('the dead child is cancelled', async () => {
+    const { parent, id } = await parentOf('given-up', { on_dead_child: 'wait' });
+    const child = await claimJob(app, 'given-up');
     await dispatchesAfter(() => report(app, child, 'fail', { class: 'permanent' }));
     expect(
       await wakes(parent, () => post('jobs/cancel', { state: 'dead', jobs: [id], reason: 'r' })),

@@ -91,7 +91,7 @@ describe('reporting about a leased job over HTTP', () => {
     await addJob(app, 'fails');
     const first = await claimJob(app, 'fails');
     const retry = await report(app, first, 'fail', { error: ERROR, class: 'transient' });
-    expect(retry).toMatchObject({ status: 200, body: { outcome: 'pending' } });
+    expect(retry).toMatchObject({ status: 200, body: { outcome: 'retrying' } });
     expect(Date.parse(String(retry.body['run_at']))).toBeGreaterThan(0);
     expect(await readJob(app, first.id)).toMatchObject({
       state: 'retrying',
@@ -158,11 +158,11 @@ describe('reporting about a leased job over HTTP', () => {
     await addJob(app, 'back');
     const first = await claimJob(app, 'back', {}, { actor: 'agent-1' });
     const back = await report(app, first, 'release', { reason: 'not mine' }, { actor: 'agent-1' });
-    expect(back).toMatchObject({ status: 200, body: { outcome: 'pending' } });
+    expect(back).toMatchObject({ status: 200, body: { outcome: 'queued' } });
     const second = await claimJob(app, 'back', {}, { actor: 'agent-2' });
     expect(second).toMatchObject({ id: first.id, attempt: 1, fencing_token: '2' });
     const later = await report(app, second, 'snooze', { delay_seconds: 60 }, { actor: 'agent-2' });
-    expect(later.body).toMatchObject({ outcome: 'pending' });
+    expect(later.body).toMatchObject({ outcome: 'scheduled' });
     expect(await readJob(app, first.id)).toMatchObject({
       state: 'scheduled',
       waiting_for: 'snooze',

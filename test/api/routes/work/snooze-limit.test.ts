@@ -67,7 +67,7 @@ test('over HTTP, a snooze beyond the limit is refused, and the worker keeps its 
     return { status: answer.status, ...answer.body };
   };
   for (let at = 0; at < 2; at += 1) {
-    expect(await report('snooze', { delay_seconds: 60 })).toMatchObject({ outcome: 'pending' });
+    expect(await report('snooze', { delay_seconds: 60 })).toMatchObject({ outcome: 'scheduled' });
     await makeDue(pool, id);
   }
   expect(await report('snooze', { delay_seconds: 60 })).toMatchObject({

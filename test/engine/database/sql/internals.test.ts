@@ -112,8 +112,8 @@ test.each([
   ],
   [`retry('["x"]', 'r', 'a')`, 'job_ids: each id must be a UUID'],
   [`retry('"x"', 'r', 'a')`, 'job_ids: give an array'],
-  [`discard(jsonb_build_array(gen_random_uuid()), null, 'a')`, 'reason: '],
-  [`discard(jsonb_build_array(gen_random_uuid()), 'r', null)`, 'actor: '],
+  [`cancel_dead(jsonb_build_array(gen_random_uuid()), null, 'a')`, 'reason: '],
+  [`cancel_dead(jsonb_build_array(gen_random_uuid()), 'r', null)`, 'actor: '],
 ])('leasehold.%s names the field that is wrong', async (call, problem) => {
   await expect(db.pool.query(`select leasehold.${call}`)).rejects.toThrow(problem);
 });

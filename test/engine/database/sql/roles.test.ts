@@ -116,7 +116,7 @@ const OPERATOR = [
   'configure_queue',
   'delete_queue',
   'delete_schedule',
-  'discard',
+  'cancel_dead',
   'edit_job',
   'note_dead_job',
   'put_schedule',

@@ -220,7 +220,7 @@ describe('leasehold.retry and leasehold.lock_dedup_keys', () => {
       ).rejects.toThrow(/per_second/);
     }
     await expect(
-      callSql(db.sql, 'discard', { job_ids: [jobId], reason: '', actor: 'm' }),
+      callSql(db.sql, 'cancel_dead', { job_ids: [jobId], reason: '', actor: 'm' }),
     ).rejects.toThrow(/reason/);
     expect(
       (await callValue<'get_job', Job | null>(db.sql, 'get_job', { job_id: jobId }))?.state,
@@ -228,12 +228,12 @@ describe('leasehold.retry and leasehold.lock_dedup_keys', () => {
   });
 });
 
-describe('leasehold.discard', () => {
-  test('S1.11 a discarded job ends as cancelled with reason and actor, and a repeat changes nothing', async () => {
-    const jobId = await addDeadJob('discard');
+describe('leasehold.cancel_dead', () => {
+  test('S1.11 a cancelled job ends as cancelled with reason and actor, and a repeat changes nothing', async () => {
+    const jobId = await addDeadJob('cancel_dead');
     const give = () =>
-      callSql(db.sql, 'discard', { job_ids: [jobId], reason: 'customer left', actor: 'maria' });
-    expect(await give()).toEqual([{ job_id: jobId, outcome: 'discarded' }]);
+      callSql(db.sql, 'cancel_dead', { job_ids: [jobId], reason: 'customer left', actor: 'maria' });
+    expect(await give()).toEqual([{ job_id: jobId, outcome: 'cancelled' }]);
     expect(await give()).toEqual([{ job_id: jobId, outcome: 'not_dead' }]);
     expect(await callValue(db.sql, 'get_job', { job_id: jobId })).toMatchObject({
       state: 'cancelled',
@@ -245,7 +245,7 @@ describe('leasehold.discard', () => {
       'claimed',
       'failed',
       'dead',
-      'discarded',
+      'cancelled',
     ]);
   });
 });

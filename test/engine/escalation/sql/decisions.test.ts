@@ -58,7 +58,7 @@ describe('how a person ends a lease, and leasehold.revive', () => {
     const job = await holdJob(db, jobId);
     const back = { action: 'send_back', note: 'Use the invoice address.' } as const;
     const sent = await decide(job, back);
-    expect(sent).toBe('pending');
+    expect(sent).toBe('queued');
     expect(await decide(job, back)).toEqual(sent);
     expect((await eventsOf(db, jobId)).at(-1)).toMatchObject({
       type: 'retried',

@@ -52,8 +52,8 @@ describe('leasehold.escalates_after: a job needs a person', () => {
       },
     });
     expect(job?.attempts.map(({ outcome, next_state }) => [outcome, next_state])).toEqual([
-      ['failed', 'pending'],
-      ['failed', 'pending'],
+      ['failed', 'retrying'],
+      ['failed', 'retrying'],
       ['failed', 'escalated'],
     ]);
     expect((await eventsOf(db, jobId)).slice(-2)).toMatchObject([
@@ -210,7 +210,7 @@ describe('a worker asks a person', () => {
 });
 
 describe('a job that needs a person is not dead', () => {
-  test('S2.4 listing, matching and discarding dead jobs leaves it alone', async () => {
+  test('S2.4 listing, matching and cancelling dead jobs leaves it alone', async () => {
     await createEscalatingQueue(db, 'not-dead');
     const jobId = await addEscalatedJob(db, { queue: 'not-dead' });
     const before = await snapshot(db.pool, jobId);
@@ -223,7 +223,7 @@ describe('a job that needs a person is not dead', () => {
     const filter = { queue: 'not-dead', type: null, reason: null, from: null, until: null };
     expect(await callSql(db.sql, 'matching_dead_jobs', { ...filter, limit: 10 })).toEqual([]);
     const order = { job_ids: [jobId], reason: 'all of them', actor: 'maria' };
-    expect(await callSql(db.sql, 'discard', order)).toMatchObject([{ outcome: 'not_dead' }]);
+    expect(await callSql(db.sql, 'cancel_dead', order)).toMatchObject([{ outcome: 'not_dead' }]);
     expect(await snapshot(db.pool, jobId)).toBe(before);
     expect(await callValue(db.sql, 'cancel', { job_id: jobId, actor: 'maria' })).toBe('cancelled');
   });
@@ -232,7 +232,7 @@ describe('a job that needs a person is not dead', () => {
     await createEscalatingQueue(db, 'both');
     await addEscalatedJob(db, { queue: 'both' });
     const jobId = await addJob(db.sql, { queue: 'both' });
-    expect(await failOnce(db, 'both', jobId)).toBe('pending');
+    expect(await failOnce(db, 'both', jobId)).toBe('retrying');
     await makeDue(db.pool, jobId);
     expect((await claimJob(db.sql, 'both')).job_id).toBe(jobId);
   });

@@ -70,7 +70,7 @@ describe.each(FAULTS)('a repeat after a lost answer ($kind)', (fault) => {
 
   test.each([
     [{ action: 'complete', result: 1 }, 'succeeded'],
-    [{ action: 'send_back', note: 'n' }, 'pending'],
+    [{ action: 'send_back', note: 'n' }, 'queued'],
     [{ action: 'cancel', reason: 'r' }, 'cancelled'],
     [{ action: 'release' }, 'escalated'],
   ] as const)('a decision is carried out once: %j', async (decision: Decision, outcome) => {

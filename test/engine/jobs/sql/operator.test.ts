@@ -186,7 +186,7 @@ describe('leasehold.snooze, leasehold.release, leasehold.release_lease and lease
         delay_ms: 3_600_000,
         reason: 'closed',
       });
-      expect(first.outcome).toBe('pending');
+      expect(first.outcome).toBe('scheduled');
       expect(await callRow(db.sql, 'snooze', { ...job, delay_ms: 3_600_000 })).toEqual(first);
       expect(await callValue(db.sql, 'get_job', { job_id: jobId })).toMatchObject({
         state: 'scheduled',
@@ -205,14 +205,14 @@ describe('leasehold.snooze, leasehold.release, leasehold.release_lease and lease
     const jobId = await addJob(db.sql, { queue: 'release' });
     const job = await claimJob(db.sql, 'release', 'agent-a');
     expect((await callRow(db.sql, 'release', { ...job, reason: 'not my field' })).outcome).toBe(
-      'pending',
+      'queued',
     );
     expect(await claimJob(db.sql, 'release', 'agent-b')).toMatchObject({
       job_id: jobId,
       attempt: 1,
       fencing_token: '2',
     });
-    expect(await callRow(db.sql, 'release', job)).toMatchObject({ outcome: 'pending' });
+    expect(await callRow(db.sql, 'release', job)).toMatchObject({ outcome: 'queued' });
     expect(await eventTypes(db.pool, jobId)).toEqual(['created', 'claimed', 'released', 'claimed']);
   });
 

@@ -124,7 +124,7 @@ describe('leasehold.claim', () => {
       outcome: 'lease_lost',
     });
     expect((await callRow(db.sql, 'fail', { ...job, error, class: 'transient' })).outcome).toBe(
-      'pending',
+      'retrying',
     );
     expect(
       (await callValue<'get_job', Job | null>(db.sql, 'get_job', { job_id: jobId }))?.attempts[0]

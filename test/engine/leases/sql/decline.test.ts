@@ -50,7 +50,7 @@ describe('leasehold.decline', () => {
       [9300, 3600],
     ] as const) {
       await passMinutes(minutes);
-      expect(await claimAndDecline('new')).toMatchObject({ outcome: 'pending', more_due: false });
+      expect(await claimAndDecline('new')).toMatchObject({ outcome: 'scheduled', more_due: false });
       expect(await secondsUntilDue(jobId)).toBeCloseTo(seconds, 0);
       expect(await callValue(db.sql, 'get_job', { job_id: jobId })).toMatchObject({
         state: 'scheduled',
@@ -97,7 +97,7 @@ describe('leasehold.decline', () => {
     await passMinutes(WEEK_MINUTES);
     expect(await claimAndDecline('again')).toMatchObject({ outcome: 'dead' });
     await callSql(db.sql, 'retry', { job_ids: [jobId], reason: 'deployed', actor: 'maria' });
-    expect(await claimAndDecline('again')).toMatchObject({ outcome: 'pending' });
+    expect(await claimAndDecline('again')).toMatchObject({ outcome: 'scheduled' });
     await passMinutes(WEEK_MINUTES);
     await callRow(db.sql, 'fail', {
       ...(await claimJob(db.sql, 'again')),
@@ -105,19 +105,19 @@ describe('leasehold.decline', () => {
       class: 'transient',
     });
     await makeDue(db.pool, jobId);
-    expect(await claimAndDecline('again')).toMatchObject({ outcome: 'pending' });
+    expect(await claimAndDecline('again')).toMatchObject({ outcome: 'scheduled' });
   });
 
   test('a repeat after a lost answer returns the same outcome', async () => {
     const jobId = await addJob(db.sql, { queue: 'repeated' });
-    for (const outcome of ['pending', 'dead']) {
+    for (const outcome of ['scheduled', 'dead']) {
       const lease = await claimJob(db.sql, 'repeated');
       const first = await callRow(db.sql, 'decline', { ...lease, error });
       expect(first).toMatchObject({ outcome });
       const attempts = await attemptsOf(db.pool, jobId);
       expect(await callRow(db.sql, 'decline', { ...lease, error })).toEqual(first);
       expect(await attemptsOf(db.pool, jobId)).toEqual(attempts);
-      if (outcome === 'pending') await passMinutes(WEEK_MINUTES);
+      if (outcome === 'scheduled') await passMinutes(WEEK_MINUTES);
     }
     const lease = { job_id: jobId, owner: 'worker-a', fencing_token: '9' };
     expect(await callRow(db.sql, 'decline', { ...lease, error })).toMatchObject({
@@ -129,7 +129,7 @@ describe('leasehold.decline', () => {
     const first = await addJob(db.sql, { queue: 'keyed', ordering_key: 'k' });
     await addJob(db.sql, { queue: 'keyed', ordering_key: 'k' });
     const other = await addJob(db.sql, { queue: 'keyed' });
-    expect(await claimAndDecline('keyed')).toMatchObject({ outcome: 'pending', more_due: true });
+    expect(await claimAndDecline('keyed')).toMatchObject({ outcome: 'scheduled', more_due: true });
     expect((await claimJob(db.sql, 'keyed')).job_id).toBe(other);
     const none = await tryClaim(db.sql, {
       queue: 'keyed',

@@ -118,7 +118,7 @@ describe('the number of attempts', () => {
           class: 'transient',
         })
       ).outcome,
-    ).toBe('pending');
+    ).toBe('retrying');
     await advanceClock(db.pool, '61 s');
     expect(await failUntilDead('budget', jobId, twentyTimes('transient'))).toBe(1);
     expect(

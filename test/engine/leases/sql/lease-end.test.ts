@@ -179,7 +179,7 @@ describe('leasehold.fail', () => {
     const jobId = await addJob(db.sql, { queue: 'fails', max_attempts: 2, priority: 'low' });
     const first = await claimJob(db.sql, 'fails');
     const retry = await callRow(db.sql, 'fail', { ...first, error, class: 'transient' });
-    expect(retry.outcome).toBe('pending');
+    expect(retry.outcome).toBe('retrying');
     expect((Number(retry.run_at) - (await readClock(db.pool))) / 1000).toBeCloseTo(60 * JITTER, 0);
     await makeDue(db.pool, jobId);
     const second = await claimJob(db.sql, 'fails');
@@ -198,7 +198,7 @@ describe('leasehold.fail', () => {
       state: 'dead',
       dead: { reason: 'attempts_used_up', error: { code: 'e2', message: 'Second.' } },
       attempts: [
-        { error, next_state: 'pending' },
+        { error, next_state: 'retrying' },
         { error: { code: 'e2' }, next_state: 'dead' },
       ],
     });

@@ -124,7 +124,7 @@ describe.each(FAULTS)('a repeat after a lost answer ($kind)', (fault) => {
         class: retryable ? 'transient' : 'permanent',
       });
       await answerLost;
-      expect(first.outcome).toBe(retryable ? 'pending' : 'dead');
+      expect(first.outcome).toBe(retryable ? 'retrying' : 'dead');
       const calm = await callRow(http.sql, 'fail', {
         ...job,
         error,

@@ -31,7 +31,7 @@ test('S1.9 a snooze does not count towards this time', async () => {
   await addJob(db.sql, { queue: 'snoozed', retry_for_seconds: 3 * 86_400 });
   await callRow(db.sql, 'snooze', { ...(await claimJob(db.sql, 'snoozed')), delay_ms: 4 * DAY_MS });
   await advanceAllClocks(db.pool, '4 days');
-  expect(await claimAndFail('snoozed')).toBe('pending');
+  expect(await claimAndFail('snoozed')).toBe('retrying');
 });
 
 test('S1.9 a later due time does not count either', async () => {
@@ -46,7 +46,7 @@ test('S1.9 a later due time does not count either', async () => {
     }),
   ).toBe('edited');
   await advanceAllClocks(db.pool, '4 days');
-  expect(await claimAndFail('later')).toBe('pending');
+  expect(await claimAndFail('later')).toBe('retrying');
 });
 
 test('S1.9 the time limit also applies to a job whose function crashed', async () => {

@@ -88,7 +88,7 @@ describe('an ordering key', () => {
     expect((await claimJob(db.sql, 'retry')).job_id).toBe(a2);
   });
 
-  test('S1.14 key_after_death: block: a dead job blocks its key until it is discarded', async () => {
+  test('S1.14 key_after_death: block: a dead job blocks its key until it is cancelled', async () => {
     const a1 = await addKeyedJob('block', 'A');
     const a2 = await addKeyedJob('block', 'A');
     await callRow(db.sql, 'fail', {
@@ -102,7 +102,7 @@ describe('an ordering key', () => {
     expect(
       await callSql(db.sql, 'blocked_keys', { queue: 'block', limit: 10, after: null }),
     ).toEqual([{ ordering_key: 'A', waiting: 2, blocked_by: a1, blocked_by_state: 'dead' }]);
-    await callSql(db.sql, 'discard', { job_ids: [a1], reason: 'not needed', actor: 'maria' });
+    await callSql(db.sql, 'cancel_dead', { job_ids: [a1], reason: 'not needed', actor: 'maria' });
     const next = await claimJob(db.sql, 'block');
     expect(next.job_id).toBe(a2);
     await callRow(db.sql, 'complete', next);
@@ -258,7 +258,7 @@ describe('an ordering key', () => {
     },
   );
 
-  test('completing, ending, retrying and discarding jobs of the same keys at once does not deadlock', async () => {
+  test('completing, ending, retrying and cancelling jobs of the same keys at once does not deadlock', async () => {
     await callValue(db.sql, 'configure_queue', {
       queue: 'mixed',
       settings: { key_after_death: 'continue', backoff_initial_ms: 0 },
@@ -292,7 +292,7 @@ describe('an ordering key', () => {
         ...(dead.length > 0
           ? [
               callSql(db.sql, 'retry', { job_ids: dead, reason: 'round', actor: 'test' }),
-              callSql(db.sql, 'discard', {
+              callSql(db.sql, 'cancel_dead', {
                 job_ids: dead.toReversed(),
                 reason: 'round',
                 actor: 'test',

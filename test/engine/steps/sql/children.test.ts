@@ -114,7 +114,7 @@ describe('leasehold.end_links, leasehold.join_state and leasehold.wake_parents',
     await lab.kill(first);
     await callRow(db.sql, 'complete', second);
     expect(await lab.wakes()).toBe(false);
-    await callSql(db.sql, 'discard', { job_ids: [first.job_id], reason: 'r', actor: 'tom' });
+    await callSql(db.sql, 'cancel_dead', { job_ids: [first.job_id], reason: 'r', actor: 'tom' });
     expect(await lab.wakes()).toBe(true);
   });
 

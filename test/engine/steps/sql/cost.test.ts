@@ -113,7 +113,7 @@ async function useEverything(sql: Sql): Promise<void> {
   await callRow(sql, 'complete', await take());
   const child = await take();
   await lab.kill(child, sql);
-  await callSql(sql, 'discard', { job_ids: [child.job_id], reason: 'r', actor: 'tom' });
+  await callSql(sql, 'cancel_dead', { job_ids: [child.job_id], reason: 'r', actor: 'tom' });
   await sql.query('select leasehold.wake_parents()', []);
   await callValue<'get_job', Job | null>(sql, 'get_job', { job_id: job.job_id });
   await callSql(sql, 'list_children', { job_id: job.job_id, step: 'parts' });

@@ -80,7 +80,7 @@ describe('leasehold.save_step, with leasehold.enter_step, leasehold.write_step a
   });
 
   test.each([
-    ['done', 'pending'],
+    ['done', 'retrying'],
     ['begun', 'dead'],
     ['retrying', 'dead'],
   ])(

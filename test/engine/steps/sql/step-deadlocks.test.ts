@@ -97,19 +97,19 @@ test('a cancelled job that waits locks its key before its row', async () => {
   expect(answer.outcome).toBe('cancelled');
 });
 
-test('a retry of a parent and its child does not deadlock with discarding that child', async () => {
+test('a retry of a parent and its child does not deadlock with cancelling that child', async () => {
   const [parent, child] = await lab.family();
   await lab.kill(parent);
   await lab.kill(child);
   const outcomes = await lab.overlap(
-    // The first half of discarding: it has the row of the child, and needs the parent's record of it next.
+    // The first half of cancelling: it has the row of the child, and needs the parent's record of it next.
     (sql) =>
       sql.query('select from leasehold.job_state where job_id = $1 for update', [child.job_id]),
     (sql) =>
       sql.query(`select outcome from leasehold.retry($1, 'r', 'maria', null, 'parts')`, [
         JSON.stringify([parent.job_id, child.job_id]),
       ]),
-    (sql) => callSql(sql, 'discard', { job_ids: [child.job_id], reason: 'r', actor: 'tom' }),
+    (sql) => callSql(sql, 'cancel_dead', { job_ids: [child.job_id], reason: 'r', actor: 'tom' }),
   );
   expect(outcomes).toEqual([{ outcome: 'retried' }, { outcome: 'not_dead' }]);
 });

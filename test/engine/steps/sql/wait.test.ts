@@ -44,7 +44,7 @@ describe('leasehold.wait and leasehold.suspend', () => {
   test('leasehold.pause spends an attempt only without progress', async () => {
     const first = await lab.start({ max_attempts: 1 });
     await lab.save(first, 'a');
-    expect((await pause(db.sql, first)).outcome).toBe('pending');
+    expect((await pause(db.sql, first)).outcome).toBe('queued');
     const second = await lab.claim();
     await lab.save(second, 'b', 'begun');
     expect((await pause(db.sql, second)).outcome).toBe('dead');
@@ -221,7 +221,7 @@ describe('signals, and leasehold.decide_wait', () => {
     expect(await lab.signal(job)).toBe('buffered');
     const error = { code: 'busy', message: 'M.' };
     expect((await callRow(db.sql, 'fail', { ...job, error, class: 'transient' })).outcome).toBe(
-      'pending',
+      'retrying',
     );
     expect(await lab.signal(job)).toBe('buffered');
   });

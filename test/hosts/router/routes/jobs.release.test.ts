@@ -179,7 +179,7 @@ withRouter('jobs in two databases', () => {
   });
 
   test.each([
-    ['discard', 'discarded'],
+    ['cancel_dead', 'cancelled'],
     ['retry', 'retried'],
   ])('%s takes dead jobs of both databases', async (routine, outcome) => {
     const ids = [

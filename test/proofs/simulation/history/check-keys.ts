@@ -30,7 +30,7 @@ const eventsOfKeys = (column: 'ordering_key' | 'dedup_key'): string =>
    join leasehold.jobs j on j.id = e.job_id
    left join leasehold.queues q on q.name = j.queue
    where j.${column} is not null ${column === 'ordering_key' ? `and q.key_mode is distinct from 'fair'` : ''}
-     and e.type in ('created', 'unparked', 'claimed', 'completed', 'cancelled', 'dead', 'escalated', 'retried', 'discarded',
+     and e.type in ('created', 'unparked', 'claimed', 'completed', 'cancelled', 'dead', 'escalated', 'retried',
        'failed', 'snoozed', 'released', 'suspended', 'lease_expired')
    order by j.queue, j.${column}, e.id`;
 
@@ -62,7 +62,7 @@ export async function checkDedupKeys(client: pg.ClientBase, report: ReportBuilde
   }
 }
 
-const ENDS = new Set(['completed', 'cancelled', 'dead', 'escalated', 'discarded']);
+const ENDS = new Set(['completed', 'cancelled', 'dead', 'escalated']);
 
 /**
  * Checks that jobs of an ordering key are released in order, never more at once than the queue allows, and none past

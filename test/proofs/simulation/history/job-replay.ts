@@ -71,7 +71,8 @@ export class JobReplay {
   add(event: EventRow, budget: Budget): void {
     const { type } = event;
     const byPerson = event.details?.['lane'] === 'human';
-    const step = this.#stepOf(type, byPerson);
+    const wasDead = type === 'cancelled' && event.details?.['state'] === 'dead';
+    const step = this.#stepOf(wasDead ? 'cancelled_dead' : type, byPerson);
     if (step === undefined) return this.#fault('log_rebuilds_state', `unknown event ${type}`);
     const mayBeCancelled =
       type !== 'cancelled' || this.state !== 'succeeded' || this.#isCancelRequested();

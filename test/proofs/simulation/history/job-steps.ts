@@ -38,7 +38,7 @@ export const STEPS: Readonly<Record<string, Step>> = {
   // A job that was cancelled while it ran ends as cancelled, even if its attempt succeeded or asked a person.
   cancelled: { from: ['pending', 'succeeded', 'escalated'], to: 'cancelled' },
   retried: { from: ['dead', 'escalated'], to: 'pending' },
-  discarded: { from: ['dead'], to: 'cancelled' },
+  cancelled_dead: { from: ['dead'], to: 'cancelled' },
   noted: { from: ['dead', 'escalated', 'held'] },
   stalled: { from: ['pending'] },
   unparked: { from: ['pending'] },

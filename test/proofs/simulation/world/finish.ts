@@ -134,7 +134,7 @@ async function checkQuestion({ session, world }: Actor, jobId: string): Promise<
   if (waiting.length === 0) world.breaks('questions', `${jobId}: no job waits for the answer`);
 }
 
-/** Retries dead jobs in the first rounds, and discards them later. */
+/** Retries dead jobs in the first rounds, and cancels them later. */
 async function resolveDead({ session, name }: Actor, round: number): Promise<void> {
   await session.begin();
   const rows = await session.sql.query<{ job_id: string }>(
@@ -142,7 +142,7 @@ async function resolveDead({ session, name }: Actor, round: number): Promise<voi
     [],
   );
   const ids = JSON.stringify(rows.map(({ job_id: id }) => id));
-  const verb = round < 3 ? 'retry' : 'discard';
+  const verb = round < 3 ? 'retry' : 'cancel_dead';
   if (rows.length > 0) {
     await session.sql.query(`select * from leasehold.${verb}($1, 'the end', $2)`, [ids, name]);
   }

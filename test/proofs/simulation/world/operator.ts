@@ -2,7 +2,7 @@ import { callSql, callValue } from '../../../../shared/database/call-sql.ts';
 import type { Actor, Steps } from './actor.ts';
 import { short } from './producer.ts';
 
-/** A person who pauses queues, cancels and edits jobs, and retries or discards dead jobs. */
+/** A person who pauses queues, cancels and edits jobs, and retries or cancels dead jobs. */
 export async function* operate(actor: Actor): Steps {
   const { random, world, name } = actor;
   for (;;) {
@@ -56,7 +56,7 @@ async function* resolveDead(actor: Actor): Steps {
   });
   const jobId = random.pick(dead);
   if (jobId === undefined) return;
-  const act = random.weighted({ retry: 6, discard: 2, note: 1 });
+  const act = random.weighted({ retry: 6, cancel_dead: 2, note: 1 });
   const input = { job_ids: random.chance(0.3) ? dead : [jobId], reason: 'r', actor: name };
   if (act === 'note') {
     yield* actor.ask(`note ${short(jobId)}`, (sql) =>

@@ -39,8 +39,8 @@ export async function* decide(actor: Actor): Steps {
     const decision = decisionOn(actor, lease);
     const outcome = yield* settle(actor, lease, decision);
     if (outcome === 'lease_lost') world.tally.leasesLost += 1;
-    if (outcome === 'pending') world.hint(lease.queue, random);
-    const isDone = ['succeeded', 'pending', 'escalated'].includes(outcome ?? '');
+    if (outcome === 'queued') world.hint(lease.queue, random);
+    const isDone = ['succeeded', 'queued', 'escalated'].includes(outcome ?? '');
     if (!isDone || !random.chance(REPEATED)) continue;
     // The same decision again gets the same answer, even if the job has changed since. A different decision comes too
     // late.

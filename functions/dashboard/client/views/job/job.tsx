@@ -225,7 +225,7 @@ function useJob(id: string): Loaded<Job> {
     // A job that had the key of a child does not name this one as its parent.
     if (
       value?.dead_children &&
-      events.some(({ type }) => type === 'retried' || type === 'discarded')
+      events.some(({ type }) => type === 'retried' || type === 'cancelled')
     )
       stale.current = true;
     // Once its onDead job has read the steps, a plain retry is refused.

@@ -143,7 +143,8 @@ function attemptStart(job: Job, number: number, before: JobAttempt | undefined) 
 
 function attemptName(number: number, before: JobAttempt | undefined): string {
   // A wait spends no attempt, and a finished step starts the count again.
-  const wasQueued = before?.next_state === 'pending' && before.outcome !== 'sent_back';
+  const wasQueued =
+    before !== undefined && isPending(before.next_state) && before.outcome !== 'sent_back';
   return wasQueued && number <= before.attempt ? 'Continued' : `Attempt ${number}`;
 }
 

@@ -66,7 +66,7 @@ export class Load {
       `save_step($1, $2, $3, 'send', 'done', '1')`,
       ...lease,
     );
-    if (isFirst) await this.#report('pending', `fail($1, $2, $3, '{"code": "busy"}')`, ...lease);
+    if (isFirst) await this.#report('retrying', `fail($1, $2, $3, '{"code": "busy"}')`, ...lease);
     return !isFirst;
   }
 

@@ -1,15 +1,15 @@
--- leasehold.discard: discards dead jobs. They end as cancelled, and the later jobs of an ordering key that they blocked
+-- leasehold.cancel_dead: cancels dead jobs. The later jobs of an ordering key that they blocked
 -- can continue. It adds no onCancel job, because onDead is the hook for a job that has died.
 --
 --   p_job_ids  a JSON array of 1 to 1,000 ids
 --   p_reason   required; the first 1,000 characters are stored
---   p_actor    who discards them, 1 to 200 characters
+--   p_actor    who cancels them, 1 to 200 characters
 --   p_request_id  as for leasehold.retry
 --
--- Returns one row per id: discarded, or not_dead. An escalated job is not_dead: cancel it instead.
+-- Returns one row per id: cancelled, or not_dead. An escalated job is not_dead: use leasehold.cancel.
 -- Raises LH001.
--- Example: select * from leasehold.discard('["…"]', 'customer left', 'maria');
-create or replace function leasehold.discard(p_job_ids jsonb, p_reason text, p_actor text, p_request_id uuid default null)
+-- Example: select * from leasehold.cancel_dead('["…"]', 'customer left', 'maria');
+create or replace function leasehold.cancel_dead(p_job_ids jsonb, p_reason text, p_actor text, p_request_id uuid default null)
 returns table (job_id uuid, outcome text)
 language plpgsql
 security definer
@@ -21,7 +21,7 @@ as $$
 declare
   v_ids uuid[];
   v_id uuid;
-  v_discarded uuid[];
+  v_cancelled uuid[];
   d leasehold.job_state;
 begin
   perform leasehold.check_chosen('job_ids', p_job_ids, 1000, p_reason, p_actor);
@@ -30,21 +30,21 @@ begin
   foreach v_id in array v_ids loop
     delete from leasehold.job_state l where l.job_id = v_id and l.lane = leasehold.lane('dead') returning l.* into d;
     if d.job_id is null then
-      return query select v_id, case when leasehold.was_resolved_by(v_id, 'discarded', p_request_id) then 'discarded' else 'not_dead' end;
+      return query select v_id, case when leasehold.was_resolved_by(v_id, 'cancelled', p_request_id) then 'cancelled' else 'not_dead' end;
       continue;
     end if;
     insert into leasehold.job_events (job_id, type, actor, fencing_token, attempt, details)
-    values (v_id, 'discarded', p_actor, d.fencing_token, d.attempt,
-      jsonb_strip_nulls(jsonb_build_object('reason', p_reason, 'request_id', p_request_id)));
+    values (v_id, 'cancelled', p_actor, d.fencing_token, d.attempt,
+      jsonb_strip_nulls(jsonb_build_object('state', 'dead', 'reason', p_reason, 'request_id', p_request_id)));
     perform leasehold.end_links(d, 'cancelled', p_actor);
     perform leasehold.leave_keys(d, p_actor);
-    v_discarded := v_discarded || v_id;
-    return query select v_id, 'discarded';
+    v_cancelled := v_cancelled || v_id;
+    return query select v_id, 'cancelled';
   end loop;
-  perform leasehold.log_job_action('discarded', v_discarded, p_actor, p_reason);
+  perform leasehold.log_job_action('cancelled', v_cancelled, p_actor, p_reason);
 end
 $$;
-comment on function leasehold.discard is $$
+comment on function leasehold.cancel_dead is $$
   roles: operator;
   router: after reject_marked_transaction(leasehold_router.queue_of_job((p_job_ids ->> 0)::uuid)): by hand
 $$;
