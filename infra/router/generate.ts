@@ -29,7 +29,21 @@ const LAYERS = {
 
 const SCHEMAS = ['leasehold', 'leasehold_router', ...Object.keys(LAYERS)];
 /** Internal routines that read no table, and that the shard router needs itself. */
-const HELPERS = ['apply_grants', 'is_served', 'iso', 'job_id_time', 'nearest_name', 'worst_first'];
+const HELPERS = [
+  'apply_grants',
+  'begin_grant',
+  'caller_has',
+  'clear_grants',
+  'grant_role',
+  'revoke_role',
+  'role_grants',
+  'role_holders',
+  'is_served',
+  'iso',
+  'job_id_time',
+  'nearest_name',
+  'worst_first',
+];
 
 /**
  * Writes the tables, functions and rights of a shard router.
@@ -65,6 +79,7 @@ export function routinesSql(routines: readonly Signature[]): string {
     'set local check_function_bodies = off;',
     ...SCHEMAS.map((schema) => `create schema if not exists ${schema};`),
     readSqlFile('tables.sql'),
+    `do $$ begin if to_regproc('leasehold.clear_grants') is not null then perform leasehold.clear_grants(); end if; end $$;`,
     `select leasehold_router.renew_signatures(${pg.escapeLiteral(JSON.stringify(signatures))});`,
     functions,
     `revoke all on all functions in schema ${SCHEMAS.join(', ')} from public;`,
@@ -172,12 +187,14 @@ declare
   v_began constant timestamptz := clock_timestamp();
   v_rows ${rowType(routine)}[];
   v_hint text;
+  -- The database sees only the router's login: see leasehold.caller_has.
+  v_lacks constant text := case when leasehold.caller_has('service') then '' when leasehold.caller_has('operator') then 'service' else 'service operator' end;
   -- An assignment is cheaper than "perform", which runs a whole query.
   v_unused text := leasehold_router.admit_call(at_database);
 begin
   for v_try in 1 .. 2 loop
     begin
-      v_rows := array(select leasehold_proxy.${routine.name}(${listArguments(routine, 'at_database')}));
+      v_rows := array(select leasehold_proxy.${routine.name}(${listArguments(routine, 'at_database', 'v_lacks')}));
       exit;
     exception when others or query_canceled then
       get stacked diagnostics v_hint = pg_exception_hint;
@@ -190,13 +207,15 @@ end $$;`;
 }
 
 function proxy(routine: Signature): string {
-  // By name, so that the call still works after a migration has added a column. Quotes hide a name from PL/Proxy.
+  // The condition needs no row, so Postgres evaluates it before the call.
+  // The columns go by name, so that the call still works after a migration has added a column. Quotes hide a name from PL/Proxy.
   const columns = routine.columns?.replaceAll(/"?(\w+)"? [^,]+/g, '"$1"') ?? '*';
-  return `${head('leasehold_proxy', routine, 'at_database text')}
+  return `${head('leasehold_proxy', routine, 'at_database text', 'at_lacks text')}
 returns setof ${rowType(routine)} language plproxy as $$
   cluster leasehold_router.server_of(at_database);
   run on 0;
-  select ${columns} from ${routine.schema}.${routine.name}(${listArguments(routine)});
+  select ${columns} from ${routine.schema}.${routine.name}(${listArguments(routine)})
+  where (select set_config('leasehold.caller_lacks', at_lacks, true)) is not null;
 $$;`;
 }
 

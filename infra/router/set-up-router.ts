@@ -187,7 +187,7 @@ async function createLogin(router: pg.Client, client: pg.Client, name: string): 
   try {
     await client.query(`
       ${exists.rows.length === 0 ? 'create' : 'alter'} role ${role} login password ${client.escapeLiteral(password)};
-      grant leasehold_service to ${role};
+      select leasehold.grant_role('service', '${role}');
       grant connect on database ${client.escapeIdentifier(client.database ?? '')} to ${role};
       grant usage on schema leasehold_shard to ${role};
       grant execute on all functions in schema leasehold_shard to ${role};`);
@@ -195,7 +195,7 @@ async function createLogin(router: pg.Client, client: pg.Client, name: string): 
     if (errorCode(error) !== INSUFFICIENT_PRIVILEGE) throw error;
     const user = client.escapeIdentifier(client.user ?? '');
     throw new Error(
-      `The shard router needs a role of its own in the database "${name}", and ${user} may not create it. As a superuser, run: alter role ${user} createrole; grant leasehold_service to ${user} with admin option;`,
+      `The shard router needs a role of its own in the database "${name}", and ${user} may not create it. As a superuser, run: alter role ${user} createrole;`,
       { cause: error },
     );
   }

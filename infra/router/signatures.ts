@@ -26,7 +26,7 @@ export interface Signature {
 const SIGNATURES = `
   select
     n.nspname as schema, p.proname as name, p.provolatile <> 'v' as "isReadOnly",
-    exists (select from aclexplode(p.proacl) g where g.grantee = to_regrole('leasehold_service')) as "isPublic",
+    n.nspname = 'leasehold' and (obj_description(p.oid, 'pg_proc') ~ 'roles: ') is true as "isPublic",
     coalesce(args.parameters, '[]') as parameters, coalesce(args.columns, composite.columns) as columns,
     format_type(p.prorettype, null) as type, p.proretset as "isSet"
   from pg_proc p

@@ -33,7 +33,7 @@ export async function readStatus(router: pg.Client): Promise<RouterStatus> {
 /** Why the shard router cannot reach this database. Null if it can. */
 export async function reachProblem(router: pg.Client, name: string): Promise<string | null> {
   try {
-    await router.query('select from leasehold_proxy.schema_version($1)', [name]);
+    await router.query(`select from leasehold_proxy.schema_version($1, '')`, [name]);
     return null;
   } catch (error) {
     return String(error)
@@ -56,7 +56,7 @@ export function statusText({ databases, unfinished_moves: moves }: RouterStatus)
   ]);
 }
 
-/** The doctor's checks for a shard router. They need only the rights of `leasehold_reader`. */
+/** The doctor's checks for a shard router. They need only the role `reader`. */
 export async function checkRouterDatabases(query: Query): Promise<Finding[]> {
   const [row] = await query<{ down: string[] | null }>(
     `select leasehold.list_queues(null, 1, '[]') -> 'databases_left_out' as down`,

@@ -193,7 +193,7 @@ export const WRONG_SETTING = 'LH0S1';
 const SCHEMA_MISSING: readonly string[] = ['3F000', '42883', '42P01'];
 
 export const NO_GRANT =
-  'The database user lacks a privilege. Run npx leasehold migrate as the owner, then: grant leasehold_service to <user>.';
+  "The database user lacks a privilege. As the owner, run: select leasehold.grant_role('service', '<user>').";
 
 const REMEDIES: ReadonlyMap<string, string> = new Map([
   [

@@ -30,7 +30,7 @@ describe('the database user', () => {
     const { pool, pgUrl } = cli.app.database;
     await pool.query(`create role ${name} login password 'secret-of-the-user'`);
     try {
-      if (grant !== '') await pool.query(`grant ${grant} to ${name}`);
+      if (grant !== '') await pool.query('select leasehold.grant_role($1, $2)', [grant, name]);
       const url = new URL(pgUrl);
       url.username = name;
       url.password = 'secret-of-the-user';
@@ -42,7 +42,7 @@ describe('the database user', () => {
   }
 
   test('the service user fails no check, and skips the one on query plans', async () => {
-    const { ok, findings } = await doctorAsUser('leasehold_service');
+    const { ok, findings } = await doctorAsUser('service');
     expect(findings.filter(({ status }) => status === 'fail')).toEqual([]);
     expect(ok).toBe(true);
     const plans = findings.find(({ check }) => check === 'database.plans');
@@ -54,14 +54,14 @@ describe('the database user', () => {
     const { findings } = await doctorAsUser('');
     const schema = findings.find(({ check }) => check === 'database.schema');
     expect(schema).toMatchObject({ status: 'fail' });
-    expect(schema?.todo).toMatch(/^grant leasehold_service to "doctor_/);
+    expect(schema?.todo).toMatch(/grant_role\('service', 'doctor_/);
   });
 
-  test('a user who can only read learns that it cannot claim jobs', async () => {
-    const { findings } = await doctorAsUser('leasehold_reader');
+  test('a user who can only read learns which role it lacks', async () => {
+    const { findings } = await doctorAsUser('reader');
     const own = findings.find(({ check }) => check === 'database.own_rights');
     expect(own).toMatchObject({ status: 'fail' });
-    expect(own?.found).toContain('may not claim jobs');
+    expect(own?.found).toContain('lacks the role service');
   });
 
   test('an unreachable database is reported without the password', async () => {

@@ -69,6 +69,14 @@ export async function createTestDatabase({
   };
 }
 
+/** Creates a database user with these roles in this database, and returns its name. Its password is `secret`. */
+export async function userWith(pool: Pick<pg.Pool, 'query'>, ...roles: string[]): Promise<string> {
+  const user = `user_${randomBytes(6).toString('hex')}`;
+  await pool.query(`create role ${user} login password 'secret'`);
+  for (const role of roles) await pool.query('select leasehold.grant_role($1, $2)', [role, user]);
+  return user;
+}
+
 async function asAdmin(server: string, statement: string): Promise<void> {
   const client = new pg.Client({ connectionString: `${server}/postgres` });
   await client.connect();

@@ -48,7 +48,7 @@ export async function checkSchema(query: Query): Promise<Finding[]> {
       fail(
         'database.schema',
         `${server.user} has no access to the schema, so the functions cannot run with this DATABASE_URL`,
-        `grant leasehold_service to "${server.user}";`,
+        grantService(server.user),
       ),
     ];
   }
@@ -220,77 +220,76 @@ async function logFinding(query: Query): Promise<Finding> {
   );
 }
 
-const ROLES = [
-  'producer',
-  'signaler',
-  'worker',
-  'consumer',
-  'reader',
-  'operator',
-  'deleter',
-  'service',
-].map((name) => `leasehold_${name}`);
 const RESTORE_RIGHTS = 'Run "npx leasehold migrate". It restores the rights of each role.';
 
-/** Checks the database roles: their rights on two sample functions, and that the tables are closed. */
+/** The same as `leasehold.role_holders` and `leasehold.role_grants`, which only the owner may call. */
+const ROLE_GRANTS = `holders as (
+    select t.attname::text as role, t.attnum, a.grantee from pg_attribute t, aclexplode(t.attacl) a
+    where t.attrelid = 'leasehold.roles'::regclass and a.privilege_type = 'REFERENCES'
+  ), role_grants as (
+    select p.oid, h.grantee
+    from pg_proc p, string_to_array(substring(obj_description(p.oid, 'pg_proc') from 'roles: ([a-z, ]+)'), ', ') roles, holders h
+    where p.pronamespace = 'leasehold'::regnamespace and roles is not null
+      and (h.role = any (roles) or h.role = 'operator' and 'reader' = any (roles) or h.role = 'service')
+  )`;
+
+function grantService(user: string): string {
+  return `As the owner, run: select leasehold.grant_role('service', '${user.replaceAll("'", "''")}');`;
+}
+
+/** Lists who has which rights in this database, and checks that the tables are closed. */
 export async function checkRoles(query: Query): Promise<Finding[]> {
   return [await rolesFinding(query), await closedFinding(query), await ownFinding(query)];
 }
 
 async function rolesFinding(query: Query): Promise<Finding> {
   const check = 'database.roles';
-  const rows = await query<{ name: string; may_claim: boolean; may_read: boolean }>(
-    `select r.rolname::text as name,
-       exists (select from pg_proc p where p.pronamespace = 'leasehold'::regnamespace and p.proname = 'claim'
-         and has_function_privilege(r.oid, p.oid, 'execute')) as may_claim,
-       exists (select from pg_proc p where p.pronamespace = 'leasehold'::regnamespace and p.proname = 'get_job'
-         and has_function_privilege(r.oid, p.oid, 'execute')) as may_read
-     from pg_roles r where r.rolname = any ($1)`,
-    [ROLES],
+  // Members of a group count too, and so do the roles of Postgres that open every table.
+  const rows = await query<{ name: string; rights: string; is_incomplete: boolean }>(
+    `with ${ROLE_GRANTS}, rights (role, rank, grantee) as (
+       select 'owner', 0, nspowner from pg_namespace where nspname = 'leasehold'
+       union all table holders
+       union all select rolname, 99, oid from pg_roles where rolname in ('pg_read_all_data', 'pg_write_all_data')
+     )
+     select r.rolname::text as name,
+       case when r.rolsuper then 'superuser' else string_agg(
+         h.role || case when h.grantee <> r.oid and h.rank < 99 then ' through ' || pg_get_userbyid(h.grantee) else '' end,
+         ', ' order by h.rank) end as rights,
+       exists (select from role_grants g where g.grantee = r.oid and not has_function_privilege(r.oid, g.oid, 'execute')) as is_incomplete
+     from pg_roles r join rights h on pg_has_role(r.oid, h.grantee, 'member') and not (h.rank = 99 and h.grantee = r.oid)
+     group by r.oid, r.rolname, r.rolsuper
+     order by 1`,
   );
-  const byName = new Map(rows.map((row) => [row.name, row]));
-  const missing = ROLES.filter((name) => !byName.has(name));
-  if (missing.length > 0) {
-    return warn(
+  const incomplete = rows.filter((row) => row.is_incomplete).map(({ name }) => name);
+  if (incomplete.length > 0)
+    return fail(
       check,
-      `missing: ${missing.join(', ')}`,
-      `If the user of the migrations may not create roles, ask an administrator: create role ${missing[0]} nologin; … Then run "npx leasehold migrate".`,
+      `may not call all functions of their roles: ${incomplete.join(', ')}`,
+      RESTORE_RIGHTS,
     );
-  }
-  const claims = ['leasehold_worker', 'leasehold_service'];
-  const reads = ['leasehold_reader', 'leasehold_operator', 'leasehold_service'];
-  const wrong = rows.filter(
-    ({ name, may_claim, may_read }) =>
-      may_claim !== claims.includes(name) || may_read !== reads.includes(name),
-  );
-  if (wrong.length > 0) {
-    return fail(check, `wrong rights: ${wrong.map(({ name }) => name).join(', ')}`, RESTORE_RIGHTS);
-  }
-  return ok(check, 'all roles exist, and only the right ones may call claim and get_job');
+  return ok(check, rows.map(({ name, rights }) => `${name} (${rights})`).join(', '));
 }
 
-/** Checks that only the owner can use the tables, and that only our roles can run functions. */
+/** Checks that only the owner can use the tables, and that each right to a function comes from a role. */
 async function closedFinding(query: Query): Promise<Finding> {
   const check = 'database.closed';
   const open = await query<{ who: string; what: string[]; is_mistake: boolean }>(
-    `with objects (name, owner, acl, is_function) as (
-       select c.relname, c.relowner, c.relacl, false from pg_class c where c.relnamespace = 'leasehold'::regnamespace
+    `with ${ROLE_GRANTS}, objects (name, owner, acl, routine) as (
+       select c.relname, c.relowner, c.relacl, 0::oid from pg_class c where c.relnamespace = 'leasehold'::regnamespace
        union all
-       select c.relname, c.relowner, t.attacl, false
-       from pg_class c join pg_attribute t on t.attrelid = c.oid where c.relnamespace = 'leasehold'::regnamespace
+       select c.relname, c.relowner, t.attacl, 0
+       from pg_class c join pg_attribute t on t.attrelid = c.oid where c.relnamespace = 'leasehold'::regnamespace and c.relname <> 'roles'
        union all
-       select p.proname, p.proowner, coalesce(p.proacl, acldefault('f', p.proowner)), true
+       select p.proname, p.proowner, coalesce(p.proacl, acldefault('f', p.proowner)), p.oid
        from pg_proc p where p.pronamespace = 'leasehold'::regnamespace
      )
      select case a.grantee when 0 then 'everyone' else pg_get_userbyid(a.grantee)::text end as who,
        array_agg(distinct o.name::text) as what,
-       a.grantee = 0 or pg_get_userbyid(a.grantee) = any ($1)
-         or exists (select from pg_default_acl d, aclexplode(d.defaclacl) x where x.grantee = a.grantee) as is_mistake
+       a.grantee = 0 or exists (select from pg_default_acl d, aclexplode(d.defaclacl) x where x.grantee = a.grantee) as is_mistake
      from objects o cross join lateral aclexplode(o.acl) a
-     where a.grantee <> o.owner and not (o.is_function and pg_get_userbyid(a.grantee) like 'leasehold\\_%')
+     where a.grantee <> o.owner and (o.routine, a.grantee) not in (table role_grants)
      group by a.grantee
      order by 1`,
-    [ROLES],
   );
   if (open.length === 0) return ok(check, 'only the owner was granted rights on the tables');
   const rights = open.map(
@@ -310,7 +309,7 @@ async function ownFinding(query: Query): Promise<Finding> {
   const [row] = await query<{ name: string; may: boolean; owner: boolean; super: boolean }>(
     `select current_user::text as name, r.rolsuper as super,
        pg_has_role(p.proowner, 'usage') as owner,
-       has_function_privilege(p.oid, 'execute') as may
+       has_function_privilege(p.oid, 'execute') and has_column_privilege('leasehold.roles', 'service', 'references') as may
      from pg_proc p, pg_roles r
      where p.pronamespace = 'leasehold'::regnamespace and p.proname = 'claim' and r.rolname = current_user
      limit 1`,
@@ -321,15 +320,15 @@ async function ownFinding(query: Query): Promise<Finding> {
   if (!may) {
     return fail(
       check,
-      `${name} may not claim jobs, so the functions could not run with this DATABASE_URL`,
-      `grant leasehold_service to "${name}";`,
+      `${name} lacks the role service, so the functions could not run with this DATABASE_URL`,
+      grantService(name),
     );
   }
   const as = row.super
     ? 'a superuser'
     : row.owner
       ? 'the owner of the schema'
-      : 'a member of leasehold_service';
+      : 'a user with the role service';
   return ok(check, `${name} is ${as}`);
 }
 

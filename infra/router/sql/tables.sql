@@ -2,6 +2,10 @@ create table if not exists leasehold_router.databases (
   name text primary key check (name ~ '^[a-z][a-z0-9_]{0,39}$')
 );
 
+-- As in a database: see migrations/routines/lib/roles.sql.
+create or replace view leasehold.roles (producer, signaler, worker, consumer, reader, operator, deleter, service) as
+select true, true, true, true, true, true, true, true where false;
+
 -- A queue that is not listed lives in the home database.
 create table if not exists leasehold_router.placements (
   queue text primary key,

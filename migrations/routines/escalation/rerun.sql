@@ -35,6 +35,7 @@ declare
   d leasehold.job_state;
   j leasehold.jobs;
 begin
+  perform leasehold.require_open_job(p_job_id);
   perform leasehold.check_chosen('id', jsonb_build_array(p_job_id), 1, p_reason, p_actor);
   p_reason := left(p_reason, 1000);
   perform leasehold.lock_keys(array_remove(array[

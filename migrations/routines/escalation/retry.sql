@@ -64,6 +64,7 @@ declare
   d leasehold.job_state;
 begin
   perform leasehold.check_chosen('job_ids', p_job_ids, 1000, p_reason, p_actor);
+  perform leasehold.require_open_job(id::uuid) from jsonb_array_elements_text(p_job_ids) id where p_from_step is not null;
   p_reason := left(p_reason, 1000);
   if p_per_second not between 1 and 1000 then
     raise exception using errcode = 'LH001', message = 'per_second: must be between 1 and 1000';

@@ -47,6 +47,9 @@ declare
   d record;
   j record;
 begin
+  if not leasehold.caller_has('service') then
+    p_internal := '[]';
+  end if;
   if v_first is not null then
     return v_first;
   elsif to_regnamespace('leasehold_shard') is not null then

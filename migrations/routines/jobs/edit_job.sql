@@ -27,6 +27,7 @@ declare
   v_new jsonb;
   v_first constant jsonb := leasehold.first_response(p_request_id);
 begin
+  perform leasehold.require_open_job(p_job_id);
   if v_first is not null then
     return v_first #>> '{}';
   end if;

@@ -65,7 +65,7 @@ security definer
 set search_path = pg_catalog, pg_temp
 as $$
   select b.job_id, b.outcome, b.queue, b.type, b.priority, b.max_attempts, b.run_at, b.created_at
-  from leasehold.enqueue_batch(
+  from leasehold.add_jobs(
     jsonb_build_array(
       jsonb_build_object(
         'id', p_id,
@@ -93,7 +93,8 @@ as $$
         'escalate_after', p_escalate_after
       )
     ),
-    p_actor
+    p_actor,
+    false
   ) b
 $$;
 comment on function leasehold.enqueue is 'roles: producer; router: after require_autocommit(p_queue): queue';
@@ -130,7 +131,7 @@ comment on function leasehold.enqueue is 'roles: producer; router: after require
 --              tags            up to 20 texts of 1 to 100 characters
 --              cancel_on       up to 20 topics, "<type>=<key>": such an event cancels the job (steps/keyed_events.sql)
 --              nonce           a random integer. A repeat with the same id and nonce has the outcome created again
---              origin          see the column of leasehold.jobs
+--              origin          see the column of leasehold.jobs. Only for the role service
 --              by_token        true: a caller of the API adds it, so an internal queue is an error (queues/internal.sql)
 --              build           of the app that adds it: see leasehold.decline
 --              for_all         only in the first job: options for each job of the batch
@@ -166,6 +167,22 @@ returns table (
 language plpgsql
 security definer
 set search_path = pg_catalog, pg_temp
+as $$
+begin
+  return query select e.job_id, e.outcome, e.queue, e.type, e.priority, e.max_attempts, e.run_at, e.created_at
+  from leasehold.add_jobs(p_jobs, p_actor, false) e;
+end
+$$;
+comment on function leasehold.enqueue_batch is $$
+  roles: producer;
+  router: after require_autocommit(p_jobs -> 0 ->> 'queue'): queue of leasehold_router.queue_of_batch(p_jobs)
+$$;
+
+-- leasehold.add_jobs: does the work of leasehold.enqueue_batch. Internal.
+--   p_are_children  a routine has set their origin, and not the caller
+create or replace function leasehold.add_jobs(p_jobs jsonb, p_actor text, p_are_children boolean)
+returns setof leasehold.enqueued_job
+language plpgsql
 set plan_cache_mode = force_generic_plan
 set enable_seqscan = off
 set jit = off
@@ -196,6 +213,14 @@ begin
     p_jobs := leasehold.with_declared(p_jobs);
   end if;
   v_needs := leasehold.check_new_jobs(p_jobs, v_now);
+  -- Only now, because for_all and declared can set any option.
+  if not leasehold.caller_has('service') then
+    perform leasehold.reject_if(leasehold.needs_service(format('jobs[%s].origin: says which event, schedule or job has caused it', i.ord - 1)))
+    from jsonb_array_elements(p_jobs) with ordinality i (job, ord)
+    where i.job ->> 'origin' is not null and not p_are_children;
+    -- Such a user is trusted no more than a token, so no parent may take its job for a child.
+    p_jobs := (select jsonb_agg(i.job || '{"by_token": true}' order by i.ord) from jsonb_array_elements(p_jobs) with ordinality i (job, ord));
+  end if;
   if v_needs.key_locks is not null then
     perform leasehold.lock_keys(v_needs.key_locks);
   end if;
@@ -230,10 +255,6 @@ begin
     from leasehold.add_job_with_keys(p_jobs -> i, i, v_now, p_actor, v_key_seq + i) e;
   end loop;
 end
-$$;
-comment on function leasehold.enqueue_batch is $$
-  roles: producer;
-  router: after require_autocommit(p_jobs -> 0 ->> 'queue'): queue of leasehold_router.queue_of_batch(p_jobs)
 $$;
 
 -- leasehold.store_jobs: writes valid jobs whose keys are free, all in one statement. Returns one row per job, in the given order,

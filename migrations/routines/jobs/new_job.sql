@@ -69,6 +69,7 @@ begin
     order by ord
   loop
     v_problem := coalesce(g.problem, leasehold.name_problem('queue', g.queue), leasehold.name_problem('type', g.type),
+      leasehold.closed_queue_problem(g.queue),
       case when g.by_token is true and leasehold.is_internal_queue(g.queue) then 'queue: is internal, so only the app may add jobs to it' end);
     if v_problem is not null then
       raise exception using errcode = 'LH001', message = format('jobs[%s].%s', g.ord - 1, v_problem);

@@ -78,6 +78,7 @@ as $$
 declare
   v_ended uuid;
 begin
+  perform leasehold.require_open_job(p_job_id);
   select case when leasehold.is_on_end_job(j) then j.ended_job_id end into v_ended
   from leasehold.job_state s
   join leasehold.jobs j on j.id = s.job_id

@@ -294,6 +294,7 @@ as $$
     when p_recovered not in ('none', 'not_last', 'any') then 'recovered: must be none, not_last or any'
     when p_max_concurrency < 1 then 'max_concurrency: must be 1 or more'
     when p_by_token is true and leasehold.is_internal_queue(p_queue, true) then 'queue: has internal jobs, which only the app may claim'
+    else leasehold.closed_queue_problem(p_queue, true)
   end
 $$;
 

@@ -40,6 +40,9 @@ begin
   if coalesce(array_position(v_ids, null), array_position(v_tokens, null)) is not null then
     raise exception using errcode = 'LH001', message = 'reports: give job_id and fencing_token in each report';
   end if;
+  if not leasehold.caller_has('service') then
+    perform leasehold.require_open_job(id) from unnest(v_ids) id;
+  end if;
 
   v_plain_tokens := v_tokens;
   if p_reports @? '$[*].result' or p_reports @? '$[*].seen' then

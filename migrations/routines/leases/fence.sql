@@ -18,6 +18,9 @@ as $$
 declare
   s record;
 begin
+  if not leasehold.caller_has('service') then
+    perform leasehold.require_open_job(p_job_id);
+  end if;
   if p_claim_id is null and p_seen is null then
     return p_fencing_token;
   end if;

@@ -29,6 +29,7 @@ declare
   v_job_id uuid;
   q leasehold.queues;
 begin
+  perform leasehold.reject_if(leasehold.closed_queue_problem(p_queue, true));
   select * into q from leasehold.queues where name = p_queue;
   if q.name is null then
     return;

@@ -240,7 +240,8 @@ as $$
   select c.kind, c.name, case c.kind when 'log' then c.value -> 'message' else c.value end, c.after_call
   from leasehold.job_state s
   join leasehold.output_chunks c on c.job_id = s.job_id
-  where s.job_id = p_job_id and s.fencing_token = p_fencing_token and s.owner = p_owner
+  where not leasehold.is_closed_job(p_job_id)
+    and s.job_id = p_job_id and s.fencing_token = p_fencing_token and s.owner = p_owner
     and c.after_call is not null and c.value is not null and not leasehold.is_iteration_over(p_job_id, c.after_call)
   order by c.position
 $$;

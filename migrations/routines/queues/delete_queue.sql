@@ -23,6 +23,7 @@ as $$
 declare
   v_first constant jsonb := leasehold.first_response(p_request_id);
 begin
+  perform leasehold.reject_if(leasehold.closed_queue_problem(p_queue, true));
   if v_first is not null then
     return v_first #>> '{}';
   end if;

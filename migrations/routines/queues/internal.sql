@@ -1,6 +1,6 @@
 -- Internal jobs: chats, alerts, onDead and onCancel, and definitions with "internal". Their handlers trust their input, so only the
--- app's code and its database roles may add or claim them. shared/api/access.ts checks what its own code defines. These routines
--- cover the API of another deployment on the same database, by what the app has declared.
+-- app's code, which has the role service, may add or claim them. shared/api/access.ts checks what its own code defines. These routines
+-- cover the other roles, and the API of another deployment on the same database, by what the app has declared.
 
 -- leasehold.is_internal_queue: whether the code has declared an internal job for this queue.
 --   p_with_handlers  an onDead or onCancel counts too, as it must for a claim, which cannot choose its type
@@ -27,4 +27,50 @@ language sql
 immutable
 as $$
   select (j.origin ?| array['dead_job', 'cancelled_job']) is true
+$$;
+
+-- leasehold.is_closed_job: whether a job is internal, and the caller lacks the role service. A question is open to operators,
+-- because no handler runs it. Internal.
+create or replace function leasehold.is_closed_job(p_job_id uuid) returns boolean
+language plpgsql
+stable
+as $$
+begin
+  if leasehold.caller_has('service') then
+    return false;
+  end if;
+  return exists (
+    select from leasehold.jobs j
+    where j.id = p_job_id and (leasehold.is_on_end_job(j) or leasehold.is_internal_queue(j.queue))
+      and not (j.type = 'leasehold.question' and leasehold.caller_has('operator'))
+  );
+end
+$$;
+
+-- leasehold.require_open_job: raises LH001 if the job is closed to the caller. Internal.
+create or replace function leasehold.require_open_job(p_job_id uuid) returns void
+language plpgsql
+as $$
+begin
+  if leasehold.is_closed_job(p_job_id) then
+    perform leasehold.reject_if(leasehold.needs_service('job_id: is an internal job'));
+  end if;
+end
+$$;
+
+-- leasehold.closed_queue_problem: the message for a queue that is closed to the caller, or null. Internal.
+create or replace function leasehold.closed_queue_problem(p_queue text, p_with_handlers boolean default false) returns text
+language sql
+stable
+as $$
+  select case when not leasehold.caller_has('service') and leasehold.is_internal_queue(p_queue, p_with_handlers)
+    then leasehold.needs_service('queue: has internal jobs') end
+$$;
+
+-- leasehold.needs_service: adds the remedy to a refusal. It names no user, because behind a shard router it knows none. Internal.
+create or replace function leasehold.needs_service(p_problem text) returns text
+language sql
+immutable
+as $$
+  select p_problem || ', so the database user needs the role service. As the owner, run: select leasehold.grant_role(''service'', ''<user>'')'
 $$;

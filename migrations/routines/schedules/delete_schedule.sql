@@ -10,6 +10,7 @@ as $$
 declare
   s leasehold.schedules;
 begin
+  perform leasehold.reject_if(leasehold.closed_queue_problem(x.queue)) from leasehold.schedules x where x.name = p_name;
   delete from leasehold.schedules where name = p_name returning * into s;
   if not found then
     return false;

@@ -51,6 +51,8 @@ begin
     leasehold.name_problem('name', s.name),
     leasehold.name_problem('queue', s.queue),
     leasehold.name_problem('type', s.type),
+    leasehold.closed_queue_problem(s.queue),
+    leasehold.closed_queue_problem(v_old.queue),
     'payload: ' || leasehold.json_problem(p_schedule -> 'payload', 1048576),
     'payload_types: ' || leasehold.types_problem(nullif(s.options -> 'payload_types', 'null'), s.payload, 1048576)
   ));

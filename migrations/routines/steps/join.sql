@@ -30,7 +30,8 @@ as $$
   from leasehold.job_state s
   join leasehold.steps t on t.job_id = s.job_id and t.name = p_name and t.state = 'done' and t.kind in ('spawn', 'join')
   cross join lateral leasehold.children_page(t, p_after, p_max_bytes => 4194304) p
-  where s.job_id = p_job_id and s.fencing_token = p_fencing_token and s.owner = p_owner and s.run_at > (select clock_timestamp())
+  where not leasehold.is_closed_job(p_job_id)
+    and s.job_id = p_job_id and s.fencing_token = p_fencing_token and s.owner = p_owner and s.run_at > (select clock_timestamp())
 $$;
 comment on function leasehold.load_children is 'roles: worker; router: job';
 

@@ -46,8 +46,8 @@ begin
     elsif greatest(octet_length(e.payload), octet_length(e.payload_types::text)) > 1048576 then
       raise exception using errcode = 'LH001', message = 'payload: must be at most 1048576 bytes';
     end if;
-    insert into leasehold.keyed_events (id, topic, payload, payload_types, actor)
-    values (e.id, e.topic, e.payload::json, e.payload_types, c.actor)
+    insert into leasehold.keyed_events (id, topic, payload, payload_types, actor, by_service)
+    values (e.id, e.topic, e.payload::json, e.payload_types, c.actor, leasehold.caller_has('service'))
     on conflict do nothing;
     if found then
       v_new := v_new + 1;
@@ -55,7 +55,7 @@ begin
       select e.id, j.id, c.actor, 'event ' || e.topic
       from leasehold.jobs j
       where j.cancel_on @> array[e.topic] and (select s.lane from leasehold.job_state s where s.job_id = j.id) <> leasehold.lane('dead')
-        and coalesce((v_places -> (j.origin #>> '{event,id}'))::int, 0) < e.place;
+        and coalesce((v_places -> (j.origin #>> '{event,id}'))::int, 0) < e.place and not leasehold.is_closed_job(j.id);
     elsif exists (
       -- "defaults" says that a schema has filled in values. These may differ in a repeat.
       select from leasehold.keyed_events x
@@ -142,14 +142,16 @@ declare
   );
   v_created_at timestamptz;
   v_event_id uuid;
+  v_is_internal boolean;
   s record;
 begin
   if v_topics = '{}' then
     return;
   end if;
   -- No joins, because a plan from a small database would read all events.
-  select j.created_at, substring(j.origin #>> '{event,id}' from '^[0-9a-f]{8}(?:-[0-9a-f]{4}){3}-[0-9a-f]{12}$')::uuid
-  into v_created_at, v_event_id
+  select j.created_at, substring(j.origin #>> '{event,id}' from '^[0-9a-f]{8}(?:-[0-9a-f]{4}){3}-[0-9a-f]{12}$')::uuid,
+    leasehold.is_on_end_job(j) or leasehold.is_internal_queue(j.queue)
+  into v_created_at, v_event_id, v_is_internal
   from leasehold.jobs j
   where j.id = p_job_id;
   select e.topic, e.at into s from leasehold.keyed_events e where e.id = v_event_id;
@@ -157,6 +159,7 @@ begin
   select p_job_id, e.id, e.topic, e.payload, e.payload_types, e.actor, e.at, false, true
   from leasehold.keyed_events e
   where e.topic = any (v_topics) and e.at >= v_created_at and (s.topic = e.topic and s.at >= e.at) is not true
+    and (e.by_service or not v_is_internal)
   order by e.at
   on conflict do nothing;
 end

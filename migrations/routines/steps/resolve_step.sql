@@ -20,6 +20,7 @@ declare
   r leasehold.job_state;
   t leasehold.steps;
 begin
+  perform leasehold.require_open_job(p_job_id) where p_result is not null;
   if p_actor is null or char_length(p_actor) not between 1 and 200 then
     raise exception using errcode = 'LH001', message = 'actor: give 1 to 200 characters';
   elsif p_happened is null then

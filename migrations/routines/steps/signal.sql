@@ -53,6 +53,7 @@ declare
   v_woke boolean;
   r leasehold.job_state;
 begin
+  perform leasehold.require_open_job(p_job_id);
   if v_problem is not null then
     raise exception using errcode = 'LH001', message = v_problem;
   end if;

@@ -21,6 +21,7 @@ set enable_seqscan = off
 set jit = off
 as $$
 begin
+  perform leasehold.reject_if(leasehold.closed_queue_problem(p_queue));
   if p_autocommit then
     -- Wait for a transaction that is adding the job. Only in autocommit, because a longer transaction would block producers.
     perform leasehold.lock_keys(array[leasehold.key_lock_id('dedup', p_queue, p_dedup_key)]);

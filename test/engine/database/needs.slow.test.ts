@@ -177,14 +177,14 @@ describe('names the cause and the remedy', () => {
     const url = urlWith({ username: user, password: 'secret' });
     const { jobs, pool } = appAt(url);
     const add = () => jobs.transaction(pool, (tx) => jobs.enqueue(mails, '', { tx }));
-    const remedy = 'grant leasehold_service to';
+    const remedy = 'select leasehold.grant_role(';
     await expect(jobs.start()).rejects.toThrow(remedy);
     await expect(jobs.enqueue(mails, '')).rejects.toThrow(remedy);
     await expect(add()).rejects.toThrow(remedy);
     expect((await migrateAt(url)).text).toMatch(/owner of the schema/);
-    await db.pool.query(`grant leasehold_reader to ${user}`);
+    await db.pool.query(`select leasehold.grant_role('reader', '${user}')`);
     await expect(add()).rejects.toThrow(remedy);
-    await db.pool.query(`grant leasehold_service to ${user}`);
+    await db.pool.query(`select leasehold.grant_role('service', '${user}')`);
     expect(await add()).toMatchObject({ outcome: 'created' });
     expect(await failuresAt(url)).toBe('[]');
   });

@@ -176,7 +176,7 @@ describe('a permanent failure is reported at once', () => {
       {
         code: 'database_error',
         message:
-          'The database user lacks a privilege (SQLSTATE 42501). Run npx leasehold migrate as the owner, then: grant leasehold_service to <user>.',
+          "The database user lacks a privilege (SQLSTATE 42501). As the owner, run: select leasehold.grant_role('service', '<user>').",
       },
     ],
     ['57014', 'statement timeout', { code: 'database_error' }],

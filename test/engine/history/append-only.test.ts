@@ -3,7 +3,7 @@ import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 
 import { callRow, callValue } from '../../../shared/database/call-sql.ts';
 import { addJob, claimJob, eventTypes } from '../../support/sql/lease-core.ts';
-import { createTestDatabase } from '../../support/database.ts';
+import { createTestDatabase, userWith } from '../../support/database.ts';
 import type { TestDatabase } from '../../support/database.ts';
 
 let db: TestDatabase;
@@ -39,7 +39,7 @@ async function refusalOf(role: string | undefined, text: string): Promise<string
   const client = await db.pool.connect();
   try {
     await client.query('begin');
-    if (role !== undefined) await client.query(`set local role leasehold_${role}`);
+    if (role !== undefined) await client.query(`set local role ${role}`);
     await client.query(text);
     return undefined;
   } catch (error) {
@@ -51,9 +51,10 @@ async function refusalOf(role: string | undefined, text: string): Promise<string
 }
 
 describe('the event log', () => {
-  test.each(ROLES)('S2.5 leasehold_%s cannot update, delete or truncate it', async (role) => {
+  test.each(ROLES)('S2.5 the role %s cannot update, delete or truncate it', async (role) => {
+    const user = await userWith(db.pool, role);
     for (const text of LOGS.flatMap(CHANGES)) {
-      expect([text, await refusalOf(role, text)]).toEqual([text, '42501']);
+      expect([text, await refusalOf(user, text)]).toEqual([text, '42501']);
     }
   });
 

@@ -12,6 +12,7 @@ import { untilBlocked } from '../../support/locks.ts';
 import { createJobsHarness } from '../../support/jobs-harness.ts';
 import { double } from '../../support/steps-harness.ts';
 import type { Script } from '../../support/steps-harness.ts';
+import { userWith } from '../../support/database.ts';
 
 type Order = { key: string; at?: Date };
 const about = { schema: unchecked<Order>(), key: (data: Order) => data.key };
@@ -182,17 +183,17 @@ test('the role producer is enough to wake and cancel jobs, and worker to wait', 
   const topic = `paid=${key}`;
   const waits = [{ name: topic, kind: 'signal', options: { signals: [topic], topic } }];
   await jobs.transaction(pool, async (tx) => {
-    await tx.query('set local role leasehold_worker');
+    await tx.query(`set local role ${await userWith(pool, 'worker')}`);
     await tx.query(`select from leasehold.claim('flow', 'w', $1)`, [uuidv7()]);
     await tx.query(`select from leasehold.wait($1, 'w', 1, $2)`, [id, JSON.stringify(waits)]);
   });
   await jobs.transaction(pool, async (tx) => {
-    await tx.query('set local role leasehold_producer');
+    await tx.query(`set local role ${await userWith(pool, 'producer')}`);
     await jobs.publish(paid, { key }, { tx });
     await jobs.publish(edited, { key }, { tx });
   });
   await pool.query(
-    'set local role leasehold_service; select leasehold.wake_parents(), leasehold.continue_cancel()',
+    `set local role ${await userWith(pool, 'service')}; select leasehold.wake_parents(), leasehold.continue_cancel()`,
   );
   await work('flow');
   expect(await statesOf([id, cancelled.id])).toEqual(['succeeded', 'cancelled']);

@@ -1,7 +1,7 @@
 /** The SQL in docs/guides/other-languages.md for producers in any language: one select in their own transaction. */
 import { afterAll, beforeAll, beforeEach, describe, expect, test } from 'vitest';
 import { callValue } from '../../../shared/database/call-sql.ts';
-import { createTestDatabase, type TestDatabase } from '../../support/database.ts';
+import { createTestDatabase, type TestDatabase, userWith } from '../../support/database.ts';
 import { createNotes, notes } from './support/notes.ts';
 
 let db: TestDatabase;
@@ -47,7 +47,7 @@ describe('plain SQL', () => {
   test('works for a role that may only add jobs', async () => {
     const client = await db.pool.connect();
     await client.query('begin');
-    await client.query('set local role leasehold_producer');
+    await client.query(`set local role ${await userWith(db.pool, 'producer')}`);
     const { rows } = await client.query<{ outcome: string }>(ONE_LINE);
     await client.query('commit');
     client.release();

@@ -174,9 +174,8 @@ describe('C.1 the settings of a container', { timeout: 60_000 }, () => {
           role,
         );
       };
-      await service.select(
-        `create role ${role} login password 'hunter1' in role leasehold_service`,
-      );
+      await service.select(`create role ${role} login password 'hunter1'`);
+      await service.select(`select leasehold.grant_role('service', $1)`, role);
       setSecret('hunter1');
       await api.enqueue(TEST_JOB);
 

@@ -120,7 +120,7 @@ export const WATERMARK_FAULTS: readonly WatermarkFault[] = [
   {
     name: 'enqueue_batch reads the clock before it has its transaction id',
     faults: [
-      { routine: 'enqueue_batch', from: 'perform pg_current_xact_id();', to: '' },
+      { routine: 'add_jobs', from: 'perform pg_current_xact_id();', to: '' },
       // The lock of a key takes an id before it waits. This lock does not, so the moment without an id lasts.
       {
         routine: 'lock_keys',

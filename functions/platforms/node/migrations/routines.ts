@@ -12,7 +12,7 @@ const ACCESS =
 
 /** Who may run a public routine, and where it runs behind a shard router. Its `comment on function` says both. */
 export interface RoutineAccess {
-  /** Without `leasehold_`. The role `service` may run every public routine, and `operator` those of `reader`. */
+  /** The role `service` may run every public routine, and `operator` those of `reader`. */
   readonly roles: readonly string[];
   /** See `infra/router/routes.ts`. */
   readonly route: string;

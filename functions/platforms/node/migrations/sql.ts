@@ -22,7 +22,7 @@ import { readRoutines } from './routines.ts';
 export const OLDEST_POSTGRES = 15;
 /** Returns a row if the database is a shard router for other databases. */
 export const IS_ROUTER = "select from pg_namespace where nspname = 'leasehold_router'";
-/** An arbitrary number that all migrators of this schema use. The app never takes this lock. */
+/** An arbitrary number that all migrators of this schema use, and `leasehold.begin_grant` too. The app never takes this lock. */
 export const MIGRATE_LOCK_ID = 5_147_301_922;
 export const START_AGAIN =
   'This database has the tables of a development version of Leasehold, which cannot be upgraded. Nothing was changed. ' +
@@ -136,6 +136,7 @@ declare
   v_tables regclass[];
   v_table regclass;
   v_unwritten tid[];
+  v_grants jsonb;
   v_name text;
   v_text text;
   r record;
@@ -204,6 +205,13 @@ ${migrations
   ) then
     -- The functions call each other, so Postgres must check their bodies only when they run.
     perform set_config('check_function_bodies', 'off', true);
+    if to_regproc('leasehold.clear_grants') is not null then
+      perform leasehold.clear_grants();
+    end if;
+    -- What is left was granted by hand, and passes to the new signature of its function.
+    v_grants := (
+      select jsonb_agg(jsonb_build_object('name', p.proname, 'grantee', a.grantee))
+      from (select p.proname, p.proacl, p.proowner from ${CURRENT}) p, aclexplode(p.proacl) a where a.grantee not in (0, p.proowner));
     v_unwritten := array(select p.ctid from ${CURRENT});
     for r in select * from (values
 ${[...routines].map(([name, text]) => `('${name}', ${quote(text)})`).join(',\n')}
@@ -217,6 +225,12 @@ ${[...routines].map(([name, text]) => `('${name}', ${quote(text)})`).join(',\n')
       end;
     end loop;
     ${retire("pg_has_role(p.proowner, 'usage')")}
+    for v_text in
+      select format('grant execute on function %s to %s', p.oid::regprocedure, g.grantee::regrole)
+      from jsonb_to_recordset(v_grants) g (name name, grantee oid), ${CURRENT} and p.proname = g.name
+    loop
+      execute v_text;
+    end loop;
     update leasehold.migrations set routines_hash = '${hash}', catalog_hash = ${CATALOG_HASH} where version = ${version};
     raise info 'wrote ${routines.size} SQL functions';
   end if;

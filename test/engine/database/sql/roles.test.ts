@@ -3,7 +3,7 @@ import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 
 import { callRow, callValue } from '../../../../shared/database/call-sql.ts';
 import type { Job } from '../../../../shared/jobs/schemas.ts';
-import { createTestDatabase } from '../../../support/database.ts';
+import { createTestDatabase, userWith } from '../../../support/database.ts';
 import type { TestDatabase } from '../../../support/database.ts';
 import { sourceFiles } from '../../../../infra/generate/source-files.ts';
 import { addJob, claimJob } from '../../../support/sql/lease-core.ts';
@@ -177,27 +177,28 @@ async function runAs<Result>(
 ): Promise<Result> {
   const client = await db.pool.connect();
   try {
-    await client.query(`set role ${role}`);
+    await client.query(`set session authorization ${await userWith(db.pool, role)}`);
     return await run(
       async (text, values) => (await client.query(text, values)).rows as Record<string, unknown>[],
     );
   } finally {
-    await client.query('reset role');
+    await client.query('reset session authorization');
     client.release();
   }
 }
 
 describe('leasehold.apply_grants', () => {
   test.each([
-    ['leasehold_producer', PRODUCER],
-    ['leasehold_signaler', SIGNALER],
-    ['leasehold_worker', WORKER],
-    ['leasehold_consumer', CONSUMER],
-    ['leasehold_reader', READER],
-    ['leasehold_operator', OPERATOR],
-    ['leasehold_deleter', DELETER],
-    ['leasehold_service', SERVICE],
-  ])('%s can execute exactly its routines, and use no table directly', async (role, routines) => {
+    ['producer', PRODUCER],
+    ['signaler', SIGNALER],
+    ['worker', WORKER],
+    ['consumer', CONSUMER],
+    ['reader', READER],
+    ['operator', OPERATOR],
+    ['deleter', DELETER],
+    ['service', SERVICE],
+  ])('%s can execute exactly its routines, and use no table directly', async (name, routines) => {
+    const role = await userWith(db.pool, name);
     const { rows } = await db.pool.query<{ proname: string }>(
       `select distinct p.proname from pg_proc p
        where p.pronamespace = 'leasehold'::regnamespace and has_function_privilege($1, p.oid, 'execute')`,
@@ -217,7 +218,7 @@ describe('leasehold.apply_grants', () => {
   });
 
   test('a producer can add a job and do nothing else with it', async () => {
-    await runAs('leasehold_producer', async (query) => {
+    await runAs('producer', async (query) => {
       const [row] = await query(
         `select outcome, job_id from leasehold.enqueue(leasehold.new_job_id(), 'roles', 't', '1')`,
       );
@@ -235,7 +236,7 @@ describe('leasehold.apply_grants', () => {
   });
 
   test('a producer can append an event, but read nothing', async () => {
-    await runAs('leasehold_producer', async (query) => {
+    await runAs('producer', async (query) => {
       const [row] = await query(
         `select outcome, event_id from leasehold.append_event(leasehold.new_job_id(), 'order', 'roles', 'order.placed', '1')`,
       );
@@ -252,7 +253,7 @@ describe('leasehold.apply_grants', () => {
   });
 
   test('a consumer can record events, but neither publish nor skip them', async () => {
-    await runAs('leasehold_consumer', async (query) => {
+    await runAs('consumer', async (query) => {
       const [row] = await query(`select outcome from leasehold.accept_event('c', 'e1')`);
       expect(row).toEqual({ outcome: 'accepted' });
       for (const text of [
@@ -266,7 +267,7 @@ describe('leasehold.apply_grants', () => {
   });
 
   test('a worker can claim and complete jobs, but not cancel them', async () => {
-    await runAs('leasehold_worker', async (query) => {
+    await runAs('worker', async (query) => {
       const [job] = await query(`select * from leasehold.claim('roles', 'w', $1)`, [uuidv7()]);
       const lease = [job?.['job_id'], 'w', job?.['fencing_token']];
       expect(await query('select outcome from leasehold.heartbeat($1, $2, $3, 1)', lease)).toEqual([
@@ -293,13 +294,13 @@ describe('leasehold.apply_grants', () => {
     const lease = [rows[0]?.job_id, 'maria', rows[0]?.fencing_token];
     const answer = (routine: string) =>
       `select outcome from leasehold.${routine}($1, $2, $3, '"refund"')`;
-    await runAs('leasehold_worker', async (query) => {
+    await runAs('worker', async (query) => {
       expect(await query(answer('complete'), lease)).toEqual([{ outcome: 'lease_lost' }]);
       await expect(query(answer('complete_as_person'), lease)).rejects.toMatchObject({
         code: '42501',
       });
     });
-    await runAs('leasehold_operator', async (query) => {
+    await runAs('operator', async (query) => {
       expect(await query(answer('complete_as_person'), lease)).toEqual([{ outcome: 'succeeded' }]);
     });
   });
@@ -309,7 +310,7 @@ describe('leasehold.apply_grants', () => {
     const lease = await claimJob(db.sql, 'charges', 'w');
     await callStep(db.sql, lease, 'save_step', 'charge', 'begun');
     await callRow(db.sql, 'snooze', { ...lease, delay_ms: 60_000 });
-    await runAs('leasehold_worker', async (query) => {
+    await runAs('worker', async (query) => {
       for (const [owner, token] of [
         ['maria', null],
         ['w', null],

@@ -4,6 +4,7 @@ import { addJob } from '../../../support/sql/lease-core.ts';
 import type { TestDatabase } from '../../../support/database.ts';
 import { fillQueue } from './support/full-queue.ts';
 import { createTwoDatabases, ENQUEUE, openSession, valueOf } from './support/two-databases.ts';
+import { userWith } from '../../../support/database.ts';
 
 const JOBS = 'select count(*)::int from leasehold.jobs';
 
@@ -17,7 +18,7 @@ test('a new queue can be created only in the database where it was placed', asyn
   await expect(home.pool.query(ENQUEUE)).rejects.toThrow('"emails" lives in another database');
   const producer = await openSession(
     home,
-    'set session authorization leasehold_producer; set leasehold.is_move = on',
+    `set session authorization ${await userWith(home.pool, 'producer')}; set leasehold.is_move = on`,
   );
   await expect(producer.query(ENQUEUE)).rejects.toThrow('lives in another database');
 });

@@ -9,6 +9,7 @@ import { openSession, valueOf } from '../move/support/two-databases.ts';
 import type { Server } from '../support/server.ts';
 import { call, useCluster } from '../support/sql-router.ts';
 import { withRouter } from '../support/with-router.ts';
+import { userWith } from '../../../support/database.ts';
 
 withRouter('mistakes of operators and callers', () => {
   const cluster = useCluster();
@@ -62,7 +63,7 @@ withRouter('mistakes of operators and callers', () => {
     const blocker = await openSession(cluster.second, 'begin; lock leasehold.queues');
     const reader = await openSession(
       cluster.router,
-      'set role leasehold_reader; set statement_timeout = 2000',
+      `set role ${await userWith(cluster.router.pool, 'reader')}; set statement_timeout = 2000`,
     );
     await expect(reader.query(`select leasehold.queue_document('in-second')`)).rejects.toThrow(
       'not available',

@@ -8,6 +8,7 @@ import { append } from '../../../engine/outbox/support/outbox.ts';
 import { addJob, claimJob, newJob, toContextLease } from '../../../support/sql/lease-core.ts';
 import { call, useCluster } from '../support/sql-router.ts';
 import { withRouter } from '../support/with-router.ts';
+import { userWith } from '../../../support/database.ts';
 
 const ENQUEUE = `leasehold.enqueue(leasehold.new_job_id(), 'in-second', 't', '{}')`;
 const ROLES = [
@@ -19,7 +20,7 @@ const ROLES = [
   'operator',
   'deleter',
   'service',
-].map((role) => `leasehold_${role}`);
+];
 const ALLOWED = `select pronamespace::regnamespace || '.' || proname as name from pg_proc
   where pronamespace::regnamespace::text like 'leasehold%' and has_function_privilege($1, oid, 'execute') order by 1`;
 const newEvent = () => ({
@@ -37,6 +38,37 @@ withRouter('what the shard router refuses', () => {
       await client.query(before);
       return await client.query(text, [...values]);
     });
+
+  /** A user with this role at the shard router, and in each database. */
+  async function userEverywhere(role: string): Promise<string> {
+    const user = await userWith(cluster.router.pool, role);
+    for (const { pool } of [cluster.home, cluster.second]) {
+      await pool.query(`do $$ begin create role ${user}; exception when duplicate_object then null; end $$;
+        select leasehold.grant_role('${role}', '${user}')`);
+    }
+    return user;
+  }
+
+  test('an internal queue needs the role service at the shard router too', async () => {
+    await addJob(cluster.router.sql, { queue: 'in-second' });
+    await cluster.second.pool.query(
+      `update leasehold.queues set declared = '{"internal:t": true}'`,
+    );
+    const [other, service] = [
+      await userWith(cluster.router.pool, 'producer', 'worker', 'operator'),
+      await userWith(cluster.router.pool, 'service'),
+    ];
+    for (const text of [
+      ENQUEUE,
+      `leasehold.claim('in-second', 'w', gen_random_uuid())`,
+      `leasehold.put_schedule('{"name": "s", "cron": "* * * * *", "time_zone": "UTC", "queue": "in-second", "type": "t"}', now(), 'a')`,
+    ]) {
+      const as = (user: string) =>
+        run(`select ${text} /* autocommit */`, [], `set session authorization ${user}`);
+      await expect(as(other)).rejects.toThrow('needs the role service');
+      expect((await as(service)).rows).toHaveLength(1);
+    }
+  });
 
   test('a call that would commit with a transaction is refused, and names the right database', async () => {
     await addJob(cluster.router.sql, { queue: 'in-second' });
@@ -78,13 +110,10 @@ withRouter('what the shard router refuses', () => {
   });
 
   test('a marked statement adds its job in the name of the user at the shard router', async () => {
-    await run(
-      `select ${ENQUEUE} /* autocommit */;`,
-      [],
-      'set session authorization leasehold_producer',
-    );
+    const user = await userWith(cluster.router.pool, 'producer');
+    await run(`select ${ENQUEUE} /* autocommit */;`, [], `set session authorization ${user}`);
     expect(await call(cluster.second, 'list_jobs', {}, 1, null)).toMatchObject([
-      { jobs: [{ created_by: 'leasehold_producer' }] },
+      { jobs: [{ created_by: user }] },
     ]);
   });
 
@@ -97,7 +126,8 @@ withRouter('what the shard router refuses', () => {
 
   test.each([...ROLES, 'public'])(
     '%s has the rights that it has in a database, and no more',
-    async (role) => {
+    async (name) => {
+      const role = name === 'public' ? name : await userEverywhere(name);
       expect((await run(ALLOWED, [role])).rows).toEqual(
         (await cluster.second.pool.query(ALLOWED, [role])).rows,
       );
@@ -114,9 +144,10 @@ withRouter('what the shard router refuses', () => {
     const routines = (await withClient(cluster.home.pgUrl, readSignatures)).filter(
       ({ isPublic }) => isPublic,
     );
+    const user = await userEverywhere(role);
     const outcomes = (url: string) =>
       withClient(url, async (client) => {
-        await client.query(`set role ${role}`);
+        await client.query(`set session authorization ${user}`);
         const found: Record<string, string> = {};
         for (const { name, parameters } of routines) {
           found[name] = await client
@@ -164,7 +195,7 @@ withRouter('what the shard router refuses', () => {
       `select umoptions::text from pg_user_mappings union all select srvoptions::text from pg_foreign_server
        union all select prosrc from pg_proc`,
       [],
-      'set session authorization leasehold_service',
+      `set session authorization ${await userWith(cluster.router.pool, 'service')}`,
     );
     expect(JSON.stringify(rows).includes((await storedLogin()).password)).toBe(false);
   });
