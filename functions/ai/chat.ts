@@ -131,7 +131,15 @@ export function defineChat<
   // These types only connect the app's own functions with each other.
   const options = typed as unknown as ChatOptions;
   const { access, load, save, answer, fairShare, attachmentHosts = [], ...rest } = options;
-  const { body: _body, check: _check, tools: _tools, ui, maxHistoryBytes = 1, ...settings } = rest;
+  const {
+    body: _body,
+    check: _check,
+    tags: _tags,
+    tools: _tools,
+    ui,
+    maxHistoryBytes = 1,
+    ...settings
+  } = rest;
   const need = (holds: boolean, what: string): void => {
     if (!holds)
       throw new LeaseholdError('config_invalid', `The chat "${options.type}" needs ${what}.`);

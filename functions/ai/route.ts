@@ -53,12 +53,17 @@ export interface ChatStore<
    * Decides whether this request may read, continue, stop and approve this chat, which may be new. It is asked again each minute
    * while a page reads an answer. `body` is defined only if the request would begin a turn, so count a user's messages then.
    *
-   * @returns `true`, or `{ context }` to store a value with the turn, for `answer`, `ui` and `fairShare`. The dashboard shows it, so
+   * @returns `true`, or `{ context }` to store a value with the turn, for `answer`, `ui`, `tags` and `fairShare`. The dashboard shows it, so
    *   leave secrets out. A `Response`, such as a 429, is sent as it is. Anything else means 403
    */
   readonly access: (
     chat: ChatKey & { readonly request: Request; readonly body: Body | undefined },
   ) => Awaitable<boolean | Response | { readonly context: Context }>;
+  /** Returns the tags of a turn, such as `['user:42']`, so that you can erase a user's chats (docs/guides/personal-data.md). */
+  readonly tags?: (turn: {
+    readonly chatId: string;
+    readonly context: Context;
+  }) => readonly string[];
   /** A message that takes the JSON of the history beyond this gets a 413. Default: 16,000,000. */
   readonly maxHistoryBytes?: number;
   /** Returns what was saved last, or nothing for a new chat. Do not read from a cache or a replica. */
@@ -221,12 +226,15 @@ async function beginTurn(route: Route, post: Post, context: unknown): Promise<Tu
     throw new Rejection(413, 'This chat is full. Please begin a new one.');
   const { version } = await endTurn(route, chat);
   const payload = { chatId, version, input, ...(context !== undefined && { context }) };
-  const added = await jobs.enqueue(job, payload).catch((error: unknown) => {
-    const isInvalid = error instanceof LeaseholdError && error.code === 'invalid_request';
-    throw isInvalid
-      ? new Rejection(400, `The message or its context cannot be stored. ${error.message}`)
-      : error;
-  });
+  const tags = store.tags?.({ chatId, context });
+  const added = await jobs
+    .enqueue(job, payload, { ...(tags && { tags }) })
+    .catch((error: unknown) => {
+      const isInvalid = error instanceof LeaseholdError && error.code === 'invalid_request';
+      throw isInvalid
+        ? new Rejection(400, `The message or its context cannot be stored. ${error.message}`)
+        : error;
+    });
   if (added.outcome === 'duplicate')
     throw new Rejection(409, 'Another message came first. Please reload.');
   return await toTurn(route, added.id, { version, input });

@@ -256,7 +256,8 @@ export interface JobsApi {
   /**
    * Erases ended and dead jobs with their history: one, a list, or the matches of a filter (docs/guides/personal-data.md).
    *
-   * Their `onDead` and `onCancel` jobs go too, but not their children. Their unique keys become free.
+   * Their descendants and their `onDead` and `onCancel` jobs go too. `count` has only the matches, and `results` also lists the
+   * descendants that stay. Their unique keys become free.
    *
    * @throws {LeaseholdError} `invalid_request` for an empty filter, or an undefined field
    * @example const { count, results: kept } = await jobs.delete({ tag: `user:${id}` }, { reason: 'Erasure request 17.' });

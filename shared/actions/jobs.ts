@@ -32,8 +32,12 @@ export type RetryOutcome =
 /** `added`: a new job has replaced it, and `id` is that one. The other outcomes are those of a retry. */
 export type RerunOutcome = 'added' | Exclude<RetryOutcome, 'retried' | 'no_such_step'>;
 
-/** `not_ended`: the job waits, runs or needs a person. `in_use`: an unfinished job depends on it, such as its parent or `onDead`. */
-export type DeleteOutcome = 'deleted' | 'not_ended' | 'in_use' | 'not_found';
+/**
+ * - `not_ended`: the job waits, runs or needs a person.
+ * - `in_use`: an unfinished job depends on it, such as its parent or `onDead`.
+ * - `shared`: a descendant that another parent has got as a duplicate. Delete it by its id if it must go.
+ */
+export type DeleteOutcome = 'deleted' | 'not_ended' | 'in_use' | 'shared' | 'not_found';
 
 /** `not_pending`: the job runs or has ended. */
 export type RescheduleOutcome = 'rescheduled' | 'not_pending' | 'not_found';
@@ -115,7 +119,7 @@ type DeletedPage = {
   next_cursor: string | null;
 };
 
-/** Erases ended and dead jobs. */
+/** Erases ended and dead jobs, with their descendants. Those that stay follow the other results. */
 export async function deleteJobs(
   context: ActionContext,
   input: DeleteInput,

@@ -177,16 +177,19 @@ async function changeReferenced<Name>(
   const ids = await allowedJobs(context, [...new Set(plan.found.flat())]);
   const outcomes = ids.length === 0 ? [] : await apply(ids, 0);
   const byId = new Map(outcomes.map((one) => [one.id, one]));
+  const chosen = new Set<string | null>(ids);
   return {
     count: outcomes.filter(({ outcome }) => changes.includes(outcome as Name)).length,
-    results: refs.map((ref, at) => {
-      const ofRef = plan.found[at]?.flatMap((id) => byId.get(id) ?? []) ?? [];
-      // Of the two jobs of a key, the caller must hear of the one that has not ended yet.
-      const going = ofRef.find(
-        ({ outcome }) => outcome === 'cancel_requested' || outcome === 'already_started',
-      );
-      return going ?? ofRef[0] ?? notFound(ref);
-    }),
+    results: refs
+      .map((ref, at) => {
+        const ofRef = plan.found[at]?.flatMap((id) => byId.get(id) ?? []) ?? [];
+        // Of the two jobs of a key, the caller must hear of the one that has not ended yet.
+        const going = ofRef.find(
+          ({ outcome }) => outcome === 'cancel_requested' || outcome === 'already_started',
+        );
+        return going ?? ofRef[0] ?? notFound(ref);
+      })
+      .concat(outcomes.filter(({ id }) => !chosen.has(id))),
   };
 }
 

@@ -32,7 +32,7 @@ export interface EventOptions<Type extends string, Input, Output> {
 export interface PublishOptions {
   /** UUID version 7, at most a day old. If you publish again with the same id, nothing is added twice. Default: a new id. */
   readonly id?: string;
-  /** Up to 19 tags for the job of each listener. */
+  /** Up to 19 tags for the job of each listener. A delete by one of them also erases the event. */
   readonly tags?: readonly string[];
   /** Short texts that each job and the outbox store beside the data, such as `traceparent`. */
   readonly headers?: Readonly<Record<string, string>>;

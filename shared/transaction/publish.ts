@@ -93,6 +93,7 @@ export async function createPublication(
           payload: JSON.stringify(payload),
           payload_types: checked.payload_types,
           defaults: defaults.length > 0,
+          tags: options.tags,
         }
       : undefined;
   const link = defined({ tags: [`event:${eventId}`].concat(tags), headers });

@@ -50,7 +50,8 @@ $$;
 comment on function leasehold.job_history is 'roles: reader; router: job';
 
 -- leasehold.reject_change: the trigger that makes the event logs append-only. Even the owner of the tables cannot
--- change a row. The events of a job can be deleted only after the job itself, as retention does. Raises LH003.
+-- change a row. The events of a job can be deleted only after the job itself, as retention does, and likewise those
+-- of a schedule. Raises LH003.
 create or replace function leasehold.reject_change() returns trigger
 language plpgsql
 as $$
@@ -58,6 +59,10 @@ begin
   if tg_table_name = 'job_events' and tg_op = 'DELETE' then
     if not exists (select from leasehold.jobs j where j.id = any (array(select d.job_id from deleted d))) then
       return null;
+    end if;
+  elsif tg_table_name = 'queue_events' and tg_op = 'DELETE' then
+    if old.details ? 'schedule' and not exists (select from leasehold.schedules s where s.name = old.details ->> 'schedule') then
+      return old;
     end if;
   end if;
   raise exception using

@@ -26,6 +26,7 @@ declare
   k leasehold.idempotency_keys;
 begin
   perform leasehold.check_length('idempotency_key', p_key, 255);
+  p_key := leasehold.request_key(p_key);
   insert into leasehold.idempotency_keys (actor, key, fingerprint, seed, claimed_until)
   values (p_actor, p_key, p_fingerprint, p_seed, clock_timestamp() + v_hold)
   on conflict (actor, key) do nothing
@@ -54,3 +55,11 @@ begin
 end
 $$;
 comment on function leasehold.begin_request is 'roles: service; router: home';
+
+-- leasehold.request_key: a key as it is stored. It may name a user, and no erasure could find it, so only a hash is. Internal.
+create or replace function leasehold.request_key(p_key text) returns text
+language sql
+stable
+as $$
+  select encode(sha256(convert_to(p_key, 'utf8')), 'base64')
+$$;

@@ -16,6 +16,7 @@ security definer
 set search_path = pg_catalog, pg_temp
 as $$
 begin
+  p_key := leasehold.request_key(p_key);
   if p_status is null then
     update leasehold.idempotency_keys
     set claimed_until = clock_timestamp()

@@ -8,7 +8,7 @@ set search_path = pg_catalog, pg_temp
 as $$
   update leasehold.idempotency_keys i
   set plan = coalesce(i.plan, p_plan)
-  where i.actor = p_actor and i.key = p_key
+  where i.actor = p_actor and i.key = leasehold.request_key(p_key)
   returning i.plan
 $$;
 comment on function leasehold.plan_request is 'roles: service; router: home';

@@ -1,6 +1,6 @@
 -- leasehold.delete_jobs: erases jobs that have succeeded, were cancelled or are dead. It removes them as retention does
--- (leasehold.remove_jobs), so the history stays append-only for every job that exists. It also removes the copies that Leasehold has
--- made of their data: onDead and onCancel jobs, questions, outcomes in joins, stored responses, and keyed events.
+-- (leasehold.remove_jobs), so the history stays append-only for every job that exists. It also removes their own descendants, and
+-- the copies that Leasehold has made of their data: see erase.sql.
 --
 --   p_actor, p_reason  who and why, for one event per queue. That stays for ever, so it does not name the tag
 --   p_job_ids, p_tag   one of them: a JSON array of 1 to 1,000 ids, or a tag
@@ -8,10 +8,13 @@
 --   p_only             a JSON array of queues: other jobs do not match (default: all queues)
 --   p_internal         for a caller of the API: a JSON array of queues that are internal, beside the declared ones
 --
--- Returns {"deleted": how many matches, "kept": [{"id", "reason"}], "next_cursor"}. The reasons:
+-- Returns {"deleted": how many matches, "kept": [{"id", "reason"}], "next_cursor"}. "kept" lists matches and descendants. The reasons:
 --   not_ended  the job waits, runs or needs a person
 --   in_use     an unfinished job depends on it: see leasehold.lock_to_delete
 --   internal   see queues/internal.sql. Deleting the job would free its unique key, so that it could run again
+--   shared     a descendant that another parent has got as a duplicate
+--   other_queue  a descendant outside of p_only
+-- A descendant that is only kept for now gets p_tag, so that a repeat finds it.
 -- One call takes up to 1,000 jobs, and fewer if their histories are long. A repeat with the same p_request_id returns the same.
 -- Raises LH001. Example: select leasehold.delete_jobs('maria', 'request 17', p_tag => 'user:42');
 create or replace function leasehold.delete_jobs(
@@ -40,10 +43,16 @@ declare
   v_events int := 0;
   v_cursor uuid;
   v_deleted jsonb[] := '{}';
-  v_kept jsonb[];
+  -- The reason, by id.
+  v_kept jsonb := '{}';
+  v_roots uuid[];
+  -- A job, and above it the descendants that must go first.
+  v_stack uuid[];
+  v_children uuid[];
   v_count int;
-  v_keyed_events uuid[];
+  v_traces jsonb[];
   v_id uuid;
+  v_root uuid;
   d record;
   j record;
 begin
@@ -78,31 +87,64 @@ begin
     v_events := v_events + (select count(*) from (select from leasehold.job_events e where e.job_id = v_id limit v_most_events) h);
   end loop;
 
-  -- The children of a dead parent are in use until it is deleted, and it may come later in the page. So repeat until a pass
-  -- deletes nothing.
+  -- A job may be in use or shared because of one that comes later. So repeat with what was kept, until a pass deletes nothing.
+  v_roots := array(select x.id from leasehold.jobs x where x.id = any (v_page) and (p_only is null or p_only ? x.queue) order by x.id);
+  <<passes>>
   loop
     v_kept := '{}';
     v_count := cardinality(v_deleted);
-    for j in
-      select x.id, x.queue, x.type,
-        p_internal is not null and (p_internal ? x.queue or leasehold.is_internal_queue(x.queue) or leasehold.is_on_end_job(x)) as is_internal
-      from leasehold.jobs x
-      where x.id = any (v_page) and (p_only is null or p_only ? x.queue)
-      order by x.id
-    loop
-      d := leasehold.lock_to_delete(j.id);
-      if j.is_internal or d.refusal is not null then
-        v_kept := v_kept || jsonb_build_object('id', j.id, 'reason', case when j.is_internal then 'internal' else d.refusal end);
-        continue;
-      end if;
-      v_keyed_events := v_keyed_events || leasehold.erase_copies(d.job_ids);
-      if leasehold.remove_jobs(d.job_ids) > 0 then
-        v_deleted := v_deleted || to_jsonb(j);
-      end if;
+    foreach v_root in array v_roots loop
+      v_stack := array[v_root];
+      while v_stack <> '{}' loop
+        v_id := v_stack[cardinality(v_stack)];
+        select x.id, x.queue, x.type, (x.id = any (v_page) or p_tag = any (x.tags) or p_job_ids ? x.id::text) is true as is_match,
+          case
+            when not p_only ? x.queue then 'other_queue'
+            when p_internal is not null and (p_internal ? x.queue or leasehold.is_internal_queue(x.queue) or leasehold.is_on_end_job(x))
+              then 'internal'
+          end as refusal
+        into j
+        from leasehold.jobs x
+        where x.id = v_id;
+        if found then
+          d := leasehold.lock_to_delete(v_id, v_stack);
+          d.refusal := coalesce(j.refusal, case when not j.is_match and leasehold.is_shared(v_id) then 'shared' end, d.refusal);
+          v_children := case when d.refusal is null then leasehold.children_to_delete(d.job_ids, v_kept) end;
+          if v_children <> '{}' and (select count(*) from jsonb_object_keys(v_kept)) < 2 * v_most_jobs then
+            v_stack := v_stack || v_children;
+            continue;
+          elsif d.refusal is not null or v_children <> '{}' then
+            -- A job also stays if its descendants are too many to list, because only it leads to them.
+            v_kept := v_kept || jsonb_build_object(v_id, coalesce(d.refusal, 'in_use'));
+          elsif cardinality(v_deleted) >= v_most_jobs then
+            -- The next call takes this page again. A job goes after its descendants, so it still leads to the rest.
+            v_cursor := v_after;
+            v_kept := v_kept - v_page::text[];
+            exit passes;
+          else
+            v_traces := v_traces || leasehold.erase_copies(d.job_ids);
+            if leasehold.remove_jobs(d.job_ids) > 0 then
+              v_deleted := v_deleted || to_jsonb(j);
+            end if;
+          end if;
+        end if;
+        v_stack := trim_array(v_stack, 1);
+      end loop;
     end loop;
     exit when cardinality(v_deleted) = v_count;
+    v_roots := array(select k.id::uuid from jsonb_object_keys(v_kept) k (id) order by 1);
   end loop;
-  perform leasehold.erase_keyed_events(v_keyed_events);
+  perform leasehold.erase_traces(to_jsonb(v_traces));
+  if p_tag is not null then
+    with tagged as (
+      update leasehold.jobs x set tags = x.tags || p_tag
+      where x.id = any (array(select k.key::uuid from jsonb_each_text(v_kept) k where k.value in ('not_ended', 'in_use')))
+        and (p_tag = any (x.tags)) is not true
+      returning x.id, x.queue
+    )
+    insert into leasehold.job_tags (tag, job_id, queue) select p_tag, t.id, t.queue from tagged t;
+    perform leasehold.erase_tagged(p_tag, p_only, to_jsonb(v_traces));
+  end if;
 
   insert into leasehold.queue_events (queue, type, actor, details)
   select x.queue, 'jobs_deleted', p_actor, jsonb_build_object(
@@ -113,14 +155,55 @@ begin
   )
   from jsonb_to_recordset(to_jsonb(v_deleted)) x (id text, queue text, type text)
   group by x.queue;
-  return leasehold.keep_response(p_request_id, jsonb_build_object('deleted', v_count, 'kept', v_kept, 'next_cursor', v_cursor));
+  return leasehold.keep_response(p_request_id, jsonb_build_object(
+    'deleted', (select count(*) from unnest(v_deleted) x where x -> 'is_match' = 'true'),
+    'kept', array(select jsonb_build_object('id', k.key, 'reason', k.value) from jsonb_each(v_kept) k order by k.key),
+    'next_cursor', v_cursor
+  ));
 end
 $$;
 comment on function leasehold.delete_jobs is 'roles: deleter; router: home';
 
+-- leasehold.children_to_delete: up to 100 own children of these jobs, other than the keys of p_kept. Internal.
+create or replace function leasehold.children_to_delete(p_job_ids uuid[], p_kept jsonb) returns uuid[]
+language plpgsql
+stable
+as $$
+begin
+  return array(
+    select c.id
+    from (
+      -- The end of an iteration deletes the links to its children.
+      select j.id from leasehold.jobs j where (j.origin ->> 'parent_id') collate "C" = any (p_job_ids::text[]) and j.origin ? 'parent_id'
+      union all
+      -- Retention passes the children of a job to its parent.
+      select j.id from leasehold.children x join leasehold.jobs j on j.id = x.child_id
+      where x.parent_id = any (p_job_ids) and x.step_id < 0 and x.is_own
+    ) c
+    where c.id <> all (p_job_ids) and not p_kept ? c.id::text
+    limit 100
+  );
+end
+$$;
+
+-- leasehold.is_shared: whether another job than its parent has got this one as a duplicate of its own child. Internal.
+create or replace function leasehold.is_shared(p_job_id uuid) returns boolean
+language plpgsql
+stable
+as $$
+begin
+  return exists (
+    select from leasehold.children c
+    where c.awaited_id = p_job_id and not c.is_own
+      and c.parent_id::text is distinct from (select j.origin ->> 'parent_id' from leasehold.jobs j where j.id = p_job_id)
+  );
+end
+$$;
+
 -- leasehold.lock_to_delete: locks a job with its onDead and onCancel jobs and its questions, and returns their ids. It refuses if one
 -- of them is unfinished or awaited. It locks no job that waits or runs. Internal.
-create or replace function leasehold.lock_to_delete(p_job_id uuid, out job_ids uuid[], out refusal text)
+--   p_going  jobs that are deleted too, so it does not count that they await it
+create or replace function leasehold.lock_to_delete(p_job_id uuid, p_going uuid[], out job_ids uuid[], out refusal text)
 language plpgsql
 as $$
 declare
@@ -141,7 +224,9 @@ begin
     end if;
     -- This waits for a spawn that has found the job by its unique key, so that the next statement sees the parent.
     select leasehold.is_on_end_job(j) into v_is_handler from leasehold.jobs j where j.id = job_ids[i] for update;
-    if leasehold.is_awaited(job_ids[i], job_ids) then
+    if leasehold.is_awaited(job_ids[i], job_ids || array(
+      select c.parent_id from leasehold.children c where c.awaited_id = job_ids[i] and c.is_own and c.parent_id = any (p_going)
+    )) then
       refusal := 'in_use';
       return;
     end if;
@@ -185,55 +270,4 @@ begin
     )
   );
 end
-$$;
-
--- leasehold.erase_copies: removes the data of these jobs from rows that stay. Returns the ids of the events that have started them,
--- or that they have received. Internal.
-create or replace function leasehold.erase_copies(p_job_ids uuid[]) returns uuid[]
-language plpgsql
-as $$
-declare
-  v_problem constant text := 'A job with a part in this result was deleted.';
-  c leasehold.children;
-  v_steps bigint[];
-begin
-  for c in
-    select x.* from leasehold.children x
-    where (x.awaited_id = any (p_job_ids) or x.child_id = any (p_job_ids) and x.is_own)
-      -- A parent that is still unfinished awaits a rerun of this job. It keeps its copy, so that it replays deterministically.
-      and (select true from leasehold.job_state s where s.job_id = x.parent_id) is null
-  loop
-    with erased as (
-      update leasehold.steps t set (result, result_types, result_problem) = (null, null, v_problem)
-      where t.job_id = c.parent_id and t.kind in ('join', 'question') and coalesce((t.options -> 'spawn')::bigint, t.id) = c.step_id
-      returning t.id
-    )
-    select array_agg(e.id) || c.step_id into v_steps from erased e;
-    update leasehold.children x set (result, result_types, result_problem) = (null, null, v_problem)
-    where x.parent_id = c.parent_id and x.step_id = any (v_steps) and x.position = c.position;
-  end loop;
-  -- Erase the responses stored for Idempotency-Keys. A retry then runs with the same seed, as if its response had been too
-  -- long to store.
-  update leasehold.idempotency_keys k set (status, headers, body, job_ids, claimed_until) = (null, null, null, null, '-infinity')
-  where k.job_ids && (p_job_ids || uuid '00000000-0000-0000-0000-000000000000');
-  delete from leasehold.quarantine a where a.kind = 'job' and a.id = any (p_job_ids::text[]);
-  return array(
-    select g.id from leasehold.signals g where g.job_id = any (p_job_ids) and g.is_event
-    union
-    select (j.origin #>> '{event,id}')::uuid from leasehold.jobs j where j.id = any (p_job_ids) and leasehold.is_uuid(j.origin #>> '{event,id}')
-  );
-end
-$$;
-
--- leasehold.erase_keyed_events: removes the payloads of these events, unless an unfinished job is older, because that may still
--- begin to wait for one. If there are too many jobs to tell, it leaves them to retention. Internal.
-create or replace function leasehold.erase_keyed_events(p_ids uuid[]) returns void
-language sql
-as $$
-  update leasehold.keyed_events e set payload = null, payload_types = null
-  where e.id = any (p_ids) and e.at < (
-    select coalesce(min((select j.created_at from leasehold.jobs j where j.id = s.job_id)), 'infinity')
-    from (select x.job_id from leasehold.job_state x limit 10000) s
-    having count(*) < 10000
-  )
 $$;

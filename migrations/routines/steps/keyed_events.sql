@@ -6,7 +6,7 @@
 
 -- leasehold.publish_keyed_events: stores events for the jobs that wait for them, and cancels the jobs that have asked for it.
 --
---   p_events  an array of {"id", "topic", "payload": JSON as text, up to 1 MiB, "payload_types"}.
+--   p_events  an array of {"id", "topic", "payload": JSON as text, up to 1 MiB, "payload_types", "tags"}.
 --             An entry without a topic only takes its place in the order: no event cancels a job that it, or a later one, starts
 --   p_actor   who publishes them, 1 to 200 characters
 --
@@ -37,7 +37,7 @@ begin
   for e in
     select x.*, i.place
     from jsonb_array_elements(p_events) with ordinality i (event, place),
-      jsonb_to_record(i.event) x (id uuid, topic text, payload text, payload_types jsonb, defaults boolean)
+      jsonb_to_record(i.event) x (id uuid, topic text, payload text, payload_types jsonb, defaults boolean, tags jsonb)
     where x.topic is not null
   loop
     e.topic := leasehold.short_topic(e.topic);
@@ -46,8 +46,10 @@ begin
     elsif greatest(octet_length(e.payload), octet_length(e.payload_types::text)) > 1048576 then
       raise exception using errcode = 'LH001', message = 'payload: must be at most 1048576 bytes';
     end if;
-    insert into leasehold.keyed_events (id, topic, payload, payload_types, actor, by_service)
-    values (e.id, e.topic, e.payload::json, e.payload_types, c.actor, leasehold.caller_has('service'))
+    perform leasehold.reject_if(leasehold.tags_problem(e.tags));
+    insert into leasehold.keyed_events (id, topic, payload, payload_types, actor, by_service, tags)
+    values (e.id, e.topic, e.payload::json, e.payload_types, c.actor, leasehold.caller_has('service'),
+      (select array_agg(t) from jsonb_array_elements_text(e.tags) t))
     on conflict do nothing;
     if found then
       v_new := v_new + 1;

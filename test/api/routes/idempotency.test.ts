@@ -237,7 +237,7 @@ describe('a request that breaks off', () => {
     expect(early.headers.get('retry-after')).not.toBeNull();
     await advanceClockTo(
       app.database.pool,
-      `select claimed_until from leasehold.idempotency_keys where key = 'killed'`,
+      `select claimed_until from leasehold.idempotency_keys where key = leasehold.request_key('killed')`,
     );
     const retries = await Promise.all([1, 2, 3].map(() => untilAnswered('killed', body)));
     expect(retries.map((answer) => answer.body['id'])).toEqual([id, id, id]);

@@ -51,7 +51,18 @@ const parent = defineJob({
 const refund = defineJob({ type: 'refund', internal: true, run: () => 1 });
 const die = () => Promise.reject(new PermanentError('No.', { code: 'no' }));
 
-const list = [echo, fail, ask, parent, refund];
+const leaf = defineJob({ type: 'leaf', schema, run: () => 1 });
+const tree = defineJob({
+  type: 'tree',
+  schema: unchecked<{ count?: number; delay?: '1 hour'; uniqueKey?: string }>(),
+  run: ({ payload: { count = 1, ...options } }, ctx) =>
+    ctx.spawn(
+      'all',
+      Array.from({ length: count }, () => leaf.job(secret, options)),
+    ),
+});
+
+const list = [leaf, tree, echo, fail, ask, parent, refund];
 const { app, jobs, ...harness } = await createJobsHarness(list);
 const { pool } = app.database;
 const runner = leasehold({ database: pool, logger: app.log, jobs: list });
@@ -131,6 +142,44 @@ test('children stay until their parent has ended, and then leave nothing in its 
   expect(await jobs.delete({ tag: 'child' })).toEqual({ count: 3, results: [] });
   expect(await search()).toEqual([]);
   expect((await jobs.get(id))?.state).toBe('succeeded');
+});
+
+test('an unfinished descendant is listed as kept, and the repeat finds it', async () => {
+  await jobs.enqueue(tree, { delay: '1 hour' }, { tags: [secret] });
+  await runner.runDue();
+  expect(await jobs.delete({ tag: secret })).toMatchObject({
+    count: 1,
+    results: [{ outcome: 'not_ended' }],
+  });
+  await jobs.cancel({ tag: secret });
+  expect(await jobs.delete({ tag: secret })).toEqual({ count: 1, results: [] });
+  expect(await search()).toEqual([]);
+});
+
+test('a child that another parent has too stays, unless both are deleted', async () => {
+  const addTwo = async (uniqueKey: string) => {
+    const own = await jobs.enqueue(tree, { uniqueKey });
+    await runner.runDue();
+    const other = await jobs.enqueue(tree, { uniqueKey });
+    await runner.runDue();
+    return [own, other] as const;
+  };
+  expect((await jobs.delete(await addTwo('a'))).results).toHaveLength(2);
+  expect(await search()).toEqual([]);
+  const [own] = await addTwo('b');
+  expect(await jobs.delete(own)).toMatchObject({
+    count: 1,
+    outcome: 'deleted',
+    results: [{ outcome: 'deleted' }, { outcome: 'shared' }],
+  });
+  expect(await search()).toEqual(['jobs']);
+});
+
+test('a token deletes no descendant in a queue that it lacks', async () => {
+  const { id } = await jobs.enqueue(tree, {});
+  await runner.runDue();
+  const { body } = await post('jobs/delete', { jobs: [id], reason: 'r' }, { queues: ['tree'] });
+  expect(body['results']).toMatchObject([{ outcome: 'deleted' }, { outcome: 'other_queue' }]);
 });
 
 test('a dead job stays for its onDead, and for a job behind it', async () => {

@@ -1,0 +1,170 @@
+-- What leasehold.delete_jobs removes beside the rows of a job: each place to which Leasehold copies text that a user has written.
+-- test/engine/jobs/erasure.slow.test.ts searches a dump for all of them.
+
+-- leasehold.erase_copies: removes the data of these jobs from rows that stay. Returns their traces: what
+-- leasehold.erase_traces needs once the jobs are gone. Internal.
+create or replace function leasehold.erase_copies(p_job_ids uuid[]) returns jsonb
+language plpgsql
+as $$
+declare
+  v_problem constant text := 'A job with a part in this result was deleted.';
+  c leasehold.children;
+  v_steps bigint[];
+begin
+  for c in
+    select x.* from leasehold.children x
+    where (x.awaited_id = any (p_job_ids) or x.child_id = any (p_job_ids) and x.is_own)
+      -- A parent that is still unfinished awaits a rerun of this job. It keeps its copy, so that it replays deterministically.
+      and (select true from leasehold.job_state s where s.job_id = x.parent_id) is null
+  loop
+    with erased as (
+      update leasehold.steps t set (result, result_types, result_problem) = (null, null, v_problem)
+      where t.job_id = c.parent_id and t.kind in ('join', 'question') and coalesce((t.options -> 'spawn')::bigint, t.id) = c.step_id
+      returning t.id
+    )
+    select array_agg(e.id) || c.step_id into v_steps from erased e;
+    update leasehold.children x set (result, result_types, result_problem) = (null, null, v_problem)
+    where x.parent_id = c.parent_id and x.step_id = any (v_steps) and x.position = c.position;
+  end loop;
+  -- Erase the responses stored for Idempotency-Keys. A retry then runs with the same seed, as if its response had been too
+  -- long to store.
+  update leasehold.idempotency_keys k set (status, headers, body, job_ids, claimed_until) = (null, null, null, null, '-infinity')
+  where k.job_ids && (p_job_ids || uuid '00000000-0000-0000-0000-000000000000');
+  delete from leasehold.quarantine a where a.kind = 'job' and a.id = any (p_job_ids::text[]);
+  return (
+    select jsonb_agg(t)
+    from leasehold.jobs j
+    cross join lateral (
+      select distinct j.queue, j.created_at as since, x.kind, x.value
+      from (
+        values ('job', j.id::text), ('key', j.ordering_key), ('started_by', j.origin #>> '{event,id}')
+        union all
+        select 'event', g.id::text from leasehold.signals g where g.job_id = j.id and g.is_event
+        union all
+        select 'topic', unnest(j.cancel_on)
+        union all
+        select n.* from leasehold.job_events e, lateral (
+          values ('reason', left(e.details ->> 'reason', 1000)), ('code', case when e.fingerprint is null then e.error ->> 'code' end)
+        ) n
+        where e.job_id = j.id
+      ) x (kind, value)
+      where x.value <> ''
+    ) t
+    where j.id = any (p_job_ids)
+  );
+end
+$$;
+
+-- leasehold.traces: the results of several calls of leasehold.erase_copies, as rows. Internal.
+create or replace function leasehold.traces(p_traces jsonb, p_kind text) returns table (queue text, value text, since timestamptz)
+language sql
+stable
+as $$
+  select t.queue, t.value, min(t.since)
+  from jsonb_array_elements(p_traces) one, jsonb_to_recordset(nullif(one, 'null')) t (queue text, since timestamptz, kind text, value text)
+  where t.kind = p_kind
+  group by 1, 2
+$$;
+
+-- leasehold.erase_traces: removes what deleted jobs have left in rows that they may share with other jobs. Internal.
+create or replace function leasehold.erase_traces(p_traces jsonb) returns void
+language plpgsql
+as $$
+declare
+  v_since constant timestamptz := (select min(t.since) from leasehold.traces(p_traces, 'job') t);
+  v_records leasehold.queue_events[];
+  v_codes text[];
+begin
+  if v_since is null then
+    return;
+  end if;
+  -- Who has done what stays on record, but not their words. These rows are no part of the event log.
+  with gone as (
+    delete from leasehold.queue_events e
+    where e.at >= v_since and e.xact_id is null and e.type <> 'lost_report' and (
+      e.details ->> 'job_id' in (select t.value from leasehold.traces(p_traces, 'job') t)
+      or e.details ->> 'job_id' is null and (e.queue, e.details ->> 'reason') in (select t.queue, t.value from leasehold.traces(p_traces, 'reason') t)
+    )
+    returning e
+  )
+  select array_agg(g.e) into v_records from gone g;
+  insert into leasehold.queue_events (queue, xact_id, at, type, actor, details)
+  select e.queue, null, e.at, e.type, e.actor, e.details - '{reason,fields}'::text[] from unnest(v_records) e;
+
+  delete from leasehold.rate_starts r
+  using leasehold.traces(p_traces, 'key') t
+  where r.queue = t.queue and r.key = t.value
+    and not exists (select from leasehold.job_state s where s.queue = t.queue and s.ordering_key = t.value);
+
+  -- The charts have a row for each error code. One that other jobs have too says nothing about this user.
+  v_codes := array(
+    select s.fingerprint
+    from leasehold.stats s
+    where exists (select from leasehold.traces(p_traces, 'code')) and s.fingerprint in (select t.value from leasehold.traces(p_traces, 'code') t)
+    group by 1
+    having not bool_or(exists (select from leasehold.jobs j where j.id = s.last_job_id))
+  );
+  if v_codes <> '{}' then
+    delete from leasehold.stats s
+    where s.queue in (select t.queue from leasehold.traces(p_traces, 'code') t) and s.fingerprint in (
+      select unnest(v_codes)
+      except
+      (select e.error ->> 'code' from leasehold.job_events e order by e.xact_id desc, e.id desc limit 20000)
+    );
+  end if;
+
+  -- An unfinished job that is older may still begin to wait for an event. If there are too many to tell, retention takes it.
+  delete from leasehold.keyed_events e
+  where (
+    e.id = any (array(
+      select t.value::uuid from unnest('{event,started_by}'::text[]) k, leasehold.traces(p_traces, k) t where leasehold.is_uuid(t.value)
+    ))
+    or e.topic = any (array(select t.value from leasehold.traces(p_traces, 'topic') t))
+  ) and e.at < (
+    select coalesce(min((select j.created_at from leasehold.jobs j where j.id = s.job_id)), 'infinity')
+    from (select x.job_id from leasehold.job_state x limit 10000) s
+    having count(*) < 10000
+  );
+end
+$$;
+
+-- leasehold.erase_tagged: removes what has a tag, and is no job: published events, and what is left of deleted schedules. Internal.
+create or replace function leasehold.erase_tagged(p_tag text, p_only jsonb, p_traces jsonb) returns void
+language plpgsql
+as $$
+declare
+  v_events uuid[];
+  v_name text;
+begin
+  for v_name in
+    select distinct e.details ->> 'schedule'
+    from leasehold.queue_events e
+    where e.details ? 'schedule' and (p_only is null or p_only ? e.queue)
+      and e.details @> jsonb_build_object('fields', jsonb_build_array(jsonb_build_object('name', 'tags', 'old', array[p_tag])))
+      and not exists (select from leasehold.schedules s where s.name = e.details ->> 'schedule')
+  loop
+    delete from leasehold.queue_events e
+    where e.details ? 'schedule' and e.details @> jsonb_build_object('schedule', v_name) and (p_only is null or p_only ? e.queue);
+    delete from leasehold.schedule_slots l where l.schedule = v_name;
+    update leasehold.idempotency_keys k set (status, headers, body, job_ids, claimed_until) = (null, null, null, null, '-infinity')
+    where k.status is not null and strpos(k.body, '"name":' || to_json(v_name)) > 0;
+  end loop;
+
+  -- An event belongs to no queue.
+  if p_only is null then
+    with gone as (
+      delete from leasehold.keyed_events e
+      where e.tags @> array[p_tag] and not exists (
+        select from leasehold.steps t join leasehold.job_state s on s.job_id = t.job_id
+        where (t.options ->> 'topic') collate "C" = e.topic and t.state = 'open'
+      )
+      returning e.id
+    )
+    select array(select g.id from gone g) into v_events;
+    -- As in retention, the version stays, because consumers would wait for a missing one.
+    update leasehold.outbox_events e set (payload, headers, payload_dropped_at) = (null, '{}', clock_timestamp())
+    where e.id = any (v_events || array(select t.value::uuid from leasehold.traces(p_traces, 'started_by') t where leasehold.is_uuid(t.value)))
+      and exists (select from leasehold.outbox_published p where p.event_id = e.id);
+  end if;
+end
+$$;
