@@ -105,7 +105,7 @@ export function toAlert(
   const shown = {
     ...problem,
     queue: isOurs(problem.queue) ? problem.queue : 'another queue',
-    type: isOurs(problem.type) ? problem.type : 'a job type',
+    type: isOurs(problem.type) ? problem.type : problem.type && 'a job type',
     schedule: isOurs(problem.schedule) ? problem.schedule : 'for a job',
     error: problem.error && 'it cannot add its job',
   };

@@ -314,6 +314,7 @@ const LASTING = new Set<Problem['kind']>([
   'dead',
   'dead_children',
   'stalled',
+  'app_conflict',
   'blocked_key',
   'unanswered',
 ]);

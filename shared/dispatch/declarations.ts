@@ -22,8 +22,8 @@ import type { DeclareDeps, Declared, Declarer } from './platform.ts';
 export const GONE_AFTER_SECONDS = 120;
 /** A serverless function cannot report its end, so it counts as running until its tick, expected every minute, is overdue. */
 const FUNCTION: Declarer = { seconds: 60 + GONE_AFTER_SECONDS };
-const LEFT_OVER =
-  'No running code has these. Remove them on the dashboard, and give each app a "name".';
+/** How long a process trusts that the earlier owner of its types is still gone. */
+const OWNER_CHECK_MS = 60_000;
 const MAX_HASHED_OBJECTS = 20_000;
 /** The pause between two pages of jobs that move to another queue. */
 const NEXT_MOVE_MS = 1000;
@@ -58,16 +58,28 @@ export function createDeclared(app: App): Declared {
   let onCancel = pick(/^on_cancel:/);
   /** The fingerprint of this process's last call. */
   let applied: string | undefined;
+  let withheld: Applied['withheld'];
+  let checkedAt = 0;
+  const isWithheld = (kind: string, name: string) => withheld?.includes(`${kind} ${name}`) === true;
+  /** Each tick returns the warnings again, but a process logs them once. */
+  const logged = new Set<string>();
 
-  const apply = async ({ sql, log, environment, build }: DeclareDeps, declarer: Caller) => {
-    const caller = { ...declarer, environment, applied, build };
+  const apply = async (deps: DeclareDeps, declarer: Caller) => {
+    const { sql, log, environment, build } = deps;
+    const caller = { ...declarer, environment, applied, build, sweepMs: deps.config.safetySweepMs };
     const row = await applyDeclared(sql, declarations, caller);
-    if (row.done && row.left_over)
-      log.warn('declaration_left_over', { what: row.left_over.join(', '), advice: LEFT_OVER });
+    // The last process gets no row when it stops. It keeps what it knows, in case it starts again.
+    if (declarer.seconds !== null) withheld = row.withheld;
+    checkedAt = deps.clock.now();
+    for (const warning of row.warnings ?? []) {
+      const text = JSON.stringify(warning);
+      if (!logged.has(text)) log.warn(...warning);
+      logged.add(text);
+    }
     const leftOut = (row.done && declarer.seconds !== null && row.left_out) || [];
     for (const schedule of [...(row.done?.not_applied ?? []), ...leftOut])
       log.warn('schedule_not_applied', { schedule });
-    applied = row.fingerprint ?? '';
+    applied = row.fingerprint ?? applied ?? '';
     const hasMoved =
       row.moves && (await (await import('./move-jobs.ts')).moveJobs(sql, log, row.moves));
     return { hasChanged: row.done?.changed, recheckMs: hasMoved ? NEXT_MOVE_MS : row.recheck_ms };
@@ -75,6 +87,7 @@ export function createDeclared(app: App): Declared {
   return {
     hash: hashCode(declarations),
     hasSettings,
+    isWithheld,
     forJobs: new Map(pick(/^(?:max_\w*attempts|retry_for_seconds)$/)),
     apply: async (deps, declarer = FUNCTION) => {
       const done = await apply(deps, declarer).catch((error: unknown) => {
@@ -84,7 +97,9 @@ export function createDeclared(app: App): Declared {
       return done?.recheckMs;
     },
     applyBeforeClaim: async (deps, queue, declarer = FUNCTION) => {
-      if (applied !== undefined) return false;
+      const isStale =
+        withheld && (isWithheld('queue', queue) || deps.clock.now() > checkedAt + OWNER_CHECK_MS);
+      if (applied !== undefined && !isStale) return false;
       const done = await apply(deps, { ...declarer, ifNew: true }).catch((error: unknown) => {
         // The claim would fail in the same way, so leave the error to its caller, which logs it only once a minute.
         if (getErrorCode(error) === 'environment_mismatch') throw error;
@@ -139,8 +154,18 @@ export function collectDeclarations({ name, jobs, queues = {} }: App) {
     app: name ?? null,
     schedules: Object.fromEntries(schedules),
     queues: Object.fromEntries(settings),
-    types: Object.fromEntries(own.map(({ type, queue }) => [type, queue])),
+    types: getQueuesByType(own),
+    details: {
+      only_added: getQueuesByType(jobs.filter((job) => !own.includes(job))),
+      schema_versions: Object.fromEntries(
+        own.map((job) => [job.type, job['~options'].schemaVersions]),
+      ),
+    },
   };
+}
+
+function getQueuesByType(jobs: readonly Job[]) {
+  return Object.fromEntries(jobs.map(({ type, queue }) => [type, queue]));
 }
 
 /** Checks what the rules of single settings cannot see. The API has the same rule for `delivery`. */
@@ -253,6 +278,7 @@ interface Caller extends Declarer {
   readonly environment?: string | undefined;
   readonly build?: number | undefined;
   readonly ifNew?: boolean;
+  readonly sweepMs?: number | undefined;
   /**
    * The `fingerprint` of its last call. While it is unchanged, nothing is applied, so a schedule deleted by hand does not
    * return.
@@ -262,11 +288,12 @@ interface Caller extends Declarer {
 
 /** The result of `leasehold.resolve_declarations`, and in `done` that of `leasehold.apply_declarations`. */
 type Applied = Partial<{
-  fingerprint: string;
+  fingerprint: string | null;
   recheck_ms: number | null;
   moves: Move[] | null;
-  left_over: string[] | null;
-  /** The caller's schedules that a newer version has removed. */
+  withheld: string[] | null;
+  warnings: [event: string, fields: Record<string, string | number>][] | null;
+  /** The caller's schedules that a newer version has removed, or that another app owns. */
   left_out: string[] | null;
   done: { changed: boolean; not_applied: readonly string[] } | null;
 }>;
@@ -274,16 +301,34 @@ type Applied = Partial<{
 /** Writes what has changed in the code, in one round trip. It is idempotent, also across processes. */
 export async function applyDeclared(
   sql: Sql,
-  { app, schedules, queues, types }: Declarations,
-  { process = '', seconds = 0, environment, applied, build = 0, ifNew = false }: Caller = {},
+  { app, schedules, queues, types, details }: Declarations,
+  {
+    process = '',
+    seconds = 0,
+    environment,
+    applied,
+    build = 0,
+    ifNew = false,
+    sweepMs,
+  }: Caller = {},
 ): Promise<Applied> {
   const documents = [schedules, queues, types].map((one) => JSON.stringify(one));
   const [row = {}] = await sql.query<Applied>(
-    `select fingerprint, recheck_ms, moves, left_over, case when fingerprint is distinct from $8::text
+    `select fingerprint, recheck_ms, moves, withheld, warnings, case when fingerprint <> $8::text
        then (select to_jsonb(a) from leasehold.apply_declarations($1::text, schedules, queues) a) end as done,
        (select jsonb_agg(n) from jsonb_object_keys($2::jsonb) n where schedules -> n is null) as left_out
-     from leasehold.resolve_declarations($1::text, $2::jsonb, $3::jsonb, $5::text, $6::int, $7::text, $4::jsonb, $9::int, $10::boolean)`,
-    [app, ...documents, process, seconds, environment ?? null, applied ?? null, build, ifNew],
+     from leasehold.resolve_declarations($1::text, $2::jsonb, $3::jsonb, $5::text, $6::int, $7::text, $4::jsonb, $9::int, $10::boolean, $11::jsonb)`,
+    [
+      app,
+      ...documents,
+      process,
+      seconds,
+      environment ?? null,
+      applied ?? '',
+      build,
+      ifNew,
+      JSON.stringify({ ...details, sweep_ms: sweepMs }),
+    ],
     { failIfDown: applied !== undefined },
   );
   return row;

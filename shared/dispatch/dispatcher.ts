@@ -211,7 +211,7 @@ async function lead(
   signal?: AbortSignal,
 ): Promise<number> {
   const { sql, clock, timer, platform } = deps;
-  const lease = { served: deps.handlers.queues, holder: deps.ids.uuidv7() };
+  const lease = { served: getServed(deps), holder: deps.ids.uuidv7() };
   const elect = (seconds: number) => callValue(sql, 'elect_leader', { ...lease, seconds });
   const lastPassAt = platform.deadline() - 2 * REPORT_MARGIN_MS;
   let renewedAt = -Infinity;
@@ -252,13 +252,14 @@ interface Work extends Poll {
 
 /** The first half of a pass. It includes the deferred work, because only that shows whether it makes any job due. */
 async function findWork(deps: DispatchDeps): Promise<Work> {
-  const { sql, handlers, clock, log, dispatcher } = deps;
+  const { sql, clock, log, dispatcher } = deps;
+  const served = getServed(deps);
   const slots = getSlots(deps);
   const sentAt = clock.now();
   const poll = await readPoll(sql, {
     limit: MAX_QUEUES,
     perQueue: slots.countWanted(deps),
-    served: handlers.queues,
+    served,
     environment: deps.environment,
     withOutbox: deps.publisher !== undefined,
   });
@@ -268,7 +269,7 @@ async function findWork(deps: DispatchDeps): Promise<Work> {
   for (const part of failed) log.error('poll_query_failed', part);
 
   const ours = poll.queues.filter(
-    ({ queue, delivery }) => delivery === 'handler' && handlers.serves(queue),
+    ({ queue, delivery }) => delivery === 'handler' && served.includes(queue),
   );
   const isRelayDue = Boolean(poll.outbox_at && poll.outbox_at <= poll.now);
   const plans = [slots.plan(deps, ours, poll), ...(isRelayDue ? [planRelay(deps, poll)] : [])];
@@ -350,6 +351,11 @@ export function nextPassAt(
   maxPauseMs: number,
 ): number {
   return now + Math.min(Math.max((now - changedAt) / 10, minPauseMs, MIN_POLL_MS), maxPauseMs);
+}
+
+/** The queues in which this app has a handler that it may run. */
+function getServed({ handlers, declared }: DispatchDeps): string[] {
+  return handlers.queues.filter((queue) => !declared?.isWithheld?.('queue', queue));
 }
 
 function isDue({ due }: DueQueue): boolean {

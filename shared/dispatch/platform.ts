@@ -223,17 +223,23 @@ export interface Declarer {
   readonly seconds?: number | null;
 }
 
-export type DeclareDeps = Pick<DispatchDeps, 'sql' | 'log' | 'environment' | 'build'>;
+export type DeclareDeps = Pick<
+  DispatchDeps,
+  'sql' | 'log' | 'environment' | 'build' | 'clock' | 'config'
+>;
 
 /** The schedules and limits that the app's code declares (`declarations.ts`). */
 export interface Declared {
   /** A hash of the declarations, so that the wake-up timer notices a deploy without a query. */
   readonly hash: number;
   hasSettings?(queue: string): boolean;
+  /** Whether another app owns this job type, or all that this app has in this queue. */
+  isWithheld?(kind: 'type' | 'queue', name: string): boolean;
   /** The settings that a job copies when it is added, by its queue. */
   readonly forJobs?: ReadonlyMap<string | undefined, object>;
   /**
    * Calls `apply` once per process, so that the limits apply to its first job. Returns whether the dispatcher has work now.
+   * If an earlier app has had one of its types or schedules, it asks again, because that app may go or return.
    *
    * @throws {LeaseholdError} if that fails, and the code has settings for this queue
    */

@@ -9,6 +9,7 @@ export const PROBLEM_KINDS = [
   'failing',
   'missed_schedule',
   'unknown_type',
+  'app_conflict',
   'stuck_relay',
   'quarantined',
   'blocked_key',
@@ -117,6 +118,8 @@ export function describeProblem(problem: Problem, nowMs: number): string {
     }
     case 'unknown_type':
       return `No worker has had a handler for ${typeInQueue} for ${age}`;
+    case 'app_conflict':
+      return `Two apps define ${type ? typeInQueue : `the schedule ${schedule} of ${queue}`}, and only the first runs it: rename or remove it in one`;
     case 'stuck_relay':
       return `${some('event is', 'events are')} unpublished, the oldest for ${age}`;
     case 'quarantined':
@@ -145,6 +148,7 @@ export const PROBLEM_ADVICE: Readonly<Record<Problem['kind'], string>> = {
   no_worker: NO_WORKER_ADVICE,
   missed_schedule: 'Check that the app or its cron runs, and that the schedule shows no error',
   unknown_type: 'Deploy a worker that knows the type and its schema version, or cancel its jobs',
+  app_conflict: 'The log of the second app names the owner, and what to do after a rename',
   stuck_relay: 'Check the relay and its receiver, and replay or skip quarantined events',
   quarantined: 'Repair the rows that the doctor names, or cancel the jobs',
   blocked_key: 'Retry, complete or cancel the job in front',

@@ -47,6 +47,8 @@ interface SqlStoreOptions {
   readonly suspendGraceMs: number;
   /** Stores what the code declares, before a claim. Returns whether that has changed anything. */
   readonly declare: (queue: string) => Promise<boolean> | undefined;
+  /** Whether another app owns all job types that this one has in the queue. */
+  readonly isWithheld: (queue: string) => boolean | undefined;
   readonly onClaim: ((first: ClaimedJob) => void) | undefined;
   /** Starts the work that a commit has made due. */
   readonly wake: (changed: Changed) => void;
@@ -66,6 +68,7 @@ export function createSqlStore(deps: SqlStoreDeps, options: SqlStoreOptions): St
     claim: async (request) => {
       // Changed settings may unblock ordering keys, and new schedules need their first run time. The dispatcher does both.
       if (await options.declare(request.queue)) wake({ dispatch: true });
+      if (options.isWithheld(request.queue)) return { jobs: [], sentAt: clock.now() };
       // Leases with the same `worker_id` count as one slot: those of an invocation, and those of one `runBatch`.
       const isBatch = deps.handlers.getQueue(request.queue)?.jobsPerCall !== undefined;
       const worker_id = invocationId ?? (isBatch ? request.claim_id : undefined);

@@ -8,7 +8,7 @@
 --                are no settings, and stay in queues.declared: see leasehold.add_on_end_job
 --
 -- Only what has changed in the code is written. What people have changed in the meantime stays, and a paused schedule
--- stays paused. A schedule that is no longer in the code of any app is deleted, but not while it is paused. Its jobs stay.
+-- stays paused. A schedule that is no longer in the code of its app is deleted, but not while it is paused. Its jobs stay.
 -- Returns changed, and not_applied: names of schedules that a person has created. They are left alone.
 -- A new or changed schedule is due at once. The next tick then stores its next slot, and creates jobs only for slots that were due.
 -- Raises LH001. Example: select * from leasehold.apply_declarations('shop', '{}', '{"emails": {"concurrency": 5}}');
@@ -46,17 +46,14 @@ begin
     changed := true;
   end loop;
   update leasehold.schedules s
-  set declared_by = s.declared_by || p_app
-  where p_schedules ? s.name and s.declared is not null and p_app is not null and not p_app = any (s.declared_by);
+  set declared_by = p_app
+  where p_schedules ? s.name and s.declared is not null and s.declared_by is distinct from p_app;
 
   for v_name in
-    with dropped as (
-      update leasehold.schedules s
-      set declared_by = array_remove(s.declared_by, p_app)
-      where p_app = any (s.declared_by) and not p_schedules ? s.name and s.paused_at is null
-      returning s.name, s.declared_by
-    )
-    select d.name from dropped d where d.declared_by = '{}' order by d.name
+    select s.name from leasehold.schedules s
+    where s.declared_by = p_app and not p_schedules ? s.name and s.paused_at is null
+    order by s.name
+    for no key update
   loop
     perform leasehold.delete_schedule(v_name, v_actor);
     changed := true;

@@ -12,6 +12,7 @@
 --   - when a job expires, in any queue
 --   - when the watermarks of a queue are a minute old. The next poll then reads without them, so they hide no job for longer
 --   - the next slot of a schedule, and the next try of a schedule that failed
+--   - when the owner of a queue's job types may be gone (owners.sql). Not for that owner, whom the wake-up would keep alive
 -- In a paused queue, only leases and expiries count. Walks the claim index as due_queues does, so the cost
 -- grows with the number of queues, not of jobs.
 -- Example: select leasehold.next_wake('["emails"]');
@@ -80,6 +81,13 @@ begin
       from leasehold.schedules c
       where c.paused_at is null and c.next_slot_at > v_now
       order by c.next_slot_at
+      limit 1
+    ),
+    (
+      select v.recheck_at
+      from leasehold.code_versions v
+      where v.recheck_at > v_now and v.processes <> '{}' and p_served @> jsonb_path_query_array(v.conflicts, '$[*].queue') is not true
+      order by v.recheck_at
       limit 1
     ),
     (

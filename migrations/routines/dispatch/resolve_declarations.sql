@@ -15,13 +15,15 @@
 --   p_environment  as for leasehold.claim
 --   p_types        {type: queue} for the jobs that it runs. Jobs that have waited for such a version become due
 --   p_build        a hash of its handlers and schemas: see leasehold.decline
---   p_if_new       true: do nothing if this process has been noted. So the cold starts of a burst don't wait for each other
+--   p_if_new       true: return only withheld if this process has been noted. So the cold starts of a burst don't wait for each other
+--   p_details      {"schema_versions": {type: [1, 2]}, "only_added": {type: queue}, "sweep_ms"}: see owners.sql
 --
 -- Returns no row if no version runs. fingerprint changes when the result must be applied again. recheck_ms is set while
 -- another version changes the result for the caller: by then, that version may be gone. It is also set if jobs have to wake.
 -- moves lists the types that had another queue in a version that is gone, as [{"type", "from", "to"}], or is null. The caller
 -- passes each to leasehold.move_jobs. A queue in which another app has run the type is left alone.
--- left_over names the schedules and settings that stay although no running version declares them.
+-- withheld lists what other apps own (leasehold.withheld). Unless it is null, it can change without a deploy of this app.
+-- warnings has lines for the caller's log, as [[event, fields]].
 -- Example: select * from leasehold.resolve_declarations('shop', '{}', '{}', 'process-7', 180);
 create or replace function leasehold.resolve_declarations(
   p_app text,
@@ -32,16 +34,18 @@ create or replace function leasehold.resolve_declarations(
   p_environment text default null,
   p_types jsonb default '{}',
   p_build int default 0,
-  p_if_new boolean default false
+  p_if_new boolean default false,
+  p_details jsonb default '{}'
 )
-returns table (schedules jsonb, queues jsonb, fingerprint text, recheck_ms int, moves jsonb, left_over jsonb)
+returns table (schedules jsonb, queues jsonb, fingerprint text, recheck_ms int, moves jsonb, withheld jsonb, warnings jsonb)
 language plpgsql
 security definer
 set search_path = pg_catalog, pg_temp
 as $$
 declare
   v_app constant text := coalesce(p_app, '');
-  v_hash constant bigint := hashtextextended(p_schedules::text || p_queues::text || p_types::text, 0);
+  v_schema_versions constant jsonb := coalesce(p_details -> 'schema_versions', '{}');
+  v_hash constant bigint := hashtextextended(p_schedules::text || p_queues::text || p_types::text || v_schema_versions::text, 0);
   -- Behind a shard router, this database has only some of the queues, and apply_declarations runs in separate transactions.
   v_is_whole constant boolean := to_regnamespace('leasehold_shard') is null;
   v_now timestamptz;
@@ -49,24 +53,42 @@ declare
   v_before text[];
   v_has_changed boolean;
   v_left text[];
+  v_since jsonb;
+  v_this leasehold.code_versions;
 begin
   p_process := p_build || ' ' || p_process;
   perform leasehold.check_environment(p_environment, true) where p_environment is not null;
-  if p_if_new and v_is_whole and exists (
-    select from leasehold.code_versions v
-    where v.app = v_app and v.hash = v_hash and to_timestamp((v.processes -> p_process)::numeric) > clock_timestamp()
-  ) then
+  select leasehold.withheld(v.conflicts, v.types) into withheld
+  from leasehold.code_versions v
+  where p_if_new and v_is_whole and v.app = v_app and v.hash = v_hash and to_timestamp((v.processes -> p_process)::numeric) > clock_timestamp()
+    and (v.conflicts is null or v.seen_at > clock_timestamp() - interval '5 seconds');
+  if found then
+    return next;
     return;
   end if;
   perform pg_advisory_xact_lock(hashtextextended('leasehold.apply_declarations', 0));
   v_now := clock_timestamp();
   v_before := leasehold.running_processes(v_app);
+  v_since := leasehold.declared_since(v_app, p_types, p_schedules);
 
   delete from leasehold.code_versions v where v.app = v_app and v.seen_at < v_now - interval '90 days' and v.hash <> v_hash;
-  insert into leasehold.code_versions as v (app, hash, schedules, queues, types, first_seen_at, started_at, seen_at)
-  values (v_app, v_hash, p_schedules, p_queues, p_types, v_now, v_now, v_now)
+  insert into leasehold.code_versions as v (app, hash, schedules, queues, types, schema_versions, since, first_seen_at, started_at, seen_at)
+  values (v_app, v_hash, p_schedules, p_queues, p_types, v_schema_versions, v_since, v_now, v_now, v_now)
   on conflict (app, hash) do update
-  set queues = p_queues, seen_at = v_now, started_at = case when v.processes ? p_process then v.started_at else v_now end;
+  set since = v_since, seen_at = v_now, started_at = case when v.processes ? p_process then v.started_at else v_now end
+  returning v.* into v_this;
+
+  v_this.conflicts := leasehold.find_conflicts(v_this, p_schedules);
+  withheld := leasehold.withheld(v_this.conflicts, p_types);
+  select * into p_schedules, p_queues from leasehold.leave_to_owners(withheld, p_schedules, p_queues);
+  update leasehold.code_versions v
+  set schedules = p_schedules, queues = p_queues, conflicts = v_this.conflicts, idle_seconds = (p_details ->> 'sweep_ms')::bigint / 1000,
+    recheck_at = (select min(least(c.until, v_now + interval '1 day')) from jsonb_to_recordset(v_this.conflicts) c (until timestamptz)),
+    -- A change of owner counts as a start, so that both apps apply their declarations again.
+    started_at = case when withheld is distinct from leasehold.withheld(v.conflicts, p_types) then v_now else v.started_at end
+  where v.app = v_app and v.hash = v_hash
+  returning v.* into v_this;
+
   update leasehold.code_versions v
   set processes = (
       select coalesce(jsonb_object_agg(p.key, p.value), '{}')
@@ -149,20 +171,22 @@ begin
     left join jsonb_each(l.settings) s on true
     group by l.queue
   ) m;
+  select * into schedules, queues from leasehold.leave_to_owners(withheld, schedules, queues);
   -- The limits of versions that are gone were reset above. Forget them, so that this happens only once.
   update leasehold.code_versions v set queues = v.queues - array(select jsonb_object_keys(v.queues - v_left))
   where v.app = p_app and v.processes = '{}' and v.queues - v_left <> '{}';
 
+  select leasehold.deploy_warnings(v_this, p_details -> 'only_added', v_has_changed) into warnings where p_seconds is not null;
   if v_is_whole then
     perform leasehold.share_keys(v_has_changed);
-    left_over := leasehold.drop_undeclared(p_types);
+    warnings := coalesce(warnings, '[]') || leasehold.drop_undeclared(p_types);
   end if;
 
   -- Another version may have started, changed settings and stopped since the caller's last call. So hash the latest start too.
   select hashtextextended(resolve_declarations.schedules::text || resolve_declarations.queues::text || extract(epoch from max(v.started_at)), 0)
   into fingerprint
   from leasehold.code_versions v
-  where v.app = v_app;
+  where v.app = v_app or v.conflicts is not null;
   if not (schedules @> p_schedules and queues @> p_queues) or p_app is not null and (schedules, queues) <> (p_schedules, p_queues)
     or exists (
       select from leasehold.code_versions v, jsonb_each(v.types) t where v.app = v_app and v.processes <> '{}' and t.value <> p_types -> t.key
@@ -183,6 +207,11 @@ begin
   ) then
     recheck_ms := least(recheck_ms, 5000);
   end if;
+  -- The stop of an owner wakes nobody either, so poll while a conflict is new, and may be the overlap of a rename.
+  recheck_ms := least(recheck_ms, ceil(extract(epoch from v_this.recheck_at - v_now) * 1000), (
+    select min(5000) from jsonb_to_recordset(v_this.conflicts) c (since timestamptz, is_function boolean)
+    where not c.is_function and c.since > v_now - interval '10 minutes'
+  ));
   return next;
 end
 $$;
@@ -198,7 +227,7 @@ $$;
 
 -- leasehold.drop_undeclared: cleans up what an app without a name once declared, and no running version declares. If a running
 -- version has a schedule's job type, it has removed that cron, so the schedule is deleted. All else may belong to another
--- unnamed app that is idle, and is only returned, as a list of texts. Internal.
+-- unnamed app that is idle, and is only returned, as a warning. Internal.
 create or replace function leasehold.drop_undeclared(p_types jsonb) returns jsonb
 language plpgsql
 as $$
@@ -209,7 +238,7 @@ begin
   for s in
     select x.name, x.declared ->> 'type' as type
     from leasehold.schedules x
-    where x.declared is not null and x.declared_by = '{}' and x.paused_at is null and x.name = any (array(
+    where x.declared is not null and x.declared_by is null and x.paused_at is null and x.name = any (array(
       select n from leasehold.code_versions v, jsonb_object_keys(v.schedules) n group by 1 having bool_and(v.processes = '{}')
     ))
   loop
@@ -219,13 +248,16 @@ begin
       v_left := v_left || format('schedule "%s"', s.name);
     end if;
   end loop;
-  return to_jsonb(nullif(v_left || array(
+  v_left := v_left || array(
     select format('%s of queue "%s"', d.key, q.name)
     from leasehold.queues q, jsonb_each(q.declared) d
     where q.name in (select t.value from jsonb_each_text(p_types) t) and d.value not in ('null', 'false')
       and (select bool_and(v.app = '' and v.processes = '{}') from leasehold.code_versions v where v.queues -> q.name ? d.key)
       and d.value = coalesce(to_jsonb(q) -> d.key, d.value)
-  ), '{}'));
+  );
+  return case when v_left = '{}' then '[]' else jsonb_build_array(jsonb_build_array('declaration_left_over', jsonb_build_object(
+    'what', array_to_string(v_left, ', '), 'advice', 'No running code has these. Remove them on the dashboard, and give each app a "name".'
+  ))) end;
 end
 $$;
 

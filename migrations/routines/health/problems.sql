@@ -5,7 +5,7 @@
 --
 --   Do its jobs end well?    ends_well     failing, dead
 --   Do they end in time?     ends_in_time  late; unanswered, blocked_key, dead_children and stalled if a person must act
---   Can work happen at all?  can_work      no_worker, unknown_type, quarantined, missed_schedule, stuck_relay
+--   Can work happen at all?  can_work      no_worker, unknown_type, app_conflict, quarantined, missed_schedule, stuck_relay
 --
 -- The answers come from the state of each queue (overview.sql), and from recent outcomes and a sample of live jobs (outcomes.sql).
 
@@ -80,7 +80,7 @@ as $$
     select p from unnest(p_problems) p
     order by
       array_position(
-        '{no_worker,failing,missed_schedule,unknown_type,stuck_relay,quarantined,blocked_key,dead_children,stalled,dead,late,unanswered}',
+        '{no_worker,failing,missed_schedule,unknown_type,app_conflict,stuck_relay,quarantined,blocked_key,dead_children,stalled,dead,late,unanswered}',
         p ->> 'kind'
       ),
       case p ->> 'kind' when 'dead' then p -> 'count' end desc, p ->> 'since', (p ->> 'queue') collate "C"
@@ -240,6 +240,13 @@ as $$
     limit 1000
   ) s
   group by s.queue
+  union all
+  -- An app in conflict calls again at recheck_at. If it doesn't, it is gone, so the second finding asks for a check then.
+  select f.kind, c.queue, c.since, f.begins_at, 1, jsonb_build_object(c.kind, c.name)
+  from leasehold.code_versions v
+  cross join jsonb_to_recordset(v.conflicts) c (kind text, name text, queue text, since timestamptz, alert_at timestamptz)
+  cross join lateral (values ('app_conflict', c.alert_at), (null, v.recheck_at + interval '5 minutes')) f (kind, begins_at)
+  where v.recheck_at > statement_timestamp() - interval '5 minutes' and v.processes <> '{}'
   union all
   select 'stuck_relay', null, min(e.due_since),
     least(min(e.due_since) + interval '4 minutes', (select min(h.quarantined_at) from leasehold.outbox_holds h)), count(*), null::jsonb

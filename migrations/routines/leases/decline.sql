@@ -1,7 +1,8 @@
 -- leasehold.decline: this worker does not know the type of the job, or the version of its payload. Another worker may
--- know it, for example during a rolling deploy. So the job is released, and the attempt does not count. The job is due
--- again after 5 seconds, and later after a tenth of the time that it has waited, at most an hour. If the apps that serve the
--- queue declare their types, and no running version has this one, it waits the whole hour, or until leasehold.wake_declined.
+-- know it, for example during a rolling deploy. So the job is released, and the attempt counts neither for it
+-- nor for a rate limit. The job is due again after 5 seconds, and later after a tenth of the time that it has waited, at most an
+-- hour. If the apps that serve the queue declare their types, and no running version has this one, it waits the whole hour, or
+-- until leasehold.wake_declined.
 -- After ten minutes, leasehold.quarantined_jobs lists the job too, so that people learn of it. After seven days, the
 -- attempt fails as permanent: the job is not wanted any more.
 --
@@ -39,6 +40,7 @@ declare
   v_queue text := (select j.queue from leasehold.jobs j where j.id = p_job_id);
   v_ended_as text;
   v_awaits_deploy boolean;
+  r leasehold.job_state;
 begin
   p_fencing_token := leasehold.fence(p_job_id, p_owner, p_fencing_token, p_claim_id, p_seen);
   if p_error ->> 'code' is null or p_error ->> 'message' is null or leasehold.json_problem(p_error - 'problems', 8192) is not null then
@@ -87,6 +89,12 @@ begin
     return;
   end if;
 
+  select s.* into r from leasehold.job_state s
+  where s.job_id = p_job_id and s.fencing_token = p_fencing_token and s.owner = p_owner and s.lane + 0 = leasehold.lane('leased')
+    and s.run_at > clock_timestamp()
+  for no key update;
+  perform leasehold.return_start(r) where r.job_id is not null and r.is_resuming is null;
+
   v_awaits_deploy := p_error ->> 'code' = 'unknown_type'
     and exists (select from leasehold.code_versions v, jsonb_each_text(v.types) t where v.processes <> '{}' and t.value = v_queue)
     and not exists (select from leasehold.code_versions v where v.processes <> '{}' and v.types ? leasehold.declared_type(p_job_id));
@@ -94,6 +102,8 @@ begin
   from leasehold.release_lease(p_job_id, p_owner, p_fencing_token, 'released',
     (1000 * case when v_awaits_deploy then 3600 else least(3600, 5 + extract(epoch from v_waited) / 10) end)::bigint,
     p_error ->> 'message', p_error - 'problems') g;
+  -- A job that resumes after a wait needs no start, also when the next worker takes it.
+  update leasehold.job_state s set is_resuming = true where r.is_resuming and s.job_id = p_job_id;
   if outcome = 'scheduled' and (v_awaits_deploy or v_waited >= interval '10 minutes') then
     insert into leasehold.quarantine as a (kind, id, queue, since, retry_at, failures, sqlstate, message)
     values ('job', p_job_id::text, v_queue, coalesce(v_first_at, clock_timestamp()), run_at, v_declined, p_error ->> 'code',

@@ -114,6 +114,26 @@ as $$
   ))
 $$;
 
+-- leasehold.return_start: gives the start of a leased job back to the rate limits of its queue and key. Starts name no job, but a
+-- claim records them just before its leases begin. Internal: decline calls it.
+create or replace function leasehold.return_start(r leasehold.job_state) returns void
+language sql
+as $$
+  delete from leasehold.rate_starts where ctid = any (array(
+    select last.ctid
+    from leasehold.queues q
+    cross join lateral (values ('', q.rate_limit_jobs), (r.ordering_key, q.key_rate_limit_jobs)) l (key, jobs)
+    cross join lateral (
+      select s.ctid from leasehold.rate_starts s
+      where s.queue = q.name and s.key = l.key and s.at <= r.started_at
+      order by s.at desc
+      limit 1
+      for update skip locked
+    ) last
+    where q.name = r.queue and l.jobs is not null
+  ))
+$$;
+
 -- leasehold.take_key_start: checks the rate limit of the job's ordering key before the job starts. The caller has
 -- locked the row. Internal: lock_by_lane calls it.
 -- Returns true when the job may start, and records the start. Returns false when the limit is reached, and moves the

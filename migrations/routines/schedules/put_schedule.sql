@@ -99,7 +99,7 @@ begin
       else excluded.next_slot_at
     end,
     declared = case when p_schedule -> 'from_code' = 'false' then null else old.declared end,
-    declared_by = case when p_schedule -> 'from_code' = 'false' then '{}' else old.declared_by end,
+    declared_by = case when p_schedule -> 'from_code' = 'false' then null else old.declared_by end,
     updated_at = clock_timestamp()
   returning * into s;
   delete from leasehold.quarantine where kind = 'schedule' and id = s.name;

@@ -82,6 +82,17 @@ const INCIDENTS: Record<Alert['kind'], Incident> = {
       return () => app.deploy([mail, invite]);
     },
   },
+  app_conflict: {
+    words: /Two apps define mail/,
+    toldBy: 'onAlert',
+    begin: async (app) => {
+      await app.pool.query(
+        `select leasehold.resolve_declarations('office', '{}', '{}', '', 180, null, '{"mail": "mail", "fax": "fax"}')`,
+      );
+      await app.deploy([mail]);
+      return () => app.pool.query(`select leasehold.rename_app('office', '')`);
+    },
+  },
   stuck_relay: {
     words: /1 event is unpublished/,
     toldBy: 'both',

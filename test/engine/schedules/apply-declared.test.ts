@@ -161,11 +161,12 @@ describe('a schedule in the code', () => {
     expect(await schedule()).toMatchObject({ paused: true, cron: '0 2 * * *' });
   });
 
-  test('is deleted when it has left the code of all apps that had it', async () => {
+  test('passes to another app that has it when it leaves the code of its owner', async () => {
     await apply();
     await apply({ app: 'office' });
     await apply({ schedules: [] });
-    expect(await schedule()).toBeDefined();
+    await apply({ app: 'office' });
+    expect(await schedule()).toMatchObject({ created_by: 'code:office' });
     await apply({ app: 'office', schedules: [] });
     expect(await schedule()).toBeNull();
   });

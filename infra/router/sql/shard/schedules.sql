@@ -78,6 +78,6 @@ security definer set search_path = pg_catalog, pg_temp as $$
   from leasehold.apply_declarations(p_app, (
     select coalesce(jsonb_object_agg(s.name, s.declared), '{}') || p_schedules
     from leasehold.schedules s
-    where s.name = any (p_names) and p_app = any (s.declared_by)
+    where s.name = any (p_names) and s.declared_by = p_app
   ), p_queues) d
 $$;

@@ -37,6 +37,7 @@ const WORDS: Readonly<Record<string, readonly [title: string, action?: string]>>
   no_worker: ['No worker', 'Open workers'],
   missed_schedule: ['Missed schedule', 'Schedules'],
   unknown_type: ['Unknown type'],
+  app_conflict: ['App conflict'],
   quarantined: ['Quarantined job'],
   blocked_key: ['Blocked key'],
   stalled: ['Stalled'],
