@@ -42,7 +42,7 @@ const getConflicts = async () =>
   (await readProblems(sql)).problems.filter(({ kind }) => kind === 'app_conflict');
 const getStored = async () =>
   (
-    await pool.query(
+    await pool.query<typeof FIRST>(
       'select cron, concurrency from leasehold.schedules s join leasehold.queues q on q.name = s.queue',
     )
   ).rows;
