@@ -66,7 +66,8 @@ test('the next expiry is found without reading the other jobs that have one', as
     );
     await client.query('vacuum analyze');
     const text = 'select leasehold.next_wake(), leasehold.expire_jobs()';
-    await client.query(text);
+    // The first explained call reads about 40 pages that later ones do not, so warm up with one.
+    await explain(client, text, []);
     // The 10,000 jobs fill more than 100 pages.
     expect(pagesOf(await explain(client, text, []))).toBeLessThan(80);
   } finally {
