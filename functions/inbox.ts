@@ -18,6 +18,7 @@ import { explainMissingTables } from '../shared/jobs/enqueue.ts';
 import { LeaseholdError } from '../shared/lib/errors.ts';
 import { MAX_BODY_BYTES } from '../shared/lib/limits.ts';
 import { webClock } from '../shared/lib/web-ports.ts';
+import { explainDenial } from '../shared/transaction/rights.ts';
 import { runTransactionList, runTransaction } from '../shared/transaction/transaction.ts';
 import type {
   ListResults,
@@ -77,7 +78,13 @@ export async function processOnce(
   if (isList(work)) {
     const sql = db as NeonHttp;
     return await processListOnce(receipt, async (accept) => {
-      const [, ...results] = await runTransactionList(sql, [toQuery(sql, accept), ...work], hooks);
+      const [, ...results] = await runTransactionList(
+        sql,
+        [toQuery(sql, accept), ...work],
+        hooks,
+      ).catch((error: unknown) => {
+        throw explainDenial(error, [accept]);
+      });
       return results;
     });
   }

@@ -25,7 +25,7 @@ import type {
 import type { DispatchDeps } from '../../shared/dispatch/platform.ts';
 import type { RunDueOptions, RunDueResult } from '../../shared/dispatch/run-due.ts';
 import { afterCommit, armDuringEnqueue } from '../../shared/dispatch/wake-ups.ts';
-import type { Env, Hooks } from '../../shared/handlers/context.ts';
+import type { AttemptControl, Env, Hooks } from '../../shared/handlers/context.ts';
 import type { Job } from '../../shared/handlers/define-job.ts';
 import { reportUnlisted } from '../../shared/handlers/registry.ts';
 import { unlessCancelled } from '../../shared/jobs/cancel-guard.ts';
@@ -575,27 +575,27 @@ export function createJobHooks(
 /** Adds to the context of a job what comes from the app around it. */
 function extendContext(app: App): NonNullable<Hooks['extendContext']> {
   const { schedules } = createManagement(app);
-  // A job waits for a full pool without a limit, while heartbeats keep its lease. If it failed, its work would run again.
-  const hooksWith = (options: unknown) => async () => ({
-    ...createHooks(app, await app.deps()),
-    poolLimit: undefined,
-    options,
-  });
-  const createGuarded = (jobId: string, onCancel: () => void) =>
+  const toHolder = async (attempt: AttemptControl, timeLeftMs: () => number, options: unknown) => {
+    const ports = await app.deps();
+    // A job waits for a full pool without a limit, while heartbeats keep its lease. If it failed, its work would run again.
+    const hooks = { ...createHooks(app, ports), poolLimit: undefined, options };
+    return { ...attempt, timeLeftMs, ports, hooks };
+  };
+  const createGuarded = ({ lease, onCancel }: AttemptControl) =>
     createAdders(app, (sql) =>
-      unlessCancelled(sql, jobId, () => {
+      unlessCancelled(sql, lease.jobId, () => {
         onCancel();
         throw new JobStopped('cancelled');
       }),
     );
   // This runs for every job. No spread: V8 adds each field after one in a slow way.
-  return (context, { lease, flush, onCancel, hold, skipOutput }) => ({
+  return (context, attempt) => ({
     env: app.env,
     schedules,
     enqueue: (job, ...args) =>
-      hold(createGuarded(lease.jobId, onCancel).enqueue(job, ...args), 'enqueue'),
+      attempt.hold(createGuarded(attempt).enqueue(job, ...args), 'enqueue'),
     publish: (event, ...args) =>
-      hold(createGuarded(lease.jobId, onCancel).publish(event, ...args), 'publish'),
+      attempt.hold(createGuarded(attempt).publish(event, ...args), 'publish'),
     transaction: (
       name: string,
       db: unknown,
@@ -606,18 +606,17 @@ function extendContext(app: App): NonNullable<Hooks['extendContext']> {
         name,
         async (step) => {
           const { commitStep } = await loadCommit();
-          const getHooks = hooksWith(transaction);
-          const holder = { lease, flush, skipOutput, getHooks };
+          const holder = await toHolder(attempt, context.timeLeftMs, transaction);
           return await commitStep(holder, db, work, step.name);
         },
         { ...options, '~commits': true },
       ),
     finish: (db: unknown, work: Work, third?: unknown, ofList?: unknown) =>
-      hold(
-        loadCommit().then(({ finish }) => {
+      attempt.hold(
+        loadCommit().then(async ({ finish }) => {
           const [result, options] = isList(work) ? [third, ofList] : [undefined, third];
-          const holder = { lease, flush, skipOutput, getHooks: hooksWith(options) };
-          return finish(holder, db, work, result);
+          const holder = await toHolder(attempt, context.timeLeftMs, options);
+          return await finish(holder, db, work, result);
         }),
         'finish',
       ),

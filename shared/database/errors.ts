@@ -192,7 +192,7 @@ export const WRONG_SETTING = 'LH0S1';
 /** A schema, function or table is missing: the migrations did not run, or belong to another version. */
 const SCHEMA_MISSING: readonly string[] = ['3F000', '42883', '42P01'];
 
-export const NO_GRANT =
+const NO_GRANT =
   "The database user lacks a privilege. As the owner, run: select leasehold.grant_role('service', '<user>').";
 
 const REMEDIES: ReadonlyMap<string, string> = new Map([

@@ -15,6 +15,7 @@ import type { OwnTransaction } from '../jobs/tx.ts';
 import { waitAtMost } from '../lib/async.ts';
 import { LeaseholdError } from '../lib/errors.ts';
 import type { Sql } from '../lib/ports.ts';
+import { isLookUp, withRemedies } from '../transaction/rights.ts';
 import type { Start } from '../transaction/transaction.ts';
 import type { DispatchDeps } from './platform.ts';
 import { armBeforeClaim } from './wake-ups.ts';
@@ -47,7 +48,7 @@ export async function useAppTransaction(
   own: OwnTransaction | undefined,
 ): Promise<{ sql: Sql; start: Start }> {
   const { platform, timer } = deps;
-  const adapter = toAdapter(tx);
+  const adapter = withRemedies(toAdapter(tx));
   // This needs a second connection, and `tx` may hold the pool's last one. So limit the wait; it then runs after the commit.
   await waitAtMost(timer, WAIT_MS, async () => await deps.declared?.applyOnCancel?.(deps));
   if (own)
@@ -85,7 +86,8 @@ function createTransactionSql(adapter: Transaction, xid?: string): Sql {
       const texts = values.map((value) => (value === null ? null : String(value)));
       if (xid !== undefined) {
         texts.push(xid);
-        select += ` where pg_catalog.pg_current_xact_id()::text = $${texts.length}::text and (select leasehold.announce_commit())`;
+        select += ` where pg_catalog.pg_current_xact_id()::text = $${texts.length}::text`;
+        if (!isLookUp(text)) select += ' and (select leasehold.announce_commit())';
       }
       return JSON.parse(await selectText(adapter, select, texts)) as never;
     },

@@ -8,7 +8,8 @@ import type { Publish, PublishAsStep } from '../jobs/define-event.ts';
 import type { Enqueue, EnqueueAsStep } from '../jobs/enqueue.ts';
 import type { Chain, EnqueueMiddleware } from '../jobs/middleware.ts';
 import type { HeldLease } from '../leases/held-lease.ts';
-import type { Lease } from '../leases/store.ts';
+import type { LocalLease } from '../leases/lease.ts';
+import type { Heartbeat, Lease } from '../leases/store.ts';
 import type { JsonObject } from '../lib/json.ts';
 import type { Clock, Logger, Sql } from '../lib/ports.ts';
 import type { IfStorable, Stored } from '../lib/values.ts';
@@ -155,7 +156,7 @@ export interface JobContext extends AttemptContext, Steps<JobContext> {
     db: Db & Transactional<Db>,
     run: InTransaction<Db, Result>,
     options?: Omit<StepOptions<Result, Output>, 'check' | 'provisional'> & {
-      /** Goes to your library, such as its isolation level or time-out. */
+      /** Goes to your library, such as its isolation level or time-out: see `finish`. */
       readonly transaction?: TransactionOptions<Db>;
     },
   ): Promise<NoInfer<Output>>;
@@ -177,7 +178,8 @@ export interface JobContext extends AttemptContext, Steps<JobContext> {
    * With Neon over HTTP, pass a list of queries in place of the callback, and then the result.
    *
    * @param db a `pg` Pool, or the client of any library that `jobs.transaction` takes
-   * @param options go to your library, such as its isolation level or time-out
+   * @param options go to your library, such as its isolation level or time-out. Above `read committed`, the callback runs again
+   * after a serialization failure, and must end within 80% of the job's `lease`
    * @example return await finish(db, async (tx) => await tx.insert(receipts).values({ orderId }).returning());
    */
   finish<Db, Result>(
@@ -294,7 +296,7 @@ export interface Hooks {
    * Called before the handler, and before each iteration of a loop.
    */
   readonly extendContext?: (
-    context: Pick<JobContext, 'step'>,
+    context: Pick<JobContext, 'step' | 'timeLeftMs'>,
     attempt: AttemptControl,
   ) => AppContext;
   /** Gets what handlers write to their log. Default: the worker's own. */
@@ -314,6 +316,9 @@ export interface Hooks {
 /** What the app's part of a context needs of the attempt. */
 export interface AttemptControl {
   readonly lease: HeldLease;
+  readonly local: LocalLease;
+  /** Sends one heartbeat now. */
+  readonly heartbeat: (signal: AbortSignal) => Promise<Heartbeat>;
   /**
    * Stores the job's output. Call it before a step or the end of the job commits in another way. With `isEnd`, it first waits
    * until the job may end: see `shared/steps/branch-guard.ts`. It throws if the handler may have stopped on its signal.

@@ -11,7 +11,7 @@
  * The caller creates the id of a job, which makes the call idempotent: it can be retried after a lost response.
  */
 import { AUTOCOMMIT, selectList } from '../database/call-sql.ts';
-import { NO_GRANT, toEventError } from '../database/errors.ts';
+import { toEventError } from '../database/errors.ts';
 import { errorWithState } from '../database/adapters.ts';
 import type { TxOption } from '../database/adapters.ts';
 import { checkKnownOptions, LeaseholdError } from '../lib/errors.ts';
@@ -267,11 +267,6 @@ export async function explainMissingTables<Value>(writing: PromiseLike<Value>): 
   try {
     return await writing;
   } catch (error) {
-    // The app's own statements can be denied too, so the message must name our schema or one of our functions.
-    const denied = errorWithState(error, '42501') as Error | undefined;
-    if (/leasehold|enqueue_batch|(?:append|accept)_event/.test(denied?.message ?? '')) {
-      throw new LeaseholdError('database_error', NO_GRANT, { cause: error, sqlState: '42501' });
-    }
     if (!isMissing(error)) throw toOwnError(error);
     throw new LeaseholdError(
       'schema_mismatch',

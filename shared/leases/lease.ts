@@ -35,6 +35,10 @@ const RECHECK_MS = 1000;
  * earlier, because we count the remaining time from when we *sent* the request. So our clock need not match the database's.
  */
 export class LocalLease {
+  /** The writes to the job's row that are in flight. */
+  writes: Set<Promise<unknown>> | undefined;
+  /** Set while a transaction of the handler must be the only writer of that row (`transaction/isolation.ts`). */
+  exclusive: Promise<void> | undefined;
   #grantedAt: number;
   #remainingMs: number;
 
@@ -51,6 +55,16 @@ export class LocalLease {
   renew(sentAt: number, remainingMs: number): void {
     this.#grantedAt = sentAt;
     this.#remainingMs = remainingMs;
+  }
+
+  /** Runs something that changes the job's row, such as a heartbeat or a checkpoint, as soon as no transaction forbids that. */
+  write<Value>(send: () => Promise<Value>): Promise<Value> {
+    if (this.exclusive) return this.exclusive.then(() => this.write(send));
+    const sending = send();
+    const writes = (this.writes ??= new Set()).add(sending);
+    const remove = () => writes.delete(sending);
+    sending.then(remove, remove);
+    return sending;
   }
 
   /** What was left of the lease when it was granted, in milliseconds. */
@@ -166,6 +180,8 @@ async function keepLease(
     if (now >= local.stopAt) return isWithheld ? 'no_progress' : 'lease_expired';
     // A step may have renewed the lease meanwhile.
     beatAt = Math.max(beatAt, local.nextBeatAt);
+    // Look again instead of waiting for the transaction, which renews or ends the lease if it commits.
+    if (local.exclusive) beatAt = Math.max(beatAt, now + local.beatInterval / 10);
     if (now < beatAt) continue;
 
     if (!progress.hasEvidence()) {
@@ -176,7 +192,9 @@ async function keepLease(
       continue;
     }
     isWithheld = false;
-    const stop = await beat(input, { step: input.count(), ...progress.takeEvidence() }, ended);
+    const stop = await local.write(() =>
+      beat(input, { step: input.count(), ...progress.takeEvidence() }, ended),
+    );
     if (stop !== 'held') return stop;
     beatAt = local.nextBeatAt;
   }

@@ -1,16 +1,17 @@
 /** `ctx.transaction` and `ctx.finish`: a step, or the end of the job, commits with the app's rows. It loads on first use. */
 import { errorWithState, isList } from '../database/adapters.ts';
-import type { NeonHttp, Statement } from '../database/adapters.ts';
+import type { NeonHttp, Statement, Transaction } from '../database/adapters.ts';
 import { JobStopped } from '../jobs/errors.ts';
 import { toStorableResult } from '../jobs/payload.ts';
-import { LeaseLost } from '../leases/handler-result.ts';
 import type { HeldLease } from '../leases/held-lease.ts';
 import type { Lease } from '../leases/store.ts';
 import { waitAtMost } from '../lib/async.ts';
 import { webTimer } from '../lib/web-ports.ts';
 import { toStepValue } from '../steps/result.ts';
+import { leaseLost, runIsolated } from './isolation.ts';
+import type { Writer } from './isolation.ts';
 import { runTransaction, runTransactionList } from './transaction.ts';
-import type { TransactionHooks, Work } from './transaction.ts';
+import type { Work } from './transaction.ts';
 
 /** The SQLSTATEs that `leasehold.complete` raises with `p_raise`. */
 const LEASE_LOST = 'LH004';
@@ -20,11 +21,8 @@ const CANCEL_REQUESTED = 'LH008';
 const CONCURRENT_FLUSH_MS = 2000;
 
 /** `AttemptControl` explains the functions for output. */
-interface Holder {
-  readonly lease: HeldLease;
-  readonly flush: (isEnd?: true) => Promise<void> | undefined;
+interface Holder extends Writer {
   readonly skipOutput: () => void;
-  readonly getHooks: () => Promise<TransactionHooks>;
 }
 
 /** The leases under which `finish` was called before. */
@@ -62,8 +60,7 @@ export async function finish(
     const isCompleted = errorWithState(error, ALREADY_COMPLETED) !== undefined;
     if (!isCompleted && !errorWithState(error, LEASE_LOST)) throw error;
     // If the handler has retried `finish`, "already completed" is a success: the first call committed, but lost its response.
-    if (!isCompleted || !isRepeat)
-      throw new LeaseLost('Another worker may have this job. Your changes were rolled back.');
+    if (!isCompleted || !isRepeat) throw leaseLost();
   }
   // If a failover loses this commit, the worker's own report must not end the job without the app's rows.
   lease.giveUp();
@@ -71,30 +68,52 @@ export async function finish(
 }
 
 async function commit(
-  { lease, flush, skipOutput, getHooks }: Holder,
+  holder: Holder,
   db: unknown,
   work: Work,
   getLast: (result?: unknown) => Statement,
 ): Promise<unknown> {
-  const hooks = await getHooks();
-  if (isList(work)) return await runTransactionList(db as NeonHttp, work, hooks, getLast());
-  return await runTransaction(
-    db,
-    (tx) => work(tx),
-    { ...hooks, isFenced: true },
-    async (tx, result) => {
-      // The transaction may hold the last connection of the pool, so the wait for the output has a limit.
-      const flushing = flush();
-      if (
-        flushing &&
-        (await waitAtMost(webTimer, CONCURRENT_FLUSH_MS, () => flushing)).kind !== 'value'
-      )
-        skipOutput();
-      await tx.run(getLast(result));
-      lease.isCommitting = true;
-    },
-  ).finally(() => (lease.isCommitting = false));
+  const { lease, flush, skipOutput, hooks } = holder;
+  const end = async (tx: Transaction, result: unknown): Promise<void> => {
+    // The transaction may hold the last connection of the pool, so the wait for the output has a limit.
+    const flushing = flush();
+    if (
+      flushing &&
+      (await waitAtMost(webTimer, CONCURRENT_FLUSH_MS, () => flushing)).kind !== 'value'
+    )
+      skipOutput();
+    for (const statement of asConnectionUser(getLast(result))) await tx.run(statement);
+    lease.isCommitting = true;
+  };
+  return await runIsolated(holder, () =>
+    isList(work)
+      ? runTransactionList(db as NeonHttp, work, hooks, asConnectionUser(getLast()))
+      : runTransaction(db, (tx) => work(tx), { ...hooks, isFenced: true }, end).finally(
+          () => (lease.isCommitting = false),
+        ),
+  );
 }
+
+/**
+ * For row level security, the app may have switched to a role that must not end jobs. So we leave that role for our statement,
+ * and return to it for the app's deferred triggers. Postgres checks rights before a statement runs, so this takes two.
+ */
+function asConnectionUser({ text, values }: Statement): Statement[] {
+  return [
+    { text: LEAVE_ROLE, values: [] },
+    { text: text.replace(' from ', `, ${RESTORE_ROLE} from `), values },
+  ];
+}
+
+/** A role that has the right stays, because a pool may set it for a user who has none. A null value means `reset role`. */
+const LEAVE_ROLE = `select case
+  when pg_catalog.set_config('leasehold.role', pg_catalog.current_setting('role'), true) = 'none' then null
+  when not exists (
+    select from pg_catalog.pg_proc p
+    where p.proname = 'complete' and p.pronamespace = pg_catalog.to_regnamespace('leasehold')
+      and pg_catalog.has_function_privilege(p.oid, 'execute')
+  ) then pg_catalog.set_config('role', null, true) end as role`;
+const RESTORE_ROLE = `pg_catalog.set_config('role', pg_catalog.current_setting('leasehold.role'), true)`;
 
 /**
  * Creates the last statement of a transaction that ends the job. It fails when the job

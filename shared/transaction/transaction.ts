@@ -49,6 +49,7 @@ import { newEventValues } from '../outbox/events.ts';
 import type { NewEvent } from '../outbox/events.ts';
 import type { ScheduleQuery } from '../schedules/queries.ts';
 import type { Listener, Publication } from './publish.ts';
+import { explainDenial, withRemedies } from './rights.ts';
 
 /** The callback of `jobs.transaction`. */
 export type InTransaction<Db, Value> = (tx: TransactionClient<Db>) => Promise<Value>;
@@ -89,7 +90,8 @@ export async function runTransaction<Db, Value>(
   let mayHaveCommitted = false;
   try {
     const open = createOpener(db, poolLimit, options);
-    return await open(async (tx, adapter) => {
+    return await open(async (tx, plain) => {
+      const adapter = withRemedies(plain);
       const calls: Promise<unknown>[] = [];
       let isOpen = true;
       OWN_TRANSACTIONS.set(tx as object, {
@@ -149,13 +151,13 @@ export type ListResults<Queries extends readonly unknown[]> = {
 /**
  * Sends the caller's queries and our statements in one transaction, and starts the jobs after the commit.
  *
- * @param last our own statement at the end of the transaction
+ * @param last our own statements at the end of the transaction
  */
 export async function runTransactionList<const Queries extends readonly unknown[]>(
   sql: NeonHttp,
   queries: Queries,
   hooks: TransactionHooks,
-  last?: Statement,
+  last: readonly Statement[] = [],
 ): Promise<ListResults<Queries>> {
   const events = await Promise.all(
     queries.map(async (query) => (isEvent(query) ? await prepareEvent(query, hooks) : undefined)),
@@ -179,7 +181,7 @@ async function sendWithJobs<const Queries extends readonly unknown[]>(
   jobs: readonly NewJob[],
   events: readonly (Publication | undefined)[],
   { start, options }: TransactionHooks,
-  last: Statement | undefined,
+  last: readonly Statement[],
 ): Promise<ListResults<Queries>> {
   const left = [...jobs];
   const runAt: Date[] = [];
@@ -199,7 +201,7 @@ async function sendWithJobs<const Queries extends readonly unknown[]>(
     const statement = statements[index];
     return statement === undefined ? query : toQuery(sql, statement);
   });
-  if (last !== undefined) list.push(toQuery(sql, last));
+  list.push(...last.map((statement) => toQuery(sql, statement)));
   const relay = events.some((event) => event?.outbox !== undefined);
   const dispatch = events.some((event) => event?.keyed);
   const hasWork = relay || dispatch || runAt.length > 0 || jobs.length > 0;
@@ -207,7 +209,7 @@ async function sendWithJobs<const Queries extends readonly unknown[]>(
     async (error: unknown) => {
       // Without a response of the database, the list may have committed. So run the dispatcher.
       if (hasWork && !errorWithState(error)) await start({ dispatch: true, relay });
-      throw error;
+      throw explainDenial(error, [...statements, ...last]);
     },
   );
   const added: EnqueuedJob[] = [];

@@ -1,7 +1,7 @@
 import type { HttpDeps } from '../../functions/http/route.ts';
 import { createJobHooks, createJobs } from '../../functions/app/jobs.ts';
 import type { Jobs } from '../../functions/app/jobs.ts';
-import { callValue } from '../../shared/database/call-sql.ts';
+import { callRow, callValue } from '../../shared/database/call-sql.ts';
 import type { JobContext, OnError } from '../../shared/handlers/context.ts';
 import type { Job } from '../../shared/handlers/define-job.ts';
 import { createRegistry } from '../../shared/handlers/registry.ts';
@@ -9,6 +9,7 @@ import type { Job as JobDocument } from '../../shared/jobs/schemas.ts';
 import { createAppHarness } from './app-harness.ts';
 import type { Answer, AppHarness, Overrides } from './app-harness.ts';
 import { HeldLease } from '../../shared/leases/held-lease.ts';
+import { LocalLease } from '../../shared/leases/lease.ts';
 import type { Claimed } from './held-lease.ts';
 
 /** What `leasehold()` returns, over a real database. Wake-ups are recorded, and start nothing. */
@@ -81,8 +82,10 @@ export async function createJobsHarness(
       leases.set(held, lease);
       const extend = hooks.extendContext as NonNullable<typeof hooks.extendContext>;
       const ignore = (): undefined => undefined;
-      return extend({} as JobContext, {
+      return extend({ timeLeftMs: () => Infinity } as JobContext, {
         lease,
+        local: new LocalLease(Date.now(), 30_000),
+        heartbeat: () => callRow(app.database.sql, 'heartbeat', { ...held, step: 0 }),
         flush: ignore,
         onCancel: ignore,
         skipOutput: ignore,

@@ -50,6 +50,7 @@ declare
 begin
   if p_raise then
     perform leasehold.limit_idle_time(p_job_id);
+    perform leasehold.require_current_row(p_job_id);
   end if;
   if p_seen is not null then
     p_fencing_token := leasehold.fence(p_job_id, p_owner, p_fencing_token, p_claim_id, p_seen);

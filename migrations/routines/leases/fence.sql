@@ -34,11 +34,16 @@ begin
   elsif s.claim_id <> p_claim_id or not leasehold.has_step_result(p_job_id, p_seen) then
     return 0;
   elsif not leasehold.has_output(p_job_id, p_fencing_token, p_seen) then
-    perform leasehold.append_output(p_job_id, p_owner, p_fencing_token, jsonb_agg(
-      jsonb_build_object('seq', p_seen -> k.kind, 'kind', k.kind, 'name', k.name) order by p_seen -> k.kind
-    ))
-    from (values ('stream', 'text'), ('log', 'warn')) k (kind, name)
-    where p_seen ? k.kind;
+    begin
+      perform leasehold.append_output(p_job_id, p_owner, p_fencing_token, jsonb_agg(
+        jsonb_build_object('seq', p_seen -> k.kind, 'kind', k.kind, 'name', k.name) order by p_seen -> k.kind
+      ))
+      from (values ('stream', 'text'), ('log', 'warn')) k (kind, name)
+      where p_seen ? k.kind;
+    exception
+      -- Above read committed: the output is not lost, but newer than the snapshot. Its own write has passed this check.
+      when unique_violation or serialization_failure then null;
+    end;
   end if;
   return p_fencing_token;
 end
@@ -90,5 +95,17 @@ begin
   perform set_config('idle_in_transaction_session_timeout', s.lease_seconds || 's', true)
   from leasehold.job_state s
   where s.job_id = p_job_id and s.lease_seconds is not null;
+end
+$$;
+
+-- leasehold.require_current_row: raises 40001 if the job has changed since the snapshot of the app's transaction. Otherwise a
+-- renewed lease would look expired there, and a new step would look lost. Internal.
+create or replace function leasehold.require_current_row(p_job_id uuid) returns void
+language plpgsql
+as $$
+begin
+  if current_setting('transaction_isolation') <> 'read committed' then
+    perform from leasehold.job_state s where s.job_id = p_job_id for no key update;
+  end if;
 end
 $$;

@@ -47,6 +47,8 @@ begin
       raise exception using errcode = 'LH001', message = 'payload: must be at most 1048576 bytes';
     end if;
     perform leasehold.reject_if(leasehold.tags_problem(e.tags));
+    -- The app may have made all constraints immediate.
+    set constraints leasehold.stamp_at_commit deferred;
     insert into leasehold.keyed_events (id, topic, payload, payload_types, actor, by_service, tags)
     values (e.id, e.topic, e.payload::json, e.payload_types, c.actor, leasehold.caller_has('service'),
       (select array_agg(t) from jsonb_array_elements_text(e.tags) t))

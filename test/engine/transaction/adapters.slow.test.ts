@@ -13,7 +13,7 @@ import { unchecked } from '../../../shared/lib/standard-schema.ts';
 import type { OutboxEventDetails } from '../../../shared/api/outbox.ts';
 import { newEvent, toPublishArgs } from '../outbox/support/outbox.ts';
 import { expireLease } from '../../support/sql/lease-core.ts';
-import { DRIVERS } from './support/drivers.ts';
+import { DRIVERS, toSerializable } from './support/drivers.ts';
 import type { Driver, OpenForJobs } from './support/drivers.ts';
 import { createJobsHarness } from '../../support/jobs-harness.ts';
 import type { JobsHarness } from '../../support/jobs-harness.ts';
@@ -34,12 +34,6 @@ const PAYLOADS: readonly JsonValue[] = [
   0,
   'ünïcödé 🚀 \\ \' " $1 \t\n',
 ];
-
-const SERIALIZABLE: Record<string, unknown> = {
-  postgres: 'isolation level serializable',
-  Prisma: { isolationLevel: 'Serializable' },
-  TypeORM: 'SERIALIZABLE',
-};
 
 const send = defineJob({
   type: 'email.send',
@@ -217,9 +211,7 @@ describe.each(Object.entries(DRIVERS))('%s', (name, connect) => {
 
   test('`transaction`, `finish` and a step pass the options of the library on', async () => {
     const db = driver.db as pg.Pool;
-    const options = (SERIALIZABLE[name.split(' ')[0]!] ?? {
-      isolationLevel: 'serializable',
-    }) as never;
+    const options = toSerializable(name);
     const levels: unknown[] = [];
     const run = async (tx: unknown): Promise<void> => {
       const text = `select current_setting('transaction_isolation') as level`;

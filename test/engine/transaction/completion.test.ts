@@ -109,27 +109,24 @@ describe('a job that finishes in its own transaction', () => {
     released: (lease: Claimed) => callRow(db.sql, 'release', lease),
   };
   test.each([
-    ['read committed', 'expired', LEASE_LOST],
-    ['repeatable read', 'expired', LEASE_LOST],
+    ['read committed', 'expired'],
+    ['repeatable read', 'expired'],
     // An older snapshot that still shows a valid lease causes a serialization failure. The repeat then gets the real answer.
-    ['repeatable read', 'released', { code: '40001' }],
-    ['serializable', 'released', { code: '40001' }],
-  ] as const)(
-    'a stale worker is rolled back at isolation level %s (%s)',
-    async (level, end, expected) => {
-      const stale = await heldLease(db.sql);
-      const late = harness.holderOf(stale).finish(db.pool, async (tx) => {
-        await tx.query(`set transaction isolation level ${level}`);
-        await tx.query(`insert into notes (note) values ('stale')`); // takes the snapshot
-        await endLease[end](stale);
-        await claimJob(db.sql, stale.queue, 'worker-b');
-      });
-      await expect(late).rejects.toMatchObject(expected);
-      await expect(finish(stale, 'stale')).rejects.toMatchObject(LEASE_LOST);
-      expect(await harness.stored(stale.job_id)).toMatchObject({ state: 'running' });
-      expect(await notes(db.pool)).toEqual([]);
-    },
-  );
+    ['repeatable read', 'released'],
+    ['serializable', 'released'],
+  ] as const)('a stale worker is rolled back at isolation level %s (%s)', async (level, end) => {
+    const stale = await heldLease(db.sql);
+    const late = harness.holderOf(stale).finish(db.pool, async (tx) => {
+      await tx.query(`set transaction isolation level ${level}`);
+      await tx.query(`insert into notes (note) values ('stale')`); // takes the snapshot
+      await endLease[end](stale);
+      await claimJob(db.sql, stale.queue, 'worker-b');
+    });
+    await expect(late).rejects.toMatchObject(LEASE_LOST);
+    await expect(finish(stale, 'stale')).rejects.toMatchObject(LEASE_LOST);
+    expect(await harness.stored(stale.job_id)).toMatchObject({ state: 'running' });
+    expect(await notes(db.pool)).toEqual([]);
+  });
 
   test('another worker cannot finish the job with only one half of the lease', async () => {
     const lease = await heldLease(db.sql);

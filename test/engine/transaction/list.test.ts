@@ -150,6 +150,21 @@ describe('finish with a list', () => {
     expect(await allNotes()).toEqual(['shipped']);
   });
 
+  test('works at serializable after a change of role, which needs a grant only to add jobs', async () => {
+    const { id } = await harness.jobs.enqueue(ship);
+    const queries = [
+      sql`set local role pg_write_all_data`,
+      sql`insert into notes (note) values ('shipped')`,
+    ];
+    handle = (context) => context.finish(sql, queries, 1, { isolationLevel: 'Serializable' });
+    await harness.work('ship');
+    expect(await harness.stored(id)).toMatchObject({ state: 'succeeded', result: 1 });
+    await expect(harness.jobs.transaction(sql, [...queries, send.job(ADA)])).rejects.toThrow(
+      "grant_role('producer'",
+    );
+    expect(await allNotes()).toEqual(['shipped']);
+  });
+
   test.each(['drop_after_commit', 'truncate', 'drop_before'] as const)(
     'a repeat after %s saves the changes once',
     async (kind) => {

@@ -47,7 +47,7 @@ test('a call after the end is refused', async () => {
   const ended = await harness.jobs.transaction(db.pool, async (tx) => ({ tx }));
   const id = uuidv7();
   await expect(harness.jobs.enqueue(send, ADA, { id, ...ended })).rejects.toThrow(
-    'has failed or ended',
+    'This transaction has ended',
   );
   expect(await harness.stored(id)).toBeNull();
 });

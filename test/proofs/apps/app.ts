@@ -317,14 +317,22 @@ async function runScript(
   const job = getJob(plan, payload.name);
   // The script of a job in a batch has no steps.
   const ctx = context as JobContext;
+  const { isolation } = job;
+  const transaction = isolation?.isOption ? { isolationLevel: isolation.level } : {};
   const commit = async (
     part: string,
     writes: readonly Write[],
     open: (run: (tx: pg.ClientBase) => Promise<void>) => Promise<unknown>,
   ): Promise<void> => {
-    const by = `${job.name} ${part} ${randomUUID().slice(0, 8)}`;
+    let by = '';
     await open(async (tx) => {
+      // After a serialization failure, the callback runs again in a new transaction.
+      if (by !== '') note({ kind: 'closed', by, isCommitted: false });
+      by = `${job.name} ${part} ${randomUUID().slice(0, 8)}`;
+      if (isolation?.isOption === false)
+        await tx.query(`set transaction isolation level ${isolation.level}`);
       await app.write(by, tx, ctx.enqueue, writes, id);
+      if (job.setsRole) await tx.query('set local role pg_write_all_data');
       await tx.query('insert into effects values ($1)', [`${job.name} ${part}`]);
     });
     note({ kind: 'closed', by, isCommitted: true });
@@ -400,7 +408,7 @@ async function runScript(
       }
       case 'transaction':
         return await commit('transaction', action.writes, (run) =>
-          ctx.transaction('write', pool, run),
+          ctx.transaction('write', pool, run, { transaction }),
         );
       case 'add': {
         const by = `${job.name} add ${randomUUID().slice(0, 8)}`;
@@ -502,7 +510,7 @@ async function runScript(
   const result = { ...getExpected({ ...job, text: payload.text ?? '' }).result, steps };
   if (job.finish !== undefined) {
     await commit('finish', job.finish, (run) =>
-      ctx.finish(pool, (tx) => run(tx).then(() => result)),
+      ctx.finish(pool, (tx) => run(tx).then(() => result), transaction),
     );
   }
   // Only a handler that has read its signal anyway, because reading it changes how an attempt ends.

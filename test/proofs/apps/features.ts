@@ -377,6 +377,15 @@ const FEATURES = {
     producer: (producer) =>
       (producer.isRepeatableRead = producer.writes.every((write) => !('row' in write))),
   },
+  isolation: {
+    share: 0.4,
+    job: (job, random) =>
+      (job.isolation = {
+        level: random.chance(0.5) ? 'serializable' : 'repeatable read',
+        isOption: random.chance(0.5),
+      }),
+  },
+  role: { share: 0.4, job: (job) => (job.setsRole = true) },
   savepoints: {
     share: 0.15,
     producer: ({ writes }, random) =>

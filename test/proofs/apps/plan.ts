@@ -72,6 +72,10 @@ export interface PlannedJob {
   readonly script: Action[];
   /** What the job writes in `ctx.finish`. */
   finish?: Write[];
+  /** The level of `finish` and `ctx.transaction`, and whether their options or their callbacks set it. */
+  isolation?: { readonly level: 'repeatable read' | 'serializable'; readonly isOption: boolean };
+  /** Those callbacks write their last row as a role that has no rights in Leasehold. */
+  setsRole?: boolean;
   resultBytes?: number;
   signalBytes?: number;
   /** Its transient errors are `RetryAfter`, with this text of a header. */

@@ -25,7 +25,7 @@ const PRODUCER = [
   'spawn',
   'add_as_step',
 ];
-const SIGNALER = ['signal', 'signal_by_key'];
+const SIGNALER = ['announce_commit', 'signal', 'signal_by_key'];
 const WORKER = [
   'append_output',
   'check_cancelled',
@@ -102,6 +102,7 @@ const READER = [
 ];
 const OPERATOR = [
   ...READER,
+  'announce_commit',
   'cancel',
   'cancel_at_commit',
   'lock_job_key',

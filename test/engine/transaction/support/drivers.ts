@@ -341,3 +341,14 @@ export async function neonPool(
     },
   };
 }
+
+const SERIALIZABLE: Record<string, unknown> = {
+  postgres: 'isolation level serializable',
+  Prisma: { isolationLevel: 'Serializable' },
+  TypeORM: 'SERIALIZABLE',
+};
+
+/** Returns the options with which a library opens a serializable transaction. */
+export function toSerializable(library: string): object {
+  return SERIALIZABLE[library.split(' ')[0]!] ?? { isolationLevel: 'serializable' };
+}
