@@ -14,7 +14,7 @@ import { CHALLENGE, requireScope } from '../../shared/api/access.ts';
 import { HttpError, LeaseholdError } from '../../shared/lib/errors.ts';
 import { parseBearerToken } from '../../shared/lib/http.ts';
 import { MAX_OWNER_CHARS } from '../../shared/lib/limits.ts';
-import { effectiveScopes, isValidName, SCOPES } from '../../shared/lib/names.ts';
+import { effectiveScopes, isValidName, needsQueues, SCOPES } from '../../shared/lib/names.ts';
 import type { RouteScope, Scope } from '../../shared/lib/names.ts';
 import { toAddress } from './mount.ts';
 import type { Caller, HttpDeps, Route, RouteContext, Visitor } from './route.ts';
@@ -115,6 +115,9 @@ function findVisitorProblem(visitor: object): string | undefined {
   }
   if ('queues' in visitor && queues !== 'all' && !isListOf(queues, (q) => typeof q === 'string')) {
     return `"queues": 'all', or a list of names`;
+  }
+  if (queues === undefined && scopes !== 'everything' && needsQueues(scopes as string[])) {
+    return `"queues" beside the scope "enqueue" or "work": 'all', or a list of names`;
   }
   // A misspelt `queues` would mean all queues.
   return Object.keys(others).length > 0 ? 'only "name", "scopes" and "queues"' : undefined;

@@ -6,7 +6,7 @@ import {
   requireAllQueues,
   requireJob,
   requireQueue,
-  requirePublicJob,
+  requireReportable,
 } from '../../shared/api/access.ts';
 import type { CallContext, Handled, Method, Operation } from '../../shared/api/operation.ts';
 import { afterCommit } from '../../shared/dispatch/wake-ups.ts';
@@ -81,7 +81,7 @@ async function maskResponse(response: Response): Promise<Response> {
 async function readInput(
   context: RouteContext,
   call: CallContext,
-  { params = {}, query, body, bodyOptional, queueCheck, isUnderLease }: Operation,
+  { params = {}, query, body, bodyOptional, queueCheck, isUnderLease, access }: Operation,
 ): Promise<object> {
   const parts = Object.fromEntries(
     Object.entries(params).map(([name, schema]) => [name, readParam(context, name, schema)]),
@@ -103,9 +103,9 @@ async function readInput(
   if (!isUnderLease && context.get('bodyBytes')?.includes(ASTERISK)) rejectMasked(input);
   if (queueCheck === 'job') await requireJob(call, String(parts['id']));
   // A caller may be named like a worker of the app, whose names all have a slash. Other callers pay nothing for this check.
-  if (isUnderLease && call.actor.includes('/'))
+  if (isUnderLease && access !== 'human' && call.actor.includes('/'))
     for (const { id } of (input as { reports?: { id: string }[] }).reports ?? [parts])
-      await requirePublicJob(call, String(id));
+      await requireReportable(call, String(id));
   return input;
 }
 

@@ -38,7 +38,7 @@ export interface Visitor {
   readonly name: string;
   /** What they may do. With `['read']`, they can change nothing. There is no default. */
   readonly scopes: readonly Scope[] | 'everything';
-  /** The only queues that they may use. Without this field: all. `undefined` is rejected, so that a failed lookup opens nothing. */
+  /** The only queues that they may use. A list with `enqueue` or `work` needs this field; otherwise the default is all. `undefined` is rejected, so that a failed lookup opens nothing. */
   readonly queues?: readonly string[] | 'all';
 }
 

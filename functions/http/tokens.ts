@@ -11,7 +11,7 @@ import {
   MAX_TOKEN_CHARS,
   MAX_TOKEN_QUEUES,
 } from '../../shared/lib/limits.ts';
-import { isValidName, SCOPES } from '../../shared/lib/names.ts';
+import { isValidName, needsQueues, SCOPES } from '../../shared/lib/names.ts';
 import type { Clock } from '../../shared/lib/ports.ts';
 
 /** The content of a token, after its signature and times were checked. */
@@ -89,15 +89,23 @@ function checkClaims(claims: JsonObject, nowSeconds: number): TokenOutcome {
     return reject('The token has no usable subject (sub).');
   }
   // An unreadable list must not mean "all queues".
-  const queues = queuesClaim.safeParse(claims['queues']);
+  const queues = queuesClaim.safeParse(claims['queues'] === 'all' ? undefined : claims['queues']);
   if (!queues.success) {
-    return reject(`The claim "queues" must be a list of at most ${MAX_TOKEN_QUEUES} queue names.`);
+    return reject(
+      `The claim "queues" must be "all", or a list of at most ${MAX_TOKEN_QUEUES} queue names.`,
+    );
+  }
+  const scopes = typeof scope === 'string' ? scope.split(' ') : [];
+  if (claims['queues'] === undefined && needsQueues(scopes)) {
+    return reject(
+      'A token with "enqueue" or "work" needs the claim "queues": a list, or "all". Create one with --queue or --all-queues.',
+    );
   }
   return {
     ok: true,
     token: {
       subject: sub,
-      scopes: typeof scope === 'string' ? scope.split(' ') : [],
+      scopes,
       queues: queues.data === undefined ? undefined : new Set(queues.data),
       expiresAtMs: Math.min(exp * 1000, LAST_INSTANT_MS),
     },

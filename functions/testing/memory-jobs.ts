@@ -40,6 +40,7 @@ export interface AddedJob {
 
 interface Entry {
   readonly id: string;
+  readonly type: string;
   /** Undefined for a job under test. */
   readonly added: AddedJob | undefined;
   readonly dueAt: number;
@@ -66,7 +67,7 @@ export class MemoryJobs {
     this.world = world;
     for (const job of running) {
       checkNewJob(job, world.now());
-      this.#store(job.id, undefined, world.now(), toKeys(job), []);
+      this.#store(job, undefined, world.now(), toKeys(job), []);
     }
   }
 
@@ -85,10 +86,16 @@ export class MemoryJobs {
       if (same && describe(same.added) !== describe(toAddedJob(job)))
         throw new LeaseholdError('job_id_conflict', 'id: already belongs to another job');
     }
-    return jobs.map((job) => {
-      const [outcome, { id, dueAt }] = this.#addOne(job, undo);
-      return { id, outcome, runAt: new Date(dueAt) };
-    });
+    const before = undo.length;
+    try {
+      return jobs.map((job) => {
+        const [outcome, { id, dueAt }] = this.#addOne(job, undo);
+        return { id, outcome, runAt: new Date(dueAt) };
+      });
+    } catch (error) {
+      for (const write of undo.splice(before).toReversed()) write();
+      throw error;
+    }
   }
 
   /** Adds all events or none. */
@@ -98,7 +105,8 @@ export class MemoryJobs {
       checkPayloadSize(JSON.parse(text), types);
     }
     for (const { id, type, data } of events)
-      if (!this.#byId.has(id)) this.#store(id, { type, payload: data, isEvent: true }, 0, [], undo);
+      if (!this.#byId.has(id))
+        this.#store({ id, type }, { type, payload: data, isEvent: true }, 0, [], undo);
   }
 
   /** Finds the results of `publish` in a value, also in one that was stored, and makes a read of their `jobs` throw. */
@@ -152,24 +160,29 @@ export class MemoryJobs {
           `whether the earlier "${job.type}" with this key has ended during the wait`,
           'Give each its own key',
         );
+      if (holder.type !== job.type)
+        throw new LeaseholdError(
+          'invalid_request',
+          `dedup_key: a job of the type "${holder.type}" has this key in the same queue; put the type into the key, or give "${job.type}" its own queue`,
+        );
       if (job.on_duplicate !== 'replace' && job.debounce_key === undefined)
         return ['duplicate', holder];
       holder.state = 'replaced';
       undo.push(() => (holder.state = 'live'));
     }
     const dueAt = Math.max(getRunAt(job, now), now + (toMs(job.debounce_seconds) ?? 0));
-    return ['created', this.#store(job.id, toAddedJob(job), dueAt, keys, undo)];
+    return ['created', this.#store(job, toAddedJob(job), dueAt, keys, undo)];
   }
 
   #store(
-    id: string,
+    { id, type }: Pick<Entry, 'id' | 'type'>,
     added: Entry['added'],
     dueAt: number,
     keys: readonly (string | undefined)[],
     undo: Undo,
   ): Entry {
     const { waits } = this.world;
-    const entry: Entry = { id, added, dueAt, waits, step: currentStep.get(), state: 'live' };
+    const entry: Entry = { id, type, added, dueAt, waits, step: currentStep.get(), state: 'live' };
     this.#byId.set(id, entry);
     undo.push(() => this.#byId.delete(id));
     for (const key of keys.filter(Boolean)) {

@@ -50,7 +50,7 @@ export interface TokenClaims {
  * @example const token = await localToken(secret, { subject: 'me', scopes: ['read'], days: 1 });
  */
 export async function localToken(authSecret: string, claims: TokenClaims): Promise<string> {
-  const { subject, scopes, days, queues } = claims;
+  const { subject, scopes, days, queues = 'all' } = claims;
   const iat = Math.floor(Date.now() / 1000);
   const exp = iat + Math.round(days * 86_400);
   return await signJwt({ scope: scopes.join(' '), queues, sub: subject, iat, exp }, authSecret);

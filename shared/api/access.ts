@@ -18,7 +18,7 @@ type CallerWithSql = Caller & { readonly sql: Sql };
 export function requireQueue(caller: Caller, queue: string): void {
   if (allowsQueue(caller, queue)) return;
   throw insufficientScope(
-    'The token may not use this queue. Its claim "queues" lists the allowed ones.',
+    'The token may not use this queue. Its claim "queues" lists the allowed ones. Add it with: leasehold token --queue',
   );
 }
 
@@ -30,7 +30,7 @@ export function requireQueue(caller: Caller, queue: string): void {
 export function requireAllQueues({ onlyQueues }: Caller): void {
   if (onlyQueues === undefined) return;
   throw insufficientScope(
-    'The token is limited to certain queues. This call needs a token for all.',
+    'The token is limited to certain queues. This call needs a token for all: leasehold token --all-queues',
   );
 }
 
@@ -83,20 +83,13 @@ export function requirePublic({ handlers }: CallContext, { queue, type }: Target
 
 type Target = { readonly queue: string; readonly type?: string };
 
-/** The same for a claim. */
+/**
+ * The same for a claim, which cannot choose its type. Whoever holds a job decides its result, so a queue with any handler is
+ * closed too.
+ */
 export function requireClaimable(call: CallContext, queue: string): void {
-  if (!isClaimable(call, queue)) throw internal();
-}
-
-/** A claim cannot choose its type, so it could also get the job of an `onDead` or `onCancel`. */
-export function isClaimable({ handlers }: CallContext, queue: string): boolean {
-  return (
-    queue !== ALERT_TYPE &&
-    !handlers.jobs.some(
-      ({ queue: own, '~options': options }) =>
-        own === queue && (options.internal || options.onDead || options.onCancel),
-    )
-  );
+  requirePublic(call, { queue });
+  if (call.handlers.serves(queue)) throw handledByApp();
 }
 
 /** The same for a call whose routine does not check the declarations. */
@@ -106,11 +99,31 @@ export async function requirePublicInDatabase(call: CallContext, target: Target)
 }
 
 /** The same for a stored job. An unknown id passes, and so does a question, which no handler runs. */
-export async function requirePublicJob(call: CallContext, job_id: string): Promise<void> {
+export async function requirePublicJob(
+  call: CallContext,
+  job_id: string,
+): Promise<Job | undefined> {
   const job: Job | null = await callValue(call.sql, 'get_job', { job_id, explain: false });
-  if (job === null || job.type === 'leasehold.question') return;
+  if (job === null || job.type === 'leasehold.question') return undefined;
   if (job.dead_job_id ?? job.cancelled_job_id) throw internal();
   await requirePublicInDatabase(call, job);
+  return job;
+}
+
+/** The same for a report, which must not use the lease of one of the app's workers. People still report on escalated jobs. */
+export async function requireReportable(call: CallContext, jobId: string): Promise<void> {
+  const job = await requirePublicJob(call, jobId);
+  if (job === undefined || ['escalated', 'succeeded', 'cancelled'].includes(job.state)) return;
+  const { queue } = job;
+  if (call.handlers.serves(queue) || (await callValue(call.sql, 'has_handler', { queue })))
+    throw handledByApp();
+}
+
+function handledByApp(): LeaseholdError {
+  return new LeaseholdError(
+    'forbidden',
+    'This queue has a handler, so only the app may claim from it. Give jobs for other workers their own queue, and define them without "run".',
+  );
 }
 
 function internal(): LeaseholdError {
@@ -142,9 +155,13 @@ export function requireScope(
   ...oneOf: RouteScope[]
 ): void {
   if (oneOf.some((scope) => scopes.has(scope))) return;
-  throw new HttpError('forbidden', `The token lacks the scope "${oneOf.join('" or "')}".`, {
-    'www-authenticate': `${CHALLENGE}, error="insufficient_scope", scope="${oneOf[0]}"`,
-  });
+  throw new HttpError(
+    'forbidden',
+    `The token lacks the scope "${oneOf.join('" or "')}". Create one with: leasehold token --scope ${oneOf[0]}`,
+    {
+      'www-authenticate': `${CHALLENGE}, error="insufficient_scope", scope="${oneOf[0]}"`,
+    },
+  );
 }
 
 /**

@@ -1,7 +1,7 @@
 import * as z from 'zod';
 
 import { allowsQueue } from '../actions/context.ts';
-import { requireAllQueues, requireQueue, isClaimable } from './access.ts';
+import { requireAllQueues, requireQueue } from './access.ts';
 import { DATABASE_ERRORS, operation } from './operation.ts';
 import type { CallContext } from './operation.ts';
 import { callValue } from '../database/call-sql.ts';
@@ -250,10 +250,8 @@ export const SERVICE_API = {
       // In a long-running process, running the job here would bypass the worker's slots. So only wake that worker.
       if (call.platform.worker)
         return { body: { outcome: 'woken', queue }, changed: { queues: [queue] } };
-      // The owner of a lease can report on it over HTTP. So the caller becomes the owner only if it could have claimed the job
-      // too.
-      const owner = isClaimable(call, queue) ? call.actor : call.platform.workerName;
-      const ended = await runWork(call, { queue, owner });
+      // The owner of a lease can report on it over HTTP. So the caller must not become the owner.
+      const ended = await runWork(call, { queue, owner: call.platform.workerName });
       const last = ended.at(-1);
       if (last === undefined)
         return { body: { outcome: explainIdle(call, queue), queue }, changed: { dispatch: true } };

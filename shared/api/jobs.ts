@@ -18,8 +18,9 @@ import * as z from 'zod';
 import { allowsQueue, requireExisting } from '../actions/context.ts';
 import { findLive, findStopped, listJobs, listRequest } from '../actions/select.ts';
 import { noSuchJob as noJobWithKey } from '../jobs/keys.ts';
-import { listedQueue, noSuchJob, requireQueue, requirePublic, requireScope } from './access.ts';
+import { listedQueue, noSuchJob, requireQueue, requireScope } from './access.ts';
 import { jobKey, toRef } from './actions.ts';
+import { checkNewJob } from './new-job.ts';
 import { operation, waitForCaller } from './operation.ts';
 import type { CallContext } from './operation.ts';
 import { callValue } from '../database/call-sql.ts';
@@ -61,7 +62,6 @@ import { enqueue, enqueueBatch } from '../jobs/enqueue.ts';
 import type { EnqueuedJob } from '../jobs/enqueue.ts';
 import { PRIORITIES } from '../jobs/options.ts';
 import type { NewJob } from '../jobs/options.ts';
-import { applyDefinition } from '../jobs/payload.ts';
 import { countMessages, job, jobOptions, jobSearchPage, messageCounts } from '../jobs/schemas.ts';
 import type { Job } from '../jobs/schemas.ts';
 import type { JobState } from '../jobs/states.ts';
@@ -197,7 +197,7 @@ export const JOB_API = {
       route: 'POST /v1/jobs',
       summary: 'Add a job',
       description:
-        'Choose the `id` yourself. If you get no response, send the same request again: the job is added only once. Without a `queue`, the job gets the queue of its definition; a type without a definition has a queue of its own name. If a job with the same `dedup_key` is waiting or running in the queue, you get that job back (see `on_duplicate`). With a `unique_key`, you also get back a job that has ended.',
+        'Choose the `id` yourself. If you get no response, send the same request again: the job is added only once. Without a `queue`, the job gets the queue of its definition; a type without a definition has a queue of its own name. If a job with the same `dedup_key` is waiting or running in the queue, you get that job back (see `on_duplicate`). With a `unique_key`, you also get back a job that has ended. A key that differs from that of the definition is rejected.',
       access: 'enqueue',
       queueCheck: 'handler',
       body: enqueueRequest,
@@ -403,20 +403,16 @@ async function requireVisibleJob(call: CallContext, id: string): Promise<Job> {
   return job;
 }
 
-/** @throws {LeaseholdError} `forbidden` if the caller may not use the queue; `invalid_request` as `applyDefinition` */
+/** @throws {LeaseholdError} as `checkNewJob` */
 async function toNewJob(
   request: EnqueueRequest,
   call: CallContext,
   inside?: JsonPath,
 ): Promise<NewJob> {
   const { delay_seconds: delay, slot_at, ...fields } = request;
-  const definition = call.handlers.definition(request.type);
-  const { queue = definition?.queue ?? request.type } = request;
-  requireQueue(call, queue);
-  requirePublic(call, { queue, type: request.type });
   if (slot_at !== undefined) requireScope(call, 'operate');
+  const { definition, queue, ...checked } = await checkNewJob(call, request, inside, fields);
   if (queue !== definition?.queue) await requireKnownQueue(call, queue);
-  const checked = await applyDefinition(definition, request, inside, fields);
   return defined({
     ...checked.options,
     type: request.type,
@@ -426,7 +422,7 @@ async function toNewJob(
     payload_types: checked.payload_types,
     defaults: checked.defaults,
     origin: slot_at === undefined ? undefined : { slot_at },
-    by_token: true as const,
+    ...checked.source,
     build: definition && call.build,
     declared: call.declared?.forJobs?.get(queue),
     delay_ms: delay === undefined ? undefined : Math.round(delay * 1000),

@@ -8,7 +8,9 @@ import type { CallContext } from './operation.ts';
 import { callRow, callSql, callValue } from '../database/call-sql.ts';
 import { toEventError } from '../database/errors.ts';
 import type { Routines } from '../database/routines.ts';
-import { LeaseholdError } from '../lib/errors.ts';
+import type { EventDefinition } from '../jobs/define-event.ts';
+import { parseNewPayload } from '../jobs/payload.ts';
+import { invalidRequest, LeaseholdError } from '../lib/errors.ts';
 import {
   anyJson,
   anyObject,
@@ -266,9 +268,9 @@ export const OUTBOX_API = {
       route: 'POST /v1/outbox/events',
       summary: 'Append an event',
       description:
-        'Use this call when your data is in another database. If it is in the same database, append the event in the transaction of your data instead (docs/guides/outbox.md). Repeating the call with the same id and content changes nothing. If `version` is not the next one, the call is rejected and the error has `expected_version`.',
-      access: 'enqueue',
-      queueCheck: 'all',
+        'Use this call when your data is in another database. If it is in the same database, append the event in the transaction of your data instead (docs/guides/outbox.md). Repeating the call with the same id and content changes nothing. If `version` is not the next one, the call is rejected and the error has `expected_version`. If a job of the app names the event in `on` or `cancelOn`, it must fit its definition.',
+      access: 'outbox',
+      queueCheck: 'none',
       body: appendEventRequest,
       example: {
         aggregate_type: 'order',
@@ -282,10 +284,11 @@ export const OUTBOX_API = {
       },
       errors: ['event_id_conflict', 'version_conflict'],
     },
-    async (event, { sql, ids, trace, actor }) => {
+    async (event, { sql, ids, trace, actor, handlers }) => {
+      const known = await checkKnownEvent(handlers, event);
       const id = event.id ?? ids.uuidv7();
       const headers = { ...trace, ...event.headers };
-      const args = { ...event, id, headers, actor, nonce: createNonce() };
+      const args = { ...event, ...known, id, headers, actor, nonce: createNonce() };
       const appending: Promise<AppendedRow> = callRow(sql, 'append_event', args);
       const row = await appending.catch((error: unknown) => {
         throw toEventError(error);
@@ -477,4 +480,39 @@ function toEvent(row: EventRow) {
     created_at: row.created_at.toISOString(),
     payload_dropped: row.payload_dropped_at !== null,
   };
+}
+
+/**
+ * The relay signs each event, so receivers trust that it fits its definition. Returns the fields that the definition decides.
+ *
+ * @throws {LeaseholdError} `invalid_request`
+ */
+async function checkKnownEvent(
+  { jobs }: CallContext['handlers'],
+  event: z.infer<typeof appendEventRequest>,
+) {
+  const known = jobs
+    .flatMap(({ '~options': { on = [], cancelOn = [] } }) => [
+      ...on,
+      ...cancelOn.map((one) => one.event),
+    ])
+    .find(({ type }) => type === event.type) as EventDefinition | undefined;
+  if (known === undefined) return {};
+  const { outbox } = known['~options'];
+  const { value } = await parseNewPayload(known['~options'], [
+    JSON.stringify(event.payload ?? null),
+    undefined,
+  ]);
+  if (outbox === undefined) return {};
+  const own = {
+    aggregate_type: outbox.aggregateType,
+    aggregate_id: outbox.aggregateId(value),
+    schema_version: outbox.schemaVersion ?? 1,
+  };
+  for (const path of Object.keys(own) as (keyof typeof own)[]) {
+    if ((event[path] ?? own[path]) === own[path]) continue;
+    const message = `must be ${JSON.stringify(own[path])}, as the definition of "${event.type}" says`;
+    throw invalidRequest([{ path, message }]);
+  }
+  return own;
 }

@@ -9,11 +9,13 @@ import {
   storeSchedule,
 } from '../actions/schedules.ts';
 import { requireQueue, requireScope, requirePublicInDatabase } from './access.ts';
+import { checkNewJob, KEY_FIELDS } from './new-job.ts';
+import type { RequestedJob } from './new-job.ts';
 import { operation } from './operation.ts';
 import type { CallContext } from './operation.ts';
 import { callValue } from '../database/call-sql.ts';
-import { applyDefinition } from '../jobs/payload.ts';
 import { defined } from '../lib/collections.ts';
+import { LeaseholdError } from '../lib/errors.ts';
 import { coverage, named, nextCursor, pageLimit, SCHEDULE, scheduleName } from '../lib/fields.ts';
 import { editScheduleRequest, scheduleRequest } from '../schedules/request.ts';
 import { cronProblem, slotTimes, zoneProblem } from '../schedules/slots.ts';
@@ -22,6 +24,18 @@ import type { Schedule } from '../schedules/schemas.ts';
 
 /** Upcoming times in a response about a schedule. */
 const SHOWN_SLOTS = 5;
+
+/** Whoever chooses these fields of a schedule adds a job of their own. */
+const JOB_FIELDS = [
+  'type',
+  'payload',
+  'payload_types',
+  'schema_version',
+  'queue',
+  'headers',
+  'on_duplicate',
+  ...KEY_FIELDS,
+];
 
 const schedulePage = named(
   'SchedulePage',
@@ -84,18 +98,10 @@ export const SCHEDULE_API = {
     },
     async ({ name, ...request }, call) => {
       requireScope(call, 'enqueue');
-      const definition = call.handlers.definition(request.type);
-      const { queue = definition?.queue ?? request.type } = request;
-      requireQueue(call, queue);
-      await requirePublicInDatabase(call, { queue, type: request.type });
+      const checked = await checkScheduledJob(call, request);
       await requireOwnName(call, name);
-      // The defaults are not stored here: each job of the schedule gets its own.
-      const { schemaVersion: schema_version = null } = await applyDefinition(definition, request);
       return {
-        body: withNextSlots(
-          call,
-          await storeSchedule(call, { ...request, name, queue, schema_version }),
-        ),
+        body: withNextSlots(call, await storeSchedule(call, { ...request, ...checked, name })),
       };
     },
   ),
@@ -105,26 +111,25 @@ export const SCHEDULE_API = {
       ...changing,
       summary: 'Change a schedule',
       description:
-        'Fields that you leave out keep their value; null restores the default. Check `next_slots` in the response: these are the next times. To change `type`, `payload` or `queue`, you also need the scope `enqueue`.',
+        'Fields that you leave out keep their value; null restores the default. Check `next_slots` in the response: these are the next times. To change `type`, `payload`, `queue`, `headers` or a key, you also need the scope `enqueue`.',
       body: editScheduleRequest,
       example: { cron: '0 8 * * 1-5' },
     },
     async ({ name, ...edit }, call) => {
-      // Whoever chooses these can add any job.
-      if (['type', 'payload', 'payload_types', 'queue'].some((field) => field in edit))
-        requireScope(call, 'enqueue');
+      const changesJob = JOB_FIELDS.some((field) => field in edit);
+      if (changesJob) requireScope(call, 'enqueue');
       const stored = await getAllowedSchedule(call, name);
       const { cron, time_zone } = stored;
-      if (edit.queue !== undefined) requireQueue(call, edit.queue);
       await requirePublicInDatabase(call, stored);
-      await requirePublicInDatabase(call, {
-        queue: edit.queue ?? stored.queue,
-        type: edit.type ?? stored.type,
-      });
-      const version = await checkEditedJob(call, stored, edit);
+      // A new payload has the newest version, unless the edit names one.
+      const version = ['type', 'payload', 'payload_types'].some((field) => field in edit) && {
+        schema_version: null,
+      };
+      const checked =
+        changesJob && (await checkScheduledJob(call, { ...stored, ...version, ...edit }));
       // Store both together. Then the next slot fits them, even if another request changes one of them meanwhile.
       const times = { cron: edit.cron ?? cron, time_zone: edit.time_zone ?? time_zone };
-      const edited = { ...edit, ...version, ...times, name };
+      const edited = { ...edit, ...checked, ...times, name };
       return { body: withNextSlots(call, await storeSchedule(call, edited, { must_exist: true })) };
     },
   ),
@@ -168,19 +173,17 @@ export const SCHEDULE_API = {
   ),
 };
 
-/** Checks the job that a schedule would add after an edit, and returns its version. Edits of other fields always pass. */
-async function checkEditedJob(
-  { handlers }: CallContext,
-  stored: Schedule,
-  edit: Partial<Pick<Schedule, 'type' | 'payload' | 'payload_types' | 'schema_version'>>,
-): Promise<{ readonly schema_version?: number }> {
-  if (!['type', 'payload', 'payload_types', 'schema_version'].some((field) => field in edit))
-    return {};
-  const { type = stored.type, payload = stored.payload, schema_version } = edit;
-  const { payload_types = stored.payload_types } = edit;
-  const job = { payload, payload_types, schema_version };
-  const checked = await applyDefinition(handlers.definition(type), job);
-  return defined({ schema_version: checked.schemaVersion });
+/** Checks the job that a schedule would add, and returns what to store with it. That has no defaults: each job gets its own. */
+async function checkScheduledJob(call: CallContext, job: RequestedJob) {
+  const { queue, schemaVersion, options, source } = await checkNewJob(call, job);
+  await requirePublicInDatabase(call, { queue });
+  if (options.unique_key !== undefined && !job.unique_key) {
+    throw new LeaseholdError(
+      'forbidden',
+      `type: a schedule would add "${job.type}" again and again despite its uniqueKey. Create the schedule in the app's code.`,
+    );
+  }
+  return defined({ ...source, queue, schema_version: schemaVersion });
 }
 
 /** Adds the next slots. They are empty if plain SQL has stored a time or zone that this code does not understand. */

@@ -5,6 +5,7 @@
  */
 import { isDatabaseDown } from '../database/errors.ts';
 import type { CronOptions, Job } from '../handlers/define-job.ts';
+import { hasKeys } from '../jobs/defined-options.ts';
 import { encodePayload, newestVersion, readPayload } from '../jobs/payload.ts';
 import { defined } from '../lib/collections.ts';
 import { errorFields, getErrorCode, LeaseholdError } from '../lib/errors.ts';
@@ -137,6 +138,7 @@ export function collectDeclarations({ name, jobs, queues = {} }: App) {
       on_dead: onDead,
       on_cancel: onCancel,
       internal,
+      keyed: hasKeys(options),
       sla: sla === undefined ? undefined : toSettings(queue, { sla }).sla_seconds,
     };
     for (const [flag, value] of Object.entries(defined(flags)))

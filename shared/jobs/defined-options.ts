@@ -37,6 +37,13 @@ export interface DefinedOptions<Payload> {
   }[];
 }
 
+/** Whether a definition computes any key from the payload. */
+export function hasKeys(job: DefinedOptions<never>): true | undefined {
+  return (
+    (job.uniqueKey ?? job.dedupKey ?? job.debounce ?? job.orderingKey ?? job.fairShare) && true
+  );
+}
+
 /** The options of `enqueue` that `defineJob` does not have. */
 type CallOnly = 'on_duplicate' | 'tags' | 'headers';
 

@@ -196,6 +196,7 @@ export interface NewJob extends Options {
   readonly cancel_on?: readonly string[];
   readonly nonce?: number;
   readonly by_token?: true;
+  readonly lacks_definition?: true;
   readonly build?: number;
   readonly declared?: object | undefined;
 }

@@ -5,7 +5,7 @@ import type { JsonObject, JsonValue } from './json.ts';
 /** The `aud` of every bearer token. Another system may sign its own tokens with the same secret. */
 export const AUDIENCE = 'leasehold';
 
-/** @example await signJwt({ sub: 'billing', scope: 'enqueue', exp: 1900000000 }, secret) */
+/** @example await signJwt({ sub: 'billing', scope: 'read', exp: 1900000000 }, secret) */
 export async function signJwt(claims: object, secret: string): Promise<string> {
   const header = encodePart({ alg: 'HS256', typ: 'JWT' });
   const signed = `${header}.${encodePart({ aud: AUDIENCE, ...claims })}`;

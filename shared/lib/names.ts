@@ -38,12 +38,26 @@ export function isUuid(id: unknown): boolean {
 /**
  * The scopes of a token. `enqueue`: add jobs. `work`: take jobs and report results. `operate`: retry, cancel, pause and
  * configure; it includes `read`. `read`: read only. `human`: decide jobs that need a person. `signal`: send signals to jobs.
- * `delete`: delete ended jobs with their history.
+ * `delete`: delete ended jobs with their history. `outbox`: append events, which the relay signs.
  */
-export const SCOPES = ['enqueue', 'work', 'operate', 'read', 'human', 'signal', 'delete'] as const;
+export const SCOPES = [
+  'enqueue',
+  'work',
+  'operate',
+  'read',
+  'human',
+  'signal',
+  'delete',
+  'outbox',
+] as const;
 export type Scope = (typeof SCOPES)[number];
 /** `wake` is only in the tokens that `wakeUrl` signs. It allows `POST /v1/wake`, and nothing else. */
 export type RouteScope = Scope | 'wake';
+
+/** These scopes must list their queues, or say "all". Otherwise each new job type would widen them unnoticed. */
+export function needsQueues(scopes: readonly string[]): boolean {
+  return scopes.includes('enqueue') || scopes.includes('work');
+}
 
 /** Adds `read` to `operate`: changes return what they have changed. */
 export function effectiveScopes(granted: readonly string[]): ReadonlySet<string> {

@@ -190,7 +190,7 @@ describe('token', () => {
   test('by default, it is for all queues and lasts 30 days', async () => {
     const { out } = await cli.run(['token', '--scope', 'operate', '--actor', 'maria'], { env });
     const { iat, exp, ...claims } = await claimsOf(out);
-    expect(claims).toEqual({ aud: 'leasehold', sub: 'maria', scope: 'operate' });
+    expect(claims).toEqual({ aud: 'leasehold', sub: 'maria', scope: 'operate', queues: 'all' });
     expect(Number(exp) - Number(iat)).toBe(30 * 86_400);
   });
 
@@ -203,6 +203,7 @@ describe('token', () => {
   test.each([
     [['token', '--actor', 'x'], /--scope/],
     [['token', '--scope', 'admin', '--actor', 'x'], /"admin" is not a scope/],
+    [['token', '--scope', 'enqueue', '--actor', 'x'], /--queue .*--all-queues/],
     [['token', '--scope', 'read'], /--actor/],
     [['token', '--scope', 'read', '--actor', ' x'], /--actor/],
     [[...tokenCommand, '--queue', '..'], /--queue/],

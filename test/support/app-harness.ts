@@ -199,7 +199,12 @@ export async function signToken(
 ): Promise<string> {
   const expiresAt = changes.expiresAt ?? Math.floor(webClock.now() / 1000) + TOKEN_SECONDS;
   return await new SignJWT(
-    defined({ aud: 'leasehold', scope, queues: changes.queues, ...changes.claims }),
+    defined({
+      aud: 'leasehold',
+      scope,
+      queues: changes.queues === undefined ? 'all' : changes.queues,
+      ...changes.claims,
+    }),
   )
     .setProtectedHeader({ alg: 'HS256' })
     .setSubject(changes.subject ?? 'route-tests')

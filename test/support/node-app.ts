@@ -36,7 +36,7 @@ export async function startApp(
     await db.drop();
   });
   const token = await signJwt(
-    { sub: 'ada', scope: SCOPES.join(' '), exp: Date.now() / 1000 + 3600 },
+    { sub: 'ada', scope: SCOPES.join(' '), queues: 'all', exp: Date.now() / 1000 + 3600 },
     SECRET,
   );
   const client = createClient({ url, token });

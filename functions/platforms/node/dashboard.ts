@@ -44,7 +44,11 @@ export async function startDashboard(options: DashboardOptions) {
   // Browsers send a cookie to all ports of a host, so each dashboard has its own.
   const cookie = `leasehold_dashboard_${tokenHash.slice(0, 8)}`;
   const cookiePattern = new RegExp(`${cookie}=([\\w-]+)`);
-  const visitor = { name: getUserName(), scopes: isReadOnly ? (['read'] as const) : OPERATOR };
+  const visitor = {
+    name: getUserName(),
+    scopes: isReadOnly ? (['read'] as const) : OPERATOR,
+    queues: 'all' as const,
+  };
   const access = ({ headers }: Request) =>
     isToken(cookiePattern.exec(headers.get('cookie') ?? '')?.[1]) ? visitor : undefined;
 

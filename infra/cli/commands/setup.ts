@@ -9,7 +9,13 @@ import {
   MAX_QUEUE_NAME_CHARS,
   MAX_TOKEN_QUEUES,
 } from '../../../shared/lib/limits.ts';
-import { isValidName, nameRule, QUEUE_NAME_RULE, SCOPES } from '../../../shared/lib/names.ts';
+import {
+  isValidName,
+  nameRule,
+  needsQueues,
+  QUEUE_NAME_RULE,
+  SCOPES,
+} from '../../../shared/lib/names.ts';
 import { localToken } from '../../dev/secrets.ts';
 import { ROOT } from '../../dev/state-folder.ts';
 import type { Cli, Register } from '../cli.ts';
@@ -223,7 +229,11 @@ Example
     .description('create a bearer token, and print nothing else')
     .option('--scope <scope>', `${SCOPES.join(', ')}; repeat it for more`, several)
     .option('--actor <name>', 'name of the user or worker in the event log')
-    .option('--queue <queue>', 'allow only this queue; repeat it for more. Default: all', several)
+    .option('--queue <queue>', 'allow only this queue; repeat it for more', several)
+    .option(
+      '--all-queues',
+      'allow all queues, also future ones. The default, except with enqueue or work',
+    )
     .option(
       '--days <n>',
       `days until the token expires, 1 to ${MAX_TOKEN_DAYS}`,
@@ -331,6 +341,7 @@ interface TokenOptions {
   readonly scope?: readonly string[];
   readonly actor?: string;
   readonly queue?: readonly string[];
+  readonly allQueues?: boolean;
   readonly days: number;
 }
 
@@ -348,6 +359,12 @@ async function createToken(cli: Cli, options: TokenOptions): Promise<void> {
   }
   if (queues && queues.length > MAX_TOKEN_QUEUES) {
     throw usageError(`A token can have at most ${MAX_TOKEN_QUEUES} queues.`);
+  }
+  if (queues && options.allQueues) throw usageError('Use either --queue or --all-queues.');
+  if (!queues && !options.allQueues && needsQueues(scopes)) {
+    throw usageError(
+      'The scopes enqueue and work need their queues. Use --queue for each, or --all-queues, which includes future ones.',
+    );
   }
   const secret = signingSecret(cli.terminal.env);
   const token = await localToken(secret, { subject: actor, scopes, queues, days });

@@ -4,7 +4,7 @@
 --   p_app        the name of the app; null: no schedule is ever deleted
 --   p_schedules  {name: {"cron", "time_zone", "queue", "type", "payload", "max_attempts", "schema_version"}}; the caller
 --                has checked cron and time_zone
---   p_queues     {name: settings}, as leasehold.configure_queue takes them. The keys "internal:<type>", "on_dead:<type>" and "on_cancel:<type>"
+--   p_queues     {name: settings}, as leasehold.configure_queue takes them. The keys "internal:<type>", "keyed:<type>", "on_dead:<type>" and "on_cancel:<type>"
 --                are no settings, and stay in queues.declared: see leasehold.add_on_end_job
 --
 -- Only what has changed in the code is written. What people have changed in the meantime stays, and a paused schedule
@@ -66,7 +66,7 @@ begin
       (
         select jsonb_object_agg(d.key, d.value)
         from jsonb_each(p.value) d
-        where q.declared -> d.key is distinct from d.value and d.key !~ '^(on_dead|on_cancel|internal|sla):'
+        where q.declared -> d.key is distinct from d.value and d.key !~ '^(on_dead|on_cancel|internal|keyed|sla):'
       )
     from jsonb_each(p_queues) p
     left join leasehold.queues q on q.name = p.key

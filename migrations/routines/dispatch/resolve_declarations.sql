@@ -158,7 +158,7 @@ begin
         select from leasehold.job_state s join leasehold.jobs j on j.id = s.job_id where s.queue = m ->> 'from' and j.type = m ->> 'type'
       ) then v.queues -> (m ->> 'to') -> k end), v.first_seen_at
     from jsonb_array_elements(moves) m
-    cross join unnest(array['on_dead:', 'on_cancel:', 'internal:', 'sla:']) h
+    cross join unnest(array['on_dead:', 'on_cancel:', 'internal:', 'keyed:', 'sla:']) h
     cross join concat(h, m ->> 'type') k
     join leasehold.code_versions v on v.app = v_app and v.processes <> '{}'
     where (v.queues -> (m ->> 'to') ? k or (select q.declared -> k from leasehold.queues q where q.name = m ->> 'from') = 'true')
@@ -251,7 +251,7 @@ begin
   v_left := v_left || array(
     select format('%s of queue "%s"', d.key, q.name)
     from leasehold.queues q, jsonb_each(q.declared) d
-    where q.name in (select t.value from jsonb_each_text(p_types) t) and d.value not in ('null', 'false')
+    where q.name in (select t.value from jsonb_each_text(p_types) t) and d.value not in ('null', 'false') and d.key !~ '^keyed:'
       and (select bool_and(v.app = '' and v.processes = '{}') from leasehold.code_versions v where v.queues -> q.name ? d.key)
       and d.value = coalesce(to_jsonb(q) -> d.key, d.value)
   );

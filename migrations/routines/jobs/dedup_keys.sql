@@ -39,8 +39,9 @@ begin
     end if;
     if n.dedup_key is not null and v_duplicate_id is null then
       r := leasehold.job_of_dedup_key(n.queue, n.dedup_key);
-      if n.on_duplicate is distinct from 'replace' and not leasehold.will_expire(r, p_now) and not leasehold.is_being_cancelled(r) then
-        v_duplicate_id := r.job_id;
+      if r.job_id is not null and not leasehold.will_expire(r, p_now) and not leasehold.is_being_cancelled(r) then
+        perform leasehold.reject_if(format('jobs[%s].', p_index) || leasehold.dedup_problem(n, r));
+        v_duplicate_id := case when n.on_duplicate is distinct from 'replace' then r.job_id end;
       end if;
     end if;
   end if;
@@ -92,6 +93,26 @@ begin
     perform leasehold.take_position(n.id, r, p_actor);
   end if;
   return v_stored;
+end
+$$;
+
+-- leasehold.dedup_problem: why the new job n can neither be a duplicate of the live job r nor replace it, or null. Internal.
+create or replace function leasehold.dedup_problem(n leasehold.new_job, r leasehold.job_state) returns text
+language plpgsql
+as $$
+declare
+  v_type constant text := (select j.type from leasehold.jobs j where j.id = r.job_id);
+begin
+  -- One of the two would never run, and its caller would get the result of the other.
+  if v_type <> n.type then
+    return format('dedup_key: a job of the type "%s" has this key in the same queue; put the type into the key, or give "%s" its own queue', v_type, n.type);
+  end if;
+  if n.by_token and n.on_duplicate = 'replace' then
+    if exists (select from leasehold.children c where c.awaited_id = r.job_id) then
+      return 'on_duplicate: the job with this key is a child, which only the code of the app may replace; wait for its end, or cancel it';
+    end if;
+  end if;
+  return null;
 end
 $$;
 

@@ -120,7 +120,7 @@ comment on function leasehold.enqueue is 'roles: producer; router: after require
 --                              repeat with the same id may have other values there
 --              schema_version  of the payload, 1 and up (default 1)
 --              ordering_key    jobs with the same key run one after another, in the order in which they were added
---              dedup_key       at most one live job per key
+--              dedup_key       at most one live job per queue and key. It is an error if that job has another type
 --              on_duplicate    what to do when a live job has the dedup key. return (default): return that job.
 --                              replace: cancel it and add this one. If it is running, or has recorded a step or a wait, it
 --                              continues, and this one starts after it
@@ -133,6 +133,7 @@ comment on function leasehold.enqueue is 'roles: producer; router: after require
 --              nonce           a random integer. A repeat with the same id and nonce has the outcome created again
 --              origin          see the column of leasehold.jobs. Only for the role service
 --              by_token        true: a caller of the API adds it, so an internal queue is an error (queues/internal.sql)
+--              lacks_definition  true: that API does not know the type, so a type with keys is an error
 --              build           of the app that adds it: see leasehold.decline
 --              for_all         only in the first job: options for each job of the batch
 --              declared        what that app's code says of the queue: see leasehold.with_declared
@@ -310,7 +311,7 @@ begin
     insert into leasehold.jobs
       (id, queue, type, payload, payload_types, headers, schema_version, home_lane, max_attempts, max_unknown_attempts,
         retry_for_seconds, escalate_after, ordering_key, dedup_key, unique_key, debounce_until, expires_in_seconds,
-        key_seq, tags, run_at, created_at, created_by, origin, cancel_on, nonce, build, has_own_attempts)
+        key_seq, tags, run_at, created_at, created_by, origin, cancel_on, nonce, build, has_own_attempts, by_token)
     select
       n.id, n.queue, n.type, coalesce(n.payload, 'null'), n.payload_types,
       coalesce(n.headers, '{}'), coalesce(n.schema_version, 1),
@@ -319,7 +320,7 @@ begin
       case when n.ordering_key is not null then p_key_seq + n.ordinality - 1 end,
       case when n.tags is not null then array(select distinct jsonb_array_elements_text(n.tags) order by 1) end,
       n.final_run_at, p_now, p_actor, n.origin, leasehold.short_topics(n.cancel_on), n.nonce, n.build,
-      case when n.max_attempts is not null then true end
+      case when n.max_attempts is not null then true end, n.by_token
     from input n
     order by n.id, n.ordinality
     on conflict do nothing

@@ -58,6 +58,7 @@ begin
       end as problem,
       bool_or(i.by_token) as by_token,
       min(i.ordinality) as ord,
+      bool_or(i.lacks_definition) as lacks_definition,
       count(i.ordering_key) > 0 as has_ordering_keys,
       array_agg(leasehold.key_lock_id('dedup', i.queue, i.dedup_key)) filter (where i.dedup_key is not null)
         || array_agg(leasehold.key_lock_id('dedup', i.queue, leasehold.debounce_dedup_key(i.type, i.debounce_key)))
@@ -71,6 +72,9 @@ begin
     v_problem := coalesce(g.problem, leasehold.name_problem('queue', g.queue), leasehold.name_problem('type', g.type),
       leasehold.closed_queue_problem(g.queue),
       case when g.by_token is true and leasehold.is_internal_queue(g.queue) then 'queue: is internal, so only the app may add jobs to it' end);
+    if v_problem is null and g.lacks_definition then
+      v_problem := leasehold.definition_problem(g.queue, g.type);
+    end if;
     if v_problem is not null then
       raise exception using errcode = 'LH001', message = format('jobs[%s].%s', g.ord - 1, v_problem);
     end if;

@@ -45,7 +45,7 @@
 --   p_max_concurrency  1 or more: how many slots the queues of p_served have together (default: no limit)
 --   p_served           a JSON array with the queues that share these slots (default: all)
 --   p_spare_only       true: take only slots that the due jobs of the other queues don't need
---   p_by_token         true: the worker is a caller of the API, so a queue with internal jobs is an error
+--   p_by_token         true: the worker is a caller of the API, so a queue with a handler is an error
 --
 -- Returns the jobs, or no row: nothing is due, the queue is paused, or a limit is reached. note comes from a person who sent
 -- the job back. is_limited says that other jobs may wait for the slot: see leasehold.needs_dispatcher.
@@ -294,6 +294,8 @@ as $$
     when p_recovered not in ('none', 'not_last', 'any') then 'recovered: must be none, not_last or any'
     when p_max_concurrency < 1 then 'max_concurrency: must be 1 or more'
     when p_by_token is true and leasehold.is_internal_queue(p_queue, true) then 'queue: has internal jobs, which only the app may claim'
+    when p_by_token is true and leasehold.has_handler(p_queue)
+      then 'queue: has a handler, so only the app may claim from it; use another queue, or remove the handler and set the delivery to pull'
     else leasehold.closed_queue_problem(p_queue, true)
   end
 $$;

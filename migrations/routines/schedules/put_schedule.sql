@@ -34,7 +34,7 @@ declare
   ];
   v_options constant text[] := array(
     select o from unnest(leasehold.new_job_options()) o
-    where o not in ('id', 'delay_ms', 'run_at', 'defaults', 'origin', 'cancel_on', 'nonce', 'by_token', 'build', 'declared')
+    where o not in ('id', 'delay_ms', 'run_at', 'defaults', 'origin', 'cancel_on', 'nonce', 'build', 'declared')
   );
   v_old leasehold.schedules;
   s leasehold.schedules;
@@ -45,12 +45,22 @@ begin
     return null;
   end if;
   v_old := s;
+  if not leasehold.caller_has('service') then
+    p_schedule := p_schedule || '{"by_token": true}';
+  end if;
   s := jsonb_populate_record(s, p_schedule);
-  s.options := coalesce(s.options, '{}') || (p_schedule - v_fields);
+  s.options := coalesce(s.options, '{}') || (p_schedule - v_fields - 'lacks_definition');
+  -- Its jobs count as a caller's until the code has replaced the payload, and no key is left by which a parent could find them.
+  if p_schedule ? 'payload' and not p_schedule ? 'by_token'
+    and not jsonb_strip_nulls(s.options) ?| array['dedup_key', 'debounce_key', 'unique_key']
+  then
+    s.options := s.options - 'by_token';
+  end if;
   perform leasehold.reject_if(coalesce(
     leasehold.name_problem('name', s.name),
     leasehold.name_problem('queue', s.queue),
     leasehold.name_problem('type', s.type),
+    case when p_schedule ? 'lacks_definition' then leasehold.definition_problem(s.queue, s.type) end,
     leasehold.closed_queue_problem(s.queue),
     leasehold.closed_queue_problem(v_old.queue),
     'payload: ' || leasehold.json_problem(p_schedule -> 'payload', 1048576),

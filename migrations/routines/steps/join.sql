@@ -167,7 +167,7 @@ begin
   for c in
     select x.* from leasehold.children x where x.parent_id = p_parent_id and x.state is distinct from 'succeeded' and x.state = 'duplicate'
   loop
-    c.awaited_id := coalesce(leasehold.last_replacement(c.awaited_id), c.awaited_id);
+    c.awaited_id := coalesce(leasehold.trusted_replacement(c.awaited_id), c.awaited_id);
     select s.* into r from leasehold.job_state s where s.job_id = c.awaited_id for no key update skip locked;
     if found then
       -- Write even if it is linked already: a transaction with an older snapshot must not end the job without seeing this row.
@@ -178,7 +178,7 @@ begin
       select e.* into f from leasehold.job_end(c.awaited_id) e;
       if f.state = 'succeeded' then
         select f.state, f.result, f.result_types, f.result_problem into c.state, c.result, c.result_types, c.result_problem;
-      elsif f.state = 'cancelled' and leasehold.last_replacement(c.awaited_id) is null then
+      elsif f.state = 'cancelled' and leasehold.trusted_replacement(c.awaited_id) is null then
         c.state := f.state;
       elsif not exists (select from leasehold.jobs j where j.id = c.awaited_id) then
         c.state := 'cancelled';
@@ -196,6 +196,19 @@ begin
   if not v_is_complete then
     insert into leasehold.parents_to_wake (parent_id) values (p_parent_id);
   end if;
+end
+$$;
+
+-- leasehold.trusted_replacement: the job that a parent awaits instead of a replaced one, or null. A token cannot replace an
+-- awaited job, but it can replace its successor before the parent is linked to that. The child then counts as cancelled. Internal.
+create or replace function leasehold.trusted_replacement(p_job_id uuid) returns uuid
+language plpgsql
+stable
+as $$
+declare
+  v_id constant uuid := leasehold.last_replacement(p_job_id);
+begin
+  return (select j.id from leasehold.jobs j where j.id = v_id and j.by_token is not true);
 end
 $$;
 

@@ -104,6 +104,7 @@ describe('S2.8 dashboard and API are closed', () => {
       '"queues"',
     ],
     ['null for the queues', { name: 'eve', scopes: ['read'], queues: null }, '"queues"'],
+    ['enqueue without queues', { name: 'eve', scopes: ['enqueue'] }, '"queues"'],
     ['a misspelt field', { name: 'eve', scopes: ['read'], queue: ['reports'] }, 'only'],
     ['no name', { name: null, scopes: 'everything' }, '"name"'],
     ['an empty name', { name: '', scopes: 'everything' }, '"name"'],

@@ -17,7 +17,7 @@ async function post(rights: Omit<Visitor, 'name'>, path: string, body: unknown) 
     jobs: [known],
     database: db.pool,
     logger: new RecordingLog(),
-    access: () => ({ name: 'shop', ...rights }),
+    access: () => ({ name: 'shop', queues: 'all', ...rights }),
   });
   const response = await jobs.fetch(
     new Request(`https://app.test/leasehold/v1${path}`, {

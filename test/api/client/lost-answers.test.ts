@@ -101,7 +101,7 @@ describe('a repeat after a lost answer is safe', () => {
       verb === 'release'
         ? await release(harness.client, job)
         : await snooze(harness.client, job, { delay_seconds: 9 });
-    expect(end.outcome).toBe('scheduled');
+    expect(end.outcome).toBe(verb === 'release' ? 'queued' : 'scheduled');
     expectSameRequests(2);
   });
 

@@ -75,7 +75,8 @@ describe('S2.8 an agent may do only what its token allows', () => {
     expect(isError).toBe(true);
     expect(content).toMatchObject({
       code: 'forbidden',
-      detail: 'The token lacks the scope "work" or "human".',
+      detail:
+        'The token lacks the scope "work" or "human". Create one with: leasehold token --scope work',
     });
     const worker = await dashboard.agent('worker', { scope: 'work' });
     for (const [name, args] of [

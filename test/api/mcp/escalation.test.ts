@@ -104,7 +104,10 @@ describe('S2.4 an agent asks a person for help', () => {
     await agent.done('ask_a_human', { ...Agent.lease(job), question: 'May I?' });
     expect(await agent.call('claim_as_person', { queue: 'guarded' })).toMatchObject({
       isError: true,
-      content: { code: 'forbidden', detail: 'The token lacks the scope "human".' },
+      content: {
+        code: 'forbidden',
+        detail: 'The token lacks the scope "human". Create one with: leasehold token --scope human',
+      },
     });
     const { tools } = await agent.client.listTools();
     expect(tools.map(({ name }) => name)).not.toContain('claim_as_person');

@@ -35,7 +35,6 @@ async function state(eventId: string): Promise<string | undefined> {
 
 describe('access to the outbox', () => {
   test.each([
-    ['POST', '/v1/outbox/events', EVENT],
     ['GET', '/v1/outbox/events', undefined],
     ['GET', `/v1/outbox/events/${uuidv7()}`, undefined],
     ['POST', '/v1/outbox/replay', { event_ids: [uuidv7()], reason: 'r' }],
@@ -50,7 +49,7 @@ describe('access to the outbox', () => {
   });
 
   test.each([
-    ['POST', '/v1/outbox/events', 'read'],
+    ['POST', '/v1/outbox/events', 'enqueue operate'],
     ['GET', '/v1/outbox/events', 'enqueue'],
     ['POST', '/v1/outbox/replay', 'enqueue read work'],
     ['POST', '/v1/outbox/skip', 'enqueue read work'],

@@ -156,7 +156,7 @@ async function makeTokens(): Promise<Readonly<Record<FuzzRequest['token'], strin
       .sign(new TextEncoder().encode(SECRET));
   const scope = SCOPES.join(' ');
   return {
-    all: await sign({ scope }),
+    all: await sign({ scope, queues: 'all' }),
     limited: await sign({ scope, queues: ['other'] }),
     'one scope': await sign({ scope: 'read' }),
     junk: 'eyJhbGciOiJIUzI1NiJ9.e30.AAAA',

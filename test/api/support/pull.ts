@@ -1,3 +1,4 @@
+import { createRegistry } from '../../../shared/handlers/registry.ts';
 import type { Answer, AppHarness, CallOptions } from '../../support/app-harness.ts';
 
 /** A leased job, as the API returns it. */
@@ -85,4 +86,16 @@ export async function readJob(
   id: string,
 ): Promise<Readonly<Record<string, unknown>>> {
   return (await app.call('GET', `/v1/jobs/${id}`)).body;
+}
+
+/** The API of a deployment without handlers. Through it, a test takes a job that only the app's own workers could claim. */
+export function withoutHandlers(app: AppHarness): AppHarness {
+  return {
+    ...app,
+    call: async (...args) =>
+      await app.callApp(
+        { deps: app.deps({ handlers: createRegistry([]) }) },
+        await app.request(...args),
+      ),
+  };
 }

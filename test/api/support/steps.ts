@@ -4,12 +4,12 @@ import { callSql } from '../../../shared/database/call-sql.ts';
 import type { Job } from '../../../shared/jobs/schemas.ts';
 import { toWaits } from '../../support/sql/step-calls.ts';
 import type { AppHarness } from '../../support/app-harness.ts';
-import { addJob, claimJob, report } from './pull.ts';
+import { addJob, claimJob, report, withoutHandlers } from './pull.ts';
 
 /** A running job. Its methods record steps in the database, as a handler would. */
 export async function startJob(app: AppHarness, queue: string, fields = {}) {
   await addJob(app, queue, fields);
-  const job = await claimJob(app, queue);
+  const job = await claimJob(withoutHandlers(app), queue);
   const record = async (routine: string, ...values: unknown[]): Promise<void> => {
     const all = [
       job.id,

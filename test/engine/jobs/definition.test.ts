@@ -97,14 +97,28 @@ describe('priority, attempts and keys of the definition', () => {
   const own = { priority: 'normal', orderingKey: 'own' } as const;
   test.each<[string, (id: string) => Promise<string>]>([
     ['a call', async (id) => (await jobs.enqueue(sync, { id }, own)).id],
-    ['a request', async (id) => (await cli.client.enqueue('sync', { id }, own)).id],
-    ['a schedule', (id) => schedule(id, { priority: 'normal', ordering_key: 'own' })],
+    [
+      'a schedule',
+      async (id) => {
+        await jobs.schedules.upsert(id, sync, { cron: '@hourly', payload: { id }, ...own });
+        return await fire(id);
+      },
+    ],
   ])('give way to the options of %s', async (way, add) => {
     expect(await api.getJob({ id: await add(way) })).toMatchObject({
       priority: 'normal',
       ordering_key: 'own',
       dedup_key: `dedup-${way}`,
     });
+  });
+
+  test('a request can override the priority, but no key', async () => {
+    await expect(cli.client.enqueue('sync', { id: 'r' }, own)).rejects.toThrow(
+      'ordering_key: differs',
+    );
+    const { id } = await cli.client.enqueue('sync', { id: 'r' }, { priority: 'normal' });
+    for (const added of [id, await schedule('s', { priority: 'normal' })])
+      expect(await api.getJob({ id: added })).toMatchObject({ priority: 'normal' });
   });
 
   test('a key function that returns no text is named', async () => {
@@ -141,7 +155,7 @@ test('each entry of `cron` adds a job with its payload, which knows its schedule
 test('the unique key of a definition does not stop its schedules', async () => {
   const first = await jobs.enqueue(report, { id: 'asia' });
   await jobs.schedules.upsert('in code', report, { cron: '@hourly', payload: { id: 'asia' } });
-  const ids = [await fire('in code'), await schedule('asia', { type: 'report' })];
+  const ids = [await fire('in code'), await fire('in code')];
   expect(new Set([first.id, ...ids]).size).toBe(3);
   for (const id of ids) expect(await api.getJob({ id })).toMatchObject({ unique_key: null });
 });

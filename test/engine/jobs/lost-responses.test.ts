@@ -119,7 +119,7 @@ const CALLS: [string, State, (id: string) => Promise<unknown>][] = [
       http('POST', 'outbox/events', {
         aggregate_type: 'order',
         aggregate_id: uuidv7(),
-        type: 'placed',
+        type: 'imported',
       }),
   ],
   [

@@ -42,7 +42,10 @@ test('a repeat gets the first job, also after its end and with another payload, 
   expect(await jobs.enqueue(book, { event: 'other' }, { uniqueKey: event })).toMatchObject(
     duplicate,
   );
-  for (const body of [{ payload: { event } }, { payload: { event: 'other' }, unique_key: event }]) {
+  for (const body of [
+    { payload: { event } },
+    { payload: { event, cents: 5 }, unique_key: event },
+  ]) {
     const response = await app.call('POST', '/v1/jobs', { body: { type: 'book', ...body } });
     expect(response).toMatchObject({ status: 200, body: duplicate });
   }

@@ -112,7 +112,7 @@ test.each([2, -2])('the end of a duplicate of %i wakes the dispatcher', async (p
   expect(Math.min(...times)).toBeLessThanOrEqual(Date.now());
 });
 
-test('result follows a job to the one that replaced it, but not to another type', async () => {
+test('result follows a job to the one that replaced it, which cannot have another type', async () => {
   const replace = { dedupKey: 'k', onDuplicate: 'replace' } as const;
   const first = await jobs.enqueue(double, 1, replace);
   await jobs.enqueue(double, 2, replace);
@@ -122,8 +122,10 @@ test('result follows a job to the one that replaced it, but not to another type'
   expect([await waiting, await jobs.result(double, first.id)]).toEqual([6, 6]);
 
   const last = await jobs.enqueue(double, 4, replace);
-  await jobs.enqueue(defineJob({ type: 'other', queue: 'double' }), undefined, replace);
-  await expect(jobs.result(last)).rejects.toMatchObject({ reason: 'cancelled' });
+  const other = defineJob({ type: 'other', queue: 'double' });
+  await expect(jobs.enqueue(other, undefined, replace)).rejects.toThrow('its own queue');
+  await work('double');
+  expect(await jobs.result(last)).toBe(8);
 });
 
 test('a join in runOnce and rehearse fails as it does in production', async () => {

@@ -47,7 +47,11 @@ beforeAll(async () => {
   programs.push(server);
   await server.until('Ready on');
   const scopes = ['enqueue', 'work', 'operate', 'read'].flatMap((scope) => ['--scope', scope]);
-  const token = await app.run('npx', ['leasehold', 'token', '--actor', 'me', ...scopes], settings);
+  const token = await app.run(
+    'npx',
+    ['leasehold', 'token', '--actor', 'me', '--all-queues', ...scopes],
+    settings,
+  );
   env = {
     LEASEHOLD_URL: `http://127.0.0.1:${port}/leasehold`,
     LEASEHOLD_TOKEN: token.trim(),

@@ -297,11 +297,11 @@ const FEATURES = {
       if (QUEUE_BY_TYPE[job.type] !== fairQueue) job.options.orderingKey = pickKey(job, random);
     },
   },
-  dedup: { job: (job, random) => (job.options.dedupKey = pickKey(job, random)) },
+  dedup: { job: (job, random) => (job.options.dedupKey = pickDedupKey(job, random)) },
   replace: {
     job: (job, random, plan) => {
       if (isChild(plan, job)) return;
-      job.options.dedupKey = pickKey(job, random);
+      job.options.dedupKey = pickDedupKey(job, random);
       job.options.onDuplicate = 'replace';
     },
   },
@@ -671,6 +671,11 @@ function disturb(plan: Plan, random: SeededRandom, what: WithoutMoment<Disturban
 
 function pickKey({ level }: PlannedJob, random: SeededRandom): string {
   return `${random.pick(['a', 'a', 'b'])}${level}`;
+}
+
+/** The types of a queue share its dedup keys, and a clash between two types is an error. */
+function pickDedupKey(job: PlannedJob, random: SeededRandom): string {
+  return `${job.type} ${pickKey(job, random)}`;
 }
 
 function pickQueue(random: SeededRandom): Queue {

@@ -17,7 +17,7 @@ const SNIPPETS = [
     title: 'Get a token',
     about:
       'For HTTP and TypeScript. Set the same LEASEHOLD_AUTH_SECRET in your app and your shell.',
-    code: 'export LEASEHOLD_TOKEN=$(npx leasehold token \\\n  --scope enqueue --actor my-app)',
+    code: 'export LEASEHOLD_TOKEN=$(npx leasehold token \\\n  --scope enqueue --all-queues --actor my-app)',
   },
   {
     title: 'From any language',

@@ -7,7 +7,14 @@ import { makeDue } from '../../../support/sql/lease-core.ts';
 import { readClock } from '../../../support/clock.ts';
 import { createAppHarness } from '../../../support/app-harness.ts';
 import type { AppHarness } from '../../../support/app-harness.ts';
-import { addJob, claimJob, claimJobs, readJob, report } from '../../support/pull.ts';
+import {
+  addJob,
+  claimJob,
+  claimJobs,
+  readJob,
+  report,
+  withoutHandlers,
+} from '../../support/pull.ts';
 
 let app: AppHarness;
 beforeAll(async () => {
@@ -59,7 +66,7 @@ describe('reporting about a leased job over HTTP', () => {
     ): Promise<[string[], number]> => {
       await addJob(app, queue, { ordering_key });
       await addJob(app, queue, { ordering_key, ...next });
-      const job = await claimJob(app, queue);
+      const job = await claimJob(withoutHandlers(app), queue);
       await app.backgroundDone();
       const [pokes, wakes] = [app.launched.length, app.wakes.length];
       // A repeat after a lost answer wakes it again, because the first wake-up may be lost too.
@@ -70,7 +77,7 @@ describe('reporting about a leased job over HTTP', () => {
       return [app.launched.slice(pokes).map(({ task }) => task), app.wakes.length - wakes];
     };
     expect(await completeTwice('handled', 'now')).toEqual([[], 2]);
-    expect(await claimJobs(app, 'handled')).toHaveLength(1);
+    expect(await claimJobs(withoutHandlers(app), 'handled')).toHaveLength(1);
     // The next job is due later, and only the database knows when.
     expect(await completeTwice('handled', 'later', { delay_seconds: 3600 })).toEqual([[], 2]);
     expect(await completeTwice('pulled', 'now')).toEqual([[], 0]);

@@ -25,7 +25,7 @@ describe('C.2 POST /v1/work takes one job and runs it', () => {
     expect(await scripted.job(id)).toMatchObject({
       state: 'succeeded',
       result: { rows: 3 },
-      finished_by: 'route-tests',
+      finished_by: 'test-worker',
     });
     expect(await scripted.job(left)).toMatchObject({ state: 'queued', attempt: 0 });
   });

@@ -33,7 +33,7 @@ export async function createAgent(
 ): Promise<Agent> {
   const token = await deployment.token({
     subject: name,
-    scopes: ['enqueue', 'work', 'read', 'operate', 'signal'],
+    scopes: ['enqueue', 'work', 'read', 'operate', 'signal', 'outbox'],
   });
   const call = async (method: string, path: string, body?: object): Promise<unknown> => {
     const response = await fetch(`${api}${path}`, {

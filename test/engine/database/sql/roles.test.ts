@@ -69,6 +69,7 @@ const READER = [
   'job_events_before',
   'job_events_since',
   'job_history',
+  'has_handler',
   'is_internal_queue',
   'job_queues',
   'quarantined_jobs',

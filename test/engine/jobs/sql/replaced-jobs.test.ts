@@ -143,7 +143,7 @@ describe('a job that replaces a running one', () => {
     const session = await db.pool.connect();
     try {
       await session.query('begin');
-      const replacing = `select job_id as id from leasehold.enqueue(leasehold.new_job_id(), $1, 't', '1',
+      const replacing = `select job_id as id from leasehold.enqueue(leasehold.new_job_id(), $1, 'email.send', '1',
         p_dedup_key => 'd', p_on_duplicate => 'replace')`;
       const { rows } = await session.query<{ id: string }>(replacing, [queue]);
       await callRow(db.sql, 'complete', old);

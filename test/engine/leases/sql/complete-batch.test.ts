@@ -97,7 +97,7 @@ describe('leasehold.complete_batch', () => {
       await producer.query('begin');
       await producer.query(`select leasehold.enqueue_batch($1, 'producer')`, [
         JSON.stringify(
-          ['b', 'a'].map((key) => ({ id: uuidv7(), queue, type: 't', dedup_key: key })),
+          ['b', 'a'].map((key) => ({ id: uuidv7(), queue, type: 'email.send', dedup_key: key })),
         ),
       ]);
       expect(await callSql(db.sql, 'complete_batch', { owner, reports })).toMatchObject([

@@ -55,13 +55,16 @@ describe('leasehold.end_links, leasehold.join_state and leasehold.wake_parents',
     },
     'is replaced': async (child) => {
       await callRow(db.sql, 'release', child);
-      await addJob(db.sql, {
+      const job = {
         queue: lab.queue,
-        type: 'another',
+        type: 'child',
         dedup_key: 'k',
         on_duplicate: 'replace',
         delay_ms: 60_000,
-      });
+      } as const;
+      await addJob(db.sql, job);
+      // The parent would await the app's job, but not that of a token.
+      await addJob(db.sql, { ...job, by_token: true });
     },
     'loses its last lease': async (child) => {
       await expireLease(db.pool, child.job_id);
@@ -138,7 +141,7 @@ describe('leasehold.link_children and leasehold.failed_child', () => {
   };
 
   test('several parents wait for one duplicate', async () => {
-    const other = await lab.start({ dedup_key: 'k' });
+    const other = await lab.start({ type: 'child', dedup_key: 'k' });
     for (const parent of [await lab.start(), await lab.start()]) {
       await lab.spawn(parent, [{ dedup_key: 'k' }]);
       expect((await lab.join(parent)).outcome).toBe('suspended');
@@ -190,16 +193,21 @@ describe('leasehold.link_children and leasehold.failed_child', () => {
 
   test('a join fails for a duplicate that is the job itself, or its replacement', async () => {
     for (const dedup_key of ['kept', 'replaced']) {
-      const job = await lab.start({ dedup_key });
+      const job = await lab.start({ type: 'child', dedup_key });
       if (dedup_key === 'replaced')
-        await addJob(db.sql, { queue: lab.queue, dedup_key, on_duplicate: 'replace' });
+        await addJob(db.sql, {
+          queue: lab.queue,
+          type: 'child',
+          dedup_key,
+          on_duplicate: 'replace',
+        });
       await lab.spawn(job, [{ dedup_key }]);
       expect((await lab.join(job)).state).toBe('failed');
     }
   });
 
   test('a join fails for a duplicate that is an ancestor, whose own join goes on', async () => {
-    const root = await lab.start({ dedup_key: 'k' });
+    const root = await lab.start({ type: 'child', dedup_key: 'k' });
     await lab.spawn(root, [{}]);
     await lab.spawn(await lab.claim(), [{}]);
     const grandchild = await lab.claim();
@@ -210,7 +218,10 @@ describe('leasehold.link_children and leasehold.failed_child', () => {
   });
 
   test('two jobs that spawn each other at the same time neither deadlock nor hang', async () => {
-    const [a, b] = [await lab.start({ dedup_key: 'a' }), await lab.start({ dedup_key: 'b' })];
+    const [a, b] = [
+      await lab.start({ type: 'child', dedup_key: 'a' }),
+      await lab.start({ type: 'child', dedup_key: 'b' }),
+    ];
     await lab.overlap(
       (sql) => lab.spawn(a, [{ dedup_key: 'b' }], sql),
       (sql) => lab.spawn(b, [{ dedup_key: 'a' }], sql),

@@ -33,7 +33,7 @@ const OPERATIONS = Object.entries<(sql: Sql, family: Family) => Promise<unknown>
   'a spawn': (sql, { parent }) =>
     callStep(sql, parent, 'spawn', 'more', [
       { id: uuidv7(), queue: lab.queue, type: 't', payload: 1, ordering_key: 'child' },
-      { id: uuidv7(), queue: lab.queue, type: 't', payload: 1, dedup_key: 'parent' },
+      { id: uuidv7(), queue: lab.queue, type: 'email.send', payload: 1, dedup_key: 'parent' },
     ]),
   'a join': (sql, { parent }) => lab.join(parent, 'continue', sql),
   'a timeout': (sql, { parent }) => lab.ask(parent, sql),

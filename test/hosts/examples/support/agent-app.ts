@@ -130,6 +130,9 @@ export async function killAndSkipLease(deployed: AgentDeployment, pool: pg.Pool)
 }
 
 export async function connect({ url }: AgentDeployment, scope: string) {
-  const token = await signJwt({ sub: 'ada', scope, exp: Date.now() / 1000 + 600 }, AUTH_SECRET);
+  const token = await signJwt(
+    { sub: 'ada', scope, queues: 'all', exp: Date.now() / 1000 + 600 },
+    AUTH_SECRET,
+  );
   return createClient({ url: `${url}/leasehold`, token }).api;
 }

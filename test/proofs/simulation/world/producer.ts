@@ -83,10 +83,12 @@ function newJob(actor: Actor): NewJob {
   const { random, world } = actor;
   const queue = random.pick(world.weather.queues) ?? 'plain';
   const keyed = queue === 'keyed' || queue === 'loose';
+  const id = actor.uuid();
+  const type = world.weather.hasSteps ? random.pick(STEP_TYPES) : random.pick(JOB_TYPES);
   const job: NewJob = {
-    id: actor.uuid(),
+    id,
     queue,
-    type: world.weather.hasSteps ? random.pick(STEP_TYPES) : random.pick(JOB_TYPES),
+    type,
     payload: { from: actor.name },
     priority: random.pick(['urgent', 'high', 'normal', 'normal', 'low']),
     ...(random.chance(0.2) && { delay_ms: random.between(50, 2000) }),
@@ -95,7 +97,7 @@ function newJob(actor: Actor): NewJob {
     ...(world.weather.people > 0 && random.chance(0.2) && { escalate_after: random.between(1, 3) }),
     ...(keyed && random.chance(0.8) && { ordering_key: `key ${random.below(world.weather.keys)}` }),
     ...(random.chance(0.25) && {
-      dedup_key: `dedup ${random.below(world.weather.keys)}`,
+      dedup_key: `${type} ${random.below(world.weather.keys)}`,
       on_duplicate: random.pick(['return', 'replace']),
     }),
   };

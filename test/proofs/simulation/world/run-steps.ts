@@ -92,7 +92,7 @@ class Attempt {
       priority: 'urgent',
       max_attempts: 1,
       ...(random.chance(0.2) && { ordering_key: 'children' }),
-      ...(random.chance(0.2) && { dedup_key: 'dedup 0' }),
+      ...(random.chance(0.2) && { dedup_key: 'plain 0' }),
     }));
     yield* this.#step('spawn', 'parts', jobs);
     yield* this.#step('wait', 'parts/joined', 'join', null, {
