@@ -362,7 +362,9 @@ function* checkHooks({ plan, jobs, notes }: Evidence): Iterable<string> {
       ['onDead', 'dead'],
       ['onCancel', 'cancelled'],
     ] as const) {
-      const ends = plan.hooks.includes(hook) ? getEvents(job, end).length : 0;
+      // A dead job has had its end, so its cancel adds no hook.
+      const events = getEvents(job, end).filter(({ details }) => details?.state !== 'dead');
+      const ends = plan.hooks.includes(hook) ? events.length : 0;
       const added = jobs.filter(
         ({ name, type }) => name === job.name && type === `${job.type}.${hook}`,
       );
