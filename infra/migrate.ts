@@ -20,7 +20,7 @@ import {
   readRelease,
   RETIRED,
 } from '../functions/platforms/node/migrations/sql.ts';
-import type { Release } from '../functions/platforms/node/migrations/sql.ts';
+import type { MigrationSqlOptions, Release } from '../functions/platforms/node/migrations/sql.ts';
 
 export { migrationSql } from '../functions/platforms/node/migrations/sql.ts';
 
@@ -36,8 +36,8 @@ const INDEX_RACES = ['40P01', '42P07', '42704', '42P01'];
 
 type Log = (line: string) => void;
 
-export interface MigrateOptions {
-  /** A `postgres://` URL, direct or pooled. Its user must be allowed to create the schema `leasehold`. */
+export interface MigrateOptions extends MigrationSqlOptions {
+  /** A `postgres://` URL, direct or pooled. Its user must own the schema `leasehold`, or be allowed to create it. */
   readonly connectionString: string | undefined;
   /** Receives one line per step. */
   readonly log?: (line: string) => void;
@@ -71,7 +71,7 @@ export async function migrate(options: MigrateOptions): Promise<MigrateResult> {
     await client.connect();
     await checkDatabase(client);
     const release = readRelease();
-    const steps = await runLocked(client, log, buildStatement(release));
+    const steps = await runLocked(client, log, buildStatement(release, options));
     for (const line of steps.length > 0 ? steps : ['the tables are up to date']) log(line);
     const [found] = await read<{ version: number; oldest: number }>(
       client,
@@ -108,9 +108,7 @@ async function checkDatabase(client: pg.Client): Promise<void> {
        current_setting('transaction_read_only') = 'on' as is_read_only,
        quote_ident(current_user) as user, quote_ident(current_database()) as database,
        has_database_privilege(current_database(), 'create') as may_create,
-       pg_get_userbyid(c.relowner) as owner, pg_has_role(c.relowner, 'usage') as is_owner
-     from (values (1)) one
-     left join pg_class c on c.relnamespace = to_regnamespace('leasehold') and c.relname = 'migrations'`,
+       to_regnamespace('leasehold') is not null as has_schema`,
   );
   const problem = rows[0] && findProblem(rows[0]);
   if (problem !== undefined) throw new Error(problem);
@@ -123,9 +121,7 @@ interface DatabaseFacts {
   readonly user: string;
   readonly database: string;
   readonly may_create: boolean;
-  /** Both are null before the first migration. */
-  readonly owner: string | null;
-  readonly is_owner: boolean | null;
+  readonly has_schema: boolean;
 }
 
 function findProblem(facts: DatabaseFacts): string | undefined {
@@ -137,11 +133,8 @@ function findProblem(facts: DatabaseFacts): string | undefined {
     return `This database has the encoding ${encoding}, which cannot store every payload. Use one that was made like this: create database <name> template template0 encoding 'UTF8';`;
   }
   if (facts.is_read_only) return getRemedy({ sqlState: READ_ONLY });
-  if (facts.is_owner === false) {
-    return `${user} does not own the tables of Leasehold. Migrate as ${facts.owner}, the owner of the schema.`;
-  }
-  if (facts.may_create || facts.is_owner) return undefined;
-  return `${user} may not create the schema "leasehold". Migrate as another user, or run: grant create on database ${database} to ${user};`;
+  if (facts.may_create || facts.has_schema) return undefined;
+  return `${user} may not create the schema "leasehold". As the owner of ${database}, run: create schema leasehold authorization ${user}; or: grant create on database ${database} to ${user};`;
 }
 
 /** The app may connect as another user with other settings, so wrong ones do not fail the migration. */

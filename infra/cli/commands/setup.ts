@@ -121,6 +121,11 @@ Example
     .description('create or update the tables in your database')
     .option('--env-file <file>', 'file that sets DATABASE_URL, such as .env')
     .option('--print', 'change nothing, and print the SQL for a migration tool of your own')
+    .option(
+      '--lock-timeout <seconds>',
+      'wait this long for open transactions, while the app waits too',
+      wholeNumber(1, 600),
+    )
     .addHelpText(
       'after',
       `
@@ -133,17 +138,18 @@ Examples
   leasehold migrate --env-file .env
   leasehold migrate --print > drizzle/0003_leasehold.sql`,
     )
-    .runs(async (cli, { envFile, print }: { envFile?: string; print?: boolean }) => {
+    .runs(async (cli, options: { envFile?: string; print?: boolean; lockTimeout?: number }) => {
+      const { envFile, print, lockTimeout: lockTimeoutSeconds } = options;
       const { terminal, json } = cli;
       const { migrate, migrationSql } = await import('../../migrate.ts');
       if (print) {
-        const sql = await migrationSql();
+        const sql = await migrationSql({ lockTimeoutSeconds });
         return cli.print({ sql }, () => sql);
       }
       const connectionString = getDatabaseUrl(readSettings(terminal, envFile), 'migrate');
       const log = (line: string): void => (json ? terminal.err : terminal.out)(`${line}\n`);
       try {
-        const { applied } = await migrate({ connectionString, log });
+        const { applied } = await migrate({ connectionString, log, lockTimeoutSeconds });
         cli.print({ applied }, () => 'The tables of Leasehold are up to date.\n');
       } catch (error) {
         // An error of the driver can contain the connection string.

@@ -70,7 +70,7 @@ begin
     order by ord
   loop
     v_problem := coalesce(g.problem, leasehold.name_problem('queue', g.queue), leasehold.name_problem('type', g.type),
-      leasehold.closed_queue_problem(g.queue),
+      case when not leasehold.caller_has('service') then coalesce(leasehold.closed_queue_problem(g.queue), leasehold.closed_type_problem(g.type)) end,
       case when g.by_token is true and leasehold.is_internal_queue(g.queue) then 'queue: is internal, so only the app may add jobs to it' end);
     if v_problem is null and g.lacks_definition then
       v_problem := leasehold.definition_problem(g.queue, g.type);

@@ -67,6 +67,20 @@ as $$
     then leasehold.needs_service('queue: has internal jobs') end
 $$;
 
+-- leasehold.closed_type_problem: the same for a type. A deploy may move its jobs from another queue into the internal one. Internal.
+create or replace function leasehold.closed_type_problem(p_type text) returns text
+language plpgsql
+stable
+as $$
+begin
+  if leasehold.caller_has('service') then
+    return null;
+  end if;
+  return case when p_type = 'leasehold.alert' or exists (select from leasehold.queues q where q.declared -> ('internal:' || p_type) = 'true')
+    then leasehold.needs_service('type: is internal') end;
+end
+$$;
+
 -- leasehold.needs_service: adds the remedy to a refusal. It names no user, because behind a shard router it knows none. Internal.
 create or replace function leasehold.needs_service(p_problem text) returns text
 language sql

@@ -63,6 +63,7 @@ begin
     case when p_schedule ? 'lacks_definition' then leasehold.definition_problem(s.queue, s.type) end,
     leasehold.closed_queue_problem(s.queue),
     leasehold.closed_queue_problem(v_old.queue),
+    leasehold.closed_type_problem(s.type),
     'payload: ' || leasehold.json_problem(p_schedule -> 'payload', 1048576),
     'payload_types: ' || leasehold.types_problem(nullif(s.options -> 'payload_types', 'null'), s.payload, 1048576)
   ));

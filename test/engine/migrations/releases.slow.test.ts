@@ -8,7 +8,9 @@ import { readRelease } from '../../../functions/platforms/node/migrations/sql.ts
 import { callSql } from '../../../shared/database/call-sql.ts';
 import { checkSchema, SCHEMA_VERSION } from '../../../shared/database/schema.ts';
 import { addJob, claimJob } from '../../support/sql/lease-core.ts';
-import { createTestDatabase } from '../../support/database.ts';
+import { createTestDatabase, userWith } from '../../support/database.ts';
+import { withClient } from '../../../infra/router/addresses.ts';
+import { testServer } from '../../support/server.ts';
 import { createNextRelease, createPatchRelease, createRelease } from './support/next-release.ts';
 import type { NextRelease } from './support/next-release.ts';
 import {
@@ -109,8 +111,110 @@ describe.for([
     'alter table leasehold.migrations drop hash, drop version; create table leasehold.schema_version ()',
   ])('says how to start again with a development version: %s', async (change) => {
     await rows(change);
-    await expect(apply(next)).rejects.toThrow(/development version.*drop schema leasehold cascade/);
+    await expect(apply(next)).rejects.toThrow(
+      /development database.*drop schema leasehold cascade/,
+    );
   });
+});
+
+test('a database with jobs gets no advice to drop its schema', async () => {
+  await addJob(db.sql);
+  await rows(`update leasehold.migrations set hash = 'other'`);
+  await expect(run(current)).rejects.toThrow(/0001_initial of this code differs.*later release\.$/);
+});
+
+test('roles follow the routines of a release, and a grant by hand follows a new signature', async () => {
+  const [worker, byHand] = [await userWith(db.pool, 'worker'), await userWith(db.pool, 'reader')];
+  await rows(`grant execute on function leasehold.claim to ${byHand}`);
+  const allowed = async (user: string) =>
+    (
+      await rows(`select proname from pg_proc
+    where proname in ('claim', 'has_due', 'z') and has_function_privilege('${user}', oid, 'execute') order by 1`)
+    ).map((row) => row['proname']);
+  await run(
+    await invent({
+      'routines/z.sql': () =>
+        `create or replace function leasehold.z() returns int return 1;\ncomment on function leasehold.z is 'roles: worker; router: home';`,
+      'routines/leases/has_due.sql': (text) => text.replace('roles: worker', 'roles: service'),
+    }),
+  );
+  expect(await allowed(worker)).toEqual(['claim', 'z']);
+  await run(next);
+  expect(await allowed(worker)).toEqual(['claim', 'has_due']);
+  expect(await allowed(byHand)).toEqual(['claim']);
+});
+
+test('a role in a copy opens nothing in the original, and stays after a rename', async () => {
+  const [original, copy] = [`${db.name}_original`, `${db.name}_copy`];
+  const [production, staging] = [await userWith(db.pool), await userWith(db.pool)];
+  const at = (name: string, text: string) =>
+    withClient(`${testServer().url}/${name}`, (client) => client.query(text));
+  const read = (name: string, user: string) =>
+    at(name, `set session authorization ${user}; select leasehold.log_end()`).then(
+      () => 'read',
+      String,
+    );
+  await rows(`create database ${original} template ${testServer().template}`);
+  await at(original, `select leasehold.grant_role('service', '${production}')`);
+  await rows(`create database ${copy} template ${original}`);
+  await at(
+    copy,
+    `select leasehold.grant_role('service', '${staging}'), leasehold.revoke_role('service', '${production}')`,
+  );
+  await rows(
+    `alter database ${copy} rename to ${copy}2; alter role ${staging} rename to ${staging}2`,
+  );
+  await at(`${copy}2`, await next.migrationSql());
+  expect([await read(original, production), await read(`${copy}2`, `${staging}2`)]).toEqual([
+    'read',
+    'read',
+  ]);
+  expect(await read(original, `${staging}2`)).toContain('permission denied');
+  expect(await read(`${copy}2`, production)).toContain('permission denied');
+  for (const name of [original, `${copy}2`]) await rows(`drop database ${name} with (force)`);
+});
+
+test('an empty schema is enough for its owner, and nobody else migrates it', async () => {
+  const [owner, other] = [await userWith(db.pool), await userWith(db.pool)];
+  const urlOf = (username: string) =>
+    Object.assign(new URL(db.pgUrl), { username, password: 'secret' }).href;
+  await rows(`drop schema leasehold cascade; create schema leasehold authorization ${owner};
+    grant all on schema leasehold to ${other}`);
+  await expect(print(current)).rejects.toThrow(`${owner} owns the schema`);
+  await expect(migrate({ connectionString: urlOf(other) })).rejects.toThrow(
+    `${owner} owns the schema`,
+  );
+  await migrate({ connectionString: urlOf(owner) });
+  await withClient(urlOf(owner), (client) =>
+    client.query(`select leasehold.grant_role('reader', '${other}'),
+    leasehold.grant_role('reader', '${owner}'), leasehold.revoke_role('reader', '${owner}')`),
+  );
+  for (const user of [owner, other])
+    await withClient(urlOf(user), (client) => client.query('select leasehold.log_end()'));
+});
+
+test('a copy without data gets its first rows, and only the migrations that it lacks', async () => {
+  const tables = await rows(`select tablename from pg_tables where schemaname = 'leasehold'`);
+  await rows(`set local session_replication_role = replica;
+    ${tables.map((row) => `delete from leasehold.${String(row['tablename'])};`).join('')}`);
+  expect(await run(next)).toMatchObject({ applied: ['9000_rehearsal'] });
+  expect(await rows('select from leasehold.outbox_shards, leasehold.installation')).toHaveLength(
+    16,
+  );
+  const id = await addJob(db.sql, { queue: 'mail' });
+  expect(await claimJob(db.sql, 'mail')).toMatchObject({ job_id: id });
+});
+
+test('with a lock time-out, migrate keeps its place behind a long transaction', async () => {
+  const open = await begin('select from leasehold.queues');
+  const wait = (lockTimeoutSeconds: number) =>
+    next.migrate({ connectionString: db.pgUrl, lockTimeoutSeconds });
+  await expect(wait(1)).rejects.toThrow(/Nothing was changed.*--lock-timeout/);
+  const migration = wait(60);
+  await until(`select from pg_locks l join pg_database d on d.oid = l.database
+    where d.datname = current_database() and l.waitstart < now() - interval '1.1 s'`);
+  await open.query('commit');
+  expect(await migration).toMatchObject({ applied: ['9000_rehearsal'] });
 });
 
 test('the search path of the user reaches no routine, and is the same afterwards', async () => {

@@ -7,7 +7,10 @@ const guides = pages().filter(({ path }) => /^docs\/(guides|reference)\//.test(p
 
 const db = await createTestDatabase();
 await db.pool.query('create table orders (id text, email text)');
-afterAll(() => db.drop());
+afterAll(async () => {
+  await db.pool.query('drop user if exists billing');
+  await db.drop();
+});
 
 test('each SQL sample runs', async () => {
   const samples = guides.flatMap((page) => samplesOf(page, 'sql'));

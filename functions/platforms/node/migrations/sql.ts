@@ -26,7 +26,10 @@ export const IS_ROUTER = "select from pg_namespace where nspname = 'leasehold_ro
 export const MIGRATE_LOCK_ID = 5_147_301_922;
 export const START_AGAIN =
   'This database has the tables of a development version of Leasehold, which cannot be upgraded. Nothing was changed. ' +
-  'To start again, which deletes all jobs, run "drop schema leasehold cascade;" and then "npx leasehold migrate".';
+  'If it is a development database, whose jobs you can lose, run "drop schema leasehold cascade;" and then "npx leasehold migrate".';
+const OTHER_MIGRATION =
+  'The migration % of this code differs from the one that the database has. Nothing was changed. ' +
+  'Use the version of Leasehold that has migrated it, or a later release.';
 
 const MIGRATION_FILE = /^\d{4}_[a-z0-9_]+\.sql$/;
 const CREATE_INDEX =
@@ -64,6 +67,27 @@ export const DROP_RETIRED = `declare
     end loop;
   end;`;
 
+/**
+ * The owner of a schema can replace any table in it, and its triggers would run with the migrator's rights. A superuser has the
+ * rights of every owner, so for one that proves nothing.
+ */
+const CHECK_OWNER = `for r in
+    select o.owner::regrole as owner, o.what
+    from (
+      select nspowner, 'the schema "leasehold"' from pg_namespace where nspname = 'leasehold'
+      union all select relowner, 'leasehold.' || relname from pg_class where relnamespace = to_regnamespace('leasehold')
+      union all select proowner, 'leasehold.' || proname from pg_proc where pronamespace = to_regnamespace('leasehold') and v_is_new
+    ) o (owner, what)
+    join pg_roles theirs on theirs.oid = o.owner
+    join pg_roles ours on ours.rolname = current_user
+    where case when ours.rolsuper then not theirs.rolsuper
+      else not pg_has_role(o.owner, 'usage') and (v_is_new or o.what in ('the schema "leasehold"', 'leasehold.migrations')) end
+    order by o.what desc
+  loop
+    raise exception '% owns %, and % does not. Nothing was changed. Migrate as the owner of the schema, if you trust that user. '
+      'Otherwise move the schema away: alter schema leasehold rename to not_leasehold;', r.owner, r.what, current_user;
+  end loop;`;
+
 const LOCK_TABLES = `-- Claims and enqueues begin with the queues, so that lock comes first: there they wait without holding another table.
     v_tables := array(
       select c.oid from pg_class c
@@ -86,21 +110,30 @@ const LOCK_TABLES = `-- Claims and enqueues begin with the queues, so that lock 
     -- Calls do queue up behind an exclusive lock. So each try is short, and ends before Postgres would fail one as a deadlock.
     for v_try in 1 .. 30 loop
       begin
-        v_until := clock_timestamp() + least(50 + 15 * v_try, v_deadlock_ms / 2) * interval '1 ms';
+        v_until := clock_timestamp() + coalesce(v_lock_ms, least(50 + 15 * v_try, v_deadlock_ms / 2)) * interval '1 ms';
         foreach v_table in array v_tables loop
           perform set_config('lock_timeout', greatest(1, ceil(1000 * extract(epoch from v_until - clock_timestamp())))::text, true);
           execute format('lock table %s in access exclusive mode', v_table);
         end loop;
         exit;
       exception when lock_not_available or deadlock_detected then
-        if v_try = 30 then
+        if v_try = 30 or v_lock_ms is not null and sqlstate = '55P03' then
           raise lock_not_available using message = format('A long transaction holds %s. Nothing was changed. '
-            'Find and end it (select * from pg_stat_activity order by xact_start), then migrate again.', v_table);
+            'Find and end it (select * from pg_stat_activity order by xact_start), then migrate again. '
+            'Or wait longer, while the calls of the app wait too: migrate --lock-timeout <seconds>', v_table);
         end if;
         perform pg_sleep(0.1 + 0.2 * random());
       end;
     end loop;
     perform set_config('lock_timeout', (v_deadlock_ms / 2 + 1)::text, true);`;
+
+export interface MigrationSqlOptions {
+  /**
+   * How long to wait for transactions that use the tables, from 1 to 600 seconds. The app's calls wait just as long. Default:
+   * 30 tries of at most half a second, which never succeed if longer transactions overlap.
+   */
+  readonly lockTimeoutSeconds?: number | undefined;
+}
 
 /**
  * Returns what `migrate` does as one SQL statement, for a migration tool of your own. It installs the schema, or updates it
@@ -109,11 +142,16 @@ const LOCK_TABLES = `-- Claims and enqueues begin with the queues, so that lock 
  *
  * @example await db.query(await migrationSql());
  */
-export function migrationSql(): Promise<string> {
-  return Promise.resolve().then(() => buildStatement(readRelease()));
+export function migrationSql(options?: MigrationSqlOptions): Promise<string> {
+  return Promise.resolve().then(() => buildStatement(readRelease(), options));
 }
 
-export function buildStatement({ version, migrations, indexes, routines, hash }: Release): string {
+export function buildStatement(
+  { version, migrations, indexes, routines, hash }: Release,
+  { lockTimeoutSeconds }: MigrationSqlOptions = {},
+): string {
+  if (lockTimeoutSeconds !== undefined && !(lockTimeoutSeconds >= 1 && lockTimeoutSeconds <= 600))
+    throw new Error('lockTimeoutSeconds: give a number from 1 to 600.');
   const known = migrations.map((one) => `(${one.version}, '${one.name}', '${one.hash}')`);
   // Writing a function moves its row in the catalogue. So those that have not moved are not part of this release.
   const retire = (condition: string): string => `for v_text in
@@ -129,6 +167,8 @@ declare
   v_path constant pg_catalog.text := pg_catalog.current_setting('search_path');
   v_checks constant pg_catalog.text := pg_catalog.current_setting('check_function_bodies');
   v_timeout constant pg_catalog.text := pg_catalog.current_setting('lock_timeout');
+  v_lock_ms constant int := ${lockTimeoutSeconds === undefined ? 'null' : Math.ceil(lockTimeoutSeconds * 1000)};
+  v_is_new boolean;
   v_version int;
   v_deadlock_ms int;
   v_until timestamptz;
@@ -150,10 +190,15 @@ begin
     raise exception 'This is a shard router. Migrate each of its databases, then run: leasehold router';
   end if;
   perform pg_advisory_xact_lock(${MIGRATE_LOCK_ID});
+  v_is_new := not exists (select from pg_class where relnamespace = to_regnamespace('leasehold') and relname = 'migrations');
+  ${CHECK_OWNER}
   if to_regclass('leasehold.schema_version') is not null then
     raise exception '${START_AGAIN}';
-  elsif to_regclass('leasehold.migrations') is null then
-    create schema if not exists leasehold;
+  elsif v_is_new then
+    -- "if not exists" would demand the right to create schemas even so.
+    if to_regnamespace('leasehold') is null then
+      create schema leasehold;
+    end if;
     create table leasehold.migrations (
       version int primary key,
       name text not null,
@@ -165,6 +210,10 @@ begin
       catalog_hash text,
       run_on timestamptz not null default now()
     );
+  elsif not exists (select from leasehold.migrations) and to_regclass('leasehold.applied_migrations') is not null then
+    insert into leasehold.migrations (version, name, hash, oldest_code) table leasehold.applied_migrations;
+    perform leasehold.add_first_rows();
+    raise info 'added the first rows to a copy without data';
   end if;
 
   v_version := (select coalesce(max(version), 0) from leasehold.migrations);
@@ -176,7 +225,10 @@ begin
     if r.hash is null then
       raise exception '% was never applied, but the database already has later migrations. Give it the next free number.', r.name;
     end if;
-    raise exception '${START_AGAIN}';
+    raise exception '${OTHER_MIGRATION}%', r.name, case when (select environment from leasehold.installation) = 'development'
+      or not exists (select from leasehold.jobs union all select from leasehold.outbox_events union all
+        select from leasehold.installation where environment is not null)
+      then ' This looks like a development database. To start again, which deletes all its data of Leasehold, run "drop schema leasehold cascade;" and migrate.' else '' end;
   end loop;
   if v_version > ${version} then
     raise info 'the database has the newer schema %, so nothing was changed', v_version;
@@ -199,6 +251,13 @@ ${migrations
   end if;`,
   )
   .join('\n')}
+  if v_version < ${version} then
+    -- A dump without data has no row of leasehold.migrations, but it has this view.
+    execute (
+      select 'create or replace view leasehold.applied_migrations (version, name, hash, oldest_code) as values '
+        || string_agg(format('(%s, %L, %L, %s)', version, name, hash, oldest_code), ', ' order by version)
+      from leasehold.migrations);
+  end if;
 
   if not exists (
     select from leasehold.migrations where version = ${version} and routines_hash = '${hash}' and catalog_hash = ${CATALOG_HASH}
@@ -248,6 +307,9 @@ ${[...indexes].map(([name, one]) => `('${name}', '${one.table}', ${quote(one.cre
       raise warning 'The index % is missing. Run "npx leasehold migrate", which builds it without blocking your app.', v_name;
     end;
   end loop;
+  if v_version = 0 then
+    perform leasehold.add_first_rows();
+  end if;
   perform leasehold.apply_grants();
   perform leasehold.record_generation();
 end;

@@ -49,3 +49,16 @@ test('doctor names each other role with a right, and migrate keeps what was gran
   expect(finding).toMatch(new RegExp(`"warn".*${ANALYST}.*jobs`));
   expect(finding).not.toContain(ANON);
 });
+
+test('a user with default privileges keeps its role, and gains no other', async () => {
+  await db.pool.query(
+    `select leasehold.grant_role('signaler', '${ANON}'); drop function leasehold.cancel, leasehold.signal`,
+  );
+  await migrate({ connectionString: db.pgUrl });
+  const { rows } = await db.pool.query(
+    `select proname from pg_proc where pronamespace = 'leasehold'::regnamespace
+       and has_function_privilege($1, oid, 'execute') and has_schema_privilege($1, pronamespace, 'usage') order by 1`,
+    [ANON],
+  );
+  expect(rows).toEqual([{ proname: 'signal' }, { proname: 'signal_by_key' }]);
+});

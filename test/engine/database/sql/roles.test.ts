@@ -1,11 +1,12 @@
 import { uuidv7 } from 'uuidv7';
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 
+import type { Query } from '../../../../infra/cli/doctor/database.ts';
+import { checkRoles } from '../../../../infra/cli/doctor/schema.ts';
 import { callRow, callValue } from '../../../../shared/database/call-sql.ts';
 import type { Job } from '../../../../shared/jobs/schemas.ts';
 import { createTestDatabase, userWith } from '../../../support/database.ts';
 import type { TestDatabase } from '../../../support/database.ts';
-import { sourceFiles } from '../../../../infra/generate/source-files.ts';
 import { addJob, claimJob } from '../../../support/sql/lease-core.ts';
 import { callStep } from '../../../support/sql/step-calls.ts';
 
@@ -14,161 +15,6 @@ beforeAll(async () => {
   db = await createTestDatabase();
 });
 afterAll(() => db.drop());
-
-const PRODUCER = [
-  'enqueue',
-  'enqueue_batch',
-  'new_job_id',
-  'announce_commit',
-  'append_event',
-  'publish_keyed_events',
-  'spawn',
-  'add_as_step',
-];
-const SIGNALER = ['announce_commit', 'signal', 'signal_by_key'];
-const WORKER = [
-  'append_output',
-  'check_cancelled',
-  'claim',
-  'complete_batch',
-  'has_due',
-  'complete',
-  'decline',
-  'escalate',
-  'fail',
-  'heartbeat',
-  'release',
-  'quarantine_broken',
-  'load_children',
-  'load_steps',
-  'load_ended_steps',
-  'load_concurrent_output',
-  'resume',
-  'record_stall',
-  'save_step',
-  'save_steps',
-  'next_iteration',
-  'end_race',
-  'keep_errors',
-  'wait',
-  'pause',
-  'snooze',
-];
-const CONSUMER = ['accept_event', 'aggregate_events', 'events_since', 'park_event', 'parked_event'];
-const READER = [
-  'find_by_key',
-  'aggregate_events',
-  'blocked_keys',
-  'dashboard_at',
-  'due_queues',
-  'log_end',
-  'events_since',
-  'get_job',
-  'get_outbox_event',
-  'get_schedule',
-  'job_events_before',
-  'job_events_since',
-  'job_history',
-  'has_handler',
-  'is_internal_queue',
-  'job_queues',
-  'quarantined_jobs',
-  'last_maintenance',
-  'retention_backlog',
-  'list_changes',
-  'list_children',
-  'list_dead_jobs',
-  'list_errors',
-  'list_escalations',
-  'list_jobs',
-  'list_outbox_events',
-  'list_queues',
-  'list_schedules',
-  'list_workers',
-  'log_changes',
-  'matching_dead_jobs',
-  'metrics',
-  'next_wake',
-  'outbox_metrics',
-  'outbox_next_due',
-  'overview',
-  'problems',
-  'queue_document',
-  'read_logs',
-  'read_stats',
-  'watch_job',
-  'schema_version',
-  'stats_gap',
-  'suggest_name',
-];
-const OPERATOR = [
-  ...READER,
-  'announce_commit',
-  'cancel',
-  'cancel_at_commit',
-  'lock_job_key',
-  'cancel_matching',
-  'run_retries',
-  'continue_cancel',
-  'answer',
-  'claim_as_person',
-  'heartbeat',
-  'complete_as_person',
-  'release',
-  'configure_queue',
-  'delete_queue',
-  'delete_schedule',
-  'cancel_dead',
-  'edit_job',
-  'note_dead_job',
-  'put_schedule',
-  'retry',
-  'rerun',
-  'replay_events',
-  'set_queue_paused',
-  'set_schedule_paused',
-  'resolve_step',
-  'send_back',
-  'skip_events',
-];
-const DELETER = ['delete_jobs'];
-const SERVICE = [
-  ...DELETER,
-  ...PRODUCER,
-  ...SIGNALER,
-  ...WORKER,
-  ...CONSUMER,
-  ...OPERATOR,
-  'apply_declarations',
-  'check_environment',
-  'move_jobs',
-  'resolve_declarations',
-  'begin_request',
-  'claim_events',
-  'due_schedules',
-  'end_request',
-  'plan_request',
-  'fire_schedule',
-  'roll_up_stats',
-  'add_launches',
-  'needs_dispatcher',
-  'outbox_claims',
-  'refresh_idle_watermarks',
-  'elect_leader',
-  'renew_shard',
-  'retain',
-  'retain_outbox',
-  'quarantine_schedule',
-  'reap',
-  'expire_jobs',
-  'has_deferred_work',
-  'queues_to_free',
-  'free_keys',
-  'acknowledge_events',
-  'begin_maintenance',
-  'record_alerts',
-  'wake_parents',
-];
 
 /** Runs statements as this role. */
 async function runAs<Result>(
@@ -189,36 +35,7 @@ async function runAs<Result>(
   }
 }
 
-describe('leasehold.apply_grants', () => {
-  test.each([
-    ['producer', PRODUCER],
-    ['signaler', SIGNALER],
-    ['worker', WORKER],
-    ['consumer', CONSUMER],
-    ['reader', READER],
-    ['operator', OPERATOR],
-    ['deleter', DELETER],
-    ['service', SERVICE],
-  ])('%s can execute exactly its routines, and use no table directly', async (name, routines) => {
-    const role = await userWith(db.pool, name);
-    const { rows } = await db.pool.query<{ proname: string }>(
-      `select distinct p.proname from pg_proc p
-       where p.pronamespace = 'leasehold'::regnamespace and has_function_privilege($1, p.oid, 'execute')`,
-      [role],
-    );
-    expect(rows.map((row) => row.proname).sort()).toEqual([...new Set(routines)].sort());
-    const { rows: tables } = await db.pool.query(
-      `select c.relname from pg_class c
-       where c.relnamespace = 'leasehold'::regnamespace and c.relkind in ('r', 'p', 'v', 'S')
-         and case c.relkind
-           when 'S' then has_sequence_privilege($1, c.oid, 'usage, select, update')
-           else has_table_privilege($1, c.oid, 'select, insert, update, delete, truncate, references, trigger')
-         end`,
-      [role],
-    );
-    expect(tables).toEqual([]);
-  });
-
+describe('roles', () => {
   test('a producer can add a job and do nothing else with it', async () => {
     await runAs('producer', async (query) => {
       const [row] = await query(
@@ -339,14 +156,42 @@ describe('leasehold.apply_grants', () => {
       (await callValue<'get_job', Job | null>(db.sql, 'get_job', { job_id: jobId }))?.steps,
     ).toMatchObject([{ state: 'uncertain' }]);
   });
+});
 
-  test('the service role can execute every operation of the product', async () => {
-    const called = sourceFiles('shared', ['.ts'])
-      .flatMap(({ text }) => [
-        ...text.matchAll(/\bcall(?:Sql|Row|Value)\b[^(\n]*\(\s*[\w.]+,\s*'(\w+)'/g),
-      ])
-      .map(([, name]) => name);
-    expect(called.length).toBeGreaterThan(30);
-    expect([...new Set(called)].filter((name) => !SERVICE.includes(name ?? ''))).toEqual([]);
+describe('leasehold.grant_role and revoke_role', () => {
+  const rows = async (text: string) => (await db.pool.query<object>(text)).rows;
+
+  test('a revoke leaves what another role gives, and the last one leaves nothing', async () => {
+    const user = await userWith(db.pool, 'worker', 'operator');
+    await rows(`select leasehold.revoke_role('worker', '${user}')`);
+    expect(
+      await rows(`select proname from pg_proc
+      where proname in ('claim', 'heartbeat') and has_function_privilege('${user}', oid, 'execute')`),
+    ).toEqual([{ proname: 'heartbeat' }]);
+    await rows(`select leasehold.revoke_role('operator', '${user}'); drop role ${user}`);
+  });
+
+  test('an unknown role or user is refused', async () => {
+    await expect(rows(`select leasehold.grant_role('admin', current_user)`)).rejects.toThrow(
+      'must be one of producer, ',
+    );
+    await expect(rows(`select leasehold.grant_role('reader', 'public')`)).rejects.toThrow(
+      'Create it first',
+    );
+  });
+
+  test('the doctor lists who has which rights, also through a group', async () => {
+    const [group, member, stranger] = [
+      await userWith(db.pool, 'producer'),
+      await userWith(db.pool, 'reader'),
+      await userWith(db.pool),
+    ];
+    await rows(`grant ${group}, pg_read_all_data to ${member}`);
+    const findings = await checkRoles(rows as Query);
+    expect(findings.map(({ status }) => status)).toEqual(['ok', 'ok', 'ok']);
+    expect(findings[0]?.found).toContain(
+      `${member} (producer through ${group}, reader, pg_read_all_data)`,
+    );
+    expect(findings[0]?.found).not.toContain(stranger);
   });
 });

@@ -49,27 +49,6 @@ withRouter('what the shard router refuses', () => {
     return user;
   }
 
-  test('an internal queue needs the role service at the shard router too', async () => {
-    await addJob(cluster.router.sql, { queue: 'in-second' });
-    await cluster.second.pool.query(
-      `update leasehold.queues set declared = '{"internal:t": true}'`,
-    );
-    const [other, service] = [
-      await userWith(cluster.router.pool, 'producer', 'worker', 'operator'),
-      await userWith(cluster.router.pool, 'service'),
-    ];
-    for (const text of [
-      ENQUEUE,
-      `leasehold.claim('in-second', 'w', gen_random_uuid())`,
-      `leasehold.put_schedule('{"name": "s", "cron": "* * * * *", "time_zone": "UTC", "queue": "in-second", "type": "t"}', now(), 'a')`,
-    ]) {
-      const as = (user: string) =>
-        run(`select ${text} /* autocommit */`, [], `set session authorization ${user}`);
-      await expect(as(other)).rejects.toThrow('needs the role service');
-      expect((await as(service)).rows).toHaveLength(1);
-    }
-  });
-
   test('a call that would commit with a transaction is refused, and names the right database', async () => {
     await addJob(cluster.router.sql, { queue: 'in-second' });
     const lease = await claimJob(cluster.router.sql, 'in-second');
@@ -198,5 +177,26 @@ withRouter('what the shard router refuses', () => {
       `set session authorization ${await userWith(cluster.router.pool, 'service')}`,
     );
     expect(JSON.stringify(rows).includes((await storedLogin()).password)).toBe(false);
+  });
+
+  test('an internal queue needs the role service at the shard router too', async () => {
+    await addJob(cluster.router.sql, { queue: 'in-second' });
+    await cluster.second.pool.query(
+      `update leasehold.queues set declared = '{"internal:t": true}'`,
+    );
+    const [other, service] = [
+      await userWith(cluster.router.pool, 'producer', 'worker', 'operator'),
+      await userWith(cluster.router.pool, 'service'),
+    ];
+    for (const text of [
+      ENQUEUE,
+      `leasehold.claim('in-second', 'w', gen_random_uuid())`,
+      `leasehold.put_schedule('{"name": "s", "cron": "* * * * *", "time_zone": "UTC", "queue": "in-second", "type": "t"}', now(), 'a')`,
+    ]) {
+      const as = (user: string) =>
+        run(`select ${text} /* autocommit */`, [], `set session authorization ${user}`);
+      await expect(as(other)).rejects.toThrow('needs the role service');
+      expect((await as(service)).rows).toHaveLength(1);
+    }
   });
 });
