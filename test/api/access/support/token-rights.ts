@@ -134,10 +134,10 @@ export function testTokenRights(): void {
     const before = await readState();
 
     const foreign = await send(call, job, { queues: ['another'] });
-    expect(foreign.status, foreign.text).toBe(elsewhere);
+    expect(foreign).toMatchObject({ status: elsewhere });
     expect(foreign.text).not.toContain(hidden.type);
     for (const scope of SCOPES.filter((one) => !allowed.includes(one)))
-      expect((await send(call, job, { scope })).status, scope).toBe(
+      expect((await send(call, job, { scope })).status, `with ${scope}`).toBe(
         call.access === 'public' ? 401 : 403,
       );
     expect(await readState()).toEqual(before);
