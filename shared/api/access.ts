@@ -14,11 +14,14 @@ type Caller = Pick<CallContext, 'onlyQueues'>;
 
 type CallerWithSql = Caller & { readonly sql: Sql };
 
-/** @throws {LeaseholdError} `forbidden` */
-export function requireQueue(caller: Caller, queue: string): void {
+/**
+ * @param what names the queue in the message. Pass it if the caller should not learn the name.
+ * @throws {LeaseholdError} `forbidden`
+ */
+export function requireQueue(caller: Caller, queue: string, what = `"${queue}"`): void {
   if (allowsQueue(caller, queue)) return;
   throw insufficientScope(
-    'The token may not use this queue. Its claim "queues" lists the allowed ones. Add it with: leasehold token --queue',
+    `The token may not use the queue ${what}. Add it with: leasehold token --queue`,
   );
 }
 
@@ -81,7 +84,12 @@ export function requirePublic({ handlers }: CallContext, { queue, type }: Target
   if (isInternal) throw internal();
 }
 
-type Target = { readonly queue: string; readonly type?: string };
+type Target = {
+  readonly queue: string;
+  readonly type?: string;
+  /** In the database, an onDead or onCancel closes the queue too. */
+  readonly with_handlers?: true;
+};
 
 /**
  * The same for a claim, which cannot choose its type. Whoever holds a job decides its result, so a queue with any handler is

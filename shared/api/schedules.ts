@@ -205,6 +205,6 @@ function withNextSlots({ clock }: CallContext, schedule: Schedule) {
 async function requireOwnName(call: CallContext, name: string): Promise<void> {
   const existing: Schedule | null = await callValue(call.sql, 'get_schedule', { name });
   if (existing === null) return;
-  requireQueue(call, existing.queue);
+  requireQueue(call, existing.queue, 'of the schedule that has this name');
   await requirePublicInDatabase(call, existing);
 }

@@ -291,7 +291,16 @@ async function closedFinding(query: Query): Promise<Finding> {
      group by a.grantee
      order by 1`,
   );
-  if (open.length === 0) return ok(check, 'only the owner was granted rights on the tables');
+  if (open.length === 0) {
+    // No warning: it is the default of Postgres, and harmless on a server with one user.
+    const [shared] = await query<{ name: string }>(
+      `select quote_ident(current_database()) as name where has_database_privilege('public', current_database(), 'connect')`,
+    );
+    const note = shared
+      ? `. Any user of the server may connect, and hold up jobs with a lock. If you don't trust all, grant connect to yours, and: revoke connect on database ${shared.name} from public`
+      : '';
+    return ok(check, `only the owner was granted rights on the tables${note}`);
+  }
   const rights = open.map(
     ({ who, what }) =>
       `${who} (${what.slice(0, 3).join(', ')}${what.length > 3 ? ` and ${what.length - 3} more` : ''})`,

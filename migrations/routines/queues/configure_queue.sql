@@ -93,6 +93,10 @@ begin
       then format('retention_days: must be at most %s in this deployment. Ask the owner of the database to raise '
         'max_retention_days in leasehold.installation', v_most_days)
   end);
+  -- A pull queue adds no onDead or onCancel jobs, and any worker could claim those that it has.
+  if p_settings ->> 'delivery' = 'pull' then
+    perform leasehold.reject_if(leasehold.closed_queue_problem(p_queue, true));
+  end if;
   perform leasehold.check_length('actor', p_actor, 200);
   insert into leasehold.queues (name) values (p_queue) on conflict do nothing;
   v_is_new := found;

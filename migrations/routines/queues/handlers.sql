@@ -28,6 +28,9 @@ language plpgsql
 stable
 as $$
 begin
+  if leasehold.is_internal_type(p_type) then
+    return 'type: is internal, so only the app may add such a job';
+  end if;
   return (
     select 'type: its definition has keys, which this deployment cannot compute; list that definition in its "jobs", or call the API of the app that has it'
     from leasehold.queues q

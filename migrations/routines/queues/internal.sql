@@ -21,6 +21,16 @@ end
 $$;
 comment on function leasehold.is_internal_queue is 'roles: reader; router: queue';
 
+-- leasehold.is_internal_type: whether the code has declared this type as internal, in any queue. Internal.
+create or replace function leasehold.is_internal_type(p_type text) returns boolean
+language plpgsql
+stable
+as $$
+begin
+  return p_type = 'leasehold.alert' or exists (select from leasehold.queues q where q.declared -> ('internal:' || p_type) = 'true');
+end
+$$;
+
 -- leasehold.is_on_end_job: whether a job runs the onDead or onCancel of another one. Internal.
 create or replace function leasehold.is_on_end_job(j leasehold.jobs) returns boolean
 language sql
@@ -76,8 +86,7 @@ begin
   if leasehold.caller_has('service') then
     return null;
   end if;
-  return case when p_type = 'leasehold.alert' or exists (select from leasehold.queues q where q.declared -> ('internal:' || p_type) = 'true')
-    then leasehold.needs_service('type: is internal') end;
+  return case when leasehold.is_internal_type(p_type) then leasehold.needs_service('type: is internal') end;
 end
 $$;
 

@@ -117,6 +117,24 @@ describe.each([
     ).toBe('internal');
   });
 
+  test('cannot turn an onDead off, by deleting its queue or handing it to other workers', async () => {
+    expect
+      .soft(await send('PUT', 'queues/ship', { delivery: 'pull' }))
+      .not.toHaveProperty('delivery');
+    expect.soft(await send('DELETE', 'queues/ship')).toBe('internal');
+    const { id } = await jobs.enqueue(ship);
+    await harness.work('ship');
+    expect((await harness.stored(id))?.on_dead_job_id).toEqual(expect.any(String));
+  });
+
+  test('cannot add an internal type to another queue, from which it could move', async () => {
+    const job = { queue: 'report', type: 'refund', payload: null };
+    expect([
+      await send('POST', 'jobs', job),
+      await send('PUT', 'schedules/moved', { ...job, cron: '0 8 * * *', time_zone: 'UTC' }),
+    ]).toEqual(['internal', 'internal']);
+  });
+
   test('holds no lease of an internal job, but can retry, cancel and pause it', async () => {
     const { id } = await jobs.enqueue(refund);
     await harness.work('refund');

@@ -60,5 +60,9 @@ test('a user with default privileges keeps its role, and gains no other', async 
        and has_function_privilege($1, oid, 'execute') and has_schema_privilege($1, pronamespace, 'usage') order by 1`,
     [ANON],
   );
-  expect(rows).toEqual([{ proname: 'signal' }, { proname: 'signal_by_key' }]);
+  expect(rows).toEqual([
+    { proname: 'announce_commit' },
+    { proname: 'signal' },
+    { proname: 'signal_by_key' },
+  ]);
 });

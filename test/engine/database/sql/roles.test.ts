@@ -103,6 +103,19 @@ describe('roles', () => {
     });
   });
 
+  test('an operator cannot hand the jobs of an onDead to other workers', async () => {
+    await db.pool.query(
+      `select leasehold.apply_declarations(null, '{}', '{"ship": {"on_dead:t": true}}')`,
+    );
+    const configure = (role: string, settings: object) =>
+      runAs(role, (query) => query(`select leasehold.configure_queue('ship', $1)`, [settings]));
+    await expect(configure('operator', { delivery: 'pull' })).rejects.toThrow(
+      'needs the role service',
+    );
+    await configure('operator', { delivery: 'handler', concurrency: 2 });
+    await configure('service', { delivery: 'pull' });
+  });
+
   test('a worker cannot answer a question in the name of the person who has it', async () => {
     await addJob(db.sql, { queue: 'refunds' });
     const parent = await claimJob(db.sql, 'refunds', 'w');
@@ -193,5 +206,13 @@ describe('leasehold.grant_role and revoke_role', () => {
       `${member} (producer through ${group}, reader, pg_read_all_data)`,
     );
     expect(findings[0]?.found).not.toContain(stranger);
+  });
+
+  test('the doctor says how to keep the other users of the server out', async () => {
+    const found = async () => (await checkRoles(rows as Query))[1]?.found ?? '';
+    const [cure = ''] = /revoke connect .* from public/.exec(await found()) ?? [];
+    expect(cure).not.toBe('');
+    await rows(cure);
+    expect(await found()).not.toContain('connect');
   });
 });
