@@ -23,11 +23,20 @@ import type { Outcome, Result, Selection } from './select.ts';
 /**
  * - `error_handled`: the handler has built on the error that ended the job, as with a refund. Or `onDead` or the parent
  *   may have undone its work. Use `jobs.rerun`, or `anyway`.
+ * - `undo_pending`: its undos are not over. Wait for them, or retry the one that is dead.
+ * - `not_undone`: it would repeat a pivot, or a step whose undo has not run. Leave out `fromStep`, or cancel it and add a new job.
  * - `dedup_key_taken`: another job with its `dedupKey` waits or runs.
  * - `not_dead`: the job is neither dead nor escalated, or it is a question, or a person holds it.
  */
 export type RetryOutcome =
-  'retried' | 'error_handled' | 'dedup_key_taken' | 'no_such_step' | 'not_dead' | 'not_found';
+  | 'retried'
+  | 'error_handled'
+  | 'undo_pending'
+  | 'not_undone'
+  | 'dedup_key_taken'
+  | 'no_such_step'
+  | 'not_dead'
+  | 'not_found';
 
 /** `added`: a new job has replaced it, and `id` is that one. The other outcomes are those of a retry. */
 export type RerunOutcome = 'added' | Exclude<RetryOutcome, 'retried' | 'no_such_step'>;

@@ -243,6 +243,8 @@ const jobOutcome = z.object({
     'added',
     'not_dead',
     'error_handled',
+    'undo_pending',
+    'not_undone',
     'dedup_key_taken',
     'no_such_step',
     'deleted',

@@ -15,7 +15,7 @@ import type { Clock, Logger, Sql } from '../lib/ports.ts';
 import type { IfStorable, Stored } from '../lib/values.ts';
 import type { JobLog, Stream } from '../output/writer.ts';
 import type { ScheduleWriter } from '../schedules/write.ts';
-import type { SignalUrlPort, StepOptions, Steps } from '../steps/types.ts';
+import type { SignalUrlPort, StepOptions, Steps, Undoes } from '../steps/types.ts';
 import type { Listener } from '../transaction/publish.ts';
 import type { InTransaction } from '../transaction/transaction.ts';
 import type { GuardedFetch } from './guarded-fetch.ts';
@@ -36,6 +36,8 @@ export interface HandlerJob<Payload> {
   readonly createdAt: Date;
   /** Only if a schedule has added the job: the time that it stands for, however late it runs. */
   readonly scheduledAt?: Date;
+  /** Only if the job is the `undo` of a step. */
+  readonly undoes?: Undoes;
   /** Only if an event has started the job. */
   readonly event?: { readonly type: string; readonly id: string };
 }
@@ -155,7 +157,7 @@ export interface JobContext extends AttemptContext, Steps<JobContext> {
     name: string & IfStorable<Result>,
     db: Db & Transactional<Db>,
     run: InTransaction<Db, Result>,
-    options?: Omit<StepOptions<Result, Output>, 'check' | 'provisional'> & {
+    options?: Omit<StepOptions<Result, Output>, 'check' | 'provisional' | 'settleTime'> & {
       /** Goes to your library, such as its isolation level or time-out: see `finish`. */
       readonly transaction?: TransactionOptions<Db>;
     },

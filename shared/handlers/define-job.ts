@@ -10,6 +10,7 @@ import { checkKnownOptions, LeaseholdError } from '../lib/errors.ts';
 import type { StandardSchema } from '../lib/standard-schema.ts';
 import type { Duration } from '../lib/time.ts';
 import { webIds } from '../lib/web-ports.ts';
+import type { Find } from '../steps/types.ts';
 import type { HandlerJob, JobContext, RunBatch } from './context.ts';
 import type { OnCancel, OnDead } from './on-end.ts';
 
@@ -82,6 +83,8 @@ export interface JobOptions<
   readonly timeZone?: string;
   /** Does the work. Leave it out where jobs are only added, and use `implement` where they run. */
   readonly run?: Handler;
+  /** For an undo: looks up a step whose outcome is unknown. `run` gets what it returns as `undoes.result`, and is skipped for null or undefined. Default: a person decides. */
+  readonly find?: Find;
   /** Instead of `run`: does the work of many due jobs in one call. */
   readonly runBatch?: RunBatch<Output>;
   /** Runs as a job of its own each time a job of this type dies, also by a crash. `null` removes it in an app without a `name`. */
@@ -189,6 +192,7 @@ export function defineJob<
     type,
     queue,
     job: (...[payload, enqueueOptions = {}]) => ({
+      '~options': options,
       '~newJob': async () => {
         checkKnownOptions('enqueue', enqueueOptions, Object.keys(ENQUEUE_OPTIONS));
         const { value, ...stored } = await parseNewPayload(options, encodePayload(type, payload));

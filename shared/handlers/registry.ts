@@ -229,6 +229,7 @@ const JOB_OPTIONS: Readonly<Record<keyof JobDefinition, true>> = {
   onCancel: true,
   batchSize: true,
   internal: true,
+  find: true,
 };
 
 function checkOptions(job: Job): void {

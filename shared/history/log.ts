@@ -62,6 +62,8 @@ export const LOG_EVENT_TYPES = [
   'noted',
   'step',
   'step_resolved',
+  'undo',
+  'undos_skipped',
   'suspended',
   'stalled',
   'signalled',

@@ -73,6 +73,8 @@ type EnqueueResult<J> = J extends readonly unknown[]
 export interface JobRequest<J = unknown> {
   /** @internal Only a type, for `jobs.result`. */
   readonly '~job'?: J;
+  /** @internal Its definition, for a step that has it as its undo. */
+  readonly '~options'?: object;
   /** @internal Checks the payload. */
   readonly '~newJob': () => Promise<NewJob>;
 }

@@ -206,6 +206,7 @@ export type Origin = {
   readonly parent_id?: string;
   readonly event?: { readonly type: string; readonly id: string };
   readonly slot_at?: string;
+  readonly undoes?: Readonly<Record<'job_id' | 'step' | 'idempotency_key', string>>;
   readonly dead_job?: JsonValue;
   readonly cancelled_job?: JsonValue;
 };

@@ -184,10 +184,15 @@ const jobStep = named(
 const retryPreview = named(
   'RetryPreview',
   z.object({
-    refused: z.boolean().meta({
-      description:
-        'is true if the handler has built on the error of `failed_step`, or `undone_by` is set, so that a plain retry has the outcome `error_handled`',
+    refused: z.enum(['error_handled', 'undo_pending', 'not_undone']).nullable().meta({
+      description: 'is the outcome with which a plain retry is refused, if it is',
     }),
+    undone: z
+      .array(z.string())
+      .meta({ description: 'has the steps whose undos have succeeded, also those of called jobs' }),
+    children: z
+      .array(z.uuid())
+      .meta({ description: 'has the dead children of calls that are retried with it' }),
     undone_by: z.enum(['handler', 'on_dead', 'parent']).nullable().meta({
       description: 'says who may have undone the work of the job, or gone on without it',
     }),

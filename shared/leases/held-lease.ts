@@ -2,7 +2,7 @@ import type { ClaimedJob, Lease, LeaseArgs, Seen } from './store.ts';
 
 type Claim = Pick<
   ClaimedJob,
-  'job_id' | 'fencing_token' | 'claim_id' | 'origin' | 'is_first_lease'
+  'job_id' | 'fencing_token' | 'claim_id' | 'origin' | 'is_first_lease' | 'has_steps'
 >;
 
 /**
@@ -48,9 +48,9 @@ export class HeldLease implements Lease, LeaseArgs {
     return this.#claim.origin;
   }
 
-  /** Whether an earlier attempt may have stored steps or output. */
+  /** Whether an earlier attempt may have stored steps or output. An undo has a step from its start. */
   get mayReplay(): boolean {
-    return this.#claim.is_first_lease !== true;
+    return this.#claim.is_first_lease !== true || this.#claim.has_steps === true;
   }
 
   /** Whether the handler only waits for the `commit` of `ctx.transaction` or `ctx.finish`. */

@@ -176,6 +176,8 @@ export interface StepStore {
   ): Promise<readonly (StepWritten | StillOpen)[]>;
   /** Records that the handler builds on the errors of these steps. Returns false if the lease is lost. */
   keepErrors?(lease: LeaseArgs, names: readonly string[]): Promise<boolean>;
+  /** Lets the undos start that a write has made owed. */
+  wakeUndos?(): void;
   /** For `shared/steps/late-code.ts`. */
   readonly lateCode?: {
     /** The option `suspendGrace`. */
@@ -216,6 +218,8 @@ export type StepWrite = { readonly name: string } & (
         readonly attempts: number | undefined;
         readonly min_delay_ms: number | undefined;
         readonly called_after: number;
+        readonly effect?: 'none' | 'refused' | undefined;
+        readonly settle_ms?: number | undefined;
       };
       readonly result_problem?: string;
     })
@@ -225,12 +229,22 @@ export type StepWrite = { readonly name: string } & (
       readonly iteration: number;
       readonly value: string | null;
       readonly is_last: boolean;
+      readonly keep_undos?: boolean | undefined;
     })
+  /** Stores the undo of a step before it runs, or without a job that it is a pivot. The result is its idempotency key. */
+  | {
+      readonly routine: 'begin_undo';
+      readonly key: string;
+      readonly job: NewJob | undefined;
+      readonly settle_ms: number | undefined;
+    }
   /** Records the winner of a race, and withdraws the open calls of the other branches. */
   | {
       readonly routine: 'end_race';
       readonly winner: string;
       readonly has_thrown: boolean;
+      /** By branch, all names that the losers have used. */
+      readonly lost: Readonly<Record<string, readonly string[]>>;
       readonly losers: readonly Pick<LoadedStep, 'name' | 'kind'>[];
     }
   /** Adds children and records their ids, in one commit. */
@@ -285,6 +299,8 @@ export type LoadedStep = StepRecord & {
   /** Whether a step has no attempt left. If it is `begun`, only its check is missing. */
   readonly is_used_up?: boolean | null;
   readonly is_built_on?: boolean | null;
+  /** The type of an undo that it holds. */
+  readonly undo_type?: string | null;
 };
 
 export type LoadedRow = (LoadedStep | { readonly name: null }) & {
@@ -310,11 +326,14 @@ export type StepWritten =
       readonly outcome: 'saved' | 'exists';
       readonly lease_remaining_ms: string;
       readonly cancel_requested: boolean;
+      /** Set if an undo is owed. */
+      readonly run_at?: Date | null;
     })
   | { readonly outcome: 'suspended'; readonly run_at: Date }
   | { readonly outcome: 'cancelled' | 'cancel_requested' | 'lease_lost' }
   | {
-      readonly outcome: 'step_changed' | 'iteration_over' | 'withdrawn' | 'too_many_steps';
+      readonly outcome:
+        'step_changed' | 'iteration_over' | 'withdrawn' | 'too_many_steps' | 'undos_held';
       readonly name: string;
     };
 

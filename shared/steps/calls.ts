@@ -16,6 +16,8 @@ export interface Task {
   readonly isContinuation?: boolean;
   /** Converts the result to the value for the handler, or throws. */
   readonly read: (result: StepResult) => unknown;
+  /** How many milliseconds `checkLoser` must wait for a late request. */
+  readonly getSettleMs?: () => number;
   /** Throws if the step may have happened, although its branch has lost a race. */
   readonly checkLoser?: () => Promise<void>;
   /** Only for a provisional step: replaces its stored result by this error. */
@@ -43,6 +45,10 @@ export interface Running {
 export interface Branch {
   readonly outer: Branch | undefined;
   hasLost: boolean;
+  /** The scope of its race. */
+  readonly prefix: string;
+  /** The names of its calls, also the finished ones. A loop stands for its steps. */
+  readonly names: Set<string>;
 }
 
 export interface StepCall extends Running, StepKey {
@@ -113,4 +119,12 @@ function isWithin(branch: Branch | undefined, outers: readonly Branch[]): boolea
 /** Whether this branch has lost its race, or one that it runs in has. */
 export function hasLost(branch: Branch | undefined): boolean {
   return branch !== undefined && (branch.hasLost || hasLost(branch.outer));
+}
+
+/** Records a call in its branch, and in those around it. */
+export function noteName(branch: Branch | undefined, name: string): void {
+  for (let at = branch; at; at = at.outer) {
+    const end = name.startsWith(at.prefix) ? name.indexOf('/', at.prefix.length) : -1;
+    at.names.add(end < 0 ? name : name.slice(0, end));
+  }
 }

@@ -128,6 +128,7 @@ export function createSqlStore(deps: SqlStoreDeps, options: SqlStoreOptions): St
         return callSql<'wait', StepWritten | StillOpen>(sql, 'wait', args).finally(changed);
       },
       keepErrors: (lease, names) => callValue(sql, 'keep_errors', held(lease, { names })),
+      wakeUndos: () => wake({ dispatch: true }),
       lateCode: {
         graceMs: options.suspendGraceMs,
         keepAlive,
@@ -154,6 +155,7 @@ export function createSqlStore(deps: SqlStoreDeps, options: SqlStoreOptions): St
         const args = held(lease, write);
         const rows: Promise<StepWritten[]> = callSql(sql, write.routine, args);
         const [written = LEASE_LOST] = await rows.finally(changed);
+        if ('job' in write && write.job) reportUnlisted(deps, [write.job]);
         if ('jobs' in write) {
           reportUnlisted(deps, write.jobs);
           const queues = [...new Set(write.jobs.map(({ queue }) => queue))];

@@ -114,6 +114,8 @@ const PHRASES: Readonly<Record<string, readonly [what: string, tone: Tone]>> = {
   schedule_deleted: ['Schedule deleted', 'plain'],
   step: ['Step', 'active'],
   step_resolved: ['Step resolved', 'plain'],
+  undo: ['Undo', 'warn'],
+  undos_skipped: ['Undos skipped', 'warn'],
   suspended: ['Suspended', 'plain'],
   stalled: ['Stalled outside of steps', 'warn'],
   signalled: ['Signal', 'active'],

@@ -40,6 +40,9 @@ export const STAYING_TABLES = [
   'launches',
   'key_locks',
   'queues_to_create',
+  // A shard router has no sagas.
+  'undos',
+  'rollbacks',
   // These belong to no queue.
   'idempotency_keys',
   'keyed_events',

@@ -25,6 +25,12 @@ begin
   from leasehold.steps t
   join leasehold.children c on c.parent_id = t.job_id and c.step_id = t.id
   where t.job_id = p_job_id and t.name in (p_name, replace(p_name, '/', '%2F')) and t.kind = 'question';
+  v_question_id := coalesce(v_question_id, (
+    select u.undo_job_id from leasehold.undos u
+    where u.job_id = p_job_id and u.step in (p_name, replace(p_name, '/', '%2F')) and u.is_pivot and u.undo_job_id is not null
+    order by u.id desc
+    limit 1
+  ));
   -- A claim would skip a locked row. Wait for it, to learn what an answer at the same time has done.
   perform from leasehold.job_state s where s.job_id = v_question_id for no key update;
   if found then
@@ -40,6 +46,11 @@ begin
     end
     from leasehold.children c
     where c.parent_id = p_job_id and c.awaited_id = v_question_id
+  ), (
+    select case when f.finished_by = p_actor and f.result = p_answer then 'answered' else 'taken' end
+    from leasehold.undos u
+    left join leasehold.job_end(u.undo_job_id) f on true
+    where u.undo_job_id = v_question_id
   ), 'not_found');
 end
 $$;

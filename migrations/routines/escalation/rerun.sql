@@ -13,6 +13,7 @@
 --   added            with new_job_id, and its queue, so that the caller can wake it
 --   dedup_key_taken  another live job, named in clash, has the same dedup key. Nothing changed
 --   error_handled    its parent has got its error, and may have refunded or fallen back. Nothing changed
+--   undo_pending, not_undone  as for leasehold.retry. The first also for an undo itself, which must keep its idempotency key
 --   not_dead         as for leasehold.retry
 -- Raises LH001. Example: select * from leasehold.rerun('…', 'the parcel service is back', 'maria');
 create or replace function leasehold.rerun(
@@ -53,8 +54,17 @@ begin
     where e.job_id = p_job_id and e.type = 'cancelled' and e.details ?& array['by', 'note'];
     outcome := coalesce(outcome, 'not_dead');
     return;
-  elsif leasehold.who_may_have_undone(d) = 'parent' then
+  elsif leasehold.who_may_have_undone(d) = 'parent' or leasehold.has_left_saga(p_job_id) then
     outcome := 'error_handled';
+    return;
+  end if;
+  outcome := coalesce(leasehold.undo_refusal(d, '{}'), case
+    when j.origin ? 'undoes' then 'undo_pending'
+    when exists (
+      select from leasehold.saga_jobs(p_job_id) s join leasehold.undos u on u.owner_id = s.job_id where u.state <> 'undone' and u.effect <> 'none'
+    ) then 'not_undone'
+  end);
+  if outcome is not null then
     return;
   end if;
   clash := leasehold.dedup_clash(j);

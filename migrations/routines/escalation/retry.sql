@@ -13,7 +13,8 @@
 -- Each decision is also recorded for list_changes.
 
 -- leasehold.retry: retries dead and escalated jobs. Each keeps its id, payload, keys, tags and history, and gets all its
--- attempts back. Its fencing token continues to grow.
+-- attempts back. Its fencing token continues to grow. So does a dead child that it has called, and will wait for again. After a
+-- rollback, it goes back to its first undone step: see undos/redo.sql.
 --
 --   p_job_ids     a JSON array of 1 to 1,000 ids
 --   p_reason      required; the first 1,000 characters are stored
@@ -34,6 +35,8 @@
 --   error_handled    the handler has built on the error that ended the job, as with a refund, so a retry could only throw it
 --                    again. Or its onDead handler or its parent may have undone its work. The job stays dead.
 --                    Call leasehold.rerun, or give p_anyway
+--   undo_pending     its undos are not over. Wait for them, or retry the one that is dead
+--   not_undone       it would repeat a pivot, or a step whose undo has not run
 --   not_dead         also for a question, and for a job that a person holds: they can call leasehold.send_back
 -- A job with an ordering key gets its old position in the key back. Raises LH001.
 -- Example: select * from leasehold.retry('["…"]', 'the bug is fixed', 'maria');
@@ -61,6 +64,7 @@ declare
   v_now timestamptz;
   v_retried uuid[] := '{}';
   v_clash uuid;
+  v_refusal text;
   d leasehold.job_state;
 begin
   perform leasehold.check_chosen('job_ids', p_job_ids, 1000, p_reason, p_actor);
@@ -70,7 +74,11 @@ begin
     raise exception using errcode = 'LH001', message = 'per_second: must be between 1 and 1000';
   end if;
   select array_agg(distinct i.id::uuid order by i.id::uuid) into v_ids from jsonb_array_elements_text(p_job_ids) i (id);
-  perform leasehold.lock_dedup_keys(v_ids);
+  perform leasehold.lock_dedup_keys(v_ids || array(
+    select j.job_id
+    from leasehold.job_state s, leasehold.saga_jobs(s.job_id) j
+    where s.job_id = any (v_ids) and s.is_linked and j.via is not null and (select x.stop_reason from leasehold.job_state x where x.job_id = j.job_id) <> ''
+  ));
   -- Lock all rows first. A retry from a step locks the records of children, and a child may be in this list too.
   perform from leasehold.job_state s where s.job_id = any (v_ids) and s.stop_reason is not null order by s.job_id for update;
   -- Get the transaction id before reading the clock: low watermarks rely on this order.
@@ -93,8 +101,9 @@ begin
       return query select v_id, 'no_such_step', null::uuid, null::text;
       continue;
     end if;
-    if leasehold.is_retry_refused(d, p_from_step, p_anyway) then
-      return query select v_id, 'error_handled', null::uuid, null::text;
+    v_refusal := leasehold.retry_refusal(d, p_from_step, p_anyway);
+    if v_refusal is not null then
+      return query select v_id, v_refusal, null::uuid, null::text;
       continue;
     end if;
     v_clash := leasehold.revive(
@@ -143,6 +152,7 @@ stable
 as $$
 declare
   v_from constant bigint := (select t.id from leasehold.steps t where t.job_id = d.job_id and t.name = p_from_step);
+  v_redone constant bigint[] := case when d.is_linked then leasehold.steps_to_redo(d.job_id, v_from) end;
   v_last_error constant text := case when p_anyway then coalesce(
     d.failed_step,
     (select t.name from leasehold.steps t where t.job_id = d.job_id and t.state = 'failed' and d.undone_by is null
@@ -161,7 +171,7 @@ begin
     t.state in ('begun', 'retrying')
     or t.state = 'failed' and (t.name = v_last_error or not t.is_built_on
       and (t.position < f.position and t.called_after < f.called_after) is not true)
-    or t.id >= v_from
+    or t.id >= v_from or t.id = any (v_redone)
     -- A race that runs again needs all its branches.
     or t.state = 'withdrawn'
       and (select x.id from leasehold.steps x where x.job_id = t.job_id and x.name = t.options ->> 'race') >= v_from
@@ -180,8 +190,66 @@ begin
   return p_from_step is null and (leasehold.who_may_have_undone(d) is not null and p_anyway is not true or exists (
     select from leasehold.steps t
     where t.job_id = d.job_id and t.name = d.failed_step and t.state = 'failed'
-      and t.id not in (select a.id from leasehold.steps_to_run_again(d, null, p_anyway) a)
+      and (t.id not in (select a.id from leasehold.steps_to_run_again(d, null, p_anyway) a)
+        -- A rollback forgets the error, but the "catch" may have undone an earlier step that has no undo of its own.
+        or t.is_built_on and p_anyway is not true and exists (
+          select from leasehold.steps x
+          where x.job_id = d.job_id and x.position < t.position and x.state = 'done' and x.kind in ('step', 'spawn', 'loop')
+            and x.name || '/joined' <> t.name
+            and not exists (select from leasehold.undos u where u.owner_id = d.job_id and u.via = x.name and u.state = 'undone')
+        ))
   ));
+end
+$$;
+
+-- leasehold.retry_refusal: the outcome with which leasehold.retry refuses a dead or escalated job, or null. Internal.
+create or replace function leasehold.retry_refusal(d leasehold.job_state, p_from_step text default null, p_anyway boolean default false)
+returns text
+language plpgsql
+stable
+as $$
+begin
+  if d.is_linked is null then
+    return case when leasehold.is_retry_refused(d, p_from_step, p_anyway) then 'error_handled' end;
+  end if;
+  return coalesce(
+    leasehold.undo_refusal(d, array(select a.name from leasehold.steps_to_run_again(d, p_from_step, p_anyway) a)),
+    case when leasehold.is_retry_refused(d, p_from_step, p_anyway) or leasehold.has_left_saga(d.job_id) then 'error_handled' end,
+    (
+      select max(coalesce(
+        leasehold.undo_refusal(c, array(select a.name from leasehold.steps_to_run_again(c, null, p_anyway) a)),
+        case when p_from_step is null and leasehold.is_retry_refused(c, null, p_anyway) then 'error_handled' end
+      ))
+      from leasehold.calls_to_retry(d, p_from_step, p_anyway) c
+    )
+  );
+end
+$$;
+
+-- leasehold.calls_to_retry: the dead children of the calls for which a job will wait again after its retry, and theirs. They would
+-- kill it again at once. Internal.
+create or replace function leasehold.calls_to_retry(d leasehold.job_state, p_from_step text, p_anyway boolean) returns setof leasehold.job_state
+language plpgsql
+stable
+rows 1
+as $$
+declare
+  v_child leasehold.job_state;
+begin
+  for v_child in
+    select s.*
+    from leasehold.steps t
+    join leasehold.children c on c.parent_id = t.job_id and c.step_id = t.id and c.is_own and c.state = 'dead'
+    join leasehold.job_state s on s.job_id = c.awaited_id and s.lane + 0 = leasehold.lane('dead')
+    left join leasehold.steps j on j.job_id = t.job_id and j.name = t.name || '/joined' and j.state <> 'open'
+    where d.is_linked and t.job_id = d.job_id and t.options ? 'is_call'
+      and t.id not in (select a.id from leasehold.steps_to_run_again(d, p_from_step, p_anyway) a)
+      and (j.id is null or j.id in (select a.id from leasehold.steps_to_run_again(d, p_from_step, p_anyway) a))
+    order by s.job_id
+  loop
+    return next v_child;
+    return query select * from leasehold.calls_to_retry(v_child, null, p_anyway);
+  end loop;
 end
 $$;
 
@@ -222,8 +290,15 @@ as $$
 begin
   return (
     select jsonb_build_object(
-      'refused', leasehold.is_retry_refused(d),
-      'undone_by', leasehold.who_may_have_undone(d),
+      'refused', leasehold.retry_refusal(d),
+      'undone_by', case when leasehold.has_left_saga(d.job_id) then 'parent' else leasehold.who_may_have_undone(d) end,
+      'undone', array(
+        select u.step from leasehold.saga_jobs(d.job_id) j join leasehold.undos u on u.owner_id = j.job_id
+        where u.state = 'undone' and u.via is not null
+        order by u.id
+        limit 1000
+      ),
+      'children', array(select c.job_id from leasehold.calls_to_retry(d, null, false) c),
       'failed_step', d.failed_step,
       'runs_again', coalesce(jsonb_agg(t.name order by t.id) filter (where a.id is not null), '[]'),
       'kept_errors', coalesce(jsonb_agg(t.name order by t.id) filter (where a.id is null and t.state = 'failed'), '[]')
@@ -262,11 +337,18 @@ as $$
 declare
   v_clash uuid;
   v_again bigint[];
+  v_children uuid[];
+  v_child uuid;
   j leasehold.jobs;
   q leasehold.queues;
 begin
   select * into j from leasehold.jobs where id = d.job_id;
-  v_clash := leasehold.dedup_clash(j);
+  if d.is_linked then
+    v_children := array(select c.job_id from leasehold.calls_to_retry(d, p_from_step, p_anyway) c);
+    perform from leasehold.job_state s where s.job_id = any (v_children) order by s.job_id for update;
+    select leasehold.dedup_clash(x) into v_clash from leasehold.jobs x where x.id = any (v_children) order by 1 limit 1;
+  end if;
+  v_clash := coalesce(leasehold.dedup_clash(j), v_clash);
   if v_clash is not null then
     return v_clash;
   end if;
@@ -284,7 +366,7 @@ begin
     expires_at = null,
     manual_retries = s.manual_retries + 1,
     note = p_note,
-    keeps_branch = p_from_step is null and p_anyway is not true,
+    keeps_branch = p_from_step is null and p_anyway is not true and (d.is_linked is null or leasehold.steps_to_redo(d.job_id) = '{}'),
     response_bytes = leasehold.response_bytes(jsonb_build_array(j.payload, j.headers, p_note))
       + leasehold.response_bytes(j.payload_types) + leasehold.response_bytes(j.origin),
     step = 0,
@@ -300,6 +382,14 @@ begin
   where t.job_id = d.job_id and t.options ? 'has_thrown' and t.position > (
     select min(x.position) from leasehold.steps x where x.job_id = d.job_id and x.id = any (v_again)
   );
+  if d.is_linked then
+    perform leasehold.forget_undone(d, v_again, p_actor, p_anyway);
+    foreach v_child in array v_children loop
+      perform leasehold.revive(s, p_now, p_run_at, p_actor, null, p_details, null, p_anyway)
+      from leasehold.job_state s
+      where s.job_id = v_child and s.lane + 0 = leasehold.lane('dead');
+    end loop;
+  end if;
   -- A step that may have happened keeps its record in any case, so that its check runs first.
   update leasehold.steps t
   set state = 'begun', count = 0, unknown_failures = 0, ended_at = null, needs_check = false, is_built_on = false,

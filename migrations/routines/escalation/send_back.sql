@@ -5,7 +5,7 @@
 --   p_from_step, p_anyway  as for leasehold.retry
 --
 -- Returns one row: queued; cancelled; lease_lost; dedup_key_taken: the live job in clash has the same dedup key; or error_handled,
--- as for leasehold.retry. After the last two, the person keeps the lease. A repeat returns the same.
+-- undo_pending or not_undone, as for leasehold.retry. After the last four, the person keeps the lease. A repeat returns the same.
 -- Raises LH001, also for a question.
 -- Example: select * from leasehold.send_back('…', 'maria', 4, 'Use the address on the invoice.');
 create or replace function leasehold.send_back(
@@ -32,7 +32,7 @@ begin
   if p_note is null or p_note = '' then
     raise exception using errcode = 'LH001', message = 'note: give a text that is not empty';
   end if;
-  perform leasehold.lock_dedup_keys(array[p_job_id]);
+  perform leasehold.lock_dedup_keys(array(select j.job_id from leasehold.saga_jobs(p_job_id) j));
   r := leasehold.take_lease(p_job_id, p_owner, p_fencing_token, leasehold.lanes('with_person'));
   if r.job_id is null then
     select leasehold.state_after(a.next_state, a.outcome, false), a.retry_at into outcome, run_at
@@ -44,9 +44,11 @@ begin
     raise exception using errcode = 'LH001', message = 'id: a question cannot go to a worker; answer it or cancel it';
   elsif r.cancel_requested_by is not null then
     select g.outcome into outcome from leasehold.release(p_job_id, p_owner, p_fencing_token) g;
-  elsif leasehold.is_retry_refused(r, p_from_step, p_anyway) then
-    outcome := 'error_handled';
   else
+    outcome := leasehold.retry_refusal(r, p_from_step, p_anyway);
+    if outcome is not null then
+      return;
+    end if;
     run_at := clock_timestamp();
     clash := leasehold.revive(
       r, run_at, run_at, p_owner, p_note, jsonb_build_object('reason', 'sent_back', 'note', p_note), p_from_step, p_anyway

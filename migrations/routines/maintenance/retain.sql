@@ -325,6 +325,8 @@ begin
   using leasehold.jobs j
   where j.id = any (p_job_ids) and t.job_id = j.id and t.tag = any (j.tags);
   delete from leasehold.steps t where t.job_id = any (p_job_ids);
+  delete from leasehold.undos u where u.owner_id = any (p_job_ids);
+  delete from leasehold.rollbacks b where b.job_id = any (p_job_ids);
   delete from leasehold.signals g where g.job_id = any (p_job_ids);
   -- A cancel of an ancestor must still reach what is below these jobs. So their children pass to their parents.
   for v_id in select distinct c.parent_id from leasehold.children c where c.parent_id = any (p_job_ids) loop

@@ -31,12 +31,12 @@ begin
 end
 $$;
 
--- leasehold.is_on_end_job: whether a job runs the onDead or onCancel of another one. Internal.
+-- leasehold.is_on_end_job: whether a job runs the onDead, the onCancel or an undo of another one. Internal.
 create or replace function leasehold.is_on_end_job(j leasehold.jobs) returns boolean
 language sql
 immutable
 as $$
-  select (j.origin ?| array['dead_job', 'cancelled_job']) is true
+  select (j.origin ?| array['dead_job', 'cancelled_job', 'undoes']) is true
 $$;
 
 -- leasehold.is_closed_job: whether a job is internal, and the caller lacks the role service. A question is open to operators,

@@ -167,6 +167,8 @@ begin
   if q.key_mode = 'fair' then
     return leasehold.share_places(q, p_key, q.key_concurrency - v_open);
   end if;
+  -- A saga keeps its key until its undos are over.
+  v_open := v_open + (select count(*) from leasehold.rollbacks b where b.queue = any (v_queues) and b.ordering_key = p_key and b.ended_at is null);
   while v_open + v_gone < coalesce(q.key_concurrency, 1) loop
     select s.*
     into r

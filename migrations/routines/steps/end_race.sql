@@ -6,6 +6,7 @@
 --   p_winner  the name of the branch. It is the result of the step
 --   p_losers  the open calls of the other branches: an array of up to 1,000 {"name", "kind"}. A loop stands for its steps
 --   p_has_thrown  the winner has ended with an error: see leasehold.revive
+--   p_lost    for each other branch, an array with the names of all its calls, also the finished ones. Their undos are owed
 --
 -- The outcome is saved, or a rejection by leasehold.enter_step. A call that comes again changes nothing. Raises LH001.
 -- Example: select * from leasehold.end_race('…', 'worker-7', 3, 'quote', 'late', '[{"name": "ask", "kind": "step"}]');
@@ -18,7 +19,8 @@ create or replace function leasehold.end_race(
   p_losers jsonb,
   p_has_thrown boolean default false,
   p_claim_id uuid default null,
-  p_seen jsonb default null
+  p_seen jsonb default null,
+  p_lost jsonb default null
 )
 returns leasehold.step_result
 language plpgsql
@@ -81,6 +83,8 @@ begin
       perform leasehold.cancel_page(p_job_id);
     end if;
     perform leasehold.drop_children(p_job_id);
+    perform leasehold.undos_after_race(p_job_id, p_name, p_lost);
+    a.run_at := leasehold.undos_owed_at(p_job_id);
   end if;
   return a;
 end

@@ -7,6 +7,7 @@
 --   p_value  JSON as text: what that iteration starts with; null ends the loop
 --   p_result_types  the type annotations of p_value, as for leasehold.save_step
 --   p_is_last  ends the loop, with p_value as its result
+--   p_keep_undos  the iteration may end with undos that no pivot has dropped. Otherwise the outcome is undos_held, with such a step's name
 --
 -- The outcome is saved, or a rejection by leasehold.enter_step. A call that comes again or late changes nothing.
 -- Example: select * from leasehold.next_iteration('…', 'worker-7', 3, 'copy', 1, '500');
@@ -20,7 +21,8 @@ create or replace function leasehold.next_iteration(
   p_result_types text default null,
   p_is_last boolean default false,
   p_claim_id uuid default null,
-  p_seen jsonb default null
+  p_seen jsonb default null,
+  p_keep_undos boolean default false
 )
 returns leasehold.step_result
 language plpgsql
@@ -44,6 +46,15 @@ begin
   elsif p_iteration is distinct from t.count + 1 then
     raise exception using errcode = 'LH001', message = format('iteration: must be %s', t.count + 1);
   end if;
+  if r.is_linked and p_keep_undos is not true then
+    select 'undos_held', u.via into a.outcome, a.name
+    from leasehold.undos u
+    where u.owner_id = p_job_id and u.via > p_name || '/' and u.via < p_name || '0' and u.state = 'held' and leasehold.is_undo_held(u)
+    limit 1;
+    if found then
+      return a;
+    end if;
+  end if;
   t.state := case when p_value is null or p_is_last then 'done' else 'open' end;
   t.result := p_value;
   t.result_types := p_result_types;
@@ -52,6 +63,10 @@ begin
   a := leasehold.write_step(r, t);
   if r.is_linked and leasehold.list_lost_calls(p_job_id, p_name || '/') then
     perform leasehold.cancel_page(p_job_id);
+  end if;
+  if r.is_linked then
+    perform leasehold.undos_after_iteration(p_job_id, p_name);
+    a.run_at := leasehold.undos_owed_at(p_job_id);
   end if;
   -- A range scan for the prefix "<name>/": "0" is the character after "/".
   delete from leasehold.steps x where x.job_id = p_job_id and x.name > p_name || '/' and x.name < p_name || '0';

@@ -41,7 +41,14 @@ begin
   set state = v_state, result = case when p_happened then p_result end, result_types = null,
     ended_at = case when p_happened then clock_timestamp() end,
     position = case when p_happened then leasehold.next_position(p_job_id) end
-  where x.job_id = p_job_id and x.name = p_name;
+  where x.job_id = p_job_id and x.name = p_name
+  returning x.* into t;
+  if exists (select from leasehold.undos u where u.job_id = p_job_id and u.step = p_name and u.is_pivot and u.state = 'owed') then
+    perform leasehold.decide_pivot(p_job_id, p_name, p_happened);
+    perform leasehold.withdraw_question(u.undo_job_id) from leasehold.undos u where u.job_id = p_job_id and u.step = p_name and u.is_pivot;
+  else
+    perform leasehold.undos_after_step(p_job_id, t, null, 'checked');
+  end if;
   insert into leasehold.job_events (job_id, type, actor, fencing_token, details)
   values (p_job_id, 'step_resolved', p_actor, t.fencing_token, jsonb_build_object('name', p_name, 'state', v_state));
   return 'resolved';

@@ -1,5 +1,5 @@
 -- leasehold.wake_parents: makes jobs due whose last child has ended, whose question was answered, or whose signal was sent
--- in a transaction of the app, or whose event was published. Returns their queues as a JSON array, or null.
+-- in a transaction of the app, or whose event was published. It also adds the undos that are owed. Returns the queues as a JSON array, or null.
 -- Call it after the end of a child has committed. The tick calls it too, in case that call is lost.
 -- A child does not wake its parent itself, because claims, batches and your own transactions end several children at once,
 -- and would deadlock on their parents. This function never waits: a locked parent stays for the next call, as do all after
@@ -13,20 +13,32 @@ set enable_seqscan = off
 set jit = off
 as $$
 declare
+  v_parent_ids uuid[];
   v_parent_id uuid;
   v_queues text[];
   r leasehold.job_state;
 begin
   perform leasehold.announce_events();
-  for v_parent_id in
-    select distinct w.parent_id from leasehold.parents_to_wake w order by 1 limit 500
-  loop
+  v_parent_ids := array(select distinct w.parent_id from leasehold.parents_to_wake w order by 1 limit 500);
+  for i in 1 .. 500 loop
+    v_parent_id := v_parent_ids[i];
+    exit when v_parent_id is null;
     select s.* into r from leasehold.job_state s where s.job_id = v_parent_id for no key update skip locked;
     continue when not found and exists (select from leasehold.job_state s where s.job_id = v_parent_id);
     -- Delete first, and check the children afterwards. A child that commits in between leaves its row for the next call.
     delete from leasehold.parents_to_wake w
     where w.ctid = any (array(select x.ctid from leasehold.parents_to_wake x where x.parent_id = v_parent_id for update skip locked));
+    -- The rollback of a caller may wait for a job that has ended, or for one that this has called.
+    if r.job_id is null or r.lane = leasehold.lane('dead') then
+      with listed as (
+        insert into leasehold.parents_to_wake (parent_id)
+        select t.job_id from leasehold.call_of(v_parent_id) t where t.job_id is not null
+        returning parent_id
+      )
+      select v_parent_ids || array(table listed) into v_parent_ids;
+    end if;
     begin
+      v_queues := array_append(v_queues, leasehold.advance_undos(v_parent_id, r));
       perform leasehold.link_children(r.job_id);
       perform leasehold.collect_events(r.job_id);
       if leasehold.has_stray_signal(r) or leasehold.is_suspended(r) and exists (
@@ -38,10 +50,14 @@ begin
       end if;
     exception
       when data_exception or integrity_constraint_violation or program_limit_exceeded or plpgsql_error or internal_error then
-        perform leasehold.quarantine_job(r.job_id, r.queue, sqlstate, sqlerrm);
+        if r.job_id is null then
+          raise warning 'leasehold: the next undo of the job % cannot start: %', v_parent_id, sqlerrm;
+        else
+          perform leasehold.quarantine_job(r.job_id, r.queue, sqlstate, sqlerrm);
+        end if;
     end;
   end loop;
-  return (select jsonb_agg(distinct q) from unnest(v_queues) q);
+  return (select jsonb_agg(distinct q) from unnest(v_queues) q where q is not null);
 end
 $$;
 comment on function leasehold.wake_parents is 'roles: service; router: queue names';

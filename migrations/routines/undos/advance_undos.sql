@@ -1,0 +1,259 @@
+-- The undos that a job owes run one at a time, the newest first, and after those of the jobs that it has called. One that is dead
+-- or needs a person holds back the others. begin_undo.sql has the overview.
+
+-- leasehold.advance_undos: adds the job of the next undo that a job owes, and returns its queue, or null. It acts on the rows as they
+-- are, so a call too many does no harm. Internal: leasehold.wake_parents calls it.
+--
+--   r  the job's row, which the caller has locked; nulls if it has none any more
+create or replace function leasehold.advance_undos(p_job_id uuid, r leasehold.job_state) returns text
+language plpgsql
+as $$
+declare
+  v_has_ended constant boolean := coalesce(r.lane = leasehold.lane('dead'), true);
+  b leasehold.rollbacks;
+  u leasehold.undos;
+begin
+  if exists (select from leasehold.undos x where x.owner_id = p_job_id and x.state in ('returned', 'owed'))
+    or v_has_ended and exists (select from leasehold.rollbacks x where x.job_id = p_job_id and x.ended_at is null)
+  then
+    if r.job_id is null and not pg_try_advisory_xact_lock(leasehold.key_lock_id('undos', '', p_job_id::text)) then
+      insert into leasehold.parents_to_wake (parent_id) values (p_job_id);
+      return null;
+    end if;
+    perform leasehold.owe_late_undos(p_job_id, v_has_ended);
+    perform leasehold.ask_about_pivot(x) from leasehold.undos x where x.owner_id = p_job_id and x.is_pivot and x.state = 'owed';
+    if exists (select from leasehold.undos x where x.owner_id = p_job_id and x.state = 'owed' and x.undo_job_id is not null and not x.is_pivot) then
+      return null;
+    end if;
+    loop
+      select x.* into u from leasehold.undos x
+      where x.owner_id = p_job_id and x.state = 'owed' and not x.is_pivot
+      order by x.seq desc, x.id desc
+      limit 1;
+      exit when u.id is null;
+      -- In this order, because a called job may finish a pivot until it has ended.
+      if (u.is_rollback or u.lost_in is not null) and leasehold.awaits_calls(p_job_id, u.is_rollback)
+        or exists (select from leasehold.pivots_after(u) p where p.state in ('open', 'owed'))
+      then
+        return null;
+      elsif not leasehold.is_undo_dropped(u) then
+        return leasehold.add_undo_job(u);
+      end if;
+      update leasehold.undos x set (state, owed_at, is_rollback) = ('held', null, false) where (x.owner_id, x.id) = (u.owner_id, u.id);
+    end loop;
+    if v_has_ended and not leasehold.owes_undos(p_job_id) and not leasehold.awaits_calls(p_job_id, true) then
+      update leasehold.rollbacks x set ended_at = clock_timestamp() where x.job_id = p_job_id and x.ended_at is null returning x.* into b;
+      if b.ordering_key is not null then
+        perform leasehold.check_key_at_commit('ordering', b.queue, b.ordering_key, 'leasehold');
+      end if;
+    end if;
+  end if;
+  return case when b.ordering_key is not null then b.queue end;
+end
+$$;
+
+-- leasehold.owe_late_undos: a child may hand over its undos after its caller has ended, or has stopped waiting. Internal.
+create or replace function leasehold.owe_late_undos(p_job_id uuid, p_has_ended boolean) returns void
+language plpgsql
+as $$
+begin
+  if not exists (select from leasehold.undos u where u.owner_id = p_job_id and u.state = 'returned') then
+    return;
+  end if;
+  perform leasehold.owe_undos(p_job_id, array(
+    select u.id from leasehold.undos u
+    where u.owner_id = p_job_id and u.state = 'returned' and (
+      p_has_ended and (select e.state from leasehold.job_end(p_job_id) e) = 'succeeded'
+      or not exists (select from leasehold.steps t where t.job_id = p_job_id and t.name = u.via and t.id = u.seq)
+      or exists (select from leasehold.steps t where t.job_id = p_job_id and t.name = u.via || '/joined' and t.state in ('withdrawn', 'failed'))
+    )
+  ));
+  if p_has_ended and exists (select from leasehold.undos u where u.owner_id = p_job_id and leasehold.is_undo_held(u)) then
+    perform leasehold.begin_rollback(p_job_id);
+  end if;
+end
+$$;
+
+-- leasehold.owes_undos: whether a job, or one that it has called, has an undo or a question about a pivot that is not over. Internal.
+create or replace function leasehold.owes_undos(p_job_id uuid) returns boolean
+language plpgsql
+stable
+as $$
+begin
+  return exists (select from leasehold.saga_jobs(p_job_id) j join leasehold.undos u on u.owner_id = j.job_id and u.state = 'owed');
+end
+$$;
+
+-- leasehold.awaits_calls: whether a called job is still being stopped or undone. Internal.
+--   p_all  false: only calls that have lost a race
+create or replace function leasehold.awaits_calls(p_job_id uuid, p_all boolean) returns boolean
+language plpgsql
+stable
+as $$
+begin
+  return exists (
+    select from leasehold.saga_jobs(p_job_id) j
+    left join leasehold.job_state s on s.job_id = j.job_id and s.lane <> leasehold.lane('dead')
+    where j.via is not null
+      and (p_all or exists (select from leasehold.steps t where t.job_id = p_job_id and t.name = j.via || '/joined' and t.state = 'withdrawn'))
+      and (leasehold.is_being_cancelled(s) or exists (
+        select from leasehold.undos u where u.owner_id = j.job_id and (u.state = 'owed' or leasehold.is_undo_held(u))
+      ))
+  );
+end
+$$;
+
+-- leasehold.add_undo_job: adds the job of an undo, and returns its queue. Internal.
+-- The job finds the outcome of the undone step in its own first step, "/outcome". That is done if the result is known, and begun if
+-- it is not. So the worker treats it like any step that may have happened: it calls "find", or a person records the outcome.
+create or replace function leasehold.add_undo_job(u leasehold.undos) returns text
+language plpgsql
+as $$
+declare
+  v_id constant uuid := leasehold.new_job_id();
+  v_queue constant text := u.job ->> 'queue';
+  v_key text := u.job ->> 'ordering_key';
+  v_job_id uuid := u.job_id;
+begin
+  -- This gives the transaction its id before it reads the clock: low watermarks rely on this order.
+  update leasehold.undos x set (undo_job_id, job, result, result_types) = (v_id, leasehold.undo_job_name(u), null, null)
+  where (x.owner_id, x.id) = (u.owner_id, u.id);
+  -- The result of a child that is undone must not answer the next call with its unique key.
+  while v_job_id <> u.owner_id loop
+    update leasehold.jobs j set unique_key = null where j.id = v_job_id and j.unique_key is not null;
+    v_job_id := (select (j.origin ->> 'parent_id')::uuid from leasehold.jobs j where j.id = v_job_id);
+  end loop;
+  -- The saga keeps its ordering key for its undos, so they must not wait for that key.
+  v_job_id := u.owner_id;
+  while v_job_id is not null and v_key is not null loop
+    v_key := nullif(v_key, (select j.ordering_key from leasehold.jobs j where j.id = v_job_id and j.queue = v_queue));
+    v_job_id := (leasehold.call_of(v_job_id)).job_id;
+  end loop;
+
+  -- Nothing may merge an undo with another job, or end it early.
+  perform leasehold.store_jobs(
+    jsonb_build_array(u.job - '{dedup_key,unique_key,debounce_key,expires_in_seconds,cancel_on,build}'::text[] || jsonb_build_object(
+      'id', v_id,
+      'ordering_key', v_key,
+      'run_at', greatest(
+        (u.job ->> 'run_at')::timestamptz, clock_timestamp() + (u.job ->> 'delay_ms')::numeric * interval '1 millisecond',
+        case u.effect when 'unknown' then u.owed_at + u.settle_ms * interval '1 millisecond' end
+      ),
+      'origin', jsonb_build_object('undoes', jsonb_build_object('job_id', u.job_id, 'step', u.step, 'idempotency_key', u.idempotency_key))
+    )),
+    array[v_queue], clock_timestamp(), 'leasehold', nextval('leasehold.ordering_key_seq')
+  );
+  if v_key is not null then
+    perform leasehold.check_key_at_commit('ordering', v_queue, v_key, 'leasehold');
+  end if;
+  update leasehold.jobs j set ended_job_id = u.owner_id where j.id = v_id;
+  update leasehold.job_state s set (is_linked, has_steps) = (true, true) where s.job_id = v_id;
+  if u.result is not null then
+    insert into leasehold.steps (job_id, name, kind, state, result, result_types, fencing_token, started_at, ended_at, position)
+    values (v_id, '/outcome', 'step', 'done', nullif(u.result, ''), u.result_types, 0, clock_timestamp(), clock_timestamp(), 1);
+  elsif u.effect <> 'refused' then
+    insert into leasehold.steps (job_id, name, kind, state, fencing_token, started_at) values (v_id, '/outcome', 'step', 'begun', 0, clock_timestamp());
+  end if;
+  perform leasehold.log_undo(u, 'started', v_id, 'leasehold');
+  return v_queue;
+end
+$$;
+
+-- leasehold.undo_job_name: what a row keeps of its job when it no longer needs the payload. Internal.
+create or replace function leasehold.undo_job_name(u leasehold.undos) returns jsonb
+language sql
+stable
+as $$
+  select jsonb_build_object('queue', u.job -> 'queue', 'type', u.job -> 'type')
+$$;
+
+-- leasehold.log_undo: writes a change of an undo into the history of its owner. Internal.
+create or replace function leasehold.log_undo(u leasehold.undos, p_state text, p_undo_job_id uuid, p_actor text) returns void
+language sql
+as $$
+  insert into leasehold.job_events (job_id, type, actor, details)
+  values (u.owner_id, 'undo', p_actor, jsonb_build_object('name', u.step, 'state', p_state, 'undo_job_id', p_undo_job_id))
+$$;
+
+-- leasehold.ask_about_pivot: a pivot may have happened, and its handler, which has the check, no longer runs. So this asks a person,
+-- if any undo depends on the answer. Internal.
+create or replace function leasehold.ask_about_pivot(u leasehold.undos) returns void
+language plpgsql
+as $$
+declare
+  v_id constant uuid := leasehold.new_job_id();
+  v_queue constant text := (select j.queue from leasehold.jobs j where j.id = u.job_id);
+  v_choices constant jsonb := '["happened", "not happened"]';
+  v_question constant text := format(
+    'Has the step "%s" happened? Its idempotency key is %s, and its request may take effect until %s. If it has, the earlier steps '
+      'stay. If not, they are undone.',
+    u.step, left(u.idempotency_key, 1000), leasehold.iso(u.owed_at + u.settle_ms * interval '1 millisecond')
+  );
+begin
+  if not exists (
+    select from leasehold.undos p
+    join leasehold.undos x on x.owner_id = p.owner_id and x.state in ('held', 'returned', 'owed') and x.seq < p.seq
+    where p.job_id = u.job_id and p.step = u.step and p.state in ('open', 'owed') and not x.is_pivot and not leasehold.is_undo_dropped(x)
+  ) then
+    delete from leasehold.undos p where p.job_id = u.job_id and p.step = u.step and p.state in ('open', 'owed');
+    perform leasehold.withdraw_question(u.undo_job_id);
+  elsif u.undo_job_id is null then
+    update leasehold.undos x set undo_job_id = v_id where (x.owner_id, x.id) = (u.owner_id, u.id);
+    perform leasehold.store_jobs(
+      jsonb_build_array(jsonb_build_object(
+        'id', v_id, 'queue', v_queue, 'type', 'leasehold.question',
+        'payload', jsonb_build_object('question', v_question, 'choices', v_choices, 'step', u.step),
+        'origin', jsonb_build_object('parent_id', u.job_id)
+      )),
+      array[v_queue], clock_timestamp(), 'leasehold', null
+    );
+    update leasehold.jobs j set ended_job_id = u.job_id where j.id = v_id;
+    update leasehold.job_state s set is_linked = true where s.job_id = v_id;
+    perform leasehold.bury(s, clock_timestamp(), 'leasehold', 'question',
+      jsonb_build_object('code', 'question', 'message', v_question, 'choices', v_choices), 'escalated')
+    from leasehold.job_state s
+    where s.job_id = v_id;
+    perform leasehold.log_undo(u, 'asked', v_id, 'leasehold');
+  end if;
+end
+$$;
+
+-- leasehold.decide_pivot: a person has said whether a pivot has happened, after its job has given it up. Internal.
+create or replace function leasehold.decide_pivot(p_job_id uuid, p_step text, p_happened boolean) returns void
+language sql
+as $$
+  with decided as (
+    update leasehold.undos p
+    set state = case when p_happened then 'held' else 'undone' end,
+      effect = case when p_happened then 'done' else 'none' end,
+      via = case when p_happened then p.via end
+    where p.job_id = p_job_id and p.step = p_step and p.is_pivot and p.state in ('open', 'owed')
+    returning p.owner_id
+  )
+  insert into leasehold.parents_to_wake (parent_id) select d.owner_id from decided d
+$$;
+
+-- leasehold.end_undo_job: a job has succeeded or was cancelled. If it is an undo, or asks about a pivot, the next undo may start. Internal.
+create or replace function leasehold.end_undo_job(p_job_id uuid, p_state text, p_actor text, p_result jsonb) returns void
+language plpgsql
+as $$
+declare
+  u leasehold.undos;
+begin
+  select x.* into u from leasehold.undos x where x.undo_job_id = p_job_id and x.state = 'owed';
+  if not found then
+    return;
+  elsif not u.is_pivot then
+    u.state := case p_state when 'succeeded' then 'undone' else 'skipped' end;
+    update leasehold.undos x set state = u.state where x.undo_job_id = p_job_id;
+    perform leasehold.log_undo(u, u.state, p_job_id, p_actor);
+  elsif p_state = 'succeeded' then
+    perform leasehold.decide_pivot(u.job_id, u.step, p_result = '"happened"');
+    perform leasehold.log_undo(u, p_result #>> '{}', p_job_id, p_actor);
+  else
+    -- A cancel is no answer, so the question is asked again.
+    update leasehold.undos x set undo_job_id = null where x.undo_job_id = p_job_id;
+  end if;
+  insert into leasehold.parents_to_wake (parent_id) values (u.owner_id);
+end
+$$;

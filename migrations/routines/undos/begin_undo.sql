@@ -1,0 +1,378 @@
+-- Undos: how a saga ends all done or all undone. An undo is a job that is held back, so it needs neither the handler nor its code.
+--
+-- One rule: an undo is stored before its step runs, and is owed if that step took effect. It is dropped once the step is done, has
+-- lost no race, and its job succeeds or passes a later pivot.
+--
+--   open      its step has begun
+--   held      its step is done. A later pivot does not change the row: see is_undo_dropped
+--   returned  its job has succeeded, and has handed it to the caller, whose ctx.call has yet to take the result
+--   owed      its step has failed, has lost or was left unfinished, or its owner is dead or cancelled
+--   undone    its job has succeeded
+--   skipped   a person has cancelled its job, or the saga without its undos. The effect may still stand
+--
+-- A pivot has a row for its own job and one for each caller: open, then held. If its outcome stays unknown, the first is owed, and
+-- a person is asked.
+--
+-- The routines of this file run in the owner's own writes, under its lock. They only say what is owed, and list the owner in
+-- parents_to_wake. So a child never locks its parent. advance_undos.sql adds the jobs, and redo.sql has the rules of a retry.
+
+-- leasehold.begin_undo: stores the undo of a step that is about to run, or that the step is a pivot.
+--
+--   p_job_id, p_owner, p_fencing_token, p_name  as for leasehold.save_step
+--   p_claim_id, p_seen  for a failover: see leases/fence.sql
+--   p_key        the step's first idempotency key
+--   p_job        the undo, as for leasehold.enqueue_batch. Null for a pivot
+--   p_settle_ms  for how long a request of the step may take effect after it was given up. Null: the step is a transaction, which
+--                has no effect without its checkpoint
+--
+-- The outcome is saved; cancel_requested; or a rejection by leasehold.enter_step. With "saved", the result is the idempotency key to
+-- use, as JSON. It is a new one each time that the step was undone. Safe to repeat. Raises LH001.
+-- Example: select * from leasehold.begin_undo('…', 'worker-7', 3, 'charge', '…/charge', '{"id": "…", "queue": "refund", "type": "refund"}', 60000);
+create or replace function leasehold.begin_undo(
+  p_job_id uuid,
+  p_owner text,
+  p_fencing_token bigint,
+  p_name text,
+  p_key text,
+  p_job jsonb default null,
+  p_settle_ms int default null,
+  p_claim_id uuid default null,
+  p_seen jsonb default null
+)
+returns leasehold.step_result
+language plpgsql
+security definer
+set search_path = pg_catalog, pg_temp
+set enable_seqscan = off
+set jit = off
+as $$
+declare
+  v_effect constant text := case when p_settle_ms is null then 'none' else 'unknown' end;
+  v_since bigint;
+  a leasehold.step_result;
+  e record;
+  r leasehold.job_state;
+  t leasehold.steps;
+begin
+  p_fencing_token := leasehold.fence(p_job_id, p_owner, p_fencing_token, p_claim_id, p_seen);
+  perform leasehold.check_length('key', p_key, 10000);
+  if p_job is not null then
+    perform leasehold.check_new_jobs(jsonb_build_array(p_job), clock_timestamp());
+    if exists (select from leasehold.queues q where q.name = p_job ->> 'queue' and q.delivery = 'pull') then
+      raise exception using errcode = 'LH001', message = 'undo: its queue has pull workers, which cannot read the outcome of a step; give it a handler';
+    end if;
+  end if;
+  e := leasehold.enter_step(p_job_id, p_owner, p_fencing_token, p_name, 'step');
+  r := e.job;
+  t := e.step;
+  if e.rejection is not null or r.cancel_requested_at is not null then
+    return leasehold.to_step_result(coalesce(e.rejection, 'cancel_requested'), r, t);
+  end if;
+  -- A deploy may have given an undo to a step that has run before.
+  v_since := case when t.state = 'begun' or t.count > 0 then t.fencing_token else p_fencing_token end;
+  if t.state is null then
+    insert into leasehold.steps (job_id, name, kind, state, fencing_token, started_at)
+    values (p_job_id, p_name, 'step', 'retrying', p_fencing_token, clock_timestamp())
+    returning * into t;
+  elsif t.options ? 'is_redone' then
+    t := leasehold.renumber_step(t);
+  end if;
+  -- From now on the job has begun, so it drops a pending replacement as in leasehold.write_step.
+  update leasehold.job_state s set (is_linked, has_steps, cancel_requested_by) = (true, true, null)
+  where s.job_id = p_job_id and (s.is_linked is null or s.has_steps is null or s.cancel_requested_by is not null);
+  a := leasehold.to_step_result('saved', r, t);
+
+  update leasehold.undos u
+  set (effect, unknown_since, seq) = (
+    case u.state when 'open' then v_effect else u.effect end, coalesce(u.unknown_since, p_fencing_token), t.id
+  )
+  where u.owner_id = p_job_id and u.via = p_name and u.state in ('open', 'held') and u.is_pivot = (p_job is null)
+  returning to_json(u.idempotency_key) into a.result;
+  if found then
+    return a;
+  end if;
+  select p_key || coalesce('/' || nullif(count(*), 0), '') into p_key
+  from leasehold.undos u
+  where u.job_id = p_job_id and u.step = p_name and u.state = 'undone' and not u.is_pivot;
+  while t.job_id is not null loop
+    insert into leasehold.undos (owner_id, seq, via, job_id, step, idempotency_key, is_pivot, effect, unknown_since, settle_ms, job)
+    values (t.job_id, t.id, t.name, p_job_id, p_name, p_key, p_job is null, v_effect, v_since, greatest(p_settle_ms, 0), p_job);
+    exit when p_job is not null;
+    t := leasehold.call_of(t.job_id);
+  end loop;
+  a.result := to_json(p_key);
+  return a;
+end
+$$;
+comment on function leasehold.begin_undo is $$
+  roles: service;
+  router: run raise exception using errcode = 'LH001', message = 'undo: a shard router has no undos and no pivots. Use one database for sagas'
+$$;
+
+-- leasehold.call_of: the step of the ctx.call that has added a job, or nulls. A child of ctx.spawn is a saga of its own. Internal.
+create or replace function leasehold.call_of(p_job_id uuid) returns leasehold.steps
+language plpgsql
+stable
+as $$
+begin
+  return (
+    select t from leasehold.children c
+    join leasehold.steps t on t.job_id = c.parent_id and t.id = c.step_id
+    where c.awaited_id = p_job_id and c.is_own and t.options ? 'is_call'
+    limit 1
+  );
+end
+$$;
+
+-- leasehold.saga_jobs: a job, the jobs that it has called, and those that they have called. "via" is the job's own call. Internal.
+create or replace function leasehold.saga_jobs(p_job_id uuid) returns table (job_id uuid, via text)
+language plpgsql
+stable
+rows 3
+as $$
+begin
+  return query
+  with recursive tree (id, name) as (
+    select p_job_id, null::text
+    union
+    select c.awaited_id, coalesce(p.name, t.name collate "default")
+    from tree p
+    join leasehold.steps t on t.job_id = p.id and t.options ? 'is_call'
+    join leasehold.children c on c.parent_id = t.job_id and c.step_id = t.id and c.is_own
+  )
+  select * from tree;
+end
+$$;
+
+-- leasehold.pivots_after: the pivots that drop an undo once they are done. What has lost a race stays only for a pivot of its own
+-- branch. Internal.
+create or replace function leasehold.pivots_after(u leasehold.undos) returns setof leasehold.undos
+language sql
+stable
+as $$
+  select p.* from leasehold.undos p
+  where p.owner_id = u.owner_id and p.is_pivot and p.seq > u.seq and u.effect = 'done' and (u.lost_in is null or p.lost_in = u.lost_in)
+$$;
+
+-- leasehold.is_undo_dropped: whether the owner has passed a pivot since the step. Internal.
+create or replace function leasehold.is_undo_dropped(u leasehold.undos) returns boolean
+language plpgsql
+stable
+as $$
+begin
+  return exists (select from leasehold.pivots_after(u) p where p.state = 'held');
+end
+$$;
+
+-- leasehold.is_undo_held: whether the death or the cancel of its owner would make this undo owed. Internal.
+create or replace function leasehold.is_undo_held(u leasehold.undos) returns boolean
+language sql
+stable
+as $$
+  select u.state in ('open', 'held', 'returned') and not u.is_pivot and u.effect <> 'none' and not leasehold.is_undo_dropped(u)
+$$;
+
+-- leasehold.holds_undos: whether the death or the cancel of a job would undo anything, also in jobs that it has called. Internal.
+create or replace function leasehold.holds_undos(p_job_id uuid) returns boolean
+language plpgsql
+stable
+as $$
+begin
+  return exists (select from leasehold.saga_jobs(p_job_id) j join leasehold.undos u on u.owner_id = j.job_id where leasehold.is_undo_held(u));
+end
+$$;
+
+-- leasehold.undos_after_step: a step or a join was stored. Internal.
+--
+--   p_effect  after an error: none or refused, if that holds for this run; checked, if a last check has found nothing
+create or replace function leasehold.undos_after_step(p_job_id uuid, t leasehold.steps, p_fencing_token bigint default null, p_effect text default null)
+returns void
+language plpgsql
+as $$
+begin
+  if t.kind = 'join' then
+    update leasehold.undos u set state = 'held'
+    where t.state = 'done' and u.owner_id = p_job_id and u.via = left(t.name, -length('/joined')) and u.state = 'returned';
+  elsif t.state = 'done' then
+    update leasehold.undos u
+    set state = case when u.is_pivot or u.state = 'open' then 'held' else u.state end,
+      effect = 'done',
+      -- Null stands for a result that could not be stored, which the undo must then look up.
+      result = case when not u.is_pivot and t.result_problem is null then coalesce(t.result, '') end,
+      result_types = case when not u.is_pivot then t.result_types end
+    where u.job_id = p_job_id and u.step = t.name and u.state in ('open', 'owed') and (u.is_pivot or u.undo_job_id is null);
+  else
+    -- A response says nothing about the request of an earlier run.
+    update leasehold.undos u set (effect, unknown_since) = (case p_effect when 'refused' then p_effect else 'none' end, null)
+    where u.owner_id = p_job_id and u.via = t.name and u.state = 'open' and u.effect = 'unknown'
+      and (p_effect = 'checked' or p_effect is not null and u.unknown_since = p_fencing_token);
+    if t.state = 'failed' then
+      perform leasehold.owe_undos(p_job_id, array(select u.id from leasehold.undos u where u.owner_id = p_job_id and u.via = t.name));
+    end if;
+  end if;
+end
+$$;
+
+-- leasehold.owe_undos: the owner gives up the work of these rows. Internal.
+create or replace function leasehold.owe_undos(p_owner_id uuid, p_ids bigint[], p_is_rollback boolean default false) returns void
+language plpgsql
+as $$
+declare
+  v_steps text[];
+begin
+  if p_ids = '{}' then
+    return;
+  end if;
+  -- A pivot has a check, so it may have happened only while its step is begun.
+  v_steps := array(
+    select u.step from leasehold.undos u
+    where u.owner_id = p_owner_id and u.id = any (p_ids) and u.job_id = p_owner_id and u.state = 'open' and case
+      when u.is_pivot then not exists (select from leasehold.steps t where t.job_id = u.job_id and t.name = u.step and t.state = 'begun')
+      else u.effect = 'none'
+    end
+  );
+  delete from leasehold.undos u where u.job_id = p_owner_id and u.step = any (v_steps) and u.state = 'open';
+  update leasehold.undos u
+  set (state, owed_at, is_rollback) = ('owed', clock_timestamp(), p_is_rollback and not u.is_pivot),
+    -- Without a race, only a call can lose: its caller has gone on without the result.
+    lost_in = coalesce(u.lost_in, case when u.state = 'returned' and not p_is_rollback then '{}'::text[] end)
+  where u.owner_id = p_owner_id and u.id = any (p_ids) and (
+    leasehold.is_undo_held(u) or u.state = 'returned' and not p_is_rollback or u.is_pivot and u.state = 'open' and u.job_id = p_owner_id
+  );
+  if found then
+    insert into leasehold.parents_to_wake (parent_id) values (p_owner_id);
+  end if;
+end
+$$;
+
+-- leasehold.undos_owed_at: not null if a running job owes an undo, for which its worker must wake the dispatcher. Internal.
+create or replace function leasehold.undos_owed_at(p_job_id uuid) returns timestamptz
+language plpgsql
+stable
+as $$
+begin
+  return (select u.owed_at from leasehold.undos u where u.owner_id = p_job_id and u.state = 'owed' and u.undo_job_id is null limit 1);
+end
+$$;
+
+-- leasehold.undos_after_race: p_lost has, for each branch that has lost, the names of its steps, calls and loops. Internal.
+create or replace function leasehold.undos_after_race(p_job_id uuid, p_race text, p_lost jsonb) returns void
+language plpgsql
+as $$
+declare
+  v_ids bigint[];
+begin
+  with lost as (
+    update leasehold.undos u set lost_in = array[p_race, b.key]
+    from jsonb_each(p_lost) b, jsonb_array_elements_text(b.value) n (name)
+    where u.owner_id = p_job_id and u.via >= n.name and u.via < n.name || '0' and starts_with(u.via || '/', n.name || '/')
+      and u.state in ('open', 'held', 'returned')
+    returning u.id
+  )
+  select array(select l.id from lost l) into v_ids;
+  perform leasehold.owe_undos(p_job_id, v_ids);
+end
+$$;
+
+-- leasehold.undos_after_iteration: the steps of an iteration are about to be deleted, so its loop now stands for their undos. What
+-- a pivot has dropped goes, so that a long loop does not grow. Internal.
+create or replace function leasehold.undos_after_iteration(p_job_id uuid, p_loop text) returns void
+language plpgsql
+as $$
+declare
+  v_ids constant bigint[] := array(
+    select u.id from leasehold.undos u where u.owner_id = p_job_id and u.via > p_loop || '/' and u.via < p_loop || '0'
+  );
+  v_pivot bigint;
+begin
+  if v_ids = '{}' then
+    return;
+  end if;
+  perform leasehold.owe_undos(p_job_id, array(
+    select u.id from leasehold.undos u where u.owner_id = p_job_id and u.id = any (v_ids) and u.state in ('open', 'returned')
+  ));
+  update leasehold.undos u set via = case when u.is_pivot or u.state = 'held' then p_loop end where u.owner_id = p_job_id and u.id = any (v_ids);
+  select max(u.seq) into v_pivot from leasehold.undos u where u.owner_id = p_job_id and u.id = any (v_ids) and u.is_pivot and u.state = 'held';
+  if v_pivot is not null then
+    delete from leasehold.undos u where u.owner_id = p_job_id and u.via = p_loop and u.state = 'held' and u.seq < v_pivot;
+  end if;
+end
+$$;
+
+-- leasehold.undos_after_end: a job with steps has succeeded, is dead or was cancelled. Internal.
+create or replace function leasehold.undos_after_end(r leasehold.job_state, p_state text) returns void
+language plpgsql
+as $$
+declare
+  v_call leasehold.steps;
+begin
+  if p_state <> 'succeeded' then
+    perform leasehold.begin_rollback(r.job_id);
+    return;
+  elsif not exists (select from leasehold.undos u where u.owner_id = r.job_id) then
+    return;
+  end if;
+  perform leasehold.owe_undos(r.job_id, array(select u.id from leasehold.undos u where u.owner_id = r.job_id and u.state in ('open', 'returned')));
+  v_call := leasehold.call_of(r.job_id);
+  -- The caller learns of them through the row that leasehold.end_links adds to parents_to_wake.
+  update leasehold.undos u set (owner_id, seq, via, state) = (v_call.job_id, v_call.id, v_call.name, 'returned')
+  where v_call.job_id is not null and u.owner_id = r.job_id and leasehold.is_undo_held(u);
+  delete from leasehold.undos u where u.owner_id = r.job_id and u.state = 'held' and not u.is_pivot;
+end
+$$;
+
+-- leasehold.begin_rollback: a job is dead or was cancelled, so all that it holds is owed. Safe to repeat. Internal.
+create or replace function leasehold.begin_rollback(p_job_id uuid) returns void
+language plpgsql
+as $$
+declare
+  v_holds boolean;
+begin
+  select bool_or(leasehold.is_undo_held(u)) into v_holds
+  from leasehold.saga_jobs(p_job_id) j
+  join leasehold.undos u on u.owner_id = j.job_id and (u.state in ('open', 'owed') or leasehold.is_undo_held(u));
+  if v_holds is null then
+    return;
+  elsif v_holds then
+    -- Otherwise a child could go on to its pivot while the charge is refunded.
+    perform leasehold.list_lost_calls(j.job_id, '') from leasehold.saga_jobs(p_job_id) j;
+  end if;
+  perform leasehold.owe_undos(p_job_id, array(select u.id from leasehold.undos u where u.owner_id = p_job_id), true);
+  if leasehold.are_undos_skipped(p_job_id) then
+    update leasehold.undos u set (state, result, result_types) = ('skipped', null, null), job = leasehold.undo_job_name(u)
+    where u.owner_id = p_job_id and u.state = 'owed' and u.undo_job_id is null and not u.is_pivot;
+  end if;
+  if v_holds or leasehold.owes_undos(p_job_id) then
+    insert into leasehold.rollbacks (job_id, queue, ordering_key)
+    select j.id, j.queue, j.ordering_key from leasehold.jobs j where j.id = p_job_id
+    on conflict (job_id) do update set ended_at = null;
+    insert into leasehold.parents_to_wake (parent_id) values (p_job_id);
+  end if;
+end
+$$;
+
+-- leasehold.are_undos_skipped: whether the cancel of this job, or of an ancestor, has said that nothing is to be undone. Internal.
+create or replace function leasehold.are_undos_skipped(p_job_id uuid) returns boolean
+language plpgsql
+stable
+as $$
+begin
+  while p_job_id is not null loop
+    exit when exists (select from leasehold.job_events e where e.job_id = p_job_id and e.type = 'undos_skipped');
+    p_job_id := (select c.parent_id from leasehold.children c where c.child_id = p_job_id and c.is_own);
+  end loop;
+  return p_job_id is not null;
+end
+$$;
+
+-- leasehold.is_bug: whether an error outside of steps was not meant. Only a permanent error of the handler's own is. Internal.
+create or replace function leasehold.is_bug(p_class text, p_code text) returns boolean
+language sql
+immutable
+as $$
+  select p_class <> 'permanent' or p_code in (
+    'branch_changed', 'step_changed', 'duplicate_step', 'nested_step', 'invalid_step', 'too_many_steps', 'result_not_stored',
+    'undo_not_reached', 'undos_held', 'invalid_payload', 'unknown_type', 'unsupported_schema_version', 'config_invalid', 'timeout_capped',
+    'invalid_request'
+  )
+$$;

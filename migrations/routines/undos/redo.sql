@@ -1,0 +1,157 @@
+-- The manual retry of a saga. It waits for the undos, and then goes back to the first undone step, because all later steps may have
+-- used its result. It never repeats work whose effect still stands, and so never goes back behind a pivot.
+
+-- leasehold.steps_to_redo: the ids of the steps that a retry forgets because of a rollback. Internal.
+--   p_from  the id of the step from which a person retries, or null
+create or replace function leasehold.steps_to_redo(p_job_id uuid, p_from bigint default null) returns bigint[]
+language plpgsql
+stable
+as $$
+declare
+  v_names text[];
+  v_losers text[];
+  v_pivot bigint;
+  v_from bigint;
+begin
+  if not exists (select from leasehold.undos u where u.owner_id = p_job_id)
+    and not exists (select from leasehold.rollbacks b where b.job_id = p_job_id)
+  then
+    return '{}';
+  end if;
+  v_names := array(
+    select u.via from leasehold.undos u where u.owner_id = p_job_id and u.is_rollback and u.via is not null
+    union
+    -- The rollback has cancelled these calls.
+    select t.name
+    from leasehold.steps t
+    join leasehold.children c on c.parent_id = t.job_id and c.step_id = t.id and c.state = 'cancelled'
+    left join leasehold.steps j on j.job_id = t.job_id and j.name = t.name || '/joined'
+    where t.job_id = p_job_id and t.options ? 'is_call' and (j.state = 'withdrawn' or j.is_built_on) is not true
+  );
+  select max(t.id) into v_pivot
+  from leasehold.undos u
+  join leasehold.steps t on t.job_id = u.owner_id and t.name in (u.via, u.via || '/joined')
+  where u.owner_id = p_job_id and u.is_pivot and u.state = 'held';
+  loop
+    select least(p_from, min(t.id)) into v_from from leasehold.steps t where t.job_id = p_job_id and t.name = any (v_names);
+    -- A race that runs again must not replay the results of losers that were undone or cancelled.
+    v_losers := array(
+      select l.name
+      from (
+        select u.via, u.lost_in[1] from leasehold.undos u where u.owner_id = p_job_id and u.state in ('owed', 'undone', 'skipped')
+        union all
+        select s.name, j.options ->> 'race'
+        from leasehold.steps s
+        join leasehold.steps j on j.job_id = s.job_id and j.name = s.name || '/joined' and j.state = 'withdrawn'
+        where s.job_id = p_job_id and s.options ? 'is_call'
+      ) l (name, race)
+      join leasehold.steps t on t.job_id = p_job_id and t.name = l.race collate "C"
+      where t.id >= v_from and t.id > coalesce(v_pivot, 0) and l.name is not null and l.name <> all (v_names)
+    );
+    exit when v_losers = '{}';
+    v_names := v_names || v_losers;
+  end loop;
+  return array(
+    select t.id
+    from leasehold.steps t
+    left join leasehold.steps race on t.state = 'withdrawn' and race.job_id = t.job_id and race.name = t.options ->> 'race'
+    where t.job_id = p_job_id and (
+      coalesce(race.id, t.id) >= v_from and coalesce(race.id, t.id) > coalesce(v_pivot, 0)
+      or exists (select from unnest(v_names) n (name) where starts_with(t.name || '/', n.name || '/'))
+    )
+  );
+end
+$$;
+
+-- leasehold.undo_refusal: why a dead or escalated job must not run these steps again, or null. Internal.
+--   undo_pending  its undos are not over
+--   not_undone    one of the steps is a pivot that has happened, or its undo has not run
+create or replace function leasehold.undo_refusal(d leasehold.job_state, p_steps text[]) returns text
+language plpgsql
+stable
+as $$
+begin
+  return case
+    when leasehold.owes_undos(d.job_id) or exists (select from leasehold.rollbacks b where b.job_id = d.job_id and b.ended_at is null)
+      then 'undo_pending'
+    when exists (
+      select from leasehold.saga_jobs(d.job_id) j
+      join leasehold.undos u on u.owner_id = j.job_id
+      left join leasehold.steps t on t.job_id = d.job_id and t.name = coalesce(j.via collate "C", u.via)
+      where t.name = any (p_steps) and u.state <> 'undone'
+        -- A step that is not over only continues, with its key.
+        and (u.state = 'skipped' or t.state not in ('begun', 'retrying'))
+    ) or exists (
+      -- Without this record, an undo would take its step for one that has not happened.
+      select from leasehold.steps t where t.job_id = d.job_id and t.name = '/outcome' and t.state = 'done' and t.name = any (p_steps)
+    ) then 'not_undone'
+  end;
+end
+$$;
+
+-- leasehold.has_left_saga: whether a called job is part of a saga that has gone on without it. Only a retry of the caller can then
+-- say whether its work is wanted. Internal.
+create or replace function leasehold.has_left_saga(p_job_id uuid) returns boolean
+language plpgsql
+stable
+as $$
+declare
+  v_call leasehold.steps := leasehold.call_of(p_job_id);
+  v_is_awaited boolean := true;
+begin
+  while v_call.job_id is not null loop
+    v_is_awaited := v_is_awaited
+      and exists (select from leasehold.job_state s where s.job_id = v_call.job_id and s.lane <> leasehold.lane('dead'))
+      and not exists (select from leasehold.steps t where t.job_id = v_call.job_id and t.name = v_call.name || '/joined' and t.state <> 'open');
+    p_job_id := v_call.job_id;
+    v_call := leasehold.call_of(p_job_id);
+  end loop;
+  return not v_is_awaited and exists (select from leasehold.saga_jobs(p_job_id) j join leasehold.undos u on u.owner_id = j.job_id);
+end
+$$;
+
+-- leasehold.forget_undone: a retry is about to forget these steps. Internal: leasehold.revive calls it.
+create or replace function leasehold.forget_undone(d leasehold.job_state, p_again bigint[], p_actor text, p_anyway boolean) returns void
+language plpgsql
+as $$
+declare
+  v_redone constant bigint[] := leasehold.steps_to_redo(d.job_id);
+  v_undone text[];
+  v_child uuid;
+begin
+  -- A call that runs again adds a new child, which must neither wait for the old one nor count as its duplicate.
+  for v_child in
+    select j.job_id
+    from leasehold.saga_jobs(d.job_id) j
+    join leasehold.steps t on t.job_id = d.job_id and t.name = j.via collate "C" and t.id = any (v_redone)
+    where (select e.state from leasehold.job_end(j.job_id) e) is distinct from 'succeeded'
+  loop
+    update leasehold.jobs j set unique_key = null where j.id = v_child and j.unique_key is not null;
+    perform leasehold.cancel(v_child, p_actor, 'The job that called it was retried from an earlier step.');
+    perform leasehold.cancel_locked(s, p_actor, 'The job that called it was retried from an earlier step.')
+    from leasehold.job_state s
+    where s.job_id = v_child and s.lane = leasehold.lane('dead');
+  end loop;
+  with forgotten as (
+    update leasehold.undos u set via = null
+    from leasehold.steps t
+    where u.owner_id = d.job_id and u.state = 'undone' and t.job_id = d.job_id and t.name = u.via and t.id = any (p_again)
+    returning t.name
+  )
+  select array_agg(f.name) into v_undone from forgotten f;
+  -- An undone step needs no check, which might even find the effect that was undone.
+  delete from leasehold.steps t where t.job_id = d.job_id and t.name = any (v_undone) and t.kind = 'step';
+  update leasehold.undos u set via = null where u.owner_id = d.job_id and u.is_rollback and u.via is not null;
+  update leasehold.steps t set options = '{"is_redone": true}' where t.job_id = d.job_id and t.id = any (v_redone) and t.kind = 'step';
+  update leasehold.undos u set is_unreachable = true
+  where p_anyway and d.error ->> 'code' in ('undo_not_reached', 'branch_changed') and u.owner_id = d.job_id and u.state in ('open', 'held', 'returned');
+  delete from leasehold.rollbacks b where b.job_id = d.job_id;
+end
+$$;
+
+-- leasehold.renumber_step: a step that a retry has kept for its check must come after those that have run again before it. Internal.
+create or replace function leasehold.renumber_step(t leasehold.steps) returns leasehold.steps
+language sql
+as $$
+  update leasehold.steps x set id = default, options = null where x.job_id = t.job_id and x.name = t.name returning x.*
+$$;

@@ -1,0 +1,89 @@
+import { afterAll, beforeEach } from 'vitest';
+
+import {
+  defineJob,
+  PermanentError,
+  TransientError,
+  unchecked,
+} from '../../../../functions/package/index.ts';
+import type { EnqueueOptions, JobContext } from '../../../../functions/package/index.ts';
+import { leasehold } from '../../../../functions/package/node.ts';
+import { advanceAllClocks, NO_GRACE } from '../../../support/clock.ts';
+import { createJobsHarness } from '../../../support/jobs-harness.ts';
+
+type Script = (ctx: JobContext) => unknown;
+
+export const refuse = (): Promise<never> =>
+  Promise.reject(new PermanentError('Sold out.', { code: 'sold_out' }));
+export const timeOut = (): Promise<never> => Promise.reject(new TransientError('No response.'));
+
+/** An app with a saga and its child, whose handlers the test writes, and a service that books by idempotency key. */
+export async function createSagaHarness() {
+  const scripts: { saga?: Script; child?: Script; undo?: (name: unknown) => unknown } = {};
+  /** By idempotency key. */
+  const booked = new Map<string, string>();
+  /** Each booking as `+name`, and each undo as `-name`. */
+  const ledger: string[] = [];
+  const land = (name: string, key: string): string => {
+    if (!booked.has(key)) ledger.push(`+${name}`);
+    booked.set(key, name);
+    return name;
+  };
+  const takeBack = async (name: unknown): Promise<void> => {
+    await scripts.undo?.(name);
+    ledger.push(`-${String(name)}`);
+  };
+  const unbook = defineJob({
+    type: 'unbook',
+    find: ({ undoes }) => booked.get(undoes.idempotencyKey),
+    run: ({ undoes }) => takeBack(undoes?.result),
+  });
+  const blind = defineJob({ type: 'blind', run: ({ undoes }) => takeBack(undoes?.result) });
+  const saga = defineJob({ type: 'saga', maxAttempts: 1, run: (_job, ctx) => scripts.saga?.(ctx) });
+  const child = defineJob({
+    type: 'child',
+    schema: unchecked<void>(),
+    maxAttempts: 1,
+    run: (_job, ctx) => scripts.child?.(ctx),
+  });
+  const list = [unbook, blind, saga, child];
+  const harness = await createJobsHarness(list);
+  const { pool } = harness.app.database;
+  const runner = leasehold({ ...NO_GRACE, database: pool, logger: harness.app.log, jobs: list });
+  afterAll(() => harness.app.close());
+  beforeEach(async () => {
+    ledger.length = 0;
+    delete scripts.undo;
+    await pool.query('delete from leasehold.job_state');
+  });
+  /** Lets this time pass, and runs all that is due. Returns the ledger. */
+  const run = async (time: Parameters<typeof advanceAllClocks>[1] = 1): Promise<string> => {
+    await advanceAllClocks(pool, time);
+    await runner.runDue();
+    return ledger.join(' ');
+  };
+  return {
+    ...harness,
+    ...{ pool, scripts, land, run, unbook, blind, saga, child },
+    start: async (script: Script, options?: EnqueueOptions) => {
+      scripts.saga = script;
+      const { id } = await harness.jobs.enqueue(saga, undefined, options);
+      await run();
+      return id;
+    },
+    book: (ctx: JobContext, name: string) =>
+      ctx.step(name, ({ idempotencyKey }) => land(name, idempotencyKey), { undo: unbook.job() }),
+    /** `after` runs once the ticket is issued. */
+    issue: (ctx: JobContext, after?: () => unknown) =>
+      ctx.step(
+        'ticket',
+        async ({ idempotencyKey }) => [land('ticket', idempotencyKey), await after?.()][0],
+        {
+          pivot: true,
+          maxAttempts: 2,
+          check: ({ idempotencyKey }) => booked.get(idempotencyKey),
+        },
+      ),
+    stateOf: async (id: string) => (await harness.jobs.get(id))?.state,
+  };
+}

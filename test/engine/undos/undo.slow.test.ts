@@ -1,0 +1,316 @@
+/** When an undo is owed, and what a retry does afterwards. */
+import { describe, expect, test } from 'vitest';
+
+import { StepNotDone } from '../../../functions/package/index.ts';
+import type { JobContext, StepContext } from '../../../functions/package/index.ts';
+import { createSagaHarness, refuse, timeOut } from './support/saga-harness.ts';
+
+const { jobs, pool, scripts, start, run, book, issue, land, stateOf, unbook, blind, saga, child } =
+  await createSagaHarness();
+
+const rest = (ctx: JobContext) => ctx.sleep('rest', '1 day');
+const trip = (last: (ctx: JobContext) => unknown) => async (ctx: JobContext) => {
+  await book(ctx, 'flight');
+  await book(ctx, 'hotel');
+  await last(ctx);
+};
+function failOnce(): (ctx: JobContext) => Promise<void> {
+  let runs = 0;
+  return (ctx) => ctx.step('last', () => (runs++ === 0 ? refuse() : undefined));
+}
+const findOne = async (filter: { type: string; state: 'dead' | 'escalated' }) =>
+  (await jobs.list(filter)).jobs[0]?.id ?? '';
+const retry = async (id: string, options = {}) => (await jobs.retry(id, options)).outcome;
+const UNDONE = '+flight +hotel -hotel -flight';
+
+describe('the end of a job', () => {
+  test('a success drops the undos', async () => {
+    const id = await start(trip(() => 1));
+    expect([await run(), await stateOf(id)]).toEqual(['+flight +hotel', 'succeeded']);
+    expect(
+      (await pool.query('select from leasehold.undos where owner_id = $1', [id])).rowCount,
+    ).toBe(0);
+  });
+
+  test('a death undoes in reverse order, and a retry books again with new keys', async () => {
+    const id = await start(trip(failOnce()));
+    expect([await run(), await retry(id)]).toEqual([UNDONE, 'retried']);
+    expect([await run(), await stateOf(id)]).toEqual([`${UNDONE} +flight +hotel`, 'succeeded']);
+  });
+
+  test('a permanent error of the handler undoes, and a bug only after a cancel', async () => {
+    await start(trip(refuse));
+    const id = await start(trip(() => JSON.parse('')));
+    expect([await run(), await stateOf(id)]).toEqual([`${UNDONE} +flight +hotel`, 'escalated']);
+    expect((await jobs.rerun(id)).outcome).toBe('not_undone');
+    await jobs.cancel(id);
+    expect(await run()).toBe(`${UNDONE} ${UNDONE}`);
+  });
+
+  test.for<[string, (ctx: JobContext) => unknown]>([
+    ['returns before its first step', () => 1],
+    ['finishes before its first step', (ctx) => ctx.finish(pool, async () => 1)],
+    ['has renamed a step', (ctx) => book(ctx, 'plane')],
+    ['goes straight to the pivot', (ctx) => issue(ctx)],
+  ])('a deploy whose handler %s escalates the job', async ([, script]) => {
+    const id = await start(trip(rest));
+    scripts.saga = script;
+    expect(await run('1 day')).toBe('+flight +hotel');
+    expect(await jobs.get(id)).toMatchObject({
+      state: 'escalated',
+      error: { code: 'undo_not_reached' },
+    });
+  });
+
+  test('a dead undo holds back the earlier ones, the retry and the ordering key', async () => {
+    scripts.undo = refuse;
+    const dead = await start(trip(refuse));
+    expect(await retry(dead, { anyway: true })).toBe('undo_pending');
+    await jobs.cancel(await start(trip(rest), { orderingKey: 'k' }));
+    const next = await start(() => 1, { orderingKey: 'k' });
+    expect(await stateOf(next)).not.toBe('succeeded');
+    delete scripts.undo;
+    await retry(await findOne({ type: 'unbook', state: 'dead' }));
+    expect([await run(), await stateOf(next)]).toEqual([`+flight +hotel ${UNDONE}`, 'succeeded']);
+  });
+
+  test('an undo that a person cancels does not count as done', async () => {
+    scripts.undo = (name) => name === 'hotel' && refuse();
+    const id = await start(trip(failOnce()));
+    await jobs.cancel(await findOne({ type: 'unbook', state: 'dead' }), { state: 'dead' });
+    expect([await run(), await retry(id)]).toEqual(['+flight +hotel -flight', 'not_undone']);
+  });
+
+  test('a transaction that has rolled back is not undone', async () => {
+    await start(async (ctx) => {
+      await ctx.transaction('one', pool, async () => 'row', { undo: blind.job() });
+      await ctx.transaction('two', pool, timeOut, { undo: blind.job() });
+    });
+    expect(await run()).toBe('-row');
+  });
+});
+
+describe('an unknown outcome', () => {
+  let key = '';
+  const sendLate = (step: StepContext) => ((key = step.idempotencyKey), timeOut());
+
+  test.for([true, false])(
+    'is looked up after a minute, also in a job that goes on: it lands %s',
+    async (lands) => {
+      await start(async (ctx) => {
+        await ctx.step('card', sendLate, { undo: unbook.job() }).catch(() => book(ctx, 'wallet'));
+        await rest(ctx);
+      });
+      await run('59 s');
+      if (lands) land('card', key);
+      expect(await run('2 s')).toBe(lands ? '+wallet +card -card' : '+wallet');
+    },
+  );
+
+  test.for([timeOut, refuse])(
+    'gets its last check after a minute, whatever the last error: %#',
+    async (last) => {
+      await start((ctx) =>
+        ctx
+          .step<string>('card', (step) => (step.attempt === 1 ? sendLate(step) : last()), {
+            undo: unbook.job(),
+            check: 'find',
+            maxAttempts: 2,
+            backoff: '1 s',
+          })
+          .catch(() => book(ctx, 'wallet')),
+      );
+      await run('1 s');
+      await run('59 s');
+      land('card', key);
+      expect(await run('2 s')).toBe('+card');
+    },
+  );
+
+  test('of a loser without an undo gets the same pause', async () => {
+    let found: string | undefined;
+    const id = await start((ctx) =>
+      ctx.race('pay', {
+        card: () =>
+          ctx.step<string>('card', timeOut, {
+            check: () => found,
+            maxAttempts: 2,
+            backoff: '10 s',
+          }),
+        late: () => ctx.sleep('limit', '1 s'),
+      }),
+    );
+    await run('1 s');
+    await run('59 s');
+    found = 'paid';
+    await run('2 s');
+    expect(await stateOf(id)).toBe('escalated');
+  });
+
+  test.for([true, false])(
+    'needs a person if the undo has no find: it has happened %s',
+    async (happened) => {
+      await start(trip((ctx) => ctx.step('card', timeOut, { undo: blind.job() })));
+      expect(await run('61 s')).toBe('+flight +hotel');
+      const undo = await findOne({ type: 'blind', state: 'escalated' });
+      await pool.query(`select leasehold.resolve_step($1, '/outcome', $2, '"card"', 'maria')`, [
+        undo,
+        happened,
+      ]);
+      await retry(undo);
+      expect(await run()).toBe(happened ? '+flight +hotel -card -hotel -flight' : UNDONE);
+    },
+  );
+
+  test.for([refuse, () => Promise.reject(new StepNotDone(new Error('Busy.')))])(
+    'is not what a refusal leaves: %#',
+    async (send) => {
+      await start(trip((ctx) => ctx.step('card', send, { undo: blind.job() })));
+      expect(await run()).toBe(UNDONE);
+    },
+  );
+});
+
+describe('a pivot', () => {
+  test('drops the earlier undos, and no retry goes behind it', async () => {
+    const last = failOnce();
+    const id = await start(
+      trip(async (ctx) => [await issue(ctx), await book(ctx, 'seat'), await last(ctx)]),
+    );
+    expect([await retry(id, { fromStep: 'hotel' }), (await jobs.rerun(id)).outcome]).toEqual([
+      'not_undone',
+      'not_undone',
+    ]);
+    await retry(id);
+    expect([await run(), await stateOf(id)]).toEqual([
+      '+flight +hotel +ticket +seat -seat +seat',
+      'succeeded',
+    ]);
+  });
+
+  test.for([
+    ['happened', ''],
+    ['not happened', ' -hotel -flight'],
+  ] as const)(
+    'of a called job that a cancel has cut short waits for the answer "%s"',
+    async ([answer, undone]) => {
+      scripts.child = (ctx) => issue(ctx, timeOut);
+      await jobs.cancel(await start(trip((ctx) => ctx.call('issue', child))));
+      expect(await run('1 hour')).toBe('+flight +hotel +ticket');
+      const question = await findOne({ type: 'leasehold.question', state: 'escalated' });
+      expect((await jobs.answer(question, 'ticket', answer)).outcome).toBe('answered');
+      expect(await run()).toBe(`+flight +hotel +ticket${undone}`);
+    },
+  );
+});
+
+describe('children, races and loops', () => {
+  test.for([() => 1, rest])(
+    'a cancel undoes a called child first, finished or not: %#',
+    async (last) => {
+      scripts.child = async (ctx) => [await book(ctx, 'car'), await last(ctx)];
+      await jobs.cancel(
+        await start(trip(async (ctx) => [await ctx.call('car', child), await rest(ctx)])),
+      );
+      expect(await run()).toBe('+flight +hotel +car -car -hotel -flight');
+    },
+  );
+
+  test('a spawned child is a saga of its own', async () => {
+    scripts.child = (ctx) => book(ctx, 'car');
+    await jobs.cancel(
+      await start(async (ctx) => [await ctx.spawn('car', [child.job()]), await rest(ctx)]),
+    );
+    expect(await run()).toBe('+car');
+  });
+
+  test('the retry of a parent retries the child that has killed it', async () => {
+    scripts.child = trip(failOnce());
+    const id = await start((ctx) => ctx.call('trip', child));
+    const dead = await findOne({ type: 'child', state: 'dead' });
+    expect([await retry(dead), await retry(id)]).toEqual(['error_handled', 'retried']);
+    expect([await run(), await stateOf(id), await stateOf(dead)]).toEqual([
+      `${UNDONE} +flight +hotel`,
+      'succeeded',
+      'succeeded',
+    ]);
+  });
+
+  test.for(['parent', 'child'])(
+    'after the %s has failed, a call with a unique key runs again',
+    async (who) => {
+      const last = failOnce();
+      scripts.child = async (ctx) => [await book(ctx, 'car'), who === 'child' && (await last(ctx))];
+      const id = await start(async (ctx) => [
+        await book(ctx, 'flight'),
+        await ctx.call('car', child, undefined, { uniqueKey: who }),
+        await last(ctx),
+      ]);
+      await retry(id);
+      expect([await run(), await stateOf(id)]).toEqual([
+        '+flight +car -car -flight +flight +car',
+        'succeeded',
+      ]);
+    },
+  );
+
+  test('the finished steps of a loser are undone, also after a pivot of the winner', async () => {
+    const id = await start((ctx) =>
+      ctx.race('way', {
+        air: () => trip(rest)(ctx),
+        rail: () => ctx.sleep('limit', '1 s').then(() => issue(ctx)),
+      }),
+    );
+    expect([await run('1 s'), await stateOf(id)]).toEqual([
+      '+flight +hotel +ticket -hotel -flight',
+      'succeeded',
+    ]);
+  });
+
+  test('an iteration may hold undos only if its loop says so', async () => {
+    const last = failOnce();
+    const toScript = (keepUndos: boolean) => async (ctx: JobContext) => {
+      await ctx.loop(
+        'legs',
+        0,
+        (at, leg) => book(leg, `leg${at}`).then(() => (at === 0 ? 1 : undefined)),
+        { keepUndos },
+      );
+      await last(ctx);
+    };
+    const id = await start(toScript(false));
+    expect(await jobs.get(id)).toMatchObject({ state: 'escalated', error: { code: 'undos_held' } });
+    scripts.saga = toScript(true);
+    await retry(id);
+    await run();
+    await retry(id);
+    expect(await run()).toBe('+leg0 +leg1 -leg1 -leg0 +leg0 +leg1');
+  });
+
+  test('a cancel refunds only the current month of a subscription', async () => {
+    const id = await start((ctx) =>
+      ctx.loop('months', 0, async (at, month) => {
+        await book(month, `month${at}`);
+        await (at < 3 ? issue(month) : rest(month));
+        return at + 1;
+      }),
+    );
+    expect(
+      (await pool.query('select from leasehold.undos where owner_id = $1', [id])).rowCount,
+    ).toBe(2);
+    await jobs.cancel(id);
+    expect((await run()).match(/-\w+/g)).toEqual(['-month3']);
+  });
+});
+
+test.for<[object, string]>([
+  [{ undo: () => 1 }, 'refund.job()'],
+  [{ undo: saga }, 'refund.job()'],
+  [{ pivot: true }, 'needs a "check"'],
+  [{ undo: blind.job(), check: 'find' }, 'has a "find"'],
+  [{ settleTime: '2 days' }, '"settleTime"'],
+])('a wrong option fails before its step runs: %#', async ([options, cure]) => {
+  const id = await start((ctx) => ctx.step('card', () => land('card', cure), options));
+  expect((await jobs.get(id))?.error?.message).toContain(cure);
+  expect(await run()).toBe('');
+});
