@@ -32,7 +32,8 @@ import {
 import { MAX_OWNER_CHARS } from '../lib/limits.ts';
 import { stating } from '../lib/parse.ts';
 import type { Sql } from '../lib/ports.ts';
-import { CHANGE_TYPES, createStreamResponse, LOG_EVENT_TYPES } from '../history/log.ts';
+import { CHANGE_TYPES, LOG_EVENT_TYPES } from '../history/event-types.ts';
+import { createStreamResponse } from '../history/log.ts';
 import type { LiveFeed } from '../history/log.ts';
 import { logEvent } from '../history/schemas.ts';
 

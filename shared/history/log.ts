@@ -11,65 +11,9 @@
  * shared/api/history.ts reads the log in pages: one job's history, all events, what people changed, and the dashboard at a past time. feed.ts
  * follows the log live, and viewers.ts writes that to each open stream.
  *
- * The dashboard imports this file, so it has only types, lists of words, and what a host needs before its first viewer.
+ * This file has only types, and what a host needs before its first viewer.
  */
 import type { EventFeed } from '../lib/ports.ts';
-
-/** Changes of queues and schedules. */
-const SETTING_EVENT_TYPES = [
-  'configured',
-  'paused',
-  'resumed',
-  'deleted',
-  'schedule_created',
-  'schedule_edited',
-  'schedule_paused',
-  'schedule_resumed',
-  'schedule_deleted',
-] as const;
-
-/** What people can change. `answered` is for questions, `completed` for other jobs that a person has finished. */
-export const CHANGE_TYPES = [
-  ...SETTING_EVENT_TYPES,
-  'retried',
-  'rerun',
-  'cancelled',
-  'edited',
-  'answered',
-  'completed',
-  'sent_back',
-  'jobs_deleted',
-] as const;
-
-/** The types of events in the log. Later versions may add more. */
-export const LOG_EVENT_TYPES = [
-  'created',
-  'claimed',
-  'heartbeat',
-  'progressed',
-  'completed',
-  'failed',
-  'lease_expired',
-  'dead',
-  'escalated',
-  'snoozed',
-  'released',
-  'cancel_requested',
-  'cancelled',
-  'edited',
-  'unparked',
-  'retried',
-  'noted',
-  'step',
-  'step_resolved',
-  'undo',
-  'undos_skipped',
-  'suspended',
-  'stalled',
-  'signalled',
-  ...SETTING_EVENT_TYPES,
-  'jobs_deleted',
-] as const;
 
 /** A request to follow the event log. */
 export interface ViewerRequest {

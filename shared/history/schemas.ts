@@ -3,7 +3,7 @@ import * as z from 'zod';
 
 import { jobSummary } from '../jobs/schemas.ts';
 import { anyJson, bigIntText, instantText, named, openEnum, uuidText } from '../lib/fields.ts';
-import { LOG_EVENT_TYPES } from './log.ts';
+import { LOG_EVENT_TYPES } from './event-types.ts';
 
 /** One row of the event log. */
 export const logEvent = named(

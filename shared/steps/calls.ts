@@ -16,8 +16,8 @@ export interface Task {
   readonly isContinuation?: boolean;
   /** Converts the result to the value for the handler, or throws. */
   readonly read: (result: StepResult) => unknown;
-  /** How many milliseconds `checkLoser` must wait for a late request. */
-  readonly getSettleMs?: () => number;
+  /** How many milliseconds `checkLoser` must wait for a late request, if the step may have sent one. */
+  readonly getSettleMs?: () => Promise<number> | undefined;
   /** Throws if the step may have happened, although its branch has lost a race. */
   readonly checkLoser?: () => Promise<void>;
   /** Only for a provisional step: replaces its stored result by this error. */

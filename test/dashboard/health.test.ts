@@ -7,7 +7,7 @@ import {
   total,
   withSwitches,
 } from '../../functions/dashboard/client/health.ts';
-import { LOG_EVENT_TYPES } from '../../shared/history/log.ts';
+import { LOG_EVENT_TYPES } from '../../shared/history/event-types.ts';
 import type { Overview, QueueOverview } from '../../shared/queues/schemas.ts';
 import type { Stats } from '../../shared/api/stats.ts';
 import { logEvent } from './support.ts';

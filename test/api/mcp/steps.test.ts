@@ -51,7 +51,9 @@ test('an agent whose retry is refused can retry anyway, or rerun the job', async
     await dieAfterUndo(dashboard.app, 'undone'),
   ];
   const retry = (more = {}) => agent.done('retry', { job_id: one, reason: 'r', ...more });
-  expect(await agent.done('get_job', { job_id: one })).toMatchObject({ retry: { refused: true } });
+  expect(await agent.done('get_job', { job_id: one })).toMatchObject({
+    retry: { refused: 'error_handled' },
+  });
   expect(await retry()).toMatchObject({ results: [{ outcome: 'error_handled' }] });
   expect(await retry({ anyway: true })).toMatchObject({ results: [{ outcome: 'retried' }] });
   const { id } = await agent.done('rerun', { job_id: other, reason: 'r' });

@@ -105,13 +105,10 @@ test.each<[string, Script]>([
   expect((await jobs.get(id))?.state).toBe('succeeded');
 });
 
-test('a parent and then its child can be retried, as in a bulk retry', async () => {
+test('a bulk retry counts a child that its parent has taken along', async () => {
   const id = await start((ctx) => ctx.call('ship', ship), ['ship']);
   const [child = ''] = await findDeadChildren();
-  expect([await jobs.retry(id), await jobs.retry(child)]).toMatchObject([
-    { count: 1 },
-    { count: 1 },
-  ]);
+  expect(await jobs.retry([id, child])).toMatchObject({ count: 2 });
   expect(await run()).toEqual(['ship']);
 });
 

@@ -94,7 +94,9 @@ describe('a retry stays on the branch that the handler has taken', () => {
   test('a declined card is not charged after the wallet has paid', async () => {
     const id = await start(pay, ['card', 'receipt']);
     expect((await stored(id)).retry).toEqual({
-      refused: false,
+      refused: null,
+      undone: [],
+      children: [],
       undone_by: null,
       failed_step: 'receipt',
       runs_again: ['receipt'],
@@ -167,7 +169,7 @@ describe('a retry stays on the branch that the handler has taken', () => {
     await pool.query(`select leasehold.reap('order', 1, 'test')`);
     expect(await stored(id)).toMatchObject({
       state: 'dead',
-      retry: { refused: false, failed_step: null, runs_again: [], kept_errors: ['card'] },
+      retry: { refused: null, failed_step: null, runs_again: [], kept_errors: ['card'] },
     });
     expect(await caughtSteps(id)).toEqual(['card']);
     expect((await jobs.retry(id)).outcome).toBe('retried');
@@ -178,7 +180,11 @@ describe('a retry stays on the branch that the handler has taken', () => {
   test('after a refund, it is refused and changes nothing, also in bulk', async () => {
     const id = await start(saga, ['ship']);
     const before = await stored(id);
-    expect(before.retry).toMatchObject({ refused: true, failed_step: 'ship', runs_again: [] });
+    expect(before.retry).toMatchObject({
+      refused: 'error_handled',
+      failed_step: 'ship',
+      runs_again: [],
+    });
     expect((await jobs.retry(id)).outcome).toBe('error_handled');
     const other = await start(saga, ['charge']);
     const all = { filter: { queue: 'order' }, expected_count: 2, reason: 'r' };
@@ -273,7 +279,8 @@ describe('a retry stays on the branch that the handler has taken', () => {
     };
     const handler: Script = async (ctx) => {
       await ctx.race('quote', {
-        slow: () => ctx.step('slow', slow, { check: () => void ran.push('check slow') }),
+        slow: () =>
+          ctx.step('slow', slow, { check: () => void ran.push('check slow'), settleTime: '0 s' }),
         fast: async () => {
           await ctx.step('fast', () => hasBegun);
           if (fromStep !== undefined && broken.size === 0) await ctx.sleep('late', '1 day');

@@ -153,7 +153,7 @@ describe('S1.12 a step that must not run twice', () => {
       ctx.step('charge', away, { check: () => 'ch_1', maxAttempts: 1 }),
     );
     await run();
-    await run();
+    await runLater();
     expect(await resultOf(id)).toBe('ch_1');
   });
 

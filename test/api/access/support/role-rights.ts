@@ -139,6 +139,7 @@ const SERVICE = [
   'move_jobs',
   'resolve_declarations',
   'begin_request',
+  'begin_undo',
   'claim_events',
   'due_schedules',
   'end_request',

@@ -2,7 +2,7 @@ import { useRef, useState } from 'preact/hooks';
 
 import type { Change, ChangePage } from '../../../../../shared/api/history.ts';
 import type { LogEvent } from '../../../../../shared/history/schemas.ts';
-import { CHANGE_TYPES } from '../../../../../shared/history/log.ts';
+import { CHANGE_TYPES } from '../../../../../shared/history/event-types.ts';
 import { stored } from '../../browser-ports.ts';
 import { ask, call, clock, may, session } from '../../dashboard-state.ts';
 import { fitsLog } from '../../event-log.ts';

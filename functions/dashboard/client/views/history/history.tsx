@@ -3,7 +3,7 @@ import { useMemo, useState } from 'preact/hooks';
 import type { ApiInput } from '../../../../../shared/client/connection.ts';
 import type { PastDashboard } from '../../../../../shared/api/history.ts';
 import type { LogEvent } from '../../../../../shared/history/schemas.ts';
-import { LOG_EVENT_TYPES } from '../../../../../shared/history/log.ts';
+import { LOG_EVENT_TYPES } from '../../../../../shared/history/event-types.ts';
 import { JOB_STATES } from '../../../../../shared/jobs/states.ts';
 import { call, clock, go } from '../../dashboard-state.ts';
 import {

@@ -1,0 +1,57 @@
+/** The types of events. A bundler cannot drop these lists, so they are not in `log.ts`, which each cold start loads. */
+
+/** Changes of queues and schedules. */
+const SETTING_EVENT_TYPES = [
+  'configured',
+  'paused',
+  'resumed',
+  'deleted',
+  'schedule_created',
+  'schedule_edited',
+  'schedule_paused',
+  'schedule_resumed',
+  'schedule_deleted',
+] as const;
+
+/** What people can change. `answered` is for questions, `completed` for other jobs that a person has finished. */
+export const CHANGE_TYPES = [
+  ...SETTING_EVENT_TYPES,
+  'retried',
+  'rerun',
+  'cancelled',
+  'edited',
+  'answered',
+  'completed',
+  'sent_back',
+  'jobs_deleted',
+] as const;
+
+/** The types of events in the log. Later versions may add more. */
+export const LOG_EVENT_TYPES = [
+  'created',
+  'claimed',
+  'heartbeat',
+  'progressed',
+  'completed',
+  'failed',
+  'lease_expired',
+  'dead',
+  'escalated',
+  'snoozed',
+  'released',
+  'cancel_requested',
+  'cancelled',
+  'edited',
+  'unparked',
+  'retried',
+  'noted',
+  'step',
+  'step_resolved',
+  'undo',
+  'undos_skipped',
+  'suspended',
+  'stalled',
+  'signalled',
+  ...SETTING_EVENT_TYPES,
+  'jobs_deleted',
+] as const;
