@@ -54,6 +54,9 @@ declare
   r leasehold.job_state;
   t leasehold.steps;
 begin
+  if to_regnamespace('leasehold_shard') is not null then
+    raise exception using errcode = 'LH001', message = 'undo: a shard router has no undos and no pivots. Use one database for sagas';
+  end if;
   p_fencing_token := leasehold.fence(p_job_id, p_owner, p_fencing_token, p_claim_id, p_seen);
   perform leasehold.check_length('key', p_key, 10000);
   if p_job is not null then
@@ -104,10 +107,7 @@ begin
   return a;
 end
 $$;
-comment on function leasehold.begin_undo is $$
-  roles: service;
-  router: run raise exception using errcode = 'LH001', message = 'undo: a shard router has no undos and no pivots. Use one database for sagas'
-$$;
+comment on function leasehold.begin_undo is 'roles: service; router: job';
 
 -- leasehold.call_of: the step of the ctx.call that has added a job, or nulls. A child of ctx.spawn is a saga of its own. Internal.
 create or replace function leasehold.call_of(p_job_id uuid) returns leasehold.steps
