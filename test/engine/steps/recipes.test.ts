@@ -1,9 +1,8 @@
 /** The recipes of the guides to workflows and sagas, as the pages print them, on a real database. All errors are ordinary ones. */
-import { stripTypeScriptTypes } from 'node:module';
 import { runInThisContext } from 'node:vm';
 import { describe, expect, test } from 'vitest';
 import { defineJob } from '../../../functions/package/index.ts';
-import { rehearse, runOnDeadOnce } from '../../../functions/package/testing.ts';
+import { rehearse } from '../../../functions/package/testing.ts';
 import { samplesOf } from '../../repo/docs/support/pages.ts';
 import { advanceClock } from '../../support/clock.ts';
 import { readIfPresent } from '../../../infra/generate/source-files.ts';
@@ -57,7 +56,7 @@ describe('the saga', () => {
       calls.push('ship');
       if (calls.length <= failures + 1) throw new Error('The carrier is down.');
     };
-    return { calls, script: readRecipe('Sagas and compensation', { bank, shop: { ship } }) };
+    return { calls, script: readRecipe('Undo in a `catch`', { bank, shop: { ship } }) };
   }
 
   test('refunds once after the last attempt of its job, and the job is dead', async () => {
@@ -74,23 +73,6 @@ describe('the saga', () => {
       state: 'succeeded',
     });
     expect(calls).toEqual(['charge', 'ship', 'ship', 'ship']);
-  });
-
-  test('the sample of onDead refunds only a charge that has finished', async () => {
-    const sample = samplesOf({ text: GUIDES }, 'ts').find(({ text }) => text.includes('onDead:'));
-    const define = runInThisContext(
-      `({ defineJob, refund }) => { ${stripTypeScriptTypes(sample?.text ?? '')}; return placeOrder; }`,
-    ) as (names: object) => Parameters<typeof runOnDeadOnce>[0];
-    const refunds: string[] = [];
-    const job = define({ defineJob, refund: (id: string) => refunds.push(id) });
-    for (const stepResults of [{}, { charge: { id: 'ch_1' } }])
-      await runOnDeadOnce(
-        job,
-        undefined,
-        { code: 'lease_expired', message: 'Crashed.' },
-        { stepResults },
-      );
-    expect(refunds).toEqual(['ch_1']);
   });
 
   test('does the same in rehearse', async () => {

@@ -82,11 +82,17 @@ declare global {
   function createAndSendReport(): Promise<void>;
   function notify(event: unknown, options: { idempotencyKey: string | undefined }): Promise<void>;
   const Sentry: { captureException(error: unknown, hint: object): void };
+  const agency: {
+    book(what: string, trip: object, idempotencyKey: string): Promise<{ id: string }>;
+    find(idempotencyKey: string): Promise<{ id: string } | undefined>;
+    cancel(id: string): Promise<void>;
+    countSeats(): Promise<number>;
+  };
   const bank: {
     answer: string;
     charges: Charge[];
     charge(order: object, options?: { idempotencyKey: string }): Promise<Charge>;
-    refund(id: string): Promise<void>;
+    refund(id: string, options?: { idempotencyKey: string }): Promise<void>;
     find(idempotencyKey: string): Promise<Charge | undefined>;
   };
   const chats: {
