@@ -23,6 +23,7 @@ declare
   v_name text;
   v_declared jsonb;
   v_settings jsonb;
+  v_was_internal boolean;
 begin
   changed := false;
   -- Processes that start together do this one after another. The second one finds nothing to do.
@@ -82,7 +83,11 @@ begin
     from leasehold.queues q
     where q.name = v_name
       and v_settings - array(select jsonb_object_keys(q.declared)) ?| '{max_attempts,max_unknown_attempts,retry_for_seconds}';
+    v_was_internal := leasehold.is_internal_queue(v_name);
     update leasehold.queues set declared = coalesce(declared, '{}') || v_declared where name = v_name;
+    if not v_was_internal and leasehold.is_internal_queue(v_name) then
+      perform leasehold.escalate_jobs_of_tokens(v_name, v_actor);
+    end if;
     changed := true;
   end loop;
 

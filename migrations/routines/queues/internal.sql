@@ -97,3 +97,26 @@ immutable
 as $$
   select p_problem || ', so the database user needs the role service. As the owner, run: select leasehold.grant_role(''service'', ''<user>'')'
 $$;
+
+-- leasehold.escalate_jobs_of_tokens: a queue has just become internal, so its handlers now trust their payloads. A token may have
+-- added a job beforehand, even before its type existed. So a person decides about each that has not started. Internal.
+create or replace function leasehold.escalate_jobs_of_tokens(p_queue text, p_actor text) returns void
+language plpgsql
+as $$
+declare
+  r leasehold.job_state;
+begin
+  for r in
+    select s.* from leasehold.job_state s
+    where s.queue = p_queue and s.stop_reason is null and s.lane <> leasehold.lane('leased') and s.has_steps is null
+      and (select j.by_token from leasehold.jobs j where j.id = s.job_id)
+    order by s.job_id
+    for no key update
+  loop
+    perform leasehold.bury(r, clock_timestamp(), p_actor, 'permanent_failure', jsonb_build_object(
+      'code', 'invalid_payload',
+      'message', 'A token or a database role has added this job before its queue became internal. If you trust its payload, retry it. Otherwise cancel it.'
+    ), 'escalated');
+  end loop;
+end
+$$;

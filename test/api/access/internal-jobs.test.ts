@@ -208,6 +208,15 @@ test('a cancel by a filter takes a type of the app that ends in .onCancel', asyn
   expect((await jobs.cancel({ queue: 'report' })).count).toBe(1);
 });
 
+test('a job that a token has added before its type became internal waits for a person', async () => {
+  const payout = defineJob({ type: 'payout', internal: true, run: () => 1 });
+  const { body } = await app.call('POST', '/v1/jobs', { body: { type: 'payout', payload: null } });
+  const own = await jobs.enqueue(payout);
+  await leasehold({ database: pool, logger: app.log, jobs: [...list, payout] }).runDue();
+  expect((await jobs.get(String(body['id'])))?.state).toBe('escalated');
+  expect((await jobs.get(own))?.state).toBe('succeeded');
+});
+
 test('no caller has the name under which jobs expire', async () => {
   expect(await app.call('GET', '/v1/queues', { actor: 'leasehold' })).toMatchObject({
     status: 403,
