@@ -114,6 +114,10 @@ const cancelRequest = named(
     .extend({
       reason: reportedText(MAX_REASON_CHARS).optional(),
       state: oneOf(['dead']).optional().meta({ description: 'gives up dead jobs, and no others' }),
+      skip_undos: flag.meta({
+        description:
+          'starts no more undos, so the effects of the steps stay. It needs a `reason` and the scope `operate`',
+      }),
       unless_started: flag.meta({
         description: 'spares a job that is running, or has recorded a step or a wait',
       }),
@@ -260,6 +264,14 @@ const jobOutcome = z.object({
     'ended',
   ]),
   clash: uuidText.optional().meta({ description: 'is the live job that has taken the dedup key' }),
+  undos: count.optional().meta({
+    description:
+      'is how many undos the cancel of a saga starts, also in its descendants. At the top, it is the total',
+  }),
+  pivot: z.string().optional().meta({
+    description:
+      'is the pivot that a cancelled saga has passed. The steps before it are not undone',
+  }),
 });
 
 const preview = z.object({

@@ -180,6 +180,39 @@ const jobStep = named(
   }),
 );
 
+/** The undo of a step, or a pivot. */
+const jobUndo = named(
+  'JobUndo',
+  z.object({
+    job_id: uuidText.meta({ description: 'is the job that has the step' }),
+    step: z.string(),
+    is_pivot: z.boolean(),
+    type: z.string().nullable().meta({ description: 'is the type of the undo; null for a pivot' }),
+    state: z
+      .enum([
+        'held',
+        'dropped',
+        'owed',
+        'running',
+        'stuck',
+        'undone',
+        'not_needed',
+        'skipped',
+        'open',
+        'passed',
+        'asked',
+      ])
+      .meta({
+        description:
+          'is `held` until the undo is `owed`, or `dropped` by a pivot. `stuck`: its job is dead or needs a person. `not_needed`: the step had not happened. `skipped`: a person has cancelled it, so the effect may stand. A pivot is `open` or `passed`, or a person is `asked`',
+      }),
+    undo_job_id: uuidText
+      .nullable()
+      .meta({ description: 'is the job of the undo, or the question about a pivot' }),
+    run_at: instantText.nullable().meta({ description: 'is when that job is due, while it waits' }),
+  }),
+);
+
 /** What a retry without `from_step` and `anyway` would do. */
 const retryPreview = named(
   'RetryPreview',
@@ -200,6 +233,10 @@ const retryPreview = named(
       .string()
       .nullable()
       .meta({ description: 'is the step whose stored error has ended the job, if that is known' }),
+    on_dead: z.boolean().meta({
+      description:
+        'is true if `onDead` was started for this death. Whatever it has undone stays undone',
+    }),
     runs_again: z
       .array(z.string())
       .meta({ description: 'has the recorded steps that a plain retry runs again' }),
@@ -299,6 +336,17 @@ export const job = named(
     earlier_attempts: z.string().nullable(),
     /** Null unless the job is dead or escalated, and for a question. */
     retry: retryPreview.nullable(),
+    undos: z.array(jobUndo).meta({
+      description: 'has up to 1,000 undos and pivots, also those of called jobs, the oldest first',
+    }),
+    undoes: z
+      .object({ job_id: uuidText, step: z.string() })
+      .nullable()
+      .meta({ description: 'is the step that this job undoes' }),
+    on_cancel: z.object({ undos: count, pivot: z.string().nullable() }).nullable().meta({
+      description:
+        'says how many undos a cancel would start, and which pivot the job has passed; null if neither',
+    }),
     /** In the order in which they were first recorded. */
     steps: z.array(jobStep),
   }),
@@ -322,6 +370,7 @@ export type WaitReason = z.infer<typeof waitReason>;
 export type JobSummary = z.infer<typeof jobSummary>;
 export type JobAttempt = z.infer<typeof jobAttempt>;
 export type JobStep = z.infer<typeof jobStep>;
+export type JobUndo = z.infer<typeof jobUndo>;
 export type Job = z.infer<typeof job>;
 export type JobPage = z.infer<typeof jobPage>;
 

@@ -299,6 +299,9 @@ begin
         limit 1000
       ),
       'children', array(select c.job_id from leasehold.calls_to_retry(d, null, false) c),
+      'on_dead', d.lane = leasehold.lane('dead') and (
+        select e.details ? 'on_dead_job_id' from leasehold.job_events e where e.job_id = d.job_id and e.type = 'dead' order by e.id desc limit 1
+      ) is true,
       'failed_step', d.failed_step,
       'runs_again', coalesce(jsonb_agg(t.name order by t.id) filter (where a.id is not null), '[]'),
       'kept_errors', coalesce(jsonb_agg(t.name order by t.id) filter (where a.id is null and t.state = 'failed'), '[]')

@@ -7,6 +7,8 @@
 --   wait_reason  why a pending job does not start: see leasehold.job_wait_reason. That reads much, so p_explain = false
 --             leaves it null
 --   retry     for a dead or escalated job that is no question: see leasehold.retry_preview
+--   undos     see leasehold.list_undos
+--   on_cancel  see leasehold.cancel_effect. Null with p_explain = false
 --   steps     in the order in which they were first recorded, each with:
 --     state        as stored, but a begun step is "running" while its attempt runs, and "uncertain" afterwards. A wait, a loop
 --                  or a backoff that was not over when the job ended is "withdrawn"
@@ -87,6 +89,9 @@ as $$
           format('/v1/jobs/%s/events', j.id)
       end,
       'retry', (select leasehold.retry_preview(s) from leasehold.job_state s where s.job_id = j.id and s.stop_reason <> 'question'),
+      'undos', leasehold.list_undos(j.id),
+      'undoes', (j.origin -> 'undoes') - 'idempotency_key',
+      'on_cancel', case when p_explain and f.state is null then leasehold.cancel_effect(j.id) end,
       'steps', (
         select coalesce(jsonb_agg(jsonb_build_object(
           'name', t.name,

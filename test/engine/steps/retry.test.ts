@@ -101,6 +101,7 @@ describe('a retry stays on the branch that the handler has taken', () => {
       failed_step: 'receipt',
       runs_again: ['receipt'],
       kept_errors: ['card'],
+      on_dead: false,
     });
     expect(await caughtSteps(id)).toEqual(['card']);
     expect((await jobs.retry(id)).outcome).toBe('retried');

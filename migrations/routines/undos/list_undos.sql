@@ -1,0 +1,46 @@
+-- leasehold.list_undos: up to 1,000 undos and pivots of a job and of the jobs that it has called, the oldest first. Those that are
+-- owed are never left out for others. shared/jobs/schemas.ts explains the states. Internal: get_job calls it.
+create or replace function leasehold.list_undos(p_job_id uuid) returns jsonb
+language plpgsql
+stable
+as $$
+begin
+  return to_jsonb(array(
+    select jsonb_build_object(
+      'job_id', u.job_id, 'step', u.step, 'is_pivot', u.is_pivot, 'type', u.job -> 'type', 'state', leasehold.undo_state(u, s),
+      'undo_job_id', u.undo_job_id,
+      'run_at', case when leasehold.is_pending(leasehold.live_state(s)) then leasehold.iso(s.run_at) end
+    )
+    from unnest(array(
+      select x from leasehold.saga_jobs(p_job_id) j
+      cross join lateral (select y from leasehold.undos y where y.owner_id = j.job_id offset 0) o (x)
+      -- A pivot has a row for each caller too, which stands in once the link to its job is gone.
+      where not (x).is_pivot or (x).state <> 'undone' and (
+        (x).owner_id = (x).job_id or j.via is null and (x).job_id not in (select c.job_id from leasehold.saga_jobs(p_job_id) c)
+      )
+      order by (x).state <> 'owed', (x).id desc
+      limit 1000
+    )) u
+    left join lateral (select x from leasehold.job_state x where x.job_id = u.undo_job_id offset 0) l (s) on true
+    order by u.id
+  ));
+end
+$$;
+
+-- leasehold.undo_state: the state of a row as the API names it. s is the row of its job, or nulls. Internal.
+create or replace function leasehold.undo_state(u leasehold.undos, s leasehold.job_state) returns text
+language plpgsql
+stable
+as $$
+begin
+  return case
+    when u.is_pivot then case u.state when 'held' then 'passed' when 'owed' then 'asked' else 'open' end
+    when u.state = 'owed' and s.stop_reason is not null then 'stuck'
+    when u.state = 'owed' and leasehold.live_state(s) = 'running' then 'running'
+    when u.state = 'undone' and u.effect = 'none' then 'not_needed'
+    when u.state in ('owed', 'undone', 'skipped') then u.state
+    when leasehold.is_undo_dropped(u) then 'dropped'
+    else 'held'
+  end;
+end
+$$;
