@@ -16,7 +16,10 @@ export type {
   BatchContext,
   BatchJob,
   Env,
+  Find,
+  FindContext,
   HandlerJob,
+  UndoJob,
   JobContext,
   Middleware,
   MiddlewareContext,
@@ -71,12 +74,15 @@ export type {
   EndedChild,
   JoinOptions,
   LoopEnd,
+  LoopOptions,
   PersonAnswer,
   RaceResult,
   ReceivedSignal,
   Iteration,
   StepContext,
   StepOptions,
+  Undo,
+  Undoes,
 } from '../../shared/steps/types.ts';
 export type { SignalUrlOptions, WatchToken } from '../../shared/output/tokens.ts';
 export type { Jobs } from '../app/jobs.ts';

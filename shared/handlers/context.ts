@@ -42,6 +42,20 @@ export interface HandlerJob<Payload> {
   readonly event?: { readonly type: string; readonly id: string };
 }
 
+/** An undo, as its handler gets it. */
+export interface UndoJob<Result, Payload = unknown> extends HandlerJob<Payload> {
+  readonly undoes: Undoes<Result>;
+}
+
+/** Looks up the effect of a step. Returns its result, true if it has none, or null or undefined if it has not happened. */
+export type Find<Payload = unknown, Result = unknown> = (
+  job: { readonly payload: Payload; readonly undoes: Omit<Undoes, 'result'> },
+  context: FindContext,
+) => Result | null | undefined | PromiseLike<Result | null | undefined>;
+
+/** What a `find` may use. It runs inside a step, so it has no steps of its own. */
+export type FindContext = Pick<JobContext, 'env' | 'fetch' | 'signal' | 'log'>;
+
 /** The part of the context that every worker has, also a pull worker. */
 export interface AttemptContext {
   /**
@@ -157,7 +171,7 @@ export interface JobContext extends AttemptContext, Steps<JobContext> {
     name: string & IfStorable<Result>,
     db: Db & Transactional<Db>,
     run: InTransaction<Db, Result>,
-    options?: Omit<StepOptions<Result, Output>, 'check' | 'provisional' | 'settleTime'> & {
+    options?: Omit<StepOptions<NoInfer<Result>, Output>, 'check' | 'provisional' | 'settleTime'> & {
       /** Goes to your library, such as its isolation level or time-out: see `finish`. */
       readonly transaction?: TransactionOptions<Db>;
     },

@@ -9,9 +9,9 @@ import { defined } from '../lib/collections.ts';
 import { checkKnownOptions, LeaseholdError } from '../lib/errors.ts';
 import type { StandardSchema } from '../lib/standard-schema.ts';
 import type { Duration } from '../lib/time.ts';
+import type { Stored } from '../lib/values.ts';
 import { webIds } from '../lib/web-ports.ts';
-import type { Find } from '../steps/types.ts';
-import type { HandlerJob, JobContext, RunBatch } from './context.ts';
+import type { Find, HandlerJob, JobContext, RunBatch, UndoJob } from './context.ts';
 import type { OnCancel, OnDead } from './on-end.ts';
 
 /** Raise it when a copy of an earlier version could no longer add or run a `Job` of this one. */
@@ -24,19 +24,44 @@ export const JOB_FORMAT = 1;
  * when someone asks for the result (`JobResult`), and a job may use `jobs` or add itself without referring to itself.
  */
 // oxlint-disable-next-line typescript/no-explicit-any -- with any other type, the compiler would read the body at once
-export type Run<Output, Result = any> = (
-  job: HandlerJob<Output>,
+export type Run<Output, Result = any, Seen = HandlerJob<Output>> = (
+  job: Seen,
   context: JobContext,
 ) => Result | PromiseLike<Result>;
 
 /** Producers rely on the result that a job has promised, so other code for it must return the same. */
-type Implementation<Output, Handler> = Handler extends () => infer Result
+type Implementation<Output, Handler, Undone> = Handler extends () => infer Result
   ? [Awaited<Result>] extends [void]
-    ? Run<Output>
-    : Run<Output, Awaited<Result>>
-  : Run<Output>;
+    ? RunAs<JobFor<Output, Undone>>
+    : Run<Output, Awaited<Result>, JobFor<Output, Undone>>
+  : RunAs<JobFor<Output, Undone>>;
 
-type ResultOf<Handler> = Handler extends (...args: never) => infer Value ? Value : never;
+type RunAs<Seen> = Run<unknown, AnyValue, Seen>;
+
+type JobFor<Output, Undone> = unknown extends Undone ? HandlerJob<Output> : UndoJob<Undone, Output>;
+
+/** The result of a `find` that the compiler has not seen. It reads the options in their order, so its error names this cure. */
+type NoFind = 'Write `find` before `run`';
+
+/** `any` and `never` would pass a plain `extends`. */
+type IfFind<Found, Then, Else> = 0 extends 1 & Found
+  ? Then
+  : [Found, NoFind] extends [NoFind, Found]
+    ? Else
+    : Then;
+
+/** What a step has stored, if its `find` returns this. */
+type StepResult<Found> = unknown extends Found
+  ? Found
+  : [NonNullable<Found>] extends [never]
+    ? unknown
+    : Stored<NonNullable<Found>>;
+
+type RunWith<Output, Found> = RunAs<
+  NoInfer<IfFind<Found, UndoJob<StepResult<Found>, Output>, HandlerJob<Output>>>
+>;
+
+type ResultOf<Handler> = Handler extends (...args: never) => infer Value ? Value : AnyValue;
 
 export interface JobOptions<
   Type extends string,
@@ -44,6 +69,7 @@ export interface JobOptions<
   Output,
   Handler = Run<Output>,
   On extends EventDefinition = EventDefinition,
+  Found = unknown,
 > extends DefinedOptions<Output> {
   /** Names this kind of job in the whole app, for ever: `'email.welcome'`. 1 to 128 characters. */
   readonly type: Type;
@@ -84,7 +110,7 @@ export interface JobOptions<
   /** Does the work. Leave it out where jobs are only added, and use `implement` where they run. */
   readonly run?: Handler;
   /** For an undo: looks up a step whose outcome is unknown. `run` gets what it returns as `undoes.result`, and is skipped for null or undefined. Default: a person decides. */
-  readonly find?: Find;
+  readonly find?: Find<NoInfer<Output>, Found>;
   /** Instead of `run`: does the work of many due jobs in one call. */
   readonly runBatch?: RunBatch<Output>;
   /** Runs as a job of its own each time a job of this type dies, also by a crash. `null` removes it in an app without a `name`. */
@@ -131,25 +157,42 @@ export interface CronOptions<Input> {
 // oxlint-disable-next-line typescript/no-explicit-any -- a queue may hold jobs with any payload
 export type JobDefinition = JobOptions<string, any, any>;
 
-/** One kind of job: what its payload looks like, and what to do. */
 // oxlint-disable-next-line typescript/no-explicit-any -- a list may hold jobs with any payload
-export interface Job<Type extends string = string, Input = any, Output = any, Handler = unknown> {
+type AnyValue = any;
+
+/** One kind of job: what its payload looks like, and what to do. */
+export interface Job<
+  Type extends string = string,
+  Input = AnyValue,
+  Output = AnyValue,
+  Handler = unknown,
+  Undone = AnyValue,
+> {
   readonly type: Type;
   readonly queue: string;
-  /** This job with a payload, for the list of an `enqueue`, a `transaction` or a `spawn`. */
-  job(...args: PayloadArgs<Input>): JobRequest<Job<Type, Input, Output, Handler>>;
+  /** This job with a payload, for the list of an `enqueue`, a `transaction` or a `spawn`, or as the `undo` of a step. */
+  job(...args: PayloadArgs<Input>): JobRequest<Job<Type, Input, Output, Handler>, Undone>;
   /**
    * Declares the result of a job without `run`, for apps that import only its definition. The compiler checks the `run` that
    * `implement` gets against it, but no `runBatch`. Nothing is checked at run time.
    *
    * @example defineJob({ type: 'report.build', schema }).returns<{ url: string }>()
    */
-  returns<Result>(): Job<Type, Input, Output, () => Result>;
+  returns<Result>(): Job<Type, Input, Output, () => Result, Undone>;
+  /**
+   * Declares what the steps return that this job undoes, if no `find` says so. It is the type of `undoes.result` in `implement`.
+   * Nothing is checked at run time.
+   *
+   * @example defineJob({ type: 'refund' }).undoes<Charge>().implement(({ undoes }) => bank.refund(undoes.result.id))
+   */
+  undoes<Result>(): Job<Type, Input, Output, Handler, Result>;
   /** The same job with the code that runs it. */
-  implement<Own extends Implementation<Output, Handler>>(
+  implement<Own extends Implementation<Output, Handler, Undone>>(
     run: Own,
-    more?: Pick<JobOptions<Type, Input, Output>, 'onDead' | 'onCancel'>,
-  ): Job<Type, Input, Output, () => ResultOf<Own>>;
+    more?: Pick<JobOptions<Type, Input, Output>, 'onDead' | 'onCancel'> & {
+      readonly find?: Find<Output, Undone>;
+    },
+  ): Job<Type, Input, Output, () => ResultOf<Own>, Undone>;
   // Keep the two signatures apart. With one, the jobs of two copies of the package don't fit each other's types.
   /** The same job with the code that runs many of them at once. */
   implement(
@@ -181,10 +224,12 @@ export function defineJob<
   On extends EventDefinition = never,
   Input = [On] extends [never] ? undefined : EventInput<On>,
   Output = [On] extends [never] ? Input : EventOutput<On>,
-  Handler extends Run<Output> = Run<Output>,
+  Handler = unknown,
+  Found = NoFind,
 >(
-  definition: JobOptions<Type, Input, Output, Handler, On>,
-): Job<Type, Input, Output, () => ResultOf<Handler>> {
+  // As a constraint of `Handler`, `RunWith` would be resolved before the compiler has read `find`.
+  definition: JobOptions<Type, Input, Output, Handler & RunWith<Output, Found>, On, Found>,
+): Job<Type, Input, Output, () => ResultOf<Handler>, IfFind<Found, StepResult<Found>, unknown>> {
   const options = withEventSchema(definition as JobDefinition) as JobOptions<Type, Input, Output>;
   const { type, queue = type, fairShare } = options;
   return {
@@ -210,12 +255,13 @@ export function defineJob<
       },
     }),
     returns: () => defineJob(definition) as never,
-    implement: (run: Run<Output> | { readonly runBatch: RunBatch<Output> }, more?: object) => {
+    undoes: () => defineJob(definition) as never,
+    implement: (run: object, more?: object) => {
       const { run: _run, runBatch: _runBatch, ...rest } = definition;
       return defineJob({
         ...rest,
         ...more,
-        ...(typeof run === 'function' ? { run } : run),
+        ...(typeof run === 'function' ? { run: run as Run<Output> } : run),
       }) as never;
     },
     '~options': options,

@@ -70,7 +70,9 @@ type EnqueueResult<J> = J extends readonly unknown[]
   : Enqueued<J>;
 
 /** A job with its payload, ready to be added. */
-export interface JobRequest<J = unknown> {
+export interface JobRequest<J = unknown, Undone = never> {
+  /** @internal Only a type: see `Undo`. */
+  readonly '~undoes'?: (whatTheUndoNeeds: Undone) => void;
   /** @internal Only a type, for `jobs.result`. */
   readonly '~job'?: J;
   /** @internal Its definition, for a step that has it as its undo. */

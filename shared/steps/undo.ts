@@ -12,9 +12,16 @@ import type { StepRecord } from '../leases/store.ts';
 import { LeaseholdError } from '../lib/errors.ts';
 import type { StandardSchema } from '../lib/standard-schema.ts';
 import { misuse } from './errors.ts';
-import type { Find, StepContext, StepOptions, Undoes } from './types.ts';
+import type { StepContext, StepOptions, Undoes } from './types.ts';
 
 type Options = StepOptions<unknown, unknown>;
+
+/** What `find` gets from the context of the handler. `shared/handlers/context.ts` has the exact types of both. */
+export type AppParts = Readonly<Partial<Record<'env' | 'fetch', unknown>>>;
+export type Find = (
+  job: { payload: unknown; undoes: Omit<Undoes, 'result'> },
+  context: never,
+) => unknown;
 
 /** What a step reads of the definition of its undo. */
 interface Definition {
@@ -59,12 +66,19 @@ export async function storeUndo(
 }
 
 /** Lets the `find` of an undo serve as the `check` of its step. */
-export function toCheck(undo: JobRequest, jobId: string): (step: StepContext) => Promise<unknown> {
+export function toCheck(
+  undo: JobRequest,
+  jobId: string,
+  handler: AppParts,
+): (step: StepContext) => Promise<unknown> {
   const { find, schema }: Definition = undo['~options'] ?? {};
   return async (step) => {
     const checked = await checkPayload(schema, readPayload(await undo['~newJob']()));
     const undoes = { jobId, step: step.name, idempotencyKey: step.idempotencyKey };
-    return await find?.({ payload: checked.ok ? checked.value : undefined, undoes }, step);
+    return await find?.(
+      { payload: checked.ok ? checked.value : undefined, undoes },
+      toFindContext(handler, step),
+    );
   };
 }
 
@@ -76,6 +90,7 @@ export async function readUndoes(
   origin: Origin | null | undefined,
   { type, payload }: { readonly type: string; readonly payload: unknown },
   find: Find | undefined,
+  handler: AppParts,
   runStep: (
     name: string,
     run: (step: StepContext) => unknown,
@@ -95,7 +110,12 @@ export async function readUndoes(
     );
   };
   const run = async (context: StepContext) =>
-    (await find?.({ payload, undoes }, context)) ?? NOT_HAPPENED;
+    (await find?.({ payload, undoes }, toFindContext(handler, context))) ?? NOT_HAPPENED;
   const result = await runStep(OUTCOME, run, find ? {} : { check });
   return result === NOT_HAPPENED ? undefined : { ...undoes, result };
+}
+
+/** It inherits from the step's context, because a copy would count as a read of its `signal`. */
+function toFindContext({ env, fetch }: AppParts, step: StepContext): never {
+  return Object.assign(Object.create(step) as StepContext, { env, fetch }) as never;
 }

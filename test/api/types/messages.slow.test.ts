@@ -45,6 +45,11 @@ const dated = defineJob({ type: 'dated', schema: z.object({ at: z.date(), ids: z
 const jobs = leasehold({ jobs: [dated, welcome, tips, bill, built, nightly, again, waiter, booked, maybe] });
 const declared = report.returns<{ url: string }>();
 declare const id: string;
+declare const ctx: import('leasehold').JobContext;
+interface Charge { id: string; at: Date }
+declare const bank: { charge(): Promise<Charge>; find(key: unknown): Promise<Charge | null> };
+const refund = defineJob({ type: 'refund', find: ({ undoes }) => bank.find(undoes.idempotencyKey), run: ({ undoes }) => undoes.result.at.getTime() });
+const blind = defineJob({ type: 'blind' }).undoes<{ id: string }>();
 
 const client = createClient<typeof jobs>({ url: 'https://shop.example.com/leasehold', token: 'x' });
 const anyClient = createClient({ url: 'https://shop.example.com/leasehold' });
@@ -62,6 +67,12 @@ const kysely = new Kysely<{ orders: { id: number } }>({ dialect: new PostgresDia
 `.split('\n');
 
 const RIGHT = [
+  `ctx.step('a', bank.charge, { undo: refund.job(), check: 'find' }).then((one): Date => one.at)`,
+  `[ctx.step('a', (_step) => bank.charge(), { undo: blind.job() }), ctx.step('a', () => JSON.parse(''), { undo: refund.job() })]`,
+  `[ctx.step('a', () => {}, { undo: welcome.job({ to }) }), ctx.transaction('a', pool, bank.charge, { undo: blind.job() }).then((one) => one.at)]`,
+  `ctx.step('a', async () => {}, { undo: defineJob({ type: 'a', find: async () => id === '' || null, run: () => {} }).job() })`,
+  `leasehold({ jobs: [refund, blind.implement(({ undoes }) => undoes.result.id.length, { find: (_job, { env }) => bank.find(env.KEY) })] })`,
+  `defineJob({ type: 'a', schema: z.url(), find: async ({ payload }, { fetch }) => JSON.parse(await (await fetch(payload)).text()), run: ({ undoes }) => undoes.result.id })`,
   `jobs.enqueue(declared, { month: '' }).then((job) => jobs.result(job)).then((one): string => one.url)`,
   `leasehold({ jobs: [declared, declared.implement(async (job) => ({ url: job.payload.month }))] })`,
   `declared.implement((_job, ctx) => ctx.finish(pool, async () => ({ url: '' })))`,
@@ -104,6 +115,22 @@ const NOT_JSON = 'This is not JSON: use createFullClient of leasehold/pull';
 
 /** The mark `‸` stands where the compiler must point. */
 const WRONG: readonly (readonly [code: string, message: string])[] = [
+  [
+    `ctx.step('a', (step) => step.name, { ‸undo: refund.job() })`,
+    `'whatTheUndoNeeds' and 'whatTheStepReturns' are incompatible`,
+  ],
+  [
+    `ctx.transaction('a', pool, async () => 1, { ‸undo: blind.job() })`,
+    `'whatTheUndoNeeds' and 'whatTheStepReturns' are incompatible`,
+  ],
+  [
+    `defineJob({ type: 'a', find: (job) => bank.find(job), run: (job) => job.undoes.result.‸cents })`,
+    `'cents' does not exist`,
+  ],
+  [
+    `defineJob({ type: 'a', run: (job) => job.id, ‸find: (job) => bank.find(job) })`,
+    'Write `find` before `run`',
+  ],
   [`declared.implement(‸async () => { return { url: 1 }; })`, `No overload matches`],
   [`jobs.enqueue(welcome, { ‸too: to })`, `'too' does not exist in type '{ to: string;`],
   [`jobs.enqueue(tips, { ‸too: to })`, `'too' does not exist in type '{ to: string; }'`],

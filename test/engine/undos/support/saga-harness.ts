@@ -36,7 +36,7 @@ export async function createSagaHarness() {
   const unbook = defineJob({
     type: 'unbook',
     find: ({ undoes }) => booked.get(undoes.idempotencyKey),
-    run: ({ undoes }) => takeBack(undoes?.result),
+    run: ({ undoes }) => takeBack(undoes.result),
   });
   const blind = defineJob({ type: 'blind', run: ({ undoes }) => takeBack(undoes?.result) });
   const saga = defineJob({ type: 'saga', maxAttempts: 1, run: (_job, ctx) => scripts.saga?.(ctx) });
