@@ -561,11 +561,8 @@ interface App extends JobsPorts {
 }
 
 /** Returns how the app takes part in the attempts of its jobs. */
-export function createJobHooks(
-  app: App,
-): Pick<Hooks, 'extendContext' | 'createSignalUrl' | 'getSql'> {
+export function createJobHooks(app: App): Pick<Hooks, 'extendContext' | 'createSignalUrl'> {
   return {
-    getSql: async () => (await app.deps()).sql,
     extendContext: extendContext(app),
     createSignalUrl: async (...args) =>
       await (await loadTokens()).createSignalUrl(await app.deps(), ...args),

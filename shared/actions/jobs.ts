@@ -21,7 +21,7 @@ import {
 import type { Outcome, Result, Selection } from './select.ts';
 
 /**
- * - `error_handled`: the handler has built on the error that ended the job, as with a refund. Or `onDead` or the parent
+ * - `error_handled`: the handler has built on the error that ended the job, as with a refund. Or the parent
  *   may have undone its work. Use `jobs.rerun`, or `anyway`.
  * - `undo_pending`: its undos are not over. Wait for them, or retry the one that is dead.
  * - `not_undone`: it would repeat a pivot, or a step whose undo has not run. Leave out `fromStep`, or cancel it and add a new job.

@@ -11,7 +11,7 @@ import type { HeldLease } from '../leases/held-lease.ts';
 import type { LocalLease } from '../leases/lease.ts';
 import type { Heartbeat, Lease } from '../leases/store.ts';
 import type { JsonObject } from '../lib/json.ts';
-import type { Clock, Logger, Sql } from '../lib/ports.ts';
+import type { Clock, Logger } from '../lib/ports.ts';
 import type { IfStorable, Stored } from '../lib/values.ts';
 import type { JobLog, Stream } from '../output/writer.ts';
 import type { ScheduleWriter } from '../schedules/write.ts';
@@ -318,8 +318,6 @@ export interface Hooks {
   /** Gets what handlers write to their log. Default: the worker's own. */
   readonly handlerLog?: Logger | undefined;
   readonly createSignalUrl?: SignalUrlPort | undefined;
-  /** For `onDead` and `onCancel`, which read the steps of the job that has ended. */
-  readonly getSql?: (() => Promise<Sql>) | undefined;
   readonly onError?: OnError | undefined;
   readonly errorHooks?: readonly Middleware[] | undefined;
   readonly runHooks?: readonly Middleware[] | undefined;

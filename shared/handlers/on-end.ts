@@ -5,18 +5,13 @@
  * of the type `<type>.onDead` or `<type>.onCancel` to the same queue (`leasehold.add_on_end_job`). The registry has a definition
  * for that type, which loads this file and calls `runOnEnd`. In all else it is an ordinary job.
  */
-import { callSql } from '../database/call-sql.ts';
 import type { AttemptError } from '../jobs/attempt-error.ts';
 import { PermanentError } from '../jobs/errors.ts';
 import { checkPayload } from '../jobs/payload.ts';
 import type { HeldLease } from '../leases/held-lease.ts';
-import { LeaseLost } from '../leases/handler-result.ts';
-import type { Lease, StepValue } from '../leases/store.ts';
 import type { StandardSchema } from '../lib/standard-schema.ts';
-import type { Stored } from '../lib/values.ts';
 import { recordedError } from '../steps/errors.ts';
-import { parseResult } from '../steps/result.ts';
-import type { HandlerJob, Hooks, JobContext } from './context.ts';
+import type { HandlerJob, JobContext } from './context.ts';
 
 /** A job that has ended, as it was in its last attempt. If it never started, `attempt` is 0. */
 export interface EndedJob<Payload> extends HandlerJob<Payload> {
@@ -26,19 +21,6 @@ export interface EndedJob<Payload> extends HandlerJob<Payload> {
   readonly hasValidPayload: boolean;
   /** The payload as it was added, unchecked. */
   readonly rawPayload: unknown;
-  /**
-   * Loads the results of the steps that the job has finished, by name, so that you can undo them. A step that has not finished
-   * has no key, so use `in` for one that returns nothing. Waits, children and the past iterations of a loop are left out.
-   *
-   * In the current iteration, the name is `<loop>/<iteration>/<step>`.
-   *
-   * @throws {PermanentError} `job_retried` if a person has retried the dead job, which then goes on with these steps;
-   *   `result_not_stored` when you read a result that could not be stored, or that of a step with a `check` that was cut short
-   * @example const { charge } = await job.stepResults<{ charge: { id: string } }>();
-   */
-  readonly stepResults: <Results extends object = Record<string, unknown>>() => Promise<{
-    readonly [Name in keyof Results]?: Stored<Results[Name]>;
-  }>;
 }
 
 /** A job that has died. */
@@ -104,7 +86,6 @@ interface Definition {
 export async function runOnEnd(
   definition: Definition,
   handler: 'onDead' | 'onCancel',
-  hooks: Hooks,
   job: HandlerJob<unknown>,
   context: JobContext,
 ): Promise<unknown> {
@@ -115,8 +96,7 @@ export async function runOnEnd(
     throw new PermanentError(`Only the end of a job adds "${job.type}".`, {
       code: 'invalid_payload',
     });
-  const stepResults = () => loadStepResults(hooks, context.lease) as Promise<never>;
-  const ended = await toEndedJob(definition, { ...job, stepResults }, end);
+  const ended = await toEndedJob(definition, job, end);
   if (handler === 'onCancel')
     return await definition.onCancel?.(ended, toCancellation(end as Cancel), context);
   const { reason, error } = end as Death;
@@ -137,7 +117,7 @@ export function toDeadJobError(stored: AttemptError): DeadJobError {
 
 async function toEndedJob(
   { type, schema }: Definition,
-  job: HandlerJob<unknown> & Pick<EndedJob<unknown>, 'stepResults'>,
+  job: HandlerJob<unknown>,
   end: End,
 ): Promise<EndedJob<unknown>> {
   const rawPayload = job.payload ?? null;
@@ -165,60 +145,6 @@ async function toEndedJob(
   };
   // Not enumerable, so that the job can be copied and logged.
   return Object.defineProperty(ended, 'payload', { get, enumerable: false });
-}
-
-/** A row of `leasehold.load_ended_steps`. */
-type EndedStep =
-  | { readonly outcome: 'lease_lost' | 'not_found' | 'retried' }
-  | (StepValue & {
-      readonly outcome: 'step';
-      readonly id: string;
-      readonly name: string;
-      readonly result_problem: string | null;
-      readonly has_more: boolean;
-    });
-
-/** The database finds the ended job from the lease, because a producer could name any job. */
-async function loadStepResults({ getSql }: Hooks, lease: Lease): Promise<object> {
-  const sql = await getSql?.();
-  if (sql === undefined)
-    throw new PermanentError('Pull workers have no steps.', { code: 'invalid_step' });
-  const args = { job_id: lease.jobId, owner: lease.owner, fencing_token: lease.fencingToken };
-  // Without a prototype, a step may have any name, such as "constructor".
-  const results = Object.create(null) as Record<string, unknown>;
-  for (let after: string | undefined; ;) {
-    const rows = await callSql<'load_ended_steps', EndedStep>(sql, 'load_ended_steps', {
-      ...args,
-      after,
-    });
-    for (const row of rows) {
-      if (row.outcome !== 'step') throw toLoadError(row.outcome);
-      const { name } = row;
-      const get = (): never => {
-        throw new PermanentError(`Step "${name}" has no stored result: ${row.result_problem}`, {
-          code: 'result_not_stored',
-        });
-      };
-      if (row.result_problem === null) results[name] = parseResult(row);
-      else Object.defineProperty(results, name, { get, enumerable: true });
-    }
-    const last = rows.at(-1);
-    if (last?.outcome !== 'step' || !last.has_more) return results;
-    after = last.id;
-  }
-}
-
-function toLoadError(outcome: string): Error {
-  if (outcome === 'lease_lost') return new LeaseLost('Another worker may have this job.');
-  return outcome === 'retried'
-    ? new PermanentError(
-        'A person has retried the dead job, so its steps must not be undone. Cancel this job.',
-        { code: 'job_retried' },
-      )
-    : new PermanentError(
-        'This job was not added by the end of a job in this database, so it has no steps to read.',
-        { code: 'invalid_payload' },
-      );
 }
 
 /** A caller may give any text as the reason, also "expired" or "replaced". So we check `actor` and `by` too. */

@@ -108,7 +108,7 @@ export function createRegistry(
     byQueue.set(job.queue, byType.set(job.type, definition));
     for (const handler of ['onDead', 'onCancel'] as const) {
       if (!definition[handler]) continue;
-      const onEnd = toOnEndJob(definition, handler, hooks);
+      const onEnd = toOnEndJob(definition, handler);
       if (
         !isValidName(onEnd.type, MAX_TYPE_NAME_CHARS) ||
         jobs.some(({ type }) => type === onEnd.type)
@@ -181,17 +181,13 @@ function withDefaultTimeout(definition: JobDefinition, seconds: number | undefin
 }
 
 /** The job that `leasehold.add_on_end_job` adds. It has no schema, because it must run also for an invalid payload. */
-function toOnEndJob(
-  definition: JobDefinition,
-  handler: 'onDead' | 'onCancel',
-  hooks: Hooks,
-): JobDefinition {
+function toOnEndJob(definition: JobDefinition, handler: 'onDead' | 'onCancel'): JobDefinition {
   const { type, timeout, lease, schemaVersions } = definition;
   return {
     type: `${type}.${handler}`,
     ...defined({ timeout, lease, schemaVersions }),
     run: async (...args) =>
-      await (await import('./on-end.ts')).runOnEnd(definition, handler, hooks, ...args),
+      await (await import('./on-end.ts')).runOnEnd(definition, handler, ...args),
   };
 }
 

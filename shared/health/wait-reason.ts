@@ -105,6 +105,5 @@ export function roughly(ms: number): string {
 /** Why a plain retry is refused, by `retry.undone_by`. */
 export const UNDONE_BY = {
   handler: 'its handler has taken another branch than before',
-  on_dead: 'its onDead handler may have undone its steps',
   parent: 'its parent has got its error, and may have refunded or fallen back',
 };

@@ -226,7 +226,7 @@ const retryPreview = named(
     children: z
       .array(z.uuid())
       .meta({ description: 'has the dead children of calls that are retried with it' }),
-    undone_by: z.enum(['handler', 'on_dead', 'parent']).nullable().meta({
+    undone_by: z.enum(['handler', 'parent']).nullable().meta({
       description: 'says who may have undone the work of the job, or gone on without it',
     }),
     failed_step: z

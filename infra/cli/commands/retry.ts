@@ -31,7 +31,7 @@ Example
   leasehold rerun 0193a1b2-c3d4-7e5f-8a6b-0123456789ab --reason 'the parcel service is back'`;
 
 const HANDLED_ADVICE = `
-error_handled: the handler, onDead or the parent has gone on after the error, for example with a refund.
+error_handled: the handler or the parent has gone on after the error, for example with a refund.
 Start again as a new job with "leasehold rerun <id>", or run only the failed step with --anyway.
 `;
 

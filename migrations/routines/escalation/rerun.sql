@@ -92,8 +92,8 @@ begin
     ),
     array[j.queue], v_now, p_actor, j.key_seq, p_details => jsonb_build_object('rerun_of', p_job_id)
   );
-  -- The new job of an onDead or onCancel handler may read the same steps as the old one.
-  if j.ended_job_id is not null and not leasehold.is_retried_since(j.ended_job_id, p_job_id) then
+  -- The new job of an onDead or onCancel handler has the payload of the ended job too, and is deleted with it.
+  if j.ended_job_id is not null then
     update leasehold.jobs x set ended_job_id = j.ended_job_id where x.id = new_job_id;
   end if;
   if j.ordering_key is not null then

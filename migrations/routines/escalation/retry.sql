@@ -33,7 +33,7 @@
 --   dedup_key_taken  another live job, named in clash, has the same dedup key. This job stays dead
 --   no_such_step     the job does not have p_from_step, and stays dead. For a single job, this raises LH001
 --   error_handled    the handler has built on the error that ended the job, as with a refund, so a retry could only throw it
---                    again. Or its onDead handler or its parent may have undone its work. The job stays dead.
+--                    again. Or its parent may have undone its work. The job stays dead.
 --                    Call leasehold.rerun, or give p_anyway
 --   undo_pending     its undos are not over. Wait for them, or retry the one that is dead
 --   not_undone       it would repeat a pivot, or a step whose undo has not run

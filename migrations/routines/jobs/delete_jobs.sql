@@ -233,7 +233,7 @@ begin
     job_ids := job_ids || array(
       select j.id from leasehold.jobs j where j.ended_job_id = job_ids[i]
       union
-      -- The rerun of a handler's job may lack ended_job_id.
+      -- The rerun of a handler's job has the same payload.
       select f.replaced_by from leasehold.job_end(job_ids[i]) f where v_is_handler and f.replaced_by is not null
       except
       select unnest(job_ids)

@@ -246,7 +246,7 @@ $$;
 -- leasehold.old_jobs: the next p_limit jobs after the id p_after that are older than the shortest retention of any queue.
 -- expires_at is when retention may delete the job. It is infinity while the job is unfinished, or is younger than the
 -- retention of its own queue. A child stays until its parent has finished, which may still read its result.
--- Likewise, a job stays until its onDead or onCancel job has finished, which may still read its steps.
+-- Likewise, a job stays until its onDead or onCancel job has finished, which may still look it up.
 -- dead_at is set for a dead job whose queue has dead_retention_days. It stays while another job waits for a person to resolve it.
 -- Jobs of a deleted queue have the default of 7 days. The planner inlines this function, so it runs with the settings of
 -- its caller. Internal.

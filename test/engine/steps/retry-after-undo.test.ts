@@ -131,14 +131,13 @@ test.each<[string, Script]>([
   expect((await jobs.retry(child, { anyway: true })).outcome).toBe('retried');
 });
 
-test.each([
-  ['ship', 'error_handled'],
-  ['charge', 'retried'],
-])('with an onDead that reads nothing, a retry of "%s" is %s', async (failing, outcome) => {
+test('an onDead does not forbid a retry, which charges no second time', async () => {
   const id = await start(
     (ctx) => step(ctx, 'charge').then(() => step(ctx, 'ship')),
-    [failing],
+    ['ship'],
     true,
   );
-  expect((await jobs.retry(id)).outcome).toBe(outcome);
+  expect(ran).toEqual(['charge', 'ship', 'onDead']);
+  expect((await jobs.retry(id)).outcome).toBe('retried');
+  expect(await run()).toEqual(['ship']);
 });

@@ -36,7 +36,6 @@ const WORKER = [
   'quarantine_broken',
   'load_children',
   'load_steps',
-  'load_ended_steps',
   'load_concurrent_output',
   'resume',
   'record_stall',

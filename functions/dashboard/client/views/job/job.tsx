@@ -228,9 +228,6 @@ function useJob(id: string): Loaded<Job> {
       events.some(({ type }) => type === 'retried' || type === 'cancelled')
     )
       stale.current = true;
-    // Once its onDead job has read the steps, a plain retry is refused.
-    if (events.some(({ job_id }) => job_id !== null && job_id === value?.on_dead_job_id))
-      stale.current = true;
     if (types.some((type) => !QUIET.has(type))) reload();
     else if (value?.wait_reason && events.some(({ queue }) => queue === value.queue))
       stale.current = true;
