@@ -9,7 +9,7 @@ begin
     select jsonb_build_object(
       'job_id', u.job_id, 'step', u.step, 'is_pivot', u.is_pivot, 'type', u.job -> 'type', 'state', leasehold.undo_state(u, s),
       'undo_job_id', u.undo_job_id,
-      'run_at', case when leasehold.is_pending(leasehold.live_state(s)) then leasehold.iso(s.run_at) end
+      'run_at', case when leasehold.is_pending(leasehold.live_state(s)) then leasehold.iso((s).run_at) end
     )
     from unnest(array(
       select x from leasehold.saga_jobs(p_job_id) j
