@@ -397,7 +397,7 @@ describe('output never fails a job', () => {
     const cause = {
       name: 'Error',
       message: 'Why',
-      stack: expect.stringContaining('output.test') as string,
+      stack: expect.stringContaining('output.slow.test') as string,
     };
     expect((await readLogs(job.id)).map(({ fields }) => fields)).toEqual([
       { circle: { self: '[left out]' }, cause },
