@@ -274,8 +274,7 @@ test.each<[string, string, Script]>([
   [
     'a wait that has lost',
     'returned',
-    (ctx) =>
-      Promise.race([ctx.sleep('a', '1 day'), ctx.step('b', () => 1)]).then(() => setTimeout(20)),
+    (ctx) => Promise.race([ctx.sleep('a', '1 day'), ctx.step('b', () => 1)]).then(() => slowly()),
   ],
   [
     'a backoff',
@@ -283,7 +282,7 @@ test.each<[string, string, Script]>([
     (ctx) =>
       Promise.all([
         ctx.step('a', ({ attempt }) => attempt > 1 || down()),
-        setTimeout(20).then(() =>
+        slowly().then(() =>
           ctx.enqueue(
             'add',
             jobOf(() => 1),
@@ -296,6 +295,11 @@ test.each<[string, string, Script]>([
     rehearse(jobOf(script), undefined, { signals: [{ signal: 'go' }], queues }),
   ).rejects.toThrow(`the job awaited something outside of steps, and then ${then}.`);
 });
+
+/** Takes many turns of the event loop. One timer could fire before the attempt ends, if the machine stalls for that long. */
+async function slowly(): Promise<void> {
+  for (let turn = 0; turn < 40; turn += 1) await setTimeout(1);
+}
 
 test.each<[string, Script]>([
   ['before a wait', (ctx) => lookUpAndMail(ctx, 20).then(() => ctx.sleep('a', '1 day'))],
