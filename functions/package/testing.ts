@@ -1,6 +1,7 @@
 /** `leasehold/testing`: runs a job in a test, without a database. */
 export { rehearse } from '../testing/rehearse.ts';
 export type { Rehearsed, RehearseOptions } from '../testing/rehearse.ts';
+export type { Ending } from '../testing/endings.ts';
 export { runBatchOnce, runOnce } from '../testing/run-once.ts';
 export type { Ran, RanBatch } from '../testing/run-once.ts';
 export { runOnCancelOnce, runOnDeadOnce } from '../testing/on-end.ts';

@@ -13,7 +13,13 @@ import { addThrough, pickChain } from '../../shared/jobs/middleware.ts';
 import type { NewJob } from '../../shared/jobs/options.ts';
 import { toStorableResult } from '../../shared/jobs/payload.ts';
 import { LeaseLost } from '../../shared/leases/handler-result.ts';
-import type { ClaimedJob, StepStore, Store } from '../../shared/leases/store.ts';
+import type {
+  ClaimedJob,
+  Request,
+  StepStore,
+  StepValue,
+  Store,
+} from '../../shared/leases/store.ts';
 import { defined } from '../../shared/lib/collections.ts';
 import { MAX_RUN_SECONDS } from '../../shared/lib/limits.ts';
 import type { LogFields, Timer } from '../../shared/lib/ports.ts';
@@ -24,10 +30,11 @@ import { createOutputFunctions } from '../../shared/output/writer.ts';
 import { Attempt } from '../../shared/worker/attempt.ts';
 import type { BatchCall } from '../../shared/worker/batch.ts';
 import { extendInTest } from './context.ts';
-import type { TestContext } from './context.ts';
+import type { AroundStep, TestContext } from './context.ts';
 import { invalid, toStoredHeaders } from './memory-jobs.ts';
 import type { MemoryJobs } from './memory-jobs.ts';
 import { asParent, getAttempts } from './memory-steps.ts';
+import type { MemoryUndos } from './memory-undos.ts';
 import {
   checkRetryPolicy,
   forbidRead,
@@ -40,6 +47,8 @@ import {
 export interface TestRun {
   readonly jobs: MemoryJobs;
   readonly steps: StepStore;
+  readonly undos: MemoryUndos;
+  readonly aroundStep?: AroundStep;
   readonly batchCall?: BatchCall;
   /** The attempt goes on after its waits. It then has no time limit and an endless lease, because it may span days. */
   readonly isUnbroken?: boolean;
@@ -98,6 +107,8 @@ export async function runAttempt(
   const { world } = jobs;
   const { use = [], log = QUIET } = given;
   const restores: (() => void)[] = [];
+  const commits = new Map<string, StepValue>();
+  run.undos.report = undefined;
   let success: Succeeded | undefined;
   let failure: { readonly error: unknown } | undefined;
   let isHandled = false;
@@ -142,12 +153,14 @@ export async function runAttempt(
     enqueueHooks: { hooks: pickEnqueueHooks(use) },
     createSignalUrl: async ({ signal }) =>
       `https://leasehold.test/signal/${encodeURIComponent(signal)}`,
-    extendContext: extendInTest(given, { ...run, restores, knowsTime, onFinish: succeed }),
+    extendContext: extendInTest(given, { ...run, commits, restores, knowsTime, onFinish: succeed }),
   });
   if (timeLimit) registry.capTimeouts(timeLimit, QUIET);
   const queue = registry.getQueue(job.queue);
   const found = queue?.find(job.type);
   if (!queue || !found) throw invalid(`The job "${job.type}" has no \`run\` function.`);
+  if (found.find && !given.undoes)
+    throw invalid(`The job "${job.type}" is an undo. Pass its step: { undoes: { result } }.`);
   const { run: runOne, runBatch } = found;
   const definition: RegisteredJob = {
     ...found,
@@ -175,7 +188,7 @@ export async function runAttempt(
       job: claim,
       definition: run.isUnbroken ? unlimited : definition,
       queue,
-      store: createStore(claim, given, run, () => (isRetryable = true)),
+      store: createStore(claim, given, { ...run, commits }, () => (isRetryable = true)),
       complete: async ({ result, result_types, result_problem }) => {
         const resultProblem = result_problem ?? undefined;
         success ??= { result: decode(result, result_types), resultProblem };
@@ -198,6 +211,7 @@ export async function runAttempt(
       'Pass `timeLimit`',
     );
   if (success) return jobs.hideListeners(success);
+  if (given.signal?.aborted) run.undos.isCancelled = true;
   given.signal?.throwIfAborted();
   if (end && end.outcome === 'suspended') return undefined;
   if (failure) throw failure.error;
@@ -221,6 +235,12 @@ function toClaim(job: Job, added: NewJob, given: TestContext, run: TestRun): Cla
   const parent = asParent(job, added, given);
   const lease_seconds = toSeconds(job['~options'].lease ?? parent.settings?.lease) ?? LEASE_SECONDS;
   const runSeconds = toSeconds(parent.settings?.timeout) ?? MAX_RUN_SECONDS;
+  const {
+    jobId = added.id,
+    step = 'step',
+    idempotencyKey = `${jobId}/${step}`,
+  } = given.undoes ?? {};
+  const undoes = given.undoes && { job_id: jobId, step, idempotency_key: idempotencyKey };
   const toRemaining = (seconds: number) => String(run.isUnbroken ? Infinity : seconds * 1000);
   return {
     // The keys of steps derive from it. In a batch, each job needs its own.
@@ -244,19 +264,25 @@ function toClaim(job: Job, added: NewJob, given: TestContext, run: TestRun): Cla
     ordering_key: added.ordering_key ?? null,
     note: given.note ?? null,
     recovered: false,
-    origin: defined({ slot_at: given.scheduledAt?.toISOString(), event: given.event }),
+    ...((run.undos.isSaga || undoes) && { has_steps: true }),
+    origin: defined({ slot_at: given.scheduledAt?.toISOString(), event: given.event, undoes }),
   };
 }
 
 function createStore(
   claim: ClaimedJob,
   { stream }: TestContext,
-  run: TestRun,
+  run: TestRun & { readonly commits: ReadonlyMap<string, StepValue> },
   onRetryable: () => void,
 ): Store {
-  const { steps, isUnbroken } = run;
+  const { steps, undos, commits, isUnbroken } = run;
   const { world } = run.jobs;
-  const held = { lease_remaining_ms: claim.lease_remaining_ms, cancel_requested: false };
+  const held = {
+    lease_remaining_ms: claim.lease_remaining_ms,
+    get cancel_requested() {
+      return undos.isCancelled;
+    },
+  };
   return {
     owner: 'test',
     claim: async () => ({ jobs: [], sentAt: world.now() }),
@@ -267,10 +293,15 @@ function createStore(
       lease_expires_at: new Date(world.now() + claim.lease_seconds * 1000),
     }),
     report: async (name, request) => {
-      if (name === 'escalate') return { outcome: 'escalated' };
+      if (name === 'escalate') return { outcome: (undos.report = 'escalated') };
       const isPermanent = 'class' in request && request.class === 'permanent';
       if (name === 'fail' && !isPermanent) onRetryable();
       const isLast = name === 'fail' && claim.attempt >= claim.max_attempts;
+      if (name === 'fail') {
+        const { class: kind, error, step } = request as Request<'fail'>;
+        const { code } = error as { code: string };
+        undos.report = { class: String(kind), code, step: step ?? undefined, isLast };
+      }
       return { outcome: isPermanent || isLast ? 'dead' : 'retrying' };
     },
     output: stream && {
@@ -285,11 +316,18 @@ function createStore(
     },
     steps: {
       ...steps,
-      write: async (...args) => ({ ...(await steps.write(...args)), ...held }),
+      write: async (lease, write) => {
+        // In production, the transaction has stored its own result.
+        const isCommit = write.routine === 'save_step' && write.state === 'committed';
+        const sent = isCommit
+          ? { ...write, state: 'done' as const, ...commits.get(write.name) }
+          : write;
+        return { ...(await steps.write(lease, sent)), ...held };
+      },
       wait: async (lease, waits, suspend, known) => {
         const rows = await steps.wait(lease, waits, suspend, known);
         // The wait is over, but in production only a later attempt would learn that.
-        if (suspend && !isUnbroken && rows.length > 0)
+        if (suspend && !isUnbroken && rows.length > 0 && !undos.isCancelled)
           return [{ outcome: 'suspended', run_at: new Date(world.now()) }];
         return rows.map((row) => ({ ...row, ...held }));
       },

@@ -11,20 +11,24 @@ import type {
   JobContext,
   Middleware,
 } from '../../shared/handlers/context.ts';
+import type { Job, JobDefinition } from '../../shared/handlers/define-job.ts';
 import { createNewJobs, splitArgs } from '../../shared/jobs/enqueue.ts';
 import { PermanentError } from '../../shared/jobs/errors.ts';
 import { pickEnqueueHooks } from '../../shared/jobs/current-handler.ts';
 import { addThrough } from '../../shared/jobs/middleware.ts';
 import { runCallback, withoutTx } from '../../shared/jobs/tx.ts';
+import type { StepValue } from '../../shared/leases/store.ts';
 import { isKind } from '../../shared/lib/errors.ts';
 import { webClock } from '../../shared/lib/web-ports.ts';
 import { deleteQuery, upsertQuery } from '../../shared/schedules/queries.ts';
 import { misuse, StepNotDone } from '../../shared/steps/errors.ts';
+import { toStepValue } from '../../shared/steps/result.ts';
 import type { StepContext, StepOptions } from '../../shared/steps/types.ts';
 import { createPublications } from '../../shared/transaction/publish.ts';
 import type { Work } from '../../shared/transaction/transaction.ts';
 import type { MemoryJobs, Undo } from './memory-jobs.ts';
 import type { Replies } from './memory-steps.ts';
+import type { MemoryUndos } from './memory-undos.ts';
 import type { AppSettings } from './unknowns.ts';
 
 /** Parts of what the job gets. A test names only the bindings that the job uses. */
@@ -39,9 +43,22 @@ export type TestContext = Partial<Omit<JobContext, 'env' | 'loop'>> &
     readonly use?: readonly Middleware[];
     /** The headers with which the job is added. */
     readonly headers?: Readonly<Record<string, string>>;
+    /** The implementations of undos whose steps name only a definition without `run`. */
+    readonly undos?: readonly Job[];
   };
 
+/** Calls the function of a step, or fails in its place. */
+export type AroundStep = <Result>(
+  name: string,
+  run: () => Result | PromiseLike<Result>,
+  isTransaction: boolean,
+) => Promise<Result>;
+
 interface Surroundings {
+  readonly undos: MemoryUndos;
+  readonly aroundStep?: AroundStep;
+  /** Gets the result of each `ctx.transaction`. */
+  readonly commits: Map<string, StepValue>;
   readonly jobs: MemoryJobs;
   readonly started?: Set<string>;
   /** Gets the functions to call after the attempt. */
@@ -55,7 +72,7 @@ const PASSED_ON = new Set(['signal', 'log', 'stream', 'fetch']);
 
 export function extendInTest(
   given: TestContext,
-  { jobs, started, restores, onFinish, knowsTime }: Surroundings,
+  { jobs, undos, aroundStep, commits, started, restores, onFinish, knowsTime }: Surroundings,
 ): NonNullable<Hooks['extendContext']> {
   const { env = {}, attempt = 1, signal } = given;
   const replaced = Object.fromEntries(Object.entries(given).filter(([key]) => !PASSED_ON.has(key)));
@@ -64,6 +81,15 @@ export function extendInTest(
     const result = await commit(db, work, isList(work) ? ofList : third, third);
     onFinish(result);
     return result as never;
+  };
+  const commitStep = (step: StepContext, db: unknown, work: Work, options: unknown) => {
+    if (isList(work)) return commit(db, work, options);
+    // As in production, a step that has lost, or whose result cannot be stored, rolls back.
+    const save = async (tx: never): Promise<void> => {
+      commits.set(step.name, toStepValue(step.name, await work(tx)));
+      step.signal.throwIfAborted();
+    };
+    return commit(db, save, options);
   };
   const onStart = (step: StepContext): void => {
     started?.add(step.name);
@@ -77,7 +103,9 @@ export function extendInTest(
   return (context, { hold, onCancel }) => {
     if (!prepared.has(context)) {
       prepared.add(context);
-      Object.assign(context, { step: watchErrors(context.step, restores, onStart) });
+      Object.assign(context, {
+        step: watchUndos(watchErrors(context.step, restores, onStart), undos, aroundStep),
+      });
       hideListeners(context as JobContext, jobs);
       if (signal) restores.push(cancelOn(signal, context as JobContext, onCancel));
     }
@@ -92,7 +120,11 @@ export function extendInTest(
         db: unknown,
         work: Work,
         { transaction, ...options }: StepOptions<unknown, never> & { transaction?: unknown } = {},
-      ) => context.step(name, () => commit(db, work, transaction), options),
+      ) =>
+        context.step(name, (step) => commitStep(step, db, work, transaction), {
+          ...options,
+          '~commits': true,
+        }),
       ...(!knowsTime && { timeLeftMs }),
       ...replaced,
       env: env as Env,
@@ -100,6 +132,24 @@ export function extendInTest(
       publish: held('publish', given.publish ?? publish),
       finish: held('finish', given.finish ?? finish),
     };
+  };
+}
+
+/** Notes what the store of steps does not see: the code of each undo, and whether its step's function still runs. */
+function watchUndos(
+  step: JobContext['step'],
+  undos: MemoryUndos,
+  around: AroundStep = async (_name, run) => await run(),
+): JobContext['step'] {
+  return (name, run, options) => {
+    const definition = options?.undo?.['~options'] as JobDefinition | undefined;
+    if (definition) undos.definitions.set(definition.type, definition);
+    const watched = (context: StepContext) => {
+      const result = around(context.name, () => run(context), options?.['~commits'] === true);
+      if (definition ?? options?.pivot) undos.running.set(result, context.name);
+      return result.finally(() => undos.running.delete(result));
+    };
+    return step(name, watched, options);
   };
 }
 

@@ -212,7 +212,7 @@ function getRunAt({ run_at, delay_ms = 0 }: NewJob, now: number): number {
 }
 
 /** The options go through the schemas of the HTTP API, which have the limits of `leasehold.check_new_jobs`. */
-function checkNewJob(job: NewJob, now: number): void {
+export function checkNewJob(job: NewJob, now: number): void {
   if (!UUID_V7.test(job.id)) throw invalid('id: must be a UUID version 7');
   checkPayloadSize(job.payload, job.payload_types);
   const sent: Record<string, unknown> = { ...job, headers: toStoredHeaders(job.headers) };

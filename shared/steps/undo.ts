@@ -31,7 +31,7 @@ interface Definition {
 }
 
 /** The first step of an undo: see `leasehold.add_undo_job`. */
-const OUTCOME = '/outcome';
+export const OUTCOME = '/outcome';
 /** Its result if there is nothing to undo. Null would not do, because a step may return that. */
 const NOT_HAPPENED = 'The step has not happened, so there is nothing to undo.';
 

@@ -3,6 +3,7 @@ import { expect, test, vi } from 'vitest';
 
 import { MemoryJobs } from '../../../functions/testing/memory-jobs.ts';
 import { createMemorySteps } from '../../../functions/testing/memory-steps.ts';
+import { MemoryUndos } from '../../../functions/testing/memory-undos.ts';
 import { World } from '../../../functions/testing/world.ts';
 import { TransientError } from '../../../shared/jobs/errors.ts';
 import type { StepStore } from '../../../shared/leases/store.ts';
@@ -10,10 +11,17 @@ import { scriptedRun } from '../../support/scripted-run.ts';
 
 function store(): StepStore {
   const job = { id: 'job', queue: 'flow', type: 'flow', payload: null };
-  return createMemorySteps(job, {}, new MemoryJobs(new World(), []), (step, save) => ({
-    ...save(step),
-    lease_remaining_ms: '30000',
-  }));
+  const world = new World();
+  return createMemorySteps(
+    job,
+    {},
+    new MemoryJobs(world, []),
+    new MemoryUndos(world),
+    (step, save) => ({
+      ...save(step),
+      lease_remaining_ms: '30000',
+    }),
+  );
 }
 
 /** Runs steps of these lengths in a function that has 100 seconds. */

@@ -82,6 +82,9 @@ declare global {
   function createAndSendReport(): Promise<void>;
   function notify(event: unknown, options: { idempotencyKey: string | undefined }): Promise<void>;
   const Sentry: { captureException(error: unknown, hint: object): void };
+  const bookTrip: JobFor<{ tripId: string }>;
+  const refundTrip: JobFor<undefined>;
+  const bookings: Set<string>;
   const agency: {
     book(what: string, trip: object, idempotencyKey: string): Promise<{ id: string }>;
     find(idempotencyKey: string): Promise<{ id: string } | undefined>;

@@ -1,0 +1,105 @@
+/** The ways in which `rehearse` lets a saga end: each step is refused, loses its response, and meets a cancel. */
+import { PermanentError, TransientError } from '../../shared/jobs/errors.ts';
+import type { StepStore } from '../../shared/leases/store.ts';
+import type { AroundStep } from './context.ts';
+import type { EndState } from './memory-undos.ts';
+
+/** A second fault reaches a fallback. Without a limit, a loop that tries again would have endless endings. */
+const MAX_FAULTS = 2;
+export const REFUSAL = { code: 'rehearsed', message: 'The rehearsal lets this fail.' };
+
+/** How one run of a saga has ended, after its undos. */
+export interface Ending {
+  /** Such as `"charge" fails after its effect`. */
+  readonly name: string;
+  readonly state: EndState;
+  /** What the job has returned, if it has succeeded. */
+  readonly result: unknown;
+  /** The last pivot that it has passed. */
+  readonly pivot: string | undefined;
+  /** Set if the job or an undo waits for a person, so that the saga may be half done. */
+  readonly question: string | undefined;
+}
+
+export interface Fault {
+  readonly step: string;
+  readonly kind: 'before' | 'after' | 'cancel';
+}
+
+/** One run, with the faults that could have met it. */
+type Play = (
+  faults: readonly Fault[],
+) => Promise<{ readonly ending: Omit<Ending, 'name'>; readonly possible: readonly Fault[] }>;
+
+/** Plays each fault once, after those that lead to its step. */
+export async function verifyEndings(
+  play: Play,
+  verify: (ending: Ending) => unknown,
+): Promise<void> {
+  const plans: Fault[][] = [[]];
+  const planned = new Set<string>();
+  for (const faults of plans) {
+    const name = faults.map(describeFault).join(' and ') || 'nothing is made to fail';
+    let outcome = 'the rehearsal stops';
+    try {
+      const { ending, possible } = await play(faults);
+      outcome = `${describeEnd(ending)}, and \`verify\` throws`;
+      if ((await verify({ name, ...ending })) === false) throw new Error('It has returned false.');
+      if (faults.length === MAX_FAULTS || ending.state === 'cancelled') continue;
+      for (const fault of possible) {
+        if (!planned.has(describeFault(fault))) plans.push([...faults, fault]);
+        planned.add(describeFault(fault));
+      }
+    } catch (error) {
+      throw new Error(`If ${name}, ${outcome}: ${String(error)}`, { cause: error });
+    }
+  }
+}
+
+function describeFault({ step, kind }: Fault): string {
+  return kind === 'cancel'
+    ? `a cancel comes during "${step}"`
+    : `"${step}" fails ${kind} its effect`;
+}
+
+function describeEnd({ state, pivot, question }: Omit<Ending, 'name'>): string {
+  const end = state === 'succeeded' ? 'the job succeeds' : `the job is ${state}`;
+  return `${end}${pivot ? ` after its pivot "${pivot}"` : ''}${question ? `, a person is asked (${question})` : ''}`;
+}
+
+/** Causes the faults of one run, and notes which others are possible. */
+export class Faults {
+  readonly possible: Fault[] = [];
+  readonly #planned: readonly Fault[];
+  readonly #lost = new Set<string>();
+
+  constructor(planned: readonly Fault[]) {
+    this.#planned = planned;
+  }
+
+  strikes(step: string, kind: Fault['kind']): boolean {
+    this.possible.push({ step, kind });
+    return this.#planned.some((fault) => fault.step === step && fault.kind === kind);
+  }
+
+  readonly aroundStep: AroundStep = async (name, run, isTransaction) => {
+    const { message, code } = REFUSAL;
+    if (this.strikes(name, 'before')) throw new PermanentError(message, { code });
+    const result = await run();
+    // A transaction commits with its checkpoint, so its outcome is never unknown.
+    if (isTransaction || !this.strikes(name, 'after')) return result;
+    this.#lost.add(name);
+    throw new TransientError(message, { code });
+  };
+
+  /** Makes a lost response the last error of its step, because a retry would only lose it again. */
+  withoutRetries(write: StepStore['write']): StepStore['write'] {
+    return (lease, step) =>
+      write(
+        lease,
+        step.routine === 'save_step' && step.retry && this.#lost.has(step.name)
+          ? { ...step, retry: { ...step.retry, attempts: 1 } }
+          : step,
+      );
+  }
+}

@@ -1,0 +1,258 @@
+/**
+ * Which undos a job under test owes. It follows `migrations/routines/undos/begin_undo.sql`, and has its names.
+ * `test/engine/undos/test-kit.slow.test.ts` compares the two. `run-job.ts` runs what is owed.
+ */
+import type { JobDefinition } from '../../shared/handlers/define-job.ts';
+import type { NewJob } from '../../shared/jobs/options.ts';
+import type { LoadedStep, StepValue, StepWrite } from '../../shared/leases/store.ts';
+import type { World } from './world.ts';
+
+/** As in `leasehold.is_bug`. */
+export const BUG_CODES = [
+  'branch_changed',
+  'step_changed',
+  'duplicate_step',
+  'nested_step',
+  'invalid_step',
+  'too_many_steps',
+  'result_not_stored',
+  'undo_not_reached',
+  'undos_held',
+  'invalid_payload',
+  'unknown_type',
+  'unsupported_schema_version',
+  'config_invalid',
+  'timeout_capped',
+  'invalid_request',
+];
+
+export type EndState = 'succeeded' | 'dead' | 'cancelled' | 'escalated';
+
+/** What a called child, which does not run, means for the saga of its caller. */
+export interface ChildSaga {
+  /** Whether it has passed a pivot. Needed only if an undo of the caller depends on that. */
+  readonly pivot?: boolean;
+  /** Stands for the undos that it hands to its caller. Default: it has none. */
+  readonly undo?: () => unknown;
+}
+
+export interface UndoRow {
+  readonly step: string;
+  readonly seq: number;
+  /** Undefined for a pivot. */
+  readonly undo: NewJob | (() => unknown) | undefined;
+  readonly key?: string;
+  readonly settleMs?: number | undefined;
+  /** The step, or the loop that stands for it once its iteration is over. */
+  via: string;
+  /** `untold`: a call of which the test does not say whether it has a pivot. */
+  state: 'open' | 'held' | 'owed' | 'untold';
+  effect: 'unknown' | 'refused' | 'none' | 'done';
+  /** The fencing token of the first run that has got no response. */
+  unknownSince?: string | undefined;
+  lostIn?: string;
+  value?: StepValue;
+}
+
+/** The error of an attempt, as the worker has reported it. */
+export interface Failure {
+  readonly class: string;
+  readonly code: string;
+  readonly step: string | undefined;
+  readonly isLast: boolean;
+}
+
+export class MemoryUndos {
+  /** By type. Steps bring them along, so a test need not list them. */
+  readonly definitions = new Map<string, JobDefinition>();
+  /** The functions of steps with an undo or a pivot that have not ended, with their names. */
+  readonly running = new Map<Promise<unknown>, string>();
+  /** In the order in which they run. */
+  readonly owed: UndoRow[] = [];
+  /** How the last attempt has ended, unless it has succeeded, waited or crashed. */
+  report: Failure | 'escalated' | undefined;
+  isSaga = false;
+  isCancelled = false;
+  readonly #world: World;
+  readonly #rows = new Set<UndoRow>();
+  readonly #states = new Map<string | undefined, LoadedStep['state']>();
+  /** The `seq` of each call that has not ended. */
+  readonly #calls = new Map<string, number>();
+  #seq = 0;
+
+  constructor(world: World) {
+    this.#world = world;
+  }
+
+  begin(write: Extract<StepWrite, { routine: 'begin_undo' }>, token: string): void {
+    const { name: step, job: undo, key, settle_ms: settleMs } = write;
+    const effect = settleMs === undefined ? 'none' : 'unknown';
+    const row: UndoRow = this.#findOpen(step) ?? {
+      step,
+      via: step,
+      seq: ++this.#seq,
+      undo,
+      key,
+      settleMs,
+      state: 'open',
+      effect,
+    };
+    row.effect = effect;
+    row.unknownSince ??= token;
+    this.#rows.add(row);
+    this.isSaga = true;
+  }
+
+  afterWrite(write: StepWrite, step: Omit<LoadedStep, 'position'>, token: string): void {
+    if (write.routine === 'spawn' && write.is_call) this.#calls.set(write.name, ++this.#seq);
+    if (write.routine === 'end_race') this.#afterRace(write);
+    if (write.routine === 'next_iteration') this.#afterIteration(write.name);
+    if (write.routine !== 'save_step') return;
+    const isChecked = write.state === 'failed' && this.#states.get(step.name) === 'begun';
+    this.#states.set(step.name, step.state);
+    const row = this.#findOpen(step.name);
+    if (!row) return;
+    if (step.state === 'done') {
+      Object.assign(
+        row,
+        { state: 'held', effect: 'done' },
+        !step.result_problem && { value: step },
+      );
+      return;
+    }
+    const effect = isChecked ? 'none' : write.retry?.effect;
+    // A response says nothing about the request of an earlier run.
+    if (effect && row.effect === 'unknown' && (isChecked || row.unknownSince === token))
+      Object.assign(row, { effect, unknownSince: undefined });
+    if (step.state === 'failed') this.#owe([row]);
+  }
+
+  afterJoin(name: string, state: LoadedStep['state'], { pivot, undo }: ChildSaga): void {
+    this.#states.set(name, state);
+    const step = name.replace(/\/joined$/, '');
+    const seq = this.#calls.get(step);
+    if (seq === undefined) return;
+    this.#calls.delete(step);
+    const row = { step, via: step, seq, effect: 'done' } as const;
+    if (pivot !== false)
+      this.#rows.add({ ...row, undo: undefined, state: pivot ? 'held' : 'untold' });
+    if (undo && state === 'done') this.#rows.add({ ...row, undo, state: 'held' });
+  }
+
+  /** The type of an undo that this step or loop holds, so that a replay must reach it. */
+  getHeldType(name: string): string | null {
+    if (!this.isSaga) return null;
+    const row = this.#list('held').find(
+      (one) =>
+        one.via === name &&
+        one.undo &&
+        this.#pivotsAfter(one).every(({ state }) => state === 'open'),
+    );
+    return typeof row?.undo === 'object' ? row.undo.type : null;
+  }
+
+  /** A step of the current iteration that still holds its undo. */
+  findHeldIn(loop: string): string | undefined {
+    return this.#list('held').find((row) => row.via.startsWith(`${loop}/`) && this.#isHeld(row))
+      ?.step;
+  }
+
+  /** The last pivot that the job has passed. */
+  get pivot(): string | undefined {
+    return this.#list('held').findLast(({ undo }) => !undo)?.step;
+  }
+
+  get holdsUndos(): boolean {
+    return [...this.#rows].some((row) => this.#isHeld(row));
+  }
+
+  /**
+   * What `leasehold.fail` makes of the last report. Undefined: the job is retried.
+   *
+   * @param repeats the error comes again in each attempt
+   */
+  getStateAfterError(repeats: boolean): EndState | undefined {
+    const { report } = this;
+    if (this.isCancelled) return 'cancelled';
+    if (typeof report !== 'object') return report;
+    const step = this.#states.get(report.step);
+    if (step === 'failed' && report.class !== 'transient') return 'dead';
+    const isPermanent = report.class === 'permanent';
+    const stepRetries = step === 'begun' || step === 'retrying';
+    if (!isPermanent && !repeats && (stepRetries || !report.isLast)) return undefined;
+    const isBug = step !== 'failed' && (!isPermanent || BUG_CODES.includes(report.code));
+    return isBug && this.holdsUndos ? 'escalated' : 'dead';
+  }
+
+  end(state: EndState): void {
+    if (state !== 'escalated')
+      this.#owe(state === 'succeeded' ? this.#list('open') : [...this.#rows]);
+  }
+
+  /** A pivot whose outcome is unknown, and decides whether this undo runs. */
+  findPivotInDoubt(row: UndoRow): string | undefined {
+    return this.#pivotsAfter(row).find(({ state }) => state === 'open' || state === 'owed')?.step;
+  }
+
+  #afterRace({ name, lost }: Extract<StepWrite, { routine: 'end_race' }>): void {
+    const losers = new Set<UndoRow>();
+    for (const [branch, names] of Object.entries(lost))
+      for (const row of this.#rows) {
+        if (row.state === 'owed' || !names.some((one) => `${row.via}/`.startsWith(`${one}/`)))
+          continue;
+        row.lostIn = JSON.stringify([name, branch]);
+        if (row.state === 'open') this.#states.set(row.step, 'withdrawn');
+        losers.add(row);
+      }
+    this.#owe([...losers]);
+  }
+
+  #afterIteration(loop: string): void {
+    const rows = [...this.#rows].filter(({ via }) => via.startsWith(`${loop}/`));
+    this.#owe(rows.filter(({ state }) => state === 'open'));
+    for (const row of rows) row.via = loop;
+    const pivot = rows.findLast(({ undo, state }) => !undo && state === 'held')?.seq ?? 0;
+    for (const row of this.#list('held'))
+      if (row.via === loop && row.seq < pivot) this.#rows.delete(row);
+  }
+
+  #owe(rows: readonly UndoRow[]): void {
+    for (const row of rows.toSorted((a, b) => b.seq - a.seq)) {
+      if (this.#isHeld(row)) {
+        row.state = 'owed';
+        this.owed.push(row);
+      } else if (row.state === 'open') {
+        // A pivot has a check, so it may have happened only while its step is begun.
+        if (!row.undo && this.#states.get(row.step) === 'begun') row.state = 'owed';
+        else this.#rows.delete(row);
+      }
+    }
+  }
+
+  #isHeld(row: UndoRow): boolean {
+    if (!row.undo || row.state === 'owed' || row.effect === 'none') return false;
+    const pivots = this.#pivotsAfter(row);
+    if (pivots.some(({ state }) => state === 'held')) return false;
+    const call = pivots.find(({ state }) => state === 'untold');
+    if (!call) return true;
+    throw this.#world.cannotKnow(
+      `whether the call "${call.step}" has passed a pivot`,
+      'Return `pivot: true` or `pivot: false` from `children`',
+    );
+  }
+
+  #pivotsAfter({ seq, effect, lostIn }: UndoRow): UndoRow[] {
+    if (effect !== 'done') return [];
+    return [...this.#rows].filter(
+      (one) => !one.undo && one.seq > seq && (lostIn === undefined || one.lostIn === lostIn),
+    );
+  }
+
+  #findOpen(step: string): UndoRow | undefined {
+    return this.#list('open').find((row) => row.step === step);
+  }
+
+  #list(state: UndoRow['state']): UndoRow[] {
+    return [...this.#rows].filter((row) => row.state === state);
+  }
+}

@@ -1,0 +1,361 @@
+/** Sagas without a database: the mistakes that `rehearse` finds, and that each of its endings is the one on Postgres. */
+import { describe, expect, test } from 'vitest';
+import * as z from 'zod';
+
+import { defineJob, PermanentError, StepNotDone } from '../../../functions/package/index.ts';
+import type { JobContext, StepContext, StepOptions } from '../../../functions/package/index.ts';
+import { rehearse, runOnce } from '../../../functions/package/testing.ts';
+import type { Ending, RehearseOptions } from '../../../functions/package/testing.ts';
+import { BUG_CODES } from '../../../functions/testing/memory-undos.ts';
+import { createSagaHarness, refuse, timeOut } from './support/saga-harness.ts';
+
+const {
+  jobs,
+  pool,
+  scripts,
+  start,
+  run,
+  land,
+  stateOf,
+  unbook,
+  blind,
+  saga,
+  child,
+  ledger,
+  booked,
+} = await createSagaHarness();
+
+type Script = (ctx: JobContext) => unknown;
+type Options = StepOptions<string, string>;
+
+/** The name of the ending that Postgres is to play. */
+let playing = '';
+
+function act(
+  ctx: JobContext,
+  name: string,
+  options: Options = {},
+  after?: (step: StepContext) => unknown,
+) {
+  const work = async (step: StepContext) => {
+    if (playing.includes(`"${step.name}" fails before`)) await refuse();
+    land(name, step.idempotencyKey);
+    await after?.(step);
+    if (playing.includes(`"${step.name}" fails after`)) await timeOut();
+    if (playing.includes(`during "${step.name}"`)) await jobs.cancel(ctx.idempotencyKey);
+    return name;
+  };
+  return ctx.step(name, work, options);
+}
+const undo = unbook.job();
+const check = ({ idempotencyKey }: StepContext) => booked.get(idempotencyKey);
+const book = (ctx: JobContext, name: string) => act(ctx, name, { undo });
+const issue = (ctx: JobContext) => act(ctx, 'ticket', { pivot: true, check });
+const trip =
+  (...rest: Script[]): Script =>
+  async (ctx) => {
+    await book(ctx, 'flight');
+    for (const next of rest) await next(ctx);
+  };
+const hotel: Script = (ctx) => book(ctx, 'hotel');
+const mail: Script = (ctx) => act(ctx, 'mail');
+const twice =
+  (body: Script, keepUndos = false): Script =>
+  (ctx) =>
+    ctx.loop(
+      'l',
+      0,
+      async (at, iteration) => {
+        await body(iteration);
+        return at === 0 ? 1 : undefined;
+      },
+      { keepUndos },
+    );
+
+function reset(): void {
+  ledger.length = 0;
+  booked.clear();
+}
+
+function play(script: Script, options: RehearseOptions) {
+  [scripts.saga, playing] = [script, ''];
+  return rehearse(saga, undefined, { reset, ...options });
+}
+
+describe('rehearse', () => {
+  const verify = (): void => {
+    const kept = ['flight', 'hotel', 'ticket'].filter(
+      (name) => ledger.includes(`+${name}`) && !ledger.includes(`-${name}`),
+    );
+    if (kept.length % 3 !== 0) throw new Error(`Kept: ${kept.join()}`);
+  };
+
+  test('passes a right saga, after three endings for each step', async () => {
+    const seen: string[] = [];
+    await play(trip(hotel, issue, mail), {
+      verify: ({ name, state, pivot }) => {
+        verify();
+        seen.push(`${name}: ${state} ${pivot}`);
+      },
+    });
+    expect(seen).toHaveLength(13);
+    expect(seen.slice(7, 10)).toEqual([
+      '"ticket" fails before its effect: dead undefined',
+      '"ticket" fails after its effect: succeeded ticket',
+      'a cancel comes during "ticket": cancelled ticket',
+    ]);
+  });
+
+  test.for<[string, Script, string]>([
+    [
+      'a forgotten pivot',
+      trip(hotel, (ctx) => act(ctx, 'ticket', { check })),
+      'If a cancel comes during "ticket", the job is cancelled, and `verify` throws: Error: Kept: ticket',
+    ],
+    [
+      'a forgotten undo',
+      trip((ctx) => act(ctx, 'hotel'), issue),
+      'If "hotel" fails after its effect, the job is dead, and `verify` throws: Error: Kept: hotel',
+    ],
+    [
+      'a catch that returns "sold out"',
+      trip((ctx) =>
+        book(ctx, 'hotel').then(
+          () => issue(ctx),
+          () => 'sold out',
+        ),
+      ),
+      'If "hotel" fails before its effect, the job succeeds, and `verify` throws: Error: Kept: flight',
+    ],
+    [
+      'a fallback without an undo',
+      trip(
+        (ctx) =>
+          ctx
+            .step('offer', () => 1)
+            .then(
+              () => hotel(ctx),
+              () => ctx.step('other', () => land('hotel', 'k')),
+            ),
+        issue,
+      ),
+      'If "offer" fails before its effect and "other" fails after its effect',
+    ],
+    [
+      'a forgotten find',
+      trip((ctx) => act(ctx, 'hotel', { undo: blind.job() }), issue),
+      'a person is asked (Has the step "hotel" happened?',
+    ],
+    ['a loop that holds undos', twice(hotel), 'keepUndos'],
+    [
+      'that it cannot know the pivot of a call',
+      trip(hotel, (ctx) => ctx.call('c', child), issue),
+      'cannot know whether the call "c" has passed a pivot',
+    ],
+    [
+      'that it cannot know the code of an undo',
+      trip((ctx) => act(ctx, 'hotel', { undo: defineJob({ type: 'far' }).job() }), issue),
+      'cannot know what the undo "far" does',
+    ],
+  ])('finds %s', async ([, script, message]) => {
+    await expect(play(script, { verify, children: () => ({}) })).rejects.toThrow(message);
+  });
+
+  test('fails without verify, if that returns false, and if an undo throws', async () => {
+    await expect(play(hotel, {})).rejects.toThrow('Pass `verify`');
+    await expect(play(hotel, { verify: () => false })).rejects.toThrow('returned false');
+    scripts.undo = refuse;
+    await expect(play(hotel, { verify: () => true })).rejects.toThrow(
+      /"hotel" fails after.*The undo of "hotel" threw/,
+    );
+  });
+
+  test('cancels during a wait, and takes the implementation of an undo', async () => {
+    const ends: Record<string, string> = {};
+    await play(
+      (ctx) =>
+        act(ctx, 'a', { undo: defineJob({ type: 'unbook' }).job() }).then(() =>
+          ctx.sleep('rest', '1 day'),
+        ),
+      {
+        undos: [unbook],
+        verify: ({ name, state }) => (ends[name] = `${state} ${ledger.join(' ')}`),
+      },
+    );
+    expect(ends['a cancel comes during "rest"']).toBe('cancelled +a -a');
+  });
+});
+
+describe('the kit agrees with Postgres', () => {
+  async function onPostgres(script: Script, name = '') {
+    await pool.query('delete from leasehold.job_state');
+    reset();
+    playing = name;
+    const id = await start(script);
+    await run('61 s');
+    const left = await run('61 s');
+    playing = '';
+    const { rowCount } = await pool.query(
+      `select from leasehold.job_state where lane = leasehold.lane('escalated')`,
+    );
+    return { name, state: await stateOf(id), left, asks: rowCount !== 0 };
+  }
+
+  test.for<[string, Script]>([
+    ['a pivot', trip(hotel, issue, (ctx) => book(ctx, 'seat'))],
+    ['a fallback', trip((ctx) => book(ctx, 'card').catch(() => book(ctx, 'wallet')))],
+    ['no find', trip((ctx) => act(ctx, 'hotel', { undo: blind.job() }))],
+    [
+      'other checks',
+      trip(
+        (ctx) => act(ctx, 'hotel', { undo, check: 'find' }),
+        (ctx) => act(ctx, 'ticket', { pivot: true, check: 'person' }),
+      ),
+    ],
+    [
+      'a bug in a catch',
+      trip((ctx) => book(ctx, 'hotel').catch(() => ctx.step('flight', () => 1))),
+    ],
+    ['a loop with pivots', twice(trip(issue))],
+    ['a loop that keeps its undos', twice(hotel, true)],
+  ])('on the endings of a saga with %s', async ([, script]) => {
+    const ends: Awaited<ReturnType<typeof onPostgres>>[] = [];
+    const verify = ({ name, state, question }: Ending) =>
+      ends.push({ name, state, left: ledger.join(' '), asks: question !== undefined });
+    await play(script, { verify });
+    expect(ends.length).toBeGreaterThan(6);
+    // The end of an iteration has no function from which to cancel.
+    for (const end of ends.filter(({ name }) => !/"l\/\d"/.test(name)))
+      expect(await onPostgres(script, end.name)).toEqual(end);
+  });
+
+  /** The first branch books a hotel, and then hangs in a step. */
+  const race =
+    (options: Options, before: Script = hotel): Script =>
+    (ctx) => {
+      const { promise, resolve } = Promise.withResolvers<void>();
+      const hang = ({ signal }: StepContext) =>
+        new Promise((_, reject) => {
+          signal.addEventListener('abort', reject);
+          resolve();
+        });
+      return ctx.race('r', {
+        slow: async () => [await before(ctx), await act(ctx, 'card', options, hang)],
+        fast: () => ctx.step('fast', () => promise),
+      });
+    };
+  const notDone = () => Promise.reject(new StepNotDone(new Error('Busy.')));
+
+  test.for<[string, Script, string]>([
+    ['gives up', trip(refuse), '-flight'],
+    ['has a bug', trip(() => JSON.parse('')), ''],
+    ['holds undos in a loop', trip(twice(hotel)), '+hotel'],
+    [
+      'loses a race before its pivot',
+      trip(race({ undo }), issue),
+      '+hotel +card +ticket -card -hotel',
+    ],
+    [
+      'loses a race after a pivot of the branch',
+      race({ undo }, trip(issue)),
+      '+ticket +card -card',
+    ],
+    ['loses a race without an undo', trip(race({ check })), '+hotel +card'],
+    [
+      'is told that nothing has happened',
+      trip((ctx) => ctx.step('a', notDone, { undo: blind.job() })),
+      '-flight',
+    ],
+    [
+      'has transactions',
+      trip(
+        (ctx) => ctx.transaction('a', pool, async () => 1, { pivot: true }),
+        (ctx) => ctx.transaction('b', pool, async () => 'row', { undo }),
+        refuse,
+      ),
+      '-row',
+    ],
+    [
+      'skips a step in its replay',
+      (ctx) =>
+        ledger.length > 0
+          ? ctx.step('a', () => 1).then(() => issue(ctx))
+          : book(ctx, 'flight').then(() => ctx.sleep('s', '1 min')),
+      '',
+    ],
+  ])('on a saga that %s', async ([, script, rest]) => {
+    const { state, left } = await onPostgres(script);
+    reset();
+    const hasSucceeded = await runOnce(saga).then(
+      () => true,
+      () => false,
+    );
+    expect([ledger.join(' '), hasSucceeded]).toEqual([left, state === 'succeeded']);
+    expect(left).toBe(`+flight ${rest}`.trim());
+  });
+
+  test.for([true, false])('on a call whose child has a pivot: %s', async (pivot) => {
+    scripts.child = async (ctx) => [pivot && (await issue(ctx)), await hotel(ctx)];
+    const { left } = await onPostgres(trip((ctx) => ctx.call('c', child), refuse));
+    reset();
+    const children = () => {
+      ledger.push(pivot ? '+ticket +hotel' : '+hotel');
+      return { pivot, undo: () => ledger.push('-hotel') };
+    };
+    await expect(runOnce(saga, undefined, { children })).rejects.toThrow(PermanentError);
+    expect(ledger.join(' ')).toBe(left);
+  });
+
+  test('on what a bug is', async () => {
+    const { rows } = await pool.query<{ prosrc: string }>(
+      `select prosrc from pg_proc where proname = 'is_bug'`,
+    );
+    expect(rows[0]?.prosrc.match(/(?<=')\w+(?=')/g)).toEqual(['permanent', ...BUG_CODES]);
+  });
+});
+
+describe('find', () => {
+  const refund = defineJob({
+    type: 'refund',
+    schema: z.string(),
+    find: async ({ payload, undoes }, { env, fetch }) =>
+      undoes.step === 'never'
+        ? null
+        : await (await fetch(`${env['BANK']}/${payload}/${undoes.step}`)).text(),
+    run: ({ undoes }) => undoes.result,
+  });
+  const app = {
+    env: { BANK: 'https://bank.test' },
+    fetch: async (url: unknown) => new Response(String(url)),
+  };
+
+  test('an undo runs by itself, with a result or with its find', async () => {
+    const resultOf = async (undoes: object) =>
+      (await runOnce(refund, 'eu', { ...app, undoes })).result;
+    expect(await resultOf({ result: 'ch_1' })).toBe('ch_1');
+    expect(await resultOf({ step: 'pay' })).toBe('https://bank.test/eu/pay');
+    expect(await resultOf({ step: 'never' })).toBeFalsy();
+    await expect(runOnce(refund, 'eu')).rejects.toThrow('{ undoes: { result } }');
+  });
+
+  test('as a check, it has env and fetch too', async () => {
+    const { result } = await play(
+      (ctx) => ctx.step<string>('pay', timeOut, { undo: refund.job('eu'), check: 'find' }),
+      { ...app, verify: () => true },
+    );
+    expect(result).toBe('https://bank.test/eu/pay');
+  });
+
+  test('it waits for the settleTime, as a last check does', async () => {
+    const hours: number[] = [];
+    const startedAt = Date.now();
+    const find = () => void hours.push(Math.round((Date.now() - startedAt) / 3_600_000));
+    const late = defineJob({ type: 'late', find, run: () => undefined });
+    const script: Script = (ctx) =>
+      ctx
+        .step('a', timeOut, { check: find, settleTime: '1 h' })
+        .catch(() => ctx.step('b', timeOut, { undo: late.job(), settleTime: '2 h' }));
+    await expect(play(script, { verify: () => true })).rejects.toThrow('No response.');
+    expect(hours.slice(0, 2)).toEqual([1, 3]);
+  });
+});
