@@ -83,6 +83,7 @@ const selecting = z.object({
 const cancelling = selecting.extend({
   reason: z.string().optional(),
   unless_started: flag,
+  skip_undos: flag,
   state: oneOf(['dead']).optional(),
 });
 const retrying = selecting.extend({
@@ -184,19 +185,21 @@ async function change<Input extends Selection, Name>(
       throw invalid(`A list has at most ${MAX_RESOLVED_JOBS} jobs. Split it, or use a filter.`);
     const done = await action(app, { ...input, jobs });
     const results = done.results.map(toOutcome);
-    return { ...(!Array.isArray(given) && results[0]), count: done.count, results };
+    return { ...(!Array.isArray(given) && results[0]), ...done, results };
   }
   const filter = parseFilter(given);
   const results: Outcome<Name>[] = [];
   let count = 0;
+  let undos: number | undefined;
   let cursor: string | undefined;
   do {
     const page = await action(app, { ...input, filter, cursor });
     count += page.count;
+    if (page.undos !== undefined) undos = (undos ?? 0) + page.undos;
     results.push(...page.results.slice(0, MAX_RESOLVED_JOBS - results.length));
     cursor = page.next_cursor;
   } while (cursor !== undefined);
-  return { count, results: results.map(toOutcome) };
+  return { count, results: results.map(toOutcome), ...defined({ undos }) };
 }
 
 function isFilter(given: JobSelection): given is JobFilter {
@@ -286,8 +289,13 @@ export async function requireId(app: ActionContext, job: JobRef): Promise<string
   return id;
 }
 
-function toOutcome<Name>({ id, outcome }: Outcome<Name>): JobOutcome<Name | 'not_found'> {
-  return { id: id ?? undefined, outcome };
+function toOutcome<Name>({
+  id,
+  outcome,
+  undos,
+  pivot,
+}: Outcome<Name>): JobOutcome<Name | 'not_found'> {
+  return { id: id ?? undefined, outcome, ...defined({ undos, pivot }) };
 }
 
 function toSingle<Name>(

@@ -163,7 +163,7 @@ export const getJob = tool({
   name: 'get_job',
   title: 'Look at one job',
   description:
-    'Returns everything about one job: payload, state, who has it, progress, its steps and waits, the last attempts with their errors, and its result. ' +
+    'Returns everything about one job: payload, state, who has it, progress, its steps, waits and undos, the last attempts with their errors, and its result. ' +
     'Several waits can be open at once. ' +
     'This does not take the job: only the worker with the lease may work on it.',
   scope: 'read',
@@ -265,7 +265,8 @@ const retry = tool({
   title: 'Retry a dead or escalated job',
   description:
     'Gives the job all its attempts again. `retry` in `get_job` says which steps run again. The outcome `error_handled` means that ' +
-    'the handler has built on the error, as with a refund, and nothing has changed: use `rerun`.',
+    'the handler has built on the error, as with a refund, and nothing has changed: use `rerun`. `undo_pending`: wait, or retry the undo that ' +
+    '`get_job` shows as stuck. `not_undone`: it would repeat an effect that stands, so leave out `from_step`, or ask the person.',
   scope: 'operate',
   hints: CHANGES,
   input: jobInput({
@@ -288,7 +289,7 @@ const rerun = tool({
   title: 'Run a job again as a new job',
   description:
     'Replaces a dead or escalated job by a new one with the same payload and keys. All steps run again, with new idempotency keys, ' +
-    'so use it only if the old job has undone its work. With the outcome `added`, `id` is the new job.',
+    'so use it only if the old job has undone its work. With the outcome `added`, `id` is the new job. Other outcomes are those of `retry`.',
   scope: 'operate',
   hints: { ...IDEMPOTENT, destructiveHint: true },
   input: jobInput({ reason }),
@@ -301,12 +302,15 @@ const cancel = tool({
   title: 'Cancel a job',
   description:
     'Ends a job and its descendants for good. A running job stops at its next write or heartbeat. For a person, take the job with ' +
-    '`claim_as_person` first.',
+    '`claim_as_person` first. It starts the undos of a saga, such as refunds: see `on_cancel` in `get_job`.',
   scope: ['operate', 'human'],
   hints: { ...IDEMPOTENT, destructiveHint: true },
   input: jobInput({
     reason,
-    ...pick(ACTION_API.cancelJobs.body, { state: 'Pass `dead` to give up a dead job.' }),
+    ...pick(ACTION_API.cancelJobs.body, {
+      state: 'Pass `dead` to give up a dead job.',
+      skip_undos: 'Undoes nothing, so charges and bookings stay. Ask the person first.',
+    }),
   }),
   output: actionOutput,
   request: (input) => toCallRequest('cancelJobs', withJob(input)),

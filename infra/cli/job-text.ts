@@ -1,4 +1,5 @@
 /** Jobs as text: the page of one job, the columns of lists and logs, and the words for states. */
+import { OUTCOME_TEXTS } from '../../shared/client/outcomes.ts';
 import { readError } from '../../shared/jobs/read-error.ts';
 import type { Job, JobAttempt, JobStep, JobSummary } from '../../shared/jobs/schemas.ts';
 import {
@@ -45,6 +46,7 @@ export function jobText(cli: Cli, job: Job, withPayload = false): string {
     ['dead job', job.dead_job_id],
     ['onCancel job', job.on_cancel_job_id],
     ['cancelled job', job.cancelled_job_id],
+    ['undoes', job.undoes && `${job.undoes.step} of ${job.undoes.job_id}`],
     ['priority', job.priority],
     ['attempt', `${job.attempt} of ${job.max_attempts}`],
     ['due', DUE_AFTER[job.waiting_for ?? ''] ?? when(job.run_at)],
@@ -79,8 +81,19 @@ export function jobText(cli: Cli, job: Job, withPayload = false): string {
     stackText(cli, job),
     attemptsText(cli, job),
     stepsText(job, withPayload),
+    undosText(job),
     bodyText(job, withPayload),
   ].join('');
+}
+
+function undosText({ undos }: Job): string {
+  const columns: readonly Column<Job['undos'][number]>[] = [
+    { title: 'STEP', value: ({ step }) => step },
+    { title: 'UNDO', value: ({ type }) => type ?? '(pivot)' },
+    { title: 'STATE', value: ({ state }) => inWords(state) },
+    { title: 'JOB', value: ({ undo_job_id }) => undo_job_id },
+  ];
+  return undos.length === 0 ? '' : `\n${table(columns, undos, undefined)}`;
 }
 
 /** The `run_at` of these waits is only a time-out, by default in a year. */
@@ -92,6 +105,8 @@ const DUE_AFTER: Readonly<Record<string, string>> = {
 
 function retryText({ id, retry }: Job): string | undefined {
   if (retry === null) return undefined;
+  if (retry.refused === 'undo_pending' || retry.refused === 'not_undone')
+    return `is refused. ${OUTCOME_TEXTS[retry.refused]}`;
   if (retry.refused) {
     const why =
       retry.undone_by !== null
@@ -103,6 +118,7 @@ function retryText({ id, retry }: Job): string | undefined {
   const parts = [
     retry.runs_again.length > 0 && `runs again: ${retry.runs_again.join(', ')}`,
     retry.kept_errors.length > 0 && `keeps the error of: ${retry.kept_errors.join(', ')}`,
+    retry.on_dead && 'what onDead has undone stays undone',
   ];
   return parts.filter(Boolean).join('; ') || undefined;
 }

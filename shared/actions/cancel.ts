@@ -7,6 +7,7 @@ import { callRow, callSql, callValue } from '../database/call-sql.ts';
 import type { Args } from '../database/call-sql.ts';
 import type { CancelOutcome } from '../jobs/job-status.ts';
 import { pause } from '../lib/async.ts';
+import { invalidRequest } from '../lib/errors.ts';
 import { knownJobs } from './context.ts';
 import type { ActionContext } from './context.ts';
 import {
@@ -18,7 +19,7 @@ import {
   hasOnly,
   wrongState,
 } from './select.ts';
-import type { Filter, Outcome, Result, Selection } from './select.ts';
+import type { Filter, Outcome, Result, Selection, Write } from './select.ts';
 
 /** One call sends at most this many pages, and begins none after this time. Both fit into a request on every host. */
 const MAX_PAGES = 20;
@@ -30,7 +31,14 @@ const CHANGES: readonly CancelOutcome[] = ['cancelled', 'cancel_requested'];
 
 type Page = { count: number; more: boolean };
 
+/** See `leasehold.cancel_effects`. */
+type Effects = {
+  undos: number;
+  jobs: Record<string, { undos: number; pivot: string | null }>;
+} | null;
+
 export interface CancelInput extends Selection {
+  readonly skip_undos?: boolean | undefined;
   readonly reason?: string | undefined;
   readonly unless_started?: boolean | undefined;
   readonly state?: 'dead' | undefined;
@@ -41,7 +49,9 @@ export async function cancel(
   context: ActionContext,
   input: CancelInput,
 ): Promise<Result<CancelOutcome>> {
-  const { reason, unless_started, state = input.filter?.state } = input;
+  const { reason, unless_started, skip_undos, state = input.filter?.state } = input;
+  if (skip_undos && !reason?.trim() && !input.dry_run)
+    throw invalidRequest([{ path: 'reason', message: 'is required to skip undos' }]);
   if (state !== (input.filter?.state ?? state)) throw wrongState('contradicts the option "state"');
   if (state === 'dead') return await cancelDead(context, input);
   if (state === 'succeeded' || state === 'cancelled')
@@ -58,7 +68,13 @@ export async function cancel(
 
   const apply = async (ids: readonly string[]) => {
     const results: Outcome<CancelOutcome>[] = [];
-    const args = { actor: context.actor, only: context.onlyQueues, reason, unless_started };
+    const args = {
+      actor: context.actor,
+      only: context.onlyQueues,
+      reason,
+      unless_started,
+      skip_undos,
+    };
     try {
       // Keys and filters give the newest job first. Otherwise the end of an older one would start the one that waits for it.
       for (const id of ids)
@@ -69,7 +85,46 @@ export async function cancel(
     }
     return results;
   };
-  return await changeJobs(context, { ...input, filter }, { changes: CHANGES, apply });
+  return await cancelChosen(context, { ...input, filter }, { apply });
+}
+
+/** Adds to the outcomes what a cancel means for sagas. That is read first, because their undos may be over soon after. */
+async function cancelChosen(
+  context: ActionContext,
+  input: CancelInput,
+  write: Pick<Write<CancelOutcome>, 'find' | 'apply'>,
+): Promise<Result<CancelOutcome>> {
+  let effects = null as Effects;
+  const preview = async (job_ids: readonly string[]) => {
+    effects = await readEffects(context, input, { job_ids });
+  };
+  const apply = async (ids: readonly string[], ahead: number) => {
+    await preview(ids);
+    return await write.apply(ids, ahead);
+  };
+  const done = await changeJobs(context, input, { ...write, changes: CHANGES, preview, apply });
+  if (effects === null) return done;
+  for (const result of done.results) {
+    const effect = effects.jobs[result.id ?? ''];
+    if (effect === undefined || !hasCancelled(result.outcome)) continue;
+    result.undos = effect.undos;
+    if (effect.pivot !== null) result.pivot = effect.pivot;
+  }
+  return { ...done, undos: effects.undos };
+}
+
+async function readEffects(
+  { sql, onlyQueues: only }: ActionContext,
+  { unless_started, skip_undos, state }: CancelInput,
+  jobs: Args<'cancel_effects'>,
+): Promise<Effects> {
+  // A job that has not begun has no undos.
+  if (unless_started) return null;
+  const effects: Effects = await callValue(sql, 'cancel_effects', { ...jobs, only });
+  // The undos of a dead job have started at its death.
+  if (effects && (skip_undos || state === 'dead'))
+    for (const effect of [effects, ...Object.values(effects.jobs)]) effect.undos = 0;
+  return effects;
 }
 
 async function cancelJob(context: ActionContext, args: Args<'cancel'>): Promise<CancelOutcome> {
@@ -101,6 +156,7 @@ async function cancelDead(
     const rows = await callSql(sql, 'cancel_dead', {
       job_ids,
       reason,
+      skip_undos: input.skip_undos,
       actor,
       request_id: ids.uuidv7(),
     });
@@ -110,11 +166,15 @@ async function cancelDead(
       outcome: outcome === 'cancelled' ? 'cancelled' : 'not_dead',
     }));
   };
-  const filter: Filter | undefined = input.filter && { ...input.filter, state: 'dead' };
-  return await changeJobs(
+  const filter: Filter | undefined = input.filter && {
+    ...input.filter,
+    state: 'dead',
+    cancellable: true,
+  };
+  return await cancelChosen(
     context,
-    { ...input, filter },
-    { changes: CHANGES, find: findStopped, apply },
+    { ...input, filter, state: 'dead' },
+    { find: findStopped, apply },
   );
 }
 
@@ -124,18 +184,32 @@ async function cancelAtOnce(
   filter: Filter,
   input: CancelInput,
 ): Promise<Result<never>> {
-  const { reason, expected_count, cursor } = input;
+  const { reason, skip_undos, expected_count, cursor } = input;
   if (expected_count !== undefined && cursor === undefined) {
     const { page } = await findMatching(context, filter, input);
     checkCount(((await context.keepPlan?.(page)) ?? page).count, expected_count);
   }
   const { queue, type, tag } = filter;
-  const args = { queue, type, tag, reason, actor: context.actor, only: context.onlyQueues };
+  const effects = cursor === undefined && (await readEffects(context, input, { queue, type, tag }));
+  const args = {
+    queue,
+    type,
+    tag,
+    reason,
+    skip_undos,
+    actor: context.actor,
+    only: context.onlyQueues,
+  };
   const { count, more } = await cancelMatching(context, args);
   if (count === 0) await checkQueue(context, filter);
   await context.changed({ dispatch: true });
   // The database knows where to go on, so the cursor only says that the count has been checked.
-  return { count, results: [], ...(more && { next_cursor: '0' }) };
+  return {
+    count,
+    results: [],
+    ...(effects && { undos: effects.undos }),
+    ...(more && { next_cursor: '0' }),
+  };
 }
 
 /** Cancels the jobs that match a filter. While `more` is true, the caller must repeat it. */

@@ -44,9 +44,11 @@ export type RerunOutcome = 'added' | Exclude<RetryOutcome, 'retried' | 'no_such_
 /**
  * - `not_ended`: the job waits, runs or needs a person.
  * - `in_use`: an unfinished job depends on it, such as its parent or `onDead`.
+ * - `undo_pending`: an undo that is held or owed needs it. Wait for that, or retry or cancel the undo that is stuck.
  * - `shared`: a descendant that another parent has got as a duplicate. Delete it by its id if it must go.
  */
-export type DeleteOutcome = 'deleted' | 'not_ended' | 'in_use' | 'shared' | 'not_found';
+export type DeleteOutcome =
+  'deleted' | 'not_ended' | 'in_use' | 'undo_pending' | 'shared' | 'not_found';
 
 /** `not_pending`: the job runs or has ended. */
 export type RescheduleOutcome = 'rescheduled' | 'not_pending' | 'not_found';

@@ -85,7 +85,7 @@ export const jobFilter = listRequest
   .refine((fields) => Object.keys(defined(fields)).length > 0, FILTER_RULE)
   .meta({ minProperties: 1, description: FILTER_RULE });
 
-/** `cancellable` selects the jobs that `leasehold.cancel_matching` takes. */
+/** `cancellable` selects the jobs that `leasehold.cancel_matching` takes. With the state `dead`, it only leaves out undos. */
 export type Filter = z.infer<typeof jobFilter> & { readonly cancellable?: true };
 
 /** Has either `jobs` or `filter`. The other fields belong to a filter. */
@@ -98,11 +98,18 @@ export interface Selection {
 }
 
 /** `id` is null for a key that no job has. `clash` is the live job that has taken the dedup key of a dead one. */
-export type Outcome<Name> = { id: string | null; outcome: Name | 'not_found'; clash?: string };
+export type Outcome<Name> = {
+  id: string | null;
+  outcome: Name | 'not_found';
+  clash?: string;
+  undos?: number;
+  pivot?: string;
+};
 
 export interface Result<Name> {
   count: number;
   results: Outcome<Name>[];
+  undos?: number;
   next_cursor?: string;
   preview?: {
     more: boolean;
@@ -113,13 +120,15 @@ export interface Result<Name> {
 }
 
 /** What differs between the writes. */
-interface Write<Name> {
+export interface Write<Name> {
   /** The outcomes that count as a change. */
   readonly changes: readonly Name[];
   /** Default: `findLive`. */
   readonly find?: (context: ActionContext, ref: Ref) => Promise<string[]>;
   /** Changes one or more jobs, and may leave out unknown ones. `ahead` counts the jobs of earlier pages. */
   readonly apply: (ids: readonly string[], ahead: number) => Promise<Outcome<Name>[]>;
+  /** Is called instead of `apply` in a dry run, unless that is of dead jobs alone. */
+  readonly preview?: (ids: readonly string[]) => Promise<unknown>;
 }
 
 /** Reads one page of jobs, the newest first. */
@@ -143,7 +152,10 @@ export async function changeJobs<Name>(
   const { jobs = [], filter, dry_run, expected_count, cursor } = selection;
   if (filter === undefined) return await changeReferenced(context, jobs, write);
   const found = await findMatching(context, filter, selection);
-  if (dry_run) return await toPreview(context, found);
+  if (dry_run) {
+    if (found.all) await write.preview?.(found.all);
+    return await toPreview(context, found);
+  }
   // If this request has run before, the jobs that it changed then no longer match.
   const { ids, count, rest } = (await context.keepPlan?.(found.page)) ?? found.page;
   if (cursor === undefined) checkCount(count, expected_count);
@@ -254,6 +266,8 @@ interface Matches {
   page: { ids: string[]; count: number; rest: string | null };
   errors: { fingerprint: string; count: number; job_id: string }[];
   messages: string[];
+  /** The ids of all jobs that a list has counted. */
+  all?: string[];
 }
 
 export async function findMatching(
@@ -274,6 +288,7 @@ export async function findMatching(
       'dead_reason',
       'died_from',
       'died_until',
+      'cancellable',
     ]);
   const found = await (isOfDeadJobs ? findDead : findListed)(
     context,
@@ -291,7 +306,7 @@ const MATCHING_JOBS = `with found as (
     from leasehold.matching_dead_jobs(
       $1::text, $2::text, $3::text, $4::timestamptz,
       least($5::timestamptz, timestamptz 'epoch' + $8::bigint * interval '1 microsecond'),
-      $6::int, $7::text, timestamptz 'epoch' + $9::bigint * interval '1 microsecond', $10::uuid
+      $6::int, $7::text, timestamptz 'epoch' + $9::bigint * interval '1 microsecond', $10::uuid, $13::boolean
     ) m
   )
   select
@@ -325,7 +340,15 @@ async function findDead(
   } = parseCursor(cursor);
   const limit = cursor === undefined ? MAX_MATCHING_JOBS + 1 : most;
   const matching = [queue, type, dead_reason, died_from, died_until, limit, fingerprint];
-  const values = [...matching, end, afterAt, id, MAX_RESOLVED_JOBS, MAX_SAMPLE_ERRORS];
+  const values = [
+    ...matching,
+    end,
+    afterAt,
+    id,
+    MAX_RESOLVED_JOBS,
+    MAX_SAMPLE_ERRORS,
+    filter.cancellable,
+  ];
   const [row] = await sql.query<Matches['page'] & Omit<Matches, 'page'>>(
     MATCHING_JOBS,
     values.map((value) => value ?? null),
@@ -343,15 +366,17 @@ async function findListed(
   cursor: string | undefined,
 ): Promise<Matches> {
   const jobs: JobSummary[] = [];
+  const all: string[] = [];
   let count = 0;
   for await (const job of listAll(context, filter, parseCursor(cursor).id)) {
-    count += 1;
+    count = all.push(job.id);
     if (count <= MAX_RESOLVED_JOBS) jobs.push(job);
     if (count === most) break;
   }
   const ids = jobs.map(({ id }) => id);
   const failed = jobs.flatMap(({ id, last_error }) => (last_error ? { id, ...last_error } : []));
   return {
+    all,
     page: { ids, count, rest: count > ids.length ? (ids.at(-1) ?? null) : null },
     errors: [...groupBy(failed, ({ fingerprint }) => fingerprint)]
       .map(([fingerprint, same]) => ({

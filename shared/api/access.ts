@@ -137,7 +137,7 @@ function handledByApp(): LeaseholdError {
 function internal(): LeaseholdError {
   return new LeaseholdError(
     'forbidden',
-    'This concerns internal jobs, such as a chat, an alert or an onDead. Only the code of the app can add, copy, edit or claim them.',
+    'This concerns internal jobs, such as a chat, an alert, an undo or an onDead. Only the code of the app can add, copy, edit or claim them.',
   );
 }
 

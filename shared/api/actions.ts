@@ -321,7 +321,7 @@ export const ACTION_API = {
       route: 'POST /v1/jobs/cancel',
       ...selecting,
       summary: 'Cancel jobs',
-      description: `Cancels each job and all its descendants. After the response, none of them starts. A job that waits ends at once (\`cancelled\`). A running one hears of it at its next write or heartbeat, and ends as cancelled even if the worker reports success (\`cancel_requested\`). If a newer job has replaced it, that one is cancelled. A token that is limited to certain queues reaches only the descendants in these. The scope \`human\` allows only the id of one \`job\` that you have claimed. Dead jobs are \`already_ended\`, unless the call or its filter has the \`state\` \`dead\`. Then it needs a \`reason\`, and a filter needs \`expected_count\`. A filter takes \`onDead\` and \`onCancel\` jobs only if \`type\` names them. ${FILTER_RULES}`,
+      description: `Cancels each job and all its descendants. After the response, none of them starts. A job that waits ends at once (\`cancelled\`). A running one hears of it at its next write or heartbeat, and ends as cancelled even if the worker reports success (\`cancel_requested\`). If a newer job has replaced it, that one is cancelled. A token that is limited to certain queues reaches only the descendants in these. The scope \`human\` allows only the id of one \`job\` that you have claimed. Dead jobs are \`already_ended\`, unless the call or its filter has the \`state\` \`dead\`. Then it needs a \`reason\`, and a filter needs \`expected_count\`. A filter takes \`onDead\` and \`onCancel\` jobs only if \`type\` names them, and never an undo or the question about a pivot. ${FILTER_RULES}`,
       access: ['operate', 'human'],
       body: cancelRequest,
       example: { job: JOB_ID, reason: 'ordered twice' },
@@ -329,7 +329,8 @@ export const ACTION_API = {
     },
     async (request, call) => {
       const { job, state } = request;
-      if (typeof job !== 'string' || state !== undefined) requireScope(call, 'operate');
+      if (typeof job !== 'string' || state !== undefined || request.skip_undos)
+        requireScope(call, 'operate');
       else if (!call.scopes.has('operate')) {
         await requireJob(call, job);
         await requireOperatorOrLease(call, job);
@@ -346,7 +347,7 @@ export const ACTION_API = {
       route: 'POST /v1/jobs/retry',
       ...selecting,
       summary: 'Retry dead or escalated jobs',
-      description: `Each job gets all its attempts again (\`retried\`). A failed step runs again only if the handler has called nothing since its error. If it has built on the error that ended the job, as with a refund, the outcome is \`error_handled\` and nothing changes: call \`rerunJob\`, or repeat with \`anyway\`. A question, or a job that a person holds, is \`not_dead\`. A job also stays dead if a live one has its dedup key (\`dedup_key_taken\`), or if it is one of several and lacks \`from_step\` (\`no_such_step\`). The call needs a \`reason\`. A filter needs \`expected_count\`, and takes escalated jobs only if it names that state. ${FILTER_RULES}`,
+      description: `Each job gets all its attempts again (\`retried\`). A failed step runs again only if the handler has called nothing since its error. If it has built on the error that ended the job, as with a refund, the outcome is \`error_handled\` and nothing changes: call \`rerunJob\`, or repeat with \`anyway\`. A saga is refused while its undos are not over (\`undo_pending\`), or if it would repeat a pivot or a step whose undo has not run (\`not_undone\`). A question, or a job that a person holds, is \`not_dead\`. A job also stays dead if a live one has its dedup key (\`dedup_key_taken\`), or if it is one of several and lacks \`from_step\` (\`no_such_step\`). The call needs a \`reason\`. A filter needs \`expected_count\`, and takes escalated jobs only if it names that state. ${FILTER_RULES}`,
       access: 'operate',
       body: retryRequest,
       example: { job: JOB_ID, reason: 'bank is back' },
@@ -365,7 +366,7 @@ export const ACTION_API = {
       route: 'POST /v1/jobs/delete',
       ...selecting,
       summary: 'Delete ended jobs',
-      description: `Erases jobs that have succeeded, were cancelled or are dead, with their payload, steps, output and history, and with their descendants and their \`onDead\` and \`onCancel\` jobs (\`deleted\`). Descendants that stay follow the other results: also those that another parent has too (\`shared\`), and those of a queue that the caller lacks (\`other_queue\`). Their unique keys become free. One event per queue records who did it, and the \`reason\`. A job stays if it has \`not_ended\`, if an unfinished job depends on it (\`in_use\`), or if it is \`internal\`. A filter with more than a \`tag\` needs \`expected_count\`. Counting needs the scope \`read\`. ${FILTER_RULES}`,
+      description: `Erases jobs that have succeeded, were cancelled or are dead, with their payload, steps, output and history, and with their descendants and their \`onDead\` and \`onCancel\` jobs (\`deleted\`). Descendants that stay follow the other results: also those that another parent has too (\`shared\`), and those of a queue that the caller lacks (\`other_queue\`). Their unique keys become free. One event per queue records who did it, and the \`reason\`. A job stays if it has \`not_ended\`, if an unfinished job depends on it (\`in_use\`), if an undo that is held or owed needs it (\`undo_pending\`), or if it is \`internal\`. A filter with more than a \`tag\` needs \`expected_count\`. Counting needs the scope \`read\`. ${FILTER_RULES}`,
       access: 'delete',
       body: deleteRequest,
       example: { filter: { tag: 'user:42' }, reason: 'erasure request 17' },

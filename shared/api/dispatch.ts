@@ -314,6 +314,7 @@ const LASTING = new Set<Problem['kind']>([
   'stalled',
   'app_conflict',
   'blocked_key',
+  'stuck_undo',
   'unanswered',
 ]);
 

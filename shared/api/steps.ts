@@ -93,7 +93,8 @@ export const STEP_API = {
       const outcome: Resolution = await callValue(call.sql, 'resolve_step', args);
       switch (outcome) {
         case 'resolved':
-          return { body: step };
+          // A rollback may have waited for the outcome of its pivot.
+          return { body: step, changed: { dispatch: true } };
         case 'running':
           throw new LeaseholdError('job_running', 'The worker may still report this step itself.');
         case 'known':

@@ -166,11 +166,19 @@ export function buildClient<App, Values extends ValueKind>(
       // A job of another type counts as missing, because the type of its result would be wrong.
       return (found && (!isTyped || found.type === job) ? toStatus(found) : undefined) as never;
     },
-    cancel: async (job: Ref | readonly Ref[], { unlessStarted, ...same }: CancelOptions = {}) => {
+    cancel: async (
+      job: Ref | readonly Ref[],
+      { unlessStarted, skipUndos, ...same }: CancelOptions = {},
+    ) => {
       const named = Array.isArray(job) ? { jobs: job.map(toRef) } : { job: toRef(job as Ref) };
       if (named.jobs?.length === 0) return { count: 0, results: [] } as never;
       return toResult(
-        await send('cancelJobs', { ...same, ...named, unless_started: unlessStarted }),
+        await send('cancelJobs', {
+          ...same,
+          ...named,
+          unless_started: unlessStarted,
+          skip_undos: skipUndos,
+        }),
       );
     },
     sendSignal: async (job, name, payload, { id = ids.uuidv7() } = {}) => {

@@ -17,6 +17,7 @@ export async function resolveMatching(
     const part = await send(total.next_cursor);
     if (part.preview) throw new Error('The service responded with a dry run.');
     total.count += part.count;
+    if (part.undos !== undefined) total.undos = (total.undos ?? 0) + part.undos;
     total.results.push(...part.results);
     total.next_cursor = part.next_cursor;
   } while (total.next_cursor !== undefined && shouldContinue());

@@ -69,9 +69,10 @@ type Deferred = {
 export async function runDeferredWork(sql: Sql): Promise<Deferred & Failures> {
   const parts = [
     '(select leasehold.queues_to_free()) as keys_to_free',
-    '(select leasehold.wake_parents()) as woken',
     '(select c.count from leasehold.continue_cancel() c) as cancelled',
     '(select leasehold.expire_jobs()) as expired',
+    // Last, so that the undos and parents of the jobs that have just ended need no further pass.
+    '(select leasehold.wake_parents()) as woken',
   ];
   const select = (columns: string[]) => sql.query(`select ${[...columns, 1].join(', ')}`, []);
   return (await selectWith<Deferred>(sql, parts, select))[0];

@@ -12,6 +12,7 @@ export const PROBLEM_KINDS = [
   'app_conflict',
   'stuck_relay',
   'quarantined',
+  'stuck_undo',
   'blocked_key',
   'dead_children',
   'stalled',
@@ -20,7 +21,7 @@ export const PROBLEM_KINDS = [
   'unanswered',
 ] as const;
 
-/** What shows that a type is `failing`, or that it is `late` although no job waits for a slot. */
+/** What shows that a type is `failing`, that it is `late` although no job waits for a slot, or that an undo is stuck. */
 export const PROBLEM_CAUSES = [
   'attempts',
   'some_jobs',
@@ -29,6 +30,7 @@ export const PROBLEM_CAUSES = [
   'step',
   'sla',
   'key',
+  'dead_undo',
 ] as const;
 
 /** One way in which work does not get done. There is at most one per kind and queue. */
@@ -124,6 +126,10 @@ export function describeProblem(problem: Problem, nowMs: number): string {
       return `${some('event is', 'events are')} unpublished, the oldest for ${age}`;
     case 'quarantined':
       return `${some('job has', 'jobs have')} broken rows in ${queue}`;
+    case 'dead_undo':
+      return `${some('undo is', 'undos are')} dead in ${queue}, so a rollback is unfinished`;
+    case 'stuck_undo':
+      return `${some('rollback has', 'rollbacks have')} made no progress for ${age} in ${queue}`;
     case 'blocked_key':
       return `${some('ordering key is', 'ordering keys are')} blocked in ${queue}`;
     case 'dead_children':
@@ -151,6 +157,8 @@ export const PROBLEM_ADVICE: Readonly<Record<Problem['kind'], string>> = {
   app_conflict: 'The log of the second app names the owner, and what to do after a rename',
   stuck_relay: 'Check the relay and its receiver, and replay or skip quarantined events',
   quarantined: 'Repair the rows that the doctor names, or cancel the jobs',
+  stuck_undo:
+    'Retry a dead undo. If one does not start, check that it is listed in "jobs", and read the log of Postgres',
   blocked_key: 'Retry, complete or cancel the job in front',
   dead_children: 'Retry or cancel the children',
   stalled:

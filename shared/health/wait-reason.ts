@@ -35,6 +35,8 @@ export function describeWait(
       return `Its key ${job?.ordering_key} is at its rate limit of ${jobs}; ${next}`;
     case 'ordering_key':
       return `Waiting for an earlier job of ${job?.ordering_key}${EARLIER_JOB[job_state ?? ''] ?? ''}`;
+    case 'rollback':
+      return `Waiting for the undos of an earlier job of ${job?.ordering_key}`;
     case 'no_handler':
       return `No worker had a handler for ${job ? `this ${job.type} job` : 'the next job'}`;
     case 'backlog':

@@ -60,6 +60,19 @@ export interface JobDetails<Result = unknown, Payload = unknown> extends JobStat
   readonly payload: Payload;
   readonly tags: readonly string[];
   readonly headers: Job['headers'];
+  /** Up to 1,000 undos and pivots of its steps and of the jobs that it has called, the oldest first. */
+  readonly undos: readonly {
+    readonly jobId: string;
+    readonly step: string;
+    readonly isPivot: boolean;
+    /**
+     * An undo is `held` until it is `owed`, or `dropped` by a pivot. `stuck`: its job is dead or needs a person. `not_needed`: the step
+     * had not happened. `skipped`: the effect may stand. A pivot is `open` or `passed`, or a person is `asked`.
+     */
+    readonly state: Job['undos'][number]['state'];
+    /** The job of the undo, or the question about the pivot, once there is one. */
+    readonly undoJobId: string | undefined;
+  }[];
   /** The results of its finished steps, by name. Waits, children and the past iterations of a loop are left out. */
   readonly stepResults: Readonly<Record<string, unknown>>;
   /** The finished steps that `stepResults` lacks, because it has only the newest 1 MiB, or a result could not be stored. */
@@ -71,6 +84,10 @@ export interface JobOutcome<Outcome> {
   /** Undefined: no job has the key. */
   readonly id: string | undefined;
   readonly outcome: Outcome;
+  /** Only for the cancel of a saga: how many undos it starts, also in its descendants. */
+  readonly undos?: number | undefined;
+  /** The pivot that a cancelled saga has passed, or the call that has it. The steps before it are not undone. */
+  readonly pivot?: string | undefined;
 }
 
 /** What every write on existing jobs returns. */
@@ -79,6 +96,8 @@ export interface ActionResult<Outcome> {
   readonly count: number;
   /** One for each reference, in their order. For a filter: up to 1,000 matches that it has left unchanged. */
   readonly results: readonly JobOutcome<Outcome>[];
+  /** Only for a cancel that reaches sagas: how many undos it starts in all, or would start. */
+  readonly undos?: number | undefined;
 }
 
 /** The result for one reference also has its `outcome` and `id` at the top. */
@@ -91,6 +110,8 @@ export interface CancelOptions {
   readonly reason?: string;
   /** Spares a job that is running, or has recorded a step or a wait, and its descendants. Default: false. */
   readonly unlessStarted?: boolean;
+  /** Starts no more undos, so the effects of the steps stay. It needs a `reason`. Default: false. */
+  readonly skipUndos?: boolean;
 }
 
 /**

@@ -256,6 +256,7 @@ export const waitReason = named(
       'rate_limit',
       'key_rate_limit',
       'ordering_key',
+      'rollback',
       'no_handler',
       'backlog',
       'busy',

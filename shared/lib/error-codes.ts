@@ -100,6 +100,16 @@ export const PROBLEMS = {
     title: 'The handler has built on the error',
     remedy: 'Rerun it as a new job. Or give "anyway", which does not take back an undo.',
   },
+  undo_pending: {
+    status: 409,
+    title: 'An undo is not over',
+    remedy: 'Wait for it, or retry the undo if it is stuck.',
+  },
+  not_undone: {
+    status: 409,
+    title: 'It would repeat a step that is not undone',
+    remedy: 'Leave out "from_step", or cancel the job and add a new one.',
+  },
   idempotency_key_in_flight: {
     status: 409,
     title: 'The first request with this key is still running',

@@ -10,12 +10,14 @@ import {
   MAX_MATCHING_JOBS,
   MAX_WAIT_SECONDS,
 } from '../../../shared/lib/limits.ts';
+import type { ActionResponse } from '../../../shared/api/actions.ts';
 import type { LogLine } from '../../../shared/api/output.ts';
 import { ERROR_HELP, findFingerprint, JOB_HELP, parseJob, readPages, rejectTypos } from '../cli.ts';
 import type { Cli, PageOptions, Register } from '../cli.ts';
 import { EXIT, notFound, rejected, usageError } from '../errors.ts';
 import { jobColumns, jobText, logColumns } from '../job-text.ts';
 import { pastTime, secondsWithin, SINCE_HELP, wholeNumber } from '../options.ts';
+import { printable } from '../terminal.ts';
 
 interface ListOptions extends PageOptions {
   readonly queue?: string;
@@ -121,6 +123,7 @@ Example
     )
     .option('--dry-run', 'with a filter: only count the matches')
     .option('--reason <text>', 'the reason, for the log; required for dead jobs')
+    .option('--skip-undos', 'undo nothing, so the effects of steps stay; needs --reason')
     .runs(cancel, { takesKey: true });
 };
 
@@ -128,6 +131,7 @@ interface CancelOptions extends Partial<Record<'queue' | 'type' | 'tag' | 'reaso
   readonly state?: JobState;
   readonly expect?: number;
   readonly dryRun?: boolean;
+  readonly skipUndos?: boolean;
 }
 
 const CANCELLED: Readonly<Record<string, string>> = {
@@ -141,7 +145,7 @@ async function cancel(cli: Cli, id: string | undefined, options: CancelOptions):
   if ((id === undefined) === ((queue ?? type ?? tag) === undefined))
     throw usageError('Give either the id of a job, or any of --queue, --type and --tag.');
   const { api } = cli.client();
-  const how = { reason, expected_count, dry_run };
+  const how = { reason, expected_count, dry_run, skip_undos: options.skipUndos };
   if (id !== undefined) {
     if (state !== undefined && state !== 'dead')
       throw usageError('With an id, --state can only be "dead".');
@@ -149,14 +153,26 @@ async function cancel(cli: Cli, id: string | undefined, options: CancelOptions):
     const { outcome = '' } = done;
     if (outcome === 'not_found') throw notFound(`job ${id}`);
     if (!(outcome in CANCELLED)) throw rejected(outcome, OUTCOME_TEXTS[outcome] ?? outcome);
-    return cli.print(done, () => `${CANCELLED[outcome]}\n`);
+    return cli.print(done, () => `${CANCELLED[outcome]}\n${sagaText(done)}`);
   }
   const send = (cursor?: string) =>
     api.cancelJobs({ ...how, filter: { queue, type, tag, state }, cursor });
   const total = dry_run ? await send() : { count: 0, results: [] };
   if (!dry_run) await resolveMatching(total, send, () => true);
   const jobs = `${total.count} ${total.count === 1 ? 'job' : 'jobs'}`;
-  cli.print(total, () => (dry_run ? `${jobs} would be cancelled.\n` : `Cancelled ${jobs}.\n`));
+  cli.print(
+    total,
+    () => (dry_run ? `${jobs} would be cancelled.\n` : `Cancelled ${jobs}.\n`) + sagaText(total),
+  );
+}
+
+function sagaText({ undos, pivot, preview }: ActionResponse): string {
+  if (undos === undefined) return '';
+  const passed =
+    pivot === undefined
+      ? ''
+      : ` It has passed the pivot "${printable(pivot)}", so the steps before that stay.`;
+  return `This ${preview ? 'would start' : 'starts'} ${undos} ${undos === 1 ? 'undo' : 'undos'}.${passed}\n`;
 }
 
 async function listJobs(cli: Cli, words: readonly string[], options: ListOptions): Promise<void> {

@@ -35,6 +35,12 @@ error_handled: the handler or the parent has gone on after the error, for exampl
 Start again as a new job with "leasehold rerun <id>", or run only the failed step with --anyway.
 `;
 
+const ADVICE: Readonly<Record<string, string>> = {
+  error_handled: HANDLED_ADVICE,
+  undo_pending: `\nundo_pending: ${OUTCOME_TEXTS['undo_pending']} "leasehold get <id>" lists them.\n`,
+  not_undone: `\nnot_undone: ${OUTCOME_TEXTS['not_undone']}\n`,
+};
+
 export const retryCommands: Register = (program) => {
   program
     .command('retry')
@@ -232,7 +238,7 @@ function report(cli: Cli, result: ActionResponse): void {
       { title: 'WHY', value: ({ outcome }) => outcome },
       { title: 'CONFLICTS WITH', value: ({ clash }) => clash },
     ];
-    const advice = others.some(({ outcome }) => outcome === 'error_handled') ? HANDLED_ADVICE : '';
+    const advice = [...new Set(others.map(({ outcome }) => ADVICE[outcome]))].join('');
     return `${head}${table(columns, others, undefined)}${advice}`;
   });
   if (others.length > 0) cli.endWith(EXIT.failed);

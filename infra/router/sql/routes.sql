@@ -41,6 +41,10 @@ exception when sqlstate 'LH0M1' then
   raise serialization_failure using message = sqlerrm;
 end;
 
+-- route cancel_effects
+-- There are no undos behind a router.
+return null;
+
 -- route cancel_matching
 -- The caller relies on "no more". So it fails instead of leaving a database out.
 declare
@@ -49,7 +53,7 @@ declare
 begin
   select sum((a.response).count), bool_or((a.response).more), min(a.database) filter (where a.is_left_out)
   into v_row.count, v_row.more, v_left_out
-  from leasehold_all.cancel_matching(p_actor, p_reason, p_queue, p_type, p_tag, p_only, p_request_id) a;
+  from leasehold_all.cancel_matching(p_actor, p_reason, p_queue, p_type, p_tag, p_only, p_request_id, p_skip_undos) a;
   perform leasehold_router.raise_unavailable(v_left_out);
   return v_row;
 end;
@@ -119,7 +123,7 @@ return query
 -- One call per queue.
 return query
   select r.*
-  from leasehold_router.split_by_queue(p_job_ids, 1000) s, unnest(leasehold_queue.cancel_dead(s.queue, s.items, p_reason, p_actor, p_request_id)) r
+  from leasehold_router.split_by_queue(p_job_ids, 1000) s, unnest(leasehold_queue.cancel_dead(s.queue, s.items, p_reason, p_actor, p_request_id, p_skip_undos)) r
   order by r.job_id;
 
 -- route due_queues
@@ -174,7 +178,7 @@ declare
   v_left_out text;
 begin
   select array_agg(distinct a.response), min(a.database) filter (where a.is_left_out) into v_rows, v_left_out
-  from leasehold_all.matching_dead_jobs(p_queue, p_type, p_reason, p_from, p_until, p_limit, p_fingerprint, p_after_at, p_after_id) a;
+  from leasehold_all.matching_dead_jobs(p_queue, p_type, p_reason, p_from, p_until, p_limit, p_fingerprint, p_after_at, p_after_id, p_cancellable) a;
   perform leasehold_router.raise_unavailable(v_left_out);
   return query select * from unnest(v_rows) r order by r.dead_at, r.job_id limit least(greatest(p_limit, 0), 100001);
 end;

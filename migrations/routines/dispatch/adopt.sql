@@ -47,6 +47,9 @@ begin
   end if;
 
   if p_discard then
+    -- The sagas go on in the original database, so their cancel in this copy must undo nothing.
+    delete from leasehold.undos;
+    delete from leasehold.rollbacks;
     v_ids := array(select s.job_id from leasehold.job_state s limit 200);
     -- The workers of running jobs report to the original database, never to this copy. So end their leases.
     update leasehold.job_state s set run_at = clock_timestamp() where s.job_id = any (v_ids)

@@ -5,11 +5,18 @@
 --   p_reason   required; the first 1,000 characters are stored
 --   p_actor    who cancels them, 1 to 200 characters
 --   p_request_id  as for leasehold.retry
+--   p_skip_undos  starts no more undos of their rollbacks. One that has its job already stays
 --
 -- Returns one row per id: cancelled, or not_dead. An escalated job is not_dead: use leasehold.cancel.
 -- Raises LH001.
 -- Example: select * from leasehold.cancel_dead('["…"]', 'customer left', 'maria');
-create or replace function leasehold.cancel_dead(p_job_ids jsonb, p_reason text, p_actor text, p_request_id uuid default null)
+create or replace function leasehold.cancel_dead(
+  p_job_ids jsonb,
+  p_reason text,
+  p_actor text,
+  p_request_id uuid default null,
+  p_skip_undos boolean default false
+)
 returns table (job_id uuid, outcome text)
 language plpgsql
 security definer
@@ -33,9 +40,11 @@ begin
       return query select v_id, case when leasehold.was_resolved_by(v_id, 'cancelled', p_request_id) then 'cancelled' else 'not_dead' end;
       continue;
     end if;
+    perform leasehold.skip_undos(array[v_id], leasehold.new_cancel(v_id, p_actor, p_reason, null), 'calls') where p_skip_undos;
     insert into leasehold.job_events (job_id, type, actor, fencing_token, attempt, details)
     values (v_id, 'cancelled', p_actor, d.fencing_token, d.attempt,
-      jsonb_strip_nulls(jsonb_build_object('state', 'dead', 'reason', p_reason, 'request_id', p_request_id)));
+      jsonb_strip_nulls(jsonb_build_object('state', 'dead', 'reason', p_reason, 'request_id', p_request_id))
+        || case when d.is_linked and d.has_steps then leasehold.saga_details(v_id) else '{}' end);
     perform leasehold.end_links(d, 'cancelled', p_actor);
     perform leasehold.leave_keys(d, p_actor);
     v_cancelled := v_cancelled || v_id;

@@ -64,7 +64,8 @@ begin
     where s.stop_reason is not null and s.lane = leasehold.lane('escalated')
       and (p_job_id is null or s.job_id = p_job_id) and (p_queues is null or s.queue = any (v_queues))
       and (s.stop_reason = 'question' or not leasehold.is_internal_queue(s.queue, true)
-        or not leasehold.is_internal_queue(s.queue) and not (select leasehold.is_on_end_job(j) from leasehold.jobs j where j.id = s.job_id))
+        or not leasehold.is_internal_queue(s.queue)
+          and not (select leasehold.is_on_end_job(j) and not j.origin ? 'undoes' from leasehold.jobs j where j.id = s.job_id))
     order by s.run_at
     limit 1
     for no key update skip locked;

@@ -1,6 +1,7 @@
 -- leasehold.matching_dead_jobs: dead jobs that match a filter, oldest first, at most p_limit (up to 100,001). A null
 -- matches every job. Takes no locks, because retry and cancel_dead check each job again. Used for dry runs and for retrying
 -- or cancelling many jobs. To continue, pass the last row as p_after_at and p_after_id. Only the first 1,000 have a message.
+-- p_cancellable leaves out undos, which no cancel by filter may reach.
 -- Example: select * from leasehold.matching_dead_jobs('emails', null, 'attempts_used_up', null, null, 1000);
 create or replace function leasehold.matching_dead_jobs(
   p_queue text,
@@ -11,7 +12,8 @@ create or replace function leasehold.matching_dead_jobs(
   p_limit int,
   p_fingerprint text default null,
   p_after_at timestamptz default null,
-  p_after_id uuid default null
+  p_after_id uuid default null,
+  p_cancellable boolean default false
 )
 returns table (job_id uuid, dead_at timestamptz, fingerprint text, message text)
 language sql
@@ -27,6 +29,7 @@ as $$
   where d.lane = leasehold.lane('dead')
     and (p_queue is null or d.queue = p_queue)
     and (p_type is null or j.type = p_type)
+    and (p_cancellable is not true or j.ended_job_id is null or not leasehold.is_undo_job(j.id))
     and (p_fingerprint is null or d.fingerprint = p_fingerprint)
     and (p_reason is null or d.reason = p_reason)
     and (p_from is null or d.dead_at >= p_from)

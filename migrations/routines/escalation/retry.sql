@@ -293,7 +293,7 @@ begin
       'refused', leasehold.retry_refusal(d),
       'undone_by', case when leasehold.has_left_saga(d.job_id) then 'parent' else leasehold.who_may_have_undone(d) end,
       'undone', array(
-        select u.step from leasehold.saga_jobs(d.job_id) j join leasehold.undos u on u.owner_id = j.job_id
+        select u.step from leasehold.saga_jobs(d.job_id) j cross join leasehold.undos_of(j.job_id) u
         where u.state = 'undone' and u.via is not null
         order by u.id
         limit 1000

@@ -318,6 +318,8 @@ as $$
         and x.run_at >= coalesce((select t.watermarks[6] from leasehold.trusted_watermarks(p_queue, statement_timestamp()) t), '-infinity')
     )
     and case when s.stop_reason is not null then q.key_after_death = 'block'
+        -- Nobody can free the key before the undos are over.
+        and (select b.ended_at is null from leasehold.rollbacks b where b.job_id = s.job_id) is not true
       else q.paused_at is null and leasehold.sla(p_slas, (select j.type from leasehold.jobs j where j.id = w.job_id)) is null end
   -- One job that makes progress is enough for its key.
   order by 1, s.ordering_key, 4, 3 desc

@@ -3,7 +3,7 @@
 -- It follows from three questions about each job type, so it also notices causes that nobody has listed. The kind of a problem
 -- explains a bad answer, and tells a person what to do.
 --
---   Do its jobs end well?    ends_well     failing, dead
+--   Do its jobs end well?    ends_well     failing, dead, stuck_undo
 --   Do they end in time?     ends_in_time  late; unanswered, blocked_key, dead_children and stalled if a person must act
 --   Can work happen at all?  can_work      no_worker, unknown_type, app_conflict, quarantined, missed_schedule, stuck_relay
 --
@@ -62,7 +62,7 @@ begin
           || leasehold.capped(f.count, v_cap) || jsonb_strip_nulls(coalesce(f.facts, '{}'))
         from findings f
         where f.kind is not null and f.begins_at <= v_now
-        order by f.kind, f.queue, f.facts @> '{"cause": "some_jobs"}', f.count desc, f.since, f.facts desc
+        order by f.kind, f.queue, f.facts @> '{"cause": "some_jobs"}', f.facts @> '{"cause": "dead_undo"}' desc, f.count desc, f.since, f.facts desc
       )),
       -- Rounded up, because the text has only milliseconds.
       'check_at', (select leasehold.iso(min(f.begins_at) + interval '999 us') from findings f where f.begins_at > v_now and f.begins_at < '9999-01-01')
@@ -80,19 +80,21 @@ as $$
     select p from unnest(p_problems) p
     order by
       array_position(
-        '{no_worker,failing,missed_schedule,unknown_type,app_conflict,stuck_relay,quarantined,blocked_key,dead_children,stalled,dead,late,unanswered}',
+        '{no_worker,failing,missed_schedule,unknown_type,app_conflict,stuck_relay,quarantined,stuck_undo,blocked_key,dead_children,stalled,dead,late,unanswered}',
         p ->> 'kind'
       ),
       case p ->> 'kind' when 'dead' then p -> 'count' end desc, p ->> 'since', (p ->> 'queue') collate "C"
   ))
 $$;
 
--- leasehold.ends_well: streaks of bad outcomes, and dead jobs. "errors" has a hash of each group among the newest 200. Internal.
+-- leasehold.ends_well: streaks of bad outcomes, stuck undos and dead jobs. "errors" has a hash of each group among the newest 200. Internal.
 create or replace function leasehold.ends_well(p_read jsonb, p_tried leasehold.job_state[]) returns setof leasehold.finding
 language sql
 stable
 as $$
   select * from leasehold.bad_streaks(p_tried)
+  union all
+  select * from leasehold.stuck_undos()
   union all
   select 'dead', q.name, q.oldest_dead_at, q.oldest_dead_at, null, q.dead || jsonb_build_object('errors', array(
     select distinct hashtext(d.fingerprint || (select j.type from leasehold.jobs j where j.id = d.job_id))

@@ -163,6 +163,7 @@ $$;
 -- at a step, or for the job that it replaces. A due job has the reason of its queue (leasehold.wait_reasons). Internal: get_job
 -- calls it. Further causes:
 --   ordering_key    with job_id and job_state of the job in front
+--   rollback        with job_id of the saga that keeps the ordering key until its undos are over
 --   no_handler      the last worker did not know its type, or the version of its payload
 --   key_rate_limit  with limit and until
 create or replace function leasehold.job_wait_reason(p_job_id uuid) returns jsonb
@@ -183,6 +184,8 @@ begin
   select x.* into q from leasehold.queues x where x.name = s.queue;
   if s.lane = leasehold.lane('parked') and leasehold.waits_for_key(s) then
     return '{"cause": "ordering_key"}' || coalesce((
+      select jsonb_build_object('cause', 'rollback', 'job_id', b.id) from leasehold.rollback_of_key(s.queue, s.ordering_key) b (id) where b.id is not null
+    ), (
       select jsonb_build_object('job_id', o.job_id, 'job_state', leasehold.live_state(o))
       from leasehold.job_state o
       where o.queue = s.queue and o.ordering_key = s.ordering_key and o.lane < leasehold.lane('parked')

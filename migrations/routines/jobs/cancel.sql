@@ -22,6 +22,7 @@
 --   p_reason  for people, up to 1,000 characters
 --   p_only    a JSON array of queues: descendants in other queues continue (default: all queues)
 --   p_unless_started  spares a job that has begun (leasehold.has_begun) or ended, and its descendants
+--   p_skip_undos  starts no more undos of these jobs, so their effects stay. It needs p_reason
 --
 -- Returns one word:
 --   cancelled              the job has ended. It was pending, waited for a person, or p_actor was that person
@@ -41,7 +42,8 @@ create or replace function leasehold.cancel(
   p_reason text default null,
   p_only jsonb default null,
   p_request_id uuid default null,
-  p_unless_started boolean default false
+  p_unless_started boolean default false,
+  p_skip_undos boolean default false
 )
 returns text
 language plpgsql
@@ -70,6 +72,9 @@ begin
     v_id := leasehold.last_replacement(v_id);
     v_id := (select j.id from leasehold.jobs j where j.id = v_id and (p_only is null or p_only ? j.queue));
   end loop;
+  if p_skip_undos and p_unless_started is not true then
+    perform leasehold.skip_undos(array[i], c, case i when v_id then 'tree' else 'descendants' end) from unnest(v_ids) i;
+  end if;
   if r.job_id is null and not exists (select from leasehold.jobs j where j.id = p_job_id) then
     return 'not_found';
   elsif p_unless_started and (leasehold.has_begun(r) or r.lane = leasehold.lane('with_person')) then
@@ -100,12 +105,12 @@ comment on function leasehold.cancel is 'roles: operator; router: job';
 
 -- leasehold.cancel_matching: cancels the unfinished jobs of a tag, a type or a queue, with their descendants.
 --
---   p_actor, p_reason, p_only  as for leasehold.cancel
+--   p_actor, p_reason, p_only, p_skip_undos  as for leasehold.cancel
 --   p_queue, p_type, p_tag     at least one. A job must match all that are given
 --
 -- Returns how many matches this call has found, and whether there is more to do. Repeat it, each time in a new
 -- transaction, until "more" is false. Then it has also cancelled what these jobs have added meanwhile, if that matches.
--- Dead jobs do not match. Nor do onDead and onCancel jobs, unless p_type names them. Raises LH001.
+-- Dead jobs, undos and questions about pivots do not match. Nor do onDead and onCancel jobs, unless p_type names them. Raises LH001.
 -- A repeat with the same p_request_id returns the same.
 -- Example: select * from leasehold.cancel_matching('maria', p_tag => 'import:17');
 create or replace function leasehold.cancel_matching(
@@ -116,6 +121,7 @@ create or replace function leasehold.cancel_matching(
   p_tag text default null,
   p_only jsonb default null,
   p_request_id uuid default null,
+  p_skip_undos boolean default false,
   out count int,
   out more boolean
 )
@@ -143,22 +149,7 @@ begin
     raise exception using errcode = 'LH001', message = 'filter: give a queue, a type or a tag';
   end if;
   if not exists (select from leasehold.jobs_to_cancel x where x.cancel_id = v_id) then
-    v_found := array(
-      select s.job_id
-      from (
-        select t.job_id from leasehold.job_tags t where t.tag = p_tag
-        union all
-        select x.job_id from leasehold.job_state x where p_tag is null and (p_queue is null or x.queue = p_queue)
-      ) m
-      join leasehold.job_state s on s.job_id = m.job_id
-      join leasehold.jobs j on j.id = m.job_id
-      where s.lane <> leasehold.lane('dead') and s.cancel_requested_at is null
-        and (p_queue is null or j.queue = p_queue)
-        and (p_only is null or p_only ? j.queue)
-        and coalesce(j.type = p_type, not leasehold.is_on_end_job(j))
-      order by s.job_id
-      limit v_most
-    );
+    v_found := leasehold.matching_live_jobs(p_queue, p_type, p_tag, p_only, v_most);
     -- The count is exact because no listed job can end by itself: we hold its lock, running ones are marked in the first page,
     -- and no claim starts the others. A job that someone else has locked is left to the next search.
     v_listed := array(
@@ -170,6 +161,7 @@ begin
     insert into leasehold.jobs_to_cancel (cancel_id, job_id, actor, reason, only_queues)
     select c.cancel_id, unnest(v_listed), c.actor, c.reason, c.only_queues;
     perform leasehold.log_job_action('cancelled', v_listed, c.actor, c.reason);
+    perform leasehold.skip_undos(v_listed, c, 'tree') where p_skip_undos;
   end if;
   -- Count the jobs when they are listed, because workers and the dispatcher also take jobs off the list.
   count := cardinality(v_listed);
@@ -182,6 +174,33 @@ begin
 end
 $$;
 comment on function leasehold.cancel_matching is 'roles: operator; router: queue of p_queue or else by hand';
+
+-- leasehold.matching_live_jobs: the jobs that leasehold.cancel_matching takes. Internal.
+create or replace function leasehold.matching_live_jobs(p_queue text, p_type text, p_tag text, p_only jsonb, p_limit int) returns uuid[]
+language plpgsql
+stable
+set plan_cache_mode = force_custom_plan
+as $$
+begin
+  return array(
+    select s.job_id
+    from (
+      select t.job_id from leasehold.job_tags t where t.tag = p_tag
+      union all
+      select x.job_id from leasehold.job_state x where p_tag is null and (p_queue is null or x.queue = p_queue)
+    ) m
+    join leasehold.job_state s on s.job_id = m.job_id
+    join leasehold.jobs j on j.id = m.job_id
+    where s.lane <> leasehold.lane('dead') and s.cancel_requested_at is null
+      and (p_queue is null or j.queue = p_queue)
+      and (p_only is null or p_only ? j.queue)
+      and coalesce(j.type = p_type, not leasehold.is_on_end_job(j))
+      and (j.ended_job_id is null or not leasehold.is_undo_job(j.id))
+    order by s.job_id
+    limit p_limit
+  );
+end
+$$;
 
 -- leasehold.continue_cancel: cancels the next 1,000 descendants that a cancel has left. The dispatcher calls it by itself.
 --

@@ -42,7 +42,8 @@ create or replace function leasehold.cancel_at_commit(
   p_job_id uuid,
   p_actor text,
   p_reason text default null,
-  p_unless_started boolean default false
+  p_unless_started boolean default false,
+  p_skip_undos boolean default false
 )
 returns text
 language plpgsql
@@ -70,6 +71,9 @@ begin
     v_id := leasehold.last_replacement(v_id);
   end loop;
 
+  if p_skip_undos and p_unless_started is not true then
+    perform leasehold.skip_undos(array[i], c, case i when v_id then 'tree' else 'descendants' end) from unnest(v_ids) i;
+  end if;
   if v_id is null then
     null;
   elsif p_unless_started and (leasehold.has_begun(r) or r.lane = leasehold.lane('with_person')) then

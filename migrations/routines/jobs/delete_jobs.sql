@@ -11,6 +11,7 @@
 -- Returns {"deleted": how many matches, "kept": [{"id", "reason"}], "next_cursor"}. "kept" lists matches and descendants. The reasons:
 --   not_ended  the job waits, runs or needs a person
 --   in_use     an unfinished job depends on it: see leasehold.lock_to_delete
+--   undo_pending  an undo that is held or owed needs it: see leasehold.is_needed_for_undo
 --   internal   see queues/internal.sql. Deleting the job would free its unique key, so that it could run again
 --   shared     a descendant that another parent has got as a duplicate
 --   other_queue  a descendant outside of p_only
@@ -138,7 +139,7 @@ begin
   if p_tag is not null then
     with tagged as (
       update leasehold.jobs x set tags = x.tags || p_tag
-      where x.id = any (array(select k.key::uuid from jsonb_each_text(v_kept) k where k.value in ('not_ended', 'in_use')))
+      where x.id = any (array(select k.key::uuid from jsonb_each_text(v_kept) k where k.value in ('not_ended', 'in_use', 'undo_pending')))
         and (p_tag = any (x.tags)) is not true
       returning x.id, x.queue
     )
@@ -200,7 +201,7 @@ begin
 end
 $$;
 
--- leasehold.lock_to_delete: locks a job with its onDead and onCancel jobs and its questions, and returns their ids. It refuses if one
+-- leasehold.lock_to_delete: locks a job with its onDead and onCancel jobs, undos and questions, and returns their ids. It refuses if one
 -- of them is unfinished or awaited. It locks no job that waits or runs. Internal.
 --   p_going  jobs that are deleted too, so it does not count that they await it
 create or replace function leasehold.lock_to_delete(p_job_id uuid, p_going uuid[], out job_ids uuid[], out refusal text)
@@ -224,7 +225,10 @@ begin
     end if;
     -- This waits for a spawn that has found the job by its unique key, so that the next statement sees the parent.
     select leasehold.is_on_end_job(j) into v_is_handler from leasehold.jobs j where j.id = job_ids[i] for update;
-    if leasehold.is_awaited(job_ids[i], job_ids || array(
+    if leasehold.is_needed_for_undo(job_ids[i], false) then
+      refusal := 'undo_pending';
+      return;
+    elsif leasehold.is_awaited(job_ids[i], job_ids || array(
       select c.parent_id from leasehold.children c where c.awaited_id = job_ids[i] and c.is_own and c.parent_id = any (p_going)
     )) then
       refusal := 'in_use';
@@ -232,6 +236,9 @@ begin
     end if;
     job_ids := job_ids || array(
       select j.id from leasehold.jobs j where j.ended_job_id = job_ids[i]
+      union
+      -- The undos of a called job have run for its caller.
+      select u.undo_job_id from leasehold.undos u where u.job_id = job_ids[i] and (select true from leasehold.jobs j where j.id = u.undo_job_id)
       union
       -- The rerun of a handler's job has the same payload.
       select f.replaced_by from leasehold.job_end(job_ids[i]) f where v_is_handler and f.replaced_by is not null

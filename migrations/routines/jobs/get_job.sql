@@ -8,7 +8,7 @@
 --             leaves it null
 --   retry     for a dead or escalated job that is no question: see leasehold.retry_preview
 --   undos     see leasehold.list_undos
---   on_cancel  see leasehold.cancel_effect. Null with p_explain = false
+--   on_cancel  see leasehold.cancel_effects. Null with p_explain = false
 --   steps     in the order in which they were first recorded, each with:
 --     state        as stored, but a begun step is "running" while its attempt runs, and "uncertain" afterwards. A wait, a loop
 --                  or a backoff that was not over when the job ended is "withdrawn"
@@ -91,7 +91,7 @@ as $$
       'retry', (select leasehold.retry_preview(s) from leasehold.job_state s where s.job_id = j.id and s.stop_reason <> 'question'),
       'undos', leasehold.list_undos(j.id),
       'undoes', (j.origin -> 'undoes') - 'idempotency_key',
-      'on_cancel', case when p_explain and f.state is null then leasehold.cancel_effect(j.id) end,
+      'on_cancel', case when p_explain and f.state is null then leasehold.cancel_effects(jsonb_build_array(j.id)) #> array['jobs', j.id::text] end,
       'steps', (
         select coalesce(jsonb_agg(jsonb_build_object(
           'name', t.name,

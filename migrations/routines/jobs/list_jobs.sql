@@ -98,8 +98,10 @@ begin
         (v_queue is null or x.queue = v_queue)
           and (v_type is null or x.type = v_type)
           and (p_filter ->> 'cancellable' is null or (
-            select s.lane <> leasehold.lane('dead') and s.cancel_requested_at is null
-              and (v_type is not null or not leasehold.is_on_end_job(y))
+            select (y.ended_job_id is null or not leasehold.is_undo_job(y.id)) and case s.lane
+              when leasehold.lane('dead') then v_state is not distinct from 'dead'
+              else s.cancel_requested_at is null and (v_type is not null or not leasehold.is_on_end_job(y))
+            end
             from leasehold.job_state s, leasehold.jobs y where s.job_id = x.id and y.id = x.id
           ))
           and (v_tag is null or v_tag = any (x.tags))

@@ -196,6 +196,9 @@ begin
   v_details := v_details || jsonb_strip_nulls(jsonb_build_object(
     'on_cancel_job_id', leasehold.add_on_end_job(r, 'onCancel', p_actor, v_details || jsonb_build_object('actor', p_actor))
   ));
+  if r.is_linked and r.has_steps then
+    v_details := v_details || leasehold.saga_details(r.job_id);
+  end if;
   insert into leasehold.job_events (job_id, type, actor, fencing_token, attempt, details, result, result_types, result_problem)
   values (r.job_id, 'cancelled', p_actor, r.fencing_token, r.attempt, v_details,
     p_result, p_result_types, left(p_result_problem, 200));

@@ -96,6 +96,8 @@ begin
   end loop;
 
   if not more then
+    -- leasehold.wake_parents drops its hint if the next undo cannot be added. The cause may have been repaired since.
+    insert into leasehold.parents_to_wake (parent_id) select r.job_id from leasehold.idle_rollbacks() r where r.since < v_now - interval '1 minute';
     -- The service quarantines broken jobs when a claim fails. Workers that claim by SQL may not do this. So check queues
     -- whose first job has been due for a long time.
     perform leasehold.quarantine_broken(waiting.queue, 1)
@@ -247,6 +249,7 @@ $$;
 -- expires_at is when retention may delete the job. It is infinity while the job is unfinished, or is younger than the
 -- retention of its own queue. A child stays until its parent has finished, which may still read its result.
 -- Likewise, a job stays until its onDead or onCancel job has finished, which may still look it up.
+-- A job also stays while an undo needs it.
 -- dead_at is set for a dead job whose queue has dead_retention_days. It stays while another job waits for a person to resolve it.
 -- Jobs of a deleted queue have the default of 7 days. The planner inlines this function, so it runs with the settings of
 -- its caller. Internal.
@@ -267,6 +270,7 @@ as $$
         where h.ended_job_id = j.id and (select true from leasehold.job_state s where s.job_id = h.id)
         limit 1
       ) then 'infinity'
+      when (select true from leasehold.undos u order by u.owner_id limit 1) is not null and leasehold.is_needed_for_undo(j.id, true) then 'infinity'
       else greatest(
         k.retention + coalesce(
           d.dead_at,

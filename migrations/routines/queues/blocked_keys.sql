@@ -2,7 +2,8 @@
 -- wait for.
 --   p_queue  the queue;  p_after  the last key of the previous page, or null;  p_limit  1 to 200
 -- Returns one row per key: ordering_key, waiting (counted up to 1,000), and the job in front with its state. A dead or
--- escalated job blocks the key until a person resolves it. With fair share, only due jobs count as waiting.
+-- escalated job blocks the key until a person resolves it, and a saga until its undos are over.
+-- With fair share, only due jobs count as waiting.
 -- Example: select * from leasehold.blocked_keys('billing', null, 50);
 create or replace function leasehold.blocked_keys(p_queue text, p_after text, p_limit int)
 returns table (ordering_key text, waiting int, blocked_by uuid, blocked_by_state text)
@@ -33,8 +34,8 @@ as $$
   select
     p.key,
     w.waiting,
-    coalesce(d.job_id, o.job_id),
-    coalesce(d.state, o.state)
+    coalesce(d.job_id, o.job_id, b.job_id),
+    coalesce(d.state, o.state, (select f.state from leasehold.job_end(b.job_id) f), case when b.job_id is not null then 'dead' end)
   from parked p
   cross join lateral (
     select count(*)::int
@@ -64,6 +65,7 @@ as $$
     order by s.lane, s.key_seq
     limit 1
   ) o on true
+  cross join lateral leasehold.rollback_of_key(p_queue, p.key) b (job_id)
   where p.key is not null and w.waiting > 0
   limit least(greatest(p_limit, 1), 200)
 $$;

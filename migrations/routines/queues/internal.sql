@@ -3,19 +3,23 @@
 -- cover the other roles, and the API of another deployment on the same database, by what the app has declared.
 
 -- leasehold.is_internal_queue: whether the code has declared an internal job for this queue.
---   p_with_handlers  an onDead or onCancel counts too, as it must for a claim, which cannot choose its type
+--   p_with_handlers  an onDead, an onCancel or a stored undo counts too, as it must for a claim, which cannot choose its type
 -- Example: select leasehold.is_internal_queue('chat');
 create or replace function leasehold.is_internal_queue(p_queue text, p_with_handlers boolean default false) returns boolean
 language plpgsql
 stable
 security definer
 set search_path = pg_catalog, pg_temp
+set enable_seqscan = off
+set jit = off
 as $$
 begin
   return p_queue = 'leasehold.alert' or exists (
     select from leasehold.queues q, jsonb_each(q.declared) d
     where q.name = p_queue and d.value = 'true'
       and (starts_with(d.key, 'internal:') or p_with_handlers and q.delivery = 'handler' and d.key ~ '^on_(dead|cancel):')
+  ) or p_with_handlers is true and exists (
+    select from leasehold.undos u where u.job ->> 'queue' = p_queue and u.state not in ('undone', 'skipped')
   );
 end
 $$;
@@ -40,7 +44,7 @@ as $$
 $$;
 
 -- leasehold.is_closed_job: whether a job is internal, and the caller lacks the role service. A question is open to operators,
--- because no handler runs it. Internal.
+-- because no handler runs it. So is an undo that waits for a person, unless its queue is internal. Internal.
 create or replace function leasehold.is_closed_job(p_job_id uuid) returns boolean
 language plpgsql
 stable
@@ -52,7 +56,10 @@ begin
   return exists (
     select from leasehold.jobs j
     where j.id = p_job_id and (leasehold.is_on_end_job(j) or leasehold.is_internal_queue(j.queue))
-      and not (j.type = 'leasehold.question' and leasehold.caller_has('operator'))
+      and not (leasehold.caller_has('operator') and (
+        j.type = 'leasehold.question' or leasehold.is_undo_job(j.id) and not leasehold.is_internal_queue(j.queue)
+          and exists (select from leasehold.job_state s where s.job_id = p_job_id and s.stop_reason is not null)
+      ))
   );
 end
 $$;

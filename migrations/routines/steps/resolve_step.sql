@@ -6,7 +6,8 @@
 --   p_actor           the person, 1 to 200 characters
 --
 -- Returns one word: resolved, also for a repeat; not_found; running: a worker has the job; or known: the step has another
--- result. Raises LH001. Example: select leasehold.resolve_step('…', 'charge', true, '{"id": "ch_1"}', 'maria');
+-- result. After the commit, wake the dispatcher, because a rollback may wait for this. Raises LH001.
+-- Example: select leasehold.resolve_step('…', 'charge', true, '{"id": "ch_1"}', 'maria');
 create or replace function leasehold.resolve_step(p_job_id uuid, p_name text, p_happened boolean, p_result text, p_actor text)
 returns text
 language plpgsql

@@ -21,8 +21,9 @@ begin
       return null;
     end if;
     perform leasehold.owe_late_undos(p_job_id, v_has_ended);
+    perform leasehold.apply_skip(p_job_id);
     perform leasehold.ask_about_pivot(x) from leasehold.undos x where x.owner_id = p_job_id and x.is_pivot and x.state = 'owed';
-    if exists (select from leasehold.undos x where x.owner_id = p_job_id and x.state = 'owed' and x.undo_job_id is not null and not x.is_pivot) then
+    if exists (select from leasehold.undos_of(p_job_id) x where x.state = 'owed' and x.undo_job_id is not null and not x.is_pivot) then
       return null;
     end if;
     loop
@@ -80,7 +81,7 @@ language plpgsql
 stable
 as $$
 begin
-  return exists (select from leasehold.saga_jobs(p_job_id) j join leasehold.undos u on u.owner_id = j.job_id and u.state = 'owed');
+  return exists (select from leasehold.saga_jobs(p_job_id) j join leasehold.undos_of(j.job_id) u on u.state = 'owed');
 end
 $$;
 
@@ -93,11 +94,11 @@ as $$
 begin
   return exists (
     select from leasehold.saga_jobs(p_job_id) j
-    left join leasehold.job_state s on s.job_id = j.job_id and s.lane <> leasehold.lane('dead')
+    left join lateral (select x from leasehold.job_state x where x.job_id = j.job_id offset 0) l (s) on (s).lane <> leasehold.lane('dead')
     where j.via is not null
       and (p_all or exists (select from leasehold.steps t where t.job_id = p_job_id and t.name = j.via || '/joined' and t.state = 'withdrawn'))
       and (leasehold.is_being_cancelled(s) or exists (
-        select from leasehold.undos u where u.owner_id = j.job_id and (u.state = 'owed' or leasehold.is_undo_held(u))
+        select from leasehold.undos_of(j.job_id) u where u.state = 'owed' or leasehold.is_undo_held(u)
       ))
   );
 end
@@ -172,7 +173,7 @@ create or replace function leasehold.log_undo(u leasehold.undos, p_state text, p
 language sql
 as $$
   insert into leasehold.job_events (job_id, type, actor, details)
-  values (u.owner_id, 'undo', p_actor, jsonb_build_object('name', u.step, 'state', p_state, 'undo_job_id', p_undo_job_id))
+  values (u.owner_id, 'undo', p_actor, jsonb_build_object('name', leasehold.name_in_owner(u), 'state', p_state, 'undo_job_id', p_undo_job_id))
 $$;
 
 -- leasehold.ask_about_pivot: a pivot may have happened, and its handler, which has the check, no longer runs. So this asks a person,
@@ -245,7 +246,14 @@ begin
     return;
   elsif not u.is_pivot then
     u.state := case p_state when 'succeeded' then 'undone' else 'skipped' end;
-    update leasehold.undos x set state = u.state where x.undo_job_id = p_job_id;
+    -- The text is NOT_HAPPENED of shared/steps/undo.ts.
+    if u.state = 'undone' and exists (
+      select from leasehold.steps t
+      where t.job_id = p_job_id and t.name = '/outcome' and t.result = '"The step has not happened, so there is nothing to undo."'
+    ) then
+      u.effect := 'none';
+    end if;
+    update leasehold.undos x set (state, effect) = (u.state, u.effect) where x.undo_job_id = p_job_id;
     perform leasehold.log_undo(u, u.state, p_job_id, p_actor);
   elsif p_state = 'succeeded' then
     perform leasehold.decide_pivot(u.job_id, u.step, p_result = '"happened"');

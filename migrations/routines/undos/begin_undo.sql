@@ -116,9 +116,10 @@ stable
 as $$
 begin
   return (
-    select t from leasehold.children c
-    join leasehold.steps t on t.job_id = c.parent_id and t.id = c.step_id
-    where c.awaited_id = p_job_id and c.is_own and t.options ? 'is_call'
+    select s.t
+    from (select x.parent_id, x.step_id, x.is_own from leasehold.children x where x.awaited_id = p_job_id offset 0) c
+    cross join lateral (select t from leasehold.steps t where t.job_id = c.parent_id and t.id = c.step_id and t.options ? 'is_call' offset 0) s
+    where c.is_own
     limit 1
   );
 end
@@ -137,11 +138,20 @@ begin
     union
     select c.awaited_id, coalesce(p.name, t.name collate "default")
     from tree p
-    join leasehold.steps t on t.job_id = p.id and t.options ? 'is_call'
-    join leasehold.children c on c.parent_id = t.job_id and c.step_id = t.id and c.is_own
+    cross join lateral (select x.id, x.name from leasehold.steps x where x.job_id = p.id and x.options ? 'is_call' offset 0) t
+    cross join lateral (select x.awaited_id, x.is_own from leasehold.children x where x.parent_id = p.id and x.step_id = t.id offset 0) c
+    where c.is_own
   )
   select * from tree;
 end
+$$;
+
+-- leasehold.undos_of: the rows of one owner, for a join. Without "offset 0", a plan from a small database reads those of all. Internal.
+create or replace function leasehold.undos_of(p_owner_id uuid) returns setof leasehold.undos
+language sql
+stable
+as $$
+  select u.* from leasehold.undos u where u.owner_id = p_owner_id offset 0
 $$;
 
 -- leasehold.pivots_after: the pivots that drop an undo once they are done. What has lost a race stays only for a pivot of its own
@@ -178,7 +188,7 @@ language plpgsql
 stable
 as $$
 begin
-  return exists (select from leasehold.saga_jobs(p_job_id) j join leasehold.undos u on u.owner_id = j.job_id where leasehold.is_undo_held(u));
+  return exists (select from leasehold.saga_jobs(p_job_id) j cross join leasehold.undos_of(j.job_id) u where leasehold.is_undo_held(u));
 end
 $$;
 
@@ -330,7 +340,7 @@ declare
 begin
   select bool_or(leasehold.is_undo_held(u)) into v_holds
   from leasehold.saga_jobs(p_job_id) j
-  join leasehold.undos u on u.owner_id = j.job_id and (u.state in ('open', 'owed') or leasehold.is_undo_held(u));
+  join leasehold.undos_of(j.job_id) u on (u.state in ('open', 'owed') or leasehold.is_undo_held(u));
   if v_holds is null then
     return;
   elsif v_holds then
@@ -338,30 +348,13 @@ begin
     perform leasehold.list_lost_calls(j.job_id, '') from leasehold.saga_jobs(p_job_id) j;
   end if;
   perform leasehold.owe_undos(p_job_id, array(select u.id from leasehold.undos u where u.owner_id = p_job_id), true);
-  if leasehold.are_undos_skipped(p_job_id) then
-    update leasehold.undos u set (state, result, result_types) = ('skipped', null, null), job = leasehold.undo_job_name(u)
-    where u.owner_id = p_job_id and u.state = 'owed' and u.undo_job_id is null and not u.is_pivot;
-  end if;
+  perform leasehold.apply_skip(p_job_id);
   if v_holds or leasehold.owes_undos(p_job_id) then
     insert into leasehold.rollbacks (job_id, queue, ordering_key)
     select j.id, j.queue, j.ordering_key from leasehold.jobs j where j.id = p_job_id
     on conflict (job_id) do update set ended_at = null;
     insert into leasehold.parents_to_wake (parent_id) values (p_job_id);
   end if;
-end
-$$;
-
--- leasehold.are_undos_skipped: whether the cancel of this job, or of an ancestor, has said that nothing is to be undone. Internal.
-create or replace function leasehold.are_undos_skipped(p_job_id uuid) returns boolean
-language plpgsql
-stable
-as $$
-begin
-  while p_job_id is not null loop
-    exit when exists (select from leasehold.job_events e where e.job_id = p_job_id and e.type = 'undos_skipped');
-    p_job_id := (select c.parent_id from leasehold.children c where c.child_id = p_job_id and c.is_own);
-  end loop;
-  return p_job_id is not null;
 end
 $$;
 

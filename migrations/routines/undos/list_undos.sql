@@ -13,12 +13,12 @@ begin
     )
     from unnest(array(
       select x from leasehold.saga_jobs(p_job_id) j
-      cross join lateral (select y from leasehold.undos y where y.owner_id = j.job_id offset 0) o (x)
+      cross join leasehold.undos_of(j.job_id) x
       -- A pivot has a row for each caller too, which stands in once the link to its job is gone.
-      where not (x).is_pivot or (x).state <> 'undone' and (
-        (x).owner_id = (x).job_id or j.via is null and (x).job_id not in (select c.job_id from leasehold.saga_jobs(p_job_id) c)
+      where not x.is_pivot or x.state <> 'undone' and (
+        x.owner_id = x.job_id or j.via is null and x.job_id not in (select c.job_id from leasehold.saga_jobs(p_job_id) c)
       )
-      order by (x).state <> 'owed', (x).id desc
+      order by x.state <> 'owed', x.id desc
       limit 1000
     )) u
     left join lateral (select x from leasehold.job_state x where x.job_id = u.undo_job_id offset 0) l (s) on true

@@ -76,7 +76,7 @@ begin
       then 'undo_pending'
     when exists (
       select from leasehold.saga_jobs(d.job_id) j
-      join leasehold.undos u on u.owner_id = j.job_id
+      cross join leasehold.undos_of(j.job_id) u
       left join leasehold.steps t on t.job_id = d.job_id and t.name = coalesce(j.via collate "C", u.via)
       where t.name = any (p_steps) and u.state <> 'undone'
         -- A step that is not over only continues, with its key.
@@ -106,7 +106,7 @@ begin
     p_job_id := v_call.job_id;
     v_call := leasehold.call_of(p_job_id);
   end loop;
-  return not v_is_awaited and exists (select from leasehold.saga_jobs(p_job_id) j join leasehold.undos u on u.owner_id = j.job_id);
+  return not v_is_awaited and exists (select from leasehold.saga_jobs(p_job_id) j cross join leasehold.undos_of(j.job_id) u);
 end
 $$;
 

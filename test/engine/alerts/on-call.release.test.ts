@@ -149,6 +149,24 @@ const INCIDENTS: Record<Alert['kind'], Incident> = {
       return () => jobs.retry(children);
     },
   },
+  stuck_undo: {
+    words: /1 undo is dead in charge/,
+    toldBy: 'onAlert',
+    begin: async (app) => {
+      const order = defineJob({
+        type: 'order',
+        run: async (_, ctx) => {
+          await ctx.step('credit', () => 1, { undo: charge.job() });
+          await ctx.waitFor('reply');
+        },
+      });
+      const jobs = await app.deploy([order, charge]);
+      const { id } = await jobs.enqueue(order);
+      await jobs.runDue();
+      await jobs.cancel(id);
+      return async () => jobs.cancel((await jobs.list(charge)).jobs, { state: 'dead' });
+    },
+  },
   stalled: {
     words: /stalled until a wait ends in offer/,
     toldBy: 'onAlert',

@@ -108,6 +108,25 @@ const fanOut = defineJob({
       )
       .then(() => 1),
 });
+const refund = defineJob({ type: 'refund', schema, run: ({ payload }) => payload });
+const leg = defineJob({
+  type: 'leg',
+  schema,
+  run: async ({ payload }, ctx) => {
+    await ctx.step('ada_step', () => 'ada_booking', { undo: refund.job('ada_undo') });
+    if (payload === 'pivot') await ctx.step('ada_pivot', () => 1, { pivot: true, check: 'person' });
+  },
+});
+const trip = defineJob({
+  type: 'trip',
+  schema,
+  run: async ({ payload }, ctx) => {
+    await ctx.step('own', () => 'bob', { undo: refund.job('bob') });
+    await ctx.call('leg', leg, 'plain');
+    await ctx.call('last', leg, payload);
+    await ctx.waitFor('never');
+  },
+});
 
 function createApp(database: pg.Pool) {
   const quiet = () => undefined;
@@ -115,7 +134,7 @@ function createApp(database: pg.Pool) {
   return leasehold({
     ...NO_GRACE,
     database,
-    jobs: [leaf, middle, order, nag, fail, chat.job, fanOut],
+    jobs: [leaf, middle, order, nag, fail, chat.job, fanOut, refund, leg, trip],
     logger: { info: quiet, warn: quiet, error: quiet },
     access: () => ({ name: 'maria', scopes: ['operate'] }),
   });
@@ -235,6 +254,25 @@ describe.runIf(found)(`an erasure${reason}`, () => {
     await expect(
       pool.query(`delete from leasehold.queue_events where details ->> 'schedule' = 'bob'`),
     ).rejects.toThrow('append-only');
+  });
+
+  test.each([
+    ['trip', 'plain'],
+    ['leg', 'plain'],
+    ['leg', 'pivot'],
+  ])('of a %s leaves nothing in undos (%s)', async (type, payload) => {
+    const saga = await jobs.enqueue(trip, payload);
+    await jobs.runDue();
+    await jobs.cancel(saga);
+    await jobs.runDue();
+    expect(findMarks()).toEqual(expect.arrayContaining(['ada_booking', 'ada_step', 'ada_undo']));
+    expect((await jobs.delete({ type })).results).toEqual([]);
+    expect(findMarks()).toEqual([]);
+    await jobs.delete(saga);
+    const rest =
+      await pool.query(`select from leasehold.undos union all select from leasehold.rollbacks
+      union all select from leasehold.jobs where type = 'refund' union all select from leasehold.job_events where type = 'undo'`);
+    expect(rest.rowCount).toBe(0);
   });
 
   test('takes a tree that is too large for one call', async () => {

@@ -166,6 +166,7 @@ describe('a process that runs jobs', () => {
       headers: {},
       stepResults: {},
       omittedSteps: [],
+      undos: [],
     };
     const createdAt = expect.any(Date) as Date;
     expect(await jobs.get(sent.id)).toEqual({

@@ -91,7 +91,7 @@ export function waitingFor(job: JobSummary, now: number, reason?: WaitReason | n
   const isCurrent =
     reason?.cause !== 'pause' &&
     waiting_for !== 'pause' &&
-    (reason?.cause === 'ordering_key') === (waiting_for === 'ordering_key');
+    ['ordering_key', 'rollback'].includes(reason?.cause ?? '') === (waiting_for === 'ordering_key');
   if (reason && isCurrent) return describeWait(reason, now, job);
   if (waiting_for === 'ordering_key') return `Waiting for an earlier job of ${job.ordering_key}`;
   const runs = job.attempt > 0 || job.state === 'retrying' ? 'Runs again' : 'Runs';

@@ -1,3 +1,4 @@
+import { uuidv7 } from 'uuidv7';
 import { expect, test } from 'vitest';
 
 import { callRow, callSql, callValue } from '../../../../shared/database/call-sql.ts';
@@ -10,7 +11,15 @@ import { createStepLab } from '../../../support/sql/step-lab.ts';
 const lab = await createStepLab();
 const { db } = lab;
 
-const TABLES = ['steps', 'signals', 'children', 'parents_to_wake', 'keyed_events'];
+const TABLES = [
+  'steps',
+  'signals',
+  'children',
+  'parents_to_wake',
+  'keyed_events',
+  'undos',
+  'rollbacks',
+];
 
 test('a plain job touches none of the tables of steps', async () => {
   const { queue } = lab;
@@ -59,6 +68,72 @@ test('no call reads the steps, signals or children of other jobs, even with plan
   expect(rowsRead).toBeGreaterThan(0);
   expect(rowsRead).toBeLessThan(1000);
 });
+
+test('steps without an undo touch none of the tables of sagas', async () => {
+  const locked = await lab.inTransaction(async (sql) => {
+    await addJob(sql, { queue: lab.queue });
+    const job = await claimJob(sql, lab.queue);
+    await callStep(sql, job, 'save_step', 'a', 'done', '1');
+    await callRow(sql, 'complete', job);
+    return await sql.query(
+      `select distinct relname from pg_locks join pg_class c on c.oid = relation
+       where pid = pg_backend_pid() and relname in ('steps', 'undos', 'rollbacks')`,
+      [],
+    );
+  });
+  expect(locked).toEqual([{ relname: 'steps' }]);
+});
+
+test('a saga reads no undos or rollbacks of others, even with plans from a small database', async () => {
+  await db.pool.query('vacuum analyze');
+  const rowsRead = await lab.inTransaction(async (sql) => {
+    for (let i = 0; i < 7; i += 1) await useSaga(sql);
+    for (const rows of [
+      `undos (owner_id, seq, via, job_id, step, idempotency_key, is_pivot, state, effect, settle_ms, owed_at, undo_job_id)
+       select gen_random_uuid(), 1, 'a', gen_random_uuid(), 'a', 'k', n % 2 = 0, (array['open', 'held', 'owed'])[1 + n % 3], 'done', 0, now(),
+         case when n % 5 < 3 then gen_random_uuid() end`,
+      `rollbacks select gen_random_uuid(), null, '${lab.queue}', n`,
+    ])
+      await sql.query(`insert into leasehold.${rows} from generate_series(1, 10000) n`, []);
+    const before = await countRowsRead(sql, ['undos', 'rollbacks']);
+    await useSaga(sql);
+    await useEverything(sql);
+    return (await countRowsRead(sql, ['undos', 'rollbacks'])) - before;
+  });
+  expect(rowsRead).toBeGreaterThan(0);
+  expect(rowsRead).toBeLessThan(1000);
+});
+
+/** Two sagas of one ordering key pass a pivot and a step. The first dies and is undone, and the second succeeds. */
+async function useSaga(sql: Sql): Promise<void> {
+  const { queue } = lab;
+  const settle = async () => {
+    await sql.query('select leasehold.wake_parents()', []);
+    await sql.query('set constraints all immediate', []);
+  };
+  for (let i = 0; i < 2; i += 1) await addJob(sql, { queue, ordering_key: 'k' });
+  for (const dies of [true, false]) {
+    await settle();
+    const job = await claimJob(sql, queue);
+    for (const [name, undo] of [
+      ['pivot', undefined],
+      ['a', { id: uuidv7(), queue, type: 'undo' }],
+    ] as const) {
+      await callRow(sql, 'begin_undo', { ...job, name, key: name, job: undo, settle_ms: 0 });
+      await callStep(sql, job, 'save_step', name, 'done', '1');
+    }
+    await callSql(sql, 'load_steps', job);
+    await callValue(sql, 'get_job', job);
+    if (dies) {
+      await lab.kill(job, sql);
+      await callSql(sql, 'cancel_dead', { job_ids: [job.job_id], reason: 'r', actor: 'tom' });
+      await settle();
+    }
+    expect(await callRow(sql, 'complete', dies ? await claimJob(sql, queue) : job)).toMatchObject({
+      outcome: 'succeeded',
+    });
+  }
+}
 
 test('events read only their own topic, even with plans from a small database', async () => {
   await db.pool.query('vacuum analyze');

@@ -209,7 +209,7 @@ function useJob(id: string): Loaded<Job> {
   useTicks(() => {
     // No event of the job says that the reason for its wait has changed.
     const isAsked = value !== undefined && !document.hidden && ++ticks.current % 5 === 0;
-    const isSettled = ['pause', 'ordering_key', 'no_worker'].includes(
+    const isSettled = ['pause', 'ordering_key', 'rollback', 'no_worker'].includes(
       value?.wait_reason?.cause ?? '',
     );
     const mayWait =

@@ -39,6 +39,7 @@ const WORDS: Readonly<Record<string, readonly [title: string, action?: string]>>
   unknown_type: ['Unknown type'],
   app_conflict: ['App conflict'],
   quarantined: ['Quarantined job'],
+  stuck_undo: ['Stuck undo'],
   blocked_key: ['Blocked key'],
   stalled: ['Stalled'],
   dead_children: ['Dead children'],

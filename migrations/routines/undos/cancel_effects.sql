@@ -1,0 +1,183 @@
+-- leasehold.cancel_effects: how many undos a cancel of these jobs would start, and which pivots they have passed. It takes no
+-- locks, so a running job may still begin a step or pass its pivot. The event "cancelled" records what held at its end.
+--
+--   p_job_ids  a JSON array of ids. Without it: the jobs that leasehold.cancel_matching finds by p_queue, p_type and p_tag
+--   p_only     as for leasehold.cancel
+--
+-- Returns {"undos", "jobs": {id: {"undos", "pivot"}}}, or null if no job has either. The counts include descendants, and the total
+-- counts each undo once. "jobs" has up to 1,000 entries.
+-- Example: select leasehold.cancel_effects('["…"]');
+create or replace function leasehold.cancel_effects(
+  p_job_ids jsonb default null,
+  p_queue text default null,
+  p_type text default null,
+  p_tag text default null,
+  p_only jsonb default null
+)
+returns jsonb
+language plpgsql
+stable
+security definer
+set search_path = pg_catalog, pg_temp
+set enable_seqscan = off
+set jit = off
+as $$
+declare
+  v_ids uuid[];
+begin
+  if (select true from leasehold.undos u order by u.owner_id limit 1) is null then
+    return null;
+  end if;
+  v_ids := case when p_job_ids is null then leasehold.matching_live_jobs(p_queue, p_type, p_tag, p_only, 100000)
+    else array(select i.id::uuid from jsonb_array_elements_text(p_job_ids) i (id)) end;
+  return (
+    with holders as materialized (
+      select t.root_id, t.job_id, h.undos, case when t.is_root then leasehold.passed_pivot(t.job_id) end as pivot
+      from leasehold.unfinished_trees(v_ids) t
+      cross join lateral (
+        select count(*) filter (where leasehold.is_undo_held(u)) from leasehold.undos u where u.owner_id = t.job_id having count(*) > 0
+      ) h (undos)
+      -- A rollback cancels its calls in any queue.
+      where p_only is null or p_only ? t.queue or (leasehold.call_of(t.job_id)).job_id is not null
+    )
+    select jsonb_build_object(
+      'undos', (select sum(d.undos) from (select distinct h.job_id, h.undos from holders h) d),
+      'jobs', jsonb_object_agg(r.root_id, jsonb_build_object('undos', r.undos, 'pivot', r.pivot))
+    )
+    from (
+      select h.root_id, sum(h.undos) as undos, max(h.pivot) as pivot from holders h where h.undos > 0 or h.pivot is not null group by 1 limit 1000
+    ) r
+    having count(*) > 0
+  );
+end
+$$;
+comment on function leasehold.cancel_effects is 'roles: reader; router: by hand';
+
+-- leasehold.unfinished_trees: the live and dead jobs among these, their replacements and their descendants. Internal.
+create or replace function leasehold.unfinished_trees(p_job_ids uuid[]) returns table (root_id uuid, job_id uuid, queue text, is_root boolean)
+language sql
+stable
+as $$
+  with recursive tree (root_id, id, is_root) as (
+    select r.id, x.id, true
+    from unnest(p_job_ids) r (id)
+    cross join lateral (
+      values (r.id), (case when (select true from leasehold.job_state s where s.job_id = r.id) is null then leasehold.last_replacement(r.id) end)
+    ) x (id)
+    where x.id is not null
+    union all
+    select t.root_id, c.child_id, false
+    from tree t
+    cross join lateral (select x.child_id, x.is_own from leasehold.children x where x.parent_id = t.id offset 0) c
+    where c.is_own
+  )
+  select t.root_id, t.id, s.queue, t.is_root
+  from tree t
+  cross join lateral (select x.queue from leasehold.job_state x where x.job_id = t.id offset 0) s
+$$;
+
+-- leasehold.passed_pivot: the name of the last pivot that a job has passed, or null. For one in a called job, that is the name of
+-- the call, because the caller's history must not quote a child that may be erased. Internal.
+create or replace function leasehold.passed_pivot(p_job_id uuid) returns text
+language plpgsql
+stable
+as $$
+begin
+  return (
+    select leasehold.name_in_owner(u) from leasehold.undos u
+    where u.owner_id = p_job_id and u.is_pivot and u.state = 'held'
+    order by u.seq desc
+    limit 1
+  );
+end
+$$;
+
+-- leasehold.name_in_owner: the name under which the history of its owner mentions an undo or a pivot. Internal.
+create or replace function leasehold.name_in_owner(u leasehold.undos) returns text
+language sql
+immutable
+as $$
+  select case when u.job_id = u.owner_id then u.step else coalesce(u.via, u.job_id::text) end
+$$;
+
+-- leasehold.saga_details: what the event "cancelled" of a saga says about it, before its rollback begins. Internal.
+create or replace function leasehold.saga_details(p_job_id uuid) returns jsonb
+language plpgsql
+stable
+as $$
+begin
+  return (
+    select jsonb_strip_nulls(jsonb_build_object(
+      'pivot', leasehold.passed_pivot(p_job_id),
+      'undos', case when count(*) = 0 then null when leasehold.are_undos_skipped(p_job_id) then 0 else count(*) end
+    ))
+    from leasehold.saga_jobs(p_job_id) j
+    join leasehold.undos_of(j.job_id) u on leasehold.is_undo_held(u)
+  );
+end
+$$;
+
+-- leasehold.skip_undos: records that a cancel is to undo nothing. Call it before the jobs end. Raises LH001. Internal.
+--   p_reach  what the cancel ends. tree: each job and its descendants. descendants: only these, because the job had ended.
+--            calls: a dead job, whose spawned children go on
+create or replace function leasehold.skip_undos(p_job_ids uuid[], c leasehold.jobs_to_cancel, p_reach text) returns void
+language plpgsql
+as $$
+begin
+  perform leasehold.reject_if(case when c.reason is null then 'reason: is required to skip undos' end);
+  insert into leasehold.job_events (job_id, type, actor, details)
+  select j.id, 'undos_skipped', c.actor, jsonb_strip_nulls(jsonb_build_object('reason', c.reason, 'reach', p_reach, 'queues', c.only_queues))
+  from unnest(p_job_ids) j (id)
+  where p_reach <> 'descendants' or exists (select from leasehold.unfinished_trees(array[j.id]) t where not t.is_root);
+end
+$$;
+
+-- leasehold.are_undos_skipped: whether a cancel that has reached this job has said that nothing is to be undone. Internal.
+create or replace function leasehold.are_undos_skipped(p_job_id uuid) returns boolean
+language plpgsql
+stable
+as $$
+declare
+  v_id uuid := p_job_id;
+  -- The outermost caller so far. A called job shares its fate.
+  v_saga_id uuid := p_job_id;
+begin
+  while v_id is not null loop
+    exit when exists (
+      select from leasehold.job_events e
+      where e.job_id = v_id and e.type = 'undos_skipped'
+        and case e.details ->> 'reach' when 'calls' then v_id = v_saga_id when 'descendants' then v_id <> p_job_id else true end
+        and coalesce(e.details -> 'queues' ? (select j.queue from leasehold.jobs j where j.id = v_saga_id), true)
+        and not exists (select from leasehold.job_events l where l.job_id = v_id and l.id > e.id and l.type = 'retried')
+    );
+    if v_id = v_saga_id then
+      v_saga_id := coalesce((leasehold.call_of(v_id)).job_id, v_id);
+    end if;
+    v_id := (select c.parent_id from leasehold.children c where c.child_id = v_id and c.is_own);
+  end loop;
+  return v_id is not null;
+end
+$$;
+
+-- leasehold.apply_skip: gives up the undos that a job owes and has not started, if a cancel has said so. Internal.
+create or replace function leasehold.apply_skip(p_job_id uuid) returns void
+language plpgsql
+as $$
+begin
+  if leasehold.are_undos_skipped(p_job_id) then
+    update leasehold.undos u set (state, result, result_types) = ('skipped', null, null), job = leasehold.undo_job_name(u)
+    where u.owner_id = p_job_id and u.state = 'owed' and u.undo_job_id is null and not u.is_pivot;
+  end if;
+end
+$$;
+
+-- leasehold.is_undo_job: whether a job is an undo that is owed, or the open question about a pivot. Only a cancel by its id
+-- reaches it. Internal.
+create or replace function leasehold.is_undo_job(p_job_id uuid) returns boolean
+language plpgsql
+stable
+as $$
+begin
+  return (select u.state from leasehold.undos u where u.undo_job_id = p_job_id) is not distinct from 'owed';
+end
+$$;

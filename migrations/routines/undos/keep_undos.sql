@@ -1,0 +1,106 @@
+-- What keeps an undo from getting lost: retention and deletes leave its jobs alone, and one that does not get done is a problem.
+
+-- leasehold.is_needed_for_undo: whether a job owns, has caused or runs an undo that is held or owed, or is part of a rollback that
+-- is under way. Internal.
+--   p_for_retry  a rollback that is over counts too while a caller is dead, because its retry reads what was undone
+create or replace function leasehold.is_needed_for_undo(p_job_id uuid, p_for_retry boolean) returns boolean
+language plpgsql
+stable
+as $$
+declare
+  v_id uuid := p_job_id;
+begin
+  if leasehold.is_undo_job(p_job_id)
+    or exists (select from leasehold.undos u where u.owner_id = p_job_id and (u.state = 'owed' or leasehold.is_undo_held(u)))
+    or exists (
+      select from leasehold.undos u
+      where u.job_id = p_job_id and not u.is_pivot and (
+        u.state = 'owed' or leasehold.is_undo_held(u)
+        -- An undo that a pivot has dropped is owed after all if its call loses a race.
+        or u.state in ('held', 'returned') and (select s.lane from leasehold.job_state s where s.job_id = u.owner_id) <> leasehold.lane('dead')
+      )
+    )
+  then
+    return true;
+  end if;
+  while v_id is not null loop
+    exit when (
+      select b.ended_at is null or p_for_retry and v_id <> p_job_id and exists (select from leasehold.job_state s where s.job_id = v_id)
+      from leasehold.rollbacks b where b.job_id = v_id
+    );
+    v_id := (leasehold.call_of(v_id)).job_id;
+  end loop;
+  return v_id is not null;
+end
+$$;
+
+-- leasehold.erase_undos: removes what these jobs have handed to their callers. A row stays without its texts if the caller relies on
+-- it: a pivot keeps the earlier undos dropped, and a retry reads what was undone. Internal.
+create or replace function leasehold.erase_undos(p_job_ids uuid[]) returns void
+language plpgsql
+as $$
+begin
+  delete from leasehold.undos u
+  where u.job_id = any (p_job_ids) and not u.is_pivot
+    and (u.state not in ('undone', 'skipped') or (select true from leasehold.job_state s where s.job_id = u.owner_id) is null);
+  update leasehold.undos u set (step, idempotency_key, undo_job_id) = (leasehold.name_in_owner(u), '', null) where u.job_id = any (p_job_ids);
+end
+$$;
+
+-- leasehold.stuck_undos: undos that are dead, or that have not started 4 minutes after their time. One that needs a person is
+-- "unanswered", and one that keeps failing is "failing". It reads the oldest 2,000. Internal.
+create or replace function leasehold.stuck_undos() returns setof leasehold.finding
+language sql
+stable
+as $$
+  with undos (queue, job_id, type, cause, since) as (
+    select s.queue, s.job_id, u.job ->> 'type', case when s.stop_reason is not null then 'dead_undo' end,
+      coalesce(s.stopped_at, greatest((select j.run_at from leasehold.jobs j where j.id = s.job_id), leasehold.last_event_at(s.queue, '{resumed}')))
+    from (
+      select x.undo_job_id, x.job from leasehold.undos x where x.owed_at is not null and x.state = 'owed' and x.undo_job_id is not null order by x.owed_at limit 2000
+    ) u
+    cross join lateral (select x.* from leasehold.job_state x where x.job_id = u.undo_job_id offset 0) s
+    where s.lane = leasehold.lane('dead') or s.stop_reason is null and (s.fencing_token = 0 or leasehold.is_declined(s.job_id))
+      -- Waiting for a pause or a rate limit is intended.
+      and (select num_nonnulls(q.paused_at, q.rate_limit_jobs, q.key_rate_limit_jobs) = 0 from leasehold.queues q where q.name = s.queue) is not false
+    union all
+    select (select j.queue from leasehold.jobs j where j.id = r.job_id), r.job_id, null, null, r.since from leasehold.idle_rollbacks() r
+  )
+  select 'stuck_undo', u.queue, min(u.since), min(b.at), count(*) filter (where b.at <= statement_timestamp()), jsonb_build_object(
+    'cause', u.cause, 'job_id', (array_agg(u.job_id order by u.since, u.job_id))[1], 'type', (array_agg(u.type order by u.since, u.job_id))[1]
+  )
+  from undos u
+  cross join lateral (select u.since + case when u.cause is null then interval '4 minutes' else '0' end) b (at)
+  group by u.queue, u.cause
+$$;
+
+-- leasehold.idle_rollbacks: jobs that owe an undo while none of their saga has a job, and since when. That lasts only a moment,
+-- unless a called job does not stop, or leasehold.advance_undos has raised an error. Internal.
+create or replace function leasehold.idle_rollbacks() returns table (job_id uuid, since timestamptz)
+language sql
+stable
+as $$
+  select o.owner_id, greatest(o.owed_at, (select e.at from leasehold.job_events e where e.job_id = o.owner_id order by e.id desc limit 1))
+  from (
+    select u.owner_id, max(u.owed_at) as owed_at
+    from (select x.owner_id, x.owed_at from leasehold.undos x where x.owed_at is not null and x.state = 'owed' and x.undo_job_id is null order by x.owed_at limit 2000) u
+    group by 1
+  ) o
+  where not exists (
+    select from leasehold.saga_jobs(o.owner_id) j
+    cross join leasehold.undos_of(j.job_id) u
+    where u.state = 'owed' and u.undo_job_id is not null
+  )
+$$;
+
+-- leasehold.rollback_of_key: a job that keeps this ordering key until its undos are over, or null. Internal.
+create or replace function leasehold.rollback_of_key(p_queue text, p_key text) returns uuid
+language plpgsql
+stable
+as $$
+declare
+  v_queues constant text[] := (select q.name || q.shares_keys_with from leasehold.queues q where q.name = p_queue and q.key_mode = 'ordered');
+begin
+  return (select b.job_id from leasehold.rollbacks b where b.queue = any (v_queues) and b.ordering_key = p_key and b.ended_at is null limit 1);
+end
+$$;
