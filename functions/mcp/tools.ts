@@ -302,7 +302,7 @@ const cancel = tool({
   title: 'Cancel a job',
   description:
     'Ends a job and its descendants for good. A running job stops at its next write or heartbeat. For a person, take the job with ' +
-    '`claim_as_person` first. It starts the undos of a saga, such as refunds: see `on_cancel` in `get_job`.',
+    '`claim_as_person` first. It starts the undos of a saga, such as refunds. `get_job` says how many.',
   scope: ['operate', 'human'],
   hints: { ...IDEMPOTENT, destructiveHint: true },
   input: jobInput({

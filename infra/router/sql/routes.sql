@@ -41,10 +41,6 @@ exception when sqlstate 'LH0M1' then
   raise serialization_failure using message = sqlerrm;
 end;
 
--- route cancel_effects
--- There are no undos behind a router.
-return null;
-
 -- route cancel_matching
 -- The caller relies on "no more". So it fails instead of leaving a database out.
 declare

@@ -53,6 +53,7 @@ const READER = [
   'find_by_key',
   'aggregate_events',
   'blocked_keys',
+  'cancel_effects',
   'dashboard_at',
   'due_queues',
   'log_end',
