@@ -1,4 +1,5 @@
 /** Sagas without a database: the mistakes that `rehearse` finds, and that each of its endings is the one on Postgres. */
+import { setImmediate } from 'node:timers/promises';
 import { describe, expect, test } from 'vitest';
 import * as z from 'zod';
 
@@ -161,6 +162,30 @@ describe('rehearse', () => {
     await expect(play(script, { verify, children: () => ({}) })).rejects.toThrow(message);
   });
 
+  const slowly = (ctx: JobContext, name: string) => act(ctx, name, { undo }, () => setImmediate());
+
+  test.for<[string, Script]>([
+    [
+      'concurrent steps',
+      (ctx) => Promise.all([slowly(ctx, 'flight'), hotel(ctx)]).then(() => issue(ctx)),
+    ],
+    [
+      'a race',
+      trip(
+        (ctx) =>
+          ctx.race('r', {
+            ask: () => slowly(ctx, 'hotel'),
+            late: () => ctx.sleep('limit', '1 h').then(refuse),
+          }),
+        issue,
+      ),
+    ],
+    ['a call', trip(hotel, (ctx) => ctx.call('c', child), issue)],
+  ])('passes a right saga with %s', async ([, script]) => {
+    await play(script, { verify, children: () => ({ pivot: false }) });
+    expect(ledger.join(' ')).toBe('+flight +hotel +ticket');
+  });
+
   test('fails without verify, if that returns false, and if an undo throws', async () => {
     await expect(play(hotel, {})).rejects.toThrow('Pass `verify`');
     await expect(play(hotel, { verify: () => false })).rejects.toThrow('returned false');
@@ -231,7 +256,7 @@ describe('the kit agrees with Postgres', () => {
 
   /** The first branch books a hotel, and then hangs in a step. */
   const race =
-    (options: Options, before: Script = hotel): Script =>
+    (options: Options, before: Script = hotel, win?: Script): Script =>
     (ctx) => {
       const { promise, resolve } = Promise.withResolvers<void>();
       const hang = ({ signal }: StepContext) =>
@@ -241,7 +266,7 @@ describe('the kit agrees with Postgres', () => {
         });
       return ctx.race('r', {
         slow: async () => [await before(ctx), await act(ctx, 'card', options, hang)],
-        fast: () => ctx.step('fast', () => promise),
+        fast: () => ctx.step('fast', () => promise).then(() => win?.(ctx)),
       });
     };
   const notDone = () => Promise.reject(new StepNotDone(new Error('Busy.')));
@@ -259,6 +284,11 @@ describe('the kit agrees with Postgres', () => {
       'loses a race after a pivot of the branch',
       race({ undo }, trip(issue)),
       '+ticket +card -card',
+    ],
+    [
+      'loses a race to a pivot',
+      trip(race({ undo }, hotel, issue)),
+      '+hotel +card +ticket -card -hotel',
     ],
     ['loses a race without an undo', trip(race({ check })), '+hotel +card'],
     [
