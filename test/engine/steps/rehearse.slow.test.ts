@@ -239,7 +239,7 @@ test.each<[string, (ctx: JobContext, items: number[]) => unknown]>([
 });
 
 const lookUpAndMail = (ctx: JobContext, ms: number) =>
-  setTimeout(ms).then(() => ctx.step('mail', () => 1));
+  Promise.all([setTimeout(ms), slowly()]).then(() => ctx.step('mail', () => 1));
 test.each<[string, string, Script]>([
   [
     'a sleep',
