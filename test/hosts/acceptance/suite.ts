@@ -205,6 +205,35 @@ export function acceptanceSuite<D extends Deployment>(host: Host<D>) {
       await shop.finish();
     });
 
+    test('a cancel during a sleep undoes two steps in reverse order, once', async () => {
+      const shop = await deploy(usual);
+      const { observer } = shop;
+      const [id] = await shop.add({ type: 'trip.book', name: 'trip' });
+      await expect
+        .poll(() => shop.select('select waits_for from leasehold.job_state'), POLLING)
+        .toEqual(['until departure']);
+      const cancelledAt = Date.now();
+      await shop.api.call('POST', '/v1/jobs/cancel', { job: id });
+      await observer.started('unbook');
+      expect(Date.now() - cancelledAt).toBeLessThan(LATE_MS);
+      // The second undo has no job until the first has ended.
+      expect(await shop.select('select queue from leasehold.job_state')).toEqual(['trip.unbook']);
+      const releasedAt = Date.now();
+      observer.release();
+      await observer.started('unbook', 2);
+      expect(Date.now() - releasedAt).toBeLessThan(LATE_MS);
+      await shop.finish();
+      await expect
+        .poll(() => shop.select('select ended_at is not null from leasehold.rollbacks'), POLLING)
+        .toEqual([true]);
+      expect(observer.runs().map(({ name }) => name)).toEqual([
+        'book/flight',
+        'book/hotel',
+        'unbook/hotel',
+        'unbook/flight',
+      ]);
+    });
+
     test(
       'beside a wait, a lookup of 500 ms outside of steps is followed by its mail, in 20 of 20 jobs',
       { timeout: 120_000 },

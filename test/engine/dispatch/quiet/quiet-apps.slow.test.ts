@@ -64,6 +64,23 @@ describe.each(Object.entries(HOSTS))('a quiet app on %s', (name, host) => {
     await expectWakeUps(world, host);
     expect(await countRows(world, 'finished_jobs')).toBe(1);
   });
+
+  test('undoes on time: before a sleep of days, and after a cancel, a failure and an expired lease', async () => {
+    const world = await createWorld(1);
+    const { sagas, undone, endings } = defineSagas(world);
+    const jobs = await host.deploy(world, { jobs: sagas, logger: world.log });
+    // Far apart, so that none is woken for another.
+    for (const [at, end] of endings.entries())
+      world.after(5000 + at * 4 * MINUTE_MS, () => void end(jobs), 'script');
+    await expectWakeUps(world, host);
+    expect(undone).toEqual([
+      'falls back: charge',
+      ...['is cancelled', 'fails', 'crashes'].flatMap((how) => [`${how}: charge`, `${how}: hold`]),
+    ]);
+    expect(await countRows(world, `job_events where type = 'lease_expired'`)).toBe(1);
+    const settled = `jobs where type = 'undo' and run_at > created_at + interval '10 s'`;
+    expect(await countRows(world, settled)).toBe(3);
+  });
 });
 
 test('S1.16 jobs behind a rate never stall, although claims commit in the middle of polls', async () => {
@@ -115,7 +132,52 @@ test('100 jobs cause at most 200 invocations while the host starts none, and the
   expect(world.log.events).toContain('launches_stalled');
 });
 
-function drawApp({ random, log }: World) {
+/** A saga of two steps, and the ways to end it. Unless it is cancelled, the outcome of its second step stays unknown. */
+function defineSagas(world: World) {
+  const undone: string[] = [];
+  const schema = unchecked<'falls back' | 'is cancelled' | 'fails' | 'crashes'>();
+  const undo = defineJob({
+    type: 'undo',
+    schema,
+    find: () => true,
+    run: ({ payload, undoes }) => void undone.push(`${payload}: ${undoes.step}`),
+  });
+  const saga = defineJob({
+    type: 'saga',
+    schema,
+    maxAttempts: 1,
+    run: async ({ id, payload }, ctx) => {
+      const options = { undo: undo.job(payload), settleTime: '90 s' } as const;
+      const charge = async () => {
+        // By then the dispatcher has stopped looking.
+        await webTimer.sleep(8000);
+        if (payload === 'crashes') world.silence(id);
+        else if (payload !== 'is cancelled') throw new Error('No response.');
+        return true;
+      };
+      await ctx.step('hold', () => true, options);
+      await ctx.step('charge', charge, options).catch((error: unknown) => {
+        if (payload !== 'falls back') throw error;
+      });
+      await ctx.sleep('deliver', '3 days');
+    },
+  });
+  const endings: ((jobs: Jobs) => Promise<unknown>)[] = [
+    (jobs) => jobs.enqueue(saga, 'falls back'),
+    async (jobs) => {
+      const { id } = await jobs.enqueue(saga, 'is cancelled');
+      await new Promise((resolve) => world.after(100_000, resolve, 'script'));
+      await jobs.cancel(id);
+    },
+    (jobs) => jobs.enqueue(saga, 'fails'),
+    (jobs) => jobs.enqueue(saga, 'crashes'),
+  ];
+  return { sagas: [saga, undo], undone, endings };
+}
+
+function drawApp(world: World) {
+  const { random, log } = world;
+  const { sagas, endings } = defineSagas(world);
   const run = () => webTimer.sleep(random.pick([0, 0, 300, 4000, 20_000]));
   const drawTime = () => `${random.pick([1, 8, 15, 45, 200])} s` as const;
   const plain = defineJob({ type: 'plain', run });
@@ -163,9 +225,19 @@ function drawApp({ random, log }: World) {
     (jobs) => jobs.enqueue(some(() => plain.job(undefined, { orderingKey: 'one' }))),
     (jobs) => jobs.queues.pause(paused).then(() => jobs.enqueue(paused)),
     (jobs) => jobs.publish(some(() => placed.event(random.below(3)))),
+    ...endings,
   ];
   const options = {
-    jobs: [plain, paused, narrow, rated, flaky, flow, ...(random.chance(0.3) ? [cron] : [])],
+    jobs: [
+      plain,
+      paused,
+      narrow,
+      rated,
+      flaky,
+      flow,
+      ...sagas,
+      ...(random.chance(0.3) ? [cron] : []),
+    ],
     use: [{ relayPass, createPublisher: () => ({ publish }) }],
     logger: log,
     ...(random.chance(0.3) && { maxConcurrency: random.between(1, 3) }),
@@ -192,6 +264,8 @@ const EARLIEST = `
     where s.lane <= 4 and q.paused_at is null and (s.lane = 0 and s.run_at > now()
       or ((select count(*) from leases l where l.queue = s.queue) >= q.concurrency or (select count(*) from leases) >= $1) is not true)
     union all select 'an expiry', expires_at from leasehold.job_state where lane in (1, 2, 3, 4, 9) and attempt = 0
+    union all select 'the job of an undo', greatest(min(u.owed_at), (select max(e.at) from leasehold.job_events e where e.job_id = u.owner_id and e.type = 'undo'))
+      from leasehold.undos u where u.state = 'owed' group by u.owner_id having count(u.undo_job_id) = 0
     union all select 'a schedule', next_slot_at from leasehold.schedules
     union all select 'an event', greatest(s.leased_until, e.created_at, (select h.run_at from leasehold.outbox_holds h where h.aggregate_id = e.aggregate_id))
       from leasehold.outbox_pending p join leasehold.outbox_events e using (position) join leasehold.outbox_shards s on s.shard = p.shard
@@ -222,7 +296,7 @@ async function expectWakeUps(world: World, host: Host, maxConcurrency?: number):
     if (pauseEnd > getLatest(begun.map(({ until }) => until)))
       throw new Error(`${context}. Nothing happens until ${show(pauseEnd)}.`);
   });
-  const left = `job_state where lane <> leasehold.lane('dead')`;
+  const left = `job_state where lane <> leasehold.lane('dead') and waits_for is distinct from 'deliver'`;
   expect([await countRows(world, left), await countRows(world, 'outbox_pending')]).toEqual([0, 0]);
 }
 

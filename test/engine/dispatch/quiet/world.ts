@@ -57,6 +57,7 @@ export async function createWorld(seed: number) {
   const random = new SeededRandom(seed);
   const log = new RecordingLog();
   const faults: Fault[] = [];
+  const silenced: string[] = [];
   const events = new Set<SimulatedEvent>();
   // A whole hour, so that the seed decides where crons and grids fall, and not the time of day.
   const start = Math.ceil(Date.now() / 3_600_000 + 1) * 3_600_000;
@@ -128,7 +129,9 @@ export async function createWorld(seed: number) {
             (rows) => respond(() => resolve(rows)),
             (error: unknown) => respond(() => fail(error)),
           );
-        if (!getFault('hangs')) after(random.between(15, 50), arrive, 'statement');
+        const isLost =
+          getFault('hangs') ?? silenced.some((id) => JSON.stringify(values).includes(id));
+        if (!isLost) after(random.between(15, 50), arrive, 'statement');
       }),
     { clock: webClock, timer: webTimer, random, log },
   );
@@ -142,6 +145,8 @@ export async function createWorld(seed: number) {
     faults,
     getFault,
     after,
+    /** From now on, no statement about this job arrives, so its lease expires. */
+    silence: (jobId: string) => void silenced.push(jobId),
     /** What the host would bill. */
     bill: { writes: 0, invocations: 0, dispatcherMs: 0 },
     /** A request to one of the host's own APIs. */

@@ -78,6 +78,7 @@ export type JobType =
   | 'video.export'
   | 'order.fulfil'
   | 'order.pay'
+  | 'trip.book'
   | 'offer.send'
   | 'contract.close'
   | 'page.crawl'
@@ -215,7 +216,25 @@ function defineJobs({ lease, longTimeout, cron = '0 3 1 1 *' }: ShopSettings): J
     type: 'report.make',
     run: ({ payload }) => ({ title: payload.name }),
   });
+  const unbook = defineJob({
+    ...common,
+    type: 'trip.unbook',
+    find: (): string | undefined => undefined,
+    run: ({ undoes, attempt }, ctx) => work({ name: `unbook/${undoes.result}` }, attempt, ctx),
+  });
   return [
+    unbook,
+    defineJob({
+      ...common,
+      type: 'trip.book',
+      run: async ({ payload, attempt }, ctx) => {
+        for (const part of ['flight', 'hotel']) {
+          const book = () => work({ name: `book/${part}`, ms: 0 }, attempt, ctx).then(() => part);
+          await ctx.step(part, book, { undo: unbook.job(payload) });
+        }
+        await ctx.sleep('until departure', '3 days');
+      },
+    }),
     resize,
     makeReport,
     defineJob({
