@@ -233,7 +233,7 @@ function banner(app: App, origin: string, devToken: string, { state, database }:
     ? `Open the dashboard, signed in:\n\n  ${origin}${app.dashboard}/sign-in?token=${devToken}`
     : `Open ${origin}${app.dashboard}, and sign in with the token in ${state.authorization}`;
   return `
-${app === SHOP ? 'A tea shop is at work. A few of its jobs fail, and one waits for you.' : 'Leasehold is ready.'}
+${app === SHOP ? 'A tea shop is at work. A few of its jobs fail, one order is rolled back, and one waits for you.' : 'Leasehold is ready.'}
 
 ${signIn}
 

@@ -1,4 +1,4 @@
-/** The jobs of the tea shop. They are real jobs; the bank, the mail server and the supplier are played by `work`. */
+/** The jobs of the tea shop. They are real jobs; the bank, the carrier, the mail server and the supplier are played by `work`. */
 import { defineJob, PermanentError, TransientError } from 'leasehold';
 import { z } from 'zod';
 
@@ -38,25 +38,41 @@ const syncStock = defineJob({
   },
 });
 
+// A real shop gives each undo a `find`, for a step whose response was lost. Without one, a person is asked.
+const releaseStock = defineJob({ type: 'stock.release', queue: 'stock', run: () => work(200) });
+const refund = defineJob({
+  type: 'order.refund',
+  queue: 'orders',
+  schema: z.object({ cents: z.int() }),
+  run: async ({ payload }, ctx) => {
+    await work(300);
+    ctx.log.info('Refunded the card', payload);
+  },
+});
+
 const fulfilOrder = defineJob({
   type: 'order.fulfil',
   queue: 'orders',
   schema: z.object({ customer: z.string(), tea: z.string(), cents: z.int().positive() }),
   run: async ({ payload: { customer, tea, cents } }, ctx) => {
-    const charge = await ctx.step('charge', async ({ idempotencyKey }) => {
-      await work(300);
-      ctx.log.info('Charged the card', { cents });
-      return { id: idempotencyKey };
-    });
+    await ctx.step('reserve', () => work(200), { undo: releaseStock.job() });
+    const charge = await ctx.step(
+      'charge',
+      async ({ idempotencyKey }) => {
+        await work(300);
+        ctx.log.info('Charged the card', { cents });
+        return { id: idempotencyKey };
+      },
+      { undo: refund.job({ cents }) },
+    );
     if (cents > MAX_UNCHECKED_CENTS) {
       const question = `${customer} wants ${tea} for ${cents / 100} €. Ship it?`;
       const verdict = await ctx.askPerson('approve', question, { choices: ['ship', 'refund'] });
-      if (verdict?.answer !== 'ship') {
-        await ctx.step('refund', () => work(300));
-        return { shipped: false };
-      }
+      if (verdict?.answer !== 'ship')
+        throw new PermanentError('The order was not approved.', { code: 'not_approved' });
     }
     await ctx.sleep('pack', '5 s');
+    await ctx.step('ship', () => ship(customer), { pivot: true, check: 'person' });
     await ctx.spawn('finish', [
       sendMail.job({ to: `${customer}@example.com`, subject: `Your ${tea} is on its way` }),
       syncStock.job({ tea }),
@@ -104,6 +120,8 @@ const openShop = defineJob({
   run: (_job, ctx) =>
     ctx.spawn('first jobs', [
       fulfilOrder.job({ customer: 'grace', tea: 'pu-erh', cents: 98_000 }),
+      // The carrier rejects this order, so it is rolled back.
+      fulfilOrder.job({ customer: 'robinson', tea: 'assam', cents: 2400 }),
       exportSales.job(),
       ...['matcha', 'chai'].map((tea) => syncStock.job({ tea })),
       ...[...CUSTOMERS.map((name) => `${name}@example.com`), 'tom@old.invalid'].map((to) =>
@@ -113,7 +131,22 @@ const openShop = defineJob({
     ]),
 });
 
-export const SHOP_JOBS = [openShop, takeOrders, fulfilOrder, sendMail, syncStock, exportSales];
+export const SHOP_JOBS = [
+  openShop,
+  takeOrders,
+  fulfilOrder,
+  refund,
+  releaseStock,
+  sendMail,
+  syncStock,
+  exportSales,
+];
+
+async function ship(customer: string): Promise<void> {
+  await work(200);
+  if (customer === 'robinson')
+    throw new PermanentError('The carrier does not deliver to this island.', { code: 'no_route' });
+}
 
 /** Takes about this long. */
 function work(ms: number): Promise<void> {

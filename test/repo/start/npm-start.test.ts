@@ -46,7 +46,10 @@ describe('npm start', { timeout: LONG_MS }, () => {
     await expect.poll(readState, POLLING).toBe('succeeded');
     await expect
       .poll(() => listTypes('dead'), POLLING)
-      .toEqual(['mail.send', 'stock.sync', 'stock.sync']);
+      .toEqual(['mail.send', 'order.fulfil', 'stock.sync', 'stock.sync']);
+    // The dead order is rolled back.
+    for (const type of ['order.refund', 'stock.release'])
+      await expect.poll(() => listTypes(`succeeded&type=${type}`), POLLING).toEqual([type]);
     // The large order has a question.
     await expect.poll(() => listTypes('escalated'), POLLING).toHaveLength(1);
     expect(await (await get('/v1/schedules')).text()).toContain('shop.take-orders');
