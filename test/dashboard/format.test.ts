@@ -80,4 +80,8 @@ test.each([
 test('a join gets a name for people, but a step that is called "joined" keeps its own', () => {
   const own = ['joined', 'pages/7/joined'];
   expect(['mails/joined', ...own].map(stepTitle)).toEqual(['Wait for mails', ...own]);
+  expect(['quote/settled', 'pages/7/settled'].map(stepTitle)).toEqual([
+    'Wait for late requests of quote',
+    'pages/7/settled',
+  ]);
 });

@@ -2,7 +2,7 @@
 import type { ActionResponse } from '../../../shared/api/actions.ts';
 import { OUTCOME_TEXTS } from '../../../shared/client/outcomes.ts';
 import type { Job, JobSummary } from '../../../shared/jobs/schemas.ts';
-import { ask, call, session } from './dashboard-state.ts';
+import { ask, call, may, session, type AskedAction } from './dashboard-state.ts';
 import { plural, shortId, stepTitle } from './parts/format.ts';
 import { Problem } from './problem.ts';
 
@@ -22,22 +22,57 @@ export function askCancel(job: JobSummary & Partial<Job>): void {
     : hasEnded
       ? 'The job itself stays as it is.'
       : 'The job ends as cancelled and will not run.';
+  const undos = job.on_cancel?.undos ?? 0;
+  const openPivot = job.undos?.find(({ state }) => state === 'open');
+  const unless = openPivot
+    ? `, unless its pivot “${openPivot.step}” turns out to have happened`
+    : '';
+  const cancel =
+    (skip_undos?: true): AskedAction['run'] =>
+    async ({ reason }) => {
+      if (skip_undos && !reason) throw new Problem('Enter a reason to skip the undos.');
+      const done = requireChange(
+        await call('cancelJobs', { job: job.id, reason: reason || undefined, skip_undos }),
+      );
+      // The job may have passed its pivot while the dialog was open.
+      const saga = startedUndos(done.undos) + (done.pivot ? ` ${pivotText(done.pivot)}` : '');
+      if (done.outcome === 'cancel_requested') return `The worker is asked to stop.${saga}`;
+      return (
+        (done.outcome === 'cancelled' ? 'The job is cancelled.' : 'Its children are cancelled.') +
+        saga
+      );
+    };
+  const maySkip = undos > 0 && may('operate');
+  const hint = 'Needed to cancel without undos, which leaves the effects of all steps as they are.';
+  const confirm = runs ? 'Ask it to stop' : hasEnded ? 'Cancel its children' : 'Cancel the job';
   ask({
     title: `Cancel ${nameOfJob(job)}?`,
-    effect: hasChildren(job)
-      ? `${own} Its unfinished children are cancelled, and so are theirs.`
-      : own,
-    confirm: runs ? 'Ask it to stop' : hasEnded ? 'Cancel its children' : 'Cancel the job',
+    effect:
+      own +
+      (hasChildren(job) ? ' Its unfinished children are cancelled, and so are theirs.' : '') +
+      (undos > 0 ? ` This starts ${plural(undos, 'undo')}${unless}.` : ''),
+    warning: warnOfCancel(job),
+    confirm: undos > 0 ? 'Cancel and undo' : confirm,
     danger: true,
-    fields: [{ ...REASON, required: false }],
-    async run({ reason }) {
-      const { outcome } = requireChange(
-        await call('cancelJobs', { job: job.id, reason: reason || undefined }),
-      );
-      if (outcome === 'cancel_requested') return 'The worker is asked to stop.';
-      return outcome === 'cancelled' ? 'The job is cancelled.' : 'Its children are cancelled.';
-    },
+    fields: [{ ...REASON, required: false, ...(maySkip && { hint }) }],
+    instead: maySkip ? [{ label: 'Cancel without undos', run: cancel(true) }] : [],
+    run: cancel(),
   });
+}
+
+/** What a cancel leaves standing. */
+export function warnOfCancel({ undoes, on_cancel }: Partial<Job>): string | undefined {
+  if (undoes)
+    return `This job is an undo. If you cancel it, the effect of “${undoes.step}” stays, the earlier undos run, and a retry of the saga cannot repeat that step.`;
+  return on_cancel?.pivot ? pivotText(on_cancel.pivot) : undefined;
+}
+
+function pivotText(pivot: string): string {
+  return `The job has passed its pivot “${pivot}”, so that step and those before it are not undone.`;
+}
+
+export function startedUndos(count = 0): string {
+  return count > 0 ? ` ${plural(count, 'undo')} will run.` : '';
 }
 
 /** Throws if a write has left its job unchanged, so that the dialog stays open and says why. */
@@ -53,7 +88,7 @@ export function hasChildren({ steps }: Partial<Job>): boolean {
 
 export function stepsAfterRetry(fromStep: string | undefined): string {
   return fromStep === undefined
-    ? 'Finished steps do not run again.'
+    ? 'Finished steps do not run again, except after a rollback.'
     : `“${stepTitle(fromStep)}” and all later steps run again, even if they have finished.`;
 }
 

@@ -1,7 +1,7 @@
 /** The event log from the newest event down to a certain place. New events are added. */
 import type { LogEvent } from '../../../shared/history/schemas.ts';
 import { compare } from './job-list.ts';
-import { dayText, minuteText, stepTitle, words } from './parts/format.ts';
+import { dayText, minuteText, plural, stepTitle, words } from './parts/format.ts';
 
 export interface LogList {
   /** Newest first, without duplicates. */
@@ -121,12 +121,25 @@ const PHRASES: Readonly<Record<string, readonly [what: string, tone: Tone]>> = {
   signalled: ['Signal', 'active'],
 };
 
+/** The event `undo`, by its state. */
+const UNDO_PHRASES = new Map<string, readonly [what: string, tone: Tone]>([
+  ['started', ['Undo started', 'warn']],
+  ['undone', ['Undone', 'good']],
+  ['not_needed', ['Nothing to undo', 'plain']],
+  ['skipped', ['Undo skipped', 'warn']],
+  ['asked', ['Asked about the pivot', 'warn']],
+  ['happened', ['Pivot has happened', 'plain']],
+  ['not happened', ['Pivot has not happened', 'plain']],
+]);
+
 export function describeEvent({ type, details }: Pick<LogEvent, 'type' | 'details'>) {
   const [what, tone] = (Object.hasOwn(PHRASES, type) ? PHRASES[type] : undefined) ?? [
     words(type),
     'plain',
   ];
   const given: Details = isObject(details) ? details : {};
+  const undo = type === 'undo' && UNDO_PHRASES.get(text(given, 'state'));
+  if (undo) return { what: undo[0], detail: text(given, 'name'), tone: undo[1] };
   const byPerson = type === 'claimed' && given['lane'] === 'human';
   return {
     what: byPerson ? 'Taken by a person' : what,
@@ -151,6 +164,8 @@ function getDetail(type: string, given: Details): string {
     text(given, 'note'),
     text(given, 'owner', 'owner '),
     stepTitle(text(given, 'name')),
+    given['undos'] ? plural(Number(given['undos']), 'undo') : '',
+    text(given, 'pivot', 'after the pivot '),
     text(given, 'schedule'),
     text(given, 'from_step', 'from step '),
     nameAsWords(given, 'state'),

@@ -89,10 +89,17 @@ export function parseLocalInput(text: string, shownMs: number): number {
   return localInput(withOffset).startsWith(text) ? withOffset : Date.parse(text);
 }
 
+/** The first step of an undo, which has the result of the step that it undoes. */
+export const OUTCOME_STEP = '/outcome';
+
 /** The name of a step for people: "mails/joined" → "Wait for mails". */
 export function stepTitle(name: string): string {
+  if (name === OUTCOME_STEP) return 'Outcome of the step to undo';
   // In a loop, "pages/7/joined" is a step that the handler has named so.
-  return name.split('/').length % 2 === 0 ? name.replace(/^(.*)\/joined$/, 'Wait for $1') : name;
+  if (name.split('/').length % 2 === 1) return name;
+  return name
+    .replace(/^(.*)\/joined$/, 'Wait for $1')
+    .replace(/^(.*)\/settled$/, 'Wait for late requests of $1');
 }
 
 /** The last characters of an id. They differ even between jobs of the same minute. */

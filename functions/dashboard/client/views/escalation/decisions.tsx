@@ -19,7 +19,7 @@ import { Ring } from '../../parts/state.tsx';
 import { withSteps } from '../job/retry.ts';
 import { getHolder, LEASE_SECONDS, report, takeJob, type Holder } from './lease-calls.ts';
 
-const RESULT = {
+export const RESULT = {
   name: 'result',
   label: 'Result',
   lines: 2,
@@ -118,7 +118,7 @@ export function askResolveStep(id: string, name: string, happened: boolean): voi
 }
 
 /** An empty field has no value. A number that would be rounded stays text. */
-function jsonOrText(text = ''): JsonValue | undefined {
+export function jsonOrText(text = ''): JsonValue | undefined {
   const { value, problem } = readJson(text);
   return problem ? text || undefined : value;
 }

@@ -13,6 +13,7 @@ import { Head, Terms } from '../../parts/page.tsx';
 import { Ago, Button, Empty, endedWhy, isQuestion, Link, LoadStatus } from '../../parts/parts.tsx';
 import { Face } from '../../parts/state.tsx';
 import { jobPath, pathTo, queuePath, type Filters } from '../../router.ts';
+import { getOutcomeQuestion, OutcomeButtons } from '../job/undos.tsx';
 import {
   askComplete,
   askSendBack,
@@ -136,6 +137,8 @@ function Question({ job }: { readonly job: JobSummary }) {
   const source = loaded.value;
   if (escalated === null) return null;
   const worker = isStep ? job.created_by : lastWorker(source);
+  const details = isStep ? undefined : source;
+  const outcomeQuestion = details && getOutcomeQuestion(details);
   const asker = source?.type ?? shortId(id);
   return (
     <>
@@ -152,10 +155,18 @@ function Question({ job }: { readonly job: JobSummary }) {
               {worker && ` on ${worker}`}
             </span>
           </p>
-          <h2 id="question-title">{endedWhy(escalated)}</h2>
+          <h2 id="question-title">{outcomeQuestion ?? endedWhy(escalated)}</h2>
           {escalated.note && <p>Note: {escalated.note}</p>}
         </header>
-        <AnswerForm job={job} retry={isStep ? null : (source?.retry ?? null)} />
+        {outcomeQuestion ? (
+          <form>
+            <div class="send">
+              <OutcomeButtons job={{ ...details, ...job }} />
+            </div>
+          </form>
+        ) : (
+          <AnswerForm job={{ ...details, ...job }} />
+        )}
       </article>
       <div class="evidence">
         <LoadStatus of={loaded} />
@@ -174,6 +185,9 @@ function Evidence({ job, source }: { readonly job: JobSummary; readonly source: 
   const until = source.steps.find((step) => step.question_id === job.id)?.until;
   const facts = {
     Queue: <Link to={queuePath(job.queue)}>{job.queue}</Link>,
+    Undoes: source.undoes && (
+      <Link to={jobPath(source.undoes.job_id)}>The step “{source.undoes.step}”</Link>
+    ),
     'Created by': source.created_by,
     Owner: job.escalated?.owner ?? '–',
     'Question expires': until && <Ago at={until} />,
@@ -190,7 +204,8 @@ function Evidence({ job, source }: { readonly job: JobSummary; readonly source: 
 }
 
 /** Answers a question, or sends a job back with a note. Sending takes the job, if it is still free. */
-function AnswerForm({ job, retry }: { readonly job: JobSummary; readonly retry: Job['retry'] }) {
+function AnswerForm({ job }: { readonly job: JobSummary & Partial<Job> }) {
+  const { retry } = job;
   const [text, setText] = useState('');
   const question = getQuestion(job);
   const choices = question?.choices;
@@ -199,7 +214,7 @@ function AnswerForm({ job, retry }: { readonly job: JobSummary; readonly retry: 
     const free = { id: job.id, lease: null };
     // The dialog explains which errors stay, and offers the other ways.
     if (retry?.refused || retry?.kept_errors.length)
-      return askSendBack({ ...job, ...free, retry }, { typed: text });
+      return askSendBack({ ...job, ...free }, { typed: text });
     if (question) await report(me(), free, 'complete', { result: text });
     else await report(me(), free, 'sendBack', { note: text });
     notify(question ? 'Answer sent. The job continues.' : 'The job is back in its queue.');

@@ -7,9 +7,11 @@ import type { Job, JobSummary } from '../../../../../shared/jobs/schemas.ts';
 import { MAX_RESOLVED_JOBS } from '../../../../../shared/lib/limits.ts';
 import type { ErrorGroup } from '../../../../../shared/api/stats.ts';
 import {
+  nameOfJob,
   nameOfJobs,
   REASON,
   requireChange,
+  startedUndos,
   stepsAfterRetry,
   theJobs,
   type NamedJob,
@@ -39,7 +41,7 @@ import { PRIORITY_NAMES } from '../../parts/job-fields.tsx';
 import { waitsInStep } from '../../parts/state.tsx';
 import { isRejected, Problem } from '../../problem.ts';
 import { jobPath } from '../../router.ts';
-import { withSteps } from './retry.ts';
+import { MAX_NAMES, withSteps } from './retry.ts';
 import { getAwaitedSignals, holdsUpJob } from './timeline-entries.ts';
 
 type Decision = 'retry' | 'cancel';
@@ -52,10 +54,16 @@ function resolve(decision: Decision, body: object, options?: SendOptions): Promi
 }
 
 /** The dialog of Retry on the page of a job, which knows its steps. */
-export function retryAction(job: Job, fromStep?: string): AskedAction {
-  return withSteps(job, fromStep, (anyway) =>
-    resolveAction('retry', [job], { from_step: fromStep, anyway }),
+export async function askRetry(job: Job, fromStep?: string): Promise<void> {
+  // The person may not be allowed to see the queue of a child.
+  const children = await Promise.all(
+    (job.retry?.children ?? []).map(async (id, at) =>
+      at < MAX_NAMES ? await call('getJob', { id }).then(nameOfJob, () => id) : id,
+    ),
   );
+  const createAction = (anyway?: true) =>
+    resolveAction('retry', [job], { from_step: fromStep, anyway });
+  ask(withSteps(job, fromStep, createAction, children));
 }
 
 export function resolveAction(
@@ -256,6 +264,8 @@ function resultText(
       count('error_handled'),
       'the code has gone on after the error, as with an undo. Choose Retry on the job’s page',
     ) +
+    skipped(count('undo_pending'), 'the undos are not over. The job’s page shows them') +
+    skipped(count('not_undone'), 'that would repeat a pivot, or a step that was not undone') +
     skipped(count('dedup_key_taken'), 'another job has the same dedup key') +
     skipped(count('not_dead') + count('not_found'), 'no longer dead')
   );
@@ -341,11 +351,12 @@ function edit(
 
 export function cancelAction(jobs: Jobs): AskedAction {
   const run = inParts<boolean>(jobs, CANCELS_PER_CALL);
+  let undos = 0;
   const once = idempotent<ActionResponse>();
   return {
     title: `Cancel ${nameOfJobs(jobs)}?`,
     effect:
-      'Waiting jobs will not run. Running jobs are asked to stop, and end as cancelled. So do their descendants.',
+      'Waiting jobs will not run. Running jobs are asked to stop, and end as cancelled. So do their descendants. Sagas start their undos.',
     confirm: `Cancel ${theJobs(jobs.length)}`,
     danger: true,
     fields: [{ ...REASON, required: false }],
@@ -353,9 +364,10 @@ export function cancelAction(jobs: Jobs): AskedAction {
       const changed = await run(async (part) => {
         const body = { jobs: part.map(({ id }) => id), reason: reason || undefined };
         const { results } = await once((options) => call('cancelJobs', body, options));
+        for (const result of results) undos += result.undos ?? 0;
         return results.map(({ outcome }) => outcome !== 'already_ended' && outcome !== 'not_found');
       }, progress);
-      return changedText(changed, 'cancelled');
+      return changedText(changed, 'cancelled') + startedUndos(undos);
     },
   };
 }

@@ -6,7 +6,7 @@ import type { Job } from '../../../../../shared/jobs/schemas.ts';
 import { isPending } from '../../../../../shared/jobs/states.ts';
 import { isReservedType } from '../../../../../shared/lib/names.ts';
 import { getTypeWarning } from '../../../../../shared/lib/suggest.ts';
-import { askAssign, askCancel, canRetry, hasChildren } from '../../actions.ts';
+import { askAssign, askCancel, canRetry, hasChildren, warnOfCancel } from '../../actions.ts';
 import { ask, call, clock, may } from '../../dashboard-state.ts';
 import { useChanges, useLoaded, useResource, useTicks, type Loaded } from '../../hooks.ts';
 import {
@@ -37,15 +37,17 @@ import { jobPath, pathTo, queuePath, type Filters } from '../../router.ts';
 import { EscalationActions } from '../escalation/decisions.tsx';
 import {
   askResolveChildren,
+  askRetry,
   priorityAction,
   rescheduleAction,
   resolveAction,
-  retryAction,
   runNowAction,
   signalAction,
 } from './actions.ts';
+import { needsPerson } from './retry.ts';
 import { getAwaitedSignals, isWaiting } from './timeline-entries.ts';
 import { Timeline } from './timeline.tsx';
+import { describeUndos, getOutcomeQuestion, Undos } from './undos.tsx';
 
 export function JobView({ id }: { readonly id: string }) {
   const loaded = useJob(id);
@@ -75,6 +77,7 @@ export function JobView({ id }: { readonly id: string }) {
         <>
           <JobAnswer job={job} />
           <Facts job={job} />
+          <Undos job={job} />
           <Timeline job={job} />
           <Data job={job} />
         </>
@@ -126,6 +129,7 @@ function Facts({ job }: { readonly job: Job }) {
       </>
     ),
     'Part of': job.parent_id && <Link to={jobPath(job.parent_id)}>Parent job</Link>,
+    Undoes: job.undoes && <Link to={jobPath(job.undoes.job_id)}>The step “{job.undoes.step}”</Link>,
     'After its death': job.on_dead_job_id && <OnEndLink handler="onDead" id={job.on_dead_job_id} />,
     'After the cancel': job.on_cancel_job_id && (
       <OnEndLink handler="onCancel" id={job.on_cancel_job_id} />
@@ -216,7 +220,10 @@ function useJob(id: string): Loaded<Job> {
       !isSettled && Date.parse(value?.wait_reason?.until ?? value?.run_at ?? '') <= clock.peek();
     // Nor does one say that its lease has expired.
     const isLost = Date.parse(value?.lease?.expires_at ?? '') <= clock.peek();
-    if (stale.current || (isAsked && (isPending(value.state) ? mayWait : isLost))) reload();
+    // Or that its rollback is over.
+    const isUndoing = value?.retry?.refused === 'undo_pending' && !value.undos.some(needsPerson);
+    if (stale.current || (isAsked && (isPending(value.state) ? mayWait : isLost || isUndoing)))
+      reload();
     stale.current = false;
   });
   useChanges(({ jobs, events }) => {
@@ -226,6 +233,13 @@ function useJob(id: string): Loaded<Job> {
     if (
       value?.dead_children &&
       events.some(({ type }) => type === 'retried' || type === 'cancelled')
+    )
+      stale.current = true;
+    // Undos are jobs of their own, and some belong to called jobs.
+    const saga = new Set(value?.undos.flatMap((undo) => [undo.job_id, undo.undo_job_id]));
+    if (
+      types.includes('undo') ||
+      events.some(({ job_id }) => job_id !== null && job_id !== id && saga.has(job_id))
     )
       stale.current = true;
     if (types.some((type) => !QUIET.has(type))) reload();
@@ -244,8 +258,8 @@ function JobAnswer({ job }: { readonly job: Job }) {
   // A worker declines an unknown type only in a queue that it serves. In any other, the database sees just that none comes.
   const isLeftAlone = !job.lost_worker && /^(?:no_)?worker$/.test(job.wait_reason?.cause ?? '');
   const warning = isLeftAlone && getTypeWarning(type.replace(/\.on(?:Dead|Cancel)$/, ''), known);
-  const [first, ...rest] = [...toSentences(job, clock.value), warning].flatMap((text) =>
-    text ? text.replace(/[^.!?]$/, '$&.') : [],
+  const [first, ...rest] = [...toSentences(job, clock.value), describeUndos(job), warning].flatMap(
+    (text) => (text ? text.replace(/[^.!?]$/, '$&.') : []),
   );
   const replacedBy = getReplacement(job);
   const note = (dead ?? job.escalated)?.note ?? job.note;
@@ -285,7 +299,11 @@ function toSentences(job: Job, now: number): Sentence[] {
       dead.blocks_ordering_key && `It blocks later jobs of ${job.ordering_key}`,
     ];
   if (job.escalated)
-    return ['Needs a person', endedWhy(job.escalated), lease && `${lease.owner} has it`];
+    return [
+      'Needs a person',
+      getOutcomeQuestion(job) ?? endedWhy(job.escalated),
+      lease && `${lease.owner} has it`,
+    ];
   if (lease) {
     const left = -secondsSince(lease.expires_at, now);
     return [
@@ -356,9 +374,15 @@ function JobActions({ job }: { readonly job: Job }) {
   const mayEdit =
     may('operate') && isPending(job.state) && !job.lost_worker && job.dead_children === 0;
   const deadChildren = plural(job.dead_children, 'child', 'children');
+  // An operator retries or cancels a saga or an undo without taking it.
+  const isStoppedSaga =
+    state === 'escalated' && !job.lease && (job.undos.length > 0 || job.undoes !== null);
+  const isStopped = state === 'dead' || isStoppedSaga;
   // The children of a job that has ended may still run.
   const mayCancel =
-    isLive || (hasChildren(job) && (job.state === 'succeeded' || job.state === 'dead'));
+    isLive ||
+    isStoppedSaga ||
+    (hasChildren(job) && (job.state === 'succeeded' || job.state === 'dead'));
   return (
     <>
       {state && mayCancel && !job.cancel_requested && (
@@ -366,13 +390,16 @@ function JobActions({ job }: { readonly job: Job }) {
           {state === 'dead' ? 'Cancel children' : 'Cancel'}
         </Button>
       )}
-      {state === 'dead' && (
+      {isStopped && (
         <Button class="plain" onClick={() => askAssign(job)}>
           Assign
         </Button>
       )}
       {state === 'dead' && (
-        <Button class="plain" onClick={() => ask(resolveAction('cancel', [job]))}>
+        <Button
+          class="plain"
+          onClick={() => ask({ ...resolveAction('cancel', [job]), warning: warnOfCancel(job) })}
+        >
           Cancel
         </Button>
       )}
@@ -389,7 +416,7 @@ function JobActions({ job }: { readonly job: Job }) {
           Send signal
         </Button>
       )}
-      {may('enqueue') && !isReservedType(job.type) && (
+      {may('enqueue') && !isReservedType(job.type) && !job.undoes && (
         <Link class="button" to={pathTo('new-job', { from: job.id })}>
           Copy and edit
         </Link>
@@ -401,7 +428,10 @@ function JobActions({ job }: { readonly job: Job }) {
         </Button>
       )}
       {state && canRetry(job) && (
-        <Button class={state === 'dead' ? 'primary' : ''} onClick={() => ask(retryAction(job))}>
+        <Button
+          class={isStopped && !getOutcomeQuestion(job) ? 'primary' : ''}
+          onClick={() => void askRetry(job)}
+        >
           <Icon name="retry" />
           Retry
         </Button>
@@ -417,7 +447,7 @@ function JobActions({ job }: { readonly job: Job }) {
           </Button>
         </>
       )}
-      {job.state === 'escalated' && <EscalationActions job={job} />}
+      {job.state === 'escalated' && !isStoppedSaga && <EscalationActions job={job} />}
     </>
   );
 }

@@ -3,24 +3,27 @@
  * that ended it. The database decides which steps run again (`job.retry`); this file only puts that into words.
  */
 import { UNDONE_BY } from '../../../../../shared/health/wait-reason.ts';
-import type { Job, JobSummary } from '../../../../../shared/jobs/schemas.ts';
+import type { Job, JobSummary, JobUndo } from '../../../../../shared/jobs/schemas.ts';
 import { nameOfJob, requireChange } from '../../actions.ts';
 import { call, go, may, type AskedAction } from '../../dashboard-state.ts';
 import { stepTitle, wholeNumber } from '../../parts/format.ts';
 import { jobPath } from '../../router.ts';
 
-const MAX_NAMES = 5;
+export const MAX_NAMES = 5;
 
 /**
  * Adds what will happen to the steps of the job to a dialog that retries it.
  *
  * @param createAction the dialog, with or without `anyway`. Its first field is the reason
+ * @param children the names of the called jobs that are retried with it
  */
 export function withSteps(
   job: JobSummary & Partial<Job>,
   fromStep: string | undefined,
   createAction: (anyway?: true) => AskedAction,
+  children: readonly string[] = job.retry?.children ?? [],
 ): AskedAction {
+  if (job.retry?.refused === 'undo_pending') return explainPendingUndos(job);
   const plain = createAction();
   if (fromStep !== undefined) {
     const warning =
@@ -28,9 +31,13 @@ export function withSteps(
     return { ...plain, warning };
   }
   if (!job.retry) return plain;
-  const { refused, undone_by, failed_step, runs_again, kept_errors } = job.retry;
+  const { refused, undone, undone_by, on_dead, failed_step, runs_again, kept_errors } = job.retry;
+  if (refused === 'not_undone') return explainNotUndone(job);
   const items = [
+    undone.length > 0 && `Undone: ${listSteps(undone)}.`,
     runs_again.length > 0 && `Runs again: ${listSteps(runs_again)}.`,
+    undone.length > 0 && 'An undone step gets a new idempotency key.',
+    children.length > 0 && `Retried with it: ${listNames(children)}.`,
     kept_errors.length > 0 &&
       `Keeps its error, so that the job takes the same branch: ${listSteps(kept_errors)}.`,
   ].filter((item) => item !== false);
@@ -41,17 +48,29 @@ export function withSteps(
     runs_again.length === 0 &&
     kept_errors.length > 0 &&
     job.escalated?.reason !== 'asked_for_human';
-  if (!refused && !mayNotHelp) return { ...plain, list, warning: warnOfLostResults(job) };
+  const warn = (text?: string): string =>
+    [text, on_dead && 'Its onDead hook was started. Whatever that has undone stays undone.']
+      .filter(Boolean)
+      .join(' ');
+  const anyway = { label: 'Retry anyway', run: createAction(true).run };
+  if (!refused && job.last_error?.code === 'undo_not_reached') {
+    const warning = warn(
+      'The handler no longer reaches a step that holds an undo, so fix the code first. “Retry anyway” goes on without that step, whose effect stays.',
+    );
+    return { ...plain, list, warning, instead: [anyway] };
+  }
+  if (!refused && !mayNotHelp) return { ...plain, list, warning: warn(warnOfLostResults(job)) };
 
   const failed = failed_step === null ? 'the step that failed last' : listSteps([failed_step]);
-  const anyway = { label: 'Retry anyway', run: createAction(true).run };
   const rerun = { label: 'Run again as a new job', run: runAsNewJob(job) };
   const mayRerun = may('operate') && undone_by !== 'parent';
   const isUndone = undone_by !== null;
   const why = isUndone
     ? `${UNDONE_BY[undone_by]}.`
     : `your code has gone on after the error of ${failed}, for example with an undo. That error stays, and would end the job again.`;
-  const warning = `“Retry anyway” ${isUndone ? '' : `runs ${failed} again, and `}keeps all finished steps. If the job has undone some of them, it goes on as if it had not: a refunded order would ship.`;
+  const warning = warn(
+    `“Retry anyway” ${isUndone ? '' : `runs ${failed} again, and `}keeps all finished steps. If the job has undone some of them, it goes on as if it had not: a refunded order would ship.`,
+  );
   const aboutRerun = mayRerun
     ? ' A new job replaces this one. It runs all steps again, with new idempotency keys.'
     : '';
@@ -63,12 +82,59 @@ export function withSteps(
   return {
     ...plain,
     title: `Run ${nameOfJob(job)} again?`,
-    effect: `A plain retry is refused: ${why}${aboutRerun}`,
+    effect: `A plain retry is refused: ${why}${aboutRerun}${undone_by === 'parent' ? ' Choose Retry on the page of its parent instead.' : ''}`,
     warning,
     confirm: first.label,
     danger: !mayRerun,
     instead: mayRerun ? [anyway] : [],
     run: first.run,
+  };
+}
+
+/** Whether a rollback waits here until a person acts. */
+export function needsPerson({ state }: JobUndo): boolean {
+  return state === 'stuck' || state === 'asked';
+}
+
+function explainPendingUndos(job: JobSummary & Partial<Job>): AskedAction {
+  const title = `${nameOfJob(job)} cannot be retried yet`;
+  const { step, is_pivot, undo_job_id } = job.undos?.find(needsPerson) ?? {};
+  if (!undo_job_id)
+    return {
+      title,
+      effect: 'Its undos are still under way. Retry it when they are over.',
+      ...leadTo('See the undos', job.id),
+    };
+  return {
+    title,
+    effect: is_pivot
+      ? `Nobody knows whether its pivot “${step}” has happened. Answer that question, and then retry this job.`
+      : `The undo of “${step}” is stuck, and the earlier ones wait for it. Get it to finish, and then retry this job.`,
+    ...leadTo(is_pivot ? 'Open the question' : 'Open the undo', undo_job_id),
+  };
+}
+
+function explainNotUndone(job: JobSummary & Partial<Job>): AskedAction {
+  const standing = (job.undos ?? [])
+    .filter(({ state }) => state !== 'undone' && state !== 'not_needed')
+    .map(({ step }) => step);
+  return {
+    title: `${nameOfJob(job)} cannot be retried`,
+    effect:
+      'A retry would repeat a pivot, or a step that was not undone. Finish the work by hand, and cancel this job. Or undo the rest by hand, and start over with “Copy and edit”.',
+    warning: standing.length > 0 ? `Not undone: ${listSteps(standing)}.` : undefined,
+    ...leadTo('See the undos', job.id),
+  };
+}
+
+/** The button of a dialog that changes nothing, and opens the page of a job. */
+function leadTo(confirm: string, id: string): Pick<AskedAction, 'confirm' | 'run'> {
+  return {
+    confirm,
+    run() {
+      go(jobPath(id));
+      return Promise.resolve('');
+    },
   };
 }
 
@@ -88,7 +154,11 @@ function runAsNewJob(job: JobSummary): AskedAction['run'] {
 }
 
 function listSteps(names: readonly string[]): string {
-  const shown = names.slice(0, MAX_NAMES).map((name) => `“${stepTitle(name)}”`);
+  return listNames(names.map((name) => `“${stepTitle(name)}”`));
+}
+
+function listNames(names: readonly string[]): string {
+  const shown = names.slice(0, MAX_NAMES);
   const more = names.length - shown.length;
   return shown.join(', ') + (more > 0 ? ` and ${wholeNumber(more)} more` : '');
 }

@@ -11,6 +11,7 @@ import {
   clockTime,
   duration,
   millis,
+  OUTCOME_STEP,
   plural,
   sentence,
   shortId,
@@ -20,7 +21,7 @@ import { Ago, Button, errorText, Failure, Link, Moment } from '../../parts/parts
 import { getStateLook, State } from '../../parts/state.tsx';
 import { jobPath } from '../../router.ts';
 import { Answers, askResolveStep, askSendBack } from '../escalation/decisions.tsx';
-import { retryAction, signalAction } from './actions.ts';
+import { askRetry, signalAction } from './actions.ts';
 import { groupLines, JobProgress, LogLines, useLogs } from './logs.tsx';
 import {
   createAxis,
@@ -31,6 +32,7 @@ import {
   type Axis,
   type Entry,
 } from './timeline-entries.ts';
+import { OutcomeButtons } from './undos.tsx';
 
 /** A narrower part of the ruler has no room for its duration. */
 const MIN_LABEL_PERCENT = 11;
@@ -279,7 +281,18 @@ function StepNeeds({ job, step }: Props) {
   const mayDecide = may('operate') || job.lease?.owner === session.actor;
   const { question = 'Question', choices } = (step.options ?? {}) as WaitOptions;
   const waits = isWaiting(step);
-  const isNote = (question_id && state !== 'withdrawn') || state === 'uncertain';
+  if (name === OUTCOME_STEP)
+    return state === 'uncertain' && job.retry ? (
+      <div class="entry-needs note watch">
+        <p>Has “{job.undoes?.step}” happened?</p>
+        <OutcomeButtons job={job} />
+      </div>
+    ) : null;
+  // Once its undo is owed, the outcome of a step is recorded there.
+  const undo = job.undos.findLast((one) => one.job_id === job.id && one.step === name);
+  const isUncertain =
+    state === 'uncertain' && (!undo || undo.state === 'held' || undo.state === 'open');
+  const isNote = (question_id && state !== 'withdrawn') || isUncertain;
   return (
     <div class={isNote ? 'entry-needs note watch' : 'entry-needs'}>
       {question_id && (
@@ -301,8 +314,8 @@ function StepNeeds({ job, step }: Props) {
       {waits && question_id && step.children?.['open'] === 1 && may('human') && (
         <Answers id={question_id} text={question} choices={choices} />
       )}
-      {state === 'uncertain' && <p>The step started, but did not report its end.</p>}
-      {state === 'uncertain' &&
+      {isUncertain && <p>The step started, but did not report its end.</p>}
+      {isUncertain &&
         mayDecide &&
         [true, false].map((happened) => (
           <Button class="little" onClick={() => askResolveStep(job.id, name, happened)}>
@@ -317,18 +330,19 @@ function StepNeeds({ job, step }: Props) {
 function StepDetails({ job, step }: Props) {
   const result = useMemo(() => getResult(step), [step]);
   const retry = (): void =>
-    job.dead ? ask(retryAction(job, step.name)) : askSendBack(job, { fromStep: step.name });
+    job.dead ? void askRetry(job, step.name) : askSendBack(job, { fromStep: step.name });
   return (
     <>
       {step.caught && (
         <p class="quiet">The code has gone on after this error, so a retry keeps it.</p>
       )}
       {step.kind !== 'spawn' && result !== null && <JsonTree value={result} />}
-      {(job.dead ? may('operate') : job.escalated && may('human')) && (
-        <Button class="little" onClick={retry}>
-          Retry from this step
-        </Button>
-      )}
+      {step.name !== OUTCOME_STEP &&
+        (job.dead ? may('operate') : job.escalated && may('human')) && (
+          <Button class="little" onClick={retry}>
+            Retry from this step
+          </Button>
+        )}
     </>
   );
 }

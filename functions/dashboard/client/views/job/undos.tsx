@@ -1,0 +1,184 @@
+/** What a saga holds, owes and has undone, with the buttons that let a stuck rollback continue. */
+import { useState } from 'preact/hooks';
+
+import type { Job, JobUndo } from '../../../../../shared/jobs/schemas.ts';
+import { requireChange } from '../../actions.ts';
+import { ask, call, clock, may } from '../../dashboard-state.ts';
+import { useChanges, useLoaded } from '../../hooks.ts';
+import { OUTCOME_STEP, plural, relative, shortId } from '../../parts/format.ts';
+import { Button, endedWhy, Link } from '../../parts/parts.tsx';
+import { State, type Look } from '../../parts/state.tsx';
+import { jobPath } from '../../router.ts';
+import { Answers, getQuestion, jsonOrText, me, RESULT } from '../escalation/decisions.tsx';
+import { takeJob } from '../escalation/lease-calls.ts';
+import { askRetry } from './actions.ts';
+import { needsPerson } from './retry.ts';
+
+/** Of a longer list, the newest show without a click, and those that need a person. */
+const MAX_SHOWN = 10;
+
+const STATES: Readonly<Record<JobUndo['state'], readonly [Look, word: string, meaning: string]>> = {
+  held: ['paused', 'Held', 'Runs if the job dies or is cancelled'],
+  dropped: ['cancelled', 'Dropped', 'The step stays, because of a later pivot'],
+  owed: ['waiting', 'Owed', 'Waits for its turn'],
+  running: ['running', 'Running', ''],
+  stuck: ['dead', 'Stuck', ''],
+  undone: ['done', 'Undone', ''],
+  not_needed: ['done', 'Not needed', 'The step had not happened'],
+  skipped: ['late', 'Skipped', 'The effect of the step may still stand'],
+  open: ['waiting', 'Begun', 'Once it is done, the steps before it stay'],
+  passed: ['done', 'Passed', 'The steps before it stay'],
+  asked: ['person', 'Unknown', ''],
+};
+
+export function Undos({ job }: { readonly job: Job }) {
+  const [isWhole, setWhole] = useState(false);
+  const { undos } = job;
+  if (undos.length === 0) return null;
+  const shown = undos.filter(
+    (undo, at) => isWhole || at >= undos.length - MAX_SHOWN || needsPerson(undo),
+  );
+  return (
+    <section class="section fall-section" aria-label="Undos">
+      <div class="section-head">
+        <h2>Undos</h2>
+        <span class="small quiet">They run one at a time, the last one first</span>
+      </div>
+      {shown.length < undos.length && (
+        <Button class="plain little" onClick={() => setWhole(true)}>
+          Show {undos.length - shown.length} more
+        </Button>
+      )}
+      <ol class="undos">
+        {shown.map((undo) => (
+          <UndoRow undo={undo} isOwn={undo.job_id === job.id} />
+        ))}
+      </ol>
+    </section>
+  );
+}
+
+function UndoRow({ undo, isOwn }: { readonly undo: JobUndo; readonly isOwn: boolean }) {
+  const { step, job_id, undo_job_id: id, run_at } = undo;
+  const [look, word, meaning] = STATES[undo.state];
+  const type = undo.type ?? 'Pivot';
+  const detail = run_at ? `Due ${relative(run_at, clock.value)}` : meaning;
+  return (
+    <li>
+      <span>
+        {step}{' '}
+        {!isOwn && (
+          <Link class="small" to={jobPath(job_id)}>
+            in child {shortId(job_id)}
+          </Link>
+        )}
+      </span>
+      <State look={look}>{word}</State>
+      <p>
+        {id ? <Link to={jobPath(id)}>{type}</Link> : type}
+        {detail && <span class="quiet"> · {detail}</span>}
+      </p>
+      {id && needsPerson(undo) && <Blocker key={id} id={id} />}
+    </li>
+  );
+}
+
+/** The job that holds up a rollback: an undo that is dead or escalated, or the question about a pivot. */
+function Blocker({ id }: { readonly id: string }) {
+  const { value: job, reload } = useLoaded('getJob', { id });
+  useChanges(({ events }) => {
+    if (events.some(({ job_id }) => job_id === id)) reload();
+  });
+  const stop = job?.dead ?? job?.escalated;
+  if (!job || !stop) return null;
+  const question = getQuestion(job);
+  return (
+    <div class="entry-needs note watch">
+      <p>{getOutcomeQuestion(job) ?? endedWhy(stop)}</p>
+      {question ? (
+        may('human') && <Answers id={id} text={question.message} choices={question.choices} />
+      ) : (
+        <UndoActions job={job} />
+      )}
+    </div>
+  );
+}
+
+/** What an undo without a `find` asks. The rest of its message says how to answer through the API. */
+export function getOutcomeQuestion(job: Job): string | undefined {
+  if (job.escalated?.reason !== 'asked_for_human' || !isOutcomeUnknown(job)) return undefined;
+  return endedWhy(job.escalated).split(' Record that, ')[0];
+}
+
+function isOutcomeUnknown({ steps }: Job): boolean {
+  return steps.some(({ name, state }) => name === OUTCOME_STEP && state === 'uncertain');
+}
+
+/** Lets an undo that is dead or escalated continue. */
+function UndoActions({ job }: { readonly job: Job }) {
+  if (getOutcomeQuestion(job)) return <OutcomeButtons job={job} />;
+  if (!may('operate')) return null;
+  return (
+    <Button class="primary" onClick={() => void askRetry(job)}>
+      Retry the undo
+    </Button>
+  );
+}
+
+export function OutcomeButtons({ job }: { readonly job: Job }) {
+  if (!may('operate') && !(job.escalated && may('human'))) return null;
+  return (
+    <span class="actions">
+      <Button class="primary" onClick={() => askOutcome(job, true)}>
+        It happened
+      </Button>
+      <Button class="primary" onClick={() => askOutcome(job, false)}>
+        It did not happen
+      </Button>
+    </span>
+  );
+}
+
+/** Records the outcome and retries the undo. The record is idempotent, so the person can confirm again after an error. */
+function askOutcome({ id, type, undoes, escalated }: Job, happened: boolean): void {
+  const outcome = `“${undoes?.step}” has ${happened ? '' : 'not '}happened`;
+  const hint = `What the step would have returned. The undo gets it as undoes.result. ${RESULT.hint}`;
+  ask({
+    title: `Record that ${outcome}?`,
+    effect: happened
+      ? `First look it up at the service. ${type} then undoes it, and the earlier undos follow.`
+      : 'First look it up at the service, because nothing will undo this step. The earlier undos then run.',
+    confirm: happened ? 'Undo it' : 'Nothing to undo',
+    danger: !happened,
+    fields: happened ? [{ ...RESULT, hint }] : [],
+    async run({ result }) {
+      // Taking the job keeps a colleague from answering too, and needs no right to operate.
+      const lease = escalated && may('human') && (await takeJob(me(), { job_id: id }));
+      await call('resolveStep', { id, name: OUTCOME_STEP, happened, result: jsonOrText(result) });
+      if (lease)
+        await call('sendBackLease', { id, fencing_token: lease.fencing_token, note: outcome });
+      else requireChange(await call('retryJobs', { job: id, reason: outcome }));
+      return 'The outcome is saved, and the undos continue.';
+    },
+  });
+}
+
+/** How far the undos of a job have got, for the top of its page. */
+export function describeUndos({ undos, state, retry }: Job): string | undefined {
+  const blocker = undos.find(needsPerson);
+  if (blocker)
+    return blocker.is_pivot
+      ? `Its undos wait for an answer about “${blocker.step}”`
+      : `The undo of “${blocker.step}” is stuck`;
+  const owed = undos.filter((undo) => undo.state === 'owed' || undo.state === 'running').length;
+  if (owed > 0) return `${plural(owed, 'step is', 'steps are')} being undone`;
+  // After a retry, a step has a row for each time that it ran.
+  const latest = [...new Map(undos.map((undo) => [undo.job_id + undo.step, undo])).values()];
+  const count = (wanted: JobUndo['state']) => latest.filter((undo) => undo.state === wanted).length;
+  if (count('skipped') > 0) return `${plural(count('skipped'), 'undo was', 'undos were')} skipped`;
+  if ((state !== 'dead' && state !== 'cancelled') || retry?.refused === 'undo_pending')
+    return undefined;
+  const pivot = latest.findLast((undo) => undo.state === 'passed');
+  if (pivot) return `The steps up to its pivot “${pivot.step}” stay`;
+  return count('undone') > 0 ? `Rolled back: ${plural(count('undone'), 'step')} undone` : undefined;
+}
