@@ -59,7 +59,7 @@ begin
     for no key update skip locked
   ) expired;
   loop
-    select s.ctid as tid, s.run_at, s.job_id into v_next
+    select s.ctid as tid, s.run_at, s.job_id, s.stop_reason into v_next
     from leasehold.job_state s
     where s.stop_reason is not null and s.lane = leasehold.lane('escalated')
       and (p_job_id is null or s.job_id = p_job_id) and (p_queues is null or s.queue = any (v_queues))
@@ -70,7 +70,7 @@ begin
     limit 1
     for no key update skip locked;
     exit when not found;
-    continue when leasehold.withdraw_question(v_next.job_id);
+    continue when case v_next.stop_reason when 'question' then leasehold.withdraw_question(v_next.job_id) end;
     return query
     select job_id, queue, type, payload, payload_types, headers, schema_version, priority, fencing_token, attempt, max_attempts,
       lease_seconds, lease_expires_at, lease_remaining_ms, run_deadline_at, run_remaining_ms, created_at, ordering_key, manual_retries,
