@@ -1,5 +1,5 @@
 /** Jobs as text: the page of one job, the columns of lists and logs, and the words for states. */
-import { OUTCOME_TEXTS } from '../../shared/client/outcomes.ts';
+import { OUTCOME_TEXTS } from '../../shared/actions/outcomes.ts';
 import { readError } from '../../shared/jobs/read-error.ts';
 import type { Job, JobAttempt, JobStep, JobSummary } from '../../shared/jobs/schemas.ts';
 import {

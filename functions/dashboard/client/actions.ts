@@ -1,6 +1,6 @@
 /** The changes that people can make to jobs and queues. Each dialog says beforehand what will happen. */
 import type { ActionResponse } from '../../../shared/api/actions.ts';
-import { OUTCOME_TEXTS } from '../../../shared/client/outcomes.ts';
+import { OUTCOME_TEXTS } from '../../../shared/actions/outcomes.ts';
 import type { Job, JobSummary } from '../../../shared/jobs/schemas.ts';
 import { ask, call, may, session, type AskedAction } from './dashboard-state.ts';
 import { plural, shortId, stepTitle } from './parts/format.ts';

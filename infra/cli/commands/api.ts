@@ -16,7 +16,7 @@ import type { DescribedCall } from '../../../shared/api/operations.ts';
 import { toCallRequest } from '../../../shared/api/calls.ts';
 import type { CallName } from '../../../shared/api/calls.ts';
 import { connect, LeaseholdApiError, toApiError } from '../../../shared/client/connection.ts';
-import { OUTCOME_TEXTS } from '../../../shared/client/outcomes.ts';
+import { OUTCOME_TEXTS } from '../../../shared/actions/outcomes.ts';
 import { EventStreamParser } from '../../../shared/lib/event-stream.ts';
 import { isJsonObject, parseJsonString } from '../../../shared/lib/json.ts';
 import type { JsonObject, JsonValue } from '../../../shared/lib/json.ts';

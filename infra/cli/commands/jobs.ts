@@ -1,7 +1,7 @@
 /** The commands that find, show and cancel jobs: `get`, `list`, `logs` and `cancel`. */
 import { Option } from 'commander';
 
-import { OUTCOME_TEXTS } from '../../../shared/client/outcomes.ts';
+import { OUTCOME_TEXTS } from '../../../shared/actions/outcomes.ts';
 import { resolveMatching } from '../../../shared/client/resolve-matching.ts';
 import { isPending, JOB_STATES } from '../../../shared/jobs/states.ts';
 import type { JobState } from '../../../shared/jobs/states.ts';

@@ -1,5 +1,5 @@
 /** The commands `retry` and `rerun`. */
-import { OUTCOME_TEXTS } from '../../../shared/client/outcomes.ts';
+import { OUTCOME_TEXTS } from '../../../shared/actions/outcomes.ts';
 import { resolveMatching, toDryRun } from '../../../shared/client/resolve-matching.ts';
 import { defined } from '../../../shared/lib/collections.ts';
 import { MAX_MATCHING_JOBS, MAX_RETRIES_PER_SECOND } from '../../../shared/lib/limits.ts';
