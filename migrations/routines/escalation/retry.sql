@@ -156,6 +156,8 @@ declare
   v_last_error constant text := case when p_anyway then coalesce(
     d.failed_step,
     (select t.name from leasehold.steps t where t.job_id = d.job_id and t.state = 'failed' and d.undone_by is null
+      -- Not an error whose fallback may stand, because both would be paid.
+      and not exists (select from leasehold.undos_of(d.job_id) u where u.seq > t.id and u.state <> 'undone')
       order by t.position desc limit 1)
   ) end;
   f leasehold.steps;

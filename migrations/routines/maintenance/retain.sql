@@ -336,7 +336,8 @@ begin
   for v_id in select distinct c.parent_id from leasehold.children c where c.parent_id = any (p_job_ids) loop
     perform leasehold.list_children_to_cancel(l) from leasehold.jobs_to_cancel l where l.job_id = v_id;
     update leasehold.children c
-    set (parent_id, step_id, state, awaited_id, result, result_types) = (above.parent_id, -abs(c.step_id), 'detached', null, null, null)
+    set (parent_id, step_id, state, awaited_id, result, result_types, stays_in_saga) =
+      (above.parent_id, -abs(c.step_id), 'detached', null, null, null, null)
     from leasehold.children above
     where above.child_id = v_id and above.is_own and c.parent_id = v_id and c.is_own and leasehold.may_have_work(c.child_id);
   end loop;

@@ -86,7 +86,7 @@ end
 $$;
 
 -- leasehold.awaits_calls: whether a called job is still being stopped or undone. Internal.
---   p_all  false: only calls that have lost a race
+--   p_all  false: only calls that have lost a race, or have ended. Others may run for long
 create or replace function leasehold.awaits_calls(p_job_id uuid, p_all boolean) returns boolean
 language plpgsql
 stable
@@ -96,7 +96,12 @@ begin
     select from leasehold.saga_jobs(p_job_id) j
     left join lateral (select x from leasehold.job_state x where x.job_id = j.job_id offset 0) l (s) on (s).lane <> leasehold.lane('dead')
     where j.via is not null
-      and (p_all or exists (select from leasehold.steps t where t.job_id = p_job_id and t.name = j.via || '/joined' and t.state = 'withdrawn'))
+      and (p_all or not exists (
+        select from leasehold.steps t
+        join leasehold.children c on c.parent_id = t.job_id and c.step_id = t.id and c.state = 'open'
+        left join leasehold.steps w on w.job_id = t.job_id and w.name = t.name || '/joined' and w.state = 'withdrawn'
+        where t.job_id = p_job_id and t.name = j.via collate "C" and w.id is null
+      ))
       and (leasehold.is_being_cancelled(s) or exists (
         select from leasehold.undos_of(j.job_id) u where u.state = 'owed' or leasehold.is_undo_held(u)
       ))

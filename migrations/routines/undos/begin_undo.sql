@@ -125,7 +125,8 @@ begin
 end
 $$;
 
--- leasehold.saga_jobs: a job, the jobs that it has called, and those that they have called. "via" is the job's own call. Internal.
+-- leasehold.saga_jobs: a job, the jobs that it has called, and those that they have called. "via" is the job's own call, and
+-- empty if its iteration is over. Internal.
 create or replace function leasehold.saga_jobs(p_job_id uuid) returns table (job_id uuid, via text)
 language plpgsql
 stable
@@ -136,11 +137,17 @@ begin
   with recursive tree (id, name) as (
     select p_job_id, null::text
     union
-    select c.awaited_id, coalesce(p.name, t.name collate "default")
+    select called.id, coalesce(p.name, called.name)
     from tree p
-    cross join lateral (select x.id, x.name from leasehold.steps x where x.job_id = p.id and x.options ? 'is_call' offset 0) t
-    cross join lateral (select x.awaited_id, x.is_own from leasehold.children x where x.parent_id = p.id and x.step_id = t.id offset 0) c
-    where c.is_own
+    cross join lateral (
+      select c.awaited_id, t.name collate "default"
+      from (select x.id, x.name from leasehold.steps x where x.job_id = p.id and x.options ? 'is_call' offset 0) t
+      cross join lateral (select x.awaited_id, x.is_own from leasehold.children x where x.parent_id = p.id and x.step_id = t.id offset 0) c
+      where c.is_own
+      union all
+      select x.child_id, '' from leasehold.children x where x.parent_id = p.id and x.stays_in_saga
+      offset 0
+    ) called (id, name)
   )
   select * from tree;
 end
@@ -189,6 +196,25 @@ stable
 as $$
 begin
   return exists (select from leasehold.saga_jobs(p_job_id) j cross join leasehold.undos_of(j.job_id) u where leasehold.is_undo_held(u));
+end
+$$;
+
+-- leasehold.undos_to_reach: the steps that a handler must reach, each with the type of an undo that it holds. A call that is still
+-- awaited holds those of its child, because a handler that returns without it would have them run. Internal.
+create or replace function leasehold.undos_to_reach(p_job_id uuid) returns jsonb
+language plpgsql
+stable
+as $$
+begin
+  return (
+    select jsonb_object_agg(n.name, u.job ->> 'type')
+    from leasehold.saga_jobs(p_job_id) j
+    join leasehold.undos_of(j.job_id) u on u.state in ('held', 'returned') and not u.is_unreachable
+    cross join lateral (select coalesce(j.via collate "C", u.via)) n (name)
+    where n.name is not null and leasehold.is_undo_held(u) and (j.via is null and u.state = 'held' or not exists (
+      select from leasehold.steps t where t.job_id = p_job_id and t.name = n.name || '/joined' and t.state <> 'open'
+    ))
+  );
 end
 $$;
 
@@ -295,6 +321,14 @@ declare
   );
   v_pivot bigint;
 begin
+  update leasehold.children c set stays_in_saga = true
+  from leasehold.steps t
+  where t.job_id = p_job_id and t.name > p_loop || '/' and t.name < p_loop || '0' and t.options ? 'is_call'
+    and c.parent_id = p_job_id and c.step_id = t.id and c.is_own and exists (
+      select from leasehold.saga_jobs(c.awaited_id) j
+      cross join leasehold.undos_of(j.job_id) u
+      where u.state in ('returned', 'owed') or (select true from leasehold.job_state s where s.job_id = j.job_id)
+    );
   if v_ids = '{}' then
     return;
   end if;

@@ -106,7 +106,8 @@ begin
     p_job_id := v_call.job_id;
     v_call := leasehold.call_of(p_job_id);
   end loop;
-  return not v_is_awaited and exists (select from leasehold.saga_jobs(p_job_id) j cross join leasehold.undos_of(j.job_id) u);
+  return not v_is_awaited and exists (select from leasehold.saga_jobs(p_job_id) j cross join leasehold.undos_of(j.job_id) u)
+    or (select c.stays_in_saga from leasehold.children c where c.child_id = p_job_id and c.is_own) is true;
 end
 $$;
 
@@ -119,12 +120,14 @@ declare
   v_undone text[];
   v_child uuid;
 begin
-  -- A call that runs again adds a new child, which must neither wait for the old one nor count as its duplicate.
+  -- A call that runs again adds a new child, which must neither wait for the old one nor count as its duplicate. And the
+  -- old one must not go on or be retried, because both would book.
   for v_child in
     select j.job_id
     from leasehold.saga_jobs(d.job_id) j
-    join leasehold.steps t on t.job_id = d.job_id and t.name = j.via collate "C" and t.id = any (v_redone)
+    join leasehold.steps t on t.job_id = d.job_id and t.name = j.via collate "C" and t.id = any (p_again)
     where (select e.state from leasehold.job_end(j.job_id) e) is distinct from 'succeeded'
+      and (t.id = any (v_redone) or exists (select from leasehold.saga_jobs(d.job_id) x cross join leasehold.undos_of(x.job_id) u))
   loop
     update leasehold.jobs j set unique_key = null where j.id = v_child and j.unique_key is not null;
     perform leasehold.cancel(v_child, p_actor, 'The job that called it was retried from an earlier step.');
@@ -143,8 +146,10 @@ begin
   delete from leasehold.steps t where t.job_id = d.job_id and t.name = any (v_undone) and t.kind = 'step';
   update leasehold.undos u set via = null where u.owner_id = d.job_id and u.is_rollback and u.via is not null;
   update leasehold.steps t set options = '{"is_redone": true}' where t.job_id = d.job_id and t.id = any (v_redone) and t.kind = 'step';
-  update leasehold.undos u set is_unreachable = true
-  where p_anyway and d.error ->> 'code' in ('undo_not_reached', 'branch_changed') and u.owner_id = d.job_id and u.state in ('open', 'held', 'returned');
+  update leasehold.undos u set is_unreachable = true,
+    state = case when u.owner_id = d.job_id and u.state = 'returned' then 'held' else u.state end
+  where p_anyway and d.error ->> 'code' in ('undo_not_reached', 'branch_changed')
+    and u.owner_id = any (array(select j.job_id from leasehold.saga_jobs(d.job_id) j)) and u.state in ('open', 'held', 'returned');
   delete from leasehold.rollbacks b where b.job_id = d.job_id;
 end
 $$;

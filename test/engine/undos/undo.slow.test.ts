@@ -81,6 +81,15 @@ describe('the end of a job', () => {
     expect([await run(), await retry(id)]).toEqual(['+flight +hotel -flight', 'not_undone']);
   });
 
+  test('a retry anyway does not repeat a caught step whose fallback stands', async () => {
+    const card = failOnce();
+    const pay = (ctx: JobContext) => card(ctx).catch(() => book(ctx, 'wallet'));
+    const id = await start((ctx) => pay(ctx).then(() => Promise.reject(new TypeError('A bug.'))));
+    scripts.saga = pay;
+    await retry(id, { anyway: true });
+    expect([await run(), await stateOf(id)]).toEqual(['+wallet', 'succeeded']);
+  });
+
   test('a transaction that has rolled back is not undone', async () => {
     await start(async (ctx) => {
       await ctx.transaction('one', pool, async () => 'row', { undo: blind.job() });
@@ -215,6 +224,69 @@ describe('children, races and loops', () => {
       expect(await run()).toBe('+flight +hotel +car -car -hotel -flight');
     },
   );
+
+  test.for(['has finished', 'still runs'])(
+    'a deploy that returns before a call undoes nothing of a child that %s',
+    async (state) => {
+      scripts.child = async (ctx) => [await book(ctx, 'car'), await rest(ctx)];
+      const id = await start((ctx) =>
+        Promise.all([ctx.call('car', child), state === 'still runs' && ctx.sleep('nap', '1 hour')]),
+      );
+      scripts.saga = () => 1;
+      const ledger = await run(state === 'still runs' ? '1 hour' : '1 day');
+      expect([ledger, await stateOf(id)]).toEqual(['+car', 'escalated']);
+      await retry(id, { anyway: true });
+      await run();
+      const atLast = state === 'still runs' ? '+car -car' : '+car';
+      expect([await run(), await stateOf(id)]).toEqual([atLast, 'succeeded']);
+    },
+  );
+
+  test.for<[string, (ctx: JobContext) => Promise<unknown>]>([
+    [
+      'a branch that loses',
+      (ctx) =>
+        ctx.race('way', {
+          air: async () => [
+            await book(ctx, 'flight'),
+            await ctx.call('car', child),
+            await rest(ctx),
+          ],
+          rail: () => ctx.sleep('limit', '1 s'),
+        }),
+    ],
+    [
+      'a rollback after a loop',
+      async (ctx) => {
+        await book(ctx, 'flight');
+        await ctx.loop('legs', 0, async (_, leg) => void (await leg.call('car', child)));
+        await refuse();
+      },
+    ],
+  ])('%s waits for what a finished child still owes', async ([, script]) => {
+    const send = (step: StepContext) => (land('car', step.idempotencyKey), timeOut());
+    scripts.child = (ctx) => ctx.step('car', send, { undo: unbook.job() }).catch(() => 1);
+    await start(script);
+    expect(await run('1 s')).toBe('+flight +car');
+    expect(await run('1 min')).toBe('+flight +car -car -flight');
+  });
+
+  test('a retry from a call cancels its old child, which would book too', async () => {
+    scripts.child = async (ctx) => [await rest(ctx), await book(ctx, 'car')];
+    let hasBug = true;
+    const id = await start(async (ctx) => {
+      await book(ctx, 'flight');
+      await Promise.all([
+        ctx.call('car', child),
+        ctx.sleep('nap', '1 s').then(() => hasBug && Promise.reject(new TypeError('A bug.'))),
+      ]);
+    });
+    await run('1 s');
+    hasBug = false;
+    expect(await retry(id, { fromStep: 'car' })).toBe('retried');
+    await run();
+    expect(await run('1 day')).toBe('+flight +car');
+  });
 
   test('a spawned child is a saga of its own', async () => {
     scripts.child = (ctx) => book(ctx, 'car');
