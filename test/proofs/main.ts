@@ -25,6 +25,7 @@ import { plans } from './plans/experiment.ts';
 import { outage, rateLimit } from './quiet-app.ts';
 import { races } from './races.ts';
 import { retryStormExperiment } from './retry-storm.ts';
+import { sagas } from './sagas/experiment.ts';
 import { simulation } from './simulation/experiment.ts';
 import { steps } from './steps/experiment.ts';
 import { upgrade } from './upgrade/experiment.ts';
@@ -44,6 +45,7 @@ const EXPERIMENTS: readonly Experiment[] = [
   upgrade,
   apps,
   steps,
+  sagas,
   rateLimit,
   outage,
 ];

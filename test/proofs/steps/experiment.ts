@@ -15,6 +15,7 @@
  * `steps/program.ts` draws the handlers, `steps/handler.ts` runs them, and `steps/trial.ts` is all around them. A seed fixes these,
  * apart from the jitter of a backoff and the races for a lock.
  */
+import { randomBytes } from 'node:crypto';
 import pg from 'pg';
 
 import { migrate } from '../../../infra/migrate.ts';
@@ -81,16 +82,20 @@ async function showFaults({ pool: admin, print }: Lab): Promise<string[]> {
 }
 
 /** Works off the items in several databases, one item at a time in each. */
-async function shareOut<Item>(
+export async function shareOut<Item>(
   admin: pg.Pool,
   items: readonly Item[],
   run: (item: Item, pool: pg.Pool) => Promise<void>,
+  databases = DATABASES,
 ): Promise<void> {
   await using cleanup = new AsyncDisposableStack();
   const pools: pg.Pool[] = [];
-  while (pools.length < Math.min(DATABASES, items.length))
+  while (pools.length < Math.min(databases, items.length))
     pools.push(
-      cleanup.adopt(await createDatabase(admin, `steps_${pools.length}`), (pool) => pool.end()),
+      cleanup.adopt(
+        await createDatabase(admin, `trials_${randomBytes(6).toString('hex')}`),
+        (pool) => pool.end(),
+      ),
     );
   const rest = items.values();
   const runRest = async (pool: pg.Pool): Promise<void> => {

@@ -1,0 +1,37 @@
+/** The first few of `npm run prove -- sagas`. */
+import { afterAll, expect, test } from 'vitest';
+
+import { readRoutines } from '../../../functions/platforms/node/migrations/routines.ts';
+import { FAULTS, findFault } from '../../proofs/sagas/faults.ts';
+import { Trial } from '../../proofs/sagas/trial.ts';
+import { createTestDatabase } from '../../support/database.ts';
+
+const db = await createTestDatabase();
+afterAll(() => db.drop());
+
+test.each([
+  ['node', 1],
+  ['functions', 2001],
+] as const)(
+  'random sagas leave a whole ledger: %s',
+  async (mode, from) => {
+    for (let seed = from; seed < from + 10; seed += 1) {
+      const { faults, story } = await new Trial(db.pool, seed, mode).run();
+      expect(faults, `seed ${seed}\n${story}`).toEqual([]);
+    }
+  },
+  120_000,
+);
+
+test.each(FAULTS.slice(0, 1))(
+  'the fuzzer fails if $name',
+  async (fault) => {
+    expect(await findFault(fault, db.pool)).toBeDefined();
+  },
+  120_000,
+);
+
+test('the proof can still plant each of its faults', () => {
+  const routines = new Map(readRoutines());
+  expect(FAULTS.filter(({ routine, from }) => !routines.get(routine)?.includes(from))).toEqual([]);
+});

@@ -1,0 +1,172 @@
+/**
+ * Runs the real dispatcher and workers in virtual time, and kills them. Nothing sweeps or polls, so a lost wake-up shows.
+ *
+ * - `node`: the loop behind `jobs.start()`, which is started again after a kill.
+ * - `functions`: an invocation for each task, with a deadline and a budget of steps, and an exact timer that outlives them.
+ */
+import { hash } from 'node:crypto';
+import type pg from 'pg';
+
+import { createCore } from '../../../functions/app/leasehold.ts';
+import type { Runtime } from '../../../functions/app/leasehold.ts';
+import { dispatch } from '../../../shared/dispatch/dispatcher.ts';
+import { createLoop } from '../../../shared/dispatch/loop.ts';
+import type { DispatchDeps, Platform } from '../../../shared/dispatch/platform.ts';
+import { runTask } from '../../../shared/dispatch/tasks.ts';
+import { TIMER_GAP_MS } from '../../../shared/lib/limits.ts';
+import type { Sql, SqlRow, Timer } from '../../../shared/lib/ports.ts';
+// Time would run away while their first use loads these.
+import '../../../functions/app/actions.ts';
+import '../../../shared/jobs/payload-defaults.ts';
+import '../../../shared/steps/steps.ts';
+import '../../../shared/transaction/commit.ts';
+import '../../../shared/transaction/same-database.ts';
+import '../../../shared/transaction/transaction.ts';
+import type { VirtualTime } from '../steps/time.ts';
+import { defineApp } from './app.ts';
+import type { Process, World } from './app.ts';
+
+export type Mode = 'node' | 'functions';
+
+const INVOCATION_MS = 300_000;
+const never = new Promise<never>(() => undefined);
+
+/** @param onStatement is called before and after each statement of a worker, which is where a kill or a cancel matters */
+export function startHost(
+  mode: Mode,
+  { pool, time, world }: { pool: pg.Pool; time: VirtualTime; world: World },
+  onStatement: () => void,
+) {
+  const { random } = world;
+  const rollbacks = new Set<() => void>();
+  const platform: Platform = {
+    workerName: 'worker',
+    deadline: () => Infinity,
+    waitUntil: () => undefined,
+    launch: async (tasks) => {
+      if (mode === 'node') return await worker.deps.platform.launch(tasks);
+      for (const task of tasks)
+        time.timer.after(random.pick([0, 20]), () => {
+          const endsAt = time.now() + INVOCATION_MS;
+          const limits = { deadline: () => endsAt, maxSteps: random.pick([2, 100, 100]) };
+          const { deps } = worker;
+          void runTask({ ...deps, platform: { ...deps.platform, ...limits } }, task);
+        });
+    },
+    wakeAt: async (at, keep) =>
+      mode === 'node' ? await worker.deps.platform.wakeAt(at) : setAlarm(at, keep),
+    feed: { changed: () => undefined, open: () => Promise.reject(new Error('No viewers.')) },
+  };
+  /** The process of the people and of the timer, which is never killed. */
+  const web = startProcess(false);
+  let worker = startProcess(true);
+
+  /** A pass drops the times that were asked for before it, unless they are to be kept. */
+  const alarms = new Set<() => void>();
+  let passes = Promise.resolve();
+  function setAlarm(at: number, keep = false): void {
+    const cancel = time.timer.after(Math.max(at - time.now(), TIMER_GAP_MS), () => {
+      for (const drop of alarms) drop();
+      alarms.clear();
+      passes = passes.then(() => dispatch(web.deps));
+    });
+    if (!keep) alarms.add(cancel);
+  }
+
+  return {
+    ...web,
+    sweep: () => platform.wakeAt(time.now()),
+    kill: (): void => {
+      worker.kill();
+      for (const rollBack of rollbacks) rollBack();
+      worker = startProcess(true);
+      if (mode === 'node') void platform.wakeAt(time.now() + 1000);
+    },
+  };
+
+  function startProcess(isWorker: boolean) {
+    let isAlive = true;
+    const timer = time.createTimer(() => isAlive);
+    const process: Process = { timer, createPool: (onCommit) => createPool(timer, onCommit) };
+    const app = defineApp(world, process);
+    const log = (event: string, fields?: object): void => world.log(`${event} ${toText(fields)}`);
+    const core = createCore(
+      { jobs: Object.values(app), logger: { info: () => undefined, warn: log, error: log } },
+      {
+        getInvocation: async () => ({ runtime: { ...runtime, createDeps: () => deps }, platform }),
+        options: [],
+        mount: undefined,
+      },
+    );
+    const runtime: Runtime = core.createRuntime({ env: {}, sql: createSql(timer, isWorker) });
+    runtime.ports.schema.verified = true;
+    const deps: DispatchDeps = { ...runtime.createDeps(platform), clock: time, timer, random };
+    if (isWorker && mode === 'node') {
+      const poll = (own: DispatchDeps) => dispatch(own).then(() => Infinity);
+      Object.assign(deps, {
+        platform: createLoop({ ...deps }, { concurrency: 10, poll }).platform,
+      });
+    }
+    return { jobs: core.jobs, saga: app.saga, deps, kill: () => void (isAlive = false) };
+  }
+
+  function createSql(timer: Timer, isWorker: boolean): Sql {
+    return {
+      query: async <Row extends SqlRow>(...[text, values]: Parameters<Sql['query']>) => {
+        const routine = /leasehold\.(\w+)/.exec(text)?.[1] ?? '';
+        const prepared = { name: hash('sha1', text), text, values: [...values] };
+        const send = () =>
+          time
+            .freeze(() => pool.query<Row>(prepared))
+            .catch((error: unknown) => {
+              world.fault(`statement failed: ${routine}, ${String(error)}`);
+              return never;
+            });
+        const isPoll = /has_deferred_work|queues|declarations/.test(routine);
+        const isDisturbed = isWorker && !isPoll;
+        if (isDisturbed) onStatement();
+        await timer.sleep(isDisturbed && random.chance(0.1) ? 100 : 0);
+        // The driver repeats a statement whose response is lost.
+        if (isDisturbed && random.chance(0.03)) await send();
+        const { rows } = await send();
+        if (!isPoll && rows.length > 0)
+          world.log(() => `  ${routine} ${toText(values)} -> ${toText(rows)}`);
+        if (isDisturbed) onStatement();
+        await timer.sleep(0);
+        return rows;
+      },
+    };
+  }
+
+  function createPool(timer: Timer, onCommit: () => void): pg.Pool {
+    const connect = async (): Promise<unknown> => {
+      await timer.sleep(0);
+      const client = await time.freeze(() => pool.connect());
+      const release = (): void => {
+        if (rollbacks.delete(release))
+          void time.track(client.query('rollback').then(() => client.release()));
+      };
+      rollbacks.add(release);
+      const query = async (statement: string | pg.QueryConfig, values?: unknown[]) => {
+        if (!rollbacks.has(release)) return await never;
+        const result = await time.track(client.query(statement, values));
+        if (result.command !== 'COMMIT') return result;
+        onCommit();
+        onStatement();
+        await timer.sleep(0);
+        if (random.chance(0.1)) throw new Error('The connection broke.');
+        return result;
+      };
+      return Object.assign(Object.create(client) as object, { query, release });
+    };
+    return Object.assign(Object.create(pool) as pg.Pool, { connect });
+  }
+}
+
+/** Short enough for a line of the log. */
+function toText(value: unknown = {}): string {
+  const text = JSON.stringify(value, (key, part: unknown) =>
+    /^(lease_|run_|has_|payload|created_at)/.test(key) ? undefined : part || undefined,
+  );
+  return text.replaceAll(/[\da-f]{8}-[\da-f-]{23}|["\\]|null,|worker,/g, '').slice(0, 160);
+}

@@ -1,0 +1,349 @@
+/**
+ * Runs one saga to its end, and disturbs it with kills, cancels, a deploy and hasty retries. Whenever all is at rest, a person looks
+ * at what has stopped, and answers from the bank's ledger.
+ */
+import type pg from 'pg';
+
+import { callValue } from '../../../shared/database/call-sql.ts';
+import { SeededRandom } from '../simulation/world/random.ts';
+import { VirtualTime } from '../steps/time.ts';
+import { ROOT } from './app.ts';
+import type { World } from './app.ts';
+import { Bank, PLANNED } from './bank.ts';
+import { startHost } from './host.ts';
+import type { Mode } from './host.ts';
+import { judgeLedger } from './judge.ts';
+import { describeProgram, drawProgram } from './program.ts';
+
+const LIMIT_MS = 4 * 3_600_000;
+const MAX_STATEMENTS = 3000;
+const MAX_VISITS = 40;
+
+/** A job that has neither succeeded nor been cancelled. */
+interface OpenJob {
+  readonly id: string;
+  readonly type: string;
+  readonly state: 'dead' | 'escalated' | 'live';
+  readonly place: string | null;
+  readonly code: string;
+  readonly message: string;
+  readonly steps: readonly string[];
+}
+
+type Mishap = 'kill' | 'cancel' | 'deploy' | 'retry';
+
+export class Trial {
+  readonly faults: string[] = [];
+  readonly counts: Record<string, number> = {};
+  readonly #lines: (() => string)[] = [];
+  readonly #pool: pg.Pool;
+  readonly #time: VirtualTime;
+  readonly #random: SeededRandom;
+  readonly #world: World;
+  readonly #host: ReturnType<typeof startHost>;
+  /** By the number of the moment, before or after a statement, at which they happen. */
+  readonly #mishaps = new Map<number, Mishap>();
+  readonly #failed = Promise.withResolvers<void>();
+  readonly #asked = new Set<string>();
+  #moments = 0;
+  #retriesLeft: number;
+  #refundsAtRetry = 0;
+  #hasDeployed = false;
+
+  /** @param pool of a database with a paused clock, which nothing else uses meanwhile */
+  constructor(pool: pg.Pool, seed: number, mode: Mode) {
+    const time = (this.#time = new VirtualTime(pool));
+    const random = (this.#random = new SeededRandom(seed));
+    const log: World['log'] = (line) => {
+      const at = Math.round(time.elapsedMs);
+      this.#lines.push(() => `${at} ${typeof line === 'string' ? line : line()}`);
+    };
+    const recorder = {
+      log,
+      count: (what: string): void => {
+        log(what);
+        this.counts[what] = (this.counts[what] ?? 0) + 1;
+      },
+      fault: (text: string): void => {
+        this.faults.push(text);
+        this.#failed.resolve();
+      },
+    };
+    this.#pool = pool;
+    this.#world = {
+      ...recorder,
+      random: random.fork(),
+      bank: new Bank(random.fork(), time.timer, recorder),
+      receipts: new Set(),
+      failed: new Set(),
+      losers: new Map(),
+    };
+    this.#retriesLeft = random.between(0, 3);
+    for (let left = random.between(0, 4); left > 0; left -= 1)
+      this.#mishaps.set(
+        random.between(3, random.pick([25, 70])),
+        random.weighted({ kill: 3, cancel: 2, deploy: 2, retry: 2 }),
+      );
+    this.#host = startHost(mode, { pool, time, world: this.#world }, () => this.#onStatement());
+  }
+
+  /** All that has happened, for whoever looks into a fault. */
+  get story(): string {
+    return this.#lines.map((line) => line()).join('\n');
+  }
+
+  async run(): Promise<this> {
+    const { jobs, saga } = this.#host;
+    const parts = drawProgram(this.#random);
+    const options = this.#random.chance(0.25) ? { orderingKey: 'customer' } : {};
+    this.#world.log(describeProgram(parts));
+    await clear(this.#pool);
+    await this.#act(async () => {
+      await jobs.enqueue(saga, { parts, place: ROOT, basis: [] }, options);
+      if (options.orderingKey) await jobs.enqueue(saga, { parts: [], basis: [] }, options);
+    });
+    for (let visits = 0; this.faults.length === 0; visits += 1) {
+      const open = await this.#listOpenJobs();
+      const task = this.#findTask(open);
+      if (task && visits < MAX_VISITS) await this.#act(task);
+      else if (task || open.some(({ state }) => state !== 'dead'))
+        this.#world.fault(`no end: ${JSON.stringify(open)}`);
+      else break;
+    }
+    if (this.faults.length === 0) await this.#judge();
+    this.#host.kill();
+    return this;
+  }
+
+  /** Does something, and lets time pass until no timer is left. A sweep must then find nothing to do. */
+  async #act(action: () => Promise<unknown>): Promise<void> {
+    const rest = () => this.#time.run(this.#failed.promise, LIMIT_MS);
+    const countEvents = async () =>
+      (await this.#pool.query('select from leasehold.job_events')).rowCount;
+    this.#start(action);
+    if (await rest()) return;
+    if (this.#time.elapsedMs > LIMIT_MS / 2) return this.#world.fault('no end: the timers go on');
+    const before = await countEvents();
+    this.#world.log('at rest');
+    this.#start(this.#host.sweep);
+    await rest();
+    if ((await countEvents()) !== before) this.#world.fault('lost wake-up: a sweep has found work');
+  }
+
+  #start(action: () => Promise<unknown>): void {
+    action().catch((error: unknown) => this.#world.fault(`action failed: ${String(error)}`));
+  }
+
+  #onStatement(): void {
+    const mishap = this.#mishaps.get((this.#moments += 1));
+    if (this.#moments > 2 * MAX_STATEMENTS) this.#world.fault('no end: the saga spins');
+    if (mishap === 'kill') {
+      this.#world.count('kills');
+      this.#host.kill();
+    } else if (mishap === 'deploy') this.#deploy();
+    else if (mishap)
+      this.#time.timer.after(this.#random.pick([0, 0, 500, 5000]), () =>
+        this.#start(() => this.#interfere(mishap)),
+      );
+  }
+
+  #deploy(): void {
+    const [world, random] = [this.#world, this.#random];
+    if (this.#hasDeployed) return;
+    this.#hasDeployed = true;
+    const kind = random.pick(['bug', 'early return', 'rename', 'added step'] as const);
+    const held = world.bank.ledger.filter(({ id, refund }) => world.receipts.has(id) && !refund);
+    world.deploy = kind === 'rename' ? { kind, place: random.pick(held)?.place ?? '' } : { kind };
+    world.count(`deploy: ${kind}`);
+    if (random.chance(0.5)) this.#host.kill();
+  }
+
+  async #interfere(mishap: 'cancel' | 'retry'): Promise<void> {
+    const open = (await this.#listOpenJobs()).filter(({ type }) => type === 'saga');
+    const job = this.#random.pick(
+      open.filter(({ state }) => (state === 'dead') === (mishap === 'retry')),
+    );
+    if (job) await (mishap === 'cancel' ? this.#cancel(job) : this.#retry(job));
+  }
+
+  /** What the person does next. */
+  #findTask(open: readonly OpenJob[]): (() => Promise<unknown>) | undefined {
+    const dead = open.filter(({ type, state }) => type === 'saga' && state === 'dead');
+    for (const job of dead) this.#checkDeath(job);
+    const asking = open.filter((job) => job.state !== 'live' && !dead.includes(job));
+    // The retry of a saga waits for its undos, so these come first.
+    const first = asking.find(({ type }) => type !== 'saga') ?? asking.at(-1);
+    if (first) return () => this.#answer(first);
+    const root = dead.find(({ place }) => place === ROOT);
+    const job = root && this.#random.chance(0.7) ? root : this.#random.pick(dead);
+    if (job && this.#retriesLeft > 0) {
+      this.#retriesLeft -= 1;
+      return async () => {
+        const isQuiet = open.length === dead.length;
+        if ((await this.#retry(job)) === 'undo_pending' && isQuiet)
+          this.#world.fault('no end: the undos are never over');
+      };
+    }
+    // A dead job keeps its ordering key.
+    return root && open.length > dead.length ? () => this.#cancel(root) : undefined;
+  }
+
+  #checkDeath({ id, code, message }: OpenJob): void {
+    const world = this.#world;
+    const isDeployed = this.#hasDeployed && /undo_not_reached|branch_changed/.test(code);
+    if (!message.includes(PLANNED) && !/lease_expired|child_failed/.test(code) && !isDeployed)
+      world.fault(`unplanned death: ${code}, ${message}`);
+    if (!message.includes(`bug in ${id}`)) return;
+    for (const { id: booked, jobId, place, refund } of world.bank.ledger) {
+      const wasHeld = jobId === id && world.receipts.has(booked) && !place.includes('race');
+      if (wasHeld && refund && refund.at > this.#refundsAtRetry)
+        world.fault(`undone by a bug: #${booked}`);
+    }
+  }
+
+  async #answer(job: OpenJob): Promise<unknown> {
+    const [world, { jobs, deps }] = [this.#world, this.#host];
+    const cause = this.#findCause(job);
+    if (cause === undefined) return world.fault(`asked in vain: ${job.code}, ${job.message}`);
+    if (this.#asked.size === 0) world.count('sagas in which a person is asked');
+    if (!this.#asked.has(cause)) world.count(`sagas that ask: ${cause}`);
+    this.#asked.add(cause);
+    const step = /tep "(.+?)"/.exec(job.message)?.[1] ?? '';
+    const key = /key is (\S+)[.,] /.exec(job.message)?.[1];
+    const found = world.bank.find(key ?? `${job.id}/${encodeURIComponent(step)}`);
+    const happened = found !== undefined;
+    if (job.code === 'question')
+      return await jobs.answer(job.id, step, happened ? 'happened' : 'not happened');
+    if (cause.startsWith('unknown outcome')) {
+      if (job.type === 'blind' && happened && world.receipts.has(found))
+        world.fault(`asked in vain: #${found} is known`);
+      const name = job.type === 'saga' ? step : '/outcome';
+      const result = JSON.stringify(found ?? null);
+      await callValue(deps.sql, 'resolve_step', {
+        job_id: job.id,
+        name,
+        happened,
+        result,
+        actor: 'person',
+      });
+    }
+    if (job.code === 'undos_held') world.keepsUndos = true;
+    const isGivenUp = job.type === 'saga' && this.#random.chance(0.25);
+    return await (isGivenUp ? this.#cancel(job) : this.#retry(job));
+  }
+
+  /** Undefined: nobody should have been asked. */
+  #findCause({ type, state, code, message }: OpenJob): string | undefined {
+    if (code === 'question') return 'unknown outcome of a pivot that was cut short';
+    if (type !== 'saga' && state === 'dead')
+      return message.includes(PLANNED) || code === 'lease_expired' ? 'an undo is dead' : undefined;
+    if (type === 'blind' && message.startsWith('Has the step')) return 'unknown outcome, no find';
+    if (/pivot": The outcome is unknown/.test(message)) return `unknown outcome, check: 'person'`;
+    if (/pivot" has lost its race/.test(message))
+      return 'unknown outcome of a pivot that has lost a race';
+    if (code === 'undos_held' && message.includes('careless')) return 'an iteration holds undos';
+    if (!this.#hasDeployed) return undefined;
+    if (message.includes(`${PLANNED} bug`)) return 'a bug outside of steps';
+    return /undo_not_reached|branch_changed/.test(code) ? 'a step is no longer reached' : undefined;
+  }
+
+  async #cancel({ id, state, place }: OpenJob): Promise<void> {
+    const { outcome } = await this.#host.jobs.cancel(id, state === 'dead' ? { state } : {});
+    this.#world.count(`cancel of ${place === ROOT ? 'a saga' : 'a child'}: ${outcome}`);
+  }
+
+  async #retry({ id, type, state, place, steps }: OpenJob): Promise<string> {
+    const [world, random, { jobs }] = [this.#world, this.#random, this.#host];
+    const kind = random.weighted({
+      plain: 5,
+      anyway: 2,
+      fromStep: steps.length > 0 ? 2 : 0,
+      rerun: 1,
+    });
+    if (type === 'saga') {
+      if (world.deploy?.kind !== 'added step') world.deploy = undefined;
+      if (random.chance(0.7)) world.isMended = true;
+      world.bank.trouble /= 2;
+    }
+    const options =
+      kind === 'fromStep' ? { fromStep: random.pick(steps) ?? '' } : { anyway: kind === 'anyway' };
+    const { outcome } = await (kind === 'rerun' ? jobs.rerun(id) : jobs.retry(id, options));
+    const what = type === 'saga' ? (place === ROOT ? 'a saga' : 'a child') : 'an undo';
+    world.count(`Retry of ${what}, ${kind}: ${outcome}`);
+    if (type !== 'saga') return outcome;
+    if (outcome === 'not_undone' && state === 'dead' && !world.bank.hasSeenPivot)
+      world.fault('Retry refused: all is undone');
+    if (outcome === 'retried' || outcome === 'added') {
+      this.#refundsAtRetry = world.bank.refunds;
+      world.losers.clear();
+    }
+    return outcome;
+  }
+
+  async #listOpenJobs(): Promise<OpenJob[]> {
+    const text = `
+      select j.id, j.type, j.payload ->> 'place' as place, s.error ->> 'code' as code, s.error ->> 'message' as message,
+        case when s.stop_reason is null then 'live' when s.lane = leasehold.lane('dead') then 'dead' else 'escalated' end as state,
+        array(select t.name from leasehold.steps t where t.job_id = j.id order by t.id) as steps
+      from leasehold.job_state s join leasehold.jobs j on j.id = s.job_id
+      order by j.created_at`;
+    return (await this.#time.freeze(() => this.#pool.query<OpenJob>({ name: 'open', text }))).rows;
+  }
+
+  async #judge(): Promise<void> {
+    const world = this.#world;
+    const { rows } = await this.#pool.query<{ place: string | null; result: number[] }>({
+      name: 'results',
+      text: `select j.payload ->> 'place' as place, e.result from leasehold.jobs j, leasehold.job_end(j.id) e
+        where j.type = 'saga' and e.state = 'succeeded' and coalesce(j.payload ->> 'place', $1) = $1`,
+      values: [ROOT],
+    });
+    judgeLedger(
+      world,
+      rows.flatMap(({ result }) => result),
+    );
+    const own = world.bank.ledger.filter(({ place }) => place.startsWith(ROOT));
+    if (rows.some(({ place }) => place === ROOT)) {
+      const hasStopped =
+        (await this.#listOpenJobs()).length > 0 ||
+        Object.keys(this.counts).some((what) => /^(cancel|Retry) of a /.test(what));
+      for (const { id, place, refund } of hasStopped ? [] : own)
+        if (refund && world.receipts.has(id) && !/race|fallback/.test(place))
+          world.fault(`undone by a deploy: #${id} ${place}`);
+      return world.count('end: all done');
+    }
+    if (own.some(({ refund }) => refund && refund.at > (world.refundsBeforeNext ?? Infinity)))
+      world.fault('ordering key: the next job has run before an undo');
+    world.count(
+      own.some(({ isPivot }) => isPivot) ? 'end: undone back to a pivot' : 'end: all undone',
+    );
+  }
+}
+
+const cleared = new WeakSet<pg.Pool>();
+
+/** Empties the tables that a migration leaves empty, and sets the clock back. */
+async function clear(pool: pg.Pool): Promise<void> {
+  if (!cleared.has(pool)) {
+    const { rows } = await pool.query<{ name: string }>(
+      `select format('leasehold.%I', tablename) as name from pg_tables where schemaname = 'leasehold'`,
+    );
+    let deletes = '';
+    for (const { name } of rows)
+      if ((await pool.query(`select from ${name}`)).rowCount === 0)
+        deletes += `delete from ${name};`;
+    await pool.query('drop function leasehold.reject_change cascade');
+    await pool.query(
+      `create function clear() returns void language plpgsql as $$ begin ${deletes} end $$`,
+    );
+    // With tables this small, Postgres would plan many statements anew for each call.
+    const setting = 'set plan_cache_mode = force_generic_plan';
+    await pool.query(
+      `${setting}; do $$ begin execute format('alter database %I ${setting}', current_database()); end $$`,
+    );
+    cleared.add(pool);
+  }
+  await pool.query(
+    'select clear(), test_clock.advance(real_clock_timestamp() - clock_timestamp())',
+  );
+}
