@@ -109,7 +109,7 @@ export interface JobOptions<
   readonly timeZone?: string;
   /** Does the work. Leave it out where jobs are only added, and use `implement` where they run. */
   readonly run?: Handler;
-  /** For an undo: looks up a step whose outcome is unknown. `run` gets what it returns as `undoes.result`, and is skipped for null or undefined. Default: a person decides. */
+  /** For an undo: looks up a step whose outcome is unknown. `run` gets what it returns as `undoes.result`, and is skipped for null, undefined, false or `[]`. Default: a person decides. */
   readonly find?: Find<NoInfer<Output>, Found>;
   /** Instead of `run`: does the work of many due jobs in one call. */
   readonly runBatch?: RunBatch<Output>;

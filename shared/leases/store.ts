@@ -301,6 +301,8 @@ export type LoadedStep = StepRecord & {
   readonly is_built_on?: boolean | null;
   /** The type of an undo that it holds. */
   readonly undo_type?: string | null;
+  /** The type of its undo if a pivot has dropped that, or '' if it is a pivot that has happened. */
+  readonly kept_type?: string | null;
 };
 
 export type LoadedRow = (LoadedStep | { readonly name: null }) & {

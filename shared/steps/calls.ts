@@ -14,6 +14,8 @@ export interface Task {
   readonly isInternal?: true;
   /** The join of a `ctx.call`. The handler asked for it with the spawn, so it is not a reaction to any error since then. */
   readonly isContinuation?: boolean;
+  /** A step with an undo or a pivot. */
+  readonly isOfSaga?: boolean;
   /** Converts the result to the value for the handler, or throws. */
   readonly read: (result: StepResult) => unknown;
   /** How many milliseconds `checkLoser` must wait for a late request, if the step may have sent one. */

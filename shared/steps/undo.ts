@@ -52,6 +52,24 @@ export function findUndoProblem(options: Options): string | undefined {
   return undefined;
 }
 
+/** The result of `leasehold.begin_undo`. */
+export interface BegunUndo {
+  readonly key: string;
+  /** The results of this step that rollbacks have undone, as JSON. */
+  readonly undone?: readonly string[];
+}
+
+/** Whether a `check` or a `find` has found the effect. `exists()` says no with false, and a query with an empty list. */
+export function isFound(value: unknown): boolean {
+  return Array.isArray(value) ? value.length > 0 : (value ?? false) !== false;
+}
+
+/** Whether the `find` of this undo has no payload to search by, and so relies on the idempotency key of its step. */
+export function findsByKey(undo: JobRequest | undefined): boolean {
+  const { find, schema }: Definition = undo?.['~options'] ?? {};
+  return find !== undefined && schema === undefined;
+}
+
 /** Checks the payload of an undo, and passes it through the app's middleware, as for any job that is added. */
 export async function storeUndo(
   name: string,
@@ -74,7 +92,14 @@ export function toCheck(
   const { find, schema }: Definition = undo['~options'] ?? {};
   return async (step) => {
     const checked = await checkPayload(schema, readPayload(await undo['~newJob']()));
-    const undoes = { jobId, step: step.name, idempotencyKey: step.idempotencyKey };
+    const undoes = {
+      jobId,
+      step: step.name,
+      // A getter, so that the key counts as used only if `find` reads it.
+      get idempotencyKey() {
+        return step.idempotencyKey;
+      },
+    };
     return await find?.(
       { payload: checked.ok ? checked.value : undefined, undoes },
       toFindContext(handler, step),
@@ -109,8 +134,10 @@ export async function readUndoes(
       `Has the step "${step}" happened? Its idempotency key is ${idempotencyKey}. Record that, with its result, for the step "${OUTCOME}" of this job, and retry it. With a "find", "${type}" would look it up itself.`,
     );
   };
-  const run = async (context: StepContext) =>
-    (await find?.({ payload, undoes }, toFindContext(handler, context))) ?? NOT_HAPPENED;
+  const run = async (context: StepContext) => {
+    const found = await find?.({ payload, undoes }, toFindContext(handler, context));
+    return isFound(found) ? found : NOT_HAPPENED;
+  };
   const result = await runStep(OUTCOME, run, find ? {} : { check });
   return result === NOT_HAPPENED ? undefined : { ...undoes, result };
 }

@@ -1,4 +1,4 @@
--- leasehold.resolve_step: a person records whether a step with an unknown outcome has happened.
+-- leasehold.resolve_step: a person records whether a step with an unknown outcome has happened, or a result that could not be stored.
 --
 --   p_job_id, p_name  the step
 --   p_happened        true: the step is done. false: the next attempt runs it
@@ -33,15 +33,15 @@ begin
   select x.* into t from leasehold.steps x where x.job_id = p_job_id and x.name = p_name and x.kind = 'step' for no key update;
   if not found then
     return 'not_found';
-  elsif t.state <> 'begun' then
+  elsif t.state <> 'begun' and not (p_happened and t.result_problem is not null) then
     return case when t.state = v_state and (not p_happened or t.result is not distinct from p_result) then 'resolved' else 'known' end;
   elsif r.lane = leasehold.lane('leased') and r.run_at > clock_timestamp() then
     return 'running';
   end if;
   update leasehold.steps x
-  set state = v_state, result = case when p_happened then p_result end, result_types = null,
+  set state = v_state, result = case when p_happened then p_result end, result_types = null, result_problem = null,
     ended_at = case when p_happened then clock_timestamp() end,
-    position = case when p_happened then leasehold.next_position(p_job_id) end
+    position = case when p_happened then coalesce(x.position, leasehold.next_position(p_job_id)) end
   where x.job_id = p_job_id and x.name = p_name
   returning x.* into t;
   if exists (select from leasehold.undos u where u.job_id = p_job_id and u.step = p_name and u.is_pivot and u.state = 'owed') then

@@ -25,8 +25,9 @@
 --   p_settle_ms  for how long a request of the step may take effect after it was given up. Null: the step is a transaction, which
 --                has no effect without its checkpoint
 --
--- The outcome is saved; cancel_requested; or a rejection by leasehold.enter_step. With "saved", the result is the idempotency key to
--- use, as JSON. It is a new one each time that the step was undone. Safe to repeat. Raises LH001.
+-- The outcome is saved; cancel_requested; or a rejection by leasehold.enter_step. With "saved", the result is JSON. Its "key" is
+-- the idempotency key to use, a new one each time that the step was undone. For "undone", see leasehold.undone_results.
+-- Safe to repeat. Raises LH001.
 -- Example: select * from leasehold.begin_undo('…', 'worker-7', 3, 'charge', '…/charge', '{"id": "…", "queue": "refund", "type": "refund"}', 60000);
 create or replace function leasehold.begin_undo(
   p_job_id uuid,
@@ -49,6 +50,7 @@ as $$
 declare
   v_effect constant text := case when p_settle_ms is null then 'none' else 'unknown' end;
   v_since bigint;
+  v_undone text[];
   a leasehold.step_result;
   e record;
   r leasehold.job_state;
@@ -84,13 +86,14 @@ begin
   update leasehold.job_state s set (is_linked, has_steps, cancel_requested_by) = (true, true, null)
   where s.job_id = p_job_id and (s.is_linked is null or s.has_steps is null or s.cancel_requested_by is not null);
   a := leasehold.to_step_result('saved', r, t);
+  v_undone := leasehold.undone_results(p_job_id, p_name);
 
   update leasehold.undos u
   set (effect, unknown_since, seq) = (
     case u.state when 'open' then v_effect else u.effect end, coalesce(u.unknown_since, p_fencing_token), t.id
   )
   where u.owner_id = p_job_id and u.via = p_name and u.state in ('open', 'held') and u.is_pivot = (p_job is null)
-  returning to_json(u.idempotency_key) into a.result;
+  returning json_build_object('key', u.idempotency_key, 'undone', v_undone) into a.result;
   if found then
     return a;
   end if;
@@ -103,7 +106,7 @@ begin
     exit when p_job is not null;
     t := leasehold.call_of(t.job_id);
   end loop;
-  a.result := to_json(p_key);
+  a.result := json_build_object('key', p_key, 'undone', v_undone);
   return a;
 end
 $$;

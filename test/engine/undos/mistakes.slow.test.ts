@@ -1,0 +1,110 @@
+/** Code that looks right, and must not leave a wrong ledger in silence. */
+import { expect, test } from 'vitest';
+
+import { defineJob } from '../../../functions/package/index.ts';
+import type { JobContext } from '../../../functions/package/index.ts';
+import { runOnce } from '../../../functions/package/testing.ts';
+import { createSagaHarness, refuse, timeOut } from './support/saga-harness.ts';
+
+const { jobs, pool, scripts, start, run, book, issue, land, stateOf, unbook, blind, child } =
+  await createSagaHarness();
+
+async function expectError(id: string, state: string, cure: string): Promise<void> {
+  const job = await jobs.get(id);
+  expect([job?.state, job?.error?.message]).toEqual([state, expect.stringContaining(cure)]);
+}
+const record = (id: string, step: string) =>
+  pool.query(`select leasehold.resolve_step($1, $2, true, '"recorded"', 'maria')`, [id, step]);
+
+test.for([{ none: false }, { none: [] }])(
+  'a check or a find that returns $none has found nothing',
+  async ({ none }) => {
+    await start(async (ctx) => {
+      await book(ctx, 'card');
+      await ctx.step<boolean | string[]>('ticket', timeOut, { pivot: true, check: () => none });
+    });
+    expect(await run('61 s')).toBe('+card -card');
+    const refund = defineJob({ type: 'refund', find: () => none, run: refuse });
+    await runOnce(refund, undefined, { undoes: { idempotencyKey: 'key' } });
+  },
+);
+
+test('a step that its find would miss fails in its first run, and is not repeated', async () => {
+  const id = await start((ctx) =>
+    ctx.step('card', () => land('card', ctx.idempotencyKey), { undo: unbook.job() }),
+  );
+  await expectError(id, 'escalated', 'Send that key');
+  scripts.saga = (ctx) => book(ctx, 'card');
+  await jobs.retry(id);
+  expect([await run(), await stateOf(id)]).toEqual(['+card', 'succeeded']);
+});
+
+test.for(['deploy', 'record'])(
+  'a retry does not build on the refunded charge, until a %s',
+  async (cure) => {
+    const charge = (ctx: JobContext) =>
+      ctx.step('card', () => land('card', cure), { undo: blind.job() });
+    const id = await start((ctx) => charge(ctx).then(refuse));
+    scripts.saga = (ctx) => charge(ctx).then(() => issue(ctx));
+    await jobs.retry(id);
+    expect(await run()).toBe('+card -card');
+    await expectError(id, 'escalated', 'the result that was undone');
+    if (cure === 'record') await record(id, 'card');
+    else scripts.saga = (ctx) => book(ctx, 'card').then(() => issue(ctx));
+    await jobs.retry(id);
+    expect(await run()).toBe(`+card -card ${cure === 'deploy' ? '+card ' : ''}+ticket`);
+  },
+);
+
+test('a retry does not build on the refunded charge of a called child', async () => {
+  scripts.child = (ctx) => ctx.step('card', () => land('card', 'order 7'), { undo: blind.job() });
+  const id = await start((ctx) => ctx.call('pay', child).then(refuse));
+  scripts.saga = (ctx) => ctx.call('pay', child).then(() => issue(ctx));
+  await jobs.retry(id);
+  expect([await run(), await stateOf(id)]).toEqual(['+card -card', 'waiting']);
+});
+
+test('a step of a saga without its await does not run', async () => {
+  const id = await start((ctx) => book(ctx, 'card').then(() => void issue(ctx)));
+  await expectError(id, 'escalated', 'Await it');
+  expect(await run()).toBe('+card');
+});
+
+test.for([
+  ['pay', 'ticket', '+pay'],
+  ['card', 'send', '+send'],
+] as const)(
+  'a rename behind the pivot repeats nothing unasked: %s, %s',
+  async ([first, second, repeat]) => {
+    const toScript = (card: string, ticket: string) => async (ctx: JobContext) => {
+      await book(ctx, card);
+      await ctx.step(ticket, (step) => land(ticket, step.idempotencyKey), {
+        pivot: true,
+        check: 'person',
+      });
+      await ctx.sleep('rest', '1 day');
+    };
+    const id = await start(toScript('card', 'ticket'));
+    scripts.saga = toScript(first, second);
+    expect(await run('1 day')).toBe('+card +ticket');
+    await expectError(id, 'dead', 'retry anyway');
+    await jobs.retry(id, { anyway: true });
+    expect([await run(), await stateOf(id)]).toEqual([`+card +ticket ${repeat}`, 'succeeded']);
+  },
+);
+
+test('a person can record the result of a pivot that could not be stored', async () => {
+  const id = await start((ctx) =>
+    ctx.step('ticket', () => new Response() as unknown as string, { pivot: true, check: 'person' }),
+  );
+  await expectError(id, 'dead', 'resolve-step');
+  await record(id, 'ticket');
+  await jobs.retry(id);
+  await run();
+  expect(await jobs.get(id)).toMatchObject({ state: 'succeeded', result: 'recorded' });
+});
+
+test('an undo that returns a failed response has failed', async () => {
+  const refund = defineJob({ type: 'refund', run: () => new Response(null, { status: 503 }) });
+  await expect(runOnce(refund, undefined, { undoes: { result: 1 } })).rejects.toThrow('HTTP 503');
+});
