@@ -180,7 +180,7 @@ describe.runIf(found)(`an erasure${reason}`, () => {
     });
   async function expectOk(sending: Promise<Response>): Promise<void> {
     const response = await sending;
-    expect(response.status, await response.text()).toBeLessThan(300);
+    expect(response.ok ? '' : await response.text()).toBe('');
   }
 
   test('S2.5 leaves nothing of the user in a dump, and all of the others', async () => {

@@ -76,7 +76,7 @@ test('a step costs one statement, and its undo one more', async () => {
   };
   await jobs.enqueue(saga);
   const { sql } = app.deps();
-  const query = vi.fn(sql.query.bind(sql));
+  const query = vi.fn<typeof sql.query>(sql.query.bind(sql));
   await harness.work('saga', { sql: { ...sql, query } as typeof sql });
   const called = query.mock.calls.map(([text]) => /leasehold\.(\w+)/.exec(text)?.[1]);
   expect(called.join(' ')).toContain('claim save_steps begin_undo save_steps save_steps complete');

@@ -137,12 +137,12 @@ describe('an unknown outcome', () => {
   );
 
   test('of a loser without an undo gets the same pause', async () => {
-    let found: string | undefined;
+    const found: string[] = [];
     const id = await start((ctx) =>
       ctx.race('pay', {
         card: () =>
           ctx.step<string>('card', timeOut, {
-            check: () => found,
+            check: () => found[0],
             maxAttempts: 2,
             backoff: '10 s',
           }),
@@ -151,7 +151,7 @@ describe('an unknown outcome', () => {
     );
     await run('1 s');
     await run('59 s');
-    found = 'paid';
+    found.push('paid');
     await run('2 s');
     expect(await stateOf(id)).toBe('escalated');
   });
@@ -236,7 +236,6 @@ describe('children, races and loops', () => {
       const ledger = await run(state === 'still runs' ? '1 hour' : '1 day');
       expect([ledger, await stateOf(id)]).toEqual(['+car', 'escalated']);
       await retry(id, { anyway: true });
-      await run();
       const atLast = state === 'still runs' ? '+car -car' : '+car';
       expect([await run(), await stateOf(id)]).toEqual([atLast, 'succeeded']);
     },

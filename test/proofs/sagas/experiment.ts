@@ -13,10 +13,12 @@ import type { Experiment, Lab } from '../experiment.ts';
 import { shareOut } from '../steps/experiment.ts';
 import { FAULTS, findFault, SEEDS_PER_FAULT } from './faults.ts';
 import type { Mode } from './host.ts';
+import { FIRST_RARE_SEED } from './program.ts';
 import { Trial } from './trial.ts';
 
 const SAGAS = { node: 2000, functions: 200 };
 const SHORT_SAGAS = { node: 200, functions: 50 };
+const RARE_SAGAS = 100;
 const DATABASES = 2;
 
 export const sagas: Experiment = {
@@ -26,7 +28,9 @@ export const sagas: Experiment = {
     if ('faults' in lab.options) return await showFaults(lab);
     if ('functions' in lab.options) return await runSagas(lab, 'functions');
     const faults = await runSagas(lab, 'node');
-    return 'seeds' in lab.options ? faults : [...faults, ...(await runSagas(lab, 'functions'))];
+    if ('seeds' in lab.options) return faults;
+    const rare = { ...lab, options: { from: String(FIRST_RARE_SEED), seeds: String(RARE_SAGAS) } };
+    return [...faults, ...(await runSagas(rare, 'node')), ...(await runSagas(lab, 'functions'))];
   },
 };
 

@@ -141,7 +141,7 @@ export const FAULTS: readonly Fault[] = [
     routine: 'begin_rollback',
     from: 'elsif v_holds then',
     to: 'elsif false then',
-    seed: 1,
+    seed: 1_000_012,
   },
   {
     name: 'a bug undoes',
@@ -183,7 +183,7 @@ export const FAULTS: readonly Fault[] = [
     routine: 'steps_to_redo',
     from: "exit when v_losers = '{}';",
     to: 'exit;',
-    seed: 1,
+    seed: 1_000_025,
   },
   {
     name: 'a retry does not wait for the undos',
@@ -211,7 +211,7 @@ export const FAULTS: readonly Fault[] = [
     routine: 'has_left_saga',
     from: 'return not v_is_awaited',
     to: 'return false',
-    seed: 1,
+    seed: 1_000_006,
   },
   {
     name: 'a rollback frees its ordering key',
@@ -232,7 +232,7 @@ export const FAULTS: readonly Fault[] = [
     routine: 'undos_to_reach',
     from: 'or not exists (',
     to: 'or false and exists (',
-    seed: 1,
+    seed: 1_000_143,
   },
 ];
 

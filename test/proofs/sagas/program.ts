@@ -69,6 +69,26 @@ export function drawProgram(random: SeededRandom): Part[] {
   return [...handler(), ...(random.chance(0.15) ? [effect('pivot'), draw()] : [])];
 }
 
+/** From this seed on, the sagas take turns among shapes that chance draws too seldom. Their mishaps stay random. */
+export const FIRST_RARE_SEED = 1_000_000;
+
+export function getRareProgram(seed: number): Part[] | undefined {
+  const book: Part = { kind: 'book', how: 'find', attempts: 2 };
+  const pivot: Part = { ...book, kind: 'pivot' };
+  const [sleep, quit] = [{ kind: 'sleep' }, { kind: 'quit' }] as const;
+  const group = (kind: 'seq' | 'all' | 'race' | 'call', ...parts: Part[]): Part => ({
+    kind,
+    parts,
+  });
+  const shapes = [
+    [book, group('all', group('call', sleep, sleep, pivot), group('seq', sleep, quit))],
+    [group('race', group('seq', book, sleep), group('seq', book, sleep)), quit],
+    [book, group('call', quit, pivot)],
+    [group('all', group('call', book, sleep, sleep), group('seq', sleep, sleep))],
+  ];
+  return seed < FIRST_RARE_SEED ? undefined : shapes[seed % shapes.length];
+}
+
 export function describeProgram(parts: readonly Part[]): string {
   const describe = (part: Part): string => {
     if ('parts' in part) return `${part.kind}(${describeProgram(part.parts)})`;

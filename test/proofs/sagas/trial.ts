@@ -13,7 +13,7 @@ import { Bank, PLANNED } from './bank.ts';
 import { startHost } from './host.ts';
 import type { Mode } from './host.ts';
 import { judgeLedger } from './judge.ts';
-import { describeProgram, drawProgram } from './program.ts';
+import { describeProgram, drawProgram, getRareProgram } from './program.ts';
 
 const LIMIT_MS = 4 * 3_600_000;
 const MAX_STATEMENTS = 3000;
@@ -36,6 +36,7 @@ export class Trial {
   readonly faults: string[] = [];
   readonly counts: Record<string, number> = {};
   readonly #lines: (() => string)[] = [];
+  readonly #seed: number;
   readonly #pool: pg.Pool;
   readonly #time: VirtualTime;
   readonly #random: SeededRandom;
@@ -69,6 +70,7 @@ export class Trial {
         this.#failed.resolve();
       },
     };
+    this.#seed = seed;
     this.#pool = pool;
     this.#world = {
       ...recorder,
@@ -94,7 +96,7 @@ export class Trial {
 
   async run(): Promise<this> {
     const { jobs, saga } = this.#host;
-    const parts = drawProgram(this.#random);
+    const parts = getRareProgram(this.#seed) ?? drawProgram(this.#random);
     const options = this.#random.chance(0.25) ? { orderingKey: 'customer' } : {};
     this.#world.log(describeProgram(parts));
     await clear(this.#pool);

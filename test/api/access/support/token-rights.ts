@@ -136,7 +136,7 @@ export function testTokenRights(): void {
     const foreign = await send(call, job, { queues: ['another'] });
     expect(foreign).toMatchObject({ status: elsewhere });
     expect(foreign.text).not.toContain(hidden.type);
-    if (call.id === 'enqueueJob') expect(foreign.text).toMatch(/may not use the queue ..email/);
+    expect(foreign.text).toMatch(call.id === 'enqueueJob' ? /may not use the queue ..email/ : '');
     for (const scope of SCOPES.filter((one) => !allowed.includes(one)))
       expect((await send(call, job, { scope })).status, `with ${scope}`).toBe(
         call.access === 'public' ? 401 : 403,

@@ -64,7 +64,16 @@ export async function createSagaHarness() {
   };
   return {
     ...harness,
-    ...{ pool, scripts, ledger, booked, land, run, unbook, blind, saga, child },
+    pool,
+    scripts,
+    ledger,
+    booked,
+    land,
+    run,
+    unbook,
+    blind,
+    saga,
+    child,
     start: async (script: Script, options?: EnqueueOptions) => {
       scripts.saga = script;
       const { id } = await harness.jobs.enqueue(saga, undefined, options);
