@@ -64,10 +64,15 @@ export function isFound(value: unknown): boolean {
   return Array.isArray(value) ? value.length > 0 : (value ?? false) !== false;
 }
 
-/** Whether the `find` of this undo has no payload to search by, and so relies on the idempotency key of its step. */
+/** Whether the `find` of this undo surely relies on the idempotency key of its step. It may also search by its payload or the job's id. */
 export function findsByKey(undo: JobRequest | undefined): boolean {
   const { find, schema }: Definition = undo?.['~options'] ?? {};
-  return find !== undefined && schema === undefined;
+  return schema === undefined && String(find).includes('idempotencyKey');
+}
+
+/** Whether a result names one effect, as a charge does. Others, such as 'reserved', are the same for a real repeat. */
+export function hasId(result: unknown): boolean {
+  return typeof result === 'string' ? /^[\w-]*\d[\w-]*$/.test(result) : 'id' in Object(result);
 }
 
 /** Checks the payload of an undo, and passes it through the app's middleware, as for any job that is added. */

@@ -216,7 +216,7 @@ immutable
 as $$
   select case
     when p_next_state is distinct from 'pending' then p_next_state
-    when p_outcome = 'failed' then 'retrying'
+    when p_outcome in ('failed', 'lease_expired') then 'retrying'
     when p_outcome = 'sent_back' or p_is_later is not true then 'queued'
     when p_is_backoff then 'retrying'
     when p_outcome = 'suspended' then 'waiting'

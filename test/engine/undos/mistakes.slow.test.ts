@@ -43,25 +43,35 @@ test.for(['deploy', 'record'])(
   'a retry does not build on the refunded charge, until a %s',
   async (cure) => {
     const charge = (ctx: JobContext) =>
-      ctx.step('card', () => land('card', cure), { undo: blind.job() });
+      ctx.step('card', () => land('ch_1', cure), { undo: blind.job() });
     const id = await start((ctx) => charge(ctx).then(refuse));
     scripts.saga = (ctx) => charge(ctx).then(() => issue(ctx));
     await jobs.retry(id);
-    expect(await run()).toBe('+card -card');
+    expect(await run()).toBe('+ch_1 -ch_1');
     await expectError(id, 'escalated', 'the result that was undone');
     if (cure === 'record') await record(id, 'card');
     else scripts.saga = (ctx) => book(ctx, 'card').then(() => issue(ctx));
     await jobs.retry(id);
-    expect(await run()).toBe(`+card -card ${cure === 'deploy' ? '+card ' : ''}+ticket`);
+    expect(await run()).toBe(`+ch_1 -ch_1 ${cure === 'deploy' ? '+card ' : ''}+ticket`);
   },
 );
 
 test('a retry does not build on the refunded charge of a called child', async () => {
-  scripts.child = (ctx) => ctx.step('card', () => land('card', 'order 7'), { undo: blind.job() });
+  scripts.child = (ctx) => ctx.step('card', () => land('ch_1', 'order 7'), { undo: blind.job() });
   const id = await start((ctx) => ctx.call('pay', child).then(refuse));
   scripts.saga = (ctx) => ctx.call('pay', child).then(() => issue(ctx));
   await jobs.retry(id);
-  expect([await run(), await stateOf(id)]).toEqual(['+card -card', 'waiting']);
+  expect([await run(), await stateOf(id)]).toEqual(['+ch_1 -ch_1', 'waiting']);
+});
+
+test('correct steps that need no key ask nobody', async () => {
+  const reserve = (ctx: JobContext) => ctx.step('stock', () => 'reserved', { undo: blind.job() });
+  const id = await start((ctx) => reserve(ctx).then(refuse));
+  const byJob = defineJob({ type: 'by-job', find: ({ undoes }) => undoes.jobId, run: () => 1 });
+  scripts.saga = (ctx) =>
+    reserve(ctx).then(() => ctx.step('seat', () => '7a', { undo: byJob.job() }));
+  await jobs.retry(id);
+  expect([await run(), await stateOf(id)]).toEqual(['-reserved', 'succeeded']);
 });
 
 test('a step of a saga without its await does not run', async () => {
