@@ -146,14 +146,14 @@ describe('a cancel reaches all descendants', () => {
     const jobs = leasehold({ ...app, jobs: [step] });
     rootId = (await jobs.enqueue(step, 'root')).id;
     await jobs.runDue();
-    // Quick jobs come first, so that the worker prefetches.
-    await jobs.enqueue(times(10, () => step.job('plain')));
+    // Quick jobs come first, so that the worker prefetches. Many, because a poll between two of them resets its measurement.
+    await jobs.enqueue(times(60, () => step.job('plain')));
     await advanceClock(db.pool, '2 s');
     // With a stopped clock they are quick on any machine.
     vi.spyOn(Date, 'now').mockReturnValue(Date.now());
     await jobs.runDue({ concurrency: 1 });
     expect(started).toBe(1);
-    expect(await countStates('ahead')).toEqual({ succeeded: 11, cancelled: 5 });
+    expect(await countStates('ahead')).toEqual({ succeeded: 61, cancelled: 5 });
   });
 });
 
