@@ -26,6 +26,7 @@ test('each table and each sequence either moves or is named as staying', async (
     'parents_to_wake_id_seq',
     'queue_events_id_seq',
     'rate_starts_id_seq',
+    'undos_id_seq',
   ]);
 });
 
