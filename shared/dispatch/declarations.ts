@@ -219,7 +219,6 @@ const DEFINED_LIMITS = [
   'concurrency',
   'rateLimit',
   'keyConcurrency',
-  'keyRateLimit',
   'keyAfterDeath',
   'backoff',
 ] as const;

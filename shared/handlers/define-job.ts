@@ -91,8 +91,6 @@ export interface JobOptions<
   readonly rateLimit?: RateLimit;
   /** How many jobs of one `fairShare` tenant or `orderingKey` may run at the same time, 1 to 100. Default: 1, in strict order; 10 with `fairShare`. */
   readonly keyConcurrency?: number;
-  /** How many jobs of one `fairShare` tenant or `orderingKey` may start within a time. Default: no limit. */
-  readonly keyRateLimit?: RateLimit;
   /** Whether the next jobs of an `orderingKey` wait for a dead job (`'block'`), or run (`'continue'`). Default: `'block'`; `'continue'` with `fairShare`. */
   readonly keyAfterDeath?: 'block' | 'continue';
   /** The pause before a retry, for all jobs of its queue: a fixed duration, or `{ initial, max, factor, jitter }`. Default: 30 s, 1 hour, doubling, and full jitter. */

@@ -212,7 +212,6 @@ const JOB_OPTIONS: Readonly<Record<keyof JobDefinition, true>> = {
   concurrency: true,
   rateLimit: true,
   keyConcurrency: true,
-  keyRateLimit: true,
   keyAfterDeath: true,
   backoff: true,
   sla: true,
@@ -261,8 +260,8 @@ function findProblem(definition: JobDefinition): string | undefined {
     return 'has both run and runBatch: remove one of them';
   if (definition.fairShare !== undefined && definition.orderingKey !== undefined)
     return 'has both fairShare and orderingKey: remove one of them';
-  const { keyConcurrency, keyRateLimit, fairShare, orderingKey } = definition;
-  if ((keyConcurrency ?? keyRateLimit) && !(fairShare ?? orderingKey))
+  const { keyConcurrency, fairShare, orderingKey } = definition;
+  if (keyConcurrency && !(fairShare ?? orderingKey))
     return 'has a limit per key, but no key: add fairShare or orderingKey';
   if (debounce !== undefined && definition.dedupKey !== undefined)
     return 'has both debounce and dedupKey: remove one of them';

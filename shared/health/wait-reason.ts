@@ -31,8 +31,6 @@ export function describeWait(
       return is(`at its limit of ${jobs} at once`);
     case 'rate_limit':
       return is(`at its rate limit of ${jobs}; ${next}`);
-    case 'key_rate_limit':
-      return `Its key ${job?.ordering_key} is at its rate limit of ${jobs}; ${next}`;
     case 'ordering_key':
       return `Waiting for an earlier job of ${job?.ordering_key}${EARLIER_JOB[job_state ?? ''] ?? ''}`;
     case 'rollback':

@@ -254,7 +254,6 @@ export const waitReason = named(
       'pause',
       'concurrency_limit',
       'rate_limit',
-      'key_rate_limit',
       'ordering_key',
       'rollback',
       'no_handler',

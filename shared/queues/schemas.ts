@@ -84,10 +84,6 @@ const queueFields = {
   key_mode: openEnum(['ordered', 'fair']),
   /** 1 to 100 jobs per ordering key that may be started and unfinished; 1, the default, keeps strict order. */
   key_concurrency: count,
-  /** 1 to 10,000 jobs per ordering key that start per interval, or null for no limit. */
-  key_rate_limit_jobs: count.nullable(),
-  /** 100 ms to 1 day; default 1 minute. */
-  key_rate_limit_per_ms: count,
   /** Whether a dead job blocks the later jobs of its ordering key; default `block`. */
   key_after_death: openEnum(['block', 'continue']),
   /** What happens to a job without attempts left: it is `dead` (default), or it needs a person. */

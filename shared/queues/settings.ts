@@ -37,8 +37,6 @@ export interface QueueOptions {
   readonly keyMode?: 'ordered' | 'fair';
   /** How many jobs of one ordering key may run at the same time, 1 to 100. Default: 1, in strict order; 10 with `fairShare`. */
   readonly keyConcurrency?: number;
-  /** How many jobs of one ordering key may start within a time. Default: no limit. */
-  readonly keyRateLimit?: RateLimit | null;
   /** Whether the next jobs of an ordering key wait for a dead job (`'block'`), or run (`'continue'`). Default: `'block'`; `'continue'` with `fairShare`. */
   readonly keyAfterDeath?: 'block' | 'continue';
   /** The longest time of one attempt, up to 1 day. Default: 15 minutes. */
@@ -109,8 +107,6 @@ const QUEUE_SETTINGS = {
   rate_limit_per_ms: { group: 'rate_limit', range: INTERVAL_MS, unit: 'ms' },
   key_mode: { words: ['ordered', 'fair'] },
   key_concurrency: { range: [1, 100] },
-  key_rate_limit_jobs: { group: 'key_rate_limit', range: JOBS, nullable: true },
-  key_rate_limit_per_ms: { group: 'key_rate_limit', range: INTERVAL_MS, unit: 'ms' },
   key_after_death: { words: ['block', 'continue'] },
   on_exhausted: { words: ['dead', 'escalate'] },
   escalate_after: { range: [1, MAX_ATTEMPTS] },

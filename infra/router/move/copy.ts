@@ -104,7 +104,7 @@ const WORKER_STATS = `
 const RECENT_STARTS = `
   select r.* from leasehold.queues q
   join leasehold.rate_starts r on r.queue = q.name
-    and r.at >= now() - greatest(q.rate_limit_per_ms, q.key_rate_limit_per_ms) * interval '1 millisecond'
+    and r.at >= now() - q.rate_limit_per_ms * interval '1 millisecond'
   where q.name = any ($1)`;
 
 const SLOTS = `select * from leasehold.schedule_slots where ${QUEUE_TABLES.schedule_slots}`;

@@ -117,7 +117,7 @@ begin
         select count(*)::int
         from (
           select from leasehold.rate_starts r
-          where r.queue = live.queue and r.key = ''
+          where r.queue = live.queue
             and r.at > v_now - make_interval(secs => q.rate_limit_per_ms / 1000.0)
           limit q.rate_limit_jobs
         ) recent

@@ -60,7 +60,6 @@ begin
         where q.rate_limit_jobs is not null
           and ours.served
           and r.queue = live.queue
-          and r.key = ''
           and r.at > v_now - make_interval(secs => q.rate_limit_per_ms / 1000.0)
           and exists (
             select from unnest(leasehold.lanes('leased', 'urgent', 'high', 'normal', 'low')) l (lane)

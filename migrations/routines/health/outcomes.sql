@@ -308,7 +308,7 @@ as $$
   cross join lateral (
     select x.job_id, x.run_at from leasehold.job_state x
     where x.queue = s.queue and x.ordering_key = s.ordering_key and x.lane + 0 = leasehold.lane('parked') and x.after_job_id is null
-    order by x.is_resuming is null, x.run_at
+    order by x.run_at
     limit 1
   ) w
   where q.name = p_queue and s.ordering_key is not null

@@ -109,7 +109,7 @@ language sql
 stable
 as $$
   select r.at + make_interval(secs => q.rate_limit_per_ms / 1000.0) from leasehold.rate_starts r
-  where q.rate_limit_jobs is not null and r.queue = q.name and r.key = ''
+  where q.rate_limit_jobs is not null and r.queue = q.name
   order by r.at desc offset q.rate_limit_jobs - 1 limit 1
 $$;
 
@@ -165,7 +165,6 @@ $$;
 --   ordering_key    with job_id and job_state of the job in front
 --   rollback        with job_id of the saga that keeps the ordering key until its undos are over
 --   no_handler      the last worker did not know its type, or the version of its payload
---   key_rate_limit  with limit and until
 create or replace function leasehold.job_wait_reason(p_job_id uuid) returns jsonb
 language plpgsql
 stable
@@ -195,8 +194,6 @@ begin
     ), '{}');
   elsif s.run_at <= v_now then
     v_reason := (select r.reason from leasehold.wait_reasons(array[s.queue]) r);
-  elsif s.ordering_key is not null and leasehold.key_start_at(q, s.ordering_key, v_now) >= greatest(s.run_at, v_now + interval '1 ms') then
-    return jsonb_build_object('cause', 'key_rate_limit', 'limit', q.key_rate_limit_jobs, 'until', leasehold.iso(s.run_at));
   end if;
   if coalesce(v_reason ->> 'cause' in ('backlog', 'busy', 'worker'), true) and leasehold.is_declined(p_job_id) then
     return '{"cause": "no_handler"}';

@@ -69,13 +69,6 @@ as $$
 declare
   v_new jsonb;
 begin
-  if p_run_at is not null and r.lane < leasehold.lane('parked') and r.ordering_key is not null then
-    -- Not earlier than the rate limit of its ordering key allows.
-    select leasehold.key_start_at(q, r.ordering_key, greatest(p_run_at, clock_timestamp()))
-    into p_run_at
-    from leasehold.queues q
-    where q.name = r.queue;
-  end if;
   if p_run_at is not null then
     update leasehold.steps t set until = greatest(p_run_at, clock_timestamp()) where t.job_id = r.job_id and leasehold.is_in_backoff(t);
   end if;

@@ -38,7 +38,7 @@ begin
     cross join lateral (
       select distinct j.queue, j.created_at as since, x.kind, x.value
       from (
-        values ('job', j.id::text), ('key', j.ordering_key), ('started_by', j.origin #>> '{event,id}')
+        values ('job', j.id::text), ('started_by', j.origin #>> '{event,id}')
         union all
         select 'event', g.id::text from leasehold.signals g where g.job_id = j.id and g.is_event
         union all
@@ -91,11 +91,6 @@ begin
   select array_agg(g.e) into v_records from gone g;
   insert into leasehold.queue_events (queue, xact_id, at, type, actor, details)
   select e.queue, null, e.at, e.type, e.actor, e.details - '{reason,fields}'::text[] from unnest(v_records) e;
-
-  delete from leasehold.rate_starts r
-  using leasehold.traces(p_traces, 'key') t
-  where r.queue = t.queue and r.key = t.value
-    and not exists (select from leasehold.job_state s where s.queue = t.queue and s.ordering_key = t.value);
 
   -- The charts have a row for each error code. One that other jobs have too says nothing about this user.
   v_codes := array(

@@ -188,7 +188,7 @@ declare
   v_bytes int := 0;
   r record;
 begin
-  is_plain := num_nonnulls(q.paused_at, q.concurrency, q.rate_limit_jobs, q.key_rate_limit_jobs) = 0;
+  is_plain := num_nonnulls(q.paused_at, q.concurrency, q.rate_limit_jobs) = 0;
   if is_plain and q.has_watermarks then
     select u.* into v_watermarks from leasehold.usable_watermarks(q.name, p_now) u;
     is_plain := not leasehold.may_hide_jobs(v_watermarks);

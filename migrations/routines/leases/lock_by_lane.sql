@@ -3,7 +3,7 @@
 -- their starts count towards rate limits. Internal: claim calls it, with its own arguments.
 --
 -- Each iteration locks one job: an expired lease if one goes first, or else the oldest job of the best lane. The claim takes that
--- job, unless it is too late or its key has reached its rate limit. The work on jobs that it cannot take is bounded.
+-- job, unless it is too late. The work on jobs that it cannot take is bounded.
 create or replace function leasehold.lock_by_lane(
   p_queue text,
   p_actor text,
@@ -16,7 +16,6 @@ language plpgsql
 as $$
 declare
   v_max_reaped_per_job constant int := 8;
-  v_max_throttled constant int := 50;
   v_max_late constant int := 1000;
   -- A late job with an ordering key counts as this many, because its end releases the next one.
   v_late_with_key constant int := 10;
@@ -33,12 +32,9 @@ declare
   v_pending record;
   v_verdict text;
   v_taken uuid[] := '{}';
-  -- Jobs that this call has taken or skipped.
-  v_seen uuid[] := '{}';
   v_bytes int := 0;
   v_starts int := 0;
   v_reaped int := 0;
-  v_throttled int := 0;
   v_late int := 0;
   v_first_expiry timestamptz;
   v_met_leases boolean := false;
@@ -59,9 +55,7 @@ begin
   end if;
   v_from := leasehold.lane_starts(v_watermarks);
 
-  while cardinality(v_taken) < p_limit and v_bytes < leasehold.response_limit() and v_throttled <= v_max_throttled
-    and v_late < v_max_late
-  loop
+  while cardinality(v_taken) < p_limit and v_bytes < leasehold.response_limit() and v_late < v_max_late loop
     -- 1. Lock the next job.
     if v_must_choose then
       v_next := leasehold.choose_lane(p_queue, v_now, v_from);
@@ -69,7 +63,7 @@ begin
     end if;
     r := null;
     if v_next.has_expired and p_recovered is distinct from 'none' and v_reaped < v_max_reaped_per_job * (cardinality(v_taken) + 1) then
-      r := leasehold.next_expired_lease(p_queue, v_from[leasehold.lane('leased') + 1], v_now, v_seen,
+      r := leasehold.next_expired_lease(p_queue, v_from[leasehold.lane('leased') + 1], v_now, v_taken,
         p_recovered is not distinct from 'not_last', v_next.lane, v_next.since, v_expired_first);
       v_next.has_expired := r.job_id is not null;
     end if;
@@ -84,7 +78,7 @@ begin
       r.lease_expiries := 1;
       r.is_resuming := null; -- a restart after a crash counts towards rate limits
     elsif v_next.lane is not null then
-      v_pending := leasehold.next_pending_job(p_queue, v_next.lane, v_next.since, v_next.until, v_seen, p_recovered);
+      v_pending := leasehold.next_pending_job(p_queue, v_next.lane, v_next.since, v_next.until, v_taken, p_recovered);
       v_ctid := v_pending.tid;
       r := v_pending.job;
       if r.job_id is null then
@@ -126,14 +120,7 @@ begin
       continue;
     end if;
 
-    -- 3. Skip it if its key has reached its rate limit. Resuming after a wait does not count as a start.
-    v_seen := v_seen || r.job_id;
-    if q.key_rate_limit_jobs is not null and r.is_resuming is null and not leasehold.take_key_start(q, r, clock_timestamp()) then
-      v_throttled := v_throttled + 1;
-      continue;
-    end if;
-
-    -- 4. Take it.
+    -- 3. Take it. Resuming after a wait does not count as a start.
     if r.lease_expiries > 0 then
       p_recovered := leasehold.recovered_beside(r);
     end if;

@@ -70,7 +70,7 @@ $$;
 --   dead       the attempts or the retry time are used up
 --   escalated  the same in a queue that escalates, or escalate_after attempts have failed: the job needs a person
 --   pending    not the first expiry: the job goes back to its lane with backoff, so that a job that crashes its
---              function does not restart all the time. Also when the ordering key has reached its rate limit
+--              function does not restart all the time
 --   claim      the first expiry: the job is back in its lane, and the caller may claim it at once
 create or replace function leasehold.reap_expired_lease(r leasehold.job_state, p_now timestamptz, p_actor text)
 returns text
@@ -126,13 +126,6 @@ begin
   end if;
   if v_next = 'dead' and v_escalates_after is not null then
     v_next := 'escalated';
-  end if;
-  if r.ordering_key is not null and v_next in ('claim', 'pending') then
-    -- A retry also counts towards the rate limit of the ordering key.
-    v_retry_at := leasehold.key_start_at(q, r.ordering_key, v_retry_at);
-    if v_retry_at > clock_timestamp() then
-      v_next := 'pending';
-    end if;
   end if;
 
   perform leasehold.end_attempt(r, p_now, p_actor, 'lease_expired',

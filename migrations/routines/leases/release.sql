@@ -5,7 +5,7 @@
 --   p_claim_id, p_seen  for a failover: see leases/fence.sql
 --   p_reason  for people, up to 1,000 characters
 --
--- Returns one row: queued; scheduled, if its key is at a rate limit; escalated, if a person had the job or needs to check it;
+-- Returns one row: queued; escalated, if a person had the job or needs to check it;
 -- cancelled, if the job was cancelled while it was running; or lease_lost. Safe to repeat.
 -- Example: select * from leasehold.release('…', 'agent-7', 3, 'not my field');
 create or replace function leasehold.release(
@@ -95,12 +95,6 @@ begin
     select c.parent_id from leasehold.children c where c.awaited_id = r.job_id and c.state = 'open' and r.stop_reason = 'question';
   else
     v_run_at := v_now + make_interval(secs => p_delay_ms / 1000.0);
-    if r.ordering_key is not null then
-      v_run_at := coalesce(
-        (select leasehold.key_start_at(q, r.ordering_key, v_run_at) from leasehold.queues q where q.name = r.queue),
-        v_run_at
-      );
-    end if;
     if p_step is not null then
       select k.run_at, k.waits_for into v_run_at, v_waits_for from leasehold.keep_waiting(r.job_id, v_run_at, p_has_work, p_step) k;
     end if;

@@ -29,7 +29,6 @@
 --     rate_limit_jobs 1 to 10000 or null: how many jobs may start within any rate_limit_per_ms, 100 to 86400000 (60000)
 --     key_mode ordered or fair (ordered): whether a job that is not due holds up the later jobs of its ordering key, or not
 --     key_concurrency 1 to 100 (1): how many jobs of one ordering key may be in progress; 1 is strict order
---     key_rate_limit_jobs, key_rate_limit_per_ms: the same as rate_limit_jobs, per ordering key
 --     key_after_death block or continue (block): whether a dead job blocks the later jobs of its ordering key
 --     on_exhausted dead or escalate (dead): whether a job without attempts left is dead or needs a person
 --     escalate_after 1 to 100 (3): with on_exhausted = escalate, a job needs a person after this many failed attempts
@@ -53,11 +52,10 @@ declare
     "lease_seconds": [1, 3600], "timeout_seconds": [1, 86400], "max_attempts": [1, 100], "max_unknown_attempts": [1, 100],
     "backoff_initial_ms": [0, 2592000000], "backoff_max_ms": [0, 2592000000], "retry_for_seconds": [1, 316224000],
     "sla_seconds": [1, 316224000], "weight": [1, 100], "concurrency": [1, 10000], "rate_limit_jobs": [1, 10000], "rate_limit_per_ms": [100, 86400000],
-    "key_concurrency": [1, 100], "key_rate_limit_jobs": [1, 10000], "key_rate_limit_per_ms": [100, 86400000],
+    "key_concurrency": [1, 100],
     "retention_days": [1, 3650], "dead_retention_days": [1, 3650], "escalate_after": [1, 100], "max_snoozes": [1, 100000]
   }';
-  v_removable constant text[] := array['max_unknown_attempts', 'concurrency', 'rate_limit_jobs', 'key_rate_limit_jobs',
-    'dead_retention_days', 'sla_seconds'];
+  v_removable constant text[] := array['max_unknown_attempts', 'concurrency', 'rate_limit_jobs', 'dead_retention_days', 'sla_seconds'];
   v_name text;
   v_value jsonb;
   v_most_days int := (select l.max_retention_days from leasehold.installation l);
@@ -123,8 +121,6 @@ begin
     rate_limit_per_ms = q.rate_limit_per_ms,
     key_mode = q.key_mode,
     key_concurrency = q.key_concurrency,
-    key_rate_limit_jobs = q.key_rate_limit_jobs,
-    key_rate_limit_per_ms = q.key_rate_limit_per_ms,
     key_after_death = q.key_after_death,
     on_exhausted = q.on_exhausted,
     escalate_after = q.escalate_after,

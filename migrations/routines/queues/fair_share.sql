@@ -25,7 +25,7 @@ declare
   v_borrower leasehold.job_state;
 begin
   while cardinality(v_locked) < v_max_locked loop
-    v_next := leasehold.next_parked(q, p_key, v_locked);
+    v_next := leasehold.next_parked(q.name, p_key, v_locked);
     exit when v_next.start_at is null;
 
     if p_free <= 0 then
@@ -51,10 +51,9 @@ end
 $$;
 
 -- leasehold.next_parked: the parked job of a tenant that can start first, and when; or nulls. It skips the jobs in p_skipped.
--- That time is now or later, so the job goes behind all jobs of other tenants that are due already. The tenant's rate limit holds
--- back new starts, but no job that resumes after a wait. Internal.
+-- That time is now or later, so the job goes behind all jobs of other tenants that are due already. Internal.
 create or replace function leasehold.next_parked(
-  q leasehold.queues,
+  p_queue text,
   p_key text,
   p_skipped uuid[],
   out job leasehold.job_state,
@@ -62,25 +61,14 @@ create or replace function leasehold.next_parked(
 )
 language plpgsql
 as $$
-declare
-  v_now constant timestamptz := clock_timestamp();
-  v_new_from constant timestamptz := leasehold.key_start_at(q, p_key, v_now);
-  v_found record;
 begin
-  select head.job, greatest((head.job).run_at, kind.earliest) as start_at into v_found
-  from (values (true, v_new_from), (false, v_now)) kind (is_new, earliest)
-  cross join lateral (
-    select s as job
-    from leasehold.job_state s
-    where s.queue = q.name and s.ordering_key = p_key and s.lane + 0 = leasehold.lane('parked') and s.after_job_id is null
-      and (s.is_resuming is null) = kind.is_new and s.job_id <> all (p_skipped)
-    order by s.run_at
-    limit 1
-  ) head
-  order by 2, (head.job).run_at
+  select s.* into job
+  from leasehold.job_state s
+  where s.queue = p_queue and s.ordering_key = p_key and s.lane + 0 = leasehold.lane('parked') and s.after_job_id is null
+    and s.job_id <> all (p_skipped)
+  order by s.run_at
   limit 1;
-  job := v_found.job;
-  start_at := v_found.start_at;
+  start_at := case when found then greatest(job.run_at, clock_timestamp()) end;
 end
 $$;
 
@@ -177,7 +165,7 @@ as $$
 begin
   return exists (
     select from leasehold.queues q
-    where q.name = p_queue and q.key_mode = 'fair' and num_nonnulls(q.concurrency, q.rate_limit_jobs, q.key_rate_limit_jobs) = 0
+    where q.name = p_queue and q.key_mode = 'fair' and num_nonnulls(q.concurrency, q.rate_limit_jobs) = 0
   );
 end
 $$;

@@ -1,5 +1,5 @@
 -- Limits: how many jobs may run at once, and how many may start within a time. Claims enforce them (lock_by_lane.sql). A
--- concurrency counts the running leases. A rate counts rows of rate_starts, where the starts of a whole queue have an empty key.
+-- concurrency counts the running leases. A rate counts rows of rate_starts.
 
 -- leasehold.starts_left: how many jobs of a queue may start now under its concurrency and rate limits; null: no limit.
 -- For a queue with a limit it takes a lock, so that two claims cannot both take the last slot. It counts running jobs
@@ -42,7 +42,7 @@ begin
     from (
       select 1
       from leasehold.rate_starts s
-      where s.queue = q.name and s.key = '' and s.at > v_now - make_interval(secs => q.rate_limit_per_ms / 1000.0)
+      where s.queue = q.name and s.at > v_now - make_interval(secs => q.rate_limit_per_ms / 1000.0)
       limit q.rate_limit_jobs
     ) recent;
   end if;
@@ -109,62 +109,22 @@ create or replace function leasehold.return_starts(p_queue text, p_ctids tid[]) 
 language sql
 as $$
   delete from leasehold.rate_starts where ctid = any (array(
-    select r.ctid from leasehold.rate_starts r where r.queue = p_queue and r.key = '' order by r.at desc
+    select r.ctid from leasehold.rate_starts r where r.queue = p_queue order by r.at desc
     limit (select count(*) from leasehold.job_state s where s.ctid = any (p_ctids) and s.is_resuming is null)
   ))
 $$;
 
--- leasehold.return_start: gives the start of a leased job back to the rate limits of its queue and key. Starts name no job, but a
+-- leasehold.return_start: gives the start of a leased job back to the rate limit of its queue. Starts name no job, but a
 -- claim records them just before its leases begin. Internal: decline calls it.
 create or replace function leasehold.return_start(r leasehold.job_state) returns void
 language sql
 as $$
   delete from leasehold.rate_starts where ctid = any (array(
-    select last.ctid
-    from leasehold.queues q
-    cross join lateral (values ('', q.rate_limit_jobs), (r.ordering_key, q.key_rate_limit_jobs)) l (key, jobs)
-    cross join lateral (
-      select s.ctid from leasehold.rate_starts s
-      where s.queue = q.name and s.key = l.key and s.at <= r.started_at
-      order by s.at desc
-      limit 1
-      for update skip locked
-    ) last
-    where q.name = r.queue and l.jobs is not null
+    select s.ctid from leasehold.rate_starts s
+    where s.queue = r.queue and s.at <= r.started_at
+      and exists (select from leasehold.queues q where q.name = r.queue and q.rate_limit_jobs is not null)
+    order by s.at desc
+    limit 1
+    for update skip locked
   ))
-$$;
-
--- leasehold.take_key_start: checks the rate limit of the job's ordering key before the job starts. The caller has
--- locked the row. Internal: lock_by_lane calls it.
--- Returns true when the job may start, and records the start. Returns false when the limit is reached, and moves the
--- job to the time when the key may start again. Two claims cannot both take the last start: if another claim is
--- checking the same key, this one returns false and leaves the job as it is.
-create or replace function leasehold.take_key_start(q leasehold.queues, r leasehold.job_state, p_now timestamptz)
-returns boolean
-language plpgsql
-set search_path = pg_catalog, pg_temp
-as $$
-declare
-  v_start timestamptz := p_now;
-  v_free boolean;
-begin
-  if q.key_rate_limit_jobs is null or r.ordering_key is null then
-    return true;
-  end if;
-  -- Try the lock instead of waiting for it: a claim of many jobs may already have the locks of other keys, and could
-  -- deadlock.
-  v_free := pg_try_advisory_xact_lock(leasehold.key_lock_id('key_starts', r.queue, r.ordering_key));
-  if v_free then
-    v_start := leasehold.key_start_at(q, r.ordering_key, p_now);
-  end if;
-  if v_start > p_now then
-    update leasehold.job_state s set run_at = greatest(v_start, clock_timestamp()) where s.job_id = r.job_id;
-    perform leasehold.share_places_at_commit(r.queue, r.ordering_key);
-  end if;
-  if v_start > p_now or not v_free then
-    return false;
-  end if;
-  insert into leasehold.rate_starts (queue, key, at) values (r.queue, r.ordering_key, p_now);
-  return true;
-end
 $$;

@@ -132,7 +132,7 @@ describe('a second app with the same type', () => {
 
   test('runs its other types of that queue, and spends no rate on what it declines', async () => {
     const rate = { jobs: 2, per: '1 h' };
-    const shop = withMail('shop', { rateLimit: rate, keyRateLimit: rate, fairShare: () => 'ada' });
+    const shop = withMail('shop', { rateLimit: rate, fairShare: () => 'ada' });
     await shop.runDue();
     const fax = job('office', 'fax', { queue: 'mail' });
     const office = deploy('office', [job('office', 'mail'), fax]);

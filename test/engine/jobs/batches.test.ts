@@ -86,7 +86,6 @@ test('jobs counts, reads and sets a queue', async () => {
   expect(set.settings).toMatchObject({
     concurrency: 5,
     rateLimit: { jobs: 9, per: '2000 ms' },
-    keyRateLimit: null,
     lease: '30 seconds',
   });
   expect((await jobs.queues.configure('copy', set.settings)).settings).toEqual(set.settings);

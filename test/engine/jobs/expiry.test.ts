@@ -157,16 +157,18 @@ test('a child that expires in the claim of a pull worker wakes its parent', asyn
 
 test('a job that becomes late during a claim does not count towards the rate of its queue', async () => {
   const queue = 'rated';
-  const settings = { rate_limit_jobs: 1, rate_limit_per_ms: 86_400_000, key_rate_limit_jobs: 1 };
+  const settings = { rate_limit_jobs: 2, rate_limit_per_ms: 86_400_000 };
   await app.call('PUT', `/v1/queues/${queue}`, { body: settings });
-  await addJob(sql, { queue, ordering_key: 'k', ...HOUR });
-  // The hour passes when the claim has chosen the job.
+  await addJob(sql, { queue, ...HOUR });
+  await addJob(sql, { queue, expires_in_seconds: 60 });
+  await pool.query(`select test_clock.advance('2 min')`);
+  // The hour passes when the claim has chosen the first job, and ends the second.
   await pool.query(`
     create function pass_the_hour() returns trigger language plpgsql
       as $$ begin perform test_clock.advance('1 h'); return null; end $$;
-    create trigger pass_the_hour after insert on leasehold.rate_starts for each row execute function pass_the_hour()`);
-  expect(await claim(queue)).toEqual([]);
+    create trigger pass_the_hour after delete on leasehold.job_state for each row execute function pass_the_hour()`);
+  expect(await claim(queue, 2)).toEqual([]);
   await pool.query('drop function pass_the_hour cascade');
-  const next = await addJob(sql, { queue });
-  expect(await claim(queue)).toEqual([next]);
+  const next = [await addJob(sql, { queue }), await addJob(sql, { queue })];
+  expect(await claim(queue, 2)).toEqual(next);
 });

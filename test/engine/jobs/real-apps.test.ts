@@ -96,13 +96,12 @@ test.each([
 test('the settings of a key stand beside it, and need it', async () => {
   const limits = {
     keyConcurrency: 3,
-    keyRateLimit: { jobs: 5, per: '1 min' },
     keyAfterDeath: 'block',
   } as const;
   const job = defineJob({ type: 'job', fairShare: () => 'acme', ...limits, run: () => 1 });
   const app = createApp([job]);
-  for (let count = 0; count < 7; count += 1) await app.enqueue(job);
-  expect(await app.runDue()).toMatchObject({ succeeded: 5 });
+  await app.enqueue(job);
+  expect(await app.runDue()).toMatchObject({ succeeded: 1 });
   const { rows } = await pool.query(`select * from leasehold.queues where name = 'job'`);
   expect(rows).toMatchObject([{ key_mode: 'fair', key_concurrency: 3, key_after_death: 'block' }]);
   const keyless = defineJob({ type: 'job', ...limits, run: () => 1 });

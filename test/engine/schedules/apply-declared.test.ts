@@ -244,7 +244,6 @@ describe('a limit in the code', () => {
       weight: 8,
       keyMode: 'fair',
       keyConcurrency: 2,
-      keyRateLimit: { jobs: 3, per: '2 s' },
       keyAfterDeath: 'continue',
       timeout: '1 hour',
       lease: '1500 ms',
@@ -267,8 +266,6 @@ describe('a limit in the code', () => {
       weight: 8,
       key_mode: 'fair',
       key_concurrency: 2,
-      key_rate_limit_jobs: 3,
-      key_rate_limit_per_ms: 2000,
       key_after_death: 'continue',
       timeout_seconds: 3600,
       lease_seconds: 2,
@@ -297,11 +294,10 @@ describe('a limit in the code', () => {
     expect(settings).toEqual(stored);
     expect(Object.keys(queueSettings.shape).toSorted()).toEqual(Object.keys(stored).toSorted());
 
-    await apply({ queues: { all: { concurrency: null, rateLimit: null, keyRateLimit: null } } });
+    await apply({ queues: { all: { concurrency: null, rateLimit: null } } });
     expect(await queue('all')).toMatchObject({
       concurrency: null,
       rate_limit_jobs: null,
-      key_rate_limit_jobs: null,
     });
   });
 });

@@ -124,14 +124,6 @@ test('a job names the earlier job of its key, and says if that one is dead', asy
   expect(await print('get', id)).toContain('Waiting for an earlier job of acc_7, which is dead.');
 });
 
-test('a job that waits for the rate limit of its key says so', async () => {
-  await addJob(sql, { queue: 'key-rate', ordering_key: 'acc_8' });
-  const id = await addJob(sql, { queue: 'key-rate', ordering_key: 'acc_8' });
-  await set('key-rate', 'key_rate_limit_jobs = 1');
-  await callRow(sql, 'complete', await claim('key-rate'));
-  expect(await print('get', id)).toContain('Its key acc_8 is at its rate limit of 1 job');
-});
-
 test('a job that workers decline has no handler', async () => {
   const id = await addJob(sql, { queue: 'typo', type: 'crm.snyc' });
   const error = { code: 'unknown_type', message: 'No handler.' };

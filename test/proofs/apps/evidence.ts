@@ -137,7 +137,7 @@ export async function readEvidence(
             'lines', jsonb_path_query_array(leasehold.read_logs(o.job_id), '$.lines[*].message'))
           from leasehold.outputs o) as outputs,
         (select coalesce(json_object_agg(queue, count), '{}')
-         from (select queue, count(*) from leasehold.rate_starts where key = '' group by queue) s) as "countedStarts"`,
+         from (select queue, count(*) from leasehold.rate_starts group by queue) s) as "countedStarts"`,
   });
   const { effects = [], outputs = [], countedStarts = {}, schedules = [] } = rows[0] ?? {};
   return {

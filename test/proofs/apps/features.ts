@@ -337,11 +337,6 @@ const FEATURES = {
     app: ({ queues }, random) =>
       (queues[pickQueue(random)].rateLimit = { jobs: random.between(2, 4), per: '200 ms' }),
   },
-  keyRateLimit: {
-    share: 0.15,
-    app: ({ queues }, random) =>
-      (queues[pickQueue(random)].keyRateLimit = { jobs: random.between(1, 2), per: '100 ms' }),
-  },
   queueAttempts: { app: ({ queues }, random) => (queues[pickQueue(random)].maxAttempts = 20) },
   keyConcurrency: { share: 0.1, app: ({ queues }) => (queues.side.keyConcurrency = 2) },
 

@@ -383,7 +383,7 @@ function* checkOrderAndLimits(evidence: Evidence): Iterable<string> {
   const { plan, jobs, countedStarts } = evidence;
   for (const queue of Object.keys(plan.queues) as Queue[]) {
     const isFair = queue === plan.fairQueue;
-    const { concurrency, rateLimit, keyRateLimit, maxAttempts } = plan.queues[queue];
+    const { concurrency, rateLimit, maxAttempts } = plan.queues[queue];
     const places = getKeyConcurrency(plan, queue);
     const inBoth = jobs.filter((job) => job.queue === queue);
     // While a type changes its queue, each queue has its own limits and keys. They share only the order (docs/run/versioning.md).
@@ -393,7 +393,6 @@ function* checkOrderAndLimits(evidence: Evidence): Iterable<string> {
       for (const [key, ofKey] of Map.groupBy(inQueue, (job) => job.orderingKey)) {
         if (key === null) continue;
         yield* checkConcurrency(`key ${key}`, ofKey, places);
-        yield* checkRate(`key ${key}`, ofKey, keyRateLimit);
       }
       for (const [key, ofKey] of Map.groupBy(inQueue, (job) => job.dedupKey))
         if (key !== null) yield* checkConcurrency(`dedup key ${key}`, ofKey, 1);

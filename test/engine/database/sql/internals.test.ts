@@ -181,7 +181,7 @@ describe('leasehold.unpark', () => {
   });
 });
 
-describe('leasehold.starts_left and leasehold.key_start_at', () => {
+describe('leasehold.starts_left', () => {
   const startsLeft = (queue: string) =>
     value('select leasehold.starts_left(q) from leasehold.queues q where q.name = $1', [queue]);
 
@@ -203,28 +203,6 @@ describe('leasehold.starts_left and leasehold.key_start_at', () => {
       actor: 'test',
     });
     expect(await startsLeft('left')).toBe(0);
-  });
-
-  test('delays the starts of a key until the interval has room', async () => {
-    await callValue(db.sql, 'configure_queue', {
-      queue: 'start',
-      settings: { key_rate_limit_jobs: 2, key_rate_limit_per_ms: 60_000 },
-      actor: 'test',
-    });
-    const starts = [];
-    for (let i = 0; i < 5; i += 1) {
-      const start = await value(
-        `select extract(epoch from leasehold.key_start_at(q, 'A', '2026-01-01T00:00:00Z') - '2026-01-01T00:00:00Z')::int
-         from leasehold.queues q where q.name = 'start'`,
-      );
-      starts.push(start);
-      await db.pool.query(
-        `insert into leasehold.rate_starts (queue, key, at)
-         values ('start', 'A', '2026-01-01T00:00:00Z'::timestamptz + make_interval(secs => $1))`,
-        [start],
-      );
-    }
-    expect(starts).toEqual([0, 0, 60, 60, 120]);
   });
 });
 

@@ -69,7 +69,7 @@ describe('the work of one call of retention is bounded', () => {
     await db.pool.query(`
       insert into leasehold.idempotency_keys (actor, key, fingerprint, seed)
       select 'a', i, 'f', gen_random_uuid() from generate_series(1, 5000) i;
-      insert into leasehold.rate_starts (queue, key, at) select 'q', i, now() from generate_series(1, 5000) i`);
+      insert into leasehold.rate_starts (queue, at) select 'q', now() from generate_series(1, 5000) i`);
     const client = await db.pool.connect();
     try {
       const scans = (await explain(client, RETAIN, []))

@@ -156,15 +156,6 @@ test('a debounced job whose longest wait is over keeps its turn in its tenant', 
   expect(await claimAll()).toMatchObject([{ job_id: last }]);
 });
 
-test('the rate limit of a tenant does not delay a job that resumes', async () => {
-  await lab.configure({ key_rate_limit_jobs: 1, key_rate_limit_per_ms: 2 * HOUR });
-  const waiting = await lab.start(ACME);
-  await lab.waitFor(waiting, { forever: true });
-  await addMany(3);
-  await lab.signal(waiting);
-  expect(await claimAll()).toMatchObject([{ job_id: waiting.job_id }]);
-});
-
 test('a job that an open transaction has locked holds up no other, and gets its turn later', async () => {
   const running = await lab.start(ACME);
   const [locked, next] = [await add({ dedup_key: 'k' }), await add()];

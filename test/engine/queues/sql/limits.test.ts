@@ -86,27 +86,6 @@ describe('a rate limit', () => {
     expect(await claimOne('rate')).toBeUndefined();
   });
 
-  test('per key applies to each key alone', async () => {
-    await updateQueue('key-rate', { key_rate_limit_jobs: 2, key_rate_limit_per_ms: 3_600_000 });
-    await addJobs('key-rate', 4, { ordering_key: 'A' });
-    const other = await addJob(db.sql, { queue: 'key-rate', ordering_key: 'B' });
-    const starts = [];
-    for (let i = 0; i < 3; i += 1) {
-      const taken = await claimOne('key-rate');
-      if (taken === undefined) break;
-      starts.push(taken);
-      await callRow(db.sql, 'complete', { ...taken, owner: 'w' });
-    }
-    expect(starts.map((job) => job.ordering_key)).toEqual(expect.arrayContaining(['A', 'A', 'B']));
-    expect(starts.map((job) => job.job_id)).toContain(other);
-    expect(await claimOne('key-rate')).toBeUndefined();
-    const { rows } = await db.pool.query(
-      `select count(*)::int as n, min(run_at) > clock_timestamp() + interval '59 minutes' as an_interval_later
-       from leasehold.job_state where queue = 'key-rate' and lane < 9`,
-    );
-    expect(rows).toEqual([{ n: 1, an_interval_later: true }]);
-  });
-
   test('costs nothing in a queue without limits: no lock, no row', async () => {
     await addJobs('free', 3);
     const client = await db.pool.connect();

@@ -51,53 +51,50 @@ describe('leasehold.wait and leasehold.suspend', () => {
     expect((await pause(db.sql, second)).outcome).toBe('dead');
   });
 
-  test.each([{ rate_limit_jobs: 2 }, { key_rate_limit_jobs: 2 }])(
-    'only the first claim counts towards %j',
-    async (limit) => {
-      await lab.configure(limit);
-      let job = await lab.start({ ordering_key: 'a' });
-      for (const name of 'abc') {
-        await lab.waitFor(job, { name });
-        job = await lab.resumeAfterTimeout(job);
-      }
-      await callRow(db.sql, 'complete', job);
-      await callRow(db.sql, 'complete', await lab.start({ ordering_key: 'a' }));
-      await expect(lab.start({ ordering_key: 'a' })).rejects.toThrow(/nothing was due/);
+  test('only the first claim counts towards a rate limit', async () => {
+    await lab.configure({ rate_limit_jobs: 2 });
+    let job = await lab.start({ ordering_key: 'a' });
+    for (const name of 'abc') {
+      await lab.waitFor(job, { name });
+      job = await lab.resumeAfterTimeout(job);
+    }
+    await callRow(db.sql, 'complete', job);
+    await callRow(db.sql, 'complete', await lab.start({ ordering_key: 'a' }));
+    await expect(lab.start({ ordering_key: 'a' })).rejects.toThrow(/nothing was due/);
+  });
+
+  describe.each([{ rate_limit_jobs: 2 }, { rate_limit_jobs: 2, key_mode: 'fair' }] as const)(
+    'with %j',
+    (limit) => {
+      test.each(['fails', 'snoozes'])(
+        'a step that %s beside an open wait starts no more often',
+        async (how) => {
+          await lab.configure({ ...limit, backoff_initial_ms: 0, backoff_max_ms: 0 });
+          const waits = JSON.stringify([{ name: 'nap', kind: 'sleep', timeout_ms: 3_600_000 }]);
+          const error = { code: 'busy', message: 'M.' };
+          await addJob(db.sql, { queue: lab.queue, ordering_key: 'a' });
+          for (const failures of [1, 2]) {
+            const job = await lab.claim();
+            await lab.value(
+              'leasehold.wait($1, $2, $3, $4, false)',
+              job.job_id,
+              job.owner,
+              job.fencing_token,
+              waits,
+            );
+            await lab.save(job, 'send', 'retrying', '{}', failures);
+            if (how === 'fails')
+              await callRow(db.sql, 'fail', { ...job, error, class: 'transient' });
+            else await callRow(db.sql, 'snooze', { ...job, delay_ms: 1 });
+            await advanceClock(db.pool, '1 s');
+          }
+          await expect(lab.claim()).rejects.toThrow(/nothing was due/);
+          await advanceClock(db.pool, '1 min');
+          await lab.claim();
+        },
+      );
     },
   );
-
-  describe.each([
-    { rate_limit_jobs: 2 },
-    { key_rate_limit_jobs: 2 },
-    { key_rate_limit_jobs: 2, key_mode: 'fair' },
-  ] as const)('with %j', (limit) => {
-    test.each(['fails', 'snoozes'])(
-      'a step that %s beside an open wait starts no more often',
-      async (how) => {
-        await lab.configure({ ...limit, backoff_initial_ms: 0, backoff_max_ms: 0 });
-        const waits = JSON.stringify([{ name: 'nap', kind: 'sleep', timeout_ms: 3_600_000 }]);
-        const error = { code: 'busy', message: 'M.' };
-        await addJob(db.sql, { queue: lab.queue, ordering_key: 'a' });
-        for (const failures of [1, 2]) {
-          const job = await lab.claim();
-          await lab.value(
-            'leasehold.wait($1, $2, $3, $4, false)',
-            job.job_id,
-            job.owner,
-            job.fencing_token,
-            waits,
-          );
-          await lab.save(job, 'send', 'retrying', '{}', failures);
-          if (how === 'fails') await callRow(db.sql, 'fail', { ...job, error, class: 'transient' });
-          else await callRow(db.sql, 'snooze', { ...job, delay_ms: 1 });
-          await advanceClock(db.pool, '1 s');
-        }
-        await expect(lab.claim()).rejects.toThrow(/nothing was due/);
-        await advanceClock(db.pool, '1 min');
-        await lab.claim();
-      },
-    );
-  });
 
   test('a job that starts too early sleeps again, until the time of the first call', async () => {
     const job = await lab.start();

@@ -39,16 +39,6 @@ test('a burst of delayed jobs takes turns too', async () => {
   expect(await run(4)).toBe('aaba');
 });
 
-test('a tenant at its rate limit does not hold up the others', async () => {
-  await db.pool.query('select leasehold.configure_queue($1, $2)', [
-    tenants.queue,
-    { key_rate_limit_jobs: 1, key_rate_limit_per_ms: MINUTE },
-  ]);
-  await tenants.add('a', 100);
-  await tenants.add('b', 100);
-  expect(await run(4)).toBe('ab');
-});
-
 test('a tenant alone gets no more workers than it has places', async () => {
   await tenants.add('a', 100);
   expect(await tenants.claim(10)).toHaveLength(2);

@@ -85,8 +85,6 @@ export const SETTINGS: Readonly<Record<keyof QueueSettings, FieldSpec>> = {
     kind: 'number',
     required: true,
   },
-  key_rate_limit_jobs: { label: 'Starts per key and interval', none: 'no limit', kind: 'number' },
-  key_rate_limit_per_ms: { label: 'Interval per key', unitMs: 1, required: true },
   key_after_death: {
     label: 'After a dead job, the key’s next job',
     options: { block: 'waits', continue: 'runs' },

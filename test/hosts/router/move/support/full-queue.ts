@@ -44,7 +44,7 @@ export async function rowsOf(database: TestDatabase): Promise<Record<string, str
     parents_to_wake: 'select parent_id from leasehold.parents_to_wake',
     jobs_to_cancel: `select to_jsonb(c) - 'id' from leasehold.jobs_to_cancel c`,
     keys_to_check: `select to_jsonb(k) - 'id' from leasehold.keys_to_check k`,
-    rate_starts: 'select queue, key, at from leasehold.rate_starts',
+    rate_starts: 'select queue, at from leasehold.rate_starts',
     stats: `select size, type, fingerprint, sum(done), sum(retried), sum(dead), sum(waits), sum(runs)
       from unnest('{60, 1800, 7200}'::int[]) size, leasehold.current_stats(size, 'epoch', now(), null, null) group by 1, 2, 3`,
     worker_stats: `select worker, version, min(first_at), max(last_at), sum(done), sum(failed)
