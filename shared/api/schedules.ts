@@ -18,7 +18,8 @@ import { defined } from '../lib/collections.ts';
 import { LeaseholdError } from '../lib/errors.ts';
 import { coverage, named, nextCursor, pageLimit, SCHEDULE, scheduleName } from '../lib/fields.ts';
 import { editScheduleRequest, scheduleRequest } from '../schedules/request.ts';
-import { cronProblem, slotTimes, zoneProblem } from '../schedules/slots.ts';
+import { cronProblem, zoneProblem } from '../schedules/cron.ts';
+import { slotTimes } from '../schedules/slots.ts';
 import { schedule, scheduleSummary } from '../schedules/schemas.ts';
 import type { Schedule } from '../schedules/schemas.ts';
 

@@ -15,7 +15,7 @@ import type { Sql } from '../lib/ports.ts';
 import { milliseconds } from '../lib/time.ts';
 import { toQueueSettings } from '../queues/settings.ts';
 import type { QueueOptions, QueueSettings } from '../queues/settings.ts';
-import { cronProblem, zoneProblem } from '../schedules/slots.ts';
+import { cronProblem, zoneProblem } from '../schedules/cron.ts';
 import type { Move } from './move-jobs.ts';
 import type { DeclareDeps, Declared, Declarer } from './platform.ts';
 

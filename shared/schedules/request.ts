@@ -5,14 +5,8 @@ import { jobOptions } from '../jobs/schemas.ts';
 import { integer, jsonWithin, named, newJobType, oneOf, queueName } from '../lib/fields.ts';
 import { MAX_MISSED_SLOTS, MAX_PAYLOAD_BYTES } from '../lib/limits.ts';
 import { stating } from '../lib/parse.ts';
-import {
-  CRON_RULE,
-  cronProblem,
-  MISSED_POLICIES,
-  OVERLAP_POLICIES,
-  ZONE_RULE,
-  zoneProblem,
-} from './slots.ts';
+import { CRON_RULE, cronProblem, ZONE_RULE, zoneProblem } from './cron.ts';
+import { MISSED_POLICIES, OVERLAP_POLICIES } from './slots.ts';
 
 const DEFAULT_MISSED_LIMIT = 10;
 

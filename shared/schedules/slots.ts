@@ -3,6 +3,7 @@ import { Cron } from 'croner';
 
 import { invalidRequest } from '../lib/errors.ts';
 import { ON_TIME_SECONDS } from '../lib/limits.ts';
+import { cronProblem, splitFields, zoneProblem } from './cron.ts';
 
 /** Which missed times still get a job, for example after an outage: none, the latest, or all up to a limit. */
 export const MISSED_POLICIES = ['skip', 'latest', 'all'] as const;
@@ -10,44 +11,6 @@ export type MissedPolicy = (typeof MISSED_POLICIES)[number];
 
 /** Whether the schedule adds a job while its previous job is unfinished. */
 export const OVERLAP_POLICIES = ['allow', 'skip'] as const;
-
-/** A longer expression is a mistake, and would make each search slower. */
-const MAX_CRON_CHARS = 200;
-const MAX_ZONE_CHARS = 64;
-
-const FIELDS = [
-  { name: 'minute', rule: '0 to 59' },
-  { name: 'hour', rule: '0 to 23' },
-  { name: 'day of month', rule: '1 to 31, or L for the last' },
-  { name: 'month', rule: '1 to 12, or JAN to DEC' },
-  { name: 'day of week', rule: '0 to 7 (0 and 7 are Sunday), or SUN to SAT' },
-] as const;
-
-/** We expand these names ourselves, so that a new version of the library cannot change their meaning. */
-const MACROS: ReadonlyMap<string, string> = new Map([
-  ['@hourly', '0 * * * *'],
-  ['@daily', '0 0 * * *'],
-  ['@midnight', '0 0 * * *'],
-  ['@weekly', '0 0 * * 0'],
-  ['@monthly', '0 0 1 * *'],
-  ['@yearly', '0 0 1 1 *'],
-  ['@annually', '0 0 1 1 *'],
-]);
-
-export const CRON_RULE =
-  `must have five fields (${FIELDS.map(({ name }) => name).join(', ')}) of at most ` +
-  `${MAX_CRON_CHARS} characters, or be one of ${[...MACROS.keys()].join(', ')}`;
-const NO_BOOT_RULE =
-  'cannot be "@reboot": functions have no start-up time of their own; it ' + CRON_RULE;
-const SIX_FIELDS_RULE = `${CRON_RULE}; fields for seconds and years are not supported`;
-const NEVER_RULE = 'must match at least one date: no year has such a day';
-export const ZONE_RULE =
-  'must be the IANA name of a time zone, such as "Europe/Oslo" or "UTC"; offsets are not accepted';
-
-const FIELD_CHARS = /^[0-9A-Za-z*,/#-]+$/;
-const ZONE_CHARS = /^[A-Za-z][A-Za-z0-9_+-]*(?:\/[A-Za-z0-9_+-]+)*$/;
-/** Expressions have no years. So if an expression has no date after this one, it never has any. */
-const SEARCH_START = new Date(0);
 
 /** Calculates the scheduled times (slots) of one schedule, in milliseconds since the epoch. Slots are whole minutes. */
 export interface SlotTimes {
@@ -58,40 +21,6 @@ export interface SlotTimes {
    * costs nothing extra.
    */
   between(afterMs: number, untilMs: number, limit: number): number[];
-}
-
-/**
- * Checks a cron expression. Returns the problem as the end of a sentence that begins with the field's name, or undefined.
- *
- * @example cronProblem('0 0 30 2 *') // 'must match at least one date: no year has such a day'
- */
-export function cronProblem(expression: string): string | undefined {
-  if (expression.length > MAX_CRON_CHARS) return CRON_RULE;
-  if (/^\s*@reboot\s*$/i.test(expression)) return NO_BOOT_RULE;
-  const fields = splitFields(expression);
-  if (fields.length > FIELDS.length) return SIX_FIELDS_RULE;
-  if (fields.length < FIELDS.length) return CRON_RULE;
-  for (const [at, { name, rule }] of FIELDS.entries()) {
-    if (!isField(fields, at))
-      return `has a wrong ${name}: it takes ${rule}, "*", lists, ranges and steps`;
-  }
-  const first = parse(fields, 'UTC').nextRun(SEARCH_START);
-  return first === null ? NEVER_RULE : undefined;
-}
-
-/**
- * Checks the name of a time zone. Returns the problem, or undefined if this runtime knows the zone.
- *
- * @example zoneProblem('EST5') // ZONE_RULE
- */
-export function zoneProblem(timeZone: string): string | undefined {
-  if (timeZone.length > MAX_ZONE_CHARS || !ZONE_CHARS.test(timeZone)) return ZONE_RULE;
-  try {
-    new Intl.DateTimeFormat('en', { timeZone });
-    return undefined;
-  } catch {
-    return ZONE_RULE;
-  }
 }
 
 /**
@@ -128,27 +57,6 @@ export function slotTimes(expression: string, timeZone: string): SlotTimes {
 
 function reject(path: string, message: string | undefined): void {
   if (message !== undefined) throw invalidRequest([{ path, message }]);
-}
-
-function splitFields(expression: string): string[] {
-  const text = expression.trim();
-  const fields = (MACROS.get(text) ?? text).split(/\s+/);
-  // 0-23 means every hour. The library would read it as a list of local hours, and skip an hour that the day has twice.
-  return fields.map((field, at) => (at === 1 && field === '0-23' ? '*' : field));
-}
-
-function isField(fields: readonly string[], at: number): boolean {
-  const field = fields[at] ?? '';
-  if (!FIELD_CHARS.test(field)) return false;
-  try {
-    parse(
-      FIELDS.map((_, other) => (other === at ? field : '*')),
-      'UTC',
-    );
-    return true;
-  } catch {
-    return false;
-  }
 }
 
 /** We give the library no function to call, so it schedules nothing and only calculates times. */

@@ -1,13 +1,9 @@
+import { Cron } from 'croner';
 import fc from 'fast-check';
 import { describe, expect, test } from 'vitest';
 
-import {
-  CRON_RULE,
-  cronProblem,
-  slotTimes,
-  ZONE_RULE,
-  zoneProblem,
-} from '../../../shared/schedules/slots.ts';
+import { CRON_RULE, cronProblem, ZONE_RULE, zoneProblem } from '../../../shared/schedules/cron.ts';
+import { slotTimes } from '../../../shared/schedules/slots.ts';
 
 const NOW = Date.UTC(2026, 10, 30);
 /** Processor time. Much longer than any search takes, and much shorter than a tick could afford. */
@@ -168,6 +164,47 @@ function at(expression: string, zone: string, after: number): string | undefined
 function iso(slots: readonly number[]): string[] {
   return slots.map((slot) => new Date(slot).toISOString());
 }
+
+describe('the check accepts what the library can calculate, and nothing else', () => {
+  const agrees = (expression: string): boolean => {
+    const isAccepted = cronProblem(expression) === undefined;
+    try {
+      const cron = new Cron(expression, { mode: '5-part', utcOffset: 0 });
+      return isAccepted === (cron.nextRun(new Date(NOW)) !== null);
+    } catch {
+      return !isAccepted;
+    }
+  };
+
+  test('each form of each field', () => {
+    const value = fc.constantFrom(
+      '',
+      ...'* * 0 1 05 6 7 8 12 13 23 24 31 32 59 60 61 sun MON Sat JAN jul DEC L LW'.split(' '),
+    );
+    const maybe = (part: fc.Arbitrary<string>) => fc.oneof(fc.constant(''), part);
+    const item = fc
+      .tuple(
+        value,
+        maybe(value.map((to) => `-${to}`)),
+        maybe(value.map((step) => `/${step}`)),
+        maybe(fc.constantFrom('L', 'w', '#', '#0', '#5', '#6', '#l', '1')),
+      )
+      .map((parts) => parts.join(''));
+    const expressions = fc
+      .sample(fc.array(item, { minLength: 1, maxLength: 2 }), { seed: 1, numRuns: 1500 })
+      .flatMap((items) =>
+        [0, 1, 2, 3, 4].map((field) =>
+          Array<string>(5).fill('*').with(field, items.join(',')).join(' '),
+        ),
+      );
+    expect(expressions.filter((expression) => !agrees(expression))).toEqual([]);
+  });
+
+  test.each(['29', '30', '31', '30W', '31,L', 'LW', '30-31'])('day %s in short months', (day) => {
+    const ends = ['2 *', '4 *', '2-6/2 *', '2,3 *', '2 MON#5', '2 */1'];
+    expect(ends.filter((end) => !agrees(`0 0 ${day} ${end}`))).toEqual([]);
+  });
+});
 
 /** Mostly well-formed fields, with numbers near the limits. */
 function fields(): fc.Arbitrary<string> {

@@ -1,0 +1,144 @@
+/**
+ * Checks cron expressions and time zones. `leasehold()` does that at each cold start, so this file does without the library that
+ * calculates the times (`slots.ts`). A test checks that both accept the same expressions.
+ */
+
+/** A longer expression is a mistake, and would make each search slower. */
+const MAX_CRON_CHARS = 200;
+const MAX_ZONE_CHARS = 64;
+
+interface Field {
+  readonly name: string;
+  readonly rule: string;
+  readonly min: number;
+  readonly max: number;
+  /** The names of its values, from `min` on. */
+  readonly names?: string;
+  /** Replaces the forms that only this field has, such as `15W` and `FRI#2`, by plain ones. */
+  readonly simplify?: (text: string) => string;
+}
+
+const FIELDS: readonly Field[] = [
+  { name: 'minute', rule: '0 to 59', min: 0, max: 59 },
+  { name: 'hour', rule: '0 to 23', min: 0, max: 23 },
+  {
+    name: 'day of month',
+    rule: '1 to 31, or L for the last',
+    min: 1,
+    max: 31,
+    simplify: (text) =>
+      text.replaceAll(/^LW$|(?<=^|,)(?:L|(\d+)W)(?=,|$)/g, (_, day?: string) => day ?? '1'),
+  },
+  {
+    name: 'month',
+    rule: '1 to 12, or JAN to DEC',
+    min: 1,
+    max: 12,
+    names: 'JAN FEB MAR APR MAY JUN JUL AUG SEP OCT NOV DEC',
+  },
+  {
+    name: 'day of week',
+    rule: '0 to 7 (0 and 7 are Sunday), or SUN to SAT',
+    min: 0,
+    max: 7,
+    names: 'SUN MON TUE WED THU FRI SAT',
+    simplify: (text) =>
+      text.replaceAll(/(?<=\w)(?:#0*[1-5]|#?L)(?=,|$)/g, '').replaceAll(/-SUN\b/g, '-7'),
+  },
+];
+/** One item of a list: a value, or else `*` or a range, which may have a step. */
+const ITEM = /^(?:(\d+|[A-Z]+)|(?:\*|(\d+|[A-Z]+)-(\d+|[A-Z]+))(?:\/(\d+))?)$/;
+const DAYS_IN_MONTH = [31, 29, 31, 30, 31, 30, 31, 31, 30, 31, 30, 31];
+
+/** We expand these names ourselves, so that a new version of the library cannot change their meaning. */
+const MACROS: ReadonlyMap<string, string> = new Map([
+  ['@hourly', '0 * * * *'],
+  ['@daily', '0 0 * * *'],
+  ['@midnight', '0 0 * * *'],
+  ['@weekly', '0 0 * * 0'],
+  ['@monthly', '0 0 1 * *'],
+  ['@yearly', '0 0 1 1 *'],
+  ['@annually', '0 0 1 1 *'],
+]);
+
+export const CRON_RULE =
+  `must have five fields (${FIELDS.map(({ name }) => name).join(', ')}) of at most ` +
+  `${MAX_CRON_CHARS} characters, or be one of ${[...MACROS.keys()].join(', ')}`;
+const NO_BOOT_RULE =
+  'cannot be "@reboot": functions have no start-up time of their own; it ' + CRON_RULE;
+const SIX_FIELDS_RULE = `${CRON_RULE}; fields for seconds and years are not supported`;
+const NEVER_RULE = 'must match at least one date: no year has such a day';
+export const ZONE_RULE =
+  'must be the IANA name of a time zone, such as "Europe/Oslo" or "UTC"; offsets are not accepted';
+
+const FIELD_CHARS = /^[0-9A-Za-z*,/#-]+$/;
+const ZONE_CHARS = /^[A-Za-z][A-Za-z0-9_+-]*(?:\/[A-Za-z0-9_+-]+)*$/;
+
+/**
+ * Checks a cron expression. Returns the problem as the end of a sentence that begins with the field's name, or undefined.
+ *
+ * @example cronProblem('0 0 30 2 *') // 'must match at least one date: no year has such a day'
+ */
+export function cronProblem(expression: string): string | undefined {
+  if (expression.length > MAX_CRON_CHARS) return CRON_RULE;
+  if (/^\s*@reboot\s*$/i.test(expression)) return NO_BOOT_RULE;
+  const fields = splitFields(expression);
+  if (fields.length > FIELDS.length) return SIX_FIELDS_RULE;
+  if (fields.length < FIELDS.length) return CRON_RULE;
+  const values = FIELDS.map((field, at) => readField(fields[at] ?? '', field));
+  const wrong = FIELDS[values.indexOf(undefined)];
+  if (wrong)
+    return `has a wrong ${wrong.name}: it takes ${wrong.rule}, "*", lists, ranges and steps`;
+  const [, , days = [], months = []] = values;
+  const hasDay = DAYS_IN_MONTH.some(
+    (last, at) => months.includes(at + 1) && Math.min(...days) <= last,
+  );
+  // With a day of week, a date needs to match only one of the two.
+  return hasDay || fields[4] !== '*' ? undefined : NEVER_RULE;
+}
+
+/**
+ * Checks the name of a time zone. Returns the problem, or undefined if this runtime knows the zone.
+ *
+ * @example zoneProblem('EST5') // ZONE_RULE
+ */
+export function zoneProblem(timeZone: string): string | undefined {
+  if (timeZone.length > MAX_ZONE_CHARS || !ZONE_CHARS.test(timeZone)) return ZONE_RULE;
+  try {
+    new Intl.DateTimeFormat('en', { timeZone });
+    return undefined;
+  } catch {
+    return ZONE_RULE;
+  }
+}
+
+/** The fields of an expression or a macro. */
+export function splitFields(expression: string): string[] {
+  const text = expression.trim();
+  const fields = (MACROS.get(text) ?? text).split(/\s+/);
+  // 0-23 means every hour. The library would read it as a list of local hours, and skip an hour that the day has twice.
+  return fields.map((field, at) => (at === 1 && field === '0-23' ? '*' : field));
+}
+
+/** Returns the numbers in a field, or undefined if it is wrong. `L` and `LW` count as day 1, because each month has them too. */
+function readField(text: string, { min, max, names = '', simplify }: Field): number[] | undefined {
+  if (!FIELD_CHARS.test(text)) return undefined;
+  const toNumber = (word: string): number =>
+    /\d/.test(word) ? Number(word) : min + names.split(' ').indexOf(word);
+  const values: number[] = [];
+  const upper = text.toUpperCase();
+  for (const item of (simplify?.(upper) ?? upper).split(',')) {
+    const match = ITEM.exec(item);
+    if (match === null) return undefined;
+    const [, only, from = only, to = only, step = '1'] = match;
+    const [first, last] = from && to ? [toNumber(from), toNumber(to)] : [min, max];
+    // Sunday has two numbers, so the weekdays are counted by their names.
+    const count = names ? names.split(' ').length : max - min + 1;
+    if (first < min || first > last || Number(step) < 1 || Number(step) > count) return undefined;
+    for (let value = first; value <= last; value += Number(step)) {
+      if (value > max) return undefined;
+      values.push(value);
+    }
+  }
+  return values;
+}
