@@ -25,6 +25,7 @@ export type {
   MiddlewareContext,
   OnError,
 } from '../../shared/handlers/context.ts';
+export type { Collect } from '../../shared/jobs/defined-options.ts';
 export type { Debounce, EnqueueOptions } from '../../shared/jobs/options.ts';
 export type {
   JobCounts,

@@ -3,8 +3,8 @@ import type { Job } from '../../shared/handlers/define-job.ts';
 import { toDeadJobError } from '../../shared/handlers/on-end.ts';
 import type { Cancellation } from '../../shared/handlers/on-end.ts';
 import { describeError } from '../../shared/jobs/attempt-error.ts';
-import type { JobInput } from '../../shared/jobs/enqueue.ts';
 import { LeaseholdError } from '../../shared/lib/errors.ts';
+import type { TestInput } from './attempt.ts';
 import { runOnce } from './run-once.ts';
 import type { TestContext } from './context.ts';
 import type { Ran } from './run-once.ts';
@@ -18,7 +18,7 @@ import type { Ran } from './run-once.ts';
  */
 export async function runOnDeadOnce<J extends Job>(
   job: J,
-  payload: JobInput<J>,
+  payload: TestInput<J>,
   thrown: unknown,
   context: TestContext = {},
 ): Promise<Ran> {
@@ -40,7 +40,7 @@ export async function runOnDeadOnce<J extends Job>(
  */
 export async function runOnCancelOnce<J extends Job>(
   job: J,
-  payload: JobInput<J>,
+  payload: TestInput<J>,
   cancellation: Partial<Cancellation> = {},
   context: TestContext = {},
 ): Promise<Ran> {

@@ -12,8 +12,18 @@ import { formatTopic } from './topic.ts';
 /** Returns a key of 1 to 200 characters for a payload, or undefined for a job without this key. */
 export type KeyFunction<Payload> = (payload: Payload) => string | undefined;
 
+/** How items are collected into batches. */
+export interface Collect<Item, Size = number> {
+  /** Only items with the same key share a batch. Default: one key for all. */
+  readonly key?: (item: Item) => string;
+  /** A batch is due at once when it has this many items, 1 to 1,000, or 256 KiB of JSON. */
+  readonly size: Size;
+  /** Otherwise it is due this long after its first item. */
+  readonly wait: Duration;
+}
+
 /** The options of `defineJob` that each new job gets, unless the call that adds it has its own. */
-export interface DefinedOptions<Payload> {
+export interface DefinedOptions<Payload, Size = number> {
   /** Jobs with a higher priority usually start first. May be a function of the payload. Default: `'normal'`. */
   readonly priority?: Priority | ((payload: Payload) => Priority | undefined);
   /** Attempts before the job is dead, 1 to 100. Default: the setting of the queue. */
@@ -26,6 +36,8 @@ export interface DefinedOptions<Payload> {
   readonly uniqueKey?: KeyFunction<Payload>;
   /** Waits until no job with the same `key` has been added for `wait`, but at most `maxWait`. Only the last one runs. `key` is a function of the payload. */
   readonly debounce?: Debounce<KeyFunction<Payload>>;
+  /** Collects the payloads with the same `key` into one job, until it has `size` of them or `wait` is over. `enqueue` takes one item, and `run` gets the list. */
+  readonly collect?: Collect<Payload, Size>;
   /** No attempt starts later than this after the job was first due. The job is cancelled instead. */
   readonly expiresIn?: Duration;
   /** Returns the tenant of a job, 1 to 200 characters. Tenants are scheduled fairly, each with up to 10 jobs at once (`keyConcurrency`). */
@@ -40,7 +52,13 @@ export interface DefinedOptions<Payload> {
 /** Whether a definition computes any key from the payload. */
 export function hasKeys(job: DefinedOptions<never>): true | undefined {
   return (
-    (job.uniqueKey ?? job.dedupKey ?? job.debounce ?? job.orderingKey ?? job.fairShare) && true
+    (job.uniqueKey ??
+      job.dedupKey ??
+      job.debounce ??
+      job.collect ??
+      job.orderingKey ??
+      job.fairShare) &&
+    true
   );
 }
 
@@ -84,12 +102,16 @@ export function withDefinedOptions(
   const debounce = call.dedup_key === undefined ? definition.debounce : undefined;
   const debounceKey = call.debounce_key ?? key('debounce.key', debounce?.key);
   const waits = debounceKey === undefined ? undefined : debounce;
-  const { priority } = definition;
+  const { priority, collect } = definition;
   let cancel_on: string[] | undefined;
   for (const on of definition.cancelOn ?? []) {
     const value = key('cancelOn', on.key);
     if (value !== undefined) (cancel_on ??= []).push(formatTopic(on.event, value));
   }
+  const ordering_key =
+    call.ordering_key ??
+    key('fairShare', definition.fairShare) ??
+    key('orderingKey', definition.orderingKey);
   return defined({
     ...call,
     cancel_on,
@@ -99,10 +121,14 @@ export function withDefinedOptions(
         ? (key('priority', priority) as Priority | undefined)
         : priority),
     max_attempts: call.max_attempts ?? definition.maxAttempts,
-    ordering_key:
-      call.ordering_key ??
-      key('fairShare', definition.fairShare) ??
-      key('orderingKey', definition.orderingKey),
+    ordering_key,
+    collect: collect && {
+      // A missing key is an error, because it would put the items of all users into one batch.
+      key: key('collect.key', collect.key && ((item) => collect.key?.(item) ?? '\0')),
+      size: collect.size,
+      wait_seconds: exactSeconds(collect.wait),
+      in_order: !definition.fairShare && ordering_key !== undefined,
+    },
     dedup_key:
       call.dedup_key ??
       (call.debounce_key === undefined ? key('dedupKey', definition.dedupKey) : undefined),
@@ -113,5 +139,5 @@ export function withDefinedOptions(
       call.max_wait_seconds ??
       (call.debounce_seconds === undefined ? exactSeconds(waits?.maxWait) : undefined),
     expires_in_seconds: call.expires_in_seconds ?? exactSeconds(definition.expiresIn),
-  } satisfies Record<Exclude<AppOptionName, CallOnly> | 'cancel_on', unknown>);
+  } satisfies Record<Exclude<AppOptionName, CallOnly> | 'cancel_on' | 'collect', unknown>);
 }

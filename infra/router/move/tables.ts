@@ -40,7 +40,8 @@ export const STAYING_TABLES = [
   'launches',
   'key_locks',
   'queues_to_create',
-  // A shard router has no sagas.
+  // A shard router has no sagas, and no batches that fill.
+  'collected_items',
   'undos',
   'rollbacks',
   // These belong to no queue.

@@ -25,7 +25,12 @@ declare
   -- The live job that has the dedup key.
   r leasehold.job_state;
 begin
-  if n.debounce_key is not null then
+  if n.collect is not null then
+    v_stored := leasehold.batch_of_item(n, p_index);
+    if v_stored.job_id is not null then
+      return v_stored;
+    end if;
+  elsif n.debounce_key is not null then
     n.dedup_key := leasehold.debounce_dedup_key(n.type, n.debounce_key);
     n.on_duplicate := 'replace';
   end if;

@@ -13,7 +13,7 @@
 --   in_use     an unfinished job depends on it: see leasehold.lock_to_delete
 --   undo_pending  an undo that is held or owed needs it: see leasehold.is_needed_for_undo
 --   internal   see queues/internal.sql. Deleting the job would free its unique key, so that it could run again
---   shared     a descendant that another parent has got as a duplicate
+--   shared     a descendant that another parent has got as a duplicate, or a dead batch with other items (leasehold.erase_items)
 --   other_queue  a descendant outside of p_only
 -- A descendant that is only kept for now gets p_tag, so that a repeat finds it.
 -- One call takes up to 1,000 jobs, and fewer if their histories are long. A repeat with the same p_request_id returns the same.
@@ -54,6 +54,7 @@ declare
   v_traces jsonb[];
   v_id uuid;
   v_root uuid;
+  v_items record;
   d record;
   j record;
 begin
@@ -68,6 +69,8 @@ begin
     raise exception using errcode = 'LH001', message = 'job_ids: give either ids or a tag';
   end if;
   perform leasehold.check_chosen('job_ids', coalesce(p_job_ids, jsonb_build_array(v_after)), v_most_jobs, p_reason, p_actor);
+  v_items := leasehold.erase_items(case when p_cursor is null then p_tag end, p_only, p_internal, p_actor);
+  v_traces := array[v_items.traces];
 
   for v_id in
     (
@@ -157,8 +160,8 @@ begin
   from jsonb_to_recordset(to_jsonb(v_deleted)) x (id text, queue text, type text)
   group by x.queue;
   return leasehold.keep_response(p_request_id, jsonb_build_object(
-    'deleted', (select count(*) from unnest(v_deleted) x where x -> 'is_match' = 'true'),
-    'kept', array(select jsonb_build_object('id', k.key, 'reason', k.value) from jsonb_each(v_kept) k order by k.key),
+    'deleted', v_items.erased + (select count(*) from unnest(v_deleted) x where x -> 'is_match' = 'true'),
+    'kept', array(select jsonb_build_object('id', k.key, 'reason', k.value) from jsonb_each(v_items.kept || v_kept) k order by k.key),
     'next_cursor', v_cursor
   ));
 end

@@ -17,6 +17,8 @@ set enable_seqscan = off
 set jit = off
 as $$
   select j.id, j.type from leasehold.jobs j where j.queue = p_queue and j.type = p_type and j.unique_key = p_unique_key
+  union all
+  select c.job_id, c.type from leasehold.collected_items c where c.queue = p_queue and c.type = p_type and c.unique_key = p_unique_key
   union all (
     select s.job_id, (select j.type from leasehold.jobs j where j.id = s.job_id)
     from leasehold.job_state s

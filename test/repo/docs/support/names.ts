@@ -75,6 +75,7 @@ declare global {
     importPage(page: number): Promise<number>;
   };
   function sendMail(key: string | undefined, to: string, options?: object): Promise<void>;
+  function mailDigest(userId: string | undefined, body: string): Promise<void>;
   function updateIndex(ids: string[], options: object): Promise<{ missing: string[] }>;
   function createAccount(): Promise<void>;
   function deleteAccount(): Promise<void>;
