@@ -8,6 +8,8 @@ import { runOnce } from '../../../functions/testing/run-once.ts';
 import { createRegistry } from '../../../shared/handlers/registry.ts';
 import { enqueueBatch } from '../../../shared/jobs/enqueue.ts';
 import { webIds } from '../../../shared/lib/web-ports.ts';
+import { fireSchedules } from '../../../shared/schedules/fire.ts';
+import { advanceClock } from '../../support/clock.ts';
 import { createJobsHarness } from '../../support/jobs-harness.ts';
 import { untilBlocked } from '../../support/locks.ts';
 import { makeDue } from '../../support/sql/lease-core.ts';
@@ -47,7 +49,7 @@ const feed = defineJob({
     return added.map(({ id }) => id === added[0]?.id);
   },
 });
-const { app, jobs, work, stored } = await createJobsHarness([digest, feed]);
+const { app, jobs, work, stored, wakeUps } = await createJobsHarness([digest, feed]);
 const { pool, sql } = app.database;
 afterAll(() => app.close());
 beforeEach(async () => {
@@ -197,6 +199,35 @@ test.each([
     expect(await batches()).toEqual([list, [3, 4]]);
   },
 );
+
+test('a transaction that fills a batch sets the timer, and the poll sees its commit', async () => {
+  await jobs.enqueue(items(1, 2));
+  await wakeUps();
+  let snapshot: unknown;
+  const pollsSoon = async () =>
+    (await pool.query(`select where leasehold.wait_for_commits($1) < '1 s'`, [snapshot])).rowCount;
+  await inTransaction(async (tx) => {
+    await add(3, { tx });
+    expect(await wakeUps()).not.toEqual([]);
+    snapshot = (await pool.query<{ s: string }>('select leasehold.log_snapshot()::text as s'))
+      .rows[0]?.s;
+    expect(await pollsSoon()).toBe(1);
+  });
+  expect(await pollsSoon()).toBe(1);
+  expect((await work('digest')).body).toMatchObject({ outcome: 'succeeded' });
+});
+
+test('each time of a schedule adds an item', async () => {
+  await jobs.schedules.upsert('often', digest, {
+    cron: '* * * * *',
+    missed: 'all',
+    payload: { n: 5 },
+  });
+  await advanceClock(pool, '2 minutes');
+  await fireSchedules(app.deps());
+  await jobs.schedules.delete('often');
+  expect(await batches()).toEqual([[5, 5]]);
+});
 
 test('with an ordering key, producers wait for an open transaction, so that the order holds across batches', async () => {
   let later: Promise<unknown> | undefined;

@@ -41,6 +41,9 @@ export type Fact =
   | { kind: 'copied' | 'looking'; id: string }
   /** Old code has run a job with a field that it doesn't know. */
   | { kind: 'misread'; id: string }
+  /** `id` is the batch that `enqueue` has returned. */
+  | { kind: 'collected'; by: string; id: string; item: string; since: number; isUndone: boolean }
+  | { kind: 'digested'; id: string; items: string[] }
   | { kind: 'killed' }
   | { kind: 'lost'; routine: string }
   /** No invocation was open, although these jobs could go on. */
@@ -72,7 +75,7 @@ export interface StoredJob {
   readonly events: readonly JobEvent[];
   /** The names of its open waits. */
   readonly waits: readonly string[];
-  /** Undefined for the job of a hook. */
+  /** Undefined for the job of a hook, and for a batch of `collect`. */
   readonly planned: PlannedJob | undefined;
 }
 
@@ -101,7 +104,7 @@ export async function readJobs(pool: pg.Pool, plan: Plan): Promise<StoredJob[]> 
   const { rows } = await pool.query<Omit<StoredJob, 'planned'>>({
     name: 'jobs',
     text: `
-      select j.id, j.queue, j.type, j.payload ->> 'name' as name, j.origin ->> 'parent_id' as "parentId",
+      select j.id, j.queue, j.type, coalesce(j.payload ->> 'name', j.id::text) as name, j.origin ->> 'parent_id' as "parentId",
         j.ordering_key as "orderingKey", j.dedup_key as "dedupKey", j.max_attempts as "maxAttempts",
         array(select s.job_id from leasehold.job_state s where s.dedup_key = j.dedup_key order by 1) as rivals,
         array(select t.name from leasehold.steps t where t.job_id = j.id and t.state = 'open') as waits,
@@ -116,7 +119,7 @@ export async function readJobs(pool: pg.Pool, plan: Plan): Promise<StoredJob[]> 
     ...row,
     queue: row.queue.replace(OLD_PREFIX, ''),
     isInOldQueue: row.queue.startsWith(OLD_PREFIX),
-    planned: row.type.includes('.on') ? undefined : getJob(plan, row.name),
+    planned: row.type.includes('.on') || row.type === 'digest' ? undefined : getJob(plan, row.name),
   }));
 }
 

@@ -23,6 +23,8 @@ export interface Plan {
   maxDuration?: number;
   /** Definitions without a `timeout` in `limits` ask for more than a function has. */
   hasLongTimeouts?: boolean;
+  /** Beside each job, producers and handlers add an item for the type `digest`. */
+  collect?: { readonly size: number; readonly wait: Duration };
   losesResponses?: boolean;
   workers: number;
   /** The slots of each worker. */

@@ -114,7 +114,15 @@ export async function runApp(plan: Plan, database: Database): Promise<Evidence> 
 async function deleteAll({ app, observer }: Run, jobs: readonly StoredJob[]): Promise<void> {
   const named = jobs.filter(({ type }) => !/\.(?:on[A-Z]|question)/.test(type));
   await app.jobs.delete(named.map(({ id }) => id));
-  for (const table of ['jobs', 'job_events', 'steps', 'children', 'signals', 'output_chunks']) {
+  for (const table of [
+    'jobs',
+    'job_events',
+    'steps',
+    'children',
+    'signals',
+    'collected_items',
+    'output_chunks',
+  ]) {
     const { rowCount } = await observer.query(`select from leasehold.${table}`);
     if (rowCount !== 0) throw new Error(`${rowCount} rows are left in ${table}`);
   }
@@ -240,12 +248,18 @@ async function addInTransaction(
 }
 
 /** Returns whether a backend waits for this one. */
-async function noteBlocked({ observer, note }: Run, by: string, pid: number): Promise<boolean> {
+async function noteBlocked(
+  { observer, note, plan }: Run,
+  by: string,
+  pid: number,
+): Promise<boolean> {
   const read = () =>
     observer.query<{ pid: number; query: string }>({
       name: 'blocked',
-      text: `select pid, query from pg_stat_activity where wait_event_type = 'Lock' and $1 = any (pg_blocking_pids(pid))`,
-      values: [pid],
+      // An item waits briefly for its turn. The transaction then stays open, so the app hangs unless that wait ends by itself.
+      text: `select pid, query from pg_stat_activity where wait_event_type = 'Lock' and $1 = any (pg_blocking_pids(pid))
+        and not ($2 and wait_event = 'advisory' and query like '%enqueue_batch%')`,
+      values: [pid, plan.collect !== undefined],
     });
   const before = (await read()).rows;
   if (before.length === 0) return false;
@@ -266,6 +280,7 @@ async function addDirectly(run: Run, producer: string, { way, writes }: Producer
       const added = way === 'enqueue' ? [await app.enqueue(first)] : await addAll(names);
       for (const { id, outcome } of added)
         note({ kind: 'added', by, id, isCreated: outcome === 'created' });
+      await app.collect(by, by, (item) => app.jobs.enqueue([item]));
     });
     note({ kind: 'closed', by, isCommitted: true });
   };
