@@ -52,6 +52,7 @@ export const LOG_EVENT_TYPES = [
   'suspended',
   'stalled',
   'signalled',
+  'signals_unread',
   ...SETTING_EVENT_TYPES,
   'jobs_deleted',
 ] as const;

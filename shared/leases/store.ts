@@ -86,6 +86,7 @@ export type Reported = {
   readonly run_at?: Date | null;
   readonly more_due?: boolean;
   readonly keyed_queue?: string | null;
+  readonly unread_signals?: number | null;
 };
 
 export const LEASE_LOST = { outcome: 'lease_lost' } as const;

@@ -119,6 +119,7 @@ const PHRASES: Readonly<Record<string, readonly [what: string, tone: Tone]>> = {
   suspended: ['Suspended', 'plain'],
   stalled: ['Stalled outside of steps', 'warn'],
   signalled: ['Signal', 'active'],
+  signals_unread: ['Ended with unread signals', 'warn'],
 };
 
 /** The event `undo`, by its state. */
@@ -165,6 +166,7 @@ function getDetail(type: string, given: Details): string {
     text(given, 'owner', 'owner '),
     stepTitle(text(given, 'name')),
     given['undos'] ? plural(Number(given['undos']), 'undo') : '',
+    type === 'signals_unread' ? plural(Number(given['count']), 'signal') : '',
     text(given, 'pivot', 'after the pivot '),
     text(given, 'schedule'),
     text(given, 'from_step', 'from step '),

@@ -110,7 +110,7 @@ end;
 -- route complete_batch
 -- One call per queue. The responses keep the order of the reports.
 return query
-  select r.job_id, r.outcome, r.keyed_queue, r.wakes_parent
+  select r.job_id, r.outcome, r.keyed_queue, r.wakes_parent, r.unread_signals
   from leasehold_router.split_by_queue(p_reports, 100) s,
     unnest(leasehold_queue.complete_batch(s.queue, p_owner, s.items, p_wait)) with ordinality r
   order by s.indexes[r.ordinality];

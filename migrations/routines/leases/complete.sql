@@ -20,6 +20,7 @@
 -- keyed_queue is the queue if the job had an ordering key or a parent, or was cancelled or replaced; else null. The end of
 -- such a job may unblock another one, so the caller should wake that queue.
 -- wakes_parent is true if a parent may wait for the job, else null: see leasehold.wake_parents.
+-- unread_signals is how many signals the job has got and not taken, or null.
 -- Example: select * from leasehold.complete('…', 'worker-7', 3, '{"sent": true}');
 create or replace function leasehold.complete(
   p_job_id uuid,
@@ -34,7 +35,8 @@ create or replace function leasehold.complete(
   p_seen jsonb default null,
   out outcome text,
   out keyed_queue text,
-  out wakes_parent boolean
+  out wakes_parent boolean,
+  out unread_signals int
 )
 language plpgsql
 security definer
@@ -78,6 +80,8 @@ begin
     and s.ordering_key is null
     and s.cancel_requested_by is null
     and s.replaced_by is null
+    and s.has_signals is null
+    and (s.has_steps is null or not leasehold.has_unread_signal(s.job_id))
     and (select true from leasehold.jobs_to_cancel x where x.job_id = s.job_id limit 1) is null
   returning s.attempt, s.started_at into v_attempt, v_started_at;
   if found then
@@ -88,7 +92,7 @@ begin
     outcome := 'succeeded';
   else
     p_fencing_token := leasehold.fence(p_job_id, p_owner, p_fencing_token, p_claim_id, null);
-    select e.outcome, e.keyed_queue, e.wakes_parent into outcome, keyed_queue, wakes_parent
+    select e.outcome, e.keyed_queue, e.wakes_parent, e.unread_signals into outcome, keyed_queue, wakes_parent, unread_signals
     from leasehold.end_succeeded(p_job_id, p_owner, p_fencing_token, p_result, p_result_problem, p_raise, leasehold.lane('leased'),
       p_run_ms, p_result_types) e;
   end if;
@@ -97,7 +101,7 @@ $$;
 comment on function leasehold.complete is 'roles: worker; router: job in autocommit';
 
 -- leasehold.end_succeeded: the part of leasehold.complete that a plain job skips. Internal. It handles:
---   - a job that has an ordering key or a parent, or was cancelled or replaced
+--   - a job that has an ordering key, a parent or signals, or was cancelled or replaced
 --   - the lease of a person, with p_lane with_person instead of leased
 --   - a report that comes again or too late
 create or replace function leasehold.end_succeeded(
@@ -112,7 +116,8 @@ create or replace function leasehold.end_succeeded(
   p_result_types jsonb default null,
   out outcome text,
   out keyed_queue text,
-  out wakes_parent boolean
+  out wakes_parent boolean,
+  out unread_signals int
 )
 language plpgsql
 as $$
@@ -136,6 +141,8 @@ begin
     if outcome is null then
       outcome := 'lease_lost';
       perform leasehold.note_lost_report(p_job_id, p_owner, p_fencing_token, 'complete');
+    else
+      unread_signals := leasehold.note_unread_signals(p_job_id);
     end if;
     return;
   end if;
@@ -143,6 +150,9 @@ begin
   keyed_queue := case when r.ordering_key is not null or r.is_linked or r.cancel_requested_by is not null or r.replaced_by is not null
     then r.queue end;
   wakes_parent := r.is_linked;
+  if r.has_signals or r.has_steps then
+    unread_signals := leasehold.note_unread_signals(r.job_id);
+  end if;
   if r.stop_reason = 'question' then
     if p_result is null or leasehold.json_problem(p_result, 65536) is not null then
       raise exception using errcode = 'LH001', message = 'result: give an answer of at most 65536 bytes';

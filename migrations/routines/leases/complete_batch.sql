@@ -10,7 +10,7 @@
 -- not affect the other jobs. A repeat returns the same outcomes. Raises LH001.
 -- Example: select * from leasehold.complete_batch('worker-7', '[{"job_id": "…", "fencing_token": 3, "result": true}]');
 create or replace function leasehold.complete_batch(p_owner text, p_reports jsonb, p_wait boolean default true)
-returns table (job_id uuid, outcome text, keyed_queue text, wakes_parent boolean)
+returns table (job_id uuid, outcome text, keyed_queue text, wakes_parent boolean, unread_signals int)
 language plpgsql
 security definer
 set search_path = pg_catalog, pg_temp
@@ -74,6 +74,8 @@ begin
         and s.ordering_key is null
         and s.cancel_requested_by is null
         and s.replaced_by is null
+        and s.has_signals is null
+        and (s.has_steps is null or not leasehold.has_unread_signal(s.job_id))
         and (select true from leasehold.jobs_to_cancel x where x.job_id = s.job_id limit 1) is null
       returning s.job_id, s.started_at, s.fencing_token, s.attempt, array_position(v_ids, s.job_id) as ord
     ),
@@ -96,7 +98,7 @@ begin
       end if;
   end;
   if cardinality(v_ended) = cardinality(v_ids) then
-    return query select unnest(v_ids), 'succeeded', null::text, null::boolean;
+    return query select unnest(v_ids), 'succeeded', null::text, null::boolean, null::int;
     return;
   end if;
 
@@ -111,12 +113,12 @@ begin
   end if;
   for i in 1 .. cardinality(v_ids) loop
     if i = any (v_ended) then
-      return query select v_ids[i], 'succeeded', null::text, null::boolean;
+      return query select v_ids[i], 'succeeded', null::text, null::boolean, null::int;
     elsif v_ids[i] = any (v_locked) then
-      return query select v_ids[i], 'locked', null::text, null::boolean;
+      return query select v_ids[i], 'locked', null::text, null::boolean, null::int;
     else
       return query
-      select v_ids[i], c.outcome, c.keyed_queue, c.wakes_parent
+      select v_ids[i], c.outcome, c.keyed_queue, c.wakes_parent, c.unread_signals
       from leasehold.complete(v_ids[i], p_owner, v_tokens[i], p_reports[i - 1]['result'], p_reports[i - 1] ->> 'result_problem',
         false, (p_reports[i - 1] ->> 'run_ms')::int, p_reports[i - 1]['result_types'], v_claim_ids[i], p_reports[i - 1]['seen']) c;
     end if;

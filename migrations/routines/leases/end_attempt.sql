@@ -196,6 +196,9 @@ begin
   v_details := v_details || jsonb_strip_nulls(jsonb_build_object(
     'on_cancel_job_id', leasehold.add_on_end_job(r, 'onCancel', p_actor, v_details || jsonb_build_object('actor', p_actor))
   ));
+  if r.has_signals then
+    perform leasehold.note_unread_signals(r.job_id);
+  end if;
   if r.is_linked and r.has_steps then
     v_details := v_details || leasehold.saga_details(r.job_id);
   end if;

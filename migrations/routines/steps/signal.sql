@@ -101,8 +101,11 @@ begin
       if p_autocommit is not true then
         -- Also for a job that does not wait yet, because it may begin to before the commit.
         insert into leasehold.parents_to_wake (parent_id) values (p_job_id);
-      elsif v_woke or leasehold.has_stray_signal(r) then
-        perform leasehold.make_due(r);
+      else
+        update leasehold.job_state s set has_signals = true where s.job_id = p_job_id and s.has_signals is null;
+        if v_woke or leasehold.has_stray_signal(r) then
+          perform leasehold.make_due(r);
+        end if;
       end if;
     end if;
   end if;
@@ -127,5 +130,42 @@ begin
     where t.job_id = r.job_id and t.state = 'open' and t.kind = 'signal' and not t.options ? 'topic'
       and g.job_id = r.job_id and not g.taken and not g.is_event and t.name = coalesce(g.step, t.name)
   );
+end
+$$;
+
+-- leasehold.note_unread_signals: writes into the history of a job that ends, or has ended, which signals no wait has taken. Their
+-- senders were told that they are accepted. One event per name, with the "count" that no earlier event has. Returns how many are
+-- unread in all, or null. Internal.
+create or replace function leasehold.note_unread_signals(p_job_id uuid) returns int
+language plpgsql
+as $$
+declare
+  v_all int;
+  g record;
+begin
+  for g in
+    select x.name, count(*) from leasehold.signals x where x.job_id = p_job_id and not x.taken and not x.is_event group by 1 order by 1
+  loop
+    v_all := coalesce(v_all, 0) + g.count;
+    insert into leasehold.job_events (job_id, type, actor, details)
+    select p_job_id, 'signals_unread', 'leasehold', jsonb_build_object('name', g.name, 'count', g.count - n.count)
+    from (
+      select coalesce(sum((e.details -> 'count')::int), 0) from leasehold.job_events e
+      where e.job_id = p_job_id and e.type = 'signals_unread' and e.details ->> 'name' = g.name
+    ) n (count)
+    where g.count > n.count;
+  end loop;
+  return v_all;
+end
+$$;
+
+-- leasehold.has_unread_signal: for a job that a signal in a transaction of the app has not marked with has_signals. It is a function,
+-- so that the report of a plain job does not open the table. Internal.
+create or replace function leasehold.has_unread_signal(p_job_id uuid) returns boolean
+language plpgsql
+stable
+as $$
+begin
+  return exists (select from leasehold.signals g where g.job_id = p_job_id and not g.taken);
 end
 $$;

@@ -28,6 +28,12 @@ begin
     -- Delete first, and check the children afterwards. A child that commits in between leaves its row for the next call.
     delete from leasehold.parents_to_wake w
     where w.ctid = any (array(select x.ctid from leasehold.parents_to_wake x where x.parent_id = v_parent_id for update skip locked));
+    -- A signal in a transaction of the app could not mark its job, which may have ended before that commit.
+    if r.job_id is null and found then
+      perform leasehold.note_unread_signals(v_parent_id);
+    elsif r.has_signals is null and leasehold.has_unread_signal(r.job_id) then
+      update leasehold.job_state s set has_signals = true where s.job_id = r.job_id;
+    end if;
     -- The rollback of a caller may wait for a job that has ended, or for one that this has called.
     if r.job_id is null or r.lane = leasehold.lane('dead') then
       with listed as (

@@ -41,6 +41,7 @@ describe('leasehold.complete_batch', () => {
         outcome: 'succeeded',
         keyed_queue: null,
         wakes_parent: null,
+        unread_signals: null,
       })),
     );
     for (const { job_id: jobId, result } of reports) {

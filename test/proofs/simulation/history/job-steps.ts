@@ -25,6 +25,9 @@ export const STEPS: Readonly<Record<string, Step>> = {
   step: { from: ['running'], report: true },
   suspended: { from: ['running'], to: 'pending', outcome: 'suspended', report: true },
   signalled: { from: ['pending', 'running', 'dead', 'escalated', 'held'] },
+  signals_unread: {
+    from: ['pending', 'running', 'dead', 'escalated', 'held', 'succeeded', 'cancelled'],
+  },
   step_resolved: {
     from: ['pending', 'running', 'dead', 'escalated', 'held', 'succeeded', 'cancelled'],
   },
