@@ -1,16 +1,12 @@
 import type { Backoff } from '../jobs/backoff.ts';
 import type { EventDefinition, EventInput, EventOutput } from '../jobs/define-event.ts';
-import { withDefinedOptions } from '../jobs/defined-options.ts';
 import type { DefinedOptions } from '../jobs/defined-options.ts';
 import type { JobRequest, PayloadArgs } from '../jobs/enqueue.ts';
-import { ENQUEUE_OPTIONS, toJobFields } from '../jobs/options.ts';
-import { checkStorable, encodePayload, newestVersion, parseNewPayload } from '../jobs/payload.ts';
 import { defined } from '../lib/collections.ts';
-import { checkKnownOptions, LeaseholdError } from '../lib/errors.ts';
+import { LeaseholdError } from '../lib/errors.ts';
 import type { StandardSchema } from '../lib/standard-schema.ts';
 import type { Duration } from '../lib/time.ts';
 import type { Stored } from '../lib/values.ts';
-import { webIds } from '../lib/web-ports.ts';
 import type { Find, HandlerJob, JobContext, RunBatch, UndoJob } from './context.ts';
 import type { OnCancel, OnDead } from './on-end.ts';
 
@@ -257,28 +253,14 @@ export function defineJob<
     Input,
     PayloadOf<Output, Size>
   >;
-  const { type, queue = type, fairShare } = options;
+  const { type, queue = type } = options;
   return {
     '~format': JOB_FORMAT,
     type,
     queue,
     job: (...[payload, enqueueOptions = {}]) => ({
       '~options': options,
-      '~newJob': async () => {
-        checkKnownOptions('enqueue', enqueueOptions, Object.keys(ENQUEUE_OPTIONS));
-        const { value, ...stored } = await parseNewPayload(options, encodePayload(type, payload));
-        if (fairShare !== undefined && enqueueOptions.orderingKey !== undefined)
-          throw new LeaseholdError(
-            'invalid_request',
-            'Give either "fairShare" or "orderingKey", not both.',
-          );
-        checkStorable(enqueueOptions);
-        if (enqueueOptions.delay !== undefined && enqueueOptions.runAt !== undefined)
-          throw new LeaseholdError('invalid_request', 'Give either "delay" or "runAt", not both.');
-        const version = defined({ schema_version: newestVersion(options) });
-        const fields = withDefinedOptions(options, value, toJobFields(enqueueOptions));
-        return { type, queue, ...stored, ...version, ...fields, id: fields.id ?? webIds.uuidv7() };
-      },
+      '~args': [payload, enqueueOptions],
     }),
     returns: () => defineJob(definition) as never,
     undoes: () => defineJob(definition) as never,

@@ -17,6 +17,7 @@ import type { TxOption } from '../database/adapters.ts';
 import { checkKnownOptions, LeaseholdError } from '../lib/errors.ts';
 import type { Sql } from '../lib/ports.ts';
 import { toJobsJson } from './batch.ts';
+import { checkRequest } from './new-job.ts';
 import type { EnqueueOptions, NewJob, Priority } from './options.ts';
 
 /** The actor in the log for everything that the app's own code does. */
@@ -76,10 +77,10 @@ export interface JobRequest<J = unknown, Undone = never> {
   readonly '~undoes'?: (whatTheUndoNeeds: Undone) => void;
   /** @internal Only a type, for `jobs.result`. */
   readonly '~job'?: J;
-  /** @internal Its definition, for a step that has it as its undo. */
-  readonly '~options'?: object;
-  /** @internal Checks the payload. */
-  readonly '~newJob': () => Promise<NewJob>;
+  /** @internal Its definition. */
+  readonly '~options': object;
+  /** @internal For `checkRequest`. */
+  readonly '~args': readonly [payload: unknown, options: EnqueueOptions];
 }
 
 /** What `enqueue` needs of the result of `defineJob`. */
@@ -94,13 +95,13 @@ export async function createNewJobs(
   options: object,
 ): Promise<NewJob[]> {
   if (!Array.isArray(what)) return [await createNewJob(what as AnyJob, [payload, options])];
-  checkList(what, '~newJob', options);
-  return await Promise.all(what.map((request: JobRequest) => request['~newJob']()));
+  checkList(what, '~args', options);
+  return await Promise.all(what.map((request: JobRequest) => checkRequest(request)));
 }
 
 export function checkList(
   list: readonly unknown[],
-  mark: '~newJob' | '~event',
+  mark: '~args' | '~event',
   options: object,
 ): void {
   // With `tx` in place of `{ tx }`, or under another name, the jobs would silently survive a rollback.
@@ -121,7 +122,7 @@ export function splitArgs(what: unknown, args: readonly unknown[]): [unknown, Tx
 export async function createNewJob(job: AnyJob, args: readonly unknown[]): Promise<NewJob> {
   const problem = findProblem(job, args[1] ?? {});
   if (problem !== undefined) throw new LeaseholdError('invalid_request', problem);
-  return await job.job(...(args as never))['~newJob']();
+  return await checkRequest(job.job(...(args as never)));
 }
 
 /** Mistakes in JavaScript that the database would never see, because JSON drops them. */

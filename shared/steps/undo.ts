@@ -6,6 +6,7 @@ import type { JobRequest } from '../jobs/enqueue.ts';
 import { Escalate, PermanentError } from '../jobs/errors.ts';
 import { addThrough } from '../jobs/middleware.ts';
 import type { Chain } from '../jobs/middleware.ts';
+import { checkRequest } from '../jobs/new-job.ts';
 import type { NewJob, Origin } from '../jobs/options.ts';
 import { checkPayload, readPayload } from '../jobs/payload.ts';
 import type { StepRecord } from '../leases/store.ts';
@@ -39,7 +40,7 @@ const NOT_HAPPENED = 'The step has not happened, so there is nothing to undo.';
 export function findUndoProblem(options: Options): string | undefined {
   const { undo, pivot, check, provisional } = options;
   const definition: Definition | undefined = undo?.['~options'];
-  if (undo !== undefined && typeof undo?.['~newJob'] !== 'function')
+  if (undo !== undefined && undo?.['~args'] === undefined)
     return '"undo" must be a job with its payload, such as refund.job(). A function would be gone after a crash or a deploy.';
   if (definition?.runBatch) return 'An "undo" needs "run", and not "runBatch".';
   if (undo && pivot) return 'A "pivot" is never undone. Give either "undo" or "pivot".';
@@ -82,7 +83,7 @@ export async function storeUndo(
   hooks: Chain | undefined,
   store: (job: NewJob | undefined) => Promise<StepRecord>,
 ): Promise<StepRecord> {
-  const job = await undo['~newJob']().catch((error: unknown) => {
+  const job = await checkRequest(undo).catch((error: unknown) => {
     throw error instanceof LeaseholdError ? misuse('invalid_step', name, error.message) : error;
   });
   if (job.collect)
@@ -102,7 +103,7 @@ export function toCheck(
 ): (step: StepContext) => Promise<unknown> {
   const { find, schema }: Definition = undo['~options'] ?? {};
   return async (step) => {
-    const checked = await checkPayload(schema, readPayload(await undo['~newJob']()));
+    const checked = await checkPayload(schema, readPayload(await checkRequest(undo)));
     const undoes = {
       jobId,
       step: step.name,

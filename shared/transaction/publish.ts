@@ -7,6 +7,7 @@ import type { EventDefinition, EventRequest } from '../jobs/define-event.ts';
 import type { DefinedOptions } from '../jobs/defined-options.ts';
 import { checkList } from '../jobs/enqueue.ts';
 import type { JobRequest } from '../jobs/enqueue.ts';
+import { checkRequest } from '../jobs/new-job.ts';
 import type { EnqueueOptions, NewJob } from '../jobs/options.ts';
 import { checkStorable, encodePayload, parseNewPayload, readPayload } from '../jobs/payload.ts';
 import { toTopic } from '../jobs/topic.ts';
@@ -100,7 +101,7 @@ export async function createPublication(
   const listeners = jobs.filter((job) => job['~options'].on?.some((one) => one.type === type));
   const newJobs = listeners.map(async (listener) => {
     const jobId = await toJobId(eventId, listener.type);
-    const job = await listener.job(withDefaults, { id: jobId, ...link })['~newJob']();
+    const job = await checkRequest(listener.job(withDefaults, { id: jobId, ...link }));
     return {
       ...job,
       origin: { event: { type, id: eventId } },

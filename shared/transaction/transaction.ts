@@ -41,6 +41,7 @@ import {
 import type { Enqueued, EnqueuedJob, JobRequest } from '../jobs/enqueue.ts';
 import { addThrough } from '../jobs/middleware.ts';
 import type { Chain } from '../jobs/middleware.ts';
+import { checkRequest } from '../jobs/new-job.ts';
 import { PRIORITIES } from '../jobs/options.ts';
 import type { NewJob } from '../jobs/options.ts';
 import { OWN_TRANSACTIONS, runCallback } from '../jobs/tx.ts';
@@ -163,7 +164,7 @@ export async function runTransactionList<const Queries extends readonly unknown[
     queries.map(async (query) => (isEvent(query) ? await prepareEvent(query, hooks) : undefined)),
   );
   const perQuery = queries.map(async (query, index) =>
-    isJob(query) ? [await query['~newJob']()] : (events[index]?.jobs ?? []),
+    isJob(query) ? [await checkRequest(query)] : (events[index]?.jobs ?? []),
   );
   const jobs = (await Promise.all(perQuery)).flat();
   return await addThrough(hooks.enqueueHooks, jobs, (all) =>
@@ -258,7 +259,7 @@ function readPublished(
 }
 
 function isJob(query: unknown): query is JobRequest {
-  return typeof query === 'object' && query !== null && '~newJob' in query;
+  return typeof query === 'object' && query !== null && '~args' in query;
 }
 
 function isSchedule(query: unknown): query is ScheduleQuery {

@@ -42,8 +42,8 @@ test('a spawn of more than 1,000 children returns their ids, also if its respons
 });
 
 test('too many jobs, or too many bytes, get an error that names the limit', async () => {
-  const one = await item.job('')['~newJob']();
-  await expect(jobs.enqueue(Array(100_001).fill({ '~newJob': async () => one }))).rejects.toThrow(
+  const one = item.job('');
+  await expect(jobs.enqueue(Array(100_001).fill(one))).rejects.toThrow(
     'jobs: one call takes 100,000, not 100001. Split them into several calls.',
   );
   await expect(runOnce(parent, { items: 34, bytes: 1_000_000 })).rejects.toMatchObject({

@@ -16,6 +16,7 @@ import { leasehold } from '../../../functions/package/node.ts';
 import { rehearse, runOnce } from '../../../functions/package/testing.ts';
 import { createFullClient, work } from '../../../functions/package/pull.ts';
 import { callSql } from '../../../shared/database/call-sql.ts';
+import { checkRequest } from '../../../shared/jobs/new-job.ts';
 import { decode, encode } from '../../../shared/lib/values.ts';
 import { advanceAllClocksTo } from '../../support/clock.ts';
 import { createTestDatabase } from '../../support/database.ts';
@@ -447,7 +448,7 @@ describe('errors, and what cannot be stored', () => {
       id: z.string().default(uuidv7),
     };
     const request = defineJob({ type: 'search', schema: z.object(fields) }).job({ text: 'a' });
-    expect(await request['~newJob']()).toHaveProperty('payload.id');
+    expect(await checkRequest(request)).toHaveProperty('payload.id');
   });
 });
 

@@ -1,0 +1,29 @@
+import type { JobDefinition } from '../handlers/define-job.ts';
+import { defined } from '../lib/collections.ts';
+import { checkKnownOptions, LeaseholdError } from '../lib/errors.ts';
+import { webIds } from '../lib/web-ports.ts';
+import { withDefinedOptions } from './defined-options.ts';
+import type { JobRequest } from './enqueue.ts';
+import { ENQUEUE_OPTIONS, toJobFields } from './options.ts';
+import type { NewJob } from './options.ts';
+import { checkStorable, encodePayload, newestVersion, parseNewPayload } from './payload.ts';
+
+/** Checks a request, and returns the job for the database. It is no method, so code that only defines jobs does not load it. */
+export async function checkRequest(request: JobRequest): Promise<NewJob> {
+  const options = request['~options'] as JobDefinition;
+  const { type, queue = type, fairShare } = options;
+  const [payload, enqueueOptions] = request['~args'];
+  checkKnownOptions('enqueue', enqueueOptions, Object.keys(ENQUEUE_OPTIONS));
+  const { value, ...stored } = await parseNewPayload(options, encodePayload(type, payload));
+  if (fairShare !== undefined && enqueueOptions.orderingKey !== undefined)
+    throw new LeaseholdError(
+      'invalid_request',
+      'Give either "fairShare" or "orderingKey", not both.',
+    );
+  checkStorable(enqueueOptions);
+  if (enqueueOptions.delay !== undefined && enqueueOptions.runAt !== undefined)
+    throw new LeaseholdError('invalid_request', 'Give either "delay" or "runAt", not both.');
+  const version = defined({ schema_version: newestVersion(options) });
+  const fields = withDefinedOptions(options, value, toJobFields(enqueueOptions));
+  return { type, queue, ...stored, ...version, ...fields, id: fields.id ?? webIds.uuidv7() };
+}
