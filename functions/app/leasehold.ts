@@ -31,6 +31,7 @@ import type { LiveFeed } from '../../shared/history/log.ts';
 import { pickEnqueueHooks } from '../../shared/jobs/current-handler.ts';
 import { pickChain } from '../../shared/jobs/middleware.ts';
 import type { Chain } from '../../shared/jobs/middleware.ts';
+import type { NewJob } from '../../shared/jobs/options.ts';
 import { defined } from '../../shared/lib/collections.ts';
 import { parseConfig, parseOptions } from '../../shared/lib/config.ts';
 import type { Config } from '../../shared/lib/config.ts';
@@ -43,6 +44,7 @@ import type { Logger, Outbound, Sql } from '../../shared/lib/ports.ts';
 import type { Variables } from '../../shared/lib/settings.ts';
 import { unchecked } from '../../shared/lib/standard-schema.ts';
 import { webClock, webIds, webOutbound, webRandom, webTimer } from '../../shared/lib/web-ports.ts';
+import { checkListed } from '../../shared/limits/declare.ts';
 import { createIsolateMetrics } from '../../shared/metrics/metrics.ts';
 import type { MetricsSource } from '../../shared/metrics/metrics.ts';
 import { toAppUrl } from './apps.ts';
@@ -209,7 +211,7 @@ interface CoreParts {
 
 function createRuntime(options: LeaseholdOptions, parts: RuntimeOptions & CoreParts): Runtime {
   const { sql, log, declared, hooks, timeLimit, outbound = webOutbound } = parts;
-  const { access, onAlert, use = [] } = options;
+  const { access, onAlert, limits, use = [] } = options;
   const variables: Variables = parts.env;
 
   const jobs: Job[] = [...options.jobs, testJob];
@@ -229,7 +231,10 @@ function createRuntime(options: LeaseholdOptions, parts: RuntimeOptions & CorePa
   const enqueueHooks: Chain = {
     hooks: pickEnqueueHooks(use),
     log,
-    stamp: (job) => ({ build, declared: declared.forJobs?.get(job.queue), ...job }),
+    stamp: (job) => {
+      checkListed(limits, (job as Pick<NewJob, 'limits'>).limits);
+      return { build, declared: declared.forJobs?.get(job.queue), ...job };
+    },
   };
   const middleware = {
     enqueueHooks,
@@ -238,7 +243,7 @@ function createRuntime(options: LeaseholdOptions, parts: RuntimeOptions & CorePa
   };
   const handlers = createRegistry(
     jobs,
-    defined({ timeLimit, onError, listeners: jobs, ...middleware, ...hooks }),
+    defined({ timeLimit, onError, limits, listeners: jobs, ...middleware, ...hooks }),
   );
   if (timeLimit) handlers.capTimeouts(timeLimit, log);
   const switches = use.find((part) => part.switches)?.switches;

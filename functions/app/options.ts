@@ -7,6 +7,7 @@ import type { Logger } from '../../shared/lib/ports.ts';
 import { settingError } from '../../shared/lib/settings.ts';
 import { didYouMean } from '../../shared/lib/suggest.ts';
 import type { Duration } from '../../shared/lib/time.ts';
+import type { Limit } from '../../shared/limits/define-limit.ts';
 import type { QueueOptions } from '../../shared/queues/settings.ts';
 import type { Extension } from './extension.ts';
 import type { Visitor } from '../http/route.ts';
@@ -15,6 +16,8 @@ import type { Visitor } from '../http/route.ts';
 export interface LeaseholdOptions<List extends readonly Job[] = readonly Job[]> {
   /** All jobs that this app adds or runs. */
   readonly jobs: List;
+  /** The limits that these jobs and their steps take, from `defineLimit`. */
+  readonly limits?: readonly Limit[];
   /** The settings of the queues of these jobs, by name. What you leave out keeps its value. */
   readonly queues?: Readonly<Record<string, QueueOptions>>;
   /**
@@ -86,6 +89,7 @@ export interface LeaseholdOptions<List extends readonly Job[] = readonly Job[]> 
 
 const NAMES: Readonly<Record<keyof LeaseholdOptions, true>> = {
   jobs: true,
+  limits: true,
   queues: true,
   maxConcurrency: true,
   jobsPerInvocation: true,

@@ -1,6 +1,15 @@
 /** `leasehold`: what jobs are made of. It holds no platform, so any code can import it. */
 export { defineJob } from '../../shared/handlers/define-job.ts';
 export type { Job, JobOptions, Run } from '../../shared/handlers/define-job.ts';
+export { defineLimit } from '../../shared/limits/define-limit.ts';
+export type {
+  Limit,
+  LimitCost,
+  LimitOptions,
+  LimitUse,
+  LimitUses,
+  LimitValues,
+} from '../../shared/limits/define-limit.ts';
 export { defineEvent } from '../../shared/jobs/define-event.ts';
 export type {
   EventDefinition,

@@ -13,6 +13,8 @@ import type { JsonValue } from '../lib/json.ts';
 import { toFieldProblems } from '../lib/parse.ts';
 import type { Sql } from '../lib/ports.ts';
 import { milliseconds } from '../lib/time.ts';
+import { collectLimits } from '../limits/declare.ts';
+import type { Limit } from '../limits/define-limit.ts';
 import { toQueueSettings } from '../queues/settings.ts';
 import type { QueueOptions, QueueSettings } from '../queues/settings.ts';
 import { cronProblem, zoneProblem } from '../schedules/cron.ts';
@@ -39,6 +41,7 @@ interface App {
   readonly name?: string;
   readonly jobs: readonly Job[];
   readonly queues?: Queues;
+  readonly limits?: readonly Limit[];
 }
 
 /** What the code of an app says, as `leasehold.resolve_declarations` takes it. */
@@ -124,7 +127,7 @@ export function createDeclared(app: App): Declared {
 }
 
 /** @throws {LeaseholdError} as `createDeclared` */
-export function collectDeclarations({ name, jobs, queues = {} }: App) {
+export function collectDeclarations({ name, jobs, queues = {}, limits: shared = [] }: App) {
   const own = jobs.filter(({ '~options': { run, runBatch } }) => run ?? runBatch);
   checkQueues(queues, own);
   const limits = withTimeouts(withFairShare(withDefinedLimits(queues, jobs), jobs), own);
@@ -158,6 +161,7 @@ export function collectDeclarations({ name, jobs, queues = {} }: App) {
     queues: Object.fromEntries(settings),
     types: getQueuesByType(own),
     details: {
+      limits: collectLimits(shared, own),
       only_added: getQueuesByType(jobs.filter((job) => !own.includes(job))),
       schema_versions: Object.fromEntries(
         own.map((job) => [job.type, job['~options'].schemaVersions]),

@@ -273,7 +273,9 @@ async function findWork(deps: DispatchDeps): Promise<Work> {
   );
   const isRelayDue = Boolean(poll.outbox_at && poll.outbox_at <= poll.now);
   const plans = [slots.plan(deps, ours, poll), ...(isRelayDue ? [planRelay(deps, poll)] : [])];
-  const hasChanged = Boolean(deferred.woken || deferred.cancelled || deferred.expired);
+  const hasChanged = Boolean(
+    deferred.woken || deferred.cancelled || deferred.expired || deferred.promoted,
+  );
   // If a part of the poll has failed, we cannot know that nothing is due, so keep polling.
   const needsPass =
     hasChanged ||

@@ -61,6 +61,8 @@ type Deferred = {
   readonly cancelled?: number;
   /** The same for jobs and leases that have expired. */
   readonly expired?: number;
+  /** How many wait lists of limits it has moved on. */
+  readonly promoted?: number;
   /** The queues for which `leasehold.free_keys` must be called. That takes locks, so each needs a transaction of its own. */
   readonly keys_to_free?: readonly string[] | null;
 };
@@ -71,6 +73,7 @@ export async function runDeferredWork(sql: Sql): Promise<Deferred & Failures> {
     '(select leasehold.queues_to_free()) as keys_to_free',
     '(select c.count from leasehold.continue_cancel() c) as cancelled',
     '(select leasehold.expire_jobs()) as expired',
+    '(select leasehold.promote_waiting()) as promoted',
     // Last, so that the undos and parents of the jobs that have just ended need no further pass.
     '(select leasehold.wake_parents()) as woken',
   ];

@@ -12,6 +12,7 @@ import type { LocalLease } from '../leases/lease.ts';
 import type { Heartbeat, Lease } from '../leases/store.ts';
 import type { JsonObject } from '../lib/json.ts';
 import type { Clock, Logger } from '../lib/ports.ts';
+import type { Limit } from '../limits/define-limit.ts';
 import type { IfStorable, Stored } from '../lib/values.ts';
 import type { JobLog, Stream } from '../output/writer.ts';
 import type { ScheduleWriter } from '../schedules/write.ts';
@@ -323,6 +324,8 @@ export interface Hooks {
   readonly runHooks?: readonly Middleware[] | undefined;
   /** All jobs of the app, for a named `publish`. */
   readonly listeners?: readonly Listener[] | undefined;
+  /** The limits that the app declares. */
+  readonly limits?: readonly Limit[] | undefined;
   /** For the steps that add jobs. */
   readonly enqueueHooks?: Chain | undefined;
 }

@@ -207,6 +207,7 @@ const JOB_OPTIONS: Readonly<Record<keyof JobDefinition, true>> = {
   debounce: true,
   collect: true,
   cancelOn: true,
+  limit: true,
   expiresIn: true,
   fairShare: true,
   maxAttempts: true,
@@ -263,6 +264,8 @@ function findProblem(definition: JobDefinition): string | undefined {
   if (!Array.isArray(definition.on ?? [])) return 'has an "on" that is no list: write on: [event]';
   if (definition.run !== undefined && definition.runBatch !== undefined)
     return 'has both run and runBatch: remove one of them';
+  if (definition.limit && definition.runBatch)
+    return 'has a limit, which would count each job of runBatch: use collect and run';
   if (definition.fairShare !== undefined && definition.orderingKey !== undefined)
     return 'has both fairShare and orderingKey: remove one of them';
   const { keyConcurrency, fairShare, orderingKey } = definition;

@@ -5,6 +5,8 @@
 import { defined } from '../lib/collections.ts';
 import { LeaseholdError } from '../lib/errors.ts';
 import type { Duration } from '../lib/time.ts';
+import { toStoredUses } from '../limits/define-limit.ts';
+import type { LimitUses } from '../limits/define-limit.ts';
 import { exactSeconds } from './options.ts';
 import type { AppOptionName, Debounce, NewJob, Priority } from './options.ts';
 import { formatTopic } from './topic.ts';
@@ -42,6 +44,12 @@ export interface DefinedOptions<Payload, Size = number> {
   readonly expiresIn?: Duration;
   /** Returns the tenant of a job, 1 to 200 characters. Tenants are scheduled fairly, each with up to 10 jobs at once (`keyConcurrency`). */
   readonly fairShare?: (payload: Payload) => string;
+  /**
+   * The limits that the job takes before it runs, all or none: `api`, a list, or a function such as `({ tenant }) => plan.for(tenant)`.
+   * Without room, it waits, and spends no attempt. It gives up its permits during a wait, and pays no rate when it resumes.
+   */
+  readonly limit?:
+    LimitUses | ((payload: [Size] extends [never] ? Payload : Payload[]) => LimitUses | undefined);
   /** Cancels the job when one of these events is published with the key that `key` returns for the payload. Up to 20. */
   readonly cancelOn?: readonly {
     readonly event: { readonly type: string; readonly '~options': { readonly key?: unknown } };
@@ -114,6 +122,7 @@ export function withDefinedOptions(
     key('orderingKey', definition.orderingKey);
   return defined({
     ...call,
+    ...getLimits(definition, payload),
     cancel_on,
     priority:
       call.priority ??
@@ -140,4 +149,16 @@ export function withDefinedOptions(
       (call.debounce_seconds === undefined ? exactSeconds(waits?.maxWait) : undefined),
     expires_in_seconds: call.expires_in_seconds ?? exactSeconds(definition.expiresIn),
   } satisfies Record<Exclude<AppOptionName, CallOnly> | 'cancel_on' | 'collect', unknown>);
+}
+
+/** The limits in whose wait list a new job begins. Its worker computes them again. */
+function getLimits({ limit, fairShare, collect }: DefinedOptions<never>, payload: unknown) {
+  // The cost of a batch is known only when it has closed.
+  if (!limit || collect) return undefined;
+  try {
+    const limits = toStoredUses(typeof limit === 'function' ? limit(payload as never) : limit);
+    return { limits, has_tenant: fairShare && true };
+  } catch (cause) {
+    throw new LeaseholdError('invalid_request', `"limit": ${(cause as Error).message}`, { cause });
+  }
 }

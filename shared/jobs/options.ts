@@ -24,6 +24,7 @@ import {
 } from '../lib/limits.ts';
 import { delayMilliseconds, milliseconds } from '../lib/time.ts';
 import type { Duration } from '../lib/time.ts';
+import type { StoredUse } from '../limits/define-limit.ts';
 
 /** Jobs with a higher priority usually start first. Each step is worth five minutes of waiting, so old jobs start too. */
 export const PRIORITIES = ['urgent', 'high', 'normal', 'low'] as const;
@@ -201,6 +202,8 @@ export interface NewJob extends Options {
     readonly in_order: boolean;
   };
   readonly cancel_on?: readonly string[];
+  readonly limits?: readonly StoredUse[];
+  readonly has_tenant?: boolean;
   readonly nonce?: number;
   readonly by_token?: true;
   readonly lacks_definition?: true;

@@ -50,7 +50,7 @@ export interface PayloadRules extends DefinedOptions<never> {
   readonly schemaVersions?: readonly number[];
 }
 
-type NeedsPayload = `${string}Key` | 'debounce' | 'collect' | 'fairShare' | 'cancelOn';
+type NeedsPayload = `${string}Key` | 'debounce' | 'collect' | 'fairShare' | 'cancelOn' | 'limit';
 type EncodedPayload = readonly [text: string, types: JsonValue | undefined];
 type Schema = StandardSchema<unknown, unknown> | undefined;
 

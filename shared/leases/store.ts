@@ -8,6 +8,7 @@ import type { FailureClass } from '../jobs/errors.ts';
 import type { NewJob, Origin } from '../jobs/options.ts';
 import type { JobState } from '../jobs/states.ts';
 import type { JsonObject, JsonValue } from '../lib/json.ts';
+import type { StoredUse } from '../limits/define-limit.ts';
 
 /** Identifies a lease. Every call about the lease must send all three values; otherwise it counts as lost. */
 export interface Lease {
@@ -175,6 +176,11 @@ export interface StepStore {
     suspend: boolean,
     known: number,
   ): Promise<readonly (StepWritten | StillOpen)[]>;
+  /** Takes or gives back the limits of 1 to 100 jobs or steps. Only `acquire_limits` returns a row for each, in their order. */
+  callLimits(
+    routine: 'acquire_limits' | 'release_limits',
+    requests: readonly LimitRequest[],
+  ): Promise<readonly (Acquired | Locked)[]>;
   /** Records that the handler builds on the errors of these steps. Returns false if the lease is lost. */
   keepErrors?(lease: LeaseArgs, names: readonly string[]): Promise<boolean>;
   /** Lets the undos start that a write has made owed. */
@@ -312,6 +318,7 @@ export type LoadedRow = (LoadedStep | { readonly name: null }) & {
   readonly has_concurrent_output?: boolean | null;
   readonly idle_ms?: number | null;
   readonly guard_ms?: number | null;
+  readonly resumes_under_rate?: boolean | null;
 };
 
 /** Output that was written concurrently with a step. The value of a log line is its message. */
@@ -339,6 +346,38 @@ export type StepWritten =
         'step_changed' | 'iteration_over' | 'withdrawn' | 'too_many_steps' | 'undos_held';
       readonly name: string;
     };
+
+export type LimitRequest = LeaseArgs & {
+  /** Empty for the job itself. */
+  readonly step: string;
+  readonly limits: readonly (StoredUse & { readonly pause_ms?: number | undefined })[];
+};
+
+/** What is wrong with the use of a limit. */
+export type LimitNotice = {
+  readonly code:
+    | 'not_stored'
+    | 'never_fits'
+    | 'own_permit'
+    | 'limit_capped'
+    | 'limit_not_corrected'
+    | 'resumed_under_rate';
+  readonly limit?: string;
+  readonly wanted?: number;
+  readonly most?: number;
+};
+
+/** `leasehold.acquire_limits` explains the outcomes. */
+export type Acquired =
+  | {
+      readonly outcome: 'acquired';
+      readonly wait_ms: number;
+      readonly has_permit: boolean;
+      readonly notice?: LimitNotice | null;
+    }
+  | { readonly outcome: 'rejected'; readonly notice: LimitNotice }
+  | { readonly outcome: 'suspended'; readonly run_at: Date }
+  | { readonly outcome: 'waiting' | Exclude<StepWritten['outcome'], 'saved' | 'suspended'> };
 
 /** No wait is over. The earliest timeout is in `due_ms`. */
 export type StillOpen = { readonly outcome: 'open'; readonly due_ms: string | null };

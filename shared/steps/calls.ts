@@ -8,8 +8,13 @@ export type StepKey = Pick<LoadedStep, 'name' | 'kind'>;
 /** How a call gets its result. With neither a wait nor work, the result is checkpointed already. */
 export interface Task {
   readonly wait?: Wait | undefined;
-  /** Runs after `wait`, and checkpoints the result or returns a pending retry. The handler cannot catch what it throws. */
-  readonly work?: (running: Running) => Promise<PendingRetry | void>;
+  /**
+   * Runs after `wait`, and checkpoints the result or returns a pending retry. The handler cannot catch what it throws. After
+   * `throttled`, it is called again when the step has its turn in the wait list of a limit.
+   */
+  readonly work?: (running: Running) => Promise<PendingRetry | 'throttled' | void>;
+  /** A step with a `limit`. */
+  readonly isLimited?: boolean;
   /** The work only checkpoints the end of an iteration or a race. So it runs even in a pause, and is no reaction to an error. */
   readonly isInternal?: true;
   /** The join of a `ctx.call`. The handler asked for it with the spawn, so it is not a reaction to any error since then. */

@@ -7,7 +7,7 @@
 export type CallState =
   /** Its result is checkpointed, but not delivered yet. */
   | 'recorded'
-  /** A wait that is not over, or the backoff of a step that has failed in an earlier attempt. */
+  /** A wait that is not over, a step in the wait list of a limit, or the backoff of one that has failed in an earlier attempt. */
   | 'waiting'
   /** Its work may begin. */
   | 'ready'

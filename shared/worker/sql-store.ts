@@ -12,6 +12,7 @@ import type { JobRegistry } from '../handlers/registry.ts';
 import type { Changed } from '../jobs/changed.ts';
 import { LEASE_LOST, toLeaseArgs } from '../leases/store.ts';
 import type {
+  Acquired,
   ClaimedJob,
   Completed,
   Heartbeat,
@@ -126,6 +127,19 @@ export function createSqlStore(deps: SqlStoreDeps, options: SqlStoreOptions): St
       wait: (lease, waits, suspend, known) => {
         const args = held(lease, { waits, suspend, known });
         return callSql<'wait', StepWritten | StillOpen>(sql, 'wait', args).finally(changed);
+      },
+      callLimits: async (routine, requests) => {
+        const rows = (await callSql(sql, routine, { owner, requests }).catch((error: unknown) => {
+          // The call may have made jobs due, which its repeat will not say.
+          wake({ dispatch: true });
+          throw error;
+        })) as unknown as (Acquired & { wake: { at?: string; queues?: string[] } | null })[];
+        const { at, queues } = rows.at(-1)?.wake ?? {};
+        changed();
+        // A function leaves a backlog to the dispatcher. With a poke too, each job would get two workers.
+        if (at ?? queues)
+          wake({ runAt: at ? [new Date(at)] : [], queues: (!invocationId && queues) || [] });
+        return rows;
       },
       keepErrors: (lease, names) => callValue(sql, 'keep_errors', held(lease, { names })),
       wakeUndos: () => wake({ dispatch: true }),

@@ -9,6 +9,7 @@
 --   - when a lease ends, in any queue
 --   - when a queue that has reached its rate limit may start its due jobs
 --   - in a moment, while leasehold.has_deferred_work, or while a commit is expected (announce_commit.sql)
+--   - when the wait list of a limit can move on
 --   - when a job expires, in any queue
 --   - when the watermarks of a queue are a minute old. The next poll then reads without them, so they hide no job for longer
 --   - the next slot of a schedule, and the next try of a schedule that failed
@@ -33,6 +34,7 @@ begin
   return least(
     v_now + leasehold.wait_for_commits(leasehold.log_snapshot()),
     case when leasehold.has_deferred_work() then v_now + interval '500 milliseconds' end,
+    (select min(k.check_at) from leasehold.limit_keys k where k.check_at > v_now),
     (select e.at from leasehold.expiries() e where e.at > v_now order by e.at limit 1),
     (
       select min(least(leased.until, case when q.paused_at is null then least(waiting.run_at, starts.again_at, f.at + interval '1 minute') end))
@@ -120,6 +122,9 @@ begin
     (select true from leasehold.jobs_to_cancel order by cancel_id limit 1), -- continue_cancel
     (select true from leasehold.expiries() e where e.at <= statement_timestamp() order by e.at limit 1), -- expire_jobs
     (select true from leasehold.paused_queues_to_reap() limit 1), -- expire_jobs
+    (select true from leasehold.limit_checks order by id limit 1), -- promote_waiting
+    (select true from leasehold.limit_keys k where k.check_at <= statement_timestamp() order by k.check_at limit 1), -- promote_waiting
+    (select true from leasehold.flows_to_resume(100) limit 1), -- promote_waiting
     (select true from leasehold.keys_to_check c where c.xact_id = '0' limit 1), -- free_keys
     exists (select from leasehold.queues q where q.free_keys_after is not null) -- free_keys
   );

@@ -16,7 +16,8 @@
 --   p_types        {type: queue} for the jobs that it runs. Jobs that have waited for such a version become due
 --   p_build        a hash of its handlers and schemas: see leasehold.decline
 --   p_if_new       true: return only withheld if this process has been noted. So the cold starts of a burst don't wait for each other
---   p_details      {"schema_versions": {type: [1, 2]}, "only_added": {type: queue}, "sweep_ms"}: see owners.sql
+--   p_details      {"schema_versions": {type: [1, 2]}, "only_added": {type: queue}, "sweep_ms"}: see owners.sql. And "limits",
+--                  as in leasehold.code_versions
 --
 -- Returns no row if no version runs. fingerprint changes when the result must be applied again. recheck_ms is set while
 -- another version changes the result for the caller: by then, that version may be gone. It is also set if jobs have to wake.
@@ -45,7 +46,7 @@ as $$
 declare
   v_app constant text := coalesce(p_app, '');
   v_schema_versions constant jsonb := coalesce(p_details -> 'schema_versions', '{}');
-  v_hash constant bigint := hashtextextended(p_schedules::text || p_queues::text || p_types::text || v_schema_versions::text, 0);
+  v_hash constant bigint := hashtextextended(concat(p_schedules, p_queues, p_types, v_schema_versions, p_details -> 'limits'), 0);
   -- Behind a shard router, this database has only some of the queues, and apply_declarations runs in separate transactions.
   v_is_whole constant boolean := to_regnamespace('leasehold_shard') is null;
   v_now timestamptz;
@@ -72,8 +73,8 @@ begin
   v_since := leasehold.declared_since(v_app, p_types, p_schedules);
 
   delete from leasehold.code_versions v where v.app = v_app and v.seen_at < v_now - interval '90 days' and v.hash <> v_hash;
-  insert into leasehold.code_versions as v (app, hash, schedules, queues, types, schema_versions, since, first_seen_at, started_at, seen_at)
-  values (v_app, v_hash, p_schedules, p_queues, p_types, v_schema_versions, v_since, v_now, v_now, v_now)
+  insert into leasehold.code_versions as v (app, hash, schedules, queues, types, schema_versions, limits, since, first_seen_at, started_at, seen_at)
+  values (v_app, v_hash, p_schedules, p_queues, p_types, v_schema_versions, p_details -> 'limits', v_since, v_now, v_now, v_now)
   on conflict (app, hash) do update
   set since = v_since, seen_at = v_now, started_at = case when v.processes ? p_process then v.started_at else v_now end
   returning v.* into v_this;
@@ -108,6 +109,10 @@ begin
     select s.job_id from leasehold.job_state s
     where s.job_id = any (array(select distinct g.job_id from leasehold.signals g where not g.taken)) and leasehold.has_stray_signal(s);
     recheck_ms := case when found then 1000 end;
+  end if;
+
+  if leasehold.declare_limits() then
+    recheck_ms := 1000;
   end if;
 
   select max(v.first_seen_at) into v_newest from leasehold.code_versions v where v.app = v_app and v.processes <> '{}';

@@ -69,6 +69,13 @@ as $$
 declare
   v_new jsonb;
 begin
+  -- Its place in a wait list was for its old time and priority. A worker gives it a new one.
+  if r.waits_for = leasehold.limit_wait() then
+    perform leasehold.leave_wait_lists(r.job_id) where p_run_at > clock_timestamp();
+    update leasehold.job_state s
+    set waits_for = null, run_at = clock_timestamp(), retry_until = s.retry_until - (s.run_at - clock_timestamp())
+    where s.job_id = r.job_id;
+  end if;
   if p_run_at is not null then
     update leasehold.steps t set until = greatest(p_run_at, clock_timestamp()) where t.job_id = r.job_id and leasehold.is_in_backoff(t);
   end if;

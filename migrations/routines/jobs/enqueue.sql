@@ -132,6 +132,8 @@ comment on function leasehold.enqueue is 'roles: producer; router: after require
 --              expires_in_seconds  no attempt starts later than this after the job was first due (see expire.sql)
 --              tags            up to 20 texts of 1 to 100 characters
 --              cancel_on       up to 20 topics, "<type>=<key>": such an event cancels the job (steps/keyed_events.sql)
+--              limits, has_tenant  a hint: the limits for which the job waits, and whether its ordering key is a tenant
+--                              (limits/wait_list.sql)
 --              nonce           a random integer. A repeat with the same id and nonce has the outcome created again
 --              origin          see the column of leasehold.jobs. Only for the role service
 --              by_token        true: a caller of the API adds it, so an internal queue is an error (queues/internal.sql)
@@ -367,6 +369,9 @@ begin
   if not found then
     return query select e.job_id, e.outcome, e.queue, e.type, e.priority, e.max_attempts, e.run_at, e.created_at
     from leasehold.repeated_jobs(p_jobs, p_index, v_event_id) e;
+  end if;
+  if p_jobs @? '$[*].limits' then
+    perform leasehold.join_wait_lists(p_jobs, p_now);
   end if;
 end
 $$;

@@ -108,7 +108,7 @@ stable
 as $$
   select r.expires_at is not null
     and (r.lane <> leasehold.lane('leased') or r.run_at <= p_now)
-    and leasehold.is_late(r, greatest(p_now, r.run_at))
+    and leasehold.is_late(r, case r.waits_for when leasehold.limit_wait() then p_now else greatest(p_now, r.run_at) end)
 $$;
 
 -- leasehold.expire: ends a late job as cancelled, with the reason "expired". The caller has locked its row. Internal.

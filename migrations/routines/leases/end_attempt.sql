@@ -190,6 +190,9 @@ begin
   end if;
   v_details := jsonb_build_object('reason', left(p_reason, 1000));
   delete from leasehold.job_state where job_id = r.job_id;
+  if r.waits_for is not null then
+    perform leasehold.leave_wait_lists(r.job_id);
+  end if;
   if p_reason = 'replaced' and r.replaced_by is not null then
     v_details := v_details || jsonb_build_object('by', r.replaced_by);
   end if;

@@ -329,6 +329,7 @@ begin
   using leasehold.jobs j
   where j.id = any (p_job_ids) and t.job_id = j.id and t.tag = any (j.tags);
   delete from leasehold.steps t where t.job_id = any (p_job_ids);
+  perform leasehold.remove_tickets(p_job_ids);
   delete from leasehold.undos u where u.owner_id = any (p_job_ids);
   delete from leasehold.rollbacks b where b.job_id = any (p_job_ids);
   delete from leasehold.signals g where g.job_id = any (p_job_ids);

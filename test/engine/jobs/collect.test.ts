@@ -7,6 +7,7 @@ import { defineEvent, defineJob, PermanentError } from '../../../functions/packa
 import { runOnce } from '../../../functions/testing/run-once.ts';
 import { createRegistry } from '../../../shared/handlers/registry.ts';
 import { enqueueBatch } from '../../../shared/jobs/enqueue.ts';
+import { checkRequest } from '../../../shared/jobs/new-job.ts';
 import { webIds } from '../../../shared/lib/web-ports.ts';
 import { fireSchedules } from '../../../shared/schedules/fire.ts';
 import { advanceClock } from '../../support/clock.ts';
@@ -130,7 +131,7 @@ test('a list fills the open batch first, also as a step and beside other jobs', 
 
 test('a repeated statement, id or unique key adds nothing, also after the batch has run', async () => {
   const first = await add(1);
-  const job = { ...(await digest.job({ n: 2 }, { uniqueKey: 'u' })['~newJob']()), nonce: 7 };
+  const job = { ...(await checkRequest(digest.job({ n: 2 }, { uniqueKey: 'u' }))), nonce: 7 };
   const send = () => enqueueBatch(sql, { jobs: [job], actor: 'test' });
   const created = [{ job_id: first.id, outcome: 'created' }];
   expect(await Promise.all([send(), send()])).toMatchObject([created, created]);

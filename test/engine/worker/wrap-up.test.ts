@@ -86,6 +86,7 @@ describe('a later attempt', () => {
     let position = loaded.length;
     const steps: StepStore = {
       load: async () => [{ name: null }, ...loaded],
+      callLimits: async () => [],
       wait: async () => [],
       write: async (_lease, { name }) => ({
         ...record,

@@ -1,0 +1,387 @@
+-- Limits: a rate and a concurrency per key, which jobs and steps of any queue share. Claims know nothing of them.
+--
+-- There are two halves, and only the first must be right:
+--   acquire.sql    work takes all of its limits or none, under its lease, just before it begins
+--   wait_list.sql  work that must wait has a ticket and no due time. Only the front of a list is made due. This is a hint: a job
+--                  that is claimed too early just waits again
+-- values.sql has what a limit allows. A key's id is "<name of the limit>:<key>".
+--
+-- A rate is a token bucket. A permit counts for as long as the lease with its fencing token, so there is no counter that a crash
+-- could leave wrong. Whoever writes the rows of a key holds its lock, and then never waits for a job.
+
+-- leasehold.acquire_limits: takes the limits of up to 100 jobs or steps of one worker, in one commit.
+--
+--   p_owner     the worker
+--   p_requests  a JSON array of {"job_id", "fencing_token", "claim_id", "seen", "step", "limits"}. "step" is empty for the job
+--               itself, and "limits" has 1 to 10 of {"key_id", "cost"}
+--
+-- Returns one row per request, in the given order. A repeat takes nothing twice. The outcome is one of:
+--   acquired    begin after wait_ms. With has_permit, call leasehold.release_limits afterwards. "notice" is a warning
+--   waiting     the step is in a wait list. Wait for it as for its backoff (leasehold.wait), and call again
+--   suspended   the job is in a wait list. Its lease has ended, and the attempt does not count
+--   rejected    no wait would help. "notice" says why
+--   locked      another transaction holds the job. Call again
+--   cancel_requested, cancelled, or a rejection by leasehold.enter_step
+-- The last row has "wake" if others must be woken: see leasehold.promote_keys. Raises LH001.
+-- Example: select * from leasehold.acquire_limits('worker-7', '[{"job_id": "…", "fencing_token": 3, "step": "", "limits": [{"key_id": "mail:", "cost": 1}]}]');
+create or replace function leasehold.acquire_limits(p_owner text, p_requests jsonb)
+returns table (outcome text, wait_ms int, has_permit boolean, run_at timestamptz, notice jsonb, wake jsonb)
+language plpgsql
+security definer
+set search_path = pg_catalog, pg_temp
+set plan_cache_mode = force_generic_plan
+set enable_seqscan = off
+set jit = off
+set enable_bitmapscan = off
+set enable_hashjoin = off
+set enable_mergejoin = off
+as $$
+declare
+  v_key_ids constant text[] := leasehold.lock_requested_limits(p_requests);
+  w record;
+begin
+  for w in
+    select i.* from rows from (
+      jsonb_to_recordset(p_requests) as (job_id uuid, fencing_token bigint, claim_id uuid, seen jsonb, step text, limits jsonb)
+    ) with ordinality i
+  loop
+    -- Without the fields of output, because mending that would wait for the job.
+    w.fencing_token := leasehold.fence(w.job_id, p_owner, w.fencing_token, w.claim_id, w.seen - '{stream,log}'::text[]);
+    select a.outcome, a.wait_ms, a.has_permit, a.run_at, a.notice into outcome, wait_ms, has_permit, run_at, notice
+    from leasehold.acquire(w.job_id, p_owner, w.fencing_token, coalesce(w.step, ''), w.limits) a;
+    if w.ordinality = jsonb_array_length(p_requests) then
+      wake := leasehold.promote_keys(array(select k.id from unnest(v_key_ids) k (id) where leasehold.needs_promotion(k.id)));
+    end if;
+    return next;
+  end loop;
+end
+$$;
+comment on function leasehold.acquire_limits is 'roles: service; router: home';
+
+-- leasehold.acquire: decides one request of leasehold.acquire_limits. The caller has locked its keys. Internal.
+create or replace function leasehold.acquire(
+  p_job_id uuid, p_owner text, p_fencing_token bigint, p_step text, p_limits jsonb,
+  out outcome text, out wait_ms int, out has_permit boolean, out run_at timestamptz, out notice jsonb
+)
+language plpgsql
+as $$
+declare
+  -- For so short a time, a worker waits in its slot. That is cheaper than a second claim.
+  v_max_wait constant interval := '250 milliseconds';
+  v_start timestamptz;
+  v_blocked_by text;
+  v_is_paid boolean;
+  v_all leasehold.limit_values[];
+  v_cost float8;
+  v_room record;
+  l leasehold.limit_values;
+  r leasehold.job_state;
+  t leasehold.tickets;
+begin
+  select s.* into r from leasehold.job_state s where s.job_id = p_job_id;
+  if (r.fencing_token = p_fencing_token and r.owner = p_owner and r.stop_reason is null and r.run_at > clock_timestamp()) is not true then
+    select case when leasehold.is_pending(x.next_state) then 'suspended' else x.next_state end, x.retry_at into outcome, run_at
+    from leasehold.ended_attempt(p_job_id, p_owner, p_fencing_token, 'suspended') x;
+    outcome := coalesce(outcome, 'lease_lost');
+    return;
+  elsif r.cancel_requested_at is not null then
+    outcome := 'cancel_requested';
+    return;
+  end if;
+
+  select max(p.at), bool_or(p.state = 'held') into v_start, has_permit
+  from leasehold.permits p
+  where p.job_id = p_job_id and p.step = p_step and p.fencing_token = p_fencing_token;
+  if v_start is null then
+    select x.* into t from leasehold.tickets x where x.job_id = p_job_id and x.step = p_step;
+    -- A job pays its rate when it starts, and again after a failure or a crash. After a wait, it only needs its permits again.
+    v_is_paid := p_step = '' and r.is_resuming is true and r.lease_expiries = 0;
+    for i in 0 .. jsonb_array_length(p_limits) - 1 loop
+      l := leasehold.limit_of(p_limits -> i ->> 'key_id');
+      v_all := v_all || l;
+      v_cost := case when not v_is_paid then p_limits -> i -> 'cost' end;
+      notice := coalesce(leasehold.limit_notice(r, p_step, l, v_cost), notice);
+      if notice -> 'is_error' then
+        outcome := 'rejected';
+        perform leasehold.drop_ticket(t);
+        return;
+      end if;
+      continue when v_blocked_by is not null;
+      -- Work that has had its turn goes before all that is reserved, or waits. So does work that needs nothing of this key.
+      v_room := leasehold.limit_room(l, p_job_id, p_step, t.due_at is null and (l.concurrency is not null or not v_is_paid));
+      v_start := greatest(v_start, leasehold.limit_start(l, 0, v_cost));
+      if v_room.has_list or v_room.free <= 0 or leasehold.limit_start(l, v_room.reserved_cost, v_cost) > clock_timestamp() + v_max_wait then
+        v_blocked_by := l.key_id;
+      end if;
+    end loop;
+    if v_blocked_by is not null then
+      select w.outcome, w.run_at into outcome, run_at from leasehold.wait_for_limit(r, t, p_step, p_limits, v_is_paid, v_blocked_by) w;
+      return;
+    end if;
+
+    for i in 0 .. jsonb_array_length(p_limits) - 1 loop
+      l := v_all[i + 1];
+      v_cost := p_limits -> i -> 'cost';
+      perform leasehold.charge_limit(l, v_start, case when v_is_paid then 0 else v_cost end);
+      insert into leasehold.permits (job_id, step, key_id, state, cost, at, fencing_token)
+      values (p_job_id, p_step, l.key_id, case when l.concurrency is null then 'spent' else 'held' end, v_cost, v_start, p_fencing_token)
+      on conflict (job_id, step, key_id) do update
+      set (state, cost, at, fencing_token) = (excluded.state, excluded.cost, excluded.at, excluded.fencing_token);
+      has_permit := has_permit is true or l.concurrency is not null;
+    end loop;
+    if t.job_id is not null then
+      delete from leasehold.tickets x where x.job_id = p_job_id and x.step = p_step;
+      if t.is_probe or t.due_at < clock_timestamp() - leasehold.turn_length() then
+        perform leasehold.check_flow(t, null);
+      end if;
+      if t.due_at > t.since + v_max_wait then
+        insert into leasehold.job_events (job_id, type, actor, fencing_token, details)
+        values (p_job_id, 'throttled', p_owner, p_fencing_token, jsonb_strip_nulls(jsonb_build_object(
+          'name', nullif(p_step, ''), 'limit', split_part(t.key_id, ':', 1), 'since', leasehold.iso(t.since), 'until', leasehold.iso(t.due_at)
+        )));
+      end if;
+    end if;
+  end if;
+  outcome := 'acquired';
+  wait_ms := greatest(0, ceil(date_part('epoch', v_start - clock_timestamp()) * 1000));
+end
+$$;
+
+-- leasehold.limit_notice: what is wrong with this use of a limit, as {"code", "limit", "is_error", …}, or null. Internal.
+--   p_cost  null: the job resumes, and has paid before
+create or replace function leasehold.limit_notice(r leasehold.job_state, p_step text, l leasehold.limit_values, p_cost float8) returns jsonb
+language plpgsql
+as $$
+declare
+  v_name constant text := split_part(l.key_id, ':', 1);
+  v_places int;
+begin
+  if not l.is_declared then
+    return jsonb_build_object('code', 'not_stored', 'limit', v_name, 'is_error', true);
+  elsif p_cost > l.max_cost then
+    return jsonb_build_object('code', 'never_fits', 'limit', v_name, 'is_error', true, 'wanted', p_cost, 'most', l.max_cost);
+  end if;
+  if l.concurrency is not null and p_step <> '' then
+    perform from leasehold.permits p
+    where p.job_id = r.job_id and p.step = '' and p.key_id = l.key_id and p.fencing_token = r.fencing_token and p.state || '' = 'held';
+    if found then
+      return jsonb_build_object('code', 'own_permit', 'limit', v_name, 'is_error', true);
+    end if;
+  end if;
+  -- A limit that all tenants share is no plan of one.
+  if l.concurrency > 1 and r.ordering_key is not null and l.key_id <> v_name || ':' then
+    select q.key_concurrency into v_places from leasehold.queues q where q.name = r.queue and q.key_mode = 'fair';
+    if v_places < l.concurrency and (l.has_own or strpos(substr(l.key_id, length(v_name) + 2), r.ordering_key) > 0) then
+      return jsonb_build_object('code', 'limit_capped', 'limit', v_name, 'wanted', l.concurrency, 'most', v_places);
+    end if;
+  end if;
+  return case when p_cost is null and l.rate is not null and r.waits_for <> '' then jsonb_build_object('code', 'resumed_under_rate', 'limit', v_name) end;
+end
+$$;
+
+-- leasehold.release_limits: ends up to 100 acquisitions, also after their leases. If this call is lost, a permit ends with its lease.
+--
+--   p_requests  a JSON array of {"job_id", "fencing_token", "step", "limits"}. "limits" has {"key_id", "cost", "pause_ms"}: the real
+--               cost, and how long the other service wants no calls. That counts as far as for leasehold.fail
+--
+-- Returns one row, with "wake" as in leasehold.acquire_limits. A repeat changes nothing. Raises LH001.
+-- Example: select * from leasehold.release_limits('[{"job_id": "…", "fencing_token": 3, "step": "", "limits": [{"key_id": "mail:", "cost": 1}]}]');
+create or replace function leasehold.release_limits(p_requests jsonb) returns table (wake jsonb)
+language plpgsql
+security definer
+set search_path = pg_catalog, pg_temp
+set plan_cache_mode = force_generic_plan
+set enable_seqscan = off
+set jit = off
+set enable_bitmapscan = off
+set enable_hashjoin = off
+set enable_mergejoin = off
+as $$
+declare
+  v_freed text[];
+  v_refunded text[];
+  p leasehold.permits;
+  w record;
+begin
+  -- The next in a list may be another step of the same job, whose checkpoint is being written just now. Promotion would skip it.
+  perform from leasehold.job_state s
+  where s.job_id = any (array(
+    select i.job_id from jsonb_to_recordset(p_requests) i (job_id uuid, step text)
+    where i.step <> '' and exists (select from leasehold.tickets t where t.job_id = i.job_id)
+  )) and s.owner is not null
+  order by s.job_id
+  for no key update;
+  perform leasehold.lock_requested_limits(p_requests);
+  for w in
+    select i.job_id, i.fencing_token, coalesce(i.step, '') as step, u.*
+    from jsonb_to_recordset(p_requests) i (job_id uuid, fencing_token bigint, step text, limits jsonb),
+      jsonb_to_recordset(i.limits) u (key_id text, cost float8, pause_ms float8)
+  loop
+    delete from leasehold.permits x
+    where x.job_id = w.job_id and x.step = w.step and x.key_id = w.key_id and x.fencing_token = w.fencing_token
+    returning x.* into p;
+    continue when not found;
+    if w.cost <> p.cost then
+      perform leasehold.charge_limit(leasehold.limit_of(w.key_id), clock_timestamp(), w.cost - p.cost);
+    end if;
+    if w.pause_ms > 0 then
+      update leasehold.limit_keys k
+      set paused_until = greatest(k.paused_until, clock_timestamp() + interval '1 millisecond' * least(w.pause_ms, greatest(3600000, (
+        select q.backoff_max_ms from leasehold.jobs j join leasehold.queues q on q.name = j.queue where j.id = w.job_id
+      ))))
+      where k.id = w.key_id;
+    end if;
+    if w.cost < p.cost then
+      v_refunded := v_refunded || w.key_id;
+    elsif p.state = 'held' then
+      v_freed := v_freed || w.key_id;
+    end if;
+  end loop;
+  return query select leasehold.promote_keys(array(select distinct unnest(v_freed || v_refunded)), v_refunded);
+end
+$$;
+comment on function leasehold.release_limits is 'roles: service; router: home';
+
+-- leasehold.lock_requested_limits: checks the requests of a worker, and locks their keys. Returns their ids. Internal.
+create or replace function leasehold.lock_requested_limits(p_requests jsonb) returns text[]
+language plpgsql
+as $$
+declare
+  v_key_ids text[];
+begin
+  perform leasehold.reject_if(case
+    when to_regnamespace('leasehold_shard') is not null then 'limit: is not available behind the shard router; use the rateLimit or concurrency of a queue'
+    when current_setting('transaction_isolation') <> 'read committed' then 'limit: needs the isolation level read committed'
+    when jsonb_typeof(p_requests) is distinct from 'array' or jsonb_array_length(p_requests) not between 1 and 100
+      then 'requests: give an array of 1 to 100 requests'
+    when exists (select from jsonb_array_elements(p_requests) i where not leasehold.are_limit_uses(i -> 'limits'))
+      then 'limits: give 1 to 10 of {"key_id", "cost"}, each with its own key and a cost from 0 to 1e12'
+  end);
+  v_key_ids := array(select distinct jsonb_path_query(p_requests, '$[*].limits[*].key_id') #>> '{}');
+  perform leasehold.lock_limits(v_key_ids);
+  return v_key_ids;
+end
+$$;
+
+-- leasehold.are_limit_uses: whether this is a valid list of {"key_id", "cost"}. Internal.
+create or replace function leasehold.are_limit_uses(p_limits jsonb) returns boolean
+language plpgsql
+immutable
+as $$
+declare
+  v_valid constant jsonb := jsonb_path_query_array(p_limits,
+    'strict $[*] ? (@.key_id like_regex "^[^:]+:" && @.cost >= 0 && @.cost <= 1e12).key_id', silent => true);
+begin
+  if jsonb_typeof(p_limits) is distinct from 'array' or jsonb_array_length(p_limits) not between 1 and 10 then
+    return false;
+  end if;
+  for i in 0 .. jsonb_array_length(p_limits) - 1 loop
+    if (char_length(v_valid ->> i) <= 301) is not true or (v_valid - i) ? (v_valid ->> i) then
+      return false;
+    end if;
+  end loop;
+  return true;
+end
+$$;
+
+-- leasehold.lock_limits: locks keys until the end of the transaction, in an order that cannot deadlock. Internal.
+create or replace function leasehold.lock_limits(p_key_ids text[]) returns void
+language plpgsql
+as $$
+begin
+  perform pg_advisory_xact_lock(l.id) from (select distinct leasehold.limit_lock_id(k) from unnest(p_key_ids) k order by 1) l (id);
+end
+$$;
+
+-- leasehold.limit_lock_id: the id of the advisory lock for a key. As with ordering keys, all share 256 locks. Internal.
+create or replace function leasehold.limit_lock_id(p_key_id text) returns bigint
+language sql
+immutable
+parallel safe
+as $$
+  select hashtextextended('leasehold.limit', 0) # (hashtextextended(p_key_id, 0) & 255)
+$$;
+
+-- leasehold.limit_start: from when a key allows work of p_cost, if work of p_ahead goes first. Internal.
+-- A cost above the burst needs a full bucket, and leaves a debt. With a cost of null, only a pause counts.
+create or replace function leasehold.limit_start(l leasehold.limit_values, p_ahead float8, p_cost float8) returns timestamptz
+language plpgsql
+as $$
+declare
+  v_from constant timestamptz := greatest(clock_timestamp(), l.paused_until);
+begin
+  if p_cost is null or l.rate is null then
+    return v_from;
+  end if;
+  return v_from + interval '1 second' * least(316224000, greatest(0,
+    (leasehold.limit_debt(l, v_from) + p_ahead + least(p_cost, l.burst) - l.burst) / l.rate
+  ));
+end
+$$;
+
+-- leasehold.limit_debt: how many units the bucket of a key lacks at this time. Internal.
+create or replace function leasehold.limit_debt(l leasehold.limit_values, p_at timestamptz) returns float8
+language sql
+immutable
+as $$
+  select greatest(0, l.debt - l.rate * date_part('epoch', p_at - l.used_at))
+$$;
+
+-- leasehold.charge_limit: takes units from the bucket of a key, or with a negative cost returns them. Internal.
+create or replace function leasehold.charge_limit(l leasehold.limit_values, p_at timestamptz, p_cost float8) returns void
+language plpgsql
+as $$
+declare
+  v_at constant timestamptz := greatest(p_at, l.used_at);
+  v_windows constant float8 := floor(date_part('epoch', v_at) / l.window_seconds) - floor(date_part('epoch', l.used_at) / l.window_seconds);
+begin
+  insert into leasehold.limit_keys as k (id, debt, used_at, used)
+  values (l.key_id, case when l.rate is null then 0 else greatest(0, leasehold.limit_debt(l, v_at) + p_cost) end, v_at, p_cost)
+  on conflict (id) do update
+  set debt = excluded.debt,
+    used_at = v_at,
+    used = p_cost + case v_windows when 0 then k.used else 0 end,
+    used_before = case v_windows when 0 then k.used_before when 1 then k.used else 0 end;
+end
+$$;
+
+-- leasehold.limit_room: what a key has left for this job or step. Internal.
+--
+--   p_with_others  also count what is reserved for others, and say whether any wait in its list
+--
+-- "free" is the number of permits, or null without a concurrency. If there is none, one may expire at frees_at.
+create or replace function leasehold.limit_room(
+  l leasehold.limit_values, p_job_id uuid, p_step text, p_with_others boolean,
+  out free int, out frees_at timestamptz, out reserved int, out reserved_cost float8, out has_list boolean
+)
+language plpgsql
+as $$
+declare
+  v_now constant timestamptz := clock_timestamp();
+begin
+  reserved := 0;
+  reserved_cost := 0;
+  if p_with_others then
+    select count(*), coalesce(sum(p.cost), 0), min(p.at) + leasehold.turn_length(),
+      exists (select from leasehold.limit_flows f where f.key_id = l.key_id and f.stalled_by is null)
+    into reserved, reserved_cost, frees_at, has_list
+    from leasehold.permits p
+    where p.key_id = l.key_id and p.state = 'reserved' and p.at > v_now - leasehold.turn_length()
+      and (p.job_id, p.step) is distinct from (p_job_id, p_step);
+  end if;
+  if l.concurrency is not null then
+    select l.concurrency - reserved - count(*), least(frees_at, min(h.until)) into free, frees_at from leasehold.held_permits(l.key_id, v_now) h;
+  end if;
+end
+$$;
+
+-- leasehold.held_permits: the permits of a key that are in use, with the ends of their leases. Internal.
+create or replace function leasehold.held_permits(p_key_id text, p_now timestamptz) returns table (job_id uuid, step text, until timestamptz)
+language sql
+stable
+as $$
+  select p.job_id, p.step, s.run_at
+  from leasehold.permits p
+  cross join lateral (select x.fencing_token, x.owner, x.run_at from leasehold.job_state x where x.job_id = p.job_id offset 0) s
+  where p.key_id = p_key_id and p.state = 'held' and s.fencing_token = p.fencing_token and s.owner is not null and s.run_at > p_now
+$$;

@@ -1,0 +1,479 @@
+-- Promotion: which waiting jobs and steps become due, and when. A promoted ticket has room reserved in all of its keys, for a
+-- few seconds. No more is promoted than permits are free, and than two seconds of a rate. So urgent work never waits for more.
+--
+-- - Priorities go first, and age as in a claim. Within one, flows take turns, and a new one begins at the front.
+-- - A flow that lacks room in another of its keys moves to the list of that key, and holds nothing meanwhile.
+-- - A flow whose turn has passed unused has *stalled*: its queue is paused, or has no free worker. It gets no further turn until
+--   a worker takes that job. The other flows of its queue then send one job ahead, a *probe*, for which nothing is reserved.
+
+-- leasehold.promote_waiting: moves the wait lists on that no worker moves. The dispatcher calls it while
+-- leasehold.has_deferred_work. It waits for nothing. Returns how many lists it has looked at.
+-- Example: select leasehold.promote_waiting();
+create or replace function leasehold.promote_waiting() returns int
+language plpgsql
+security definer
+set search_path = pg_catalog, pg_temp
+set plan_cache_mode = force_generic_plan
+set enable_seqscan = off
+set jit = off
+set enable_bitmapscan = off
+set enable_hashjoin = off
+set enable_mergejoin = off
+as $$
+declare
+  v_key_ids text[];
+begin
+  insert into leasehold.limit_checks (key_id, flow_id) select f.key_id, f.flow_id from leasehold.flows_to_resume(100) f;
+  v_key_ids := array(
+    (select k.id from leasehold.limit_keys k where k.check_at <= (select clock_timestamp()) order by k.check_at limit 100)
+    union
+    (select c.key_id from leasehold.limit_checks c order by c.id limit 100)
+  );
+  perform leasehold.promote_keys(v_key_ids);
+  return cardinality(v_key_ids);
+end
+$$;
+comment on function leasehold.promote_waiting is 'roles: service; router: home';
+
+-- leasehold.needs_promotion: whether the list of a key is due for a look. Internal.
+create or replace function leasehold.needs_promotion(p_key_id text) returns boolean
+language plpgsql
+as $$
+begin
+  return exists (select from leasehold.limit_checks c where c.key_id = p_key_id)
+    or (select k.check_at from leasehold.limit_keys k where k.id = p_key_id) <= clock_timestamp();
+end
+$$;
+
+-- leasehold.promote_keys: moves the lists of these keys on, and those to which flows move. A key that is locked, or that comes
+-- after a tenth of a second, is left to the dispatcher. Internal.
+--
+--   p_refunded  the keys that have got units back
+--
+-- Returns {"queues": those with jobs that are due now, "at": when the dispatcher is needed, unless it comes by then anyway}.
+create or replace function leasehold.promote_keys(p_key_ids text[], p_refunded text[] default null) returns jsonb
+language plpgsql
+as $$
+declare
+  v_until constant timestamptz := clock_timestamp() + interval '100 milliseconds';
+  v_key_id text;
+  v_queues text[];
+  v_at timestamptz;
+  p record;
+begin
+  while p_key_ids <> '{}' loop
+    v_key_id := p_key_ids[1];
+    p_key_ids := array_remove(p_key_ids, v_key_id);
+    if clock_timestamp() < v_until and pg_try_advisory_xact_lock(leasehold.limit_lock_id(v_key_id)) then
+      -- Get the transaction id before reading the clock: low watermarks rely on this order.
+      perform pg_current_xact_id();
+      if v_key_id = any (p_refunded) then
+        v_at := least(v_at, leasehold.advance_promoted(leasehold.limit_of(v_key_id)));
+      end if;
+      p := leasehold.promote(v_key_id);
+      p_key_ids := p_key_ids || p.moved_to;
+      v_queues := v_queues || p.queues;
+      v_at := least(v_at, p.wake_at);
+    else
+      insert into leasehold.limit_checks (key_id) values (v_key_id);
+      v_at := least(v_at, clock_timestamp());
+    end if;
+  end loop;
+  return case when v_at is not null or v_queues is not null then jsonb_build_object('at', leasehold.iso(v_at), 'queues', v_queues) end;
+end
+$$;
+
+-- leasehold.promote: makes the front of one list due, and notes when to look again. The caller has locked the key. Internal.
+create or replace function leasehold.promote(p_key_id text, out wake_at timestamptz, out queues text[], out moved_to text[])
+language plpgsql
+as $$
+declare
+  v_soon constant interval := '100 milliseconds';
+  v_max_reserved constant int := 2000;
+  v_work_left int := 500;
+  -- Flows that have nothing but locked jobs, or a locked key.
+  v_skipped bigint[] := '{}';
+  v_check_at timestamptz;
+  v_room record;
+  v_next record;
+  v_others record;
+  v_is_probe boolean;
+  v_has_tickets boolean;
+  v_has_moved boolean;
+  v_cost float8;
+  v_at timestamptz;
+  f leasehold.limit_flows;
+  k leasehold.limit_keys;
+  l leasehold.limit_values := leasehold.limit_of(p_key_id);
+  r leasehold.job_state;
+  t leasehold.tickets;
+begin
+  perform leasehold.take_limit_checks(p_key_id);
+  select x.* into k from leasehold.limit_keys x where x.id = p_key_id;
+  k.turns := coalesce(k.turns, 0);
+  v_room := leasehold.limit_room(l, null, null, true);
+
+  <<list>>
+  while v_room.has_list loop
+    v_next := leasehold.next_flow(p_key_id, k.turns, v_skipped);
+    f := v_next.flow;
+    exit when f.id is null;
+    v_work_left := v_work_left - 1;
+    exit when v_work_left <= 0;
+    continue when not f.is_unlimited and leasehold.stall_if_overdue(f);
+    v_is_probe := leasehold.lacks_workers(f);
+    v_has_tickets := false;
+    v_has_moved := false;
+
+    for t in select x.* from leasehold.tickets x where x.flow_id = f.id and x.due_at is null order by x.id loop
+      v_has_tickets := true;
+      v_work_left := v_work_left - 1;
+      exit list when v_work_left <= 0;
+      v_cost := leasehold.ticket_cost(t, l);
+      if f.passed is not null then
+        v_room := leasehold.limit_room(l, t.job_id, t.step, true); -- without what the ticket has reserved itself
+      end if;
+      v_at := leasehold.limit_due_at(l, v_room.reserved_cost, v_cost);
+      if not f.is_unlimited and (v_room.free <= 0 or v_room.reserved >= v_max_reserved or v_at > clock_timestamp() + interval '2 seconds') then
+        v_check_at := least(v_check_at, case
+          when v_room.free <= 0 then v_room.frees_at
+          when v_room.reserved >= v_max_reserved then clock_timestamp() + v_soon
+          else least(v_at - interval '1 second', case when v_room.reserved > 0 then greatest(v_room.frees_at, clock_timestamp() + interval '1 second') end)
+        end);
+        exit list;
+      end if;
+
+      if jsonb_array_length(t.limits) > 1 then
+        exit when not (select every(pg_try_advisory_xact_lock(leasehold.limit_lock_id(u ->> 'key_id'))) from jsonb_array_elements(t.limits) u);
+        -- Until now, the holder of another key could promote it.
+        continue list when not exists (select from leasehold.tickets x where x.job_id = t.job_id and x.step = t.step and x.due_at is not distinct from t.due_at);
+        v_others := leasehold.room_in_other_keys(f, t);
+        if v_others.blocked_by is not null and not f.is_unlimited then
+          perform leasehold.move_flow(f, t, v_others.blocked_by, v_cost);
+          moved_to := moved_to || v_others.blocked_by;
+          v_room := leasehold.limit_room(l, null, null, true);
+          continue list;
+        end if;
+        v_at := greatest(v_at, v_others.due_at);
+      end if;
+
+      select s.* into r from leasehold.job_state s where s.job_id = t.job_id for no key update skip locked;
+      if not found then
+        continue when exists (select from leasehold.job_state s where s.job_id = t.job_id);
+      end if;
+      v_has_moved := true;
+      v_at := case when f.is_unlimited then clock_timestamp() else v_at end;
+      case leasehold.end_limit_wait(r, t, v_at, f.is_unlimited)
+        when 'gone' then
+          delete from leasehold.tickets x where x.job_id = t.job_id and x.step = t.step;
+          wake_at := least(wake_at, v_at);
+          continue;
+        when 'later' then
+          update leasehold.tickets x set due_at = v_at where x.job_id = t.job_id and x.step = t.step;
+          continue;
+        else
+          update leasehold.tickets x set due_at = v_at, key_id = p_key_id, is_probe = v_is_probe
+          where x.job_id = t.job_id and x.step = t.step;
+      end case;
+      if r.owner is null then
+        wake_at := least(wake_at, v_at);
+        if v_at <= clock_timestamp() and (r.queue = any (queues)) is not true then
+          queues := queues || r.queue::text;
+        end if;
+        if v_is_probe then
+          update leasehold.limit_flows x set stalled_by = t.job_id, stalled_at = clock_timestamp() where x.id = f.id and x.key_id = p_key_id;
+          continue list;
+        end if;
+      end if;
+      insert into leasehold.permits (job_id, step, key_id, state, cost, at)
+      select t.job_id, t.step, u.key_id, 'reserved', case when t.is_paid then 0 else u.cost end, v_at
+      from jsonb_to_recordset(t.limits) u (key_id text, cost float8)
+      on conflict (job_id, step, key_id) do update set (state, cost, at, fencing_token) = (excluded.state, excluded.cost, excluded.at, null);
+      v_room.free := v_room.free - 1;
+      v_room.reserved := v_room.reserved + 1;
+      v_room.reserved_cost := v_room.reserved_cost + coalesce(v_cost, 0);
+      v_room.frees_at := least(v_room.frees_at, v_at + leasehold.turn_length());
+      exit when not v_next.is_alone or f.turn = 0 or f.passed is not null;
+    end loop;
+
+    -- An empty flow goes only at its next turn. Otherwise a steady producer would always be new, and at the front.
+    if not v_has_tickets then
+      delete from leasehold.limit_flows x where x.id = f.id and x.key_id = p_key_id;
+    elsif v_has_moved then
+      k.turns := k.turns + 1;
+      update leasehold.limit_flows x set turn = k.turns, passed = null, passed_at = null where x.id = f.id and x.key_id = p_key_id;
+    else
+      v_skipped := v_skipped || f.id;
+    end if;
+  end loop;
+
+  if v_work_left <= 0 or v_skipped <> '{}' then
+    v_check_at := least(v_check_at, clock_timestamp() + v_soon);
+  end if;
+  insert into leasehold.limit_keys as x (id, turns, check_at) values (p_key_id, k.turns, v_check_at)
+  on conflict (id) do update set turns = k.turns, check_at = v_check_at where (x.turns, x.check_at) is distinct from (k.turns, v_check_at);
+  -- A timer is set for the old check_at already.
+  wake_at := case when least(wake_at, v_check_at) < coalesce(k.check_at, 'infinity') then least(wake_at, v_check_at) end;
+end
+$$;
+
+-- leasehold.take_limit_checks: puts the flows of a key's checks into its list. A stalled flow resumes if its job has moved on.
+-- Internal.
+create or replace function leasehold.take_limit_checks(p_key_id text) returns void
+language plpgsql
+as $$
+declare
+  c record;
+  t leasehold.tickets;
+begin
+  for c in
+    with taken as (
+      delete from leasehold.limit_checks x
+      where x.ctid = any (array(select y.ctid from leasehold.limit_checks y where y.key_id = p_key_id limit 1000))
+      returning x.*
+    )
+    select n.flow_id, bool_or(n.by_worker) as by_worker from taken n where n.flow_id is not null group by 1 order by min(n.id)
+  loop
+    select x.* into t from leasehold.tickets x where x.flow_id = c.flow_id and x.due_at is null order by x.id limit 1;
+    if not found then
+      delete from leasehold.limit_flows f where f.id = c.flow_id and f.key_id = p_key_id;
+      continue;
+    end if;
+    insert into leasehold.limit_flows as f (id, key_id, queue, type, lane, served_at)
+    values (c.flow_id, p_key_id, t.queue, t.type, t.lane, case when c.by_worker then clock_timestamp() end)
+    on conflict (id, key_id) do update
+    set stalled_by = case when leasehold.is_claimable(f.stalled_by) then f.stalled_by end,
+      served_at = coalesce(excluded.served_at, f.served_at),
+      is_unlimited = f.is_unlimited and not c.by_worker
+    where c.by_worker or f.stalled_by is not null and not leasehold.is_claimable(f.stalled_by);
+  end loop;
+end
+$$;
+
+-- leasehold.next_flow: the flow whose turn it is, or null, and whether the list has no other. Internal.
+create or replace function leasehold.next_flow(p_key_id text, p_turns bigint, p_skipped bigint[], out flow leasehold.limit_flows, out is_alone boolean)
+language plpgsql
+as $$
+declare
+  v_best timestamptz := 'infinity';
+  v_rank timestamptz;
+  v_lane int := 0;
+  f leasehold.limit_flows;
+begin
+  loop
+    select x.* into f
+    from leasehold.limit_flows x
+    where x.key_id = p_key_id and x.stalled_by is null and x.lane > v_lane and x.id <> all (p_skipped)
+    order by x.lane, x.turn, x.joined_at
+    limit 1;
+    exit when not found;
+    v_lane := f.lane;
+    v_rank := coalesce((select t.since from leasehold.tickets t where t.flow_id = f.id and t.due_at is null order by t.id limit 1), '-infinity')
+      + f.lane * leasehold.ageing();
+    if v_rank < v_best then
+      v_best := v_rank;
+      flow := f;
+    end if;
+  end loop;
+  -- Each eighth turn is kept from new flows, so that a stream of them starves no other.
+  if flow.turn = 0 and p_turns % 8 = 7 then
+    select x.* into f
+    from leasehold.limit_flows x
+    where x.key_id = p_key_id and x.stalled_by is null and x.lane = flow.lane and x.turn > 0 and x.id <> all (p_skipped)
+    order by x.turn
+    limit 1;
+    flow := case when found then f else flow end;
+  end if;
+  is_alone := not exists (select from leasehold.limit_flows x where x.key_id = p_key_id and x.stalled_by is null and x.id <> flow.id);
+end
+$$;
+
+-- leasehold.stall_if_overdue: takes a flow out of its list if no worker has come for its last turn. Returns whether it has.
+-- Internal.
+create or replace function leasehold.stall_if_overdue(f leasehold.limit_flows) returns boolean
+language plpgsql
+as $$
+declare
+  v_job_id uuid;
+begin
+  select t.job_id into v_job_id
+  from (
+    select x.job_id from leasehold.tickets x
+    where x.flow_id = f.id and x.due_at < (select clock_timestamp() - leasehold.turn_length())
+    order by x.due_at desc
+    limit 20
+  ) t
+  where leasehold.is_claimable(t.job_id)
+  limit 1;
+  if not found or not exists (select from leasehold.tickets x where x.flow_id = f.id and x.due_at is null) then
+    return false;
+  end if;
+  update leasehold.limit_flows x set stalled_by = v_job_id, stalled_at = clock_timestamp() where x.id = f.id and x.key_id = f.key_id;
+  return true;
+end
+$$;
+
+-- leasehold.lacks_workers: whether the queue of a flow is paused, or has let a turn pass since a worker last came for the flow. A
+-- job that lacks a place of its tenant says nothing about that. Internal.
+create or replace function leasehold.lacks_workers(f leasehold.limit_flows) returns boolean
+language plpgsql
+as $$
+declare
+  v_now constant timestamptz := clock_timestamp();
+begin
+  return (select q.paused_at from leasehold.queues q where q.name = f.queue) is not null or exists (
+    select
+    from (
+      select x.job_id from leasehold.tickets x
+      where x.queue = f.queue and not x.is_probe and x.due_at between coalesce(f.served_at, '-infinity') and v_now - leasehold.turn_length()
+      order by x.due_at desc
+      limit 20
+    ) t
+    cross join lateral (select x.lane, x.run_at from leasehold.job_state x where x.job_id = t.job_id offset 0) s
+    where s.lane between leasehold.lane('urgent') and leasehold.lane('low') and s.run_at <= v_now
+  );
+end
+$$;
+
+-- leasehold.ticket_cost: what a ticket takes from the bucket of a key; null: it has paid before. Internal.
+create or replace function leasehold.ticket_cost(t leasehold.tickets, l leasehold.limit_values) returns float8
+language plpgsql
+stable
+as $$
+begin
+  return case when not t.is_paid then jsonb_path_query_first(t.limits, '$[*] ? (@.key_id == $id).cost', jsonb_build_object('id', l.key_id)) end;
+end
+$$;
+
+-- leasehold.limit_due_at: when to make work due, with the arguments of leasehold.limit_start. A full bucket gains nothing while a
+-- worker is on its way. So if the burst has no room for that time, the work is due a little earlier, and its worker waits. Internal.
+create or replace function leasehold.limit_due_at(l leasehold.limit_values, p_ahead float8, p_cost float8) returns timestamptz
+language plpgsql
+as $$
+begin
+  return greatest(clock_timestamp(), l.paused_until, leasehold.limit_start(l, p_ahead, p_cost)
+    - interval '1 second' * greatest(0, 0.15 - greatest(0, l.burst - p_cost) / l.rate));
+end
+$$;
+
+-- leasehold.room_in_other_keys: when the other keys of a ticket let it become due, or the first in whose list it must wait.
+-- Internal.
+create or replace function leasehold.room_in_other_keys(f leasehold.limit_flows, t leasehold.tickets, out due_at timestamptz, out blocked_by text)
+language plpgsql
+as $$
+declare
+  v_room record;
+  l leasehold.limit_values;
+begin
+  for i in 0 .. jsonb_array_length(t.limits) - 1 loop
+    continue when t.limits -> i ->> 'key_id' = f.key_id;
+    l := leasehold.limit_of(t.limits -> i ->> 'key_id');
+    v_room := leasehold.limit_room(l, t.job_id, t.step, l.concurrency is not null or not t.is_paid);
+    due_at := greatest(due_at, leasehold.limit_due_at(l, v_room.reserved_cost, leasehold.ticket_cost(t, l)));
+    if v_room.free <= 0 or due_at > clock_timestamp() + interval '2 seconds' or v_room.has_list and (l.key_id = any (f.passed)) is not true then
+      blocked_by := l.key_id;
+      return;
+    end if;
+  end loop;
+end
+$$;
+
+-- leasehold.move_flow: moves a flow to the list of another key: to its front if it has had a turn there. t is its first ticket.
+-- Two busy keys might never have room at the same moment. So a flow that returns keeps room in the key that it leaves, for as long
+-- as it has been moving. It keeps only keys that sort before the one that it waits for, so two flows never wait for each other.
+-- Internal.
+create or replace function leasehold.move_flow(f leasehold.limit_flows, t leasehold.tickets, p_key_id text, p_cost float8) returns void
+language plpgsql
+as $$
+declare
+  v_returns constant boolean := p_key_id = any (f.passed);
+begin
+  delete from leasehold.limit_flows x where x.id = f.id and x.key_id = f.key_id;
+  insert into leasehold.limit_flows as x (id, key_id, queue, type, lane, served_at, turn, passed, passed_at)
+  values (f.id, p_key_id, f.queue, f.type, f.lane, f.served_at,
+    case when v_returns or f.turn = 0 then 0 else coalesce((select k.turns from leasehold.limit_keys k where k.id = p_key_id), 0) end,
+    array_remove(f.passed, f.key_id) || f.key_id, coalesce(f.passed_at, clock_timestamp()))
+  on conflict (id, key_id) do update set passed = excluded.passed, passed_at = least(x.passed_at, excluded.passed_at);
+  with freed as (
+    delete from leasehold.permits p where p.job_id = t.job_id and p.step = t.step and p.key_id >= p_key_id and p.state || '' = 'reserved'
+    returning p.key_id
+  )
+  insert into leasehold.limit_checks (key_id) select n.key_id from freed n;
+  if v_returns and f.key_id < p_key_id collate "C" then
+    insert into leasehold.permits (job_id, step, key_id, state, cost, at)
+    values (t.job_id, t.step, f.key_id, 'reserved', coalesce(p_cost, 0), clock_timestamp() + least(clock_timestamp() - f.passed_at, leasehold.ageing()))
+    on conflict (job_id, step, key_id) do update set (state, cost, at, fencing_token) = (excluded.state, excluded.cost, excluded.at, null);
+  end if;
+end
+$$;
+
+-- leasehold.end_limit_wait: lets the job or step of a ticket go on at p_at. r is its job, which the caller has locked, or null.
+-- Internal. Returns:
+--   due    it will ask for its limits then
+--   later  it keeps its turn, but something else holds its job back
+--   gone   it needs no ticket, or must take a new one
+create or replace function leasehold.end_limit_wait(r leasehold.job_state, t leasehold.tickets, p_at timestamptz, p_is_unlimited boolean) returns text
+language plpgsql
+as $$
+declare
+  v_at constant timestamptz := greatest(p_at, clock_timestamp());
+begin
+  if t.step <> '' then
+    update leasehold.steps x set until = least(x.until, v_at) where x.job_id = r.job_id and x.name = t.step and x.state in ('retrying', 'begun');
+    if not found or r.stop_reason is not null then
+      return 'gone';
+    -- The backoff of another step holds only that step back. One of the whole job holds all.
+    elsif r.owner is null and r.run_at > v_at and (r.waits_for = leasehold.limit_wait() or r.waits_for is null and not exists (
+      select from leasehold.steps x where x.job_id = r.job_id and x.state in ('retrying', 'begun') and x.until = r.run_at
+    )) then
+      return 'later';
+    end if;
+  elsif r.waits_for is distinct from leasehold.limit_wait() then
+    return 'gone';
+  end if;
+  if r.owner is null and r.run_at > v_at then
+    -- The wait has not used up the retry time.
+    update leasehold.job_state s
+    set run_at = v_at, retry_until = case when s.waits_for is null then s.retry_until else s.retry_until - (s.run_at - v_at) end
+    where s.job_id = r.job_id;
+    if r.ordering_key is not null then
+      perform leasehold.share_places_at_commit(r.queue, r.ordering_key);
+    end if;
+  end if;
+  return case when p_is_unlimited or r.lane = leasehold.lane('parked') and not t.has_tenant then 'gone' else 'due' end;
+end
+$$;
+
+-- leasehold.advance_promoted: after a refund, makes the next promoted work due earlier. Otherwise the bucket would stand full
+-- until then. Returns the earliest new time, or null. Internal.
+create or replace function leasehold.advance_promoted(l leasehold.limit_values) returns timestamptz
+language plpgsql
+as $$
+declare
+  v_ahead float8 := 0;
+  v_first timestamptz;
+  v_at timestamptz;
+  p leasehold.permits;
+  r leasehold.job_state;
+  t leasehold.tickets;
+begin
+  for p in
+    select x.* from leasehold.permits x
+    where x.key_id = l.key_id and x.state = 'reserved' and x.at > (select clock_timestamp() - leasehold.turn_length())
+    order by x.at
+  loop
+    v_at := leasehold.limit_due_at(l, v_ahead, p.cost);
+    v_ahead := v_ahead + p.cost;
+    exit when v_at > clock_timestamp() + interval '1 second';
+    continue when v_at > p.at - interval '100 milliseconds';
+    select s.* into r from leasehold.job_state s where s.job_id = p.job_id for no key update skip locked;
+    select x.* into t from leasehold.tickets x where x.job_id = r.job_id and x.step = p.step;
+    -- Another key may have chosen its time.
+    continue when t.due_at is null or t.key_id <> l.key_id;
+    perform leasehold.end_limit_wait(r, t, v_at, false);
+    update leasehold.permits x set at = v_at where x.job_id = p.job_id and x.step = p.step and x.key_id = p.key_id;
+    v_first := least(v_first, v_at);
+  end loop;
+  return v_first;
+end
+$$;

@@ -1,0 +1,256 @@
+-- The wait lists of limits: how work joins one, and leaves it. promote.sql chooses who is next.
+--
+-- A job or a step that waits has a *ticket*. Tickets with the same queue, type, tenant, priority and keys form a *flow*, in which
+-- they keep their order. The list of a key holds flows, so passing over 100,000 jobs costs as much as passing over one.
+--
+-- A producer may not hold the lock of a key while its transaction is open. So it only adds a row to limit_checks. Its commit, or
+-- else the dispatcher, then puts the flow into the list.
+
+-- leasehold.limit_wait: the waits_for of a job that is in a wait list itself. No name of a step begins with a slash. Internal.
+create or replace function leasehold.limit_wait() returns text
+language sql
+immutable
+parallel safe
+return '/limit';
+
+-- leasehold.turn_length: for how long room stays reserved for work that has become due. Internal.
+create or replace function leasehold.turn_length() returns interval
+language sql
+immutable
+parallel safe
+return interval '3 seconds';
+
+-- leasehold.flow_id: names the flow of a ticket. Jobs that resume, and steps, have their own, so that no backlog of new jobs
+-- holds up work that has begun. Internal.
+create or replace function leasehold.flow_id(p_queue text, p_type text, p_tenant text, p_lane smallint, p_is_paid boolean, p_limits jsonb)
+returns bigint
+language sql
+stable
+as $$
+  select hashtextextended(
+    jsonb_build_array(p_queue, p_type, p_tenant, p_lane, p_is_paid, jsonb_path_query_array(p_limits, '$[*].key_id'))::text, 0
+  )
+$$;
+
+-- leasehold.join_wait_lists: new jobs that are due get their tickets, so that a backlog costs no claims. Any other job gets one
+-- when a worker finds no room for it. Internal: store_jobs calls it.
+--
+--   p_now  the time at which these jobs were created. One with another time existed before
+create or replace function leasehold.join_wait_lists(p_jobs jsonb, p_now timestamptz) returns void
+language plpgsql
+as $$
+begin
+  perform leasehold.reject_if('limit: is not available behind the shard router; use the rateLimit or concurrency of a queue')
+  where to_regnamespace('leasehold_shard') is not null;
+  set constraints leasehold.check_limit_at_commit deferred;
+  with input as materialized (
+    select i.* from jsonb_to_recordset(p_jobs) i (id uuid, queue text, limits jsonb, has_tenant boolean) where i.limits is not null
+  ),
+  grouped as materialized (
+    select i.limits, i.has_tenant is true or leasehold.is_fair(i.queue) as has_tenant, array_agg(i.id) as ids
+    from input i
+    group by i.limits, i.queue, i.has_tenant
+  ),
+  waiting as (
+    update leasehold.job_state s
+    set run_at = s.run_at + interval '366 days', retry_until = s.retry_until + interval '366 days', waits_for = leasehold.limit_wait()
+    from (
+      select g.limits, g.has_tenant, unnest(g.ids) as id
+      from grouped g
+      -- A cost that never fits gets its error from a worker now, and not after the whole list.
+      where case when leasehold.are_limit_uses(g.limits) then not exists (
+        select from jsonb_to_recordset(g.limits) u (key_id text, cost float8) where u.cost > (leasehold.limit_of(u.key_id)).max_cost
+      ) end
+    ) n
+    cross join lateral (select x.id, x.type, x.run_at, x.created_at from leasehold.jobs x where x.id = n.id offset 0) j
+    -- The jobs of a batch are due a microsecond apart.
+    where s.job_id = j.id and j.created_at = p_now and j.run_at <= p_now + interval '100 milliseconds'
+      and s.after_job_id is null and s.waits_for is null
+    returning s.job_id, s.queue, j.type, j.run_at, s.home_lane, case when n.has_tenant then s.ordering_key end as tenant, n.limits
+  ),
+  added as (
+    insert into leasehold.tickets (job_id, step, flow_id, key_id, limits, is_paid, queue, type, has_tenant, lane, since)
+    select w.job_id, '', leasehold.flow_id(w.queue, w.type, w.tenant, w.home_lane, false, w.limits), w.limits -> 0 ->> 'key_id',
+      w.limits, false, w.queue, w.type, w.tenant is not null, w.home_lane, w.run_at
+    from waiting w
+    order by w.run_at
+    returning id, key_id, flow_id
+  )
+  insert into leasehold.limit_checks (key_id, flow_id, at_commit)
+  select a.key_id, a.flow_id, row_number() over (order by min(a.id)) <= 100 from added a group by 1, 2 order by min(a.id);
+end
+$$;
+
+-- leasehold.wait_for_limit: puts a leased job, or one of its steps, into the list of p_key_id. With its earlier ticket t, it keeps
+-- its place. Returns an outcome for leasehold.acquire_limits. The caller has locked the keys. Internal.
+create or replace function leasehold.wait_for_limit(
+  r leasehold.job_state, t leasehold.tickets, p_step text, p_limits jsonb, p_is_paid boolean, p_key_id text,
+  out outcome text, out run_at timestamptz
+)
+language plpgsql
+as $$
+declare
+  v_now constant timestamptz := clock_timestamp();
+  -- As for any wait without an end. See leasehold.suspend.
+  v_wait constant interval := '366 days';
+  v_tenant constant text := case when leasehold.is_fair(r.queue) then r.ordering_key end;
+  v_type text;
+begin
+  perform from leasehold.job_state s where s.job_id = r.job_id for no key update skip locked;
+  if not found then
+    outcome := 'locked';
+    return;
+  end if;
+  r := leasehold.lock_for_steps(r.job_id, r.owner, r.fencing_token);
+  if r.job_id is null then
+    outcome := 'lease_lost';
+    return;
+  elsif p_step <> '' then
+    outcome := coalesce((leasehold.enter_step(r.job_id, r.owner, r.fencing_token, p_step, 'step')).rejection, 'waiting');
+    if outcome <> 'waiting' then
+      return;
+    end if;
+    insert into leasehold.steps (job_id, name, kind, state, fencing_token, started_at, until)
+    values (r.job_id, p_step, 'step', 'retrying', r.fencing_token, v_now, v_now + v_wait)
+    on conflict (job_id, name) do update set fencing_token = excluded.fencing_token, until = excluded.until;
+    update leasehold.job_state s set has_steps = true where s.job_id = r.job_id and r.has_steps is null;
+  elsif r.cancel_requested_by is not null then
+    -- Ending a job takes further locks, so the worker's report does that.
+    outcome := 'cancel_requested';
+    return;
+  else
+    outcome := 'suspended';
+    run_at := v_now + v_wait;
+    v_type := (select j.type from leasehold.jobs j where j.id = r.job_id);
+    perform leasehold.return_start(r) where r.is_resuming is null;
+    perform leasehold.end_attempt(r, v_now, r.owner, 'suspended', 'pending', run_at, null,
+      jsonb_build_object('name', leasehold.limit_wait(), 'limit', split_part(p_key_id, ':', 1)));
+    perform leasehold.requeue(r.job_id, run_at, r.attempt - 1, r.unknown_failures, r.lease_expiries, leasehold.limit_wait(),
+      p_is_resuming => r.is_resuming);
+    update leasehold.job_state s set retry_until = s.retry_until + v_wait where s.job_id = r.job_id;
+  end if;
+
+  perform leasehold.drop_ticket(t);
+  insert into leasehold.tickets as x (id, job_id, step, flow_id, key_id, limits, is_paid, queue, type, has_tenant, lane, since)
+  values (coalesce(t.id, nextval('leasehold.tickets_id_seq')), r.job_id, p_step,
+    leasehold.flow_id(r.queue, v_type, v_tenant, r.home_lane, p_is_paid, p_limits), p_key_id, p_limits, p_is_paid, r.queue, v_type,
+    v_tenant is not null, r.home_lane, coalesce(t.since, v_now))
+  returning x.* into t;
+  perform leasehold.check_flow(t, p_key_id);
+end
+$$;
+
+-- leasehold.drop_ticket: deletes a ticket, if there is one, and frees what was reserved for it. Internal.
+create or replace function leasehold.drop_ticket(t leasehold.tickets) returns void
+language plpgsql
+as $$
+begin
+  if t.job_id is null then
+    return;
+  end if;
+  delete from leasehold.tickets x where x.job_id = t.job_id and x.step = t.step;
+  with freed as (
+    delete from leasehold.permits p where p.job_id = t.job_id and p.step = t.step and p.state || '' = 'reserved' returning p.key_id
+  )
+  insert into leasehold.limit_checks (key_id) select f.key_id from freed f;
+  if t.due_at is not null then
+    perform leasehold.check_flow(t, null);
+  end if;
+end
+$$;
+
+-- leasehold.check_flow: a worker has come for this ticket. Its flow returns to the lists in which it has stalled on that job, and
+-- joins that of p_key_id, unless that is null. Internal.
+create or replace function leasehold.check_flow(t leasehold.tickets, p_key_id text) returns void
+language plpgsql
+as $$
+begin
+  insert into leasehold.limit_checks (key_id, flow_id, by_worker)
+  select f.key_id, f.id, true from leasehold.limit_flows f where f.id = t.flow_id and f.stalled_by = t.job_id
+  union
+  select p_key_id, t.flow_id, true where p_key_id is not null;
+end
+$$;
+
+-- leasehold.leave_wait_lists: a job has ended, so its tickets go. The caller has locked its row, perhaps in a transaction of the
+-- app. So this touches nothing for which the holder of a key could wait. What was reserved expires. Internal.
+create or replace function leasehold.leave_wait_lists(p_job_id uuid) returns void
+language plpgsql
+as $$
+begin
+  with gone as (
+    delete from leasehold.tickets t
+    where t.ctid = any (array(select x.ctid from leasehold.tickets x where x.job_id = p_job_id for update skip locked))
+    returning t.flow_id, t.job_id, t.id
+  )
+  -- A list that may be empty now should not wake the dispatcher later.
+  insert into leasehold.limit_checks (key_id, flow_id)
+  select f.key_id, f.id
+  from gone g
+  join leasehold.limit_flows f on f.id = g.flow_id
+  where f.stalled_by = g.job_id or not exists (select from leasehold.tickets x where x.flow_id = g.flow_id and x.due_at is null and x.id > g.id);
+end
+$$;
+
+-- leasehold.remove_tickets: deletes the tickets and permits of jobs that are being deleted. Internal.
+create or replace function leasehold.remove_tickets(p_job_ids uuid[]) returns void
+language plpgsql
+as $$
+begin
+  perform leasehold.lock_limits(array(
+    select p.key_id from leasehold.permits p where p.job_id = any (p_job_ids) and p.state || '' <> 'spent'
+    union
+    select jsonb_path_query(t.limits, '$[*].key_id') #>> '{}' from leasehold.tickets t where t.job_id = any (p_job_ids)
+  ));
+  delete from leasehold.tickets t where t.job_id = any (p_job_ids);
+  delete from leasehold.permits p where p.job_id = any (p_job_ids);
+end
+$$;
+
+-- leasehold.check_limit_now: the trigger that runs during the commit of a producer. It waits for nothing.
+create or replace function leasehold.check_limit_now() returns trigger
+language plpgsql
+security definer
+set search_path = pg_catalog, pg_temp
+set plan_cache_mode = force_generic_plan
+set enable_seqscan = off
+set jit = off
+set enable_bitmapscan = off
+set enable_hashjoin = off
+set enable_mergejoin = off
+as $$
+begin
+  if current_setting('transaction_isolation') = 'read committed'
+    and exists (select from leasehold.limit_checks c where c.key_id = new.key_id and c.id = new.id)
+  then
+    -- Queues first, so that no commit waits for a queue while it holds a key.
+    perform leasehold.create_noted_queues();
+    perform leasehold.promote_keys(array[new.key_id]);
+  end if;
+  return null;
+end
+$$;
+
+-- leasehold.is_claimable: whether a job is due, and only lacks a worker or a place of its tenant. Internal.
+create or replace function leasehold.is_claimable(p_job_id uuid) returns boolean
+language plpgsql
+stable
+as $$
+declare
+  s record;
+begin
+  select x.lane, x.run_at, x.stop_reason into s from leasehold.job_state x where x.job_id = p_job_id;
+  -- Promotion makes a job due up to two seconds ahead.
+  return found and s.lane <> leasehold.lane('leased') and s.stop_reason is null and s.run_at <= clock_timestamp() + leasehold.turn_length();
+end
+$$;
+
+-- leasehold.flows_to_resume: those of the latest p_limit stalled flows whose job has moved on without acquiring. Internal.
+create or replace function leasehold.flows_to_resume(p_limit int) returns table (key_id text, flow_id bigint)
+language sql
+stable
+as $$
+  select f.key_id, f.id
+  from (select x.* from leasehold.limit_flows x where x.stalled_by is not null order by x.stalled_at desc limit p_limit) f
+  where not leasehold.is_claimable(f.stalled_by)
+$$;

@@ -1,0 +1,163 @@
+/**
+ * The worker's side of limits: it takes them before a job or a step begins, and gives them back afterwards. Calls that wait
+ * together share a statement, whichever jobs they belong to. A plain job never loads this file.
+ */
+import type { Hooks } from '../handlers/context.ts';
+import { PermanentError, TransientError } from '../jobs/errors.ts';
+import { CANCELLED, Interruption, resultOfThrow } from '../leases/handler-result.ts';
+import type { HeldLease } from '../leases/held-lease.ts';
+import { sendUntilKnown } from '../leases/lease.ts';
+import type { LocalLease } from '../leases/lease.ts';
+import { toLeaseArgs } from '../leases/store.ts';
+import type { Acquired, LimitNotice, LimitRequest, StepStore } from '../leases/store.ts';
+import { createBatcher } from '../lib/batcher.ts';
+import { errorFields, getErrorCode } from '../lib/errors.ts';
+import type { Timer, WaitPorts } from '../lib/ports.ts';
+import { misuse } from '../steps/errors.ts';
+import { checkListed } from './declare.ts';
+import { invalidLimit, isCost, toStoredUses } from './define-limit.ts';
+import type { LimitUse, LimitUses } from './define-limit.ts';
+import { warnOnce } from './warnings.ts';
+
+const LOCKED_PAUSE_MS = { first: 5, max: 500 };
+
+export interface AcquireInput extends WaitPorts {
+  readonly store: StepStore | undefined;
+  readonly lease: HeldLease;
+  readonly local: LocalLease;
+  readonly deadlineAt: number;
+  /** The type of the job. */
+  readonly type: string;
+  readonly hooks: Pick<Hooks, 'limits'> | undefined;
+}
+
+/** Call it when the work has ended. Only the first call counts. It never rejects. */
+export type Release = (end?: {
+  readonly value?: unknown;
+  readonly thrown?: unknown;
+}) => Promise<void>;
+
+/** A `RetryAfter` that has paused the limit of its step must not pause that of its job too. */
+const pausedByStep = new WeakSet<HeldLease>();
+const lastRelease = new WeakMap<HeldLease, Promise<void>>();
+
+/**
+ * Takes all limits of a step, or with '' of the job. Returns undefined if the step must wait.
+ *
+ * @throws {Interruption} if the job must wait, or its attempt is over
+ * @throws {PermanentError} `invalid_limit` if no wait would help
+ */
+export async function acquire(
+  input: AcquireInput,
+  step: string,
+  given: LimitUses | undefined,
+): Promise<Release | undefined> {
+  const { clock, timer, log, store, lease, local, deadlineAt, hooks } = input;
+  const limits = toStoredUses(given);
+  const uses: LimitUse[] = [given ?? []].flat();
+  if (uses[0] === undefined) return async () => undefined;
+  if (store === undefined) throw invalidLimit(uses[0].name, 'does not work over HTTP');
+  const senders = getSenders(store, timer);
+  const getUntil = (): number => Math.min(local.stopAt, deadlineAt);
+  const send = async (): Promise<Acquired> => {
+    checkListed(hooks?.limits, limits);
+    // The step before may have delivered its result, and still hold the permit that this one needs.
+    await lastRelease.get(lease);
+    for (let pauseMs = LOCKED_PAUSE_MS.first; ; pauseMs *= 2) {
+      const row = await sendUntilKnown(input, getUntil, () =>
+        senders.acquire({ ...toLeaseArgs(lease), step, limits }, 0),
+      );
+      if (row.outcome !== 'locked' && row.outcome !== 'unknown') return row;
+      if (row.outcome === 'unknown' || clock.now() >= getUntil())
+        throw new TransientError('The database did not respond.', { code: 'database_unavailable' });
+      await timer.sleep(Math.min(pauseMs, LOCKED_PAUSE_MS.max));
+    }
+  };
+  const row = await send().catch((error: unknown) => {
+    if (getErrorCode(error) !== 'invalid_request') throw error;
+    throw new PermanentError((error as Error).message, { code: 'invalid_limit' });
+  });
+  // With `exists`, the step has ended meanwhile. Its wait is then over at once, and brings the result.
+  if (row.outcome === 'waiting' || row.outcome === 'exists') return undefined;
+  if (row.outcome !== 'acquired') throw toError(row, step, lease);
+  if (row.notice) warnOnce(input, row.notice);
+  if (row.wait_ms > 0) await timer.sleep(row.wait_ms);
+
+  const release: Release = async (end = {}) => {
+    const failure = end.thrown === undefined ? undefined : resultOfThrow(end.thrown, clock.now());
+    const isOurs = step !== '' || !pausedByStep.has(lease);
+    const pause_ms = failure?.kind === 'failed' && isOurs ? failure.retryAfterMs : undefined;
+    if (pause_ms) pausedByStep.add(lease);
+    const ended = limits.map(({ key_id, cost }, index) => ({
+      key_id,
+      cost: ('value' in end ? getActual(input, uses[index], end.value) : undefined) ?? cost,
+      ...(index === 0 && { pause_ms }),
+    }));
+    // The row of a job goes with the job. Those of steps would pile up in a long loop.
+    const hasChanged = ended.some(({ cost }, index) => cost !== limits[index]?.cost);
+    if (!(step !== '' || row.has_permit || pause_ms || hasChanged)) return;
+    await sendUntilKnown(input, getUntil, () =>
+      senders.release({ ...toLeaseArgs(lease), step, limits: ended }, 0),
+    ).catch((error: unknown) => log.warn('limit_not_released', errorFields(error)));
+  };
+  let releasing: Promise<void> | undefined;
+  return (end) => {
+    if (releasing === undefined) lastRelease.set(lease, (releasing = release(end)));
+    return releasing;
+  };
+}
+
+/** The work is done, so a wrong `actual` must not make it run again. */
+function getActual(input: AcquireInput, use: LimitUse | undefined, value: unknown) {
+  try {
+    const cost = use?.actual?.(value);
+    if (cost === undefined || isCost(cost)) return cost;
+  } catch {
+    // The error may quote the result, so it stays out of the log.
+  }
+  warnOnce(input, { code: 'limit_not_corrected', limit: use?.name ?? '' });
+  return undefined;
+}
+
+function toError(row: Acquired, step: string, lease: HeldLease): Error {
+  if (row.outcome === 'rejected') return describeRejection(row.notice);
+  if (row.outcome === 'suspended')
+    return new Interruption({ kind: 'suspended', runAt: row.run_at });
+  if (row.outcome === 'cancel_requested') return new Interruption(CANCELLED);
+  if (row.outcome === 'step_changed' || row.outcome === 'too_many_steps')
+    return misuse(row.outcome, step);
+  if (row.outcome !== 'cancelled' && row.outcome !== 'lease_lost')
+    return misuse('invalid_step', step, 'Its iteration or its race is over.');
+  lease.giveUp();
+  return new Interruption({ kind: row.outcome });
+}
+
+function describeRejection({ code, limit = '', wanted, most }: LimitNotice): Error {
+  if (code === 'not_stored')
+    return new TransientError(`The app has not stored the limit "${limit}" yet. See its log.`, {
+      code: 'invalid_limit',
+    });
+  return invalidLimit(
+    limit,
+    code === 'never_fits'
+      ? `allows a cost of at most ${most}, so ${wanted} would wait for ever. Split the work, or raise the "burst" of its rate. Then retry`
+      : 'is taken by a job and by one of its steps, so the step could wait for its own job. Keep only one of them. Then retry',
+  );
+}
+
+const sendersByStore = new WeakMap<StepStore, ReturnType<typeof createSenders>>();
+
+function getSenders(store: StepStore, timer: Timer) {
+  const senders = sendersByStore.get(store) ?? createSenders(store, timer);
+  sendersByStore.set(store, senders);
+  return senders;
+}
+
+function createSenders(store: StepStore, timer: Timer) {
+  const defer = (run: () => void): void => void (timer.turn?.() ?? timer.sleep(0)).then(run);
+  const create = (routine: 'acquire_limits' | 'release_limits') =>
+    createBatcher(timer, defer, (all: LimitRequest[]) => store.callLimits(routine, all), {
+      outcome: 'lease_lost',
+    });
+  return { acquire: create('acquire_limits'), release: create('release_limits') };
+}

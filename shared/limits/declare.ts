@@ -1,0 +1,60 @@
+/** Checks the limits of an app, and gives them the form that `leasehold.declare_limits` reads. */
+import type { Job } from '../handlers/define-job.ts';
+import { checkKnownOptions, LeaseholdError } from '../lib/errors.ts';
+import { milliseconds } from '../lib/time.ts';
+import { isCost } from './define-limit.ts';
+import type { Limit, LimitValues, StoredUse } from './define-limit.ts';
+
+const MAX_PER_MS = 31 * 86_400_000;
+
+/** @throws {LeaseholdError} `config_invalid` */
+export function collectLimits(limits: readonly Limit[], jobs: readonly Job[]) {
+  const values = new Map<string, object>();
+  for (const limit of new Set(limits)) {
+    const { name = '', ...rest } = limit?.['~options'] ?? {};
+    try {
+      if (!/^[\w.-]{1,100}$/.test(name) || values.has(name))
+        throw new Error('Use defineLimit with a unique "name" of letters, digits and ".-_".');
+      values.set(name, toStoredValues(rest));
+    } catch (error) {
+      throw new LeaseholdError('config_invalid', `Limit "${name}": ${(error as Error).message}`);
+    }
+  }
+  const types = jobs.filter((job) => job['~options'].limit).map(({ type }) => type);
+  return values.size > 0 ? { values: Object.fromEntries(values), types } : undefined;
+}
+
+/** Returns the columns of `leasehold.limits`. @throws {LeaseholdError} `invalid_request` */
+export function toStoredValues(values: LimitValues) {
+  const { rate, concurrency } = values;
+  checkKnownOptions('a limit', values, ['rate', 'concurrency']);
+  checkKnownOptions('a rate', rate ?? {}, ['units', 'per', 'burst']);
+  const { units, per, burst } = rate ?? {};
+  const per_ms = per && milliseconds(per);
+  const isRate =
+    [units, burst ?? 1].every((one) => isCost(one) && one >= 1e-6) &&
+    Number(per_ms) >= 10 &&
+    Number(per_ms) <= MAX_PER_MS;
+  const permits = concurrency ?? (rate ? 1 : 0);
+  if (rate !== undefined && !isRate)
+    throw invalid('"rate" needs "units" and any "burst" above 0, and "per" from 10 ms to 31 days.');
+  if (!Number.isInteger(permits) || permits < 1 || permits > 10_000)
+    throw invalid('Give a "rate", or a "concurrency" from 1 to 10,000.');
+  return { units, per_ms, burst, concurrency };
+}
+
+/** No worker would know the values of such a limit. @throws {LeaseholdError} `invalid_request` */
+export function checkListed(
+  limits: readonly Limit[] | undefined,
+  uses: readonly StoredUse[] = [],
+): void {
+  for (const { key_id } of uses) {
+    const [name] = key_id.split(':');
+    if (!limits?.some((limit) => limit.name === name))
+      throw invalid(`The limit "${name}" is not declared. Add it to leasehold({ limits }).`);
+  }
+}
+
+function invalid(message: string): LeaseholdError {
+  return new LeaseholdError('invalid_request', message);
+}
