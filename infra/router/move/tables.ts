@@ -40,10 +40,16 @@ export const STAYING_TABLES = [
   'launches',
   'key_locks',
   'queues_to_create',
-  // A shard router has no sagas, and no batches that fill.
+  // A shard router has no sagas, no shared limits, and no batches that fill.
   'collected_items',
   'undos',
   'rollbacks',
+  'limits',
+  'limit_keys',
+  'limit_flows',
+  'limit_checks',
+  'permits',
+  'tickets',
   // These belong to no queue.
   'idempotency_keys',
   'keyed_events',
