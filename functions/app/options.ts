@@ -7,7 +7,7 @@ import type { Logger } from '../../shared/lib/ports.ts';
 import { settingError } from '../../shared/lib/settings.ts';
 import { didYouMean } from '../../shared/lib/suggest.ts';
 import type { Duration } from '../../shared/lib/time.ts';
-import type { Limit } from '../../shared/limits/define-limit.ts';
+import type { Limit } from '../../shared/jobs/define-limit.ts';
 import type { QueueOptions } from '../../shared/queues/settings.ts';
 import type { Extension } from './extension.ts';
 import type { Visitor } from '../http/route.ts';

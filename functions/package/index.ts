@@ -1,7 +1,7 @@
 /** `leasehold`: what jobs are made of. It holds no platform, so any code can import it. */
 export { defineJob } from '../../shared/handlers/define-job.ts';
 export type { Job, JobOptions, Run } from '../../shared/handlers/define-job.ts';
-export { defineLimit } from '../../shared/limits/define-limit.ts';
+export { defineLimit } from '../../shared/jobs/define-limit.ts';
 export type {
   Limit,
   LimitCost,
@@ -9,7 +9,7 @@ export type {
   LimitUse,
   LimitUses,
   LimitValues,
-} from '../../shared/limits/define-limit.ts';
+} from '../../shared/jobs/define-limit.ts';
 export { defineEvent } from '../../shared/jobs/define-event.ts';
 export type {
   EventDefinition,

@@ -18,6 +18,7 @@ export const BUG_CODES = [
   'result_not_stored',
   'undo_not_reached',
   'undos_held',
+  'invalid_limit',
   'invalid_payload',
   'unknown_type',
   'unsupported_schema_version',

@@ -14,7 +14,7 @@ import { toFieldProblems } from '../lib/parse.ts';
 import type { Sql } from '../lib/ports.ts';
 import { milliseconds } from '../lib/time.ts';
 import { collectLimits } from '../limits/declare.ts';
-import type { Limit } from '../limits/define-limit.ts';
+import type { Limit } from '../jobs/define-limit.ts';
 import { toQueueSettings } from '../queues/settings.ts';
 import type { QueueOptions, QueueSettings } from '../queues/settings.ts';
 import { cronProblem, zoneProblem } from '../schedules/cron.ts';

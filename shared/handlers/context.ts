@@ -12,7 +12,7 @@ import type { LocalLease } from '../leases/lease.ts';
 import type { Heartbeat, Lease } from '../leases/store.ts';
 import type { JsonObject } from '../lib/json.ts';
 import type { Clock, Logger } from '../lib/ports.ts';
-import type { Limit } from '../limits/define-limit.ts';
+import type { Limit } from '../jobs/define-limit.ts';
 import type { IfStorable, Stored } from '../lib/values.ts';
 import type { JobLog, Stream } from '../output/writer.ts';
 import type { ScheduleWriter } from '../schedules/write.ts';

@@ -5,8 +5,8 @@
 import { defined } from '../lib/collections.ts';
 import { LeaseholdError } from '../lib/errors.ts';
 import type { Duration } from '../lib/time.ts';
-import { toStoredUses } from '../limits/define-limit.ts';
-import type { LimitUses } from '../limits/define-limit.ts';
+import { toStoredUses } from './define-limit.ts';
+import type { LimitUses } from './define-limit.ts';
 import { exactSeconds } from './options.ts';
 import type { AppOptionName, Debounce, NewJob, Priority } from './options.ts';
 import { formatTopic } from './topic.ts';

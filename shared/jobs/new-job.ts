@@ -1,16 +1,21 @@
-import type { JobDefinition } from '../handlers/define-job.ts';
 import { defined } from '../lib/collections.ts';
 import { checkKnownOptions, LeaseholdError } from '../lib/errors.ts';
 import { webIds } from '../lib/web-ports.ts';
 import { withDefinedOptions } from './defined-options.ts';
-import type { JobRequest } from './enqueue.ts';
 import { ENQUEUE_OPTIONS, toJobFields } from './options.ts';
-import type { NewJob } from './options.ts';
+import type { EnqueueOptions, NewJob } from './options.ts';
 import { checkStorable, encodePayload, newestVersion, parseNewPayload } from './payload.ts';
+import type { PayloadRules } from './payload.ts';
+
+/** What a `JobRequest` holds. */
+interface Request {
+  readonly '~options': object;
+  readonly '~args': readonly [payload: unknown, options: EnqueueOptions];
+}
 
 /** Checks a request, and returns the job for the database. It is no method, so code that only defines jobs does not load it. */
-export async function checkRequest(request: JobRequest): Promise<NewJob> {
-  const options = request['~options'] as JobDefinition;
+export async function checkRequest(request: Request): Promise<NewJob> {
+  const options = request['~options'] as PayloadRules & { readonly queue?: string };
   const { type, queue = type, fairShare } = options;
   const [payload, enqueueOptions] = request['~args'];
   checkKnownOptions('enqueue', enqueueOptions, Object.keys(ENQUEUE_OPTIONS));

@@ -24,7 +24,7 @@ import {
 } from '../lib/limits.ts';
 import { delayMilliseconds, milliseconds } from '../lib/time.ts';
 import type { Duration } from '../lib/time.ts';
-import type { StoredUse } from '../limits/define-limit.ts';
+import type { StoredUse } from './define-limit.ts';
 
 /** Jobs with a higher priority usually start first. Each step is worth five minutes of waiting, so old jobs start too. */
 export const PRIORITIES = ['urgent', 'high', 'normal', 'low'] as const;

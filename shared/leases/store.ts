@@ -8,7 +8,7 @@ import type { FailureClass } from '../jobs/errors.ts';
 import type { NewJob, Origin } from '../jobs/options.ts';
 import type { JobState } from '../jobs/states.ts';
 import type { JsonObject, JsonValue } from '../lib/json.ts';
-import type { StoredUse } from '../limits/define-limit.ts';
+import type { StoredUse } from '../jobs/define-limit.ts';
 
 /** Identifies a lease. Every call about the lease must send all three values; otherwise it counts as lost. */
 export interface Lease {

@@ -2,7 +2,6 @@
  * The worker's side of limits: it takes them before a job or a step begins, and gives them back afterwards. Calls that wait
  * together share a statement, whichever jobs they belong to. A plain job never loads this file.
  */
-import type { Hooks } from '../handlers/context.ts';
 import { PermanentError, TransientError } from '../jobs/errors.ts';
 import { CANCELLED, Interruption, resultOfThrow } from '../leases/handler-result.ts';
 import type { HeldLease } from '../leases/held-lease.ts';
@@ -13,10 +12,9 @@ import type { Acquired, LimitNotice, LimitRequest, StepStore } from '../leases/s
 import { createBatcher } from '../lib/batcher.ts';
 import { errorFields, getErrorCode } from '../lib/errors.ts';
 import type { Timer, WaitPorts } from '../lib/ports.ts';
-import { misuse } from '../steps/errors.ts';
 import { checkListed } from './declare.ts';
-import { invalidLimit, isCost, toStoredUses } from './define-limit.ts';
-import type { LimitUse, LimitUses } from './define-limit.ts';
+import { invalidLimit, isCost, toStoredUses } from '../jobs/define-limit.ts';
+import type { Limit, LimitUse, LimitUses } from '../jobs/define-limit.ts';
 import { warnOnce } from './warnings.ts';
 
 const LOCKED_PAUSE_MS = { first: 5, max: 500 };
@@ -28,7 +26,7 @@ export interface AcquireInput extends WaitPorts {
   readonly deadlineAt: number;
   /** The type of the job. */
   readonly type: string;
-  readonly hooks: Pick<Hooks, 'limits'> | undefined;
+  readonly hooks: { readonly limits?: readonly Limit[] | undefined } | undefined;
 }
 
 /** Call it when the work has ended. Only the first call counts. It never rejects. */
@@ -124,10 +122,11 @@ function toError(row: Acquired, step: string, lease: HeldLease): Error {
   if (row.outcome === 'suspended')
     return new Interruption({ kind: 'suspended', runAt: row.run_at });
   if (row.outcome === 'cancel_requested') return new Interruption(CANCELLED);
-  if (row.outcome === 'step_changed' || row.outcome === 'too_many_steps')
-    return misuse(row.outcome, step);
+  // The journal explains these cases, and notices them first, so no advice is needed here.
   if (row.outcome !== 'cancelled' && row.outcome !== 'lease_lost')
-    return misuse('invalid_step', step, 'Its iteration or its race is over.');
+    return new PermanentError(`Step "${step}" cannot wait: ${row.outcome}.`, {
+      code: 'invalid_step',
+    });
   lease.giveUp();
   return new Interruption({ kind: row.outcome });
 }

@@ -1,14 +1,16 @@
 /** Checks the limits of an app, and gives them the form that `leasehold.declare_limits` reads. */
-import type { Job } from '../handlers/define-job.ts';
 import { checkKnownOptions, LeaseholdError } from '../lib/errors.ts';
 import { milliseconds } from '../lib/time.ts';
-import { isCost } from './define-limit.ts';
-import type { Limit, LimitValues, StoredUse } from './define-limit.ts';
+import { isCost } from '../jobs/define-limit.ts';
+import type { Limit, LimitValues, StoredUse } from '../jobs/define-limit.ts';
 
 const MAX_PER_MS = 31 * 86_400_000;
 
 /** @throws {LeaseholdError} `config_invalid` */
-export function collectLimits(limits: readonly Limit[], jobs: readonly Job[]) {
+export function collectLimits(
+  limits: readonly Limit[],
+  jobs: readonly { readonly type: string; readonly '~options': { readonly limit?: unknown } }[],
+) {
   const values = new Map<string, object>();
   for (const limit of new Set(limits)) {
     const { name = '', ...rest } = limit?.['~options'] ?? {};

@@ -36,6 +36,7 @@ const SUBJECTS = [
   'transaction',
   'schedules',
   'steps',
+  'limits',
   'output',
   'outbox',
   'inbox',

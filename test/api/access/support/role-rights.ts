@@ -18,6 +18,9 @@ const PRODUCER = [
   'append_event',
   'publish_keyed_events',
   'spawn',
+  'acquire_limits',
+  'release_limits',
+  'promote_waiting',
   'add_as_step',
 ];
 const SIGNALER = ['announce_commit', 'signal', 'signal_by_key'];

@@ -21,11 +21,13 @@ test('each table and each sequence either moves or is named as staying', async (
     'claim_watermarks_id_seq',
     'jobs_to_cancel_id_seq',
     'keys_to_check_id_seq',
+    'limit_checks_id_seq',
     'outbox_log_id_seq',
     'outbox_position',
     'parents_to_wake_id_seq',
     'queue_events_id_seq',
     'rate_starts_id_seq',
+    'tickets_id_seq',
     'undos_id_seq',
   ]);
 });

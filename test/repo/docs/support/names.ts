@@ -33,7 +33,15 @@ declare global {
   }
 
   // Imports
-  const { Escalate, defineEvent, defineJob, PermanentError, StepNotDone }: typeof leaseholdCore;
+  const {
+    Escalate,
+    defineEvent,
+    defineJob,
+    defineLimit,
+    PermanentError,
+    RetryAfter,
+    StepNotDone,
+  }: typeof leaseholdCore;
   const { leasehold }: typeof leaseholdInNode;
   const { processInOrder }: typeof leaseholdInbox;
   const { rehearse, runOnce }: typeof leaseholdTesting;
@@ -74,6 +82,10 @@ declare global {
     quote(orderId: string, signal: AbortSignal): Promise<number>;
     importPage(page: number): Promise<number>;
   };
+  function importOrders(shop: string): Promise<void>;
+  function importProducts(shop: string): Promise<void>;
+  function askModel(text: string): Promise<{ tokens: number }>;
+  function callCrm(account: string): Promise<Response>;
   function sendMail(key: string | undefined, to: string, options?: object): Promise<void>;
   function mailDigest(userId: string | undefined, body: string): Promise<void>;
   function updateIndex(ids: string[], options: object): Promise<{ missing: string[] }>;

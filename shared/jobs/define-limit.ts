@@ -1,8 +1,8 @@
 /**
- * Limits that jobs and steps share. This file defines them, `declare.ts` checks them at start-up, and `acquire.ts` is the worker's
- * side. The rules are in `migrations/routines/limits/`.
+ * Limits that jobs and steps share. A new job needs their definitions, so these are here. `shared/limits/` checks them at start-up,
+ * and has the worker's side. The rules are in `migrations/routines/limits/`.
  */
-import { PermanentError } from '../jobs/errors.ts';
+import { PermanentError } from './errors.ts';
 import type { Duration } from '../lib/time.ts';
 
 /** What a limit allows for each of its keys. It needs a rate, a concurrency or both. */
