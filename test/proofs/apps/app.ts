@@ -258,6 +258,8 @@ const NARROW: ReturnType<typeof unchecked<Payload>> = {
 function createJobs({ plan, host }: Scope, options: NodeOptions): NodeJobs {
   if (host === undefined || plan.maxDuration === undefined) return leasehold(options);
   process.env['CRON_SECRET'] = CRON_SECRET;
+  // Each app is a deployment of its own, although they share this process.
+  Reflect.deleteProperty(globalThis, Symbol.for('leasehold.v1.apps'));
   return serverless({
     ...options,
     url: host.url,
