@@ -3,6 +3,7 @@ import type { PoolClient } from 'pg';
 import { afterAll, beforeEach, expect, expectTypeOf, test } from 'vitest';
 import * as z from 'zod';
 
+import { processOnce } from '../../../functions/inbox.ts';
 import { defineEvent, defineJob, PermanentError } from '../../../functions/package/index.ts';
 import { runOnce } from '../../../functions/testing/run-once.ts';
 import { createRegistry } from '../../../shared/handlers/registry.ts';
@@ -140,6 +141,14 @@ test('a repeated statement, id or unique key adds nothing, also after the batch 
   expect(await add(3, { uniqueKey: 'u' })).toMatchObject({ id: first.id, outcome: 'duplicate' });
   expect(await jobs.get({ job: digest, uniqueKey: 'u' })).toMatchObject({ id: first.id });
   await expect(add(4, { id: job.id })).rejects.toMatchObject({ code: 'job_id_conflict' });
+  expect(await batches()).toEqual([[1, 2]]);
+});
+
+test('an event that the inbox gets twice adds one item', async () => {
+  await add(1);
+  const receipt = { consumer: 'c', event: { id: webIds.uuidv7() } };
+  const deliver = () => processOnce(pool, receipt, (tx) => jobs.publish(seen, { n: 2 }, { tx }));
+  await Promise.all([deliver(), deliver()]);
   expect(await batches()).toEqual([[1, 2]]);
 });
 
