@@ -8,6 +8,7 @@ import type { Stored } from '../../shared/lib/values.ts';
 import type { Priority } from '../../shared/jobs/options.ts';
 import type { CountedState, JobState } from '../../shared/jobs/states.ts';
 import type { Duration } from '../../shared/lib/time.ts';
+import type { Limit, LimitUse, LimitValues } from '../../shared/jobs/define-limit.ts';
 import type { QueueOptions } from '../../shared/queues/settings.ts';
 import type { ScheduleQuery } from '../../shared/schedules/queries.ts';
 import type { ScheduleTimes, Upsert } from '../../shared/schedules/write.ts';
@@ -228,4 +229,42 @@ export interface Schedules {
   readonly upsertQuery: Upsert<ScheduleQuery>;
   /** `delete` as a query for the list of a `transaction`. Alone, it does nothing. */
   deleteQuery(name: string): ScheduleQuery;
+}
+
+/** One key of a limit. `rate` and `concurrency` are what applies to it now, with `per` in milliseconds, such as `'60000 ms'`. */
+export interface LimitStatus extends LimitValues {
+  readonly name: string;
+  readonly key: string;
+  /** What `set` has stored. Undefined: all is as declared. */
+  readonly own: LimitValues | undefined;
+  /** The permits in use. Always 0 without a concurrency. */
+  readonly running: number;
+  /** The jobs and steps in its wait list. With `capped`, there are more. */
+  readonly waiting: { readonly count: number; readonly capped: boolean };
+  /** The end of the pause that a `RetryAfter` has asked for. */
+  readonly pausedUntil: Date | undefined;
+}
+
+/** A page of the keys that have their own values. */
+export interface LimitKeyList {
+  readonly keys: readonly { readonly key: string; readonly own: LimitValues }[];
+  /** Undefined: this is the last page. */
+  readonly nextCursor: string | undefined;
+}
+
+/** The values of single keys, such as a customer's plan. Each call throws `not_found` for a limit that no app lists. */
+export interface Limits {
+  /**
+   * Replaces the own values of a key, also for jobs that wait already. What you leave out is as declared. No deployment changes them.
+   *
+   * @throws {LeaseholdError} `invalid_request` for a wrong value, or a concurrency for a limit that declares none
+   * @example await jobs.limits.set(plan.for('acme'), { concurrency: 10 }, { tx });
+   */
+  set(key: LimitUse, values: LimitValues, options?: TxOption): Promise<LimitStatus>;
+  /** Gives a key the declared values again. */
+  reset(key: LimitUse, options?: TxOption): Promise<LimitStatus>;
+  /** Reads the values of a key, and how much runs and waits. */
+  get(key: LimitUse): Promise<LimitStatus>;
+  /** Lists the keys that have their own values in pages, sorted by key. */
+  list(limit: Limit, options?: PageOptions): Promise<LimitKeyList>;
 }

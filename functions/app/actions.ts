@@ -8,6 +8,7 @@ import { cancel as cancelJobs } from '../../shared/actions/cancel.ts';
 import { knownJobs } from '../../shared/actions/context.ts';
 import type { ActionContext } from '../../shared/actions/context.ts';
 import * as actions from '../../shared/actions/jobs.ts';
+import * as limits from '../../shared/actions/limits.ts';
 import * as queues from '../../shared/actions/queues.ts';
 import * as schedules from '../../shared/actions/schedules.ts';
 import { jobFilter, listJobs, listRequest, pageSize } from '../../shared/actions/select.ts';
@@ -50,6 +51,10 @@ import {
 } from '../../shared/lib/limits.ts';
 import { stating } from '../../shared/lib/parse.ts';
 import { delayMilliseconds } from '../../shared/lib/time.ts';
+import { toStoredValues } from '../../shared/limits/declare.ts';
+import type { Limit, LimitUse, LimitValues } from '../../shared/jobs/define-limit.ts';
+import { limitCursor, limitKey, limitName } from '../../shared/limits/schemas.ts';
+import type { LimitDocument, StoredValues } from '../../shared/limits/schemas.ts';
 import type { Overview, QueueDocument } from '../../shared/queues/schemas.ts';
 import { pauseRequest, queueSettings } from '../../shared/queues/schemas.ts';
 import { listSettings, toQueueSettings } from '../../shared/queues/settings.ts';
@@ -61,6 +66,8 @@ import type {
   JobFilter,
   JobList,
   JobSelection,
+  LimitKeyList,
+  LimitStatus,
   ListedJob,
   ListedSchedule,
   PageOptions,
@@ -478,6 +485,71 @@ function toListedSchedule(schedule: ScheduleSummary): ListedSchedule {
     lastJobId: schedule.last_job_id ?? undefined,
     failure: schedule.failure?.message,
     fromCode: schedule.from_code,
+  };
+}
+
+export async function setLimit(
+  app: ActionContext,
+  key: LimitUse,
+  values: LimitValues,
+  options: object,
+) {
+  checkKnownOptions('set', options, ['tx']);
+  if (Object.hasOwn(values ?? {}, 'tx'))
+    throw invalid('"tx" goes after the values: set(key, values, { tx }).');
+  return toLimitStatus(
+    await limits.setLimit(app, parseLimitKey(key), toStoredValues(values ?? {})),
+  );
+}
+
+export async function resetLimit(app: ActionContext, key: LimitUse, options: object) {
+  checkKnownOptions('reset', options, ['tx']);
+  return toLimitStatus(await limits.setLimit(app, parseLimitKey(key), {}));
+}
+
+export async function getLimit(app: ActionContext, key: LimitUse) {
+  return toLimitStatus(await limits.getLimit(app, parseLimitKey(key)));
+}
+
+export async function listLimitKeys(
+  app: ActionContext,
+  limit: Limit,
+  options: PageOptions = {},
+): Promise<LimitKeyList> {
+  const paging = parse('list', z.object({ limit: pageSize, cursor: limitCursor }), options);
+  const page = await limits.listLimitKeys(app, { ...paging, name: parseLimitKey(limit).name });
+  return {
+    keys: page.keys.map(({ key, own }) => ({ key, own: toLimitValues(own) })),
+    nextCursor: page.next_cursor ?? undefined,
+  };
+}
+
+function parseLimitKey(use: LimitUse | undefined) {
+  return parseOptions(z.object({ name: limitName, key: limitKey }), {
+    name: use?.name,
+    key: use?.key,
+  });
+}
+
+function toLimitStatus(stored: LimitDocument): LimitStatus {
+  const { name, key, values, own, running, waiting, paused_until: until } = stored;
+  return {
+    name,
+    key,
+    ...toLimitValues(values),
+    own: own ? toLimitValues(own) : undefined,
+    running,
+    waiting,
+    pausedUntil: until === null ? undefined : new Date(until),
+  };
+}
+
+function toLimitValues({ units, per_ms, burst, concurrency }: StoredValues): LimitValues {
+  return {
+    ...(units !== null && {
+      rate: { units, per: `${Number(per_ms)} ms` as const, ...(burst !== null && { burst }) },
+    }),
+    ...(concurrency !== null && { concurrency }),
   };
 }
 

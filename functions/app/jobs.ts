@@ -74,6 +74,7 @@ import type {
 } from '../../shared/transaction/transaction.ts';
 import type {
   ChangeJobs,
+  Limits,
   ListJobs,
   NoTxOption,
   Queues,
@@ -272,6 +273,8 @@ export interface JobsApi {
   readonly queues: Queues;
   /** Creates, reads, pauses and deletes schedules, such as one per customer (docs/guides/manage-jobs-in-code.md). */
   readonly schedules: Schedules;
+  /** Reads and sets the values of a limit's keys, such as one customer's plan (docs/guides/manage-jobs-in-code.md). */
+  readonly limits: Limits;
   /** Starts all work that is due. Call it after the commit when you add jobs by plain SQL. */
   wake(): Promise<void>;
   /**
@@ -526,6 +529,14 @@ function createManagement(ports: JobsPorts) {
         actWithTx(options, (actions, app, rest) => actions.deleteSchedule(app, name, rest)),
       upsertQuery,
       deleteQuery,
+    },
+    limits: {
+      set: (key, values, options) =>
+        actWithTx(options, (actions, app, rest) => actions.setLimit(app, key, values, rest)),
+      reset: (key, options) =>
+        actWithTx(options, (actions, app, rest) => actions.resetLimit(app, key, rest)),
+      get: (key) => read((actions, app) => actions.getLimit(app, key)),
+      list: (limit, options) => read((actions, app) => actions.listLimitKeys(app, limit, options)),
     },
   } satisfies Partial<Jobs>;
 }

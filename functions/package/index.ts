@@ -42,6 +42,7 @@ export type {
   Queues,
   JobFilter,
   QueueStatus,
+  LimitStatus,
   ListedJob,
   ListedSchedule,
   Schedules,

@@ -4,6 +4,7 @@ import { SERVICE_API } from './dispatch.ts';
 import { CHANGE_API, LOG_API } from './history.ts';
 import { JOB_API } from './jobs.ts';
 import { LEASE_API } from './leases.ts';
+import { LIMIT_API } from './limits.ts';
 import type { METRICS_API } from './metrics.ts';
 import { OUTBOX_API } from './outbox.ts';
 import { OUTPUT_API } from './output.ts';
@@ -20,6 +21,7 @@ export const SUBJECTS = {
   'Logs, progress and streams': OUTPUT_API,
   'Claims and leases': { ...CLAIM_API, ...LEASE_API },
   Queues: QUEUE_API,
+  Limits: LIMIT_API,
   'Charts and errors': STATS_API,
   'Dead jobs': DEAD_JOB_API,
   'Jobs that need a person': ESCALATION_API,

@@ -37,6 +37,7 @@ export interface JobRegistry {
   definition(type: string): Job | undefined;
   /** All jobs that this deployment adds or runs. */
   readonly jobs: readonly Job[];
+  readonly limits: Hooks['limits'];
   /** Lowers each `timeout` to what the platform allows, with a warning. Otherwise no invocation would have time to begin the job. */
   capTimeouts(limit: TimeLimit, log: Logger): void;
 }
@@ -127,6 +128,7 @@ export function createRegistry(
   const allByType = new Map(jobs.map((job) => [job.type, job]));
   return {
     serves: (queue) => queues.has(queue),
+    limits: hooks.limits,
     queues: [...queues.keys()],
     getQueue: (queue) => queues.get(queue),
     maxJobsPerCall: Math.max(1, ...[...queues.values()].map(({ jobsPerCall = 1 }) => jobsPerCall)),

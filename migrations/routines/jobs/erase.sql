@@ -121,6 +121,7 @@ begin
     from (select x.job_id from leasehold.job_state x limit 10000) s
     having count(*) < 10000
   );
+  perform leasehold.erase_limit_keys(v_since);
 end
 $$;
 

@@ -110,6 +110,7 @@ begin
       limit 100
     ) waiting;
   end if;
+  select retain.removed + l.removed, retain.more or l.more into removed, more from leasehold.retain_limits(v_page, v_now) l;
   return next;
 exception when query_canceled then
   if not leasehold.shrink_maintenance_page('retain', v_page) then

@@ -89,6 +89,17 @@ const CALLS: [string, State, (id: string) => Promise<unknown>][] = [
       await jobs.schedules.delete('daily'),
     ],
   ],
+  [
+    'limits',
+    'new',
+    async () => {
+      await app.database.pool.query(
+        `insert into leasehold.limits (id, concurrency) values ('plan', 1) on conflict do nothing`,
+      );
+      const key = { name: 'plan', key: 'acme' };
+      return [await jobs.limits.set(key, { concurrency: 2 }), await jobs.limits.reset(key)];
+    },
+  ],
   ['POST jobs', 'new', () => http('POST', 'jobs', { type: 'order', payload: 'new' })],
   ['POST run-retries', 'retrying', () => http('POST', 'jobs/run-retries', { queue: 'order' })],
   [

@@ -1,0 +1,246 @@
+-- What apps and operators read and set of limits. "Values" are {"units", "per_ms", "burst", "concurrency"}, each of which may be
+-- null. The dispatcher stores what the code declares, so an app that has not dispatched yet passes its own as p_declared.
+
+-- leasehold.set_limit: replaces the own values of a key. What p_values lacks is as declared, so '{}' resets the key.
+-- It takes no lock that a worker needs, so its transaction may stay open. Wake the dispatcher after the commit.
+-- Returns the key as leasehold.get_limit does, or null if the limit is unknown. Raises LH001.
+-- Example: select leasehold.set_limit('plan', 'acme', '{"concurrency": 10}');
+create or replace function leasehold.set_limit(p_name text, p_key text, p_values jsonb, p_declared jsonb default null)
+returns jsonb
+language plpgsql
+security definer
+set search_path = pg_catalog, pg_temp
+as $$
+declare
+  v_key_id constant text := p_name || ':' || p_key;
+  v_declared constant jsonb := coalesce(leasehold.stored_limit(p_name), p_declared);
+  n leasehold.limits;
+begin
+  perform leasehold.reject_if(case
+    when to_regnamespace('leasehold_shard') is not null then 'limit: is not available behind the shard router; use the rateLimit or concurrency of a queue'
+    when (p_name ~ '^[A-Za-z0-9_.-]{1,100}$') is not true then 'name: must be 1 to 100 letters, digits, dots, dashes or underscores'
+    when (char_length(p_key) <= 200) is not true then 'key: must be a text of up to 200 characters'
+    when jsonb_typeof(p_values) is distinct from 'object' then 'values: must be an object'
+    when p_values - '{units,per_ms,burst,concurrency}'::text[] <> '{}' then 'values: give only units, per_ms, burst and concurrency'
+  end);
+  n := jsonb_populate_record(n, p_values);
+  if n is null then
+    -- Also for a limit that no code has any more.
+    delete from leasehold.limits x where x.id = v_key_id;
+    if not found then
+      return leasehold.get_limit(p_name, p_key, p_declared);
+    end if;
+  elsif v_declared is null then
+    return null;
+  else
+    perform leasehold.reject_if(case
+      when (n.units is null) <> (n.per_ms is null) or n.units is null and n.burst is not null then 'units: a rate needs both units and per_ms'
+      -- Work under such a limit holds no permits, so what runs already would not count.
+      when n.concurrency is not null and coalesce(v_declared ->> 'concurrency', p_declared ->> 'concurrency') is null
+        then format('concurrency: the limit "%s" declares only a rate; give it a concurrency in defineLimit first', p_name)
+    end);
+    insert into leasehold.limits (id, units, per_ms, burst, concurrency) values (v_key_id, n.units, n.per_ms, n.burst, n.concurrency)
+    on conflict (id) do update set (units, per_ms, burst, concurrency) = (n.units, n.per_ms, n.burst, n.concurrency);
+  end if;
+  set constraints leasehold.check_limit_at_commit deferred;
+  insert into leasehold.limit_checks (key_id, at_commit) values (v_key_id, true);
+  return leasehold.limit_document(v_key_id, p_declared, 1000);
+end
+$$;
+comment on function leasehold.set_limit is 'roles: operator; router: home';
+
+-- leasehold.get_limit: the values, the use and the wait list of a key, or null if the limit is unknown.
+-- Example: select leasehold.get_limit('plan', 'acme');
+create or replace function leasehold.get_limit(p_name text, p_key text, p_declared jsonb default null)
+returns jsonb
+language plpgsql
+stable
+security definer
+set search_path = pg_catalog, pg_temp
+as $$
+begin
+  if coalesce(p_declared, leasehold.stored_limit(p_name), leasehold.stored_limit(p_name || ':' || p_key)) is null then
+    return null;
+  end if;
+  return leasehold.limit_document(p_name || ':' || p_key, p_declared, 10000);
+end
+$$;
+comment on function leasehold.get_limit is 'roles: reader; router: home';
+
+-- leasehold.list_limit_keys: the keys of a limit that have their own values, in pages, sorted by key.
+-- Returns {"keys": [{"key", "own"}], "next_cursor"}, or null if the limit is unknown. Raises LH001.
+-- Example: select leasehold.list_limit_keys('plan', null, 50);
+create or replace function leasehold.list_limit_keys(p_name text, p_after text, p_limit int, p_declared jsonb default null)
+returns jsonb
+language plpgsql
+stable
+security definer
+set search_path = pg_catalog, pg_temp
+as $$
+begin
+  perform leasehold.check_range('limit', p_limit, 1, 200);
+  return (
+    select jsonb_build_object(
+      'keys', coalesce(jsonb_agg(jsonb_build_object('key', substr(o.id, length(p_name) + 2), 'own', o.own) order by o.id) filter (where o.place <= p_limit), '[]'),
+      'next_cursor', case when count(*) > p_limit then max(o.id) filter (where o.place = p_limit) end
+    )
+    from (
+      select x.id, to_jsonb(x) - 'id' as own, row_number() over (order by x.id) as place
+      from leasehold.limits x
+      where x.id >= p_name || ':' and x.id < p_name || ';' and x.id > coalesce(p_after, '')
+      order by x.id
+      limit p_limit + 1
+    ) o
+    having count(*) > 0 or coalesce(p_declared, leasehold.stored_limit(p_name)) is not null
+  );
+end
+$$;
+comment on function leasehold.list_limit_keys is 'roles: reader; router: home';
+
+-- leasehold.list_limits: the declared limits, each with its ten busiest keys. Keys with a wait list go first, then paused ones,
+-- then those with the most permits and units. It reads at most 100,000 keys and 5,000 flows and permits of each limit.
+-- Returns {"limits": [{"name", "declared", "keys"}]}. Example: select leasehold.list_limits();
+create or replace function leasehold.list_limits()
+returns jsonb
+language plpgsql
+stable
+security definer
+set search_path = pg_catalog, pg_temp
+set jit = off
+as $$
+declare
+  v_now constant timestamptz := clock_timestamp();
+  v_limits jsonb := '[]';
+  v_from text;
+  v_to text;
+  v_since timestamptz;
+  d leasehold.limits;
+begin
+  for d in select x.* from leasehold.limits x where strpos(x.id, ':') = 0 order by x.id loop
+    v_from := d.id || ':';
+    v_to := d.id || ';';
+    v_since := v_now - leasehold.limit_shown_for(d.per_ms);
+    v_limits := v_limits || jsonb_build_object('name', d.id, 'declared', to_jsonb(d) - 'id', 'keys', array(
+      with candidates (id) as (
+        (
+          select f.key_id
+          from (
+            (select x.key_id, x.joined_at from leasehold.limit_flows x where x.key_id >= v_from and x.key_id < v_to and x.stalled_by is null limit 4000)
+            union all
+            (select x.key_id, x.joined_at from leasehold.limit_flows x where x.key_id >= v_from and x.key_id < v_to and x.stalled_by is not null limit 1000)
+          ) f
+          group by 1 order by min(f.joined_at) limit 10
+        )
+        union
+        (
+          select p.key_id
+          from (select x.key_id from leasehold.permits x where x.key_id >= v_from and x.key_id < v_to and x.state = 'held' limit 5000) p
+          group by 1 order by count(*) desc limit 10
+        )
+        union
+        (
+          select k.id
+          from (select x.* from leasehold.limit_keys x where x.id >= v_from and x.id < v_to limit 100000) k
+          where k.used_at > v_since or k.paused_until > v_now
+          order by (k.paused_until > v_now) is true desc, k.used_at > (select v_now - interval '1 millisecond' * greatest(d.per_ms, 10000)) desc,
+            k.used + k.used_before desc
+          limit 10
+        )
+      )
+      select doc from candidates c, leasehold.limit_document(c.id, null, 1000) doc
+      order by doc #> '{waiting,count}' desc, doc ->> 'paused_until' is null, doc -> 'running' desc, doc -> 'used' desc, c.id
+      limit 10
+    ));
+  end loop;
+  return jsonb_build_object('limits', v_limits);
+end
+$$;
+comment on function leasehold.list_limits is 'roles: reader; router: home';
+
+-- leasehold.stored_limit: the values of a row of leasehold.limits, or null. Internal.
+create or replace function leasehold.stored_limit(p_id text) returns jsonb
+language sql
+stable
+as $$
+  select to_jsonb(x) - 'id' from leasehold.limits x where x.id = p_id
+$$;
+
+-- leasehold.limit_shown_for: for how long after its last use people still see a key with this period. Internal.
+create or replace function leasehold.limit_shown_for(p_per_ms float8) returns interval
+language sql
+immutable
+parallel safe
+return interval '1 millisecond' * greatest(2 * p_per_ms, 600000);
+
+-- leasehold.limit_document: a key as the API shows it. It reads up to p_most tickets, of a fifth as many flows. Internal.
+create or replace function leasehold.limit_document(p_key_id text, p_declared jsonb, p_most int) returns jsonb
+language plpgsql
+stable
+set plan_cache_mode = force_generic_plan
+set enable_seqscan = off
+set jit = off
+set enable_bitmapscan = off
+as $$
+declare
+  v_now constant timestamptz := clock_timestamp();
+  v_name constant text := split_part(p_key_id, ':', 1);
+  v_none constant jsonb := '{"units": null, "per_ms": null, "burst": null, "concurrency": null}';
+  v_declared constant jsonb := v_none || coalesce(leasehold.stored_limit(v_name), p_declared, '{}');
+  v_own constant jsonb := leasehold.stored_limit(p_key_id);
+  l constant leasehold.limit_values := leasehold.limit_of(p_key_id);
+  v_window constant float8 := date_part('epoch', greatest(v_now, l.used_at)) / l.window_seconds;
+  v_rest constant float8 := 1 - (v_window - floor(v_window));
+begin
+  return (
+    with flows as materialized (
+      (select x.id, x.queue from leasehold.limit_flows x where x.key_id = p_key_id and x.stalled_by is not null)
+      union all
+      (select x.id, x.queue from leasehold.limit_flows x where x.key_id = p_key_id and x.stalled_by is null order by x.lane, x.turn, x.joined_at)
+      limit p_most / 5
+    ),
+    oldest as (
+      select t.* from flows f, lateral (
+        select x.id, x.job_id, x.queue, x.step, x.since from leasehold.tickets x where x.flow_id = f.id and x.due_at is null order by x.id limit 5
+      ) t
+      order by t.since, t.id
+      limit 5
+    )
+    select jsonb_build_object(
+      'name', v_name,
+      'key', substr(p_key_id, length(v_name) + 2),
+      'declared', v_declared,
+      'own', v_own,
+      'values', case when v_own ->> 'units' is null then v_declared else v_own end
+        || jsonb_build_object('concurrency', coalesce(v_own ->> 'concurrency', v_declared ->> 'concurrency')::int),
+      -- A sliding window: the earlier one counts by the part that still overlaps.
+      'used', greatest(0, (
+        select case floor(v_window) - floor(date_part('epoch', k.used_at) / l.window_seconds)
+          when 0 then k.used + k.used_before * v_rest when 1 then k.used * v_rest
+        end
+        from leasehold.limit_keys k where k.id = p_key_id
+      )),
+      'window_seconds', l.window_seconds,
+      'running', (select count(*) from leasehold.held_permits(p_key_id, v_now)),
+      'paused_until', case when l.paused_until > v_now then leasehold.iso(l.paused_until) end,
+      'waiting', (
+        select jsonb_build_object('count', least(count(*), p_most), 'capped', count(*) > p_most or (select count(*) from flows) = p_most / 5)
+        from (
+          select from flows f, lateral (select from leasehold.tickets x where x.flow_id = f.id and x.due_at is null offset 0) t limit p_most + 1
+        ) counted
+      ),
+      'oldest', array(
+        select jsonb_build_object('job_id', o.job_id, 'queue', o.queue, 'step', nullif(o.step, ''), 'since', leasehold.iso(o.since))
+        from oldest o order by o.since, o.id
+      ),
+      'capped_by', (
+        select jsonb_build_object('queue', q.name, 'key_concurrency', q.key_concurrency)
+        from leasehold.queues q
+        where q.name = any (array(select f.queue from flows f)) and q.key_mode = 'fair' and p_key_id <> v_name || ':'
+          and q.key_concurrency < (v_own ->> 'concurrency')::int
+        order by q.key_concurrency
+        limit 1
+      )
+    )
+  );
+end
+$$;

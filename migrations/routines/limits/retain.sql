@@ -1,0 +1,133 @@
+-- What limits no longer need. A key may be the id of a customer, so it goes soon. Only its own values stay until they are reset.
+
+-- leasehold.retain_limits: deletes up to p_page each of the permits and tickets of ended jobs and of idle keys, and the limits that
+-- no code has had for a week. It waits for nothing. Internal: retain calls it last, because it holds locks that workers need.
+-- These tables have no index by age, which each acquisition would have to write. They hold only recent work, so this reads them.
+create or replace function leasehold.retain_limits(p_page int, p_now timestamptz, out removed int, out more boolean)
+language plpgsql
+set enable_seqscan = on
+as $$
+declare
+  v_permits int;
+  v_tickets int;
+  v_keys int;
+begin
+  -- A worker may still correct the cost of a job that has just ended.
+  delete from leasehold.permits p
+  where p.ctid = any (array(
+    select x.ctid from leasehold.permits x
+    where x.at < p_now - interval '10 minutes'
+      and (select s.lane <> leasehold.lane('dead') from leasehold.job_state s where s.job_id = x.job_id) is not true
+    limit p_page
+    for update skip locked
+  ));
+  get diagnostics v_permits = row_count;
+  -- A ticket that has not had its turn goes when that comes.
+  delete from leasehold.tickets t
+  where t.ctid = any (array(
+    select x.ctid from leasehold.tickets x
+    where x.due_at < p_now - interval '10 minutes' and (select true from leasehold.job_state s where s.job_id = x.job_id) is null
+    limit p_page
+    for update skip locked
+  ));
+  get diagnostics v_tickets = row_count;
+  -- Its keys go first, because their debt means nothing without its rate.
+  delete from leasehold.limits d
+  where d.id = any (array(
+    select x.id from leasehold.limits x
+    where strpos(x.id, ':') = 0
+      and not exists (
+        select from leasehold.code_versions v where v.limits -> 'values' ? x.id and (v.processes <> '{}' or v.seen_at > p_now - interval '7 days')
+      )
+      and (select true from leasehold.limit_keys k where k.id >= x.id || ':' and k.id < x.id || ';' order by k.id limit 1) is null
+    for update skip locked
+  ));
+  get diagnostics removed = row_count;
+  v_keys := leasehold.remove_limit_keys(array(
+    select k.id from leasehold.idle_limit_keys(p_now) k
+    where (k.used_at > p_now - leasehold.limit_shown_for(null)) is not true and (k.shown_until > p_now) is not true
+    limit p_page
+  ));
+  removed := removed + v_permits + v_tickets + v_keys;
+  -- A few keys of a full page may be locked.
+  more := greatest(v_permits, v_tickets, 2 * v_keys) >= p_page;
+end
+$$;
+
+-- leasehold.erase_limit_keys: an ended job does not know which keys it has used. So an erasure deletes the idle keys that were used
+-- since its oldest job was created. Other keys lose only the use that the dashboard shows. Internal.
+create or replace function leasehold.erase_limit_keys(p_since timestamptz) returns void
+language plpgsql
+as $$
+declare
+  v_now constant timestamptz := clock_timestamp();
+begin
+  perform leasehold.remove_limit_keys(array(
+    select k.id from leasehold.idle_limit_keys(v_now) k
+    where (k.used_at < p_since) is not true and strpos(k.id, ':') < length(k.id)
+    limit 5000
+  ));
+end
+$$;
+
+-- leasehold.idle_limit_keys: the keys that behave like new ones: no debt, no pause, no permit, and nothing waits. Internal.
+create or replace function leasehold.idle_limit_keys(p_now timestamptz) returns table (id text, used_at timestamptz, shown_until timestamptz)
+language sql
+stable
+as $$
+  select k.id, k.used_at, k.used_at + leasehold.limit_shown_for(coalesce(o.per_ms, d.per_ms))
+  from leasehold.limit_keys k
+  left join leasehold.limits d on d.id = split_part(k.id, ':', 1)
+  left join leasehold.limits o on o.id = k.id
+  where (k.paused_until > p_now) is not true
+    and (k.debt > coalesce(o.units / o.per_ms, d.units / d.per_ms) * 1000 * date_part('epoch', p_now - k.used_at)) is not true
+    and not exists (select from leasehold.permits p where p.key_id = k.id and p.state = 'held')
+    and not exists (select from leasehold.permits p where p.key_id = k.id and p.state = 'reserved')
+    and not exists (
+      select
+      from (
+        select x.id, x.key_id from leasehold.limit_flows x where x.stalled_by is null
+        union all
+        select x.id, x.key_id from leasehold.limit_flows x where x.stalled_by is not null
+        union all
+        select c.flow_id, c.key_id from leasehold.limit_checks c
+      ) f
+      where f.key_id = k.id and (select true from leasehold.tickets t where t.flow_id = f.id and t.due_at is null order by t.id limit 1)
+    )
+$$;
+
+-- leasehold.remove_limit_keys: deletes those of these keys that it can lock, and that are still idle then, with their empty flows.
+-- Returns how many. Internal.
+create or replace function leasehold.remove_limit_keys(p_key_ids text[]) returns int
+language plpgsql
+set plan_cache_mode = force_generic_plan
+set enable_seqscan = off
+set jit = off
+set enable_bitmapscan = off
+set enable_hashjoin = off
+set enable_mergejoin = off
+as $$
+declare
+  v_now constant timestamptz := clock_timestamp();
+  v_count int;
+begin
+  -- An older snapshot would not show what the last holder of a lock has written.
+  if p_key_ids = '{}' or current_setting('transaction_isolation') <> 'read committed' then
+    return 0;
+  end if;
+  p_key_ids := array(select k from unnest(p_key_ids) k where pg_try_advisory_xact_lock(leasehold.limit_lock_id(k)));
+  -- One statement, so that the check of a producer that commits meanwhile stays.
+  with gone as (
+    delete from leasehold.limit_keys k
+    where k.id = any (array(
+      select i.id from unnest(p_key_ids) n (id), lateral (select x.id from leasehold.idle_limit_keys(v_now) x where x.id = n.id offset 0) i
+    ))
+    returning k.id
+  ),
+  flows as (delete from leasehold.limit_flows f where f.key_id = any (array(table gone)) and f.stalled_by is null),
+  stalled as (delete from leasehold.limit_flows f where f.key_id = any (array(table gone)) and f.stalled_by is not null),
+  checks as (delete from leasehold.limit_checks c where c.key_id = any (array(table gone)))
+  select count(*) into v_count from gone;
+  return v_count;
+end
+$$;

@@ -1,0 +1,69 @@
+/** Reads and sets the values of a limit's keys. `migrations/routines/limits/acquire.sql` has the overview. */
+import type * as z from 'zod';
+
+import { callValue } from '../database/call-sql.ts';
+import { LeaseholdError } from '../lib/errors.ts';
+import { collectLimits } from '../limits/declare.ts';
+import type { LimitDocument, limitKeyPage } from '../limits/schemas.ts';
+import type { ActionContext } from './context.ts';
+
+type Key = { readonly name: string; readonly key: string };
+type KeyPage = z.infer<typeof limitKeyPage>;
+
+/** @throws {LeaseholdError} `not_found` */
+export async function getLimit(context: ActionContext, { name, key }: Key): Promise<LimitDocument> {
+  const found: LimitDocument | null = await callValue(context.sql, 'get_limit', {
+    name,
+    key,
+    declared: findDeclared(context, name),
+  });
+  return found ?? throwUnknown(name);
+}
+
+/** Replaces the own values of a key. Without any, it has the declared ones again. @throws {LeaseholdError} `not_found` */
+export async function setLimit(
+  context: ActionContext,
+  { name, key }: Key,
+  values: object,
+): Promise<LimitDocument> {
+  const stored: LimitDocument | null = await callValue(context.sql, 'set_limit', {
+    name,
+    key,
+    values,
+    declared: findDeclared(context, name),
+  });
+  if (stored === null) throwUnknown(name);
+  await context.changed({ dispatch: true });
+  return stored;
+}
+
+/** @throws {LeaseholdError} `not_found` */
+export async function listLimitKeys(
+  context: ActionContext,
+  {
+    name,
+    limit,
+    cursor,
+  }: { readonly name: string; readonly limit: number; readonly cursor?: string | undefined },
+): Promise<KeyPage> {
+  const page: KeyPage | null = await callValue(context.sql, 'list_limit_keys', {
+    name,
+    limit,
+    after: cursor ?? null,
+    declared: findDeclared(context, name),
+  });
+  return page ?? throwUnknown(name);
+}
+
+/** The database learns of a limit only when its app first dispatches. */
+function findDeclared({ handlers }: ActionContext, name: string): object | undefined {
+  const listed = handlers.limits?.filter((limit) => limit.name === name);
+  return collectLimits(listed ?? [], [])?.values[name];
+}
+
+function throwUnknown(name: string): never {
+  throw new LeaseholdError(
+    'not_found',
+    `There is no limit "${name}". Add it to leasehold({ limits }).`,
+  );
+}

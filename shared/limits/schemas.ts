@@ -1,0 +1,98 @@
+/** Limits as the HTTP API takes and shows them. `migrations/routines/limits/operate.sql` builds these documents. */
+import * as z from 'zod';
+
+import {
+  cappedCount,
+  count,
+  instantText,
+  integer,
+  named,
+  nextCursor,
+  text,
+  uuidText,
+} from '../lib/fields.ts';
+import { stating } from '../lib/parse.ts';
+
+const NAME_RULE = 'must be the name of a limit from defineLimit';
+const UNITS_RULE = 'must be a number above 0, and at most 1e12';
+
+export const limitName = z.string(stating(NAME_RULE)).regex(/^[\w.-]{1,100}$/, NAME_RULE);
+export const limitKey = text(0, 200)
+  .refine((key) => !/\p{Cc}/u.test(key), 'must have no control characters')
+  .meta({ pattern: '^\\P{Cc}*$' });
+export const limitCursor = text(1, 301).optional();
+const units = z.number(stating(UNITS_RULE)).min(1e-6, UNITS_RULE).max(1e12, UNITS_RULE);
+
+export const limitRequest = named(
+  'LimitRequest',
+  z.strictObject({
+    key: limitKey.describe('Such as a tenant. Empty for a limit that is used without a key.'),
+    units: units.nullish().describe('The rate: this many units for each `per_ms`.'),
+    per_ms: integer(10, 31 * 86_400_000).nullish(),
+    burst: units
+      .nullish()
+      .describe('How many units may be spent at once. Default: work is spread evenly.'),
+    concurrency: integer(1, 10_000).nullish(),
+  }),
+);
+
+const values = named(
+  'LimitValues',
+  z.object({
+    units: z.number().nullable(),
+    per_ms: z.number().nullable(),
+    burst: z.number().nullable(),
+    concurrency: count.nullable(),
+  }),
+);
+export type StoredValues = z.infer<typeof values>;
+
+export const limitDocument = named(
+  'LimitKey',
+  z.object({
+    name: z.string(),
+    key: z.string(),
+    values,
+    declared: values,
+    own: values.nullable(),
+    used: z.number().describe('An estimate of the units spent in the last `window_seconds`.'),
+    window_seconds: z.number(),
+    running: count.describe('The permits in use. Always 0 without a concurrency.'),
+    paused_until: instantText.nullable(),
+    waiting: cappedCount,
+    oldest: z
+      .array(
+        z.object({
+          job_id: uuidText,
+          queue: z.string(),
+          step: z.string().nullable(),
+          since: instantText,
+        }),
+      )
+      .describe(
+        'Up to five that have waited longest. With a capped count, there may be older ones.',
+      ),
+    capped_by: z
+      .object({ queue: z.string(), key_concurrency: count })
+      .nullable()
+      .describe(
+        'A queue of waiting jobs that runs fewer per tenant than the own concurrency allows.',
+      ),
+  }),
+);
+export type LimitDocument = z.infer<typeof limitDocument>;
+
+export const limitList = named(
+  'LimitList',
+  z.object({
+    limits: z.array(z.object({ name: z.string(), declared: values, keys: z.array(limitDocument) })),
+  }),
+);
+
+export const limitKeyPage = named(
+  'LimitKeyPage',
+  z.object({
+    keys: z.array(z.object({ key: z.string(), own: values })),
+    next_cursor: nextCursor,
+  }),
+);

@@ -1,0 +1,120 @@
+/** Covers `jobs.limits`, and what maintenance and an erasure delete of limits. */
+import { expect, test } from 'vitest';
+
+import { defineJob, defineLimit, RetryAfter, unchecked } from '../../../functions/package/index.ts';
+import type { Limit } from '../../../functions/package/index.ts';
+import { advanceClock } from '../../support/clock.ts';
+import { createLab } from './support/lab.ts';
+
+const { db, select, createApp } = await createLab();
+const api = defineLimit({ name: 'api', rate: { units: 1, per: '1 min' } });
+const plan = defineLimit({ name: 'plan', concurrency: 1 });
+
+function setUp(limit: Limit) {
+  const ran: string[] = [];
+  const call = defineJob({
+    type: 'call',
+    schema: unchecked<string>(),
+    limit: (key) => limit.for(key),
+    run({ payload }) {
+      if (payload === 'paused') throw new RetryAfter('1 h');
+      ran.push(payload);
+    },
+  });
+  const app = createApp([call], [api, plan]);
+  const add = (...keys: string[]) => app.jobs.enqueue(keys.map((key) => call.job(key)));
+  return { ...app, ran, add };
+}
+const readKeys = () =>
+  select(`select id from leasehold.limit_keys union select key_id from leasehold.limit_flows union select key_id from leasehold.permits
+    union select key_id from leasehold.limit_checks union select key_id from leasehold.tickets order by 1`);
+const retain = () => select('select leasehold.retain(100, 24)');
+
+test('keys are set, listed and reset before any worker has declared their limit', async () => {
+  const { limits } = setUp(plan).jobs;
+  const own = { concurrency: 10 };
+  for (const key of ['', 'a:b'])
+    expect(await limits.set(plan.for(key), own)).toMatchObject({ key, ...own, own });
+  const first = await limits.list(plan, { limit: 1 });
+  expect(first.keys).toEqual([{ key: '', own }]);
+  expect(await limits.list(plan, { limit: 1, cursor: first.nextCursor })).toEqual({
+    keys: [{ key: 'a:b', own }],
+  });
+  await limits.set(plan, { rate: { units: 5, per: '1 s' } });
+  expect(await limits.get(plan)).toMatchObject({
+    concurrency: 1,
+    rate: { units: 5, per: '1000 ms' },
+  });
+  expect(await limits.reset(plan.for('a:b'))).toMatchObject({ concurrency: 1, own: undefined });
+});
+
+test('a wrong call names its cure, and stores nothing', async () => {
+  const { limits } = setUp(plan).jobs;
+  const own = { concurrency: 2 };
+  const other = defineLimit({ name: 'other', ...own });
+  for (const call of [
+    () => limits.set(other, own),
+    () => limits.get(other),
+    () => limits.reset(other),
+    () => limits.list(other),
+  ])
+    await expect(call()).rejects.toThrow('leasehold({ limits })');
+  await expect(limits.set(api, own)).rejects.toThrow('declares only a rate');
+  await expect(limits.set(plan, {})).rejects.toThrow('Give a "rate"');
+  await expect(limits.set(plan.for(undefined as never), own)).rejects.toThrow('key');
+  await db.pool.query('create schema leasehold_shard');
+  await expect(
+    limits.set(plan, own).finally(() => db.pool.query('drop schema leasehold_shard')),
+  ).rejects.toThrow('behind the shard router');
+  expect(await select(`select id from leasehold.limits where id like '%:%'`)).toEqual([]);
+});
+
+test('an open transaction delays no worker, and its commit reaches the backlog', async () => {
+  const { jobs, add, pass, ran } = setUp(api);
+  await add('a', 'a', 'a', 'a', 'a');
+  await pass('0 s');
+  const tx = await db.pool.connect();
+  try {
+    await tx.query('begin');
+    await jobs.limits.set(api.for('a'), { rate: { units: 1, per: '1 min', burst: 10 } }, { tx });
+    await pass('1 min');
+    expect(await jobs.limits.get(api.for('a'))).toMatchObject({
+      own: undefined,
+      waiting: { count: 3 },
+    });
+    expect(ran).toHaveLength(2);
+    await tx.query('commit');
+  } finally {
+    tx.release(true);
+  }
+  await pass('0 s');
+  expect(ran).toHaveLength(5);
+});
+
+test('maintenance keeps only keys with a debt, a pause or a wait list, and own values', async () => {
+  const { jobs, add, pass } = setUp(api);
+  await jobs.limits.set(api.for('debt'), { rate: { units: 1, per: '1 day' } });
+  await add('idle', 'debt', 'paused', 'list', 'list');
+  await pass('0 s');
+  await advanceClock(db.pool, '11 min');
+  await retain();
+  expect(await readKeys()).toEqual(['api:debt', 'api:list', 'api:paused']);
+  const readLimits = () => select('select id from leasehold.limits order by 1');
+  expect(await readLimits()).toEqual(['api', 'api:debt', 'plan']);
+  await select(
+    `update leasehold.code_versions set processes = '{}', seen_at = seen_at - interval '8 days'`,
+  );
+  await retain();
+  expect(await readLimits()).toEqual(['api', 'api:debt']);
+});
+
+test('an erasure leaves no key, unless that would lift its limit', async () => {
+  const { jobs, add, pass } = setUp(api);
+  await jobs.limits.set(api.for('debt'), { rate: { units: 1, per: '1 day' } });
+  const added = await add('anna', 'anna', 'debt');
+  await pass('0 s');
+  await advanceClock(db.pool, '2 min');
+  await jobs.cancel(added);
+  expect(await jobs.delete(added)).toMatchObject({ count: 3 });
+  expect(await readKeys()).toEqual(['api:debt']);
+});
