@@ -37,9 +37,11 @@ set enable_hashjoin = off
 set enable_mergejoin = off
 as $$
 declare
-  v_key_ids constant text[] := leasehold.lock_requested_limits(p_requests);
+  v_key_ids constant text[] := array(select distinct jsonb_path_query(p_requests, '$[*].limits[*].key_id') #>> '{}');
   w record;
 begin
+  perform leasehold.check_limit_requests(p_requests);
+  perform leasehold.lock_limits(v_key_ids);
   for w in
     select i.* from rows from (
       jsonb_to_recordset(p_requests) as (job_id uuid, fencing_token bigint, claim_id uuid, seen jsonb, step text, limits jsonb)
@@ -109,6 +111,13 @@ begin
       continue when v_blocked_by is not null;
       -- Work that has had its turn goes before all that is reserved, or waits. So does work that needs nothing of this key.
       v_room := leasehold.limit_room(l, p_job_id, p_step, t.due_at is null and (l.concurrency is not null or not v_is_paid));
+      -- While promoted work is late, perhaps behind a herd in its queue, the bucket would overflow. So work that is here may take
+      -- as much as comes back within v_max_wait, which sends no promoted work back to the list.
+      if l.concurrency is null and v_room.frees_at - leasehold.turn_length() < clock_timestamp() - v_max_wait
+        and leasehold.limit_debt(l, clock_timestamp()) + v_cost <= l.rate * date_part('epoch', v_max_wait)
+      then
+        v_room := leasehold.limit_room(l, p_job_id, p_step, false);
+      end if;
       v_start := greatest(v_start, leasehold.limit_start(l, 0, v_cost));
       if v_room.has_list or v_room.free <= 0 or leasehold.limit_start(l, v_room.reserved_cost, v_cost) > clock_timestamp() + v_max_wait then
         v_blocked_by := l.key_id;
@@ -203,6 +212,7 @@ declare
   p leasehold.permits;
   w record;
 begin
+  perform leasehold.check_limit_requests(p_requests);
   -- The next in a list may be another step of the same job, whose checkpoint is being written just now. Promotion would skip it.
   perform from leasehold.job_state s
   where s.job_id = any (array(
@@ -211,7 +221,17 @@ begin
   )) and s.owner is not null
   order by s.job_id
   for no key update;
-  perform leasehold.lock_requested_limits(p_requests);
+  -- A step that has only paid a rate, and at the right cost, changes nothing in its key. So it does not queue for that lock.
+  perform leasehold.lock_limits(array(
+    select u.key_id
+    from jsonb_to_recordset(p_requests) i (job_id uuid, step text, limits jsonb),
+      jsonb_to_recordset(i.limits) u (key_id text, cost float8, pause_ms float8)
+    where u.pause_ms > 0 or (
+      select x.state = 'spent' and x.cost = u.cost
+      from leasehold.permits x
+      where x.job_id = i.job_id and x.step = coalesce(i.step, '') and x.key_id = u.key_id
+    ) is not true
+  ));
   for w in
     select i.job_id, i.fencing_token, coalesce(i.step, '') as step, u.*
     from jsonb_to_recordset(p_requests) i (job_id uuid, fencing_token bigint, step text, limits jsonb),
@@ -242,12 +262,10 @@ end
 $$;
 comment on function leasehold.release_limits is 'roles: service; router: home';
 
--- leasehold.lock_requested_limits: checks the requests of a worker, and locks their keys. Returns their ids. Internal.
-create or replace function leasehold.lock_requested_limits(p_requests jsonb) returns text[]
+-- leasehold.check_limit_requests: raises LH001 unless the requests of a worker are valid. Internal.
+create or replace function leasehold.check_limit_requests(p_requests jsonb) returns void
 language plpgsql
 as $$
-declare
-  v_key_ids text[];
 begin
   perform leasehold.reject_if(case
     when to_regnamespace('leasehold_shard') is not null then 'limit: is not available behind the shard router; use the rateLimit or concurrency of a queue'
@@ -257,9 +275,6 @@ begin
     when exists (select from jsonb_array_elements(p_requests) i where not leasehold.are_limit_uses(i -> 'limits'))
       then 'limits: give 1 to 10 of {"key_id", "cost"}, each with its own key and a cost from 0 to 1e12'
   end);
-  v_key_ids := array(select distinct jsonb_path_query(p_requests, '$[*].limits[*].key_id') #>> '{}');
-  perform leasehold.lock_limits(v_key_ids);
-  return v_key_ids;
 end
 $$;
 

@@ -120,12 +120,13 @@ begin
     exit when f.id is null;
     v_work_left := v_work_left - 1;
     exit when v_work_left <= 0;
+    f := leasehold.raise_flow_watermarks(f);
     continue when not f.is_unlimited and leasehold.stall_if_overdue(f);
     v_is_probe := leasehold.lacks_workers(f);
     v_has_tickets := false;
     v_has_moved := false;
 
-    for t in select x.* from leasehold.tickets x where x.flow_id = f.id and x.due_at is null order by x.id loop
+    for t in select x.* from leasehold.tickets x where x.flow_id = f.id and x.due_at is null and x.id >= f.min_ticket_id order by x.id loop
       v_has_tickets := true;
       v_work_left := v_work_left - 1;
       exit list when v_work_left <= 0;
@@ -232,20 +233,27 @@ begin
       where x.ctid = any (array(select y.ctid from leasehold.limit_checks y where y.key_id = p_key_id limit 1000))
       returning x.*
     )
-    select n.flow_id, bool_or(n.by_worker) as by_worker from taken n where n.flow_id is not null group by 1 order by min(n.id)
+    select n.flow_id, bool_or(n.by_worker) as by_worker,
+      coalesce(least(min(n.ticket_id), (select min(f.min_ticket_id) from leasehold.limit_flows f where f.id = n.flow_id)), 0) as min_ticket_id
+    from taken n
+    where n.flow_id is not null
+    group by 1
+    order by min(n.id)
   loop
-    select x.* into t from leasehold.tickets x where x.flow_id = c.flow_id and x.due_at is null order by x.id limit 1;
+    select x.* into t from leasehold.tickets x where x.flow_id = c.flow_id and x.due_at is null and x.id >= c.min_ticket_id order by x.id limit 1;
     if not found then
       delete from leasehold.limit_flows f where f.id = c.flow_id and f.key_id = p_key_id;
       continue;
     end if;
-    insert into leasehold.limit_flows as f (id, key_id, queue, type, lane, served_at)
-    values (c.flow_id, p_key_id, t.queue, t.type, t.lane, case when c.by_worker then clock_timestamp() end)
+    insert into leasehold.limit_flows as f (id, key_id, queue, type, lane, min_ticket_id, min_due_at, served_at)
+    values (c.flow_id, p_key_id, t.queue, t.type, t.lane, t.id,
+      coalesce((select max(x.min_due_at) from leasehold.limit_flows x where x.id = c.flow_id), '-infinity'), case when c.by_worker then clock_timestamp() end)
     on conflict (id, key_id) do update
     set stalled_by = case when leasehold.is_claimable(f.stalled_by) then f.stalled_by end,
+      min_ticket_id = t.id,
       served_at = coalesce(excluded.served_at, f.served_at),
       is_unlimited = f.is_unlimited and not c.by_worker
-    where c.by_worker or f.stalled_by is not null and not leasehold.is_claimable(f.stalled_by);
+    where c.by_worker or t.id < f.min_ticket_id or f.stalled_by is not null and not leasehold.is_claimable(f.stalled_by);
   end loop;
 end
 $$;
@@ -268,8 +276,9 @@ begin
     limit 1;
     exit when not found;
     v_lane := f.lane;
-    v_rank := coalesce((select t.since from leasehold.tickets t where t.flow_id = f.id and t.due_at is null order by t.id limit 1), '-infinity')
-      + f.lane * leasehold.ageing();
+    v_rank := coalesce((
+      select t.since from leasehold.tickets t where t.flow_id = f.id and t.due_at is null and t.id >= f.min_ticket_id order by t.id limit 1
+    ), '-infinity') + f.lane * leasehold.ageing();
     if v_rank < v_best then
       v_best := v_rank;
       flow := f;
@@ -288,6 +297,32 @@ begin
 end
 $$;
 
+-- leasehold.raise_flow_watermarks: returns the flow, with its low watermarks at most a second behind. Tickets that have had their
+-- turn leave dead index entries until a vacuum, and each turn would otherwise read them all. A ticket that joins below
+-- min_ticket_id comes with a row in limit_checks, which lowers it again. Internal.
+create or replace function leasehold.raise_flow_watermarks(inout f leasehold.limit_flows)
+language plpgsql
+as $$
+declare
+  v_overdue_at constant timestamptz := clock_timestamp() - leasehold.turn_length();
+begin
+  if f.min_due_at > v_overdue_at - interval '1 second' then
+    return;
+  end if;
+  update leasehold.limit_flows x
+  set min_ticket_id = coalesce((
+      select t.id from leasehold.tickets t where t.flow_id = f.id and t.due_at is null and t.id >= f.min_ticket_id order by t.id limit 1
+    ), f.min_ticket_id),
+    min_due_at = least(
+      v_overdue_at,
+      (select t.due_at from leasehold.tickets t where t.flow_id = f.id and t.due_at >= f.min_due_at order by t.due_at limit 1),
+      (select t.due_at from leasehold.tickets t where t.queue = f.queue and not t.is_probe and t.due_at >= f.min_due_at order by t.due_at limit 1)
+    )
+  where x.id = f.id and x.key_id = f.key_id
+  returning x.min_ticket_id, x.min_due_at into f.min_ticket_id, f.min_due_at;
+end
+$$;
+
 -- leasehold.stall_if_overdue: takes a flow out of its list if no worker has come for its last turn. Returns whether it has.
 -- Internal.
 create or replace function leasehold.stall_if_overdue(f leasehold.limit_flows) returns boolean
@@ -299,13 +334,13 @@ begin
   select t.job_id into v_job_id
   from (
     select x.job_id from leasehold.tickets x
-    where x.flow_id = f.id and x.due_at < (select clock_timestamp() - leasehold.turn_length())
+    where x.flow_id = f.id and x.due_at >= f.min_due_at and x.due_at < (select clock_timestamp() - leasehold.turn_length())
     order by x.due_at desc
     limit 20
   ) t
   where leasehold.is_claimable(t.job_id)
   limit 1;
-  if not found or not exists (select from leasehold.tickets x where x.flow_id = f.id and x.due_at is null) then
+  if not found or not exists (select from leasehold.tickets x where x.flow_id = f.id and x.due_at is null and x.id >= f.min_ticket_id) then
     return false;
   end if;
   update leasehold.limit_flows x set stalled_by = v_job_id, stalled_at = clock_timestamp() where x.id = f.id and x.key_id = f.key_id;
@@ -325,7 +360,7 @@ begin
     select
     from (
       select x.job_id from leasehold.tickets x
-      where x.queue = f.queue and not x.is_probe and x.due_at between coalesce(f.served_at, '-infinity') and v_now - leasehold.turn_length()
+      where x.queue = f.queue and not x.is_probe and x.due_at between greatest(f.served_at, f.min_due_at) and v_now - leasehold.turn_length()
       order by x.due_at desc
       limit 20
     ) t
@@ -389,11 +424,12 @@ declare
   v_returns constant boolean := p_key_id = any (f.passed);
 begin
   delete from leasehold.limit_flows x where x.id = f.id and x.key_id = f.key_id;
-  insert into leasehold.limit_flows as x (id, key_id, queue, type, lane, served_at, turn, passed, passed_at)
-  values (f.id, p_key_id, f.queue, f.type, f.lane, f.served_at,
+  insert into leasehold.limit_flows as x (id, key_id, queue, type, lane, min_ticket_id, min_due_at, served_at, turn, passed, passed_at)
+  values (f.id, p_key_id, f.queue, f.type, f.lane, f.min_ticket_id, f.min_due_at, f.served_at,
     case when v_returns or f.turn = 0 then 0 else coalesce((select k.turns from leasehold.limit_keys k where k.id = p_key_id), 0) end,
     array_remove(f.passed, f.key_id) || f.key_id, coalesce(f.passed_at, clock_timestamp()))
-  on conflict (id, key_id) do update set passed = excluded.passed, passed_at = least(x.passed_at, excluded.passed_at);
+  on conflict (id, key_id) do update
+  set passed = excluded.passed, passed_at = least(x.passed_at, excluded.passed_at), min_ticket_id = least(x.min_ticket_id, f.min_ticket_id);
   with freed as (
     delete from leasehold.permits p where p.job_id = t.job_id and p.step = t.step and p.key_id >= p_key_id and p.state || '' = 'reserved'
     returning p.key_id

@@ -51,9 +51,8 @@ begin
     from input i
     group by i.limits, i.queue, i.has_tenant
   ),
-  waiting as (
-    update leasehold.job_state s
-    set run_at = s.run_at + interval '366 days', retry_until = s.retry_until + interval '366 days', waits_for = leasehold.limit_wait()
+  waiting as materialized (
+    select s.job_id, s.queue, j.type, j.run_at, s.home_lane, case when n.has_tenant then s.ordering_key end as tenant, n.limits
     from (
       select g.limits, g.has_tenant, unnest(g.ids) as id
       from grouped g
@@ -63,10 +62,16 @@ begin
       ) end
     ) n
     cross join lateral (select x.id, x.type, x.run_at, x.created_at from leasehold.jobs x where x.id = n.id offset 0) j
+    cross join lateral (select x.* from leasehold.job_state x where x.job_id = j.id offset 0) s
     -- The jobs of a batch are due a microsecond apart.
-    where s.job_id = j.id and j.created_at = p_now and j.run_at <= p_now + interval '100 milliseconds'
+    where j.created_at = p_now and j.run_at <= p_now + interval '100 milliseconds'
       and s.after_job_id is null and s.waits_for is null
-    returning s.job_id, s.queue, j.type, j.run_at, s.home_lane, case when n.has_tenant then s.ordering_key end as tenant, n.limits
+  ),
+  -- Not a join, because the plan for an empty table would begin with job_state, and later read the whole backlog.
+  postponed as (
+    update leasehold.job_state s
+    set run_at = s.run_at + interval '366 days', retry_until = s.retry_until + interval '366 days', waits_for = leasehold.limit_wait()
+    where s.job_id = any (array(select w.job_id from waiting w))
   ),
   added as (
     insert into leasehold.tickets (job_id, step, flow_id, key_id, limits, is_paid, queue, type, has_tenant, lane, since)
@@ -76,8 +81,8 @@ begin
     order by w.run_at
     returning id, key_id, flow_id
   )
-  insert into leasehold.limit_checks (key_id, flow_id, at_commit)
-  select a.key_id, a.flow_id, row_number() over (order by min(a.id)) <= 100 from added a group by 1, 2 order by min(a.id);
+  insert into leasehold.limit_checks (key_id, flow_id, ticket_id, at_commit)
+  select a.key_id, a.flow_id, min(a.id), row_number() over (order by min(a.id)) <= 100 from added a group by 1, 2 order by min(a.id);
 end
 $$;
 
@@ -165,10 +170,10 @@ create or replace function leasehold.check_flow(t leasehold.tickets, p_key_id te
 language plpgsql
 as $$
 begin
-  insert into leasehold.limit_checks (key_id, flow_id, by_worker)
-  select f.key_id, f.id, true from leasehold.limit_flows f where f.id = t.flow_id and f.stalled_by = t.job_id
+  insert into leasehold.limit_checks (key_id, flow_id, ticket_id, by_worker)
+  select f.key_id, f.id, t.id, true from leasehold.limit_flows f where f.id = t.flow_id and f.stalled_by = t.job_id
   union
-  select p_key_id, t.flow_id, true where p_key_id is not null;
+  select p_key_id, t.flow_id, t.id, true where p_key_id is not null;
 end
 $$;
 

@@ -1,0 +1,89 @@
+/** What limits cost in statements and locks. `test/proofs/plans/limit-plans.release.test.ts` counts their pages. */
+import pg from 'pg';
+import { expect, onTestFinished, test, vi } from 'vitest';
+
+import { defineJob, defineLimit, unchecked } from '../../../functions/package/index.ts';
+import { createLab } from './support/lab.ts';
+
+const { db, createApp } = await createLab();
+const api = defineLimit({ name: 'api', rate: { units: 1, per: '1 min' } });
+
+async function begin() {
+  const tx = await db.pool.connect();
+  onTestFinished(() => tx.release(true));
+  await tx.query('begin');
+  return tx;
+}
+
+test('a job or a step without a limit sends no statement for limits, and a job under a rate sends one', async () => {
+  const plain = defineJob({ type: 'plain', run: (_, ctx) => ctx.step('one', () => 1) });
+  const exempt = defineJob({ type: 'exempt', limit: () => undefined, run: () => undefined });
+  const limited = defineJob({ type: 'limited', limit: api, run: () => undefined });
+  const { jobs, pass } = createApp([plain, exempt, limited], [api]);
+  const query = vi.spyOn(pg.Client.prototype, 'query');
+  onTestFinished(() => query.mockRestore());
+  const sent = () =>
+    JSON.stringify(query.mock.calls).match(/(?<=leasehold\.)(\w+_limits|promote_waiting)/g) ?? [];
+
+  const added = await jobs.enqueue([plain.job(), exempt.job()]);
+  await pass('1 s');
+  for (const { id } of added) expect(await jobs.get(id)).toMatchObject({ state: 'succeeded' });
+  expect(sent()).toEqual([]);
+  await jobs.enqueue(limited);
+  await pass('1 s');
+  expect(sent()).toEqual(['acquire_limits']);
+});
+
+test('a step that has paid the right cost ends without the lock of its key', async () => {
+  const other = await begin();
+  const lockKey = async () => void (await other.query(`select leasehold.lock_limits('{api:}')`));
+  const flow = defineJob({
+    type: 'flow',
+    run: (_, ctx) => ctx.step('call', lockKey, { limit: api }),
+  });
+  const { jobs, pass } = createApp([flow], [api]);
+  await jobs.enqueue(flow);
+  await pass('1 s');
+  await expect
+    .poll(async () => (await db.pool.query('select from leasehold.permits')).rows)
+    .toEqual([]);
+});
+
+test('a job that commits after later ones have had their turn is not left below the low watermark', async () => {
+  const ran: string[] = [];
+  const mail = defineJob({
+    type: 'mail',
+    schema: unchecked<string>(),
+    limit: api,
+    run: ({ payload }) => void ran.push(payload),
+  });
+  const { jobs, pass } = createApp([mail], [api]);
+  await pass('0 s');
+  const tx = await begin();
+  await jobs.enqueue(mail, 'late', { tx });
+  await jobs.enqueue(['a', 'b', 'c'].map((name) => mail.job(name)));
+  await pass('0 s');
+  await pass('1 min');
+  await tx.query('commit');
+  await pass('1 min', 2);
+  expect(ran).toEqual(['a', 'b', 'late', 'c']);
+});
+
+test('while promoted jobs are late, a step takes the units that would be lost', async () => {
+  const fast = defineLimit({ name: 'fast', rate: { units: 5, per: '1 s' } });
+  const ran: string[] = [];
+  const unserved = defineJob({ type: 'unserved', limit: fast, run: () => undefined });
+  const flow = defineJob({
+    type: 'flow',
+    schema: unchecked<string>(),
+    run: ({ payload }, ctx) => ctx.step('call', () => ran.push(payload), { limit: fast }),
+  });
+  const { jobs, pass } = createApp([flow], [fast]);
+  await pass('0 s');
+  await jobs.enqueue(Array.from({ length: 50 }, () => unserved.job()));
+  await jobs.enqueue(flow, 'in time');
+  await pass('100 ms');
+  await jobs.enqueue([flow.job('late'), flow.job('late')]);
+  await pass('400 ms');
+  expect(ran).toEqual(['late']);
+});
