@@ -5,7 +5,9 @@
 -- These tables have no index by age, which each acquisition would have to write. They hold only recent work, so this reads them.
 create or replace function leasehold.retain_limits(p_page int, p_now timestamptz, out removed int, out more boolean)
 language plpgsql
-set enable_seqscan = on
+set enable_seqscan = off
+set jit = off
+set enable_bitmapscan = off
 as $$
 declare
   v_permits int;
@@ -58,6 +60,9 @@ $$;
 -- since its oldest job was created. Other keys lose only the use that the dashboard shows. Internal.
 create or replace function leasehold.erase_limit_keys(p_since timestamptz) returns void
 language plpgsql
+set enable_seqscan = off
+set jit = off
+set enable_bitmapscan = off
 as $$
 declare
   v_now constant timestamptz := clock_timestamp();
@@ -81,19 +86,22 @@ as $$
   left join leasehold.limits o on o.id = k.id
   where (k.paused_until > p_now) is not true
     and (k.debt > coalesce(o.units / o.per_ms, d.units / d.per_ms) * 1000 * date_part('epoch', p_now - k.used_at)) is not true
-    and not exists (select from leasehold.permits p where p.key_id = k.id and p.state = 'held')
-    and not exists (select from leasehold.permits p where p.key_id = k.id and p.state = 'reserved')
-    and not exists (
-      select
+    -- Scalar subqueries, because the planner may evaluate "exists" by hashing the whole table.
+    and (select true from leasehold.permits p where p.key_id = k.id and p.state = 'held' limit 1) is null
+    and (select true from leasehold.permits p where p.key_id = k.id and p.state = 'reserved' limit 1) is null
+    and (
+      select true
       from (
-        select x.id, x.key_id from leasehold.limit_flows x where x.stalled_by is null
+        select x.id from leasehold.limit_flows x where x.key_id = k.id and x.stalled_by is null
         union all
-        select x.id, x.key_id from leasehold.limit_flows x where x.stalled_by is not null
+        select x.id from leasehold.limit_flows x where x.key_id = k.id and x.stalled_by is not null
         union all
-        select c.flow_id, c.key_id from leasehold.limit_checks c
+        select c.flow_id from leasehold.limit_checks c where c.key_id = k.id
+        offset 0
       ) f
-      where f.key_id = k.id and (select true from leasehold.tickets t where t.flow_id = f.id and t.due_at is null order by t.id limit 1)
-    )
+      where (select true from leasehold.tickets t where t.flow_id = f.id and t.due_at is null order by t.id limit 1)
+      limit 1
+    ) is null
 $$;
 
 -- leasehold.remove_limit_keys: deletes those of these keys that it can lock, and that are still idle then, with their empty flows.
@@ -120,7 +128,7 @@ begin
   with gone as (
     delete from leasehold.limit_keys k
     where k.id = any (array(
-      select i.id from unnest(p_key_ids) n (id), lateral (select x.id from leasehold.idle_limit_keys(v_now) x where x.id = n.id offset 0) i
+      select i.id from unnest(p_key_ids) n (id), lateral (select x.id from leasehold.idle_limit_keys(v_now) x where x.id = n.id collate "C" offset 0) i
     ))
     returning k.id
   ),

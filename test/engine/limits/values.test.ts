@@ -108,6 +108,27 @@ test('maintenance keeps only keys with a debt, a pause or a wait list, and own v
   expect(await readLimits()).toEqual(['api', 'api:debt']);
 });
 
+test('maintenance does not read all keys for each that it deletes', async () => {
+  await select(`insert into leasehold.limit_keys (id) select 'api:' || generate_series(1, 2000)`);
+  const tx = await db.pool.connect();
+  const countReads = async () => {
+    const { rows } = await tx.query<{ reads: string }>(
+      `select seq_tup_read + idx_tup_fetch as reads from pg_stat_xact_user_tables where relname = 'limit_keys'`,
+    );
+    return Number(rows[0]?.reads);
+  };
+  try {
+    await tx.query('begin');
+    const before = await countReads();
+    expect((await tx.query('select * from leasehold.retain_limits(100, now())')).rows).toEqual([
+      { removed: 100, more: true },
+    ]);
+    expect((await countReads()) - before).toBeLessThan(5000);
+  } finally {
+    tx.release(true);
+  }
+});
+
 test('an erasure leaves no key, unless that would lift its limit', async () => {
   const { jobs, add, pass } = setUp(api);
   await jobs.limits.set(api.for('debt'), { rate: { units: 1, per: '1 day' } });
