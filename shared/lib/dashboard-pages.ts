@@ -7,6 +7,7 @@ export const PAGE_NAMES = {
   jobs: 'Jobs',
   'needs-a-person': 'Needs a person',
   schedules: 'Schedules',
+  limits: 'Limits',
   workers: 'Workers',
   outbox: 'Outbox',
   history: 'History',

@@ -13,6 +13,7 @@ import { JobView } from './views/job/job.tsx';
 import { JobsView } from './views/jobs/jobs.tsx';
 import { NewJobView } from './views/new-job.tsx';
 import { OutboxView } from './views/outbox.tsx';
+import { LimitsView } from './views/limits.tsx';
 import { OverviewView } from './views/overview.tsx';
 import { Palette } from './views/palette.tsx';
 import { QueueView } from './views/queue/queue.tsx';
@@ -72,6 +73,7 @@ const VIEWS: Readonly<Record<Page, typeof JobsView>> = {
   jobs: JobsView,
   'needs-a-person': EscalationsView,
   schedules: SchedulesView,
+  limits: LimitsView,
   workers: WorkersView,
   outbox: OutboxView,
   history: HistoryView,

@@ -186,14 +186,17 @@ const MENU: readonly MenuEntry[] = [
   { page: 'jobs', icon: 'jobs', letter: 'j' },
   { page: 'needs-a-person', icon: 'person', letter: 'p', count: 'escalated' },
   { page: 'schedules', icon: 'schedules', letter: 's' },
+  { page: 'limits', icon: 'limits', letter: 'l' },
   { page: 'workers', icon: 'workers', letter: 'w' },
   { page: 'outbox', icon: 'outbox', letter: 'x' },
   { page: 'history', icon: 'history', letter: 'h' },
 ];
 
-/** The outbox belongs to no queue, so people who may only see certain queues don't get it. */
+/** Limits and the outbox belong to no queue, so people who may only see certain queues don't get them. */
 export function getMenu(): readonly MenuEntry[] {
-  return MENU.filter(({ page }) => page !== 'outbox' || session.queues === null);
+  return MENU.filter(
+    ({ page }) => (page !== 'outbox' && page !== 'limits') || session.queues === null,
+  );
 }
 
 /** Not empty if the person has turned the single-key shortcuts off. */

@@ -1,0 +1,339 @@
+/** The page of limits: the busiest keys of each, and beside them one key with its wait list and its own values. */
+import { useLayoutEffect, useRef, useState } from 'preact/hooks';
+
+import type { ApiResult } from '../../../../shared/client/connection.ts';
+import type { LimitDocument, StoredValues } from '../../../../shared/limits/schemas.ts';
+import { call, clock, go, may, notify } from '../dashboard-state.ts';
+import { useLoaded, useReloads, useResource, useTicks, type Loaded } from '../hooks.ts';
+import {
+  describeValue,
+  Field,
+  FormFields,
+  ProblemLine,
+  useForm,
+  useSubmit,
+  type Fields,
+} from '../parts/form.tsx';
+import { counted, plural, secondsSince, shortId, span, wholeNumber } from '../parts/format.ts';
+import { Icon } from '../parts/icon.tsx';
+import { Answer, Columns, Head } from '../parts/page.tsx';
+import { Ago, Button, Empty, Link, LoadStatus } from '../parts/parts.tsx';
+import { jobPath, pathTo, queuePath, type Filters } from '../router.ts';
+
+const POLL_MS = 5000;
+const FIELDS = {
+  units: { label: 'Units', kind: 'fraction', range: [1e-6, 1e12] },
+  per_ms: { label: 'Per, such as 1 min', unitMs: 1 },
+  burst: { label: 'Burst', kind: 'fraction', range: [1e-6, 1e12] },
+  concurrency: { label: 'Concurrency', kind: 'number' },
+} satisfies Fields;
+
+export function LimitsView({ query: { name, key = '' } }: { readonly query: Filters }) {
+  const [saves, setSaves] = useState(0);
+  const list = useLoaded('listLimits', {});
+  const limits = list.value?.limits;
+  usePolling(list, limits?.flatMap(({ keys }) => keys) ?? []);
+  const busy = limits?.filter(({ keys }) => keys.some(({ waiting }) => waiting.count > 0)).length;
+  const changed = (): void => {
+    setSaves(saves + 1);
+    list.reload();
+  };
+  return (
+    <>
+      <Head title="Limits" />
+      <div class={name ? 'plans' : ''}>
+        <div>
+          <LoadStatus of={list} />
+          {limits?.length === 0 ? (
+            <Empty title="No limits">
+              With <code>defineLimit</code>, jobs and steps share a rate or a concurrency.
+            </Empty>
+          ) : (
+            limits && (
+              <Answer>
+                <strong>
+                  {busy ? `Work waits for ${plural(busy, 'limit')}.` : 'Nothing waits for a limit.'}
+                </strong>{' '}
+                Each shows its ten busiest keys.
+              </Answer>
+            )
+          )}
+          {limits?.map((limit) => (
+            <LimitSection key={limit.name} limit={limit} saves={saves} />
+          ))}
+        </div>
+        {name && <KeyPanel key={`${name}:${key}`} of={{ name, key }} changed={changed} />}
+      </div>
+    </>
+  );
+}
+
+/** Use changes without an event. Once it no longer changes quickly, only events reload, so that the database can sleep. */
+function usePolling(loaded: Loaded<unknown>, keys: readonly LimitDocument[]): void {
+  const lastAt = useRef(clock.peek());
+  useReloads(loaded, () => !keys.some(isChanging));
+  useTicks(() => {
+    if (!keys.some(isChanging) || loaded.isBusy() || clock.peek() - lastAt.current < POLL_MS)
+      return;
+    lastAt.current = clock.peek();
+    loaded.reload();
+  });
+}
+
+function isChanging({ used, window_seconds, running }: LimitDocument): boolean {
+  return running > 0 || (used > 0 && window_seconds <= 60);
+}
+
+function LimitSection(props: {
+  readonly limit: ApiResult<'listLimits'>['limits'][number];
+  readonly saves: number;
+}) {
+  const { name, declared, keys } = props.limit;
+  const [isOpen, setOpen] = useState(false);
+  return (
+    <section class="limit" aria-label={`Limit ${name}`}>
+      <div class="band-head">
+        <h2>{name}</h2>
+        <span class="quiet">{describeValues(declared)}</span>
+      </div>
+      {keys.length > 0 && (
+        <table class="table">
+          <caption class="unseen">The busiest keys of {name}</caption>
+          <thead>
+            <tr>
+              <Columns texts={['Key', 'Use']} numbers={['Waiting', 'Longest wait']} />
+            </tr>
+          </thead>
+          <tbody>
+            {keys.map((one) => (
+              <tr key={one.key}>
+                <th scope="row">
+                  <KeyLink of={one} />
+                  {one.own && <small>Own: {describeValues(one.own)}</small>}
+                </th>
+                <td>
+                  <Use of={one} />
+                </td>
+                <td class="num" data-label="Waiting">
+                  {counted(one.waiting)}
+                </td>
+                <td class="num" data-label="Longest wait">
+                  {one.oldest[0] ? span(secondsSince(one.oldest[0].since, clock.value)) : '–'}
+                </td>
+              </tr>
+            ))}
+          </tbody>
+        </table>
+      )}
+      <div class="section">
+        {keys.length === 0 && <p class="quiet">Not used lately.</p>}
+        <details class="fold" onToggle={(event) => setOpen(event.currentTarget.open)}>
+          <summary>Own values and other keys</summary>
+          {isOpen && <OtherKeys key={props.saves} name={name} />}
+        </details>
+      </div>
+    </section>
+  );
+}
+
+type Key = Pick<LimitDocument, 'name' | 'key'>;
+
+function KeyLink({ of: { name, key } }: { readonly of: Key }) {
+  return (
+    <Link to={pathTo('limits', { name, key })} class="name">
+      {key || '(no key)'}
+    </Link>
+  );
+}
+
+function Use({ of }: { readonly of: LimitDocument }) {
+  const { units, per_ms, concurrency } = of.values;
+  return (
+    <>
+      {units !== null && per_ms !== null && (
+        <Budget
+          used={(of.used * per_ms) / (of.window_seconds * 1000)}
+          of={units}
+          unit={`per ${describeValue(FIELDS.per_ms, per_ms)}`}
+        />
+      )}
+      {concurrency !== null && <Budget used={of.running} of={concurrency} unit="running" />}
+      {of.paused_until && Date.parse(of.paused_until) > clock.value && (
+        <p class="small watch">
+          Paused by a RetryAfter. Resumes <Ago at={of.paused_until} />.
+        </p>
+      )}
+      {of.capped_by && (
+        <p class="small watch">
+          The queue <Link to={queuePath(of.capped_by.queue)}>{of.capped_by.queue}</Link> runs only{' '}
+          {of.capped_by.key_concurrency} per tenant. Raise its <code>keyConcurrency</code>.
+        </p>
+      )}
+    </>
+  );
+}
+
+function Budget({
+  used,
+  of,
+  unit,
+}: {
+  readonly used: number;
+  readonly of: number;
+  readonly unit: string;
+}) {
+  return (
+    <p class="budget">
+      <span aria-hidden="true">
+        <i style={{ width: `${Math.min(100, (100 * used) / of)}%` }} />
+      </span>
+      {amount(used < 10 ? Number(used.toFixed(1)) : Math.round(used))} of {amount(of)} {unit}
+    </p>
+  );
+}
+
+function OtherKeys({ name }: { readonly name: string }) {
+  const [key, setKey] = useState('');
+  const { submit } = useSubmit(async () => go(pathTo('limits', { name, key })));
+  const own = useResource<ApiResult<'listLimitKeys'>>([name], {
+    async load(signal, cursor, before) {
+      const page = await call('listLimitKeys', { name, cursor }, { signal });
+      return { ...page, keys: [...(before?.keys ?? []), ...page.keys] };
+    },
+    next: (page) => page.next_cursor,
+  });
+  return (
+    <>
+      <form onSubmit={submit}>
+        <Field id={`key-of-${name}`} label={`Key of ${name}`} value={key} onInput={setKey} />
+        <button type="submit" class="button">
+          Open
+        </button>
+      </form>
+      <LoadStatus of={own} />
+      {own.value?.keys.length === 0 && <p class="quiet">No key has its own values.</p>}
+      <ul class="list">
+        {own.value?.keys.map((one) => (
+          <li key={one.key}>
+            <KeyLink of={{ name, key: one.key }} />
+            <span>{describeValues(one.own)}</span>
+          </li>
+        ))}
+      </ul>
+      {own.value?.next_cursor && <Button onClick={own.loadMore}>Load more keys</Button>}
+    </>
+  );
+}
+
+function KeyPanel({ of, changed }: { readonly of: Key; readonly changed: () => void }) {
+  const loaded = useLoaded('getLimit', of);
+  const { value } = loaded;
+  usePolling(loaded, value ? [value] : []);
+  const title = useRef<HTMLHeadingElement>(null);
+  useLayoutEffect(() => title.current?.focus(), []);
+  const save = async (values: object): Promise<void> => {
+    const stored = await call('putLimit', { ...of, ...values });
+    notify(`${of.key || of.name} now allows ${describeValues(stored.values)}.`);
+    go(pathTo('limits'));
+    document.querySelector('h1')?.focus();
+    changed();
+  };
+  const form = useForm(FIELDS, {
+    prefix: 'limit-',
+    saved: value?.own ?? {},
+    send: (values) => save({ ...value?.own, ...values }),
+  });
+  const { concurrency: _, ...rateFields } = FIELDS;
+  return (
+    <form class="edit drawer limit-key" aria-labelledby="edit-title" onSubmit={form.submit}>
+      <div class="section-head">
+        <Link to={pathTo('limits')} class="button plain square back" label="Back to all limits">
+          <Icon name="back" />
+        </Link>
+        <h2 id="edit-title" tabindex={-1} ref={title}>
+          {of.key ? `${of.name}: ${of.key}` : of.name}
+        </h2>
+      </div>
+      <LoadStatus of={loaded} />
+      {value && (
+        <>
+          <div>
+            <Use of={value} />
+          </div>
+          <WaitList of={value} />
+          <fieldset class="schedule-fields" aria-label="Own values" disabled={!may('operate')}>
+            <p>
+              <b>Own values.</b> What you leave empty is as the code declares:{' '}
+              {describeValues(value.declared)}.
+            </p>
+            <div class="pair">
+              <FormFields
+                form={form}
+                fields={value.values.concurrency === null ? rateFields : FIELDS}
+              />
+            </div>
+          </fieldset>
+          <div class="send">
+            {form.problem && <ProblemLine>{form.problem}</ProblemLine>}
+            {may('operate') && (
+              <button type="submit" class="button primary">
+                Save
+              </button>
+            )}
+            <Link to={pathTo('limits')} class="button plain">
+              Close
+            </Link>
+            {may('operate') && value.own && (
+              <Button
+                class="plain"
+                onClick={() => {
+                  for (const field of Object.keys(FIELDS)) form.set(field, '');
+                }}
+              >
+                Clear all
+              </Button>
+            )}
+          </div>
+        </>
+      )}
+    </form>
+  );
+}
+
+function WaitList({ of: { waiting, oldest } }: { readonly of: LimitDocument }) {
+  if (oldest.length === 0) return <p class="quiet">Nothing waits for this key.</p>;
+  return (
+    <div>
+      <p>
+        <b>{counted(waiting)} waiting.</b> The oldest:
+      </p>
+      <ul class="list">
+        {oldest.map(({ job_id, queue, step, since }) => (
+          <li key={`${job_id} ${step}`}>
+            <span>
+              <Link to={jobPath(job_id)} class="mono">
+                {shortId(job_id)}
+              </Link>{' '}
+              in <Link to={pathTo('jobs', { queue })}>{queue}</Link>
+              {step && `, step ${step}`}
+            </span>
+            <span class="quiet">{span(secondsSince(since, clock.value))}</span>
+          </li>
+        ))}
+      </ul>
+    </div>
+  );
+}
+
+function describeValues({ units, per_ms, burst, concurrency }: StoredValues): string {
+  const parts = [
+    units && `${amount(units)} per ${describeValue(FIELDS.per_ms, per_ms)}`,
+    burst && `a burst of ${amount(burst)}`,
+    concurrency && `${amount(concurrency)} at once`,
+  ];
+  return parts.filter(Boolean).join(', ') || 'no limit';
+}
+
+function amount(value: number): string {
+  return Number.isInteger(value) ? wholeNumber(value) : String(value);
+}

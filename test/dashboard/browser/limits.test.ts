@@ -1,0 +1,59 @@
+/** The page of limits. */
+import { afterAll, beforeAll, expect, test } from 'vitest';
+
+import { uuidv7 } from 'uuidv7';
+import { axeFaults } from './support/axe.ts';
+import { withBrowser } from './support/chromium.ts';
+import { createDashboardHarness } from './support/dashboard-harness.ts';
+import type { DashboardHarness } from './support/dashboard-harness.ts';
+
+let dashboard: DashboardHarness;
+
+withBrowser('limits', () => {
+  beforeAll(async () => {
+    dashboard = await createDashboardHarness();
+  });
+  afterAll(() => dashboard.close());
+
+  test('it shows use, a pause and a wait list, and sets and resets own values', async () => {
+    const { pool } = dashboard.deployment.database;
+    await pool.query(`
+      insert into leasehold.limits values ('llm', 90000, 3600000, null, null), ('plan', null, null, null, 1);
+      insert into leasehold.limit_keys (id, used, used_at, paused_until)
+      values ('llm:large', 61000, now() + '10 min', null), ('plan:acme', 0, now(), now() + '1 h');
+      select leasehold.configure_queue('reports', '{"key_mode": "fair", "key_concurrency": 2}', 'sam')`);
+    const job = {
+      queue: 'reports',
+      type: 'report',
+      ordering_key: 'acme',
+      limits: [{ key_id: 'plan:acme', cost: 1 }],
+    };
+    const added = [1, 2, 3].map(() => ({ ...job, id: uuidv7() }));
+    await pool.query(`select leasehold.enqueue_batch($1, 'sam')`, [JSON.stringify(added)]);
+    const { page } = await dashboard.person({ subject: 'anna' });
+    const see = (text: string) => page.getByText(text).first().waitFor();
+    const follow = (name: string) => page.getByRole('link', { name, exact: true }).first().click();
+    const press = (name: string) => page.getByRole('button', { name, exact: true }).click();
+
+    await follow('Limits');
+    await see('Work waits for 1 limit.');
+    await see('61,000 of 90,000 per 1 h');
+    await see('Paused by a RetryAfter');
+    await follow('acme');
+    await see('3 waiting.');
+    expect(await page.locator(`a[href$="${added[0]?.id}"]`).count()).toBe(1);
+    await page.getByLabel('Concurrency').fill('10');
+    await press('Save');
+    await see('Own: 10 at once');
+    await see('runs only 2 per tenant');
+
+    await page.getByText('Own values and other keys').last().click();
+    await page.getByLabel('Key of plan').fill('acme');
+    await press('Open');
+    await press('Clear all');
+    expect(await axeFaults(page)).toEqual([]);
+    await press('Save');
+    await see('acme now allows 1 at once.');
+    await see('No key has its own values.');
+  });
+});
