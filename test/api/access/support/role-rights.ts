@@ -18,9 +18,6 @@ const PRODUCER = [
   'append_event',
   'publish_keyed_events',
   'spawn',
-  'acquire_limits',
-  'release_limits',
-  'promote_waiting',
   'add_as_step',
 ];
 const SIGNALER = ['announce_commit', 'signal', 'signal_by_key'];
@@ -140,6 +137,9 @@ const SERVICE = [
   ...SIGNALER,
   ...WORKER,
   ...CONSUMER,
+  'acquire_limits',
+  'release_limits',
+  'promote_waiting',
   ...OPERATOR,
   'apply_declarations',
   'check_environment',
