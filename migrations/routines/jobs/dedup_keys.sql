@@ -21,6 +21,7 @@ declare
   v_after_job_id uuid;
   v_debounce_until timestamptz;
   v_is_overdue boolean;
+  v_ticket leasehold.tickets;
   v_stored leasehold.enqueued_job;
   -- The live job that has the dedup key.
   r leasehold.job_state;
@@ -70,12 +71,15 @@ begin
   else
     v_after_job_id := r.after_job_id;
     r.replaced_by := n.id;
+    if r.waits_for = leasehold.limit_wait() then
+      select t.* into v_ticket from leasehold.tickets t where t.job_id = r.job_id and t.step = '';
+    end if;
     perform leasehold.end_cancelled(r, p_actor, 'replaced');
     if r.ordering_key = n.ordering_key then
       p_key_seq := r.key_seq;
     end if;
     -- Inherit the deadline of max_wait_seconds, unless the replaced job has already had an attempt.
-    if n.debounce_key is not null and r.fencing_token = 0 then
+    if n.debounce_key is not null and (r.fencing_token = 0 or r.attempt = 0 and r.waits_for = leasehold.limit_wait()) then
       v_debounce_until := (select j.debounce_until from leasehold.jobs j where j.id = r.job_id);
       v_is_overdue := v_debounce_until <= p_now and r.run_at <= p_now;
     end if;
@@ -94,6 +98,9 @@ begin
   end if;
   select * into v_stored
   from leasehold.store_jobs(jsonb_build_array(p_job), array[n.queue], p_now, p_actor, p_key_seq, p_index, v_debounce_until, v_after_job_id);
+  if v_ticket.job_id is not null then
+    perform leasehold.inherit_ticket(n.id, v_ticket);
+  end if;
   if v_is_overdue then
     perform leasehold.take_position(n.id, r, p_actor);
   end if;

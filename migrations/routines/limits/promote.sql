@@ -161,6 +161,9 @@ begin
       select s.* into r from leasehold.job_state s where s.job_id = t.job_id for no key update skip locked;
       if not found then
         continue when exists (select from leasehold.job_state s where s.job_id = t.job_id);
+        -- Its job has ended. Whoever deletes that one may wait for a job that we have locked.
+        perform from leasehold.tickets x where x.job_id = t.job_id and x.step = t.step for update skip locked;
+        continue when not found;
       end if;
       v_has_moved := true;
       v_at := case when f.is_unlimited then clock_timestamp() else v_at end;
@@ -455,7 +458,12 @@ declare
   v_at constant timestamptz := greatest(p_at, clock_timestamp());
 begin
   if t.step <> '' then
-    update leasehold.steps x set until = least(x.until, v_at) where x.job_id = r.job_id and x.name = t.step and x.state in ('retrying', 'begun');
+    -- The retry time of a step that has failed counts from started_at, and this wait uses none of it.
+    update leasehold.steps x
+    set until = least(x.until, v_at),
+      started_at = x.started_at + case when x.count > 0 and t.due_at is null and x.until > v_at + interval '100 days'
+        then v_at - (x.until - interval '366 days') else '0' end
+    where x.job_id = r.job_id and x.name = t.step and x.state in ('retrying', 'begun');
     if not found or r.stop_reason is not null then
       return 'gone';
     -- The backoff of another step holds only that step back. One of the whole job holds all.

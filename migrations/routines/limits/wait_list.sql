@@ -86,6 +86,22 @@ begin
 end
 $$;
 
+-- leasehold.inherit_ticket: a new job takes the place, or the turn, of the job with the ticket t, which it has replaced. Otherwise
+-- each replacement would go to the back of the list, and with steady input none would start. Internal.
+create or replace function leasehold.inherit_ticket(p_job_id uuid, t leasehold.tickets) returns void
+language plpgsql
+as $$
+declare
+  v_at constant timestamptz := greatest(t.due_at, clock_timestamp());
+begin
+  update leasehold.tickets x set (id, since, due_at, key_id, is_probe) = (t.id, t.since, t.due_at, t.key_id, t.is_probe)
+  where x.job_id = p_job_id and x.step = '' and x.flow_id + 0 = t.flow_id;
+  if found and t.due_at is not null then
+    update leasehold.job_state s set run_at = v_at, retry_until = s.retry_until - (s.run_at - v_at) where s.job_id = p_job_id;
+  end if;
+end
+$$;
+
 -- leasehold.wait_for_limit: puts a leased job, or one of its steps, into the list of p_key_id. With its earlier ticket t, it keeps
 -- its place. Returns an outcome for leasehold.acquire_limits. The caller has locked the keys. Internal.
 create or replace function leasehold.wait_for_limit(
@@ -197,18 +213,16 @@ begin
 end
 $$;
 
--- leasehold.remove_tickets: deletes the tickets and permits of jobs that are being deleted. Internal.
+-- leasehold.remove_tickets: deletes the tickets and permits of jobs that are being deleted. It locks no key, because its callers
+-- go from job to job, and wait for each. A row that is locked is being deleted anyway, by a promotion or a release. Internal.
 create or replace function leasehold.remove_tickets(p_job_ids uuid[]) returns void
 language plpgsql
 as $$
 begin
-  perform leasehold.lock_limits(array(
-    select p.key_id from leasehold.permits p where p.job_id = any (p_job_ids) and p.state || '' <> 'spent'
-    union
-    select jsonb_path_query(t.limits, '$[*].key_id') #>> '{}' from leasehold.tickets t where t.job_id = any (p_job_ids)
-  ));
-  delete from leasehold.tickets t where t.job_id = any (p_job_ids);
-  delete from leasehold.permits p where p.job_id = any (p_job_ids);
+  delete from leasehold.tickets t
+  where t.ctid = any (array(select x.ctid from leasehold.tickets x where x.job_id = any (p_job_ids) for update skip locked));
+  delete from leasehold.permits p
+  where p.ctid = any (array(select x.ctid from leasehold.permits x where x.job_id = any (p_job_ids) for update skip locked));
 end
 $$;
 
