@@ -60,6 +60,7 @@ const VALUE_OPTIONS = [
   'failovers',
   'at-once',
   'features',
+  'with',
   'without',
 ];
 /** Options without a value. */

@@ -4,7 +4,15 @@ import { appendFileSync, statSync } from 'node:fs';
 import { join } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { isDeepStrictEqual } from 'node:util';
-import { defineEvent, defineJob, PermanentError, RetryAfter, Snooze, unchecked } from 'leasehold';
+import {
+  defineEvent,
+  defineJob,
+  defineLimit,
+  PermanentError,
+  RetryAfter,
+  Snooze,
+  unchecked,
+} from 'leasehold';
 import type {
   BatchJob,
   Enqueue,
@@ -12,6 +20,7 @@ import type {
   HandlerJob,
   JobContext,
   JobRequest,
+  LimitUse,
   Middleware,
   StepContext,
 } from 'leasehold';
@@ -23,6 +32,7 @@ import type pg from 'pg';
 import type { Answer, Fact } from './evidence.ts';
 import type { Deployment } from './functions.ts';
 import {
+  BURST,
   CRON_SECRET,
   findAction,
   getAdded,
@@ -35,8 +45,9 @@ import {
   OLD_PREFIX,
   PLANNED,
   QUEUE_BY_TYPE,
+  UNITS_PER_SECOND,
 } from './plan.ts';
-import type { Action, Change, Plan, PlannedJob, Result, Type, Write } from './plan.ts';
+import type { Action, Change, Plan, PlannedJob, Result, Type, Use, Write } from './plan.ts';
 
 /** What the instances of an app in one process share. */
 export interface Scope {
@@ -59,6 +70,7 @@ export interface Scope {
 export interface App {
   readonly jobs: NodeJobs;
   start(): Promise<Running>;
+  toLimit(use: Use): LimitUse;
   enqueue(name: string, through?: Enqueue, tx?: object): Promise<Enqueued>;
   request(name: string): JobRequest;
   /** Adds an item, if the plan has `collect`. */
@@ -101,6 +113,18 @@ export function createApp(scope: Scope): App {
     text: getJob(plan, name).text,
     ...(!isOld && (has('schema') || has('version')) && { currency: 'jpy' }),
   });
+  const isTight = isOld && has('limits');
+  const concurrency = isTight ? 1 : (plan.permits ?? 1);
+  const limits = {
+    seats: defineLimit({ name: 'seats', concurrency }),
+    lines: defineLimit({ name: 'lines', concurrency }),
+    units: defineLimit({
+      name: 'units',
+      rate: { units: UNITS_PER_SECOND, per: isTight ? '1 h' : '1 s', burst: BURST },
+    }),
+  };
+  const toLimit = ({ name, key, cost, actual }: Use) =>
+    limits[name].for(key, { cost, actual: () => actual });
   const define = (type: Type) => {
     const queue = QUEUE_BY_TYPE[type];
     const options = {
@@ -117,6 +141,10 @@ export function createApp(scope: Scope): App {
         fairShare: ({ name }: Payload) => getJob(plan, name).tenant ?? '',
         keyConcurrency: getKeyConcurrency(plan, queue),
       }),
+      ...(type !== 'bulk' &&
+        plan.jobs.some(({ uses }) => uses) && {
+          limit: ({ name }: Payload) => getJob(plan, name).uses?.map(toLimit),
+        }),
       priority: ({ name }: Payload) => getJob(plan, name).options.priority,
       ...Object.fromEntries(
         plan.hooks.map((hook) => [
@@ -146,6 +174,7 @@ export function createApp(scope: Scope): App {
         schema: unchecked<string>(),
         collect: plan.collect,
         backoff: '50 ms',
+        ...(plan.permits !== undefined && { limit: limits.seats.for('b') }),
         ...(plan.queues.main.lease && { lease: plan.queues.main.lease }),
         // Items arrive during its backoff and its sleep too.
         run: async ({ id, payload: items }, ctx) => {
@@ -161,6 +190,7 @@ export function createApp(scope: Scope): App {
   const jobs = createJobs(scope, {
     ...(plan.name !== undefined && { name: plan.name }),
     jobs: Object.values(definitions),
+    ...(plan.permits !== undefined && { limits: Object.values(limits) }),
     queues: Object.fromEntries(
       Object.entries(plan.queues).map(([queue, settings]) => [prefix + queue, settings]),
     ),
@@ -172,6 +202,7 @@ export function createApp(scope: Scope): App {
   });
   const app: App = {
     jobs,
+    toLimit,
     start: () =>
       jobs.start({
         ...(plan.slots !== undefined && { concurrency: plan.slots }),
@@ -348,6 +379,7 @@ async function runScript(
   const job = getJob(plan, payload.name);
   // The script of a job in a batch has no steps.
   const ctx = context as JobContext;
+  const beganAt = Date.now();
   const { isolation } = job;
   const transaction = isolation?.isOption ? { isolationLevel: isolation.level } : {};
   const commit = async (
@@ -371,8 +403,25 @@ async function runScript(
 
   const noteFinished = (part: string, mayRepeat = false): void =>
     note({ kind: 'finished', id, part, mayRepeat: mayRepeat || ctx.timeLeftMs() === 0 });
+  const limitedStep = <Value>(
+    part: string,
+    run: (step: StepContext) => Value | Promise<Value>,
+    options: (Action & { do: 'step' })['options'],
+  ) => {
+    const uses = job.stepUses;
+    if (uses === undefined) return ctx.step(part, run, options);
+    const calledAt = Date.now();
+    const runAndNote = async (step: StepContext): Promise<Value> => {
+      const since = Date.now();
+      note({ kind: 'spent', id, uses, since: calledAt });
+      const value = await run(step);
+      note({ kind: 'occupied', id, uses, since });
+      return value;
+    };
+    return ctx.step(part, runAndNote, { ...options, limit: uses.map(app.toLimit) });
+  };
   const runStep = (part: string, run?: () => void, options?: { maxAttempts: number }) =>
-    ctx.step(
+    limitedStep(
       part,
       () => {
         note({ kind: 'began', id, part });
@@ -385,10 +434,11 @@ async function runScript(
   const act = async (action: Action, place: string): Promise<unknown> => {
     switch (action.do) {
       case 'work':
-        return action.ms > 0 && (await sleep(action.ms));
+        if (action.ms > 0) await sleep(action.ms);
+        return job.uses && note({ kind: 'occupied', id, uses: job.uses, since: beganAt });
       case 'step': {
         const isProvisional = action.options?.provisional === true;
-        const value = await ctx.step(
+        const value = await limitedStep(
           action.name,
           async (step) => {
             note({ kind: 'began', id, part: action.name });

@@ -2,7 +2,7 @@
 import type pg from 'pg';
 
 import { getJob, OLD_PREFIX } from './plan.ts';
-import type { Plan, PlannedJob } from './plan.ts';
+import type { Plan, PlannedJob, Use } from './plan.ts';
 
 export interface Evidence {
   readonly plan: Plan;
@@ -44,6 +44,8 @@ export type Fact =
   /** `id` is the batch that `enqueue` has returned. */
   | { kind: 'collected'; by: string; id: string; item: string; since: number; isUndone: boolean }
   | { kind: 'digested'; id: string; items: string[] }
+  /** `spent`: a step begins, which was called at `since`. `occupied`: a job or a step has run since then. */
+  | { kind: 'spent' | 'occupied'; id: string; uses: readonly Use[]; since: number }
   | { kind: 'killed' }
   | { kind: 'lost'; routine: string }
   /** No invocation was open, although these jobs could go on. */
@@ -168,6 +170,11 @@ export function getEvents({ events }: StoredJob, ...types: string[]): JobEvent[]
 /** The event that has ended the job for good. */
 export function getEnd({ events }: StoredJob): JobEvent | undefined {
   return events.find(({ type, succeeded }) => succeeded === true || type === 'cancelled');
+}
+
+/** Whether a claim has ended before the handler, because the job must wait for a limit. */
+export function isLimitWait({ type, details }: JobEvent): boolean {
+  return type === 'suspended' && details?.name === '/limit';
 }
 
 export function getState(job: StoredJob): 'open' | 'dead' | 'succeeded' | 'cancelled' {

@@ -28,7 +28,7 @@ const PRINT_EVERY = 200;
 
 export const apps: Experiment = {
   name: 'apps',
-  summary: `${APPS} random apps on the packed package keep eleven rules; --functions: ${FUNCTION_APPS} as functions, under kills and lost responses; --seeds N --from M; --features a,b or --without a,b; --faults: each check can fire; --no-shrink; --at-once N; --short: ${SHORT_APPS}`,
+  summary: `${APPS} random apps on the packed package keep eleven rules; --functions: ${FUNCTION_APPS} as functions, under kills and lost responses; --seeds N --from M; --features a,b, --with a,b or --without a,b; --faults: each check can fire; --no-shrink; --at-once N; --short: ${SHORT_APPS}`,
   run: async (lab) => {
     const server = new URL('/', lab.pool.options.connectionString).href.slice(0, -1);
     const usual = lab.options['seeds'] === '1' ? 3 : AT_ONCE;
@@ -55,7 +55,9 @@ async function runApps(lab: Lab, stage: Stage): Promise<string[]> {
       const features = only ?? drawFeatures(seed, isFunctions);
       const verdict = await stage.run(
         seed,
-        features.filter((name) => !without?.includes(name)),
+        [...new Set([...features, ...(parseFeatures(options['with']) ?? [])])].filter(
+          (name) => !without?.includes(name),
+        ),
       );
       const firsts = verdict.violations.filter(({ rule }, at, all) => all[at - 1]?.rule !== rule);
       for (const { rule, text } of firsts) print(`  seed ${seed}, rule ${rule}: ${text}`);

@@ -59,6 +59,13 @@ export const FAULTS: readonly Fault[] = [
     body: `if old.lane = leasehold.lane('leased') and new.lane <> old.lane then new.run_at := now() + interval '1 hour'; end if`,
   },
   {
+    rule: 4,
+    name: 'a step that waits for a limit gets no ticket',
+    features: ['steps', 'parallelSteps', 'stepLimits', 'enqueueList'],
+    on: ['before insert', 'tickets'],
+    body: 'return null',
+  },
+  {
     rule: 5,
     name: 'a job is dropped after its first step',
     features: ['steps'],
@@ -115,6 +122,22 @@ export const FAULTS: readonly Fault[] = [
     features: ['changedCron', 'rollingDeploy'],
     on: ['before delete', 'schedules'],
     body: 'return null',
+  },
+  {
+    rule: 10,
+    name: 'a permit does not count',
+    says: 'the permits of',
+    features: ['jobLimits', 'enqueueList'],
+    on: ['before insert or update', 'permits'],
+    body: `new.state := 'spent'`,
+  },
+  {
+    rule: 10,
+    name: 'a bucket is always full',
+    says: 'the bucket of',
+    features: ['steps', 'jobLimits', 'stepLimits', 'enqueueList'],
+    on: ['before insert or update', 'limit_keys'],
+    body: 'new.debt := 0',
   },
   {
     rule: 11,

@@ -10,6 +10,7 @@ import type { Duration } from 'leasehold';
 
 import { SeededRandom } from '../simulation/world/random.ts';
 import {
+  BURST,
   findAction,
   getAdded,
   getChildren,
@@ -19,6 +20,7 @@ import {
   LONG,
   QUEUE_BY_TYPE,
   ROWS,
+  SHORT_LEASE_MS,
 } from './plan.ts';
 import type {
   Action,
@@ -28,6 +30,7 @@ import type {
   Producer,
   Queue,
   QueueSettings,
+  Use,
   Write,
 } from './plan.ts';
 
@@ -342,6 +345,20 @@ const FEATURES = {
   },
   queueAttempts: { app: ({ queues }, random) => (queues[pickQueue(random)].maxAttempts = 20) },
   keyConcurrency: { share: 0.1, app: ({ queues }) => (queues.side.keyConcurrency = 2) },
+  jobLimits: {
+    app: (plan, random) => {
+      plan.permits = random.pick([1, 1, 2]);
+      for (const job of plan.jobs.filter(({ type }) => type !== 'bulk'))
+        job.uses = pickUses('seats', createRandom(plan.seed, 'seats', job.name));
+    },
+  },
+  stepLimits: {
+    app: (plan, random) => {
+      plan.permits ??= random.pick([1, 1, 2]);
+      for (const job of plan.jobs)
+        job.stepUses = pickUses('lines', createRandom(plan.seed, 'lines', job.name));
+    },
+  },
 
   // Middleware
   middleware: { app: ({ middleware }) => middleware.push('passes') },
@@ -412,6 +429,7 @@ const FEATURES = {
   },
   changedWait: { share: 0.15, app: ({ changes }) => changes.push('wait') },
   changedCron: { share: 0.1, app: ({ changes }) => changes.push('cron') },
+  changedLimits: { app: ({ permits, changes }) => permits && changes.push('limits') },
   rollingDeploy: {
     share: 0.7,
     app: (plan, random) => plan.changes.length > 0 && disturb(plan, random, { do: 'retire' }),
@@ -627,7 +645,7 @@ function stallCopy(job: PlannedJob): boolean {
 
 /** For an app that has to wait until a lease ends. */
 function shortenLeases({ queues }: Plan): void {
-  for (const settings of Object.values(queues)) settings.lease = '3 s';
+  for (const settings of Object.values(queues)) settings.lease = `${SHORT_LEASE_MS} ms`;
 }
 
 /** A child cannot replace another job. */
@@ -674,6 +692,17 @@ function pickKey({ level }: PlannedJob, random: SeededRandom): string {
 /** The types of a queue share its dedup keys, and a clash between two types is an error. */
 function pickDedupKey(job: PlannedJob, random: SeededRandom): string {
   return `${job.type} ${pickKey(job, random)}`;
+}
+
+/** Up to three keys, in either order. */
+function pickUses(name: 'seats' | 'lines', random: SeededRandom): Use[] {
+  const actual = random.chance(0.4) && { actual: random.between(0, BURST + 1) };
+  const uses: Use[] = [];
+  if (random.chance(0.7)) uses.push({ name, key: 'a', cost: 1 });
+  if (random.chance(0.3)) uses.push({ name, key: 'b', cost: 1 });
+  if (random.chance(0.5))
+    uses.push({ name: 'units', key: 'a', cost: random.between(1, BURST), ...actual });
+  return random.chance(0.5) ? uses : uses.toReversed();
 }
 
 function pickQueue(random: SeededRandom): Queue {

@@ -25,6 +25,8 @@ export interface Plan {
   hasLongTimeouts?: boolean;
   /** Beside each job, producers and handlers add an item for the type `digest`. */
   collect?: { readonly size: number; readonly wait: Duration };
+  /** If it is set, the app has the limits of `Use`. This is the concurrency of `seats` and `lines`. */
+  permits?: number;
   losesResponses?: boolean;
   workers: number;
   /** The slots of each worker. */
@@ -53,8 +55,8 @@ export interface Plan {
   readonly changes: Change[];
 }
 
-/** What the earlier version has: other queues, a narrower schema, only payload version 1, other signals, or a cron line. */
-export type Change = 'queue' | 'schema' | 'version' | 'wait' | 'cron';
+/** What the earlier version has: other queues, a narrower schema, only payload version 1, other signals, a cron line, or tighter limits. */
+export type Change = 'queue' | 'schema' | 'version' | 'wait' | 'cron' | 'limits';
 export const OLD_PREFIX = 'old-';
 
 export const QUEUE_BY_TYPE = { mail: 'main', sync: 'main', report: 'side', bulk: 'side' } as const;
@@ -63,6 +65,17 @@ export type Queue = (typeof QUEUE_BY_TYPE)[Type];
 export type QueueSettings = Mutable<NonNullable<NonNullable<NodeOptions['queues']>[string]>>;
 type Mutable<Value> = { -readonly [Key in keyof Value]: Value[Key] };
 
+/** One key of a limit. Jobs take `seats`, steps take `lines`, and both take the rate `units`. */
+export interface Use {
+  readonly name: 'seats' | 'lines' | 'units';
+  readonly key: string;
+  readonly cost: number;
+  readonly actual?: number;
+}
+export const UNITS_PER_SECOND = 8;
+export const BURST = 3;
+export const SHORT_LEASE_MS = 3000;
+
 export interface PlannedJob {
   readonly name: string;
   /** `bulk` runs in batches, and so has no steps. */
@@ -70,6 +83,9 @@ export interface PlannedJob {
   /** A job has children only on the next level, and each level has its own keys. So no plan waits for itself. */
   readonly level: number;
   tenant?: string;
+  uses?: readonly Use[];
+  /** What each of its steps takes, unless that loses a race. */
+  stepUses?: readonly Use[];
   options: Mutable<EnqueueOptions>;
   readonly script: Action[];
   /** What the job writes in `ctx.finish`. */

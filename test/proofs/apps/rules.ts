@@ -1,8 +1,9 @@
 /** Eleven rules that hold for any app, whatever its features. Each check returns what breaks its rule, in words. */
 import { milliseconds } from '../../../shared/lib/time.ts';
 import type { Duration } from '../../../shared/lib/time.ts';
-import { getEnd, getEvents, getNotes, getState } from './evidence.ts';
+import { getEnd, getEvents, getNotes, getState, isLimitWait } from './evidence.ts';
 import type { Answer, Evidence, JobEvent, Note, StoredJob } from './evidence.ts';
+import { checkPermits, checkUnits } from './limit-rules.ts';
 import {
   findAction,
   getExclusiveKeys,
@@ -197,9 +198,17 @@ function* checkDrops({ plan, jobs, notes }: Evidence): Iterable<string> {
       ),
     );
     const isRetried = (name?: string) => ['begun', 'retrying'].includes(states.get(name) ?? '');
-    const hasRecord = job.events.some(
-      ({ type, details }) => (type === 'suspended' || type === 'step') && !isRetried(details?.name),
-    );
+    // Nor has a step begun that has only waited for its limit.
+    const isThrottled = (name = '') =>
+      job.planned?.stepUses && !states.has(name) && getStepNames(job.planned).includes(name);
+    const hasRecord = job.events
+      .filter((event) => !isLimitWait(event))
+      .some(
+        ({ type, details }) =>
+          (type === 'suspended' || type === 'step') &&
+          !isRetried(details?.name) &&
+          !isThrottled(details?.name),
+      );
     const isTold = getNotes(notes, 'told').some(
       ({ id, hook }) => id === job.id && hook === 'onCancel',
     );
@@ -209,6 +218,10 @@ function* checkDrops({ plan, jobs, notes }: Evidence): Iterable<string> {
     else if (plan.hooks.includes('onCancel') && !isTold)
       yield `${job.name} was ${reason}, without onCancel`;
   }
+}
+
+function getStepNames({ script }: PlannedJob): string[] {
+  return script.flatMap((action) => getLastStep(action, false) ?? []);
 }
 
 /** The job, its parent, and so on. */
@@ -445,6 +458,8 @@ function* checkOrderAndLimits(evidence: Evidence): Iterable<string> {
     return key ? [`${wasInOldQueue(job, 0) ? OLD_PREFIX : ''}${job.type} ${key}`] : [];
   });
   for (const key of unique) if (count(unique, key) > 1) yield `two jobs have the unique key ${key}`;
+  yield* checkPermits(evidence);
+  yield* checkUnits(evidence);
   yield* checkDelays(evidence);
   yield* checkRetryAfter(evidence);
 }
@@ -504,8 +519,12 @@ function* checkRate(
   }
 }
 
-/** The claims of a job, without those that continue it after a wait. */
-function getStarts({ events }: StoredJob): JobEvent[] {
+/** The claims of a job, without those that continue it after a wait, or that find no room in a limit. */
+function getStarts({ events: all }: StoredJob): JobEvent[] {
+  const events = all.filter(({ id }) => {
+    const end = all.find((one) => one.endsAttempt && one.id >= id);
+    return end === undefined || !isLimitWait(end);
+  });
   return events.filter(
     ({ type, id }) =>
       type === 'claimed' &&

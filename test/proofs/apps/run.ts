@@ -16,7 +16,7 @@ import type pg from 'pg';
 import { createOpener } from '../../../shared/database/adapters.ts';
 import { createApp, getPid, toAnswer, replied, withdrawn } from './app.ts';
 import type { App, Scope } from './app.ts';
-import { getEvents, getNotes, getState, readEvidence, readJobs } from './evidence.ts';
+import { getEvents, getNotes, getState, isLimitWait, readEvidence, readJobs } from './evidence.ts';
 import type { Evidence, Note, StoredJob } from './evidence.ts';
 import type { Deployment, FunctionHost } from './functions.ts';
 import {
@@ -121,6 +121,8 @@ async function deleteAll({ app, observer }: Run, jobs: readonly StoredJob[]): Pr
     'children',
     'signals',
     'collected_items',
+    'tickets',
+    'permits',
     'output_chunks',
   ]) {
     const { rowCount } = await observer.query(`select from leasehold.${table}`);
@@ -541,7 +543,7 @@ function findHolds(run: Run, job: StoredJob): Hold[] {
   const isDelayed = last === undefined && planned.options.delay === LONG;
   const isSnoozed = last?.type === 'snoozed' && findAction(planned, 'snooze')?.time === LONG;
   if (isDelayed || isSnoozed) return hold('reschedule', () => makeDue(run, id));
-  if (last?.type !== 'suspended') return [];
+  if (last?.type !== 'suspended' || isLimitWait(last)) return [];
   if (job.waits.includes('nudge') && wasKilledInLookup(run, id))
     return hold('nudge', () => jobs.sendSignal(id, 'nudge'));
   if (job.waits.includes('question')) return hold('answer', () => jobs.answer(id, 'question', id));

@@ -10,7 +10,13 @@
 import { beforeEach, describe, expect, test, vi } from 'vitest';
 
 import type { Jobs } from '../../../../functions/app/jobs.ts';
-import { defineEvent, defineJob, unchecked } from '../../../../functions/package/index.ts';
+import {
+  defineEvent,
+  defineJob,
+  defineLimit,
+  RetryAfter,
+  unchecked,
+} from '../../../../functions/package/index.ts';
 import { webTimer } from '../../../../shared/lib/web-ports.ts';
 import type { PublishOutcome } from '../../../../shared/outbox/publish.ts';
 import { relayPass } from '../../../../shared/outbox/relay.ts';
@@ -79,6 +85,17 @@ describe.each(Object.entries(HOSTS))('a quiet app on %s', (name, host) => {
       world.after(5000 + at * 2 * MINUTE_MS, () => void jobs.enqueue(digest, item), 'script');
     await expectWakeUps(world, host);
     expect(ran).toEqual(['abc', 'de', 'f']);
+  });
+
+  test('moves the wait lists of limits on, also after a crash, and then sleeps', async () => {
+    const world = await createWorld(1);
+    const { limited, limits, uses } = defineLimited(world);
+    const jobs = await host.deploy(world, { jobs: limited, limits, logger: world.log });
+    for (const [at, use] of uses.entries())
+      world.after(5000 + at * 2.5 * MINUTE_MS, () => void use(jobs), 'script');
+    await expectWakeUps(world, host);
+    expect(await countRows(world, `job_events where type = 'lease_expired'`)).toBe(1);
+    expect(await countRows(world, `job_events where type = 'throttled'`)).toBeGreaterThan(4);
   });
 
   test('undoes on time: before a sleep of days, and after a cancel, a failure and an expired lease', async () => {
@@ -191,6 +208,54 @@ function defineSagas(world: World) {
   return { sagas: [saga, undo], undone, endings };
 }
 
+/** Work behind limits, and the ways in which room comes free. Each has its own key, so none moves the list of another on. */
+function defineLimited(world: World) {
+  const seat = defineLimit({ name: 'seat', concurrency: 1 });
+  const api = defineLimit({
+    name: 'api',
+    rate: { units: 2, per: `${world.random.pick([6, 50, 80])} s` },
+  });
+  const daily = defineLimit({ name: 'daily', rate: { units: 1, per: '20 h' } });
+  const schema = unchecked<string>();
+  const seen = new Set<string>();
+  const seated = defineJob({
+    type: 'seated',
+    schema,
+    maxAttempts: 1,
+    limit: (key) => seat.for(key),
+    run: async ({ id, payload }) => {
+      await webTimer.sleep(8000);
+      if (seen.has(payload)) return;
+      seen.add(payload);
+      if (payload === 'crashes') world.silence(id);
+      if (payload === 'is refused') throw new RetryAfter('70 s');
+    },
+  });
+  const rare = defineJob({ type: 'rare', schema, limit: (key) => daily.for(key), run: () => 1 });
+  const metered = defineJob({ type: 'metered', limit: api.for('job', { cost: 2 }), run: () => 1 });
+  const stepped = defineJob({
+    type: 'stepped',
+    run: (_, ctx) =>
+      ctx.step('call', () => webTimer.sleep(8000), {
+        limit: [seat, api.for('step', { cost: 2, actual: () => 1 })],
+      }),
+  });
+  const rest = () => new Promise((resolve) => world.after(30_000, resolve, 'script'));
+  const uses: ((jobs: Jobs) => Promise<unknown>)[] = [
+    ...['ends', 'crashes', 'is refused'].map(
+      (key) => (jobs: Jobs) => jobs.enqueue([seated.job(key), seated.job(key)]),
+    ),
+    (jobs) =>
+      jobs
+        .enqueue(metered)
+        .then(rest)
+        .then(() => jobs.enqueue(metered)),
+    (jobs) => jobs.enqueue([stepped.job(), stepped.job(), stepped.job()]),
+    (jobs) => jobs.enqueue([rare.job('expires'), rare.job('expires', { expiresIn: '40 s' })]),
+  ];
+  return { limited: [seated, rare, metered, stepped], limits: [seat, api, daily], uses };
+}
+
 function drawApp(world: World) {
   const { random, log } = world;
   const { sagas, endings } = defineSagas(world);
@@ -231,6 +296,7 @@ function drawApp(world: World) {
     random.chance(0.6)
       ? { outcome: 'published' }
       : { outcome: 'failed', error: { code: 'busy', message: 'Busy.' } };
+  const { limited, limits, uses } = defineLimited(world);
   const some = <Item>(create: () => Item) => Array.from({ length: random.between(1, 7) }, create);
   const actions: ((jobs: Jobs) => Promise<unknown>)[] = [
     ...[plain, narrow, narrow, rated, flaky].map(
@@ -245,6 +311,7 @@ function drawApp(world: World) {
     ...endings,
     (jobs) => jobs.enqueue(digest),
     (jobs) => jobs.enqueue(some(() => digest.job())),
+    ...uses,
   ];
   const options = {
     jobs: [
@@ -256,8 +323,10 @@ function drawApp(world: World) {
       flow,
       digest,
       ...sagas,
+      ...limited,
       ...(random.chance(0.3) ? [cron] : []),
     ],
+    limits,
     use: [{ relayPass, createPublisher: () => ({ publish }) }],
     logger: log,
     ...(random.chance(0.3) && { maxConcurrency: random.between(1, 3) }),
@@ -286,6 +355,12 @@ const EARLIEST = `
     union all select 'an expiry', expires_at from leasehold.job_state where lane in (1, 2, 3, 4, 9) and attempt = 0
     union all select 'the job of an undo', greatest(min(u.owed_at), (select max(e.at) from leasehold.job_events e where e.job_id = u.owner_id and e.type = 'undo'))
       from leasehold.undos u where u.state = 'owed' group by u.owner_id having count(u.undo_job_id) = 0
+    union all select 'the list of ' || id, check_at from leasehold.limit_keys
+    union all select 'the turn of ' || t.key_id, greatest(t.since, k.paused_until, k.used_at + k.debt * l.per_ms / l.units * interval '1 ms',
+        (select max(e.at) from leasehold.job_events e join leasehold.jobs j on j.id = e.job_id where j.queue = t.queue))
+      from leasehold.tickets t join leasehold.limits l on l.id = split_part(t.key_id, ':', 1) left join leasehold.limit_keys k on k.id = t.key_id
+      where t.due_at is null and t.step = '' and not exists (
+        select from leasehold.job_state s where s.queue = t.queue and s.lane <= 4 and s.run_at < now() + interval '1 day')
     union all select 'a schedule', next_slot_at from leasehold.schedules
     union all select 'an event', greatest(s.leased_until, e.created_at, (select h.run_at from leasehold.outbox_holds h where h.aggregate_id = e.aggregate_id))
       from leasehold.outbox_pending p join leasehold.outbox_events e using (position) join leasehold.outbox_shards s on s.shard = p.shard
@@ -318,6 +393,9 @@ async function expectWakeUps(world: World, host: Host, maxConcurrency?: number):
   });
   const left = `job_state where lane <> leasehold.lane('dead') and waits_for is distinct from 'deliver'`;
   expect([await countRows(world, left), await countRows(world, 'outbox_pending')]).toEqual([0, 0]);
+  // Each of these would wake an idle database.
+  for (const rows of ['limit_checks', 'limit_keys where check_at is not null'])
+    expect(await countRows(world, rows), rows).toBe(0);
 }
 
 async function countRows({ pool }: World, from: string): Promise<number | null> {

@@ -23,6 +23,7 @@ export const STEPS: Readonly<Record<string, Step>> = {
   progressed: { from: ['running'], report: true },
   cancel_requested: { from: ['running', 'held'] },
   step: { from: ['running'], report: true },
+  throttled: { from: ['running'], report: true },
   suspended: { from: ['running'], to: 'pending', outcome: 'suspended', report: true },
   signalled: { from: ['pending', 'running', 'dead', 'escalated', 'held'] },
   signals_unread: {
