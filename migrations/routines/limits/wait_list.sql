@@ -63,8 +63,8 @@ begin
     ) n
     cross join lateral (select x.id, x.type, x.run_at, x.created_at from leasehold.jobs x where x.id = n.id offset 0) j
     cross join lateral (select x.* from leasehold.job_state x where x.job_id = j.id offset 0) s
-    -- The jobs of a batch are due a microsecond apart.
-    where j.created_at = p_now and j.run_at <= p_now + interval '100 milliseconds'
+    -- The jobs of a batch are due a microsecond apart, so some after p_now.
+    where j.created_at = p_now and j.run_at <= clock_timestamp()
       and s.after_job_id is null and s.waits_for is null
   ),
   -- Not a join, because the plan for an empty table would begin with job_state, and later read the whole backlog.
@@ -98,6 +98,9 @@ begin
   where x.job_id = p_job_id and x.step = '' and x.flow_id + 0 = t.flow_id;
   if found and t.due_at is not null then
     update leasehold.job_state s set run_at = v_at, retry_until = s.retry_until - (s.run_at - v_at) where s.job_id = p_job_id;
+  elsif found then
+    -- For the low watermark of its flow.
+    insert into leasehold.limit_checks (key_id, flow_id, ticket_id) values (t.limits -> 0 ->> 'key_id', t.flow_id, t.id);
   end if;
 end
 $$;
@@ -131,9 +134,10 @@ begin
     if outcome <> 'waiting' then
       return;
     end if;
-    insert into leasehold.steps (job_id, name, kind, state, fencing_token, started_at, until)
+    insert into leasehold.steps as x (job_id, name, kind, state, fencing_token, started_at, until)
     values (r.job_id, p_step, 'step', 'retrying', r.fencing_token, v_now, v_now + v_wait)
-    on conflict (job_id, name) do update set fencing_token = excluded.fencing_token, until = excluded.until;
+    on conflict (job_id, name) do update
+    set fencing_token = excluded.fencing_token, until = excluded.until, started_at = case when x.until is null then v_now else x.started_at end;
     update leasehold.job_state s set has_steps = true where s.job_id = r.job_id and r.has_steps is null;
   elsif r.cancel_requested_by is not null then
     -- Ending a job takes further locks, so the worker's report does that.

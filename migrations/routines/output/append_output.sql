@@ -185,6 +185,10 @@ begin
   )
   order by e.id desc
   limit 1;
+  -- A step that waits for a limit has a row, but no event.
+  select greatest(v_recorded_at, max(t.started_at)) into v_recorded_at
+  from leasehold.steps t
+  where t.job_id = p_job_id and t.state in ('begun', 'retrying') and t.until is not null;
   v_unfinished := array(
     select c.step from leasehold.output_chunks c where c.job_id = p_job_id and c.kind = 'stream' and c.step is not null
     except

@@ -12,7 +12,7 @@ import type { JobContext } from '../../../functions/package/index.ts';
 import { createLab } from './support/lab.ts';
 
 const { db, select, createApp } = await createLab();
-const api = defineLimit({ name: 'api', rate: { units: 1, per: '1 h' } });
+const api = defineLimit({ name: 'api', rate: { units: 1, per: '10 min' } });
 const schema = unchecked<string>();
 let ran: string[] = [];
 beforeEach(() => void (ran = []));
@@ -23,7 +23,7 @@ const call = (ctx: Pick<JobContext, 'step'>, name: string) =>
   ctx.step(name, () => note(name), { limit: api });
 
 /** Starts a workflow while the bucket is empty. */
-async function start(run: (ctx: JobContext) => unknown, options: object = {}, retryFor?: '25 min') {
+async function start(run: (ctx: JobContext) => unknown, options: object = {}, retryFor?: '250 s') {
   const flow = defineJob({ type: 'flow', run: (_, ctx) => run(ctx), ...options });
   const app = createApp([mail, flow], [api]);
   await app.jobs.enqueue(mail, 'first');
@@ -37,13 +37,13 @@ async function start(run: (ctx: JobContext) => unknown, options: object = {}, re
 
 test.for([
   { dedupKey: 'one', onDuplicate: 'replace' },
-  { debounce: { key: 'one', wait: '1 min', maxWait: '2 min' } },
+  { debounce: { key: 'one', wait: '10 s', maxWait: '20 s' } },
 ] as const)(
   'a job with %j takes the place of the one that it replaces, and its turn',
   async (options) => {
     const { jobs, pass } = await start(() => undefined);
     await jobs.enqueue(mail, 'old', options);
-    await pass('3 min');
+    await pass('30 s');
     await jobs.enqueue(mail, 'other');
     await jobs.enqueue(mail, 'newer', options);
     await select(
@@ -53,7 +53,7 @@ test.for([
     await jobs.enqueue(mail, 'newest', options);
     await pass('1 s');
     expect(ran).toEqual(['newest']);
-    await pass('1 h');
+    await pass('10 min');
     expect(ran).toEqual(['newest', 'other']);
   },
 );
@@ -65,14 +65,14 @@ test.for(['job', 'step'])(
     const { pass, getState } = await start(
       (ctx) => (what === 'job' ? fail() : ctx.step('call', fail, { limit: api })),
       {
-        backoff: { initial: '10 min', max: '10 min', jitter: 0 },
+        backoff: { initial: '100 s', max: '100 s', jitter: 0 },
         ...(what === 'job' && { limit: api }),
       },
-      '25 min',
+      '250 s',
     );
-    for (let hour = 0; hour < 3; hour += 1) {
-      await pass(hour === 0 ? '1 h' : '50 min');
-      await pass('10 min');
+    for (let turn = 0; turn < 3; turn += 1) {
+      await pass(turn === 0 ? '10 min' : '500 s');
+      await pass('100 s');
     }
     expect([ran.length, await getState()]).toEqual([3, 'dead']);
   },
@@ -88,7 +88,7 @@ test('deleting a job neither waits for its key, nor holds it', async () => {
   try {
     await other.query('begin');
     await other.query('select leasehold.remove_jobs(array[$1::uuid])', [id]);
-    await pass('1 h');
+    await pass('10 min');
     expect(ran).toEqual(['next']);
   } finally {
     await other.query('commit');
@@ -101,11 +101,11 @@ test('a step that loses a race in a wait list needs no check, and leaves its tur
   const { pass, getState } = await start(async (ctx) => {
     await ctx.race('race', {
       pay: () => ctx.step('pay', () => note('pay'), { limit: api, check: 'person' }),
-      late: () => ctx.sleep('pause', '1 min'),
+      late: () => ctx.sleep('pause', '10 s'),
     });
     await call(ctx, 'fallback');
   });
-  await pass('30 min', 2);
+  await pass('5 min', 2);
   expect([ran, await getState()]).toEqual([['fallback'], 'succeeded']);
 });
 
@@ -115,17 +115,17 @@ test('a step that is cancelled in a wait list is not undone, and an undo waits f
     await ctx.step('pay', () => note('pay'), { limit: api, undo: mail.job('undo pay') });
   });
   await jobs.cancel(id);
-  await pass('30 min');
+  await pass('5 min');
   expect(ran).toEqual([]);
-  await pass('1 h', 2);
+  await pass('10 min', 2);
   expect(ran).toEqual(['undo hold']);
 });
 
 test.for([
-  [PermanentError, '1 min'],
-  [PermanentError, '2 h'],
-  [Escalate, '1 min'],
-  [Escalate, '2 h'],
+  [PermanentError, '10 s'],
+  [PermanentError, '20 min'],
+  [Escalate, '10 s'],
+  [Escalate, '20 min'],
 ] as const)(
   'a waiting step goes on if its job has stopped with %o, and is retried after %s',
   async ([Stop, time]) => {
@@ -140,7 +140,7 @@ test.for([
     await pass(time);
     isBroken = false;
     expect(await jobs.retry(id)).toMatchObject({ outcome: 'retried' });
-    await pass('30 min', 2);
+    await pass('5 min', 2);
     expect([ran, await getState()]).toEqual([['call'], 'succeeded']);
   },
 );
@@ -152,8 +152,30 @@ test('each iteration of a loop waits for its turn', async () => {
       return page < 2 ? page + 1 : iteration.end(page);
     }),
   );
-  await pass('30 min', 4);
+  await pass('5 min', 4);
   expect(ran).toHaveLength(2);
-  await pass('1 h');
+  await pass('10 min');
   expect([ran.length, await getState()]).toEqual([3, 'succeeded']);
+});
+
+test('what a job has streamed before a step that waits stays, once', async () => {
+  const { pass } = await start(async (ctx) => {
+    ctx.stream('before');
+    await call(ctx, 'call');
+    ctx.stream('after');
+  });
+  await pass('10 min');
+  expect(await select('select value from leasehold.output_chunks order by at')).toEqual([
+    'before',
+    'after',
+  ]);
+});
+
+test('a short delay holds, although the limit has room', async () => {
+  const { jobs, pass } = createApp([mail], [api]);
+  await jobs.enqueue(mail, 'delayed', { delay: '50 ms' });
+  await pass('0 s');
+  expect(ran).toEqual([]);
+  await pass('50 ms');
+  expect(ran).toEqual(['delayed']);
 });

@@ -501,6 +501,11 @@ const FEATURES = {
       disturb(plan, random, { do: 'configure', queue, ms: random.below(300), during, after });
     },
   },
+  setLimits: {
+    share: 0.4,
+    app: (plan, random) =>
+      plan.permits && disturb(plan, random, { do: 'setLimits', ms: random.below(600) }),
+  },
   restart: {
     share: 0.15,
     functionShare: 0,

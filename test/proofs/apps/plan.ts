@@ -176,6 +176,7 @@ export type Disturbance = { readonly afterNotes: number } & (
   | { readonly do: 'cancelTag'; readonly tag: string }
   | { readonly do: 'retryTag'; readonly tag: string }
   | { readonly do: 'cancelOn'; readonly key: string }
+  | { readonly do: 'setLimits'; readonly ms: number }
   | { readonly do: 'pause'; readonly queue: Queue; readonly ms: number }
   | {
       readonly do: 'configure';

@@ -20,6 +20,7 @@ import { getEvents, getNotes, getState, isLimitWait, readEvidence, readJobs } fr
 import type { Evidence, Note, StoredJob } from './evidence.ts';
 import type { Deployment, FunctionHost } from './functions.ts';
 import {
+  BURST,
   findAction,
   getAdded,
   getChildren,
@@ -407,6 +408,14 @@ async function disturb(
       await jobs.queues.configure(disturbance.queue, disturbance.during);
       await sleep(disturbance.ms);
       return await jobs.queues.configure(disturbance.queue, disturbance.after);
+    case 'setLimits': {
+      const getKey = (name: 'seats' | 'units') => app.toLimit({ name, key: 'a', cost: 1 });
+      await jobs.limits.set(getKey('seats'), { concurrency: 1 });
+      await jobs.limits.set(getKey('units'), { rate: { units: 1, per: LONG, burst: BURST } });
+      await sleep(disturbance.ms);
+      await withTx(run, (tx) => jobs.limits.reset(getKey('seats'), { tx }));
+      return await withTx(run, (tx) => jobs.limits.reset(getKey('units'), { tx }));
+    }
     case 'restart':
     case 'retire':
       return await workers[disturbance.do]();

@@ -96,6 +96,7 @@ describe.each(Object.entries(HOSTS))('a quiet app on %s', (name, host) => {
     await expectWakeUps(world, host);
     expect(await countRows(world, `job_events where type = 'lease_expired'`)).toBe(1);
     expect(await countRows(world, `job_events where type = 'throttled'`)).toBeGreaterThan(4);
+    expect(await countRows(world, `job_events where type = 'cancelled'`)).toBe(1);
   });
 
   test('undoes on time: before a sleep of days, and after a cancel, a failure and an expired lease', async () => {
@@ -252,6 +253,11 @@ function defineLimited(world: World) {
         .then(() => jobs.enqueue(metered)),
     (jobs) => jobs.enqueue([stepped.job(), stepped.job(), stepped.job()]),
     (jobs) => jobs.enqueue([rare.job('expires'), rare.job('expires', { expiresIn: '40 s' })]),
+    async (jobs) => {
+      await jobs.enqueue([rare.job('upgrades'), rare.job('upgrades', { expiresIn: '4 min' })]);
+      await rest();
+      await jobs.limits.set(daily.for('upgrades'), { rate: { units: 1, per: '50 s' } });
+    },
   ];
   return { limited: [seated, rare, metered, stepped], limits: [seat, api, daily], uses };
 }
