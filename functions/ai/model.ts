@@ -2,6 +2,7 @@
 import { gateway, wrapLanguageModel } from 'ai';
 import type { LanguageModel, TextStreamPart, ToolSet } from 'ai';
 
+import type { LimitUse, LimitUses } from '../../shared/jobs/define-limit.ts';
 import { PermanentError } from '../../shared/jobs/errors.ts';
 import { waitAtMost } from '../../shared/lib/async.ts';
 import { LeaseholdError } from '../../shared/lib/errors.ts';
@@ -25,6 +26,14 @@ export interface DurableModelOptions {
   readonly stream?: boolean;
   /** Gets a call at once if the model fails before its first word. Pass a plain model. */
   readonly fallback?: LanguageModel;
+  /**
+   * Each call waits for these limits, except inside a tool. One without a `cost` counts calls. A `cost` is an estimate of tokens,
+   * and is corrected to those of input and output, or to what `actual` returns. A 429 with `Retry-After` pauses the first key, unless
+   * the `fallback` answers. A call that fails is repeated only by the job's retry.
+   *
+   * @example ai.model(model, { limit: llm.for('large-model', { cost: 2000 }) })
+   */
+  readonly limit?: LimitUses<{ readonly inputTokens: number; readonly outputTokens: number }>;
 }
 
 /** What `streamText` returns. */
@@ -43,7 +52,7 @@ interface StreamedAnswer {
 export function wrapModel(
   agent: Agent,
   model: LanguageModel,
-  { name = 'model', stream = true, fallback }: DurableModelOptions = {},
+  { name = 'model', stream = true, fallback, limit }: DurableModelOptions = {},
 ): Model {
   // We cannot number models that share a name, because a replay may create them in another order.
   if (!agent.tool && agent.count(name) > 1) {
@@ -53,6 +62,7 @@ export function wrapModel(
   const { ctx } = agent;
   const first = toModel(model);
   const models = fallback === undefined ? [first] : [first, toModel(fallback)];
+  const limits = [limit ?? []].flat().map(withUsage);
   return wrapLanguageModel({
     model: first,
     middleware: {
@@ -60,13 +70,18 @@ export function wrapModel(
       // A replay skips a finished tool, so a model call inside one must not take a step number.
       wrapGenerate: async ({ params, doGenerate }) => {
         if (agent.tool) return await doGenerate();
-        return await runStep(agent, name, params, (step) =>
-          generateAnswer({ ctx, models, params: stoppable(params, step) }),
+        return await runStep(agent, name, limits, params, (step) =>
+          generateAnswer({
+            ctx,
+            models,
+            isLimited: limits.length > 0,
+            params: stoppable(params, step),
+          }),
         );
       },
       wrapStream: async ({ params, doStream }) => {
         if (agent.tool) return await doStream();
-        return await new StreamCall(agent, stream).start(name, models, params);
+        return await new StreamCall(agent, stream, limits).start(name, models, params);
       },
     },
   });
@@ -110,12 +125,14 @@ class StreamCall {
   ended: Promise<void> | undefined;
   readonly #agent: Agent;
   readonly #isShown: boolean;
+  readonly #limits: readonly LimitUse[];
   /** Undefined once the SDK has stopped reading. */
   #sdk: ReadableStreamDefaultController<StreamPart> | undefined;
   #gap: string;
   #onCaughtUp: (() => void) | undefined;
 
-  constructor(agent: Agent, isShown: boolean) {
+  constructor(agent: Agent, isShown: boolean, limits: readonly LimitUse[]) {
+    this.#limits = limits;
     this.#agent = agent;
     this.#isShown = isShown;
     this.#gap = agent.hasSpoken ? '\n\n' : '';
@@ -133,7 +150,7 @@ class StreamCall {
     });
     await new Promise<void>((resolve, reject) => {
       const ask = (step: StepContext) => this.#ask(step, models, params, resolve);
-      this.ended = runStep(this.#agent, name, params, ask)
+      this.ended = runStep(this.#agent, name, this.#limits, params, ask)
         .then((answer) => (resolve(), this.#finish(answer)))
         // `streamText` would swallow the error, and the job would succeed with half an answer.
         .catch(this.#agent.ctx['~fail'])
@@ -168,7 +185,12 @@ class StreamCall {
     // If a reader fails in mid-answer, the rest must not pass by the app's transforms.
     const showsWords = this.#agent.readers === 0;
     try {
-      const request = { ctx: this.#agent.ctx, models, params: stoppable(params, step) };
+      const request = {
+        ctx: this.#agent.ctx,
+        models,
+        isLimited: this.#limits.length > 0,
+        params: stoppable(params, step),
+      };
       await streamAnswer(request, onResponse, (part) => {
         if (part.type !== 'raw') append(content, part);
         if (part.type !== 'finish') this.#pass(part, showsWords);
@@ -221,10 +243,29 @@ class StreamCall {
   }
 }
 
+/** Corrects a limit from the result of a model's step. If the provider has reported no usage, the estimate stays. */
+function withUsage(use: LimitUse): LimitUse<{ answer: StreamedAnswer | GenerateResult }> {
+  if ((use.cost ?? use.actual) === undefined) return use;
+  return {
+    ...use,
+    actual: ({ answer }) => {
+      const end =
+        'usage' in answer ? answer : answer.content.find((part) => part.type === 'finish');
+      const [inputTokens, outputTokens] = [
+        end?.usage.inputTokens.total,
+        end?.usage.outputTokens.total,
+      ];
+      if (inputTokens === undefined || outputTokens === undefined) return undefined;
+      return use.actual ? use.actual({ inputTokens, outputTokens }) : inputTokens + outputTokens;
+    },
+  };
+}
+
 /** Returns the stored answer to these messages, or asks for one. */
 async function runStep<Answer extends StreamedAnswer | GenerateResult>(
   agent: Agent,
   modelName: string,
+  limit: readonly LimitUse[],
   params: CallOptions,
   ask: (step: StepContext) => Promise<Answer>,
 ): Promise<Answer> {
@@ -232,7 +273,10 @@ async function runStep<Answer extends StreamedAnswer | GenerateResult>(
   const hash = hashMessages(params);
   const work = async (step: StepContext) => ({ hash, answer: await ask(step) });
   // The SDK's types have nothing that a step would change.
-  const stored = (await agent.ctx.step(name, work, { provisional: true })) as {
+  const stored = (await agent.ctx.step(name, work, {
+    provisional: true,
+    ...(limit.length > 0 && { limit }),
+  })) as {
     hash: string;
     answer: Answer;
   };

@@ -28,6 +28,8 @@ interface ModelRequest {
   /** The model, and then its fallback. */
   readonly models: readonly Model[];
   readonly params: CallOptions;
+  /** A limit must count each try, and learn of a 429 at once. So only the retry of the step asks again. */
+  readonly isLimited: boolean;
 }
 
 export async function generateAnswer(request: ModelRequest): Promise<GenerateResult> {
@@ -76,7 +78,7 @@ function isBrokenOff({ unified, raw }: GenerateResult['finishReason']): boolean 
 
 /** Asks each model in its order. If all fail, it pauses, and asks those again that may recover. */
 async function tryModels<Value>(
-  { ctx, models, params: { abortSignal } }: ModelRequest,
+  { ctx, models, isLimited, params: { abortSignal } }: ModelRequest,
   call: (model: Model) => PromiseLike<Value>,
   mayRepeat = () => true,
 ): Promise<Value> {
@@ -96,7 +98,7 @@ async function tryModels<Value>(
     const pauseMs = Math.min(
       ...transient.map(({ afterMs }) => afterMs ?? FIRST_PAUSE_MS * 2 ** (tries - 1)),
     );
-    if (tries === TRIES || pauseMs > MAX_PAUSE_MS || pauseMs > ctx.timeLeftMs() / 2)
+    if (isLimited || tries === TRIES || pauseMs > MAX_PAUSE_MS || pauseMs > ctx.timeLeftMs() / 2)
       throw (transient[0] ?? failures[0])?.error;
     await webTimer.sleep(pauseMs, abortSignal);
     left = transient.map(({ model }) => model);

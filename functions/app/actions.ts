@@ -136,6 +136,7 @@ function toListedJob(job: JobSummary): ListedJob {
     dedupKey: job.dedup_key ?? undefined,
     createdAt: new Date(job.created_at),
     runAt: new Date(job.run_at),
+    ...(job.limit && { limit: job.limit }),
     finishedAt: job.finished_at === null ? undefined : new Date(job.finished_at),
   };
 }

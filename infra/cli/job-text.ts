@@ -3,6 +3,7 @@ import { OUTCOME_TEXTS } from '../../shared/actions/outcomes.ts';
 import { readError } from '../../shared/jobs/read-error.ts';
 import type { Job, JobAttempt, JobStep, JobSummary } from '../../shared/jobs/schemas.ts';
 import {
+  describeLimit,
   describeSetback,
   describeStandstill,
   describeWait,
@@ -40,6 +41,7 @@ export function jobText(cli: Cli, job: Job, withPayload = false): string {
     ['type', job.type],
     ['problem', setbackText(job, terminal.now())],
     ['not starting', whyNotStarting(job, terminal.now())],
+    ['waits for', job.limit && describeLimit(job.limit)],
     ['earlier job', job.wait_reason?.job_id],
     ['parent', job.parent_id],
     ['onDead job', job.on_dead_job_id],
@@ -98,6 +100,7 @@ function undosText({ undos }: Job): string {
 
 /** The `run_at` of these waits is only a time-out, by default in a year. */
 const DUE_AFTER: Readonly<Record<string, string>> = {
+  limit: 'at its turn',
   join: 'after its children',
   signal: 'after a signal',
   question: 'after an answer',
@@ -217,6 +220,7 @@ function stepDetails(step: JobStep): string {
     step.question_id === null
       ? counts.map(([name, count]) => `${name} ${count}`).join(', ')
       : `question ${step.question_id}`,
+    step.limit && `waits for ${describeLimit(step.limit)}`,
     state === 'open' && until !== null && `until ${until}`,
     state === 'retrying' && until !== null && `runs again ${until}`,
     step.result_problem !== null && `no result: ${step.result_problem}`,
@@ -282,6 +286,7 @@ function moreText(job: JobSummary): string | null {
     return lease.progress === null ? lease.owner : `${lease.owner}: ${lease.progress}`;
   }
   if (escalated !== null) return errorText(escalated.error) ?? inWords(escalated.reason);
+  if (job.limit && job.state === 'waiting') return `waits for ${describeLimit(job.limit)}`;
   if (error !== null) {
     return error.code === error.fingerprint ? `${error.code}: ${error.message}` : error.message;
   }

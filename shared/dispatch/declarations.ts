@@ -129,7 +129,7 @@ export function createDeclared(app: App): Declared {
 /** @throws {LeaseholdError} as `createDeclared` */
 export function collectDeclarations({ name, jobs, queues = {}, limits: shared = [] }: App) {
   const own = jobs.filter(({ '~options': { run, runBatch } }) => run ?? runBatch);
-  checkQueues(queues, own);
+  checkQueues(queues, jobs);
   const limits = withTimeouts(withFairShare(withDefinedLimits(queues, jobs), jobs), own);
   const settings = new Map<string, object>(
     Object.entries(limits).map(([queue, options]) => [queue, toSettings(queue, options)]),
@@ -183,8 +183,14 @@ function checkQueues(queues: Queues, jobs: readonly Job[]): void {
         'must be an object, such as { concurrency: 5 }',
       );
   }
-  for (const { type, queue } of jobs) {
+  for (const { type, queue, '~options': options } of jobs) {
     if (queues[queue]?.delivery !== 'pull') continue;
+    if (options.limit)
+      throw invalid(
+        `limit of "${type}"`,
+        'cannot hold in a pull queue: use its rateLimit or concurrency',
+      );
+    if (!(options.run ?? options.runBatch)) continue;
     const rule = `must be "handler", because the job "${type}" has a handler in this app`;
     throw invalid(`delivery of queue "${queue}"`, rule);
   }

@@ -1,7 +1,7 @@
 /** The ways in which work fails to happen, in the words that all surfaces share. `leasehold.problems` defines them. */
 import { callValue } from '../database/call-sql.ts';
 import type { Sql } from '../lib/ports.ts';
-import { NO_WORKER_ADVICE, roughly } from './wait-reason.ts';
+import { describeLimit, NO_WORKER_ADVICE, roughly } from './wait-reason.ts';
 
 /** The worst comes first. */
 export const PROBLEM_KINDS = [
@@ -30,6 +30,7 @@ export const PROBLEM_CAUSES = [
   'step',
   'sla',
   'key',
+  'limit',
   'dead_undo',
 ] as const;
 
@@ -52,6 +53,8 @@ export interface Problem {
   /** How many ordering keys or tenants have only failures, and one of them. */
   readonly keys?: number | undefined;
   readonly key?: string | undefined;
+  /** The name of a limit whose wait list does not move. `key` is then its key. */
+  readonly limit?: string | undefined;
   /** The job type that it concerns most. */
   readonly type?: string | undefined;
   /** The schedule that has had it longest. */
@@ -111,6 +114,8 @@ export function describeProblem(problem: Problem, nowMs: number): string {
       return `${typeInQueue} misses its SLA: ${total === undefined ? jobsAre : some('job has ended', 'jobs have ended')} late`;
     case 'key':
       return `${queue} is ${age} behind: ${some('job waits', 'jobs wait')} for a key whose running job shows no progress`;
+    case 'limit':
+      return `The wait list of ${describeLimit({ name: problem.limit ?? '', key })} has not moved for ${age}: ${some('job waits', 'jobs wait')} in ${queue}`;
     case 'no_worker':
       return `No job has started for ${age} in ${queue}`;
     case 'missed_schedule': {

@@ -49,11 +49,17 @@ export function describeWait(
   }
 }
 
+/** Such as `the limit "plan" of "acme"`. */
+export function describeLimit(limit: { name: string; key: string | undefined }): string {
+  return `the limit "${limit.name}"${limit.key ? ` of "${limit.key}"` : ''}`;
+}
+
 /** The jobs that are not due yet, by their `waiting_for`. */
 export const DELAY_WORDS: Readonly<Record<string, string>> = {
   signal: 'Waiting for a signal',
   question: 'Waiting for an answer',
   join: 'Waiting for children',
+  limit: 'Waiting for a limit',
   sleep: 'Sleeping',
   snooze: 'Snoozed',
   time: 'Delayed',

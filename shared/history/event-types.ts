@@ -50,6 +50,7 @@ export const LOG_EVENT_TYPES = [
   'undo',
   'undos_skipped',
   'suspended',
+  'throttled',
   'stalled',
   'signalled',
   'signals_unread',

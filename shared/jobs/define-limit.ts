@@ -76,7 +76,12 @@ export function defineLimit(options: LimitOptions): Limit {
     name,
     key: '',
     // A missing tenant must not pass for the empty key.
-    for: (...args) => ({ ...args[1], name, key: args.length > 0 ? (args[0] as string) : '' }),
+    for: (...args) => ({
+      ...args[1],
+      name,
+      key: args.length > 0 ? (args[0] as string) : '',
+      '~options': options,
+    }),
     '~options': options,
   };
 }

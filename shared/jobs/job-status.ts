@@ -50,6 +50,8 @@ export interface JobStatus<Result = unknown> {
   readonly createdAt: Date;
   /** When it starts, at the earliest. */
   readonly runAt: Date;
+  /** Only while the job, or this `step` of it, is in the wait list of a limit. `runAt` is then since when. */
+  readonly limit?: { readonly name: string; readonly key: string; readonly step: string | null };
   /** When it succeeded or was cancelled. Undefined until then, also for a dead job. */
   readonly finishedAt: Date | undefined;
 }
@@ -150,6 +152,7 @@ export function toJobStatus(job: Job, decode: Decode): JobStatus {
     error: error ? { code: error.code, message: error.message } : undefined,
     createdAt: new Date(job.created_at),
     runAt: new Date(job.run_at),
+    ...(job.limit && { limit: job.limit }),
     finishedAt: job.finished_at === null ? undefined : new Date(job.finished_at),
   };
 }

@@ -37,7 +37,7 @@ export const { request: jobOptions, response: shownJobOptions } = createOptionSc
 );
 
 const WAITS = ['sleep', 'signal', 'join', 'question'] as const;
-export const DELAYS = ['time', 'snooze', ...WAITS] as const;
+export const DELAYS = ['time', 'snooze', 'limit', ...WAITS] as const;
 /** `duplicate`: another job had the child's key or has replaced it. In a moment, the child shows the state of that job. */
 export const CHILD_STATES = ['open', 'succeeded', 'dead', 'cancelled', 'duplicate'] as const;
 
@@ -52,6 +52,16 @@ const stoppedFields = {
   blocks_ordering_key: z.boolean(),
 };
 
+const awaitedLimit = named(
+  'AwaitedLimit',
+  z.object({
+    name: z.string(),
+    key: z.string(),
+    step: z.string().nullable().describe('is null if the job itself waits'),
+    since: instantText,
+  }),
+).optional();
+
 const summaryFields = {
   id: uuidText,
   queue: z.string(),
@@ -59,6 +69,8 @@ const summaryFields = {
   state: openEnum(JOB_STATES),
   /** Why a pending job cannot start yet, or null. Of several open waits, it names one. A step's backoff counts as `sleep`. */
   waiting_for: openEnum([...DELAYS, 'ordering_key', 'dedup_key', 'pause']).nullable(),
+  /** Only while the job or one of its steps is in a wait list. `run_at` is then since when. */
+  limit: awaitedLimit,
   priority: z.enum(PRIORITIES),
   run_at: instantText,
   attempt: count,
@@ -152,7 +164,18 @@ const jobStep = named(
      * `open`: a wait or a loop that is not over; a job can have several. `withdrawn`: its branch has lost a `ctx.race`, or the
      * job ended first. `uncertain`: an attempt started the step, and did not report its end.
      */
-    state: openEnum(['done', 'failed', 'open', 'retrying', 'running', 'uncertain', 'withdrawn']),
+    state: openEnum([
+      'done',
+      'failed',
+      'open',
+      'waiting',
+      'retrying',
+      'running',
+      'uncertain',
+      'withdrawn',
+    ]),
+    /** The limit for which a step is `waiting`. */
+    limit: awaitedLimit,
     caught: z.boolean().meta({
       description: 'is true for a failed step after whose error the handler has gone on',
     }),

@@ -8,7 +8,7 @@ import type { FailureClass } from '../jobs/errors.ts';
 import type { NewJob, Origin } from '../jobs/options.ts';
 import type { JobState } from '../jobs/states.ts';
 import type { JsonObject, JsonValue } from '../lib/json.ts';
-import type { StoredUse } from '../jobs/define-limit.ts';
+import type { Limit, LimitUse, StoredUse } from '../jobs/define-limit.ts';
 
 /** Identifies a lease. Every call about the lease must send all three values; otherwise it counts as lost. */
 export interface Lease {
@@ -159,6 +159,8 @@ export interface Store {
 
 /** The routines of steps: in the database, or in memory for `leasehold/testing`. Each call is idempotent. */
 export interface StepStore {
+  /** Only in the test kit, which has no app: returns the limits of these uses, as if an app had listed them. */
+  declareLimits?(uses: readonly LimitUse[]): readonly Limit[];
   /** Reads a page of what the job has recorded. `leasehold.load_steps` explains the rows. */
   load(
     lease: LeaseArgs,

@@ -58,7 +58,7 @@ export async function acquire(
   const senders = getSenders(store, timer);
   const getUntil = (): number => Math.min(local.stopAt, deadlineAt);
   const send = async (): Promise<Acquired> => {
-    checkListed(hooks?.limits, limits);
+    checkListed(store.declareLimits?.(uses) ?? hooks?.limits, limits);
     // The step before may have delivered its result, and still hold the permit that this one needs.
     await lastRelease.get(lease);
     for (let pauseMs = LOCKED_PAUSE_MS.first; ; pauseMs *= 2) {

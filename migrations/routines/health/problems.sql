@@ -8,6 +8,7 @@
 --   Can work happen at all?  can_work      no_worker, unknown_type, app_conflict, quarantined, missed_schedule, stuck_relay
 --
 -- The answers come from the state of each queue (overview.sql), and from recent outcomes and a sample of live jobs (outcomes.sql).
+-- A wait list that does not move is late too (limits/explain.sql).
 
 -- leasehold.problems: what is wrong now, the worst first. Its cost grows with the number of queues, not of jobs.
 --   p_queues  a JSON array: only these queues, and not the relay; null: all
@@ -51,6 +52,7 @@ begin
       select f.* from (
         select * from leasehold.ends_well(p_read, v_tried)
         union all select * from leasehold.ends_in_time(p_read, v_cap)
+        union all select * from leasehold.standing_lists(v_cap)
         union all select * from leasehold.can_work(p_read, v_tried, v_cap, p_queues is null)
       ) f
       where p_queues is null or p_queues ? f.queue

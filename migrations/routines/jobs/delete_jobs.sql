@@ -7,6 +7,7 @@
 --   p_cursor           "next_cursor" of the previous call
 --   p_only             a JSON array of queues: other jobs do not match (default: all queues)
 --   p_internal         for a caller of the API: a JSON array of queues that are internal, beside the declared ones
+--   p_check_filter     {"tag", "queue", "type"}: deletes nothing, but raises if collected items match. A search for jobs would miss them
 --
 -- Returns {"deleted": how many matches, "kept": [{"id", "reason"}], "next_cursor"}. "kept" lists matches and descendants. The reasons:
 --   not_ended  the job waits, runs or needs a person
@@ -26,7 +27,8 @@ create or replace function leasehold.delete_jobs(
   p_cursor uuid default null,
   p_only jsonb default null,
   p_internal jsonb default null,
-  p_request_id uuid default null
+  p_request_id uuid default null,
+  p_check_filter jsonb default null
 )
 returns jsonb
 language plpgsql
@@ -63,6 +65,12 @@ begin
   end if;
   if v_first is not null then
     return v_first;
+  elsif p_check_filter is not null then
+    perform leasehold.reject_if('tag: collected items have this tag, and would be missed. Delete by the tag alone, with no other filter, dry run or expected count')
+    from leasehold.collected_items c
+    where c.tags @> array[p_check_filter ->> 'tag'] and (p_only is null or p_only ? c.queue)
+      and c.queue = coalesce(p_check_filter ->> 'queue', c.queue) and c.type = coalesce(p_check_filter ->> 'type', c.type);
+    return '{"deleted": 0, "kept": [], "next_cursor": null}';
   elsif to_regnamespace('leasehold_shard') is not null then
     raise exception using errcode = 'LH001', message = 'delete: cannot reach several databases. Shorten the retention instead';
   elsif num_nonnulls(p_job_ids, p_tag) <> 1 then

@@ -11,7 +11,7 @@
 --   on_cancel  see leasehold.cancel_effects. Null with p_explain = false
 --   steps     in the order in which they were first recorded, each with:
 --     state        as stored, but a begun step is "running" while its attempt runs, and "uncertain" afterwards. A wait, a loop
---                  or a backoff that was not over when the job ended is "withdrawn"
+--                  or a backoff that was not over when the job ended is "withdrawn". A step in a wait list is "waiting", and has "limit"
 --     caught       a stored error that the handler has built on. Where no worker has reported that: the job has succeeded, or a
 --                  step has begun after the error
 --     result_json  the result or the error as JSON text. Results and options are included up to 1 MiB in total: those of
@@ -75,7 +75,8 @@ as $$
               'version', nullif(leasehold.worker_version(a.owner), ''),
               'outcome', a.outcome,
               'next_state', leasehold.state_after(a.next_state, a.outcome, a.retry_at > a.ended_at, a.is_backoff),
-              'retry_at', leasehold.iso(a.retry_at),
+              -- A wait without an end is stored as one of 366 days.
+              'retry_at', case when a.outcome <> 'suspended' or a.retry_at < a.ended_at + interval '365.5 days' then leasehold.iso(a.retry_at) end,
               'failure_class', a.failure_class,
               'error', a.error
             )
@@ -99,6 +100,11 @@ as $$
           'kind', t.kind,
           'state', case
             when s.job_id is null and (t.state = 'open' or t.state = 'retrying' and t.until is not null) then 'withdrawn'
+            when t.state = 'retrying' and w.ticket is not null then 'waiting'
+            when t.state = 'retrying' and t.result is null and t.until > clock_timestamp() + interval '100 days' and s.stop_reason is not null then 'waiting'
+            when t.state = 'retrying' and s.owner is not null and exists (
+              select from leasehold.permits p where p.job_id = p_job_id and p.step = t.name and p.fencing_token = s.fencing_token
+            ) and t.until <= clock_timestamp() and s.run_at > clock_timestamp() then 'running'
             when t.state <> 'begun' then t.state
             when s.lane = leasehold.lane('leased') and s.run_at > clock_timestamp() and s.fencing_token = t.fencing_token then 'running'
             else 'uncertain'
@@ -107,7 +113,7 @@ as $$
           'fencing_token', t.fencing_token::text,
           'started_at', leasehold.iso(t.started_at),
           'ended_at', leasehold.iso(t.ended_at),
-          'until', leasehold.iso(t.until),
+          'until', case when w.ticket is null and (t.kind <> 'step' or t.until < t.started_at + interval '366 days') then leasehold.iso(t.until) end,
           'failures', case t.kind when 'step' then t.count end,
           'iterations', case t.kind when 'loop' then t.count end,
           'options', case when t.fits then t.options - 'spawn' end,
@@ -122,7 +128,7 @@ as $$
             select coalesce(jsonb_object_agg(n.state, n.count), '{}')
             from (select c.state, count(*) from leasehold.children c where c.parent_id = p_job_id and c.step_id = t.id group by 1) n
           ) end
-        ) order by t.id), '[]')
+        ) || coalesce(w.ticket, '{}') order by t.id), '[]')
         from (
           select y.*, y.may_fit and sum(leasehold.response_bytes(jsonb_build_array(y.result, y.result_types, y.options)))
             filter (where y.may_fit) over (order by y.rank) <= 1048576 as fits
@@ -136,6 +142,11 @@ as $$
           ) y
         ) t
         left join leasehold.job_state s on s.job_id = t.job_id
+        left join lateral (
+          select jsonb_build_object('limit', leasehold.describe_ticket(x)) from leasehold.tickets x
+          where t.state in ('retrying', 'begun') and x.job_id = s.job_id and x.step = t.name
+          offset 0
+        ) w (ticket) on true
       )
     )
   from leasehold.jobs j
@@ -241,7 +252,10 @@ as $$
         and exists (select 1 from leasehold.queues q where q.name = j.queue and q.paused_at is not null) then 'pause'
     end,
     'priority', leasehold.lane_priority(coalesce(s.home_lane, j.home_lane)),
-    'run_at', leasehold.iso(case when s.lane > leasehold.lane('leased') and s.stop_reason is null then s.run_at else j.run_at end),
+    'run_at', coalesce(
+      case when s.fingerprint is null then w.awaited ->> 'since' end,
+      leasehold.iso(case when s.lane > leasehold.lane('leased') and s.stop_reason is null then s.run_at else j.run_at end)
+    ),
     'attempt', coalesce(s.attempt, f.attempt),
     'max_attempts', j.max_attempts,
     'manual_retries', s.manual_retries,
@@ -280,9 +294,10 @@ as $$
     'dead', case when s.lane = leasehold.lane('dead') then a.side end,
     'escalated', case when s.lane = any (leasehold.lanes('with_person', 'escalated')) then a.side end,
     'parent_id', (select c.parent_id from leasehold.children c where c.child_id = j.id and c.is_own)
-  )
+  ) || case when w.awaited is null then '{}' else jsonb_build_object('limit', w.awaited) end
   from (select 1) one
   left join leasehold.job_state s on s.job_id = j.id
+  cross join leasehold.awaited_limit(s) w (awaited)
   left join leasehold.job_end(j.id) f on true
   cross join lateral (
     select jsonb_build_object(
@@ -300,8 +315,12 @@ language sql
 stable
 as $$
   select case
-    when s.waits_for <> ''
-      then (select case t.kind when 'step' then 'sleep' else t.kind end from leasehold.steps t where t.job_id = s.job_id and t.name = s.waits_for)
+    when s.waits_for = leasehold.limit_wait() then 'limit'
+    when s.waits_for <> '' then (
+      select case when t.kind not in ('step', 'sleep') then t.kind when leasehold.awaited_limit(s) is null then 'sleep' else 'limit' end
+      from leasehold.steps t
+      where t.job_id = s.job_id and t.name = s.waits_for
+    )
     when s.snoozes > 0 and s.fingerprint is null then 'snooze'
     else 'time'
   end

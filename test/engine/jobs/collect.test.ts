@@ -285,6 +285,16 @@ test('code without collect never takes a batch for one payload, and names the cu
 
 const erase = () => jobs.delete({ tag: 'gone' }, { reason: 'asked' });
 
+test('an erasure that would miss items says so', async () => {
+  await add(0, { tags: ['missed'] });
+  const [tag, cure] = ['missed', 'Delete by the tag alone'];
+  await expect(jobs.delete({ tag }, { dryRun: true })).rejects.toThrow(cure);
+  await expect(jobs.delete({ tag }, { expectedCount: 0 })).rejects.toThrow(cure);
+  await expect(jobs.delete({ tag, type: 'digest' })).rejects.toThrow(cure);
+  expect(await jobs.delete({ tag, type: 'other' })).toMatchObject({ count: 0 });
+  expect(await jobs.delete({ tag })).toMatchObject({ count: 1 });
+});
+
 test('an erasure takes an item out of a waiting batch, and deletes an empty or finished one', async () => {
   await runNow(await add(0, { tags: ['gone'] }));
   await jobs.enqueue(digest, { n: 9, user: 'bob' }, { tags: ['gone'] });

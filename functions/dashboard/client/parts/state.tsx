@@ -1,6 +1,10 @@
 import type { ComponentChildren } from 'preact';
 
-import { describeSetback, describeWait } from '../../../../shared/health/wait-reason.ts';
+import {
+  describeLimit,
+  describeSetback,
+  describeWait,
+} from '../../../../shared/health/wait-reason.ts';
 import type { JobSummary, WaitReason } from '../../../../shared/jobs/schemas.ts';
 import { getState, isPending } from '../../../../shared/jobs/states.ts';
 import { clockTime, relative } from './format.ts';
@@ -94,6 +98,8 @@ export function waitingFor(job: JobSummary, now: number, reason?: WaitReason | n
     ['ordering_key', 'rollback'].includes(reason?.cause ?? '') === (waiting_for === 'ordering_key');
   if (reason && isCurrent) return describeWait(reason, now, job);
   if (waiting_for === 'ordering_key') return `Waiting for an earlier job of ${job.ordering_key}`;
+  if (job.limit && waiting_for === 'limit' && job.state === 'waiting')
+    return `Waiting for ${describeLimit(job.limit)}`;
   const runs = job.attempt > 0 || job.state === 'retrying' ? 'Runs again' : 'Runs';
   const later = `${waiting_for === 'sleep' && job.state === 'waiting' ? 'Sleeping, continues' : runs} ${relative(run_at, now)}`;
   const isDue = waiting_for === null || Date.parse(run_at) <= now;
@@ -113,7 +119,8 @@ export function waitsForTime({ waiting_for, state }: JobSummary): boolean {
 /** Whether the job's own handler waits. Its last error, if any, is then over. */
 export function waitsInStep({ waiting_for, state }: JobSummary): boolean {
   return (
-    state !== 'retrying' && ['sleep', 'signal', 'join', 'question'].includes(waiting_for ?? '')
+    state !== 'retrying' &&
+    ['limit', 'sleep', 'signal', 'join', 'question'].includes(waiting_for ?? '')
   );
 }
 

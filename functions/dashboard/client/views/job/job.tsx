@@ -277,6 +277,11 @@ function JobAnswer({ job }: { readonly job: Job }) {
         {job.waiting_for === 'ordering_key' && job.wait_reason?.job_id && (
           <Link to={jobPath(job.wait_reason.job_id)}>Open that job</Link>
         )}
+        {job.limit && (
+          <Link to={pathTo('limits', { name: job.limit.name, key: job.limit.key })}>
+            Open the limit
+          </Link>
+        )}
         {replacedBy && <Link to={jobPath(replacedBy)}>Open that job</Link>}
       </Answer>
       {note && (

@@ -77,7 +77,7 @@ export function toEntries(job: Job, events: readonly LogEvent[], allEvents: bool
     const state = step.state === 'open' ? 'waiting' : step.state;
     // A step without an end stopped with its attempt. A wait or a backoff lasts until the job ends.
     const stopped =
-      step.kind === 'step' && step.until === null
+      step.kind === 'step' && step.until === null && step.state !== 'waiting'
         ? attempts.find((one) => one.fencing_token === step.fencing_token)
         : undefined;
     const ended_at = step.ended_at ?? stopped?.ended_at ?? job.finished_at;
@@ -99,11 +99,11 @@ export function toEntries(job: Job, events: readonly LogEvent[], allEvents: bool
     .flatMap((entry) => [entry, byKey.get(`${entry.key}/joined`) ?? []].flat());
 }
 
-/** Whether this is an open wait, or a step in its own backoff. */
+/** Whether this is an open wait, or a step in its own backoff or in a wait list. */
 export function isWaiting({ kind, state, until }: JobStep): boolean {
   return state === 'open'
     ? kind !== 'loop' && kind !== 'race'
-    : state === 'retrying' && until !== null;
+    : state === 'waiting' || (state === 'retrying' && until !== null);
 }
 
 /** Whether this is a spawn whose dead children keep its join open. */

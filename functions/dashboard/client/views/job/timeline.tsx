@@ -1,6 +1,7 @@
 import { useEffect, useMemo, useState } from 'preact/hooks';
 
 import type { ApiResult } from '../../../../../shared/client/connection.ts';
+import { describeLimit } from '../../../../../shared/health/wait-reason.ts';
 import type { LogEvent } from '../../../../../shared/history/schemas.ts';
 import type { Job, JobStep } from '../../../../../shared/jobs/schemas.ts';
 import type { LogLine } from '../../../../../shared/api/output.ts';
@@ -248,7 +249,7 @@ function getTone({ state = '', attempt, step, byPerson }: Entry): string {
   if (FAILED.has(state)) return 'failed';
   if (byPerson || step?.kind === 'question') return 'ask';
   const waits = step
-    ? ['sleep', 'signal', 'join', 'race'].includes(step.kind)
+    ? ['sleep', 'signal', 'join', 'race'].includes(step.kind) || step.state === 'waiting'
     : state === 'waiting';
   return waits ? 'idle' : 'ok';
 }
@@ -300,6 +301,7 @@ function StepNeeds({ job, step }: Props) {
           <Link to={jobPath(question_id)}>{question}</Link>
         </p>
       )}
+      {step.limit && <span class="small quiet">Waits for {describeLimit(step.limit)}</span>}
       {waits && step.until && !job.dead && (
         <span class="small quiet">
           {step.kind === 'step' ? 'Runs again' : 'Ends'} <Ago at={step.until} />

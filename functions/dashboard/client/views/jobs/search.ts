@@ -10,7 +10,7 @@ import { omitEmpty, type Filters } from '../../router.ts';
 export const TOKENS = [
   ['error', 'fingerprint', 'the code or id of an error'],
   ['had', 'past_error', 'the same, also if it was caught or retried'],
-  ['waits', 'waiting_for', 'time, snooze, sleep, signal, join or question'],
+  ['waits', 'waiting_for', 'time, snooze, limit, sleep, signal, join or question'],
   ['queue', 'queue', 'the name of a queue'],
   ['type', 'type', 'a whole job type'],
   ['tag', 'tag', 'a tag'],
