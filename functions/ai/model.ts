@@ -245,7 +245,7 @@ class StreamCall {
 
 /** Corrects a limit from the result of a model's step. If the provider has reported no usage, the estimate stays. */
 function withUsage(use: LimitUse): LimitUse<{ answer: StreamedAnswer | GenerateResult }> {
-  if ((use.cost ?? use.actual) === undefined) return use;
+  if ((use.cost ?? use.actual) === undefined) return { ...use, actual: undefined };
   return {
     ...use,
     actual: ({ answer }) => {
