@@ -67,7 +67,8 @@ begin
     if clock_timestamp() < v_until and pg_try_advisory_xact_lock(leasehold.limit_lock_id(v_key_id)) then
       -- Get the transaction id before reading the clock: low watermarks rely on this order.
       perform pg_current_xact_id();
-      if v_key_id = any (p_refunded) then
+      -- A check without a flow says that the key has more room, as when promoted work has returned to the list.
+      if v_key_id = any (p_refunded) or exists (select from leasehold.limit_checks c where c.key_id = v_key_id and c.flow_id is null) then
         v_at := least(v_at, leasehold.advance_promoted(leasehold.limit_of(v_key_id)));
       end if;
       p := leasehold.promote(v_key_id);
@@ -488,7 +489,7 @@ begin
 end
 $$;
 
--- leasehold.advance_promoted: after a refund, makes the next promoted work due earlier. Otherwise the bucket would stand full
+-- leasehold.advance_promoted: when a key gains room, makes promoted work due earlier. Otherwise the bucket would stand full
 -- until then. Returns the earliest new time, or null. Internal.
 create or replace function leasehold.advance_promoted(l leasehold.limit_values) returns timestamptz
 language plpgsql
@@ -508,7 +509,7 @@ begin
   loop
     v_at := leasehold.limit_due_at(l, v_ahead, p.cost);
     v_ahead := v_ahead + p.cost;
-    exit when v_at > clock_timestamp() + interval '1 second';
+    exit when v_at > clock_timestamp() + interval '2 seconds';
     continue when v_at > p.at - interval '100 milliseconds';
     select s.* into r from leasehold.job_state s where s.job_id = p.job_id for no key update skip locked;
     select x.* into t from leasehold.tickets x where x.job_id = r.job_id and x.step = p.step;
@@ -516,6 +517,7 @@ begin
     continue when t.due_at is null or t.key_id <> l.key_id;
     perform leasehold.end_limit_wait(r, t, v_at, false);
     update leasehold.permits x set at = v_at where x.job_id = p.job_id and x.step = p.step and x.key_id = p.key_id;
+    update leasehold.tickets x set due_at = v_at where x.job_id = p.job_id and x.step = p.step;
     v_first := least(v_first, v_at);
   end loop;
   return v_first;

@@ -5,8 +5,9 @@ import { expect, onTestFinished, test, vi } from 'vitest';
 import { defineJob, defineLimit, unchecked } from '../../../functions/package/index.ts';
 import { createLab } from './support/lab.ts';
 
-const { db, createApp } = await createLab();
+const { db, select, createApp } = await createLab();
 const api = defineLimit({ name: 'api', rate: { units: 1, per: '1 min' } });
+const fast = defineLimit({ name: 'fast', rate: { units: 5, per: '1 s' } });
 
 async function begin() {
   const tx = await db.pool.connect();
@@ -44,9 +45,7 @@ test('a step that has paid the right cost ends without the lock of its key', asy
   const { jobs, pass } = createApp([flow], [api]);
   await jobs.enqueue(flow);
   await pass('1 s');
-  await expect
-    .poll(async () => (await db.pool.query('select from leasehold.permits')).rows)
-    .toEqual([]);
+  await expect.poll(() => select('select job_id from leasehold.permits')).toEqual([]);
 });
 
 test('a job that commits after later ones have had their turn is not left below the low watermark', async () => {
@@ -70,7 +69,6 @@ test('a job that commits after later ones have had their turn is not left below 
 });
 
 test('while promoted jobs are late, a step takes the units that would be lost', async () => {
-  const fast = defineLimit({ name: 'fast', rate: { units: 5, per: '1 s' } });
   const ran: string[] = [];
   const unserved = defineJob({ type: 'unserved', limit: fast, run: () => undefined });
   const flow = defineJob({
@@ -86,4 +84,22 @@ test('while promoted jobs are late, a step takes the units that would be lost', 
   await jobs.enqueue([flow.job('late'), flow.job('late')]);
   await pass('400 ms');
   expect(ran).toEqual(['late']);
+});
+
+test('promoted jobs move up when work before them gives up its turn', async () => {
+  const mail = defineJob({ type: 'mail', limit: fast, run: () => undefined });
+  const { jobs, pass } = createApp([mail], [fast]);
+  await pass('0 s');
+  await jobs.enqueue(Array.from({ length: 50 }, () => mail.job()));
+  const firstDue = () =>
+    select<number>(`
+      select round(date_part('epoch', s.run_at - clock_timestamp()) * 20)::int * 50
+      from leasehold.tickets t join leasehold.job_state s using (job_id)
+      order by t.id limit 3`);
+  expect(await firstDue()).toEqual([0, 50, 250]);
+  await db.pool.query(
+    'select leasehold.drop_ticket(x.t) from (select t from leasehold.tickets t order by t.id limit 5) x',
+  );
+  await db.pool.query('select leasehold.promote_waiting()');
+  expect(await firstDue()).toEqual([0, 50, 250]);
 });

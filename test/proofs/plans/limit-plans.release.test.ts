@@ -54,7 +54,7 @@ async function findFaults(): Promise<string[]> {
   );
   const request = (cost: number) =>
     JSON.stringify([
-      { ...rows[0], limits: JSON.parse(LIMITS).map((use: object) => ({ ...use, cost })) },
+      { ...rows[0], limits: (JSON.parse(LIMITS) as object[]).map((use) => ({ ...use, cost })) },
     ]);
   expect(await call(`select outcome from leasehold.acquire_limits('w', $1)`, request(1))).toEqual([
     { outcome: 'acquired' },
