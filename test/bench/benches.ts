@@ -7,6 +7,7 @@ import { coldStart } from './cold-start.ts';
 import { featureCost } from './feature-cost.ts';
 import { routerCost } from './router-cost.ts';
 import { jobCost } from './job-cost.ts';
+import { limitsBench } from './limits.ts';
 import { oldSnapshot } from './old-snapshot.ts';
 import { packageBench } from './package.ts';
 import { sharedKeys } from './shared-keys.ts';
@@ -19,6 +20,7 @@ import { workerCost } from './worker-cost.ts';
 export const BENCHES: readonly Bench[] = [
   packageBench,
   burst,
+  limitsBench,
   bill,
   watchBench,
   chatBench,
