@@ -154,7 +154,7 @@ async function measureNeed(stage: Stage, need: Need, sizes: Sizes): Promise<Meas
 }
 
 /** How long a herd takes to fall asleep depends on the machine, so its time to wake is set afterwards. Returns that time. */
-async function wakeHerd({ app, count, database }: Stage, size: number): Promise<number> {
+async function wakeHerd({ add, count, database }: Stage, size: number): Promise<number> {
   await waitFor(
     'sleeping herd',
     async () =>
@@ -165,7 +165,8 @@ async function wakeHerd({ app, count, database }: Stage, size: number): Promise<
     'with s as (update leasehold.steps set until = $1) update leasehold.job_state set run_at = $1',
     [at],
   );
-  await app.tick();
+  // The host's timer knows nothing of that update, so one more workflow sets it.
+  await add(1, () => ({ type: 'workflow', uses: API, wakeAt: at.getTime() }));
   return at.getTime();
 }
 

@@ -20,7 +20,7 @@ export interface Call {
 export interface Order extends Call {
   readonly type: 'mail' | 'sms' | 'push' | 'fair' | 'workflow' | 'hot-key' | 'hot-queue';
   /** A workflow may sleep first, and makes the call in so many steps. */
-  readonly sleeps?: boolean;
+  readonly wakeAt?: number;
   readonly steps?: number;
 }
 
@@ -62,7 +62,7 @@ export function createApp(settings: AppSettings) {
       type: 'workflow',
       schema,
       run: async ({ payload }, ctx) => {
-        if (payload.sleeps) await ctx.sleep('sleep', '1 h');
+        if (payload.wakeAt !== undefined) await ctx.sleep('sleep', new Date(payload.wakeAt));
         for (let step = 0; step < (payload.steps ?? 1); step += 1)
           await ctx.step(`call ${step}`, () => run({ payload }), { limit: limit(payload) });
       },

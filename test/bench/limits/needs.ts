@@ -85,7 +85,7 @@ export const NEEDS: Readonly<Record<string, Need>> = {
     label: '1,000 workflows wake before 25 calls a second',
     ...oneRate(25),
     timeFactor: 2.5,
-    order: () => ({ type: 'workflow', uses: API, sleeps: true }),
+    order: () => ({ type: 'workflow', uses: API, wakeAt: Date.now() + 3_600_000 }),
     herd: 1000,
     minUse: 0.7,
   },
