@@ -77,7 +77,8 @@ export function defineLimit(options: LimitOptions): Limit {
     key: '',
     // A missing tenant must not pass for the empty key.
     for: (...args) => ({
-      ...args[1],
+      // Spreading would lose a bare number, which `toStoredUses` must reject.
+      ...(typeof args[1] === 'number' ? { bare: args[1] } : args[1]),
       name,
       key: args.length > 0 ? (args[0] as string) : '',
       '~options': options,
@@ -96,9 +97,18 @@ export interface StoredUse {
 export function toStoredUses(uses: LimitUses | undefined): StoredUse[] {
   const ids = new Set<string>();
   return [uses ?? []].flat().map((use) => {
-    const { name, key, cost = 1 } = use ?? {};
+    if (typeof use !== 'object' || !use?.name)
+      throw new PermanentError(
+        'Give a limit from defineLimit, not a name, a function or a promise.',
+        { code: 'invalid_limit' },
+      );
+    const { name, key, cost = 1 } = use;
+    if (Object.keys(use).some((field) => !/^(name|key|cost|actual|for|~options)$/.test(field)))
+      throw invalidLimit(name, 'takes only { cost, actual } after its key');
     const key_id = `${name}:${key}`;
-    if (typeof key !== 'string' || !/^[^\p{Cc}\p{Cs}]{0,200}$/u.test(key))
+    if (typeof key !== 'string')
+      throw invalidLimit(name, `needs .for(key) with a text, not ${typeof key}`);
+    if (!/^[^\p{Cc}\p{Cs}]{0,200}$/u.test(key))
       throw invalidLimit(name, 'needs .for(key), with a text of up to 200 characters');
     if (!isCost(cost)) throw invalidLimit(name, 'needs a cost of 0 or more');
     if (ids.has(key_id) || ids.add(key_id).size > 10)
