@@ -37,7 +37,7 @@ set enable_hashjoin = off
 set enable_mergejoin = off
 as $$
 declare
-  v_key_ids constant text[] := array(select distinct jsonb_path_query(p_requests, '$[*].limits[*].key_id') #>> '{}');
+  v_key_ids text[] := array(select distinct jsonb_path_query(p_requests, '$[*].limits[*].key_id') #>> '{}');
   w record;
 begin
   perform leasehold.check_limit_requests(p_requests);
@@ -49,7 +49,8 @@ begin
   loop
     -- Without the fields of output, because mending that would wait for the job.
     w.fencing_token := leasehold.fence(w.job_id, p_owner, w.fencing_token, w.claim_id, w.seen - '{stream,log}'::text[]);
-    select a.outcome, a.wait_ms, a.has_permit, a.run_at, a.notice into outcome, wait_ms, has_permit, run_at, notice
+    select a.outcome, a.wait_ms, a.has_permit, a.run_at, a.notice, v_key_ids || a.old_key_ids
+    into outcome, wait_ms, has_permit, run_at, notice, v_key_ids
     from leasehold.acquire(w.job_id, p_owner, w.fencing_token, coalesce(w.step, ''), w.limits) a;
     if w.ordinality = jsonb_array_length(p_requests) then
       wake := leasehold.promote_keys(array(select k.id from unnest(v_key_ids) k (id) where leasehold.needs_promotion(k.id)));
@@ -61,9 +62,10 @@ $$;
 comment on function leasehold.acquire_limits is 'roles: service; router: home';
 
 -- leasehold.acquire: decides one request of leasehold.acquire_limits. The caller has locked its keys. Internal.
+-- old_key_ids are those of its ticket, if that was for other limits, as after a deploy. Their lists can move on.
 create or replace function leasehold.acquire(
   p_job_id uuid, p_owner text, p_fencing_token bigint, p_step text, p_limits jsonb,
-  out outcome text, out wait_ms int, out has_permit boolean, out run_at timestamptz, out notice jsonb
+  out outcome text, out wait_ms int, out has_permit boolean, out run_at timestamptz, out notice jsonb, out old_key_ids text[]
 )
 language plpgsql
 as $$
@@ -96,6 +98,9 @@ begin
   where p.job_id = p_job_id and p.step = p_step and p.fencing_token = p_fencing_token;
   if v_start is null then
     select x.* into t from leasehold.tickets x where x.job_id = p_job_id and x.step = p_step;
+    if not jsonb_path_query_array(p_limits, '$[*].key_id') @> jsonb_path_query_array(t.limits, '$[*].key_id') then
+      old_key_ids := array(select u ->> 'key_id' from jsonb_array_elements(t.limits) u);
+    end if;
     -- A job pays its rate when it starts, and again after a failure or a crash. After a wait, it only needs its permits again.
     v_is_paid := p_step = '' and r.is_resuming is true and r.lease_expiries = 0;
     for i in 0 .. jsonb_array_length(p_limits) - 1 loop
@@ -138,6 +143,9 @@ begin
       set (state, cost, at, fencing_token) = (excluded.state, excluded.cost, excluded.at, excluded.fencing_token);
       has_permit := has_permit is true or l.concurrency is not null;
     end loop;
+    if old_key_ids is not null then
+      perform leasehold.drop_ticket(t);
+    end if;
     if t.job_id is not null then
       delete from leasehold.tickets x where x.job_id = p_job_id and x.step = p_step;
       if t.is_probe or t.due_at < clock_timestamp() - leasehold.turn_length() then

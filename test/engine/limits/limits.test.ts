@@ -224,6 +224,12 @@ test.for([
   [api.for('', { cost: 2 }), 'at most 1,'],
   [llm.for('', { cost: NaN }), 'cost of 0 or more'],
   [llm.for(undefined as never), 'needs .for(key)'],
+  [llm.for(7 as never), 'not number'],
+  [llm.for('', 50 as never), '{ cost, actual }'],
+  [llm.for('', { tokens: 50 } as never), '{ cost, actual }'],
+  ['llm' as never, 'from defineLimit'],
+  [(() => llm) as never, 'from defineLimit'],
+  [Promise.resolve(llm) as never, 'from defineLimit'],
   [[llm, llm], 'each key once'],
   [plan, 'wait for its own job'],
 ] as const)('a limit that no wait can satisfy is an error: %#', async ([limit, message]) => {
@@ -237,7 +243,7 @@ test.for([
   await pass('0 s');
   expect(await jobs.get(id)).toMatchObject({
     state: 'dead',
-    error: { code: 'invalid_limit', message: expect.stringContaining(message) },
+    error: { code: 'invalid_limit', message: expect.stringContaining(message) as unknown },
   });
   expect(await select('select count(*)::int from leasehold.permits')).toEqual([0]);
 });
@@ -288,3 +294,13 @@ test('a plan that fairShare caps is logged', async () => {
   await pass('0 s');
   expect(log.lines.filter(({ event }) => event === 'limit_capped')).toHaveLength(1);
 });
+
+test.for([api, plan])(
+  'a backlog leaves a key of $name that a deploy has replaced',
+  async (limit) => {
+    const before = job('mail', () => limit);
+    await createApp([before], ALL).jobs.enqueue(names('m', 6).map((name) => before.job(name)));
+    await createApp([job('mail', (name) => limit.for(name))], ALL).pass('0 s');
+    expect(ran.toSorted()).toEqual(names('m', 6));
+  },
+);
