@@ -179,3 +179,19 @@ test('a short delay holds, although the limit has room', async () => {
   await pass('50 ms');
   expect(ran).toEqual(['delayed']);
 });
+
+test('a step whose function never ends passes its permit on when its attempt does', async () => {
+  const seat = defineLimit({ name: 'seat', concurrency: 1 });
+  const next = defineJob({ type: 'next', limit: seat, run: () => note('next') });
+  const nests = defineJob({
+    type: 'nests',
+    run: (_, ctx): Promise<unknown> =>
+      ctx.step('outer', () => jobs.enqueue(next).then(() => ctx.step('inner', () => 1)), {
+        limit: seat,
+      }),
+  });
+  const { jobs, pass } = createApp([next, nests], [seat]);
+  await jobs.enqueue(nests);
+  await pass('0 s', 2);
+  expect(ran).toEqual(['next']);
+});

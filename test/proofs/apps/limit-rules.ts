@@ -33,15 +33,22 @@ export function* checkUnits({ jobs, notes }: Evidence): Iterable<string> {
     const claims = runs.map(({ at }) =>
       events.findLast((one) => one.type === 'claimed' && one.at < at + 1),
     );
+    const last = { from: runs.at(-1)?.at ?? 0, to: events.at(-1)?.at ?? 0 };
     return runs.flatMap(({ at }, index) => {
       const [before, claim] = [claims[index - 1], claims[index]];
       const end = before && events.find((one) => one.endsAttempt && one.id > before.id);
       const isPaid = end?.type === 'suspended' || before === claim;
-      return isPaid ? [] : [{ uses: planned?.uses ?? [], since: claim?.at ?? 0, at }];
+      return isPaid ? [] : [{ uses: planned?.uses ?? [], since: claim?.at ?? 0, at, end: last }];
     });
   });
-  const starts = [...ofJobs, ...getNotes(notes, 'spent')].flatMap(({ uses, since, at }) =>
-    uses.filter(({ name }) => name === 'units').map((use) => ({ use, since, at })),
+  const ofSteps = getNotes(notes, 'spent').map(({ id, uses, since, at }) => {
+    const end = jobs
+      .find((job) => job.id === id)
+      ?.events.find((one) => one.endsAttempt && one.at >= at);
+    return { uses, since, at, end: { from: at, to: end?.at ?? Infinity } };
+  });
+  const starts = [...ofJobs, ...ofSteps].flatMap(({ uses, ...times }) =>
+    uses.filter(({ name }) => name === 'units').map((use) => ({ use, ...times })),
   );
   for (const [key, ofKey] of Map.groupBy(starts, toKey))
     for (const { since } of ofKey)
@@ -49,7 +56,11 @@ export function* checkUnits({ jobs, notes }: Evidence): Iterable<string> {
         const units = ofKey
           .filter((one) => one.since >= since && one.at <= at)
           .reduce((sum, { use }) => sum + Math.min(use.cost, use.actual ?? Infinity), 0);
-        if (units > BURST + (UNITS_PER_SECOND * (at - since + ROUNDING_MS)) / 1000)
+        // Earlier work puts its refund into the bucket when it ends.
+        const refunds = ofKey
+          .filter((one) => one.since < since && one.end.to >= since && one.end.from <= at)
+          .reduce((sum, { use }) => sum + Math.max(0, use.cost - (use.actual ?? Infinity)), 0);
+        if (units > BURST + refunds + (UNITS_PER_SECOND * (at - since + ROUNDING_MS)) / 1000)
           yield `the bucket of ${key} gave ${units} units within ${Math.round(at - since)} ms`;
       }
 }
