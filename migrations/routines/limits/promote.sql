@@ -327,14 +327,30 @@ begin
 end
 $$;
 
--- leasehold.stall_if_overdue: takes a flow out of its list if no worker has come for its last turn. Returns whether it has.
--- Internal.
+-- leasehold.stall_if_overdue: takes a flow out of its list if no worker has come for its last turn. Returns whether it has
+-- changed the flow. Internal.
 create or replace function leasehold.stall_if_overdue(f leasehold.limit_flows) returns boolean
 language plpgsql
 as $$
 declare
   v_job_id uuid;
 begin
+  -- A job that has ended with its ticket has not asked for its limits, so after a deploy its "limit" returns none. If that is wrong
+  -- for the others, they only join again.
+  if f.type is not null then
+    delete from leasehold.tickets t
+    where t.ctid = any (array(
+      select x.ctid from leasehold.tickets x
+      where x.flow_id = f.id and x.due_at >= f.min_due_at and x.due_at < (select clock_timestamp() - leasehold.turn_length())
+      order by x.due_at desc
+      limit 20
+      for update skip locked
+    )) and (select e.state from leasehold.job_end(t.job_id) e) = 'succeeded';
+    if found then
+      update leasehold.limit_flows x set is_unlimited = true where x.id = f.id and x.key_id = f.key_id;
+      return true;
+    end if;
+  end if;
   select t.job_id into v_job_id
   from (
     select x.job_id from leasehold.tickets x

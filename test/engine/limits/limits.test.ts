@@ -304,3 +304,14 @@ test.for([api, plan])(
     expect(ran.toSorted()).toEqual(names('m', 6));
   },
 );
+
+test('a backlog goes on at once when its limit function begins to return none', async () => {
+  let isLimited = true;
+  const mail = job('mail', () => (isLimited ? api : undefined));
+  const { jobs, pass } = createApp([mail], ALL);
+  await jobs.enqueue(names('m', 10).map((name) => mail.job(name)));
+  await pass('0 s');
+  isLimited = false;
+  await pass('1 min', 2);
+  expect(ran).toHaveLength(10);
+});
