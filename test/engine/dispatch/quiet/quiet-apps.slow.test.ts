@@ -401,7 +401,7 @@ async function expectWakeUps(world: World, host: Host, maxConcurrency?: number):
   expect([await countRows(world, left), await countRows(world, 'outbox_pending')]).toEqual([0, 0]);
   // Each of these would wake an idle database.
   for (const rows of ['limit_checks', 'limit_keys where check_at is not null'])
-    expect(await countRows(world, `rows in ${rows}`), rows).toBe(0);
+    expect(await countRows(world, rows), `rows in ${rows}`).toBe(0);
 }
 
 async function countRows({ pool }: World, from: string): Promise<number | null> {
