@@ -126,6 +126,7 @@ export async function work(
     {
       concurrency,
       store,
+      longPolls: true,
       getQueue: () => jobs,
       onEnd: (job, outcome) => {
         try {

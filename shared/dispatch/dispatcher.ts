@@ -291,8 +291,12 @@ async function findWork(deps: DispatchDeps): Promise<Work> {
   const isActive =
     hasChanged || logEnd !== before.logEnd || (load !== 'idle' && before.load === 'idle');
   const changedAt = isActive ? readAt : before.changedAt;
-  const minPauseMs = (readAt - sentAt) * slots.pauseFactor;
-  dispatcher.activity = { load, logEnd, changedAt, minPauseMs };
+  // Time on the network is no load, but a wait for a connection is. Both lie outside the database, so the estimate of the network
+  // falls at once, and rises only by a millisecond per poll.
+  const outsideMs = Math.max(0, readAt - sentAt - (Number(poll.ended_at) - Number(poll.now)));
+  const networkMs = Math.min(outsideMs, (before.networkMs ?? Infinity) + 1);
+  const minPauseMs = (readAt - sentAt - networkMs) * slots.pauseFactor;
+  dispatcher.activity = { load, logEnd, changedAt, minPauseMs, networkMs };
 
   // A `Date` drops the microseconds of Postgres. Add a millisecond, so that we don't wake just before the job is due.
   const toLocal = (time: Date | null | undefined): number =>

@@ -97,7 +97,7 @@ export interface Platform {
 
 /** Where jobs run, as the dispatcher sees it: in invocations, or in the worker of this process. */
 export interface Slots {
-  /** The pause after a poll is at least this many times as long as the poll. */
+  /** The pause after a poll is at least this many times as long as the poll, without its time on the network. */
   readonly pauseFactor: number;
   /** How many pokes a queue needs for this many calls of its handlers. */
   countPokes(calls: number): number;
@@ -205,6 +205,8 @@ export interface Activity {
   /** When the event log last grew, or work fell due. */
   readonly changedAt: number;
   readonly minPauseMs: number;
+  /** The round trip to the database. */
+  readonly networkMs?: number;
 }
 
 /** The wake-ups that a process has sent lately, so that it does not repeat them for each job. All of it may be lost. */

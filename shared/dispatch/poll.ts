@@ -22,6 +22,8 @@ type Failures = { readonly failed: { task: string; sql_state: string | undefined
 export interface Poll extends PollFacts, Failures {
   /** When the next job or schedule falls due, apart from what is due now. */
   readonly next_at: Date | null;
+  /** The database has worked on the poll from `now` until then. */
+  readonly ended_at: Date;
   readonly has_deferred_work?: boolean;
 }
 
@@ -44,7 +46,8 @@ export async function readPoll(sql: Sql, input: DueQuery): Promise<Poll> {
     sql.query(
       `select ${['d.*', ...columns].join(', ')},
          (select leasehold.next_wake($3::jsonb)) as next_at, statement_timestamp() as now,
-         (select leasehold.check_environment($4::text, true) where $4::text is not null)
+         (select leasehold.check_environment($4::text, true) where $4::text is not null),
+         clock_timestamp() as ended_at
        from (values (1)) one
        left join leasehold.due_queues($1::int, $2::int, $3::jsonb) d on true`,
       [limit, perQueue, served ? JSON.stringify(served) : null, environment],

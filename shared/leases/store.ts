@@ -64,6 +64,14 @@ export type ClaimedJob = {
   claim_id?: string | undefined;
 };
 
+export interface Claimed {
+  readonly jobs: readonly ClaimedJob[];
+  /** When the request that took the jobs was sent, in local milliseconds. Leases are counted from there. */
+  readonly sentAt: number;
+  /** Whether it has met a job that must not be prefetched: see `migrations/routines/leases/prefetch.sql`. */
+  readonly metLastChance?: boolean;
+}
+
 /** The routines that end an attempt in another way than with a success. */
 export type ReportName = 'fail' | 'decline' | 'escalate' | 'snooze' | 'release' | 'pause';
 
@@ -128,15 +136,11 @@ export type OutputStored = {
 export interface Store {
   /** The owner of its leases. */
   readonly owner: string;
-  /**
-   * `sentAt` is when the request that took the jobs was sent, in local milliseconds. Leases are counted from there.
-   *
-   * @param stop fires when the worker stops. Jobs that were claimed all the same must be returned, so that it releases them
-   */
+  /** @param stop fires when the worker stops. Jobs that were claimed all the same must be returned, so that it releases them */
   claim(
     request: Request<'claim'> & { readonly queue: string; readonly claim_id: string },
     stop: AbortSignal,
-  ): Promise<{ readonly jobs: readonly ClaimedJob[]; readonly sentAt: number }>;
+  ): Promise<Claimed>;
   heartbeat(request: Request<'heartbeat'>, signal?: AbortSignal): Promise<Heartbeat>;
   /**
    * Reports 1 to 100 successes in one commit. Returns their outcomes in the same order.

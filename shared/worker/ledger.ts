@@ -1,6 +1,6 @@
 /** The worker's bookkeeping, from which `policy.ts` decides what to claim. The methods are in the order of a job's life. */
 import type { QueueJobs } from '../handlers/registry.ts';
-import type { ClaimedJob } from '../leases/store.ts';
+import type { Claimed, ClaimedJob } from '../leases/store.ts';
 import type { Clock } from '../lib/ports.ts';
 import { MAX_UNREPORTED, nextClaim } from './policy.ts';
 import type { Claim, Mode, QueueState, RecoveredJobs } from './policy.ts';
@@ -10,6 +10,8 @@ const CLAIMING_MS = 1000;
 /** The dispatcher polls at least once a second while jobs are due, so a queue that it has not reported for this long has none. */
 const SEEN_DUE_MS = 2000;
 const AVERAGED_CALLS = 8;
+/** The round trip is the fastest of this many claims. So a wait for a lock does not count, but a database that has moved does. */
+const TIMED_CLAIMS = 8;
 
 export interface LedgerOptions {
   /** How many handlers run at the same time. */
@@ -18,6 +20,8 @@ export interface LedgerOptions {
   readonly queueSlots?: ReadonlyMap<string, number> | undefined;
   /** Default: `own`. */
   readonly mode?: Mode;
+  /** Whether a claim waits for jobs. Its time is then no round trip, and no slot is kept free for it. */
+  readonly longPolls?: boolean;
   /** Undefined: the worker has no handler for the queue, and never claims from it. */
   readonly getQueue: (queue: string) => QueueJobs | undefined;
   /** Local milliseconds at which the platform ends this invocation. Default: never. */
@@ -43,7 +47,12 @@ export interface Queue extends QueueState {
   samples: number;
 }
 
-export type SentClaim = Claim<Queue> & { readonly wakes: number; readonly limit: number };
+export interface SentClaim extends Claim<Queue> {
+  readonly wakes: number;
+  readonly limit: number;
+  /** Whether it asks for more calls than slots are free. */
+  readonly isPrefetch: boolean;
+}
 
 export class Ledger {
   readonly #clock: Clock;
@@ -53,6 +62,7 @@ export class Ledger {
   #claimsUntil: number;
   /** The virtual time of the queue that claimed last. */
   #virtualTime = 0;
+  #tripsMs: number[] = [];
 
   constructor(clock: Clock, options: LedgerOptions) {
     this.#clock = clock;
@@ -69,6 +79,7 @@ export class Ledger {
       hasReturnedSlots: false,
       callsLeft: options.maxCalls ?? Infinity,
       timeLeftMs: Infinity,
+      tripMs: 0,
     };
   }
 
@@ -102,6 +113,7 @@ export class Ledger {
     const claim = {
       wakes: next.queue.wakes,
       limit: next.queue.jobs.jobsPerCall ?? next.calls,
+      isPrefetch: state.calls + next.calls > state.slots,
       ...next,
     };
     state.inFlight.push(claim);
@@ -110,15 +122,24 @@ export class Ledger {
     return claim;
   }
 
-  /** Replaces the reservation by what the claim has returned. @param jobs undefined if it has failed */
-  endClaim(claim: SentClaim, jobs: readonly ClaimedJob[] | undefined, calls: number): void {
+  /** The slots that calls may use. The others are kept for claims in flight that may bring a job on its last attempt. */
+  countUsableSlots(): number {
+    const { slots, inFlight } = this.#state;
+    if (this.#options.longPolls) return slots;
+    return inFlight.reduce((left, claim) => left - (claim.isPrefetch ? 0 : claim.calls), slots);
+  }
+
+  /** Replaces the reservation by what the claim has returned. @param claimed undefined if it has failed */
+  endClaim(claim: SentClaim, claimed: Claimed | undefined, calls: number): void {
     const state = this.#state;
     const { queue } = claim;
+    const { jobs, metLastChance } = claimed ?? {};
+    if (claimed && !this.#options.longPolls) this.#timeTrip(claimed.sentAt);
     state.inFlight = state.inFlight.filter((other) => other !== claim);
     this.#reserve(claim, -1);
     this.#reserve({ queue, calls, recovered: 'none' }, 1);
     // Fewer jobs than requested usually mean an empty queue. If the cause was large payloads, the next poll wakes it again.
-    const isShort = (jobs?.length ?? 0) < claim.limit;
+    const isShort = (jobs?.length ?? 0) < claim.limit && !(claim.isPrefetch && metLastChance);
     if (jobs === undefined || (isShort && queue.wakes === claim.wakes)) {
       state.due = state.due.filter((other) => other !== queue);
       state.hasReturnedSlots = state.due.length > 0;
@@ -128,13 +149,15 @@ export class Ledger {
     if (calls === 0 && state.mode === 'shared') return;
     this.#virtualTime = queue.virtualTime;
     queue.virtualTime += 1 / queue.weight;
+    if (metLastChance) queue.lastJobs = 'last_attempts';
     if (!jobs?.length) return;
     for (const job of jobs) if (job.recovered) state.recovered[getKind(job)] += 1;
-    queue.lastJobs = jobs.some(isLastAttempt)
-      ? 'last_attempts'
-      : jobs.some(isChild)
-        ? 'children'
-        : 'plain';
+    queue.lastJobs =
+      metLastChance || jobs.some(isLastAttempt)
+        ? 'last_attempts'
+        : jobs.some(isChild)
+          ? 'children'
+          : 'plain';
     this.stopClaiming(CLAIMING_MS);
   }
 
@@ -172,6 +195,12 @@ export class Ledger {
     if (mode === 'shared')
       this.#wakeAll(({ polled }) => polled && polled.at > this.#clock.now() - SEEN_DUE_MS);
     return wasLimiting || mode === 'shared' || unreported > MAX_UNREPORTED;
+  }
+
+  #timeTrip(sentAt: number): void {
+    this.#tripsMs = [this.#clock.now() - sentAt, ...this.#tripsMs].slice(0, TIMED_CLAIMS);
+    // The first claim alone says little, because it may have opened the connection.
+    if (this.#tripsMs.length > 1) this.#state.tripMs = Math.min(...this.#tripsMs);
   }
 
   #open(name: string): Queue | undefined {

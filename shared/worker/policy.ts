@@ -5,7 +5,8 @@
  *
  * - Fairness. The next claim is for the queue that has the fewest calls for its weight, so no backlog starves another queue.
  * - Slots per queue. A queue that has its own never has more calls than those, so it takes no slot of another queue.
- * - Prefetch. Fast jobs would mostly wait for claims, so the worker also claims what will get a slot within about 25 ms.
+ * - Prefetch. Fast jobs would mostly wait for claims, so the worker also claims what will get a slot within about 25 ms
+ *   and three round trips. Such a claim gets no job that a crash would end: see `migrations/routines/leases/prefetch.sql`.
  * - Crash isolation. A *recovered* job, whose lease has expired before, may be one that kills its process, and a crash costs each
  *   job of that process an attempt. So a recovered job on its last attempt shares the process with no other recovered job.
  *
@@ -14,7 +15,9 @@
 import type { QueueJobs } from '../handlers/registry.ts';
 import { MAX_CLAIM_BATCH, REPORT_MARGIN_MS } from '../lib/limits.ts';
 
-const PREFETCH_MS = 25;
+const PREFETCH_MS = { least: 25, most: 250 };
+/** Prefetched calls must last while one claim is in flight and the next one waits for it. The third trip is for jitter. */
+const PREFETCH_TRIPS = 3;
 const MAX_CLAIMS_IN_FLIGHT = 3;
 /** While a claim from a queue is in flight, a second one is sent only for at least this many jobs, to keep batches large. */
 const MIN_SECOND_CLAIM = 30;
@@ -73,6 +76,8 @@ export interface WorkerState<Queue> {
   /** For how many more calls the worker may ask, and how long the host lets it live. */
   readonly callsLeft: number;
   readonly timeLeftMs: number;
+  /** The round trip of a claim. 0: not known. */
+  readonly tripMs: number;
 }
 
 /** Returns the claim to send now, if any. */
@@ -92,9 +97,13 @@ export function nextClaim<Queue extends QueueState>(
 
   // With `runBatch`, one claim fills one call.
   const { batchSize = MAX_CLAIM_BATCH, jobsPerCall } = queue.jobs;
-  const wanted = countShare(queue, candidates, state) + countPrefetch(queue, state);
+  const share = countShare(queue, candidates, state);
+  const prefetch = countPrefetch(queue, state);
+  // If one claim reserved the whole prefetch, queues with few jobs would be asked one after another, at a round trip each.
+  const claims = Math.min(candidates.length, MAX_CLAIMS_IN_FLIGHT);
   const calls = Math.min(
-    wanted,
+    share + prefetch,
+    Math.max(share, Math.ceil((state.slots + prefetch) / claims)),
     queue.slots - queue.calls,
     jobsPerCall === undefined ? batchSize : 1,
     state.callsLeft,
@@ -138,13 +147,14 @@ function countShare(queue: QueueState, candidates: readonly QueueState[], state:
 /** How many calls of the queue may wait for a slot. */
 function countPrefetch(
   { callMs, jobs, lastJobs }: QueueState,
-  { mode, due, slots }: State,
+  { mode, due, slots, tripMs }: State,
 ): number {
   if (mode === 'shared' || callMs === undefined || jobs.batchSize === 1) return 0;
   // A prefetched child needs its own heartbeat to check for a cancel, which costs more than prefetch saves. A job on its last
-  // attempt is released unless a slot is free at once, and prefetched jobs would keep all slots busy.
+  // attempt needs a free slot, and prefetched jobs would keep all slots busy.
   if (lastJobs === 'children' || due.some((other) => other.lastJobs === 'last_attempts')) return 0;
+  const aheadMs = Math.min(PREFETCH_MS.least + PREFETCH_TRIPS * tripMs, PREFETCH_MS.most);
   // How many calls the slots finish in that time, beyond those that they run now.
-  const soon = Math.floor((slots * PREFETCH_MS) / callMs) - slots;
+  const soon = Math.floor((slots * aheadMs) / callMs) - slots;
   return Math.max(0, Math.min(soon, MAX_CLAIMS_IN_FLIGHT * MAX_CLAIM_BATCH));
 }

@@ -91,13 +91,15 @@ export function createSqlStore(deps: SqlStoreDeps, options: SqlStoreOptions): St
       const claim = (): Promise<ClaimedJob[]> =>
         callSql(deps.sql, 'claim', args, { failIfDown: true });
       const jobs = await queryClaim(deps.sql, args.queue, claim);
+      const metLastChance = jobs.at(-1)?.job_id === null;
+      if (metLastChance) jobs.pop();
       if (jobs[0] !== undefined) {
         changed();
         if (invocationId !== undefined && jobs[0].is_limited)
           forSuccess = withMoreDue(sql, deps.handlers.queues);
         options.onClaim?.(jobs[0]);
       }
-      return { jobs, sentAt };
+      return { jobs, sentAt, metLastChance };
     },
     heartbeat: async (request, signal) => {
       const args = { ...request, owner };

@@ -180,7 +180,7 @@ export class Worker {
   async #claim(claim: SentClaim): Promise<void> {
     const { clock, stopping } = this.#deps;
     const { store, deadline, onClaimError } = this.#options;
-    const { queue, limit, recovered } = claim;
+    const { queue, limit, recovered, isPrefetch } = claim;
     const request = {
       queue: queue.name,
       claim_id: this.#ids.uuidv7(),
@@ -191,27 +191,31 @@ export class Worker {
       // minimum.
       seconds_per_job: MIN_SECONDS_PER_JOB,
       recovered,
+      // With false, we learn whether the queue still has such jobs. Other claims save that check.
+      prefetch: isPrefetch || (queue.lastJobs === 'last_attempts' ? false : undefined),
     };
     const claimed = await store.claim(request, stopping).catch((error: unknown): undefined => {
       onClaimError(error, queue.name);
     });
     for (const job of claimed?.jobs ?? []) job.claim_id = request.claim_id;
     const calls = claimed?.jobs.length ? toCalls(queue, claimed.jobs, claimed.sentAt) : [];
-    this.#ledger.endClaim(claim, claimed?.jobs, calls.length);
-    this.#accept(calls);
+    this.#ledger.endClaim(claim, claimed, calls.length);
+    this.#accept(calls, isPrefetch);
   }
 
   /** Starts claimed calls, and lets those wait that have no slot. */
-  #accept(calls: HandlerCall[]): void {
+  #accept(calls: HandlerCall[], isPrefetch: boolean): void {
     if (this.#deps.stopping.aborted) return this.#release(calls, SHUTTING_DOWN.reason);
     // A crash costs each claimed job an attempt, and could kill a prefetched one that is on its last. So such a job never
-    // waits.
+    // waits. It can lack a slot only after a long poll, or if a claim for `runBatch` needs several calls.
     const last = calls.filter(({ jobs }) => jobs.some(isLastAttempt));
     const others = last.length === 0 ? calls : calls.filter((call) => !last.includes(call));
-    const freeSlots = this.#options.concurrency - this.#running;
+    const freeSlots = this.#ledger.countUsableSlots() - this.#running;
     for (const call of last.slice(0, freeSlots)) this.#start(call);
     this.#release(last.slice(freeSlots), NOT_STARTED);
-    this.#waiting.push(...others);
+    // Slots were kept for a claim without prefetch, so its calls go first.
+    if (isPrefetch) this.#waiting.push(...others);
+    else this.#waiting.unshift(...others);
     this.#fillSlots();
     // `#start` has read this flag already for calls that got a slot, so it only affects those that wait.
     for (const call of others) call.hasWaited = true;
@@ -229,7 +233,7 @@ export class Worker {
   }
 
   #fillSlots(): void {
-    while (this.#running < this.#options.concurrency) {
+    while (this.#running < this.#ledger.countUsableSlots()) {
       const call = this.#waiting.shift();
       if (call === undefined) break;
       this.#start(call);

@@ -71,7 +71,7 @@ begin
   end if;
   foreach v_job in array
     leasehold_queue.claim(p_queue, p_queue, p_owner, p_claim_id, p_lease_seconds, p_lease_at_most, p_limit, p_seconds_per_job, p_environment, p_launch_id,
-      p_recovered, p_worker_id, p_max_concurrency, p_served, p_spare_only, p_by_token)
+      p_recovered, p_worker_id, p_max_concurrency, p_served, p_spare_only, p_by_token, p_prefetch)
   loop
     v_unused := leasehold_router.remember_job(v_job.job_id, v_job.queue);
     return next v_job;

@@ -22,6 +22,7 @@
 --   lock_by_lane.sql    the slow path: locks and checks one job after another
 --   priorities.sql      which lane goes first
 --   expired_leases.sql  when an expired lease goes first, and which recovered jobs a worker may take
+--   prefetch.sql        which jobs must not wait for a slot
 --   queues/limits.sql   how many jobs may start: concurrency and rate limits, and the app's maxConcurrency
 --   queues/keys.sql     how many per ordering key or tenant. The others are "parked", a lane that no claim reads
 --   jobs/expire.sql     jobs whose expires_at has passed
@@ -46,6 +47,8 @@
 --   p_served           a JSON array with the queues that share these slots (default: all)
 --   p_spare_only       true: take only slots that the due jobs of the other queues don't need
 --   p_by_token         true: the worker is a caller of the API, so a queue with a handler is an error
+--   p_prefetch         true: the jobs may have to wait for a slot, so stop before one on its last chance (prefetch.sql). With true
+--                      or false, a last row of nulls says that the claim has met such a job (default: no check)
 --
 -- Returns the jobs, or no row: nothing is due, the queue is paused, or a limit is reached. note comes from a person who sent
 -- the job back. is_limited says that other jobs may wait for the slot: see leasehold.needs_dispatcher.
@@ -53,7 +56,7 @@
 -- Raises LH001. An error of class 22, 23, 54, P0 or XX comes from the data of one job: call
 -- leasehold.quarantine_broken, then claim again.
 -- Only for our own worker: p_lease_at_most, p_launch_id, p_recovered, p_worker_id, p_max_concurrency, p_served, p_spare_only,
--- p_by_token, is_limited, is_first_lease, has_steps. These may change in any version.
+-- p_by_token, p_prefetch, is_limited, is_first_lease, has_steps. These may change in any version.
 -- Example: select * from leasehold.claim('emails', 'worker-7', gen_random_uuid());
 create or replace function leasehold.claim(
   p_queue text,
@@ -70,7 +73,8 @@ create or replace function leasehold.claim(
   p_max_concurrency int default null,
   p_served jsonb default null,
   p_spare_only boolean default null,
-  p_by_token boolean default null
+  p_by_token boolean default null,
+  p_prefetch boolean default null
 )
 returns setof leasehold.claimed_job
 language plpgsql
@@ -93,6 +97,7 @@ declare
   v_entries_read bigint;
   v_lease_seconds int;
   v_locked record;
+  v_last_chance int;
   q leasehold.queues;
 begin
   if v_problem is not null then
@@ -153,14 +158,21 @@ begin
   -- Lease and log. A call that has waited for a migration continues with the new release's helpers, which may return more
   -- columns. So we name ours.
   if v_locked.ctids is not null then
+    if p_prefetch is not null then
+      v_last_chance := leasehold.first_last_chance(q, v_locked.ctids, v_lease_seconds);
+    end if;
     return query
     select job_id, queue, type, payload, payload_types, headers, schema_version, priority, fencing_token, attempt, max_attempts,
       lease_seconds, lease_expires_at, lease_remaining_ms, run_deadline_at, run_remaining_ms, created_at, ordering_key, manual_retries,
       note, recovered, origin, v_is_limited or q.concurrency is not null, is_first_lease, has_steps
     from leasehold.start_leases(
-      v_locked.ctids, v_locked.run_ats, leasehold.lane('leased'), p_owner, p_claim_id, v_lease_seconds, q.timeout_seconds, p_worker_id
+      case when p_prefetch and v_last_chance > 0 then v_locked.ctids[:v_last_chance - 1] else v_locked.ctids end,
+      v_locked.run_ats, leasehold.lane('leased'), p_owner, p_claim_id, v_lease_seconds, q.timeout_seconds, p_worker_id
     );
-    if q.rate_limit_jobs is not null and leasehold.is_cancel_pending() then
+    if v_last_chance > 0 then
+      return next null;
+    end if;
+    if q.rate_limit_jobs is not null and (v_last_chance > 0 or leasehold.is_cancel_pending()) then
       perform leasehold.return_starts(p_queue, v_locked.ctids);
     end if;
   end if;

@@ -103,8 +103,9 @@ begin
 end
 $$;
 
--- leasehold.return_starts: a claim records its starts when it locks the jobs, but leases none that a pending cancel covers. This
--- gives their starts back to the rate limit. A lease changes the ctid of its row, so they are the rows still at p_ctids. Internal.
+-- leasehold.return_starts: a claim records its starts when it locks the jobs, but leases none that a pending cancel covers,
+-- or that prefetch must leave. This gives their starts back to the rate limit.
+-- A lease changes the ctid of its row, so they are the rows still at p_ctids. Internal.
 create or replace function leasehold.return_starts(p_queue text, p_ctids tid[]) returns void
 language sql
 as $$

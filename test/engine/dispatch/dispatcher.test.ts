@@ -6,11 +6,13 @@ import { defineJob } from '../../../functions/package/index.ts';
 import { describeRoutines, ROUTINES_FILE } from '../../../infra/generate/routines.ts';
 import { callSql } from '../../../shared/database/call-sql.ts';
 import { dispatch } from '../../../shared/dispatch/dispatcher.ts';
+import { createLoop } from '../../../shared/dispatch/loop.ts';
 import { createDispatchState } from '../../../shared/dispatch/platform.ts';
 import { afterCommit } from '../../../shared/dispatch/wake-ups.ts';
 import type { Task } from '../../../shared/dispatch/platform.ts';
 import { runTask } from '../../../shared/dispatch/tasks.ts';
 import { MAX_POKED_WORKERS, MAX_POKES_PER_COMMIT } from '../../../shared/lib/limits.ts';
+import type { Sql } from '../../../shared/lib/ports.ts';
 import { webIds, webTimer } from '../../../shared/lib/web-ports.ts';
 import { createAppHarness } from '../../support/app-harness.ts';
 import { advanceClock, advanceClockTo, shareClock } from '../../support/clock.ts';
@@ -63,6 +65,28 @@ const claim = (queue: string) =>
   callSql(sql, 'claim', { queue, owner: 'other', claim_id: webIds.uuidv7() });
 
 describe('the dispatcher', () => {
+  test('pauses for the work of the database and for a full pool, but not for the network', async () => {
+    let now = Date.now();
+    const pauseAfter = async (outsideMs: number, insideMs: number): Promise<number> => {
+      const query: Sql['query'] = async (text, values) => {
+        const rows = await sql.query(text, values);
+        if (!text.includes('due_queues')) return rows as never;
+        now += outsideMs + insideMs;
+        return rows.map((row) => ({
+          ...row,
+          ended_at: new Date(Number(row['now']) + insideMs),
+        })) as never;
+      };
+      const outer = app.deps({ sql: { query }, clock: { now: () => now } });
+      const { platform } = createLoop(outer, { concurrency: 1, poll: async () => Infinity });
+      await dispatch({ ...outer, platform: { ...platform, wakeAt: async () => undefined } });
+      return outer.dispatcher.activity.minPauseMs;
+    };
+    expect(await pauseAfter(50, 2)).toBe(20);
+    expect(await pauseAfter(50, 40)).toBe(400);
+    expect(await pauseAfter(101, 2)).toBe(520);
+  });
+
   test('launches what is missing, counting running workers and launches on their way', async () => {
     await add('a', 30);
     await claim('a');

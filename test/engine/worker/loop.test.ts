@@ -25,7 +25,8 @@ function setUp(
   const log = new RecordingLog();
   const due: ClaimedJob[] = [];
   const calls = { claims: [] as number[], completes: [] as string[][], reports: [] as string[] };
-  const roundTrip = () => time.timer.sleep(ROUND_TRIP_MS);
+  const network = { tripMs: ROUND_TRIP_MS };
+  const roundTrip = () => time.timer.sleep(network.tripMs);
   let added = 0;
   const store: Store = {
     owner: 'worker',
@@ -99,7 +100,16 @@ function setUp(
     }
     worker.wake(queue, { weight, is_limited: isLimited });
   };
-  return { time, log, worker, calls, due, add, finish: () => time.runUntil(worker.idle()) };
+  return {
+    time,
+    log,
+    worker,
+    calls,
+    due,
+    add,
+    network,
+    finish: () => time.runUntil(worker.idle()),
+  };
 }
 
 const never = () => new Promise<never>(() => undefined);
@@ -165,6 +175,38 @@ describe('claims and reports', () => {
     add('a', 20, { attempts });
     await finish();
     expect(Math.max(...calls.claims)).toBe(largest);
+    expect(calls.reports).toEqual([]);
+  });
+
+  test('prefetch follows the round trip, up and down', async () => {
+    /** At each start: how many other jobs were claimed, and had not started. */
+    const held: number[] = [];
+    const run = () => (held.push(499 - due.length - held.length), time.timer.sleep(40));
+    const { add, due, network, time } = setUp(2, { a: { run } });
+    add('a', 500);
+    await time.advance(500);
+    network.tripMs = 50;
+    await time.advance(1500);
+    const before = held.length;
+    await time.advance(1000);
+    expect(held.length - before).toBe(50); // No slot has idled.
+    expect(Math.max(...held)).toBeGreaterThan(2);
+    network.tripMs = ROUND_TRIP_MS;
+    await time.advance(500);
+    expect(Math.max(...held.slice(-8))).toBeLessThan(2);
+  });
+
+  test('prefetched jobs leave the slot of a slow claim free for its last attempt', async () => {
+    const run = () => time.timer.sleep(5);
+    const { add, calls, finish, network, time } = setUp(2, { once: { run }, fast: { run } });
+    add('fast', 1);
+    await time.advance(3);
+    network.tripMs = 100;
+    add('once', 1, { attempts: 1 });
+    await time.advance(1);
+    network.tripMs = ROUND_TRIP_MS;
+    add('fast', 200);
+    await finish();
     expect(calls.reports).toEqual([]);
   });
 

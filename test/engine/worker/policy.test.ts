@@ -29,6 +29,7 @@ const IDLE: WorkerState<Queue> = {
   hasReturnedSlots: false,
   callsLeft: Infinity,
   timeLeftMs: Infinity,
+  tripMs: 0,
 };
 
 // prettier-ignore
@@ -52,6 +53,9 @@ test.each<[string, Partial<WorkerState<Queue>>, string | undefined]>([
 
   ['fast jobs are prefetched', { due: [fast], calls: 10 }, 'fast 40 any'],
   ['prefetched calls count', { due: [fast], calls: 45 }, 'fast 5 any'],
+  ['prefetch covers three round trips', { due: [queue('a', { callMs: 25 })], calls: 10, tripMs: 50 }, 'a 60 any'],
+  ['but at most a quarter of a second', { due: [queue('a', { callMs: 250 })], tripMs: 900 }, 'a 10 any'],
+  ['a claim leaves prefetch for other queues', { due: [fast, b], calls: 10 }, 'fast 25 any'],
   ['slow jobs are not prefetched', { due: [queue('a', { callMs: 25 })] }, 'a 10 any'],
   ['nor are children', { due: [{ ...fast, lastJobs: 'children' }] }, 'fast 10 any'],
   ['nor any job beside last attempts', { due: [fast, queue('b', { lastJobs: 'last_attempts' })] }, 'fast 5 any'],

@@ -21,7 +21,8 @@ test('the timer reports the schedules again after a minute, because the database
   const { LeaseholdTimer } = (await import(timer)) as TimerModule;
   let declared = 0;
   const query = async (text: string): Promise<object[]> => {
-    if (text.includes('due_queues')) return [{ queue: null, next_at: null, now: new Date() }];
+    if (text.includes('due_queues'))
+      return [{ queue: null, next_at: null, now: new Date(), ended_at: new Date() }];
     if (text.includes('check_environment')) return [];
     if (text.includes('schema_version'))
       return [{ version: SCHEMA_VERSION, oldest_code: 1, routines_hash: 'any' }];

@@ -103,16 +103,16 @@ test('while a slow job runs, finished jobs are reported and waiting ones are rel
   expect(await work.read(FIRST)).toMatchObject([SUCCEEDED, SUCCEEDED, SUCCEEDED]);
 });
 
-test('a job on its last attempt never waits for a slot: it starts at once, or is released', async () => {
+test('a job on its last attempt is not claimed until a slot is free', async () => {
   const slow = Promise.withResolvers<void>();
   const work = worker('last attempts', (job) => job.payload === FIRST && slow.promise);
   await work.add(FIRST + 1);
   await work.add(2, { max_attempts: 1 });
   const poked = work.poke();
-  // The worker's clock stands still, so no job is released for having waited too long.
+  const unclaimed = { state: 'queued', attempts: [] };
   await expect
-    .poll(() => work.read(FIRST + 1), { timeout: 10_000 })
-    .toMatchObject([SUCCEEDED, { ...RELEASED, attempts: [{ outcome: 'released' }] }]);
+    .poll(() => work.read(FIRST), { timeout: 10_000 })
+    .toMatchObject([{ state: 'running' }, unclaimed, unclaimed]);
   slow.resolve();
   await poked;
   expect(await work.read(FIRST)).toMatchObject([SUCCEEDED, SUCCEEDED, SUCCEEDED]);

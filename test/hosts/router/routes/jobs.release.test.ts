@@ -37,6 +37,14 @@ withRouter('jobs in two databases', () => {
     });
   });
 
+  test('a claim for prefetch says that it has left a last attempt', async () => {
+    const { sql } = cluster.router;
+    await addJob(sql, { queue: 'in-second', max_attempts: 1, tags: ['once'] });
+    const args = { queue: 'in-second', owner: 'w', claim_id: randomUUID(), prefetch: true };
+    expect(await callSql(sql, 'claim', args)).toMatchObject([{ job_id: null }]);
+    await callSql(sql, 'cancel_matching', { actor: 'tom', tag: 'once' });
+  });
+
   test('each database enforces maxConcurrency for its own queues', async () => {
     const { sql } = cluster.router;
     const queues = ['in-home', 'in-home', 'in-second', 'in-second'];
