@@ -4,6 +4,7 @@ import { burst } from './burst.ts';
 import { chatBench } from './chat.ts';
 import { claimCost } from './claim-cost.ts';
 import { coldStart } from './cold-start.ts';
+import { distance } from './distance.ts';
 import { featureCost } from './feature-cost.ts';
 import { routerCost } from './router-cost.ts';
 import { jobCost } from './job-cost.ts';
@@ -19,6 +20,7 @@ import { workerCost } from './worker-cost.ts';
 /** All benchmarks, in the order of `--help`. */
 export const BENCHES: readonly Bench[] = [
   packageBench,
+  distance,
   burst,
   limitsBench,
   bill,

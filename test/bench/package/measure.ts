@@ -54,11 +54,7 @@ export interface Measured {
 /** Creates an app with the packed package and the peers. It is plain JavaScript, because stripping types costs memory. */
 export async function installApp(): Promise<App> {
   const app = await createApp({}, ['pg']);
-  for (const peer of PEERS) {
-    const link = join(app.folder, 'node_modules', peer);
-    mkdirSync(dirname(link), { recursive: true });
-    symlinkSync(fileURLToPath(new URL(`../node_modules/${peer}`, import.meta.url)), link);
-  }
+  linkPeers(app);
   await build({
     entryPoints: [fileURLToPath(new URL('app.ts', import.meta.url))],
     outfile: join(app.folder, 'app.js'),
@@ -67,6 +63,14 @@ export async function installApp(): Promise<App> {
     format: 'esm',
   });
   return app;
+}
+
+export function linkPeers(app: App): void {
+  for (const peer of PEERS) {
+    const link = join(app.folder, 'node_modules', peer);
+    mkdirSync(dirname(link), { recursive: true });
+    symlinkSync(fileURLToPath(new URL(`../node_modules/${peer}`, import.meta.url)), link);
+  }
 }
 
 /** Creates the database that each round copies: with the system's tables and the backlog, vacuumed and analyzed. */
