@@ -1,8 +1,12 @@
-/** Warnings about code that runs, but is not limited as its author thinks. A process logs each once per job type. */
+/** Warnings about code that runs, but not as its author thinks. A process logs each once per job type. */
 import type { LimitNotice } from '../leases/store.ts';
 import type { Logger } from '../lib/ports.ts';
 
-const ADVICE: Partial<Record<LimitNotice['code'], string>> = {
+type Warning = LimitNotice | { readonly code: 'heavy_replay'; readonly steps: number };
+
+const ADVICE: Partial<Record<Warning['code'], string>> = {
+  heavy_replay:
+    'After each wait, this job reads the results of all its steps again. Repeat steps with ctx.loop, which forgets finished iterations, and return ids instead of large values.',
   resumed_under_rate:
     'The rate of a queue or a job counts only starts, so jobs that wake together all go on at once. Limit the call itself: ctx.step(name, run, { limit }).',
   limit_capped:
@@ -23,7 +27,7 @@ const logged = new WeakMap<object, Set<string>>();
 
 export function warnOnce(
   { log, type, hooks = ADVICE }: WarningInput,
-  { code, ...fields }: LimitNotice,
+  { code, ...fields }: Warning,
 ): void {
   const ofApp = logged.get(hooks) ?? new Set();
   if (ofApp.has(`${code} ${type}`)) return;
