@@ -264,13 +264,19 @@ export async function sendSignal(
 
 /** Answers the `askPerson` of a job, in the name of the actor. */
 export async function answer(
-  { sql, actor, changed }: ActionContext,
+  { sql, actor, changed, isInTransaction }: ActionContext,
   { job, ...input }: { readonly job: Ref; readonly name: string; readonly answer: JsonValue },
 ): Promise<Outcome<AnswerOutcome>> {
   // Of the two jobs of a key, only the older one has begun, and can have asked.
   const id = (await findIds(sql, job)).at(-1);
   if (id === undefined) return notFound(job);
   const outcome: AnswerOutcome = await callValue(sql, 'answer', { ...input, job_id: id, actor });
-  await changed({ dispatch: outcome === 'answered' });
+  const dispatch = outcome === 'answered';
+  // Wake the job now, so that it need not wait for a poll. If that fails, or the job is locked, the dispatcher does it.
+  const woken =
+    dispatch && !isInTransaction
+      ? await callValue(sql, 'wake_parents', {}).catch(() => null)
+      : null;
+  await changed({ dispatch, queues: (woken as string[] | null) ?? [] });
   return { id, outcome };
 }

@@ -25,7 +25,7 @@
  * - `poll.ts`: the statements of a pass. `launches.ts` shares the slots, and `tasks.ts` is what a launched invocation does.
  * - `wake-timer.ts`: sets the timer, and stands in for one that the host refuses.
  * - `wake-ups.ts`: what a producer does after its commit, and the watchdog that recovers the job of a poked worker that dies.
- * - `app-transaction.ts`: the same for `{ tx }`, where the app commits.
+ * - `app-transaction.ts`: the same for `{ tx }`, where the app commits. `successors.ts`: the same after the end of a job.
  * - `loop.ts`: the platform of a process that runs its jobs itself, for `start` and `runDue`.
  * - `declarations.ts` and `maintenance.ts`: the rest of a tick. It writes the code's schedules and limits, and deletes old data.
  */
@@ -42,6 +42,7 @@ import { readPoll, runDeferredWork } from './poll.ts';
 import type { Poll } from './poll.ts';
 import { runMaintenance } from './maintenance.ts';
 import { askTimer, handOver } from './wake-timer.ts';
+import { afterCommit } from './wake-ups.ts';
 
 /** A wake-up is a full tick if this process has had none for this long. */
 const TICK_MS = 60_000;
@@ -265,6 +266,8 @@ async function findWork(deps: DispatchDeps): Promise<Work> {
   });
   const readAt = clock.now();
   const deferred = poll.has_deferred_work ? await runDeferredWork(sql) : { failed: [] };
+  // The poll came too early to see these jobs. A process need not wait for the next, because its worker shares the slots itself.
+  if (deferred.woken && deps.platform.worker) afterCommit(deps, { queues: deferred.woken });
   const failed = [...poll.failed, ...deferred.failed];
   for (const part of failed) log.error('poll_query_failed', part);
 

@@ -95,6 +95,7 @@ export type Reported = {
   readonly run_at?: Date | null;
   readonly more_due?: boolean;
   readonly keyed_queue?: string | null;
+  readonly wakes_parent?: boolean | null;
   readonly unread_signals?: number | null;
 };
 

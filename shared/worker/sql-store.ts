@@ -10,6 +10,7 @@ import {
 import { reportUnlisted } from '../handlers/registry.ts';
 import type { JobRegistry } from '../handlers/registry.ts';
 import type { Changed } from '../jobs/changed.ts';
+import type { NewJob } from '../jobs/options.ts';
 import { LEASE_LOST, toLeaseArgs } from '../leases/store.ts';
 import type {
   Acquired,
@@ -178,7 +179,7 @@ export function createSqlStore(deps: SqlStoreDeps, options: SqlStoreOptions): St
           const relay = 'events' in write && write.events.some(({ outbox }) => outbox);
           wake({
             queues: queues.slice(0, MAX_WAKE_QUEUES),
-            dispatch: true,
+            dispatch: write.routine !== 'spawn' || !isStartedByPoke(deps, write.jobs),
             ...(relay && { relay }),
           });
         }
@@ -192,6 +193,16 @@ export function createSqlStore(deps: SqlStoreDeps, options: SqlStoreOptions): St
       },
     },
   };
+}
+
+/** Whether this is one child that is due now, and runs here. If a limit holds it back, its poke tells the dispatcher. */
+function isStartedByPoke({ handlers }: SqlStoreDeps, jobs: readonly NewJob[]): boolean {
+  return (
+    jobs.length === 1 &&
+    jobs.every(
+      (job) => handlers.serves(job.queue) && !job.delay_ms && !job.run_at && !job.debounce_key,
+    )
+  );
 }
 
 /** Lets a report also ask whether another job waits for the slot that it frees, so that this costs no further statement. */

@@ -171,6 +171,7 @@ const SERVICE = [
   'begin_maintenance',
   'record_alerts',
   'wake_parents',
+  'wake_successors',
 ];
 
 /** They take an internal job or queue, but only answer yes or no. */

@@ -1,0 +1,176 @@
+/** `leasehold.wake_successors` and its callers. No dispatcher runs here, so a job starts only if the one before it hands over. */
+import { afterAll, beforeEach, expect, test } from 'vitest';
+
+import { defineJob, PermanentError, unchecked } from '../../../functions/package/index.ts';
+import type { JobContext } from '../../../functions/package/index.ts';
+import { answer } from '../../../shared/actions/jobs.ts';
+import { createLoop } from '../../../shared/dispatch/loop.ts';
+import { runTask } from '../../../shared/dispatch/tasks.ts';
+import { afterCommit } from '../../../shared/dispatch/wake-ups.ts';
+import type { Sql } from '../../../shared/lib/ports.ts';
+import { createAppHarness } from '../../support/app-harness.ts';
+
+let run: (ctx: JobContext) => unknown;
+let runChild: () => unknown;
+const parent = defineJob({ type: 'parent', schema: unchecked(), run: (_, ctx) => run(ctx) });
+const child = defineJob({ type: 'child', run: () => runChild() });
+const app = await createAppHarness({ jobs: [parent, child] });
+const { pool } = app.database;
+let statements: string[];
+let failing: string | undefined;
+const sql: Sql = {
+  query: async (text, values, options) => {
+    statements.push(String(/(?<=leasehold\.)\w+/.exec(text)));
+    if (statements.at(-1) === failing) throw new Error('No response.');
+    return await app.deps().sql.query(text, values, options);
+  },
+};
+
+afterAll(() => app.close());
+beforeEach(async () => {
+  await pool.query('truncate leasehold.job_state, leasehold.queues, leasehold.parents_to_wake');
+  run = (ctx) => ctx.call('call', child);
+  runChild = () => undefined;
+  failing = undefined;
+  statements = [];
+});
+
+async function add(key: string | null = null, count = 1): Promise<void> {
+  await pool.query(
+    `select leasehold.enqueue(leasehold.new_job_id(), 'parent', 'parent', '{}', p_ordering_key => $1)
+     from generate_series(1, $2::int)`,
+    [key, count],
+  );
+}
+
+/** Runs one poked function. Returns whom it has woken: queues, and the dispatcher. */
+async function poke(queue: string): Promise<string[]> {
+  app.launched.length = app.wakes.length = 0;
+  await runTask(app.deps({ sql }), { task: 'work', queue });
+  await app.backgroundDone();
+  const queues = app.launched.map((task) => (task.task === 'work' ? task.queue : task.task));
+  return app.wakes.some((at) => at <= Date.now()) ? [...queues, 'dispatcher'] : queues;
+}
+
+test('a call takes two more functions, seven statements in a row, and no dispatcher', async () => {
+  await add();
+  expect(await poke('parent')).toEqual(['child']);
+  expect(await poke('child')).toEqual(['parent']);
+  expect(await poke('parent')).toEqual([]);
+  // The first wait runs beside the claim of the child.
+  expect(statements.slice(statements.indexOf('spawn')).join(' ')).toBe(
+    'spawn wait claim complete wake_successors claim load_steps wait complete wake_successors',
+  );
+});
+
+test('a delayed child needs the dispatcher', async () => {
+  run = (ctx) => ctx.call('call', child, undefined, { delay: '1 min' });
+  await add();
+  expect(await poke('parent')).toContain('dispatcher');
+});
+
+test('a child that two parents await pokes both', async () => {
+  run = (ctx) => ctx.call('call', child, undefined, { uniqueKey: 'shared' });
+  await add(null, 2);
+  await poke('parent');
+  await poke('parent');
+  expect(await poke('child')).toEqual(['parent', 'parent']);
+});
+
+test('a dead child pokes its parent', async () => {
+  runChild = () => Promise.reject(new PermanentError('No.'));
+  await add();
+  await poke('parent');
+  expect(await poke('child')).toEqual(['parent', 'dispatcher']);
+});
+
+test('a death pokes the first undo, and that the next', async () => {
+  run = async (ctx) => {
+    for (const name of ['a', 'b']) await ctx.step(name, () => 1, { undo: child.job() });
+    throw new PermanentError('No.');
+  };
+  await add();
+  expect(await poke('parent')).toEqual(['child', 'dispatcher']);
+  expect(await poke('child')).toEqual(['child']);
+  expect(await poke('child')).toEqual([]);
+});
+
+test('an answer pokes the job that has asked', async () => {
+  run = (ctx) => ctx.askPerson('ok', 'May I?');
+  await add();
+  const { rows } = await pool.query<{ job_id: string }>('select job_id from leasehold.job_state');
+  await poke('parent');
+  const deps = app.deps();
+  await answer(
+    { ...deps, actor: 'maria', changed: (changed) => afterCommit(deps, changed) },
+    { job: String(rows[0]?.job_id), name: 'ok', answer: 'yes' },
+  );
+  expect(app.launched).toEqual([{ task: 'work', queue: 'parent' }]);
+});
+
+test('a job pokes the next of its key, and the last one wakes the dispatcher', async () => {
+  run = () => undefined;
+  await add('key', 2);
+  expect([await poke('parent'), await poke('parent')]).toEqual([['parent'], ['dispatcher']]);
+});
+
+test('a successor that waits for a rate is left to the dispatcher', async () => {
+  run = () => undefined;
+  await add('key', 2);
+  await pool.query('update leasehold.queues set rate_limit_jobs = 1, rate_limit_per_ms = 60000');
+  expect(await poke('parent')).toEqual(['dispatcher']);
+});
+
+test('no slot is passed on while other jobs wait for one', async () => {
+  await add();
+  await poke('parent');
+  await add(null, 2);
+  const deps = app.deps();
+  app.launched.length = app.wakes.length = 0;
+  const config = { ...deps.config, maxConcurrency: 2 };
+  await runTask(
+    { ...deps, config },
+    { task: 'work', queue: 'child', launch_id: deps.ids.uuidv7() },
+  );
+  await app.backgroundDone();
+  expect(app.launched).toEqual([]);
+  expect(Math.min(...app.wakes)).toBeLessThanOrEqual(Date.now());
+});
+
+test('the dispatcher takes over if the parent is locked', async () => {
+  await add();
+  await poke('parent');
+  const client = await pool.connect();
+  await client.query(`begin; select from leasehold.job_state where queue = 'parent' for update`);
+  const woken = await poke('child');
+  await client.query('rollback');
+  client.release();
+  expect(woken).toEqual(['dispatcher']);
+});
+
+test('the dispatcher takes over if the statement fails', async () => {
+  failing = 'wake_successors';
+  await add();
+  await poke('parent');
+  expect(await poke('child')).toEqual(['dispatcher']);
+});
+
+test('a process resumes a parent without a poll', async () => {
+  await add();
+  await poke('parent');
+  statements = [];
+  const resumed = new Promise((resolve) => (run = (ctx) => ctx.call('call', child).then(resolve)));
+  const loop = createLoop(app.deps({ sql }), {
+    concurrency: 2,
+    poll: async () => Date.now() + 60_000,
+  });
+  await loop.platform.launch([{ task: 'work', queue: 'child' }]);
+  await resumed;
+  await loop.stop(5000);
+  expect(statements.filter((name) => name !== 'claim').slice(0, 4)).toEqual([
+    'complete',
+    'wake_parents',
+    'load_steps',
+    'wait',
+  ]);
+});
