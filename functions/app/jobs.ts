@@ -14,7 +14,6 @@ import type {
   RetryOutcome,
 } from '../../shared/actions/jobs.ts';
 import type { WatchedJob } from '../../shared/client/watch.ts';
-import { callValue } from '../../shared/database/call-sql.ts';
 import { isList } from '../../shared/database/adapters.ts';
 import type {
   NeonHttp,
@@ -53,7 +52,6 @@ import type {
 } from '../../shared/jobs/job-status.ts';
 import { addThrough } from '../../shared/jobs/middleware.ts';
 import type { NewJob } from '../../shared/jobs/options.ts';
-import type { Job as JobDocument } from '../../shared/jobs/schemas.ts';
 import { OWN_TRANSACTIONS, withoutTx } from '../../shared/jobs/tx.ts';
 import type { OwnTransaction } from '../../shared/jobs/tx.ts';
 import { checkKnownOptions, errorFields } from '../../shared/lib/errors.ts';
@@ -303,11 +301,6 @@ const loadResult = () => import('../../shared/jobs/result.ts');
 
 /** Creates what `leasehold()` returns on every platform. */
 export function createJobs<List extends readonly Job[]>(ports: JobsPorts): Jobs<List> {
-  const read = async (job_id: string): Promise<JobDocument | null> =>
-    await callValue<'get_job', JobDocument | null>((await ports.deps('read')).sql, 'get_job', {
-      job_id,
-      explain: false,
-    });
   const adders = createAdders(ports);
   const unlessReplayed =
     (verb: keyof typeof adders) =>
@@ -329,12 +322,9 @@ export function createJobs<List extends readonly Job[]>(ports: JobsPorts): Jobs<
     },
     '~hooks': async () => createHooks(ports, await depsToWrite(ports)),
     get: async (...args: unknown[]) =>
-      (await (await loadResult()).getDetails(await ports.deps('read'), read, args)) as never,
-    result: async (...args: unknown[]) => {
-      const deps = await ports.deps('read');
-      const { replaceKey, waitForResult } = await loadResult();
-      return (await waitForResult(deps, read, await replaceKey(deps.sql, args))) as never;
-    },
+      (await (await loadResult()).getDetails(await ports.deps('read'), args)) as never,
+    result: async (...args: unknown[]) =>
+      (await (await loadResult()).getResult(await ports.deps('read'), args)) as never,
     async *watch(...args) {
       yield* (await import('./watch.ts')).watchJob(await ports.deps('read'), ...args);
     },

@@ -3,22 +3,22 @@ import { append, NO_OUTPUT, toWatchedJob } from '../../shared/client/watch.ts';
 import type { WatchedJob, WatchOptions } from '../../shared/client/watch.ts';
 import { noSuchJob, findIds, parseRef } from '../../shared/jobs/keys.ts';
 import type { JobRef } from '../../shared/jobs/keys.ts';
+import type { ReadPorts } from '../../shared/jobs/read-together.ts';
 import { pause } from '../../shared/lib/async.ts';
-import type { Sql, Timer } from '../../shared/lib/ports.ts';
 import { getPauseMs, readPage } from '../../shared/output/reader.ts';
 
 /** Shorter than in a browser, where a long pause ends when the user returns to the tab. */
 const MAX_PAUSE_MS = 5000;
 
 export async function* watchJob(
-  { sql, timer }: { readonly sql: Sql; readonly timer: Timer },
+  ports: ReadPorts,
   job: JobRef,
   { signal = new AbortController().signal }: Pick<WatchOptions, 'signal'> = {},
 ): AsyncGenerator<WatchedJob<never>, void> {
-  const [job_id] = await findIds(sql, parseRef(job));
+  const [job_id] = await findIds(ports.sql, parseRef(job));
   let [output, resets, after, shown] = [NO_OUTPUT, -1, 0, ''];
   while (!signal.aborted) {
-    const page = job_id ? await readPage(sql, { job_id, resets, after }) : undefined;
+    const page = job_id ? await readPage(ports, { job_id, resets, after }) : undefined;
     if (page === undefined) throw noSuchJob();
     [output, resets, after] = [append(output, page), page.resets, page.position];
     if (page.more) continue;
@@ -26,6 +26,6 @@ export async function* watchJob(
     if (now !== shown) yield toWatchedJob(output, page);
     shown = now;
     if (['succeeded', 'cancelled', 'dead'].includes(page.state)) return;
-    await pause(timer, Math.min(getPauseMs(page), MAX_PAUSE_MS), signal);
+    await pause(ports.timer, Math.min(getPauseMs(page), MAX_PAUSE_MS), signal);
   }
 }

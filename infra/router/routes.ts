@@ -48,6 +48,7 @@ const FORMS: readonly (readonly [RegExp, Writer])[] = [
   [/^merge by (\w+)\((.*)\)$/, mergedBy],
   [/^merge (select .+)$/, merged],
   [/^run (.+)$/, (_, statement) => `${statement};`],
+  [/^(\w+) by job$/, batchByJob],
   [/^by hand$/, byHand],
 ];
 
@@ -62,6 +63,31 @@ export function writeRoute(route: string, routine: Signature): string {
     if (match !== null) return write(routine, ...match.slice(1));
   }
   throw new Error(`The routine ${routine.name} has the unknown route "${route}".`);
+}
+
+/**
+ * Splits a worker's batch into one call per queue. A database that is down or a queue that moves must not stop the rest of the
+ * batch, so its jobs count as locked.
+ */
+function batchByJob({ name }: Signature, list: string): string {
+  return `declare
+  v_rows leasehold_proxy.${name}[];
+  v_indexes bigint[];
+  v_locked leasehold_proxy.${name};
+  s record;
+begin
+  v_locked.outcome := 'locked';
+  for s in select x.*, leasehold_router.database_of(x.queue) as database from leasehold_router.split_by_queue(p_${list}, 100) x loop
+    v_indexes := v_indexes || s.indexes;
+    begin
+      perform leasehold_router.reject_if_hanging(s.database);
+      v_rows := v_rows || leasehold_one.${name}(s.database, p_owner, s.items);
+    exception when sqlstate '08LH1' or sqlstate 'LH0M1' then
+      v_rows := v_rows || array_fill(v_locked, array[cardinality(s.indexes)]);
+    end;
+  end loop;
+  return query select (v_rows[i]).* from generate_subscripts(v_rows, 1) i order by v_indexes[i];
+end;`;
 }
 
 /** Runs a function of `sql/router/` first. */

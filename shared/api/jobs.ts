@@ -24,6 +24,7 @@ import { checkNewJob } from './new-job.ts';
 import { operation, waitForCaller } from './operation.ts';
 import type { CallContext } from './operation.ts';
 import { callValue } from '../database/call-sql.ts';
+import { readTogether } from '../jobs/read-together.ts';
 import { defined } from '../lib/collections.ts';
 import { LeaseholdError } from '../lib/errors.ts';
 import {
@@ -354,15 +355,15 @@ export const JOB_API = {
     },
     // While it waits, it holds no database connection.
     async ({ id, wait = 0 }, call) => {
-      let seen = await requireVisibleJob(call, id);
+      const seen = await requireVisibleJob(call, id);
       if (ENDED.includes(seen.state) || wait === 0) return { body: seen };
-      let first = true;
+      let polls = 0;
       await waitForCaller(call, wait, async () => {
-        if (!first) seen = await requireVisibleJob(call, id);
-        first = false;
-        return ENDED.includes(seen.state) ? seen : undefined;
+        if ((polls += 1) === 1) return undefined;
+        const now = (await readTogether(call, 'job_status', { job_id: id })) as typeof seen | null;
+        return now === null || ENDED.includes(now.state) || undefined;
       });
-      return { body: seen };
+      return { body: polls > 1 ? await requireVisibleJob(call, id) : seen };
     },
   ),
   runRetries: operation(

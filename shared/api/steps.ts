@@ -9,6 +9,7 @@ import { requireOperatorOrLease, requirePublicJob } from './access.ts';
 import { operation } from './operation.ts';
 import type { CallContext } from './operation.ts';
 import { callSql, callValue } from '../database/call-sql.ts';
+import { readTogether } from '../jobs/read-together.ts';
 import { CHILD_STATES } from '../jobs/schemas.ts';
 import type { Job } from '../jobs/schemas.ts';
 import { LeaseholdError } from '../lib/errors.ts';
@@ -111,7 +112,7 @@ export const STEP_API = {
  * its children, so its result is left out unless the caller may use all of them.
  */
 export async function getVisibleJob(call: CallContext, jobId: string): Promise<Job | undefined> {
-  const job = await callValue<'get_job', Job | null>(call.sql, 'get_job', { job_id: jobId });
+  const job = (await readTogether(call, 'get_job', { job_id: jobId, explain: true })) as Job | null;
   if (job === null || call.onlyQueues === undefined) return job ?? undefined;
   if (!allowsQueue(call, job.queue)) return undefined;
   for (const step of job.steps) {

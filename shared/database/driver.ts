@@ -225,7 +225,7 @@ export interface SqlClient extends TypeParsers {
 
 interface ClientSource {
   /** Waits for a free client for a statement. A `LeaseholdError` ends the call without a retry. */
-  connect(isUnderLease: boolean): Promise<SqlClient>;
+  connect(isUnderLease: boolean, text: string): Promise<SqlClient>;
   /** Asks the server to stop the statement of this client. Takes a moment at most, and never rejects. */
   cancel(client: SqlClient): Promise<void>;
   /** Sends a statement. Default: without a name, so that poolers in transaction mode work too. */
@@ -267,7 +267,7 @@ async function sendOnce(
 ): Promise<readonly unknown[] | undefined> {
   const failure = (thrown: unknown): DatabaseFailure =>
     new DatabaseFailure(thrown, { abortedByUs: stop.aborted, redact });
-  const client = await connect(isUnderLease).catch((thrown: unknown) => {
+  const client = await connect(isUnderLease, text).catch((thrown: unknown) => {
     throw thrown instanceof LeaseholdError ? thrown : failure(thrown);
   });
   const release = releaseOnce(client);

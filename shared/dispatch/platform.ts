@@ -73,6 +73,8 @@ export interface Platform {
   readonly maxSteps?: number;
   /** The slots of this process's own worker (`loop.ts`). Default: each slot is an invocation. */
   readonly worker?: Slots;
+  /** Whether one request may await a promise of another, and so share its reads. Cloudflare forbids that. */
+  readonly sharesPromises?: boolean;
   /** Lets concurrent calls of `jobs.enqueue` share a statement. Only for a long-running process. */
   readonly enqueueTogether?: EnqueueTogether;
   /** Hands all wake-ups after a commit to another deployment, which runs the jobs. Never rejects. */

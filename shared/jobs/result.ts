@@ -1,6 +1,5 @@
 /**
- * `get` and `result` of the app, and `result` of the client. Each passes its own `ReadJob`. The app loads this file on first
- * use.
+ * `get` and `result` of the app, and `result` of the client. The app loads this file on first use.
  *
  * Waiting is polling, and holds no connection between two reads. The app reads the database. The client sends requests that
  * wait on the server. The pauses grow, so a short job is seen soon, and a long wait fits into the 50 subrequests of a Worker.
@@ -8,12 +7,15 @@
 import { MAX_POLL_MS, pollUntil, waitAtMost } from '../lib/async.ts';
 import { checkKnownOptions, LeaseholdError } from '../lib/errors.ts';
 import { isUuid } from '../lib/names.ts';
-import type { Clock, Sql, Timer } from '../lib/ports.ts';
+import type { Clock, Sql } from '../lib/ports.ts';
 import { milliseconds } from '../lib/time.ts';
 import { decode } from '../lib/values.ts';
 import { findIds, noSuchJob, parseRef } from './keys.ts';
 import { toJobStatus } from './job-status.ts';
 import type { JobDetails, ResultOptions } from './job-status.ts';
+import { onLocalEnd } from './local-ends.ts';
+import { readTogether } from './read-together.ts';
+import type { ReadPorts } from './read-together.ts';
 import { JobFailedError, ResultTimeoutError } from './result-errors.ts';
 import type { NoResultReason } from './result-errors.ts';
 import type { Job } from './schemas.ts';
@@ -43,19 +45,30 @@ interface Target {
 
 /** @param args those of `get` */
 export async function getDetails(
-  { sql }: { readonly sql: Sql },
-  read: ReadJob,
+  ports: ReadPorts,
   args: readonly unknown[],
 ): Promise<JobDetails | undefined> {
-  const named = await replaceKey(sql, args);
+  const read = (job_id: string) =>
+    readTogether(ports, 'get_job', { job_id, explain: false }) as Promise<Job | null>;
+  const named = await replaceKey(ports.sql, args);
   const job = await findJob(read, parseTarget(named), 0);
   // A newer job has taken the key between the two reads, so return that one.
-  if (named !== args && job?.replaced_by) return await getDetails({ sql }, read, [job.replaced_by]);
+  if (named !== args && job?.replaced_by) return await getDetails(ports, [job.replaced_by]);
   return job && toJobDetails(job);
 }
 
+/** @param args those of `result` */
+export async function getResult(
+  ports: ReadPorts & { readonly clock: Clock },
+  args: readonly unknown[],
+): Promise<unknown> {
+  const read = (job_id: string) =>
+    readTogether(ports, 'job_status', { job_id }) as Promise<Job | null>;
+  return await waitForResult(ports, read, await replaceKey(ports.sql, args));
+}
+
 /** If the arguments of a read begin with a key, this puts the id of its job there. Otherwise it returns the same list. */
-export async function replaceKey(sql: Sql, args: readonly unknown[]): Promise<readonly unknown[]> {
+async function replaceKey(sql: Sql, args: readonly unknown[]): Promise<readonly unknown[]> {
   const [first, ...rest] = args;
   if (typeof first !== 'object' || first === null || '~options' in first) return args;
   const ref = parseRef(first);
@@ -96,7 +109,7 @@ export function toJobDetails(job: Job): JobDetails {
  * @throws {JobFailedError | ResultTimeoutError | LeaseholdError} or the reason of the signal
  */
 export async function waitForResult(
-  ports: { readonly clock: Clock; readonly timer: Timer },
+  ports: Omit<ReadPorts, 'sql'> & { readonly clock: Clock },
   read: ReadJob,
   args: readonly unknown[],
 ): Promise<unknown> {
@@ -111,14 +124,22 @@ export async function waitForResult(
   const deadlineMs = ports.clock.now() + timeoutMs;
   const maxPauseMs = Math.max(MAX_POLL_MS, timeoutMs * LONGEST_PAUSE_SHARE);
   let seen: Job | undefined;
+  let hint: Promise<void> | undefined;
+  let stopListening: (() => void) | undefined;
+  // Called before each read, because the job may end while the response is on its way.
+  const listen = (id: string): void => {
+    stopListening?.();
+    hint = new Promise((resolve) => (stopListening = onLocalEnd(id, resolve)));
+  };
   const poll = (stop: AbortSignal): Promise<Job | undefined> =>
     pollUntil(
       ports,
-      { deadlineMs, signal: stop, firstPauseMs: FIRST_PAUSE_MS, maxPauseMs },
+      { deadlineMs, signal: stop, firstPauseMs: FIRST_PAUSE_MS, maxPauseMs, getHint: () => hint },
       async () => {
         do {
           const id = seen?.replaced_by ?? seen?.id ?? target.id;
           const waitMs = Math.max(0, deadlineMs - ports.clock.now());
+          if (ports.platform?.sharesPromises) listen(id);
           seen = await findJob(read, { ...target, id }, waitMs, stop);
           if (seen === undefined) throw noSuchJob(target);
         } while (seen.replaced_by && !stop.aborted);
@@ -127,6 +148,7 @@ export async function waitForResult(
     );
   // A read that hangs must hold up neither the time-out nor the signal.
   const waited = await waitAtMost(ports.timer, timeoutMs + LAST_READ_MS, poll, signal);
+  stopListening?.();
   signal?.throwIfAborted();
   if (waited.kind === 'error') throw waited.error;
   if (waited.kind === 'value' && waited.value !== undefined) return toResult(waited.value);

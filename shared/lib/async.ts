@@ -87,6 +87,8 @@ interface PollOptions {
   readonly signal?: AbortSignal;
   readonly firstPauseMs?: number;
   readonly maxPauseMs?: number;
+  /** Called after each check. Its promise ends the pause early. */
+  readonly getHint?: () => Promise<void> | undefined;
 }
 
 /**
@@ -98,7 +100,13 @@ interface PollOptions {
  */
 export async function pollUntil<Value>(
   { clock, timer }: { readonly clock: Clock; readonly timer: Timer },
-  { deadlineMs, signal, firstPauseMs = FIRST_POLL_MS, maxPauseMs = MAX_POLL_MS }: PollOptions,
+  {
+    deadlineMs,
+    signal,
+    firstPauseMs = FIRST_POLL_MS,
+    maxPauseMs = MAX_POLL_MS,
+    getHint,
+  }: PollOptions,
   poll: () => Promise<Value | undefined>,
 ): Promise<Value | undefined> {
   for (let pauseMs = firstPauseMs; ; pauseMs = Math.min(maxPauseMs, pauseMs * POLL_GROWTH)) {
@@ -106,7 +114,11 @@ export async function pollUntil<Value>(
     if (seen !== undefined) return seen;
     const leftMs = deadlineMs - clock.now();
     if (leftMs <= 0) return undefined;
-    if (!(await pause(timer, Math.min(pauseMs, leftMs), signal))) return undefined;
+    const [hint, waitMs] = [getHint?.(), Math.min(pauseMs, leftMs)];
+    const goesOn = hint
+      ? (await waitAtMost(timer, waitMs, () => hint, signal)).kind !== 'aborted'
+      : await pause(timer, waitMs, signal);
+    if (!goesOn) return undefined;
   }
 }
 

@@ -11,7 +11,8 @@
  * End users choose the cursor, so they could force a separate read each. Readers are normally at the start, at a page that
  * follows from there, or at the end. A read anywhere else is a "seek", and is rate-limited per job.
  */
-import { callValue } from '../database/call-sql.ts';
+import { readTogether } from '../jobs/read-together.ts';
+import type { ReadPorts } from '../jobs/read-together.ts';
 import type { Job } from '../jobs/schemas.ts';
 import { pause } from '../lib/async.ts';
 import { errorFields } from '../lib/errors.ts';
@@ -58,9 +59,7 @@ export interface WatchRequest {
   readonly maxReads?: number | undefined;
 }
 
-interface ReaderPorts extends WaitPorts {
-  readonly sql: Sql;
-}
+type ReaderPorts = WaitPorts & ReadPorts;
 
 /** The data of each event of `GET /v1/watch`. */
 export interface WatchUpdate {
@@ -240,13 +239,13 @@ function addCursor(budget: Budget, from: string, { cursor, update }: Read): void
 }
 
 async function readEvent(
-  { sql, clock }: ReaderPorts,
+  ports: ReaderPorts,
   job_id: string,
   from: string,
 ): Promise<Read | undefined> {
-  const sentAt = clock.now();
+  const sentAt = ports.clock.now();
   const [known = -1, after = 0] = from === START ? [] : from.split('_').map(Number);
-  const page = await readPage(sql, { job_id, resets: known, after });
+  const page = await readPage(ports, { job_id, resets: known, after });
   if (page === undefined) return undefined;
   const { resets, position, quiet_ms: _quiet, due_ms: _due, ...update } = page;
   const cursor = `${resets}_${position}`;
@@ -256,11 +255,11 @@ async function readEvent(
 
 /** Reads what an end user may see, so signal URLs and watch tokens are masked. Undefined: there is no such job. */
 export async function readPage(
-  sql: Sql,
+  ports: ReadPorts,
   from: { readonly job_id: string; readonly resets: number; readonly after: number },
 ): Promise<WatchPage | undefined> {
   type Row = WatchPage & { readonly before: Record<string, string> };
-  const found: Row | null = await callValue(sql, 'watch_job', from);
+  const found = (await readTogether(ports, 'watch_job', from)) as Row | null;
   if (found === null) return undefined;
   const { before, ...page } = found;
   const mask = createStreamMask(before);

@@ -1,12 +1,5 @@
 /** The SQL functions as a worker's store. After each call, the live feed learns that something has changed. */
-import {
-  AUTOCOMMIT,
-  callRow,
-  callSql,
-  callValue,
-  queryClaim,
-  underLease,
-} from '../database/call-sql.ts';
+import { AUTOCOMMIT, callSql, callValue, queryClaim, underLease } from '../database/call-sql.ts';
 import { reportUnlisted } from '../handlers/registry.ts';
 import type { JobRegistry } from '../handlers/registry.ts';
 import type { Changed } from '../jobs/changed.ts';
@@ -19,11 +12,14 @@ import type {
   Heartbeat,
   LeaseArgs,
   Locked,
+  OutputStored,
   Reported,
   StepWritten,
   StillOpen,
   Store,
 } from '../leases/store.ts';
+import { writeTogether } from '../leases/write-together.ts';
+import { MAX_BULK_IN_FLIGHT } from '../lib/batcher.ts';
 import type { Config } from '../lib/config.ts';
 import { errorFields } from '../lib/errors.ts';
 import { MAX_WAKE_QUEUES } from '../lib/limits.ts';
@@ -65,6 +61,13 @@ export function createSqlStore(deps: SqlStoreDeps, options: SqlStoreOptions): St
   let { launchId } = options;
   let forSuccess = sql;
   const held = <Args>(lease: LeaseArgs, args: Args) => ({ ...args, ...toLeaseArgs(lease), owner });
+  // A function has few jobs, and the repeats for a locked one would use up its subrequests.
+  const writes = { sql, timer: deps.timer, owner, isBatched: invocationId === undefined };
+  const heartbeat = writeTogether<Heartbeat>('heartbeat', writes);
+  const append = writeTogether<OutputStored>('append_output', {
+    ...writes,
+    maxInFlight: MAX_BULK_IN_FLIGHT,
+  });
   return {
     owner,
     claim: async (request) => {
@@ -102,11 +105,7 @@ export function createSqlStore(deps: SqlStoreDeps, options: SqlStoreOptions): St
       }
       return { jobs, sentAt, metLastChance };
     },
-    heartbeat: async (request, signal) => {
-      const args = { ...request, owner };
-      const beat: Promise<Heartbeat[]> = callSql(sql, 'heartbeat', args, signal && { signal });
-      return (await beat.finally(changed))[0] ?? (LEASE_LOST as Heartbeat);
-    },
+    heartbeat: (request, signal) => heartbeat(request, signal).finally(changed),
     complete: (reports, mayWait) => {
       const [only] = reports;
       const ends: Promise<Completed[]> =
@@ -121,7 +120,7 @@ export function createSqlStore(deps: SqlStoreDeps, options: SqlStoreOptions): St
     },
     output: {
       intervalMs: deps.config.outputIntervalMs,
-      append: (lease, chunks) => callRow(sql, 'append_output', held(lease, { chunks })),
+      append: (lease, chunks) => append(held(lease, { chunks })),
     },
     steps: {
       load: (lease, page) => callSql(sql, 'load_steps', held(lease, page)),

@@ -153,6 +153,7 @@ export function createNodeJobs<const List extends readonly Job[]>(
     const workerName = getWorkerName(`${hostname()}/${process.pid}`, options, process.env);
     const idle: Platform = {
       ...createIdlePlatform(runtime, workerName, () => resident.getWorker()?.pollsOften !== true),
+      sharesPromises: true,
       detach,
       ...(wakeUrl && {
         forward: (await loadWakeUrl()).createForward(wakeUrl, runtime.config, runtime.ports.log),

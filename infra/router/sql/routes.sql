@@ -226,24 +226,3 @@ begin
   end loop;
   return query select * from unnest(v_rows) r order by r.job_id;
 end;
-
--- route save_steps
--- One call per queue. A database that is down or a queue that moves must not stop the other steps, so its jobs count as locked.
-declare
-  v_rows leasehold_proxy.save_steps[];
-  v_indexes bigint[];
-  v_locked leasehold_proxy.save_steps;
-  s record;
-begin
-  v_locked.outcome := 'locked';
-  for s in select x.*, leasehold_router.database_of(x.queue) as database from leasehold_router.split_by_queue(p_steps, 100) x loop
-    v_indexes := v_indexes || s.indexes;
-    begin
-      perform leasehold_router.reject_if_hanging(s.database);
-      v_rows := v_rows || leasehold_one.save_steps(s.database, p_owner, s.items);
-    exception when sqlstate '08LH1' or sqlstate 'LH0M1' then
-      v_rows := v_rows || array_fill(v_locked, array[cardinality(s.indexes)]);
-    end;
-  end loop;
-  return query select (v_rows[i]).* from generate_subscripts(v_rows, 1) i order by v_indexes[i];
-end;

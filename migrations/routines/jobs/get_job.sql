@@ -155,6 +155,40 @@ as $$
 $$;
 comment on function leasehold.get_job is 'roles: reader; router: job';
 
+-- leasehold.job_status: the part of leasehold.get_job that a caller needs who waits for a result. It reads neither the payload
+-- nor the results of steps, and "attempts" has only the latest errors. Null when no job has this id.
+-- Example: select leasehold.job_status('…');
+create or replace function leasehold.job_status(p_job_id uuid) returns jsonb
+language sql
+stable
+security definer
+set search_path = pg_catalog, pg_temp
+set plan_cache_mode = force_generic_plan
+set enable_seqscan = off
+set jit = off
+set enable_bitmapscan = off
+as $$
+  select leasehold.job_document(j)
+    || jsonb_build_object(
+      'replaced_by', case when f.replaced_by is not null then leasehold.last_replacement(j.id) end,
+      'progress', leasehold.job_progress(
+        (select o.progress from leasehold.outputs o where o.job_id = j.id),
+        (select s.progress from leasehold.job_state s where s.job_id = j.id)
+      ),
+      'result', f.result,
+      'result_types', f.result_types,
+      'result_problem', f.result_problem,
+      'attempts', (
+        select coalesce(jsonb_agg(jsonb_build_object('error', a.error) order by a.fencing_token), '[]')
+        from leasehold.job_attempts(j.id, 1) a
+      )
+    )
+  from leasehold.jobs j
+  left join lateral leasehold.job_end(j.id) f on true
+  where j.id = p_job_id
+$$;
+comment on function leasehold.job_status is 'roles: reader; router: job';
+
 -- leasehold.job_attempts: the newest p_limit attempts in the history of a job, and one whose lease has expired since. The
 -- history records an expiry only when the lease is reaped, which may be hours later. So an attempt that has lost its lease is
 -- shown as ending at its last sign of life. Internal.

@@ -81,3 +81,58 @@ begin
 end
 $$;
 comment on function leasehold.heartbeat is 'roles: worker, operator; router: job';
+
+-- leasehold.heartbeat_batch: renews the leases of up to 100 jobs of one worker, in one commit.
+--
+--   p_owner     the worker
+--   p_requests  a JSON array of {"job_id", "fencing_token", "step", "progress", "lease_seconds", "claim_id", "seen"}
+--
+-- It has the effect and the row of one leasehold.heartbeat for each, in the given order. But it waits for no job: if another
+-- transaction has locked one, its outcome is "locked", and the caller sends it again. Raises LH001.
+-- Example: select * from leasehold.heartbeat_batch('worker-7', '[{"job_id": "…", "fencing_token": 3, "step": 4}]');
+create or replace function leasehold.heartbeat_batch(p_owner text, p_requests jsonb)
+returns table (outcome text, lease_expires_at timestamptz, lease_remaining_ms bigint, cancel_requested boolean)
+language plpgsql
+security definer
+set search_path = pg_catalog, pg_temp
+set plan_cache_mode = force_generic_plan
+set enable_seqscan = off
+set jit = off
+set enable_bitmapscan = off
+as $$
+declare
+  w record;
+begin
+  if jsonb_typeof(p_requests) is distinct from 'array' or jsonb_array_length(p_requests) not between 1 and 100 then
+    raise exception using errcode = 'LH001', message = 'requests: give an array of 1 to 100 requests';
+  end if;
+  for w in
+    select i.*
+    from jsonb_to_recordset(p_requests) i (job_id uuid, fencing_token bigint, step bigint, progress text, lease_seconds int, claim_id uuid, seen jsonb)
+  loop
+    if leasehold.try_lock_job(w.job_id) then
+      return query
+      select * from leasehold.heartbeat(w.job_id, p_owner, w.fencing_token, w.step, w.progress, w.lease_seconds, w.claim_id, w.seen);
+    else
+      return query select 'locked', null::timestamptz, null::bigint, false;
+    end if;
+  end loop;
+end
+$$;
+comment on function leasehold.heartbeat_batch is 'roles: worker; router: requests by job';
+
+-- leasehold.try_lock_job: locks a job, unless it has ended. False if another transaction has locked it. Internal.
+create or replace function leasehold.try_lock_job(p_job_id uuid) returns boolean
+language plpgsql
+as $$
+begin
+  perform from leasehold.job_state s where s.job_id = p_job_id for no key update skip locked;
+  if found then
+    return true;
+  end if;
+  if not leasehold.caller_has('service') then
+    perform leasehold.require_open_job(p_job_id);
+  end if;
+  return not exists (select from leasehold.job_state s where s.job_id = p_job_id);
+end
+$$;

@@ -127,6 +127,45 @@ end
 $$;
 comment on function leasehold.append_output is 'roles: worker; router: job';
 
+-- leasehold.append_output_batch: adds to the output of up to 100 jobs of one worker, in one commit.
+--
+--   p_owner     the worker
+--   p_requests  a JSON array of {"job_id", "fencing_token", "chunks", "claim_id", "seen"}
+--
+-- It has the effect and the row of one leasehold.append_output for each, in the given order. But it waits for no job: if another
+-- transaction has locked one, its outcome is "locked", and the caller sends it again. Raises LH001.
+-- Example: select * from leasehold.append_output_batch('worker-7', '[{"job_id": "…", "fencing_token": 3, "chunks": […]}]');
+create or replace function leasehold.append_output_batch(p_owner text, p_requests jsonb)
+returns table (outcome text, cancel_requested boolean)
+language plpgsql
+security definer
+set search_path = pg_catalog, pg_temp
+set plan_cache_mode = force_generic_plan
+set enable_seqscan = off
+set jit = off
+set enable_bitmapscan = off
+as $$
+declare
+  w record;
+begin
+  if jsonb_typeof(p_requests) is distinct from 'array' or jsonb_array_length(p_requests) not between 1 and 100 then
+    raise exception using errcode = 'LH001', message = 'requests: give an array of 1 to 100 requests';
+  end if;
+  for w in
+    select i.*
+    from jsonb_to_recordset(p_requests) i (job_id uuid, fencing_token bigint, chunks jsonb, claim_id uuid, seen jsonb)
+  loop
+    if leasehold.try_lock_job(w.job_id) then
+      return query
+      select * from leasehold.append_output(w.job_id, p_owner, w.fencing_token, w.chunks, w.claim_id, w.seen);
+    else
+      return query select 'locked', false;
+    end if;
+  end loop;
+end
+$$;
+comment on function leasehold.append_output_batch is 'roles: worker; router: requests by job';
+
 -- leasehold.chunk_problem: the rule that a chunk breaks, or null. Internal.
 create or replace function leasehold.chunk_problem(c jsonb) returns text
 language plpgsql

@@ -2,6 +2,7 @@
 import { afterAll, expect, test } from 'vitest';
 
 import { createSignalUrl, createWatchToken } from '../../../shared/output/tokens.ts';
+import { webTimer } from '../../../shared/lib/web-ports.ts';
 import { readPage } from '../../../shared/output/reader.ts';
 import { createCliHarness } from '../../support/cli-harness.ts';
 import { signToken } from '../../support/app-harness.ts';
@@ -114,7 +115,10 @@ test('a stream masks it from every cursor, also letter by letter between other s
   for (let at = 0; at < chunks.length; at += 100) await addOutput(job, chunks.slice(at, at + 100));
   await report(app, job, 'complete', { result: link });
   for (let at = 0; at < 100; at += 1) {
-    const page = await readPage(app.database.sql, { job_id: job.id, resets: 0, after: 2 * at });
+    const page = await readPage(
+      { sql: app.database.sql, timer: webTimer },
+      { job_id: job.id, resets: 0, after: 2 * at },
+    );
     const texts = page?.chunks.filter(({ stream }) => stream === 'text');
     expect(texts?.map(({ value }) => value).join('')).toBe(masked.slice(at));
   }

@@ -23,6 +23,7 @@ const PRODUCER = [
 const SIGNALER = ['announce_commit', 'signal', 'signal_by_key'];
 const WORKER = [
   'append_output',
+  'append_output_batch',
   'check_cancelled',
   'claim',
   'complete_batch',
@@ -32,6 +33,7 @@ const WORKER = [
   'escalate',
   'fail',
   'heartbeat',
+  'heartbeat_batch',
   'release',
   'quarantine_broken',
   'load_children',
@@ -59,6 +61,7 @@ const READER = [
   'log_end',
   'events_since',
   'get_job',
+  'job_status',
   'get_outbox_event',
   'get_schedule',
   'job_events_before',

@@ -1,6 +1,8 @@
 import { randomUUID } from 'node:crypto';
 import { expect, test } from 'vitest';
 
+import { readTogether } from '../../../../shared/jobs/read-together.ts';
+import { webTimer } from '../../../../shared/lib/web-ports.ts';
 import { withClient } from '../../../../infra/router/addresses.ts';
 import { setUpRouter } from '../../../../infra/router/set-up-router.ts';
 import { callSql } from '../../../../shared/database/call-sql.ts';
@@ -126,6 +128,27 @@ withRouter('jobs in two databases', () => {
       { outcome: 'saved', position: 2 },
       { outcome: 'locked' },
     ]);
+  });
+
+  test('a database that is down stops only its own heartbeats, output and reads', async () => {
+    const { router } = cluster;
+    const ids = [await running('in-second'), await running('in-home')];
+    const chunks = [{ seq: 1, kind: 'stream', name: 'text', value: 'Hi' }];
+    const requests = ids.map((job_id) => ({ job_id, fencing_token: 1, step: 1, chunks }));
+    const ports = { sql: router.sql, timer: webTimer, platform: { sharesPromises: true } };
+    const read = () =>
+      Promise.allSettled(ids.map((job_id) => readTogether(ports, 'job_status', { job_id })));
+    expect(await read()).toMatchObject(ids.map((id) => ({ value: { id } })));
+    await cluster.second.stop();
+    expect(await call(router, 'heartbeat_batch', 'w', requests)).toMatchObject([
+      { outcome: 'locked' },
+      { outcome: 'held' },
+    ]);
+    expect(await call(router, 'append_output_batch', 'w', requests)).toMatchObject([
+      { outcome: 'locked' },
+      { outcome: 'stored' },
+    ]);
+    expect(await read()).toMatchObject([{ status: 'rejected' }, { value: { id: ids[1] } }]);
   });
 
   test('a batch over two databases, or children in another one, are refused by name', async () => {
