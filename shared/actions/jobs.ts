@@ -272,11 +272,19 @@ export async function answer(
   if (id === undefined) return notFound(job);
   const outcome: AnswerOutcome = await callValue(sql, 'answer', { ...input, job_id: id, actor });
   const dispatch = outcome === 'answered';
-  // Wake the job now, so that it need not wait for a poll. If that fails, or the job is locked, the dispatcher does it.
-  const woken =
-    dispatch && !isInTransaction
-      ? await callValue(sql, 'wake_parents', {}).catch(() => null)
-      : null;
-  await changed({ dispatch, queues: (woken as string[] | null) ?? [] });
+  await changed({
+    dispatch,
+    queues: dispatch && !isInTransaction ? await wakeAnswered(sql, id) : [],
+  });
   return { id, outcome };
+}
+
+/** Makes a job due without a poll, and returns its queue. If that fails, or the job is locked, the dispatcher does it. */
+async function wakeAnswered(sql: ActionContext['sql'], id: string): Promise<string[]> {
+  // `wake_parents` names the queue too, but not when it is repeated after a lost response.
+  const [rows] = await Promise.all([
+    callSql(sql, 'job_queues', { job_ids: [id] }),
+    callValue(sql, 'wake_parents', {}),
+  ]).catch(() => []);
+  return rows?.flatMap(({ queue }) => queue ?? []) ?? [];
 }

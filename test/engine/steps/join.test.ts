@@ -99,17 +99,17 @@ test('child_failed names the child and its error', async () => {
   });
 });
 
-test.each([2, -2])('the end of a duplicate of %i wakes the dispatcher', async (payload) => {
+test.each([2, -2])('the end of a duplicate of %i pokes its parent', async (payload) => {
   await jobs.enqueue(double, payload, { dedupKey: 'shared' });
-  await add(async (ctx) => {
+  const id = await add(async (ctx) => {
     await ctx.spawn('all', [double.job(payload, { dedupKey: 'shared' })]);
     await ctx.join('all');
   });
   await run();
-  const times: number[] = [];
-  await work('double', { platform: { wakeAt: async (time) => void times.push(time) } });
+  const pokes: unknown[] = [];
+  await work('double', { platform: { launch: async (tasks) => void pokes.push(...tasks) } });
   await wakeUps();
-  expect(Math.min(...times)).toBeLessThanOrEqual(Date.now());
+  expect(pokes).toEqual([{ task: 'work', queue: (await jobs.get(id))?.queue }]);
 });
 
 test('result follows a job to the one that replaced it, which cannot have another type', async () => {
