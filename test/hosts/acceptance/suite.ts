@@ -25,7 +25,7 @@ const LATE_MS = 10_000;
 /** A launch that must not happen gives no signal. So the slots stay full until the dispatcher has looked again. */
 const ONE_PASS_MS = 1200;
 /** A worker prefetches shorter jobs, in any order, because they would hold up no other job for long. */
-const NOT_SHORT_MS = 100;
+const NOT_SHORT_MS = 250;
 const MAINTENANCE =
   /schema_version|declarations|environment|stats|retain|begin_maintenance|quarantine/;
 
