@@ -274,6 +274,8 @@ export type Wait = {
   readonly name: string;
   /** `step`: the backoff of a step. */
   readonly kind: 'sleep' | 'signal' | 'join' | 'question' | 'step';
+  /** A call of this attempt has left it open. */
+  readonly is_open?: true;
   /** Default: no limit. */
   readonly timeout_ms?: number | undefined;
   readonly options?: {

@@ -80,7 +80,7 @@ begin
       order by o.expires_at
       limit 1
     )
-  from leasehold.live_queues() live (queue)
+  from (select a.queue from leasehold.queue_activity(v_now) a where a.is_active offset 0) live
   left join leasehold.queues q on q.name = live.queue
   left join launching on launching.queue = live.queue
   cross join lateral (select leasehold.is_served(live.queue, q.delivery, p_served)) ours (served)
@@ -158,6 +158,53 @@ as $$
     where live.queue is not null
   )
   select live.queue from live where live.queue <> ''
+$$;
+
+-- leasehold.queue_activity: the queues of leasehold.live_queues, and whether each is active: it has a lease, a due job or
+-- watermarks. For any other, next_at is when its first job is due. It reads one entry per lane in use, so a poll spends next to
+-- nothing on a quiet queue. Internal.
+create or replace function leasehold.queue_activity(p_now timestamptz) returns table (queue text, is_active boolean, next_at timestamptz)
+language plpgsql
+stable
+rows 10
+as $$
+declare
+  v_queue text collate "C" := '';
+  v_lane smallint := leasehold.lane('parked');
+  v_watermarked text collate "C";
+  s record;
+begin
+  foreach v_watermarked in array array(select q.name from leasehold.queues q where q.has_watermarks order by 1) || null::text loop
+    loop
+      if v_watermarked is null then
+        select x.queue, x.lane, x.run_at into s from leasehold.job_state x where (x.queue, x.lane) > (v_queue, v_lane) order by 1, 2, 3 limit 1;
+      else
+        select x.queue, x.lane, x.run_at into s from leasehold.job_state x
+        where (x.queue, x.lane) > (v_queue, v_lane) and x.queue < v_watermarked
+        order by 1, 2, 3
+        limit 1;
+      end if;
+      if s.queue is distinct from queue then
+        if queue is not null then
+          return next;
+        end if;
+        queue := s.queue;
+        is_active := false;
+        next_at := null;
+      end if;
+      exit when queue is null;
+      if s.lane not between leasehold.lane('with_person') and leasehold.lane('dead') then
+        is_active := s.lane = leasehold.lane('leased') or s.run_at <= p_now;
+        next_at := least(next_at, s.run_at);
+      end if;
+      v_queue := s.queue;
+      v_lane := case when is_active then leasehold.lane('parked') else s.lane end;
+    end loop;
+    return query select v_watermarked, true, null::timestamptz where v_watermarked is not null;
+    v_queue := v_watermarked;
+    v_lane := leasehold.lane('parked');
+  end loop;
+end
 $$;
 
 -- leasehold.is_served: whether this caller runs the jobs of a queue. pull: never, because pull workers claim their

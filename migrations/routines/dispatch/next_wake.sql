@@ -30,15 +30,27 @@ set enable_bitmapscan = off
 as $$
 declare
   v_now constant timestamptz := statement_timestamp();
+  v_active text[];
+  v_quiet_at timestamptz;
+  v_one record;
 begin
+  for v_one in select * from leasehold.queue_activity(v_now) x order by x.next_at loop
+    if v_one.is_active then
+      v_active := v_active || v_one.queue;
+    elsif v_quiet_at is null and v_one.next_at is not null and leasehold.is_served(v_one.queue, null, p_served) then
+      perform from leasehold.queues q where q.name = v_one.queue and (q.paused_at is not null or q.delivery = 'pull');
+      v_quiet_at := case when not found then v_one.next_at end;
+    end if;
+  end loop;
   return least(
+    v_quiet_at,
     v_now + leasehold.wait_for_commits(leasehold.log_snapshot()),
     case when leasehold.has_deferred_work() then v_now + interval '500 milliseconds' end,
     (select min(k.check_at) from leasehold.limit_keys k where k.check_at > v_now),
     (select e.at from leasehold.expiries() e where e.at > v_now order by e.at limit 1),
     (
       select min(least(leased.until, case when q.paused_at is null then least(waiting.run_at, starts.again_at, f.at + interval '1 minute') end))
-      from leasehold.live_queues() live (queue)
+      from unnest(v_active) live (queue)
       left join leasehold.queues q on q.name = live.queue
       cross join lateral (select leasehold.is_served(live.queue, q.delivery, p_served)) ours (served)
       left join lateral leasehold.trusted_watermarks(live.queue, v_now) f on true

@@ -102,7 +102,11 @@ as $$
 declare
   v_error text;
 begin
-  select t.result into v_error from leasehold.steps t where t.job_id = p_job_id and leasehold.is_in_backoff(t) order by t.until limit 1;
+  select t.result into v_error
+  from leasehold.steps t
+  where t.job_id = p_job_id and t.position + 0 is null and t.kind = 'step' and leasehold.is_in_backoff(t)
+  order by t.until
+  limit 1;
   if not found then
     return null;
   end if;

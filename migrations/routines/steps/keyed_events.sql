@@ -2,7 +2,8 @@
 --
 -- The publisher stores the event, and lists the jobs that have the topic in cancel_on in jobs_to_cancel. It locks no job.
 -- A wait for an event is a wait for the signal "<topic>". Under the job's lock, collect_events copies events into its signals.
--- That happens at each call of leasehold.wait, and for a suspended job after announce_events has found its wait.
+-- That happens when a wait opens, and after announce_events has found the wait. leasehold.wait also looks at the events that are
+-- not announced yet, so that a late dispatcher changes no outcome.
 
 -- leasehold.publish_keyed_events: stores events for the jobs that wait for them, and cancels the jobs that have asked for it.
 --
@@ -97,8 +98,8 @@ begin
   for e in select x.id, x.topic from leasehold.keyed_events x where x.is_new order by x.at limit 500 for update skip locked loop
     -- An uncommitted wait holds this lock. It may have missed the event, and we cannot see it yet, so retry the event later.
     continue when not pg_try_advisory_xact_lock(leasehold.topic_lock(e.topic));
-    insert into leasehold.parents_to_wake (parent_id)
-    select t.job_id from leasehold.steps t where (t.options ->> 'topic') collate "C" = e.topic and t.state = 'open';
+    insert into leasehold.parents_to_wake (parent_id, topic)
+    select t.job_id, e.topic from leasehold.steps t where (t.options ->> 'topic') collate "C" = e.topic and t.state = 'open';
     update leasehold.keyed_events x set is_new = false where x.id = e.id;
   end loop;
 end
@@ -135,22 +136,20 @@ as $$
   select hashtextextended('leasehold.topic ' || (hashtext(p_topic) & 63), 0)
 $$;
 
--- leasehold.collect_events: gives a job the events for its open waits as signals, each once. All since the job was added count,
--- except the one that has started it, and earlier ones of that topic. The caller has locked the job. Internal.
-create or replace function leasehold.collect_events(p_job_id uuid) returns void
+-- leasehold.collect_events: gives a job the events of these topics as signals, each once. All since the job was added count,
+-- except the one that has started it, and earlier ones of that topic. Returns whether any is new. The caller has locked the job.
+-- Internal.
+create or replace function leasehold.collect_events(p_job_id uuid, p_topics text[]) returns boolean
 language plpgsql
 as $$
 declare
-  v_topics constant text[] := array(
-    select t.options ->> 'topic' from leasehold.steps t where t.job_id = p_job_id and t.state = 'open' and t.options ? 'topic'
-  );
   v_created_at timestamptz;
   v_event_id uuid;
   v_is_internal boolean;
   s record;
 begin
-  if v_topics = '{}' then
-    return;
+  if coalesce(p_topics, '{}') = '{}' then
+    return false;
   end if;
   -- No joins, because a plan from a small database would read all events.
   select j.created_at, substring(j.origin #>> '{event,id}' from '^[0-9a-f]{8}(?:-[0-9a-f]{4}){3}-[0-9a-f]{12}$')::uuid,
@@ -162,9 +161,31 @@ begin
   insert into leasehold.signals (job_id, id, name, payload, payload_types, actor, at, woke, is_event)
   select p_job_id, e.id, e.topic, e.payload, e.payload_types, e.actor, e.at, false, true
   from leasehold.keyed_events e
-  where e.topic = any (v_topics) and e.at >= v_created_at and (s.topic = e.topic and s.at >= e.at) is not true
+  where e.topic = any (p_topics) and e.at >= v_created_at and (s.topic = e.topic and s.at >= e.at) is not true
     and (e.by_service or not v_is_internal)
   order by e.at
   on conflict do nothing;
+  return found;
+end
+$$;
+
+-- leasehold.take_pending_topics: the topics that may have an event from before p_until which a job has not collected. p_topics are
+-- those of its waits. The caller has locked the job, and must collect them. Internal.
+create or replace function leasehold.take_pending_topics(p_job_id uuid, p_topics text[], p_until timestamptz) returns text[]
+language plpgsql
+as $$
+declare
+  v_announced text[];
+  v_new text[];
+begin
+  -- One statement, so that an event that is being announced is in one of the two.
+  with announced as (delete from leasehold.parents_to_wake w where w.parent_id = p_job_id and w.topic is not null returning w.topic)
+  select array(table announced),
+    array(select e.topic from leasehold.keyed_events e where e.is_new and e.at <= p_until order by e.at limit cardinality(p_topics))
+  into v_announced, v_new;
+  return v_announced || case
+    when cardinality(v_new) = cardinality(p_topics) then p_topics -- there may be many more
+    else array(select n from unnest(v_new) n where n = any (p_topics))
+  end;
 end
 $$;

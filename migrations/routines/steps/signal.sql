@@ -85,8 +85,14 @@ begin
     end if;
     v_now := clock_timestamp();
     v_woke := leasehold.is_suspended(r) and exists (
-      select from leasehold.steps t
-      where t.job_id = p_job_id and t.state = 'open' and t.name = coalesce(p_step, t.name) and t.options -> 'signals' ? p_name
+      select
+      from (
+        -- Most waits have the name of their signal, so the others need not be read.
+        select x.* from leasehold.steps x where x.job_id = p_job_id and x.name = coalesce(p_step, p_name)
+        union all
+        select x.* from leasehold.steps x where p_step is null and x.job_id = p_job_id and x.position + 0 is null and x.kind = 'signal'
+      ) t
+      where t.state = 'open' and t.options -> 'signals' ? p_name
         and not t.options ? 'topic' and v_now <= coalesce(t.until, 'infinity')
     );
     insert into leasehold.signals (job_id, id, name, step, payload, payload_types, actor, at, woke)
@@ -126,9 +132,14 @@ stable
 as $$
 begin
   return leasehold.is_suspended(r) and exists (
-    select from leasehold.steps t, leasehold.signals g
-    where t.job_id = r.job_id and t.state = 'open' and t.kind = 'signal' and not t.options ? 'topic'
-      and g.job_id = r.job_id and not g.taken and not g.is_event and t.name = coalesce(g.step, t.name)
+    select from leasehold.signals g
+    cross join lateral (
+      select from leasehold.steps t
+      where t.job_id = r.job_id and t.position + 0 is null and t.kind = 'signal' and t.state = 'open' and not t.options ? 'topic'
+        and t.name = coalesce(g.step, t.name)
+      limit 1
+    ) w
+    where g.job_id = r.job_id and not g.taken and not g.is_event
   );
 end
 $$;

@@ -17,6 +17,7 @@ declare
   v_parent_ids uuid[];
   v_parent_id uuid;
   v_queues text[];
+  v_topics text[];
   r leasehold.job_state;
 begin
   perform leasehold.announce_events();
@@ -27,8 +28,12 @@ begin
     select s.* into r from leasehold.job_state s where s.job_id = v_parent_id for no key update skip locked;
     continue when not found and exists (select from leasehold.job_state s where s.job_id = v_parent_id);
     -- Delete first, and check the children afterwards. A child that commits in between leaves its row for the next call.
-    delete from leasehold.parents_to_wake w
-    where w.ctid = any (array(select x.ctid from leasehold.parents_to_wake x where x.parent_id = v_parent_id for update skip locked));
+    with taken as (
+      delete from leasehold.parents_to_wake w
+      where w.ctid = any (array(select x.ctid from leasehold.parents_to_wake x where x.parent_id = v_parent_id for update skip locked))
+      returning w.topic
+    )
+    select array_agg(distinct n.topic) into v_topics from taken n where n.topic is not null and r.job_id is not null;
     -- A signal in a transaction of the app could not mark its job, which may have ended before that commit.
     if r.job_id is null and found then
       perform leasehold.note_unread_signals(v_parent_id);
@@ -49,10 +54,12 @@ begin
     begin
       v_queues := array_append(v_queues, leasehold.advance_undos(v_parent_id, r));
       perform leasehold.link_children(r.job_id);
-      perform leasehold.collect_events(r.job_id);
+      perform leasehold.collect_events(r.job_id, v_topics);
       if leasehold.has_stray_signal(r) or leasehold.is_suspended(r) and exists (
         select from leasehold.steps t
-        where t.job_id = r.job_id and t.state = 'open' and t.kind not in ('loop', 'sleep') and leasehold.wait_over_at(t) is not null
+        where t.job_id = r.job_id and t.position + 0 is null and t.kind in ('join', 'question') and t.state = 'open' and leasehold.wait_over_at(t) is not null
+        union all
+        select from leasehold.signals g where g.job_id = r.job_id and g.name = any (v_topics) and not g.taken and g.is_event
       ) then
         perform leasehold.make_due(r);
         v_queues := v_queues || r.queue;

@@ -147,7 +147,7 @@ export const STEP_MUTATIONS: readonly Mutation[] = [
     name: 'two outcomes get the same position',
     rule: 'steps_stay',
     shownBy: 3,
-    faults: [{ routine: 'next_position', from: 'max(t.position)', to: 'min(t.position)' }],
+    faults: [{ routine: 'next_position', from: 'order by 1 desc', to: 'order by 1' }],
   },
   {
     name: 'S1.12 the next attempt does not learn that a step has begun',
