@@ -142,7 +142,7 @@ test('a heartbeat gets through while output holds the pool and its spare connect
   const beat = callSql(sql, 'heartbeat', { ...free, owner, step: 1 } as never, {
     signal: AbortSignal.timeout(10_000),
   });
-  expect(await beat.finally(unlock)).toMatchObject([{ outcome: 'held' }]);
+  expect(await beat.finally(() => void unlock())).toMatchObject([{ outcome: 'held' }]);
   await Promise.all(output);
 });
 

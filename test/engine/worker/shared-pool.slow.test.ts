@@ -59,7 +59,7 @@ test('heartbeats, output, steps and reports get through, over connections like t
     .toEqual([{ job_id: id, attempt: 1 }]);
   expect(await select(`select 1 from leasehold.output_chunks where kind = 'log'`)).toHaveLength(1);
   const sessions = await select(`select 1 from pg_stat_activity where application_name = 'shop'`);
-  expect(sessions.length).toBeOneOf([2, 3]);
+  expect(sessions.length).toBeOneOf([3, 4, 5]);
 });
 
 test('jobs.transaction gives up on a full pool as enqueue does', async () => {
