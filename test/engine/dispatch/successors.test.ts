@@ -114,11 +114,11 @@ test('a job pokes the next of its key, and the last one wakes the dispatcher', a
   expect([await poke('parent'), await poke('parent')]).toEqual([['parent'], ['dispatcher']]);
 });
 
-test('a successor that waits for a rate is left to the dispatcher', async () => {
-  run = () => undefined;
-  await add('key', 2);
+test('a job that waits for a rate is left to the dispatcher', async () => {
+  await add(null, 2);
   await pool.query('update leasehold.queues set rate_limit_jobs = 1, rate_limit_per_ms = 60000');
-  expect(await poke('parent')).toEqual(['dispatcher']);
+  await poke('parent');
+  expect(await poke('child')).toEqual(['parent', 'dispatcher']);
 });
 
 test('no slot is passed on while other jobs wait for one', async () => {

@@ -28,6 +28,6 @@ test('a job whose replays read much is pointed to ctx.loop once, which cures it'
   await jobs.enqueue([plain.job(), looping.job()]);
   for (let round = 0; round <= ROUNDS; round += 1) await pass('11 s');
   expect(log.lines.filter(({ event }) => event === 'heavy_replay')).toMatchObject([
-    { fields: { type: 'plain', advice: expect.stringContaining('ctx.loop') } },
+    { fields: { type: 'plain', advice: expect.stringContaining('ctx.loop') as unknown } },
   ]);
 });
