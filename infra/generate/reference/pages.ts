@@ -42,6 +42,7 @@ export function referencePages(): readonly ReferencePage[] {
       '../guides/manage-jobs-in-code.md',
       '../run/costs.md',
       '../limitations.md',
+      '../benchmarks/README.md',
       '../../README.md',
     )
     .map((name) => join(FOLDER, name))

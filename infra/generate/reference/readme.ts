@@ -1,29 +1,32 @@
-/** The README's figures, from the stored results of the benchmarks. */
+/** The figures of the README and of the page on benchmarks, from the stored results of the benchmarks. */
 import { markdownTable } from '../../site/markdown.ts';
 import { readBill } from './costs.ts';
-import { readBenchTable } from './table.ts';
+import { readBench, readBenchTable } from './table.ts';
 
-export const README_TABLES = { throughput: throughputTable, 'function-hosts': hostTable };
+export const README_TABLES = {
+  throughput: throughputTable,
+  'function-hosts': hostTable,
+  distance: distanceTables,
+};
 
-/** The load `mixed` is left out, because it would flatter us: a batch of pg-boss waits for its slowest job. */
 function throughputTable(): string {
-  const systems = ['Leasehold', 'pg-boss, batched', 'graphile-worker, batched', 'DBOS'];
-  const loads = {
-    empty: 'empty jobs',
-    '100-types': 'empty, of 100 types',
-    'io-20ms': '20 ms of I/O',
-    'io-1s': '1 s of I/O',
-    'five-steps': 'five steps',
+  const labels: Readonly<Record<string, string>> = {
+    empty: 'empty jobs per second',
+    'io-20ms': 'jobs of 20 ms per second',
+    '30-types': 'the same, of 30 types',
+    'ordering-key': 'jobs of one FIFO key per second',
+    'ten-steps': 'ten steps, ms',
+    call: 'calling a child job, ms',
+    result: "from a job's end to its caller, ms",
   };
+  const { columns, rows } = readBenchTable('distance', 'at 5 ms');
+  const isShown = (_: unknown, at: number) => columns[at] !== 'Leasehold on a cron host';
   const table = markdownTable(
-    ['jobs per second', ...systems],
-    Object.entries(loads).map(([load, label]) => [
-      label,
-      ...systems.map((system) => readMedian('package', system, load)),
-    ]),
+    columns.filter(isShown),
+    rows.map((row) => row.filter(isShown).map((cell) => labels[String(cell)] ?? formatCell(cell))),
   );
   const latency = (system: string) => readMedian('package', system, 'other-process');
-  return `${table}\n\nMedian latency from enqueue to start, across processes, at 10 jobs a second: ${latency('Leasehold')} ms, or ${latency('Leasehold with wakeUrl')} ms with an HTTP wake-up (graphile-worker: ${latency('graphile-worker')} ms). Without the wake-up, an idle worker takes up to 2 s.\n`;
+  return `${table}\n\nOn loopback, the median latency from enqueue to start, across processes, at 10 jobs a second, is ${latency('Leasehold')} ms, or ${latency('Leasehold with wakeUrl')} ms with an HTTP wake-up (graphile-worker: ${latency('graphile-worker')} ms). Without the wake-up, an idle worker takes up to 2 s.\n`;
 }
 
 function hostTable(): string {
@@ -51,6 +54,24 @@ function hostTable(): string {
   );
   const start = (row: string) => readMedian('cold-start', row, 'ms');
   return `${table}\n\nA cold start in Node takes ${start('leasehold/node and pg')} ms of CPU time with \`pg\` (pg-boss: ${start('pg-boss')} ms), and ${start('leasehold/node, and adding a first job')} ms including the first enqueue.\n`;
+}
+
+function distanceTables(): string {
+  const { machine, tables } = readBench('distance');
+  return [
+    `This run had ${machine.processors} cores, with a load average of ${machine.loadAtStart} at its start. A load above the number of cores means that other programs slowed it down.`,
+    ...tables.map(
+      ({ title, columns, rows }) =>
+        `${title}:\n\n${markdownTable(
+          columns,
+          rows.map((row) => row.map(formatCell)),
+        )}\n`,
+    ),
+  ].join('\n\n');
+}
+
+function formatCell(cell: string | number | null): string {
+  return typeof cell === 'number' ? cell.toLocaleString('en-GB') : (cell ?? '–');
 }
 
 /** A cell, without the range that may follow its median. */

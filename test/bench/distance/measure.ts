@@ -66,9 +66,11 @@ export async function measureRow(
       url: template.url,
       roundTripMs: 0,
     });
-    await producer.call('fill', row.backlog ?? 0).finally(() => producer.stop());
+    await producer.call('fill', row.backlog ?? 0);
+    await producer.stop();
     const client = await template.connect();
-    await client.query('vacuum (analyze)').finally(() => client.end());
+    await client.query('vacuum (analyze)');
+    await client.end();
 
     for (const roundTripMs of sizes.roundTrips) {
       const database = await server.database('distance', template);

@@ -1,5 +1,5 @@
 /** The peers through their public APIs, each with the fastest settings that we found within the slots of a row. */
-import type { Untyped } from '../../proofs/peers/support/systems.ts';
+import type { Dbos, Graphile, PgBoss } from '../package/systems.ts';
 import { importPeer } from '../support/peer-module.ts';
 import {
   pick,
@@ -27,7 +27,7 @@ const QUEUE = 'bench';
 
 /** A named queue runs its jobs in order. It gets no batches, because the next fetch would come before the completion. */
 async function openGraphile(row: Row, handler: Handler): Promise<System> {
-  const { Logger, makeWorkerUtils, run } = await importPeer<Untyped>('graphile-worker');
+  const { Logger, makeWorkerUtils, run } = await importPeer<Graphile>('graphile-worker');
   const types = typeNames(row);
   const isOrdered = row.name === 'ordering-key';
   const shared = { connectionString, logger: new Logger(() => () => undefined) };
@@ -64,7 +64,7 @@ async function openGraphile(row: Row, handler: Handler): Promise<System> {
 
 /** Each slot fetches a batch, and runs it job by job. All types share a queue, since pg-boss has no limit across queues. */
 async function openPgBoss(row: Row, handler: Handler): Promise<System> {
-  const { PgBoss } = await importPeer<Untyped>('pg-boss');
+  const { PgBoss } = await importPeer<PgBoss>('pg-boss');
   const isOrdered = row.name === 'ordering-key';
   const boss = new PgBoss({ connectionString, max: POOL_SIZE, supervise: false, schedule: false });
   await boss.start();
@@ -83,7 +83,7 @@ async function openPgBoss(row: Row, handler: Handler): Promise<System> {
         burstWhenBatchFull: true,
         pollingIntervalSeconds: 0.5, // the least that it allows
       };
-      const worker: string = await boss.work(QUEUE, options, async (jobs: { data: Payload }[]) => {
+      const worker: unknown = await boss.work(QUEUE, options, async (jobs) => {
         for (const { data } of jobs) await handler(data);
         // Otherwise a batch of one is followed by a whole polling interval.
         if (isOrdered) boss.notifyWorker(worker);
@@ -92,15 +92,38 @@ async function openPgBoss(row: Row, handler: Handler): Promise<System> {
   };
 }
 
+interface Connected {
+  waitUntilReady(): Promise<unknown>;
+}
+
+/** The part of BullMQ 6 that is used here. */
+interface Bullmq {
+  readonly createPostgresBackend: unknown;
+  setDefaultBackendFactory(factory: unknown): void;
+  readonly Queue: new (
+    name: string,
+    options: object,
+  ) => Connected & {
+    setGlobalConcurrency(limit: number): Promise<unknown>;
+    addBulk(jobs: readonly object[]): Promise<unknown>;
+    add(
+      name: string,
+      data: Payload,
+    ): Promise<{ waitUntilFinished(events: unknown): Promise<unknown> }>;
+  };
+  readonly QueueEvents: new (name: string, options: object) => Connected;
+  readonly Worker: new (name: string, run: unknown, options: object) => Connected;
+}
+
 /** Ordering keys are in its paid edition, so a queue with a global concurrency of 1 stands in for a key. */
 async function openBullmq(row: Row, handler: Handler): Promise<System> {
-  const bullmq = await importPeer<Untyped>('bullmq');
+  const bullmq = await importPeer<Bullmq>('bullmq');
   bullmq.setDefaultBackendFactory(bullmq.createPostgresBackend);
   const types = typeNames(row);
   const connection = { connectionString, max: POOL_SIZE };
   const queue = new bullmq.Queue(QUEUE, { connection: { ...connection, migrate: true } });
   await queue.waitUntilReady();
-  let events: Untyped;
+  let events: Connected | undefined;
   return {
     fill: async (payloads) => {
       if (row.name === 'ordering-key') await queue.setGlobalConcurrency(1);
@@ -121,7 +144,7 @@ async function openBullmq(row: Row, handler: Handler): Promise<System> {
 
 /** Only a backlog goes through a queue. Other workflows and their children start directly, which is faster. */
 async function openDbos(row: Row, handler: Handler): Promise<System> {
-  const { DBOS } = await importPeer<Untyped>('@dbos-inc/dbos-sdk');
+  const { DBOS } = await importPeer<Dbos>('@dbos-inc/dbos-sdk');
   const child = DBOS.registerWorkflow(() => Promise.resolve(1), { name: 'child' });
   const workflow = DBOS.registerWorkflow(
     (payload: Payload) =>
@@ -155,13 +178,36 @@ async function openDbos(row: Row, handler: Handler): Promise<System> {
   };
 }
 
+/** The part of OpenWorkflow 0.10 that is used here. */
+interface OpenWorkflow {
+  readonly OpenWorkflow: new (options: object) => {
+    newWorker(options: object): { tick(): Promise<number> };
+    defineWorkflow(
+      spec: object,
+      run: (context: { input: Payload; step: OpenWorkflowSteps }) => unknown,
+    ): {
+      readonly workflow: { readonly spec: object };
+      run(input: Payload): Promise<{ result(): Promise<unknown> }>;
+    };
+  };
+}
+
+interface OpenWorkflowSteps {
+  run(config: object, run: () => unknown): Promise<unknown>;
+  runWorkflow(spec: object): Promise<unknown>;
+}
+
+interface OpenWorkflowPostgres {
+  readonly BackendPostgres: { connect(url: string | undefined): Promise<unknown> };
+}
+
 /** Its own loop backs off for 50 ms to 1 s, and has no setting for that. So this one calls `tick` more often. */
 async function openOpenWorkflow(row: Row, handler: Handler): Promise<System> {
-  const { OpenWorkflow } = await importPeer<Untyped>('openworkflow');
-  const { BackendPostgres } = await importPeer<Untyped>('openworkflow/postgres');
+  const { OpenWorkflow } = await importPeer<OpenWorkflow>('openworkflow');
+  const { BackendPostgres } = await importPeer<OpenWorkflowPostgres>('openworkflow/postgres');
   const client = new OpenWorkflow({ backend: await BackendPostgres.connect(connectionString) });
   const child = client.defineWorkflow({ name: 'child' }, () => 1);
-  const workflow = client.defineWorkflow({ name: 'bench' }, ({ input, step }: Untyped) =>
+  const workflow = client.defineWorkflow({ name: 'bench' }, ({ input, step }) =>
     handler(input, {
       step: (name, run) => step.run({ name }, run),
       call: () => step.runWorkflow(child.workflow.spec),

@@ -100,7 +100,7 @@ async function serve(port: number, fetch: (request: Request) => Promise<Response
 }
 
 /** The part of graphile-worker 0.18 that is used here. */
-interface Graphile {
+export interface Graphile {
   run(options: object): Promise<unknown>;
   makeWorkerUtils(options: object): Promise<{
     migrate(): Promise<void>;
@@ -138,11 +138,12 @@ async function openGraphile({ load, run }: SystemOptions, worker: object): Promi
 }
 
 /** The part of pg-boss 12 that is used here. */
-interface PgBoss {
+export interface PgBoss {
   readonly PgBoss: new (options: object) => {
     start(): Promise<unknown>;
     createQueue(name: string, options: object): Promise<void>;
     insert(name: string, jobs: readonly { data: Payload }[]): Promise<unknown>;
+    notifyWorker(id: unknown): void;
     send(name: string, data: Payload): Promise<unknown>;
     work(
       name: string,
@@ -197,11 +198,16 @@ async function openPgBoss({ load, run }: SystemOptions): Promise<System> {
 }
 
 /** The part of DBOS 5 that is used here. */
-interface Dbos {
+export interface Dbos {
   readonly DBOS: {
     setConfig(config: object): void;
     launch(): Promise<void>;
     registerWorkflow<Run>(run: Run, config: { name: string }): Run;
+    registerQueue(name: string, options: object): Promise<unknown>;
+    startWorkflow(
+      run: unknown,
+      options?: object,
+    ): (payload: Payload) => Promise<{ getResult(options: object): Promise<unknown> }>;
     runStep<Result>(run: () => Promise<Result>, config: { name: string }): Promise<Result>;
   };
 }
