@@ -140,7 +140,13 @@ export async function waitForResult(
           const id = seen?.replaced_by ?? seen?.id ?? target.id;
           const waitMs = Math.max(0, deadlineMs - ports.clock.now());
           if (ports.platform?.sharesPromises) listen(id);
-          seen = await findJob(read, { ...target, id }, waitMs, stop);
+          try {
+            seen = await findJob(read, { ...target, id }, waitMs, stop);
+          } catch (error) {
+            // The job outlasts an outage, so the wait does too. The first read throws, because the address may be wrong.
+            if (seen && isOutage(error)) return undefined;
+            throw error;
+          }
           if (seen === undefined) throw noSuchJob(target);
         } while (seen.replaced_by && !stop.aborted);
         return isPending(seen.state) || seen.state === 'running' ? undefined : seen;
@@ -200,4 +206,13 @@ function toResult(document: Job): unknown {
   throw job.state === 'dead'
     ? fail('dead', 'has failed', job.error?.message, code)
     : fail('escalated', 'needs a person', job.error?.message, code);
+}
+
+/** The errors of the app and of the client have codes, but no common class. */
+function isOutage(error: unknown): boolean {
+  return (
+    error instanceof Error &&
+    'code' in error &&
+    (error.code === 'database_unavailable' || error.code === 'no_response')
+  );
 }

@@ -13,6 +13,9 @@ import type { Enqueued, ResultOptions } from '../../../functions/package/index.t
 import { leasehold } from '../../../functions/package/node.ts';
 import { runOnce } from '../../../functions/package/testing.ts';
 import { createFullClient } from '../../../functions/package/pull.ts';
+import { waitForResult } from '../../../shared/jobs/result.ts';
+import type { ReadJob } from '../../../shared/jobs/result.ts';
+import { LeaseholdError } from '../../../shared/lib/errors.ts';
 import { advanceClock } from '../../support/clock.ts';
 import { createTestDatabase } from '../../support/database.ts';
 import { RecordingLog } from '../../support/recording-log.ts';
@@ -189,6 +192,30 @@ test.each([
   await expect(impatient.result(job, { timeout })).rejects.toThrow(ResultTimeoutError);
   expect(fetch.mock.calls.length).toBeLessThanOrEqual(most);
   expect(fetch.mock.calls.length).toBeGreaterThan(most / 2);
+});
+
+test('an outage ends a wait only before the job was found', async () => {
+  const { id } = await jobs.enqueue(double, 1);
+  await jobs.result(id);
+  const done = await client.api.getJob({ id });
+  const busy = done && { ...done, state: 'running' as const };
+  const down = new LeaseholdError('database_unavailable', 'The database is down.');
+  const denied = new LeaseholdError('database_error', 'The password is wrong.');
+  let now = 0;
+  const timer = { sleep: async (ms: number) => void (now += ms), after: () => () => undefined };
+  const waitThrough = (...responses: (Error | Awaited<ReturnType<ReadJob>>)[]) => {
+    const read: ReadJob = async () => {
+      const response = responses.shift() ?? down;
+      if (response instanceof Error) throw response;
+      return response;
+    };
+    return waitForResult({ clock: { now: () => now }, timer }, read, [id]);
+  };
+
+  expect(await waitThrough(busy, down, down, done)).toEqual({ twice: 2 });
+  await expect(waitThrough(busy, down)).rejects.toThrow(ResultTimeoutError);
+  await expect(waitThrough(down, done)).rejects.toBe(down);
+  await expect(waitThrough(busy, denied, done)).rejects.toBe(denied);
 });
 
 test('an expired job is told from one that was cancelled for the reason "expired"', async () => {
