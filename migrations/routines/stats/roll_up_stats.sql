@@ -165,6 +165,7 @@ as $$
         when e.type = 'cancelled' and e.actor = 'leasehold' and e.details ->> 'reason' = 'expired' then 'expired'
         when e.type <> 'step' or e.details ->> 'kind' <> 'step' then e.type
         when e.details ->> 'state' = 'done' then 'step_done'
+        when e.details ->> 'state' <> 'failed' then null
         when e.error is not null
           and e.details ->> 'name' is distinct from (select s.failed_step from leasehold.job_state s where s.job_id = e.job_id) then 'caught'
       end as event,
