@@ -51,6 +51,7 @@ import type {
   SingleResult,
 } from '../../shared/jobs/job-status.ts';
 import { addThrough } from '../../shared/jobs/middleware.ts';
+import type { Chain } from '../../shared/jobs/middleware.ts';
 import type { NewJob } from '../../shared/jobs/options.ts';
 import { OWN_TRANSACTIONS, withoutTx } from '../../shared/jobs/tx.ts';
 import type { OwnTransaction } from '../../shared/jobs/tx.ts';
@@ -305,7 +306,8 @@ export function createJobs<List extends readonly Job[]>(ports: JobsPorts): Jobs<
   const unlessReplayed =
     (verb: keyof typeof adders) =>
     (...args: unknown[]) =>
-      (currentHandler.get()?.(verb, args) ?? Reflect.apply(adders[verb], undefined, args)) as never;
+      (currentHandler.get()?.check?.(verb, args) ??
+        Reflect.apply(adders[verb], undefined, args)) as never;
   return {
     ...createManagement(ports),
     enqueue: unlessReplayed('enqueue'),
@@ -390,6 +392,7 @@ async function createDatabaseCheck(ports: JobsPorts, deps: DispatchDeps) {
 function createAdders(
   ports: JobsPorts,
   guard = (sql: Sql) => sql,
+  jobId?: string,
 ): Pick<Jobs, 'enqueue' | 'publish'> {
   const toMethod =
     (add: typeof addJobs | typeof addEvents) =>
@@ -397,15 +400,33 @@ function createAdders(
       const [payload, given] = splitArgs(what, args);
       return write(ports, given, payload, async (writer, options) => {
         const sql = writer.own?.isFenced ? writer.sql : guard(writer.sql);
-        const results = await add({ ...writer, sql }, what, payload, options);
+        const results = await add(
+          { ...writer, sql },
+          getChain(writer.deps, jobId),
+          what,
+          payload,
+          options,
+        );
         return (Array.isArray(what) ? results : results[0]) as never;
       });
     };
   return { enqueue: toMethod(addJobs), publish: toMethod(addEvents) };
 }
 
+/** Returns the app's middleware. With the id of a running job, it also links each new job to that one. */
+function getChain({ enqueueHooks: chain }: DispatchDeps, added_by?: string): Chain | undefined {
+  return added_by
+    ? {
+        ...chain,
+        hooks: chain?.hooks,
+        stamp: (job) => ({ ...(chain?.stamp?.(job) ?? job), added_by }),
+      }
+    : chain;
+}
+
 async function addJobs(
   { deps, sql, start, own }: Writer,
+  chain: Chain | undefined,
   what: unknown,
   payload: unknown,
   options: { readonly id?: string },
@@ -419,7 +440,7 @@ async function addJobs(
       ? enqueueTogether(job)
       : enqueue(sql, { job, ...APP })),
   ];
-  return await addThrough(deps.enqueueHooks, jobs, async (all) => {
+  return await addThrough(chain, jobs, async (all) => {
     const watchdog = own ? undefined : armDuringEnqueue(deps, all);
     const added = await explainMissingTables(
       Array.isArray(what) ? enqueueBatch(sql, { jobs: all, ...APP }) : addOne(all[0] as NewJob),
@@ -429,11 +450,15 @@ async function addJobs(
   });
 }
 
-async function addEvents({ deps, sql, start }: Writer, ...args: [unknown, unknown, object]) {
+async function addEvents(
+  { deps, sql, start }: Writer,
+  enqueueHooks: Chain | undefined,
+  ...args: [unknown, unknown, object]
+) {
   const { createPublications } = await import('../../shared/transaction/publish.ts');
   const { publishEvents } = await import('../../shared/transaction/publish-events.ts');
   const events = await createPublications(...args, deps.handlers.jobs);
-  return await publishEvents(sql, events, { enqueueHooks: deps.enqueueHooks, start });
+  return await publishEvents(sql, events, { enqueueHooks, start });
 }
 
 /** The calls that do what the dashboard can. Their code loads on first use. */
@@ -531,10 +556,10 @@ function createManagement(ports: JobsPorts) {
   } satisfies Partial<Jobs>;
 }
 
-function createHooks(ports: JobsPorts, deps: DispatchDeps): TransactionHooks {
+function createHooks(ports: JobsPorts, deps: DispatchDeps, jobId?: string): TransactionHooks {
   return {
     start: createStart(ports, deps),
-    enqueueHooks: deps.enqueueHooks,
+    enqueueHooks: getChain(deps, jobId),
     jobs: deps.handlers.jobs,
     poolLimit: deps,
   };
@@ -576,15 +601,22 @@ function extendContext(app: App): NonNullable<Hooks['extendContext']> {
   const toHolder = async (attempt: AttemptControl, timeLeftMs: () => number, options: unknown) => {
     const ports = await app.deps();
     // A job waits for a full pool without a limit, while heartbeats keep its lease. If it failed, its work would run again.
-    const hooks = { ...createHooks(app, ports), poolLimit: undefined, options };
+    const hooks = {
+      ...createHooks(app, ports, attempt.lease.jobId),
+      poolLimit: undefined,
+      options,
+    };
     return { ...attempt, timeLeftMs, ports, hooks };
   };
   const createGuarded = ({ lease, onCancel }: AttemptControl) =>
-    createAdders(app, (sql) =>
-      unlessCancelled(sql, lease.jobId, () => {
-        onCancel();
-        throw new JobStopped('cancelled');
-      }),
+    createAdders(
+      app,
+      (sql) =>
+        unlessCancelled(sql, lease.jobId, () => {
+          onCancel();
+          throw new JobStopped('cancelled');
+        }),
+      lease.jobId,
     );
   // This runs for every job. No spread: V8 adds each field after one in a slow way.
   return (context, attempt) => ({

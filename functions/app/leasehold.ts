@@ -28,7 +28,7 @@ import type { Job } from '../../shared/handlers/define-job.ts';
 import { checkFormat, createRegistry, testJob } from '../../shared/handlers/registry.ts';
 import type { JobRegistry, TimeLimit } from '../../shared/handlers/registry.ts';
 import type { LiveFeed } from '../../shared/history/log.ts';
-import { pickEnqueueHooks } from '../../shared/jobs/current-handler.ts';
+import { currentHandler, pickEnqueueHooks } from '../../shared/jobs/current-handler.ts';
 import { pickChain } from '../../shared/jobs/middleware.ts';
 import type { Chain } from '../../shared/jobs/middleware.ts';
 import type { NewJob } from '../../shared/jobs/options.ts';
@@ -233,7 +233,12 @@ function createRuntime(options: LeaseholdOptions, parts: RuntimeOptions & CorePa
     log,
     stamp: (job) => {
       checkListed(limits, (job as Pick<NewJob, 'limits'>).limits);
-      return { build, declared: declared.forJobs?.get(job.queue), ...job };
+      return {
+        build,
+        added_by: currentHandler.get()?.jobId,
+        declared: declared.forJobs?.get(job.queue),
+        ...job,
+      };
     },
   };
   const middleware = {

@@ -47,6 +47,7 @@ export function jobText(cli: Cli, job: Job, withPayload = false): string {
     ['onDead job', job.on_dead_job_id],
     ['dead job', job.dead_job_id],
     ['onCancel job', job.on_cancel_job_id],
+    ['added by', job.parent_id || job.undoes ? null : job.added_by],
     ['cancelled job', job.cancelled_job_id],
     ['undoes', job.undoes && `${job.undoes.step} of ${job.undoes.job_id}`],
     ['priority', job.priority],

@@ -275,7 +275,7 @@ export const JOB_API = {
       route: 'GET /v1/jobs',
       summary: 'Find jobs',
       description:
-        'Newest first, without payloads and results. A page can be short or empty although more pages follow: continue until `next_cursor` is null. `search` has up to five words, and each must match: an id or its last 8 characters, a part of the type, a part of the first 500 characters of an unfinished job’s last error, a tag, a key, a whole value in the payload (`cus_4711`), or a field at any depth with its value (`customer.id:cus_4711`). Put a value with spaces in double quotes. In a payload that takes more than 128 KiB in Postgres, only top-level values and fields with their whole path are found, and nothing in arrays. `fingerprint` is that of `last_error`. `include=payload_preview` adds the first 120 characters of each payload of up to about 2 kB.',
+        'Newest first, without payloads and results. A page can be short or empty although more pages follow: continue until `next_cursor` is null. `search` has up to five words, and each must match: an id or its last 8 characters, a part of the type, a part of the first 500 characters of an unfinished job’s last error, a tag, a key, a trace id, a whole value in the payload (`cus_4711`), or a field at any depth with its value (`customer.id:cus_4711`). Put a value with spaces in double quotes. In a payload that takes more than 128 KiB in Postgres, only top-level values and fields with their whole path are found, and nothing in arrays. `fingerprint` is that of `last_error`. `include=payload_preview` adds the first 120 characters of each payload of up to about 2 kB.',
       access: 'read',
       queueCheck: 'handler',
       query: listRequest.extend({ limit: pageLimit }),

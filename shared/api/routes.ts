@@ -14,6 +14,7 @@ export const CALLS = {
   rerunJob: 'POST /v1/jobs/rerun',
   rescheduleJob: 'POST /v1/jobs/reschedule',
   signalJob: 'POST /v1/jobs/signal',
+  getJobTrace: 'GET /v1/jobs/:id/trace',
   listChildren: 'GET /v1/jobs/:id/children',
   resolveStep: 'POST /v1/jobs/:id/resolve-step',
   getJobLogs: 'GET /v1/jobs/:id/logs',

@@ -1,5 +1,5 @@
 /**
- * The HTTP calls that reach the steps of a job from outside: list children, resolve an uncertain step. Below them
+ * The HTTP calls that reach the steps of a job from outside: read a trace, list children, resolve an uncertain step. Below them
  * is what the calls of other subjects need to know about children.
  */
 import * as z from 'zod';
@@ -13,7 +13,17 @@ import { readTogether } from '../jobs/read-together.ts';
 import { CHILD_STATES } from '../jobs/schemas.ts';
 import type { Job } from '../jobs/schemas.ts';
 import { LeaseholdError } from '../lib/errors.ts';
-import { jobId, jsonWithin, named, oneOf, openEnum, stepName, uuidText } from '../lib/fields.ts';
+import {
+  count,
+  instantText,
+  jobId,
+  jsonWithin,
+  named,
+  oneOf,
+  openEnum,
+  stepName,
+  uuidText,
+} from '../lib/fields.ts';
 import { MAX_STEP_INPUT_BYTES } from '../lib/limits.ts';
 import { stating } from '../lib/parse.ts';
 
@@ -23,7 +33,27 @@ const jobChild = z.object({
   queue: z.string().nullable(),
   type: z.string().nullable(),
   state: openEnum(CHILD_STATES),
+  times: z.object({
+    due_at: instantText.nullable(),
+    started_at: instantText.nullable(),
+    ended_at: instantText.nullable(),
+    /** From its first start until its end, or until now. */
+    duration_ms: count.nullable(),
+  }),
 });
+
+const period = z.object({ step: z.string(), started_at: instantText, ended_at: instantText });
+
+/** `leasehold.job_trace` describes each field. */
+const jobTrace = named(
+  'JobTrace',
+  z.object({
+    is_partial: z.boolean(),
+    tries: z.array(period.extend({ error: z.string().nullable() })),
+    limits: z.array(period.extend({ step: z.string().nullable(), name: z.string() })),
+    iterations: z.array(period.extend({ index: count })),
+  }),
+);
 
 const jobChildren = named('JobChildren', z.object({ children: z.array(jobChild) }));
 
@@ -51,24 +81,45 @@ const resolvedStep = named(
 );
 
 type Resolution = 'resolved' | 'running' | 'known' | 'not_found';
+export type JobTrace = z.infer<typeof jobTrace>;
 export type JobChild = z.infer<typeof jobChild>;
 
 const ofJob = { queueCheck: 'job', params: { id: jobId }, errors: ['not_found'] } as const;
 
 export const STEP_API = {
+  getJobTrace: operation(
+    {
+      route: 'GET /v1/jobs/:id/trace',
+      internal: true,
+      ...ofJob,
+      summary: 'Read where a job has spent its time',
+      description:
+        'The tries of its steps, its waits for limits and its slowest iterations, from its newest 20,000 events.',
+      access: 'read',
+      responses: { 200: { description: 'The periods.', body: jobTrace } },
+    },
+    async ({ id: job_id }, call) => ({
+      body: await callValue<'job_trace', JobTrace>(call.sql, 'job_trace', { job_id }),
+    }),
+  ),
   listChildren: operation(
     {
       route: 'GET /v1/jobs/:id/children',
       internal: true,
       ...ofJob,
       summary: 'List the children of a step',
-      description: 'Children in queues that your token may not use are left out.',
+      description:
+        'Without `step`, the other jobs that this one has added. Jobs in queues that your token may not use are left out.',
       access: 'read',
-      query: z.strictObject({ step: stepName, state: oneOf(CHILD_STATES).optional() }),
-      responses: { 200: { description: 'The children, in their order.', body: jobChildren } },
+      query: z.strictObject({
+        step: stepName.optional(),
+        state: oneOf(CHILD_STATES).optional(),
+        order: oneOf(['slowest']).optional(),
+      }),
+      responses: { 200: { description: 'The first 1,000.', body: jobChildren } },
     },
-    async ({ id: job_id, step, state }, call) => {
-      const all: JobChild[] = await callSql(call.sql, 'list_children', { job_id, step, state });
+    async ({ id: job_id, ...query }, call) => {
+      const all = (await callSql(call.sql, 'list_children', { job_id, ...query })) as JobChild[];
       return { body: { children: all.filter(({ queue }) => allowsQueue(call, queue ?? '')) } };
     },
   ),

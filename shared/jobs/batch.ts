@@ -5,7 +5,7 @@ import { createNonce } from '../lib/web-ports.ts';
 
 /** A UTF-16 code unit takes at most this many bytes in UTF-8. So only a long text needs the exact count. */
 const MAX_UNIT_BYTES = 3;
-/** From this size on, a batch sends nonce and build only once. Otherwise 100,000 jobs would not fit into a request to Neon. */
+/** From this size on, a batch sends what its jobs share only once. Otherwise 100,000 jobs would not fit into a request to Neon. */
 const SHARED_FROM = 10_000;
 
 /**
@@ -27,8 +27,14 @@ export function toBatchJson(items: readonly unknown[], field = 'jobs'): string {
 export function toJobsJson(jobs: readonly object[]): string {
   if (jobs.length < SHARED_FROM)
     return toBatchJson(jobs.map((job) => ({ nonce: createNonce(), ...job })));
-  const for_all = { nonce: createNonce(), build: (jobs[0] as { build?: number }).build };
+  const { build, added_by } = jobs[0] as Record<string, unknown>;
+  const for_all = { nonce: createNonce(), build, added_by };
   return toBatchJson(
-    jobs.map((job, at) => ({ ...job, build: undefined, ...(at === 0 && { for_all }) })),
+    jobs.map((job, at) => ({
+      ...job,
+      build: undefined,
+      added_by: undefined,
+      ...(at === 0 && { for_all }),
+    })),
   );
 }

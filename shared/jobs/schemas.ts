@@ -105,6 +105,7 @@ const summaryFields = {
     description: 'is how many dead children the job waits for. Retry or cancel them',
   }),
   finished_at: instantText.nullable(),
+  duration_ms: count.nullable().describe('is the time from its first start to its end or death'),
   finished_by: z.string().nullable(),
   /** Why it was cancelled, or null. */
   reason: z.string().nullable(),
@@ -317,6 +318,7 @@ export const job = named(
   z.object({
     ...summaryFields,
     wait_reason: waitReason.nullable(),
+    added_by: uuidText.nullable().describe('is the job whose handler has added this one'),
     on_dead_job_id: uuidText
       .nullable()
       .meta({ description: 'is the job that runs `onDead` for the latest death of this one' }),

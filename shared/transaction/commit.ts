@@ -35,8 +35,12 @@ export async function commitStep(
   work: Work,
   name: string,
 ): Promise<unknown> {
+  const { clock } = holder.ports;
+  const startedAt = clock.now();
   await holder.flush();
-  return await commit(holder, db, work, (result) => stepStatement(holder.lease, name, result));
+  return await commit(holder, db, work, (result) =>
+    stepStatement(holder.lease, name, result, clock.now() - startedAt),
+  );
 }
 
 /** Runs a transaction that ends the job, so its changes are never saved twice. */
@@ -141,11 +145,20 @@ export function completeStatement(lease: Lease, result?: unknown): Statement {
  * Creates the last statement of a transaction that is a step. It fails if the step exists, the lease is lost or the job was
  * cancelled, so that the whole transaction rolls back.
  */
-export function stepStatement(lease: Lease, name: string, result?: unknown): Statement {
+export function stepStatement(lease: Lease, name: string, result?: unknown, tookMs = 0): Statement {
   const { result: text, result_types: types = null } = toStepValue(name, result);
   return {
-    text: "select outcome from leasehold.save_step($1::text::uuid, $2::text, $3::text::bigint, $4::text, 'done', $5::text, 0, 0, true, $6::text, p_claim_id => $7::text::uuid, p_seen => $8::text::jsonb)",
-    values: [lease.jobId, lease.owner, lease.fencingToken, name, text, types, ...toFence(lease)],
+    text: "select outcome from leasehold.save_step($1::text::uuid, $2::text, $3::text::bigint, $4::text, 'done', $5::text, 0, $9::text::int, true, $6::text, p_claim_id => $7::text::uuid, p_seen => $8::text::jsonb)",
+    values: [
+      lease.jobId,
+      lease.owner,
+      lease.fencingToken,
+      name,
+      text,
+      types,
+      ...toFence(lease),
+      String(Math.round(tookMs)),
+    ],
   };
 }
 

@@ -20,6 +20,8 @@ const loadAddStep = () => import('../transaction/add-step.ts');
 
 /** The definitions whose latest watched attempt in this process has reached no step. */
 const PLAIN = /* @__PURE__ */ new WeakSet<object>();
+/** Those that have added jobs through `jobs.*`. They stay watched, so that these jobs link to the one that has added them. */
+const ADDING = /* @__PURE__ */ new WeakSet<object>();
 
 /** The rule for one attempt. */
 export class Adders {
@@ -60,13 +62,23 @@ export class Adders {
    */
   watch(
     definition: object,
+    jobId: string,
     isReplay: boolean | undefined,
     context: Pick<JobContext, '~fail'>,
     run: () => Promise<unknown>,
   ): void {
-    if (!isReplay && PLAIN.has(definition)) return void run();
+    if (!isReplay && PLAIN.has(definition) && !ADDING.has(definition)) return void run();
     void currentHandler
-      .run((verb, [first, ...args]) => this.#check(context, verb, first, args, isReplay), run)
+      .run(
+        {
+          jobId,
+          check: (verb, [first, ...args]) => {
+            ADDING.add(definition);
+            return this.#check(context, verb, first, args, isReplay);
+          },
+        },
+        run,
+      )
       .then(() => (this.#hasSteps ? PLAIN.delete(definition) : PLAIN.add(definition)));
   }
 

@@ -3,7 +3,7 @@ import pg from 'pg';
 import { leasehold } from '../../functions/package/node.ts';
 import { migrate } from '../../infra/migrate.ts';
 import { MAX_ROLL_UP_EVENTS } from '../../shared/stats/roll-up.ts';
-import { fillHistory } from './dashboard/fill-history.ts';
+import { fillHistory, fillWorkflow } from './dashboard/fill-history.ts';
 import { pageCalls } from './dashboard/page-calls.ts';
 import { openBackendTime } from './job-cost/backend-time.ts';
 import type { BenchDatabase } from './support/bench-database.ts';
@@ -36,6 +36,13 @@ export const dashboard: Bench<{ jobs: number; repeats: number }> = {
       const weekMicros = await rollUp(database);
       await fillHistory(pool, jobs / HOURS, '1 hour');
       const hourMicros = await rollUp(database);
+      const { rows } = await pool.query<{ id: string }>(
+        'select id from leasehold.jobs order by id offset $1 limit 1',
+        [Math.floor(jobs / 2)],
+      );
+      const jobId = rows[0]?.id ?? '';
+      await fillWorkflow(pool, jobId, jobs / 10);
+      await rollUp(database);
       // Just too few events for a roll-up, so every read has to count them.
       await fillHistory(pool, 290, '30 min');
       await database.settle();
@@ -57,11 +64,7 @@ export const dashboard: Bench<{ jobs: number; repeats: number }> = {
           postgresMs: ((await usedMicros()) - before) / 1000,
         };
       };
-      const { rows } = await pool.query<{ id: string }>(
-        'select id from leasehold.jobs order by id offset $1 limit 1',
-        [Math.floor(jobs / 2)],
-      );
-      const pages = Object.entries(pageCalls(rows[0]?.id ?? ''));
+      const pages = Object.entries(pageCalls(jobId));
       const rounds = await interleave(
         pages.flatMap(([, paths]) => paths.map((name) => ({ name, measure: () => time(name) }))),
         { repeats, warmUps: 1, progress, what: 'one call' },
@@ -103,6 +106,7 @@ export const dashboard: Bench<{ jobs: number; repeats: number }> = {
         ],
         notes: [
           'The app runs in this process. Lists and searches are timed for their first page, which may not reach the oldest job.',
+          `The job has ${jobs / 10} children, and a loop with as many iterations.`,
           'There are no schedules, outbox events or changes by people.',
         ],
       };

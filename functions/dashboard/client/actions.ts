@@ -82,7 +82,7 @@ export function requireChange(done: ActionResponse): ActionResponse {
   return done;
 }
 
-export function hasChildren({ steps }: Partial<Job>): boolean {
+function hasChildren({ steps }: Partial<Job>): boolean {
   return steps?.some(({ kind }) => kind === 'spawn') === true;
 }
 

@@ -186,7 +186,7 @@ begin
     select c.id
     from (
       -- The end of an iteration deletes the links to its children.
-      select j.id from leasehold.jobs j where (j.origin ->> 'parent_id') collate "C" = any (p_job_ids::text[]) and j.origin ? 'parent_id'
+      select j.id from leasehold.jobs j where j.added_by = any (p_job_ids) and j.origin ? 'parent_id'
       union all
       -- Retention passes the children of a job to its parent.
       select j.id from leasehold.children x join leasehold.jobs j on j.id = x.child_id

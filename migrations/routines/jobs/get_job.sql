@@ -32,6 +32,7 @@ as $$
       'payload', j.payload,
       'payload_types', j.payload_types,
       'headers', j.headers,
+      'added_by', j.added_by,
       'event', j.origin -> 'event',
       'max_unknown_attempts', j.max_unknown_attempts,
       'retry_for_seconds', j.retry_for_seconds,
@@ -321,6 +322,7 @@ as $$
     end,
     'dead_children', case when s.stop_reason is null and leasehold.is_suspended(s) then leasehold.count_awaited_dead(j.id) else 0 end,
     'finished_at', leasehold.iso(f.finished_at),
+    'duration_ms', case when s.job_id is null or s.lane = leasehold.lane('dead') then (select n.duration_ms from leasehold.job_span(j.id) n) end,
     'finished_by', f.finished_by,
     'reason', f.reason,
     'note', case when s.stop_reason is null then s.note end,
@@ -395,6 +397,38 @@ as $$
   where f.job_id = p_job_id and not exists (select from leasehold.job_state s where s.job_id = p_job_id)
   order by f.event_id desc
   limit 1
+$$;
+
+-- leasehold.job_span: when a job first started, and how long it has taken since, until its end, its death or now. Both are null
+-- if it never started. Always one row. Internal.
+create or replace function leasehold.job_span(p_job_id uuid)
+returns table (started_at timestamptz, ended_at timestamptz, duration_ms double precision)
+language sql
+stable
+as $$
+  select x.started_at, x.ended_at, case when x.started_at is not null then
+    greatest(0, least(x.run_ms, round(date_part('epoch', coalesce(x.ended_at, clock_timestamp()) - x.started_at) * 1000)))
+  end
+  from (
+    select
+      coalesce(
+        case when e.is_only_run then e.since end,
+        (select c.at from leasehold.job_events c where c.job_id = p_job_id and c.type = 'claimed' order by c.id limit 1)
+      ) as started_at,
+      case when e.type in ('completed', 'cancelled') then e.at else coalesce(
+        (select s.stopped_at from leasehold.job_state s where s.job_id = p_job_id and s.lane + 0 = leasehold.lane('dead')),
+        (select f.finished_at from leasehold.job_end(p_job_id) f)
+      ) end as ended_at,
+      -- From claim to report, a short job mostly waits for the others of its batch.
+      case when e.is_only_run then e.run_ms end as run_ms
+    from (select) one
+    -- Most jobs succeed at once, and then their last event says it all.
+    left join (
+      select l.type, l.at, l.since, l.run_ms, l.type = 'completed' and l.fencing_token = 1 as is_only_run
+      from leasehold.job_events l where l.job_id = p_job_id order by l.id desc limit 1
+    ) e on true
+    offset 0
+  ) x
 $$;
 
 -- leasehold.last_replacement: the newest job in the chain of those that have replaced this one, or null. A job of another type

@@ -116,11 +116,11 @@ begin
           ))
           -- The first word rules out most jobs without the cost of a subquery.
           and (v_words = '{}'
-            or leasehold.matches_word(v_words[1], v_paths[1], x.id, x.type, x.tags, x.ordering_key, x.dedup_key, x.unique_key, x.payload) is true
+            or leasehold.matches_word(v_words[1], v_paths[1], x.id, x.type, x.tags, x.ordering_key, x.dedup_key, x.unique_key, x.headers, x.payload) is true
             or v_messages is not null and strpos(v_messages ->> x.id::text, lower(v_words[1])) > 0)
           and (cardinality(v_words) < 2 or not exists (
             select from unnest(v_words[2:], v_paths[2:]) w (word, path)
-            where leasehold.matches_word(w.word, w.path, x.id, x.type, x.tags, x.ordering_key, x.dedup_key, x.unique_key, x.payload) is not true
+            where leasehold.matches_word(w.word, w.path, x.id, x.type, x.tags, x.ordering_key, x.dedup_key, x.unique_key, x.headers, x.payload) is not true
               and coalesce(strpos(v_messages ->> x.id::text, lower(w.word)), 0) = 0
           ))
           and case
@@ -334,6 +334,7 @@ create or replace function leasehold.matches_word(
   p_ordering_key text,
   p_dedup_key text,
   p_unique_key text,
+  p_headers jsonb,
   p_payload jsonb
 )
 returns boolean
@@ -346,6 +347,8 @@ as $$
     or p_word = p_ordering_key
     or p_word = p_dedup_key
     or p_word = p_unique_key
+    -- A trace id, or a whole traceparent.
+    or char_length(p_word) in (32, 55) and strpos(p_headers ->> 'traceparent', lower(p_word)) > 0
     or p_payload @@ case
       when pg_column_size(p_payload) <= 2000 and pg_column_compression(p_payload) is null then p_path
       -- "#>" decompresses the payload. A deep search of a larger one could take longer than a whole call may.

@@ -50,7 +50,7 @@ begin
       if p_jobs <> '[]' then
         select json_agg(json_build_object('id', b.job_id, 'outcome', b.outcome, 'type', b.type, 'run_at', leasehold.iso(b.run_at)))
         into v_jobs
-        from leasehold.enqueue_batch(p_jobs, p_actor) b;
+        from leasehold.enqueue_batch(leasehold.with_for_all(p_jobs, jsonb_build_object('added_by', p_job_id)), p_actor) b;
       end if;
       for v_event, v in select x - 'keyed', x -> 'outbox' from jsonb_array_elements(p_events) x loop
         if v is not null then

@@ -1,24 +1,48 @@
 -- leasehold.list_children: the children of one step of a job, in their order; the first 1,000. The state is open, succeeded,
 -- dead, cancelled, or for a moment duplicate (see join.sql). Queue and type are null if retention has deleted the child.
 -- If a child was replaced by a job that has died, the row names that job, because a person must retry that one.
+--   p_step   null: the other jobs that it has added, such as by enqueue, as undos, or in past iterations; among its newest 20,000
 --   p_state  only children in this state
+--   p_order  slowest: the dead ones first, and then by the duration of leasehold.job_span
 -- Example: select * from leasehold.list_children('…', 'mails');
-create or replace function leasehold.list_children(p_job_id uuid, p_step text, p_state text default null)
-returns table (id uuid, queue text, type text, state text)
+create or replace function leasehold.list_children(p_job_id uuid, p_step text default null, p_state text default null, p_order text default null)
+returns table (id uuid, queue text, type text, state text, times jsonb)
 language sql
 stable
 security definer
 set search_path = pg_catalog, pg_temp
 set enable_seqscan = off
 set jit = off
+set enable_bitmapscan = off
+set enable_hashjoin = off
+set enable_mergejoin = off
 as $$
-  select n.id, j.queue, j.type, c.state
-  from leasehold.steps t
-  join leasehold.children c on c.parent_id = t.job_id and c.step_id = t.id
-  cross join coalesce(case c.state when 'dead' then c.awaited_id end, c.child_id) n (id)
-  left join leasehold.jobs j on j.id = n.id
-  where t.job_id = p_job_id and t.name = p_step and (p_state is null or c.state = p_state)
-  order by c.position
-  limit 1000
+  with found (id, state, position) as (
+    select coalesce(case c.state when 'dead' then c.awaited_id end, c.child_id), c.state, c.position
+    from leasehold.steps t
+    join leasehold.children c on c.parent_id = t.job_id and c.step_id = t.id
+    where t.job_id = p_job_id and t.name = p_step
+    union all
+    select a.id, coalesce(
+      (select case s.lane when leasehold.lane('dead') then 'dead' else 'open' end from leasehold.job_state s where s.job_id = a.id),
+      (select f.state from leasehold.job_end(a.id) f)
+    ), 0
+    from (
+      select j.id, j.origin ? 'parent_id' as is_child from leasehold.jobs j where p_step is null and j.added_by = p_job_id order by j.id desc limit 20000
+    ) a
+    where a.is_child is not true or (select c.step_id > 0 from leasehold.children c where c.child_id = a.id and c.is_own) is not true
+  )
+  select x.id, j.queue, j.type, x.state, jsonb_build_object(
+    'due_at', leasehold.iso(j.run_at), 'started_at', leasehold.iso(x.started_at), 'ended_at', leasehold.iso(x.ended_at), 'duration_ms', x.duration_ms
+  )
+  from (
+    select f.*, n.*, (p_order = 'slowest' and f.state = 'dead') is true as is_first, case p_order when 'slowest' then n.duration_ms end as weight
+    from found f, leasehold.job_span(f.id) n
+    where p_state is null or f.state = p_state
+    order by is_first desc, weight desc nulls last, f.position, f.id
+    limit 1000
+  ) x
+  left join leasehold.jobs j on j.id = x.id
+  order by x.is_first desc, x.weight desc nulls last, x.position, x.id
 $$;
 comment on function leasehold.list_children is 'roles: reader; router: job';

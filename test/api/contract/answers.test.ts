@@ -189,7 +189,8 @@ describe('S2.9 real answers match the OpenAPI document', () => {
     await job.begin('charge');
     await job.spawn('mails', ['mails']);
     await call('GET', `/v1/jobs/${await job.ask()}`);
-    for (const part of ['', '/children?step=mails']) await call('GET', `/v1/jobs/${job.id}${part}`);
+    for (const part of ['', '/trace', '/children?step=mails'])
+      await call('GET', `/v1/jobs/${job.id}${part}`);
     await post(`/v1/jobs/${job.id}/resolve-step`, { name: 'charge', happened: true });
     await post('/v1/jobs/signal', { job: job.id, name: 'paid' });
     await post('/v1/jobs/signal', { job: { queue: 'steps', dedup_key: 'k' }, name: 'paid' });

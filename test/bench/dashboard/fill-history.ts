@@ -49,3 +49,28 @@ const FILL = `with made as materialized (
 export async function fillHistory(pool: pg.Pool, finished: number, span: string): Promise<void> {
   await pool.query(FILL, [Math.round(finished * 1.07), span]);
 }
+
+/** Makes a job the parent of the oldest jobs, in its step `parts`, and gives it a loop with as many iterations. */
+export async function fillWorkflow(pool: pg.Pool, jobId: string, count: number): Promise<void> {
+  await pool.query(
+    `with steps as (
+      insert into leasehold.steps (job_id, name, kind, state, fencing_token, started_at, count)
+      values ($1, 'parts', 'spawn', 'done', 1, now() - interval '1 hour', 0), ($1, 'pages', 'loop', 'done', 1, now() - interval '1 hour', $2)
+      returning id, kind
+    ),
+    added as (
+      update leasehold.jobs set added_by = $1, origin = jsonb_build_object('parent_id', $1::uuid)
+      where id in (select id from leasehold.jobs where id <> $1 order by id limit $2::int)
+      returning id
+    ),
+    children as (
+      insert into leasehold.children (parent_id, step_id, position, child_id, awaited_id, state)
+      select $1, s.id, row_number() over (), a.id, a.id, 'succeeded' from added a, steps s where s.kind = 'spawn'
+    )
+    insert into leasehold.job_events (job_id, at, type, actor, details)
+    select $1, now() - ($2 - n) * interval '100 ms', 'step', 'worker', jsonb_build_object('name', e.name, 'kind', e.kind, 'state', 'done')
+    from generate_series(1, $2) n, lateral (values ('pages/' || n - 1 || '/read', 'step'), ('pages', 'loop')) e (name, kind)
+    order by n`,
+    [jobId, count],
+  );
+}

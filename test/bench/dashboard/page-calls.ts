@@ -29,6 +29,7 @@ export function pageCalls(jobId: string): Readonly<Record<string, readonly strin
     Search: [
       jobId,
       jobId.slice(-8),
+      '0af7651916cd43dd8448eb211c80319c',
       'pe.2',
       'tenant:10',
       'cus_4711',
@@ -41,6 +42,9 @@ export function pageCalls(jobId: string): Readonly<Record<string, readonly strin
     Job: [
       `jobs/${jobId}`,
       `jobs/${jobId}/events`,
+      `jobs/${jobId}/trace`,
+      `jobs/${jobId}/children?order=slowest`,
+      `jobs/${jobId}/children?order=slowest&step=parts`,
       'errors?queue=queue-1&type=type.1&fingerprint=code_1',
     ],
     'New job': ['queues'],

@@ -89,7 +89,7 @@ withBrowser('jobs that are stuck', () => {
     await maria.use(button('Retry 3 children'));
     await maria.type(page.getByLabel('What changed?'), 'The disk is larger');
     await maria.use(button('Retry 3 jobs'));
-    await see('finished it');
+    await see('It took');
     expect(await dashboard.worker.job(id)).toMatchObject({ state: 'succeeded', dead_children: 0 });
     expect(maria.count()).toBeLessThanOrEqual(MAX_CLICKS);
   });

@@ -74,6 +74,7 @@ const READER = [
   'last_maintenance',
   'retention_backlog',
   'list_changes',
+  'job_trace',
   'list_children',
   'list_dead_jobs',
   'list_errors',

@@ -37,6 +37,7 @@ const RIGHTS: Readonly<Record<string, readonly [readonly Scope[], number]>> = {
   listSchedules: [READ, 200],
   ready: [READ, 200],
   getJob: [READ, 404],
+  getJobTrace: [READ, 404],
   listChildren: [READ, 404],
   getJobLogs: [READ, 404],
   getJobHistory: [READ, 404],

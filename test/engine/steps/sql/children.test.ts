@@ -11,6 +11,25 @@ const { db } = lab;
 
 const outcomes = ({ result }: { result: string | null }): unknown => JSON.parse(result ?? 'null');
 
+test('leasehold.job_span: children are ordered by how long they ran, not by when they ended', async () => {
+  const job = await lab.start();
+  const { job_id } = job;
+  await lab.spawn(job, [{}, {}, {}]);
+  const [quick, slow] = [await lab.claim(), await lab.claim()];
+  await db.pool.query(
+    `update leasehold.job_state set started_at = started_at - interval '70 s' where job_id = $1`,
+    [slow.job_id],
+  );
+  for (const child of [slow, quick]) await callSql(db.sql, 'complete', child);
+  expect(
+    await callSql(db.sql, 'list_children', { job_id, step: 'parts', order: 'slowest' }),
+  ).toMatchObject([{ id: slow.job_id }, { id: quick.job_id }, { times: { duration_ms: null } }]);
+  expect(
+    await lab.value(`leasehold.get_job($1) -> 'duration_ms'`, slow.job_id),
+  ).toBeGreaterThanOrEqual(70_000);
+  expect(await callSql(db.sql, 'list_children', { job_id })).toEqual([]);
+});
+
 describe('leasehold.spawn', () => {
   test('a repeat gets the children of the first call', async () => {
     const job = await lab.start();

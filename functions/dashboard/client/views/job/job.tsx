@@ -6,10 +6,11 @@ import type { Job } from '../../../../../shared/jobs/schemas.ts';
 import { isPending } from '../../../../../shared/jobs/states.ts';
 import { isReservedType } from '../../../../../shared/lib/names.ts';
 import { getTypeWarning } from '../../../../../shared/lib/suggest.ts';
-import { askAssign, askCancel, canRetry, hasChildren, warnOfCancel } from '../../actions.ts';
+import { askAssign, askCancel, canRetry, warnOfCancel } from '../../actions.ts';
 import { ask, call, clock, may } from '../../dashboard-state.ts';
 import { useChanges, useLoaded, useResource, useTicks, type Loaded } from '../../hooks.ts';
 import {
+  millis,
   plural,
   relative,
   secondsSince,
@@ -78,7 +79,7 @@ export function JobView({ id }: { readonly id: string }) {
           <JobAnswer job={job} />
           <Facts job={job} />
           <Undos job={job} />
-          <Timeline job={job} />
+          <Timeline key={job.id} job={job} />
           <Data job={job} />
         </>
       )}
@@ -94,6 +95,8 @@ function Facts({ job }: { readonly job: Job }) {
     (tag) => typeof eventId === 'string' && tag === `event:${eventId}`,
   );
   const tags = job.tags.filter((tag) => tag !== eventTag);
+  const { traceparent } = job.headers;
+  const traceId = typeof traceparent === 'string' && /[\da-f]{32}/.exec(traceparent)?.[0];
   const facts: Readonly<Record<string, ComponentChildren>> = {
     Id: (
       <CopyButton class="link" text={job.id} label={`Copy the id ${shortId(job.id)}`}>
@@ -130,6 +133,8 @@ function Facts({ job }: { readonly job: Job }) {
       </>
     ),
     'Part of': job.parent_id && <Link to={jobPath(job.parent_id)}>Parent job</Link>,
+    'Added by': job.added_by && !job.parent_id && !job.undoes && <AdderLink id={job.added_by} />,
+    Trace: traceId && tagLink(traceId, { search: traceId }),
     Undoes: job.undoes && <Link to={jobPath(job.undoes.job_id)}>The step “{job.undoes.step}”</Link>,
     'After its death': job.on_dead_job_id && <OnEndLink handler="onDead" id={job.on_dead_job_id} />,
     'After the cancel': job.on_cancel_job_id && (
@@ -145,6 +150,16 @@ function Facts({ job }: { readonly job: Job }) {
     Result: job.result_problem && `Not kept: ${words(job.result_problem)}`,
   };
   return <Terms class="facts" of={facts} />;
+}
+
+/** That job may be deleted, or in a queue that the person may not see. Then only its id shows. */
+function AdderLink({ id }: { readonly id: string }) {
+  const type = useLoaded('getJob', { id }).value?.type;
+  return (
+    <Link to={jobPath(id)}>
+      {type} <code>{shortId(id)}</code>
+    </Link>
+  );
 }
 
 /** The job that runs `onDead` or `onCancel`, with its state as it changes. */
@@ -329,7 +344,15 @@ function toSentences(job: Job, now: number): Sentence[] {
       job.attempts.at(-1)?.outcome === 'failed' && error && `Last error: ${error}`,
     ];
   const when = relative(job.finished_at, now);
-  if (job.state === 'succeeded') return ['Succeeded', `${job.finished_by} finished it ${when}`];
+  if (job.state === 'succeeded') {
+    const byPerson =
+      job.type === 'leasehold.question' || job.attempts.at(-2)?.next_state === 'escalated';
+    if (byPerson) return ['Succeeded', `${job.finished_by} finished it ${when}`];
+    return [
+      'Succeeded',
+      `It took ${millis(job.duration_ms)}, and ended ${when.replace('now', 'just now')}`,
+    ];
+  }
   if (job.reason === 'expired' && job.expires_in_seconds !== null) {
     const what =
       job.attempts.length === 0 ? 'It did not start' : 'Its next attempt could not start';
@@ -385,15 +408,18 @@ function JobActions({ job }: { readonly job: Job }) {
     state === 'escalated' && !job.lease && (job.undos.length > 0 || job.undoes !== null);
   const isStopped = state === 'dead' || isStoppedSaga;
   // The children of a job that has ended may still run.
+  const hasOpenChildren = job.steps.some(
+    ({ kind, children }) => kind === 'spawn' && (children?.open ?? children?.dead),
+  );
   const mayCancel =
     isLive ||
     isStoppedSaga ||
-    (hasChildren(job) && (job.state === 'succeeded' || job.state === 'dead'));
+    (hasOpenChildren && (job.state === 'succeeded' || job.state === 'dead'));
   return (
     <>
       {state && mayCancel && !job.cancel_requested && (
         <Button class="plain" onClick={() => askCancel(job)}>
-          {state === 'dead' ? 'Cancel children' : 'Cancel'}
+          {isLive || isStoppedSaga ? 'Cancel' : 'Cancel children'}
         </Button>
       )}
       {isStopped && (

@@ -1,4 +1,5 @@
 /** Merges the attempts, steps and events of a job into one list. */
+import type { JobTrace } from '../../../../../shared/api/steps.ts';
 import type { LogEvent } from '../../../../../shared/history/schemas.ts';
 import type { Job, JobAttempt, JobStep } from '../../../../../shared/jobs/schemas.ts';
 import { isPending } from '../../../../../shared/jobs/states.ts';
@@ -16,6 +17,8 @@ export interface Entry {
   readonly detail?: string;
   /** For attempts: when the wait before it began. */
   readonly waited_from?: string;
+  /** For attempts: how long the job was due before a worker took it. */
+  readonly queued_ms?: number | undefined;
   readonly byPerson?: boolean;
   readonly attempt?: JobAttempt;
   readonly step?: JobStep;
@@ -33,12 +36,35 @@ const COVERED = new Set([
   'lease_expired',
   'step',
   'suspended',
+  'throttled',
 ]);
 
 /** Oldest first, but a join follows its spawn. `events` must be oldest first too. */
-export function toEntries(job: Job, events: readonly LogEvent[], allEvents: boolean): Entry[] {
+export function toEntries(
+  job: Job,
+  events: readonly LogEvent[],
+  allEvents: boolean,
+  trace?: JobTrace,
+): Entry[] {
   const { attempts, lease } = job;
+  const queued = new Map(
+    events
+      .filter(({ type }) => type === 'claimed')
+      .map(({ fencing_token, details }) => [
+        fencing_token,
+        (details as { waited_ms?: number } | null)?.waited_ms,
+      ]),
+  );
   const entries: Entry[] = [
+    ...(trace?.limits ?? [])
+      .filter(({ step }) => step === null)
+      .map(({ name, started_at, ended_at }) => ({
+        key: `limit ${ended_at}`,
+        name: `Limit ${name}`,
+        started_at,
+        ended_at,
+        state: 'throttled',
+      })),
     ...events.filter(({ type }) => allEvents || !COVERED.has(type)).map(eventEntry),
     ...attempts.map((attempt, at) => ({
       ...attempt,
@@ -46,6 +72,7 @@ export function toEntries(job: Job, events: readonly LogEvent[], allEvents: bool
       ...attemptStart(job, attempt.attempt, attempts[at - 1]),
       state: attempt.outcome,
       detail: attempt.owner,
+      queued_ms: queued.get(attempt.fencing_token),
       attempt,
     })),
   ];
@@ -59,6 +86,7 @@ export function toEntries(job: Job, events: readonly LogEvent[], allEvents: bool
       ended_at: null,
       state: 'running',
       detail: lease.owner,
+      queued_ms: queued.get(lease.fencing_token),
     });
   }
   // One branch can fail while another has an open wait.
@@ -73,6 +101,10 @@ export function toEntries(job: Job, events: readonly LogEvent[], allEvents: bool
       state: 'waiting',
     });
   }
+  const periods = Map.groupBy(
+    trace ? [...trace.tries, ...trace.limits, ...trace.iterations] : [],
+    ({ step }) => step,
+  );
   for (const step of job.steps) {
     const state = step.state === 'open' ? 'waiting' : step.state;
     // A step without an end stopped with its attempt. A wait or a backoff lasts until the job ends.
@@ -81,8 +113,12 @@ export function toEntries(job: Job, events: readonly LogEvent[], allEvents: bool
         ? attempts.find((one) => one.fencing_token === step.fencing_token)
         : undefined;
     const ended_at = step.ended_at ?? stopped?.ended_at ?? job.finished_at;
+    // The row of a step can be younger than its first try, wait or iteration.
+    const starts = periods.get(step.name)?.map(({ started_at }) => started_at) ?? [];
+    const first = starts.length > 1 || step.kind === 'loop' ? starts.toSorted()[0] : undefined;
     entries.push({
       ...step,
+      started_at: first && first < step.started_at ? first : step.started_at,
       key: `/${step.name}`,
       name: stepTitle(step.name),
       state,
@@ -159,8 +195,9 @@ export type Axis = ReturnType<typeof createAxis>;
  * The axis of the waterfall. Time is linear while work runs. A wait that is longer than all the work is shortened.
  *
  * @param work the attempts, oldest first
+ * @param others when other jobs work for this one. Such a wait keeps more room, because their bars lie in it
  */
-export function createAxis(whole: Period, work: readonly Period[]) {
+export function createAxis(whole: Period, work: readonly Period[], others: readonly Period[] = []) {
   const workMs = work.reduce((sum, { from, to }) => sum + Math.max(0, to - from), 0);
   const shortMs = workMs / Math.max(3, work.length);
   let end = whole.from;
@@ -168,7 +205,9 @@ export function createAxis(whole: Period, work: readonly Period[]) {
   const parts = [...work.flatMap(({ from, to }) => [from, to]), whole.to].flatMap((to) => {
     if (to <= end) return [];
     const shortened = workMs > 0 && to - end > workMs;
-    const part = { from: end, to, shortened, left: length, width: shortened ? shortMs : to - end };
+    const middle = (end + to) / 2;
+    const room = others.some((one) => one.from < middle && middle < one.to) ? workMs : shortMs;
+    const part = { from: end, to, shortened, left: length, width: shortened ? room : to - end };
     end = to;
     length += part.width;
     return part;

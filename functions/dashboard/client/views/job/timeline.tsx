@@ -1,10 +1,11 @@
-import { useEffect, useMemo, useState } from 'preact/hooks';
+import { useMemo, useState } from 'preact/hooks';
 
 import type { ApiResult } from '../../../../../shared/client/connection.ts';
 import { describeLimit } from '../../../../../shared/health/wait-reason.ts';
 import type { LogEvent } from '../../../../../shared/history/schemas.ts';
 import type { Job, JobStep } from '../../../../../shared/jobs/schemas.ts';
 import type { LogLine } from '../../../../../shared/api/output.ts';
+import type { JobChild, JobTrace } from '../../../../../shared/api/steps.ts';
 import { ask, call, clock, may, session } from '../../dashboard-state.ts';
 import { useLoaded, useResource } from '../../hooks.ts';
 import {
@@ -15,11 +16,9 @@ import {
   OUTCOME_STEP,
   plural,
   sentence,
-  shortId,
 } from '../../parts/format.ts';
 import { ErrorTrace, JsonTree } from '../../parts/json-tree.tsx';
 import { Ago, Button, errorText, Failure, Link, Moment } from '../../parts/parts.tsx';
-import { getStateLook, State } from '../../parts/state.tsx';
 import { jobPath } from '../../router.ts';
 import { Answers, askResolveStep, askSendBack } from '../escalation/decisions.tsx';
 import { askRetry, signalAction } from './actions.ts';
@@ -33,12 +32,15 @@ import {
   type Axis,
   type Entry,
 } from './timeline-entries.ts';
+import { Spans, toBar, toJobSpan, toStepSpans, Track, useAddedJobs, useReload } from './trace.tsx';
 import { OutcomeButtons } from './undos.tsx';
 
 /** A narrower part of the ruler has no room for its duration. */
 const MIN_LABEL_PERCENT = 11;
 /** The newest spawns show their first children without a click. Each costs a request. */
-const PREVIEW = { spawns: 10, children: 5 };
+const PREVIEWED_SPAWNS = 10;
+/** A shorter wait for a worker is usual, and only counts in the total. */
+const MIN_QUEUED_MS = 1000;
 
 type History = ApiResult<'getJobHistory'>;
 
@@ -60,8 +62,12 @@ export function Timeline({ job }: { readonly job: Job }) {
       ),
   });
   const events = history.value?.events ?? [];
-  const entries = toEntries(job, events, allEvents);
-  const previewed = job.steps.filter(({ kind }) => kind === 'spawn').slice(-PREVIEW.spawns);
+  const trace = useLoaded('getJobTrace', { id });
+  useReload(trace.reload, [job.steps]);
+  const [othersEnd, setOthersEnd] = useState(0);
+  const reach = (ms: number): void => setOthersEnd((end) => Math.max(end, ms));
+  const entries = toEntries(job, events, allEvents, trace.value);
+  const previewed = job.steps.filter(({ kind }) => kind === 'spawn').slice(-PREVIEWED_SPAWNS);
   const logs = useLogs(job);
   const lines = groupLines(logs.value?.lines ?? [], entries);
   const toPeriod = ({ started_at, ended_at }: Entry) => ({
@@ -71,7 +77,11 @@ export function Timeline({ job }: { readonly job: Job }) {
   const work = entries.filter(({ waited_from, byPerson }) => waited_from && !byPerson);
   const from = Date.parse(job.created_at);
   const to = Math.max(from, ...entries.filter(({ state }) => state).map((one) => toPeriod(one).to));
-  const axis = createAxis({ from, to }, work.map(toPeriod));
+  const axis = createAxis({ from, to: Math.max(to, othersEnd) }, work.map(toPeriod), [
+    ...entries.filter(({ step }) => step?.kind === 'join').map(toPeriod),
+    { from: to, to: othersEnd },
+  ]);
+  const queuedMs = work.reduce((sum, one) => sum + (one.queued_ms ?? 0), 0);
   // From claim to report, a short job mostly waits for the others of its batch.
   const workMs = work
     .map((one) => one.attempt?.run_ms ?? Math.max(0, Date.parse(now) - Date.parse(one.started_at)))
@@ -82,6 +92,10 @@ export function Timeline({ job }: { readonly job: Job }) {
         <h2>Timeline</h2>
         <span class="small quiet">
           {axis.workMs > 0 && `${millis(to - from)} in total, ${millis(workMs)} of work`}
+          {axis.workMs > 0 &&
+            queuedMs > 0 &&
+            !history.value?.next_after &&
+            `, ${millis(queuedMs)} queued`}
         </span>
         <span class="end">
           {axis.stretches.some(({ shortened }) => shortened) && (
@@ -97,6 +111,8 @@ export function Timeline({ job }: { readonly job: Job }) {
       </div>
       <Failure error={history.error} retry={history.reload} />
       <Failure error={logs.error} retry={logs.reload} />
+      <Failure error={trace.error} retry={trace.reload} />
+      {trace.value?.is_partial && <p class="quiet">Only recent tries and iterations have a bar.</p>}
       {job.finished_at === null && logs.value && <JobProgress {...logs.value} />}
       {job.earlier_attempts && (
         <p class="quiet">Only the last {job.attempts.length} attempts have a bar.</p>
@@ -129,6 +145,8 @@ export function Timeline({ job }: { readonly job: Job }) {
                   entry={entry}
                   axis={axis}
                   now={now}
+                  trace={trace.value}
+                  reach={reach}
                   lines={lines.get(entry.key)}
                   hasPreview={previewed.some((step) => step === entry.step)}
                 />
@@ -137,6 +155,7 @@ export function Timeline({ job }: { readonly job: Job }) {
               ),
             )}
           </ol>
+          <AddedJobs job={job} axis={axis} reach={reach} />
         </div>
       </div>
       {history.value?.next_after && <Button onClick={history.loadMore}>Load later events</Button>}
@@ -173,18 +192,24 @@ function BarRow(props: {
   readonly now: string;
   readonly lines: readonly LogLine[] | undefined;
   readonly hasPreview: boolean;
+  readonly trace: JobTrace | undefined;
+  readonly reach: (ms: number) => void;
 }) {
-  const { job, entry, axis, lines } = props;
+  const { job, entry, axis, lines, trace, reach } = props;
   const { started_at, waited_from, attempt, step } = entry;
   const ended_at = entry.ended_at ?? props.now;
   const [open, setOpen] = useState(false);
-  const place = (at: string): number => axis.place(Date.parse(at));
-  const bar = (name: string, from: string, to: string) => (
-    <i class={name} style={{ left: `${place(from)}%`, width: `${place(to) - place(from)}%` }} />
-  );
+  const spans = step ? toStepSpans(trace, step) : [];
   const tone = step && holdsUpJob(job, step) ? 'dead' : getTone(entry);
   const outcome = step ? stepSummary(step) : attemptSummary(entry, Date.parse(props.now));
   const word = getWord(entry, outcome);
+  // Between its tries, a step only waits.
+  const parts = step?.kind === 'step' ? spans.flatMap((span) => span.bars) : [];
+  const bars = [
+    ...(waited_from ? [toBar('idle', waited_from, started_at)] : []),
+    toBar(parts.length > 0 ? 'idle' : tone, started_at, ended_at),
+    ...parts,
+  ];
   return (
     <li class={step ? 'entry step' : 'entry main'}>
       <p title={entry.detail ?? entry.name}>
@@ -198,10 +223,7 @@ function BarRow(props: {
         </button>{' '}
         <small>{entry.detail}</small>
       </p>
-      <div class="track">
-        {waited_from && bar('idle', waited_from, started_at)}
-        {bar(tone, started_at, ended_at)}
-      </div>
+      <Track axis={axis} bars={bars} />
       <span class="dur num">
         {attempt && !entry.byPerson ? millis(attempt.run_ms) : duration(started_at, ended_at)}
       </span>
@@ -211,7 +233,10 @@ function BarRow(props: {
         <span class={step && tone === 'dead' ? 'act' : ''}>{outcome}</span>
       </span>
       {step && <StepNeeds job={job} step={step} />}
-      {step?.kind === 'spawn' && (open || props.hasPreview) && <Children job={job} step={step} />}
+      {step?.kind === 'spawn' && (open || props.hasPreview) && (
+        <Children job={job} step={step} axis={axis} reach={reach} />
+      )}
+      <Spans axis={axis} spans={spans} order={step?.kind === 'loop' && 'Slowest first'} />
       {lines && <LogLines lines={lines} step={step?.name} />}
       {open && (
         <div class="entry-open">
@@ -238,13 +263,15 @@ function getWord({ state = '', step }: Entry, outcome: string): string {
   return step?.kind === 'spawn' && outcome ? 'Children' : (WORDS[state] ?? sentence(state));
 }
 
-function attemptSummary({ attempt }: Entry, nowMs: number): string {
+function attemptSummary({ attempt, queued_ms = 0 }: Entry, nowMs: number): string {
   if (attempt?.outcome === 'lease_expired') return clockTime(attempt.ended_at, nowMs);
-  return attempt?.outcome === 'failed' ? errorText(attempt.error) : '';
+  if (attempt?.outcome === 'failed') return errorText(attempt.error);
+  return queued_ms >= MIN_QUEUED_MS ? `queued ${millis(queued_ms)}` : '';
 }
 
 function getTone({ state = '', attempt, step, byPerson }: Entry): string {
   if (attempt?.next_state === 'dead' || step?.result_problem) return 'dead';
+  if (state === 'throttled') return 'held';
   if (state === 'withdrawn') return 'idle withdrawn';
   if (FAILED.has(state)) return 'failed';
   if (byPerson || step?.kind === 'question') return 'ask';
@@ -364,7 +391,8 @@ function stepSummary(step: JobStep): string {
   if (step.result_problem) return `Result not kept: ${step.result_problem}`;
   if (kind === 'race' && state === 'done') return `Won by “${String(getResult(step))}”`;
   if (kind === 'race') return state === 'failed' ? errorText(getResult(step)) : 'Race';
-  if (kind === 'step') return state === 'done' ? '' : errorText(getResult(step));
+  if (kind === 'step' && state !== 'done') return errorText(getResult(step));
+  if (kind === 'step') return step.failures ? `after ${plural(step.failures, 'failure')}` : '';
   if (kind === 'sleep') return 'Sleep';
   if (state === 'open' || state === 'withdrawn')
     return (options as WaitOptions | null)?.signals?.join(' or ') ?? '';
@@ -378,34 +406,40 @@ function stepSummary(step: JobStep): string {
   return end['signal'] ?? '';
 }
 
-function Children({ job, step }: Props) {
-  const { value, error, reload } = useLoaded('listChildren', { id: job.id, step: step.name });
-  useEffect(reload, [stepSummary(step)]);
-  const [isWhole, setWhole] = useState(false);
-  const all = (value?.children ?? []).toSorted(
-    (left, right) => Number(right.state === 'dead') - Number(left.state === 'dead'),
-  );
-  const shown = isWhole ? all : all.slice(0, PREVIEW.children);
+interface JobsProps {
+  readonly job: Job;
+  readonly axis: Axis;
+  readonly reach: (ms: number) => void;
+}
+
+function Children({ job, step, axis, reach }: Props & JobsProps) {
+  const { jobs, error, reload } = useAddedJobs(job, step.name, stepSummary(step), reach);
   return (
-    <div class="entry-children">
+    <>
       <Failure error={error} retry={reload} />
-      <ul class="latest">
-        {shown.map(({ id, type, state }) => (
-          <li key={id}>
-            <Link to={jobPath(id)}>
-              {type} <span class="mono">{shortId(id)}</span>
-            </Link>{' '}
-            <State look={getStateLook(state)}>
-              {state === 'open' || state === 'duplicate' ? sentence(state) : undefined}
-            </State>
-          </li>
-        ))}
-      </ul>
-      {shown.length < all.length && (
-        <Button class="plain little" onClick={() => setWhole(true)}>
-          Show {all.length - shown.length} more
-        </Button>
-      )}
-    </div>
+      <Spans axis={axis} spans={jobs.map(toJobSpan)} order={describeOrder(jobs)} />
+    </>
   );
+}
+
+/** What the job has caused besides its children. */
+function AddedJobs({ job, axis, reach }: JobsProps) {
+  const { jobs, error, reload } = useAddedJobs(job, undefined, job.steps, reach);
+  const undos = new Set(job.undos.map(({ undo_job_id }) => undo_job_id));
+  const groups = Map.groupBy(jobs, ({ id }) => (undos.has(id) ? 'Undo jobs' : 'Added jobs'));
+  return (
+    <>
+      <Failure error={error} retry={reload} />
+      {[...groups].map(([name, group]) => (
+        <section key={name} class="added" aria-label={name}>
+          <h3>{name}</h3>
+          <Spans axis={axis} spans={group.map(toJobSpan)} order={describeOrder(group)} />
+        </section>
+      ))}
+    </>
+  );
+}
+
+function describeOrder([first]: readonly JobChild[]): string {
+  return first?.state === 'dead' ? 'Dead first, then the slowest' : 'Slowest first';
 }

@@ -5,7 +5,7 @@ import { isPending } from '../../../../../shared/jobs/states.ts';
 import { stored } from '../../browser-ports.ts';
 import { clock, go, may, overview } from '../../dashboard-state.ts';
 import { rowAfterKey, rowWindow } from '../../job-list.ts';
-import { clockTime, secondsSince, shortId, span } from '../../parts/format.ts';
+import { clockTime, millis, secondsSince, shortId, span } from '../../parts/format.ts';
 import { Columns } from '../../parts/page.tsx';
 import { endedWhy, isQuestion, Link } from '../../parts/parts.tsx';
 import {
@@ -107,7 +107,10 @@ export function JobTable({ list, state }: { readonly list: StillList; readonly s
               />
             )}
           </td>
-          <Columns texts={['State', 'Job', 'Latest', 'Queue']} numbers={['Attempt', 'Age']} />
+          <Columns
+            texts={['State', 'Job', 'Latest', 'Queue']}
+            numbers={['Attempt', 'Took', 'Age']}
+          />
         </tr>
       </thead>
       <tbody ref={body}>
@@ -209,6 +212,7 @@ function JobCells({ job }: { readonly job: JobSummary }) {
       <td class="num j-tries quiet">
         {job.attempt > 0 && `${job.attempt} of ${job.max_attempts}`}
       </td>
+      <td class="num j-took">{job.duration_ms !== null && millis(job.duration_ms)}</td>
       <td class="num j-age">
         <time datetime={job.created_at} title={clockTime(job.created_at, now)}>
           {age}

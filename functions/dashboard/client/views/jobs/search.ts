@@ -21,7 +21,7 @@ export const TOKENS = [
 ] as const;
 
 export const SEARCH_HELP =
-  'Search finds ids, parts of job types and error messages, and whole tags, keys and payload values in the same case: cus_4711, but not cus_47.';
+  'Search finds ids of jobs and traces, parts of job types and error messages, and whole tags, keys and payload values in the same case: cus_4711, but not cus_47.';
 
 const UNIT_MS: Readonly<Record<string, number>> = { m: 60_000, h: 3_600_000, d: 86_400_000 };
 
