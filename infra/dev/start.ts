@@ -180,12 +180,8 @@ function prepareWorker(local: Local, origin: string, app: App): Launch {
       // `wrangler dev` does not run cron triggers by itself.
       const runCron = () => fetch(`${origin}/cdn-cgi/handler/scheduled`).catch(() => undefined);
       setInterval(() => void runCron(), CRON_MS).unref();
-      if (app === SHOP) {
-        // The unique key makes this idempotent, so a restart does not open the shop again.
-        const client = createClient({ url, token });
-        await client.enqueue('shop.open', {}, { queue: 'shop', uniqueKey: 'open' });
-      }
-      console.log(banner(app, origin, secrets.devToken, local));
+      const workflow = app === SHOP ? await openShop(url, token) : undefined;
+      console.log(banner(app, origin, secrets.devToken, local, workflow));
     },
   };
 }
@@ -200,6 +196,18 @@ async function waitForWorker(url: string, token: string, signal: AbortSignal): P
     }
     await pause(START_POLL_MS, undefined, { signal });
   }
+}
+
+/** Returns the id of the workflow to look at first. The unique keys keep a restart from opening the shop again. */
+async function openShop(url: string, token: string): Promise<string> {
+  const client = createClient({ url, token });
+  const order = { customer: 'robinson', crates: 6 };
+  const { id } = await client.enqueue('order.wholesale', order, {
+    queue: 'wholesale',
+    uniqueKey: 'first',
+  });
+  await client.enqueue('shop.open', {}, { queue: 'shop', uniqueKey: 'open' });
+  return id;
 }
 
 /** The page of the chat is built into the state folder, so that the example stays clean. */
@@ -225,7 +233,13 @@ function prepareShop({ path }: StateFolder): string[] {
 }
 
 /** The text that `npm start` prints when everything is ready. The `curl` command can be pasted into a shell. */
-function banner(app: App, origin: string, devToken: string, { state, database }: Local): string {
+function banner(
+  app: App,
+  origin: string,
+  devToken: string,
+  { state, database }: Local,
+  workflow: string | undefined,
+): string {
   // curl reads the token from a file, so that it does not appear in the shell history or the list of processes.
   const authorization = `-H @${quoted(state.authorization)}`;
   // The link works only with a database on this machine.
@@ -236,7 +250,7 @@ function banner(app: App, origin: string, devToken: string, { state, database }:
 ${app === SHOP ? 'A tea shop is at work. A few of its jobs fail, one order is rolled back, and one waits for you.' : 'Leasehold is ready.'}
 
 ${signIn}
-
+${workflow ? `\nThen watch a workflow with a retry, children, a limit and undos:\n\n  ${origin}${app.dashboard}/jobs/${workflow}\n` : ''}
 Add a job:
 
   curl -sS ${origin}${app.path}/v1/jobs ${authorization} -H 'content-type: application/json' -d '${JSON.stringify(app.firstJob(origin))}'

@@ -1,11 +1,16 @@
 /** The jobs of the tea shop. They are real jobs; the bank, the carrier, the mail server and the supplier are played by `work`. */
-import { defineJob, PermanentError, TransientError } from 'leasehold';
+import { defineJob, defineLimit, PermanentError, TransientError } from 'leasehold';
 import { z } from 'zod';
 
 const CUSTOMERS = ['ada', 'grace', 'alan', 'edsger', 'barbara', 'donald', 'radia', 'leslie'];
+const CAFES = ['cafe-central', 'grand-hotel', 'tea-room'];
 const TEAS = ['assam', 'sencha', 'oolong', 'rooibos', 'earl-grey', 'pu-erh'];
 /** A person must agree to larger orders. */
 const MAX_UNCHECKED_CENTS = 50_000;
+
+/** Each wholesale customer gets two packers, so that a large order leaves some for the others. */
+const packers = defineLimit({ name: 'packers', concurrency: 2 });
+const customs = defineLimit({ name: 'customs-api', rate: { units: 1, per: '3 s' } });
 
 const sendMail = defineJob({
   type: 'mail.send',
@@ -82,6 +87,45 @@ const fulfilOrder = defineJob({
   },
 });
 
+const packCrate = defineJob({
+  type: 'crate.pack',
+  queue: 'stock',
+  schema: z.object({ customer: z.string(), tea: z.string() }),
+  limit: ({ customer }) => packers.for(customer),
+  // Pu-erh comes from the cellar, so its crate is the slow child in the timeline of an order.
+  run: ({ payload: { tea } }) => work(tea === 'pu-erh' ? 9000 : 2500),
+});
+
+/**
+ * A workflow with children and limits. `npm start` adds one for Robinson, which also has a retry, and is undone because the
+ * carrier rejects it.
+ */
+const fulfilWholesale = defineJob({
+  type: 'order.wholesale',
+  queue: 'wholesale',
+  schema: z.object({ customer: z.string(), crates: z.int().min(1).max(200) }),
+  backoff: { initial: '2 s', max: '1 min' },
+  run: async ({ payload: { customer, crates }, attempt }, ctx) => {
+    await ctx.step('check credit', async () => {
+      await work(600);
+      if (attempt === 1 && customer === 'robinson')
+        throw new TransientError('The bank is busy (503).', { code: 'bank_busy' });
+    });
+    await ctx.step('reserve', () => work(400), { undo: releaseStock.job() });
+    await ctx.step('charge', () => work(600), { undo: refund.job({ cents: crates * 9000 }) });
+    const teas = Array.from({ length: crates }, (_, index) => TEAS[index % TEAS.length] ?? '');
+    await ctx.spawn(
+      'crates',
+      teas.map((tea) => packCrate.job({ customer, tea })),
+    );
+    await ctx.join('crates');
+    await ctx.step('declare', () => work(300), { limit: customs });
+    await ctx.step('pay duty', () => work(300), { limit: customs });
+    await ctx.step('ship', () => ship(customer), { pivot: true, check: 'person' });
+    return { shipped: crates };
+  },
+});
+
 const exportSales = defineJob({
   type: 'sales.export',
   queue: 'reports',
@@ -97,13 +141,14 @@ const exportSales = defineJob({
   },
 });
 
-/** Orders for the next minute, one every 4 seconds. */
+/** Orders for the next minute, one every 4 seconds, and a large one that waits for its packers. */
 function nextOrders() {
-  return Array.from({ length: 15 }, (_, index) => {
+  const orders = Array.from({ length: 15 }, (_, index) => {
     const cents = 500 + 50 * Math.floor(Math.random() * 100);
     const order = { customer: pick(CUSTOMERS), tea: pick(TEAS), cents };
     return fulfilOrder.job(order, { delay: `${index * 4} s` });
   });
+  return [...orders, fulfilWholesale.job({ customer: pick(CAFES), crates: 12 })];
 }
 
 const takeOrders = defineJob({
@@ -120,8 +165,6 @@ const openShop = defineJob({
   run: (_job, ctx) =>
     ctx.spawn('first jobs', [
       fulfilOrder.job({ customer: 'grace', tea: 'pu-erh', cents: 98_000 }),
-      // The carrier rejects this order, so it is rolled back.
-      fulfilOrder.job({ customer: 'robinson', tea: 'assam', cents: 2400 }),
       exportSales.job(),
       ...['matcha', 'chai'].map((tea) => syncStock.job({ tea })),
       ...[...CUSTOMERS.map((name) => `${name}@example.com`), 'tom@old.invalid'].map((to) =>
@@ -131,10 +174,13 @@ const openShop = defineJob({
     ]),
 });
 
+export const SHOP_LIMITS = [packers, customs];
 export const SHOP_JOBS = [
   openShop,
   takeOrders,
   fulfilOrder,
+  fulfilWholesale,
+  packCrate,
   refund,
   releaseStock,
   sendMail,

@@ -5,13 +5,14 @@ import { mcp } from 'leasehold/mcp';
 import { metrics } from 'leasehold/metrics';
 
 import { chat, createRoutes } from '../support-agent/src/chat.ts';
-import { SHOP_JOBS } from './shop.ts';
+import { SHOP_JOBS, SHOP_LIMITS } from './shop.ts';
 
 export { LeaseholdTimer } from 'leasehold/cloudflare';
 
 const jobs = leasehold({
   name: 'shop',
   jobs: [...SHOP_JOBS, chat.job],
+  limits: SHOP_LIMITS,
   use: [apiDocs, mcp, metrics],
 });
 

@@ -46,10 +46,13 @@ describe('npm start', { timeout: LONG_MS }, () => {
     await expect.poll(readState, POLLING).toBe('succeeded');
     await expect
       .poll(() => listTypes('dead'), POLLING)
-      .toEqual(['mail.send', 'order.fulfil', 'stock.sync', 'stock.sync']);
+      .toEqual(['mail.send', 'order.wholesale', 'stock.sync', 'stock.sync']);
     // The dead order is rolled back.
     for (const type of ['order.refund', 'stock.release'])
       await expect.poll(() => listTypes(`succeeded&type=${type}`), POLLING).toEqual([type]);
+    const workflow = /\/jobs\/[\da-f-]{36}/.exec(run.output())?.[0];
+    const history = await (await get(`/v1${workflow}/events?limit=200`)).text();
+    for (const sign of ['bank_busy', 'crates/joined', 'no_route']) expect(history).toContain(sign);
     // The large order has a question.
     await expect.poll(() => listTypes('escalated'), POLLING).toHaveLength(1);
     expect(await (await get('/v1/schedules')).text()).toContain('shop.take-orders');
