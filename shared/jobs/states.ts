@@ -38,6 +38,11 @@ export function isPending(state: string): state is 'scheduled' | 'queued' | 'wai
 }
 
 /** The state of a job that was read earlier. No event says that a job has become due, so a live view must look at the clock. */
-export function getState(job: { state: JobState; run_at: string }, nowMs: number): JobState {
+export function getState(
+  job: { state: JobState; run_at: string; waiting_for: string | null },
+  nowMs: number,
+): JobState {
+  // Time alone takes no job off a wait list.
+  if (job.waiting_for === 'limit') return job.state;
   return isPending(job.state) && Date.parse(job.run_at) <= nowMs ? 'queued' : job.state;
 }

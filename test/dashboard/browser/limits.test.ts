@@ -2,6 +2,7 @@
 import { afterAll, beforeAll, expect, test } from 'vitest';
 
 import { uuidv7 } from 'uuidv7';
+import { createAgent } from './support/agent.ts';
 import { axeFaults } from './support/axe.ts';
 import { withBrowser } from './support/chromium.ts';
 import { createDashboardHarness } from './support/dashboard-harness.ts';
@@ -55,5 +56,41 @@ withBrowser('limits', () => {
     await press('Save');
     await see('acme now allows 1 at once.');
     await see('No key has its own values.');
+
+    await follow('Jobs');
+    const row = page.getByRole('row', { name: 'Waiting for the limit' }).first();
+    expect(await row.locator('.state').innerText()).toBe('Waiting');
+  });
+
+  test('it names the tenants that fairShare or the limit of a queue holds back', async () => {
+    const agent = await createAgent(dashboard, 'agent');
+    const fill = async (queue: string, settings: object, keys: string[]) => {
+      await agent.call('PUT', `/v1/queues/${queue}`, { delivery: 'pull', ...settings });
+      const jobs = keys.map((key) => ({ queue, type: queue, payload: {}, ordering_key: key }));
+      await agent.call('POST', '/v1/jobs/batch', { jobs });
+      await agent.claim(queue);
+    };
+    await fill('ordered', {}, ['ada', 'ada']);
+    await fill('fair', { key_mode: 'fair', key_concurrency: 1 }, [
+      'zed',
+      'zed',
+      'zed',
+      'bo',
+      'bo',
+      'cy',
+    ]);
+    const { page } = await dashboard.person();
+    const rowsOf = (queue: string) =>
+      page.getByRole('region', { name: `Queue ${queue}` }).locator('tbody tr');
+    await page.getByRole('link', { name: 'Limits', exact: true }).first().click();
+    await rowsOf('fair').first().waitFor();
+    expect(await rowsOf('fair').allInnerTexts()).toEqual([
+      'zed\tfairShare: 1 job at once per tenant\t2',
+      'bo\tfairShare: 1 job at once per tenant\t1',
+    ]);
+    await fill('full', { concurrency: 1 }, ['dee', 'eve']);
+    await rowsOf('full').first().waitFor();
+    expect(await rowsOf('full').allInnerTexts()).toEqual(['eve\tThe concurrency of the queue\t1']);
+    expect(await rowsOf('ordered').count()).toBe(0);
   });
 });

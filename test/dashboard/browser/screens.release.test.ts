@@ -38,6 +38,7 @@ const PICTURED: readonly Screen[] = [
   ['needs-a-person', '/needs-a-person', 'cus_8810'],
   ['schedules', '/schedules', 'Next 7 days'],
   ['schedule', '/schedules?edit=weekly-report', 'Time zone'],
+  ['limits', '/limits', 'The rate limit of the queue'],
   ['outbox', '/outbox', 'Payload'],
   ['history', '/history', 'Warehouse upgrade'],
   ['workers', '/workers', 'Versions of the last'],

@@ -17,8 +17,9 @@ import {
 import { counted, plural, secondsSince, shortId, span, wholeNumber } from '../parts/format.ts';
 import { Icon } from '../parts/icon.tsx';
 import { Answer, Columns, Head } from '../parts/page.tsx';
-import { Ago, Button, Empty, Link, LoadStatus } from '../parts/parts.tsx';
+import { Ago, Button, Empty, Failure, Link, LoadStatus } from '../parts/parts.tsx';
 import { jobPath, pathTo, queuePath, type Filters } from '../router.ts';
+import { ThrottledSection, useThrottled } from './throttled.tsx';
 
 const POLL_MS = 5000;
 const FIELDS = {
@@ -33,7 +34,10 @@ export function LimitsView({ query: { name, key = '' } }: { readonly query: Filt
   const list = useLoaded('listLimits', {});
   const limits = list.value?.limits;
   usePolling(list, limits?.flatMap(({ keys }) => keys) ?? []);
-  const busy = limits?.filter(({ keys }) => keys.some(({ waiting }) => waiting.count > 0)).length;
+  const throttled = useThrottled();
+  const queues = throttled.value ?? [];
+  const full = limits?.filter(({ keys }) => keys.some(({ waiting }) => waiting.count > 0)) ?? [];
+  const busy = full.length + queues.length;
   const changed = (): void => {
     setSaves(saves + 1);
     list.reload();
@@ -44,8 +48,9 @@ export function LimitsView({ query: { name, key = '' } }: { readonly query: Filt
       <div class={name ? 'plans' : ''}>
         <div>
           <LoadStatus of={list} />
-          {limits?.length === 0 ? (
-            <Empty title="No limits">
+          <Failure error={throttled.error} retry={throttled.reload} />
+          {!throttled.value ? null : limits?.length === 0 && busy === 0 ? (
+            <Empty title="Nothing waits for a limit">
               With <code>defineLimit</code>, jobs and steps share a rate or a concurrency.
             </Empty>
           ) : (
@@ -60,6 +65,9 @@ export function LimitsView({ query: { name, key = '' } }: { readonly query: Filt
           )}
           {limits?.map((limit) => (
             <LimitSection key={limit.name} limit={limit} saves={saves} />
+          ))}
+          {queues.map((one) => (
+            <ThrottledSection key={one.queue.name} {...one} />
           ))}
         </div>
         {name && <KeyPanel key={`${name}:${key}`} of={{ name, key }} changed={changed} />}
@@ -114,7 +122,7 @@ function LimitSection(props: {
                 <td>
                   <Use of={one} />
                 </td>
-                <td class="num" data-label="Waiting">
+                <td class={one.waiting.count > 0 ? 'num watch' : 'num zero'} data-label="Waiting">
                   {counted(one.waiting)}
                 </td>
                 <td class="num" data-label="Longest wait">
