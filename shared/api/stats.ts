@@ -76,7 +76,13 @@ const stats = named(
     }),
     /** Per queue, or per type when the request names a queue. The busiest comes first. */
     parts: z.array(
-      z.object({ name: z.string(), total: totals, done: z.array(count), failed: z.array(count) }),
+      z.object({
+        name: z.string(),
+        total: totals,
+        done: z.array(count),
+        failed: z.array(count),
+        lost: z.array(count),
+      }),
     ),
   }),
 );
@@ -153,7 +159,7 @@ export const STATS_API = {
       internal: true,
       summary: 'Read throughput, waiting time and run time',
       description:
-        'Covers 1 hour, 24 hours (the default) or 7 days. Times are within 10% or 1 ms of the exact value, and leave out the work of people. `parts` lists the 200 busiest queues, or types if you name a queue. Their `failed` adds up `retried`, `dead`, `expired` and `caught`. If a queue has more than 100 types in one step, the rest count as `(other)`.',
+        'Covers 1 hour, 24 hours (the default) or 7 days. Times are within 10% or 1 ms of the exact value, and leave out the work of people. `parts` lists the 200 busiest queues, or types if you name a queue. Their `failed` adds up `retried`, `dead`, `expired` and `caught`, and their `lost` only `dead` and `expired`. If a queue has more than 100 types in one step, the rest count as `(other)`.',
       access: 'read',
       queueCheck: 'handler',
       query: z.strictObject(filter),

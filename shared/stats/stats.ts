@@ -52,11 +52,11 @@ const READ_STATS = `${WITH_PERIOD},
     from found where step >= 0 group by grouping sets (step, name, ()) having count(*) > 0
   ),
   parts as (
-    select name, ended, sums, done, failed
+    select name, ended, sums, done, failed, lost
     from (select name, ended, sums from summed where name is not null order by ended desc, name limit $6::int) busiest
     join (
-      select name, jsonb_object_agg(step, done) as done, jsonb_object_agg(step, failed) as failed
-      from (select name, step, sum(done) as done, sum(failed) as failed from found group by name, step) s group by name
+      select name, jsonb_object_agg(step, done) as done, jsonb_object_agg(step, failed) as failed, jsonb_object_agg(step, lost) as lost
+      from (select name, step, sum(done) as done, sum(failed) as failed, sum(dead + expired) as lost from found group by name, step) s group by name
     ) series using (name)
   )
   select
@@ -81,7 +81,9 @@ export async function readStats(sql: Sql, input: StatsFilter & { readonly byType
     PeriodRow & {
       steps: ByStep<Sums> | null;
       total: Sums | null;
-      parts: { name: string; sums: Sums; done: ByStep<number>; failed: ByStep<number> }[] | null;
+      parts:
+        | ({ name: string; sums: Sums } & Record<'done' | 'failed' | 'lost', ByStep<number>>)[]
+        | null;
       done_before: number | null;
     }
   >(READ_STATS, [...filterValues(input), input.byType, MAX_STATS_GROUPS]);
@@ -97,11 +99,12 @@ export async function readStats(sql: Sql, input: StatsFilter & { readonly byType
     series: Object.fromEntries(series) as { [Name in keyof Totals]: Totals[Name][] },
     total,
     done_before: row.done_before,
-    parts: (row.parts ?? []).map(({ name, sums, done, failed }) => ({
+    parts: (row.parts ?? []).map(({ name, sums, done, failed, lost }) => ({
       name,
       total: toTotals(sums),
       done: fillSteps(input.range, done, 0),
       failed: fillSteps(input.range, failed, 0),
+      lost: fillSteps(input.range, lost, 0),
     })),
   };
 }

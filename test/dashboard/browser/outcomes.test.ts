@@ -70,6 +70,8 @@ withBrowser('quiet outcomes on the dashboard', () => {
     await page.getByText('3 expired, 3 caught, 1 retried').waitFor();
     expect(await page.getByText(/Keeps up|Idle/).count()).toBe(1);
     expect(await getRow('chat').locator('.bar-retry').getAttribute('d')).not.toBe('');
+    expect(await getRow('chat').locator('.bar-dead').getAttribute('d')).toBe('');
+    expect(await getRow('code').locator('.bar-dead').getAttribute('d')).not.toBe('');
     expect(await getRow('order').innerText()).toMatch(
       /2 waiting for a signal\s+1 sleeping\s+\d+ s/,
     );

@@ -38,6 +38,8 @@ withBrowser('the charts and settings of queues', () => {
     expect(await page.getByRole('slider').innerText()).toMatch(
       /Waiting time, median\s+\d.*95% within \d.*Run time, median\s+\d.*95% within \d/s,
     );
+    // Until a range is chosen, the axis begins with the first job.
+    expect(Number(await page.getByRole('slider').getAttribute('aria-valuemax'))).toBeLessThan(5);
     await page.getByRole('button', { name: '7 d' }).click();
     await chartSays('Last 7 days', 'In total: 4 done');
     await page.getByRole('table').getByRole('link', { name: 'emails', exact: true }).click();
@@ -119,5 +121,19 @@ withBrowser('the charts and settings of queues', () => {
       page.getByRole('button', { name }).evaluate((button) => getComputedStyle(button).opacity);
     expect(await opacity('Pause images')).toBe('1');
     expect(await opacity('Pause emails')).toBe('0');
+  });
+
+  test('among many queues, only healthy ones are folded', async () => {
+    for (let at = 0; at < 25; at += 1) {
+      await agent.call('PUT', `/v1/queues/many-${at}`, { delivery: 'pull' });
+      if (at < 8) await agent.call('POST', `/v1/queues/many-${at}/pause`);
+    }
+    await page.goto('/dashboard');
+    const more = page.getByRole('button', { name: /Show \d+ more healthy queues/ });
+    const rows = page.getByRole('rowheader', { name: 'many-' });
+    await more.waitFor();
+    expect(await rows.count()).toBe(8);
+    await more.click();
+    await expect.poll(() => rows.count()).toBe(25);
   });
 });

@@ -40,6 +40,7 @@ test('leasehold.current_stats: an event counts in the step of its own time, befo
         total: hour.total,
         done: hour.series.done,
         failed: hour.series.retried,
+        lost: hour.series.dead,
       },
     ]);
     expect(await stats('ages', '24h')).toMatchObject({ total: { done: 3 }, done_before: 4 });

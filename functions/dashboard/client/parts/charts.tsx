@@ -11,6 +11,7 @@ import type {
 } from '../../../../shared/api/stats.ts';
 import { getEvents, useLive, type Loaded } from '../hooks.ts';
 import { Choice, RANGE_WORDS, RANGES, type Range } from './filters.tsx';
+import { fitToData } from './fit.ts';
 import { dayText, millis, minuteText, namedCounts, span, wholeNumber } from './format.ts';
 import { Empty, LoadStatus, Moment } from './parts.tsx';
 
@@ -20,13 +21,17 @@ const RANGE_BEFORE = { '1h': 'the hour before', '24h': 'yesterday', '7d': 'last 
 export function Charts(props: {
   readonly stats: Loaded<Stats>;
   readonly range: Range;
+  /** Nobody has chosen the range, so the axis may begin with the first job. */
+  readonly fit: boolean;
   readonly onRange: (range: Range) => void;
   readonly queue?: string;
   /** What the numbers cover, such as "all queues". */
   readonly subject: string;
 }) {
   const { range, queue } = props;
-  const stats = props.stats.value;
+  const whole = props.stats.value;
+  const stats = whole && props.fit ? fitToData(whole) : whole;
+  const since = stats && stats !== whole ? `, since ${minuteText(stats.from)}` : '';
   const [step, setStep] = useState<number | undefined>(undefined);
   const isEmpty = stats !== undefined && !Object.values(stats.total).some(Boolean);
   return (
@@ -34,7 +39,7 @@ export function Charts(props: {
       <div class="section-head">
         <h2 id="day-title">Last {RANGE_WORDS[range]}</h2>
         <span class="small quiet clip">
-          {stats && step !== undefined ? stepName(stats, step) : props.subject}
+          {stats && step !== undefined ? stepName(stats, step) : props.subject + since}
         </span>
         <div class="end">
           <Choice label="Time range" options={RANGES} value={range} onChange={props.onRange} />
@@ -65,7 +70,7 @@ function Figure(props: {
   const { stats, range, step, onStep } = props;
   const steps = stats.series.done.length;
   const shown = step === undefined ? stats.total : valuesAt(stats, step);
-  const ticks = useMemo(() => getTicks(stats, range), [stats.from, range]);
+  const ticks = useMemo(() => getTicks(stats), [stats.from, steps]);
   const rest = (): void => onStep(undefined);
   const point = ({ currentTarget, clientX }: PointerEvent): void => {
     const box = (currentTarget as Element).querySelector('.over')?.getBoundingClientRect();
@@ -109,7 +114,11 @@ function Figure(props: {
       </div>
       <ol class="hours">
         {ticks.map(({ label, percent }) => (
-          <li key={percent} style={{ left: `${percent}%` }}>
+          <li
+            key={percent}
+            class={percent < 5 ? 'at-edge' : undefined}
+            style={{ left: `${percent}%` }}
+          >
             {label}
           </li>
         ))}
@@ -279,22 +288,25 @@ function Lane(props: {
 // Places and names times on a chart, in the viewer's time zone.
 
 const MINUTE_MS = 60_000;
-const TICK_MINUTES = { '1h': 10, '24h': 180, '7d': 1440 };
+const DAY_MINUTES = 1440;
+const TICK_MINUTES = [1, 2, 5, 10, 30, 60, 120, 180];
+const MOST_TICKS = 8;
 
 /** The distance of a time from the left edge, in percent. */
 function percentAt({ from, step_seconds, series }: Stats, ms: number): number {
   return (100 * (ms - Date.parse(from))) / (series.done.length * step_seconds * 1000);
 }
 
-/** Round times for the axis. None is so close to an edge that its label would stick out. */
-function getTicks(stats: Stats, range: Range): { label: string; percent: number }[] {
+/** Round times for the axis. None is so close to the right edge that its label would stick out. */
+function getTicks(stats: Stats): { label: string; percent: number }[] {
+  const minutes = (stats.series.done.length * stats.step_seconds) / 60;
+  const every = TICK_MINUTES.find((length) => minutes / length <= MOST_TICKS) ?? DAY_MINUTES;
   const ticks = [];
   for (let ms = Date.parse(stats.from); percentAt(stats, ms) < 96; ms += MINUTE_MS) {
     const date = new Date(ms);
     const percent = percentAt(stats, ms);
-    const isRound = (date.getHours() * 60 + date.getMinutes()) % TICK_MINUTES[range] === 0;
-    if (isRound && percent > 2)
-      ticks.push({ label: range === '7d' ? day(ms) : minuteText(ms), percent });
+    const isRound = (date.getHours() * 60 + date.getMinutes()) % every === 0;
+    if (isRound) ticks.push({ label: every === DAY_MINUTES ? day(ms) : minuteText(ms), percent });
   }
   return ticks;
 }
@@ -312,6 +324,8 @@ function day(ms: number): string {
 /** A small trend beside a number: failures as bars, and successes as a line. */
 export function Spark(props: {
   readonly failed: readonly number[];
+  /** The part of `failed` that has died or expired. */
+  readonly lost?: readonly number[];
   readonly done?: readonly number[];
   readonly bars: 'dead' | 'retry' | 'known';
   /** The value at the upper edge, if people should compare the trends of a list. */
@@ -330,6 +344,7 @@ export function Spark(props: {
       <path class="baseline" d={`M0 100h${failed.length}`} />
       <path class="stroke" d={line(done, top)} />
       <path class={`bar-${props.bars}`} d={bars(failed, top)} />
+      {props.lost && <path class="bar-dead" d={bars(props.lost, top)} />}
     </svg>
   );
 }
@@ -342,15 +357,25 @@ type Values = readonly (number | null)[];
 /** A single job among thousands must still be visible. */
 const LOWEST_BAR = 4;
 
+/** Where a bar begins within its step, and its width. A few wide bars get gaps no wider than those of many narrow ones. */
+function getBarBox({ length }: Values): readonly [inset: number, width: number] {
+  const inset = Math.min(0.15, length / 256);
+  return [inset, 1 - 2 * inset];
+}
+
 function bars(values: Values, top: number): string {
+  const [inset, width] = getBarBox(values);
   return values
-    .map((value, at) => (value ? `M${at}.15 100V${barY(value, top)}h.7V100z` : ''))
+    .map((value, at) => (value ? `M${at + inset} 100V${barY(value, top)}h${width}V100z` : ''))
     .join('');
 }
 
 /** The upper edges of the bars. */
 function caps(values: Values, top: number): string {
-  return values.map((value, at) => (value ? `M${at}.15 ${barY(value, top)}h.7` : '')).join('');
+  const [inset, width] = getBarBox(values);
+  return values
+    .map((value, at) => (value ? `M${at + inset} ${barY(value, top)}h${width}` : ''))
+    .join('');
 }
 
 /** A line with gaps where nothing was measured. With `filled`, the area below it. */

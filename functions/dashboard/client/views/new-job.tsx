@@ -86,10 +86,7 @@ function JobForm(props: { readonly source?: Job; readonly queue?: string | undef
         </Answer>
         <div class="write">
           <div class="pair">
-            <Field
-              {...field('queue')}
-              input={{ list: 'queues', placeholder: 'The default of its type' }}
-            />
+            <Field {...field('queue')} input={{ list: 'queues', placeholder: 'Default' }} />
             <TypeField {...field('type')} />
             <Suggestions id="queues" values={queues?.map(({ name }) => name) ?? []} />
           </div>

@@ -1,4 +1,4 @@
-import { useRef } from 'preact/hooks';
+import { useRef, useState } from 'preact/hooks';
 
 import { roughly } from '../../../../shared/health/wait-reason.ts';
 import type { LogEvent } from '../../../../shared/history/schemas.ts';
@@ -19,6 +19,7 @@ import { BUSY_SECONDS, byNeed, getProblems, hasFinishedLately, total } from '../
 import { useLive, useLoaded } from '../hooks.ts';
 import { Charts, Spark, useErrors, useStats } from '../parts/charts.tsx';
 import { getRange, RANGES, type Range } from '../parts/filters.tsx';
+import { fitToData } from '../parts/fit.ts';
 import {
   counted,
   namedCounts,
@@ -30,7 +31,7 @@ import {
 } from '../parts/format.ts';
 import { Icon } from '../parts/icon.tsx';
 import { Answer, Columns, Head } from '../parts/page.tsx';
-import { Failure, Link, Loading, Moment } from '../parts/parts.tsx';
+import { Button, Failure, Link, Loading, Moment } from '../parts/parts.tsx';
 import { State, type Look } from '../parts/state.tsx';
 import { jobPath, pathTo, queuePath, type Filters } from '../router.ts';
 import { FirstRun, TEST_TYPE } from './first-run.tsx';
@@ -84,25 +85,35 @@ export function OverviewView({ query }: { readonly query: Filters }) {
           )}
         </>
       ) : (
-        <Activity seen={seen} range={range} />
+        <Activity seen={seen} range={range} fit={!query['range']} />
       )}
     </>
   );
 }
 
-function Activity({ seen, range }: { readonly seen: Overview; readonly range: Range }) {
+function Activity(props: {
+  readonly seen: Overview;
+  readonly range: Range;
+  readonly fit: boolean;
+}) {
+  const { seen, range, fit } = props;
   const stats = useStats(range);
   return (
     <div class="split">
       <div>
         <Summary seen={seen} />
-        <QueueTable seen={seen} range={range} stats={stats.value} />
+        <QueueTable
+          seen={seen}
+          range={range}
+          stats={stats.value && fit ? fitToData(stats.value) : stats.value}
+        />
         {seen.left_out > 0 && (
           <p class="section quiet">Not shown: {plural(seen.left_out, 'more queue')}.</p>
         )}
         <Charts
           stats={stats}
           range={range}
+          fit={fit}
           subject="all queues"
           onRange={(next) => go(pathTo('overview', { range: next }), 'replace')}
         />
@@ -156,6 +167,11 @@ const COUNTED = ['scheduled', 'queued', 'running', 'waiting', 'retrying'] as con
 
 const IDLE: Status = { look: 'waiting', title: 'Idle' };
 const WELL = 'Keeps up';
+/** With more queues than this, the healthy ones below the first rows are folded, so that the charts stay in sight. */
+const MOST_UNFOLDED = 12;
+const FIRST_ROWS = 6;
+/** With fewer steps, one bar would fill a trend. */
+const FEWEST_TREND_STEPS = 10;
 
 function QueueTable(props: {
   readonly seen: Overview;
@@ -166,6 +182,8 @@ function QueueTable(props: {
   const groups = useErrors({ range: '1h' }).value?.groups ?? [];
   const hour = useStats('1h').value;
   const parts = props.stats?.parts ?? [];
+  const steps = Math.max(FEWEST_TREND_STEPS, props.stats?.series.done.length ?? 0);
+  const [isOpen, setOpen] = useState(false);
   const table = useRef<HTMLTableElement>(null);
   const places = useRef(new Map<string, number>());
   // A queue stays among the busy ones for some minutes, so that its row does not move with each job.
@@ -176,45 +194,67 @@ function QueueTable(props: {
     byNeed(props.seen, ({ name }) => (busyUntil.get(name) ?? 0) > now),
   );
   // Rows keep their places while the pointer or the focus is in the table.
-  if (table.current?.matches(':hover, :focus-within')) {
+  const isHeld = table.current?.matches(':hover, :focus-within');
+  if (isHeld) {
     const placeOf = ({ name }: QueueOverview): number =>
       places.current.get(name) ?? places.current.size;
     queues.sort((left, right) => placeOf(left) - placeOf(right));
   }
-  places.current = new Map(queues.map(({ name }, at) => [name, at]));
+  const rows = queues.map((queue, at) => {
+    const trouble = getStatus(queue, getProblems(props.seen, queue.name), groups, now);
+    const status = trouble ?? calmStatus(queue, hour, now);
+    const isUnserved = status.look === 'waiting' && queue.due.count > 0;
+    const isHealthy = !trouble && !isUnserved && !hasDoubt(queue, hour, now);
+    const canFold = isHealthy && at >= FIRST_ROWS && queues.length > MOST_UNFOLDED;
+    return { queue, status, canFold };
+  });
+  const shown = rows.filter(
+    ({ queue, canFold }) => isOpen || !canFold || (isHeld && places.current.has(queue.name)),
+  );
+  places.current = new Map(shown.map(({ queue }, at) => [queue.name, at]));
+  const folded = rows.filter(({ canFold }) => canFold).length;
   return (
-    <table class="table queues" ref={table}>
-      <caption class="unseen">Queues, the one that needs you most first</caption>
-      <thead>
-        <tr>
-          <th scope="col">Queue</th>
-          <th scope="col">
-            <span class="unseen">Status</span>
-          </th>
-          <Columns numbers={['Oldest', ...COUNTED.map(sentence), 'Success']} />
-          <th scope="col" class="num total" colspan={2}>
-            Done in {RANGES[props.range]}
-          </th>
-          <th scope="col">
-            <span class="unseen">Action</span>
-          </th>
-        </tr>
-      </thead>
-      <tbody>
-        {queues.map((queue) => (
-          <Row
-            key={queue.name}
-            queue={queue}
-            now={now}
-            part={parts.find(({ name }) => name === queue.name)}
-            status={
-              getStatus(queue, getProblems(props.seen, queue.name), groups, now) ??
-              calmStatus(queue, hour, now)
-            }
-          />
-        ))}
-      </tbody>
-    </table>
+    <>
+      <table class="table queues" ref={table}>
+        <caption class="unseen">Queues, the one that needs you most first</caption>
+        <thead>
+          <tr>
+            <th scope="col">Queue</th>
+            <th scope="col">
+              <span class="unseen">Status</span>
+            </th>
+            <Columns numbers={['Oldest', ...COUNTED.map(sentence), 'Success']} />
+            <th scope="col" class="num total" colspan={2}>
+              Done in {RANGES[props.range]}
+            </th>
+            <th scope="col">
+              <span class="unseen">Action</span>
+            </th>
+          </tr>
+        </thead>
+        <tbody>
+          {shown.map(({ queue, status }) => (
+            <Row
+              key={queue.name}
+              queue={queue}
+              now={now}
+              part={parts.find(({ name }) => name === queue.name)}
+              status={status}
+              steps={steps}
+            />
+          ))}
+        </tbody>
+      </table>
+      {folded > 0 && (
+        <p class="folded-queues">
+          <Button class="link" onClick={() => setOpen(!isOpen)}>
+            {isOpen
+              ? `Hide ${plural(folded, 'healthy queue')}`
+              : `Show ${plural(folded, 'more healthy queue')}`}
+          </Button>
+        </p>
+      )}
+    </>
   );
 }
 
@@ -225,23 +265,33 @@ function calmStatus(queue: QueueOverview, hour: Stats | undefined, now: number):
   const facts = [...bad, ...describeHeld(queue)];
   const detail = facts.join(', ');
   const dueAt = queue.oldest_due_at ?? queue.oldest_expired_at;
-  const hasDoubt =
-    bad.length + queue.retrying.count > 0 || (dueAt && secondsSince(dueAt, now) > 60);
-  if (hour && !hasDoubt && hasFinishedLately(queue, hour, now))
-    return { look: 'running', title: WELL, detail };
+  if (hour && !hasDoubt(queue, hour, now) && hasFinishedLately(queue, hour, now))
+    return { look: 'done', title: WELL, detail };
   if (queue.running.count > 0 || queue.wait_reason?.cause === 'backlog')
     return { look: 'running', title: 'Running', detail };
   const [title, ...rest] = dueAt ? ['Waiting for a worker', ...facts] : facts;
   return title ? { look: 'waiting', title, detail: rest.join(', ') } : IDLE;
 }
 
+/** Whether jobs retry, expire, catch errors, or have been due for a minute. */
+function hasDoubt(queue: QueueOverview, hour: Stats | undefined, now: number): boolean {
+  const { expired = 0, caught = 0 } =
+    hour?.parts.find(({ name }) => name === queue.name)?.total ?? {};
+  const dueAt = queue.oldest_due_at ?? queue.oldest_expired_at;
+  return (
+    expired + caught + queue.retrying.count > 0 || (dueAt !== null && secondsSince(dueAt, now) > 60)
+  );
+}
+
 function Row(props: {
   readonly queue: QueueOverview;
   readonly status: Status;
   readonly part: Stats['parts'][number] | undefined;
+  /** How many of the latest steps its trend shows. */
+  readonly steps: number;
   readonly now: number;
 }) {
-  const { queue, status, part } = props;
+  const { queue, status, part, steps } = props;
   const { name, oldest_job: oldest } = queue;
   const rate = part?.total.success_rate ?? null;
   const link = (
@@ -263,9 +313,10 @@ function Row(props: {
       )}
     </td>
   );
-  // The last step is still running, and would look like a drop.
-  const trend = part?.done.slice(0, -1) ?? [];
-  const healthy = status.look === 'running' || status.look === 'waiting';
+  // The last step is still running, so it is left out while it would look like a drop.
+  const done = part?.done.slice(-steps) ?? [];
+  const trend = (done.at(-1) ?? 0) < (done.at(-2) ?? 0) ? done.slice(0, -1) : done;
+  const healthy = ['done', 'running', 'waiting'].includes(status.look);
   return (
     <tr>
       <th scope="row">
@@ -294,23 +345,28 @@ function Row(props: {
       </td>
       <td class="trend">
         {part && [...trend, ...part.failed].some(Boolean) && (
-          <Spark done={trend} failed={part.failed} bars="retry" />
+          <Spark
+            done={trend}
+            failed={part.failed.slice(-steps)}
+            lost={part.lost.slice(-steps)}
+            bars="retry"
+          />
         )}
       </td>
       <td class="num total">
         {part ? wholeNumber(part.total.done) : <span class="quiet">–</span>}
       </td>
       <td class="num do">
-        <PauseButton
-          queue={queue}
-          class={queue.paused ? 'little' : `little plain ${healthy ? 'on-hover' : ''}`}
-          compact={status.to !== undefined}
-        />
         {status.to && (
           <Link to={status.to} class="button little">
             {status.action}
           </Link>
         )}
+        <PauseButton
+          queue={queue}
+          class={queue.paused ? 'little' : `little plain ${healthy ? 'on-hover' : ''}`}
+          compact={!queue.paused}
+        />
       </td>
     </tr>
   );
@@ -324,6 +380,7 @@ const LINES: Readonly<Record<string, readonly [Look, string]>> = {
   progressed: ['running', 'is running'],
   step: ['running', 'is running'],
   suspended: ['waiting', 'is waiting'],
+  throttled: ['waiting', 'waited for a limit'],
   completed: ['done', 'is done'],
   failed: ['retrying', 'failed'],
   lease_expired: ['retrying', 'lost its worker'],

@@ -75,7 +75,7 @@ export function QueueView({ name, query }: { readonly name: string; readonly que
             {health && <Summary queue={health} groups={groups} />}
             <Failure error={errors.error} retry={errors.reload} />
             {groups.length > 0 && <Errors queue={name} groups={groups} />}
-            <TypeCharts queue={name} range={range} type={query['type']} />
+            <TypeCharts queue={name} range={range} fit={!query['range']} type={query['type']} />
             <Running queue={queue} />
           </div>
           <div class="now beside">
@@ -330,11 +330,13 @@ function Running({ queue }: { readonly queue: QueueDocument }) {
 function TypeCharts(props: {
   readonly queue: string;
   readonly range: Range;
+  readonly fit: boolean;
   readonly type: string | undefined;
 }) {
-  const { queue, range, type } = props;
+  const { queue, range, fit, type } = props;
   const stats = useStats(range, queue, type);
-  const pathWith = (query: Query): string => withQuery(queuePath(queue), { range, type, ...query });
+  const pathWith = (query: Query): string =>
+    withQuery(queuePath(queue), { range: fit ? undefined : range, type, ...query });
   // Keep the rows while new numbers load, so that the chosen link keeps the focus.
   const parts = useRef<Stats['parts']>([]);
   if (stats.value)
@@ -346,6 +348,7 @@ function TypeCharts(props: {
       <Charts
         stats={stats}
         range={range}
+        fit={fit}
         queue={queue}
         subject={type ?? 'all types'}
         onRange={(next) => go(pathWith({ range: next }), 'replace')}

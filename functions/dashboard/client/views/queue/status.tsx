@@ -118,10 +118,25 @@ export function ProblemLink({ problem }: { readonly problem: Problem }) {
   return (
     <>
       <strong class={problem.kind === 'unanswered' ? undefined : 'act'}>
-        <Link to={toDashboardPath(problem)}>{describeProblem(problem, now)}</Link>.
+        <Link to={toDashboardPath(problem)}>{withStyledNames(problem, now)}</Link>.
       </strong>{' '}
     </>
   );
+}
+
+/** Sets the names apart, because a queue's name can be an ordinary word: "2 jobs are dead in stock". */
+function withStyledNames(problem: Problem, nowMs: number) {
+  const { queue, type, schedule } = problem;
+  // No text from Postgres contains this character.
+  const mark = (name: string): string => `\0${name}\0`;
+  const names = {
+    queue: queue && mark(queue),
+    type: type && mark(type),
+    schedule: schedule && mark(schedule),
+  };
+  return describeProblem({ ...problem, ...names }, nowMs)
+    .split('\0')
+    .map((text, at) => (at % 2 === 1 ? <code key={at}>{text}</code> : text));
 }
 
 function commonErrors(groups: readonly ErrorGroup[]): string {

@@ -82,7 +82,7 @@ function List(props: Pick<Page, 'schedules'> & { readonly open: string | undefin
           {failed > 0 && `${plural(failed, 'schedule')} failed. `}
           {first ? (
             <>
-              Next: {first.name} <Ago at={first.at} />.
+              Next: <code>{first.name}</code> <Ago at={first.at} />.
             </>
           ) : (
             'No run is planned.'
@@ -191,7 +191,8 @@ function Week({ schedules }: { readonly schedules: readonly ScheduleSummary[] })
         <li key="" class="days" aria-hidden="true">
           {days.map((day) => (
             <i key={day} style={{ left: `${(100 * (day - now)) / WEEK_MS}%` }}>
-              {dayText(day).slice(0, 3)}
+              {/* Close to the edge, the name would stick out. */}
+              {day - now < 0.93 * WEEK_MS && dayText(day).slice(0, 3)}
             </i>
           ))}
         </li>
