@@ -91,7 +91,7 @@ export const MEASURES = {
     labels: ['queue', 'type'],
   },
   leasehold_claim_latency_seconds: {
-    help: 'Time from due to claimed, over the window.',
+    help: 'Time from free to start to claimed, without waits for keys and limits, over the window.',
     labels: ['queue', 'quantile'],
   },
   leasehold_run_seconds: {

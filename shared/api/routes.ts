@@ -44,6 +44,7 @@ export const CALLS = {
   listLimitKeys: 'GET /v1/limits/:name/keys',
   readStats: 'GET /v1/stats',
   listErrors: 'GET /v1/errors',
+  readTypes: 'GET /v1/types',
   listWorkers: 'GET /v1/workers',
   listDeadJobs: 'GET /v1/dead-jobs',
   noteDeadJob: 'PATCH /v1/dead-jobs/:id',

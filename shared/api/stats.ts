@@ -26,6 +26,7 @@ import {
   rollUpStats,
 } from '../stats/roll-up.ts';
 import { listErrors, listWorkers, readStats } from '../stats/stats.ts';
+import { CHANGES, compareTypes, listSteps } from '../stats/type-stats.ts';
 
 const range = oneOf(['1h', '24h', '7d']);
 const filter = { range: range.optional(), queue: queueName.optional(), type: typeName.optional() };
@@ -54,10 +55,10 @@ const totals = z.object({
   expired: count.meta({ description: 'counts the jobs that expired before an attempt' }),
   caught: count.meta({ description: 'counts the failed steps that did not end their job' }),
   success_rate: z.number().nullable().meta({ description: 'is done / (done + dead + expired)' }),
-  /** From due to started, for each attempt. */
+  /** From due to started, for each attempt. It includes the wait behind a key, and for a limit of the job. */
   wait_p50_ms: milliseconds,
   wait_p95_ms: milliseconds,
-  /** How long the handler ran, for each successful attempt. */
+  /** How long the handler ran, for each job that succeeded: in all its attempts, without its waits. */
   run_p50_ms: milliseconds,
   run_p95_ms: milliseconds,
 });
@@ -112,7 +113,18 @@ const errorGroup = z.object({
   first_at: instantText,
   last_at: instantText,
   /** The newest dead job, or else the newest failure. The message is empty if the job was deleted. */
-  sample: z.object({ job_id: uuidText, name: z.string().nullable(), message: z.string() }),
+  sample: z.object({
+    job_id: uuidText,
+    name: z.string().nullable(),
+    message: z.string(),
+    step: z
+      .string()
+      .nullable()
+      .meta({
+        description:
+          'is the step that threw it, with `*` for ids; null outside of steps, and for an error with its own code',
+      }),
+  }),
   /** `dead`, `retried`, `expired` and `caught` together, per step. */
   trend: z.array(count),
 });
@@ -133,7 +145,9 @@ const activity = {
   last_at: instantText.meta({ description: 'is when it last started or ended a job' }),
   running: count,
   done: count.meta({ description: 'counts the attempts that succeeded since `first_at`' }),
-  failed: count.meta({ description: 'counts the attempts that failed since `first_at`' }),
+  failed: count.meta({
+    description: 'counts the attempts that failed or whose lease expired since `first_at`',
+  }),
 };
 
 const workerList = named(
@@ -146,6 +160,51 @@ const workerList = named(
   }),
 );
 
+const figures = totals
+  .pick({ done: true, success_rate: true, run_p50_ms: true })
+  .extend({ added_per_hour: z.number() });
+
+const comparison = z.object({
+  period: oneOf(['5m', '1h', '24h', 'deploy']),
+  version: z.string().nullable(),
+  before_from: instantText,
+  after_from: instantText,
+  /** Those with changes come first, then the busiest. */
+  types: z.array(
+    z.object({
+      queue: z.string(),
+      type: z.string(),
+      before: figures,
+      after: figures,
+      changes: z
+        .array(oneOf(CHANGES))
+        .meta({ description: 'names the differences that are large, and rest on enough jobs' }),
+    }),
+  ),
+});
+
+const stepTotals = z.object({
+  queue: z.string(),
+  type: z.string(),
+  name: z
+    .string()
+    .nullable()
+    .meta({ description: 'has `*` for ids; null if the jobs that it is read from were deleted' }),
+  runs: count.meta({ description: 'counts the tries that have returned or thrown' }),
+  failures: count,
+  /** Of the tries that succeeded. */
+  run_p50_ms: milliseconds,
+  run_p95_ms: milliseconds,
+});
+
+const typeStats = named(
+  'TypeStats',
+  period
+    .pick({ complete_until: true })
+    .extend({ comparisons: z.array(comparison).optional(), steps: z.array(stepTotals).optional() }),
+);
+
+export type Comparison = z.infer<typeof comparison>;
 export type WorkerList = z.infer<typeof workerList>;
 export type StatsTotals = z.infer<typeof totals>;
 export type Stats = z.infer<typeof stats>;
@@ -180,7 +239,7 @@ export const STATS_API = {
       internal: true,
       summary: 'List errors by queue, type and kind',
       description:
-        'Errors are of one kind if they have the same code. Without a code, the name, the function of the app that threw it and the message count, but not the ids, amounts and file names in it. Counts the jobs that are dead or retrying now (up to 100,000 each), and the automatic retries, expiries and caught errors of steps in the range (24 hours by default). Expiries have the fingerprint `expired`. Each database lists up to 200 groups with retrying jobs, 200 others with dead jobs, and 200 with neither. Those with the most dead jobs come first. If a queue has more than 100 groups in one step, the retries of the rest count as `(other)`.',
+        'Errors are of one kind if they have the same code. Without a code, the name, the step, the function of the app that threw it and the message count, but not the ids, amounts and file names in it. Counts the jobs that are dead or retrying now (up to 100,000 each), and the automatic retries, expiries and caught errors of steps in the range (24 hours by default). Expiries have the fingerprint `expired`. Each database lists up to 200 groups with retrying jobs, 200 others with dead jobs, and 200 with neither. Those with the most dead jobs come first. If a queue has more than 100 groups in one step, the retries of the rest count as `(other)`.',
       access: 'read',
       queueCheck: 'handler',
       query: z.strictObject({
@@ -194,6 +253,28 @@ export const STATS_API = {
       const queues = await prepareRead(call, queue);
       const body = await listErrors(call.sql, defined({ range, queues, type, fingerprint }));
       if (body.groups.length === 0 && queue !== undefined) await requireExisting(call, queue);
+      return { body };
+    },
+  ),
+  readTypes: operation(
+    {
+      route: 'GET /v1/types',
+      internal: true,
+      summary: 'Read what has changed per job type, or the figures of its steps',
+      description:
+        'The view `changes` (the default) returns `comparisons`, each for up to 200 types: the last 5 minutes and the last hour against the 2 hours before, the last 24 hours against the day before, and the time since the newest version of the last 7 days against the time before it. The view `steps` returns up to 200 `steps` of the range (24 hours by default), those with the most failures first. If a queue has more than 100 kinds of steps at a time, the rest count as `(other)`.',
+      access: 'read',
+      queueCheck: 'handler',
+      query: z.strictObject({ ...filter, view: oneOf(['changes', 'steps']).optional() }),
+      responses: { 200: { description: 'The comparisons or the steps.', body: typeStats } },
+      errors: ['not_found'],
+    },
+    async ({ range = '24h', queue, type, view }, call) => {
+      const queues = await prepareRead(call, queue);
+      const read = view === 'steps' ? listSteps : compareTypes;
+      const body = await read(call.sql, defined({ range, queues, type }));
+      const found = 'steps' in body ? body.steps : body.comparisons;
+      if (found.length === 0 && queue !== undefined) await requireExisting(call, queue);
       return { body };
     },
   ),

@@ -21,15 +21,15 @@ const RANGES = {
 } as const;
 type Range = keyof typeof RANGES;
 
-interface StatsFilter {
+export interface StatsFilter {
   readonly range: Range;
   /** Only these queues. Default: all. */
   readonly queues?: readonly string[];
   readonly type?: string;
 }
 
-/** The start of both reading statements. It uses the clock of the database, and the first two of `filterValues`. */
-const WITH_PERIOD = `with period as (
+/** The start of the statements that read a range. It uses the clock of the database, and the first two of `filterValues`. */
+export const WITH_PERIOD = `with period as (
   select
     date_bin(make_interval(secs => $1::int), now(), 'epoch') - make_interval(secs => $1::int * ($2::int - 1)) as start,
     now() as at
@@ -132,7 +132,7 @@ const BINS_PER_DOUBLING = 4;
  * @param histogram the digits of the number: twelve per bin, with bin 0 at the right
  * @example percentileMs('3000000000001', 95) // bin 1 has three of the four values
  */
-function percentileMs(histogram: string, percent: number): number | null {
+export function percentileMs(histogram: string, percent: number): number | null {
   const sums: number[] = [];
   let total = 0;
   for (let end = histogram.length; end > 0; end -= DIGITS_PER_BIN) {
@@ -176,7 +176,7 @@ export async function listErrors(sql: Sql, input: StatsFilter & { readonly finge
 type ErrorGroupRow = Record<'queue' | 'type' | 'fingerprint' | 'first_at' | 'last_at', string> &
   Record<'dead' | 'retrying' | 'retried' | 'expired' | 'caught', number> &
   Record<'is_new' | 'has_recovered', boolean> & {
-    sample: { job_id: string; name: string | null; message: string };
+    sample: { job_id: string; name: string | null; message: string; step: string | null };
     trend: ByStep<number>;
   };
 
@@ -234,8 +234,8 @@ type PeriodRow = Readonly<{
   gap: string | null;
 }>;
 
-/** The parameters $1 to $4 of both reading statements. */
-function filterValues({ range, queues, type }: StatsFilter) {
+/** The parameters $1 to $4 of the statements that read a range. */
+export function filterValues({ range, queues, type }: StatsFilter) {
   const { stepSeconds, steps } = RANGES[range];
   return [stepSeconds, steps, queues === undefined ? null : JSON.stringify(queues), type ?? null];
 }

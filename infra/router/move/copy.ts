@@ -78,12 +78,13 @@ async function copyJobs(move: Move, ids: readonly string[]): Promise<void> {
 /** The counted events and those that are not counted yet, in the steps of `leasehold.roll_up_stats`. */
 const STATS = `
   select step_seconds, at, queue, type, fingerprint, sum(done), sum(retried), sum(dead), sum(waits), sum(runs),
-    min(first_at), max(last_at), (array_agg(last_job_id order by last_at desc))[1], sum(waited), sum(expired), sum(caught), sum(late), step_kind
+    min(first_at), max(last_at), (array_agg(last_job_id order by last_at desc))[1], sum(waited), sum(expired), sum(caught), sum(late), step_kind,
+    max(step_sample), sum(added)
   from (
     select * from leasehold.stats
     union all
     select step, date_bin(make_interval(secs => step), at, 'epoch'), queue, type, fingerprint, done, retried, dead, waits, runs,
-      first_at, last_at, last_job_id, waited, expired, caught, late, step_kind
+      first_at, last_at, last_job_id, waited, expired, caught, late, step_kind, step_sample, added
     from leasehold.count_events((leasehold.tally_events(pg_snapshot_xmax(leasehold.log_snapshot()), null)).tallies), unnest('{60, 1800, 7200}'::int[]) step
   ) s
   where ${QUEUE_TABLES.stats}

@@ -95,26 +95,26 @@ as $$
     and t.until < clock_timestamp() + interval '100 days' -- no backoff is so long, so it waits for a limit
 $$;
 
--- leasehold.backoff_error: the error of the step whose backoff ends first, or null. Internal.
-create or replace function leasehold.backoff_error(p_job_id uuid) returns jsonb
+-- leasehold.backoff_error: the error of the step whose backoff ends first, and the name of that step, or nulls. Internal.
+create or replace function leasehold.backoff_error(p_job_id uuid, out error jsonb, out step text)
 language plpgsql
 as $$
 declare
   v_error text;
 begin
-  select t.result into v_error
+  select t.result, t.name into v_error, step
   from leasehold.steps t
   where t.job_id = p_job_id and t.position + 0 is null and t.kind = 'step' and leasehold.is_in_backoff(t)
   order by t.until
   limit 1;
   if not found then
-    return null;
+    return;
   end if;
   begin
-    return leasehold.attempt_error(v_error::jsonb);
+    error := leasehold.attempt_error(v_error::jsonb);
   exception
     -- A step may store JSON that jsonb rejects.
-    when data_exception then return leasehold.attempt_error(to_jsonb(v_error));
+    when data_exception then error := leasehold.attempt_error(to_jsonb(v_error));
   end;
 end
 $$;

@@ -36,6 +36,7 @@ $$;
 --   p_next_state  the state of the job afterwards, or pending: see leasehold.state_after
 --   p_retry_at    when the job is due again, or null
 --   p_details     for readers of the event log. If p_actor is not the worker, "owner" must name the worker
+--   p_step        the step that has thrown p_error, for its fingerprint
 create or replace function leasehold.end_attempt(
   r leasehold.job_state,
   p_now timestamptz,
@@ -48,7 +49,8 @@ create or replace function leasehold.end_attempt(
   p_result jsonb default null,
   p_result_problem text default null,
   p_run_ms int default null,
-  p_result_types jsonb default null
+  p_result_types jsonb default null,
+  p_step text default null
 )
 returns void
 language plpgsql
@@ -62,7 +64,7 @@ begin
       result_types, fingerprint)
   values (r.job_id, p_now, r.started_at, p_retry_at, r.fencing_token, r.attempt, p_type, p_actor, p_next_state, p_details,
     p_error, p_result, left(p_result_problem, 200), p_run_ms, p_result_types,
-    case when p_error is not null then leasehold.error_fingerprint(p_error) end);
+    case when p_error is not null then leasehold.error_fingerprint(p_error, p_step) end);
 end
 $$;
 
@@ -121,7 +123,8 @@ create or replace function leasehold.bury(
   p_actor text,
   p_reason text,
   p_error jsonb,
-  p_state text default 'dead'
+  p_state text default 'dead',
+  p_step text default null
 )
 returns void
 language plpgsql
@@ -140,7 +143,7 @@ begin
     stopped_at = p_now,
     stop_reason = p_reason,
     error = p_error,
-    fingerprint = leasehold.error_fingerprint(p_error),
+    fingerprint = leasehold.error_fingerprint(p_error, p_step),
     step = 0,
     (attempt, failed_step, undone_by) = (r.attempt, r.failed_step, r.undone_by),
     ordering_key = case when v_blocks then s.ordering_key end,

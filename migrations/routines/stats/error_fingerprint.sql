@@ -1,10 +1,10 @@
 -- leasehold.error_fingerprint: what errors of one kind have in common, if they have no code of their own: 12 hex digits.
 -- Null for an error with its own code, which is then its fingerprint. Only a failure pays for this. Internal.
 --
--- It is a hash of the error's name, of the app's function that threw it, and of the kinds of its message and of its root cause.
--- So leasehold.stats holds no text of a message.
+-- It is a hash of the error's name, of the app's function that threw it, and of the kinds of its message, of its root cause
+-- and of the step p_step in which it was thrown. So leasehold.stats holds no text of a message.
 -- Example: select leasehold.error_fingerprint('{"code": "unknown", "message": "Gateway answered 401 for cus_4711"}');
-create or replace function leasehold.error_fingerprint(p_error jsonb) returns text
+create or replace function leasehold.error_fingerprint(p_error jsonb, p_step text default null) returns text
 language plpgsql
 stable
 as $$
@@ -14,7 +14,7 @@ begin
   end if;
   return left(encode(sha256(convert_to(concat_ws(
     e'\n', p_error ->> 'name', leasehold.message_kind(p_error ->> 'message'), leasehold.message_kind(leasehold.root_cause(p_error)),
-    leasehold.app_function(p_error ->> 'stack')
+    leasehold.app_function(p_error ->> 'stack'), leasehold.step_kind(p_step)
   ), 'utf8')), 'hex'), 12);
 end
 $$;

@@ -101,7 +101,14 @@ as $$
     (
       select jsonb_build_object(
         'job_id', c.job_id, 'name', left(x.error ->> 'name', 100),
-        'message', left(concat_ws(': ', x.error ->> 'message', leasehold.root_cause(x.error)), 500)
+        'message', left(concat_ws(': ', x.error ->> 'message', leasehold.root_cause(x.error)), 500),
+        -- An error with its own code is one group in all steps.
+        'step', case when x.error ->> 'code' <> c.fingerprint then (
+          select leasehold.step_pattern(e.details ->> 'name') from leasehold.job_events e
+          where e.job_id = c.job_id and e.type = 'step' and e.fingerprint = c.fingerprint
+          order by e.id desc
+          limit 1
+        ) end
       )
       from coalesce(
         (select d.error from leasehold.job_state d where d.job_id = c.job_id and (c.dead > 0 or d.fingerprint = c.fingerprint)),

@@ -48,8 +48,9 @@ stable
 as $$
   select c.queue, w.name, leasehold.worker_version(c.worker), min(c.first_at), max(c.last_at), sum(c.done)::bigint, sum(c.failed)::bigint
   from (
-    select e.queue, e.worker, min(e.first_at) as first_at, max(e.last_at) as last_at,
-      sum(e.events * (e.event = 'completed')::int) as done, sum(e.events * (e.event = 'failed')::int) as failed
+    select e.queue, e.worker, min(least(e.first_at, e.worker_seen_at)) as first_at, max(e.worker_seen_at) as last_at,
+      sum(e.events * (e.event = 'completed')::int) as done,
+      sum(e.events * (e.event in ('failed', 'lease_expired') or e.is_retry is true)::int) as failed
     from unnest(p_tallies) e
     where e.worker is not null
     group by 1, 2

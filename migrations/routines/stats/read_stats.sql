@@ -23,7 +23,7 @@ as $$
     sum(s.done), sum(s.retried), sum(s.dead), sum(s.waits) filter (where s.step >= 0), sum(s.runs) filter (where s.step >= 0),
     sum(s.expired), sum(s.caught)
   from leasehold.current_stats(p_step_seconds, p_from - make_interval(secs => p_steps * p_step_seconds), p_from, p_queues, p_type) s
-  where s.fingerprint = '' and s.step < p_steps
+  where s.fingerprint = '' and s.step < p_steps and (s.done + s.retried + s.dead + s.expired + s.caught > 0 or s.waits > 0)
   group by 1, 2
 $$;
 -- The caller adds up the rows of several databases.

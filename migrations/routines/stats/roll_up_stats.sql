@@ -5,6 +5,8 @@
 -- Charts come from the history. roll_up_stats adds new events to the table stats, and a cursor remembers the last one.
 -- read_stats and list_errors read that table, and add up to 5,000 newer events. stats_gap says whether that was enough.
 --
+-- compare_stats and list_step_stats (type_stats.sql) read it per job type.
+--
 -- list_workers reads worker_stats in the same way. wait_reasons.sql says why jobs do not start, and problems.sql what is wrong.
 --
 -- overview and metrics show the present. They count rows of job_state in the claim index, and stop each count at a cap.
@@ -53,9 +55,10 @@ begin
       s.step, date_bin(make_interval(secs => s.step), n.at, 'epoch') as at, n.queue, n.type, n.fingerprint, n.step_kind,
       sum(n.done) as done, sum(n.retried) as retried, sum(n.dead) as dead, sum(n.waits) as waits, sum(n.runs) as runs,
       min(n.first_at) as first_at, max(n.last_at) as last_at, (array_agg(n.last_job_id order by n.last_at desc))[1] as last_job_id,
-      sum(n.waited) as waited, sum(n.expired) as expired, sum(n.caught) as caught, sum(n.late) as late
+      sum(n.waited) as waited, sum(n.expired) as expired, sum(n.caught) as caught, sum(n.late) as late,
+      max(n.step_sample) as step_sample, sum(n.added) as added
     from leasehold.count_events(v_read.tallies) n
-    join unnest(v_steps, v_retention) s (step, retention) on n.at >= now() - s.retention and (n.step_kind = '' or s.step = 60)
+    join unnest(v_steps, v_retention) s (step, retention) on n.at >= now() - s.retention
     group by 1, 2, 3, 4, 5, 6
   ),
   fitted as (
@@ -83,7 +86,8 @@ begin
       case when p.has_room or p.fingerprint = '' then p.fingerprint else '(other)' end,
       sum(p.done), sum(p.retried), sum(p.dead), sum(p.waits), sum(p.runs),
       min(p.first_at), max(p.last_at), (array_agg(p.last_job_id order by p.last_at desc))[1], sum(p.waited),
-      sum(p.expired), sum(p.caught), sum(p.late), case when p.has_room or p.step_kind = '' then p.step_kind else '(other)' end as kind
+      sum(p.expired), sum(p.caught), sum(p.late), case when p.has_room or p.step_kind = '' then p.step_kind else '(other)' end as kind,
+      max(p.step_sample), sum(p.added)
     from fitted p
     group by 1, 2, 3, 4, 5, kind
     on conflict (step_seconds, at, queue, type, fingerprint, step_kind) do update
@@ -94,6 +98,8 @@ begin
       expired = s.expired + excluded.expired,
       caught = s.caught + excluded.caught,
       late = s.late + excluded.late,
+      added = s.added + excluded.added,
+      step_sample = greatest(s.step_sample, excluded.step_sample),
       waits = s.waits + excluded.waits,
       runs = s.runs + excluded.runs,
       first_at = least(s.first_at, excluded.first_at),
@@ -160,18 +166,20 @@ set enable_hashjoin = off
 set enable_mergejoin = off
 as $$
   with page as materialized (
-    select e.xact_id, e.id, e.job_id, e.at, e.next_state,
+    select e.xact_id, e.id, e.job_id, e.at, e.since, e.next_state, e.fencing_token,
       case
         when e.type = 'cancelled' and e.actor = 'leasehold' and e.details ->> 'reason' = 'expired' then 'expired'
         when e.type <> 'step' or e.details ->> 'kind' <> 'step' then e.type
         when e.details ->> 'state' = 'done' then 'step_done'
-        when e.details ->> 'state' <> 'failed' then null
+        when e.details ->> 'state' <> 'failed' then case when e.error is not null then 'step_retried' end
         when e.error is not null
           and e.details ->> 'name' is distinct from (select s.failed_step from leasehold.job_state s where s.job_id = e.job_id) then 'caught'
+        else 'step_dead'
       end as event,
       case when e.type = 'step' then e.details ->> 'name' end as step,
       e.next_state = 'pending' and leasehold.is_failure(e.type, e.details) as is_retry,
-      case when leasehold.is_by_worker(e.type, e.since, e.details) then e.actor end as worker,
+      case when leasehold.is_by_worker(e.type, e.since, e.details) then e.actor
+        when e.type = 'lease_expired' and e.details ->> 'lane' is distinct from 'human' then e.details ->> 'owner' end as worker,
       least(e.run_ms, 1000 * date_part('epoch', e.at - e.since)) as ms,
       -- A last attempt is no retry, but its row tells later that the error is not new.
       case when e.type in ('failed', 'lease_expired') then coalesce(e.fingerprint, e.error ->> 'code', e.type)
@@ -182,18 +190,88 @@ as $$
     select t::leasehold.event_tally
     from (
       select count(*), date_bin('1 minute', e.at, 'epoch'), j.queue, j.type, e.event, e.next_state, e.is_retry, e.worker,
-        -- People take hours, which would hide the times of workers.
-        case when e.worker is not null then round(4 * ln(greatest(e.ms, 1)) / ln(2::float8))::int end,
+        leasehold.histogram_bin(case
+          when e.event = 'step_done' then e.ms
+          -- People take hours, which would hide the times of workers.
+          when e.worker is null then null
+          when e.event = 'claimed' and e.since > greatest(j.run_at, j.created_at)
+            then 1000 * date_part('epoch', e.at - least(e.since, leasehold.due_before(j.id, e.id, greatest(j.run_at, j.created_at))))
+          when e.event = 'completed' and e.fencing_token > 1 then e.ms + leasehold.run_ms_before(j.id, e.id)
+          else e.ms
+        end),
         e.fingerprint, case when e.fingerprint is not null then e.job_id end, min(e.at), max(e.at), leasehold.step_kind(e.step),
         e.event = 'completed' and (e.at - j.run_at - leasehold.sla((select leasehold.slas()) -> j.queue, j.type) between '0' and '1 minute') is true
-          and leasehold.first_due_at(j.id, j.run_at) <= j.run_at
+          and leasehold.first_due_at(j.id, j.run_at) <= j.run_at,
+        -- An expired lease is no sign of life.
+        max(case e.event when 'lease_expired' then coalesce(e.since, e.at) else e.at end),
+        max((e.job_id || ' ' || e.id) collate "C") filter (where e.step is not null)
       from page e
       join leasehold.jobs j on j.id = e.job_id
-      where e.worker is not null or e.next_state is not null or e.event in ('claimed', 'dead', 'expired', 'step_done', 'caught')
+      where e.worker is not null or e.next_state is not null
+        or e.event in ('created', 'claimed', 'dead', 'expired', 'step_done', 'step_retried', 'step_dead', 'caught')
       group by 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 14, 15
     ) t
   ), p.events, p.xact_id, (select max(e.id) from page e where e.xact_id = p.xact_id)
   from (select count(*) as events, max(xact_id) as xact_id from page) p
+$$;
+
+-- leasehold.histogram_bin: the bin of a time in the histograms of leasehold.stats, or null. Internal.
+create or replace function leasehold.histogram_bin(p_ms float8) returns int
+language sql
+immutable
+-- Unlike greatest, float8larger keeps a null.
+return round(4 * ln(float8larger(p_ms, 1)) / ln(2::float8))::int;
+
+-- leasehold.due_before: when a job was meant to run, as of the event p_event_id; null if its history does not say. A claim only
+-- knows since when the job was free to start, which leaves out the wait behind its key, for a limit or for its tenant's turn. Internal.
+create or replace function leasehold.due_before(p_job_id uuid, p_event_id bigint, p_first_due_at timestamptz) returns timestamptz
+language plpgsql
+stable
+as $$
+begin
+  return (
+    select case
+      when e.type = 'created' then p_first_due_at
+      when e.details ->> 'name' = leasehold.limit_wait() then e.at
+      else coalesce(e.run_at, (e.details ->> 'run_at')::timestamptz)
+    end
+    from leasehold.job_events e
+    where e.job_id = p_job_id and e.id < p_event_id and (e.next_state is not null or e.type in ('created', 'edited', 'retried'))
+    order by e.id desc
+    limit 1
+  );
+end
+$$;
+
+-- leasehold.run_ms_before: how long the handler ran in the attempts of a job before the event p_event_id, from at most 10,000
+-- events. The last attempt of a workflow may do nothing but replay its steps. Internal.
+create or replace function leasehold.run_ms_before(p_job_id uuid, p_event_id bigint) returns float8
+language plpgsql
+stable
+as $$
+begin
+  return (
+    select coalesce(sum(least(e.run_ms, 1000 * date_part('epoch', e.at - e.since))), 0)
+    from (select x.* from leasehold.job_events x where x.job_id = p_job_id and x.id < p_event_id order by x.id desc limit 10000) e
+    where e.next_state is not null and leasehold.is_by_worker(e.type, e.since, e.details)
+  );
+end
+$$;
+
+-- leasehold.step_pattern: the name of a step with "*" for each part that looks like an id: "page-7/save" is "page-*/save". Internal.
+create or replace function leasehold.step_pattern(p_name text) returns text
+language sql
+immutable
+as $$
+  select regexp_replace(
+    -- A word that only ends in digits keeps its letters, as in "uploadToS3".
+    regexp_replace(p_name collate "C", e'\\m((?![a-f]+[0-9])[a-z]{4,}(?:[A-Z][a-z]*)*)[0-9]+\\M', e'\\1*', 'g'),
+    -- URLs, mail addresses, hosts and file names.
+    e'[a-z]+://\\S*|[^ /:#_-]*(?:@[^ /:]*|\\.(?:com|net|org|io|jpe?g|png|pdf|docx?|xlsx?|csv|txt|zip|mov)\\M)'
+    -- Words with a digit, hex, or the end of cus_NffrFeUf, and then the further parts of a UUID or a date.
+    || e'|(?:[^ /:#_-]*(?:[0-9]|[a-f]{8})|(?<=_)[a-z]*[A-Z]+[a-z]+[A-Z])[^ /:#_-]*(?:[_-]+(?:[^ /:#_-]*[0-9A-Z][^ /:#_-]*|(?:[a-f]{4})+\\M))*',
+    '*', 'g'
+  )
 $$;
 
 -- leasehold.step_kind: what the steps of one place in the code have in common: their name without the words that look like ids.
@@ -202,7 +280,7 @@ create or replace function leasehold.step_kind(p_name text) returns text
 language sql
 immutable
 as $$
-  select to_hex(hashtext(regexp_replace(p_name collate "C", '[^ /:#_-]*[0-9@][^ /:]*', '', 'g')))
+  select to_hex(hashtext(leasehold.step_pattern(p_name)))
 $$;
 
 -- leasehold.count_events: turns tallies into rows like those of leasehold.stats, per minute. Internal.
@@ -213,19 +291,21 @@ stable
 as $$
   select
     60, e.minute, e.queue, e.type, f.fingerprint,
-    sum(e.events * (e.event in ('completed', 'step_done'))::int), sum(e.events * (e.is_retry is true)::int), sum(e.events * (e.event = 'dead')::int),
+    sum(e.events * (e.event in ('completed', 'step_done'))::int), sum(e.events * (e.is_retry is true or e.event = 'step_retried')::int),
+    sum(e.events * (e.event in ('dead', 'step_dead'))::int),
     coalesce(sum(e.events * ('1e' || 12 * e.bucket)::numeric) filter (where e.event = 'claimed'), 0),
-    coalesce(sum(e.events * ('1e' || 12 * e.bucket)::numeric) filter (where e.event = 'completed'), 0),
+    coalesce(sum(e.events * ('1e' || 12 * e.bucket)::numeric) filter (where e.event in ('completed', 'step_done')), 0),
     min(e.first_at) filter (where f.is_error), max(e.last_at) filter (where f.is_error),
     (array_agg(e.job_id order by e.last_at desc) filter (where f.is_error))[1],
     sum(e.events * (e.event in ('suspended', 'snoozed') and e.is_retry is false)::int),
-    sum(e.events * (e.event = 'expired')::int), sum(e.events * (e.event = 'caught')::int), sum(e.events * (e.is_late is true)::int), f.step_kind
+    sum(e.events * (e.event = 'expired')::int), sum(e.events * (e.event = 'caught')::int), sum(e.events * (e.is_late is true)::int), f.step_kind,
+    max(e.step_sample) filter (where f.step_kind <> ''), sum(e.events * (e.event = 'created')::int)
   -- An error counts for its type, once more for its fingerprint, and once for its kind of step.
   from unnest(p_tallies) e, lateral (
-    values (case when e.event <> 'step_done' then '' end, '', false), (e.fingerprint, '', true), ('', e.step_kind, e.event = 'caught')
+    values ('', '', false), (e.fingerprint, '', true), ('', e.step_kind, e.event = 'caught')
   ) f (fingerprint, step_kind, is_error)
   where f.fingerprint is not null and f.step_kind is not null and (
-    e.event in ('claimed', 'dead', 'suspended', 'snoozed', 'expired', 'step_done', 'caught') or e.next_state = 'succeeded'
+    f.step_kind <> '' or e.event in ('created', 'claimed', 'dead', 'suspended', 'snoozed', 'expired', 'caught') or e.next_state = 'succeeded'
     or e.fingerprint is not null and e.next_state in ('pending', 'dead')
   )
   group by e.minute, e.queue, e.type, f.fingerprint, f.step_kind
@@ -236,12 +316,12 @@ $$;
 create or replace function leasehold.uncounted_events(p_before xid8, p_limit int, p_after xid8 default '0')
 returns table (
   xact_id xid8, id bigint, job_id uuid, at timestamptz, since timestamptz, type text, next_state text, details jsonb, error jsonb,
-  run_ms int, actor text, fingerprint text
+  run_ms int, actor text, fingerprint text, fencing_token bigint
 )
 language sql
 stable
 as $$
-  select e.xact_id, e.id, e.job_id, e.at, e.since, e.type, e.next_state, e.details, e.error, e.run_ms, e.actor, e.fingerprint
+  select e.xact_id, e.id, e.job_id, e.at, e.since, e.type, e.next_state, e.details, e.error, e.run_ms, e.actor, e.fingerprint, e.fencing_token
   from leasehold.job_events e
   where (e.xact_id, e.id) > (
       select greatest(c.xact_id, p_after), case when p_after > c.xact_id then 9223372036854775807 else c.event_id end

@@ -150,6 +150,7 @@ describe('S2.9 real answers match the OpenAPI document', () => {
     expect((await call('GET', '/v1/stats')).body['parts']).not.toEqual([]);
     await call('GET', '/v1/errors');
     await call('GET', '/v1/workers');
+    await call('GET', '/v1/types');
     await post('/v1/queues/q/resume');
     expect((await call('DELETE', '/v1/queues/q')).status).toBe(204);
     expect((await call('GET', '/v1/queues/none')).status).toBe(404);

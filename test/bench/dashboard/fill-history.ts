@@ -26,9 +26,10 @@ const FILL = `with made as materialized (
       case n % 107 when 4 then error ->> 'code' end
     from made where lane is not null
   )
-  insert into leasehold.job_events (job_id, at, since, fencing_token, attempt, type, actor, next_state, error)
+  insert into leasehold.job_events (job_id, at, since, fencing_token, attempt, type, actor, next_state, error, run_ms, details)
   select m.id, m.at + e.after, m.at + e.since, e.attempt, e.attempt, e.type, 'worker', e.state,
-    case e.type when 'failed' then m.error end
+    case e.type when 'failed' then m.error end, case e.type when 'step' then n % 900 end,
+    case e.type when 'step' then jsonb_build_object('kind', 'step', 'state', 'done', 'name', chr(103 + n / 30 % 5) || '-' || n) end
   from made m,
     lateral (select case lane when 8 then 'dead' when 7 then 'escalated' else 'pending' end, lane > 3 or n % 107 = 4 or lane is null and n % 19 = 0) f (state, fails),
     lateral (values
@@ -37,7 +38,8 @@ const FILL = `with made as materialized (
       (3, 'failed', wait + run, wait, 1, f.state, fails),
       (4, f.state, wait + run, null, 1, null, lane > 3),
       (5, 'claimed', 2 * wait + run, wait + run, 2, null, lane is null),
-      (6, 'completed', 2 * (wait + run), 2 * wait + run, 2, 'succeeded', lane is null)
+      (6, 'step', 2 * (wait + run), null, 2, null, lane is null and n % 30 < 10),
+      (7, 'completed', 2 * (wait + run), 2 * wait + run, 2, 'succeeded', lane is null)
     ) e (place, type, after, since, attempt, state, happens)
   where e.happens
   order by n, e.place`;
@@ -45,6 +47,7 @@ const FILL = `with made as materialized (
 /**
  * Writes the history of 6 queues and 30 types, evenly over the last `span`. Per 100 finished jobs, about 5 were retried once,
  * and there are 7 more: 2 dead, 1 that needs a person, 1 scheduled, 1 retrying and 2 waiting.
+ * The jobs of 10 types have one of 5 steps.
  */
 export async function fillHistory(pool: pg.Pool, finished: number, span: string): Promise<void> {
   await pool.query(FILL, [Math.round(finished * 1.07), span]);

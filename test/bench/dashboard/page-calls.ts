@@ -4,12 +4,14 @@ export function pageCalls(jobId: string): Readonly<Record<string, readonly strin
   const ranges = ['1h', '24h', '7d'];
   const search = (words: string) => `jobs?search=${words}`;
   return {
-    Overview: ['me', 'overview', ...ranges.map((range) => `stats?range=${range}`)],
-    Errors: ranges.map((range) => `errors?range=${range}`),
+    Overview: ['me', 'overview', 'types', ...ranges.map((range) => `stats?range=${range}`)],
+    Errors: ranges.flatMap((range) => [`errors?range=${range}`, `types?view=steps&range=${range}`]),
     Queue: [
       'queues/queue-1',
       'queues/queue-1/blocked-keys',
       'stats?range=7d&queue=queue-1',
+      'types?queue=queue-1',
+      'types?view=steps&range=7d&queue=queue-1',
       'errors?queue=queue-1',
       'jobs?queue=queue-1&state=running',
     ],

@@ -4,6 +4,8 @@ import { afterAll, beforeAll, expect, test } from 'vitest';
 
 import { defineJob, PermanentError, TransientError } from '../../../functions/package/index.ts';
 import { leasehold } from '../../../functions/package/node.ts';
+import { addTraffic } from '../../engine/stats/support/history.ts';
+import { addJob } from '../../support/sql/lease-core.ts';
 import { advanceClock } from '../../support/clock.ts';
 import { RecordingLog } from '../../support/recording-log.ts';
 import { createAgent } from './support/agent.ts';
@@ -102,5 +104,28 @@ withBrowser('quiet outcomes on the dashboard', () => {
     await expect.poll(listJobs).toHaveLength(2);
     await page.goto('/dashboard/jobs?state=retrying');
     await page.getByText('The CRM is busy. · Runs again').waitFor();
+  });
+
+  test('the errors and the queue name the step that fails most', async () => {
+    for (const path of ['errors', 'queues/chat']) {
+      await page.goto(`/dashboard/${path}`);
+      expect(await page.getByRole('table', { name: /^Steps/ }).innerText()).toMatch(
+        /tool\s+chat\s+3\s+3/,
+      );
+    }
+    expect(await axeFaults(page)).toEqual([]);
+  });
+
+  test('the overview says what a deploy has changed', async () => {
+    const { pool, sql } = dashboard.deployment.database;
+    const id = await addJob(sql, { queue: 'media', type: 'resize' });
+    await advanceClock(pool, '30 min');
+    await addTraffic(pool, id, { from: 30, to: 10, version: 'v5', runMs: 128 });
+    await addTraffic(pool, id, { from: 10, to: 0, version: 'v6', runMs: 2048 });
+    await page.goto('/dashboard');
+    await page.getByText('Median run: 2.0 s since version v6, 128 ms before').waitFor();
+    await page.getByRole('button', { name: 'Compare job types' }).click();
+    await page.getByRole('cell', { name: '128 ms → 2.0 s' }).waitFor();
+    expect(await axeFaults(page)).toEqual([]);
   });
 });

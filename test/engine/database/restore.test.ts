@@ -72,7 +72,7 @@ test('the log has old and new events in both directions, and continues from a cu
 });
 
 test('the charts count each job once', async () => {
-  const counted = `(select array_agg(queue || ' ' || done order by queue) from leasehold.stats where step_seconds = 60)`;
+  const counted = `(select array_agg(queue || ' ' || done order by queue) from leasehold.stats where step_seconds = 60 and done > 0)`;
   await expect
     .poll(async () => {
       await moved.query('select leasehold.roll_up_stats(100)');

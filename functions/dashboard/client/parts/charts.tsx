@@ -239,7 +239,11 @@ function TimeLane(props: Numbers & { readonly name: string; readonly kind: 'wait
   return (
     <Lane
       name={`${name}, median`}
-      note={shown[p95] === null ? 'No jobs' : `95% within ${millis(shown[p95])}`}
+      note={
+        shown[p95] === null
+          ? `No job ${kind === 'run' ? 'succeeded' : 'started'}`
+          : `95% within ${millis(shown[p95])}`
+      }
       steps={series.done.length}
       scale={millis(top)}
       paths={{
@@ -410,7 +414,14 @@ function toY(value: number, top: number): number {
 /** The API counts rare types and codes under this name. No job has it. */
 export const OTHER = '(other)';
 
-const OUTCOMES = ['completed', 'failed', 'lease_expired', 'dead', 'cancelled', 'step'] as const;
+export const OUTCOMES = [
+  'completed',
+  'failed',
+  'lease_expired',
+  'dead',
+  'cancelled',
+  'step',
+] as const;
 
 export function useStats(range: Range, queue?: string, type?: string): Loaded<Stats> {
   return useLive('readStats', { range, queue, type }, getEvents(OUTCOMES, queue));

@@ -19,6 +19,7 @@ import { Answer, Fresh, Head } from '../parts/page.tsx';
 import { Ago, Button, Failure, Link, LoadStatus, Moment } from '../parts/parts.tsx';
 import { jobPath, pathTo, type Filters } from '../router.ts';
 import { askResolveGroup, askRunRetries } from './job/actions.ts';
+import { Steps } from './queue/trends.tsx';
 
 export function ErrorsView({ query }: { readonly query: Filters }) {
   const range = getRange(query['range']);
@@ -44,6 +45,9 @@ export function ErrorsView({ query }: { readonly query: Filters }) {
         />
       )}
       <LoadStatus of={errors} />
+      {errors.value && !fingerprint && (
+        <Steps range={range} queue={queue} type={type} onlyFailing />
+      )}
       {(only || fingerprint) && (
         <p class="older quiet">
           <Link to={pathTo('errors', { range })}>Show all errors</Link>
@@ -94,7 +98,7 @@ function Groups(props: {
           {title === BANDS[0] && <span class="quiet">· dead-letter queue</span>}
           <span class="cols" aria-hidden="true">
             <span>Last {props.period}</span>
-            <span>Jobs</span>
+            <span>Count</span>
             <span>Last seen</span>
           </span>
         </div>
@@ -214,6 +218,7 @@ export function Group(props: {
           <p class="small quiet">
             {group.is_new && <b class="tag">New</b>}{' '}
             {distinctNames(...(kind ? [kind] : []), group.queue, group.type)}
+            {group.sample.step && ` · step ${group.sample.step}`}
           </p>
         </div>
         <div class="group-trend">

@@ -43,6 +43,7 @@ import {
   ProblemLink,
   type Status,
 } from './queue/status.tsx';
+import { Changes } from './queue/trends.tsx';
 
 /** The dashboard teaches the first job while it has fewer jobs than this, and all are test jobs. */
 const FIRST_JOBS = 20;
@@ -110,6 +111,7 @@ function Activity(props: {
         {seen.left_out > 0 && (
           <p class="section quiet">Not shown: {plural(seen.left_out, 'more queue')}.</p>
         )}
+        <Changes />
         <Charts
           stats={stats}
           range={range}

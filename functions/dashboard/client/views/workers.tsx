@@ -108,7 +108,7 @@ function LostJobs({ queue }: { readonly queue: string | undefined }) {
 const COLUMNS: Record<string, (row: Omit<Row, 'name' | 'version' | 'queues'>) => ComponentChild> = {
   Running: (row) => wholeNumber(row.running),
   Done: (row) => wholeNumber(row.done),
-  Failed: (row) => wholeNumber(row.failed),
+  'Failed attempts': (row) => wholeNumber(row.failed),
   'First job': (row) => <Ago at={row.first_at} />,
   'Last seen': (row) => (row.running > 0 ? 'now' : <Ago at={row.last_at} />),
 };

@@ -86,6 +86,8 @@ const READER = [
   'list_outbox_events',
   'list_queues',
   'list_schedules',
+  'list_step_stats',
+  'compare_stats',
   'list_workers',
   'log_changes',
   'matching_dead_jobs',

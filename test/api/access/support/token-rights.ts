@@ -27,6 +27,7 @@ const RIGHTS: Readonly<Record<string, readonly [readonly Scope[], number]>> = {
   listQueues: [READ, 200],
   readStats: [READ, 200],
   listErrors: [READ, 200],
+  readTypes: [READ, 200],
   listWorkers: [READ, 200],
   listDeadJobs: [READ, 200],
   listEscalations: [READ, 200],

@@ -24,3 +24,27 @@ export async function rollUpAll({ sql }: TestDatabase): Promise<void> {
   await waitForStableLog(sql);
   await rollUpStats(sql, { calls: 100 });
 }
+
+/** Writes even arrivals and ends under the id of one job, between `from` and `to` minutes ago. */
+export async function addTraffic(
+  pool: pg.Pool,
+  jobId: string,
+  traffic: {
+    from: number;
+    to: number;
+    version: string;
+    perMinute?: number;
+    runMs?: number;
+    end?: string;
+  },
+): Promise<void> {
+  const { from, to, version, perMinute = 2, runMs = 100, end = 'completed' } = traffic;
+  await pool.query(
+    `insert into leasehold.job_events (job_id, at, since, type, actor, next_state)
+     select $1, at, case type when 'completed' then at - $5::int * interval '1 ms' end, type, 'web#1@' || $6,
+       case type when 'completed' then 'succeeded' end
+     from generate_series(0, $2::int - 1) n, lateral (select now() - ($3::int - n / $4::float8) * interval '1 min') t (at),
+       unnest(array['created', $7]) type`,
+    [jobId, Math.round((from - to) * perMinute), from, perMinute, runMs, version, end],
+  );
+}

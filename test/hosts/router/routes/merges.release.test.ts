@@ -2,6 +2,7 @@ import { beforeAll, expect, test } from 'vitest';
 
 import { listChanges } from '../../../../shared/api/history.ts';
 import { listErrors, listWorkers, readStats } from '../../../../shared/stats/stats.ts';
+import { compareTypes, listSteps } from '../../../../shared/stats/type-stats.ts';
 import { addJob, newJob } from '../../../support/sql/lease-core.ts';
 import { call, stoppedJob, useCluster } from '../support/sql-router.ts';
 import type { Row } from '../support/sql-router.ts';
@@ -113,6 +114,11 @@ withRouter('merged answers', () => {
       { queue: 'in-second', dead: 3 },
       { queue: 'last', dead: 1 },
     ]);
+    const { comparisons } = await compareTypes(sql, {});
+    expect(comparisons[0]?.types.map(({ queue }) => queue)).toEqual(
+      expect.arrayContaining(['in-home', 'in-second', 'last']),
+    );
+    expect((await listSteps(sql, { range: '1h' })).steps).toEqual([]);
     const { workers } = await listWorkers(sql);
     expect(new Set(workers.flatMap(({ queues }) => queues))).toEqual(
       new Set(['in-home', 'in-second', 'last']),

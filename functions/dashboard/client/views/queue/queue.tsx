@@ -34,6 +34,7 @@ import {
   ProblemLink,
   whyWaiting,
 } from './status.tsx';
+import { Changes, Steps } from './trends.tsx';
 
 const SHOWN_GROUPS = 3;
 
@@ -76,6 +77,8 @@ export function QueueView({ name, query }: { readonly name: string; readonly que
             <Failure error={errors.error} retry={errors.reload} />
             {groups.length > 0 && <Errors queue={name} groups={groups} />}
             <TypeCharts queue={name} range={range} fit={!query['range']} type={query['type']} />
+            <Steps queue={name} range={range} type={query['type']} />
+            <Changes queue={name} type={query['type']} />
             <Running queue={queue} />
           </div>
           <div class="now beside">
@@ -359,19 +362,20 @@ function TypeCharts(props: {
             <tr>
               <Columns
                 texts={['Job type']}
-                numbers={['Done', 'Failed', 'Success', 'Median wait', 'Median run']}
+                numbers={['Done', 'Failed', 'Success', 'Retries', 'Median wait', 'Median run']}
               />
             </tr>
           </thead>
           <tbody>
-            {parts.current.map(({ name, total, failed }) => (
+            {parts.current.map(({ name, total }) => (
               <tr key={name}>
                 <th scope="row">
                   {name === OTHER ? name : <Link to={pathWith({ type: name })}>{name}</Link>}
                 </th>
                 <td class="num">{wholeNumber(total.done)}</td>
-                <td class="num">{wholeNumber(failed.reduce((sum, count) => sum + count))}</td>
+                <td class="num">{wholeNumber(total.dead + total.expired)}</td>
                 <td class="num">{percent(total.success_rate)}</td>
+                <td class="num">{wholeNumber(total.retried)}</td>
                 <td class="num">{millis(total.wait_p50_ms)}</td>
                 <td class="num">{millis(total.run_p50_ms)}</td>
               </tr>

@@ -1,0 +1,176 @@
+/**
+ * The figures of each job type: what has changed, and how its steps do. Both come from the roll-up (stats.ts).
+ *
+ * A change is shown, and raises no alert, because a slower handler or a quiet producer may well be intended.
+ */
+import { MAX_STATS_GROUPS } from '../lib/limits.ts';
+import type { Sql } from '../lib/ports.ts';
+import { filterValues, listWorkers, percentileMs, WITH_PERIOD } from './stats.ts';
+import type { StatsFilter } from './stats.ts';
+
+export const CHANGES = ['less_success', 'slower', 'faster', 'stopped', 'fewer', 'more'] as const;
+type Change = (typeof CHANGES)[number];
+
+const MINUTE_MS = 60_000;
+const HOUR_MS = 3_600_000;
+const DAY_MS = 86_400_000;
+
+/** The steps that the roll-up keeps, the oldest split that each serves, and how far it looks back from there. */
+const SCALES = [
+  { stepMs: MINUTE_MS, maxAgeMs: HOUR_MS, beforeMs: 2 * HOUR_MS - MINUTE_MS },
+  { stepMs: HOUR_MS / 2, maxAgeMs: DAY_MS, beforeMs: DAY_MS },
+  { stepMs: 2 * HOUR_MS, maxAgeMs: 7 * DAY_MS, beforeMs: 7 * DAY_MS },
+];
+
+const NOTHING = { added: 0, done: 0, lost: 0, runs: '0', steps_with_arrivals: 0 };
+type Sums = typeof NOTHING;
+/** One side of a comparison, and its length. */
+type Side = Sums & { readonly ms: number };
+
+/** Compares arrivals, success and run time of each type with the time before, and across the newest deploy. */
+export async function compareTypes(sql: Sql, { queues, type }: Omit<StatsFilter, 'range'>) {
+  const {
+    at,
+    complete_until,
+    versions: [newest],
+  } = await listWorkers(sql, queues);
+  const now = Date.parse(at);
+  const windows = [
+    newest && toWindow('deploy', now, now - Date.parse(newest.first_at)),
+    toWindow('5m', now, 5 * MINUTE_MS),
+    toWindow('1h', now, HOUR_MS),
+    toWindow('24h', now, DAY_MS),
+  ].filter((window) => window !== undefined);
+  const rows = await sql.query<
+    Record<'period' | 'queue' | 'type', string> &
+      Record<'before' | 'after', (Sums & { since: string }) | null>
+  >(
+    'select period, queue, type, before, after from leasehold.compare_stats($1::jsonb, $2::jsonb, $3::text)',
+    [JSON.stringify(windows), queues === undefined ? null : JSON.stringify(queues), type ?? null],
+  );
+  const comparisons = windows.map(
+    ({ period, step_seconds, before_from, before_until, after_from }) => {
+      const types = rows
+        .filter((row) => row.period === period)
+        .map((row) => {
+          const before = {
+            ...(row.before ?? NOTHING),
+            ms: Date.parse(before_until) - Date.parse(row.before?.since ?? before_from),
+          };
+          const after = { ...(row.after ?? NOTHING), ms: now - Date.parse(after_from) };
+          // While the roll-up is behind, every producer would seem to have stopped.
+          const changes =
+            complete_until === null
+              ? [
+                  compareSuccess(before, after),
+                  compareRunTime(before, after),
+                  compareArrivals(before, after, step_seconds * 1000),
+                ].filter((change) => change !== undefined)
+              : [];
+          return {
+            queue: row.queue,
+            type: row.type,
+            before: toFigures(before),
+            after: toFigures(after),
+            changes,
+          };
+        })
+        .toSorted((left, right) => right.changes.length - left.changes.length)
+        .slice(0, MAX_STATS_GROUPS);
+      const version = period === 'deploy' && newest ? newest.version : null;
+      return { period, version, before_from, after_from, types };
+    },
+  );
+  return { complete_until, comparisons: comparisons.filter(({ types }) => types.length > 0) };
+}
+
+/** The whole steps on both sides of the time `ageMs` ago, if the roll-up has them. */
+function toWindow(period: '5m' | '1h' | '24h' | 'deploy', now: number, ageMs: number) {
+  const scale = SCALES.find(({ maxAgeMs }) => ageMs <= maxAgeMs);
+  if (scale === undefined) return undefined;
+  const split = Math.floor((now - ageMs) / scale.stepMs) * scale.stepMs;
+  // The step of a deploy has jobs of both versions.
+  const after = period === 'deploy' ? split + scale.stepMs : split;
+  if (after >= now) return undefined;
+  return {
+    period,
+    step_seconds: scale.stepMs / 1000,
+    before_from: new Date(split - scale.beforeMs).toISOString(),
+    before_until: new Date(split).toISOString(),
+    after_from: new Date(after).toISOString(),
+  };
+}
+
+function toFigures({ added, done, lost, runs, ms }: Side) {
+  return {
+    added_per_hour: (added * HOUR_MS) / ms,
+    done,
+    success_rate: done + lost === 0 ? null : done / (done + lost),
+    run_p50_ms: percentileMs(runs, 50),
+  };
+}
+
+const FACTOR = 3;
+const MIN_JOBS = 5;
+
+/** A fall of 10 points that is also three standard errors large (the z-test for two proportions). */
+function compareSuccess(before: Side, after: Side): Change | undefined {
+  const [earlier, later] = [before.done + before.lost, after.done + after.lost];
+  if (earlier < MIN_JOBS || after.lost < 3) return undefined;
+  const pooled = (before.done + after.done) / (earlier + later);
+  const error = Math.sqrt(pooled * (1 - pooled) * (1 / earlier + 1 / later));
+  return before.done / earlier - after.done / later >= Math.max(0.1, 3 * error)
+    ? 'less_success'
+    : undefined;
+}
+
+/** The median of a mix of short and long jobs jumps by chance, so three quarters of the jobs must be well past the old one. */
+function compareRunTime(before: Side, after: Side): Change | undefined {
+  const old = percentileMs(before.runs, 50);
+  const [low, median, high] = [25, 50, 75].map((percent) => percentileMs(after.runs, percent));
+  if (!old || !low || !median || !high) return undefined;
+  if (Math.min(before.done, after.done) < MIN_JOBS || Math.abs(median - old) < 50) return undefined;
+  if (median >= FACTOR * old && low >= 2 * old) return 'slower';
+  return median <= old / FACTOR && high <= old / 2 ? 'faster' : undefined;
+}
+
+/** Only a steady producer can change: one whose jobs would have come in four of the later steps. A batch just ends. */
+function compareArrivals(before: Side, after: Side, stepMs: number): Change | undefined {
+  const share = after.ms / before.ms;
+  if (before.steps_with_arrivals * Math.min(share, 1) < 4) return undefined;
+  if (after.added === 0) return 'stopped';
+  const expected = before.added * share;
+  // One large batch distorts the rate, but matters less the more of the steps have jobs.
+  if (Math.abs(after.added - expected) < 20 || before.steps_with_arrivals * stepMs < before.ms / 2)
+    return undefined;
+  if (after.added >= FACTOR * expected) return 'more';
+  return after.added <= expected / FACTOR ? 'fewer' : undefined;
+}
+
+const LIST_STEPS = `${WITH_PERIOD},
+  found as (
+    select s.queue, s.type, s.name, s.runs, s.failures, s.times
+    from period p, leasehold.list_step_stats($1::int, p.start, $3::jsonb, $4::text) s
+    order by s.failures desc, s.runs desc, s.queue, s.type, s.name
+    limit $5::int
+  )
+  select (select to_jsonb(min(g.since)) from leasehold.stats_gap() g) as gap, (select jsonb_agg(f) from found f) as steps`;
+
+type StepRow = Record<'queue' | 'type' | 'times', string> &
+  Record<'runs' | 'failures', number> & { name: string | null };
+
+/** Counts the tries of each kind of step. The one with the most failures comes first. */
+export async function listSteps(sql: Sql, input: StatsFilter) {
+  const [row] = await sql.query<{ gap: string | null; steps: StepRow[] | null }>(LIST_STEPS, [
+    ...filterValues(input),
+    MAX_STATS_GROUPS,
+  ]);
+  return {
+    complete_until: row?.gap ? new Date(row.gap).toISOString() : null,
+    steps: (row?.steps ?? []).map(({ times, ...step }) => ({
+      ...step,
+      run_p50_ms: percentileMs(times, 50),
+      run_p95_ms: percentileMs(times, 95),
+    })),
+  };
+}
