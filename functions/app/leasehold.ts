@@ -221,7 +221,7 @@ function createRuntime(options: LeaseholdOptions, parts: RuntimeOptions & CorePa
         type: ALERT_TYPE,
         schema: unchecked(),
         run: async (job, ctx): Promise<void> => {
-          await onAlert((await loadAlerts()).toAlert(job, forDispatch), ctx);
+          await onAlert(await (await loadAlerts()).readAlert(job, forDispatch), ctx);
         },
       }),
     );
@@ -310,7 +310,10 @@ function createRuntime(options: LeaseholdOptions, parts: RuntimeOptions & CorePa
 
 const loadAlerts = () => import('../../shared/alerts/alerts.ts');
 
-async function watchProblems(deps: DispatchDeps, poll: PollFacts): Promise<number> {
+async function watchProblems(
+  deps: DispatchDeps,
+  poll: PollFacts | { error: unknown },
+): Promise<number> {
   return (await loadAlerts()).watchProblems(deps, poll);
 }
 

@@ -74,7 +74,7 @@ export interface LeaseholdOptions<List extends readonly Job[] = readonly Job[]> 
    * `leasehold dev` shows the error in your terminal.
    */
   readonly onError?: OnError;
-  /** Called once when a problem begins, such as a failing queue, and once when it is over. It runs as a job, so it is retried. */
+  /** Called when a problem begins, such as a failing queue, when it becomes critical, and when it is over. It runs as a job, so it is retried. */
   readonly onAlert?: OnAlert;
   /** Your own logger: pino, winston or `console`. It gets all events. Default: only problems, as lines of JSON on the console. */
   readonly logger?: Logger;

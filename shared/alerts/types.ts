@@ -5,13 +5,23 @@ import type { Problem } from '../health/problems.ts';
 export interface Alert {
   /** The id of the job that delivers it. A retry has the same, so use it as an idempotency key. */
   readonly id: string;
-  /** Each kind and queue gets `firing`, and then `resolved` once. `dead` fires again for a new group of errors. */
+  /** Each kind, queue and severity gets `firing`, and then `resolved` once. `dead` fires again for a new group of errors. */
   readonly status: 'firing' | 'resolved';
+  /** Page a person for `critical`. A warning that becomes critical fires again, and each of the two is resolved on its own. */
+  readonly severity: Problem['severity'];
   /** The same name as in `leasehold status` and in the metrics. */
   readonly kind: Problem['kind'];
-  /** The queues in which it has begun or ended together. Empty for the relay. */
+  /** The queues in which it has begun or ended together. Empty for the relay, and for a full pool. */
   readonly queues: readonly string[];
-  /** Plain text for a person. It quotes only names from your code. At the end, it sums up the incident. */
+  /** The facts, per queue. Unlike `message`, they can hold text that a caller has chosen, so escape them. */
+  readonly problems: readonly (Pick<
+    Problem,
+    'queue' | 'since' | 'count' | 'capped' | 'total' | 'type' | 'step' | 'version'
+  > & {
+    /** The code of the most common error. Like `step`, it is known only while the problem lasts. */
+    readonly errorCode?: string | undefined;
+  })[];
+  /** Plain text for a person, with a line for each of the first 20 queues. It quotes only names from your code. At the end, it sums up the incident. */
   readonly message: string;
   /** The page of the dashboard. Without `LEASEHOLD_URL`, it is only a path. */
   readonly url: string;

@@ -7,7 +7,6 @@ import type { CallContext } from './operation.ts';
 import { callValue } from '../database/call-sql.ts';
 import { checkSchema, SCHEMA_VERSION } from '../database/schema.ts';
 import { describeProblem, readProblems } from '../health/problems.ts';
-import type { Problem } from '../health/problems.ts';
 import { waitAtMost } from '../lib/async.ts';
 import { defined } from '../lib/collections.ts';
 import { ERROR_CODES } from '../lib/error-codes.ts';
@@ -159,7 +158,7 @@ export const SERVICE_API = {
       route: 'GET /v1/ready',
       summary: 'Check that the service is ready',
       description:
-        'Checks that the database responds and that its schema fits the code. With `check=work`, it also fails while writes fail, an alert is undelivered after 2 minutes, or work stands still in any queue: use that for a monitor, not for a load balancer. The response names only queues that the token may use. Each call wakes a sleeping database.',
+        'Checks that the database responds and that its schema fits the code. With `check=work`, it also fails while writes fail, an alert is undelivered after 2 minutes, or any queue has a critical problem: use that for a monitor, not for a load balancer. The response names only queues that the token may use. Each call wakes a sleeping database.',
       access: 'read',
       queueCheck: 'none',
       database: false, // the handler checks the schema itself
@@ -306,18 +305,6 @@ const READY_TIMEOUT_MS = 8000;
 const READY_RETRY_SECONDS = 5;
 const DELIVERY_MS = 120_000;
 
-/** These can wait for a person for days. A monitor that is red for so long would hide the next outage. */
-const LASTING = new Set<Problem['kind']>([
-  'quarantined',
-  'dead',
-  'dead_children',
-  'stalled',
-  'app_conflict',
-  'blocked_key',
-  'stuck_undo',
-  'unanswered',
-]);
-
 /** @throws {LeaseholdError} `work_stalled`, also if alerts don't get through; `database_unavailable` */
 async function checkWork(call: CallContext, signal: AbortSignal): Promise<void> {
   // Only a write shows that the database is not read-only, full, or waiting for a standby.
@@ -327,11 +314,8 @@ async function checkWork(call: CallContext, signal: AbortSignal): Promise<void> 
     throw new LeaseholdError('work_stalled', `An alert is undelivered in ${ALERT_TYPE}.`);
   const report = await readProblems(call.sql);
   if (report.databases_left_out?.length) throw notReady(undefined);
-  // If only some jobs of a type fail, the queue still makes progress, so that is no outage.
-  const isPartial = ({ cause, count, total = 0 }: Problem) =>
-    cause === 'some_jobs' || 2 * count < total;
   const stalled = report.problems.filter(
-    (one) => !(LASTING.has(one.kind) || isPartial(one)) || one.queue === ALERT_TYPE,
+    (one) => one.severity === 'critical' || one.queue === ALERT_TYPE,
   );
   if (stalled.length === 0) return;
   const named = stalled.find(({ queue }) => allowsQueue(call, queue ?? ''));

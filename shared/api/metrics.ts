@@ -49,7 +49,7 @@ const queue = ['queue'] as const;
 export const MEASURES = {
   leasehold_problem_age_seconds: {
     help: 'Age of each problem that the dashboard names, such as failing. The relay has no queue.',
-    labels: ['queue', 'kind'],
+    labels: ['queue', 'kind', 'severity'],
   },
   leasehold_oldest_due_age_seconds: {
     help: 'Time since the oldest job that could be claimed now came due.',
@@ -180,8 +180,12 @@ export function toSamples(metrics: Metrics, nowMs: number): readonly Sample[] {
     ? Math.max(1, (readMs - Date.parse(metrics.recent.from)) / 1000)
     : WINDOW_MS / 1000;
   return [
-    ...metrics.problems.map(({ queue, kind, since }) =>
-      sample('leasehold_problem_age_seconds', age(since, nowMs), { queue: queue ?? '', kind }),
+    ...metrics.problems.map(({ queue, kind, severity, since }) =>
+      sample('leasehold_problem_age_seconds', age(since, nowMs), {
+        queue: queue ?? '',
+        kind,
+        severity,
+      }),
     ),
     ...metrics.queues.flatMap((queue) => queueSamples(queue, metrics.counted_up_to, nowMs)),
     ...metrics.queues.flatMap(({ name }) =>

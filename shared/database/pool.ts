@@ -8,7 +8,7 @@ export const POOL_WAIT_MS = 15_000;
 /** Sent to a caller who gets `database_unavailable`. */
 export const RETRY_AFTER_SECONDS = 5;
 
-const POOL_EXHAUSTED =
+export const POOL_EXHAUSTED =
   'The pool has no free connection. Raise its `max`, or find the code that holds its connections.';
 const WARNED = new WeakSet<Logger>();
 

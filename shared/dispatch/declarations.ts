@@ -136,18 +136,24 @@ export function collectDeclarations({ name, jobs, queues = {}, limits: shared = 
   );
   // These belong to a type, but are stored, merged and removed like the limits of its queue.
   for (const { type, queue, '~options': options } of own) {
-    const { onDead, onCancel, internal, sla } = options;
+    const { onDead, onCancel, internal } = options;
+    const toPeriod = (option: 'sla' | 'expectSuccessEvery', sla = options[option]) =>
+      sla === undefined
+        ? sla
+        : toQueueSettings({ sla }, (_, rule) => invalid(`${option} of "${type}"`, rule))
+            .sla_seconds;
     const flags = {
       on_dead: onDead,
       on_cancel: onCancel,
       internal,
       keyed: hasKeys(options),
-      sla: sla === undefined ? undefined : toSettings(queue, { sla }).sla_seconds,
+      sla: toPeriod('sla'),
+      success: toPeriod('expectSuccessEvery'),
     };
     for (const [flag, value] of Object.entries(defined(flags)))
       settings.set(queue, {
         ...settings.get(queue),
-        [`${flag}:${type}`]: flag === 'sla' ? value : Boolean(value),
+        [`${flag}:${type}`]: flag === 'sla' || flag === 'success' ? value : Boolean(value),
       });
   }
   const schedules = new Map<string, object>();

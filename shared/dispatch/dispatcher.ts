@@ -126,6 +126,7 @@ async function runAndSetTimer(
     const last = before.state === 'failed' ? before : { since: clock.now(), until: 0 };
     const until = last.until > clock.now() ? last.until : getRetryAt(deps, last.since);
     dispatcher.tick = { state: 'failed', since: last.since, until };
+    await deps.watchProblems?.(deps, failure);
   }
   const wakeAt = Math.min(nextAt, getNextTickAt(deps));
   const successor = wakeAt < Infinity ? await handOver(deps, wakeAt, signal) : undefined;

@@ -152,8 +152,11 @@ export interface DispatchDeps extends SqlStoreDeps, Pick<TokenDeps, 'devToken' |
   readonly outbound: Outbound;
   readonly declared?: Declared;
   readonly enqueueHooks?: Chain;
-  /** Only with `onAlert`. Each poll calls it, and learns the latest time for the next one (`shared/alerts/`). */
-  readonly watchProblems?: (deps: DispatchDeps, poll: PollFacts) => Promise<number>;
+  /** Only with `onAlert`. Each poll calls it, also one that fails, and learns the latest time for the next one (`shared/alerts/`). */
+  readonly watchProblems?: (
+    deps: DispatchDeps,
+    poll: PollFacts | { error: unknown },
+  ) => Promise<number>;
   /** Where the relay publishes events of the outbox. Undefined: this deployment publishes none. */
   readonly publisher?: Publisher;
   readonly use: readonly { readonly relayPass?: typeof relayPass }[];

@@ -98,6 +98,8 @@ export interface JobOptions<
   readonly backoff?: Backoff;
   /** A job is reported as late if it has not ended this long after it was first due. It still runs. Default: it is late after 4 minutes without a slot. */
   readonly sla?: Duration;
+  /** Raises a critical alert when no job of this type has succeeded for this long, also if none was added. Leave room for the run: `'25 h'` for a daily job. Default: none. */
+  readonly expectSuccessEvery?: Duration;
   /** Adds the job whenever one of these events is published, with its data as the payload (docs/guides/events.md). */
   readonly on?: [EventInput<On>] extends [NoInfer<Input>]
     ? readonly On[]

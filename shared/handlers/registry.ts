@@ -223,6 +223,7 @@ const JOB_OPTIONS: Readonly<Record<keyof JobDefinition, true>> = {
   keyAfterDeath: true,
   backoff: true,
   sla: true,
+  expectSuccessEvery: true,
   on: true,
   cron: true,
   timeZone: true,

@@ -8,6 +8,7 @@ export const PROBLEM_KINDS = [
   'no_worker',
   'failing',
   'missed_schedule',
+  'no_success',
   'unknown_type',
   'app_conflict',
   'stuck_relay',
@@ -21,7 +22,7 @@ export const PROBLEM_KINDS = [
   'unanswered',
 ] as const;
 
-/** What shows that a type is `failing`, that it is `late` although no job waits for a slot, or that an undo is stuck. */
+/** What shows that a type is `failing`, that it is `late` although no job waits for a slot, or that an undo is stuck. Only alerts have `pool`. */
 export const PROBLEM_CAUSES = [
   'attempts',
   'some_jobs',
@@ -32,12 +33,15 @@ export const PROBLEM_CAUSES = [
   'key',
   'limit',
   'dead_undo',
+  'pool',
 ] as const;
 
 /** One way in which work does not get done. There is at most one per kind and queue. */
 export interface Problem {
   readonly kind: (typeof PROBLEM_KINDS)[number];
-  /** Null for the relay. */
+  /** `critical`: most work of a type or queue fails or stands still, or an `sla` or an expected success is missed. */
+  readonly severity: 'warning' | 'critical';
+  /** Null for the relay, and for a full pool. */
   readonly queue: string | null;
   /** ISO 8601. It can move while the problem lasts, as when the oldest job is cancelled. */
   readonly since: string;
@@ -50,6 +54,9 @@ export interface Problem {
   readonly total?: number | undefined;
   /** The name of a step that has failed. */
   readonly step?: string | undefined;
+  /** The code of the most common error, and the version of the workers that had it. */
+  readonly error_code?: string | undefined;
+  readonly version?: string | undefined;
   /** How many ordering keys or tenants have only failures, and one of them. */
   readonly keys?: number | undefined;
   readonly key?: string | undefined;
@@ -123,6 +130,10 @@ export function describeProblem(problem: Problem, nowMs: number): string {
       const others = count > 1 ? `, and ${count - 1} more missed a run` : '';
       return `The schedule ${name} ${error ? `fails: ${error}` : `is ${age} overdue`}${others}`;
     }
+    case 'pool':
+      return `The app's pool has had no free connection for ${age}`;
+    case 'no_success':
+      return `${typeInQueue} has had no success for ${age}`;
     case 'unknown_type':
       return `No worker has had a handler for ${typeInQueue} for ${age}`;
     case 'app_conflict':
@@ -158,6 +169,7 @@ export const PROBLEM_ADVICE: Readonly<Record<Problem['kind'], string>> = {
   failing: 'Read its errors, and check the services that it calls',
   no_worker: NO_WORKER_ADVICE,
   missed_schedule: 'Check that the app or its cron runs, and that the schedule shows no error',
+  no_success: 'Check that its jobs are still added, and how the last one has ended',
   unknown_type: 'Deploy a worker that knows the type and its schema version, or cancel its jobs',
   app_conflict: 'The log of the second app names the owner, and what to do after a rename',
   stuck_relay: 'Check the relay and its receiver, and replay or skip quarantined events',
@@ -175,7 +187,7 @@ export const PROBLEM_ADVICE: Readonly<Record<Problem['kind'], string>> = {
 
 /** Returns the page on which a person can act, as a path after the dashboard's address, such as `/errors?queue=emails`. */
 export function toDashboardPath({ kind, queue, job_id }: Problem): string {
-  if (queue === null) return '/outbox';
+  if (queue === null) return kind === 'stuck_relay' ? '/outbox' : '/workers';
   if (job_id !== undefined) return `/jobs/${job_id}`;
   const name = encodeURIComponent(queue);
   if (kind === 'failing' || kind === 'dead') return `/errors?queue=${name}`;

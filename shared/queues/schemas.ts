@@ -184,6 +184,9 @@ const queueOverview = z.object({
 
 const problem = cappedCount.extend({
   kind: openEnum(PROBLEM_KINDS),
+  severity: z
+    .enum(['warning', 'critical'])
+    .describe('is critical if most work fails or stands still, or a declared time is missed'),
   queue: z.string().nullable().meta({ description: 'is null for the relay' }),
   since: instantText,
   cause: openEnum(PROBLEM_CAUSES).optional(),
@@ -201,6 +204,8 @@ const problem = cappedCount.extend({
     .optional()
     .meta({ description: 'has a hash of each group of errors among the newest dead jobs' }),
   type: z.string().optional(),
+  error_code: z.string().optional(),
+  version: z.string().optional(),
   schedule: z.string().optional(),
   error: z.string().optional(),
   job_id: uuidText.optional(),

@@ -4,7 +4,7 @@ import type { LogEvent } from '../../../shared/history/schemas.ts';
 import type { CappedCount } from '../../../shared/lib/fields.ts';
 import type { Overview, QueueOverview } from '../../../shared/queues/schemas.ts';
 import type { Stats } from '../../../shared/api/stats.ts';
-import { secondsSince } from './parts/format.ts';
+import { percent, secondsSince } from './parts/format.ts';
 
 /** A queue that finished a job within this time is not idle. */
 export const BUSY_SECONDS = 5 * 60;
@@ -12,6 +12,11 @@ export const BUSY_SECONDS = 5 * 60;
 /** The problems of one queue, the worst first. */
 export function getProblems(seen: Overview | undefined, name: string): readonly Problem[] {
   return seen?.problems.filter(({ queue }) => queue === name) ?? [];
+}
+
+/** Jobs that keep failing have not ended, so a perfect rate would speak only of the others. It then counts as unknown. */
+export function getSuccessRate(ofEnded: number | null, isFailing = false): number | null {
+  return isFailing && percent(ofEnded) === percent(1) ? null : ofEnded;
 }
 
 /** Whether a job has finished in the last few minutes. */

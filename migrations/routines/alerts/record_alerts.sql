@@ -3,10 +3,12 @@
 --
 --   p_report  the result of leasehold.problems(). The caller passes it on, because behind a shard router it covers all databases
 --
+-- - Each severity of a problem begins and ends on its own, so an open warning never hides an outage. While the problem is
+--   critical, its warning neither begins nor ends.
 -- - A problem has ended when it was gone for 2 minutes. Each time that it returns within an hour of its end, it must be gone
 --   four times as long, up to an hour.
 -- - A new group of errors among the dead jobs fires again, after 2 minutes at first, and then four times as long, up to an hour.
--- - Problems of one kind share a job. Each kind gets at most one job for begins and one for ends in 2 minutes.
+-- - Problems of one kind and severity share a job: at most one for begins and one for ends in 2 minutes, or 30 seconds if critical.
 -- - The queue of the alerts raises none, a report that lacks a database ends none, and an outdated report changes nothing.
 --
 -- Returns whether such a job needs a worker, and when to call again even if nothing happens; null: never.
@@ -35,49 +37,56 @@ begin
   if found then
     delete from leasehold.alerts a where a.status = 'resolved' and coalesce(a.sent_at < v_at - interval '1 hour', a.gone_at is not null);
     with seen as (
-      select p ->> 'kind' as kind, coalesce(p ->> 'queue', '') as queue, p - 'errors' - 'key' - 'step' || jsonb_build_object('at', p_report -> 'at') as problem,
+      select p ->> 'kind' as kind, coalesce(p ->> 'queue', '') as queue, p ->> 'severity' as severity,
+        -- These may hold personal data, which the erasure of a job would not find here.
+        p - '{errors,key,step,error_code}'::text[] || jsonb_build_object('at', p_report -> 'at') as problem,
         coalesce(p -> 'errors', '[]') as errors
       from jsonb_array_elements(p_report -> 'problems') p
       where p ->> 'queue' is distinct from 'leasehold.alert'
     ), gone as (
       update leasehold.alerts a set gone_at = v_at
-      where a.gone_at is null and not v_is_partial and (a.kind, a.queue) not in (select s.kind, s.queue from seen s)
+      where a.gone_at is null and not v_is_partial and not exists (
+        select from seen s where (s.kind, s.queue) = (a.kind, a.queue) and s.severity in (a.severity, 'critical')
+      )
     )
-    insert into leasehold.alerts as a (kind, queue, problem, errors)
-    select s.kind, s.queue, s.problem, s.errors from seen s
-    on conflict (kind, queue) do update
+    insert into leasehold.alerts as a (kind, queue, severity, problem, errors)
+    select s.kind, s.queue, s.severity, s.problem, s.errors from seen s
+    on conflict (kind, queue, severity) do update
     set gone_at = null, errors = excluded.errors,
       problem = case when a.status = 'resolved' or excluded.problem -> 'count' >= a.problem -> 'count' then excluded.problem else a.problem end;
 
     for r in
-      select c.kind, c.status, (array_agg(c.queue order by c.queue))[:500] as queues
+      select c.kind, c.severity, c.status, (array_agg(c.queue order by c.queue))[:100] as queues
       from leasehold.pending_alerts(v_gap) c
       where c.send_at <= v_at and (c.status = 'firing' or not v_is_partial)
-      group by c.kind, c.status
-      order by c.status, c.kind
+      group by c.kind, c.severity, c.status
+      order by c.status, c.severity, c.kind
     loop
       update leasehold.alerts a
       set status = r.status, sent_at = v_at, fired_at = case a.status when 'resolved' then v_at else a.fired_at end,
         quiet_for = case a.status when 'resolved' then least(coalesce(a.quiet_for * 4, v_gap), interval '1 hour') else a.quiet_for end,
         repeat_after = case when a.status = r.status and a.sent_at > v_at - interval '2 hours' then least(a.repeat_after * 4, '1 hour') else v_gap end,
         told_errors = a.errors
-      where a.kind = r.kind and a.queue = any (r.queues);
+      where a.kind = r.kind and a.severity = r.severity and a.queue = any (r.queues);
       -- A queue with "declared" is exempt from the limit on queues. Alerts share one ordering key, so a long backoff would
       -- delay all.
       insert into leasehold.queues (name, declared, key_after_death, max_attempts, backoff_max_ms)
       values ('leasehold.alert', '{}', 'continue', 30, 300000)
       on conflict do nothing;
       perform leasehold.enqueue(leasehold.new_job_id(), 'leasehold.alert', 'leasehold.alert',
-        jsonb_build_object('status', r.status, 'queues', array_remove(r.queues, ''), 'problem', a.problem,
-          'is_repeat', a.fired_at < v_at, 'seconds', extract(epoch from a.gone_at - s.since), 'outcomes', (
+        jsonb_build_object('status', r.status, 'problems', a.problems,
+          'is_repeat', a.is_repeat, 'seconds', extract(epoch from a.gone_at - a.since), 'outcomes', (
             select jsonb_build_object('done', sum(c.done), 'dead', sum(c.dead), 'expired', sum(c.expired))
-            from leasehold.current_stats(s.step, date_bin(make_interval(secs => s.step), s.since, 'epoch'), v_at, to_jsonb(r.queues), null) c
+            from leasehold.current_stats(s.step, date_bin(make_interval(secs => s.step), a.since, 'epoch'), v_at, to_jsonb(r.queues), null) c
             where r.status = 'resolved' and c.fingerprint = ''
           )),
         p_actor => 'dispatcher', p_ordering_key => 'alerts')
-      from leasehold.alerts a, least(a.fired_at, (a.problem ->> 'since')::timestamptz) b (since),
-        lateral (select b.since, case when b.since > v_at - interval '3 hours' then 60 else 7200 end as step) s
-      where a.kind = r.kind and a.queue = r.queues[1];
+      from (
+        select jsonb_agg(x.problem order by x.queue) as problems, bool_and(x.fired_at < v_at) as is_repeat, max(x.gone_at) as gone_at,
+          min(least(x.fired_at, (x.problem ->> 'since')::timestamptz)) as since
+        from leasehold.alerts x
+        where x.kind = r.kind and x.severity = r.severity and x.queue = any (r.queues)
+      ) a, lateral (select case when a.since > v_at - interval '3 hours' then 60 else 7200 end) s (step);
       v_has_added := true;
     end loop;
   end if;
@@ -94,15 +103,18 @@ $$;
 
 -- leasehold.pending_alerts: the begins and ends that have no job yet, and when they may get one. Internal.
 create or replace function leasehold.pending_alerts(p_gap interval)
-returns table (kind text, queue text, status text, send_at timestamptz)
+returns table (kind text, queue text, severity text, status text, send_at timestamptz)
 language sql
 stable
 as $$
-  select a.kind, a.queue, n.status,
-    greatest(a.gone_at + a.quiet_for, latest.sent_at + p_gap, case when a.status = n.status then a.sent_at + a.repeat_after end, 'epoch')
+  select a.kind, a.queue, a.severity, n.status,
+    greatest(a.gone_at + a.quiet_for, latest.sent_at + p_gap / case a.severity when 'critical' then 4 else 1 end,
+      case when a.status = n.status then a.sent_at + a.repeat_after end, 'epoch')
   from leasehold.alerts a
   cross join lateral (select case when a.gone_at is null then 'firing' else 'resolved' end) n (status)
-  left join (select b.kind, b.status, max(b.sent_at) as sent_at from leasehold.alerts b group by 1, 2) latest
-    on latest.kind = a.kind and latest.status = n.status
-  where a.status <> n.status or a.status = 'firing' and not a.told_errors @> a.errors
+  left join (select b.kind, b.severity, b.status, max(b.sent_at) as sent_at from leasehold.alerts b group by 1, 2, 3) latest
+    on latest.kind = a.kind and latest.severity = a.severity and latest.status = n.status
+  where (a.status <> n.status or a.status = 'firing' and not a.told_errors @> a.errors) and (a.severity = 'critical' or not exists (
+    select from leasehold.alerts c where (c.kind, c.queue, c.severity, c.status) = (a.kind, a.queue, 'critical', 'firing')
+  ))
 $$;

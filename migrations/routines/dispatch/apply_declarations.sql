@@ -67,7 +67,7 @@ begin
       (
         select jsonb_object_agg(d.key, d.value)
         from jsonb_each(p.value) d
-        where q.declared -> d.key is distinct from d.value and d.key !~ '^(on_dead|on_cancel|internal|keyed|sla):'
+        where q.declared -> d.key is distinct from d.value and d.key !~ '^(on_dead|on_cancel|internal|keyed|sla|success):'
       )
     from jsonb_each(p_queues) p
     left join leasehold.queues q on q.name = p.key
@@ -90,6 +90,7 @@ begin
     end if;
     changed := true;
   end loop;
+  perform leasehold.note_successes('{}') where changed;
 
   not_applied := array(
     select s.name from leasehold.schedules s where p_schedules ? s.name and s.declared is null order by s.name

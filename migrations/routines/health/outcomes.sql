@@ -4,7 +4,7 @@
 -- does not end when its retries get rare. Internal.
 --
 --   cause      outcomes                         a good minute has     a streak is a problem
---   ends       jobs that die                    less than 5 % bad     from 3 in 15 minutes
+--   ends       jobs that die                    less than 5 % bad     from 3, if clearly over 5 % of the last 15 minutes
 --   expiry     jobs that expire                 none                  at once, because they leave no dead job
 --   step       caught errors of a kind of step  less than 80 %        from 3. Of all steps of the type together: 50 %, from 10
 --   sla        jobs that end just too late      none                  at once, for 2 minutes
@@ -15,7 +15,10 @@
 -- must be below 0.001. So three failures are a problem for a type that never fails, but not for one with 30 % of failed attempts.
 -- Jobs that have ended cannot show a recovery. Their problem ends with a later good minute, or after 15 minutes; after 3 if
 -- the dead jobs were retried or cancelled.
-create or replace function leasehold.bad_streaks(p_tried leasehold.job_state[]) returns setof leasehold.finding
+--
+-- A streak is critical when most jobs of the type fail. That counts jobs and keys, not attempts, because the retries of one
+-- customer can outnumber all other work. For jobs that have ended, it counts the outage: the minutes since at least half went well.
+create or replace function leasehold.bad_streaks(p_tried leasehold.job_state[], p_stats leasehold.stats[]) returns setof leasehold.finding
 language sql
 stable
 as $$
@@ -50,7 +53,7 @@ as $$
   ),
   outcomes (queue, type, cause, step_kind, bad_share, at, good, bad, own, own_at, job_id) as (
     select s.queue, s.type, o.cause, o.step_kind, o.bad_share, s.at, o.good, o.bad, 0, null::timestamptz, s.last_job_id
-    from leasehold.recent_stats(array(select t.queue from types t)) s
+    from unnest(p_stats) s
     left join types t on (t.queue, t.type) = (s.queue, s.type)
     cross join lateral (values
       ('ends', '', 0.05, s.done, s.dead), ('expiry', '', 1e-9, s.done, s.expired), ('sla', '', 0, 0, s.late),
@@ -62,7 +65,8 @@ as $$
     select f.queue, f.type, 'attempts', '', 0.9, date_bin('1 minute', f.at, 'epoch'), 0, 0, 1, f.at, null from failures f
   ),
   minutes as materialized (
-    select m.*, max(m.at) filter (where not m.is_good) over subject as last_bad_at, max(m.at) filter (where m.is_good) over subject as last_good_at
+    select m.*, max(m.at) filter (where not m.is_good) over subject as last_bad_at, max(m.at) filter (where m.is_good) over subject as last_good_at,
+      m.at > coalesce(max(m.at) filter (where m.good >= m.bad) over subject, '-infinity') as is_outage
     from (
       select o.queue, o.type, o.cause, o.step_kind, o.at, sum(o.good) as good, greatest(sum(o.bad), sum(o.own)) as bad,
         sum(o.bad) < o.bad_share * sum(o.good + o.bad) as is_good, min(o.own_at) as own_at, max(o.job_id::text)::uuid as job_id
@@ -75,6 +79,10 @@ as $$
     select m.queue, m.type, m.cause, m.step_kind, m.last_bad_at, coalesce(m.last_good_at, '-infinity') as last_good_at,
       sum(m.good) as all_good, sum(m.bad) as all_bad, max(m.at) filter (where m.good > 0) as last_success_at,
       sum(m.good) filter (where m.is_in) as good, sum(m.bad) filter (where m.is_in) as bad,
+      sum(m.good + m.bad) filter (where m.at > m.last_bad_at - interval '15 minutes') as window_total,
+      coalesce(sum(m.good) filter (where m.at >= date_bin('1 minute', statement_timestamp(), 'epoch') - interval '3 minutes'), 0) as recent_good,
+      sum(m.good) filter (where m.is_outage) as outage_good, sum(m.bad) filter (where m.is_outage) as outage_bad,
+      min(m.at) filter (where m.is_outage) as outage_at,
       min(m.at) filter (where m.is_in) as first_at, min(m.own_at) filter (where m.is_in) as own_at,
       max(m.job_id::text) filter (where m.is_in)::uuid as job_id
     from (
@@ -117,7 +125,12 @@ as $$
       or ((select leasehold.key_successes()) ->> (a.queue || ' ' || f.key))::timestamptz > f.first_at is not true)
   )
   select 'failing', a.queue, c.since, c.since + interval '1 minute', c.jobs,
-    jsonb_build_object('cause', c.cause, 'type', a.type, 'key', l.key, 'keys', nullif(l.keys, 0), 'job_id', c.job_id)
+    jsonb_build_object('cause', c.cause, 'type', a.type, 'key', l.key, 'keys', nullif(l.keys, 0), 'job_id', c.job_id,
+      'samples', coalesce(case when c.job_id is null then n.samples end, array[l.job_id]), 'critical_at', case
+        -- The retrying jobs are a sample of at least 50, so that many suffice where 90 % of the attempts fail.
+        when n.subjects >= 3 and n.jobs > case c.cause when 'attempts' then least(a.good, 49) else a.recent_good end then c.since
+        when n.subjects > 0 and c.cause = 'attempts' then greatest(c.since, a.last_success_at + interval '4 minutes')
+      end)
   from attempts a
   cross join lateral (
     select min(x.first_at) filter (where x.is_among_successes) as since, sum(x.jobs)::bigint as jobs, count(x.key) as keys, min(x.key) as key,
@@ -127,14 +140,30 @@ as $$
   cross join lateral (values
     -- A bad minute may have a few successes. Each offsets two failures, because the formula assumes an unbroken streak.
     ('attempts', case when a.last_bad_at > a.last_good_at and a.bad - 2 * a.good >= a.unlikely
-      then least(a.own_at, a.first_at + interval '1 minute') end, a.jobs, null),
-    ('some_jobs', l.since, l.jobs, l.job_id)
-  ) c (cause, since, jobs, job_id)
+      then least(a.own_at, a.first_at + interval '1 minute') end, a.jobs, null, a.last_good_at),
+    ('some_jobs', l.since, l.jobs, l.job_id, date_bin('1 minute', statement_timestamp(), 'epoch') - interval '3 minutes')
+  ) c (cause, since, jobs, job_id, new_from)
+  cross join lateral (
+    -- Keys and jobs that were already failing while others succeeded say nothing about those others.
+    select count(*) as subjects, sum(k.jobs) as jobs, (array_agg(k.job_id))[:20] as samples
+    from (
+      select count(*) as jobs, min(r.job_id::text)::uuid as job_id
+      from retrying r
+      cross join lateral (
+        select min(e.at) from (
+          select x.at from leasehold.job_events x where x.job_id = r.job_id and leasehold.is_failure(x.type, x.details) order by x.id desc limit r.failures
+        ) e
+      ) f (at)
+      where c.since is not null and (r.queue, r.type) = (a.queue, a.type)
+      group by coalesce(r.key, r.job_id::text)
+      having min(f.at) >= c.new_from
+    ) k
+  ) n
   where c.since is not null
   union all
-  select f.kind, s.queue, s.first_at, f.begins_at, s.bad::bigint, jsonb_build_object(
-    'cause', s.cause, 'type', s.type, 'count', s.bad, 'capped', false,
-    'total', s.good + s.bad, 'step', (
+  select f.kind, s.queue, w.since, f.begins_at, w.bad::bigint, jsonb_build_object(
+    'cause', s.cause, 'type', s.type, 'count', w.bad, 'capped', false, 'critical_at', w.critical_at, 'samples', array[s.job_id],
+    'total', w.good + w.bad, 'step', (
       select e.details ->> 'name' from leasehold.job_events e
       where e.job_id = s.job_id and e.type = 'step' and e.error is not null and leasehold.step_kind(e.details ->> 'name') = s.step_kind
       limit 1
@@ -146,12 +175,57 @@ as $$
     ) then 4 else 16 end
   ) e (ends_at)
   cross join lateral (values
+    -- Three standard deviations above 5 %, because a steady 3 % often exceeds 5 % of a few jobs.
+    (s.first_at, s.good, s.bad, null, s.cause <> 'ends' or s.bad >= 0.05 * s.window_total + 3 * sqrt(0.05 * s.window_total)),
+    -- The same test of chance as for attempts. One kind of step is never most of the work.
+    (s.outage_at, s.outage_good, s.outage_bad, s.outage_at + interval '1 minute', s.step_kind = '' and s.cause <> 'sla'
+      and s.outage_bad - s.outage_good >= greatest(3,
+        ln(0.001 / greatest(s.all_good, 1)) / ln(least(0.2, (s.all_bad - s.outage_bad + 1) / (s.all_good + 12)))))
+  ) w (since, good, bad, critical_at, is_problem)
+  cross join lateral (values
     -- The first deaths show as "dead" at once.
-    (case s.cause when 'sla' then 'late' else 'failing' end, s.first_at + case s.cause when 'ends' then interval '2 minutes' else '1 minute' end),
+    (case s.cause when 'sla' then 'late' else 'failing' end, w.since + case s.cause when 'ends' then interval '2 minutes' else '1 minute' end),
     (null, e.ends_at)
   ) f (kind, begins_at)
-  where s.cause <> 'attempts' and e.ends_at > statement_timestamp() and s.last_good_at <= s.last_bad_at + interval '2 minutes'
-    and s.bad >= case when s.cause in ('sla', 'expiry') then 1 when s.cause = 'step' and s.step_kind = '' then 10 else 3 end
+  where w.is_problem and s.cause <> 'attempts' and e.ends_at > statement_timestamp() and s.last_good_at <= s.last_bad_at + interval '2 minutes'
+    and w.bad >= case when s.cause in ('sla', 'expiry') then 1 when s.cause = 'step' and s.step_kind = '' then 10 else 3 end
+$$;
+
+-- leasehold.common_error: the most common {"type", "step", "error_code", "version"} among the last errors of a finding's "samples",
+-- or of the 20 newest dead jobs. Internal.
+create or replace function leasehold.common_error(f leasehold.finding) returns jsonb
+language sql
+stable
+as $$
+  select jsonb_build_object('type', j.type, 'step', min(t.name), 'error_code', e.code, 'version', mode() within group (order by e.version))
+  from (
+    select x::uuid from jsonb_array_elements_text(f.facts -> 'samples') x
+    union all
+    (
+      select s.job_id from leasehold.job_state s
+      where (f.kind = 'dead' or f.facts ->> 'cause' = 'ends') and s.queue = f.queue and s.lane = leasehold.lane('dead')
+      order by s.run_at desc
+      limit 20
+    )
+  ) s (job_id)
+  cross join lateral (select x.type from leasehold.jobs x where x.id = s.job_id offset 0) j
+  cross join lateral (
+    select x.error ->> 'code' as code, nullif(leasehold.worker_version(x.actor), '') as version, x.fencing_token
+    from leasehold.job_events x
+    where x.job_id = s.job_id and x.error is not null and (x.type = 'step' or leasehold.is_failure(x.type, x.details))
+    order by x.id desc
+    limit 1
+  ) e
+  left join lateral (
+    select x.name from leasehold.steps x
+    where x.job_id = s.job_id and x.state in ('failed', 'retrying', 'begun') and x.fencing_token < e.fencing_token is not true
+    order by x.id desc
+    limit 1
+  ) t on true
+  where j.type = coalesce(f.facts ->> 'type', j.type)
+  group by j.type, e.code, leasehold.step_kind(t.name)
+  order by count(*) desc, 1
+  limit 1
 $$;
 
 -- leasehold.recent_stats: the stats of p_queues, and of the queues with a bad end in the last 16 minutes. Of the events that are not

@@ -1,19 +1,21 @@
--- Health: the dashboard, the command line, the metrics and the alerts all read it here. Nothing is stored for it.
+-- Health: the dashboard, the command line, the metrics and the alerts all read it here.
 --
 -- It follows from three questions about each job type, so it also notices causes that nobody has listed. The kind of a problem
 -- explains a bad answer, and tells a person what to do.
 --
---   Do its jobs end well?    ends_well     failing, dead, stuck_undo
+--   Do its jobs end well?    ends_well     failing, dead, stuck_undo, no_success
 --   Do they end in time?     ends_in_time  late; unanswered, blocked_key, dead_children and stalled if a person must act
 --   Can work happen at all?  can_work      no_worker, unknown_type, app_conflict, quarantined, missed_schedule, stuck_relay
 --
 -- The answers come from the state of each queue (overview.sql), and from recent outcomes and a sample of live jobs (outcomes.sql).
 -- A wait list that does not move is late too (limits/explain.sql).
+--
+-- A problem is critical when most of the work fails or stands still, or a declared time is missed: see leasehold.critical_at.
 
 -- leasehold.problems: what is wrong now, the worst first. Its cost grows with the number of queues, not of jobs.
 --   p_queues  a JSON array: only these queues, and not the relay; null: all
 --
--- Returns {"at", "problems": [{"kind", "queue", "since", "count", "capped"}], "check_at"}. There is one problem per kind and queue.
+-- Returns {"at", "problems": [{"kind", "severity", "queue", "since", "count", "capped"}], "check_at"}. One problem per kind and queue.
 -- shared/health/problems.ts explains their further fields. `capped`: there are more than `count`.
 -- Before `check_at`, only a write can begin or end a problem. It is null if nothing waits for a time.
 -- Example: select leasehold.problems('["emails"]');
@@ -43,37 +45,98 @@ declare
   v_cap constant int := greatest(50, least(1000, 20000 / greatest(cardinality(v_live), 1)));
   v_unread constant jsonb := to_jsonb(v_live) - array(select r ->> 'name' from jsonb_array_elements(p_read) r);
   v_tried constant leasehold.job_state[] := array(select t from unnest(v_live) q (name), leasehold.tried_jobs(q.name, v_cap) t);
+  v_held leasehold.finding[];
+  v_stats leasehold.stats[];
 begin
   if v_unread <> '[]' then
     p_read := p_read || leasehold.read_queues(v_unread, null, cardinality(v_live), v_cap);
   end if;
+  v_held := array(
+    select f from leasehold.ends_in_time(p_read, v_cap) f
+    union all select f from leasehold.standing_lists(v_cap) f
+    union all select f from leasehold.can_work(p_read, v_tried, v_cap, p_queues is null) f
+  );
+  v_stats := array(select s from leasehold.recent_stats(array(
+    select t.queue from unnest(v_tried) t where t.attempt > 0 or t.fingerprint is not null
+    union select f.queue from unnest(v_held) f where f.kind in ('late', 'blocked_key', 'unknown_type') and f.begins_at <= v_now
+    union select e.queue from leasehold.expected_successes() e
+  )) s);
   return (
     with findings as materialized (
-      select f.* from (
-        select * from leasehold.ends_well(p_read, v_tried)
-        union all select * from leasehold.ends_in_time(p_read, v_cap)
-        union all select * from leasehold.standing_lists(v_cap)
-        union all select * from leasehold.can_work(p_read, v_tried, v_cap, p_queues is null)
+      select f.*, f::leasehold.finding as finding,
+        case when f.kind is not null and f.begins_at <= v_now then leasehold.critical_at(f::leasehold.finding, v_stats) end as critical_at
+      from (
+        select * from leasehold.ends_well(p_read, v_tried, v_stats)
+        union all select * from unnest(v_held)
       ) f
       where p_queues is null or p_queues ? f.queue
     )
     select jsonb_build_object(
       'at', leasehold.iso(v_now),
       'problems', leasehold.worst_first(array(
-        select distinct on (f.kind, f.queue) jsonb_build_object('kind', f.kind, 'queue', f.queue, 'since', leasehold.iso(f.since))
-          || leasehold.capped(f.count, v_cap) || jsonb_strip_nulls(coalesce(f.facts, '{}'))
-        from findings f
-        where f.kind is not null and f.begins_at <= v_now
-        order by f.kind, f.queue, f.facts @> '{"cause": "some_jobs"}', f.facts @> '{"cause": "dead_undo"}' desc, f.count desc, f.since, f.facts desc
+        select jsonb_build_object('kind', w.kind, 'severity', w.severity, 'queue', w.queue, 'since', leasehold.iso(w.since))
+          || leasehold.capped(w.count, v_cap)
+          || jsonb_strip_nulls(coalesce(case when w.kind in ('failing', 'dead') then leasehold.common_error(w.finding) end, '{}'))
+          || jsonb_strip_nulls(coalesce(w.facts - '{critical_at,samples}'::text[], '{}'))
+        from (
+          select distinct on (f.kind, f.queue) f.*, case when f.critical_at <= v_now then 'critical' else 'warning' end as severity
+          from findings f
+          where f.kind is not null and f.begins_at <= v_now
+          order by f.kind, f.queue, severity, f.facts @> '{"cause": "some_jobs"}', f.facts @> '{"cause": "dead_undo"}' desc, f.count desc, f.since,
+            f.facts desc
+        ) w
       )),
       -- Rounded up, because the text has only milliseconds.
-      'check_at', (select leasehold.iso(min(f.begins_at) + interval '999 us') from findings f where f.begins_at > v_now and f.begins_at < '9999-01-01')
+      'check_at', (
+        select leasehold.iso(min(t.at) + interval '999 us') from findings f, greatest(f.begins_at, f.critical_at) t (at)
+        where t.at > v_now and t.at < '9999-01-01'
+      )
     )
   );
 end
 $$;
 
--- leasehold.worst_first: sorts problems by kind, dead jobs by their number, and then by age. Internal.
+-- leasehold.critical_at: from when a finding is critical; null: it stays a warning. Jobs that wait are critical only if their queue
+-- gets nothing done, whatever holds them: no success and no progress for 4 minutes, or for twice as long as its jobs take. Internal.
+create or replace function leasehold.critical_at(f leasehold.finding, p_stats leasehold.stats[]) returns timestamptz
+language plpgsql
+stable
+as $$
+declare
+  v_now constant timestamptz := statement_timestamp();
+  v_critical_at constant timestamptz := f.facts ->> 'critical_at';
+  v_success_at timestamptz;
+  v_progress_at timestamptz;
+begin
+  if f.kind in ('no_worker', 'missed_schedule', 'no_success') or f.facts ->> 'cause' = 'sla' then
+    return f.begins_at;
+  elsif f.kind not in ('late', 'blocked_key', 'unknown_type') then
+    return v_critical_at;
+  end if;
+  -- A backlog also drains when its workflows reach their next wait.
+  select max(s.at) into v_success_at from unnest(p_stats) s
+  where s.queue = f.queue and s.type = coalesce(f.facts ->> 'type', s.type) and s.step_kind = '' and (s.done > 0 or s.waited > 0 and f.facts is null);
+  if f.kind <> 'late' then
+    -- These can wait for a person for days. One success since they began shows that other work goes on, also after a quiet night.
+    return case when v_success_at > f.since + interval '1 minute' is not true then v_critical_at end;
+  end if;
+  select max(greatest(
+    (select x.started_at from leasehold.job_state x where x.job_id = r.job_id), leasehold.progress_at(r.job_id),
+    (select max(x.ended_at) from leasehold.steps x where x.job_id = r.job_id)
+  ))
+  into v_progress_at
+  from leasehold.running_leases(f.queue, v_now, (select t from leasehold.trusted_watermarks(f.queue, v_now) t), 20) r;
+  return greatest(f.begins_at, v_success_at + interval '4 minutes', v_progress_at + greatest(interval '4 minutes', (
+    -- The length of a histogram gives its longest run. The median over half hours ignores an earlier hang.
+    select interval '2 ms' * 2 ^ (percentile_disc(0.5) within group (order by (length(s.runs::text) - 1) / 12) / 4.0)
+    from leasehold.stats s
+    where v_progress_at <= v_now - interval '4 minutes' and s.step_seconds = 1800 and s.queue = f.queue and s.fingerprint = '' and s.step_kind = ''
+      and s.runs > 0
+  )));
+end
+$$;
+
+-- leasehold.worst_first: sorts problems by severity, by kind, dead jobs by their number, and then by age. Internal.
 create or replace function leasehold.worst_first(p_problems jsonb[]) returns jsonb
 language sql
 immutable
@@ -81,8 +144,9 @@ as $$
   select to_jsonb(array(
     select p from unnest(p_problems) p
     order by
+      p ->> 'severity',
       array_position(
-        '{no_worker,failing,missed_schedule,unknown_type,app_conflict,stuck_relay,quarantined,stuck_undo,blocked_key,dead_children,stalled,dead,late,unanswered}',
+        '{no_worker,failing,missed_schedule,no_success,unknown_type,app_conflict,stuck_relay,quarantined,stuck_undo,blocked_key,dead_children,stalled,dead,late,unanswered}',
         p ->> 'kind'
       ),
       case p ->> 'kind' when 'dead' then p -> 'count' end desc, p ->> 'since', (p ->> 'queue') collate "C"
@@ -90,11 +154,14 @@ as $$
 $$;
 
 -- leasehold.ends_well: streaks of bad outcomes, stuck undos and dead jobs. "errors" has a hash of each group among the newest 200. Internal.
-create or replace function leasehold.ends_well(p_read jsonb, p_tried leasehold.job_state[]) returns setof leasehold.finding
+create or replace function leasehold.ends_well(p_read jsonb, p_tried leasehold.job_state[], p_stats leasehold.stats[])
+returns setof leasehold.finding
 language sql
 stable
 as $$
-  select * from leasehold.bad_streaks(p_tried)
+  select * from leasehold.bad_streaks(p_tried, p_stats)
+  union all
+  select * from leasehold.missing_successes(p_stats)
   union all
   select * from leasehold.stuck_undos()
   union all
@@ -119,7 +186,7 @@ as $$
   with queues as materialized (
     select q.*, (select leasehold.slas()) -> q.name as slas
     from jsonb_to_recordset(p_read) q (
-      name text, paused jsonb, due jsonb, expired jsonb, parked jsonb, escalated jsonb, wait_reason jsonb,
+      name text, paused jsonb, due jsonb, expired jsonb, parked jsonb, wait_reason jsonb,
       oldest_due_at timestamptz, oldest_expired_at timestamptz, oldest_escalated_at timestamptz
     )
   ),
@@ -146,13 +213,28 @@ as $$
   ) d (since)
   where d.since is not null and q.paused is null and q.wait_reason ->> 'cause' is distinct from 'no_worker'
   union all
-  select 'unanswered', q.name, q.oldest_escalated_at, q.oldest_escalated_at + interval '4 minutes', null, q.escalated
+  select 'unanswered', q.name, min(s.since), min(s.since) + interval '4 minutes', count(*), null
   from queues q
-  where q.oldest_escalated_at is not null
+  cross join unnest(leasehold.lanes('with_person', 'escalated')) l (lane)
+  cross join lateral (
+    select x.job_id, x.stop_reason, least(x.stopped_at, x.run_at) as since from leasehold.job_state x
+    where q.oldest_escalated_at is not null and x.queue = q.name and x.lane = l.lane
+    order by x.run_at
+    limit p_cap + 1
+  ) s
+  -- The code has said how long a question with a time-out may take, and what happens then.
+  where s.stop_reason <> 'question' or not exists (
+    select from leasehold.children c join leasehold.steps t on t.job_id = c.parent_id and t.id = c.step_id
+    where c.awaited_id = s.job_id and t.kind = 'question' and t.until < 'infinity'
+    offset 0
+  )
+  group by q.name
   union all
   select k.kind, q.name, min(k.since), min(k.since + k.grace_period),
     case k.kind when 'late' then leasehold.uncapped(q.parked) else count(*) end,
-    jsonb_build_object('cause', case k.kind when 'late' then 'key' end, 'job_id', (array_agg(k.job_id order by k.since + k.grace_period))[1])
+    jsonb_build_object('cause', case k.kind when 'late' then 'key' end, 'job_id', (array_agg(k.job_id order by k.since + k.grace_period))[1],
+      -- A few jobs behind a dead one may be those of one customer.
+      'critical_at', case when leasehold.uncapped(q.parked) >= 10 then min(k.since) + interval '4 minutes' end)
   from queues q, leasehold.held_keys(q.name, q.slas, p_cap) k
   group by k.kind, q.name, q.parked
   union all
@@ -220,7 +302,8 @@ as $$
   )
   -- During a deploy, old workers decline new types for a moment.
   select q.kind, q.queue, q.since, q.since + case q.kind when 'unknown_type' then interval '2 minutes' else '0' end, q.jobs,
-    jsonb_build_object('job_id', q.job_id, 'type', (select j.type from leasehold.jobs j where j.id = q.job_id))
+    jsonb_build_object('job_id', q.job_id, 'type', (select j.type from leasehold.jobs j where j.id = q.job_id),
+      'critical_at', case q.kind when 'unknown_type' then q.since end)
   from queues q
   union all
   -- Workers that stop write nothing, so each other queue with jobs asks for another check.
@@ -253,7 +336,11 @@ as $$
   where v.recheck_at > statement_timestamp() - interval '5 minutes' and v.processes <> '{}'
   union all
   select 'stuck_relay', null, min(e.due_since),
-    least(min(e.due_since) + interval '4 minutes', (select min(h.quarantined_at) from leasehold.outbox_holds h)), count(*), null::jsonb
+    least(min(e.due_since) + interval '4 minutes', (select min(h.quarantined_at) from leasehold.outbox_holds h)), count(*),
+    -- A few quarantined events hold back only those behind them.
+    jsonb_build_object('critical_at', interval '4 minutes' + min(e.due_since) filter (where l.lane = leasehold.lane('publishable') or (
+      select count(h.quarantined_at) = 0 or count(*) = 10 from (select x.quarantined_at from leasehold.outbox_holds x limit 10) h
+    )))
   from leasehold.outbox_shards s
   cross join lateral (values (leasehold.lane('publishable'), s.watermark), (leasehold.lane('held'), 0)) l (lane, watermark)
   cross join lateral (

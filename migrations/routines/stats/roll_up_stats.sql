@@ -50,6 +50,7 @@ begin
   perform from leasehold.maintenance c where c.kind = 'cursor' and c.name = 'stats' for update;
 
   v_read := leasehold.tally_events(v_horizon, v_page);
+  perform leasehold.note_successes(v_read.tallies);
   with fresh as (
     select
       s.step, date_bin(make_interval(secs => s.step), n.at, 'epoch') as at, n.queue, n.type, n.fingerprint, n.step_kind,

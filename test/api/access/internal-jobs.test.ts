@@ -234,8 +234,7 @@ test('a type puts no markup into an alert', () => {
   };
   const payload = {
     status: 'firing',
-    queues: ['ship'],
-    problem: { ...problem, at: since },
+    problems: [{ ...problem, at: since }],
     outcomes: { done: null },
   };
   expect(toAlert({ id: uuidv7(), payload }, app.deps()).message).not.toMatch(/[<>:]/);

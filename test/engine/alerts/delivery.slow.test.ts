@@ -268,3 +268,96 @@ test('commits share only an alarm that the timer has confirmed', async () => {
   }
   expect(wakeAt).toHaveBeenCalledOnce();
 });
+
+test.for(['warm', 'cold'])(
+  'a %s host sleeps until an expected success is missing',
+  async (mode) => {
+    const report = defineJob({
+      type: 'report',
+      expectSuccessEvery: '31 days',
+      run: () => undefined,
+    });
+    const { jobs, fireAll } = createSleeper(mode === 'cold', { jobs: [report] });
+    expect((await fireAll()) / 1440).toBeCloseTo(31, 1);
+    expect(told.splice(0)).toEqual(['firing no_success']);
+    await jobs.enqueue(report);
+    expect((await fireAll()) / 1440).toBeCloseTo(31, 1);
+    expect(told).toEqual(['resolved no_success', 'firing no_success']);
+  },
+);
+
+test('a success that the code no longer expects is not missed', async () => {
+  const report = defineJob({ type: 'report', expectSuccessEvery: '8 min', run: () => undefined });
+  await work(1, leasehold({ ...getOptions(), jobs: [report], onAlert }));
+  await work(11, leasehold({ ...getOptions(), onAlert }));
+  expect(told).toEqual([]);
+});
+
+test('an alert has the facts of each queue, and stores no step or code', async () => {
+  const alerts: Alert[] = [];
+  const list = ['a', 'b'].map((type) =>
+    defineJob({
+      type,
+      run: (_, ctx) =>
+        ctx.step(`call ${type}`, () =>
+          Promise.reject(new PermanentError('No.', { code: `bad_${type}` })),
+        ),
+    }),
+  );
+  const options = { ...getOptions(), jobs: list, version: 'v42' };
+  const jobs = leasehold(options);
+  for (const job of list) await jobs.enqueue(job);
+  await work(1, jobs);
+  await work(2, leasehold({ ...options, onAlert: (alert) => alerts.push(alert) }));
+  expect(alerts).toMatchObject([
+    {
+      severity: 'warning',
+      message: '1 job is dead in a.\n1 job is dead in b.',
+      problems: list.map(({ type }) => ({
+        type,
+        step: `call ${type}`,
+        errorCode: `bad_${type}`,
+        version: 'v42',
+        count: 1,
+      })),
+    },
+  ]);
+  expect(JSON.stringify((await db.pool.query('table leasehold.alerts')).rows)).not.toMatch(
+    /call|bad_/,
+  );
+});
+
+test('a pool that is used up is critical, although no job is due', async () => {
+  const database = new pg.Pool({
+    connectionString: db.pgUrl,
+    max: 1,
+    connectionTimeoutMillis: 1000,
+  });
+  const alerts: Alert[] = [];
+  const options = { ...getOptions(), database };
+  const running = await leasehold({ ...options, onAlert: (alert) => alerts.push(alert) }).start({
+    pollInterval: '100 ms',
+  });
+  const held = await database.connect();
+  const connect = vi.spyOn(database, 'connect');
+  try {
+    for (let minute = 0; minute < 4; minute += 1) {
+      connect.mockClear();
+      await expect
+        .poll(() => connect.mock.settledResults.some(({ type }) => type === 'rejected'), {
+          timeout: 20_000,
+        })
+        .toBe(true);
+      await advanceClock(db.pool, '1 min');
+    }
+    await expect
+      .poll(() => alerts, { timeout: 20_000 })
+      .toMatchObject([
+        { severity: 'critical', message: expect.stringContaining('no free connection') as string },
+      ]);
+  } finally {
+    held.release();
+    await running.stop();
+    await database.end();
+  }
+});

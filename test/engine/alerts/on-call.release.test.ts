@@ -1,21 +1,17 @@
 /** An app produces each kind of problem. The dashboard, `status`, `doctor`, `onAlert` and a monitor must see it begin and end. */
 import type { Browser } from 'playwright-core';
-import { afterAll, beforeAll, expect, onTestFinished, test, vi } from 'vitest';
+import { afterAll, beforeAll, expect, onTestFinished, test } from 'vitest';
 
 import { defineJob, PermanentError, unchecked } from '../../../functions/package/index.ts';
 import type { Alert, Job, JobContext } from '../../../functions/package/index.ts';
 import { leasehold } from '../../../functions/package/node.ts';
 import { relay } from '../../../functions/package/relay.ts';
-import { runCommandLine } from '../../../infra/cli/program.ts';
 import { PROBLEM_KINDS } from '../../../shared/health/problems.ts';
-import { LEASEHOLD_AUTH_SECRET, signToken } from '../../support/app-harness.ts';
-import { advanceClock, shareClock } from '../../support/clock.ts';
-import { createTestDatabase } from '../../support/database.ts';
+import { LEASEHOLD_AUTH_SECRET } from '../../support/app-harness.ts';
+import { advanceClock } from '../../support/clock.ts';
 import { startLoopbackServer } from '../../support/loopback-server.ts';
-import { RecordingLog } from '../../support/recording-log.ts';
 import { launchChromium, withBrowser } from '../../dashboard/browser/support/chromium.ts';
-
-type App = Awaited<ReturnType<typeof createApp>>;
+import { createApp, type App } from './support/app.ts';
 
 interface Incident {
   readonly words: RegExp;
@@ -70,6 +66,16 @@ const INCIDENTS: Record<Alert['kind'], Incident> = {
     begin: async (app) => {
       await app.deploy([defineJob({ type: 'report', cron: '* * * * *', run })]);
       return run;
+    },
+  },
+  no_success: {
+    words: /backup has had no success/,
+    toldBy: 'both',
+    begin: async (app) => {
+      const backup = defineJob({ type: 'backup', expectSuccessEvery: '1 h', run });
+      const jobs = await app.deploy([backup]);
+      await app.skip('1 h');
+      return () => jobs.enqueue(backup);
     },
   },
   unknown_type: {
@@ -346,8 +352,8 @@ const OUTCOMES: [title: string, kind: Alert['kind'], words: RegExp, Scene][] = [
       const jobs = await app.deploy([order]);
       const added = await jobs.enqueue(times(26, () => order.job()));
       await app.work();
-      expect(app.alerts).toEqual([]);
-      await advanceClock(app.pool, '55 min');
+      expect(app.alerts.filter(({ queues }) => queues.includes('order'))).toEqual([]);
+      await app.skip('55 min');
       return { remedy: () => Promise.all(added.map(({ id }) => jobs.sendSignal(id, 'paid'))) };
     },
   ],
@@ -424,6 +430,29 @@ const CALM: [title: string, Scene][] = [
   ],
 ];
 
+/** The outcomes in which most of the work goes on. */
+const PARTIAL = /rare tool|one tenant/;
+
+test.for(PROBLEM_KINDS)('amid noise, %s has its severity within 5 minutes', async (kind) => {
+  const app = await createApp({ hasNoise: true });
+  const { toldBy, words, alertWords = words } = INCIDENTS[kind];
+  isDown = true;
+  await INCIDENTS[kind].begin(app);
+  await (toldBy === 'monitor' ? advanceClock(app.pool, '5 min') : app.work());
+  expect(await app.readMonitor()).toBe(toldBy === 'onAlert' ? 200 : 503);
+  expect(app.getPages()).toMatchObject(toldBy === 'both' ? [{ kind }] : []);
+  expect(app.alerts.some(({ message }) => alertWords.test(message))).toBe(toldBy !== 'monitor');
+});
+
+test.for(OUTCOMES)('amid noise, %s', async ([title, kind, words, begin]) => {
+  const app = await createApp({ hasNoise: true });
+  isDown = true;
+  await app.work((await begin(app)).traffic);
+  expect(app.alerts.map(({ message }) => message).join()).toMatch(words);
+  expect(app.getPages()).toMatchObject(PARTIAL.test(title) ? [] : [{ kind }]);
+  expect(await app.readMonitor()).toBe(PARTIAL.test(title) ? 200 : 503);
+});
+
 withBrowser('on call', () => {
   let browser: Browser;
   beforeAll(async () => void (browser = await launchChromium()));
@@ -433,12 +462,12 @@ withBrowser('on call', () => {
     const incident = INCIDENTS[kind];
     const { words, alertWords = words, toldBy } = incident;
     const named: unknown = expect.stringMatching(words);
-    const app = await createApp(browser);
+    const app = await createApp();
     const told = () => app.alerts.filter((alert) => alert.kind === kind);
     isDown = true;
     const remedy = await incident.begin(app);
     await (toldBy === 'monitor' ? advanceClock(app.pool, '5 min') : app.work());
-    expect(await app.readSurfaces()).toEqual({
+    expect(await app.readSurfaces(browser)).toEqual({
       headline: named,
       status: named,
       doctor: named,
@@ -462,7 +491,7 @@ withBrowser('on call', () => {
     isDown = false;
     await remedy();
     await app.work();
-    const after = await app.readSurfaces();
+    const after = await app.readSurfaces(browser);
     expect(JSON.stringify(after)).not.toMatch(words);
     expect(after).toEqual({ ...after, doctorExit: 0, monitor: 200 });
     // A worker that returns may still see the problem, and then tells of it.
@@ -488,14 +517,14 @@ withBrowser('on call', () => {
       (ctx) => Promise.all([ctx.step('send', send), ctx.sleep('nap', '150 s')]),
     ],
   ])('an outage shows in a step %s', async ([, most, work]) => {
-    const app = await createApp(browser);
+    const app = await createApp();
     const sync = defineJob({ type: 'sync', run: (_, ctx) => work(ctx) });
     const jobs = await app.deploy([sync, mail]);
     let added = 0;
     isDown = true;
     await app.work(async () => (added += 1) <= most && jobs.enqueue(sync));
     expect(app.alerts).toMatchObject([{ kind: 'failing', status: 'firing' }]);
-    expect((await app.readSurfaces()).status).toMatch(/sync has been failing for [3-5] min/);
+    expect((await app.readSurfaces(browser)).status).toMatch(/sync has been failing for [3-5] min/);
     isDown = false;
     await app.work(() => jobs.enqueue(sync));
     await app.work();
@@ -504,13 +533,13 @@ withBrowser('on call', () => {
 
   for (const [title, kind, words, begin] of OUTCOMES)
     test(`${title}: all surfaces name it within 5 minutes, and its end`, async () => {
-      const app = await createApp(browser);
+      const app = await createApp();
       const named: unknown = expect.stringMatching(words);
       const told = () => app.alerts.filter((alert) => alert.kind === kind);
       isDown = true;
       const { traffic, remedy } = await begin(app);
       await app.work(traffic);
-      expect(await app.readSurfaces()).toMatchObject({
+      expect(await app.readSurfaces(browser)).toMatchObject({
         headline: named,
         doctor: named,
         doctorExit: 1,
@@ -519,25 +548,26 @@ withBrowser('on call', () => {
       isDown = false;
       await remedy?.();
       await app.work(traffic);
-      expect(await app.readSurfaces()).toMatchObject({ doctorExit: 0, monitor: 200 });
+      expect(await app.readSurfaces(browser)).toMatchObject({ doctorExit: 0, monitor: 200 });
       await app.work(traffic);
       expect(told()[1]?.message).toMatch(
         /^Resolved after .* Jobs since it began: [1-9]\d* succeeded/,
       );
-      expect(JSON.stringify(app.alerts)).not.toMatch(/here|weather/);
+      expect(JSON.stringify(app.alerts)).not.toMatch(/here/);
+      expect(app.alerts.map(({ message }) => message).join()).not.toMatch(/weather/);
     }, 180_000);
 
   test.for(CALM)('nothing is raised by %s', { timeout: 180_000 }, async ([, begin]) => {
-    const app = await createApp(browser);
+    const app = await createApp();
     isDown = true;
     const { traffic } = await begin(app);
     for (const _ of 'ab') await app.work(traffic);
     expect(app.alerts).toEqual([]);
-    expect(await app.readSurfaces()).toMatchObject({ doctorExit: 0, monitor: 200 });
+    expect(await app.readSurfaces(browser)).toMatchObject({ doctorExit: 0, monitor: 200 });
   });
 
   test('a queue with 2 % of failed attempts raises nothing', async () => {
-    const app = await createApp(browser);
+    const app = await createApp();
     let attempts = 0;
     const flaky = defineJob({
       type: 'flaky',
@@ -549,89 +579,7 @@ withBrowser('on call', () => {
     const jobs = await app.deploy([flaky]);
     await app.work(() => jobs.enqueue(Array.from({ length: 50 }, () => flaky.job())));
     expect(attempts).toBeGreaterThan(500);
-    expect(await app.readSurfaces()).toMatchObject({ doctorExit: 0, monitor: 200 });
+    expect(await app.readSurfaces(browser)).toMatchObject({ doctorExit: 0, monitor: 200 });
     expect(app.alerts).toEqual([]);
   });
 });
-
-async function createApp(browser: Browser) {
-  const db = await createTestDatabase();
-  const server = await startLoopbackServer();
-  onTestFinished(() => server.close().then(() => db.drop()));
-  const { pool } = db;
-  await shareClock(pool);
-  const url = server.url('/leasehold');
-  vi.stubEnv('LEASEHOLD_URL', url);
-  vi.stubEnv('LEASEHOLD_AUTH_SECRET', LEASEHOLD_AUTH_SECRET);
-  const alerts: Alert[] = [];
-  const create = (list: readonly Job[], more = {}) =>
-    leasehold({
-      suspendGrace: '0 s',
-      ...more,
-      jobs: list,
-      database: pool,
-      logger: new RecordingLog(),
-      access: () => ({ name: 'ada', scopes: 'everything' }),
-      onAlert: (alert) => alerts.push(alert),
-    });
-  let jobs = create([]);
-  server.serve((request, response) => {
-    // Node would send the real time, and the doctor compares clocks.
-    response.setHeader('date', new Date().toUTCString());
-    jobs.handler(request, response);
-  });
-  return {
-    pool,
-    url,
-    alerts,
-    deploy: async (list: readonly Job[], more = {}) => {
-      jobs = create(list, more);
-      await jobs.runDue();
-      return jobs;
-    },
-    /** Lets 5 minutes pass while a worker runs. */
-    work: async (addJobs?: () => Promise<unknown>) => {
-      for (let seconds = 0; seconds <= 300; seconds += 30) {
-        if (seconds > 0) await advanceClock(pool, '30 s');
-        await addJobs?.();
-        await jobs.runDue();
-      }
-    },
-    readSurfaces: async () => {
-      const token = await signToken('read');
-      const env = { LEASEHOLD_URL: url, LEASEHOLD_TOKEN: token };
-      const headers = { authorization: `Bearer ${token}` };
-      const doctor = await runCommand(['doctor', '--strict'], env);
-      const page = await browser.newPage();
-      await page.goto(url);
-      await page.locator('.answer').first().waitFor();
-      const headline = (await page.locator('.answer').allInnerTexts()).join(' ');
-      await page.close();
-      return {
-        headline,
-        status: (await runCommand(['status'], env)).text,
-        doctor: doctor.text,
-        doctorExit: doctor.exit,
-        monitor: (await fetch(`${url}/v1/ready?check=work`, { headers })).status,
-      };
-    },
-  };
-}
-
-async function runCommand(args: readonly string[], env: Record<string, string>) {
-  let text = '';
-  const write = (piece: string): void => void (text += piece);
-  const exit = await runCommandLine(args, {
-    out: write,
-    err: write,
-    env,
-    columns: undefined,
-    colours: { out: false, err: false },
-    readStdin: async () => new Uint8Array(),
-    ask: undefined,
-    folder: '.',
-    now: () => Date.now(),
-    signal: new AbortController().signal,
-  });
-  return { exit, text };
-}

@@ -21,7 +21,13 @@ const handlers = createRegistry(['q100', 'q101'].map((type) => defineJob({ type 
 const toTime = (minute: number): string => new Date(Date.UTC(2030, 0, 1, 0, minute)).toISOString();
 
 function toReport(minute: number, queues: readonly string[]) {
-  const problems = queues.map((queue) => ({ kind: 'dead', queue, since: toTime(0), count: 1 }));
+  const problems = queues.map((queue) => ({
+    kind: 'dead',
+    severity: 'warning',
+    queue,
+    since: toTime(0),
+    count: 1,
+  }));
   return { at: toTime(minute), problems, check_at: null };
 }
 
@@ -106,7 +112,7 @@ test('a hundred queues share their alerts', async () => {
     { status: 'resolved', queues },
   ]);
   expect(alerts[2]?.message).toMatch(
-    /^Resolved after 3 min. At its worst: .*q100.*\. Also in q101, 98 more\.$/,
+    /^Resolved after 3 min. At its worst:\n.*q100\.\n.*q101\.\n(?:.*another queue\.\n){18}And 80 more\.$/,
   );
 });
 
@@ -123,6 +129,7 @@ test('an alert quotes no text that a caller has chosen', async () => {
   const names = { queue: text, type: text, schedule: text, error: text, key: text, step: text };
   const problems = PROBLEM_KINDS.map((kind) => ({
     kind,
+    severity: 'warning',
     since: toTime(0),
     count: 1,
     keys: 1,
@@ -132,4 +139,18 @@ test('an alert quotes no text that a caller has chosen', async () => {
   const messages = (await readAlerts()).map(({ message }) => message);
   expect(messages).toHaveLength(PROBLEM_KINDS.length);
   expect(messages.join()).not.toContain('evil');
+});
+
+test('each outage fires and ends beside a warning that stays open', async () => {
+  const [problem] = toReport(0, ['a']).problems;
+  for (const minute of [0, 1, 2, 4, 5, 6, 14]) {
+    const severity = minute === 1 || minute === 5 ? 'critical' : 'warning';
+    await record(minute, [], { problems: [{ ...problem, severity }] });
+  }
+  const outage = ['firing critical', 'resolved critical'];
+  expect((await readAlerts()).map(({ status, severity }) => `${status} ${severity}`)).toEqual([
+    'firing warning',
+    ...outage,
+    ...outage,
+  ]);
 });

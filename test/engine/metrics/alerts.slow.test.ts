@@ -104,15 +104,24 @@ const lost = (kind: string): Pick<Metrics, 'lost'> => ({
 const database = (more: Partial<Metrics['database']>): Pick<Metrics, 'database'> => ({
   database: { ...someMetrics().database, ...more },
 });
-const problem = (kind: Problem['kind']): Pick<Metrics, 'problems'> => ({
-  problems: [{ kind, queue: 'emails', since: secondsBefore(60), count: 1, capped: false }],
+const problem = (severity: Problem['severity']): Pick<Metrics, 'problems'> => ({
+  problems: [
+    {
+      kind: 'failing',
+      severity,
+      queue: 'emails',
+      since: secondsBefore(60),
+      count: 1,
+      capped: false,
+    },
+  ],
 });
 const ago = secondsBefore;
 
 /** For each rule: one situation in which only this rule fires, and a slightly better one in which none does. */
 const WORLDS: readonly [alert: string, worse: readonly Sample[], better: readonly Sample[]][] = [
-  ['LeaseholdWorkHeldUp', worldOf({}, problem('dead_children')), worldOf({ due: 1000 })],
-  ['LeaseholdPersonNeeded', worldOf({}, problem('unanswered')), worldOf({ escalated: 1 })],
+  ['LeaseholdWorkHeldUp', worldOf({}, problem('critical')), worldOf({ due: 1000 })],
+  ['LeaseholdPersonNeeded', worldOf({}, problem('warning')), worldOf({ escalated: 1 })],
   [
     'LeaseholdClaimsLate',
     worldOf({}, { recent: recent(60_001) }),

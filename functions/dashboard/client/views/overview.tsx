@@ -15,7 +15,14 @@ import {
   reloadAll,
 } from '../dashboard-state.ts';
 import { describeEvent } from '../event-log.ts';
-import { BUSY_SECONDS, byNeed, getProblems, hasFinishedLately, total } from '../health.ts';
+import {
+  BUSY_SECONDS,
+  byNeed,
+  getProblems,
+  getSuccessRate,
+  hasFinishedLately,
+  total,
+} from '../health.ts';
 import { useLive, useLoaded } from '../hooks.ts';
 import { Charts, Spark, useErrors, useStats } from '../parts/charts.tsx';
 import { getRange, RANGES, type Range } from '../parts/filters.tsx';
@@ -295,7 +302,7 @@ function Row(props: {
 }) {
   const { queue, status, part, steps } = props;
   const { name, oldest_job: oldest } = queue;
-  const rate = part?.total.success_rate ?? null;
+  const rate = getSuccessRate(part?.total.success_rate ?? null, status.isFailing);
   const link = (
     <Link to={queuePath(name)} class="name clip">
       {name}

@@ -272,7 +272,7 @@ withRouter('jobs in two databases', () => {
   });
 
   test('the shard router records an alert once', async () => {
-    const problems = [{ kind: 'dead', queue: 'in-second' }];
+    const problems = [{ kind: 'dead', severity: 'warning', queue: 'in-second' }];
     const report = { at: new Date().toISOString(), problems };
     await callSql(cluster.router.sql, 'record_alerts', { report });
     await callSql(cluster.router.sql, 'record_alerts', { report });

@@ -4,7 +4,7 @@ import { DELAY_WORDS } from '../../../../../shared/health/wait-reason.ts';
 import type { QueueDocument, QueueOverview } from '../../../../../shared/queues/schemas.ts';
 import type { ErrorGroup, Stats } from '../../../../../shared/api/stats.ts';
 import { call, clock, go, may, overview } from '../../dashboard-state.ts';
-import { getProblems } from '../../health.ts';
+import { getProblems, getSuccessRate } from '../../health.ts';
 import { getEvents, useLive, useResource } from '../../hooks.ts';
 import { Charts, getTitle, OTHER, useErrors, useStats } from '../../parts/charts.tsx';
 import { getRange, type Range } from '../../parts/filters.tsx';
@@ -340,6 +340,7 @@ function TypeCharts(props: {
   const stats = useStats(range, queue, type);
   const pathWith = (query: Query): string =>
     withQuery(queuePath(queue), { range: fit ? undefined : range, type, ...query });
+  const failing = getProblems(overview.value, queue).find(({ kind }) => kind === 'failing');
   // Keep the rows while new numbers load, so that the chosen link keeps the focus.
   const parts = useRef<Stats['parts']>([]);
   if (stats.value)
@@ -374,7 +375,9 @@ function TypeCharts(props: {
                 </th>
                 <td class="num">{wholeNumber(total.done)}</td>
                 <td class="num">{wholeNumber(total.dead + total.expired)}</td>
-                <td class="num">{percent(total.success_rate)}</td>
+                <td class="num">
+                  {percent(getSuccessRate(total.success_rate, name === failing?.type))}
+                </td>
                 <td class="num">{wholeNumber(total.retried)}</td>
                 <td class="num">{millis(total.wait_p50_ms)}</td>
                 <td class="num">{millis(total.run_p50_ms)}</td>

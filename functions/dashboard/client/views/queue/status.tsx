@@ -23,6 +23,7 @@ export interface Status {
   readonly look: Look;
   readonly title: string;
   readonly detail?: string;
+  readonly isFailing?: boolean;
   /** The page where a person can act on it. */
   readonly to?: string;
   /** The label of the button that opens that page. */
@@ -36,6 +37,7 @@ const WORDS: Readonly<Record<string, readonly [title: string, action?: string]>>
   failing: ['Failing', 'Open errors'],
   no_worker: ['No worker', 'Open workers'],
   missed_schedule: ['Missed schedule', 'Schedules'],
+  no_success: ['No success', 'Open queue'],
   unknown_type: ['Unknown type'],
   app_conflict: ['App conflict'],
   quarantined: ['Quarantined job'],
@@ -82,7 +84,8 @@ export function getStatus(
       late: why,
     };
     return {
-      look: worst.kind === 'late' ? 'late' : 'dead',
+      look: worst.severity === 'critical' || worst.kind === 'dead' ? 'dead' : 'late',
+      isFailing: faults.some(({ kind }) => kind === 'failing'),
       title: faults
         .map(({ kind }) => (kind === 'dead' ? deadJobs : (WORDS[kind]?.[0] ?? kind)))
         .map((title, at) => (at === 0 ? title : title.toLowerCase()))
@@ -117,7 +120,8 @@ export function ProblemLink({ problem }: { readonly problem: Problem }) {
   const now = clock.value;
   return (
     <>
-      <strong class={problem.kind === 'unanswered' ? undefined : 'act'}>
+      <strong class={problem.severity === 'critical' ? 'act' : undefined}>
+        {problem.severity === 'critical' && 'Critical: '}
         <Link to={toDashboardPath(problem)}>{withStyledNames(problem, now)}</Link>.
       </strong>{' '}
     </>

@@ -1,0 +1,52 @@
+-- Expected successes: a definition with expectSuccessEvery has the problem no_success when none of its jobs has succeeded for that
+-- long. The period may outlast the stats and the jobs, so the roll-up keeps the time of the last success in leasehold.maintenance.
+
+-- leasehold.missing_successes: when each type is overdue. One minute is added, because the successes
+-- after the roll-up are known only by their minute. Internal.
+create or replace function leasehold.missing_successes(p_stats leasehold.stats[]) returns setof leasehold.finding
+language sql
+stable
+as $$
+  select 'no_success', e.queue, l.since, l.since + e.period + interval '1 minute', 1::bigint, jsonb_build_object('type', e.type)
+  from leasehold.expected_successes() e
+  join leasehold.maintenance m on m.kind = 'success' and m.name = e.name
+  cross join lateral (
+    select greatest(m.at, max(s.at)) from unnest(p_stats) s
+    where (s.queue, s.type, s.step_kind, s.step_seconds) = (e.queue, e.type, '', 60) and s.done > 0
+  ) l (since)
+  -- What an app without a name has declared outlives its code, and would page for ever.
+  where (select bool_or(v.queues -> e.queue ? ('success:' || e.type) is true) from leasehold.code_versions v where v.processes <> '{}') is not false
+$$;
+
+-- leasehold.note_successes: stores the last successes among these tallies. A new expectation counts from now. Internal.
+create or replace function leasehold.note_successes(p_tallies leasehold.event_tally[]) returns void
+language sql
+as $$
+  with expected as materialized (
+    select e.name, (select max(t.last_at) from unnest(p_tallies) t where (t.queue, t.type, t.event) = (e.queue, e.type, 'completed')) as at
+    from leasehold.expected_successes() e
+  ),
+  dropped as (
+    delete from leasehold.maintenance m
+    where m.kind = 'success' and m.name = any (array(
+      select x.name from leasehold.maintenance x where x.kind = 'success' and x.name not in (select e.name from expected e) for update skip locked
+    ))
+  )
+  insert into leasehold.maintenance as m (kind, name, at)
+  select 'success', e.name, coalesce(e.at, statement_timestamp())
+  from expected e
+  where e.at is not null or not exists (select from leasehold.maintenance x where x.kind = 'success' and x.name = e.name)
+  order by e.name
+  on conflict (kind, name) do update set at = greatest(m.at, excluded.at)
+$$;
+
+-- leasehold.expected_successes: what queues.declared has as "success:<type>", with the name of its row in maintenance. Internal.
+create or replace function leasehold.expected_successes() returns table (queue text, type text, name text, period interval)
+language sql
+stable
+as $$
+  select q.name, substr(d.key, 9), q.name || ' ' || substr(d.key, 9), make_interval(secs => d.value::int)
+  from leasehold.queues q, jsonb_each_text(q.declared) d
+  where starts_with(d.key, 'success:') and d.value is not null
+  offset 0
+$$;
