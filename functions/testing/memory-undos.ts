@@ -18,13 +18,13 @@ export const BUG_CODES = [
   'result_not_stored',
   'undo_not_reached',
   'undos_held',
-  'invalid_limit',
   'invalid_payload',
   'unknown_type',
   'unsupported_schema_version',
   'config_invalid',
   'timeout_capped',
   'invalid_request',
+  'invalid_limit',
 ];
 
 export type EndState = 'succeeded' | 'dead' | 'cancelled' | 'escalated';

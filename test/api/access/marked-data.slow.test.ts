@@ -48,6 +48,10 @@ await addJob(app, 'first');
 await waitForStableLog(app.database.sql);
 const logStart = (await app.call('GET', '/v1/events')).body['next_cursor'] as string;
 const targets = [...(await fillQueue('other')), ...(await fillQueue('mine')), await addEvent()];
+// Limits belong to no queue, so a caller with limited queues sees none of their keys.
+await app.database.pool.query(
+  `insert into leasehold.limits (id, concurrency) values ('mine', 1), ('mine:MARK-other', 2)`,
+);
 const lastOther = await addJob(app, 'other', { payload: 'MARK-other' });
 const lastJob = await addJob(app, 'mine', { payload: 'MARK-mine' });
 await waitForStableLog(app.database.sql);
