@@ -359,6 +359,7 @@ export const JOB_API = {
       if (ENDED.includes(seen.state) || wait === 0) return { body: seen };
       let polls = 0;
       await waitForCaller(call, wait, async () => {
+        // The job was read just now, so the first poll only begins the pause.
         if ((polls += 1) === 1) return undefined;
         const now = (await readTogether(call, 'job_status', { job_id: id })) as typeof seen | null;
         return now === null || ENDED.includes(now.state) || undefined;

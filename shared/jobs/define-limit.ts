@@ -44,7 +44,7 @@ export interface LimitUse<Result = any> extends LimitCost<Result> {
 }
 
 /** One limit, or up to 10 that are taken together. A `RetryAfter` pauses the key of the first. */
-// oxlint-disable-next-line typescript/no-explicit-any -- as above
+// oxlint-disable-next-line typescript/no-explicit-any -- with `unknown`, a job could not take a use whose `actual` has a typed result
 export type LimitUses<Result = any> = LimitUse<Result> | readonly LimitUse<Result>[];
 
 /** A limit. Used without `for`, it stands for its empty key, with a cost of 1. */

@@ -8,13 +8,13 @@ import { checkStorable, encodePayload, newestVersion, parseNewPayload } from './
 import type { PayloadRules } from './payload.ts';
 
 /** What a `JobRequest` holds. */
-interface Request {
+interface RequestFields {
   readonly '~options': object;
   readonly '~args': readonly [payload: unknown, options: EnqueueOptions];
 }
 
 /** Checks a request, and returns the job for the database. It is no method, so code that only defines jobs does not load it. */
-export async function checkRequest(request: Request): Promise<NewJob> {
+export async function checkRequest(request: RequestFields): Promise<NewJob> {
   const options = request['~options'] as PayloadRules & { readonly queue?: string };
   const { type, queue = type, fairShare } = options;
   const [payload, enqueueOptions] = request['~args'];
