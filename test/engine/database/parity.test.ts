@@ -259,6 +259,7 @@ describe('operations work the same with both drivers', () => {
         (await readPoll(sql, { limit: 10, perQueue: 10 })).queues.map((row) => ({
           ...row,
           now: null,
+          ended_at: null,
         })),
       (sql: Sql) => readSchemaVersion(sql),
       (sql: Sql) => callValue<'get_job', Job | null>(sql, 'get_job', { job_id: jobId }),
