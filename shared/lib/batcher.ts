@@ -100,3 +100,8 @@ export function createBatcher<Write, Response>(
 export function afterMicrotask(run: () => void): void {
   void Promise.resolve().then(run);
 }
+
+/** A `defer` that waits for a turn of the event loop, so that the writes of other jobs can join. */
+export function afterTurn(timer: Timer): (run: () => void) => void {
+  return (run) => void (timer.turn?.() ?? timer.sleep(0)).then(run);
+}

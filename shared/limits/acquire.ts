@@ -9,7 +9,7 @@ import { sendUntilKnown } from '../leases/lease.ts';
 import type { LocalLease } from '../leases/lease.ts';
 import { toLeaseArgs } from '../leases/store.ts';
 import type { Acquired, LimitNotice, LimitRequest, StepStore } from '../leases/store.ts';
-import { createBatcher } from '../lib/batcher.ts';
+import { afterTurn, createBatcher } from '../lib/batcher.ts';
 import { errorFields, getErrorCode } from '../lib/errors.ts';
 import type { Timer, WaitPorts } from '../lib/ports.ts';
 import { checkListed } from './declare.ts';
@@ -153,10 +153,14 @@ function getSenders(store: StepStore, timer: Timer) {
 }
 
 function createSenders(store: StepStore, timer: Timer) {
-  const defer = (run: () => void): void => void (timer.turn?.() ?? timer.sleep(0)).then(run);
   const create = (routine: 'acquire_limits' | 'release_limits') =>
-    createBatcher(timer, defer, (all: LimitRequest[]) => store.callLimits(routine, all), {
-      outcome: 'lease_lost',
-    });
+    createBatcher(
+      timer,
+      afterTurn(timer),
+      (all: LimitRequest[]) => store.callLimits(routine, all),
+      {
+        outcome: 'lease_lost',
+      },
+    );
   return { acquire: create('acquire_limits'), release: create('release_limits') };
 }

@@ -20,6 +20,7 @@ import { Interruption, SHUTTING_DOWN } from '../leases/handler-result.ts';
 import { leaseAtMost } from '../leases/lease.ts';
 import type { ClaimedJob, Store } from '../leases/store.ts';
 import { inParallel, waitAtMost } from '../lib/async.ts';
+import { afterMicrotask } from '../lib/batcher.ts';
 import { HANDLER_GRACE_MS, MAX_CLAIM_BATCH, MIN_SECONDS_PER_JOB } from '../lib/limits.ts';
 import type { Ids, WaitPorts } from '../lib/ports.ts';
 import { createJobLog } from './attempt-output.ts';
@@ -109,7 +110,7 @@ export class Worker {
     this.#options = options;
     this.#ids = ids;
     this.#deps = { clock, timer, log, fetch, ...shared };
-    this.#defer = options.defer ?? ((run) => void Promise.resolve().then(run));
+    this.#defer = options.defer ?? afterMicrotask;
     this.#complete = createCompleter(options.store, timer, this.#defer);
     this.#ledger = new Ledger(clock, options);
   }
