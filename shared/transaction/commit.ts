@@ -60,7 +60,6 @@ export async function finish(
       completeStatement(lease, (value = result)),
     );
   } catch (error) {
-    if (errorWithState(error, CANCEL_REQUESTED)) throw new JobStopped('cancelled');
     const isCompleted = errorWithState(error, ALREADY_COMPLETED) !== undefined;
     if (!isCompleted && !errorWithState(error, LEASE_LOST)) throw error;
     // If the handler has retried `finish`, "already completed" is a success: the first call committed, but lost its response.
@@ -95,7 +94,9 @@ async function commit(
       : runTransaction(db, (tx) => work(tx), { ...hooks, isFenced: true }, end).finally(
           () => (lease.isCommitting = false),
         ),
-  );
+  ).catch((error: unknown) => {
+    throw errorWithState(error, CANCEL_REQUESTED) ? new JobStopped('cancelled') : error;
+  });
 }
 
 /**

@@ -80,4 +80,9 @@ test.each<[string, Script]>([
   expect(await run()).toMatchObject({ outcome: 'cancelled' });
   expect(await notes(pool)).toEqual([]);
   expect(await jobs.get(id)).toMatchObject({ state: 'cancelled' });
+  const { rows } = await pool.query(
+    'select e::text from leasehold.job_events e where job_id = $1',
+    [id],
+  );
+  expect(JSON.stringify(rows)).not.toContain('was not saved');
 });
