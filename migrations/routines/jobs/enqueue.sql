@@ -213,7 +213,7 @@ begin
   v_now := clock_timestamp();
 
   if jsonb_typeof(p_jobs #> '{0,for_all}') = 'object' then
-    p_jobs := leasehold.with_for_all(p_jobs, p_jobs #> '{0,for_all}');
+    p_jobs := leasehold.with_for_all(p_jobs, '{}');
   end if;
   if p_jobs @? '$[*].declared' then
     p_jobs := leasehold.with_declared(p_jobs);

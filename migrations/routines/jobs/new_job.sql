@@ -88,12 +88,15 @@ begin
 end
 $$;
 
--- leasehold.with_for_all: gives each job these options, unless it has its own. Internal.
+-- leasehold.with_for_all: gives each job these options and the "for_all" of the first job, unless it has its own. Internal.
 create or replace function leasehold.with_for_all(p_jobs jsonb, p_options jsonb) returns jsonb
 language sql
 immutable
 as $$
-  select jsonb_agg((p_options || i.job) - 'for_all' order by i.ord) from jsonb_array_elements(p_jobs) with ordinality i (job, ord)
+  select jsonb_agg((a.options || i.job) - 'for_all' order by i.ord)
+  from (
+    select case when jsonb_typeof(p_jobs #> '{0,for_all}') = 'object' then p_options || (p_jobs #> '{0,for_all}') else p_options end offset 0
+  ) a (options), jsonb_array_elements(p_jobs) with ordinality i (job, ord)
 $$;
 
 -- leasehold.with_declared: a new job copies some settings from its queue. After a deploy, it may be added before any worker
