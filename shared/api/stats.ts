@@ -117,13 +117,10 @@ const errorGroup = z.object({
     job_id: uuidText,
     name: z.string().nullable(),
     message: z.string(),
-    step: z
-      .string()
-      .nullable()
-      .meta({
-        description:
-          'is the step that threw it, with `*` for ids; null outside of steps, and for an error with its own code',
-      }),
+    step: z.string().nullable().meta({
+      description:
+        'is the step that threw it, with `*` for ids; null outside of steps, and for an error with its own code',
+    }),
   }),
   /** `dead`, `retried`, `expired` and `caught` together, per step. */
   trend: z.array(count),

@@ -13,9 +13,9 @@ export function collectLimits(
 ) {
   const values = new Map<string, object>();
   for (const limit of new Set(limits)) {
-    const { name = '', ...rest } = limit?.['~options'] ?? {};
+    const { name, ...rest } = limit?.['~options'] ?? {};
     try {
-      if (!/^[\w.-]{1,100}$/.test(name) || values.has(name))
+      if (!name || !/^[\w.-]{1,100}$/.test(name) || values.has(name))
         throw new Error('Use defineLimit with a unique "name" of letters, digits and ".-_".');
       values.set(name, toStoredValues(rest));
     } catch (error) {
