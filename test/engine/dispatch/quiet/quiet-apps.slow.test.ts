@@ -378,8 +378,13 @@ async function expectWakeUps(world: World, host: Host, maxConcurrency?: number):
   const { start, faults, pool } = world;
   const end = Math.max(start, ...faults.map(({ until }) => until)) + 20 * MINUTE_MS;
   const show = (time: number) => `${Math.round((time - start) / 1000)} s`;
+  // Prepared, and without a parameter, so that it is planned only once.
+  const earliest = {
+    name: 'earliest',
+    text: EARLIEST.replaceAll('$1', `${maxConcurrency ?? null}`),
+  };
   await world.runUntil(end, async (pauseEnd) => {
-    const { rows } = await pool.query<{ what: string; at: Date }>(EARLIEST, [maxConcurrency]);
+    const { rows } = await pool.query<{ what: string; at: Date }>(earliest);
     if (rows[0] === undefined) return;
     const dueAt = rows[0].at.getTime();
     const begun = faults.filter(({ from }) => from <= Date.now());

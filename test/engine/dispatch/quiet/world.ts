@@ -6,6 +6,7 @@ import { AsyncLocalStorage } from 'node:async_hooks';
 import { setImmediate } from 'node:timers/promises';
 import pg from 'pg';
 import { onTestFinished, vi } from 'vitest';
+import type { WorkerGlobalState } from 'vitest';
 
 import { replaceDate } from '../../../../functions/testing/replace-date.ts';
 import { createSql, createTypeParsers } from '../../../../shared/database/driver.ts';
@@ -94,12 +95,10 @@ export async function createWorld(seed: number) {
     if (getFault('refuses')) throw Object.assign(new Error('Refused.'), { code: 'ECONNREFUSED' });
     const isPoll = client === main && text.includes('leasehold.next_wake(');
     const rival = isPoll ? [...events].find(({ kind }) => kind === 'statement') : undefined;
-    await second.query(
-      `set default_transaction_read_only = off; set transaction read write;
-       select test_clock.advance(greatest(to_timestamp(${now / 1000}) - clock_timestamp(), '0'))`,
-    );
     await client.query(
-      `set default_transaction_read_only = ${getFault('read-only') !== undefined};
+      `set transaction read write; set test.readings = 0;
+       select test_clock.advance(greatest(to_timestamp(${now / 1000}) - clock_timestamp(), '0'));
+       set default_transaction_read_only = ${getFault('read-only') !== undefined};
        set test.readings = ${rival ? random.between(1, random.pick([4, 30])) : 0}`,
     );
     const send = () =>
@@ -196,8 +195,16 @@ function trackRealWork(): () => Promise<void> {
   return async () => {
     do {
       await Promise.allSettled(open);
-      await vi.dynamicImportSettled();
+      if (isImporting()) await vi.dynamicImportSettled();
       await setImmediate();
-    } while (open.size > 0);
+    } while (open.size > 0 || isImporting());
   };
+}
+
+/** What `vi.dynamicImportSettled` waits for. It first sleeps for a millisecond, and a long outage has 18,000 events. */
+function isImporting(): boolean {
+  const state = Reflect.get(globalThis, '__vitest_worker__') as WorkerGlobalState;
+  for (const { promise, evaluated } of state.evaluatedModules.idToModuleMap.values())
+    if (promise && !evaluated) return true;
+  return state.resolvingModules.size > 0;
 }
