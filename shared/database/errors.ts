@@ -291,12 +291,19 @@ export function createRedactor(connectionString: string): (text: string) => stri
   const secrets = [connectionString, raw, normalised, percentDecode(normalised) ?? '']
     .flatMap((secret) => [secret, encodeURIComponent(secret), JSON.stringify(secret).slice(1, -1)])
     .filter((secret) => secret !== '')
-    .toSorted((left, right) => right.length - left.length);
-  return (text) => {
-    const clean = secrets.reduce((rest, secret) => rest.replaceAll(secret, REDACTED), text);
-    // Remove other connection strings too, for example in a proxy's error page.
-    return clean.replaceAll(/postgres(?:ql)?:\/\/\S*/gi, REDACTED).slice(0, MAX_TEXT_CHARS);
-  };
+    .toSorted((left, right) => right.length - left.length)
+    // A few letters are part of many words, so they count only as a whole word.
+    .map((secret) =>
+      /^\w{1,3}$/.test(secret) ? `\\b${secret}\\b` : secret.replaceAll(/\W/g, '\\$&'),
+    );
+  // One pass, so that no replacement is replaced again.
+  const pattern = new RegExp(secrets.join('|') || '(?!)', 'g');
+  // Remove other connection strings too, for example in a proxy's error page.
+  return (text) =>
+    text
+      .replaceAll(pattern, REDACTED)
+      .replaceAll(/postgres(?:ql)?:\/\/\S*/gi, REDACTED)
+      .slice(0, MAX_TEXT_CHARS);
 }
 
 /** Replaces the error codes of the SQL function with the ones for events: `event_id_conflict` and `version_conflict`. */

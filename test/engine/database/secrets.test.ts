@@ -112,6 +112,11 @@ describe('errors and logs never contain the connection string or the password', 
     expect(createRedactor('postgres://app:a%25@h/db')('a%2525')).toBe('[redacted]');
     expect(redact('nothing to hide')).toBe('nothing to hide');
   });
+
+  test.for(['e', 'acted'])('the short password "%s" leaves the rest readable', (password) => {
+    const redact = createRedactor(`postgres://app:${password}@h/db`);
+    expect(redact(`refused: password=${password}`)).toBe('refused: password=[redacted]');
+  });
 });
 
 test.for([
