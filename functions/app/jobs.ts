@@ -179,7 +179,7 @@ export interface JobsApi {
   ): Promise<WatchToken<J>>;
   /**
    * Follows a job on your server, until it has succeeded, was cancelled or is dead. It yields what `watch` yields in a browser, and
-   * reads the database up to ten times per second.
+   * reads the database up to ten times per second. After the first read, it waits out an outage.
    *
    * @param options.signal ends the iteration, but not the job
    * @throws {LeaseholdError} `not_found` if there is no such job, or an error of the database

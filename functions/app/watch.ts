@@ -5,10 +5,12 @@ import { noSuchJob, findIds, parseRef } from '../../shared/jobs/keys.ts';
 import type { JobRef } from '../../shared/jobs/keys.ts';
 import type { ReadPorts } from '../../shared/jobs/read-together.ts';
 import { pause } from '../../shared/lib/async.ts';
+import { getErrorCode } from '../../shared/lib/errors.ts';
 import { getPauseMs, readPage } from '../../shared/output/reader.ts';
 
 /** Shorter than in a browser, where a long pause ends when the user returns to the tab. */
 const MAX_PAUSE_MS = 5000;
+const OUTAGE_PAUSE_MS = 1000;
 
 export async function* watchJob(
   ports: ReadPorts,
@@ -18,7 +20,15 @@ export async function* watchJob(
   const [job_id] = await findIds(ports.sql, parseRef(job));
   let [output, resets, after, shown] = [NO_OUTPUT, -1, 0, ''];
   while (!signal.aborted) {
-    const page = job_id ? await readPage(ports, { job_id, resets, after }) : undefined;
+    let page;
+    try {
+      page = job_id ? await readPage(ports, { job_id, resets, after }) : undefined;
+    } catch (error) {
+      // As for `result`: the job outlasts an outage, but the first read throws, because the address may be wrong.
+      if (resets < 0 || getErrorCode(error) !== 'database_unavailable') throw error;
+      await pause(ports.timer, OUTAGE_PAUSE_MS, signal);
+      continue;
+    }
     if (page === undefined) throw noSuchJob();
     [output, resets, after] = [append(output, page), page.resets, page.position];
     if (page.more) continue;
