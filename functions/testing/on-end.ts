@@ -9,6 +9,9 @@ import { runOnce } from './run-once.ts';
 import type { TestContext } from './context.ts';
 import type { Ran } from './run-once.ts';
 
+/** As in production, the limit of a job is only for its `run`. */
+const NO_LIMIT: object = { limit: undefined };
+
 /**
  * Runs the `onDead` of a job once, without a database, as `runOnce` does with `run`.
  *
@@ -25,8 +28,10 @@ export async function runOnDeadOnce<J extends Job>(
   const { onDead } = job['~options'];
   if (!onDead) throw noHandler(job, 'onDead');
   const death = { reason: 'attempts_used_up', ...describeEnd(payload) };
-  const handler: Job = job.implement((dead, own): unknown =>
-    onDead(Object.assign(dead, death), toDeadJobError(describeError(thrown)), own),
+  const handler: Job = job.implement(
+    (dead, own): unknown =>
+      onDead(Object.assign(dead, death), toDeadJobError(describeError(thrown)), own),
+    NO_LIMIT,
   );
   return await runOnce(handler, payload, context);
 }
@@ -47,8 +52,9 @@ export async function runOnCancelOnce<J extends Job>(
   const { onCancel } = job['~options'];
   if (!onCancel) throw noHandler(job, 'onCancel');
   const why: Cancellation = { reason: 'cancelled', by: 'test', ...cancellation };
-  const handler: Job = job.implement((ended, own): unknown =>
-    onCancel(Object.assign(ended, describeEnd(payload)), why, own),
+  const handler: Job = job.implement(
+    (ended, own): unknown => onCancel(Object.assign(ended, describeEnd(payload)), why, own),
+    NO_LIMIT,
   );
   return await runOnce(handler, payload, context);
 }

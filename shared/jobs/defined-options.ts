@@ -153,10 +153,11 @@ export function withDefinedOptions(
 
 /** The limits in whose wait list a new job begins. Its worker computes them again. */
 function getLimits({ limit, fairShare, collect }: DefinedOptions<never>, payload: unknown) {
-  // The cost of a batch is known only when it has closed.
-  if (!limit || collect) return undefined;
+  if (!limit) return undefined;
+  // An item is only checked, as a batch of one. It joins no list.
+  const input = (collect ? [payload] : payload) as never;
   try {
-    const limits = toStoredUses(typeof limit === 'function' ? limit(payload as never) : limit);
+    const limits = toStoredUses(typeof limit === 'function' ? limit(input) : limit);
     return { limits, has_tenant: fairShare && true };
   } catch (cause) {
     throw new LeaseholdError('invalid_request', `"limit": ${(cause as Error).message}`, { cause });

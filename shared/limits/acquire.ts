@@ -36,7 +36,7 @@ export type Release = (end?: {
 }) => Promise<void>;
 
 /** A `RetryAfter` that has paused the limit of its step must not pause that of its job too. */
-const pausedByStep = new WeakSet<HeldLease>();
+const pausedByStep = new WeakMap<HeldLease, Set<unknown>>();
 const lastRelease = new WeakMap<HeldLease, Promise<void>>();
 
 /**
@@ -83,9 +83,10 @@ export async function acquire(
 
   const release: Release = async (end = {}) => {
     const failure = end.thrown === undefined ? undefined : resultOfThrow(end.thrown, clock.now());
-    const isOurs = step !== '' || !pausedByStep.has(lease);
+    const paused = pausedByStep.get(lease) ?? new Set();
+    const isOurs = step !== '' || !paused.has(end.thrown);
     const pause_ms = failure?.kind === 'failed' && isOurs ? failure.retryAfterMs : undefined;
-    if (pause_ms) pausedByStep.add(lease);
+    if (pause_ms) pausedByStep.set(lease, paused.add(end.thrown));
     const ended = limits.map(({ key_id, cost }, index) => ({
       key_id,
       cost: ('value' in end ? getActual(input, uses[index], end.value) : undefined) ?? cost,

@@ -110,6 +110,7 @@ begin
   where s.job_id = r.job_id;
   perform leasehold.leave_keys(r, 'code');
   r.queue := p_to;
+  perform leasehold.move_tickets(r);
   perform leasehold.leave_keys(r, 'code');
   return true;
 end

@@ -28,9 +28,13 @@ begin
     min(d.queue) filter (where d.startable > 0 and d.launching = 0 and d.overdue_since is null and d.delivery = 'handler' and p_served ? d.queue)
   into v_due, v_taken, v_next
   from leasehold.due_queues(null, p_slots + 1, p_served) d;
-  -- A successor that waits for a rate does not count as due, and only the dispatcher sets the timer for it.
-  v_needs_timer := exists (select from leasehold.limit_keys k where k.check_at > statement_timestamp())
-    or exists (select from leasehold.queues q where case when q.rate_limit_jobs is not null then leasehold.has_due(q.name) end);
+  -- A successor that waits for a rate does not count as due, and only the dispatcher sets the timer for it. Only an undo joins the
+  -- wait list of a limit when a job ends. Whoever has changed any other list has asked for its timer.
+  v_needs_timer := exists (select from leasehold.limit_keys k where k.check_at > statement_timestamp()) and exists (
+    select from leasehold.undos u
+    where u.owed_at is not null and u.state = 'owed' and u.undo_job_id is not null
+      and (select true from leasehold.tickets t where t.job_id = u.undo_job_id and t.step = '')
+  ) or exists (select from leasehold.queues q where case when q.rate_limit_jobs is not null then leasehold.has_due(q.name) end);
 
   queues := coalesce(leasehold.wake_parents(), '[]');
   if v_taken + v_due + jsonb_array_length(queues) > p_slots then

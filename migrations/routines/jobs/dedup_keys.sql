@@ -53,7 +53,9 @@ begin
   end if;
   if v_duplicate_id is not null then
     select j.id, 'duplicate', j.queue, j.type, leasehold.lane_priority(coalesce(r.home_lane, j.home_lane)), j.max_attempts,
-      case when r.lane > leasehold.lane('leased') then r.run_at else j.run_at end, j.created_at
+      case when r.lane > leasehold.lane('leased') and (r.waits_for is null or not leasehold.is_endless(r.run_at, j.created_at))
+        then r.run_at else j.run_at end,
+      j.created_at
     into v_stored
     from leasehold.jobs j
     where j.id = v_duplicate_id;

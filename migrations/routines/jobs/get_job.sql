@@ -76,8 +76,7 @@ as $$
               'version', nullif(leasehold.worker_version(a.owner), ''),
               'outcome', a.outcome,
               'next_state', leasehold.state_after(a.next_state, a.outcome, a.retry_at > a.ended_at, a.is_backoff),
-              -- A wait without an end is stored as one of 366 days.
-              'retry_at', case when a.outcome <> 'suspended' or a.retry_at < a.ended_at + interval '365.5 days' then leasehold.iso(a.retry_at) end,
+              'retry_at', case when a.outcome <> 'suspended' or not leasehold.is_endless(a.retry_at, a.ended_at) then leasehold.iso(a.retry_at) end,
               'failure_class', a.failure_class,
               'error', a.error
             )
@@ -102,7 +101,7 @@ as $$
           'state', case
             when s.job_id is null and (t.state = 'open' or t.state = 'retrying' and t.until is not null) then 'withdrawn'
             when t.state = 'retrying' and w.ticket is not null then 'waiting'
-            when t.state = 'retrying' and t.result is null and t.until > clock_timestamp() + interval '100 days' and s.stop_reason is not null then 'waiting'
+            when t.state = 'retrying' and t.result is null and leasehold.is_endless(t.until, t.started_at) and s.stop_reason is not null then 'waiting'
             when t.state = 'retrying' and s.owner is not null and exists (
               select from leasehold.permits p where p.job_id = p_job_id and p.step = t.name and p.fencing_token = s.fencing_token
             ) and t.until <= clock_timestamp() and s.run_at > clock_timestamp() then 'running'
@@ -114,7 +113,7 @@ as $$
           'fencing_token', t.fencing_token::text,
           'started_at', leasehold.iso(t.started_at),
           'ended_at', leasehold.iso(t.ended_at),
-          'until', case when w.ticket is null and (t.kind <> 'step' or t.until < t.started_at + interval '366 days') then leasehold.iso(t.until) end,
+          'until', case when w.ticket is null and (t.kind <> 'step' or not leasehold.is_endless(t.until, t.started_at)) then leasehold.iso(t.until) end,
           'failures', case t.kind when 'step' then t.count end,
           'iterations', case t.kind when 'loop' then t.count end,
           'options', case when t.fits then t.options - 'spawn' end,

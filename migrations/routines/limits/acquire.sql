@@ -222,13 +222,10 @@ declare
 begin
   perform leasehold.check_limit_requests(p_requests);
   -- The next in a list may be another step of the same job, whose checkpoint is being written just now. Promotion would skip it.
-  perform from leasehold.job_state s
-  where s.job_id = any (array(
-    select i.job_id from jsonb_to_recordset(p_requests) i (job_id uuid, step text)
-    where i.step <> '' and exists (select from leasehold.tickets t where t.job_id = i.job_id)
-  )) and s.owner is not null
-  order by s.job_id
-  for no key update;
+  perform leasehold.try_lock_leased(array_agg(i.job_id))
+  from jsonb_to_recordset(p_requests) i (job_id uuid, step text)
+  where i.step <> '' and exists (select from leasehold.tickets t where t.job_id = i.job_id)
+  having count(*) > 0;
   -- A step that has only paid a rate, and at the right cost, changes nothing in its key. So it does not queue for that lock.
   perform leasehold.lock_limits(array(
     select u.key_id
@@ -269,6 +266,19 @@ begin
 end
 $$;
 comment on function leasehold.release_limits is 'roles: service; router: home';
+
+-- leasehold.try_lock_leased: locks those of these jobs that are leased, or none if one stays locked. A transaction of the app may
+-- hold it for long, and all releases of a worker would wait behind this one. Promotion returns to a job that it skips. Internal.
+create or replace function leasehold.try_lock_leased(p_job_ids uuid[]) returns void
+language plpgsql
+set lock_timeout = '250ms'
+as $$
+begin
+  perform from leasehold.job_state s where s.job_id = any (p_job_ids) and s.owner is not null order by s.job_id for no key update;
+exception
+  when lock_not_available then null;
+end
+$$;
 
 -- leasehold.check_limit_requests: raises LH001 unless the requests of a worker are valid. Internal.
 create or replace function leasehold.check_limit_requests(p_requests jsonb) returns void

@@ -478,8 +478,8 @@ begin
     -- The retry time of a step that has failed counts from started_at, and this wait uses none of it.
     update leasehold.steps x
     set until = least(x.until, v_at),
-      started_at = x.started_at + case when x.count > 0 and t.due_at is null and x.until > v_at + interval '100 days'
-        then v_at - (x.until - interval '366 days') else '0' end
+      started_at = x.started_at + case when x.count > 0 and t.due_at is null and leasehold.is_endless(x.until, t.since)
+        then v_at - (x.until - leasehold.endless_wait()) else '0' end
     where x.job_id = r.job_id and x.name = t.step and x.state in ('retrying', 'begun');
     if not found or r.stop_reason is not null then
       return 'gone';

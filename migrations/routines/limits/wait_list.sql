@@ -42,9 +42,14 @@ as $$
 begin
   perform leasehold.reject_if('limit: is not available behind the shard router; use the rateLimit or concurrency of a queue')
   where to_regnamespace('leasehold_shard') is not null;
+  perform leasehold.reject_if(format('limit: cannot hold in the pull queue "%s"; use its rateLimit or concurrency', q.name))
+  from leasehold.queues q
+  where q.name = any (array(select distinct jsonb_path_query(p_jobs, '$[*] ? (exists (@.limits[*].key_id)).queue') #>> '{}')) and q.delivery = 'pull';
   set constraints leasehold.check_limit_at_commit deferred;
   with input as materialized (
-    select i.* from jsonb_to_recordset(p_jobs) i (id uuid, queue text, limits jsonb, has_tenant boolean) where i.limits is not null
+    select i.* from jsonb_to_recordset(p_jobs) i (id uuid, queue text, limits jsonb, has_tenant boolean, collect jsonb)
+    -- The cost of a batch is known only when it has closed.
+    where i.limits is not null and i.collect is null
   ),
   grouped as materialized (
     select i.limits, i.has_tenant is true or leasehold.is_fair(i.queue) as has_tenant, array_agg(i.id) as ids
@@ -70,7 +75,7 @@ begin
   -- Not a join, because the plan for an empty table would begin with job_state, and later read the whole backlog.
   postponed as (
     update leasehold.job_state s
-    set run_at = s.run_at + interval '366 days', retry_until = s.retry_until + interval '366 days', waits_for = leasehold.limit_wait()
+    set run_at = s.run_at + leasehold.endless_wait(), retry_until = s.retry_until + leasehold.endless_wait(), waits_for = leasehold.limit_wait()
     where s.job_id = any (array(select w.job_id from waiting w))
   ),
   added as (
@@ -105,6 +110,24 @@ begin
 end
 $$;
 
+-- leasehold.move_tickets: the job r, which the caller has locked, has moved to r.queue. Its tickets join the flows of that queue,
+-- in their old order. Internal.
+create or replace function leasehold.move_tickets(r leasehold.job_state) returns void
+language plpgsql
+as $$
+declare
+  v_tenant constant text := case when leasehold.is_fair(r.queue) then r.ordering_key end;
+begin
+  with moved as (
+    update leasehold.tickets t
+    set queue = r.queue, has_tenant = v_tenant is not null, flow_id = leasehold.flow_id(r.queue, t.type, v_tenant, t.lane, t.is_paid, t.limits)
+    where t.job_id = r.job_id
+    returning t.*
+  )
+  insert into leasehold.limit_checks (key_id, flow_id, ticket_id) select m.key_id, m.flow_id, m.id from moved m where m.due_at is null;
+end
+$$;
+
 -- leasehold.wait_for_limit: puts a leased job, or one of its steps, into the list of p_key_id. With its earlier ticket t, it keeps
 -- its place. Returns an outcome for leasehold.acquire_limits. The caller has locked the keys. Internal.
 create or replace function leasehold.wait_for_limit(
@@ -115,8 +138,7 @@ language plpgsql
 as $$
 declare
   v_now constant timestamptz := clock_timestamp();
-  -- As for any wait without an end. See leasehold.suspend.
-  v_wait constant interval := '366 days';
+  v_wait constant interval := leasehold.endless_wait();
   v_tenant constant text := case when leasehold.is_fair(r.queue) then r.ordering_key end;
   v_type text;
 begin

@@ -94,6 +94,10 @@ begin
   -- A pull queue adds no onDead or onCancel jobs, and any worker could claim those that it has.
   if p_settings ->> 'delivery' = 'pull' then
     perform leasehold.reject_if(leasehold.closed_queue_problem(p_queue, true));
+    -- The code checks its own settings, and may change them while its old version still runs.
+    perform leasehold.reject_if(format('delivery: pull workers would skip the limit of "%s"; first deploy that job without it', t.key))
+    from leasehold.code_versions v, jsonb_each_text(v.types) t
+    where p_actor !~ '^code(:|$)' and leasehold.is_running(v) and t.value = p_queue and v.limits -> 'types' ? t.key;
   end if;
   perform leasehold.check_length('actor', p_actor, 200);
   insert into leasehold.queues (name) values (p_queue) on conflict do nothing;

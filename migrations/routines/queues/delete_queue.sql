@@ -5,7 +5,7 @@
 --   p_actor  who deletes it, 1 to 200 characters
 --
 -- Returns one word: deleted, or the reason why nothing changed: not_found, has_jobs (some are pending, running, dead or
--- escalated) or has_schedules.
+-- escalated), has_schedules or is_declared (running code has settings for it, which the next job would run without).
 -- A job that is added at the same moment may lose its queue. The next claim then moves it to the dead jobs
 -- (queue_deleted).
 -- Raises LH001. Example: select leasehold.delete_queue('emails', 'maria');
@@ -35,6 +35,8 @@ begin
     return 'has_jobs';
   elsif exists (select 1 from leasehold.schedules where queue = p_queue) then
     return 'has_schedules';
+  elsif exists (select from leasehold.code_versions v where leasehold.is_running(v) and jsonb_strip_nulls(v.queues -> p_queue) <> '{}') then
+    return 'is_declared';
   end if;
   delete from leasehold.queues where name = p_queue;
   insert into leasehold.queue_events (queue, type, actor) values (p_queue, 'deleted', p_actor);

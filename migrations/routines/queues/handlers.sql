@@ -15,12 +15,19 @@ begin
   return exists (
     select from leasehold.code_versions v
     where jsonb_path_exists(v.types, '$.* ? (@ == $queue)', jsonb_build_object('queue', p_queue))
-      and (v.processes <> '{}' and v.seen_at > clock_timestamp() - interval '2 hours'
+      and (leasehold.is_running(v)
         or not exists (select from leasehold.queues q where q.name = p_queue and q.delivery = 'pull'))
   );
 end
 $$;
 comment on function leasehold.has_handler is 'roles: reader; router: home';
+
+-- leasehold.is_running: whether a version has neither stopped nor missed two hourly sweeps. Internal.
+create or replace function leasehold.is_running(v leasehold.code_versions) returns boolean
+language sql
+as $$
+  select v.processes <> '{}' and v.seen_at > clock_timestamp() - interval '2 hours'
+$$;
 
 -- leasehold.definition_problem: why an API that lacks the definition of a type may not add such a job, or null. Internal.
 create or replace function leasehold.definition_problem(p_queue text, p_type text) returns text

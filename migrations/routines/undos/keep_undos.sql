@@ -55,13 +55,15 @@ stable
 as $$
   with undos (queue, job_id, type, cause, since) as (
     select s.queue, s.job_id, u.job ->> 'type', case when s.stop_reason is not null then 'dead_undo' end,
-      coalesce(s.stopped_at, greatest((select j.run_at from leasehold.jobs j where j.id = s.job_id), leasehold.last_event_at(s.queue, '{resumed}')))
+      coalesce(s.stopped_at, greatest((select j.run_at from leasehold.jobs j where j.id = s.job_id), leasehold.last_event_at(s.queue, '{resumed}'),
+        case s.waits_for when leasehold.limit_wait() then s.run_at end))
     from (
       select x.undo_job_id, x.job from leasehold.undos x where x.owed_at is not null and x.state = 'owed' and x.undo_job_id is not null order by x.owed_at limit 2000
     ) u
     cross join lateral (select x.* from leasehold.job_state x where x.job_id = u.undo_job_id offset 0) s
     where s.lane = leasehold.lane('dead') or s.stop_reason is null and (s.fencing_token = 0 or leasehold.is_declined(s.job_id))
-      -- Waiting for a pause or a rate limit is intended.
+      -- Waiting for a pause or a limit is intended.
+      and leasehold.awaited_limit(s) is null
       and (select num_nonnulls(q.paused_at, q.rate_limit_jobs) = 0 from leasehold.queues q where q.name = s.queue) is not false
     union all
     select (select j.queue from leasehold.jobs j where j.id = r.job_id), r.job_id, null, null, r.since from leasehold.idle_rollbacks() r

@@ -1,0 +1,143 @@
+/** Where a wait list meets the rest of the engine. */
+import { expect, onTestFinished, test } from 'vitest';
+
+import {
+  defineJob,
+  defineLimit,
+  PermanentError,
+  RetryAfter,
+} from '../../../functions/package/index.ts';
+import { runOnCancelOnce, runOnDeadOnce } from '../../../functions/package/testing.ts';
+import { createLab } from './support/lab.ts';
+
+const { db, select, createApp } = await createLab();
+const api = defineLimit({ name: 'api', rate: { units: 1, per: '1 h' } });
+const plan = defineLimit({ name: 'plan', concurrency: 1 });
+const run = () => 1;
+const plain = defineJob({ type: 'plain', limit: api, run });
+const saga = defineJob({
+  type: 'saga',
+  async run(_, ctx) {
+    await ctx.step('book', run, { undo: plain.job() });
+    throw new PermanentError('No.');
+  },
+});
+const flow = defineJob({ type: 'flow', run: (_, ctx) => ctx.step('call', run, { limit: api }) });
+const endless = defineJob({ type: 'endless', run: (_, ctx) => ctx.waitFor('reply') });
+
+/** An app whose `api` has no room for an hour. */
+async function createSpent() {
+  const app = createApp([plain, saga, flow, endless], [api]);
+  await app.jobs.enqueue(plain);
+  await app.pass('0 s');
+  return app;
+}
+
+test('a release ends although another transaction holds the job', async () => {
+  const { jobs, pass } = await createSpent();
+  const { id } = await jobs.enqueue(flow);
+  await pass('0 s');
+  await select('update leasehold.job_state set run_at = clock_timestamp()');
+  await select(`select leasehold.claim(p_queue => 'flow', p_owner => 'w', p_claim_id => $1)`, id);
+  const client = await db.pool.connect();
+  onTestFinished(() => client.query('rollback').then(() => client.release()));
+  await client.query('begin');
+  const held = await client.query(`select from leasehold.job_state where owner = 'w' for update`);
+  expect(held.rowCount).toBe(1);
+  const limits = [{ key_id: 'api:', cost: 1 }];
+  const requests = JSON.stringify([{ job_id: id, fencing_token: 1, step: 'other', limits }]);
+  expect(await select('select leasehold.release_limits($1)', requests)).toEqual([null]);
+});
+
+test.for([plain, flow, endless])('a duplicate of $type has no time in a year', async (job) => {
+  const { jobs, pass } = await createSpent();
+  const add = () => jobs.enqueue([job.job(undefined, { dedupKey: 'one' })]);
+  const [first] = await add();
+  await pass('0 s');
+  expect(await add()).toMatchObject([{ id: first?.id, runAt: first?.runAt }]);
+});
+
+test('an undo is not stuck while it waits for its limit', async () => {
+  const { jobs, pass } = await createSpent();
+  await jobs.enqueue(saga);
+  await pass('10 min', 2);
+  expect(await select('select type from leasehold.tickets')).toEqual(['plain']);
+  expect(await select('select leasehold.stuck_undos()')).toEqual([]);
+});
+
+test('the end of a job needs the dispatcher for an undo in a list, and for no other list', async () => {
+  const { jobs, pass } = await createSpent();
+  const needs = `select needs_dispatcher from leasehold.wake_successors('[]', 100)`;
+  await jobs.enqueue(plain);
+  await pass('0 s');
+  expect(await select(needs)).toEqual([false]);
+  await jobs.enqueue(saga);
+  await pass('0 s');
+  expect(await select(needs)).toEqual([true]);
+});
+
+test.for([plain, flow])('the ticket of $type moves with it, and gets its turn', async (job) => {
+  const { jobs, pass } = await createSpent();
+  await jobs.enqueue([job.job()]);
+  await pass('0 s');
+  expect(await select(`select leasehold.move_jobs($1, $1, 'new')`, job.type)).toEqual([1]);
+  await jobs.queues.pause(job);
+  await pass('1 h');
+  const turns = 'select queue from leasehold.tickets where due_at is not null and not is_probe';
+  expect(await select(turns)).toEqual(['new']);
+});
+
+test('an item of a batch is rejected if its limit is not declared', async () => {
+  const collect = { size: 3, wait: '1 s' } as const;
+  const batch = defineJob({ type: 'batch', collect, limit: () => plan, run });
+  const { jobs } = createApp([batch], [api]);
+  await expect(jobs.enqueue(batch)).rejects.toThrow('"plan" is not declared');
+});
+
+test.for([
+  ['its own', ['api:', 'plan:']],
+  ['that of its step', ['api:']],
+] as const)('a RetryAfter pauses one key, if the job throws %s', async ([whose, paused]) => {
+  const busy = defineJob({
+    type: 'busy',
+    limit: plan,
+    async run(_, ctx) {
+      const refuse = () => Promise.reject(new RetryAfter('1 min'));
+      if (whose !== 'its own') await ctx.step('call', refuse, { limit: api });
+      await ctx.step('last', refuse, { limit: api, maxAttempts: 1 }).catch(refuse);
+    },
+  });
+  const { jobs, pass } = createApp([busy], [api, plan]);
+  await jobs.enqueue(busy);
+  await pass('0 s');
+  const keys = 'select id from leasehold.limit_keys where paused_until is not null order by 1';
+  expect(await select(keys)).toEqual(paused);
+});
+
+test('in the test kit too, onDead and onCancel take no limit of their job', async () => {
+  const limit = api.for('', { cost: 2 });
+  const job = defineJob({ type: 'huge', limit, run, onDead: run, onCancel: run });
+  await expect(runOnDeadOnce(job, undefined, new Error('No.'))).resolves.toBeDefined();
+  await expect(runOnCancelOnce(job, undefined)).resolves.toBeDefined();
+});
+
+test('a limit and a pull queue exclude each other, whichever comes first', async () => {
+  const makePull = `select leasehold.configure_queue($1, '{"delivery": "pull"}')`;
+  const { jobs } = await createSpent();
+  await expect(select(makePull, 'plain')).rejects.toThrow('would skip the limit of "plain"');
+  await select(makePull, 'remote');
+  const remote = defineJob({ type: 'remote', limit: api });
+  await expect(jobs.enqueue(remote)).rejects.toThrow('cannot hold in the pull queue "remote"');
+});
+
+test('a queue cannot be deleted while running code declares its settings', async () => {
+  const narrow = defineJob({ type: 'narrow', concurrency: 1, run });
+  const { jobs, pass } = createApp([narrow, plain], [api]);
+  await jobs.enqueue(plain);
+  await pass('0 s');
+  const remove = `select leasehold.delete_queue($1, 'maria')`;
+  expect(await select(remove, 'plain')).toEqual(['deleted']);
+  expect(await select(remove, 'narrow')).toEqual(['is_declared']);
+  await select(`update leasehold.code_versions set processes = '{}'`);
+  expect(await select(remove, 'narrow')).toEqual(['deleted']);
+});
