@@ -4,6 +4,7 @@ import { afterAll, beforeAll, describe, expect, onTestFinished, test, vi } from 
 
 import { dispatch, tick } from '../../../shared/dispatch/dispatcher.ts';
 import { defineJob } from '../../../shared/handlers/define-job.ts';
+import { createRegistry } from '../../../shared/handlers/registry.ts';
 import { createCliHarness } from '../../support/cli-harness.ts';
 import type { CliHarness } from '../../support/cli-harness.ts';
 import type { AppHarness } from '../../support/app-harness.ts';
@@ -13,6 +14,10 @@ import { routerOf, POLLING, startWithTwoQueues } from './support/two-queues.ts';
 import { withRouter } from './support/with-router.ts';
 
 const QUEUES = ['in-home', 'in-second'];
+/** Only the dispatcher gets them, because an API with a handler for a queue lets nobody claim from it. */
+const handlers = createRegistry(
+  QUEUES.map((queue) => defineJob({ type: queue, queue, run: () => null })),
+);
 const LISTS = ['overview', 'queues', 'jobs', 'dead-jobs', 'escalations', 'schedules'];
 
 withRouter('the HTTP API on two databases', () => {
@@ -21,8 +26,7 @@ withRouter('the HTTP API on two databases', () => {
   let app: AppHarness;
   beforeAll(async () => {
     cluster = await startWithTwoQueues();
-    const jobs = QUEUES.map((queue) => defineJob({ type: queue, queue, run: () => null }));
-    cli = await createCliHarness({ ...routerOf(cluster), jobs });
+    cli = await createCliHarness(routerOf(cluster));
     ({ app } = cli);
     for (const queue of QUEUES) await add(queue);
   });
@@ -131,9 +135,9 @@ withRouter('the HTTP API on two databases', () => {
       );
       await app.backgroundDone();
       app.launched.length = 0;
-      await tick(app.deps({ schema: { verified: false } }));
+      await tick(app.deps({ handlers, schema: { verified: false } }));
       expect((await get(`jobs?queue=${working}&type=${how}`))['jobs']).not.toEqual([]);
-      await dispatch(app.deps());
+      await dispatch(app.deps({ handlers }));
       const queues = app.launched.flatMap((task) => (task.task === 'work' ? [task.queue] : []));
       expect(new Set(queues)).toEqual(new Set([working]));
     });
