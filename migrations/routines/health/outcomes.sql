@@ -128,8 +128,11 @@ as $$
     jsonb_build_object('cause', c.cause, 'type', a.type, 'key', l.key, 'keys', nullif(l.keys, 0), 'job_id', c.job_id,
       'samples', coalesce(case when c.job_id is null then n.samples end, array[l.job_id]), 'critical_at', case
         -- The retrying jobs are a sample of at least 50, so that many suffice where 90 % of the attempts fail.
-        when n.subjects >= 3 and n.jobs > case c.cause when 'attempts' then least(a.good, 49) else a.recent_good end then c.since
-        when n.subjects > 0 and c.cause = 'attempts' then greatest(c.since, a.last_success_at + interval '4 minutes')
+        -- Jobs that have failed in one moment, as when a deploy ends their worker, are no outage yet.
+        when n.subjects >= 3 and n.span >= interval '30 seconds' and n.jobs > case c.cause when 'attempts' then least(a.good, 49) else a.recent_good end then c.since
+        -- One tenant says nothing about the others, however quiet they are.
+        when c.cause = 'attempts' and n.subjects > (n.has_key and (select q.key_mode = 'fair' from leasehold.queues q where q.name = a.queue) is true)::int
+          then greatest(c.since, a.last_success_at + interval '4 minutes')
       end)
   from attempts a
   cross join lateral (
@@ -145,15 +148,16 @@ as $$
   ) c (cause, since, jobs, job_id, new_from)
   cross join lateral (
     -- Keys and jobs that were already failing while others succeeded say nothing about those others.
-    select count(*) as subjects, sum(k.jobs) as jobs, (array_agg(k.job_id))[:20] as samples
+    select count(*) as subjects, bool_or(k.has_key) as has_key, sum(k.jobs) as jobs, max(k.last_at) - min(k.first_at) as span,
+      (array_agg(k.job_id))[:20] as samples
     from (
-      select count(*) as jobs, min(r.job_id::text)::uuid as job_id
+      select count(*) as jobs, count(r.key) > 0 as has_key, min(r.job_id::text)::uuid as job_id, min(f.at) as first_at, max(f.last_at) as last_at
       from retrying r
       cross join lateral (
-        select min(e.at) from (
+        select min(e.at), max(e.at) from (
           select x.at from leasehold.job_events x where x.job_id = r.job_id and leasehold.is_failure(x.type, x.details) order by x.id desc limit r.failures
         ) e
-      ) f (at)
+      ) f (at, last_at)
       where c.since is not null and (r.queue, r.type) = (a.queue, a.type)
       group by coalesce(r.key, r.job_id::text)
       having min(f.at) >= c.new_from

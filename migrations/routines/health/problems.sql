@@ -82,6 +82,7 @@ begin
           select distinct on (f.kind, f.queue) f.*, case when f.critical_at <= v_now then 'critical' else 'warning' end as severity
           from findings f
           where f.kind is not null and f.begins_at <= v_now
+            and case when f.kind = 'late' and f.facts is null and f.critical_at > v_now then not leasehold.is_draining(f.finding, v_stats) else true end
           order by f.kind, f.queue, severity, f.facts @> '{"cause": "some_jobs"}', f.facts @> '{"cause": "dead_undo"}' desc, f.count desc, f.since,
             f.facts desc
         ) w
@@ -96,8 +97,9 @@ begin
 end
 $$;
 
--- leasehold.critical_at: from when a finding is critical; null: it stays a warning. Jobs that wait are critical only if their queue
--- gets nothing done, whatever holds them: no success and no progress for 4 minutes, or for twice as long as its jobs take. Internal.
+-- leasehold.critical_at: from when a finding is critical; null: it stays a warning. Jobs that wait are critical if their queue
+-- gets nothing done, whatever holds them: no success for 4 minutes, and no running job that shows progress. A backlog that moves
+-- is critical if it starves a type or keeps growing. Internal.
 create or replace function leasehold.critical_at(f leasehold.finding, p_stats leasehold.stats[]) returns timestamptz
 language plpgsql
 stable
@@ -106,7 +108,6 @@ declare
   v_now constant timestamptz := statement_timestamp();
   v_critical_at constant timestamptz := f.facts ->> 'critical_at';
   v_success_at timestamptz;
-  v_progress_at timestamptz;
 begin
   if f.kind in ('no_worker', 'missed_schedule', 'no_success') or f.facts ->> 'cause' = 'sla' then
     return f.begins_at;
@@ -120,19 +121,10 @@ begin
     -- These can wait for a person for days. One success since they began shows that other work goes on, also after a quiet night.
     return case when v_success_at > f.since + interval '1 minute' is not true then v_critical_at end;
   end if;
-  select max(greatest(
-    (select x.started_at from leasehold.job_state x where x.job_id = r.job_id), leasehold.progress_at(r.job_id),
-    (select max(x.ended_at) from leasehold.steps x where x.job_id = r.job_id)
-  ))
-  into v_progress_at
-  from leasehold.running_leases(f.queue, v_now, (select t from leasehold.trusted_watermarks(f.queue, v_now) t), 20) r;
-  return greatest(f.begins_at, v_success_at + interval '4 minutes', v_progress_at + greatest(interval '4 minutes', (
-    -- The length of a histogram gives its longest run. The median over half hours ignores an earlier hang.
-    select interval '2 ms' * 2 ^ (percentile_disc(0.5) within group (order by (length(s.runs::text) - 1) / 12) / 4.0)
-    from leasehold.stats s
-    where v_progress_at <= v_now - interval '4 minutes' and s.step_seconds = 1800 and s.queue = f.queue and s.fingerprint = '' and s.step_kind = ''
-      and s.runs > 0
-  )));
+  if f.facts is null and (leasehold.starves_type(f.queue, p_stats) or leasehold.keeps_growing(f, p_stats)) then
+    return f.begins_at;
+  end if;
+  return greatest(f.begins_at, v_success_at + interval '4 minutes', leasehold.hangs_at(f.queue, p_stats));
 end
 $$;
 

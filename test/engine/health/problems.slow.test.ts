@@ -22,7 +22,7 @@ import {
 import type { Lease } from '../../support/sql/lease-core.ts';
 import { pagesOf } from '../../support/sql/plan-rules.ts';
 import { callStep } from '../../support/sql/step-calls.ts';
-import { advanceClock, advanceClockTo } from '../../support/clock.ts';
+import { advanceAllClocks, advanceClockTo } from '../../support/clock.ts';
 import { createTestDatabase } from '../../support/database.ts';
 import { waitForStableLog } from '../../support/stable-log.ts';
 
@@ -36,7 +36,7 @@ beforeEach(() => void (queue = `q${(queues += 1)}`));
 
 const read = () => readProblems(db.sql, [queue]);
 const kinds = async () => (await read()).problems.map(({ kind }) => kind);
-const pass = (time: Duration) => advanceClock(db.pool, time);
+const pass = (time: Duration) => advanceAllClocks(db.pool, time);
 const add = (job: Partial<NewJob> = {}) => addJob(db.sql, { queue, ...job });
 const claim = () => claimJob(db.sql, queue);
 const start = (job: Partial<NewJob> = {}) => add(job).then(claim);
@@ -388,4 +388,66 @@ test('one expiry among thirty successes is noticed', async () => {
   for (let i = 0; i < 30; i += 1) await complete(await start());
   await pass('1 min');
   expect((await read()).problems).toMatchObject([{ cause: 'expiry', count: 1 }]);
+});
+
+describe('the severity of a backlog', () => {
+  const severities = async () => (await read()).problems.map(({ severity }) => severity);
+  const addMany = (length: number) =>
+    addBatch(
+      db.sql,
+      Array.from({ length }, () => newJob({ queue })),
+    );
+  const claimLong = () => claimJob(db.sql, queue, 'slow', 3600);
+
+  test('a batch that drains is no problem for 6 hours', async () => {
+    await addMany(5);
+    await pass('359 min');
+    await complete(await claim());
+    expect(await severities()).toEqual([]);
+    await pass('1 min');
+    await complete(await claim());
+    expect(await severities()).toEqual(['warning']);
+  });
+
+  test.each([
+    [2, 'critical'],
+    [1, 'warning'],
+  ])('30 minutes behind, with %i new jobs for each that ends: %s', async (added, severity) => {
+    await addMany(20);
+    for (let minutes = 5; minutes <= 30; minutes += 5) {
+      await pass('5 min');
+      await addMany(added);
+      await complete(await claim());
+      expect(await severities()).toEqual([minutes < 30 ? 'warning' : severity]);
+    }
+  });
+
+  test('the first job of a type has half of a long timeout, and the next twice its time', async () => {
+    await configure({ timeout_seconds: 3600 });
+    await addMany(3);
+    const first = await claimLong();
+    await pass('29 min');
+    expect(await severities()).toEqual([]);
+    await pass('2 min');
+    expect(await severities()).toEqual(['critical']);
+    await complete(first);
+    await claimLong();
+    await pass('50 min');
+    expect(await severities()).toEqual([]);
+  });
+
+  test('many short attempts of a job do not excuse a long one', async () => {
+    await add();
+    for (let left = 9; left >= 0; left -= 1) {
+      await pass('2 s');
+      const lease = await claimLong();
+      await pass('1 min');
+      await (left > 0 ? callRow(db.sql, 'snooze', { ...lease, delay_ms: 1000 }) : complete(lease));
+    }
+    await rollUp();
+    await addMany(2);
+    await claimLong();
+    await pass('5 min');
+    expect(await severities()).toEqual(['critical']);
+  });
 });

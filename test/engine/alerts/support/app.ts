@@ -6,6 +6,7 @@ import { defineJob, PermanentError, unchecked } from '../../../../functions/pack
 import type { Alert, Job } from '../../../../functions/package/index.ts';
 import { leasehold } from '../../../../functions/package/node.ts';
 import { runCommandLine } from '../../../../infra/cli/program.ts';
+import { delayMilliseconds, type Duration } from '../../../../shared/lib/time.ts';
 import { LEASEHOLD_AUTH_SECRET, signToken } from '../../../support/app-harness.ts';
 import { advanceClock, shareClock } from '../../../support/clock.ts';
 import { createTestDatabase } from '../../../support/database.ts';
@@ -82,15 +83,17 @@ export async function createApp({ hasNoise = false } = {}) {
       await jobs.runDue();
       return jobs;
     },
-    /** Moves the clock while no worker runs. The noise is paused, because its retries would really have had no worker. */
-    skip: async (time: Parameters<typeof advanceClock>[1]) => {
-      if (hasNoise) await jobs.queues.pause(everyday);
-      await advanceClock(pool, time);
-      if (hasNoise) await jobs.queues.resume(everyday);
+    /** Lets a long time pass. The noise goes on, so a worker comes before its retries have waited 2 minutes: that would rightly page. */
+    skip: async (time: Duration) => {
+      const stepMs = hasNoise ? 100_000 : Infinity;
+      for (let leftMs = delayMilliseconds(time); leftMs > 0; leftMs -= stepMs) {
+        if (hasNoise) await addNoise().then(() => jobs.runDue());
+        await advanceClock(pool, Math.min(leftMs, stepMs));
+      }
     },
-    /** Lets 5 minutes pass while a worker runs. */
-    work: async (addJobs?: () => Promise<unknown>) => {
-      for (let seconds = 0; seconds <= 300; seconds += 30) {
+    /** Lets time pass while a worker runs. */
+    work: async (addJobs?: () => Promise<unknown>, minutes = 5) => {
+      for (let seconds = 0; seconds <= minutes * 60; seconds += 30) {
         if (seconds > 0) await advanceClock(pool, '30 s');
         await addJobs?.();
         if (hasNoise) await addNoise();
