@@ -36,7 +36,7 @@ withBrowser('limits', () => {
     const follow = (name: string) => page.getByRole('link', { name, exact: true }).first().click();
     const press = (name: string) => page.getByRole('button', { name, exact: true }).click();
 
-    await follow('Limits');
+    await follow('Throttled');
     await see('Work waits for 1 limit.');
     await see('61,000 of 90,000 per 1 h');
     await see('Paused by a RetryAfter');

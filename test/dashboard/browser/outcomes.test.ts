@@ -107,13 +107,45 @@ withBrowser('quiet outcomes on the dashboard', () => {
   });
 
   test('the errors and the queue name the step that fails most', async () => {
-    for (const path of ['errors', 'queues/chat']) {
+    for (const [path, row] of [
+      ['errors', /tool\s+chat\s+3\s+3/],
+      ['queues/chat', /tool\s+3\s+3/],
+    ] as const) {
       await page.goto(`/dashboard/${path}`);
-      expect(await page.getByRole('table', { name: /^Steps/ }).innerText()).toMatch(
-        /tool\s+chat\s+3\s+3/,
-      );
+      expect(await page.getByRole('table', { name: /^Steps/ }).innerText()).toMatch(row);
     }
     expect(await axeFaults(page)).toEqual([]);
+  });
+
+  test('a dead workflow counts the failures of its steps, and its queue names the fatal error', async () => {
+    const { pool } = dashboard.deployment.database;
+    const ship = defineJob({
+      type: 'ship',
+      run: async (_, ctx) => {
+        await ctx.step('pay', ({ attempt }) => {
+          if (attempt < 3) throw new Error('The bank is busy.');
+        });
+        await ctx.step('label', () => Promise.reject(new PermanentError('No zip code.')));
+      },
+    });
+    const jobs = leasehold({
+      jobs: [ship],
+      database: pool,
+      environment: 'production',
+      logger: new RecordingLog(),
+    });
+    const { id } = await jobs.enqueue(ship);
+    await jobs.enqueue(Array.from({ length: 24 }, () => ship.job()));
+    for (let round = 0; round < 3; round += 1) {
+      await jobs.runDue();
+      await advanceClock(pool, '2 min');
+    }
+    await page.goto(`/dashboard/jobs/${id}`);
+    await page.getByText('Dead. No zip code.').waitFor();
+    expect(await page.locator('.facts').innerText()).toMatch(/Failures of steps\s+3/);
+    await page.goto('/dashboard');
+    await getRow('ship').getByText('Failed with “No zip code').waitFor();
+    expect(await getRow('ship').locator('.act').innerText()).toBe('Failing, 25 dead jobs');
   });
 
   test('the overview says what a deploy has changed', async () => {

@@ -36,7 +36,7 @@ withBrowser('the charts and settings of queues', () => {
   test('the charts cover three ranges, for all queues, one queue and one type', async () => {
     await chartSays('Last hour', 'In total: 4 done');
     expect(await page.getByRole('slider').innerText()).toMatch(
-      /Waiting time, median\s+\d.*95% within \d.*Run time, median\s+\d.*95% within \d/s,
+      /Wait to start, median\s+\d.*95% within \d.*Run time, median\s+\d.*95% within \d/s,
     );
     // Until a range is chosen, the axis begins with the first job.
     expect(Number(await page.getByRole('slider').getAttribute('aria-valuemax'))).toBeLessThan(5);

@@ -175,7 +175,7 @@ function inWords(shown: StatsTotals): string {
     median === null ? '' : ` ${name} ${millis(median)}, 95% within ${millis(most)}.`;
   return (
     `${shown.done} done, ${shown.dead} dead, ${otherFailures(shown)}.` +
-    times('Waiting time', shown.wait_p50_ms, shown.wait_p95_ms) +
+    times('Wait to start', shown.wait_p50_ms, shown.wait_p95_ms) +
     times('Run time', shown.run_p50_ms, shown.run_p95_ms)
   );
 }
@@ -224,7 +224,7 @@ function Lanes({ series, shown, note }: Numbers & { readonly note: string }) {
       >
         <b class={shown.dead > 0 ? 'act' : 'zero'}>{wholeNumber(shown.dead)} dead</b>
       </Lane>
-      <TimeLane name="Waiting time" kind="wait" series={series} shown={shown} />
+      <TimeLane name="Wait to start" kind="wait" series={series} shown={shown} />
       <TimeLane name="Run time" kind="run" series={series} shown={shown} />
     </div>
   );
@@ -446,5 +446,7 @@ export function useErrors(filter: ApiInput<'listErrors'>): Loaded<ErrorGroups> {
 /** The message of a group. It is missing if the job was deleted. */
 export function getTitle({ sample, fingerprint, expired }: ErrorGroup): string {
   if (fingerprint === OTHER) return 'Other errors';
+  // Its message names the attempt and the time of just one job.
+  if (fingerprint === 'lease_expired') return 'The worker stopped reporting';
   return sample.message || (expired > 0 ? 'Expired before it could run' : fingerprint);
 }

@@ -275,7 +275,7 @@ function Details({ group }: { readonly group: ErrorGroup }) {
   return (
     <div class="group-open">
       <Failure error={error} retry={reload} />
-      <ul class="latest" aria-label="Latest jobs">
+      <ul class="latest" aria-label="Latest jobs" style={{ '--rows': Math.min(3, dead || 3) }}>
         {value?.jobs.map((job) => (
           <li key={job.id}>
             <Link to={jobPath(job.id)}>

@@ -162,7 +162,7 @@ function Use({ of }: { readonly of: LimitDocument }) {
         <Budget
           used={(of.used * per_ms) / (of.window_seconds * 1000)}
           of={units}
-          unit={`per ${describeValue(FIELDS.per_ms, per_ms)}`}
+          unit={`per ${describeValue(FIELDS.per_ms, per_ms)}, estimated`}
         />
       )}
       {concurrency !== null && <Budget used={of.running} of={concurrency} unit="running" />}

@@ -274,7 +274,12 @@ function calmStatus(queue: QueueOverview, hour: Stats | undefined, now: number):
   const facts = [...bad, ...describeHeld(queue)];
   const detail = facts.join(', ');
   const dueAt = queue.oldest_due_at ?? queue.oldest_expired_at;
-  if (hour && !hasDoubt(queue, hour, now) && hasFinishedLately(queue, hour, now))
+  const isCalm = !hasDoubt(queue, hour, now);
+  if (isCalm && queue.delayed_by['limit'])
+    return { look: 'waiting', title: 'Throttled', detail, to: pathTo('limits') };
+  const isBehind =
+    queue.parked.count > 0 && queue.oldest_job && secondsSince(queue.oldest_job.since, now) > 60;
+  if (hour && isCalm && !isBehind && hasFinishedLately(queue, hour, now))
     return { look: 'done', title: WELL, detail };
   if (queue.running.count > 0 || queue.wait_reason?.cause === 'backlog')
     return { look: 'running', title: 'Running', detail };
@@ -333,7 +338,7 @@ function Row(props: {
       </th>
       <td class={status === IDLE || status.title === WELL ? 'why quiet' : 'why'}>
         {status.to ? (
-          <Link to={status.to} class={status.look === 'dead' ? 'act' : 'watch'}>
+          <Link to={status.to} class={healthy ? '' : status.look === 'dead' ? 'act' : 'watch'}>
             {status.title}
           </Link>
         ) : (
@@ -366,7 +371,7 @@ function Row(props: {
         {part ? wholeNumber(part.total.done) : <span class="quiet">–</span>}
       </td>
       <td class="num do">
-        {status.to && (
+        {status.to && status.action && (
           <Link to={status.to} class="button little">
             {status.action}
           </Link>

@@ -119,6 +119,8 @@ function Facts({ job }: { readonly job: Job }) {
     Ended: ended && <Moment at={ended} />,
     'Why it ended': job.dead && sentence(job.dead.reason),
     Attempts: job.attempt > 0 && `${job.attempt} of ${job.max_attempts}`,
+    // A finished step starts the count of attempts again, which would hide these.
+    'Failures of steps': job.steps.reduce((sum, { failures }) => sum + (failures ?? 0), 0),
     'Retried by a person': manual_retries && plural(manual_retries, 'time'),
     Snoozed: snoozes && plural(snoozes, 'time'),
     Priority: sentence(job.priority),
@@ -315,7 +317,8 @@ function toSentences(job: Job, now: number): Sentence[] {
   const error = last_error && (last_error.message || sentence(last_error.code));
   if (dead)
     return [
-      `Dead after ${plural(job.attempt, 'attempt')}`,
+      // Steps count their own tries, so the job's count says little about a workflow.
+      job.steps.length > 0 ? 'Dead' : `Dead after ${plural(job.attempt, 'attempt')}`,
       error,
       dead.blocks_ordering_key && `It blocks later jobs of ${job.ordering_key}`,
     ];

@@ -89,7 +89,7 @@ export function toStepSpans(trace: JobTrace | undefined, { name }: JobStep): Spa
     .filter(isOwn)
     .map((one, at) =>
       one.error === null
-        ? toSpan(`Try ${at + 1}`, 'ok', one)
+        ? toSpan(`Try ${at + 1}`, 'ok', one, 'Done')
         : toSpan(`Try ${at + 1}`, 'failed', one, one.error || 'Failed'),
     );
   const waits = trace.limits

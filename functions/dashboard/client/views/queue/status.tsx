@@ -74,17 +74,25 @@ export function getStatus(
   if (worst !== undefined) {
     const own = groups.filter((group) => group.queue === name);
     const countBad = ({ trend }: ErrorGroup) => trend.reduce((sum, count) => sum + count);
+    // If jobs die, an error that a retry cures is not the reason, however common it is.
+    const countFatal = (group: ErrorGroup) => (worst.cause === 'ends' ? group.dead : 0);
     const details: Partial<Record<Problem['kind'], string>> = {
       failing: commonErrors(
         own
           .filter(({ type, last_at }) => type === worst.type && last_at >= worst.since)
-          .toSorted((left, right) => countBad(right) - countBad(left)),
+          .toSorted(
+            (left, right) =>
+              countFatal(right) - countFatal(left) || countBad(right) - countBad(left),
+          ),
       ),
       dead: commonErrors(own.filter((group) => group.dead > 0)),
       late: why,
     };
     return {
-      look: worst.severity === 'critical' || worst.kind === 'dead' ? 'dead' : 'late',
+      look:
+        worst.severity === 'critical' || faults.some(({ kind }) => kind === 'dead')
+          ? 'dead'
+          : 'late',
       isFailing: faults.some(({ kind }) => kind === 'failing'),
       title: faults
         .map(({ kind }) => (kind === 'dead' ? deadJobs : (WORDS[kind]?.[0] ?? kind)))

@@ -8,7 +8,7 @@ import { OTHER, OUTCOMES } from '../../parts/charts.tsx';
 import { Choice, RANGE_WORDS, type Range } from '../../parts/filters.tsx';
 import { distinctNames, millis, percent, plural, wholeNumber } from '../../parts/format.ts';
 import { Columns } from '../../parts/page.tsx';
-import { Button, Failure, Link, Moment } from '../../parts/parts.tsx';
+import { Button, Failure, Link } from '../../parts/parts.tsx';
 import { queuePath, withQuery } from '../../router.ts';
 
 interface Scope {
@@ -124,9 +124,7 @@ function ComparisonTable({ comparisons }: { readonly comparisons: readonly Compa
           value={shown.period}
           onChange={setPeriod}
         />
-        <span class="small quiet">
-          Before (from <Moment at={shown.before_from} />) → {describePeriod(shown)}
-        </span>
+        <span class="small quiet">Before → {describePeriod(shown)}</span>
       </div>
       <table class="short" aria-label="Before and after">
         <thead>
@@ -190,7 +188,7 @@ export function Steps(props: Scope & { readonly range: Range; readonly onlyFaili
             <tr key={`${step.queue} ${step.type} ${step.name ?? at}`}>
               <th scope="row">
                 {step.name ?? <span class="quiet">Name deleted with its job</span>}
-                {!type && (
+                {!type && step.type !== queue && (
                   <small>
                     <TypeLink of={step} />
                   </small>
