@@ -51,16 +51,25 @@ as $$
     ) e
     where r.rank <= 30
   ),
+  lately as materialized (
+    -- A streak of jobs that have ended is over after 16 minutes, so the minutes of all other types need no sorting.
+    select s.queue, s.type, sum(s.dead) > 0 as has_dead, sum(s.expired) > 0 as has_expired, sum(s.caught) > 0 as has_caught
+    from unnest(p_stats) s
+    where s.dead + s.expired + s.caught > 0 and s.at > statement_timestamp() - interval '16 minutes'
+    group by 1, 2
+  ),
   outcomes (queue, type, cause, step_kind, bad_share, at, good, bad, own, own_at, job_id) as (
     select s.queue, s.type, o.cause, o.step_kind, o.bad_share, s.at, o.good, o.bad, 0, null::timestamptz, s.last_job_id
     from unnest(p_stats) s
     left join types t on (t.queue, t.type) = (s.queue, s.type)
+    left join lately l on (l.queue, l.type) = (s.queue, s.type)
     cross join lateral (values
       ('ends', '', 0.05, s.done, s.dead), ('expiry', '', 1e-9, s.done, s.expired), ('sla', '', 0, 0, s.late),
       ('attempts', '', 0.9, s.done + s.waited * t.wait_weight, s.retried + s.dead),
       ('step', s.step_kind, 0.8, s.done, s.caught), ('step', '', 0.5, s.done, s.caught)
     ) o (cause, step_kind, bad_share, good, bad)
     where (o.cause = 'step') = (s.step_kind <> '') and o.good + o.bad > 0
+      and case o.cause when 'ends' then l.has_dead when 'expiry' then l.has_expired when 'step' then l.has_caught else true end
     union all
     select f.queue, f.type, 'attempts', '', 0.9, date_bin('1 minute', f.at, 'epoch'), 0, 0, 1, f.at, null from failures f
   ),
@@ -254,10 +263,10 @@ as $$
   select m.* from minutes m where (table queues) <> '{}' and m.fingerprint = '' and m.queue = any ((table queues)::text[])
   union all
   -- An older step of two hours that went mostly well becomes one success in its last minute, 119 minutes after its start.
-  select (r).*
-  from leasehold.stats s, jsonb_populate_record(s, jsonb_build_object(
-    'at', least(s.at + interval '119 minutes', statement_timestamp() - interval '3 hours'), 'done', 1, 'retried', 0, 'dead', 0, 'expired', 0, 'late', 0
-  )) r
+  select s.step_seconds, least(s.at + interval '119 minutes', statement_timestamp() - interval '3 hours'), s.queue, s.type, s.fingerprint,
+    1 as done, 0 as retried, 0 as dead, 0 as waits, 0 as runs, s.first_at, s.last_at, s.last_job_id, s.waited, 0 as expired, s.caught, 0 as late,
+    s.step_kind, s.step_sample, s.added
+  from leasehold.stats s
   where p_queues <> '{}' and s.step_seconds = 7200 and s.at < statement_timestamp() - interval '3 hours' and s.queue = any (p_queues)
     and s.fingerprint = '' and s.step_kind = '' and s.done + s.waited >= greatest(s.retried + s.dead, 1)
 $$;
