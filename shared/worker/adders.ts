@@ -18,11 +18,6 @@ type Call = (...args: unknown[]) => Promise<never>;
 
 const loadAddStep = () => import('../transaction/add-step.ts');
 
-/** The definitions whose latest watched attempt in this process has reached no step. */
-const PLAIN = /* @__PURE__ */ new WeakSet<object>();
-/** Those that have added jobs through `jobs.*`. They stay watched, so that these jobs link to the one that has added them. */
-const ADDING = /* @__PURE__ */ new WeakSet<object>();
-
 /** The rule for one attempt. */
 export class Adders {
   readonly #hooks: Pick<Hooks, 'enqueueHooks' | 'listeners'> | undefined;
@@ -53,33 +48,23 @@ export class Adders {
   }
 
   /**
-   * Starts a handler so that the rule also holds for its calls of `jobs.*`.
-   *
-   * Before Node 24, an async context slows down every promise, so a type that has run without steps goes without. If such a job
-   * then reaches a step after all, its replay fails before it adds anything twice.
+   * Starts a handler so that the rule also holds for its calls of `jobs.*`, and so that the jobs which they add link to this one.
    *
    * @param run resolves when the attempt ends, which a suspended handler never does
    */
   watch(
-    definition: object,
     jobId: string,
     isReplay: boolean | undefined,
     context: Pick<JobContext, '~fail'>,
     run: () => Promise<unknown>,
   ): void {
-    if (!isReplay && PLAIN.has(definition) && !ADDING.has(definition)) return void run();
-    void currentHandler
-      .run(
-        {
-          jobId,
-          check: (verb, [first, ...args]) => {
-            ADDING.add(definition);
-            return this.#check(context, verb, first, args, isReplay);
-          },
-        },
-        run,
-      )
-      .then(() => (this.#hasSteps ? PLAIN.delete(definition) : PLAIN.add(definition)));
+    void currentHandler.run(
+      {
+        jobId,
+        check: (verb, [first, ...args]) => this.#check(context, verb, first, args, isReplay),
+      },
+      run,
+    );
   }
 
   /** Changes a context in place, whose `enqueue` and `publish` know only the unnamed forms. */

@@ -147,9 +147,6 @@ withBrowser('the trace of a job', () => {
   });
 
   test('a trace id finds a plain job, which links to the jobs that it has added, and back', async () => {
-    // The first run of a type is always followed, so look at the second.
-    await jobs.enqueue(plain);
-    await runAll();
     const headers = { traceparent: `00-${TRACE_ID}-b7ad6b7169203331-01` };
     const { id } = await jobs.enqueue(plain, undefined, { headers });
     await runAll();
