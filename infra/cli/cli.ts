@@ -2,6 +2,7 @@
 import { Command } from 'commander';
 
 import type { Coverage } from '../../shared/lib/fields.ts';
+import { withoutStep } from '../../shared/jobs/states.ts';
 import { createClient } from '../../shared/client/client.ts';
 import type { Client } from '../../shared/client/client.ts';
 import { LeaseholdApiError } from '../../shared/client/connection.ts';
@@ -236,7 +237,8 @@ export async function rejectTypos(cli: Cli, { queue, error }: NamedFilter): Prom
   }
   if (error === undefined) return;
   const known = await api.listErrors({ queue, range: '7d' }).catch(() => undefined);
-  const codes = known?.groups.map(({ fingerprint }) => fingerprint) ?? [];
+  const codes =
+    known?.groups.flatMap(({ fingerprint }) => [withoutStep(fingerprint), fingerprint]) ?? [];
   const suggestion = codes.includes(error) ? '' : didYouMean(error, codes);
   if (suggestion === '') return;
   throw new CliError(`No job has the error "${error}".${suggestion}`, EXIT.notFound, 'not_found');
@@ -262,7 +264,8 @@ export async function findFingerprint(
   }
   if (!error?.includes(' ')) return error;
   const { groups } = await cli.client().api.listErrors({ queue, type, range: '7d' });
-  if (groups.some(({ fingerprint }) => fingerprint === error)) return error;
+  if (groups.some(({ fingerprint }) => [fingerprint, withoutStep(fingerprint)].includes(error)))
+    return error;
   const fitting = new Map(
     groups
       .filter(({ sample }) => sample.message.toLowerCase().includes(error.toLowerCase()))

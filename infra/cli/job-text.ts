@@ -1,5 +1,6 @@
 /** Jobs as text: the page of one job, the columns of lists and logs, and the words for states. */
 import { OUTCOME_TEXTS } from '../../shared/actions/outcomes.ts';
+import { withoutStep } from '../../shared/jobs/states.ts';
 import { readError } from '../../shared/jobs/read-error.ts';
 import type { Job, JobAttempt, JobStep, JobSummary } from '../../shared/jobs/schemas.ts';
 import {
@@ -289,7 +290,9 @@ function moreText(job: JobSummary): string | null {
   if (escalated !== null) return errorText(escalated.error) ?? inWords(escalated.reason);
   if (job.limit && job.state === 'waiting') return `waits for ${describeLimit(job.limit)}`;
   if (error !== null) {
-    return error.code === error.fingerprint ? `${error.code}: ${error.message}` : error.message;
+    return error.code === withoutStep(error.fingerprint)
+      ? `${error.code}: ${error.message}`
+      : error.message;
   }
   return reason ?? finished_by;
 }

@@ -26,7 +26,7 @@ import {
 } from '../lib/fields.ts';
 import {
   DEFAULT_PAGE_SIZE,
-  MAX_ERROR_CODE_CHARS,
+  MAX_FINGERPRINT_CHARS,
   MAX_KEY_CHARS,
   MAX_MATCHING_JOBS,
   MAX_PAGE_SIZE,
@@ -58,10 +58,10 @@ export const listRequest = z.strictObject({
     .optional()
     .meta({ description: 'selects the jobs that have a `lost_worker`' }),
   search: keyText(MAX_SEARCH_CHARS).optional(),
-  fingerprint: reportedTextFilter(MAX_ERROR_CODE_CHARS).optional(),
+  fingerprint: reportedTextFilter(MAX_FINGERPRINT_CHARS).optional(),
   include: oneOf(['payload_preview']).optional(),
   waiting_for: oneOf(DELAYS).optional().describe('selects among scheduled and waiting jobs'),
-  past_error: reportedTextFilter(MAX_ERROR_CODE_CHARS)
+  past_error: reportedTextFilter(MAX_FINGERPRINT_CHARS)
     .optional()
     .describe('is a fingerprint in the history, also of a caught error; or `expired`'),
   from: instant.optional(),

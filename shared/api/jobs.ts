@@ -53,7 +53,7 @@ import type { JsonPath } from '../lib/json.ts';
 import {
   MAX_BATCH_JOBS,
   MAX_DELAY_SECONDS,
-  MAX_ERROR_CODE_CHARS,
+  MAX_FINGERPRINT_CHARS,
   MAX_PAYLOAD_BYTES,
   MAX_WAIT_SECONDS,
 } from '../lib/limits.ts';
@@ -163,7 +163,7 @@ const runRetriesRequest = named(
     {
       queue: queueName,
       type: typeName.optional(),
-      fingerprint: reportedTextFilter(MAX_ERROR_CODE_CHARS).optional(),
+      fingerprint: reportedTextFilter(MAX_FINGERPRINT_CHARS).optional(),
       failed_before: instant.optional(),
       dry_run: z.boolean(stating('must be true or false')).optional(),
     },

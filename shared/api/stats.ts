@@ -19,7 +19,7 @@ import {
   typeName,
   uuidText,
 } from '../lib/fields.ts';
-import { MAX_ERROR_CODE_CHARS } from '../lib/limits.ts';
+import { MAX_FINGERPRINT_CHARS } from '../lib/limits.ts';
 import {
   MAX_ROLL_UP_CALLS_PER_READ,
   MIN_ROLL_UP_EVENTS_PER_READ,
@@ -93,7 +93,7 @@ const errorGroup = z.object({
   type: z.string(),
   fingerprint: z.string().meta({
     description:
-      'is the code of the error, or 12 hex digits if it has none of its own; pass it to other calls to select these jobs',
+      'is the code of the error (in a step, with `@` and 8 hex digits), or 12 hex digits if it has none of its own; pass it to other calls to select these jobs. A code alone selects it in all steps',
   }),
   /** The error first came in the last 24 hours, and not in the 13 days before. */
   is_new: z.boolean(),
@@ -215,17 +215,20 @@ export const STATS_API = {
       internal: true,
       summary: 'Read throughput, waiting time and run time',
       description:
-        'Covers 1 hour, 24 hours (the default) or 7 days. Times are within 10% or 1 ms of the exact value, and leave out the work of people. `parts` lists the 200 busiest queues, or types if you name a queue. Their `failed` adds up `retried`, `dead`, `expired` and `caught`, and their `lost` only `dead` and `expired`. If a queue has more than 100 types in one step, the rest count as `(other)`.',
+        'Covers 1 hour, 24 hours (the default) or 7 days. With `steps=fit`, an hour whose first job ran less than 15 minutes ago may come as a shorter range in steps of seconds. Times are within 10% or 1 ms of the exact value, and leave out the work of people. `parts` lists the 200 busiest queues, or types if you name a queue. Their `failed` adds up `retried`, `dead`, `expired` and `caught`, and their `lost` only `dead` and `expired`. If a queue has more than 100 types in one step, the rest count as `(other)`.',
       access: 'read',
       queueCheck: 'handler',
-      query: z.strictObject(filter),
+      query: z.strictObject({ ...filter, steps: oneOf(['fixed', 'fit']).optional() }),
       responses: { 200: { description: 'The numbers per step, and in total.', body: stats } },
       errors: ['not_found'],
     },
-    async ({ range = '24h', queue, type }, call) => {
+    async ({ range = '24h', queue, type, steps }, call) => {
       const queues = await prepareRead(call, queue);
       const byType = queue !== undefined;
-      const body = await readStats(call.sql, defined({ range, queues, type, byType }));
+      const body = await readStats(
+        call.sql,
+        defined({ range, queues, type, byType, fit: steps === 'fit' }),
+      );
       if (body.parts.length === 0 && queue !== undefined) await requireExisting(call, queue);
       return { body };
     },
@@ -236,12 +239,12 @@ export const STATS_API = {
       internal: true,
       summary: 'List errors by queue, type and kind',
       description:
-        'Errors are of one kind if they have the same code. Without a code, the name, the step, the function of the app that threw it and the message count, but not the ids, amounts and file names in it. Counts the jobs that are dead or retrying now (up to 100,000 each), and the automatic retries, expiries and caught errors of steps in the range (24 hours by default). Expiries have the fingerprint `expired`. Each database lists up to 200 groups with retrying jobs, 200 others with dead jobs, and 200 with neither. Those with the most dead jobs come first. If a queue has more than 100 groups in one step, the retries of the rest count as `(other)`.',
+        'Errors are of one kind if they have the same step and code. Without a code, the name, the function of the app that threw it and the message count, but not the ids, amounts and file names in it. Counts the jobs that are dead or retrying now (up to 100,000 each), and the automatic retries, expiries and caught errors of steps in the range (24 hours by default). Expiries have the fingerprint `expired`. Each database lists up to 200 groups with retrying jobs, 200 others with dead jobs, and 200 with neither. Those with the most dead jobs come first. If a queue has more than 100 groups in one step, the retries of the rest count as `(other)`.',
       access: 'read',
       queueCheck: 'handler',
       query: z.strictObject({
         ...filter,
-        fingerprint: reportedTextFilter(MAX_ERROR_CODE_CHARS).optional(),
+        fingerprint: reportedTextFilter(MAX_FINGERPRINT_CHARS).optional(),
       }),
       responses: { 200: { description: 'The groups.', body: errorGroups } },
       errors: ['not_found'],

@@ -46,3 +46,8 @@ export function getState(
   if (job.waiting_for === 'limit') return job.state;
   return isPending(job.state) && Date.parse(job.run_at) <= nowMs ? 'queued' : job.state;
 }
+
+/** Cuts the step off the fingerprint of an error that has a code of its own (`leasehold.error_fingerprint`). */
+export function withoutStep(fingerprint: string): string {
+  return fingerprint.replace(/@[0-9a-f]{8}$/, '');
+}

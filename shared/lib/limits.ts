@@ -121,6 +121,8 @@ export const MAX_WEIGHT = 100;
 export const MIN_SECONDS_PER_JOB = 0.001;
 export const MAX_SECONDS_PER_JOB = 60 * 60;
 export const MAX_ERROR_CODE_CHARS = 100;
+/** A code, and 9 characters for its step. */
+export const MAX_FINGERPRINT_CHARS = 109;
 /** Length of the worker's explanation why a result was not stored. */
 export const MAX_RESULT_PROBLEM_CHARS = 200;
 /** Longest `Retry-After` of another service that is respected. Beyond an hour, the queue's longest backoff limits it too. */

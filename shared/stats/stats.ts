@@ -20,6 +20,11 @@ const RANGES = {
   '7d': { stepSeconds: 7200, steps: 84 },
 } as const;
 type Range = keyof typeof RANGES;
+type Scale = Readonly<Record<'stepSeconds' | 'steps', number>>;
+
+/** For the first minutes of an app. `leasehold.read_stats` counts these from the newest 10,000 events, and a job has at least three. */
+const FINE_SCALES = [3, 5, 15].map((stepSeconds) => ({ stepSeconds, steps: 60 }));
+const MAX_FINE_OUTCOMES = 3333;
 
 export interface StatsFilter {
   readonly range: Range;
@@ -75,8 +80,32 @@ const READ_STATS = `${WITH_PERIOD},
  * Reads throughput, waiting time and run time, per step and in total.
  *
  * @param input.byType whether the parts are types or queues
+ * @param input.fit if the first job ran less than 15 minutes ago, return a shorter range in steps of seconds
  */
-export async function readStats(sql: Sql, input: StatsFilter & { readonly byType: boolean }) {
+export async function readStats(sql: Sql, input: StatsInput) {
+  const whole = await readScale(sql, input, RANGES[input.range]);
+  const first = whole.series.done.findIndex((_, step) =>
+    Object.values(whole.series).some((values) => values[step]),
+  );
+  const outcomes = countOutcomes(whole.total);
+  if (!input.fit || first < 0 || whole.done_before || outcomes > MAX_FINE_OUTCOMES) return whole;
+  const ageSeconds =
+    (Date.parse(whole.at) - Date.parse(whole.from)) / 1000 - first * whole.step_seconds;
+  const scale = FINE_SCALES.find(
+    ({ stepSeconds, steps }) => ageSeconds < stepSeconds * (steps - 2),
+  );
+  const fine = scale && (await readScale(sql, input, scale));
+  // The history may lack jobs that the roll-up has counted, because they are deleted or too many events have followed.
+  return fine && countOutcomes(fine.total) >= outcomes ? fine : whole;
+}
+
+type StatsInput = StatsFilter & { readonly byType: boolean; readonly fit?: boolean };
+
+function countOutcomes({ done, retried, dead, expired, caught }: Totals): number {
+  return done + retried + dead + expired + caught;
+}
+
+async function readScale(sql: Sql, input: StatsInput, scale: Scale) {
   const [row] = await sql.query<
     PeriodRow & {
       steps: ByStep<Sums> | null;
@@ -86,25 +115,25 @@ export async function readStats(sql: Sql, input: StatsFilter & { readonly byType
         | null;
       done_before: number | null;
     }
-  >(READ_STATS, [...filterValues(input), input.byType, MAX_STATS_GROUPS]);
+  >(READ_STATS, [...filterValues(input, scale), input.byType, MAX_STATS_GROUPS]);
   if (row === undefined) throw new TypeError('leasehold.read_stats returned no row');
-  const steps = fillSteps(input.range, row.steps ?? {}, NOTHING).map(toTotals);
+  const steps = fillSteps(scale, row.steps ?? {}, NOTHING).map(toTotals);
   const total = toTotals(row.total ?? NOTHING);
   const series = Object.keys(total).map((name) => [
     name,
     steps.map((step) => step[name as keyof Totals]),
   ]);
   return {
-    ...toPeriod(input.range, row),
+    ...toPeriod(scale, row),
     series: Object.fromEntries(series) as { [Name in keyof Totals]: Totals[Name][] },
     total,
     done_before: row.done_before,
     parts: (row.parts ?? []).map(({ name, sums, done, failed, lost }) => ({
       name,
       total: toTotals(sums),
-      done: fillSteps(input.range, done, 0),
-      failed: fillSteps(input.range, failed, 0),
-      lost: fillSteps(input.range, lost, 0),
+      done: fillSteps(scale, done, 0),
+      failed: fillSteps(scale, failed, 0),
+      lost: fillSteps(scale, lost, 0),
     })),
   };
 }
@@ -168,9 +197,9 @@ export async function listErrors(sql: Sql, input: StatsFilter & { readonly finge
   if (row === undefined) throw new TypeError('leasehold.list_errors returned no row');
   const groups = (row.groups ?? []).map((group) => ({
     ...group,
-    trend: fillSteps(input.range, group.trend, 0),
+    trend: fillSteps(RANGES[input.range], group.trend, 0),
   }));
-  return { ...toPeriod(input.range, row), groups, left_out: row.count - groups.length };
+  return { ...toPeriod(RANGES[input.range], row), groups, left_out: row.count - groups.length };
 }
 
 type ErrorGroupRow = Record<'queue' | 'type' | 'fingerprint' | 'first_at' | 'last_at', string> &
@@ -235,16 +264,18 @@ type PeriodRow = Readonly<{
 }>;
 
 /** The parameters $1 to $4 of the statements that read a range. */
-export function filterValues({ range, queues, type }: StatsFilter) {
-  const { stepSeconds, steps } = RANGES[range];
+export function filterValues(
+  { range, queues, type }: StatsFilter,
+  { stepSeconds, steps }: Scale = RANGES[range],
+) {
   return [stepSeconds, steps, queues === undefined ? null : JSON.stringify(queues), type ?? null];
 }
 
-function toPeriod(range: Range, { period: { start, at }, gap }: PeriodRow) {
+function toPeriod(scale: Scale, { period: { start, at }, gap }: PeriodRow) {
   return {
     at: new Date(at).toISOString(),
     from: new Date(start).toISOString(),
-    step_seconds: RANGES[range].stepSeconds,
+    step_seconds: scale.stepSeconds,
     complete_until: gap === null ? null : new Date(gap).toISOString(),
   };
 }
@@ -253,6 +284,6 @@ function toPeriod(range: Range, { period: { start, at }, gap }: PeriodRow) {
 type ByStep<Value> = Readonly<Record<number, Value>>;
 
 /** One value for each step of the range. */
-function fillSteps<Value>(range: Range, values: ByStep<Value>, empty: Value): Value[] {
-  return Array.from({ length: RANGES[range].steps }, (_, step) => values[step] ?? empty);
+function fillSteps<Value>(scale: Scale, values: ByStep<Value>, empty: Value): Value[] {
+  return Array.from({ length: scale.steps }, (_, step) => values[step] ?? empty);
 }

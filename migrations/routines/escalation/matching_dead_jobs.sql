@@ -30,7 +30,7 @@ as $$
     and (p_queue is null or d.queue = p_queue)
     and (p_type is null or j.type = p_type)
     and (p_cancellable is not true or j.ended_job_id is null or not leasehold.is_undo_job(j.id))
-    and (p_fingerprint is null or d.fingerprint = p_fingerprint)
+    and (p_fingerprint is null or leasehold.error_matches(d.fingerprint, p_fingerprint))
     and (p_reason is null or d.reason = p_reason)
     and (p_from is null or d.dead_at >= p_from)
     and (p_until is null or d.dead_at < p_until)

@@ -45,7 +45,8 @@ begin
         select 'topic', unnest(j.cancel_on)
         union all
         select n.* from leasehold.job_events e, lateral (
-          values ('reason', left(e.details ->> 'reason', 1000)), ('code', case when e.fingerprint is null then e.error ->> 'code' end)
+          values ('reason', left(e.details ->> 'reason', 1000)),
+            ('code', case when e.fingerprint is null then e.error ->> 'code' when strpos(e.fingerprint, '@') > 0 then e.fingerprint end)
         ) n
         where e.job_id = j.id
       ) x (kind, value)
@@ -105,7 +106,7 @@ begin
     where s.queue in (select t.queue from leasehold.traces(p_traces, 'code') t) and s.fingerprint in (
       select unnest(v_codes)
       except
-      (select e.error ->> 'code' from leasehold.job_events e order by e.xact_id desc, e.id desc limit 20000)
+      (select coalesce(e.fingerprint, e.error ->> 'code') from leasehold.job_events e order by e.xact_id desc, e.id desc limit 20000)
     );
   end if;
 

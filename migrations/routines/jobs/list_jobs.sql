@@ -112,7 +112,9 @@ begin
           ))
           and (v_past_error is null or exists (
             select from (select y.* from leasehold.job_events y where y.job_id = x.id order by y.id desc limit 5000) h
-            where v_past_error = coalesce(h.fingerprint, h.error ->> 'code', case when (h.type, h.actor) = ('cancelled', 'leasehold') then h.details ->> 'reason' end)
+            where leasehold.error_matches(
+              coalesce(h.fingerprint, h.error ->> 'code', case when (h.type, h.actor) = ('cancelled', 'leasehold') then h.details ->> 'reason' end), v_past_error
+            )
           ))
           -- The first word rules out most jobs without the cost of a subquery.
           and (v_words = '{}'
@@ -136,7 +138,7 @@ begin
                 ))
                 and (v_waiting_for is null
                   or leasehold.live_state(s) in ('scheduled', 'waiting') and v_waiting_for = (select * from leasehold.delay_kind(s)))
-                and (v_fingerprint is null or leasehold.last_error(s) ->> 'fingerprint' = v_fingerprint)
+                and (v_fingerprint is null or leasehold.error_matches(leasehold.last_error(s) ->> 'fingerprint', v_fingerprint))
               from leasehold.job_state s
               where s.job_id = x.id
             )

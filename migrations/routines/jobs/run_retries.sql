@@ -47,7 +47,7 @@ begin
     select s.job_id, s.fencing_token
     from leasehold.job_state s
     where s.queue = p_queue and leasehold.is_retrying(s, v_now)
-      and (p_fingerprint is null or s.fingerprint = p_fingerprint)
+      and (p_fingerprint is null or leasehold.error_matches(s.fingerprint, p_fingerprint))
       and (p_type is null or p_type = (select j.type from leasehold.jobs j where j.id = s.job_id))
       and (p_failed_before is null
         or p_failed_before > (select a.ended_at from leasehold.attempts a where a.job_id = s.job_id order by a.event_id desc limit 1))

@@ -1,7 +1,9 @@
--- leasehold.error_fingerprint: what errors of one kind have in common, if they have no code of their own: 12 hex digits.
--- Null for an error with its own code, which is then its fingerprint. Only a failure pays for this. Internal.
+-- leasehold.error_fingerprint: what errors of one kind have in common. Only a failure pays for this. Internal.
 --
--- It is a hash of the error's name, of the app's function that threw it, and of the kinds of its message, of its root cause
+-- For an error with a code of its own, it is that code, "@" and 8 hex digits for the kind of its step. Outside of a step it is
+-- null, and the code serves as the fingerprint. Other errors get 12 hex digits.
+--
+-- These are a hash of the error's name, of the app's function that threw it, and of the kinds of its message, of its root cause
 -- and of the step p_step in which it was thrown. So leasehold.stats holds no text of a message.
 -- Example: select leasehold.error_fingerprint('{"code": "unknown", "message": "Gateway answered 401 for cus_4711"}');
 create or replace function leasehold.error_fingerprint(p_error jsonb, p_step text default null) returns text
@@ -10,13 +12,21 @@ stable
 as $$
 begin
   if (p_error ->> 'code' in ('handler_error', 'unknown')) is not true then
-    return null;
+    return (p_error ->> 'code') || '@' || lpad(leasehold.step_kind(p_step), 8, '0');
   end if;
   return left(encode(sha256(convert_to(concat_ws(
     e'\n', p_error ->> 'name', leasehold.message_kind(p_error ->> 'message'), leasehold.message_kind(leasehold.root_cause(p_error)),
     leasehold.app_function(p_error ->> 'stack'), leasehold.step_kind(p_step)
   ), 'utf8')), 'hex'), 12);
 end
+$$;
+
+-- leasehold.error_matches: whether a filter selects a fingerprint. A code alone selects its errors in all steps. Internal.
+create or replace function leasehold.error_matches(p_fingerprint text, p_filter text) returns boolean
+language sql
+immutable
+as $$
+  select p_fingerprint = p_filter or left(p_fingerprint, -8) = p_filter || '@'
 $$;
 
 -- leasehold.app_function: the name of the function in the app's first frame of a JavaScript stack, or null. It leaves out all

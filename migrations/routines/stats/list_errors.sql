@@ -38,7 +38,7 @@ as $$
       s.queue collate "C", s.type collate "C", s.fingerprint collate "C", s.step, 0 as dead, s.retried::int, s.first_at, s.last_at,
       s.last_job_id as job_id, 0 as retrying, s.expired::int, s.caught::int
     from counted s
-    where s.fingerprint <> '' and s.retried + s.expired + s.caught > 0 and (p_fingerprint is null or s.fingerprint = p_fingerprint)
+    where s.fingerprint <> '' and s.retried + s.expired + s.caught > 0 and (p_fingerprint is null or leasehold.error_matches(s.fingerprint, p_fingerprint))
     union all
     select
       d.queue, j.type, d.fingerprint, greatest(floor(date_part('epoch', d.dead_at - p_from) / p_step_seconds), -1)::int, 1, 0,
@@ -51,7 +51,7 @@ as $$
       limit 100000
     ) d
     join leasehold.jobs j on j.id = d.job_id
-    where (p_type is null or j.type = p_type) and (p_fingerprint is null or d.fingerprint = p_fingerprint)
+    where (p_type is null or j.type = p_type) and (p_fingerprint is null or leasehold.error_matches(d.fingerprint, p_fingerprint))
     union all
     -- The stats lack retries of steps, and those before p_from. So one of the jobs gives the group a time.
     select g.queue, g.type, g.fingerprint, -1, 0, 0, a.ended_at, a.ended_at, g.job_id, g.jobs, 0, 0
@@ -64,7 +64,7 @@ as $$
         limit 100000
       ) r
       join leasehold.jobs j on j.id = r.job_id
-      where (p_type is null or j.type = p_type) and (p_fingerprint is null or r.fingerprint = p_fingerprint)
+      where (p_type is null or j.type = p_type) and (p_fingerprint is null or leasehold.error_matches(r.fingerprint, p_fingerprint))
       group by 1, 2, 3
     ) g
     cross join lateral (select x.ended_at from leasehold.attempts x where x.job_id = g.job_id order by x.event_id desc limit 1) a
@@ -102,7 +102,7 @@ as $$
       select jsonb_build_object(
         'job_id', c.job_id, 'name', left(x.error ->> 'name', 100),
         'message', left(concat_ws(': ', x.error ->> 'message', leasehold.root_cause(x.error)), 500),
-        -- An error with its own code is one group in all steps.
+        -- A code alone is the fingerprint only outside of steps.
         'step', case when x.error ->> 'code' <> c.fingerprint then (
           select leasehold.step_pattern(e.details ->> 'name') from leasehold.job_events e
           where e.job_id = c.job_id and e.type = 'step' and e.fingerprint = c.fingerprint

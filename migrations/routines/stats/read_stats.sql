@@ -1,6 +1,6 @@
 -- leasehold.read_stats: the numbers behind the charts, per step and queue or type. All of them can be added up with sum().
 --
---   p_step_seconds  60, 1800 or 7200
+--   p_step_seconds  60, 1800 or 7200. Steps of less than 60 count only the newest 10,000 events
 --   p_from          the start of step 0, a multiple of p_step_seconds since 1970
 --   p_steps         the length of the range. The range before it has negative steps, no names and no histograms
 --   p_queues        a JSON array: only these queues; null: all
@@ -33,7 +33,8 @@ comment on function leasehold.read_stats is $$
 $$;
 
 -- leasehold.current_stats: the rows of leasehold.stats since p_from, and rows for the next 5,000 events after its cursor.
--- Both come from one snapshot, so no event counts twice. `step` is 0 at p_zero. Internal.
+-- Both come from one snapshot, so no event counts twice. `step` is 0 at p_zero. Steps of less than a minute come from the
+-- history alone. Internal.
 create or replace function leasehold.current_stats(
   p_step_seconds int, p_from timestamptz, p_zero timestamptz, p_queues jsonb, p_type text
 )
@@ -51,6 +52,12 @@ as $$
     select * from leasehold.stats o where o.step_seconds = p_step_seconds
     union all
     select * from leasehold.count_events((leasehold.tally_events(pg_snapshot_xmax(leasehold.log_snapshot()), 5000)).tallies)
+    where p_step_seconds >= 60
+    union all
+    select * from leasehold.count_events((leasehold.tally_events(pg_snapshot_xmax(leasehold.log_snapshot()), 10000, coalesce((
+      select e.xact_id from leasehold.job_events e where e.xact_id > '0' order by e.xact_id desc, e.id desc offset 10000 limit 1
+    ), '0'), p_step_seconds)).tallies)
+    where p_step_seconds < 60
   ) s
   where s.at >= p_from and s.step_kind = '' and (p_queues is null or p_queues ? s.queue) and (p_type is null or s.type = p_type)
 $$;

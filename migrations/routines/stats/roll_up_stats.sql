@@ -153,9 +153,10 @@ as $$
 $$;
 
 -- leasehold.tally_events: reads leasehold.uncounted_events once, and counts those that are alike. It also returns their number and the
--- last one, so that counts and cursor agree even if retention deletes some meanwhile. Internal.
+-- last one, so that counts and cursor agree even if retention deletes some meanwhile. Steps of less than a minute are not stored,
+-- so for those it also reads the events that the roll-up has counted. Internal.
 create or replace function leasehold.tally_events(
-  p_before xid8, p_limit int, p_after xid8 default '0',
+  p_before xid8, p_limit int, p_after xid8 default '0', p_step_seconds int default 60,
   out tallies leasehold.event_tally[], out events int, out xact_id xid8, out event_id bigint
 )
 language sql
@@ -185,12 +186,12 @@ as $$
       -- A last attempt is no retry, but its row tells later that the error is not new.
       case when e.type in ('failed', 'lease_expired') then coalesce(e.fingerprint, e.error ->> 'code', e.type)
         when e.type = 'step' then coalesce(e.fingerprint, e.error ->> 'code') when e.type = 'cancelled' then 'expired' end as fingerprint
-    from leasehold.uncounted_events(p_before, p_limit, p_after) e
+    from leasehold.uncounted_events(p_before, p_limit, p_after, p_step_seconds < 60) e
   )
   select array(
     select t::leasehold.event_tally
     from (
-      select count(*), date_bin('1 minute', e.at, 'epoch'), j.queue, j.type, e.event, e.next_state, e.is_retry, e.worker,
+      select count(*), date_bin(make_interval(secs => p_step_seconds), e.at, 'epoch'), j.queue, j.type, e.event, e.next_state, e.is_retry, e.worker,
         leasehold.histogram_bin(case
           when e.event = 'step_done' then e.ms
           -- People take hours, which would hide the times of workers.
@@ -313,8 +314,9 @@ as $$
 $$;
 
 -- leasehold.uncounted_events: the first p_limit events that leasehold.stats does not include yet, from transactions
--- between p_after and p_before. The planner inlines it, so it runs with the settings of its caller. Internal.
-create or replace function leasehold.uncounted_events(p_before xid8, p_limit int, p_after xid8 default '0')
+-- between p_after and p_before. With p_recount, also those that it includes.
+-- The planner inlines it, so it runs with the settings of its caller. Internal.
+create or replace function leasehold.uncounted_events(p_before xid8, p_limit int, p_after xid8 default '0', p_recount boolean default false)
 returns table (
   xact_id xid8, id bigint, job_id uuid, at timestamptz, since timestamptz, type text, next_state text, details jsonb, error jsonb,
   run_ms int, actor text, fingerprint text, fencing_token bigint
@@ -325,7 +327,8 @@ as $$
   select e.xact_id, e.id, e.job_id, e.at, e.since, e.type, e.next_state, e.details, e.error, e.run_ms, e.actor, e.fingerprint, e.fencing_token
   from leasehold.job_events e
   where (e.xact_id, e.id) > (
-      select greatest(c.xact_id, p_after), case when p_after > c.xact_id then 9223372036854775807 else c.event_id end
+      select case when p_recount then p_after else greatest(c.xact_id, p_after) end,
+        case when p_recount or p_after > c.xact_id then 9223372036854775807 else c.event_id end
       from leasehold.maintenance c where c.kind = 'cursor' and c.name = 'stats'
     )
     and e.xact_id < p_before

@@ -121,7 +121,7 @@ withBrowser('an operator in a hurry, on a busy dashboard', () => {
   test('new events do not restart a slow request', async () => {
     await addJobs(agent, 'slow', 1);
     await openLive(page, '');
-    await page.route('**/v1/stats?*queue=slow', () => undefined);
+    await page.route('**/v1/stats?*queue=slow*', () => undefined);
     const requests = requestsTo('/v1/stats?range=1h&queue=slow');
     await page.getByRole('table').getByRole('link', { name: 'slow', exact: true }).click();
     await page.getByLabel('Jobs at once').waitFor();

@@ -38,8 +38,12 @@ withBrowser('the charts and settings of queues', () => {
     expect(await page.getByRole('slider').innerText()).toMatch(
       /Wait to start, median\s+\d.*95% within \d.*Run time, median\s+\d.*95% within \d/s,
     );
-    // Until a range is chosen, the axis begins with the first job.
-    expect(Number(await page.getByRole('slider').getAttribute('aria-valuemax'))).toBeLessThan(5);
+    // Until a range is chosen, the axis begins with the first job, in steps of seconds.
+    await page.getByRole('slider').press('Home');
+    await chartSays('Last hour', ' to ');
+    expect(await page.getByRole('slider').getAttribute('aria-valuetext')).toMatch(
+      /to \d\d:\d\d:\d\d: .*Waiting time/,
+    );
     await page.getByRole('button', { name: '7 d' }).click();
     await chartSays('Last 7 days', 'In total: 4 done');
     await page.getByRole('table').getByRole('link', { name: 'emails', exact: true }).click();

@@ -49,6 +49,25 @@ test('leasehold.current_stats: an event counts in the step of its own time, befo
   }
 });
 
+test('the first minutes come in steps of seconds, unless the history cannot tell them all', async () => {
+  const fitted = (queue: string) =>
+    readStats(db.sql, { range: '1h', queues: [queue], byType: true, fit: true });
+  const young = await addJob(db.sql, { queue: 'young' });
+  const older = await addJob(db.sql, { queue: 'older' });
+  await addCompletions(db.pool, older, 1, '20 min');
+  await addCompletions(db.pool, young, 1, '20 s');
+  await addCompletions(db.pool, young, 2, '10 s');
+  await rollUpAll(db);
+  await addCompletions(db.pool, young, 3);
+  const { step_seconds, series } = await fitted('young');
+  expect([step_seconds, series.done.filter(Boolean)]).toEqual([3, [1, 2, 3]]);
+  expect(await stats('young')).toMatchObject({ step_seconds: 60 });
+  expect(await fitted('older')).toMatchObject({ step_seconds: 60 });
+  await addCompletions(db.pool, older, 9996);
+  await rollUpAll(db);
+  expect(await fitted('young')).toMatchObject({ step_seconds: 60, total: { done: 6 } });
+});
+
 test('leasehold.count_events: percentiles are within 10%, across steps, roll-ups and new events', async () => {
   const job = await addJob(db.sql, { queue: 'times' });
   await addCompletions(db.pool, job, 3000, '20 min');

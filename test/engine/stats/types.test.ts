@@ -1,11 +1,11 @@
 /**
  * Covers leasehold.compare_stats, leasehold.list_step_stats, leasehold.step_pattern, leasehold.histogram_bin,
- * leasehold.due_before and leasehold.run_ms_before.
+ * leasehold.error_matches, leasehold.due_before and leasehold.run_ms_before.
  */
 import { afterAll, expect, test } from 'vitest';
 import * as z from 'zod';
 
-import { defineJob, defineLimit } from '../../../functions/package/index.ts';
+import { defineJob, defineLimit, PermanentError } from '../../../functions/package/index.ts';
 import { leasehold } from '../../../functions/package/node.ts';
 import { STATS_API } from '../../../shared/api/stats.ts';
 import { callRow } from '../../../shared/database/call-sql.ts';
@@ -123,6 +123,67 @@ test('each try of a step counts, errors tell steps apart, and names go with thei
     { name: null },
     { name: null },
   ]);
+});
+
+test('a code is one group per step, selects all of them, and goes with its jobs', async () => {
+  const code = 'x'.repeat(100);
+  const sync = defineJob({
+    type: 'sync',
+    schema: z.string(),
+    run: ({ payload }, ctx) =>
+      ctx.step(payload, () => Promise.reject(new PermanentError('No.', { code }))),
+  });
+  const jobs = leasehold({ jobs: [sync], database: pool, logger: new RecordingLog() });
+  const added = await jobs.enqueue(['read-1', 'read-2', 'write'].map((name) => sync.job(name)));
+  await jobs.runDue();
+  const { groups } = await listErrors(sql, { range: '1h', fingerprint: code });
+  expect(groups).toMatchObject([
+    { dead: 2, sample: { step: 'read-*' } },
+    { dead: 1, sample: { step: 'write' } },
+  ]);
+  for (const [fingerprint, count] of [
+    [code, 3],
+    [groups[0]?.fingerprint, 2],
+    [code.slice(1), 0],
+  ] as const) {
+    for (const field of ['fingerprint', 'state=dead&fingerprint', 'past_error'])
+      expect(
+        (await app.call('GET', `/v1/jobs?queue=sync&${field}=${fingerprint}`)).body['jobs'],
+      ).toHaveLength(count);
+    const body = { filter: { queue: 'sync', fingerprint }, dry_run: true };
+    expect((await app.call('POST', '/v1/jobs/retry', { body })).body).toMatchObject({ count });
+  }
+  await rollUpAll(app.database);
+  const countRows = async () =>
+    (
+      await pool.query('select distinct fingerprint from leasehold.stats where fingerprint ^@ $1', [
+        code,
+      ])
+    ).rowCount;
+  expect(await countRows()).toBe(2);
+  for (const { id } of added) await jobs.delete(id);
+  expect(await countRows()).toBe(0);
+});
+
+test('a job links to the handler that added it, also if earlier runs have added none', async () => {
+  const mail = defineJob({ type: 'mail', run: () => undefined });
+  const note = defineJob({
+    type: 'note',
+    schema: z.boolean(),
+    run: async ({ payload: adds }): Promise<void> => {
+      if (adds) await jobs.enqueue(mail);
+    },
+  });
+  const jobs = leasehold({ jobs: [note, mail], database: pool, logger: new RecordingLog() });
+  await jobs.enqueue(note, false);
+  await jobs.runDue();
+  const { id } = await jobs.enqueue(note, true);
+  await jobs.runDue();
+  await jobs.enqueue(mail);
+  const { rows } = await pool.query(
+    `select added_by from leasehold.jobs where type = 'mail' order by 1`,
+  );
+  expect(rows).toEqual([{ added_by: id }, { added_by: null }]);
 });
 
 test('the names of steps lose their ids, and keep their words', async () => {

@@ -12,7 +12,15 @@ import type {
 import { getEvents, useLive, type Loaded } from '../hooks.ts';
 import { Choice, RANGE_WORDS, RANGES, type Range } from './filters.tsx';
 import { fitToData } from './fit.ts';
-import { dayText, millis, minuteText, namedCounts, span, wholeNumber } from './format.ts';
+import {
+  clockTime,
+  dayText,
+  millis,
+  minuteText,
+  namedCounts,
+  span,
+  wholeNumber,
+} from './format.ts';
 import { Empty, LoadStatus, Moment } from './parts.tsx';
 
 const RANGE_BEFORE = { '1h': 'the hour before', '24h': 'yesterday', '7d': 'last week' };
@@ -291,9 +299,8 @@ function Lane(props: {
 
 // Places and names times on a chart, in the viewer's time zone.
 
-const MINUTE_MS = 60_000;
 const DAY_MINUTES = 1440;
-const TICK_MINUTES = [1, 2, 5, 10, 30, 60, 120, 180];
+const TICK_MINUTES = [0.25, 0.5, 1, 2, 5, 10, 30, 60, 120, 180];
 const MOST_TICKS = 8;
 
 /** The distance of a time from the left edge, in percent. */
@@ -306,11 +313,14 @@ function getTicks(stats: Stats): { label: string; percent: number }[] {
   const minutes = (stats.series.done.length * stats.step_seconds) / 60;
   const every = TICK_MINUTES.find((length) => minutes / length <= MOST_TICKS) ?? DAY_MINUTES;
   const ticks = [];
-  for (let ms = Date.parse(stats.from); percentAt(stats, ms) < 96; ms += MINUTE_MS) {
+  const gapMs = Math.min(every, 1) * 60_000;
+  const first = Math.ceil(Date.parse(stats.from) / gapMs) * gapMs;
+  for (let ms = first; percentAt(stats, ms) < 96; ms += gapMs) {
     const date = new Date(ms);
     const percent = percentAt(stats, ms);
     const isRound = (date.getHours() * 60 + date.getMinutes()) % every === 0;
-    if (isRound) ticks.push({ label: every === DAY_MINUTES ? day(ms) : minuteText(ms), percent });
+    if (isRound)
+      ticks.push({ label: every === DAY_MINUTES ? day(ms) : time(ms, every * 60), percent });
   }
   return ticks;
 }
@@ -318,7 +328,11 @@ function getTicks(stats: Stats): { label: string; percent: number }[] {
 /** "Fri 25, 14:00 to 14:30". */
 function stepName({ from, step_seconds }: Stats, step: number): string {
   const startOf = (at: number): number => Date.parse(from) + at * step_seconds * 1000;
-  return `${day(startOf(step))}, ${minuteText(startOf(step))} to ${minuteText(startOf(step + 1))}`;
+  return `${day(startOf(step))}, ${time(startOf(step), step_seconds)} to ${time(startOf(step + 1), step_seconds)}`;
+}
+
+function time(ms: number, stepSeconds: number): string {
+  return stepSeconds < 60 ? clockTime(new Date(ms).toISOString(), ms) : minuteText(ms);
 }
 
 function day(ms: number): string {
@@ -423,8 +437,17 @@ export const OUTCOMES = [
   'step',
 ] as const;
 
-export function useStats(range: Range, queue?: string, type?: string): Loaded<Stats> {
-  return useLive('readStats', { range, queue, type }, getEvents(OUTCOMES, queue));
+export function useStats(
+  range: Range,
+  fit?: boolean,
+  queue?: string,
+  type?: string,
+): Loaded<Stats> {
+  return useLive(
+    'readStats',
+    { range, queue, type, steps: fit ? 'fit' : undefined },
+    getEvents(OUTCOMES, queue),
+  );
 }
 
 export function useWorkers(queue?: string): Loaded<WorkerList> {

@@ -1,6 +1,7 @@
 import { useEffect, useState } from 'preact/hooks';
 
 import { MAX_STATS_GROUPS } from '../../../../shared/lib/limits.ts';
+import { withoutStep } from '../../../../shared/jobs/states.ts';
 import type { ErrorGroup, ErrorGroups } from '../../../../shared/api/stats.ts';
 import { go, may } from '../dashboard-state.ts';
 import { useLoaded } from '../hooks.ts';
@@ -195,7 +196,7 @@ export function Group(props: {
   // Its own code, or else a name that says more than "Error".
   const kind = /^[0-9a-f]{12}$/.test(group.fingerprint)
     ? group.sample.name?.replace(/^Error$/, '')
-    : group.fingerprint;
+    : withoutStep(group.fingerprint);
   const counts = { dead, expired, caught, retrying, retried };
   const [count = 'none dead', ...others] = namedCounts(counts);
   return (

@@ -105,7 +105,7 @@ function Activity(props: {
   readonly fit: boolean;
 }) {
   const { seen, range, fit } = props;
-  const stats = useStats(range);
+  const stats = useStats(range, fit);
   return (
     <div class="split">
       <div>

@@ -1,7 +1,7 @@
 import { useEffect, useLayoutEffect, useRef, useState } from 'preact/hooks';
 
 import type { JobSummary, WaitReason } from '../../../../../shared/jobs/schemas.ts';
-import { isPending } from '../../../../../shared/jobs/states.ts';
+import { isPending, withoutStep } from '../../../../../shared/jobs/states.ts';
 import { stored } from '../../browser-ports.ts';
 import { clock, go, may, overview } from '../../dashboard-state.ts';
 import { rowAfterKey, rowWindow } from '../../job-list.ts';
@@ -173,7 +173,7 @@ function useViewport() {
 function JobCells({ job }: { readonly job: JobSummary }) {
   const hasCode =
     job.last_error &&
-    job.last_error.code === job.last_error.fingerprint &&
+    job.last_error.code === withoutStep(job.last_error.fingerprint) &&
     !job.lease &&
     !lacksHandler(job) &&
     !waitsInStep(job) &&

@@ -1,7 +1,7 @@
 /** The filters of the Jobs page. They have the names of `listJobs`. */
 import type { ApiInput } from '../../../../../shared/client/connection.ts';
 import type { JobSearchPage, JobSummary } from '../../../../../shared/jobs/schemas.ts';
-import { getState } from '../../../../../shared/jobs/states.ts';
+import { getState, withoutStep } from '../../../../../shared/jobs/states.ts';
 import { midnight } from '../../parts/format.ts';
 import type { ApiCaller } from '../../problem.ts';
 import { omitEmpty, type Filters } from '../../router.ts';
@@ -71,7 +71,9 @@ export function matches(filter: Filters, job: JobSummary, now: number): boolean 
     ) &&
     (!state || state === current) &&
     (!tag || job.tags.includes(tag)) &&
-    (!fingerprint || job.last_error?.fingerprint === fingerprint) &&
+    (!fingerprint ||
+      job.last_error?.fingerprint === fingerprint ||
+      withoutStep(job.last_error?.fingerprint ?? '') === fingerprint) &&
     (!waiting_for || current === 'scheduled' || current === 'waiting') &&
     (!from || created >= Date.parse(from)) &&
     (!until || created < Date.parse(until))

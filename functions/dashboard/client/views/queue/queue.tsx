@@ -337,7 +337,7 @@ function TypeCharts(props: {
   readonly type: string | undefined;
 }) {
   const { queue, range, fit, type } = props;
-  const stats = useStats(range, queue, type);
+  const stats = useStats(range, fit, queue, type);
   const pathWith = (query: Query): string =>
     withQuery(queuePath(queue), { range: fit ? undefined : range, type, ...query });
   const failing = getProblems(overview.value, queue).find(({ kind }) => kind === 'failing');
