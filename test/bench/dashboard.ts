@@ -3,7 +3,13 @@ import pg from 'pg';
 import { leasehold } from '../../functions/package/node.ts';
 import { migrate } from '../../infra/migrate.ts';
 import { MAX_ROLL_UP_EVENTS } from '../../shared/stats/roll-up.ts';
-import { fillHistory, fillWorkflow } from './dashboard/fill-history.ts';
+import {
+  fillAdded,
+  fillHistory,
+  fillLimits,
+  fillWorkflow,
+  fillYoungQueue,
+} from './dashboard/fill-history.ts';
 import { pageCalls } from './dashboard/page-calls.ts';
 import { openBackendTime } from './job-cost/backend-time.ts';
 import type { BenchDatabase } from './support/bench-database.ts';
@@ -37,14 +43,17 @@ export const dashboard: Bench<{ jobs: number; repeats: number }> = {
       await fillHistory(pool, jobs / HOURS, '1 hour');
       const hourMicros = await rollUp(database);
       const { rows } = await pool.query<{ id: string }>(
-        'select id from leasehold.jobs order by id offset $1 limit 1',
+        'select id from leasehold.jobs order by id offset $1 limit 2',
         [Math.floor(jobs / 2)],
       );
-      const jobId = rows[0]?.id ?? '';
+      const [jobId = '', adderId = ''] = rows.map(({ id }) => id);
+      await fillAdded(pool, adderId, jobs / 10);
+      await fillLimits(pool, jobs / 10);
       await fillWorkflow(pool, jobId, jobs / 10);
       await rollUp(database);
       // Just too few events for a roll-up, so every read has to count them.
       await fillHistory(pool, 290, '30 min');
+      await fillYoungQueue(pool);
       await database.settle();
 
       const app = leasehold({
@@ -64,7 +73,7 @@ export const dashboard: Bench<{ jobs: number; repeats: number }> = {
           postgresMs: ((await usedMicros()) - before) / 1000,
         };
       };
-      const pages = Object.entries(pageCalls(jobId));
+      const pages = Object.entries(pageCalls(jobId, adderId));
       const rounds = await interleave(
         pages.flatMap(([, paths]) => paths.map((name) => ({ name, measure: () => time(name) }))),
         { repeats, warmUps: 1, progress, what: 'one call' },
@@ -106,7 +115,8 @@ export const dashboard: Bench<{ jobs: number; repeats: number }> = {
         ],
         notes: [
           'The app runs in this process. Lists and searches are timed for their first page, which may not reach the oldest job.',
-          `The job has ${jobs / 10} children, and a loop with as many iterations.`,
+          `The job has ${jobs / 10} children, and a loop with as many iterations. Another has enqueued as many jobs.`,
+          `The limit has ${jobs / 10} keys. As many jobs wait for it, and as many for their tenant's turn.`,
           'There are no schedules, outbox events or changes by people.',
         ],
       };

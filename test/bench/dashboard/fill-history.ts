@@ -1,4 +1,5 @@
 import type pg from 'pg';
+import { uuidv7 } from 'uuidv7';
 
 const FILL = `with made as materialized (
     select
@@ -11,10 +12,11 @@ const FILL = `with made as materialized (
       lateral (select now() - interval '1 min' - $2::interval * (1 - n / $1::float8) as at) t
   ),
   jobs as (
-    insert into leasehold.jobs (id, run_at, created_at, max_attempts, home_lane, queue, type, payload, created_by, tags)
+    insert into leasehold.jobs (id, run_at, created_at, max_attempts, home_lane, queue, type, payload, created_by, tags, headers)
     select id, at, at, 15, 3, queue, type,
       jsonb_build_object('customer_id', 'cus_' || n, 'order', jsonb_build_object('id', n, 'note', repeat(md5(n::text), 6))),
-      'shop', case when n % 10 = 0 then array['tenant:' || n % 70] end
+      'shop', case when n % 10 = 0 then array['tenant:' || n % 70] end,
+      jsonb_build_object('traceparent', '00-' || lpad(n::text, 32, '0') || '-b7ad6b7169203331-01')
     from made
     returning id, tags, queue
   ),
@@ -27,7 +29,7 @@ const FILL = `with made as materialized (
     from made where lane is not null
   )
   insert into leasehold.job_events (job_id, at, since, fencing_token, attempt, type, actor, next_state, error, run_ms, details)
-  select m.id, m.at + e.after, m.at + e.since, e.attempt, e.attempt, e.type, 'worker', e.state,
+  select m.id, m.at + e.after, m.at + e.since, e.attempt, e.attempt, e.type, 'worker#1@' || case when m.at > now() - interval '3 days' then 'v2' else 'v1' end, e.state,
     case e.type when 'failed' then m.error end, case e.type when 'step' then n % 900 end,
     case e.type when 'step' then jsonb_build_object('kind', 'step', 'state', 'done', 'name', chr(103 + n / 30 % 5) || '-' || n) end
   from made m,
@@ -75,5 +77,52 @@ export async function fillWorkflow(pool: pg.Pool, jobId: string, count: number):
     from generate_series(1, $2) n, lateral (values ('pages/' || n - 1 || '/read', 'step'), ('pages', 'loop')) e (name, kind)
     order by n`,
     [jobId, count],
+  );
+}
+
+/** Links the newest jobs to one job, as if its handler had enqueued them. */
+export async function fillAdded(pool: pg.Pool, jobId: string, count: number): Promise<void> {
+  await pool.query(
+    'update leasehold.jobs set added_by = $1 where id in (select id from leasehold.jobs order by id desc limit $2::int)',
+    [jobId, count],
+  );
+}
+
+/**
+ * Gives the limit `plan` this many keys that are in use and have their own values. As many jobs wait for it, and as many for
+ * their turn in the queue `fair`. Half of them belong to one tenant, and the rest to 250 others.
+ */
+export async function fillLimits(pool: pg.Pool, count: number): Promise<void> {
+  await pool.query(`insert into leasehold.limits (id, concurrency) values ('plan', 1);
+    select leasehold.configure_queue('fair', '{"key_mode": "fair", "key_concurrency": 1}', 'bench')`);
+  await pool.query(
+    `with own as (
+      insert into leasehold.limits (id, concurrency) select 'plan:tenant-' || generate_series(0, $1::int - 1), 2 returning id
+    )
+    insert into leasehold.limit_keys (id, used, used_at) select id, 1, now() from own`,
+    [count],
+  );
+  const tenants = Array.from({ length: 500 }, (_, n) => `tenant-${n % 2 === 0 ? 0 : n}`);
+  for (let added = 0; added < count; added += tenants.length) {
+    const jobs = tenants.flatMap((key) => [
+      { id: uuidv7(), queue: 'fair', type: 'fair', ordering_key: key },
+      {
+        id: uuidv7(),
+        queue: 'limited',
+        type: 'limited',
+        limits: [{ key_id: `plan:${key}`, cost: 1 }],
+      },
+    ]);
+    await pool.query(`select leasehold.enqueue_batch($1, 'bench')`, [JSON.stringify(jobs)]);
+  }
+}
+
+/** Starts the first job of the queue `young`, whose charts then come from the history. */
+export async function fillYoungQueue(pool: pg.Pool): Promise<void> {
+  const job = { id: uuidv7(), queue: 'young', type: 'young' };
+  await pool.query(`select leasehold.enqueue_batch($1, 'bench')`, [JSON.stringify([job])]);
+  await pool.query(
+    `insert into leasehold.job_events (job_id, at, since, type, actor) values ($1, now(), now(), 'claimed', 'worker')`,
+    [job.id],
   );
 }
