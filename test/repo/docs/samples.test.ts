@@ -1,6 +1,6 @@
 /** The TypeScript samples of the documentation compile against the package as it is. */
 import { execFile } from 'node:child_process';
-import { mkdirSync, mkdtempSync, rmSync, symlinkSync, writeFileSync } from 'node:fs';
+import { existsSync, mkdirSync, mkdtempSync, rmSync, symlinkSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { dirname, join } from 'node:path';
 import { afterAll, expect, test } from 'vitest';
@@ -25,9 +25,11 @@ test('the TypeScript samples have no type errors', { timeout: 120_000 }, async (
     ),
   );
   expect(samples.length).toBeGreaterThan(20);
-  for (const { path, text } of samples) {
+  for (const [at, { path, text }] of samples.entries()) {
     mkdirSync(join(folder, dirname(path)), { recursive: true });
-    writeFileSync(join(folder, path), text, { flag: 'wx' });
+    // A page may show several versions of a file. The other samples import the first.
+    const name = existsSync(join(folder, path)) ? path.replace(/\.tsx?$/, `.${at}$&`) : path;
+    writeFileSync(join(folder, name), text, { flag: 'wx' });
   }
   symlinkSync(join(ROOT, 'node_modules'), join(folder, 'node_modules'));
   const config = {

@@ -1,0 +1,62 @@
+/** Follows the tutorial block by block, on the packed package: it writes the files, runs the commands, and compares the output. */
+import { readFileSync } from 'node:fs';
+import { join } from 'node:path';
+import { expect, onTestFinished, test } from 'vitest';
+import { freePort } from '../../../infra/dev/processes.ts';
+import { readIfPresent } from '../../../infra/generate/source-files.ts';
+import { samplesOf } from '../../repo/docs/support/pages.ts';
+import { createTestDatabase } from '../../support/database.ts';
+import type { Program } from '../../support/program.ts';
+import { installRecipe, LONG } from './support/recipe.ts';
+
+const page = { text: readIfPresent('docs/tutorial.md') ?? '' };
+const [setUp, ...blocks] = ['ts', 'sh', 'text']
+  .flatMap((language) => samplesOf(page, language).map((sample) => ({ language, ...sample })))
+  .toSorted((a, b) => a.line - b.line);
+const getEffects = (text: string) => (text.match(/^\w+ing order \d$/gm) ?? []).toSorted();
+
+test('each part of the tutorial prints what its page says, and nothing twice', LONG, async () => {
+  const [commands = '', packages = ''] =
+    setUp?.text.split(/npm pack[^]*tgz zod |npm i leasehold zod /) ?? [];
+  const app = await installRecipe({}, packages.trim().split(' '));
+  await app.run('bash', ['-ec', commands]);
+  const production = await createTestDatabase({ clock: 'real' });
+  onTestFinished(() => production.drop());
+  await production.pool.query('drop schema leasehold cascade');
+
+  const env: Record<string, string> = { PORT: String(await freePort()) };
+  const servers: Program[] = [];
+  const stop = async () => {
+    servers.at(-1)?.signal('SIGINT');
+    await servers.at(-1)?.exit;
+  };
+  onTestFinished(stop);
+  const readEffects = () => getEffects(servers.map((server) => server.output()).join('\n'));
+  let [expected, printed, crashes] = ['', '', false];
+
+  for (const { language, text } of blocks) {
+    if (language === 'ts') app.write({ [text.slice('// '.length, text.indexOf('\n'))]: text });
+    else if (language === 'text' && getEffects(text).length === 0) {
+      for (const line of text.trim().split('\n')) expect(printed).toContain(line);
+    } else if (language === 'text') {
+      expected += text;
+      await expect.poll(readEffects, { timeout: 90_000 }).toEqual(getEffects(expected));
+      if (crashes) expect(await servers.at(-1)?.exit).not.toBe(0);
+    } else if (/npm run dev|src\/server\.ts/.test(text)) {
+      await stop();
+      crashes = text.includes('CRASH');
+      servers.push(app.start('bash', ['-c', text], env));
+      await servers.at(-1)?.until('Ready.');
+    } else {
+      if (text.includes('migrate')) env['DATABASE_URL'] = production.pgUrl;
+      printed = await app.run('bash', ['-ec', text.replace(':3000', `:${env['PORT']}`)], env);
+    }
+  }
+  expect(readEffects()).toHaveLength(16);
+
+  const jobs = readFileSync(join(app.folder, 'src/jobs.ts'), 'utf8');
+  app.write({ 'src/jobs.ts': jobs.replace('undo: refund.job(),', '') });
+  await expect(app.run('npx', ['tsx', '--test', 'test/order.test.ts'])).rejects.toThrow(
+    '`verify` throws',
+  );
+});
