@@ -10,7 +10,7 @@
  *     the result of a tool the model's step      shows it again under the same name, because it comes after the step is stored
  *     `writer` elsewhere   no step               runs that code again, and shows it under the same name
  */
-import { toUIMessageChunk } from 'ai';
+import * as sdk from 'ai';
 import type {
   TextStreamPart,
   ToolSet,
@@ -139,7 +139,7 @@ export class AnswerWriter {
     const { tools } = this.agent;
     const chunk =
       !isReported &&
-      toUIMessageChunk(part, { sendSources: true, ...options, tools, sendStart: false });
+      sdk.toUIMessageChunk(part, { sendSources: true, ...options, tools, sendStart: false });
     if (chunk) {
       // The SDK's ids of approvals and parts are random, and would differ in the next attempt.
       if ('approvalId' in chunk)

@@ -39,6 +39,7 @@ import { fits, NEW_CHAT, serveChat } from './route.ts';
 import type { ChatJobs, ChatStore } from './route.ts';
 import { toStartChunk } from './turn.ts';
 import type { TurnResult } from './turn.ts';
+import { checkSdkVersion } from './version.ts';
 
 /** More might not fit into the result of a job. The page then keeps what it has got live. */
 const MAX_RESULT_METADATA_CHARS = 64_000;
@@ -128,6 +129,7 @@ export function defineChat<
   Body = object,
   Message extends UIMessage = UIMessage,
 >(typed: ChatOptions<Context, Body, Message>): Chat {
+  checkSdkVersion();
   // These types only connect the app's own functions with each other.
   const options = typed as unknown as ChatOptions;
   const { access, load, save, answer, fairShare, attachmentHosts = [], ...rest } = options;

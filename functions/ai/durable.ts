@@ -25,6 +25,7 @@ import type { DurableModelOptions, StreamResult } from './model.ts';
 import type { Model } from './provider.ts';
 import { wrapTools } from './tools.ts';
 import type { DurableToolOptions } from './tools.ts';
+import { checkSdkVersion } from './version.ts';
 
 export interface Durable {
   /**
@@ -69,6 +70,7 @@ export interface Durable {
  * }
  */
 export function durable(ctx: AgentContext): Durable {
+  checkSdkVersion();
   return toDurable(new Agent(ctx));
 }
 

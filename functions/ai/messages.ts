@@ -1,5 +1,5 @@
 /** What a turn does to the messages of its chat, and what the model gets of them. `chat.ts` has the overview. */
-import { consumeStream, convertToModelMessages, createUIMessageStream, isToolUIPart } from 'ai';
+import * as sdk from 'ai';
 import type { ModelMessage, ToolSet, UIMessage, UIMessageChunk } from 'ai';
 
 import { isPreliminary, toStream } from './turn.ts';
@@ -42,7 +42,7 @@ export function addInput(history: readonly UIMessage[], input: Input): UIMessage
   const at = history.findIndex(({ id }) => id === input.id);
   if (!('approvals' in input)) return [...(at < 0 ? history : history.slice(0, at)), input];
   const respond = (part: Part): Part => {
-    if (!isToolUIPart(part) || part.state !== 'approval-requested') return part;
+    if (!sdk.isToolUIPart(part) || part.state !== 'approval-requested') return part;
     const given = input.approvals.find(({ id }) => id === part.approval.id);
     if (given === undefined) return part;
     return {
@@ -62,13 +62,13 @@ export async function addAnswer(
   chunks: readonly UIMessageChunk[],
 ): Promise<UIMessage[]> {
   let messages = [...history];
-  const stream = createUIMessageStream({
+  const stream = sdk.createUIMessageStream({
     originalMessages: messages,
     execute: ({ writer }) =>
       writer.merge(toStream(chunks.filter(({ type }) => type !== 'error').values())),
     onEnd: (end) => void (messages = end.messages),
   });
-  await consumeStream({ stream });
+  await sdk.consumeStream({ stream });
   return messages;
 }
 
@@ -98,7 +98,7 @@ export function toPrompt(
       parts: parts.map((part) => (isCandidate(part) ? shrinkPart(part) : part)),
     };
   });
-  return convertToModelMessages(messages, { tools });
+  return sdk.convertToModelMessages(messages, { tools });
 }
 
 function isDead(message: UIMessage | undefined): boolean {
@@ -111,7 +111,7 @@ function isDead(message: UIMessage | undefined): boolean {
 /** Providers reject half a reasoning, and a call without a result. A stop or an ignored approval leaves these. */
 function closePart(part: Part, isLast: boolean): Part[] {
   if (part.type === 'reasoning' && part.state === 'streaming') return [];
-  if (!isToolUIPart(part) || (part.state.startsWith('output-') && !isPreliminary(part)))
+  if (!sdk.isToolUIPart(part) || (part.state.startsWith('output-') && !isPreliminary(part)))
     return [part];
   if (isLast && (part.state === 'approval-responded' || part.providerExecuted === true))
     return [part];
@@ -125,7 +125,11 @@ function shrinkPart(part: Part): Part {
   if (JSON.stringify(part).length <= MAX_DEAD_PART_CHARS) return part;
   if (part.type === 'text')
     return { type: 'text', text: part.text.slice(0, MAX_DEAD_PART_CHARS).toWellFormed() };
-  if (!isToolUIPart(part) || part.state !== 'output-available' || part.providerExecuted === true)
+  if (
+    !sdk.isToolUIPart(part) ||
+    part.state !== 'output-available' ||
+    part.providerExecuted === true
+  )
     return part;
   return toFailedCall(part, 'The tool has run, but its result was left out.');
 }

@@ -1,5 +1,5 @@
 /** The middleware that makes each call of a model a step, and the reader at the SDK's other end. `durable.ts` has the overview. */
-import { gateway, wrapLanguageModel } from 'ai';
+import * as sdk from 'ai';
 import type { LanguageModel, TextStreamPart, ToolSet } from 'ai';
 
 import type { LimitUse, LimitUses } from '../../shared/jobs/define-limit.ts';
@@ -63,7 +63,7 @@ export function wrapModel(
   const first = toModel(model);
   const models = fallback === undefined ? [first] : [first, toModel(fallback)];
   const limits = [limit ?? []].flat().map(withUsage);
-  return wrapLanguageModel({
+  return sdk.wrapLanguageModel({
     model: first,
     middleware: {
       specificationVersion: 'v4',
@@ -322,8 +322,8 @@ function append(parts: StreamPart[], part: StreamPart): void {
 
 /** Finds a text such as `openai/gpt-5` as the SDK does, and converts models of older specifications. */
 function toModel(model: LanguageModel): Model {
-  const provider = globalThis.AI_SDK_DEFAULT_PROVIDER ?? gateway;
-  return wrapLanguageModel({
+  const provider = globalThis.AI_SDK_DEFAULT_PROVIDER ?? sdk.gateway;
+  return sdk.wrapLanguageModel({
     model: typeof model === 'string' ? provider.languageModel(model) : model,
     middleware: {},
   });

@@ -1,5 +1,5 @@
 /** The three calls of a chat: GET opens it, POST begins a turn, and DELETE stops one. `chat.ts` has the overview. */
-import { isToolUIPart } from 'ai';
+import * as sdk from 'ai';
 import type { UIMessage } from 'ai';
 
 import type { Env } from '../../shared/handlers/context.ts';
@@ -250,7 +250,8 @@ export function fits(history: readonly UIMessage[], input: Input, isUpToDate: bo
   const asks = (messages: readonly UIMessage[]): boolean =>
     messages
       .at(-1)
-      ?.parts.some((part) => isToolUIPart(part) && part.state === 'approval-requested') ?? false;
+      ?.parts.some((part) => sdk.isToolUIPart(part) && part.state === 'approval-requested') ??
+    false;
   return asks(history) && !asks(addInput(history, input));
 }
 

@@ -32,6 +32,8 @@ export interface OpenOptions {
   readonly state: StateFolder;
   /** The value of `DATABASE_URL`, if it is set. */
   readonly url: string | undefined;
+  /** The setting that has this URL, if the app's files do. */
+  readonly source?: string | undefined;
   /** The database in the built-in Postgres. Default: `leasehold`. */
   readonly name?: string | undefined;
   /** The Postgres programs. Default: those that are installed here. */
@@ -47,8 +49,10 @@ export interface OpenOptions {
  * @throws with a message that never contains the connection string
  */
 export async function openLocalDatabase(options: OpenOptions): Promise<LocalDatabase> {
-  const { state, url, running, print } = options;
-  print(url === undefined ? 'starting Postgres' : 'using the database in DATABASE_URL');
+  const { state, url, source, running, print } = options;
+  print(
+    url === undefined ? 'starting Postgres' : `using the database in ${source ?? 'DATABASE_URL'}`,
+  );
   const database = await (url === undefined ? startBuiltIn(options) : useExisting(url, running));
   try {
     await migrate({ connectionString: database.url, log: print });
@@ -56,7 +60,9 @@ export async function openLocalDatabase(options: OpenOptions): Promise<LocalData
     const hint =
       url === undefined
         ? `See ${state.postgresLog}`
-        : 'Check the host, port, user, password and database name in DATABASE_URL, and whether the user may create a schema';
+        : source
+          ? `Start that database, or correct ${source}. For an empty one instead, use "leasehold dev --built-in"`
+          : 'Check the host, port, user, password and database name in DATABASE_URL, and whether the user may create a schema';
     const reason = errorMessage(error);
     throw new Error(`Migrating the database failed: ${reason}. ${hint}.`, { cause: error });
   }

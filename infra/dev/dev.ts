@@ -4,7 +4,7 @@
  * `runWithDatabase` is the launcher. `npm start` uses it too (start.ts).
  * 1. It locks the folder `.leasehold/`, and cleans up after a run that was killed (state-folder.ts). A second
  *    `leasehold dev` in the same app or monorepo uses the database of the first.
- * 2. It starts the built-in Postgres (postgres.ts), or uses `DATABASE_URL`, and migrates it (database.ts).
+ * 2. It starts the built-in Postgres (postgres.ts), or uses the app's own (app-database.ts), and migrates it (database.ts).
  * 3. It opens one port that speaks both Postgres and Neon's HTTP protocol (sql-endpoint/), so every driver can use the same URL.
  * 4. It runs the command with that URL, and passes signals on to it.
  * 5. When the command or the database ends, it stops the other one.
@@ -16,6 +16,8 @@ import { constants, tmpdir } from 'node:os';
 import { join } from 'node:path';
 
 import { isLoopback } from '../../shared/lib/http.ts';
+import { findAppDatabase, toVariables } from './app-database.ts';
+import type { AppDatabase } from './app-database.ts';
 import { openLocalDatabase } from './database.ts';
 import type { LocalDatabase } from './database.ts';
 import { findOrInstallPostgres } from './postgres-programs.ts';
@@ -41,6 +43,10 @@ interface DevOptions {
   readonly print: (line: string) => void;
   /** Whether the command gets an empty database, which is deleted afterwards. */
   readonly isFresh?: boolean;
+  /** Whether to use the built-in Postgres although the app names a database. */
+  readonly isBuiltIn?: boolean;
+  /** For messages: the setting of the app from which `DATABASE_URL` was taken. */
+  readonly source?: string | undefined;
   /** Where `.leasehold/` is. Default: in the folder of the app. */
   readonly stateIn?: string;
   /** Whether several runs may use that folder, and so one database. */
@@ -56,21 +62,36 @@ interface DevOptions {
  */
 export async function dev(options: DevOptions): Promise<number> {
   const { command, folder, env, print } = options;
-  if (options.isFresh) return await runOnFreshDatabase(options);
+  const own = findAppDatabase(folder, env);
+  for (const label of own.others)
+    print(
+      `${label} is left as it is. Code that connects by it may use another database than your jobs.`,
+    );
+  const builtIn = { ...options, env: { ...env, DATABASE_URL: '' } };
+  if (options.isFresh) return await runOnFreshDatabase(builtIn, own);
+  if (options.isBuiltIn) return await runApp(builtIn, findWorkspace(folder), own);
   const host = URL.parse(env['DATABASE_URL'] ?? '')?.hostname;
   if (host !== undefined && !isLoopback(host)) {
     print(`DATABASE_URL is on another machine (${host}). It is used as it is, and not migrated.`);
     print('To use a local database instead, unset DATABASE_URL.');
+    for (const { label, url } of own.names)
+      if (url && url !== env['DATABASE_URL'])
+        print(`${label} has another URL, and is left as it is.`);
     print(`starting ${command.join(' ')}`);
     return await runCommand(options, new AbortController().signal);
   }
-  return await runApp(options, findWorkspace(folder));
+  const local = env['DATABASE_URL'] ? undefined : own.local;
+  const chosen = local && { env: { ...env, DATABASE_URL: local.url }, source: local.label };
+  return await runApp({ ...options, ...chosen }, findWorkspace(folder), own);
 }
 
-async function runApp(options: DevOptions, stateIn: string): Promise<number> {
+async function runApp(options: DevOptions, stateIn: string, own: AppDatabase): Promise<number> {
   const { command, folder, env, print, isFresh } = options;
   return await runWithDatabase({ ...options, stateIn, isShared: true }, ({ state, database }) => {
     print(database.description);
+    const replaced = own.names.filter(({ url }) => url && url !== env['DATABASE_URL']);
+    if (replaced.length > 0)
+      print(`your command gets this database for ${replaced.map(({ label }) => label).join(', ')}`);
     if (database.dataFolder !== undefined && !isFresh)
       print(`your data stays in ${database.dataFolder}`);
     // The token is stored, so that the browser stays signed in after a restart.
@@ -90,6 +111,7 @@ async function runApp(options: DevOptions, stateIn: string): Promise<number> {
     print(`starting ${command.join(' ')}`);
     return {
       variables: {
+        ...toVariables(own, database.url, env['DATABASE_URL']),
         LEASEHOLD_DEV: '1',
         LEASEHOLD_DEV_TOKEN: token,
         LEASEHOLD_URL: env['LEASEHOLD_URL'] || url,
@@ -105,13 +127,12 @@ async function runApp(options: DevOptions, stateIn: string): Promise<number> {
   });
 }
 
-/** It ignores `DATABASE_URL`, and has a folder of its own. So tests can run beside the dev server, and never touch its data. */
-async function runOnFreshDatabase(options: DevOptions): Promise<number> {
+/** It has a folder of its own. So tests can run beside the dev server, and never touch its data. */
+async function runOnFreshDatabase(options: DevOptions, own: AppDatabase): Promise<number> {
   const stateIn = mkdtempSync(join(tmpdir(), 'leasehold-fresh-'));
   chmodSync(stateIn, 0o755); // Postgres may run as another user
   try {
-    const env = { ...options.env, DATABASE_URL: '' };
-    return await runApp({ ...options, env }, stateIn);
+    return await runApp(options, stateIn, own);
   } finally {
     rmSync(stateIn, { recursive: true, force: true });
   }
@@ -179,6 +200,7 @@ export async function runWithDatabase(
     const database = await openLocalDatabase({
       state,
       url,
+      source: options.source,
       name,
       programs,
       running,
@@ -222,7 +244,13 @@ export function guessPort({ command, folder, env }: Omit<DevOptions, 'print'>): 
   const port = / (?:--port|-p|PORT)[ =](\d+)/.exec(text)?.[1];
   if (port !== undefined) return port;
   const tool = Object.entries(PORTS).find(([name]) => new RegExp(`\\b${name}\\b`).test(text));
-  if (tool !== undefined) return tool[1];
+  if (tool !== undefined) {
+    const configs =
+      tool[0] === 'wrangler'
+        ? ['wrangler.json', 'wrangler.jsonc', 'wrangler.toml']
+        : ['ts', 'js', 'mjs'].flatMap((end) => [`vite.config.${end}`, `astro.config.${end}`]);
+    return PORT_IN_CONFIG.exec(configs.map(read).join('\n'))?.[1] ?? tool[1];
+  }
   // Next.js chooses its port before it reads .env.
   const files = /\bnext\b/.test(text)
     ? []
@@ -241,6 +269,8 @@ const MAIN_FILES = ['server', 'index', 'main'].flatMap((name) => [
 /** `PORT=4000`, `PORT ?? 4000`, `listen(4000)` or `serve({ port: 4000 })`, but not the `port` in the options of a database. */
 const PORT_IN_CODE =
   /(?:\bport['"\]) ]*(?:\?\?|\|\||=)|\.listen\(|(?:listen\(|serve\(|export default )\{[^{}]*\bport:) ?['"]?(\d{2,5})\b/i;
+
+const PORT_IN_CONFIG = /(?:\b(?:dev|server)"?:\s*\{|\[dev\])[^{}[]*?\bport"?\s*[:=]\s*(\d+)/;
 
 const PORTS = {
   wrangler: '8787',

@@ -4,7 +4,8 @@ const Module = require('node:module');
 
 const { argv, env } = process;
 const WRANGLER = /wrangler-dist[\\/]cli\.js$/;
-const ours = ['DATABASE_URL', 'LEASEHOLD_DEV', 'LEASEHOLD_DEV_TOKEN', 'LEASEHOLD_URL']
+const databases = new Set(['DATABASE_URL', ...(env.LEASEHOLD_DEV_VARIABLES ?? '').split(',')]);
+const ours = [...databases, 'LEASEHOLD_DEV', 'LEASEHOLD_DEV_TOKEN', 'LEASEHOLD_URL']
   .filter((name) => env[name])
   .map((name) => [name, env[name]]);
 

@@ -154,7 +154,6 @@ test.for<[string, string[], Files, string]>([
     PAGE,
   ],
   ['a Worker that is a class', [], { ...WORKER, 'src/index.js': 'export default class {}' }, PAGE],
-  ['an app with its own jobs.ts', ['astro'], { 'src/jobs.ts': '' }, PAGE],
 ])('for %s, init only names the page', async ([, packages, files, page]) => {
   const app = createFolder(packages, files);
   const { code, output } = await app.init();
@@ -286,6 +285,116 @@ test('a server in CommonJS gets its own name, modules, script and port, and keep
       /^const [^]*name: 'shop-api'[^]*module\.exports/,
     ) as string,
   });
+});
+
+const installed = (name: string, version: string): Files => ({
+  [`node_modules/${name}/package.json`]: JSON.stringify({ version }),
+});
+const TYPED = { 'tsconfig.json': '{}' };
+const IN_SRC = { 'nuxt.config.ts': "export default defineNuxtConfig({\n  srcDir: 'src/',\n});" };
+
+test.for<[string, string[], Files, RegExp]>([
+  ['zod 4', ['next', 'zod'], installed('zod', '4.0.0'), /z\.email\(\)/],
+  ['zod 3', ['next', 'zod'], installed('zod', '3.24.0'), /z\.string\(\)\.email\(\)/],
+  [
+    'zod without Standard Schema',
+    ['next', 'zod'],
+    installed('zod', '3.9.0'),
+    /next';\n\n[^]*unchecked\(\)/,
+  ],
+  [
+    'the zod of another package',
+    ['next'],
+    { ...TYPED, ...installed('zod', '4.2.0') },
+    /unchecked<\{ to: string \}>/,
+  ],
+  [
+    'a port in wrangler.jsonc',
+    [],
+    { ...WORKER, 'wrangler.jsonc': '{ "main": "src/index.js", "dev": { "port": 8123 } }' },
+    /localhost:8123/,
+  ],
+  ['valibot', ['next', 'valibot'], {}, /\* as v from 'valibot'[^]*v\.object/],
+  ['Next.js 14', ['next'], installed('next', '14.2.0'), /leasehold\/serverless[^]*fetch: GET/],
+  [
+    'app/ beside src/pages/',
+    ['next'],
+    { 'app/page.js': '', 'src/pages/a.js': '' },
+    /create: app\/signup/,
+  ],
+  ['a middleware', ['next'], { 'middleware.ts': '' }, /If middleware\.ts redirects/],
+  [
+    'a folder jobs/',
+    ['next'],
+    { 'lib/jobs/index.js': '' },
+    /create: lib\/jobs-leasehold\.js[^]*lib\/jobs-leasehold';/,
+  ],
+  [
+    'srcDir in Nuxt 3',
+    ['nuxt'],
+    { ...IN_SRC, ...installed('nuxt', '3.17.0') },
+    /create: src\/server\/plugins.*\n.*'\.\.\/jobs\.js'/,
+  ],
+  [
+    'srcDir in Nuxt 4',
+    ['nuxt'],
+    { ...IN_SRC, ...installed('nuxt', '4.0.0') },
+    /create: server\/plugins/,
+  ],
+  [
+    'imports without extensions',
+    ['@nestjs/core'],
+    { 'src/app.module.ts': "import a from './a.service';" },
+    /'\.\/jobs';[^]*'\.\/jobs\.module';/,
+  ],
+  [
+    'checkJs',
+    ['astro'],
+    { 'tsconfig.json': '{ "compilerOptions": { "checkJs": true } }' },
+    /middleware\.js\n +\/\/ @ts-nocheck/,
+  ],
+  [
+    'POSTGRES_URL',
+    ['next'],
+    { '.env.example': 'POSTGRES_URL=****' },
+    /database: \(env\) => env\['POSTGRES_URL'\]/,
+  ],
+  [
+    'Hyperdrive',
+    [],
+    {
+      ...WORKER,
+      'wrangler.jsonc': '{ "main": "src/index.js", "hyperdrive": [{ "binding": "DB" }] }',
+    },
+    /leasehold\/hyperdrive[^]*hyperdrive\(env\['DB'\]\)/,
+  ],
+  [
+    'an old wrangler',
+    [],
+    { ...WORKER, ...installed('wrangler', '4.9.0') },
+    /Nothing has changed\. Run "npm add -D wrangler@4"/,
+  ],
+  [
+    'a script and pnpm',
+    [],
+    {
+      'package.json': JSON.stringify({
+        packageManager: 'pnpm@9.0.0',
+        scripts: { dev: 'next dev -p 3002' },
+        dependencies: { next: '*' },
+      }),
+    },
+    /dev -- pnpm run dev\n[^]*localhost:3002/,
+  ],
+])('init follows an app with %s', async ([, packages, files, expected]) => {
+  expect((await createFolder(packages, files).init()).output).toMatch(expected);
+});
+
+test('init advises no migration, and prints no URL', async () => {
+  const files = { '.env': 'DIRECT_URL=postgres://app:secret@db.example.com/shop' };
+  const { output } = await createFolder(['next', 'prisma', '@prisma/client'], files).init();
+  expect(output).toContain('on another machine');
+  expect(output).not.toMatch(/prisma|secret/);
 });
 
 test('init writes nothing through a link that leaves the project', async () => {

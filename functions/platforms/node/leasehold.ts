@@ -9,6 +9,7 @@ import type { DispatchDeps, Platform } from '../../../shared/dispatch/platform.t
 import type { Job } from '../../../shared/handlers/define-job.ts';
 import type { TimeLimit } from '../../../shared/handlers/registry.ts';
 import type { Config } from '../../../shared/lib/config.ts';
+import { errorFields } from '../../../shared/lib/errors.ts';
 import { joinApps } from '../../app/apps.ts';
 import type { Apps } from '../../app/apps.ts';
 import { AT_ROOT, mountedRequest, parseMount } from '../../http/mount.ts';
@@ -58,7 +59,8 @@ export interface NodeJobs<List extends readonly Job[] = readonly Job[]> extends 
    * Runs jobs in this process until `stop`. Without it, this process only adds jobs, and others run them. If the database is
    * away, it resolves within 5 s and keeps trying. A second call returns the same worker. During `next build`, it does nothing.
    *
-   * @throws {LeaseholdError} `config_invalid` for a wrong option, `schema_mismatch` if the database is not migrated
+   * @throws {LeaseholdError} `config_invalid` for a wrong option, `schema_mismatch` if the database is not migrated. In a
+   * package script named `dev` that runs without `leasehold dev`, it logs the error instead, and starts no worker.
    */
   start(options?: StartOptions): Promise<Running>;
   /** Serves the dashboard and the HTTP API: a handler for web-standard requests under `path`. */
@@ -106,6 +108,11 @@ export function isDevServer(): boolean {
   return (
     mode === 'development' || execArgv.includes('--hot') || (mode !== 'test' && isDevelopment(env))
   );
+}
+
+/** The app's script `dev`, without `leasehold dev`. It must keep working for a colleague who has no tables for jobs yet. */
+function isPlainDevScript(env: NodeJS.ProcessEnv): boolean {
+  return /\bdev\b/.test(env['npm_lifecycle_event'] ?? '') && !env['LEASEHOLD_DEV'];
 }
 
 /** Creates what `leasehold()` returns in Node, and `getDeps` for a host that has more ways in. */
@@ -182,8 +189,15 @@ export function createNodeJobs<const List extends readonly Job[]>(
     getDeps: core.getDeps,
     jobs: {
       ...core.jobs,
-      start: async (given) =>
-        isBuild() ? { stop: async () => undefined } : await resident.start(given),
+      start: async (given) => {
+        try {
+          if (!isBuild()) return await resident.start(given);
+        } catch (error) {
+          if (!isPlainDevScript(process.env)) throw error;
+          core.log.error('start_failed', errorFields(error));
+        }
+        return { stop: async () => undefined };
+      },
       fetch: (request) => serve(request, path),
       handler: createHandler(serve, path),
     },

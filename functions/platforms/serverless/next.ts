@@ -1,7 +1,8 @@
 /** Next.js is `leasehold/serverless` with `after` as its `waitUntil`, and with the exports of a route. */
-import { after } from 'next/server';
+import * as server from 'next/server';
 
 import type { Job } from '../../../shared/handlers/define-job.ts';
+import { LeaseholdError } from '../../../shared/lib/errors.ts';
 import { createServerlessJobs } from './leasehold.ts';
 import type { ServerlessJobs, ServerlessOptions } from './leasehold.ts';
 
@@ -18,7 +19,7 @@ type Method = 'GET' | 'POST' | 'PUT' | 'PATCH' | 'DELETE' | 'OPTIONS';
  * Runs jobs in a Next.js app. On your own server, call `jobs.start()` in `instrumentation.ts`. On Vercel, set `CRON_SECRET`, and
  * add `vercelQueues` or a cron; there, `start` does nothing. `next dev` needs none of this.
  *
- * @throws {LeaseholdError} `config_invalid` if `maxDuration` is not a whole number of seconds
+ * @throws {LeaseholdError} `config_invalid` if `maxDuration` is not a whole number of seconds, or Next.js is older than 15.1
  * @example
  * export const jobs = leasehold({ jobs: [sendWelcome] }); // lib/jobs.ts
  * export const { GET, POST, PUT, PATCH, DELETE } = jobs.route; // app/leasehold/[[...path]]/route.ts
@@ -26,7 +27,9 @@ type Method = 'GET' | 'POST' | 'PUT' | 'PATCH' | 'DELETE' | 'OPTIONS';
 export function leasehold<const List extends readonly Job[]>(
   options: ServerlessOptions<List>,
 ): NextJobs<List> {
-  const jobs = createServerlessJobs(options, (task) => after(task));
+  if (typeof server.after !== 'function')
+    throw new LeaseholdError('config_invalid', 'Before Next.js 15.1, use leasehold/serverless.');
+  const jobs = createServerlessJobs(options, (task) => server.after(task));
   const { fetch } = jobs;
   return {
     ...jobs,

@@ -1,5 +1,6 @@
-import { handleCallback, sendBatch } from '@vercel/queue';
+import * as queue from '@vercel/queue';
 
+import { LeaseholdError } from '../../../shared/lib/errors.ts';
 import { webClock } from '../../../shared/lib/web-ports.ts';
 import type { Extension, QueueMessage } from '../../app/extension.ts';
 
@@ -20,17 +21,24 @@ const MAX_DELAY_DAYS = 6;
  * export const { POST } = jobs.queueRoute; // app/leasehold/queue/route.ts
  */
 export const vercelQueues: Extension = {
-  messageQueue: {
-    send: async (messages) => {
-      for (let from = 0; from < messages.length; from += MAX_BATCH) {
-        const batch = messages.slice(from, from + MAX_BATCH).map(toVercelMessage);
-        for (const result of await sendBatch(TOPIC, batch)) {
-          if (result.status !== 'failed') continue;
-          throw new Error(`Vercel Queues rejected a message with ${result.statusCode}.`);
+  get messageQueue(): NonNullable<Extension['messageQueue']> {
+    if (typeof queue.sendBatch !== 'function')
+      throw new LeaseholdError(
+        'config_invalid',
+        'vercelQueues needs @vercel/queue 0.11 or later. Update that package.',
+      );
+    return {
+      send: async (messages) => {
+        for (let from = 0; from < messages.length; from += MAX_BATCH) {
+          const batch = messages.slice(from, from + MAX_BATCH).map(toVercelMessage);
+          for (const result of await queue.sendBatch(TOPIC, batch)) {
+            if (result.status !== 'failed') continue;
+            throw new Error(`Vercel Queues rejected a message with ${result.statusCode}.`);
+          }
         }
-      }
-    },
-    receive: (request, run) => handleCallback(run)(request),
+      },
+      receive: (request, run) => queue.handleCallback(run)(request),
+    };
   },
 };
 

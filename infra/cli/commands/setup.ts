@@ -53,12 +53,13 @@ Example
     .description('run your dev server with a local database')
     .argument('<command...>', 'the command that starts your dev server')
     .option('--fresh', 'use an empty database, and delete it afterwards; for tests')
-    .usage('[--fresh] -- <command...>')
+    .option('--built-in', 'use the built-in Postgres, although your app names a local database')
+    .usage('[--fresh | --built-in] -- <command...>')
     .addHelpText(
       'after',
       `
 It starts Postgres on this machine, creates the tables, and sets DATABASE_URL for your command. Your data stays in .leasehold/.
-If DATABASE_URL is already set, that database is used. Nothing has to be installed.
+If your shell sets DATABASE_URL, or your .env or wrangler file names a database on this machine, that one is used instead.
 It prints a link that signs you in to the dashboard.
 
 Examples
@@ -68,12 +69,28 @@ Examples
   leasehold dev --fresh -- vitest run`,
     )
     .runs(
-      async (cli, command: readonly string[], { fresh = false }: { readonly fresh?: boolean }) => {
+      async (
+        cli,
+        command: readonly string[],
+        {
+          fresh = false,
+          builtIn = false,
+        }: { readonly fresh?: boolean; readonly builtIn?: boolean },
+      ) => {
         const { env, err } = cli.terminal;
         const { dev } = await import('../../dev/dev.ts');
         const print = (line: string): void => err(`· ${line}\n`);
         // Not `terminal.folder`: `npm run` calls scripts in the top folder of the app, wherever the person is.
-        cli.endWith(await dev({ command, folder: process.cwd(), env, print, isFresh: fresh }));
+        cli.endWith(
+          await dev({
+            command,
+            folder: process.cwd(),
+            env,
+            print,
+            isFresh: fresh,
+            isBuiltIn: builtIn,
+          }),
+        );
       },
     );
 

@@ -2,7 +2,8 @@
  * What `leasehold init` would change in an app. Nothing here writes.
  *
  * 1. `detectStack` chooses a recipe, and `findRecipe` reads its files from the page (recipes.ts).
- * 2. The files are fitted to the app: its name, its folders, its server (server.ts), and names that it has taken.
+ * 2. The files are fitted to the app: its folders, imports, server (server.ts), packages and database (app.ts), and names that
+ *    it has taken. What can't be read from its files becomes a note.
  * 3. A Worker's configuration gets more entries.
  *
  * docs/internals/package.md says what `init` may touch.
@@ -12,8 +13,18 @@ import { basename, dirname, isAbsolute, join, posix, relative, resolve } from 'n
 import { applyEdits, modify, parse } from 'jsonc-parser';
 import type { ParseError } from 'jsonc-parser';
 
-import { ROOT } from '../../dev/state-folder.ts';
+import { findAppDatabase, readText } from '../../dev/app-database.ts';
+import { isWorkspace, ROOT } from '../../dev/state-folder.ts';
 import { rejected, usageError } from '../errors.ts';
+import {
+  findImportStyle,
+  findManager,
+  findRunner,
+  getRange,
+  isOlder,
+  listPrerequisites,
+  readInstalled,
+} from './app.ts';
 import { detectStack, findRecipe, readWranglerBlocks } from './recipes.ts';
 import type { Draft, Manifest, SourceFile } from './recipes.ts';
 import { fitServer } from './server.ts';
@@ -38,7 +49,6 @@ export interface Plan {
 }
 
 const CREATES_JOBS = /\bleasehold\(\{/;
-const USES_POSTGRES = /^(?:pg|postgres|@prisma\/client|kysely|drizzle-orm)$/;
 /** Commands that compile TypeScript, and resolve an import without an extension. */
 const BUNDLES = / (?:vite|nuxt|astro|react-router) dev\b/;
 
@@ -50,7 +60,7 @@ const BUNDLES = / (?:vite|nuxt|astro|react-router) dev\b/;
 export function planInit(folder: string): Plan | { readonly setUpIn: string } {
   if (!existsSync(join(folder, 'package.json')))
     throw usageError(
-      'There is no package.json here. In the folder of your app, run: npm i leasehold zod',
+      'There is no package.json here. In the folder of your app, run: npm i leasehold',
     );
   const manifest = JSON.parse(read(folder, 'package.json')) as Manifest;
   const sources = listSources(folder).map((path) => ({ path, text: read(folder, path) }));
@@ -59,7 +69,13 @@ export function planInit(folder: string): Plan | { readonly setUpIn: string } {
 
   const stack = detectStack(folder, manifest);
   const { page } = stack;
-  if (!('headings' in stack)) throw noRecipe(page);
+  if (!('headings' in stack))
+    throw noRecipe(
+      page,
+      isWorkspace(folder)
+        ? 'This is the top of a monorepo. Run init in the folder of the app that has the jobs.'
+        : undefined,
+    );
   const recipes = [undefined, ...stack.headings].map((heading) => findRecipe(page, heading));
   const command = recipes.at(-1)?.commands.find((line) => line.startsWith('npx leasehold dev '));
   if (command === undefined) throw noRecipe(page);
@@ -67,20 +83,22 @@ export function planInit(folder: string): Plan | { readonly setUpIn: string } {
   const files = [...new Map(blocks)]
     .filter(([path]) => path !== 'wrangler.jsonc')
     .map(([path, text]) => ({ path, text: text.slice(text.indexOf('\n') + 1) }));
-  const notes = listPrerequisites(folder, manifest);
   const draft: Draft = {
     folder,
     page,
     files,
     command,
-    notes,
+    manifest,
+    sources,
+    notes: [],
     stack: stack.headings.at(-1) ?? 'Next.js',
   };
-  if (command.endsWith(' src/server.js')) fitServer(draft, manifest, sources);
+  if (command.endsWith(' src/server.js')) fitServer(draft);
+  else fitCommand(draft);
   const name = (manifest.name || basename(resolve(folder))).match(/[a-z\d]+/gi)?.join('-') ?? 'app';
   replace(draft, /\bleasehold\(\{/g, `leasehold({ name: '${name.slice(0, 64)}',`);
 
-  const hasSignup = sources.some(({ path, text }) => /\/signup\b/.test(`${path} ${text}`));
+  const hasSignup = sources.some(({ path, text }) => /[/'"]signup\b/.test(`${path} ${text}`));
   const route = hasSignup ? '/demosignup' : '/signup';
   replace(draft, /\bsignup\b/g, route.slice(1));
   const wranglerBlock = blocks.find(([path]) => path === 'wrangler.jsonc')?.[1];
@@ -88,33 +106,154 @@ export function planInit(folder: string): Plan | { readonly setUpIn: string } {
   if (stack.sign === 'next') fitNext(draft);
   if (stack.jobsFile) replace(draft, /^src\/jobs\.js$/g, stack.jobsFile);
   if (BUNDLES.test(command) && existsSync(join(folder, 'tsconfig.json'))) fitTypeScript(draft);
+  if (stack.sign === 'nuxt') fitNuxt(draft);
+  if (stack.sign === '@nestjs/core') fitNest(draft);
+  fitNames(draft);
+  fitSchema(draft);
+  fitDatabase(draft, stack.hosts.includes('cloudflare'));
+  fitCheckJs(draft);
   const changes = [...draft.files.map((file) => toChange(draft, file)), ...edits];
   for (const { path } of changes) checkInside(draft, path);
   return {
     stack: draft.stack,
     changes,
-    command: draft.command,
+    command: draft.command.replace('npx', findRunner(draft)),
     route,
-    notes: [...draft.notes, `Anyone can call ${route}. Remove this example before you deploy.`],
+    notes: [
+      ...listPrerequisites(draft),
+      ...draft.notes,
+      `Anyone can call ${route}. Remove this example before you deploy.`,
+    ],
   };
 }
 
-/** What the app needs before its first start. */
-function listPrerequisites(folder: string, manifest: Manifest): string[] {
-  const packages = { ...manifest.dependencies, ...manifest.devDependencies };
-  const notes = 'zod' in packages ? [] : ['The example needs the package zod. Install it.'];
-  if (Object.keys(packages).some((name) => USES_POSTGRES.test(name))) {
-    const script = Object.keys(manifest.scripts ?? {}).find((name) =>
-      /^(?:db:)?migrate$/.test(name),
+/** The app's own script may load variables, generate code or choose a port. */
+function fitCommand(draft: Draft): void {
+  const { scripts = {} } = draft.manifest;
+  // These emulate the host, so a script without them would run no job.
+  const emulator = /-- (netlify|wrangler) /.exec(draft.command)?.[1] ?? '';
+  const script = ['dev', 'start:dev'].find((name) => scripts[name]?.includes(emulator));
+  if (script) draft.command = `npx leasehold dev -- ${findManager(draft)} run ${script}`;
+  else if (scripts['dev'])
+    draft.notes.push(
+      `Your script "dev" does not name ${emulator}. If it starts that, put it after "leasehold dev --" instead.`,
     );
-    const prisma = existsSync(join(folder, 'prisma/migrations')) ? 'migrate deploy' : 'db push';
-    const other = 'prisma' in packages ? `prisma ${prisma}` : '<your migration command>';
-    notes.push(
-      '"leasehold dev" gives your app a new, empty database, unless your shell exports DATABASE_URL. It does not read .env.',
-      `To create your own tables there: npx leasehold dev -- ${script ? `npm run ${script}` : other}`,
+}
+
+/** An app that moves from another queue often has a jobs.ts, or a folder jobs/ that the new file would hide. */
+function fitNames(draft: Draft): void {
+  const toModule = (path: string): string => path.replace(/(?:\/index)?\.\w+$/, '');
+  const taken = new Set(draft.sources.map(({ path }) => toModule(path)));
+  if (
+    draft.files.some(
+      ({ path }) => posix.basename(path).startsWith('jobs.') && taken.has(toModule(path)),
+    )
+  )
+    replace(draft, /(?<=^|\/)jobs(?=[.'])/g, 'jobs-leasehold');
+}
+
+/** The first job uses what the app has, so that nothing must be installed or updated. */
+function fitSchema(draft: Draft): void {
+  // These versions were the first with Standard Schema.
+  if (getRange(draft, 'zod') && !isOlder(draft, 'zod', '3.24')) {
+    if (isOlder(draft, 'zod', '4')) replace(draft, /z\.email\(\)/g, 'z.string().email()');
+  } else if (getRange(draft, 'valibot') && !isOlder(draft, 'valibot', '1')) {
+    replace(draft, /\{ z \}(?= from)/g, '* as v');
+    replace(draft, /\{ z \}/g, 'v');
+    replace(draft, /'zod'/g, "'valibot'");
+    replace(draft, /z\.object.*\)/g, 'v.object({ to: v.pipe(v.string(), v.email()) })');
+  } else {
+    replace(draft, /^.*'zod'.*\n/gm, '');
+    replace(draft, /\{ defineJob \}/g, '{ defineJob, unchecked }');
+    replace(
+      draft,
+      /z\.object.*\)/g,
+      hasTypedJobs(draft) ? 'unchecked<{ to: string }>()' : 'unchecked()',
+    );
+    draft.notes.push(
+      'The example does not check its payload. For that, "schema" takes zod from 3.24, valibot or arktype.',
     );
   }
-  return notes;
+}
+
+function hasTypedJobs({ files }: Draft): boolean {
+  return files.some(({ path, text }) => CREATES_JOBS.test(text) && path.endsWith('ts'));
+}
+
+/** The jobs reach the database in the same way as the app, also when it is deployed. */
+function fitDatabase(draft: Draft, isWorker: boolean): void {
+  const { names } = findAppDatabase(draft.folder, {});
+  const binding = names.find((one) => one.binding)?.binding;
+  const variables = names.filter((one) => !one.binding).map(({ name }) => name);
+  // The type of a Worker's bindings is generated, and may not have this one.
+  const pick = (name: string, type: string): string =>
+    isWorker && hasTypedJobs(draft)
+      ? `(env as unknown as { ${name}: ${type} }).${name}`
+      : `env['${name}']`;
+  const choose = (code: string): void =>
+    replace(draft, /jobs: \[sendWelcome\]/g, `jobs: [sendWelcome], database: (env) => ${code}`);
+  if (isWorker && binding) {
+    replace(
+      draft,
+      /(?<=^import \{ leasehold \}.*\n)/gm,
+      "import { hyperdrive } from 'leasehold/hyperdrive';\n",
+    );
+    choose(`hyperdrive(${pick(binding, '{ connectionString: string }')})`);
+  } else if (variables[0] && !variables.includes('DATABASE_URL'))
+    choose(pick(variables[0], 'string'));
+}
+
+/** The recipes in JavaScript have no annotations, so they would fail the type check of an app that includes such files. */
+function fitCheckJs(draft: Draft): void {
+  const configs = ['tsconfig.json', 'jsconfig.json'].map((name) =>
+    readText(join(draft.folder, name)),
+  );
+  if (!/^[^/\n]*"checkJs":\s*true/m.test(configs.join('\n'))) return;
+  draft.files = draft.files.map(({ path, text }) => ({
+    path,
+    text: path.endsWith('js') && !findFile(draft.folder, path) ? `// @ts-nocheck\n${text}` : text,
+  }));
+}
+
+function readConfig({ sources }: Draft, tool: string): string {
+  const file = sources.find(({ path }) => path.startsWith(`${tool}.config.`));
+  return file?.text.replaceAll(/^\s*\/\/.*/gm, '') ?? '';
+}
+
+/** Nuxt 3 looks for server/ in `srcDir`, and Nuxt 4 at the top. */
+function fitNuxt(draft: Draft): void {
+  const config = readConfig(draft, 'nuxt');
+  const getFolder = (key: string): string | undefined => {
+    // The options of modules, which lie deeper, have such keys too.
+    const match = new RegExp(
+      `(?:^(?: {0,2}|\\t)|Config\\(\\{\\s*)${key}\\b(?::\\s*['"]([\\w./-]+)['"])?`,
+      'm',
+    ).exec(config);
+    if (match && !match[1]) throw noRecipe(draft.page, `The ${key} of this app is no plain path.`);
+    return match?.[1];
+  };
+  const isInSource = isOlder(draft, 'nuxt', '4') && !/compatibilityVersion:\s*4/.test(config);
+  const server =
+    getFolder('serverDir') ?? posix.join((isInSource && getFolder('srcDir')) || '', 'server');
+  move(draft, (path) => posix.join(server, posix.relative('server', path)));
+}
+
+/** Jest does not find `jobs.ts` under the name `jobs.js`. */
+function fitNest(draft: Draft): void {
+  const style = findImportStyle(draft.sources) ?? (draft.manifest.type === 'module' ? 'js' : '');
+  replace(draft, /\.js(?=';)/g, style && `.${style}`);
+  if (draft.sources.some(({ text }) => /\bJobsModule\b/.test(text)))
+    replace(draft, /JobsModule/g, 'LeaseholdModule');
+  if (!findFile(draft.folder, 'src/app.module.ts')) {
+    draft.files = draft.files.filter(({ path }) => path !== 'src/app.module.ts');
+    draft.notes.push(
+      'There is no src/app.module.ts. Add the new module to the imports of your root module.',
+    );
+  }
+  if (draft.sources.some(({ text }) => /setGlobalPrefix|APP_GUARD|useGlobalGuards/.test(text)))
+    draft.notes.push(
+      'A global prefix or guard also applies to the example route. Exclude "leasehold" and the paths below it from a prefix.',
+    );
 }
 
 /** A link, or the `main` of a Worker, can lead out of the project or into an installed package. */
@@ -135,9 +274,36 @@ function fitTypeScript(draft: Draft): void {
 function fitNext(draft: Draft): void {
   const has = (path: string): boolean => existsSync(join(draft.folder, path));
   // Next.js ignores src/ once the top folder has app/.
-  if (has('src/app') || has('src/pages'))
+  if (!has('app') && !has('pages') && (has('src/app') || has('src/pages')))
     move(draft, (path) => path.replace(/^(?:app|lib)\//, 'src/$&'));
-  if (has('tsconfig.json')) return;
+  if (isOlder(draft, 'next', '15.1')) {
+    replace(draft, /leasehold\/next/g, 'leasehold/serverless');
+    replace(
+      draft,
+      /\{ GET.*jobs\.route/g,
+      '{ fetch: GET, fetch: POST, fetch: PUT, fetch: PATCH, fetch: DELETE } = jobs',
+    );
+    draft.notes.push('leasehold/next needs Next.js 15.1, so these files use leasehold/serverless.');
+  }
+  for (const { path } of draft.sources) {
+    if (/^(?:src\/)?(?:middleware|proxy)\.[jt]s$/.test(path))
+      draft.notes.push(
+        `If ${path} redirects or rewrites, let it pass the example route and /leasehold, which checks access itself.`,
+      );
+    if (/^(?:src\/)?instrumentation\.[jt]s$/.test(path) && draft.stack === 'Next.js')
+      draft.notes.push(
+        `On your own server, call jobs.start() in your ${path}: see "Self-hosting" in ${draft.page}.`,
+      );
+  }
+  for (const key of new Set(readConfig(draft, 'next').match(/\b(?:basePath|pageExtensions)\b/g)))
+    draft.notes.push(
+      `Your next.config sets ${key}. Check that the new routes and their URLs fit it.`,
+    );
+  if (has('tsconfig.json')) {
+    // With Cloudflare's types or ts-reset, the body is `unknown`.
+    replace(draft, /= await request\.json\(\)/g, '= (await request.json()) as { email: string }');
+    return;
+  }
   replace(draft, /\.ts$/g, '.js');
   replace(draft, /: Request\b/g, '');
 }
@@ -161,6 +327,9 @@ interface Wrangler {
 /** Flags that Leasehold needs, and the compatibility date from which each is the default. */
 const FLAGS = { nodejs_compat: '2026-08-04', enable_ctx_exports: '2025-11-17' };
 
+/** The runtime of an older one lacks `exports`, by which a Worker reaches its timer. */
+const OLDEST_WRANGLER = '4.54';
+
 const TIMER_EXPORT = { type: 'durable-object', storage: 'sqlite' };
 const ENVIRONMENT = 'LEASEHOLD_ENVIRONMENT';
 
@@ -169,6 +338,13 @@ function fitWorker(draft: Draft, route: string, block = '{}'): Change[] {
   const { folder, page, notes } = draft;
   const path = ['wrangler.json', 'wrangler.jsonc'].find((name) => existsSync(join(folder, name)));
   if (path === undefined) throw noRecipe(page, 'This app has no wrangler.jsonc.');
+  if (isOlder(draft, 'wrangler', OLDEST_WRANGLER))
+    throw rejected(
+      'old_wrangler',
+      `Leasehold needs wrangler ${OLDEST_WRANGLER} or later. Nothing has changed. Run "${findManager(draft)} add -D wrangler@4", and then init again.`,
+    );
+  const schema = readInstalled(folder, 'wrangler/config-schema.json');
+  const hasPreviews = schema === '' || schema.includes('"previews"');
   let text = read(folder, path);
   const errors: ParseError[] = [];
   const own = parse(text, errors, { allowTrailingComma: true }) as Wrangler;
@@ -231,7 +407,7 @@ function fitWorker(draft: Draft, route: string, block = '{}'): Change[] {
       append([...at, 'compatibility_flags'], [...flags, ...missing], stage.compatibility_flags);
 
     // A Worker can't ask what it is deployed as. Without a name, it would run production's jobs in a copy of its database.
-    if (!all.previews?.vars?.[ENVIRONMENT])
+    if (hasPreviews && !all.previews?.vars?.[ENVIRONMENT])
       add([...at, 'previews', 'vars', ENVIRONMENT], 'preview');
     if (name !== undefined && !/prod|live/i.test(name) && !stage.vars?.[ENVIRONMENT])
       add([...at, 'vars', ENVIRONMENT], name);

@@ -80,7 +80,11 @@ const HOSTS: readonly (readonly [host: Host, page: string, signs: readonly strin
     ['netlify.toml', 'netlify/functions', '@sveltejs/adapter-netlify', '@astrojs/netlify'],
   ],
   ['vercel', SERVERLESS, ['vercel.json', '.vercel', '@sveltejs/adapter-vercel', '@astrojs/vercel']],
-  ['aws', 'run/deploy-aws.md', ['cdk.json', 'template.yaml', 'sst.config.ts', 'serverless.yml']],
+  [
+    'aws',
+    'run/deploy-aws.md',
+    ['cdk.json', 'template.yaml', 'sst', 'sst.config.ts', 'serverless.yml'],
+  ],
 ];
 
 /** The parts of an app's `package.json` that matter here. */
@@ -88,8 +92,10 @@ export interface Manifest {
   readonly name?: string;
   readonly type?: string;
   readonly scripts?: Readonly<Record<string, string>>;
-  readonly dependencies?: object;
-  readonly devDependencies?: object;
+  readonly version?: string;
+  readonly packageManager?: string;
+  readonly dependencies?: Readonly<Record<string, string>>;
+  readonly devDependencies?: Readonly<Record<string, string>>;
 }
 
 /** Returns the stack of an app, or else only the page to read. */
@@ -119,6 +125,8 @@ export interface SourceFile {
 export interface Draft {
   readonly folder: string;
   readonly page: string;
+  readonly manifest: Manifest;
+  readonly sources: readonly SourceFile[];
   readonly notes: string[];
   stack: string;
   files: SourceFile[];

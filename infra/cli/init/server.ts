@@ -8,22 +8,18 @@ import { existsSync } from 'node:fs';
 import { join, posix } from 'node:path';
 
 import { printable } from '../terminal.ts';
+import { findImportStyle, findManager } from './app.ts';
 import { findRecipe } from './recipes.ts';
-import type { Draft, Manifest, SourceFile } from './recipes.ts';
+import type { Draft, SourceFile } from './recipes.ts';
 
 /** The start of a statement such as `const app = express()`, with the variable and the framework. */
 const CREATES_APP =
   /(?:const|let|var) (\w+)(?::[^=\n]+)? = (?:await |new |require\(['"])?(express|[Ff]astify|Hono)(?:['"]\))?[<(].*/g;
 const LISTENS = /\.listen\(|\b(?:Bun|Deno)\.serve\(|\bserve\(\{/;
 const NOT_THE_APP = /(?:^|[/._])(?:tests?|spec|e2e|examples?|scripts|mocks?)[/._]/;
-const LOCK_FILES = {
-  'bun.lock': 'bun',
-  'bun.lockb': 'bun',
-  'pnpm-lock.yaml': 'pnpm',
-  'yarn.lock': 'yarn',
-};
 
-export function fitServer(draft: Draft, manifest: Manifest, sources: readonly SourceFile[]): void {
+export function fitServer(draft: Draft): void {
+  const { manifest, sources } = draft;
   const has = (path: string): boolean => existsSync(join(draft.folder, path));
   const script = ['dev', 'start:dev', 'start'].find((name) => manifest.scripts?.[name]);
   const scriptText = manifest.scripts?.[script ?? ''] ?? '';
@@ -36,8 +32,7 @@ export function fitServer(draft: Draft, manifest: Manifest, sources: readonly So
   const isTyped = extension.endsWith('ts');
 
   if (own && script) {
-    const manager = Object.entries(LOCK_FILES).find(([file]) => has(file))?.[1] ?? 'npm';
-    draft.command = `npx leasehold dev -- ${manager} run ${script}`;
+    draft.command = `npx leasehold dev -- ${findManager(draft)} run ${script}`;
   } else {
     draft.command = draft.command.replace('src/server.js', () => listener?.path ?? path);
     if (isTyped) draft.command = draft.command.replace('-- node ', '-- npx tsx ');
@@ -46,13 +41,13 @@ export function fitServer(draft: Draft, manifest: Manifest, sources: readonly So
   let [jobs = '', server = ''] = draft.files.map(({ text }) => text);
   if (own) server = toAddedLines(draft, own) ?? server;
   const imported = isTyped
-    ? findImportExtension(extension, own, `${draft.command} ${scriptText}`)
+    ? findImportExtension(
+        extension,
+        findImportStyle(own ? [own] : []) ?? findImportStyle(sources),
+        `${draft.command} ${scriptText}`,
+      )
     : extension;
-  // An app that moves from another queue often has a jobs.ts, or a folder jobs/ that the new file would hide.
-  const base = posix.join(posix.dirname(path), 'jobs');
-  const isTaken = sources.some((file) => file.path.replace(/(?:\/index)?\.\w+$/, '') === base);
-  const suffix = isTaken ? '-leasehold' : '';
-  server = server.replace('./jobs.js', `./jobs${suffix}${imported}`);
+  server = server.replace('./jobs.js', `./jobs${imported}`);
   // CommonJS has no top-level await, and the app may create its server in a function that is not async.
   if (own || isTyped) server = server.replaceAll(/^await /gm, 'void ');
   if (isTyped) server = addTypes(server);
@@ -61,7 +56,7 @@ export function fitServer(draft: Draft, manifest: Manifest, sources: readonly So
     jobs = `${toCommonJs(jobs)}\nmodule.exports = { jobs, sendWelcome };\n`;
   }
   draft.files = [
-    { path: `${base}${suffix}${extension}`, text: jobs },
+    { path: posix.join(posix.dirname(path), `jobs${extension}`), text: jobs },
     { path, text: server },
   ];
 }
@@ -98,13 +93,12 @@ ${lines.replaceAll(/^app\b/gm, name)}if (process.env['NODE_ENV'] !== 'test') voi
 /** Tools disagree on how a TypeScript file is imported, so do as the app does. */
 function findImportExtension(
   extension: string,
-  own: SourceFile | undefined,
+  style: string | undefined,
   command: string,
 ): string {
-  const example = /from ['"]\.[^'"]*?(\.[cm]?[jt]s)?(?<!\.json)['"]/.exec(own?.text ?? '');
-  if (example ? example[1] === undefined : /\bts-node|\bnodemon\b/.test(command)) return '';
-  const isNative = example
-    ? example[1]?.endsWith('ts')
+  if (style === undefined ? /\bts-node|\bnodemon\b/.test(command) : style === '') return '';
+  const isNative = style
+    ? style === 'ts'
     : /\b(?:deno|node) (?!.*\btsx\b).*\.[cm]?ts\b/.test(command);
   return isNative ? extension : extension.replace('ts', 'js');
 }

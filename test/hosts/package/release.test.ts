@@ -74,5 +74,5 @@ test('the package has each page of llms.txt and the skill, and no longer says th
   expect(paths.filter((path) => /^(?:test|infra\/site)\//.test(path))).toEqual([]);
   const pages = paths.filter((path) => path.endsWith('.md'));
   expect(pages.filter((path) => /not on npm|npm pack \.\./i.test(read(path)))).toEqual([]);
-  expect(read('README.md')).toContain('```sh\nnpm i leasehold zod\n');
+  expect(read('README.md')).toContain('```sh\nnpm i leasehold\n');
 });

@@ -1,0 +1,97 @@
+/** What `init` finds out about an app: its packages, its package manager, its database and its way to import. */
+import { existsSync } from 'node:fs';
+import { dirname, join } from 'node:path';
+
+import { findAppDatabase, readText } from '../../dev/app-database.ts';
+import { findWorkspace, readJsonFile } from '../../dev/state-folder.ts';
+import type { Draft, Manifest, SourceFile } from './recipes.ts';
+
+const LOCK_FILES = {
+  'bun.lock': 'bun',
+  'bun.lockb': 'bun',
+  'pnpm-lock.yaml': 'pnpm',
+  'yarn.lock': 'yarn',
+};
+const USES_POSTGRES = ['pg', 'postgres', '@prisma/client', 'kysely', 'drizzle-orm'];
+/** The oldest version of each optional peer with which its sub-path works. */
+const PEERS = [
+  ['ai', '7.0.187', 'leasehold/ai'],
+  ['@vercel/queue', '0.11.0', 'leasehold/vercel-queues'],
+] as const;
+
+export function findManager({ folder }: Draft): string {
+  for (const one of [folder, findWorkspace(folder)]) {
+    const named = readJsonFile<Manifest>(join(one, 'package.json'))?.packageManager;
+    const manager =
+      /^(?:npm|pnpm|yarn|bun)\b/.exec(named ?? '')?.[0] ??
+      Object.entries(LOCK_FILES).find(([file]) => existsSync(join(one, file)))?.[1];
+    if (manager !== undefined) return manager;
+  }
+  return 'npm';
+}
+
+/** With Yarn's Plug'n'Play there is no node_modules, so `npx` would not find the installed package. */
+export function findRunner({ folder }: Draft): string {
+  return existsSync(join(findWorkspace(folder), '.pnp.cjs')) ? 'yarn' : 'npx';
+}
+
+/** Returns the range that the app asks for. Packages that only others have brought along don't count. */
+export function getRange({ manifest }: Draft, name: string): string | undefined {
+  return manifest.dependencies?.[name] ?? manifest.devDependencies?.[name];
+}
+
+/** Compares the installed version, or else the lowest of the app's range. False if neither is known. */
+export function isOlder(draft: Draft, name: string, than: string): boolean {
+  const installed = JSON.parse(
+    readInstalled(draft.folder, `${name}/package.json`) || '{}',
+  ) as Manifest;
+  const version = /\d[\d.]*/.exec(installed.version ?? getRange(draft, name) ?? '')?.[0];
+  return version !== undefined && version.localeCompare(than, 'en', { numeric: true }) < 0;
+}
+
+/** Reads a file of a package where Node would find it. Empty if there is none. */
+export function readInstalled(folder: string, path: string): string {
+  const text = readText(join(folder, 'node_modules', path));
+  return text || folder === dirname(folder) ? text : readInstalled(dirname(folder), path);
+}
+
+/** Returns the extension in most relative imports of the app's TypeScript: `js`, `ts` or none. Undefined: it has no such import. */
+export function findImportStyle(sources: readonly SourceFile[]): string | undefined {
+  const used = sources
+    .filter(({ path }) => /\.[cm]?tsx?$/.test(path) && !path.includes('generated'))
+    .flatMap(({ text }) => [
+      ...text.matchAll(/from ['"]\.[^'"]*?(?:\.[cm]?([jt]s))?(?<!\.json)['"]/g),
+    ])
+    .map(([, extension = '']) => extension);
+  const count = (style: string): number => used.filter((one) => one === style).length;
+  return [...new Set(used)].toSorted((a, b) => count(b) - count(a))[0];
+}
+
+/** What the person should know before the first start. */
+export function listPrerequisites(draft: Draft): string[] {
+  const notes = PEERS.filter(
+    ([name, oldest]) => getRange(draft, name) && isOlder(draft, name, oldest),
+  ).map(
+    ([name, oldest, path]) =>
+      `Only ${path} needs a newer "${name}" (${oldest}). Your jobs can use the one that you have.`,
+  );
+  const { names, local, others, hasRemote } = findAppDatabase(draft.folder, {});
+  if (names.length === 0 && others.length > 0)
+    notes.push(
+      `Which is your database: ${others.join(', ')}? Jobs use DATABASE_URL. Set it, or pass "database" to leasehold().`,
+    );
+  if (local)
+    notes.push(
+      `"leasehold dev" uses your local database (${local.label}), and adds the schema "leasehold" to it. Start that database first.`,
+    );
+  else if (names.length > 0 || USES_POSTGRES.some((name) => getRange(draft, name)))
+    notes.push(
+      `"leasehold dev" gives your app a new, empty database, without your tables or extensions such as vector. To use your own local one, set ${names[0]?.name ?? 'DATABASE_URL'} in .env.local.`,
+    );
+  // We can't know where a migration tool takes its URL from, so we never name a command.
+  if (hasRemote)
+    notes.push(
+      'Your settings name a database on another machine. A script that prefers its files to the environment still reaches it under "leasehold dev".',
+    );
+  return notes;
+}

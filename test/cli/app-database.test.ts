@@ -1,0 +1,111 @@
+/** Under `leasehold dev`, each name that an app has for its database leads to the one with the jobs. */
+import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import { tmpdir } from 'node:os';
+import { join } from 'node:path';
+import { expect, onTestFinished, test, vi } from 'vitest';
+
+import { leasehold } from '../../functions/package/node.ts';
+import { findAppDatabase, toVariables } from '../../infra/dev/app-database.ts';
+import { dev } from '../../infra/dev/dev.ts';
+import { createTestDatabase } from '../support/database.ts';
+
+const LOCAL = 'postgres://app:secret@localhost:2/shop';
+const REAL = 'postgres://app:secret@db.example.com/shop';
+const BINDING = ['CLOUDFLARE', 'WRANGLER'].map(
+  (one) => `${one}_HYPERDRIVE_LOCAL_CONNECTION_STRING_DB`,
+);
+type Files = Readonly<Record<string, string>>;
+
+function createFolder(files: Files): string {
+  const folder = mkdtempSync(join(tmpdir(), 'leasehold-'));
+  onTestFinished(() => rmSync(folder, { recursive: true }));
+  for (const [path, text] of Object.entries(files)) writeFileSync(join(folder, path), text);
+  return folder;
+}
+
+test.for<[string, Files, string | undefined, string[]]>([
+  [
+    'a real database',
+    { '.env': `DATABASE_URL=${REAL}\nDIRECT_URL=${REAL}2\nADMIN=${REAL}` },
+    undefined,
+    ['DATABASE_URL', 'DIRECT_URL', 'ADMIN'],
+  ],
+  [
+    '.env.local over .env',
+    { '.env': `POSTGRES_URL=${REAL}`, '.env.local': `POSTGRES_URL=${LOCAL}` },
+    LOCAL,
+    ['POSTGRES_URL'],
+  ],
+  ['a sample', { '.env.example': `POSTGRES_URL=${LOCAL}` }, undefined, ['POSTGRES_URL']],
+  [
+    'a name of its own',
+    { '.env': `NAME=shop\nSHOP_DB=${LOCAL.replace('shop', '$NAME')}` },
+    LOCAL,
+    ['SHOP_DB'],
+  ],
+  [
+    'a shadow and a second database',
+    { '.env': `DB_URL=${LOCAL}\nSHADOW_DATABASE_URL=${LOCAL}\nSTATS=${REAL}` },
+    LOCAL,
+    ['DB_URL'],
+  ],
+  ['a host in the query', { '.env': `DB_URL=${LOCAL}?host=db.example.com` }, undefined, ['DB_URL']],
+  [
+    'wrangler.jsonc',
+    {
+      'wrangler.jsonc': JSON.stringify({
+        hyperdrive: [{ binding: 'DB', localConnectionString: LOCAL }],
+      }),
+    },
+    LOCAL,
+    BINDING,
+  ],
+  [
+    'wrangler.toml',
+    {
+      'wrangler.toml': `[[hyperdrive]]\nbinding = "DB"\nlocalConnectionString = "${LOCAL}"\n[vars]`,
+    },
+    LOCAL,
+    BINDING,
+  ],
+])('the database and its names are found with %s', ([, files, local, names]) => {
+  const found = findAppDatabase(createFolder(files), {});
+  expect(found.local?.url).toBe(local);
+  const variables = toVariables(found, 'chosen', local);
+  expect(Object.keys(variables).filter((name) => variables[name] === 'chosen')).toEqual(names);
+});
+
+test('the command gets the local database of .env, also in place of a real DIRECT_URL', async () => {
+  const db = await createTestDatabase();
+  onTestFinished(() => db.drop());
+  const folder = createFolder({
+    '.env': `POSTGRES_URL=${db.pgUrl}\nDIRECT_URL=${REAL}\nSTATS=${REAL}2`,
+  });
+  const command = ['/bin/sh', '-c', 'echo "$DATABASE_URL $POSTGRES_URL $DIRECT_URL" > seen'];
+  let output = '';
+  expect(await dev({ command, folder, env: {}, print: (line) => (output += line) })).toBe(0);
+  const [url = '', ...others] = readFileSync(join(folder, 'seen'), 'utf8').trim().split(' ');
+  expect(new URL(url).pathname).toBe(new URL(db.pgUrl).pathname);
+  expect(others).toEqual([url, url]);
+  expect(output).toContain('STATS in .env is left as it is');
+  expect(output).not.toContain('secret');
+});
+
+test('if the local database is down, dev takes no other one', async () => {
+  const folder = createFolder({ '.env': `POSTGRES_URL=${LOCAL}` });
+  await expect(dev({ command: ['true'], folder, env: {}, print: () => undefined })).rejects.toThrow(
+    /Start that database, or correct POSTGRES_URL in \.env.*--built-in/,
+  );
+});
+
+test("without a database, start fails, but not in the app's plain dev script", async () => {
+  onTestFinished(() => void vi.unstubAllEnvs());
+  vi.stubEnv('DATABASE_URL', '');
+  const error = vi.fn<() => void>();
+  const jobs = leasehold({ jobs: [], logger: { ...console, error } });
+  vi.stubEnv('npm_lifecycle_event', 'start');
+  await expect(jobs.start()).rejects.toThrow('DATABASE_URL is not set');
+  vi.stubEnv('npm_lifecycle_event', 'start:dev');
+  await jobs.start();
+  expect(JSON.stringify(error.mock.calls)).toContain('npx leasehold dev');
+});
