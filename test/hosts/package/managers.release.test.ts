@@ -25,6 +25,8 @@ const OLD = {
   react: '18.2.0',
   typescript: '5.4.5',
 };
+/** As in the lock file of an app with `ai` 4. Later versions don't load beside its zod. */
+const LOCKED = { 'zod-to-json-schema': '3.23.5' };
 const COMPILER = {
   module: 'commonjs',
   moduleResolution: 'node',
@@ -58,7 +60,14 @@ test.concurrent.for([
       trial: 'leasehold init --yes && tsc && node peers.mjs && leasehold dev -- node first-job.js',
     };
     const files = {
-      'package.json': JSON.stringify({ name: 'shop', private: true, dependencies, scripts }),
+      'package.json': JSON.stringify({
+        name: 'shop',
+        private: true,
+        dependencies,
+        scripts,
+        overrides: LOCKED,
+        resolutions: LOCKED,
+      }),
       'tsconfig.json': JSON.stringify({ compilerOptions: COMPILER }),
       '.yarnrc': `registry "${registry}"`,
       '.yarnrc.yml': `npmRegistryServer: ${registry}\nenableTelemetry: false`,
@@ -71,6 +80,7 @@ test.concurrent.for([
       // Yarn 1 would take an earlier tarball of the same name from its shared cache.
       tools.run('sh', ['-c', `cd '${folder}' && '${manager}' ${args}`], {
         YARN_CACHE_FOLDER: join(folder, '.cache'),
+        INIT_CWD: folder, // Bun would pass on that of `npm test`
       });
 
     await run('add leasehold@file:./leasehold.tgz');
