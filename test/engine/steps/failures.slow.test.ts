@@ -155,6 +155,7 @@ describe('each step counts its own errors', () => {
     expect(await runToEnd(5, SHORT)).toEqual(['retrying', 'suspended', 'succeeded']);
     expect(await resultOf(id)).toBe('run_deadline_exceeded');
     expect(errors.map(codeOf)).toEqual(['run_deadline_exceeded']);
+    expect(String(errors[0])).toContain('Raise "timeout" in defineJob');
   });
 
   test.each([

@@ -221,6 +221,7 @@ test.each<[string, string, Script]>([
         .catch(codeOf),
   ],
   ['returns no JSON from a step', 'result_not_stored', (ctx) => ctx.step('a', () => 10n ** 1000n)],
+  ['gives a step no function', 'invalid_step', (ctx) => ctx.step('a', {} as never).catch(codeOf)],
   ['joins without a spawn', 'invalid_step', (ctx) => ctx.join('a')],
 ])('a handler that %s is dead with %s', async (_what, code, script) => {
   await add(script);
