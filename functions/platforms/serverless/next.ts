@@ -1,5 +1,6 @@
 /** Next.js is `leasehold/serverless` with `after` as its `waitUntil`, and with the exports of a route. */
-import * as server from 'next/server';
+// Next.js has no `exports`, so outside of its bundler, as in a script or a test, Node needs the extension.
+import * as server from 'next/server.js';
 
 import type { Job } from '../../../shared/handlers/define-job.ts';
 import { LeaseholdError } from '../../../shared/lib/errors.ts';

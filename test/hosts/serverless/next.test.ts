@@ -13,7 +13,7 @@ interface Module {
 
 // This repository has no copy of Next.js, so the compiler must not follow this import.
 const file: string = '../../../functions/platforms/serverless/next.ts';
-vi.mock('next/server', () => ({ after: () => undefined }));
+vi.mock('next/server.js', () => ({ after: () => undefined }));
 const next = (await import(file)) as Module;
 
 const db = await createTestDatabase({ clock: 'running' });
