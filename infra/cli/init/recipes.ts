@@ -54,11 +54,11 @@ export const STACKS: readonly Stack[] = [
   on('server', 'express', 'Express'),
   on('server', 'fastify', 'Fastify'),
   on('server', '@types/bun', 'Bun'),
+  on('server', '@hono/node-server', 'Node'), // Bun may be only its package manager
   on('server', 'bun.lock', 'Bun'),
   on('server', 'bun.lockb', 'Bun'),
   on('server', 'deno.json', 'Deno'),
   on('server', 'deno.jsonc', 'Deno'),
-  on('server', '@hono/node-server', 'Node'),
 ];
 
 /** Dependencies and files that show a host, and the page for an app there that has no recipe. */
