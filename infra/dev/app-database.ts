@@ -114,8 +114,7 @@ export function toVariables(
     variables[one.name] = value;
     if (one.binding) variables[`WRANGLER_${HYPERDRIVE}_${one.binding}`] = value; // its name in older versions
   }
-  const forWorker = names.filter(({ binding }) => !binding).map(({ name }) => name);
-  return { ...variables, LEASEHOLD_DEV_VARIABLES: forWorker.join() };
+  return variables;
 }
 
 function readSettings(folder: string, env: NodeJS.ProcessEnv): Setting[] {

@@ -4,7 +4,10 @@ const Module = require('node:module');
 
 const { argv, env } = process;
 const WRANGLER = /wrangler-dist[\\/]cli\.js$/;
-const databases = new Set(['DATABASE_URL', ...(env.LEASEHOLD_DEV_VARIABLES ?? '').split(',')]);
+// `dev` has set each name that the app has for its database. Wrangler reads those of Hyperdrive itself.
+const databases = Object.keys(env).filter(
+  (name) => env[name] === env.DATABASE_URL && !name.includes('_HYPERDRIVE_'),
+);
 const ours = [...databases, 'LEASEHOLD_DEV', 'LEASEHOLD_DEV_TOKEN', 'LEASEHOLD_URL']
   .filter((name) => env[name])
   .map((name) => [name, env[name]]);

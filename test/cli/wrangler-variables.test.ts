@@ -22,3 +22,11 @@ test.each([
   const env = { LEASEHOLD_DEV: '1' };
   expect(execFileSync(process.execPath, args, { env, encoding: 'utf8' }).trim()).toBe(run);
 });
+
+test('a Worker gets each name of the database, and no other variable', () => {
+  const args = ['--require', join(ROOT, 'infra/dev/wrangler-variables.cjs'), cli, 'dev'];
+  const env = { DATABASE_URL: 'local', POSTGRES_URL: 'local', SECRET: 'other' };
+  expect(execFileSync(process.execPath, args, { env, encoding: 'utf8' }).trim()).toBe(
+    'dev --var DATABASE_URL:local --var POSTGRES_URL:local',
+  );
+});
