@@ -30,7 +30,7 @@ async function install(scripts: readonly string[]) {
   );
   const app = await installRecipe(Object.fromEntries(files), []);
   /** Returns what the script prints, without our own log. */
-  return async (after: string, script: number, argument = '') => {
+  return async (after: Parameters<typeof advanceClock>[1], script: number, argument = '') => {
     await advanceClock(db.pool, after);
     const output = await app.run('node', [`${script}.js`, argument], { DATABASE_URL: db.pgUrl });
     return output.replaceAll(/^\{.*\n/gm, '');
