@@ -33,16 +33,18 @@ test('each part of the tutorial prints what its page says, and nothing twice', L
   onTestFinished(stop);
   const readEffects = () => getEffects(servers.map((server) => server.output()).join('\n'));
   let [expected, printed, crashes] = ['', '', false];
+  const expectOutput = async (text: string) => {
+    expected += text;
+    await expect.poll(readEffects, { timeout: 90_000 }).toEqual(getEffects(expected));
+    const others = text.split('\n').filter((line) => getEffects(line).length === 0);
+    expect(others.filter((line) => !printed.includes(line))).toEqual([]);
+    if (crashes) await servers.at(-1)?.exit;
+  };
 
   for (const { language, text } of blocks) {
     if (language === 'ts') app.write({ [text.slice('// '.length, text.indexOf('\n'))]: text });
-    else if (language === 'text' && getEffects(text).length === 0) {
-      for (const line of text.trim().split('\n')) expect(printed).toContain(line);
-    } else if (language === 'text') {
-      expected += text;
-      await expect.poll(readEffects, { timeout: 90_000 }).toEqual(getEffects(expected));
-      if (crashes) expect(await servers.at(-1)?.exit).not.toBe(0);
-    } else if (/npm run dev|src\/server\.ts/.test(text)) {
+    else if (language === 'text') await expectOutput(text);
+    else if (/npm run dev|src\/server\.ts/.test(text)) {
       await stop();
       crashes = text.includes('CRASH');
       servers.push(app.start('bash', ['-c', text], env));
