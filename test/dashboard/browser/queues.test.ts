@@ -42,7 +42,7 @@ withBrowser('the charts and settings of queues', () => {
     await page.getByRole('slider').press('Home');
     await chartSays('Last hour', ' to ');
     expect(await page.getByRole('slider').getAttribute('aria-valuetext')).toMatch(
-      /to \d\d:\d\d:\d\d: .*Waiting time/,
+      /to \d\d:\d\d:\d\d: .*Wait to start/,
     );
     await page.getByRole('button', { name: '7 d' }).click();
     await chartSays('Last 7 days', 'In total: 4 done');
