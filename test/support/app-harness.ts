@@ -16,6 +16,7 @@ import { defined } from '../../shared/lib/collections.ts';
 import { parseConfig } from '../../shared/lib/config.ts';
 import type { ConfigOptions } from '../../shared/lib/config.ts';
 import { SCOPES } from '../../shared/lib/names.ts';
+import type { Sql, SqlRow } from '../../shared/lib/ports.ts';
 import { webClock, webIds, webOutbound, webTimer } from '../../shared/lib/web-ports.ts';
 import { relayPass } from '../../shared/outbox/relay.ts';
 import { createIsolateMetrics } from '../../shared/metrics/metrics.ts';
@@ -91,12 +92,26 @@ export interface HarnessOptions extends ConfigOptions, TestDatabaseOptions {
 export async function createAppHarness(options: HarnessOptions = {}): Promise<AppHarness> {
   const database = options.database ?? (await createTestDatabase(options));
   // No jitter, so the driver repeats a statement without a pause.
-  const http = await createHttpSql(database, { ports: { random: { next: () => 0 } } });
+  const driver = await createHttpSql(database, { ports: { random: { next: () => 0 } } });
   const log = new RecordingLog();
   const launched: Task[] = [];
   const wakes: number[] = [];
   const background: Promise<unknown>[] = [];
   const schema = { verified: false };
+  const parentWakeUps = new Set<Promise<unknown>>();
+  const sql: Sql = {
+    ...driver.sql,
+    query: <Row extends SqlRow>(...args: Parameters<Sql['query']>) => {
+      const rows = driver.sql.query<Row>(...args);
+      if (args[0].includes('leasehold.wake_successors')) {
+        const forget = () => parentWakeUps.delete(rows);
+        parentWakeUps.add(rows);
+        void rows.then(forget, forget);
+      }
+      return rows;
+    },
+  };
+  const http = { ...driver, sql };
   const isolate: Omit<HttpDeps, 'platform' | 'feed'> = {
     config: parseConfig(
       {
@@ -106,7 +121,7 @@ export async function createAppHarness(options: HarnessOptions = {}): Promise<Ap
       },
       options,
     ),
-    sql: http.sql,
+    sql,
     clock: webClock,
     timer: webTimer,
     random: { next: seededRandom(1) },
@@ -172,7 +187,10 @@ export async function createAppHarness(options: HarnessOptions = {}): Promise<Ap
       await harness.callApp({}, await harness.request(method, path, callOptions)),
     callApp: async ({ deps = createInvocation(), routes }, request) => {
       const app = routes === undefined ? createApp(deps) : createApp(deps, routes);
-      return await answerOf(await app.fetch(request));
+      const answer = await answerOf(await app.fetch(request));
+      // A worker wakes a job's parent in the background. That locks the parent, so the test's next claim would skip it.
+      await Promise.allSettled(parentWakeUps);
+      return answer;
     },
     backgroundDone: async () => {
       while (background.length > 0) await background.shift();

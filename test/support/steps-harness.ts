@@ -49,12 +49,6 @@ export async function createStepsHarness() {
     pool,
     sql,
     errors,
-    /** Runs a child. Its worker then wakes the parent, which is locked meanwhile, so a claim would skip it. */
-    work: async (...args: Parameters<typeof harness.work>) => {
-      const answer = await harness.work(...args);
-      await harness.app.backgroundDone();
-      return answer;
-    },
     /** Runs the job if it is due. */
     run,
     add: async (handler: Script, options?: EnqueueOptions) => {

@@ -41,8 +41,6 @@ const add = async () => (await jobs.enqueue(flow, undefined, { tx: null })).id;
 const resultOf = async (id: string) => (await jobs.get(id))?.result;
 const statesOf = (ids: string[]) => Promise.all(ids.map(async (id) => (await jobs.get(id))?.state));
 async function expectRun(outcome: string, queue = 'flow'): Promise<void> {
-  // A child's worker may still be waking the parent, which is locked meanwhile.
-  await app.backgroundDone();
   await wakeParents(sql);
   expect((await work(queue)).body).toMatchObject({ outcome });
 }
