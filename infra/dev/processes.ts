@@ -1,10 +1,10 @@
 /** Finds and stops processes on this machine, and finds free ports for them. */
 import { spawnSync } from 'node:child_process';
 import type { ChildProcess } from 'node:child_process';
+import { randomInt } from 'node:crypto';
 import { once } from 'node:events';
 import { existsSync, readdirSync, readFileSync } from 'node:fs';
 import { createServer } from 'node:net';
-import type { AddressInfo } from 'node:net';
 
 import { waitAtMost } from '../../shared/lib/async.ts';
 import { webTimer } from '../../shared/lib/web-ports.ts';
@@ -65,17 +65,26 @@ function ps(args: readonly string[]): string {
   return spawnSync('ps', args, { encoding: 'utf8' }).stdout ?? '';
 }
 
+/** Below the ports that operating systems give to outgoing connections, one of which could take ours before its server listens. */
+const PORTS = { from: 12_000, to: 32_768, tries: 100 };
+
 /**
- * Finds a free TCP port on 127.0.0.1. Another process may take it before you use it. Then ask for another one.
+ * Finds a free TCP port on 127.0.0.1. It is not reserved.
  *
  * @param wanted check only this port, and reject if it is taken
  */
 export async function freePort(wanted = 0): Promise<number> {
-  const server = createServer().listen(wanted, '127.0.0.1');
-  await once(server, 'listening');
-  const { port } = server.address() as AddressInfo;
-  await once(server.close(), 'close');
-  return port;
+  for (let tries = 1; ; tries += 1) {
+    const port = wanted || randomInt(PORTS.from, PORTS.to);
+    try {
+      const server = createServer().listen(port, '127.0.0.1');
+      await once(server, 'listening');
+      await once(server.close(), 'close');
+      return port;
+    } catch (error) {
+      if (wanted || tries === PORTS.tries) throw error;
+    }
+  }
 }
 
 const LOG_TAIL_CHARS = 4000;
