@@ -11,6 +11,7 @@ import { globSync } from 'node:fs';
 import { sep } from 'node:path';
 import { fileURLToPath } from 'node:url';
 import { defineConfig, type TestUserConfig } from 'vitest/config';
+import { BaseSequencer, type TestSpecification } from 'vitest/node';
 import { poolerBinary } from './support/pooler.ts';
 
 const root = fileURLToPath(new URL('..', import.meta.url));
@@ -50,6 +51,18 @@ const builds = {
   globalSetup: ['test/support/build-setup.ts', 'test/dashboard/browser/support/install-setup.ts'],
 };
 
+/** Vitest guesses a file's time from its size. These short files run long suites, which must not be the last to start. */
+const LONG = /\/test\/(?:hosts\/acceptance|engine\/dispatch\/quiet|proofs)\//;
+
+class LongFirst extends BaseSequencer {
+  override async sort(all: TestSpecification[]): Promise<TestSpecification[]> {
+    const projects = Map.groupBy(await super.sort(all), (file) => file.project);
+    return [...projects.values()].flatMap((sorted) =>
+      sorted.toSorted((a, b) => Number(LONG.test(b.moduleId)) - Number(LONG.test(a.moduleId))),
+    );
+  }
+}
+
 export default defineConfig({
   root,
   test: {
@@ -58,6 +71,7 @@ export default defineConfig({
     pool: 'forks',
     // Most tests wait for Postgres or for workerd, not for their own processor.
     maxWorkers: 3,
+    sequence: { sequencer: LongFirst },
     teardownTimeout: 30_000,
     // Vitest starts the projects in the order of their names. So the short files of the last one fill the gaps at the end.
     projects: [

@@ -9,6 +9,7 @@ import { natsServerBinary, NO_NATS_SERVER } from '../../infra/dev/nats-server.ts
 import { startPostgres, stopLeftoverPostgres } from '../../infra/dev/postgres.ts';
 import { isAlive } from './processes.ts';
 import { migrate } from '../../infra/migrate.ts';
+import { inParallel } from '../../shared/lib/async.ts';
 import { chromiumBinary, NO_CHROMIUM } from '../dashboard/browser/support/chromium-binary.ts';
 import { NO_PLPROXY, runsRouterTests } from '../hosts/router/support/plproxy.ts';
 import { installTestClock } from './clock.ts';
@@ -90,11 +91,11 @@ async function startServer(cleanup: AsyncDisposableStack): Promise<TestServer> {
 }
 
 async function makeTemplates(url: string): Promise<void> {
-  for (const name of Object.values(TEMPLATES)) {
+  await inParallel(Object.values(TEMPLATES), 2, async (name) => {
     await withConnection(`${url}/postgres`, (admin) => admin.query(`create database ${name}`));
     if (name === TEMPLATES.clockTemplate) await withConnection(`${url}/${name}`, installTestClock);
     await migrate({ connectionString: `${url}/${name}`, log: () => undefined });
-  }
+  });
 }
 
 async function withConnection(

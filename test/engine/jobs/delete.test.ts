@@ -8,7 +8,7 @@ import {
   unchecked,
 } from '../../../functions/package/index.ts';
 import { leasehold } from '../../../functions/package/node.ts';
-import { advanceAllClocks } from '../../support/clock.ts';
+import { advanceAllClocks, NO_GRACE } from '../../support/clock.ts';
 import { createJobsHarness } from '../../support/jobs-harness.ts';
 
 let secret = '';
@@ -65,7 +65,7 @@ const tree = defineJob({
 const list = [leaf, tree, echo, fail, ask, parent, refund];
 const { app, jobs, ...harness } = await createJobsHarness(list);
 const { pool } = app.database;
-const runner = leasehold({ database: pool, logger: app.log, jobs: list });
+const runner = leasehold({ database: pool, logger: app.log, jobs: list, ...NO_GRACE });
 await runner.runDue();
 afterAll(() => app.close());
 beforeEach(async () => {

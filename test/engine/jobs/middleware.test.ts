@@ -10,6 +10,7 @@ import { leasehold } from '../../../functions/package/node.ts';
 import { rehearse, runBatchOnce, runOnce } from '../../../functions/package/testing.ts';
 import { createFullClient, work } from '../../../functions/package/pull.ts';
 import type { JobOptions } from '../../../shared/handlers/define-job.ts';
+import { NO_GRACE } from '../../support/clock.ts';
 import { createTestDatabase } from '../../support/database.ts';
 import type { TestDatabase } from '../../support/database.ts';
 import { createHttpSql } from '../../support/http-sql.ts';
@@ -40,7 +41,7 @@ const whoAmI = defineJob({ type: 'who', run: () => tenant.getStore() ?? 'nobody'
 
 function createApp(jobs: readonly Job[], use: readonly Middleware[], logger = new RecordingLog()) {
   const access = () => ({ name: 'tester', scopes: 'everything' as const });
-  return leasehold({ jobs, use, logger, access, database: db.pool });
+  return leasehold({ jobs, use, logger, access, database: db.pool, ...NO_GRACE });
 }
 
 /** Notes what `next` gives a `run` hook. */
