@@ -338,7 +338,8 @@ test('a pool that is used up is critical, although no job is due', async () => {
   const running = await leasehold({ ...options, onAlert: (alert) => alerts.push(alert) }).start({
     pollInterval: '100 ms',
   });
-  const held = await database.connect();
+  // The worker's first statements may keep the connection for longer than the pool waits.
+  const held = await vi.waitFor(() => database.connect(), 20_000);
   const connect = vi.spyOn(database, 'connect');
   try {
     for (let minute = 0; minute < 4; minute += 1) {

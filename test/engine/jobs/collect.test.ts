@@ -179,8 +179,10 @@ test('a cancelled batch takes no more, and the tag of an item cancels none', asy
 });
 
 test('concurrent producers store each item once, and overfill no batch', async () => {
-  const numbers = Array.from({ length: 30 }, (_, n) => n);
-  await Promise.all(numbers.map((n) => add(n)));
+  const numbers = Array.from({ length: 32 }, (_, n) => n);
+  // They race for the last place of this batch. Slow producers open their own batches, and might fill none.
+  await jobs.enqueue(items(0, 1));
+  await Promise.all(numbers.slice(2).map((n) => add(n)));
   const all = await batches();
   expect(all.flat().toSorted((a, b) => a - b)).toEqual(numbers);
   expect(Math.max(...all.map((list) => list.length))).toBe(3);

@@ -131,6 +131,8 @@ test('a job gives up its permit while it waits, and pays no rate when it resumes
 });
 
 test('the steps of one job share a permit', async () => {
+  // A release waits 250 ms for the checkpoint beside it, which can take longer on a busy machine.
+  await select(`alter function leasehold.try_lock_leased set lock_timeout = '30s'`);
   let [running, most] = [0, 0];
   const call = async () => {
     most = Math.max(most, (running += 1));

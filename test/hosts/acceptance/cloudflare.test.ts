@@ -163,7 +163,9 @@ test('with a location, jobs also run on local workerd, which has no jurisdiction
 }, 60_000);
 
 test('with a delayed job, an hour of crons sends the database nothing', async () => {
-  const shop = await deploy({ variables: { LEASEHOLD_SAFETY_SWEEP_MINUTES: 'off' } });
+  // The shop's own cron must not be the next wake-up.
+  const cron = `0 ${(new Date().getUTCHours() + 12) % 24} * * *`;
+  const shop = await deploy({ cron, variables: { LEASEHOLD_SAFETY_SWEEP_MINUTES: 'off' } });
   await shop.add({ type: 'email.send', name: 'later', options: { delay: '2 h' } });
   const nextWakeUpIn = async () => Number((await shop.host.wakeUps())[0]) - Date.now();
   await expect.poll(nextWakeUpIn, POLLING).toBeGreaterThan(3_600_000);

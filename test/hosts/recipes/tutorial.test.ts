@@ -1,19 +1,38 @@
 /** Follows the tutorial block by block, on the packed package: it writes the files, runs the commands, and compares the output. */
 import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
+import pg from 'pg';
 import { expect, onTestFinished, test } from 'vitest';
 import { freePort } from '../../../infra/dev/processes.ts';
+import { readJsonFile } from '../../../infra/dev/state-folder.ts';
 import { readIfPresent } from '../../../infra/generate/source-files.ts';
 import { samplesOf } from '../../repo/docs/support/pages.ts';
 import { createTestDatabase } from '../../support/database.ts';
 import type { Program } from '../../support/program.ts';
-import { installRecipe, LONG } from './support/recipe.ts';
+import { installRecipe } from './support/recipe.ts';
 
+/** It installs an app, starts it eight times, and waits for a lease to expire. */
+const LONG = { timeout: 600_000 };
 const page = { text: readIfPresent('docs/tutorial.md') ?? '' };
 const [setUp, ...blocks] = ['ts', 'sh', 'text']
   .flatMap((language) => samplesOf(page, language).map((sample) => ({ language, ...sample })))
   .toSorted((a, b) => a.line - b.line);
 const getEffects = (text: string) => (text.match(/^\w+ing order \d$/gm) ?? []).toSorted();
+
+/** A handler prints before its work is recorded, and at Ctrl-C `tsx` kills a process that has not reacted within 60 ms. */
+async function waitUntilIdle(folder: string, url: string | undefined): Promise<void> {
+  const dev = readJsonFile<{ databaseUrl: string }>(join(folder, '.leasehold/running.json'));
+  const client = new pg.Client(url ?? dev?.databaseUrl);
+  await client.connect();
+  const running = 'select job_id from leasehold.job_state where owner is not null';
+  try {
+    await expect
+      .poll(async () => (await client.query(running)).rowCount, { timeout: 60_000 })
+      .toBe(0);
+  } finally {
+    await client.end();
+  }
+}
 
 test('each part of the tutorial prints what its page says, and nothing twice', LONG, async () => {
   const [commands = '', packages = ''] =
@@ -39,6 +58,7 @@ test('each part of the tutorial prints what its page says, and nothing twice', L
     const others = text.split('\n').filter((line) => getEffects(line).length === 0);
     expect(others.filter((line) => !printed.includes(line))).toEqual([]);
     if (crashes) await servers.at(-1)?.exit;
+    else await waitUntilIdle(app.folder, env['DATABASE_URL']);
   };
 
   for (const { language, text } of blocks) {

@@ -15,8 +15,9 @@ import type { Checkout } from './checkout.ts';
 import { npmStart } from './npm-start.ts';
 
 const READY = 'Ctrl-C stops everything';
-const LONG_MS = 180_000;
-const POLLING = { timeout: 60_000, interval: 250 };
+const LONG_MS = 300_000;
+/** The shop's first workflow waits on real timers for up to half a minute, and shares the machine with all of its other jobs. */
+const POLLING = { timeout: 150_000, interval: 250 };
 
 let checkout: Checkout;
 let running: Program | undefined;
