@@ -119,7 +119,7 @@ const errorGroup = z.object({
     message: z.string(),
     step: z.string().nullable().meta({
       description:
-        'is the step that threw it, with `*` for ids; null outside of steps, and for an error with its own code',
+        'is the step that threw it, with `*` for ids; null outside of steps, or if the job was deleted',
     }),
   }),
   /** `dead`, `retried`, `expired` and `caught` together, per step. */

@@ -12,6 +12,7 @@
  */
 import { MAX_STATS_GROUPS } from '../lib/limits.ts';
 import type { Sql } from '../lib/ports.ts';
+import { fitToData } from './fit.ts';
 
 /** The steps of each range. `leasehold.roll_up_stats` keeps numbers for these lengths. */
 const RANGES = {
@@ -84,13 +85,10 @@ const READ_STATS = `${WITH_PERIOD},
  */
 export async function readStats(sql: Sql, input: StatsInput) {
   const whole = await readScale(sql, input, RANGES[input.range]);
-  const first = whole.series.done.findIndex((_, step) =>
-    Object.values(whole.series).some((values) => values[step]),
-  );
   const outcomes = countOutcomes(whole.total);
-  if (!input.fit || first < 0 || whole.done_before || outcomes > MAX_FINE_OUTCOMES) return whole;
-  const ageSeconds =
-    (Date.parse(whole.at) - Date.parse(whole.from)) / 1000 - first * whole.step_seconds;
+  if (!input.fit || outcomes > MAX_FINE_OUTCOMES) return whole;
+  // Only the whole range tells when the first job ran, so the first 15 minutes need a second read.
+  const ageSeconds = (Date.parse(whole.at) - Date.parse(fitToData(whole).from)) / 1000;
   const scale = FINE_SCALES.find(
     ({ stepSeconds, steps }) => ageSeconds < stepSeconds * (steps - 2),
   );

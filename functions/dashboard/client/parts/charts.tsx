@@ -9,9 +9,9 @@ import type {
   StatsTotals,
   WorkerList,
 } from '../../../../shared/api/stats.ts';
+import { fitToData } from '../../../../shared/stats/fit.ts';
 import { getEvents, useLive, type Loaded } from '../hooks.ts';
 import { Choice, RANGE_WORDS, RANGES, type Range } from './filters.tsx';
-import { fitToData } from './fit.ts';
 import {
   clockTime,
   dayText,

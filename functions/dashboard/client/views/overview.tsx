@@ -5,6 +5,7 @@ import type { LogEvent } from '../../../../shared/history/schemas.ts';
 import type { CappedCount } from '../../../../shared/lib/fields.ts';
 import type { Overview, QueueOverview } from '../../../../shared/queues/schemas.ts';
 import type { Stats } from '../../../../shared/api/stats.ts';
+import { fitToData } from '../../../../shared/stats/fit.ts';
 import {
   clock,
   go,
@@ -26,7 +27,6 @@ import {
 import { useLive, useLoaded } from '../hooks.ts';
 import { Charts, Spark, useErrors, useStats } from '../parts/charts.tsx';
 import { getRange, RANGES, type Range } from '../parts/filters.tsx';
-import { fitToData } from '../parts/fit.ts';
 import {
   counted,
   namedCounts,
