@@ -92,7 +92,7 @@ create or replace function leasehold.is_in_backoff(t leasehold.steps) returns bo
 language sql
 as $$
   select t.state in ('begun', 'retrying') and t.result is not null and t.until > clock_timestamp()
-    and not leasehold.is_endless(t.until, t.started_at) -- it would wait for a limit
+    and not leasehold.step_awaits_limit(t.job_id, t.fencing_token, t.started_at, t.until)
 $$;
 
 -- leasehold.backoff_error: the error of the step whose backoff ends first, and the name of that step, or nulls. Internal.
