@@ -52,7 +52,7 @@ export const dashboard: Bench<{ jobs: number; repeats: number }> = {
       await fillWorkflow(pool, jobId, jobs / 10);
       await rollUp(database);
       // Just too few events for a roll-up, so every read has to count them.
-      await fillHistory(pool, 290, '30 min');
+      await fillHistory(pool, 270, '30 min');
       await fillYoungQueue(pool);
       await database.settle();
 
@@ -80,6 +80,7 @@ export const dashboard: Bench<{ jobs: number; repeats: number }> = {
       );
       const times = (path: string, kind: 'ms' | 'postgresMs' = 'ms') =>
         (rounds.get(path) ?? []).map((round) => round[kind]);
+      await rollUp(database);
       await fillHistory(pool, jobs / HOURS, '1 hour');
       const { ms: catchUpMs } = await time('stats?range=24h');
       return {

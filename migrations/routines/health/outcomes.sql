@@ -63,13 +63,16 @@ as $$
     from unnest(p_stats) s
     left join types t on (t.queue, t.type) = (s.queue, s.type)
     left join lately l on (l.queue, l.type) = (s.queue, s.type)
-    cross join lateral (values
-      ('ends', '', 0.05, s.done, s.dead), ('expiry', '', 1e-9, s.done, s.expired), ('sla', '', 0, 0, s.late),
-      ('attempts', '', 0.9, s.done + s.waited * t.wait_weight, s.retried + s.dead),
-      ('step', s.step_kind, 0.8, s.done, s.caught), ('step', '', 0.5, s.done, s.caught)
+    -- Not "values", whose expressions Postgres compiles anew for each row.
+    cross join lateral (
+      select 'ends', '', 0.05, s.done, s.dead where l.has_dead
+      union all select 'expiry', '', 1e-9, s.done, s.expired where l.has_expired
+      union all select 'sla', '', 0, 0, s.late where s.late > 0
+      union all select 'attempts', '', 0.9, s.done + s.waited * t.wait_weight, s.retried + s.dead where t.jobs > 0
+      union all select 'step', s.step_kind, 0.8, s.done, s.caught where l.has_caught
+      union all select 'step', '', 0.5, s.done, s.caught where l.has_caught
     ) o (cause, step_kind, bad_share, good, bad)
     where (o.cause = 'step') = (s.step_kind <> '') and o.good + o.bad > 0
-      and case o.cause when 'ends' then l.has_dead when 'expiry' then l.has_expired when 'step' then l.has_caught else true end
     union all
     select f.queue, f.type, 'attempts', '', 0.9, date_bin('1 minute', f.at, 'epoch'), 0, 0, 1, f.at, null from failures f
   ),

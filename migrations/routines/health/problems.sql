@@ -62,9 +62,13 @@ begin
     union select e.queue from leasehold.expected_successes() e
   )) s);
   return (
-    with findings as materialized (
-      select f.*, f::leasehold.finding as finding,
-        case when f.kind is not null and f.begins_at <= v_now then leasehold.critical_at(f::leasehold.finding, v_stats) end as critical_at
+    with queue_stats as materialized (
+      -- Several rules read them for each finding. With those of all queues, the cost would grow with the square of their number.
+      select s.queue, array_agg(s) as stats from unnest(v_stats) s group by 1
+    ),
+    findings as materialized (
+      select f.*, f::leasehold.finding as finding, case when f.kind is not null and f.begins_at <= v_now
+        then leasehold.critical_at(f::leasehold.finding, (select s.stats from queue_stats s where s.queue = f.queue)) end as critical_at
       from (
         select * from leasehold.ends_well(p_read, v_tried, v_stats)
         union all select * from unnest(v_held)
@@ -82,7 +86,8 @@ begin
           select distinct on (f.kind, f.queue) f.*, case when f.critical_at <= v_now then 'critical' else 'warning' end as severity
           from findings f
           where f.kind is not null and f.begins_at <= v_now
-            and case when f.kind = 'late' and f.facts is null and f.critical_at > v_now then not leasehold.is_draining(f.finding, v_stats) else true end
+            and case when f.kind = 'late' and f.facts is null and f.critical_at > v_now
+              then not leasehold.is_draining(f.finding, (select s.stats from queue_stats s where s.queue = f.queue)) else true end
           order by f.kind, f.queue, severity, f.facts @> '{"cause": "some_jobs"}', f.facts @> '{"cause": "dead_undo"}' desc, f.count desc, f.since,
             f.facts desc
         ) w

@@ -16,9 +16,10 @@ set jit = off
 set enable_bitmapscan = off
 as $$
   with events as materialized (
-    select e.*, (select t.started_at from leasehold.steps t where t.job_id = p_job_id and t.name = e.step) as stored_at
+    select e.*, ((select jsonb_object_agg(t.name, t.started_at) from leasehold.steps t where t.job_id = p_job_id) ->> e.step)::timestamptz as stored_at
     from (
-      select x.id, x.type, x.at, x.run_ms, x.error, x.details, (x.details ->> 'name') collate "C" as step
+      select x.id, x.type, x.at, x.run_ms, x.error, x.details ->> 'kind' as kind, (x.details ->> 'name') collate "C" as step,
+        case x.type when 'throttled' then x.details end as details
       from leasehold.job_events x where x.job_id = p_job_id order by x.id desc limit 20000
     ) e
   ),
@@ -26,7 +27,7 @@ as $$
   ends as (
     select e.step, e.at, lead(e.at) over newest as before_at, row_number() over newest as nth
     from events e
-    where e.type = 'step' and e.details ->> 'kind' = 'loop' and e.at >= e.stored_at
+    where e.type = 'step' and e.kind = 'loop' and e.at >= e.stored_at
     window newest as (partition by e.step order by e.id desc)
   ),
   iterations as materialized (
@@ -51,7 +52,7 @@ as $$
       )
       from (
         select * from events x
-        where x.type = 'step' and x.details ->> 'kind' = 'step' and x.run_ms is not null and x.stored_at is not null
+        where x.type = 'step' and x.kind = 'step' and x.run_ms is not null and x.stored_at is not null
         order by x.id desc limit 1000
       ) e
       order by e.id

@@ -62,6 +62,12 @@ begin
     join unnest(v_steps, v_retention) s (step, retention) on n.at >= now() - s.retention
     group by 1, 2, 3, 4, 5, 6
   ),
+  crowded as materialized (
+    -- Everywhere else all names fit, so their rows need no count each.
+    select f.step, f.at, f.queue from fresh f
+    group by 1, 2, 3
+    having count(*) + (select count(*) from leasehold.stats s where s.step_seconds = f.step and s.at = f.at and s.queue = f.queue) > v_most_names
+  ),
   fitted as (
     select
       f.*,
@@ -76,7 +82,7 @@ begin
         count(*) filter (where s.type = f.type and s.fingerprint = f.fingerprint and s.step_kind = f.step_kind) > 0 as is_known
       from leasehold.stats s
       where s.step_seconds = f.step and s.at = f.at and s.queue = f.queue and (s.fingerprint = '') = (f.fingerprint = '')
-        and (s.step_kind = '') = (f.step_kind = '')
+        and (s.step_kind = '') = (f.step_kind = '') and (f.step, f.at, f.queue) in (table crowded) is true
     ) k
   ),
   added as (
@@ -166,6 +172,7 @@ set jit = off
 set enable_bitmapscan = off
 set enable_hashjoin = off
 set enable_mergejoin = off
+set plan_cache_mode = force_generic_plan
 as $$
   with page as materialized (
     select e.xact_id, e.id, e.job_id, e.at, e.since, e.next_state, e.fencing_token,
@@ -197,12 +204,13 @@ as $$
           -- People take hours, which would hide the times of workers.
           when e.worker is null then null
           when e.event = 'claimed' and e.since > greatest(j.run_at, j.created_at)
-            then 1000 * date_part('epoch', e.at - least(e.since, leasehold.due_before(j.id, e.id, greatest(j.run_at, j.created_at))))
-          when e.event = 'completed' and e.fencing_token > 1 then e.ms + leasehold.run_ms_before(j.id, e.id)
+            then 1000 * date_part('epoch', e.at - least(e.since, (select * from leasehold.due_before(j.id, e.id, greatest(j.run_at, j.created_at)))))
+          when e.event = 'completed' and e.fencing_token > 1 then e.ms + (select * from leasehold.run_ms_before(j.id, e.id))
           else e.ms
         end),
         e.fingerprint, case when e.fingerprint is not null then e.job_id end, min(e.at), max(e.at), leasehold.step_kind(e.step),
-        e.event = 'completed' and (e.at - j.run_at - leasehold.sla((select leasehold.slas()) -> j.queue, j.type) between '0' and '1 minute') is true
+        e.event = 'completed' and (select leasehold.slas()) ? j.queue is true
+          and (e.at - j.run_at - leasehold.sla((select leasehold.slas()) -> j.queue, j.type) between '0' and '1 minute') is true
           and leasehold.first_due_at(j.id, j.run_at) <= j.run_at,
         -- An expired lease is no sign of life.
         max(case e.event when 'lease_expired' then coalesce(e.since, e.at) else e.at end),
@@ -225,39 +233,32 @@ immutable
 return round(4 * ln(float8larger(p_ms, 1)) / ln(2::float8))::int;
 
 -- leasehold.due_before: when a job was meant to run, as of the event p_event_id; null if its history does not say. A claim only
--- knows since when the job was free to start, which leaves out the wait behind its key, for a limit or for its tenant's turn. Internal.
-create or replace function leasehold.due_before(p_job_id uuid, p_event_id bigint, p_first_due_at timestamptz) returns timestamptz
-language plpgsql
+-- knows since when the job was free to start, which leaves out the wait behind its key, for a limit or for its tenant's turn.
+-- It returns a set, so that the planner inlines it. Internal.
+create or replace function leasehold.due_before(p_job_id uuid, p_event_id bigint, p_first_due_at timestamptz) returns setof timestamptz
+language sql
 stable
 as $$
-begin
-  return (
-    select case
-      when e.type = 'created' then p_first_due_at
-      when e.details ->> 'name' = leasehold.limit_wait() then e.at
-      else coalesce(e.run_at, (e.details ->> 'run_at')::timestamptz)
-    end
-    from leasehold.job_events e
-    where e.job_id = p_job_id and e.id < p_event_id and (e.next_state is not null or e.type in ('created', 'edited', 'retried'))
-    order by e.id desc
-    limit 1
-  );
-end
+  select case
+    when e.type = 'created' then p_first_due_at
+    when e.details ->> 'name' = leasehold.limit_wait() then e.at
+    else coalesce(e.run_at, (e.details ->> 'run_at')::timestamptz)
+  end
+  from leasehold.job_events e
+  where e.job_id = p_job_id and e.id < p_event_id and (e.next_state is not null or e.type in ('created', 'edited', 'retried'))
+  order by e.id desc
+  limit 1
 $$;
 
 -- leasehold.run_ms_before: how long the handler ran in the attempts of a job before the event p_event_id, from at most 10,000
--- events. The last attempt of a workflow may do nothing but replay its steps. Internal.
-create or replace function leasehold.run_ms_before(p_job_id uuid, p_event_id bigint) returns float8
-language plpgsql
+-- events. The last attempt of a workflow may do nothing but replay its steps. It returns a set for the same reason. Internal.
+create or replace function leasehold.run_ms_before(p_job_id uuid, p_event_id bigint) returns setof float8
+language sql
 stable
 as $$
-begin
-  return (
-    select coalesce(sum(least(e.run_ms, 1000 * date_part('epoch', e.at - e.since))), 0)
-    from (select x.* from leasehold.job_events x where x.job_id = p_job_id and x.id < p_event_id order by x.id desc limit 10000) e
-    where e.next_state is not null and leasehold.is_by_worker(e.type, e.since, e.details)
-  );
-end
+  select coalesce(sum(least(e.run_ms, 1000 * date_part('epoch', e.at - e.since))), 0)
+  from (select x.* from leasehold.job_events x where x.job_id = p_job_id and x.id < p_event_id order by x.id desc limit 10000) e
+  where e.next_state is not null and leasehold.is_by_worker(e.type, e.since, e.details)
 $$;
 
 -- leasehold.step_pattern: the name of a step with "*" for each part that looks like an id: "page-7/save" is "page-*/save". Internal.
@@ -304,7 +305,8 @@ as $$
     max(e.step_sample) filter (where f.step_kind <> ''), sum(e.events * (e.event = 'created')::int)
   -- An error counts for its type, once more for its fingerprint, and once for its kind of step.
   from unnest(p_tallies) e, lateral (
-    values ('', '', false), (e.fingerprint, '', true), ('', e.step_kind, e.event = 'caught')
+    -- Not "values", whose expressions Postgres compiles anew for each row.
+    select '', '', false union all select e.fingerprint, '', true union all select '', e.step_kind, e.event = 'caught'
   ) f (fingerprint, step_kind, is_error)
   where f.fingerprint is not null and f.step_kind is not null and (
     f.step_kind <> '' or e.event in ('created', 'claimed', 'dead', 'suspended', 'snoozed', 'expired', 'caught') or e.next_state = 'succeeded'

@@ -17,28 +17,26 @@ set enable_bitmapscan = off
 set enable_hashjoin = off
 set enable_mergejoin = off
 as $$
-  with found (id, state, position) as (
+  with found (id, state, position) as materialized (
     select coalesce(case c.state when 'dead' then c.awaited_id end, c.child_id), c.state, c.position
     from leasehold.steps t
     join leasehold.children c on c.parent_id = t.job_id and c.step_id = t.id
     where t.job_id = p_job_id and t.name = p_step
     union all
-    select a.id, coalesce(
-      (select case s.lane when leasehold.lane('dead') then 'dead' else 'open' end from leasehold.job_state s where s.job_id = a.id),
-      (select f.state from leasehold.job_end(a.id) f)
-    ), 0
+    -- How a job has ended does not change its place, so that is looked up only for a filter, and for the rows returned.
+    select a.id, (select case s.lane when leasehold.lane('dead') then 'dead' else 'open' end from leasehold.job_state s where s.job_id = a.id), 0
     from (
       select j.id, j.origin ? 'parent_id' as is_child from leasehold.jobs j where p_step is null and j.added_by = p_job_id order by j.id desc limit 20000
     ) a
     where a.is_child is not true or (select c.step_id > 0 from leasehold.children c where c.child_id = a.id and c.is_own) is not true
   )
-  select x.id, j.queue, j.type, x.state, jsonb_build_object(
+  select x.id, j.queue, j.type, coalesce(x.state, (select e.state from leasehold.job_end(x.id) e)), jsonb_build_object(
     'due_at', leasehold.iso(j.run_at), 'started_at', leasehold.iso(x.started_at), 'ended_at', leasehold.iso(x.ended_at), 'duration_ms', x.duration_ms
   )
   from (
     select f.*, n.*, (p_order = 'slowest' and f.state = 'dead') is true as is_first, case p_order when 'slowest' then n.duration_ms end as weight
     from found f, leasehold.job_span(f.id) n
-    where p_state is null or f.state = p_state
+    where p_state is null or coalesce(f.state, (select e.state from leasehold.job_end(f.id) e)) = p_state
     order by is_first desc, weight desc nulls last, f.position, f.id
     limit 1000
   ) x
