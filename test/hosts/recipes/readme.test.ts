@@ -15,13 +15,16 @@ import { drizzle } from 'drizzle-orm/node-postgres';
 import { pgTable, text } from 'drizzle-orm/pg-core';
 const db = drizzle(process.env.DATABASE_URL);
 const orders = pgTable('orders', { id: text() });
-const order = { id: 'a' };
-const bank = { charge: ({ orderId }) => console.log('charge', orderId) };
+const order = { id: process.argv[2] ?? 'a' };
+const bank = {
+  charge: ({ orderId }) => (console.log('charge', orderId), { id: orderId }),
+  refund: (id) => console.log('refund', id),
+};
 const shop = { ship: (orderId) => console.log('ship', orderId) };
 `;
 
 test(
-  'the first sample charges once, and another process ships three days later',
+  'the first sample charges once, ships three days later in another process, and refunds after a cancel',
   LONG,
   async () => {
     await db.pool.query('create table orders (id text unique deferrable initially deferred)');
@@ -30,15 +33,20 @@ test(
     const files = {
       'order.js': toScript(sample),
       'work.js': toScript(sample.replace(/^await db[^]*/m, '')),
+      'cancel.js': toScript(
+        sample.replace(/^await db[^]*/m, `await jobs.cancel({ type: 'order.fulfil' });`),
+      ),
     };
     const app = await installRecipe(files, ['drizzle-orm', 'pg']);
-    const run = (file: string) => app.run('node', [file], { DATABASE_URL: db.pgUrl });
+    const run = (...args: string[]) => app.run('node', args, { DATABASE_URL: db.pgUrl });
 
     expect(await run('order.js')).toBe('charge a\n');
     // The constraint is deferred, so this transaction fails after it has enqueued its job.
     await expect(run('order.js')).rejects.toThrow('duplicate key');
+    expect(await run('cancel.js')).toBe('refund a\n');
+    expect(await run('order.js', 'b')).toBe('charge b\n');
     await advanceClock(db.pool, '3 days');
-    expect(await run('work.js')).toBe('ship a\n');
+    expect(await run('work.js')).toBe('ship b\n');
   },
 );
 
