@@ -17,7 +17,8 @@
 --   shared     a descendant that another parent has got as a duplicate, or a dead batch with other items (leasehold.erase_items)
 --   other_queue  a descendant outside of p_only
 -- A descendant that is only kept for now gets p_tag, so that a repeat finds it.
--- One call takes up to 1,000 jobs, and fewer if their histories are long. A repeat with the same p_request_id returns the same.
+-- One call takes up to 1,000 jobs, and fewer if their histories are long, and deletes up to 250.
+-- A repeat with the same p_request_id returns the same.
 -- Raises LH001. Example: select leasehold.delete_jobs('maria', 'request 17', p_tag => 'user:42');
 create or replace function leasehold.delete_jobs(
   p_actor text,
@@ -39,6 +40,8 @@ set jit = off
 as $$
 declare
   v_most_jobs constant int := 1000;
+  -- Erasing a job takes milliseconds. A call that times out on a small database would never get further.
+  v_most_deleted constant int := 250;
   v_most_events constant int := 20000;
   v_after constant uuid := coalesce(p_cursor, '00000000-0000-0000-0000-000000000000');
   v_first constant jsonb := leasehold.first_response(p_request_id);
@@ -128,7 +131,7 @@ begin
           elsif d.refusal is not null or v_children <> '{}' then
             -- A job also stays if its descendants are too many to list, because only it leads to them.
             v_kept := v_kept || jsonb_build_object(v_id, coalesce(d.refusal, 'in_use'));
-          elsif cardinality(v_deleted) >= v_most_jobs then
+          elsif cardinality(v_deleted) >= v_most_deleted then
             -- The next call takes this page again. A job goes after its descendants, so it still leads to the rest.
             v_cursor := v_after;
             v_kept := v_kept - v_page::text[];
