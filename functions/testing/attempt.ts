@@ -28,6 +28,7 @@ import type { LogFields, Timer } from '../../shared/lib/ports.ts';
 import { toSeconds } from '../../shared/lib/time.ts';
 import { decode } from '../../shared/lib/values.ts';
 import { webOutbound, webTimer } from '../../shared/lib/web-ports.ts';
+import { getStepKey } from '../../shared/steps/idempotency-key.ts';
 import { createOutputFunctions } from '../../shared/output/writer.ts';
 import { Attempt } from '../../shared/worker/attempt.ts';
 import type { BatchCall } from '../../shared/worker/batch.ts';
@@ -265,7 +266,7 @@ function toClaim(job: Job, added: NewJob, given: TestContext, run: TestRun): Cla
   const {
     jobId = added.id,
     step = 'step',
-    idempotencyKey = `${jobId}/${step}`,
+    idempotencyKey = getStepKey(jobId, step),
   } = given.undoes ?? {};
   const undoes = given.undoes && { job_id: jobId, step, idempotency_key: idempotencyKey };
   const toRemaining = (seconds: number) => String(run.isUnbroken ? Infinity : seconds * 1000);

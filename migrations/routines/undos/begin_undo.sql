@@ -97,7 +97,7 @@ begin
   if found then
     return a;
   end if;
-  select p_key || coalesce('/' || nullif(count(*), 0), '') into p_key
+  select p_key || coalesce('__' || nullif(count(*), 0), '') into p_key
   from leasehold.undos u
   where u.job_id = p_job_id and u.step = p_name and u.state = 'undone' and not u.is_pivot;
   while t.job_id is not null loop

@@ -133,6 +133,16 @@ describe('a handler only gets errors that are checkpointed', () => {
   });
 });
 
+test('the idempotency keys of steps differ, and need no escaping in a URL', async () => {
+  const names = ['a b', 'a_20b', 'a.b', 'a/b', 'a%b', 'a?b#', 'ä'];
+  const keys = new Set<string>();
+  await add(async (ctx) => {
+    for (const name of names) await ctx.step(name, (step) => void keys.add(step.idempotencyKey));
+  });
+  await run();
+  expect([...keys].filter((key) => /^[\w-]+$/.test(key))).toHaveLength(names.length);
+});
+
 describe('S1.12 a step that must not run twice', () => {
   test.each([
     ['ch_1', 'ch_1', 1],
@@ -145,7 +155,7 @@ describe('S1.12 a step that must not run twice', () => {
     await runLater();
     expect(await resultOf(id)).toBe(result);
     expect(charge).toHaveBeenCalledTimes(runs);
-    expect(check.mock.calls).toMatchObject([[{ idempotencyKey: `${id}/charge` }]]);
+    expect(check.mock.calls).toMatchObject([[{ idempotencyKey: `${id}_charge` }]]);
   });
 
   test('is checked before its last attempt counts as failed', async () => {

@@ -5,6 +5,7 @@
 import type pg from 'pg';
 
 import { callValue } from '../../../shared/database/call-sql.ts';
+import { getStepKey } from '../../../shared/steps/idempotency-key.ts';
 import { SeededRandom } from '../simulation/world/random.ts';
 import { VirtualTime } from '../steps/time.ts';
 import { ROOT } from './app.ts';
@@ -212,7 +213,7 @@ export class Trial {
     this.#asked.add(cause);
     const step = /tep "(.+?)"/.exec(job.message)?.[1] ?? '';
     const key = /key is (\S+)[.,] /.exec(job.message)?.[1];
-    const found = world.bank.find(key ?? `${job.id}/${encodeURIComponent(step)}`);
+    const found = world.bank.find(key ?? getStepKey(job.id, step));
     const happened = found !== undefined;
     if (job.code === 'question')
       return await jobs.answer(job.id, step, happened ? 'happened' : 'not happened');
