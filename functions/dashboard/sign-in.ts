@@ -15,7 +15,7 @@ import { isDevToken, verifyToken, type VerifiedToken } from '../http/tokens.ts';
 import { dashboardPage } from './page.ts';
 
 const TOKEN_COMMAND =
-  'npx leasehold token --actor your-name --all-queues \\\n  --scope read,operate,enqueue,human,signal';
+  'npx leasehold token \\\n  --actor your-name --all-queues \\\n  --scope read,operate,enqueue,human,signal';
 const PATH = '/dashboard/sign-in';
 const FORM_TYPE = /^application\/x-www-form-urlencoded(?:;|$)/i;
 

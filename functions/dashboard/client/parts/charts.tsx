@@ -253,7 +253,7 @@ function TimeLane(props: Numbers & { readonly name: string; readonly kind: 'wait
           : `95% within ${millis(shown[p95])}`
       }
       steps={series.done.length}
-      scale={millis(top)}
+      scale={series[p95].some(Boolean) ? millis(top) : ''}
       paths={{
         band: line(series[p95], top, true),
         edge: line(series[p95], top),

@@ -128,9 +128,9 @@ export function answerText(answer: unknown): string {
   return text.length > 80 ? `${text.slice(0, 80)}…` : text;
 }
 
-/** The message of an error in quotation marks, short enough for a sentence. */
+/** The message of an error in quotation marks, short enough for a sentence, and without its own full stop. */
 export function quoted(message: string): string {
-  return `“${message.length > 80 ? `${message.slice(0, 79).toWellFormed()}…` : message}”`;
+  return `“${message.length > 80 ? `${message.slice(0, 79).toWellFormed()}…` : message.replace(/(?<!\.)\.$/, '')}”`;
 }
 
 // Days and times of day, in the given time zone or the viewer's.

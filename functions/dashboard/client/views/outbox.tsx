@@ -166,11 +166,6 @@ function Quarantined(props: {
             {event.aggregate_type} {event.aggregate_id}, version {event.version}
           </p>
         </div>
-        <span class="runs group-trend" aria-hidden="true">
-          {behind.slice(0, 14).map(({ id }) => (
-            <i key={id} />
-          ))}
-        </span>
         <p class="group-count">
           <b>{line.value ? plural(behind.length, 'waits', 'wait', !isWhole) : '–'}</b>
           <small>behind it</small>

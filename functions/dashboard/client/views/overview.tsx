@@ -399,6 +399,7 @@ const LINES: Readonly<Record<string, readonly [Look, string]>> = {
   failed: ['retrying', 'failed'],
   lease_expired: ['retrying', 'lost its worker'],
   retried: ['waiting', 'was retried'],
+  released: ['waiting', 'was released'],
   dead: ['dead', 'is dead'],
   escalated: ['person', 'needs a person'],
   cancelled: ['cancelled', 'was cancelled'],

@@ -157,7 +157,8 @@ function Past(filter: {
                     {job.type}
                   </Link>{' '}
                   <span class="quiet">
-                    {job.queue} · <span class="mono">{shortId(job.id)}</span>
+                    {job.queue !== job.type && `${job.queue} · `}
+                    <span class="mono">{shortId(job.id)}</span>
                   </span>
                 </th>
                 <td>
