@@ -104,7 +104,7 @@ const errorGroup = z.object({
   }),
   has_recovered: z.boolean().meta({
     description:
-      'is true if the group has only past retries, and a job of this type has succeeded since the last failure',
+      'is true if the group has only past retries, and the failed step or a job of this type has succeeded since the last failure',
   }),
   /** Failed attempts in the range after which the job runs again. */
   retried: count,

@@ -98,7 +98,8 @@ export function describeProblem(problem: Problem, nowMs: number): string {
     `${count.toLocaleString('en-US')}${problem.capped ? '+' : ''} ${count === 1 ? one : many}`;
   const jobsAre = some('job is', 'jobs are');
   const typeInQueue = type === queue ? type : `${type} in ${queue}`;
-  const failing = `${typeInQueue} has been failing for ${age}`;
+  // Jobs that have ended don't show that the failure goes on, because the traffic may have stopped since.
+  const began = `${typeInQueue} began to fail ${age} ago`;
   const share = `${count.toLocaleString('en-US')} of ${total?.toLocaleString('en-US')}`;
   const whose =
     key === undefined
@@ -108,15 +109,15 @@ export function describeProblem(problem: Problem, nowMs: number): string {
   switch (problem.cause ?? kind) {
     case 'failing':
     case 'attempts':
-      return `${failing}: ${jobsAre} retrying${ofKeys}`;
+      return `${typeInQueue} has been failing for ${age}: ${jobsAre} retrying${ofKeys}`;
     case 'some_jobs':
       return `${some('job', 'jobs')} of ${typeInQueue} ${count === 1 ? 'keeps' : 'keep'} failing while others succeed${ofKeys}`;
     case 'ends':
-      return `${failing}: ${share} jobs have died`;
+      return `${began}: ${share} jobs have died`;
     case 'expiry':
-      return `${failing}: ${share} jobs have expired`;
+      return `${began}: ${share} jobs have expired`;
     case 'step':
-      return `${failing}: the handler has caught the error of ${share} steps${step ? ` like "${step}"` : ''}`;
+      return `${began}: the handler has caught the error of ${share} steps${step ? ` like "${step}"` : ''}`;
     case 'sla':
       return `${typeInQueue} misses its SLA: ${total === undefined ? jobsAre : some('job has ended', 'jobs have ended')} late`;
     case 'key':

@@ -6,7 +6,7 @@
 --   p_fingerprint                             only this fingerprint, or null
 --
 -- `is_new`: the error first came in the last 24 hours, and not in the 13 days before.
--- `has_recovered`: it has only past retries, and the last job that failed has succeeded, or one of its type in a later step.
+-- `has_recovered`: it has only past retries, and the job or step that failed last has succeeded, or a job of its type in a later period.
 -- `trend` is {step: count}. `left_out` is the number of further groups in the first row, and 0 in the others.
 -- Example: select * from leasehold.list_errors(60, date_trunc('hour', now()), null, null, null, 200);
 create or replace function leasehold.list_errors(
@@ -126,6 +126,19 @@ as $$
     c.dead + c.retrying + c.expired + c.caught = 0 and (
       (select (u.last_steps ->> (c.queue || ' ' || c.type))::int > c.last_step from successes u)
       or (select f.state = 'succeeded' from leasehold.job_end(c.job_id) f)
+      -- A workflow can wait for days after its step has recovered, or die of something else.
+      or (
+        select (
+          select true from leasehold.job_events d
+          where d.job_id = c.job_id and d.id > e.id and d.type = 'step' and d.details ->> 'name' = e.details ->> 'name' and d.details ->> 'state' = 'done'
+          order by d.id
+          limit 1
+        )
+        from leasehold.job_events e
+        where e.job_id = c.job_id and e.type = 'step' and e.fingerprint = c.fingerprint
+        order by e.id desc
+        limit 1
+      )
     ) is true,
     c.expired, c.caught
   from ranked c

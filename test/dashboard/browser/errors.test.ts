@@ -174,7 +174,7 @@ withBrowser('the Errors page', () => {
     await page.getByText('4 different messages').waitFor();
     expect(await axeFaults(page)).toEqual([]);
     await anna.use(page.getByRole('button', { name: 'Run 4 jobs now' }));
-    await row.getByText('No success yet').waitFor();
+    await row.getByText('Recovery unknown').waitFor();
     expect(anna.count()).toBe(3);
     expect(await listIds(agent, 'queue=smtp&state=queued')).toEqual(held);
     expect(await listIds(agent, 'queue=smtp&state=scheduled')).toEqual(planned);

@@ -161,7 +161,7 @@ withBrowser('an operator in a hurry, on a busy dashboard', () => {
     await agent.call('PUT', '/v1/queues/worse', { backoff_initial_ms: 0 });
     await (await agent.claim('worse')).fail('auth', 'No');
     await openLive(page, '/errors?queue=worse');
-    await page.getByText('No success yet').waitFor();
+    await page.getByText('Recovery unknown').waitFor();
     await (await agent.claim('worse')).fail('auth', 'No');
     await press(page, '1 new error');
     expect(await page.getByRole('region', { name: 'Need a decision' }).innerText()).toContain(

@@ -78,10 +78,7 @@ withBrowser('quiet outcomes on the dashboard', () => {
       /2 waiting for a signal\s+1 sleeping\s+\d+ s/,
     );
     await page.getByText('Version v5').waitFor();
-    const boxes = await page
-      .locator('.pause-mark span')
-      .evaluateAll((labels) => labels.map((label) => label.getBoundingClientRect().top));
-    expect(new Set(boxes).size).toBe(boxes.length);
+    expect(await findOverlaps(page)).toEqual([]);
   });
 
   test.for([
@@ -146,6 +143,13 @@ withBrowser('quiet outcomes on the dashboard', () => {
     await page.goto('/dashboard');
     await getRow('ship').getByText('Failed with “No zip code').waitFor();
     expect(await getRow('ship').locator('.act').innerText()).toBe('Failing, 25 dead jobs');
+    await page.goto('/dashboard/queues/ship');
+    await page.locator('.answer', { hasText: /ship began to fail .*No zip code”/ }).waitFor();
+    // The step has recovered, although no job has succeeded.
+    await page
+      .locator('.group', { hasText: 'bank is busy' })
+      .getByText('No action needed')
+      .waitFor();
   });
 
   test('the overview says what a deploy has changed', async () => {
@@ -158,6 +162,37 @@ withBrowser('quiet outcomes on the dashboard', () => {
     await page.getByText('Median run: 2.0 s since version v6, 128 ms before').waitFor();
     await page.getByRole('button', { name: 'Compare job types' }).click();
     await page.getByRole('cell', { name: '128 ms → 2.0 s' }).waitFor();
+    // The app is younger than an hour.
+    expect(await page.locator('.compared button').allInnerTexts()).toEqual(['Deploy', '5 min']);
     expect(await axeFaults(page)).toEqual([]);
   });
+
+  test('long labels of versions all over the chart share rows, and cover no other', async () => {
+    const { pool, sql } = dashboard.deployment.database;
+    const id = await addJob(sql, { queue: 'media', type: 'resize' });
+    for (let from = 1; from < 59; from += 3)
+      await addTraffic(pool, id, { from, to: from - 1, version: `${from}-${'f'.repeat(40)}` });
+    await page.goto('/dashboard?range=1h');
+    await page.locator('.pause-mark span').nth(3).waitFor();
+    for (const width of [390, 1280]) {
+      await page.setViewportSize({ width, height: 800 });
+      expect(await findOverlaps(page)).toEqual([]);
+    }
+  });
 });
+
+/** The labels of marks that intersect another. Two may share a row, and may touch within the browser's rounding. */
+function findOverlaps(page: Page) {
+  return page.locator('.pause-mark span').evaluateAll((labels) =>
+    labels
+      .filter((label, at) =>
+        labels.slice(0, at).some((earlier) => {
+          const [one, other] = [label.getBoundingClientRect(), earlier.getBoundingClientRect()];
+          const width = Math.min(one.right, other.right) - Math.max(one.left, other.left);
+          const height = Math.min(one.bottom, other.bottom) - Math.max(one.top, other.top);
+          return Math.min(width, height) > 0.1;
+        }),
+      )
+      .map((label) => label.textContent),
+  );
+}

@@ -248,7 +248,7 @@ const OUTCOMES: [title: string, kind: Alert['kind'], words: RegExp, Scene][] = [
   [
     'a rare tool fails in each turn that uses it',
     'failing',
-    /chat has been failing .* caught the error of (\d+) of \1 steps/,
+    /chat began to fail .* caught the error of (\d+) of \1 steps/,
     (app) =>
       steady(
         app,
@@ -266,7 +266,7 @@ const OUTCOMES: [title: string, kind: Alert['kind'], words: RegExp, Scene][] = [
   [
     'most jobs expire',
     'failing',
-    /push has been failing .* jobs have expired/,
+    /push began to fail .* jobs have expired/,
     async (app) => {
       const push = defineJob({
         type: 'push',
@@ -281,7 +281,7 @@ const OUTCOMES: [title: string, kind: Alert['kind'], words: RegExp, Scene][] = [
   [
     'a wrong key kills all jobs beside an old dead one',
     'failing',
-    /turn has been failing .* jobs have died/,
+    /turn began to fail .* jobs have died/,
     async (app) => {
       const turn = defineJob({
         type: 'turn',

@@ -244,7 +244,7 @@ export function Group(props: {
         <div class="group-do">
           {state === 'retrying' && retrying === 0 && retried > 0 && (
             <span class="small quiet">
-              {group.has_recovered ? 'No action needed' : 'No success yet'}
+              {group.has_recovered ? 'No action needed' : 'Recovery unknown'}
             </span>
           )}
           {dead > 0 && may('operate') && (

@@ -205,9 +205,12 @@ function BarRow(props: {
   const word = getWord(entry, outcome);
   // Between its tries, a step only waits.
   const parts = step?.kind === 'step' ? spans.flatMap((span) => span.bars) : [];
+  const whole = toBar(parts.length > 0 ? 'idle' : tone, started_at, ended_at);
+  // Between claim and report, a job also waits for the others of its batch. Only the handler's time is drawn as work.
+  const runMs = attempt && !entry.byPerson ? attempt.run_ms : Infinity;
   const bars = [
-    ...(waited_from ? [toBar('idle', waited_from, started_at)] : []),
-    toBar(parts.length > 0 ? 'idle' : tone, started_at, ended_at),
+    ...(waited_from ? [toBar('idle', waited_from, ended_at)] : []),
+    { ...whole, to: Math.min(whole.to, whole.from + runMs) },
     ...parts,
   ];
   return (

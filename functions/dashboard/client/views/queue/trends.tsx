@@ -43,11 +43,14 @@ export function Changes({ queue, type }: Scope) {
     getEvents(['created', ...OUTCOMES], queue),
   );
   const [isOpen, setOpen] = useState(false);
-  const comparisons = value?.comparisons ?? [];
+  // A period that began before the first job has nothing to compare with, and would spread minutes of arrivals over a day.
+  const comparisons = (value?.comparisons ?? []).filter(({ types }) =>
+    types.some(({ before }) => before.added_per_hour > 0 || before.success_rate !== null),
+  );
   const loadedAt = useMemo(nowMs, [value, error]);
   // A producer that stops sends no event. Asking ends 5 minutes after the last job, so that an idle database can sleep.
   useTicks(() => {
-    const recent = comparisons.find(({ period }) => period === '5m')?.types ?? [];
+    const recent = value?.comparisons?.find(({ period }) => period === '5m')?.types ?? [];
     if (
       nowMs() - loadedAt > 60_000 &&
       !isBusy() &&
