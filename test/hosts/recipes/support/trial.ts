@@ -1,10 +1,10 @@
 /** An app that follows a recipe, for tests that wait side by side. */
 import { symlinkSync } from 'node:fs';
-import { createServer } from 'node:net';
 import { join } from 'node:path';
 import { expect, vi, type TestContext } from 'vitest';
 import { createApp } from '../../package/support/app.ts';
 import type { Program } from '../../../support/program.ts';
+import { freePort } from '../../../../infra/dev/processes.ts';
 import { ROOT } from '../../../../infra/generate/source-files.ts';
 import type { Template } from './templates.ts';
 
@@ -35,7 +35,7 @@ export async function createTrial(
     app.remove();
   }, 60_000);
 
-  const PORT = String(await findPort());
+  const PORT = String(await freePort());
   const url = `http://127.0.0.1:${PORT}`;
   const usual = {
     PORT,
@@ -109,16 +109,4 @@ export async function signIn(server: Program): Promise<{ cookie: string }> {
     if (cookie === '') throw new Error(await response.text());
     return { cookie };
   }, POLLING);
-}
-
-let lastPort = 20_000 + (process.pid % 200) * 50;
-
-/** The port must stay free across a restart. So it lies below those that the system gives to other programs. */
-async function findPort(): Promise<number> {
-  const port = (lastPort += 1);
-  const isFree = await new Promise<boolean>((resolve) => {
-    const probe = createServer().once('error', () => resolve(false));
-    probe.listen(port, '127.0.0.1', () => probe.close(() => resolve(true)));
-  });
-  return isFree ? port : await findPort();
 }
