@@ -3,7 +3,7 @@ import { spawn } from 'node:child_process';
 import { once } from 'node:events';
 import { afterAll, expect, onTestFinished, test } from 'vitest';
 
-import { defineJob, PermanentError, Snooze } from '../../../functions/package/index.ts';
+import { defineJob, PermanentError, RetryAfter, Snooze } from '../../../functions/package/index.ts';
 import { leasehold } from '../../../functions/package/node.ts';
 import { installPackages } from '../../../infra/dev/install-packages.ts';
 import { freePort } from '../../../infra/dev/processes.ts';
@@ -56,11 +56,16 @@ const exponential = (seconds: number): [Side, Side] => [
 ];
 
 testRows('docs/guides/coming-from-bullmq.md', bullmq, ours, {
-  'no attempts': [runs(1, fail), {}, { define: { maxAttempts: 1 } }, [1]],
+  'no attempts': [
+    runs(1, fail),
+    {},
+    { settings: { maxAttempts: 2, maxUnknownAttempts: 1, backoff: '0 s' } },
+    [1],
+  ],
   'attempts: 3, no backoff': [
     runs(1, fail),
     { add: { attempts: 3 } },
-    { define: { maxAttempts: 3, backoff: '0 s' } },
+    { settings: { maxAttempts: 4, maxUnknownAttempts: 3, backoff: '0 s' } },
     [1, 1, 1],
   ],
   'a fixed backoff': [
@@ -70,7 +75,26 @@ testRows('docs/guides/coming-from-bullmq.md', bullmq, ours, {
     THRICE,
   ],
   'an exponential backoff': [startsAfter([0, 1, 3], 1, fail), ...exponential(1), THRICE],
-  'jobId with removeOnComplete': [duplicates, ...REMOVED, [1, 5]],
+  backoffStrategy: [
+    startsAfter([0, 1], 1),
+    {
+      add: { attempts: 2, backoff: { type: 'custom' } },
+      work: { settings: { backoffStrategy: () => 1000 } },
+      handle: fail,
+    },
+    {
+      define: { maxAttempts: 2, backoff: '0 s' },
+      handle: () => Promise.reject(new RetryAfter('1000 ms')),
+    },
+    [true, true],
+  ],
+  'job.attemptsMade in a handler': [
+    runs(1),
+    { add: { attempts: 5 }, handle: (job) => job.attemptsMade === 2 || fail() },
+    { define: { backoff: '0 s' }, handle: (job) => job.attempt - 1 === 2 || fail() },
+    [1, 1, 1],
+  ],
+  'jobId with removeOnComplete: true': [duplicates, ...REMOVED, [1, 5]],
   'jobId without it': [duplicates, { add: { jobId: 'k' } }, { add: { uniqueKey: 'k' } }, [1]],
   'deduplication: { id }': [
     duplicates,
@@ -204,6 +228,41 @@ testRows('docs/guides/coming-from-bullmq.md', bullmq, ours, {
     },
     { handle: () => 'done', act: ({ api }, id) => api.result(id) },
     ['done', [1]],
+  ],
+  'getJob, returnvalue': [
+    afterEnd(),
+    {
+      add: { jobId: 'k' },
+      handle: () => 'done',
+      act: async ({ api }) => (await api.getJob('k')).returnvalue,
+    },
+    {
+      add: { uniqueKey: 'k' },
+      handle: () => 'done',
+      act: async ({ api, job }) => (await api.get({ job, uniqueKey: 'k' })).result,
+    },
+    ['done', [1]],
+  ],
+  failedReason: [
+    afterEnd(fail),
+    { act: async ({ api }, id) => (await api.getJob(id)).failedReason },
+    { define: { maxAttempts: 1 }, act: async ({ api }, id) => (await api.get(id)).error.message },
+    ['Down.', [1]],
+  ],
+  getJobCounts: [
+    afterEnd(fail),
+    { act: async ({ api }) => (await api.getJobCounts()).failed },
+    {
+      define: { maxAttempts: 1 },
+      act: async ({ api, name }) => (await api.queues.count(name)).dead,
+    },
+    [1, [1]],
+  ],
+  drain: [
+    runs(2),
+    { act: ({ api }) => api.drain() },
+    { act: ({ api, name }) => api.cancel({ queue: name, state: 'queued' }) },
+    [],
   ],
   'getFailed, retry': [
     afterEnd(fail),
