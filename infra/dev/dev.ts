@@ -259,8 +259,15 @@ export function guessPort({ command, folder, env }: Omit<DevOptions, 'print'>): 
     .map(read)
     .join('\n')
     .replaceAll(/^\s*(?:#|\/\/).*/gm, '');
-  return env['PORT'] || (PORT_IN_CODE.exec(code)?.[1] ?? '3000');
+  const settings = files.length > 0 ? [code, ...SETTINGS_FILES.map(read)].join('\n') : '';
+  return env['PORT'] || ((PORT_IN_CODE.exec(code) ?? PORT_DEFAULT.exec(settings))?.[1] ?? '3000');
 }
+
+const SETTINGS_FILES = ['env', 'config', 'config/env', 'config/index', 'lib/env'].flatMap(
+  (name) => [`src/${name}.ts`, `src/${name}.js`],
+);
+/** `PORT: z.coerce.number().default(4000)`, `env.PORT || '4000'` or `config.get('PORT', 4000)`. */
+const PORT_DEFAULT = /\bPORT\b(?:['"],|[^,\n]*?(?:default[(:]|\?\?|\|\|)) ?['"]?(\d{2,5})\b/;
 
 const MAIN_FILES = ['server', 'index', 'main'].flatMap((name) => [
   `src/${name}.ts`,

@@ -314,6 +314,50 @@ test.for<[string, string[], Files, RegExp]>([
     { ...WORKER, 'wrangler.jsonc': '{ "main": "src/index.js", "dev": { "port": 8123 } }' },
     /localhost:8123/,
   ],
+  [
+    'its own fetch in front of a framework',
+    ['@types/bun', 'hono'],
+    {
+      'app.ts':
+        'const admin = new Hono();\nexport default {\n  fetch(req: Request): Promise<Response> {\n',
+    },
+    /by hand: app\.ts[^]*After line 3.*\n.*return jobs\.fetch\(req\)/,
+  ],
+  [
+    'servers for a worker and for a dashboard',
+    ['express'],
+    {
+      'worker.js': 'const app = express();',
+      'src/web.js': 'const web = express();\nconst bullBoard = express();',
+    },
+    /by hand: src\/web\.js[^]* web\.use/,
+  ],
+  [
+    'BullMQ and an unknown framework',
+    ['koa', 'bullmq'],
+    { 'src/index.js': 'new Koa().listen(port);', '.env': 'PORT=4100' },
+    /create: src\/leasehold-example\.js[^]*\?\? 4100[^]*node src\/leasehold-example\.js[^]*:4100/,
+  ],
+  [
+    'a script for its worker',
+    [],
+    {
+      'package.json': JSON.stringify({
+        scripts: { worker: 'a', 'worker:dev': 'b' },
+        dependencies: { bullmq: '*' },
+      }),
+    },
+    /coming-from-bullmq\.md\n.*dev -- npm run worker:dev/,
+  ],
+  [
+    'a port in its settings',
+    ['express'],
+    {
+      'app.js': 'const app = express();',
+      'src/env.js': 'REDIS_PORT: z.number().default(6379),\nPORT: z.number().default(4200),',
+    },
+    /localhost:4200/,
+  ],
   ['valibot', ['next', 'valibot'], {}, /\* as v from 'valibot'[^]*v\.object/],
   ['Next.js 14', ['next'], installed('next', '14.2.0'), /leasehold\/serverless[^]*fetch: GET/],
   [

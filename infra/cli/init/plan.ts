@@ -23,6 +23,7 @@ import {
   getRange,
   isOlder,
   listPrerequisites,
+  listWorkerNotes,
   readInstalled,
 } from './app.ts';
 import { detectStack, findRecipe, readWranglerBlocks } from './recipes.ts';
@@ -122,6 +123,7 @@ export function planInit(folder: string): Plan | { readonly setUpIn: string } {
     notes: [
       ...listPrerequisites(draft),
       ...draft.notes,
+      ...listWorkerNotes(draft),
       `Anyone can call ${route}. Remove this example before you deploy.`,
     ],
   };

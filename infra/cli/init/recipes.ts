@@ -59,6 +59,9 @@ export const STACKS: readonly Stack[] = [
   on('server', 'bun.lockb', 'Bun'),
   on('server', 'deno.json', 'Deno'),
   on('server', 'deno.jsonc', 'Deno'),
+  // These queues need a process that stays up, so the app has one, whatever its framework.
+  on('server', 'bullmq', 'Node'),
+  on('server', 'pg-boss', 'Node'),
 ];
 
 /** Dependencies and files that show a host, and the page for an app there that has no recipe. */
@@ -109,7 +112,12 @@ export function detectStack(folder: string, manifest: Manifest): Stack | { reado
     HOSTS.find(([, , signs]) => signs.some(has)) ?? (['server', FRAMEWORKS] as const);
   const rows = FULL_STACKS.some(fits) ? FULL_STACKS : STACKS;
   const stack = rows.find((row) => fits(row) && row.hosts.includes(host));
-  if (stack !== undefined) return stack;
+  // The top of a monorepo may list a queue only to share its version.
+  if (
+    stack !== undefined &&
+    !(isWorkspace(folder) && /^(?:bullmq|pg-boss)$/.test(stack.sign ?? ''))
+  )
+    return stack;
   const isEmpty = packages.every((name) => name === 'leasehold' || name === 'zod');
   return host === 'server' && isEmpty && !isWorkspace(folder)
     ? on(host, 'leasehold', 'Node')

@@ -2,11 +2,12 @@
  * Fits the recipe of a plain server (Node, Bun, Deno, Express, Fastify, Hono) to an app.
  *
  * Such an app has no fixed layout, so its own server decides: the jobs go beside that file, in its language and its kind of
- * modules, and its own script starts it. Only an app without a server gets the recipe's.
+ * modules, and its own script starts it. If we find no server that we know, the app gets the recipe's, as a file of its own.
  */
 import { existsSync } from 'node:fs';
 import { join, posix } from 'node:path';
 
+import { guessPort } from '../../dev/dev.ts';
 import { printable } from '../terminal.ts';
 import { findImportStyle, findManager } from './app.ts';
 import { findRecipe } from './recipes.ts';
@@ -14,32 +15,51 @@ import type { Draft, SourceFile } from './recipes.ts';
 
 /** The start of a statement such as `const app = express()`, with the variable and the framework. */
 const CREATES_APP =
-  /(?:const|let|var) (\w+)(?::[^=\n]+)? = (?:await |new |require\(['"])?(express|[Ff]astify|Hono)(?:['"]\))?[<(].*/g;
+  /(?:const|let|var) (\w+)(?::[^=\n]+)? = (?:await |new |require\(['"])?(?:OpenAPI)?(express|[Ff]astify|Hono)(?:['"]\))?[<(].*/g;
+/** The first line of a server's own `fetch` handler, with the name of the request. */
+const HANDLES_FETCH =
+  /\b(?:fetch(?:: (?:async )?)?|Deno\.serve\((?:async )?)\((\w+)[^()\n]*\)(?::[^={\n]+)?(?: =>)? \{$/m;
+const SERVES = /^export default \{|\bserve(?:<.*>)?\(/m;
+/** A worker's health check and a queue's dashboard are servers too, but on another port or path. */
+const SIDE_SERVER = /worker|bull|health|metrics/i;
 const LISTENS = /\.listen\(|\b(?:Bun|Deno)\.serve\(|\bserve\(\{/;
 const NOT_THE_APP = /(?:^|[/._])(?:tests?|spec|e2e|examples?|scripts|mocks?)[/._]/;
+const START =
+  "if (process.env['NODE_ENV'] !== 'test') void jobs.start(); // this process runs jobs";
 
 export function fitServer(draft: Draft): void {
   const { manifest, sources } = draft;
   const has = (path: string): boolean => existsSync(join(draft.folder, path));
-  const script = ['dev', 'start:dev', 'start'].find((name) => manifest.scripts?.[name]);
+  const script = ['dev', 'start:dev', 'dev:api', 'dev:server', 'start'].find(
+    (name) => manifest.scripts?.[name],
+  );
   const scriptText = manifest.scripts?.[script ?? ''] ?? '';
   const candidates = rankSources(sources, scriptText);
   const listener = candidates.find(({ text }) => LISTENS.test(text));
-  const own = candidates.find(({ text }) => text.search(CREATES_APP) >= 0) ?? listener;
+  const own = candidates.find(({ text }) => text.search(CREATES_APP) >= 0 || findFetch(text));
   const plain = manifest.type === 'module' ? 'js' : 'mjs';
-  const path = own?.path ?? `src/server.${has('tsconfig.json') ? 'ts' : plain}`;
+  const hasServer = listener || sources.some((one) => one.path.startsWith('src/server.'));
+  const path =
+    own?.path ??
+    `src/${hasServer ? 'leasehold-example' : 'server'}.${has('tsconfig.json') ? 'ts' : plain}`;
   const extension = posix.extname(path).replace(/x$/, '');
   const isTyped = extension.endsWith('ts');
 
   if (own && script) {
     draft.command = `npx leasehold dev -- ${findManager(draft)} run ${script}`;
   } else {
-    draft.command = draft.command.replace('src/server.js', () => listener?.path ?? path);
+    draft.command = draft.command.replace('src/server.js', () => (own && listener?.path) ?? path);
     if (isTyped) draft.command = draft.command.replace('-- node ', '-- npx tsx ');
   }
 
   let [jobs = '', server = ''] = draft.files.map(({ text }) => text);
-  if (own) server = toAddedLines(draft, own) ?? server;
+  if (own) server = toFetchLines(own) ?? toAddedLines(draft, own) ?? server;
+  // The printed URLs take their port from .env, which the recipe's server may not load.
+  else server = server.replace('3000', guessPort({ command: [], folder: draft.folder, env: {} }));
+  if (!own && hasServer)
+    draft.notes.push(
+      `${path} is a server of its own. Later, let yours pass /leasehold to jobs.handler(req, res) or jobs.fetch(request), and call jobs.start().`,
+    );
   const imported = isTyped
     ? findImportExtension(
         extension,
@@ -69,13 +89,47 @@ function rankSources(sources: readonly SourceFile[], script: string): SourceFile
       : path.split('/').length + (/\b(?:app|server|index|main)\.\w+$/.test(path) ? 0 : 0.5);
   return sources
     .filter(({ path }) => !NOT_THE_APP.test(path))
-    .toSorted((a, b) => rank(a) - rank(b));
+    .toSorted(
+      (a, b) =>
+        Number(SIDE_SERVER.test(a.path)) - Number(SIDE_SERVER.test(b.path)) || rank(a) - rank(b),
+    );
+}
+
+function findFetch(text: string): RegExpExecArray | null {
+  const start = text.search(SERVES);
+  const pattern = new RegExp(HANDLES_FETCH, 'gm');
+  pattern.lastIndex = start;
+  return start < 0 ? null : pattern.exec(text);
+}
+
+/** A server's own `fetch` sees every request, while a framework in the same file may get only some paths. */
+function toFetchLines({ text }: SourceFile): string | undefined {
+  const match = findFetch(text);
+  if (match === null) return undefined;
+  const [statement, request = ''] = match;
+  return `// At the top:
+import { jobs, sendWelcome } from './jobs.js';
+
+// After line ${text.slice(0, match.index).split('\n').length}: ${printable(statement)}
+if (new URL(${request}.url).pathname.startsWith('/leasehold')) return jobs.fetch(${request});
+if (new URL(${request}.url).pathname === '/signup')
+  return (async () => {
+    await jobs.enqueue(sendWelcome, { to: (await ${request}.json()).email });
+    return new Response('Check your inbox.');
+  })();
+
+// At the end of the file:
+${START}
+`;
 }
 
 /** Returns the lines of the framework's recipe that the app lacks, with their places. Undefined: it has no such framework. */
 function toAddedLines(draft: Draft, { text }: SourceFile): string | undefined {
   const matches = [...text.matchAll(CREATES_APP)];
-  const match = matches.find(([, name]) => name === 'app') ?? matches.at(-1);
+  const match =
+    matches.find(([, name]) => name === 'app') ??
+    matches.findLast(([, name = '']) => !SIDE_SERVER.test(name)) ??
+    matches.at(-1);
   if (match === undefined) return undefined;
   const [statement, name = '', framework = ''] = match;
   draft.stack = framework.replace(/^./, (letter) => letter.toUpperCase());
@@ -86,7 +140,7 @@ function toAddedLines(draft: Draft, { text }: SourceFile): string | undefined {
 ${imports}
 
 // After the statement in line ${text.slice(0, match.index).split('\n').length}: ${printable(statement)}
-${lines.replaceAll(/^app\b/gm, name)}if (process.env['NODE_ENV'] !== 'test') void jobs.start(); // this process runs jobs
+${lines.replaceAll(/^app\b/gm, name)}${START}
 `;
 }
 
