@@ -366,6 +366,9 @@ test.for<[string, string[], Files, RegExp]>([
     { 'app/page.js': '', 'src/pages/a.js': '' },
     /create: app\/signup/,
   ],
+  ['Inngest', ['next', 'inngest'], {}, /coming-from-inngest\.md[^]*Queues or a cron on Vercel/],
+  ['Neon over HTTP', ['next'], { 'db.ts': 'neon(url)' }, /in db\.ts:\n.*\n.*fetchEndpoint/],
+  ['only the API of Supabase', ['next', '@supabase/supabase-js'], {}, /need a connection string/],
   ['a middleware', ['next'], { 'middleware.ts': '' }, /If middleware\.ts redirects/],
   [
     'a folder jobs/',
@@ -432,6 +435,15 @@ test.for<[string, string[], Files, RegExp]>([
   ],
 ])('init follows an app with %s', async ([, packages, files, expected]) => {
   expect((await createFolder(packages, files).init()).output).toMatch(expected);
+});
+
+test('the line for a middleware lets only the new routes pass', async () => {
+  const files = { 'proxy.ts': '', 'app/signup/page.tsx': '' };
+  const { output } = await createFolder(['next'], files).init();
+  const passes = new RegExp(/if \(\/(.*)\/\.test/.exec(output)?.[1] ?? '');
+  const ours = ['/leasehold', '/leasehold/cron', '/demosignup'];
+  const paths = [...ours, '/leaseholders', '/admin/leasehold', '/signup'];
+  expect(paths.filter((path) => passes.test(path))).toEqual(ours);
 });
 
 test('init advises no migration, and prints no URL', async () => {

@@ -29,6 +29,7 @@ import {
 import { detectStack, findRecipe, readWranglerBlocks } from './recipes.ts';
 import type { Draft, Manifest, SourceFile } from './recipes.ts';
 import { fitServer } from './server.ts';
+import { listServiceNotes } from './services.ts';
 
 export interface Change {
   /** `by hand`: the app has this file already, so the person adds the text to it. */
@@ -104,7 +105,7 @@ export function planInit(folder: string): Plan | { readonly setUpIn: string } {
   replace(draft, /\bsignup\b/g, route.slice(1));
   const wranglerBlock = blocks.find(([path]) => path === 'wrangler.jsonc')?.[1];
   const edits = stack.hosts.includes('cloudflare') ? fitWorker(draft, route, wranglerBlock) : [];
-  if (stack.sign === 'next') fitNext(draft);
+  if (stack.sign === 'next') fitNext(draft, route);
   if (stack.jobsFile) replace(draft, /^src\/jobs\.js$/g, stack.jobsFile);
   if (BUNDLES.test(command) && existsSync(join(folder, 'tsconfig.json'))) fitTypeScript(draft);
   if (stack.sign === 'nuxt') fitNuxt(draft);
@@ -122,6 +123,7 @@ export function planInit(folder: string): Plan | { readonly setUpIn: string } {
     route,
     notes: [
       ...listPrerequisites(draft),
+      ...listServiceNotes(draft),
       ...draft.notes,
       ...listWorkerNotes(draft),
       `Anyone can call ${route}. Remove this example before you deploy.`,
@@ -273,7 +275,7 @@ function fitTypeScript(draft: Draft): void {
   replace(draft, /\/jobs\.js$/g, '/jobs.ts');
 }
 
-function fitNext(draft: Draft): void {
+function fitNext(draft: Draft, route: string): void {
   const has = (path: string): boolean => existsSync(join(draft.folder, path));
   // Next.js ignores src/ once the top folder has app/.
   if (!has('app') && !has('pages') && (has('src/app') || has('src/pages')))
@@ -290,13 +292,19 @@ function fitNext(draft: Draft): void {
   for (const { path } of draft.sources) {
     if (/^(?:src\/)?(?:middleware|proxy)\.[jt]s$/.test(path))
       draft.notes.push(
-        `If ${path} redirects or rewrites, let it pass the example route and /leasehold, which checks access itself.`,
+        `If ${path} redirects, rewrites or asks for a login, let it pass the example route and /leasehold, which checks access itself. Leave both out of its matcher, or begin its function with this line, under your name for the request:
+    if (/^\\/(leasehold|${route.slice(1)})(\\/|$)/.test(request.nextUrl.pathname)) return;`,
       );
     if (/^(?:src\/)?instrumentation\.[jt]s$/.test(path) && draft.stack === 'Next.js')
       draft.notes.push(
         `On your own server, call jobs.start() in your ${path}: see "Self-hosting" in ${draft.page}.`,
       );
   }
+  // Under `leasehold dev`, all of this works without it, so nobody would notice before production.
+  if (draft.stack === 'Next.js')
+    draft.notes.push(
+      `Once deployed, sleeps, retries and crons need Queues or a cron on Vercel, or jobs.start() on your own server: see ${join(ROOT, 'docs', draft.page)}`,
+    );
   for (const key of new Set(readConfig(draft, 'next').match(/\b(?:basePath|pageExtensions)\b/g)))
     draft.notes.push(
       `Your next.config sets ${key}. Check that the new routes and their URLs fit it.`,
