@@ -366,7 +366,7 @@ test.for<[string, string[], Files, RegExp]>([
     { 'app/page.js': '', 'src/pages/a.js': '' },
     /create: app\/signup/,
   ],
-  ['Inngest', ['next', 'inngest'], {}, /coming-from-inngest\.md[^]*Queues or a cron on Vercel/],
+  ['Inngest', ['next', 'inngest'], {}, /Queues or a cron on Vercel[^]*coming-from-inngest\.md/],
   ['Neon over HTTP', ['next'], { 'db.ts': 'neon(url)' }, /in db\.ts:\n.*\n.*fetchEndpoint/],
   ['only the API of Supabase', ['next', '@supabase/supabase-js'], {}, /need a connection string/],
   ['a middleware', ['next'], { 'middleware.ts': '' }, /If middleware\.ts redirects/],

@@ -3,7 +3,7 @@ import { existsSync } from 'node:fs';
 import { dirname, join } from 'node:path';
 
 import { findAppDatabase, readText } from '../../dev/app-database.ts';
-import { findWorkspace, readJsonFile, ROOT } from '../../dev/state-folder.ts';
+import { findWorkspace, readJsonFile } from '../../dev/state-folder.ts';
 import type { Draft, Manifest, SourceFile } from './recipes.ts';
 
 const LOCK_FILES = {
@@ -67,22 +67,17 @@ export function findImportStyle(sources: readonly SourceFile[]): string | undefi
   return [...new Set(used)].toSorted((a, b) => count(b) - count(a))[0];
 }
 
-/** For an app that has a queue with workers: the guide, and where its jobs should run in the end. */
+/** For an app that has a queue with workers: where its jobs should run in the end. */
 export function listWorkerNotes(draft: Draft): string[] {
-  const queue = ['bullmq', 'pg-boss'].find((name) => getRange(draft, name));
-  if (queue === undefined) return [];
-  const notes = [
-    `To move your jobs from ${queue}, read ${join(ROOT, `docs/guides/coming-from-${queue}.md`)}`,
-  ];
+  if (!['bullmq', 'pg-boss'].some((name) => getRange(draft, name))) return [];
   const scripts = Object.keys(draft.manifest.scripts ?? {}).filter((name) =>
     /^(?:(?:dev|start)[:-])?workers?(?:[:-](?:dev|start))?$/.test(name),
   );
   const script = scripts.find((name) => name.includes('dev')) ?? scripts[0];
-  if (script)
-    notes.push(
-      `The example runs in your server. To run jobs in your worker instead, move jobs.start() there, and start it in another terminal: ${findRunner(draft)} leasehold dev -- ${findManager(draft)} run ${script}`,
-    );
-  return notes;
+  if (!script) return [];
+  return [
+    `The example runs in your server. To run jobs in your worker instead, move jobs.start() there, and start it in another terminal: ${findRunner(draft)} leasehold dev -- ${findManager(draft)} run ${script}`,
+  ];
 }
 
 /** What the person should know before the first start. */

@@ -123,8 +123,8 @@ export function planInit(folder: string): Plan | { readonly setUpIn: string } {
     route,
     notes: [
       ...listPrerequisites(draft),
-      ...listServiceNotes(draft),
       ...draft.notes,
+      ...listServiceNotes(draft),
       ...listWorkerNotes(draft),
       `Anyone can call ${route}. Remove this example before you deploy.`,
     ],

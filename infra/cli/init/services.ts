@@ -1,4 +1,4 @@
-/** The notes of `init` about hosted services that the app uses. */
+/** The notes of `init` about the queues and hosted services that the app uses. */
 import { join } from 'node:path';
 
 import { findAppDatabase } from '../../dev/app-database.ts';
@@ -6,8 +6,10 @@ import { ROOT } from '../../dev/state-folder.ts';
 import { getRange } from './app.ts';
 import type { Draft } from './recipes.ts';
 
-/** The package of a workflow service, and the name of its guide. */
+/** The package of a queue or a workflow service, and the name of its guide. */
 const GUIDES = {
+  bullmq: 'bullmq',
+  'pg-boss': 'pg-boss',
   inngest: 'inngest',
   '@trigger.dev/sdk': 'trigger-dev',
   '@upstash/workflow': 'upstash-workflow',
@@ -20,7 +22,7 @@ export function listServiceNotes(draft: Draft): string[] {
     .filter(([name]) => getRange(draft, name))
     .map(
       ([name, guide]) =>
-        `To move your jobs from "${name}", read ${join(ROOT, `docs/guides/coming-from-${guide}.md`)}`,
+        `To move your jobs from ${name}, read ${join(ROOT, `docs/guides/coming-from-${guide}.md`)}`,
     );
   const find = (pattern: RegExp) => draft.sources.filter(({ text }) => pattern.test(text));
   // By default, this driver sends its queries over HTTPS, and ignores the port of the URL.
