@@ -446,6 +446,12 @@ test('the line for a middleware lets only the new routes pass', async () => {
   expect(paths.filter((path) => passes.test(path))).toEqual(ours);
 });
 
+test('init names each pool of a Trigger.dev app that has no error listener', async () => {
+  const files = { 'bare.ts': 'new Pool()', 'safe.ts': "new Pool().on('error', log)" };
+  const { output } = await createFolder(['next', '@trigger.dev/sdk'], files).init();
+  expect(output.match(/the pool in \S+/g)).toEqual(['the pool in bare.ts']);
+});
+
 test('init advises no migration, and prints no URL', async () => {
   const files = { '.env': 'DIRECT_URL=postgres://app:secret@db.example.com/shop' };
   const { output } = await createFolder(['next', 'prisma', '@prisma/client'], files).init();

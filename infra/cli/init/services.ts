@@ -40,5 +40,13 @@ export function listServiceNotes(draft: Draft): string[] {
     notes.push(
       `Jobs need a connection string, and not Supabase's API key. Set DATABASE_URL in .env.local to the one that "supabase status" prints. Until then, "leasehold dev" keeps them in a database of its own.`,
     );
+  // There, each run has a process to itself, so the app may never have needed a listener.
+  if (getRange(draft, '@trigger.dev/sdk'))
+    for (const { path, text } of find(/\bnew (pg\.)?Pool\(/))
+      if (!/\.on\(\s*['"]error['"]/.test(text))
+        notes.push(
+          `Your jobs will share a process, which a lost database connection can end. To prevent that, give the pool in ${path} a listener:
+    pool.on('error', (error) => console.error(error.message));`,
+        );
   return notes;
 }
