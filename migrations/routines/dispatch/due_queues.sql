@@ -61,6 +61,8 @@ as $$
 #variable_conflict use_column
 declare
   v_now constant timestamptz := statement_timestamp();
+  -- Usually none is, which saves a look for each queue.
+  v_is_any_overdue constant boolean := exists (select from leasehold.launches o where o.expires_at between v_now - interval '5 minutes' and v_now);
 begin
   return query
   with launching as (
@@ -76,7 +78,7 @@ begin
     running.workers, coalesce(launching.workers, 0), q.concurrency is not null, launching.until,
     (
       select o.expires_at from leasehold.launches o
-      where o.queue = live.queue and o.expires_at between v_now - interval '5 minutes' and v_now
+      where v_is_any_overdue and o.queue = live.queue and o.expires_at between v_now - interval '5 minutes' and v_now
       order by o.expires_at
       limit 1
     )
