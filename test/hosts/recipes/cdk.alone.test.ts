@@ -31,7 +31,7 @@ const APP = (readIfPresent('docs/examples/aws-lambda/app.ts') ?? '')
 $&`,
   )
   .replace('[sendWelcome]', '[sendWelcome, remind]')
-  .replace('await enqueue(', "await enqueue(remind, {}, { delay: '40 s' }); $&");
+  .replace('await jobs.enqueue(', "await jobs.enqueue(remind, {}, { tx, delay: '40 s' }); $&");
 
 test('AWS CDK: the stack has no cycle, and its functions run jobs', LONG, async () => {
   const { files, commands } = readRecipe('run/deploy-aws.md', 'AWS CDK');
