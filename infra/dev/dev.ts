@@ -249,7 +249,10 @@ export function guessPort({ command, folder, env }: Omit<DevOptions, 'print'>): 
       tool[0] === 'wrangler'
         ? ['wrangler.json', 'wrangler.jsonc', 'wrangler.toml']
         : ['ts', 'js', 'mjs'].flatMap((end) => [`vite.config.${end}`, `astro.config.${end}`]);
-    return PORT_IN_CONFIG.exec(configs.map(read).join('\n'))?.[1] ?? tool[1];
+    const config = configs.map(read).join('\n');
+    const fallback = /\bport:.*\benv\.PORT\b.*?(?:\?\?|\|\|) *['"]?(\d+)/.exec(config)?.[1];
+    if (fallback !== undefined) return env['PORT'] || fallback;
+    return PORT_IN_CONFIG.exec(config)?.[1] ?? (config.includes('nitro/vite') ? '3000' : tool[1]);
   }
   // Next.js chooses its port before it reads .env.
   const files = /\bnext\b/.test(text)

@@ -137,6 +137,13 @@ test('an edit during the question is not lost', async () => {
 
 test.for<[string, string[], Files, string]>([
   ['an unknown framework', ['koa'], {}, PAGE],
+  [
+    'a monorepo that shares a version of BullMQ',
+    ['bullmq'],
+    { 'pnpm-workspace.yaml': '', 'server/package.json': '{}' },
+    PAGE,
+  ],
+  ['Nitro without a serverDir', ['nitro'], { 'vite.config.js': "import 'nitro/vite';" }, PAGE],
   ['the top of a monorepo', [], { 'pnpm-workspace.yaml': '' }, PAGE],
   [
     'SvelteKit on Vercel',
@@ -337,6 +344,24 @@ test.for<[string, string[], Files, RegExp]>([
     ['koa', 'bullmq'],
     { 'src/index.js': 'new Koa().listen(port);', '.env': 'PORT=4100' },
     /create: src\/leasehold-example\.js[^]*\?\? 4100[^]*node src\/leasehold-example\.js[^]*:4100/,
+  ],
+  [
+    'its own workspace',
+    ['bullmq'],
+    { 'pnpm-workspace.yaml': 'packages: [sdk]', 'src/queue.js': '' },
+    /create: src\/jobs\.js/,
+  ],
+  [
+    'its own folders and port for Nitro',
+    ['nitro'],
+    {
+      'vite.config.js': `import { nitro } from 'nitro/vite';
+export default {
+  server: { port: Number(process.env.PORT ?? 4300) },
+  plugins: [other({ serverDir: 'other' }), nitro({ serverDir: './back', routesDir: 'http/all' })],
+};`,
+    },
+    /create: back\/plugins\/[^]*back\/http\/all\/signup\.post\.js\n.*'\.\.\/\.\.\/jobs\.js'[^]*:4300/,
   ],
   [
     'a script for its worker',

@@ -14,7 +14,7 @@ import { applyEdits, modify, parse } from 'jsonc-parser';
 import type { ParseError } from 'jsonc-parser';
 
 import { findAppDatabase, readText } from '../../dev/app-database.ts';
-import { isWorkspace, ROOT } from '../../dev/state-folder.ts';
+import { ROOT } from '../../dev/state-folder.ts';
 import { rejected, usageError } from '../errors.ts';
 import {
   findImportStyle,
@@ -26,7 +26,7 @@ import {
   listWorkerNotes,
   readInstalled,
 } from './app.ts';
-import { detectStack, findRecipe, readWranglerBlocks } from './recipes.ts';
+import { detectStack, findRecipe, isOnlyWorkspace, readWranglerBlocks } from './recipes.ts';
 import type { Draft, Manifest, SourceFile } from './recipes.ts';
 import { fitServer } from './server.ts';
 import { listServiceNotes } from './services.ts';
@@ -74,7 +74,7 @@ export function planInit(folder: string): Plan | { readonly setUpIn: string } {
   if (!('headings' in stack))
     throw noRecipe(
       page,
-      isWorkspace(folder)
+      isOnlyWorkspace(folder)
         ? 'This is the top of a monorepo. Run init in the folder of the app that has the jobs.'
         : undefined,
     );
@@ -109,6 +109,7 @@ export function planInit(folder: string): Plan | { readonly setUpIn: string } {
   if (stack.jobsFile) replace(draft, /^src\/jobs\.js$/g, stack.jobsFile);
   if (BUNDLES.test(command) && existsSync(join(folder, 'tsconfig.json'))) fitTypeScript(draft);
   if (stack.sign === 'nuxt') fitNuxt(draft);
+  if (stack.sign === 'nitro') fitNitro(draft);
   if (stack.sign === '@nestjs/core') fitNest(draft);
   fitNames(draft);
   fitSchema(draft);
@@ -240,6 +241,25 @@ function fitNuxt(draft: Draft): void {
   const server =
     getFolder('serverDir') ?? posix.join((isInSource && getFolder('srcDir')) || '', 'server');
   move(draft, (path) => posix.join(server, posix.relative('server', path)));
+}
+
+/** Nitro loads plugins and routes only from a `serverDir`, and `routesDir` is relative to that. */
+function fitNitro(draft: Draft): void {
+  const vite = readConfig(draft, 'vite');
+  // Plugins before it may have options with the same names.
+  const config = `${/\bnitro[(:][^]*/.exec(vite)?.[0] ?? ''}\n${readConfig(draft, 'nitro')}`;
+  const getFolder = (key: string): string | undefined =>
+    new RegExp(`\\b${key}:\\s*['"]([\\w./-]+)['"]`).exec(config)?.[1];
+  const server = getFolder('serverDir');
+  const routes = config.includes('routesDir') ? getFolder('routesDir') : 'routes';
+  if (!vite.includes('nitro/vite') || !server || !routes)
+    throw noRecipe(
+      draft.page,
+      'The recipe for Nitro needs its Vite plugin, and plain paths as serverDir and routesDir.',
+    );
+  move(draft, (path) =>
+    posix.join(server, posix.relative('server', path).replace(/^routes/, routes)),
+  );
 }
 
 /** Jest does not find `jobs.ts` under the name `jobs.js`. */

@@ -53,6 +53,7 @@ export const STACKS: readonly Stack[] = [
   { hosts: ['netlify'], page: SERVERLESS, headings: ['Netlify'] },
   on('server', 'express', 'Express'),
   on('server', 'fastify', 'Fastify'),
+  { ...on('server', 'nitro', 'Nitro'), jobsFile: 'server/jobs.js' },
   on('server', '@types/bun', 'Bun'),
   on('server', '@hono/node-server', 'Node'), // Bun may be only its package manager
   on('server', 'bun.lock', 'Bun'),
@@ -115,13 +116,20 @@ export function detectStack(folder: string, manifest: Manifest): Stack | { reado
   // The top of a monorepo may list a queue only to share its version.
   if (
     stack !== undefined &&
-    !(isWorkspace(folder) && /^(?:bullmq|pg-boss)$/.test(stack.sign ?? ''))
+    !(isOnlyWorkspace(folder) && /^(?:bullmq|pg-boss)$/.test(stack.sign ?? ''))
   )
     return stack;
   const isEmpty = packages.every((name) => name === 'leasehold' || name === 'zod');
   return host === 'server' && isEmpty && !isWorkspace(folder)
     ? on(host, 'leasehold', 'Node')
     : { page };
+}
+
+/** An app may be the top of a workspace too, for its SDK or for pnpm's settings. Then it has its own sources. */
+export function isOnlyWorkspace(folder: string): boolean {
+  const isSource = (name: string): boolean =>
+    existsSync(join(folder, name)) && !existsSync(join(folder, name, 'package.json'));
+  return isWorkspace(folder) && !['src', 'server', 'app'].some(isSource);
 }
 
 export interface SourceFile {

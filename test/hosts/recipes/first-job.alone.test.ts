@@ -169,6 +169,7 @@ test.concurrent.for([
   'TanStack Start',
   'React Router',
   'SolidStart',
+  'Nitro',
   'AdonisJS',
 ])(
   '%s: the build runs no job, and the built server runs them without a request',

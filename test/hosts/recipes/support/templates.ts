@@ -288,6 +288,18 @@ export default createHandler(() => <StartServer document={({ children, scripts }
     port: 3000,
     ownPath: '/',
   },
+  Nitro: {
+    packages: [VITE, 'nitro@3.0.260610-beta'],
+    files: {
+      ...TYPED,
+      'vite.config.js': `import { nitro } from 'nitro/vite';
+export default { plugins: [nitro({ serverDir: 'server' })] };`,
+      'index.html': '<h1>Shop</h1>',
+    },
+    ...WITH_VITE,
+    port: 3000,
+    ownPath: '/',
+  },
   AdonisJS: {
     packages: [
       '@adonisjs/core@7.5.2',
