@@ -33,8 +33,8 @@ export interface StartOptions {
    */
   readonly concurrency?: number;
   /**
-   * The queues that this process runs, each with its own slots, 1 to 10,000: `{ mail: 10, export: 2 }`. Default: all queues share
-   * all slots.
+   * The queues that this process runs, each with its own slots, 1 to 10,000: `{ mail: 10, export: 2 }`. With `{}`, no worker starts.
+   * Default: all queues share all slots.
    */
   readonly queues?: Readonly<Record<string, number>>;
   /**
@@ -155,6 +155,7 @@ export function createResident({ name, jobs }: LeaseholdOptions, host: ResidentH
       checkKnownOptions('start', options ?? {}, ['concurrency', 'queues', 'pollInterval']);
       // Other libraries have one worker per queue. Here, the queues of a second call would never run.
       const asked = JSON.stringify(options?.queues ?? null);
+      if (asked === '{}' && starting === undefined) return { stop: async () => undefined };
       if (starting === undefined || firstQueues === undefined) firstQueues = asked;
       else if (asked !== firstQueues)
         throw settingError(

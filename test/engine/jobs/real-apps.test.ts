@@ -191,6 +191,7 @@ test('a process runs only its queues, each in its own slots, and declares the wh
     /queues\.mial.*export, other, mail/,
   );
   await expect(app.start({ queues: { mail: 0 } })).rejects.toThrow('queues.mail');
+  await app.start({ queues: {} }); // If this started a worker, the next call would be rejected.
   const running = await app.start({ queues: { mail: 12, export: 2 } });
   onTestFinished(() => (mayEnd.resolve(), running.stop()));
   await expect(app.start({ queues: { other: 1 } })).rejects.toThrow('in one call');
