@@ -11,7 +11,15 @@
  */
 import { spawn } from 'node:child_process';
 import { randomBytes } from 'node:crypto';
-import { chmodSync, existsSync, mkdtempSync, readFileSync, rmSync, statSync } from 'node:fs';
+import {
+  chmodSync,
+  existsSync,
+  mkdtempSync,
+  readFileSync,
+  rmSync,
+  statSync,
+  writeFileSync,
+} from 'node:fs';
 import { constants, tmpdir } from 'node:os';
 import { join } from 'node:path';
 
@@ -290,11 +298,33 @@ const PORTS = {
   'react-router': '5173',
 };
 
-/** Lets each Node process load the file that passes the variables to a Worker. */
-function nodeOptions(env: NodeJS.ProcessEnv): string {
-  const file = join(ROOT, 'infra/dev/wrangler-variables.cjs');
+const PRELOAD = /(?<=^|\s)(?:--require[=\s]|-r\s)\s*("(?:\\.|[^"\\])*"|\S+)/g;
+
+/**
+ * Lets each Node process load the file that passes the variables to a Worker.
+ *
+ * Next.js rewrites NODE_OPTIONS for its server. It joins two `--require` into one path unless both have `=`, and then it keeps only
+ * the last. So the last one also loads those of the app, such as a debugger's.
+ */
+export function nodeOptions(env: NodeJS.ProcessEnv): string {
+  const given = env['NODE_OPTIONS'] ?? '';
+  const preloads = [...given.matchAll(PRELOAD)].map(([, path = '']) =>
+    path.startsWith('"') ? path.slice(1, -1).replaceAll(/\\(.)/g, '$1') : path,
+  );
+  const ours = join(ROOT, 'infra/dev/wrangler-variables.cjs');
+  const file = preloads.length === 0 ? ours : joinPreloads([...preloads, ours]);
   const quoted = /\s/.test(file) ? JSON.stringify(file) : file;
-  return `${env['NODE_OPTIONS'] ?? ''} --require=${quoted}`.trim();
+  return `${given.replaceAll(PRELOAD, '--require=$1')} --require=${quoted}`.trim();
+}
+
+/** Returns a temporary file that loads these modules. One that is loaded already does not run again. */
+function joinPreloads(names: readonly string[]): string {
+  const folder = mkdtempSync(join(tmpdir(), 'leasehold-'));
+  process.once('exit', () => rmSync(folder, { recursive: true, force: true }));
+  const file = join(folder, 'preload.cjs');
+  const load = "require('node:module').createRequire(process.cwd() + '/')";
+  writeFileSync(file, names.map((name) => `${load}(${JSON.stringify(name)});\n`).join(''));
+  return file;
 }
 
 /** Signals that ask a program to end. */

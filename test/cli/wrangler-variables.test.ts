@@ -4,6 +4,7 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { afterAll, expect, test } from 'vitest';
 
+import { nodeOptions } from '../../infra/dev/dev.ts';
 import { ROOT } from '../../infra/dev/state-folder.ts';
 
 const folder = mkdtempSync(join(tmpdir(), 'leasehold-'));
@@ -30,3 +31,19 @@ test('a Worker gets each name of the database, and no other variable', () => {
     'dev --var DATABASE_URL:local --var POSTGRES_URL:local',
   );
 });
+
+test.each(['--require ./own.cjs', '--require=./own.cjs', '-r "./my own.cjs"'])(
+  'the preload in %s runs once, also if only the last --require is kept, as by Next.js',
+  (given) => {
+    for (const name of ['own.cjs', 'my own.cjs'])
+      writeFileSync(join(folder, name), 'console.log("own")');
+    const all = nodeOptions({ NODE_OPTIONS: given });
+    expect(all.match(/--require=/g)).toHaveLength(2);
+    for (const kept of [all, all.slice(all.lastIndexOf('--require='))]) {
+      const env = { NODE_OPTIONS: kept, LEASEHOLD_DEV: '1' };
+      expect(
+        execFileSync(process.execPath, [cli, 'dev'], { env, cwd: folder, encoding: 'utf8' }).trim(),
+      ).toBe('own\ndev --var LEASEHOLD_DEV:1');
+    }
+  },
+);
