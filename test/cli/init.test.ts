@@ -392,6 +392,7 @@ export default {
     /create: app\/signup/,
   ],
   ['Inngest', ['next', 'inngest'], {}, /Queues or a cron on Vercel[^]*coming-from-inngest\.md/],
+  ['cached pages', ['next'], { 'sync.ts': "revalidatePath('/')" }, /call them through a route/],
   ['Neon over HTTP', ['next'], { 'db.ts': 'neon(url)' }, /in db\.ts:\n.*\n.*fetchEndpoint/],
   ['only the API of Supabase', ['next', '@supabase/supabase-js'], {}, /need a connection string/],
   ['a middleware', ['next'], { 'middleware.ts': '' }, /If middleware\.ts redirects/],

@@ -25,6 +25,10 @@ export function listServiceNotes(draft: Draft): string[] {
         `To move your jobs from ${name}, read ${join(ROOT, `docs/guides/coming-from-${guide}.md`)}`,
     );
   const find = (pattern: RegExp) => draft.sources.filter(({ text }) => pattern.test(text));
+  if (find(/\brevalidate(Path|Tag)\(/).length > 0)
+    notes.push(
+      `Your app calls revalidatePath or revalidateTag. They need a request, so a job must call them through a route: see "Revalidate pages from a job" in ${join(ROOT, 'docs/start-nextjs.md')}`,
+    );
   // By default, this driver sends its queries over HTTPS, and ignores the port of the URL.
   const neonFiles = find(/\bneon\(|\bdrizzle\b.*['"]drizzle-orm\/neon-http['"]/);
   if (neonFiles.length > 0 && find(/\bfetchEndpoint\b/).length === 0)
