@@ -37,8 +37,8 @@ test(
 const BROKEN: Readonly<Record<string, Fault>> = {
   'the next job of a tenant keeps its old due time': {
     routine: 'next_parked',
-    from: 'greatest((head.job).run_at, kind.earliest)',
-    to: '(head.job).run_at',
+    from: 'greatest(job.run_at, clock_timestamp())',
+    to: 'job.run_at',
   },
   'a tenant gets one place too many': {
     routine: 'unpark',
