@@ -500,3 +500,18 @@ test.for<Files>([
   expect(findWorkspace(join(folder, 'apps/web'))).toBe(folder);
   expect(findWorkspace(join(folder, 'trial'))).toBe(join(folder, 'trial'));
 });
+
+test.for([
+  ['2.9.0', '$app/environment', true],
+  ['2.30.1', '$app/environment', false],
+  ['3.0.0', '$app/env', false],
+] as const)('SvelteKit %s imports %s, and keeps its handle', async ([version, module, isOld]) => {
+  const { output } = await createFolder(['@sveltejs/kit', '@sveltejs/adapter-node'], {
+    'node_modules/@sveltejs/kit/package.json': JSON.stringify({ version }),
+    'src/hooks.server.ts': 'export const handle = sequence(auth);',
+  }).init();
+  expect(output).toContain(`import { building } from '${module}';`);
+  expect(output).toContain('return jobs.fetch(event.request);');
+  expect(output).not.toContain('export const handle');
+  expect(output.includes('Update @sveltejs/kit')).toBe(isOld);
+});

@@ -108,6 +108,7 @@ export function planInit(folder: string): Plan | { readonly setUpIn: string } {
   if (stack.sign === 'next') fitNext(draft, route);
   if (stack.jobsFile) replace(draft, /^src\/jobs\.js$/g, stack.jobsFile);
   if (BUNDLES.test(command) && existsSync(join(folder, 'tsconfig.json'))) fitTypeScript(draft);
+  if (stack.sign === '@sveltejs/kit') fitSvelteKit(draft);
   if (stack.sign === 'nuxt') fitNuxt(draft);
   if (stack.sign === 'nitro') fitNitro(draft);
   if (stack.sign === '@nestjs/core') fitNest(draft);
@@ -223,6 +224,21 @@ function fitCheckJs(draft: Draft): void {
 function readConfig({ sources }: Draft, tool: string): string {
   const file = sources.find(({ path }) => path.startsWith(`${tool}.config.`));
   return file?.text.replaceAll(/^\s*\/\/.*/gm, '') ?? '';
+}
+
+function fitSvelteKit(draft: Draft): void {
+  if (!draft.files.some(({ text }) => text.includes('function init('))) return;
+  if (isOlder(draft, '@sveltejs/kit', '3')) replace(draft, /\$app\/env\b/g, '$app/environment');
+  if (isOlder(draft, '@sveltejs/kit', '2.10'))
+    draft.notes.push('Update @sveltejs/kit to 2.10 or later. Yours never calls the hook "init".');
+  const hooks = findFile(draft.folder, 'src/hooks.server.js');
+  if (hooks && /\bhandle\b/.test(read(draft.folder, hooks))) {
+    replace(draft, /^export const handle\b[^;]*;\n/gm, '');
+    draft.notes.push(
+      `In ${hooks}, begin your "handle" (the first, in a sequence) with this line. /leasehold checks access itself.
+    if (event.url.pathname.startsWith('/leasehold')) return jobs.fetch(event.request);`,
+    );
+  }
 }
 
 /** Nuxt 3 looks for server/ in `srcDir`, and Nuxt 4 at the top. */
