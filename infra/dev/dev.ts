@@ -271,8 +271,23 @@ export function guessPort({ command, folder, env }: Omit<DevOptions, 'print'>): 
     .join('\n')
     .replaceAll(/^\s*(?:#|\/\/).*/gm, '');
   const settings = files.length > 0 ? [code, ...SETTINGS_FILES.map(read)].join('\n') : '';
-  return env['PORT'] || ((PORT_IN_CODE.exec(code) ?? PORT_DEFAULT.exec(settings))?.[1] ?? '3000');
+  return (
+    env['PORT'] ||
+    ((PORT_IN_CODE.exec(code) ?? PORT_DEFAULT.exec(settings))?.[1] ?? findNamedPort(code) ?? '3000')
+  );
 }
+
+/** Finds a setting such as `SHOP_PORT=4000`, if only one can be the app's. A port with a host beside it is usually a service's. */
+function findNamedPort(settings: string): string | undefined {
+  const ports = [...settings.matchAll(/^(\w+)_PORT=['"]?(\d+)/gm)].filter(
+    ([, name = '']) =>
+      /^(?:APP|API|SERVER|HTTP)$/.test(name) ||
+      !(OTHER_SERVICE.test(name) || settings.includes(`${name}_HOST`)),
+  );
+  return ports.length === 1 ? ports[0]?.[2] : undefined;
+}
+
+const OTHER_SERVICE = /DB|DATABASE|PG|POSTGRES|REDIS|SMTP|MAIL|MINIO|METRICS|DEBUG|CLIENT|FRONT/;
 
 const SETTINGS_FILES = ['env', 'config', 'config/env', 'config/index', 'lib/env'].flatMap(
   (name) => [`src/${name}.ts`, `src/${name}.js`],

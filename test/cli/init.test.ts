@@ -294,6 +294,25 @@ test('a server in CommonJS gets its own name, modules, script and port, and keep
   });
 });
 
+test.for([
+  ['mocha', "!('describe' in globalThis)"],
+  ['node --test', "!process.env['NODE_TEST_CONTEXT']"],
+])('a server starts no worker under %s, which sets no NODE_ENV', async ([script, condition]) => {
+  const app = createFolder([], {
+    'package.json': JSON.stringify({ scripts: { unit: script }, dependencies: { express: '*' } }),
+    'web.js': 'const web = express();',
+  });
+  expect((await app.init()).output).toContain(`'test' && ${condition}) void jobs.start()`);
+});
+
+test('init follows a .env that has its own names for the database and the port', async () => {
+  const app = createFolder(['express', 'pg'], {
+    '.env': 'DB_HOST=localhost\nREDIS_PORT=6379\nFTP_HOST=a\nFTP_PORT=21\nSHOP_PORT=4100',
+    'web.js': 'const web = express();',
+  });
+  expect((await app.init()).output).toMatch(/set DATABASE_URL in \.env\.\n[^]*localhost:4100/);
+});
+
 const installed = (name: string, version: string): Files => ({
   [`node_modules/${name}/package.json`]: JSON.stringify({ version }),
 });

@@ -93,13 +93,16 @@ export function listPrerequisites(draft: Draft): string[] {
     notes.push(
       `Which is your database: ${others.join(', ')}? Jobs use DATABASE_URL. Set it, or pass "database" to leasehold().`,
     );
+  // Many servers load only .env, so they would miss the URL when started without "leasehold dev".
+  const file =
+    names.length === 0 && others.some((one) => one.endsWith(' .env')) ? '.env' : '.env.local';
   if (local)
     notes.push(
       `"leasehold dev" uses your local database (${local.label}), and adds the schema "leasehold" to it. Start that database first.`,
     );
   else if (names.length > 0 || USES_POSTGRES.some((name) => getRange(draft, name)))
     notes.push(
-      `"leasehold dev" gives your app a new, empty database, without your tables or extensions such as vector. To use your own local one, set ${names[0]?.name ?? 'DATABASE_URL'} in .env.local.`,
+      `"leasehold dev" gives your app a new, empty database, without your tables or extensions such as vector. To use your own local one, set ${names[0]?.name ?? 'DATABASE_URL'} in ${file}.`,
     );
   // We can't know where a migration tool takes its URL from, so we never name a command.
   if (hasRemote)

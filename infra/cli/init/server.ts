@@ -24,8 +24,11 @@ const SERVES = /^export default \{|\bserve(?:<.*>)?\(/m;
 const SIDE_SERVER = /worker|bull|health|metrics/i;
 const LISTENS = /\.listen\(|\b(?:Bun|Deno)\.serve\(|\bserve\(\{/;
 const NOT_THE_APP = /(?:^|[/._])(?:tests?|spec|e2e|examples?|scripts|mocks?)[/._]/;
-const START =
-  "if (process.env['NODE_ENV'] !== 'test') void jobs.start(); // this process runs jobs";
+/** Test runners that don't set NODE_ENV, each with a condition that is false under it. */
+const OUTSIDE_TESTS = [
+  [/\b(?:mocha|jasmine)\b/, "!('describe' in globalThis)"],
+  [/ --test(?![\w-])/, "!process.env['NODE_TEST_CONTEXT']"],
+] as const;
 
 export function fitServer(draft: Draft): void {
   const { manifest, sources } = draft;
@@ -53,7 +56,7 @@ export function fitServer(draft: Draft): void {
   }
 
   let [jobs = '', server = ''] = draft.files.map(({ text }) => text);
-  if (own) server = toFetchLines(own) ?? toAddedLines(draft, own) ?? server;
+  if (own) server = toFetchLines(draft, own) ?? toAddedLines(draft, own) ?? server;
   // The printed URLs take their port from .env, which the recipe's server may not load.
   else server = server.replace('3000', guessPort({ command: [], folder: draft.folder, env: {} }));
   if (!own && hasServer)
@@ -95,6 +98,16 @@ function rankSources(sources: readonly SourceFile[], script: string): SourceFile
     );
 }
 
+/** The app's tests load its server too. There, a worker would fail without a database, or keep the process alive. */
+function toStartLine({ manifest }: Draft): string {
+  const scripts = Object.values(manifest.scripts ?? {}).join(' ');
+  const conditions = [
+    "process.env['NODE_ENV'] !== 'test'",
+    ...OUTSIDE_TESTS.filter(([runner]) => runner.test(scripts)).map(([, condition]) => condition),
+  ];
+  return `if (${conditions.join(' && ')}) void jobs.start(); // this process runs jobs`;
+}
+
 function findFetch(text: string): RegExpExecArray | null {
   const start = text.search(SERVES);
   const pattern = new RegExp(HANDLES_FETCH, 'gm');
@@ -103,7 +116,7 @@ function findFetch(text: string): RegExpExecArray | null {
 }
 
 /** A server's own `fetch` sees every request, while a framework in the same file may get only some paths. */
-function toFetchLines({ text }: SourceFile): string | undefined {
+function toFetchLines(draft: Draft, { text }: SourceFile): string | undefined {
   const match = findFetch(text);
   if (match === null) return undefined;
   const [statement, request = ''] = match;
@@ -119,7 +132,7 @@ if (new URL(${request}.url).pathname === '/signup')
   })();
 
 // At the end of the file:
-${START}
+${toStartLine(draft)}
 `;
 }
 
@@ -140,7 +153,7 @@ function toAddedLines(draft: Draft, { text }: SourceFile): string | undefined {
 ${imports}
 
 // After the statement in line ${text.slice(0, match.index).split('\n').length}: ${printable(statement)}
-${lines.replaceAll(/^app\b/gm, name)}${START}
+${lines.replaceAll(/^app\b/gm, name)}${toStartLine(draft)}
 `;
 }
 
