@@ -478,6 +478,47 @@ export default {
     },
     /dev -- pnpm run dev\n[^]*localhost:3002/,
   ],
+  [
+    'TanStack Start 1.131',
+    ['@tanstack/react-start'],
+    installed('@tanstack/react-start', '1.131.50'),
+    /1\.132 or later\. Nothing has changed/,
+  ],
+  [
+    'SolidStart 1',
+    ['@solidjs/start'],
+    installed('@solidjs/start', '1.1.0'),
+    /2 or later\. Nothing has changed/,
+  ],
+  ['Next.js 12', ['next'], installed('next', '12.3.0'), /13\.4 or later\. Nothing has changed/],
+  ['Next.js 14', ['next'], installed('next', '14.2.0'), /instrumentationHook/],
+  [
+    'Express 4',
+    ['express'],
+    installed('express', '4.21.0'),
+    /res, next\) => \{\n +jobs\.enqueue.*, next\);/,
+  ],
+  ['Astro 4', ['astro'], installed('astro', '4.9.2'), /\{ url \}.*\n.*DEV \|\| url[^]*'hybrid'/],
+  [
+    'a folder middleware/',
+    ['astro'],
+    { 'src/middleware/index.ts': '' },
+    /by hand: src\/middleware\/index\.ts\n.*'\.\.\/jobs\.js';\s+async function startJobs/,
+  ],
+  [
+    'flat routes in its appDirectory',
+    ['@react-router/node'],
+    { 'react-router.config.ts': "appDirectory: './web'", 'web/routes.ts': 'flatRoutes()' },
+    /create: web\/routes\/leasehold\.\$\.js[^]*Done\./,
+  ],
+  ['Vite 6', ['@react-router/node'], installed('vite', '6.3.0'), /running = jobs\.start/],
+  [
+    'React Router 7.1 that prerenders',
+    ['@react-router/node'],
+    { ...installed('@react-router/dev', '7.1.0'), 'react-router.config.ts': 'prerender: true' },
+    /Update React Router/,
+  ],
+  ['wrangler.toml', [], { 'wrangler.toml': '' }, /convert that/],
 ])('init follows an app with %s', async ([, packages, files, expected]) => {
   expect((await createFolder(packages, files).init()).output).toMatch(expected);
 });

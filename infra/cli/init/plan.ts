@@ -53,6 +53,8 @@ export interface Plan {
 const CREATES_JOBS = /\bleasehold\(\{/;
 /** Commands that compile TypeScript, and resolve an import without an extension. */
 const BUNDLES = / (?:vite|nuxt|astro|react-router) dev\b/;
+/** Older versions lack the entry point that the recipe uses. */
+const OLDEST = { '@tanstack/react-start': '1.132', '@solidjs/start': '2', next: '13.4' };
 
 /**
  * Plans the set-up, or returns the file in which the app has done it already.
@@ -95,6 +97,9 @@ export function planInit(folder: string): Plan | { readonly setUpIn: string } {
     notes: [],
     stack: stack.headings.at(-1) ?? 'Next.js',
   };
+  for (const [sign, oldest] of Object.entries(OLDEST))
+    if (sign === stack.sign && isOlder(draft, sign, oldest))
+      throw noRecipe(page, `The recipe needs ${sign} ${oldest} or later.`);
   if (command.endsWith(' src/server.js')) fitServer(draft);
   else fitCommand(draft);
   const name = (manifest.name || basename(resolve(folder))).match(/[a-z\d]+/gi)?.join('-') ?? 'app';
@@ -109,6 +114,8 @@ export function planInit(folder: string): Plan | { readonly setUpIn: string } {
   if (stack.jobsFile) replace(draft, /^src\/jobs\.js$/g, stack.jobsFile);
   if (BUNDLES.test(command) && existsSync(join(folder, 'tsconfig.json'))) fitTypeScript(draft);
   if (stack.sign === '@sveltejs/kit') fitSvelteKit(draft);
+  if (stack.sign === 'astro') fitAstro(draft, route);
+  if (stack.sign === '@react-router/node') fitReactRouter(draft);
   if (stack.sign === 'nuxt') fitNuxt(draft);
   if (stack.sign === 'nitro') fitNitro(draft);
   if (stack.sign === '@nestjs/core') fitNest(draft);
@@ -241,6 +248,59 @@ function fitSvelteKit(draft: Draft): void {
   }
 }
 
+function fitAstro(draft: Draft, route: string): void {
+  if (isOlder(draft, 'astro', '5')) {
+    // It has no `isPrerendered`, so the build would run jobs. serve.js requests this path.
+    replace(
+      draft,
+      /!isPrerendered/g,
+      "import.meta.env.DEV || url.pathname.startsWith('/leasehold')",
+    );
+    replace(draft, /isPrerendered/g, 'url');
+    if (!/\boutput:\s*['"](?:server|hybrid)/.test(readConfig(draft, 'astro')))
+      draft.notes.push("Before Astro 5, the new routes need output: 'hybrid' in astro.config.");
+  }
+  // A new src/middleware.js would hide src/middleware/index.ts, and with it the app's login.
+  const own = draft.sources.find(({ path }) => /^src\/middleware(?:\/index)?\.\w+$/.test(path));
+  if (own === undefined) return;
+  move(draft, (path) => (path === 'src/middleware.js' ? own.path : path));
+  replace(draft, /export async function onRequest/g, 'async function startJobs');
+  if (own.path.endsWith('ts'))
+    replace(
+      draft,
+      /, next\)/g,
+      ": import('astro').APIContext, next: import('astro').MiddlewareNext)",
+    );
+  draft.notes.push(
+    `In ${own.path}, export onRequest = sequence(startJobs, yours), with sequence from 'astro:middleware'. Let yours pass ${route} and /leasehold, which checks access itself.`,
+  );
+}
+
+function fitReactRouter(draft: Draft): void {
+  const config = readConfig(draft, 'react-router');
+  const app = /\bappDirectory:\s*['"]([\w./-]+)['"]/.exec(config)?.[1] ?? 'app';
+  const routes = findFile(draft.folder, posix.join(app, 'routes.js'));
+  // It finds the new files by their names. A second entry would be a duplicate route id.
+  if (routes && /\bflatRoutes\(/.test(read(draft.folder, routes))) {
+    draft.files = draft.files.filter(({ path }) => path !== 'app/routes.js');
+    replace(draft, /routes\/leasehold\.js/g, 'routes/leasehold.$.js');
+    draft.notes.push(`flatRoutes() in ${routes} must cover the two new routes.`);
+  }
+  move(draft, (path) => posix.normalize(path.replace(/^app\//, `${app}/`)));
+  // Its default build target has no top-level await.
+  if (isOlder(draft, 'vite', '7')) {
+    replace(
+      draft,
+      /const \{ stop \} = await jobs\.start\(\);/g,
+      'const running = jobs.start();\n  const stop = async () => (await running).stop();',
+    );
+  }
+  if (/\bprerender\b/.test(config) && isOlder(draft, '@react-router/dev', '7.5.2'))
+    draft.notes.push(
+      'Update React Router to 7.5.2 or later, or your build runs jobs while it prerenders.',
+    );
+}
+
 /** Nuxt 3 looks for server/ in `srcDir`, and Nuxt 4 at the top. */
 function fitNuxt(draft: Draft): void {
   const config = readConfig(draft, 'nuxt');
@@ -341,6 +401,14 @@ function fitNext(draft: Draft, route: string): void {
     draft.notes.push(
       `Once deployed, sleeps, retries and crons need Queues or a cron on Vercel, or jobs.start() on your own server: see ${join(ROOT, 'docs', draft.page)}`,
     );
+  if (
+    draft.stack === 'Next.js' &&
+    isOlder(draft, 'next', '15') &&
+    !readConfig(draft, 'next').includes('instrumentationHook')
+  )
+    draft.notes.push(
+      'Before Next.js 15, jobs.start() in instrumentation.ts needs experimental.instrumentationHook in next.config.',
+    );
   for (const key of new Set(readConfig(draft, 'next').match(/\b(?:basePath|pageExtensions)\b/g)))
     draft.notes.push(
       `Your next.config sets ${key}. Check that the new routes and their URLs fit it.`,
@@ -383,7 +451,11 @@ const ENVIRONMENT = 'LEASEHOLD_ENVIRONMENT';
 function fitWorker(draft: Draft, route: string, block = '{}'): Change[] {
   const { folder, page, notes } = draft;
   const path = ['wrangler.json', 'wrangler.jsonc'].find((name) => existsSync(join(folder, name)));
-  if (path === undefined) throw noRecipe(page, 'This app has no wrangler.jsonc.');
+  if (path === undefined)
+    throw noRecipe(
+      page,
+      'This app has no wrangler.jsonc. If it has a wrangler.toml, convert that (the keys are the same), and run init again.',
+    );
   if (isOlder(draft, 'wrangler', OLDEST_WRANGLER))
     throw rejected(
       'old_wrangler',

@@ -9,7 +9,7 @@ import { join, posix } from 'node:path';
 
 import { guessPort } from '../../dev/dev.ts';
 import { printable } from '../terminal.ts';
-import { findImportStyle, findManager } from './app.ts';
+import { findImportStyle, findManager, isOlder } from './app.ts';
 import { findRecipe } from './recipes.ts';
 import type { Draft, SourceFile } from './recipes.ts';
 
@@ -62,6 +62,12 @@ export function fitServer(draft: Draft): void {
   if (!own && hasServer)
     draft.notes.push(
       `${path} is a server of its own. Later, let yours pass /leasehold to jobs.handler(req, res) or jobs.fetch(request), and call jobs.start().`,
+    );
+  // Express 4 ignores a rejected handler, so one invalid request would end the process.
+  if (draft.stack === 'Express' && isOlder(draft, 'express', '5'))
+    server = server.replace(
+      /async \(req, res\) => \{\n {2}await (.*);\n {2}(.*);/,
+      '(req, res, next) => {\n  $1.then(() => $2, next);',
     );
   const imported = isTyped
     ? findImportExtension(
