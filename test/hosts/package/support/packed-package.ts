@@ -1,6 +1,14 @@
 import { execFile } from 'node:child_process';
 import { createHash } from 'node:crypto';
-import { existsSync, mkdirSync, readdirSync, renameSync, rmSync, statSync } from 'node:fs';
+import {
+  existsSync,
+  mkdirSync,
+  readdirSync,
+  renameSync,
+  rmSync,
+  statSync,
+  utimesSync,
+} from 'node:fs';
 import { join } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { promisify } from 'node:util';
@@ -9,7 +17,7 @@ import { STACKS } from '../../../../infra/cli/init/recipes.ts';
 import { openStateFolder, ROOT } from '../../../../infra/dev/state-folder.ts';
 import { readIfPresent, sourceFiles } from '../../../../infra/generate/source-files.ts';
 
-/** A lock of this age is that of a run that was killed. */
+/** A lock that nobody has renewed for this long is that of a run that was killed. */
 const ABANDONED_MS = 120_000;
 
 /**
@@ -34,6 +42,7 @@ export async function packedPackage(): Promise<string> {
       await sleep(200);
       continue;
     }
+    const renewal = setInterval(() => utimesSync(lock, new Date(), new Date()), ABANDONED_MS / 10);
     try {
       const outdated = readdirSync(packages).filter((name) => name !== 'packing');
       for (const name of outdated) rmSync(join(packages, name), { recursive: true, force: true });
@@ -42,6 +51,8 @@ export async function packedPackage(): Promise<string> {
     } catch (error) {
       rmSync(lock, { recursive: true, force: true });
       throw error;
+    } finally {
+      clearInterval(renewal);
     }
   }
   const tarball = readdirSync(kept).find((name) => name.endsWith('.tgz')) ?? '';
@@ -51,7 +62,9 @@ export async function packedPackage(): Promise<string> {
 function sourcesHash(): string {
   const hash = createHash('sha256').update(readIfPresent('package.json') ?? '');
   for (const folder of ['functions', 'infra', 'migrations', 'shared']) {
-    for (const { path, text } of sourceFiles(folder, [''])) hash.update(path).update(text);
+    // The site is not in the package, and its test builds it while others run.
+    for (const { path, text } of sourceFiles(folder, ['']))
+      if (!path.startsWith('infra/site/')) hash.update(path).update(text);
   }
   // `leasehold init` reads these pages.
   for (const { page } of STACKS) hash.update(readIfPresent(`docs/${page}`) ?? '');
