@@ -491,7 +491,7 @@ export default {
     /2 or later\. Nothing has changed/,
   ],
   ['Next.js 12', ['next'], installed('next', '12.3.0'), /13\.4 or later\. Nothing has changed/],
-  ['Next.js 14', ['next'], installed('next', '14.2.0'), /instrumentationHook/],
+  ['no instrumentationHook', ['next'], installed('next', '14.2.0'), /instrumentationHook/],
   [
     'Express 4',
     ['express'],
@@ -532,10 +532,36 @@ test('the line for a middleware lets only the new routes pass', async () => {
   expect(paths.filter((path) => passes.test(path))).toEqual(ours);
 });
 
-test('init names each pool of a Trigger.dev app that has no error listener', async () => {
-  const files = { 'bare.ts': 'new Pool()', 'safe.ts': "new Pool().on('error', log)" };
-  const { output } = await createFolder(['next', '@trigger.dev/sdk'], files).init();
+test('init names each pool of pg that has no error listener, except in a Worker', async () => {
+  const bare = "import { Pool } from 'pg';\nnew Pool()";
+  const files = {
+    'bare.ts': bare,
+    'safe.ts': `${bare}.on('error', log)`,
+    'http.ts': bare.replace('pg', 'undici'),
+    'scripts/seed.ts': bare,
+  };
+  const { output } = await createFolder(['express'], files).init();
   expect(output.match(/the pool in \S+/g)).toEqual(['the pool in bare.ts']);
+  expect((await createFolder([], { ...files, ...WORKER }).init()).output).not.toContain('the pool');
+});
+
+test.for([
+  ["app.setGlobalPrefix('api');", '/api/signup'],
+  ['app.setGlobalPrefix("/api/v1/", { exclude: [] });', '/api/v1/signup'],
+  ["app.setGlobalPrefix('v' + version);", '/signup'],
+  ["// app.setGlobalPrefix('api');", '/signup'],
+] as const)('with %s in NestJS, the printed request goes to %s', async ([code, path]) => {
+  const { output } = await createFolder(['@nestjs/core'], { 'src/main.ts': code }).init();
+  expect(output).toContain(`curl localhost:3000${path} `);
+  expect(output).toContain("@Post('/signup')");
+});
+
+test.for(['next', 'koa'])('with %s, init names pages by the link to the package', async (name) => {
+  const app = createFolder([name, 'inngest'], { 'instrumentation.ts': "revalidatePath('/')" });
+  mkdirSync(join(app.folder, 'node_modules/leasehold'), { recursive: true });
+  symlinkSync(join(ROOT, 'docs'), join(app.folder, 'node_modules/leasehold/docs'));
+  const pages = (await app.init()).output.match(/\S+\.md\b/g);
+  expect(pages?.filter((page) => !page.startsWith('node_modules/leasehold/docs/'))).toEqual([]);
 });
 
 test('init advises no migration, and prints no URL', async () => {

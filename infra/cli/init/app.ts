@@ -1,9 +1,9 @@
 /** What `init` finds out about an app: its packages, its package manager, its database and its way to import. */
 import { existsSync } from 'node:fs';
-import { dirname, join } from 'node:path';
+import { dirname, join, relative } from 'node:path';
 
 import { findAppDatabase, readText } from '../../dev/app-database.ts';
-import { findWorkspace, readJsonFile } from '../../dev/state-folder.ts';
+import { findWorkspace, readJsonFile, ROOT } from '../../dev/state-folder.ts';
 import type { Draft, Manifest, SourceFile } from './recipes.ts';
 
 const LOCK_FILES = {
@@ -12,6 +12,7 @@ const LOCK_FILES = {
   'pnpm-lock.yaml': 'pnpm',
   'yarn.lock': 'yarn',
 };
+const NOT_THE_APP = /(?:^|[/._])(?:tests?|spec|e2e|examples?|scripts|mocks?)[/._]/;
 const USES_POSTGRES = ['pg', 'postgres', '@prisma/client', 'kysely', 'drizzle-orm'];
 /** The oldest version of each optional peer with which its sub-path works. */
 const PEERS = [
@@ -67,17 +68,17 @@ export function findImportStyle(sources: readonly SourceFile[]): string | undefi
   return [...new Set(used)].toSorted((a, b) => count(b) - count(a))[0];
 }
 
-/** For an app that has a queue with workers: where its jobs should run in the end. */
-export function listWorkerNotes(draft: Draft): string[] {
-  if (!['bullmq', 'pg-boss'].some((name) => getRange(draft, name))) return [];
-  const scripts = Object.keys(draft.manifest.scripts ?? {}).filter((name) =>
-    /^(?:(?:dev|start)[:-])?workers?(?:[:-](?:dev|start))?$/.test(name),
-  );
-  const script = scripts.find((name) => name.includes('dev')) ?? scripts[0];
-  if (!script) return [];
-  return [
-    `The example runs in your server. To run jobs in your worker instead, move jobs.start() there, and start it in another terminal: ${findRunner(draft)} leasehold dev -- ${findManager(draft)} run ${script}`,
-  ];
+/** Returns the sources without tests, examples and scripts. */
+export function listAppSources({ sources }: Draft): SourceFile[] {
+  return sources.filter(({ path }) => !NOT_THE_APP.test(path));
+}
+
+/** Returns the path to print for a page of docs/. It prefers the app's link to the package, because pnpm's real path is very long. */
+export function findPage(folder: string, page: string): string {
+  const linked = [folder, findWorkspace(folder)]
+    .map((one) => join(one, 'node_modules/leasehold/docs', page))
+    .find((path) => existsSync(path));
+  return linked ? relative(folder, linked) : join(ROOT, 'docs', page);
 }
 
 /** What the person should know before the first start. */

@@ -3,7 +3,7 @@
  *
  * 1. `detectStack` chooses a recipe, and `findRecipe` reads its files from the page (recipes.ts).
  * 2. The files are fitted to the app: its folders, imports, server (server.ts), packages and database (app.ts), and names that
- *    it has taken. What can't be read from its files becomes a note.
+ *    it has taken. What can't be read from its files becomes a note, as do its other queues and services (services.ts).
  * 3. A Worker's configuration gets more entries.
  *
  * docs/internals/package.md says what `init` may touch.
@@ -14,22 +14,22 @@ import { applyEdits, modify, parse } from 'jsonc-parser';
 import type { ParseError } from 'jsonc-parser';
 
 import { findAppDatabase, readText } from '../../dev/app-database.ts';
-import { ROOT } from '../../dev/state-folder.ts';
 import { rejected, usageError } from '../errors.ts';
 import {
   findImportStyle,
   findManager,
+  findPage,
   findRunner,
   getRange,
   isOlder,
+  listAppSources,
   listPrerequisites,
-  listWorkerNotes,
   readInstalled,
 } from './app.ts';
 import { detectStack, findRecipe, isOnlyWorkspace, readWranglerBlocks } from './recipes.ts';
 import type { Draft, Manifest, SourceFile } from './recipes.ts';
 import { fitServer } from './server.ts';
-import { listServiceNotes } from './services.ts';
+import { listPoolNotes, listServiceNotes, listWorkerNotes } from './services.ts';
 
 export interface Change {
   /** `by hand`: the app has this file already, so the person adds the text to it. */
@@ -75,14 +75,14 @@ export function planInit(folder: string): Plan | { readonly setUpIn: string } {
   const { page } = stack;
   if (!('headings' in stack))
     throw noRecipe(
-      page,
+      { folder, page },
       isOnlyWorkspace(folder)
         ? 'This is the top of a monorepo. Run init in the folder of the app that has the jobs.'
         : undefined,
     );
   const recipes = [undefined, ...stack.headings].map((heading) => findRecipe(page, heading));
   const command = recipes.at(-1)?.commands.find((line) => line.startsWith('npx leasehold dev '));
-  if (command === undefined) throw noRecipe(page);
+  if (command === undefined) throw noRecipe({ folder, page });
   const blocks = recipes.flatMap((recipe) => Object.entries(recipe?.files ?? {}));
   const files = [...new Map(blocks)]
     .filter(([path]) => path !== 'wrangler.jsonc')
@@ -99,7 +99,7 @@ export function planInit(folder: string): Plan | { readonly setUpIn: string } {
   };
   for (const [sign, oldest] of Object.entries(OLDEST))
     if (sign === stack.sign && isOlder(draft, sign, oldest))
-      throw noRecipe(page, `The recipe needs ${sign} ${oldest} or later.`);
+      throw noRecipe(draft, `The recipe needs ${sign} ${oldest} or later.`);
   if (command.endsWith(' src/server.js')) fitServer(draft);
   else fitCommand(draft);
   const name = (manifest.name || basename(resolve(folder))).match(/[a-z\d]+/gi)?.join('-') ?? 'app';
@@ -109,7 +109,8 @@ export function planInit(folder: string): Plan | { readonly setUpIn: string } {
   const route = hasSignup ? '/demosignup' : '/signup';
   replace(draft, /\bsignup\b/g, route.slice(1));
   const wranglerBlock = blocks.find(([path]) => path === 'wrangler.jsonc')?.[1];
-  const edits = stack.hosts.includes('cloudflare') ? fitWorker(draft, route, wranglerBlock) : [];
+  const isWorker = stack.hosts.includes('cloudflare');
+  const edits = isWorker ? fitWorker(draft, route, wranglerBlock) : [];
   if (stack.sign === 'next') fitNext(draft, route);
   if (stack.jobsFile) replace(draft, /^src\/jobs\.js$/g, stack.jobsFile);
   if (BUNDLES.test(command) && existsSync(join(folder, 'tsconfig.json'))) fitTypeScript(draft);
@@ -121,21 +122,23 @@ export function planInit(folder: string): Plan | { readonly setUpIn: string } {
   if (stack.sign === '@nestjs/core') fitNest(draft);
   fitNames(draft);
   fitSchema(draft);
-  fitDatabase(draft, stack.hosts.includes('cloudflare'));
+  fitDatabase(draft, isWorker);
   fitCheckJs(draft);
   const changes = [...draft.files.map((file) => toChange(draft, file)), ...edits];
   for (const { path } of changes) checkInside(draft, path);
+  const fullRoute = posix.join('/', findNestPrefix(draft), route);
   return {
     stack: draft.stack,
     changes,
     command: draft.command.replace('npx', findRunner(draft)),
-    route,
+    route: fullRoute,
     notes: [
       ...listPrerequisites(draft),
       ...draft.notes,
       ...listServiceNotes(draft),
       ...listWorkerNotes(draft),
-      `Anyone can call ${route}. Remove this example before you deploy.`,
+      ...(isWorker ? [] : listPoolNotes(draft)), // a Worker keeps no connection between requests
+      `Anyone can call ${fullRoute}. Remove this example before you deploy.`,
     ],
   };
 }
@@ -310,7 +313,7 @@ function fitNuxt(draft: Draft): void {
       `(?:^(?: {0,2}|\\t)|Config\\(\\{\\s*)${key}\\b(?::\\s*['"]([\\w./-]+)['"])?`,
       'm',
     ).exec(config);
-    if (match && !match[1]) throw noRecipe(draft.page, `The ${key} of this app is no plain path.`);
+    if (match && !match[1]) throw noRecipe(draft, `The ${key} of this app is no plain path.`);
     return match?.[1];
   };
   const isInSource = isOlder(draft, 'nuxt', '4') && !/compatibilityVersion:\s*4/.test(config);
@@ -330,7 +333,7 @@ function fitNitro(draft: Draft): void {
   const routes = config.includes('routesDir') ? getFolder('routesDir') : 'routes';
   if (!vite.includes('nitro/vite') || !server || !routes)
     throw noRecipe(
-      draft.page,
+      draft,
       'The recipe for Nitro needs its Vite plugin, and plain paths as serverDir and routesDir.',
     );
   move(draft, (path) =>
@@ -356,13 +359,24 @@ function fitNest(draft: Draft): void {
     );
 }
 
+/** Returns what NestJS puts before each route. Empty if there is no such prefix, or it is not a literal. */
+function findNestPrefix(draft: Draft): string {
+  const call = /^[^/*\n]*\.setGlobalPrefix\(\s*['"`]([\w./-]+)['"`]\s*[,)]/m;
+  return (
+    listAppSources(draft)
+      .map(({ text }) => call.exec(text)?.[1])
+      .find(Boolean) ?? ''
+  );
+}
+
 /** A link, or the `main` of a Worker, can lead out of the project or into an installed package. */
-function checkInside({ folder, page }: Draft, path: string): void {
+function checkInside(draft: Draft, path: string): void {
+  const { folder } = draft;
   let existing = join(folder, path);
   while (!existsSync(existing)) existing = dirname(existing);
   const inner = relative(realpathSync(folder), realpathSync(existing));
   if (isAbsolute(inner) || /^(?:\.\.|node_modules)(?:[\\/]|$)/.test(inner))
-    throw noRecipe(page, `${path} would lie outside of this project.`);
+    throw noRecipe(draft, `${path} would lie outside of this project.`);
 }
 
 /** The app's own code will import the jobs. Without `allowJs`, they would have no types there. */
@@ -393,13 +407,13 @@ function fitNext(draft: Draft, route: string): void {
       );
     if (/^(?:src\/)?instrumentation\.[jt]s$/.test(path) && draft.stack === 'Next.js')
       draft.notes.push(
-        `On your own server, call jobs.start() in your ${path}: see "Self-hosting" in ${draft.page}.`,
+        `On your own server, call jobs.start() in your ${path}: see "Self-hosting" in ${findPage(draft.folder, draft.page)}`,
       );
   }
   // Under `leasehold dev`, all of this works without it, so nobody would notice before production.
   if (draft.stack === 'Next.js')
     draft.notes.push(
-      `Once deployed, sleeps, retries and crons need Queues or a cron on Vercel, or jobs.start() on your own server: see ${join(ROOT, 'docs', draft.page)}`,
+      `Once deployed, sleeps, retries and crons need Queues or a cron on Vercel, or jobs.start() on your own server: see ${findPage(draft.folder, draft.page)}`,
     );
   if (
     draft.stack === 'Next.js' &&
@@ -449,11 +463,11 @@ const ENVIRONMENT = 'LEASEHOLD_ENVIRONMENT';
 
 /** Returns the edit of the Worker's configuration, which keeps its comments. */
 function fitWorker(draft: Draft, route: string, block = '{}'): Change[] {
-  const { folder, page, notes } = draft;
+  const { folder, notes } = draft;
   const path = ['wrangler.json', 'wrangler.jsonc'].find((name) => existsSync(join(folder, name)));
   if (path === undefined)
     throw noRecipe(
-      page,
+      draft,
       'This app has no wrangler.jsonc. If it has a wrangler.toml, convert that (the keys are the same), and run init again.',
     );
   if (isOlder(draft, 'wrangler', OLDEST_WRANGLER))
@@ -466,7 +480,7 @@ function fitWorker(draft: Draft, route: string, block = '{}'): Change[] {
   let text = read(folder, path);
   const errors: ParseError[] = [];
   const own = parse(text, errors, { allowTrailingComma: true }) as Wrangler;
-  if (errors.length > 0) throw noRecipe(page, `${path} has a syntax error.`);
+  if (errors.length > 0) throw noRecipe(draft, `${path} has a syntax error.`);
 
   let summary = '';
   const formattingOptions = { insertSpaces: !/^\t/m.test(text), tabSize: 2 };
@@ -555,10 +569,10 @@ function fitWorker(draft: Draft, route: string, block = '{}'): Change[] {
 
 /** Puts the files beside the app's main file, and returns the path of the one that wraps it. */
 function wrapMain(draft: Draft, wrapper: string, main: string | undefined): string {
-  const { folder, page } = draft;
+  const { folder } = draft;
   const code = main !== undefined && existsSync(join(folder, main)) ? read(folder, main) : '';
   if (main === undefined || !/^export default (?!class\b)/m.test(code))
-    throw noRecipe(page, 'The main file of this Worker exports no object as its default.');
+    throw noRecipe(draft, 'The main file of this Worker exports no object as its default.');
   const toPath = (path: string): string => posix.join(posix.dirname(main), posix.basename(path));
   const isTyped = /\.tsx?$/.test(main);
   replace(draft, /\.\/index\.js/g, `./${posix.basename(main)}`);
@@ -567,11 +581,11 @@ function wrapMain(draft: Draft, wrapper: string, main: string | undefined): stri
   return toPath(wrapper);
 }
 
-function toChange({ folder, page }: Draft, { path, text }: SourceFile): Change {
-  const taken = findFile(folder, path);
+function toChange(draft: Draft, { path, text }: SourceFile): Change {
+  const taken = findFile(draft.folder, path);
   if (taken === undefined) return { action: 'create', path, text };
   // All other files would import the wrong one.
-  if (CREATES_JOBS.test(text)) throw noRecipe(page, `The recipe needs the name of your ${taken}.`);
+  if (CREATES_JOBS.test(text)) throw noRecipe(draft, `The recipe needs the name of your ${taken}.`);
   return { action: 'by hand', path: taken, text };
 }
 
@@ -619,9 +633,12 @@ function read(folder: string, path: string): string {
   return readFileSync(join(folder, path), 'utf8');
 }
 
-function noRecipe(page: string, reason = 'No recipe fits this app.'): Error {
+function noRecipe(
+  { folder, page }: Pick<Draft, 'folder' | 'page'>,
+  reason = 'No recipe fits this app.',
+): Error {
   return rejected(
     'no_recipe',
-    `${reason} Nothing has changed. To set it up by hand, read ${join(ROOT, 'docs', page)}`,
+    `${reason} Nothing has changed. To set it up by hand, read ${findPage(folder, page)}`,
   );
 }

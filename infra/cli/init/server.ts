@@ -9,7 +9,7 @@ import { join, posix } from 'node:path';
 
 import { guessPort } from '../../dev/dev.ts';
 import { printable } from '../terminal.ts';
-import { findImportStyle, findManager, isOlder } from './app.ts';
+import { findImportStyle, findManager, isOlder, listAppSources } from './app.ts';
 import { findRecipe } from './recipes.ts';
 import type { Draft, SourceFile } from './recipes.ts';
 
@@ -23,7 +23,6 @@ const SERVES = /^export default \{|\bserve(?:<.*>)?\(/m;
 /** A worker's health check and a queue's dashboard are servers too, but on another port or path. */
 const SIDE_SERVER = /worker|bull|health|metrics/i;
 const LISTENS = /\.listen\(|\b(?:Bun|Deno)\.serve\(|\bserve\(\{/;
-const NOT_THE_APP = /(?:^|[/._])(?:tests?|spec|e2e|examples?|scripts|mocks?)[/._]/;
 /** Test runners that don't set NODE_ENV, each with a condition that is false under it. */
 const OUTSIDE_TESTS = [
   [/\b(?:mocha|jasmine)\b/, "!('describe' in globalThis)"],
@@ -37,7 +36,7 @@ export function fitServer(draft: Draft): void {
     (name) => manifest.scripts?.[name],
   );
   const scriptText = manifest.scripts?.[script ?? ''] ?? '';
-  const candidates = rankSources(sources, scriptText);
+  const candidates = rankSources(listAppSources(draft), scriptText);
   const listener = candidates.find(({ text }) => LISTENS.test(text));
   const own = candidates.find(({ text }) => text.search(CREATES_APP) >= 0 || findFetch(text));
   const plain = manifest.type === 'module' ? 'js' : 'mjs';
@@ -90,18 +89,19 @@ export function fitServer(draft: Draft): void {
   ];
 }
 
-/** Sub-routers are created like the app itself. So the file that the script starts comes first, then usual names near the top. */
+/**
+ * Sub-routers are created like the app itself. So the file that the script starts comes first, then usual names near the top.
+ * Side servers come last, because the script may start them too.
+ */
 function rankSources(sources: readonly SourceFile[], script: string): SourceFile[] {
   const rank = ({ path }: SourceFile): number =>
     script.includes(path)
       ? 0
       : path.split('/').length + (/\b(?:app|server|index|main)\.\w+$/.test(path) ? 0 : 0.5);
-  return sources
-    .filter(({ path }) => !NOT_THE_APP.test(path))
-    .toSorted(
-      (a, b) =>
-        Number(SIDE_SERVER.test(a.path)) - Number(SIDE_SERVER.test(b.path)) || rank(a) - rank(b),
-    );
+  return sources.toSorted(
+    (a, b) =>
+      Number(SIDE_SERVER.test(a.path)) - Number(SIDE_SERVER.test(b.path)) || rank(a) - rank(b),
+  );
 }
 
 /** The app's tests load its server too. There, a worker would fail without a database, or keep the process alive. */

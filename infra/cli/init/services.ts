@@ -1,9 +1,6 @@
-/** The notes of `init` about the queues and hosted services that the app uses. */
-import { join } from 'node:path';
-
+/** The notes of `init` about the queues, pools and hosted services that the app uses. */
 import { findAppDatabase } from '../../dev/app-database.ts';
-import { ROOT } from '../../dev/state-folder.ts';
-import { getRange } from './app.ts';
+import { findManager, findPage, findRunner, getRange, listAppSources } from './app.ts';
 import type { Draft } from './recipes.ts';
 
 /** The package of a queue or a workflow service, and the name of its guide. */
@@ -22,12 +19,12 @@ export function listServiceNotes(draft: Draft): string[] {
     .filter(([name]) => getRange(draft, name))
     .map(
       ([name, guide]) =>
-        `To move your jobs from ${name}, read ${join(ROOT, `docs/guides/coming-from-${guide}.md`)}`,
+        `To move your jobs from ${name}, read ${findPage(draft.folder, `guides/coming-from-${guide}.md`)}`,
     );
   const find = (pattern: RegExp) => draft.sources.filter(({ text }) => pattern.test(text));
   if (find(/\brevalidate(Path|Tag)\(/).length > 0)
     notes.push(
-      `Your app calls revalidatePath or revalidateTag. They need a request, so a job must call them through a route: see "Revalidate pages from a job" in ${join(ROOT, 'docs/start-nextjs.md')}`,
+      `Your app calls revalidatePath or revalidateTag. They need a request, so a job must call them through a route: see "Revalidate pages from a job" in ${findPage(draft.folder, 'start-nextjs.md')}`,
     );
   // By default, this driver sends its queries over HTTPS, and ignores the port of the URL.
   const neonFiles = find(/\bneon\(|\bdrizzle\b.*['"]drizzle-orm\/neon-http['"]/);
@@ -44,13 +41,33 @@ export function listServiceNotes(draft: Draft): string[] {
     notes.push(
       `Jobs need a connection string, and not Supabase's API key. Set DATABASE_URL in .env.local to the one that "supabase status" prints. Until then, "leasehold dev" keeps them in a database of its own.`,
     );
-  // There, each run has a process to itself, so the app may never have needed a listener.
-  if (getRange(draft, '@trigger.dev/sdk'))
-    for (const { path, text } of find(/\bnew (pg\.)?Pool\(/))
-      if (!/\.on\(\s*['"]error['"]/.test(text))
-        notes.push(
-          `Your jobs will share a process, which a lost database connection can end. To prevent that, give the pool in ${path} a listener:
-    pool.on('error', (error) => console.error(error.message));`,
-        );
   return notes;
+}
+
+/** For an app that has a queue with workers: where its jobs should run in the end. */
+export function listWorkerNotes(draft: Draft): string[] {
+  if (!['bullmq', 'pg-boss'].some((name) => getRange(draft, name))) return [];
+  const scripts = Object.keys(draft.manifest.scripts ?? {}).filter((name) =>
+    /^(?:(?:dev|start)[:-])?workers?(?:[:-](?:dev|start))?$/.test(name),
+  );
+  const script = scripts.find((name) => name.includes('dev')) ?? scripts[0];
+  if (!script) return [];
+  return [
+    `The example runs in your server. To run jobs in your worker instead, move jobs.start() there, and start it in another terminal: ${findRunner(draft)} leasehold dev -- ${findManager(draft)} run ${script}`,
+  ];
+}
+
+/** A pool of `pg` emits an error when it loses an idle connection. Without a listener, Node ends the process. */
+export function listPoolNotes(draft: Draft): string[] {
+  return listAppSources(draft)
+    .filter(
+      ({ text }) =>
+        /['"](?:pg|@neondatabase\/serverless)['"][^]*\bnew (?:\w+\.)?Pool\(/.test(text) &&
+        !/\.on\(\s*['"]error['"]/.test(text),
+    )
+    .map(
+      ({ path }) =>
+        `A lost database connection can end the process that runs your jobs. To prevent that, give the pool in ${path} a listener:
+    pool.on('error', (error) => console.error(error.message));`,
+    );
 }
