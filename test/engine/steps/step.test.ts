@@ -143,6 +143,28 @@ test('the idempotency keys of steps differ, and need no escaping in a URL', asyn
   expect([...keys].filter((key) => /^[\w-]+$/.test(key))).toHaveLength(names.length);
 });
 
+test('what a step streams after it has thrown is dropped, and its late log stays', async () => {
+  const id = await add(async (ctx) => {
+    let writeLate: (() => void) | undefined;
+    await ctx
+      .step('talk', (step) => {
+        step.stream('Hello ');
+        writeLate = () => {
+          step.stream('world');
+          step.log.info('Closed.');
+        };
+        throw new PermanentError('No.');
+      })
+      .catch(() => writeLate?.());
+  });
+  await run();
+  const { rows } = await pool.query(
+    'select value from leasehold.output_chunks where job_id = $1 order by kind',
+    [id],
+  );
+  expect(rows).toEqual([{ value: { message: 'Closed.', fields: {} } }, { value: 'Hello ' }]);
+});
+
 describe('S1.12 a step that must not run twice', () => {
   test.each([
     ['ch_1', 'ch_1', 1],
