@@ -9,7 +9,7 @@ const VARIABLE =
   /\bLEASEHOLD_[A-Z_]*[A-Z]\b|(?<=\b(?:env|variables|settings)(?:\.|\['))[A-Z][A-Z_]+\b/g;
 /** Hosts, shells and tools set these. */
 const NOT_OURS =
-  /^(?:(?:AWS|NODE|SUPABASE|TURBO|VERCEL|XDG)_\w+|INIT_CWD|IS_PULL_REQUEST|NO_COLOR|PATH|PORT)$/;
+  /^(?:(?:AWS|NODE|SUPABASE|TURBO|VERCEL|XDG)_\w+|DEV|INIT_CWD|IS_PULL_REQUEST|NO_COLOR|PATH|PORT)$/;
 const MAX_VARIABLES = 20;
 const COMMENT = /^\s*(?:\/?\*|\/\/|#).*$/gm;
 
