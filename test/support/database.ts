@@ -45,7 +45,8 @@ export async function createTestDatabase({
   const { url: server, user } = testServer();
   const template = clock === 'real' ? testServer().template : testServer().clockTemplate;
   const name = `test_${randomBytes(6).toString('hex')}`;
-  await asAdmin(server, `create database ${name} template ${template}`);
+  // The default strategy writes the whole template to the write-ahead log too.
+  await asAdmin(server, `create database ${name} template ${template} strategy file_copy`);
   const pgUrl = `${server}/${name}`;
   const pool = new pg.Pool({ connectionString: pgUrl, max: 20 });
   pool.on('error', () => undefined); // a test may end a connection on purpose

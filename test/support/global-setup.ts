@@ -27,6 +27,7 @@ const SETTINGS = {
   // The checks of the history ask which of two transactions has committed first.
   track_commit_timestamp: 'on',
   full_page_writes: 'off',
+  wal_init_zero: 'off',
   max_connections: '200',
   max_wal_size: '4GB',
   // Some tests read the write-ahead log.
