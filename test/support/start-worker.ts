@@ -5,6 +5,7 @@
 import { Miniflare } from 'miniflare';
 import type { MiniflareOptions } from 'miniflare';
 
+import { freePort } from '../../infra/dev/processes.ts';
 import { findChildren } from './processes.ts';
 import type { WorkerBuild } from './build-worker.ts';
 
@@ -45,8 +46,10 @@ export function startWorker(options: WorkerOptions): Promise<LocalWorker> {
 }
 
 async function start(options: WorkerOptions): Promise<LocalWorker> {
+  // Not one of the system's choice, which an outgoing connection could take during a restart.
+  const port = options.port ?? (await freePort());
   const before = new Set(findChildren(process.pid));
-  const miniflare = withoutSignalHandlers(() => new Miniflare(miniflareOptions(options)));
+  const miniflare = withoutSignalHandlers(() => new Miniflare(miniflareOptions(options, port)));
   const url = await miniflare.ready;
   const pid = findChildren(process.pid, 'workerd').find((child) => !before.has(child));
   if (pid === undefined) throw new Error('workerd has started, but its process was not found.');
@@ -62,7 +65,10 @@ async function start(options: WorkerOptions): Promise<LocalWorker> {
   };
 }
 
-function miniflareOptions({ build, env, port, log, storage }: WorkerOptions): MiniflareOptions {
+function miniflareOptions(
+  { build, env, log, storage }: WorkerOptions,
+  port: number,
+): MiniflareOptions {
   const settings = Object.entries({ ...build.vars, ...env }).map(
     ([name, value]) => [name, { type: 'text' as const, value }] as const,
   );
@@ -78,7 +84,7 @@ function miniflareOptions({ build, env, port, log, storage }: WorkerOptions): Mi
   return {
     ...(storage !== undefined && { resourcePersistencePath: storage }),
     host: '127.0.0.1',
-    port: port ?? 0,
+    port,
     cf: false,
     logRequests: false,
     telemetry: { enabled: false },

@@ -5,7 +5,7 @@ import { METRICS_CACHE_MS } from '../../../../shared/lib/limits.ts';
 import { startBroker, stored } from '../../../proofs/brokers/support/broker.ts';
 import { withBroker } from '../../../proofs/brokers/support/with-broker.ts';
 import { view } from '../../../engine/history/support/viewer.ts';
-import { appendRounds, expireShards, pendingCount } from '../../../engine/outbox/support/outbox.ts';
+import { appendMany, expireShards, pendingCount } from '../../../engine/outbox/support/outbox.ts';
 import { findDoubleLeases } from '../../../support/lease-log.ts';
 import { serviceSuite, TEST_JOB, useReceiver } from '../../acceptance/service-suite.ts';
 import { createApi } from '../../support/api.ts';
@@ -98,7 +98,7 @@ describe('without pokes and without a timer', { timeout: 60_000 }, () => {
   ])(
     'S4.3 if the relay is killed $point, the next one sends the rest, with the same ids',
     async ({ unheard, held = unheard, sent }) => {
-      const { host, db } = await deployQuiet();
+      const { host, db, select } = await deployQuiet();
       const { faults } = host.endpoint;
       const { respond } = receiver;
       if (unheard) faults.next({ kind: 'drop_after_commit' }, { match: unheard });
@@ -106,7 +106,10 @@ describe('without pokes and without a timer', { timeout: 60_000 }, () => {
       const reach = (): void => void (isReached = true);
       if (held) void faults.next(HELD, { match: held }).fired.then(reach);
       else receiver.respond = reach;
-      const ids = (await appendRounds(db.sql, ['42'], 3)).get('42') ?? [];
+      // In one commit, because the last claim of the previous test's relay could take the first event alone.
+      await appendMany(db.pool, '42', 3);
+      const newest = 'select id from leasehold.outbox_events order by version desc limit 3';
+      const ids = (await select<string>(newest)).toReversed();
       // The cron launches the relay at most once a second.
       const afterCron = (read: () => unknown) =>
         expect.poll(() => host.fireCron().then(read), { ...POLLING, interval: 250 });
