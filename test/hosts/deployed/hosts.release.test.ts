@@ -26,7 +26,7 @@ test.concurrent.for(['cloudflare', 'lambda', 'vercel'] as const)(
     const timer = setInterval(() => void fireIfDue(), 1000);
     onTestFinished(() => clearInterval(timer));
     const { code, output } = await accept([host.url]);
-    process.stdout.write(output);
+    process.stdout.write(code === 0 ? output : `${output}\n${host.output()}\n`);
     expect(output).toContain(name === 'cloudflare' ? '8 hold, 0 fail' : '9 hold, 0 fail');
     expect(code).toBe(0);
   },

@@ -147,7 +147,7 @@ export async function openFunctionUrl(
   cloud: Cloud,
   web: LambdaFunction,
   work: LambdaFunction,
-  lines: readonly string[],
+  lines: string[],
 ): Promise<LambdaDeployment> {
   const functionUrl = await startLoopbackServer();
   functionUrl.serve((request, response) => {
@@ -155,7 +155,10 @@ export async function openFunctionUrl(
       const { method = 'GET', url: path = '/' } = request;
       const headers = request.headers as Record<string, string>;
       const event = functionUrlEvent({ method, path, headers, body: await buffer(request) });
-      const result = responseTo(await web.invoke(event));
+      const outcome = await web.invoke(event);
+      const result = responseTo(outcome);
+      // The response hides the reason, as on AWS.
+      if (result.status === 502) lines.push(`${method} ${path}: ${JSON.stringify(outcome)}`);
       response.writeHead(result.status, [...result.headers].flat());
       response.end(Buffer.from(await result.arrayBuffer()));
     };
