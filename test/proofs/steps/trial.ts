@@ -67,6 +67,8 @@ export class Trial {
   /** The waits for which the world has been asked, and those for which it has committed its part. */
   readonly #requested = new Set<string>();
   readonly #served = new Set<string>();
+  /** Only these may run again, with the Retry of their parent. */
+  readonly #deadChildren = new Set<string>();
   /** Each signal is sent once. */
   readonly #sent = new Set<string>();
   /** Signals that are sent beside the next statement that stores a step or decides waits. */
@@ -218,6 +220,12 @@ export class Trial {
     const after = await this.#time.freeze(() => this.#readState());
     if (isThrown && after?.steps.some(({ name, state }) => name === source && state === 'failed'))
       witness.fault(`Retry in vain: ${source} keeps its error`);
+    for (const name of after?.children ?? []) {
+      if (!this.#deadChildren.delete(name)) continue;
+      witness.count('children retried with their parent');
+      this.#served.delete(name);
+      this.#requested.delete(name);
+    }
     this.#trace = new Trace();
     return true;
   }
@@ -464,13 +472,14 @@ export class Trial {
     const { step } = job.payload as { step: string };
     const lease = { job_id: job.job_id, fencing_token: job.fencing_token, owner: 'world' };
     if (this.#served.has(step)) this.witness.fault(`ran again: ${step}`);
-    if (kind === 'child' && this.#draw(true, false, false))
+    if (kind === 'child' && this.#draw(true, false, false)) {
+      this.#deadChildren.add(step);
       await callSql(sql, 'fail', {
         ...lease,
         error: { code: 'planned', message: step },
         class: 'permanent',
       });
-    else
+    } else
       await callSql(sql, kind === 'child' ? 'complete' : 'complete_as_person', {
         ...lease,
         result: step,
