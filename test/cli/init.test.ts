@@ -601,3 +601,25 @@ test.for([
   expect(output).not.toContain('export const handle');
   expect(output.includes('Update @sveltejs/kit')).toBe(isOld);
 });
+
+test.for([
+  'export const init: ServerInit = async () => {};',
+  'export async function init() {}',
+  "export { connect as init } from './db';",
+])('the lines for SvelteKit declare no name of the app again: %s', async (line) => {
+  const { output } = await createFolder(['@sveltejs/kit', '@sveltejs/adapter-node'], {
+    'src/hooks.server.ts': `import { building, dev } from '$app/env';\n${line}`,
+  }).init();
+  expect(output).not.toMatch(/function init|import \{ building/);
+  expect(output).toMatch(/function startJobs\([^]*await startJobs\(\);/);
+  expect(output).toContain('jobs run only under "leasehold dev"');
+});
+
+test('SvelteKit on Cloudflare keeps its handle', async () => {
+  const { output } = await createFolder(['@sveltejs/kit', '@sveltejs/adapter-cloudflare'], {
+    'wrangler.jsonc': '{ "main": ".svelte-kit/cloudflare/_worker.js" }',
+    'src/hooks.server.ts': 'export const handle = sequence(auth);',
+  }).init();
+  expect(output).toContain('return jobs.fetch(event.request);');
+  expect(output).not.toContain('export const handle');
+});

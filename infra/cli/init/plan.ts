@@ -237,18 +237,30 @@ function readConfig({ sources }: Draft, tool: string): string {
 }
 
 function fitSvelteKit(draft: Draft): void {
-  if (!draft.files.some(({ text }) => text.includes('function init('))) return;
-  if (isOlder(draft, '@sveltejs/kit', '3')) replace(draft, /\$app\/env\b/g, '$app/environment');
-  if (isOlder(draft, '@sveltejs/kit', '2.10'))
-    draft.notes.push('Update @sveltejs/kit to 2.10 or later. Yours never calls the hook "init".');
   const hooks = findFile(draft.folder, 'src/hooks.server.js');
-  if (hooks && /\bhandle\b/.test(read(draft.folder, hooks))) {
+  const own = hooks ? read(draft.folder, hooks) : '';
+  if (/\bhandle\b/.test(own)) {
     replace(draft, /^export const handle\b[^;]*;\n/gm, '');
     draft.notes.push(
       `In ${hooks}, begin your "handle" (the first, in a sequence) with this line. /leasehold checks access itself.
     if (event.url.pathname.startsWith('/leasehold')) return jobs.fetch(event.request);`,
     );
   }
+  // A Worker has nothing to start.
+  if (!draft.files.some(({ text }) => text.includes('function init('))) return;
+  if (isOlder(draft, '@sveltejs/kit', '3')) replace(draft, /\$app\/env\b/g, '$app/environment');
+  if (isOlder(draft, '@sveltejs/kit', '2.10'))
+    draft.notes.push('Update @sveltejs/kit to 2.10 or later. Yours never calls the hook "init".');
+  if (/^import \{[^}]*\bbuilding\s*[,}]/m.test(own))
+    replace(draft, /^import \{ building \}.*\n/gm, '');
+  if (/^export (?:(?:const|let|(?:async )?function) init\b|\{[^}]*\binit\s*[,}])/m.test(own)) {
+    replace(draft, /export async function init\(/g, 'async function startJobs(');
+    draft.notes.push(`In ${hooks}, end your "init" with this line, and make it async if it is not.
+    await startJobs();`);
+  }
+  draft.notes.push(
+    'SvelteKit does not put .env into process.env. So in development, jobs run only under "leasehold dev". Without it, your app works as before, and logs start_failed.',
+  );
 }
 
 function fitAstro(draft: Draft, route: string): void {
