@@ -42,7 +42,10 @@ export default {
       { text: 'Benchmarks', link: '/benchmarks/' },
     ],
     sidebar,
-    search: { provider: 'local', options: { miniSearch: { searchOptions: { boostDocument } } } },
+    search: {
+      provider: 'local',
+      options: { miniSearch: { searchOptions: { boostDocument, processTerm: addPlural } } },
+    },
   },
 };
 
@@ -54,6 +57,13 @@ function boostDocument(id, _term, { titles }) {
   const top = titles.length === 0 ? 2 : 1;
   if (/\/guides\/(?!coming-from)/.test(id)) return 2 * top;
   return /\/(?:guides\/|run\/|reference\/|start|concepts|compare|limitations)/.test(id) ? top : 0.2;
+}
+
+/** People search for "retry", and the page is called "Retries". This function goes to the browser as text too. */
+function addPlural(term) {
+  const word = term.toLowerCase();
+  if (word.length < 3 || word.endsWith('s')) return word;
+  return [word, `${word.replace(/(?<=[^aeou])y$/, 'ie')}s`];
 }
 
 /** Gives each cell of a table of texts the title of its column. With that, style.css stacks the cells on a phone. */
