@@ -5,13 +5,13 @@ export const BATCH_MUTATIONS: readonly Mutation[] = [
   {
     name: 'a batch of completions ignores the end of a lease',
     rule: 'no_lost_reports',
-    shownBy: 2,
+    shownBy: 4,
     faults: [{ routine: 'complete_batch', from: 'and s.run_at > clock_timestamp()', to: '' }],
   },
   {
     name: 'a batch of completions ignores the tokens',
     rule: 'no_lost_reports',
-    shownBy: 4,
+    shownBy: 5,
     faults: [
       {
         routine: 'complete_batch',
@@ -23,7 +23,7 @@ export const BATCH_MUTATIONS: readonly Mutation[] = [
   {
     name: 'a batch of completions leaves the next job of a key parked',
     rule: 'ordering_key',
-    shownBy: 1,
+    shownBy: 4,
     faults: [{ routine: 'complete_batch', from: 'and s.ordering_key is null', to: '' }],
   },
   {

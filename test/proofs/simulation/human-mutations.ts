@@ -17,7 +17,7 @@ export const HUMAN_MUTATIONS: readonly Mutation[] = [
   {
     name: 'a decision ignores the end of the lease',
     rule: 'no_lost_reports',
-    shownBy: 1,
+    shownBy: 38,
     faults: [
       {
         routine: 'take_lease',

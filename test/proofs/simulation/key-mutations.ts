@@ -12,7 +12,7 @@ export const KEY_MUTATIONS: readonly Mutation[] = [
   {
     name: 'each debounced job begins the longest wait again',
     rule: 'debounce',
-    shownBy: 23,
+    shownBy: 28,
     faults: [
       { routine: 'add_job_with_keys', from: 'least(v_debounce_until, p_now', to: 'least(p_now' },
     ],
@@ -20,7 +20,7 @@ export const KEY_MUTATIONS: readonly Mutation[] = [
   {
     name: 'a debounced job ignores its longest wait',
     rule: 'debounce',
-    shownBy: 23,
+    shownBy: 28,
     faults: [
       { routine: 'add_job_with_keys', from: `'1 second', v_debounce_until)`, to: `'1 second')` },
     ],

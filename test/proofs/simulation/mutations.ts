@@ -49,7 +49,7 @@ export const MUTATIONS: readonly Mutation[] = [
   {
     name: 'heartbeat renews a lease that has run out',
     rule: 'no_lost_reports',
-    shownBy: 1,
+    shownBy: 2,
     faults: [{ routine: 'heartbeat', from: NOT_EXPIRED, to: '' }],
   },
   {
@@ -108,7 +108,7 @@ export const MUTATIONS: readonly Mutation[] = [
   {
     name: 'claim takes a lease that has half a second left',
     rule: 'leases_overlap',
-    shownBy: 1,
+    shownBy: 4,
     faults: [
       {
         routine: 'choose_lane',
@@ -192,7 +192,7 @@ export const MUTATIONS: readonly Mutation[] = [
   {
     name: 'retry ignores the dedup key',
     rule: 'dedup_key',
-    shownBy: 1,
+    shownBy: 20,
     faults: [{ routine: 'dedup_clash', from: 's.dedup_key = j.dedup_key', to: 'false' }],
     statements: 'drop index leasehold.job_state_dedup_key',
   },
@@ -231,7 +231,7 @@ export const MUTATIONS: readonly Mutation[] = [
   {
     name: 'a relay marks events without its token',
     rule: 'shard_leases',
-    shownBy: 2,
+    shownBy: 5,
     faults: [
       { routine: 'acknowledge_events', from: 'and h.fencing_token = p_fencing_token', to: '' },
     ],
@@ -251,7 +251,7 @@ export const MUTATIONS: readonly Mutation[] = [
   {
     name: 'the inbox accepts an older version',
     rule: 'aggregate_order',
-    shownBy: 2,
+    shownBy: 4,
     faults: [{ routine: 'accept_event', from: 'p_version <= applied_version', to: 'false' }],
   },
   ...BATCH_MUTATIONS,

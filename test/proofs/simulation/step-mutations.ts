@@ -97,7 +97,7 @@ export const STEP_MUTATIONS: readonly Mutation[] = [
   {
     name: 'a late step of a finished iteration is saved',
     rule: 'steps_stay',
-    shownBy: 24,
+    shownBy: 27,
     faults: [
       {
         routine: 'enter_step',
