@@ -530,6 +530,16 @@ test('the line for a middleware lets only the new routes pass', async () => {
   const ours = ['/leasehold', '/leasehold/cron', '/demosignup'];
   const paths = [...ours, '/leaseholders', '/admin/leasehold', '/signup'];
   expect(paths.filter((path) => passes.test(path))).toEqual(ours);
+  // A bare return would fail the type check of a middleware that promises a response.
+  expect(output).toContain('return NextResponse.next();');
+});
+
+test.for([
+  ['node_modules/leasehold/node_modules/pg', true],
+  ['node_modules/pg', false],
+] as const)("with %s, init explains Turbopack's warning: %s", async ([folder, isExplained]) => {
+  const { output } = await createFolder(['next'], { [`${folder}/package.json`]: '{}' }).init();
+  expect(output.includes('a second copy of pg')).toBe(isExplained);
 });
 
 test('init names each pool of pg that has no error listener, except in a Worker', async () => {
@@ -622,4 +632,19 @@ test('SvelteKit on Cloudflare keeps its handle', async () => {
   }).init();
   expect(output).toContain('return jobs.fetch(event.request);');
   expect(output).not.toContain('export const handle');
+});
+
+test.for([
+  ['export default app;', true],
+  ['app.listen({ port: 3000 });', false],
+] as const)('init names the example that starts a server with "%s": %s', async ([end, isNamed]) => {
+  const { output } = await createFolder([], {
+    'package.json': JSON.stringify({
+      scripts: { dev: 'tsx src/index.ts' },
+      dependencies: { fastify: '5' },
+    }),
+    'src/index.ts': `const app = Fastify();\n${end}`,
+    'examples/basic.ts': 'server.listen({ port: 3000 });',
+  }).init();
+  expect(output.includes('Only examples/basic.ts opens a port')).toBe(isNamed);
 });

@@ -411,11 +411,16 @@ function fitNext(draft: Draft, route: string): void {
     );
     draft.notes.push('leasehold/next needs Next.js 15.1, so these files use leasehold/serverless.');
   }
+  // Yarn installs the newest pg for us, even if that of the app would do.
+  if (readInstalled(draft.folder, 'leasehold/node_modules/pg/package.json'))
+    draft.notes.push(
+      `Leasehold has got a second copy of pg, so Turbopack may warn that pg "can't be external". Jobs run all the same. To keep one copy, update your pg, or dedupe it with ${findManager(draft)}.`,
+    );
   for (const { path } of draft.sources) {
     if (/^(?:src\/)?(?:middleware|proxy)\.[jt]s$/.test(path))
       draft.notes.push(
         `If ${path} redirects, rewrites or asks for a login, let it pass the example route and /leasehold, which checks access itself. Leave both out of its matcher, or begin its function with this line, under your name for the request:
-    if (/^\\/(leasehold|${route.slice(1)})(\\/|$)/.test(request.nextUrl.pathname)) return;`,
+    if (/^\\/(leasehold|${route.slice(1)})(\\/|$)/.test(request.nextUrl.pathname)) return NextResponse.next(); // from 'next/server'`,
       );
     if (/^(?:src\/)?instrumentation\.[jt]s$/.test(path) && draft.stack === 'Next.js')
       draft.notes.push(

@@ -49,6 +49,12 @@ export function fitServer(draft: Draft): void {
 
   if (own && script) {
     draft.command = `npx leasehold dev -- ${findManager(draft)} run ${script}`;
+    // A package that only exports its server often keeps the file that starts it among its examples.
+    const example = sources.find((one) => /^examples?\//.test(one.path) && LISTENS.test(one.text));
+    if (example && !listener)
+      draft.notes.push(
+        `Only ${example.path} opens a port. If your script "${script}" starts no server, run that file after "leasehold dev --" instead.`,
+      );
   } else {
     draft.command = draft.command.replace('src/server.js', () => (own && listener?.path) ?? path);
     if (isTyped) draft.command = draft.command.replace('-- node ', '-- npx tsx ');
