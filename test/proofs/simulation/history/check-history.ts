@@ -20,7 +20,7 @@ export interface HistoryOptions {
   readonly escalatesSince?: Date;
   /**
    * Set it if the workers ran until they found no more jobs: then no live job may be due. If the database has a
-   * simulated clock, give the SQL expression that reads it.
+   * simulated clock, give the SQL expression that reads it. It may depend on `s.queue`.
    */
   readonly drained?: boolean | { readonly clock: string };
   /**
@@ -136,14 +136,14 @@ async function checkDrained(
   clock: string,
 ): Promise<void> {
   const due = `
-    select s.job_id, s.lane::int, s.queue from leasehold.job_state s
+    select s.job_id, s.lane::int, s.queue, (c.now - s.run_at)::text as since from leasehold.job_state s
     left join leasehold.queues q on q.name = s.queue
-    cross join (select ${clock} as now) c
+    cross join lateral (select ${clock} as now) c
     where s.lane <= 4 and s.run_at <= c.now and q.paused_at is null
       -- Jobs that wait for a limit are not left behind.
       and coalesce(q.concurrency, q.rate_limit_jobs) is null`;
-  type Row = { job_id: string; lane: number; queue: string };
-  for await (const { job_id: job, lane, queue } of streamRows<Row>(client, due)) {
-    report.fault('nothing_left_behind', job, `due in lane ${lane} of ${queue}`);
+  type Row = { job_id: string; lane: number; queue: string; since: string };
+  for await (const { job_id: job, lane, queue, since } of streamRows<Row>(client, due)) {
+    report.fault('nothing_left_behind', job, `due in lane ${lane} of ${queue} for ${since}`);
   }
 }

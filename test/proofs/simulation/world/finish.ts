@@ -26,7 +26,7 @@ export async function finish(
   actor: Actor,
   control: Control,
   subscriptions: readonly Subscription[],
-  check: (isDrained: boolean) => Promise<void>,
+  check: (drained: false | { readonly clock: string }) => Promise<void>,
 ): Promise<void> {
   const { world, session } = actor;
   const { hasSteps } = world.weather;
@@ -37,14 +37,20 @@ export async function finish(
     await callValue(session.sql, 'set_queue_paused', { queue, paused: false, actor: actor.name });
     await session.commit();
   }
-  await workOff(actor);
-  await check(true);
+  // Each reading moves the clock. So a backoff of microseconds can end after the last claim in its queue.
+  const emptyAt: string[] = [];
+  for (const queue of QUEUE_NAMES) {
+    await workOff(actor, queue);
+    const [row] = await control.query<{ at: string }>('select virtual.peek()::text as at');
+    emptyAt.push(`when '${queue}' then timestamptz '${row?.at}'`);
+  }
+  await check({ clock: `case s.queue ${emptyAt.join(' ')} else virtual.peek() end` });
 
   for (let round = 1; await isLeft(control); round += 1) {
     if (round > MOST_ROUNDS) throw new Error('some jobs cannot be finished');
     world.letPass(LONG_MS);
     await wakeAll(actor);
-    await workOff(actor);
+    for (const queue of QUEUE_NAMES) await workOff(actor, queue);
     await resolveDead(actor, round);
     await decideAll(actor, round);
     // A wrong record of a retried child is visible only until that child ends.
@@ -54,48 +60,46 @@ export async function finish(
   for (const subscription of subscriptions) await consumeAll(actor, subscription);
 }
 
-async function workOff(actor: Actor): Promise<void> {
+async function workOff(actor: Actor, queue: string): Promise<void> {
   const { session, world } = actor;
   const owner = actor.name;
-  for (const queue of QUEUE_NAMES) {
-    for (let empty = 0; empty < EMPTY_CLAIMS;) {
-      await session.begin();
-      const taken = await tryClaim(session.sql, { queue, owner, claim_id: actor.uuid() });
-      await session.commit();
-      if (taken === undefined) {
-        empty += 1;
-        continue;
-      }
-      empty = 0;
-      const lease = toHeldLease(actor, owner, taken);
-      world.note(owner, `works off ${lease.job_id} (${lease.fencing_token})`);
-      if (!(await runAlone(runSteps(actor, lease)))) continue;
-      await session.begin();
-      const error = { code: 'simulated', message: 'M.', fencing_token: lease.fencing_token };
-      const isDyingChild = taken.origin?.parent_id !== undefined && actor.random.chance(0.4);
-      // Two kinds of death are too rare by chance: that of an onDead job, and a second one.
-      const mustDie =
-        isDyingChild ||
-        (world.hasOnDead &&
-          /^\w+(?:\.onDead)?$/.test(taken.type) &&
-          taken.manual_retries < 2 &&
-          actor.random.chance(0.5));
-      if (taken.type === 'in_transaction' || mustDie) {
-        // This worker writes no effects, so it cannot complete a job of the type in_transaction.
-        const isRetried = !mustDie && lease.fencing_token === '1';
-        await callRow(session.sql, 'fail', {
-          ...lease,
-          error,
-          class: isRetried ? 'transient' : 'permanent',
-        });
-      } else {
-        const report = { ...lease, result: { fencing_token: lease.fencing_token } };
-        if (lease.fencing_token === '1')
-          await callSql(session.sql, 'complete_batch', { owner, reports: [report] });
-        else await callRow(session.sql, 'complete', report);
-      }
-      await session.commit();
+  for (let empty = 0; empty < EMPTY_CLAIMS;) {
+    await session.begin();
+    const taken = await tryClaim(session.sql, { queue, owner, claim_id: actor.uuid() });
+    await session.commit();
+    if (taken === undefined) {
+      empty += 1;
+      continue;
     }
+    empty = 0;
+    const lease = toHeldLease(actor, owner, taken);
+    world.note(owner, `works off ${lease.job_id} (${lease.fencing_token})`);
+    if (!(await runAlone(runSteps(actor, lease)))) continue;
+    await session.begin();
+    const error = { code: 'simulated', message: 'M.', fencing_token: lease.fencing_token };
+    const isDyingChild = taken.origin?.parent_id !== undefined && actor.random.chance(0.4);
+    // Two kinds of death are too rare by chance: that of an onDead job, and a second one.
+    const mustDie =
+      isDyingChild ||
+      (world.hasOnDead &&
+        /^\w+(?:\.onDead)?$/.test(taken.type) &&
+        taken.manual_retries < 2 &&
+        actor.random.chance(0.5));
+    if (taken.type === 'in_transaction' || mustDie) {
+      // This worker writes no effects, so it cannot complete a job of the type in_transaction.
+      const isRetried = !mustDie && lease.fencing_token === '1';
+      await callRow(session.sql, 'fail', {
+        ...lease,
+        error,
+        class: isRetried ? 'transient' : 'permanent',
+      });
+    } else {
+      const report = { ...lease, result: { fencing_token: lease.fencing_token } };
+      if (lease.fencing_token === '1')
+        await callSql(session.sql, 'complete_batch', { owner, reports: [report] });
+      else await callRow(session.sql, 'complete', report);
+    }
+    await session.commit();
   }
 }
 

@@ -98,7 +98,7 @@ export async function runSeed(
       world.random.fork(),
     );
     try {
-      await finish(closing, control, subscriptions, (isDrained) => check(isDrained && DRAINED));
+      await finish(closing, control, subscriptions, check);
       await check(DRAINED);
     } catch (error) {
       world.fail(closing.name, error);
