@@ -145,12 +145,7 @@ test.for<[string, string[], Files, string]>([
   ],
   ['Nitro without a serverDir', ['nitro'], { 'vite.config.js': "import 'nitro/vite';" }, PAGE],
   ['the top of a monorepo', [], { 'pnpm-workspace.yaml': '' }, PAGE],
-  [
-    'SvelteKit on Vercel',
-    ['@sveltejs/kit', '@sveltejs/adapter-vercel'],
-    {},
-    'run/deploy-serverless.md',
-  ],
+  ['Astro on Vercel', ['astro', '@astrojs/vercel'], {}, 'run/deploy-serverless.md'],
   ['Astro on Cloudflare', ['astro'], WORKER, PAGE],
   ['CDK', ['express'], { 'cdk.json': '{}' }, 'run/deploy-aws.md'],
   ['wrangler.toml', [], { 'wrangler.toml': '' }, PAGE],

@@ -246,7 +246,14 @@ function fitSvelteKit(draft: Draft): void {
     if (event.url.pathname.startsWith('/leasehold')) return jobs.fetch(event.request);`,
     );
   }
-  // A Worker has nothing to start.
+  draft.notes.push(
+    'SvelteKit does not put .env into process.env. So in development, jobs run only under "leasehold dev". Without it, Leasehold reports that its database is not set, and the rest of your app works as before.',
+  );
+  if (draft.stack === 'SvelteKit on Vercel')
+    draft.notes.push(
+      `Once deployed, sleeps, retries and crons need a cron on Vercel: see ${findPage(draft.folder, draft.page)}`,
+    );
+  // A function has nothing to start.
   if (!draft.files.some(({ text }) => text.includes('function init('))) return;
   if (isOlder(draft, '@sveltejs/kit', '3')) replace(draft, /\$app\/env\b/g, '$app/environment');
   if (isOlder(draft, '@sveltejs/kit', '2.10'))
@@ -258,9 +265,6 @@ function fitSvelteKit(draft: Draft): void {
     draft.notes.push(`In ${hooks}, end your "init" with this line, and make it async if it is not.
     await startJobs();`);
   }
-  draft.notes.push(
-    'SvelteKit does not put .env into process.env. So in development, jobs run only under "leasehold dev". Without it, your app works as before, and logs start_failed.',
-  );
 }
 
 function fitAstro(draft: Draft, route: string): void {

@@ -35,6 +35,7 @@ const FULL_STACKS: readonly Stack[] = [
   { sign: 'next', hosts: ['server', 'vercel', 'netlify'], page: 'start-nextjs.md', headings: [] },
   on('cloudflare', 'next', 'Next.js on Cloudflare'),
   on('server', '@sveltejs/kit', 'SvelteKit'),
+  { ...on('vercel', '@sveltejs/kit', 'SvelteKit on Vercel'), page: SERVERLESS },
   on('cloudflare', '@sveltejs/kit', 'SvelteKit', 'A framework that generates the Worker'),
   { ...on('server', 'nuxt', 'Nuxt'), jobsFile: 'server/jobs.js' },
   on('server', 'astro', 'Astro'),

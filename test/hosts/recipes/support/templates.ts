@@ -101,6 +101,11 @@ export default defineCloudflareConfig();`,
     flags: '--hostname 127.0.0.1',
     ownPath: '/shop',
   },
+  'SvelteKit on Vercel': {
+    packages: [...KIT, '@sveltejs/adapter-vercel@7.0.5'],
+    files: { ...TYPED, ...createKitFiles('vercel') },
+    ...WITH_VITE,
+  },
   SvelteKit: {
     packages: [...KIT, '@sveltejs/adapter-node@6.0.6'],
     files: {
