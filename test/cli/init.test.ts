@@ -643,3 +643,18 @@ test.for([
   }).init();
   expect(output.includes('Only examples/basic.ts opens a port')).toBe(isNamed);
 });
+
+test("the line for SvelteKit's handle lets the partial event of a test pass", async () => {
+  const { output } = await createFolder(['@sveltejs/kit'], {
+    'src/hooks.server.ts': 'export const handle = auth;',
+    'src/hooks.server.test.ts': "import { handle } from './hooks.server';",
+  }).init();
+  expect(output).toContain("if (event.url?.pathname.startsWith('/leasehold'))");
+});
+
+test('an app that names its database in parts gets the form of the URL, without its password', async () => {
+  const files = { '.env': 'DB_HOST=localhost\nDB_PASSWORD=hunter2' };
+  const { output } = await createFolder(['express', 'pg'], files).init();
+  expect(output).toMatch(/Beside DB_HOST in \.env[^]*DATABASE_URL=postgres:\/\/<user>/);
+  expect(output).not.toMatch(/Which is your|hunter2/);
+});

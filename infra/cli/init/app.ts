@@ -2,7 +2,7 @@
 import { existsSync } from 'node:fs';
 import { dirname, join, relative } from 'node:path';
 
-import { findAppDatabase, readText } from '../../dev/app-database.ts';
+import { findAppDatabase, HOST_NAME, readText } from '../../dev/app-database.ts';
 import { findWorkspace, readJsonFile, ROOT } from '../../dev/state-folder.ts';
 import type { Draft, Manifest, SourceFile } from './recipes.ts';
 
@@ -90,7 +90,13 @@ export function listPrerequisites(draft: Draft): string[] {
       `Only ${path} needs a newer "${name}" (${oldest}). Your jobs can use the one that you have.`,
   );
   const { names, local, others, hasRemote } = findAppDatabase(draft.folder, {});
-  if (names.length === 0 && others.length > 0)
+  const [host = '', place = 'your shell'] = others[0]?.split(' in ') ?? [];
+  if (names.length === 0 && others.length === 1 && HOST_NAME.test(host))
+    notes.push(
+      `Your app names its database in parts, and jobs need one URL. Beside ${host} in ${place}, add this line with the same values. Special characters in the password must be %-encoded.
+    DATABASE_URL=postgres://<user>:<password>@<host>:<port>/<database>`,
+    );
+  else if (names.length === 0 && others.length > 0)
     notes.push(
       `Which is your database: ${others.join(', ')}? Jobs use DATABASE_URL. Set it, or pass "database" to leasehold().`,
     );

@@ -241,9 +241,11 @@ function fitSvelteKit(draft: Draft): void {
   const own = hooks ? read(draft.folder, hooks) : '';
   if (/\bhandle\b/.test(own)) {
     replace(draft, /^export const handle\b[^;]*;\n/gm, '');
+    // A test that imports the hooks gives them only the parts of an event that they have used so far.
+    const isTested = draft.sources.some(({ text }) => /\/hooks\.server(?:\.[jt]s)?['"]/.test(text));
     draft.notes.push(
       `In ${hooks}, begin your "handle" (the first, in a sequence) with this line. /leasehold checks access itself.
-    if (event.url.pathname.startsWith('/leasehold')) return jobs.fetch(event.request);`,
+    if (event.url${isTested ? '?' : ''}.pathname.startsWith('/leasehold')) return jobs.fetch(event.request);`,
     );
   }
   draft.notes.push(
