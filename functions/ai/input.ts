@@ -107,7 +107,11 @@ const USER_PART = z.discriminatedUnion(
     z.object({
       type: z.literal('file'),
       mediaType: z.string().max(MAX_NAME_CHARS),
-      filename: z.string().max(MAX_NAME_CHARS).exactOptional(),
+      // `exactOptional` needs zod 4.3. JSON has no `undefined`, so only the type differs.
+      filename: z
+        .string()
+        .max(MAX_NAME_CHARS)
+        .optional() as unknown as z.ZodExactOptional<z.ZodString>,
       url: z.string(),
     }),
   ],

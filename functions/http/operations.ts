@@ -1,5 +1,5 @@
 /** Turns the calls that the subjects define with `operation()` into routes. */
-import type * as z from 'zod';
+import * as z from 'zod';
 
 import {
   maySeeTokens,
@@ -150,8 +150,8 @@ const SLACK = 1024;
 /** The largest body that a valid request can have, in bytes. It follows from the limits in the schema. */
 function largestBody(schema: z.ZodType | undefined): number {
   if (schema === undefined) return SLACK;
-  // `z.toJSONSchema` would add the code for all kinds of schemas to the bundle.
-  const json = schema.toJSONSchema({ io: 'input', unrepresentable: 'any' });
+  // The method of the same name needs zod 4.2, and npm would update the app's own zod for it.
+  const json = z.toJSONSchema(schema, { io: 'input', unrepresentable: 'any' });
   return Math.min(MAX_BODY_BYTES, SLACK + largest(json as JsonObject));
 }
 

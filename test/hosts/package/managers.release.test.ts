@@ -1,5 +1,5 @@
 /** Each package manager installs the package in an app with old packages. They stay as they are, and the first job runs. */
-import { chmodSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import { chmodSync, globSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { afterAll, test, vi } from 'vitest';
@@ -93,3 +93,32 @@ test.concurrent.for([
     expect(output).toContain('Welcome, ada@example.com!');
   },
 );
+
+test('npm updates no locked package of an app with ranges, and our schemas load with its zod', async ({
+  expect,
+  onTestFinished,
+}) => {
+  const folder = mkdtempSync(join(tmpdir(), 'leasehold-old-app-'));
+  onTestFinished(() => rmSync(folder, { recursive: true, force: true }));
+  writeFileSync(join(folder, 'package.json'), '{}');
+  writeFileSync(join(folder, 'leasehold.tgz'), tarball);
+  const run = (line: string) => tools.run('sh', ['-c', `cd '${folder}' && ${line}`]);
+  const readVersions = (): Record<string, string> => {
+    const { packages } = JSON.parse(readFileSync(join(folder, 'package-lock.json'), 'utf8')) as {
+      packages: Record<string, { version: string }>;
+    };
+    return Object.fromEntries(Object.entries(packages).map(([path, one]) => [path, one.version]));
+  };
+  await run('npm i --save-exact=false zod@4.1.8 hono@4.10.3 pg@8.11.0 ai@7');
+  const before = readVersions();
+  await run('npm i ./leasehold.tgz');
+  expect(readVersions()).toMatchObject(before);
+
+  const chunks = globSync(join(folder, 'node_modules/leasehold/dist/esm/*.js')).filter((file) => {
+    const text = readFileSync(file, 'utf8');
+    return text.includes('from "zod"') && !/^#!|from "(?:@|cloudflare:)/.test(text);
+  });
+  expect(chunks.length).toBeGreaterThan(5);
+  writeFileSync(join(folder, 'load.mjs'), chunks.map((file) => `import '${file}';`).join('\n'));
+  await run('node load.mjs');
+});

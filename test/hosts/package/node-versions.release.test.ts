@@ -9,6 +9,7 @@ import { createApp, type App } from './support/app.ts';
 const LONG_MS = 240_000;
 const manifest = JSON.parse(readFileSync(join(ROOT, 'package.json'), 'utf8')) as {
   readonly engines: { readonly node: string };
+  readonly dependencies: { readonly zod: string };
 };
 const OLDEST = /\d+\.\d+\.\d+/.exec(manifest.engines.node)?.[0] ?? '';
 const CLI = 'node_modules/leasehold/dist/esm/_cli.js';
@@ -72,16 +73,13 @@ console.log(JSON.stringify({ node: process.versions.node, results, pages }));
 
 let app: App;
 beforeAll(async () => {
-  const [hono, zod] = ['hono', 'zod'].map((name) => {
-    const text = readFileSync(join(ROOT, 'node_modules', name, 'package.json'), 'utf8');
-    return (JSON.parse(text) as { version: string }).version;
-  });
+  const oldestZod = manifest.dependencies.zod.slice(1);
   app = await createApp(
     {
       'package.json': JSON.stringify({ type: 'module', allowScripts: { node: true } }),
       'server.js': SERVER,
     },
-    [`node@${OLDEST}`, `hono@${hono}`, `zod@${zod}`],
+    [`node@${OLDEST}`, `zod@${oldestZod}`],
   );
 }, LONG_MS);
 afterAll(() => app.remove());
