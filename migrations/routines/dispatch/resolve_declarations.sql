@@ -100,6 +100,10 @@ begin
       else '{}'
     end
   where v.app = v_app and (v.hash = v_hash or v.processes <> '{}');
+  -- Before any job is locked, because this may wait for a commit.
+  if leasehold.declare_limits() then
+    recheck_ms := 1000;
+  end if;
   perform leasehold.wake_declined(p_types, v.started_at)
   from leasehold.code_versions v
   where v.app = v_app and v.hash = v_hash and p_seconds is not null;
@@ -108,11 +112,7 @@ begin
     insert into leasehold.parents_to_wake (parent_id)
     select s.job_id from leasehold.job_state s
     where s.job_id = any (array(select distinct g.job_id from leasehold.signals g where not g.taken)) and leasehold.has_stray_signal(s);
-    recheck_ms := case when found then 1000 end;
-  end if;
-
-  if leasehold.declare_limits() then
-    recheck_ms := 1000;
+    recheck_ms := case when found then 1000 else recheck_ms end;
   end if;
 
   select max(v.first_seen_at) into v_newest from leasehold.code_versions v where v.app = v_app and v.processes <> '{}';

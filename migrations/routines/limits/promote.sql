@@ -64,7 +64,9 @@ begin
   while p_key_ids <> '{}' loop
     v_key_id := p_key_ids[1];
     p_key_ids := array_remove(p_key_ids, v_key_id);
-    if clock_timestamp() < v_until and pg_try_advisory_xact_lock(leasehold.limit_lock_id(v_key_id)) then
+    if clock_timestamp() < v_until and pg_try_advisory_xact_lock_shared(leasehold.declared_limits_lock_id())
+      and pg_try_advisory_xact_lock(leasehold.limit_lock_id(v_key_id))
+    then
       -- Get the transaction id before reading the clock: low watermarks rely on this order.
       perform pg_current_xact_id();
       -- A check without a flow says that the key has more room, as when promoted work has returned to the list.
@@ -105,11 +107,13 @@ declare
   v_at timestamptz;
   f leasehold.limit_flows;
   k leasehold.limit_keys;
-  l leasehold.limit_values := leasehold.limit_of(p_key_id);
+  l leasehold.limit_values;
   r leasehold.job_state;
   t leasehold.tickets;
 begin
   perform leasehold.take_limit_checks(p_key_id);
+  -- Only now, because one of those checks may stand for new values.
+  l := leasehold.limit_of(p_key_id);
   select x.* into k from leasehold.limit_keys x where x.id = p_key_id;
   k.turns := coalesce(k.turns, 0);
   v_room := leasehold.limit_room(l, null, null, true);

@@ -29,6 +29,8 @@ $$;
 create or replace function leasehold.declare_limits() returns boolean
 language plpgsql
 as $$
+declare
+  v_changed text[];
 begin
   with changed as (
     insert into leasehold.limits as x (id, units, per_ms, burst, concurrency)
@@ -42,9 +44,13 @@ begin
     on conflict (id) do update set (units, per_ms, burst, concurrency) = (excluded.units, excluded.per_ms, excluded.burst, excluded.concurrency)
     where (x.units, x.per_ms, x.burst, x.concurrency) is distinct from (excluded.units, excluded.per_ms, excluded.burst, excluded.concurrency)
     returning x.id
-  ),
+  )
+  select array_agg(c.id) into v_changed from changed c;
+  -- A promotion that has read the old values may be about to commit a distant check_at. Wait for it, so that its key is seen below.
+  perform pg_advisory_xact_lock(leasehold.declared_limits_lock_id()) where v_changed is not null;
+
   -- A deploy has taken the limit from a type, or has removed the limit. Its backlog need not wait any longer.
-  unlimited as (
+  with unlimited as (
     update leasehold.limit_flows f set is_unlimited = true, stalled_by = null
     where f.ctid = any (array(
       select x.ctid from leasehold.limit_flows x
@@ -62,7 +68,8 @@ begin
     returning f.key_id
   )
   insert into leasehold.limit_checks (key_id, flow_id)
-  select k.id, null::bigint from changed c join leasehold.limit_keys k on k.id >= c.id || ':' and k.id < c.id || ';' where k.check_at is not null
+  select k.id, null::bigint from unnest(v_changed) c (id) join leasehold.limit_keys k on k.id >= c.id || ':' and k.id < c.id || ';'
+  where k.check_at is not null
   union
   select u.key_id, null from unlimited u
   union
@@ -70,3 +77,10 @@ begin
   return found;
 end
 $$;
+
+-- leasehold.declared_limits_lock_id: the advisory lock that a change of declared values takes, and that promotions share. Internal.
+create or replace function leasehold.declared_limits_lock_id() returns bigint
+language sql
+immutable
+parallel safe
+return hashtextextended('leasehold.declared_limits', 0);

@@ -8,6 +8,7 @@ import {
   RetryAfter,
 } from '../../../functions/package/index.ts';
 import { runOnCancelOnce, runOnDeadOnce } from '../../../functions/package/testing.ts';
+import { untilBlocked } from '../../support/locks.ts';
 import { createLab } from './support/lab.ts';
 
 const { db, select, createApp } = await createLab();
@@ -33,15 +34,20 @@ async function createSpent() {
   return app;
 }
 
+async function begin() {
+  const client = await db.pool.connect();
+  onTestFinished(() => client.query('rollback').then(() => client.release()));
+  await client.query('begin');
+  return client;
+}
+
 test('a release ends although another transaction holds the job', async () => {
   const { jobs, pass } = await createSpent();
   const { id } = await jobs.enqueue(flow);
   await pass('0 s');
   await select('update leasehold.job_state set run_at = clock_timestamp()');
   await select(`select leasehold.claim(p_queue => 'flow', p_owner => 'w', p_claim_id => $1)`, id);
-  const client = await db.pool.connect();
-  onTestFinished(() => client.query('rollback').then(() => client.release()));
-  await client.query('begin');
+  const client = await begin();
   const held = await client.query(`select from leasehold.job_state where owner = 'w' for update`);
   expect(held.rowCount).toBe(1);
   const limits = [{ key_id: 'api:', cost: 1 }];
@@ -140,4 +146,38 @@ test('a queue cannot be deleted while running code declares its settings', async
   expect(await select(remove, 'narrow')).toEqual(['is_declared']);
   await select(`update leasehold.code_versions set processes = '{}'`);
   expect(await select(remove, 'narrow')).toEqual(['deleted']);
+});
+
+const FAST = { units: 100, per: '1 s' } as const;
+
+test('a deploy that raises a limit reaches a list that is just being formed', async () => {
+  const { jobs } = await createSpent();
+  const client = await begin();
+  const { id } = await jobs.enqueue(plain, undefined, { tx: client });
+  // Runs what the commit would, so the list has chosen its time by the old rate.
+  await client.query('set constraints leasehold.check_limit_at_commit immediate');
+
+  const faster = defineLimit({ name: 'api', rate: FAST });
+  const next = createApp([defineJob({ type: 'plain', limit: faster, run })], [faster]);
+  let isDeploying = true;
+  const deployed = next.jobs.runDue().finally(() => (isDeploying = false));
+  await untilBlocked(db.pool, () => Number(isDeploying));
+  await client.query('commit');
+  await deployed;
+  await next.pass('1 s', 2);
+  expect(await jobs.get(id)).toMatchObject({ state: 'succeeded' });
+});
+
+test('a new value of a key holds although it commits during a promotion', async () => {
+  const { jobs, pass } = await createSpent();
+  const { id } = await jobs.enqueue(plain);
+  const client = await begin();
+  await client.query('lock table leasehold.limit_checks in share mode');
+  const promoted = select(`select leasehold.promote_keys('{api:}')`);
+  await untilBlocked(db.pool);
+  await jobs.limits.set(api, { rate: FAST }, { tx: client });
+  await client.query('commit');
+  await promoted;
+  await pass('1 s', 2);
+  expect(await jobs.get(id)).toMatchObject({ state: 'succeeded' });
 });
