@@ -562,6 +562,7 @@ function findHolds(run: Run, job: StoredJob): Hold[] {
     !findAction(planned, 'waitFor')?.isEvent &&
     getExclusiveKeys(run.plan, [planned.name]).length > 0 &&
     !job.isInOldQueue &&
+    !job.hasLostUniqueKey &&
     job.rivals.every((rival) => rival === id);
   return hold('signal', () => (isByKey ? replyByKey : reply)(run, planned.name, id));
 }
