@@ -304,6 +304,23 @@ describe('ctx.race', () => {
     expect(await resultOf(id)).toEqual({ winner: 'card', value: 'ch_1' });
   });
 
+  test('does not double the text before it when a retry continues its winner', async () => {
+    const charge = vi.fn<() => Promise<string>>(async () => 'ch_1');
+    charge.mockImplementationOnce(away).mockRejectedValueOnce(new PermanentError('No.'));
+    const id = await add((ctx) => {
+      ctx.stream('Paying');
+      return ctx.race('first', {
+        card: () => ctx.step('charge', charge),
+        late: () => ctx.sleep('limit', '30 days'),
+      });
+    });
+    expect((await runToEnd()).at(-1)).toBe('dead');
+    await jobs.retry(id, { reason: 'New card.' });
+    await run();
+    const query = `select value from leasehold.output_chunks where job_id = $1 and kind = 'stream'`;
+    expect((await pool.query(query, [id])).rows).toEqual([{ value: 'Paying' }]);
+  });
+
   test('runs again as a whole after a retry from its winning step', async () => {
     let isBroken = true;
     const id = await add(async (ctx) => {
