@@ -300,6 +300,29 @@ test.for([
   expect((await app.init()).output).toContain(`'test' && ${condition}) void jobs.start()`);
 });
 
+test.for([
+  [
+    'src/main.js',
+    "import app from '@/web/app.js';",
+    "import { jobs } from './web/jobs.mjs'",
+    'mjs',
+  ],
+  ['bin/www.js', "const app = require('../src/web/app');", "require('../src/web/jobs.js')", 'js'],
+] as const)(
+  'the worker starts in %s, and not where scripts import the app',
+  async ([entry, line, added, extension]) => {
+    const app = createFolder(['express'], {
+      [`src/web/app.${extension}`]: "const app = require('express')();",
+      [entry]: `${line}\napp.listen(3000);`,
+      'test-helpers/server.js': `${line}\napp.listen(0);`,
+    });
+    const [before, after] = (await app.init()).output.split(`by hand: ${entry}`);
+    expect(before).not.toContain('jobs.start()');
+    expect(after).toContain(added);
+    expect(after).toContain('void jobs.start()');
+  },
+);
+
 test('init follows a .env that has its own names for the database and the port', async () => {
   const app = createFolder(['express', 'pg'], {
     '.env': 'DB_HOST=localhost\nREDIS_PORT=6379\nFTP_HOST=a\nFTP_PORT=21\nSHOP_PORT=4100',

@@ -12,7 +12,8 @@ const LOCK_FILES = {
   'pnpm-lock.yaml': 'pnpm',
   'yarn.lock': 'yarn',
 };
-const NOT_THE_APP = /(?:^|[/._])(?:tests?|spec|e2e|examples?|scripts|mocks?)[/._]/;
+const NOT_THE_APP =
+  /(?:^|[/._])(?:tests?|testing|test-\w+|fixtures|spec|e2e|examples?|scripts|mocks?)[/._]/;
 const USES_POSTGRES = ['pg', 'postgres', '@prisma/client', 'kysely', 'drizzle-orm'];
 /** The oldest version of each optional peer with which its sub-path works. */
 const PEERS = [

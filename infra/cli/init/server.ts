@@ -23,6 +23,7 @@ const SERVES = /^export default \{|\bserve(?:<.*>)?\(/m;
 /** A worker's health check and a queue's dashboard are servers too, but on another port or path. */
 const SIDE_SERVER = /worker|bull|health|metrics/i;
 const LISTENS = /\.listen\(|\b(?:Bun|Deno)\.serve\(|\bserve\(\{/;
+const IMPORTS = /\b(?:from |import\(|require\()['"]([^'"]*\/[^'"]+)['"]/g;
 /** Test runners that don't set NODE_ENV, each with a condition that is false under it. */
 const OUTSIDE_TESTS = [
   [/\b(?:mocha|jasmine)\b/, "!('describe' in globalThis)"],
@@ -84,8 +85,10 @@ export function fitServer(draft: Draft): void {
   server = server.replace('./jobs.js', `./jobs${imported}`);
   // CommonJS has no top-level await, and the app may create its server in a function that is not async.
   if (own || isTyped) server = server.replaceAll(/^await /gm, 'void ');
+  const entry = own && findEntry(own, candidates);
+  if (entry) server = server.replace(`${toStartLine(draft)}\n`, '');
   if (isTyped) server = addTypes(server);
-  else if (own && /\brequire\(/.test(own.text) && !/^import /m.test(own.text)) {
+  else if (own && isCommonJs(own)) {
     server = toCommonJs(server);
     jobs = `${toCommonJs(jobs)}\nmodule.exports = { jobs, sendWelcome };\n`;
   }
@@ -93,6 +96,35 @@ export function fitServer(draft: Draft): void {
     { path: posix.join(posix.dirname(path), `jobs${extension}`), text: jobs },
     { path, text: server },
   ];
+  if (entry === undefined) return;
+  const from = posix.relative(posix.dirname(entry.path), posix.join(posix.dirname(path), 'jobs'));
+  const text = `// At the top, after the other imports:
+import { jobs } from '${from.startsWith('../') ? '' : './'}${from}${imported}';
+
+// At the end of the file:
+${toStartLine(draft)}
+`;
+  draft.files.push({ path: entry.path, text: isCommonJs(entry) ? toCommonJs(text) : text });
+}
+
+/**
+ * Returns the file that imports the app and opens its port, if the app's own file doesn't. The worker starts there, because scripts
+ * import the app too, as to list its routes, and would never end.
+ */
+function findEntry(own: SourceFile, candidates: readonly SourceFile[]): SourceFile | undefined {
+  const serves = (text: string): boolean => LISTENS.test(text) || SERVES.test(text);
+  if (serves(own.text)) return undefined;
+  const toName = (path: string): string =>
+    posix.basename(path.replace(/(?:\/index)?(?:\.[cm]?[jt]sx?)?$/, ''));
+  return candidates.find(
+    ({ text }) =>
+      serves(text) &&
+      [...text.matchAll(IMPORTS)].some(([, from = '']) => toName(from) === toName(own.path)),
+  );
+}
+
+function isCommonJs({ text }: SourceFile): boolean {
+  return /\brequire\(/.test(text) && !/^import /m.test(text);
 }
 
 /**
