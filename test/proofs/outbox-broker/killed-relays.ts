@@ -5,7 +5,10 @@ import { fileURLToPath } from 'node:url';
 
 const FILE = fileURLToPath(new URL('./relay-process.ts', import.meta.url));
 
-/** Running relays. At fixed intervals, one is killed and replaced at once. */
+/**
+ * Running relays. The first one runs alone, and is killed between a publish and its mark, so one event is sure to come twice.
+ * Then the others start. At fixed intervals, one of them is killed and replaced at once.
+ */
 export interface KilledRelays {
   readonly kills: number;
   /** Stops the kills. */
@@ -21,10 +24,17 @@ export function startRelays(options: {
 }): KilledRelays {
   const calm = new AbortController();
   let kills = 0;
-  const start = (): ChildProcess =>
-    fork(FILE, options.args, { execArgv: ['--experimental-strip-types', '--no-warnings'] });
-  const running = Array.from({ length: options.relays }, start);
+  const start = (...mode: string[]): ChildProcess =>
+    fork(FILE, [...options.args, ...mode], {
+      execArgv: ['--experimental-strip-types', '--no-warnings'],
+    });
+  const first = start('die-after-publish');
+  let running = [first];
   const killing = (async () => {
+    await once(first, 'exit', { signal: calm.signal }).catch(() => undefined);
+    if (calm.signal.aborted) return;
+    kills += 1;
+    running = Array.from({ length: options.relays }, () => start());
     for (let turn = 0; turn < options.maxKills; turn += 1) {
       await pause(options.killEveryMs, undefined, { signal: calm.signal }).catch(() => undefined);
       const at = turn % running.length;

@@ -14,7 +14,7 @@ const BETWEEN_PASSES_MS = 20;
 const PASS_MS = 60_000;
 const MAX_ATTEMPTS = 100;
 
-const [url = '', address = '', prefix = '', delayMs = '0'] = process.argv.slice(2);
+const [url = '', address = '', prefix = '', delayMs = '0', mode] = process.argv.slice(2);
 const sql = createPgSql(new pg.Pool({ connectionString: url, max: 4 }), NODE_PORTS);
 const nats = createNatsPublisher({
   connect: () => connect({ servers: address, reconnect: false }),
@@ -25,7 +25,9 @@ const publisher: Publisher = {
   ...nats,
   publish: async (event, options) => {
     if (delayMs !== '0') await pause(Number(delayMs));
-    return await nats.publish(event, options);
+    const result = await nats.publish(event, options);
+    if (mode === 'die-after-publish') process.kill(process.pid, 'SIGKILL');
+    return result;
   },
 };
 process.once('disconnect', () => process.exit());

@@ -85,8 +85,13 @@ export function openPgBoss(api: Untyped, { pool }: TestDatabase): Open {
         api.work(
           name,
           options,
+          // pg-boss takes the oldest jobs, but returns them in any order.
           async (jobs: Untyped[], tx: unknown) =>
-            await run(jobs[0].data.n, 'batchSize' in options ? jobs : jobs[0], tx),
+            await run(
+              Math.min(...jobs.map(({ data }) => data.n)),
+              'batchSize' in options ? jobs : jobs[0],
+              tx,
+            ),
         ),
       idle: () =>
         untilNone(
