@@ -69,6 +69,11 @@ export function findImportStyle(sources: readonly SourceFile[]): string | undefi
   return [...new Set(used)].toSorted((a, b) => count(b) - count(a))[0];
 }
 
+/** Drops what an import may leave out of a path: the extension, and `/index`. */
+export function toModule(path: string): string {
+  return path.replace(/(?:\/index)?(?:\.(?:[cm]?[jt]sx?|svelte|vue|astro))?$/, '');
+}
+
 /** Returns the sources without tests, examples and scripts. */
 export function listAppSources({ sources }: Draft): SourceFile[] {
   return sources.filter(({ path }) => !NOT_THE_APP.test(path));

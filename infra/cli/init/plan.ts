@@ -25,6 +25,7 @@ import {
   listAppSources,
   listPrerequisites,
   readInstalled,
+  toModule,
 } from './app.ts';
 import { detectStack, findRecipe, isOnlyWorkspace, readWranglerBlocks } from './recipes.ts';
 import type { Draft, Manifest, SourceFile } from './recipes.ts';
@@ -158,7 +159,6 @@ function fitCommand(draft: Draft): void {
 
 /** An app that moves from another queue often has a jobs.ts, or a folder jobs/ that the new file would hide. */
 function fitNames(draft: Draft): void {
-  const toModule = (path: string): string => path.replace(/(?:\/index)?\.\w+$/, '');
   const taken = new Set(draft.sources.map(({ path }) => toModule(path)));
   if (
     draft.files.some(

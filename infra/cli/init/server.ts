@@ -9,7 +9,7 @@ import { join, posix } from 'node:path';
 
 import { guessPort } from '../../dev/dev.ts';
 import { printable } from '../terminal.ts';
-import { findImportStyle, findManager, isOlder, listAppSources } from './app.ts';
+import { findImportStyle, findManager, isOlder, listAppSources, toModule } from './app.ts';
 import { findRecipe } from './recipes.ts';
 import type { Draft, SourceFile } from './recipes.ts';
 
@@ -62,7 +62,9 @@ export function fitServer(draft: Draft): void {
   }
 
   let [jobs = '', server = ''] = draft.files.map(({ text }) => text);
-  if (own) server = toFetchLines(draft, own) ?? toAddedLines(draft, own) ?? server;
+  const entry = own && findEntry(own, candidates);
+  const start = entry ? '' : `${toStartLine(draft)}\n`;
+  if (own) server = toFetchLines(draft, own) ?? toAddedLines(draft, own, start) ?? server;
   // The printed URLs take their port from .env, which the recipe's server may not load.
   else server = server.replace('3000', guessPort({ command: [], folder: draft.folder, env: {} }));
   if (!own && hasServer)
@@ -85,8 +87,6 @@ export function fitServer(draft: Draft): void {
   server = server.replace('./jobs.js', `./jobs${imported}`);
   // CommonJS has no top-level await, and the app may create its server in a function that is not async.
   if (own || isTyped) server = server.replaceAll(/^await /gm, 'void ');
-  const entry = own && findEntry(own, candidates);
-  if (entry) server = server.replace(`${toStartLine(draft)}\n`, '');
   if (isTyped) server = addTypes(server);
   else if (own && isCommonJs(own)) {
     server = toCommonJs(server);
@@ -114,8 +114,8 @@ ${toStartLine(draft)}
 function findEntry(own: SourceFile, candidates: readonly SourceFile[]): SourceFile | undefined {
   const serves = (text: string): boolean => LISTENS.test(text) || SERVES.test(text);
   if (serves(own.text)) return undefined;
-  const toName = (path: string): string =>
-    posix.basename(path.replace(/(?:\/index)?(?:\.[cm]?[jt]sx?)?$/, ''));
+  // Only the last part counts, because the import may begin with an alias.
+  const toName = (path: string): string => posix.basename(toModule(path));
   return candidates.find(
     ({ text }) =>
       serves(text) &&
@@ -181,7 +181,7 @@ ${toStartLine(draft)}
 }
 
 /** Returns the lines of the framework's recipe that the app lacks, with their places. Undefined: it has no such framework. */
-function toAddedLines(draft: Draft, { text }: SourceFile): string | undefined {
+function toAddedLines(draft: Draft, { text }: SourceFile, start: string): string | undefined {
   const matches = [...text.matchAll(CREATES_APP)];
   const match =
     matches.find(([, name]) => name === 'app') ??
@@ -197,8 +197,7 @@ function toAddedLines(draft: Draft, { text }: SourceFile): string | undefined {
 ${imports}
 
 // After the statement in line ${text.slice(0, match.index).split('\n').length}: ${printable(statement)}
-${lines.replaceAll(/^app\b/gm, name)}${toStartLine(draft)}
-`;
+${lines.replaceAll(/^app\b/gm, name)}${start}`;
 }
 
 /** Tools disagree on how a TypeScript file is imported, so do as the app does. */

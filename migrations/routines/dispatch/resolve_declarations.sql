@@ -100,7 +100,7 @@ begin
       else '{}'
     end
   where v.app = v_app and (v.hash = v_hash or v.processes <> '{}');
-  -- Before any job is locked, because this may wait for a commit.
+  -- Before any job is locked, because this may wait for a commit that needs such a job, which would deadlock.
   if leasehold.declare_limits() then
     recheck_ms := 1000;
   end if;

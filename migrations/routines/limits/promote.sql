@@ -64,6 +64,7 @@ begin
   while p_key_ids <> '{}' loop
     v_key_id := p_key_ids[1];
     p_key_ids := array_remove(p_key_ids, v_key_id);
+    -- The shared lock makes a deploy that changes values wait for this commit, so that it sees the check_at chosen here.
     if clock_timestamp() < v_until and pg_try_advisory_xact_lock_shared(leasehold.declared_limits_lock_id())
       and pg_try_advisory_xact_lock(leasehold.limit_lock_id(v_key_id))
     then
@@ -112,7 +113,7 @@ declare
   t leasehold.tickets;
 begin
   perform leasehold.take_limit_checks(p_key_id);
-  -- Only now, because one of those checks may stand for new values.
+  -- set_limit commits its values with a check. If they were read first, that check could be used up with the old ones.
   l := leasehold.limit_of(p_key_id);
   select x.* into k from leasehold.limit_keys x where x.id = p_key_id;
   k.turns := coalesce(k.turns, 0);

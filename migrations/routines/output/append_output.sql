@@ -221,7 +221,7 @@ begin
     select case when t.state in ('begun', 'retrying') then t.until is not null else e.details ->> 'state' not in ('begun', 'retrying') end
     from leasehold.steps t
     where t.job_id = p_job_id and t.name = e.details ->> 'name'
-      -- A replay waits neither for a loser, nor for a race that a retry has reopened.
+      -- A replay waits neither for a loser, nor for a race that a retry has reopened. So it writes the pieces before them again.
       and t.state <> 'withdrawn' and (t.kind <> 'race' or t.position is not null)
   )
   order by e.id desc
