@@ -464,7 +464,9 @@ export function toRef(call: CallContext, job: JobRef): Ref {
   if (typeof job === 'string') return job;
   const { type = '', queue = call.handlers.definition(type)?.queue ?? type } = job;
   requireQueue(call, queue);
-  return { ...job, queue };
+  // After a type has changed its queue, its unique keys also name jobs in the other one, which the token may lack.
+  const { onlyQueues } = call;
+  return { ...job, queue, ...(job.unique_key && onlyQueues && { only_queues: onlyQueues }) };
 }
 
 async function requirePublicRef(call: CallContext, job: Ref): Promise<void> {

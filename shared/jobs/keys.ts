@@ -24,7 +24,7 @@ export type JobKey<J = Definition> =
 export type JobRef<J = unknown> = string | Pick<Enqueued<J>, 'id' | '~job'> | JobKey<J>;
 
 /** A key by the names of `leasehold.find_by_key`. */
-export type Key = { readonly queue: string } & {
+export type Key = { readonly queue: string; readonly only_queues?: readonly string[] } & {
   readonly [Field in 'type' | 'dedup_key' | 'debounce_key' | 'unique_key']?: string | undefined;
 };
 

@@ -61,7 +61,7 @@ begin
   select x.* into j from leasehold.jobs x where x.id = p_job_id;
   perform leasehold.lock_keys(array_remove(array[
     case when j.dedup_key is not null then leasehold.key_lock_id('dedup', p_to, j.dedup_key) end,
-    case when j.unique_key is not null then leasehold.unique_lock_id(p_to, j.type, j.unique_key) end
+    case when j.unique_key is not null then leasehold.unique_lock_id(j.type, j.unique_key) end
   ], null))
   where coalesce(j.dedup_key, j.unique_key) is not null;
   select s.* into r from leasehold.job_state s where s.job_id = p_job_id for no key update skip locked;
@@ -84,6 +84,7 @@ begin
   -- The event comes first, so that behind a shard router the guard of the old queue sees it.
   insert into leasehold.job_events (job_id, type, actor, fencing_token, details)
   values (r.job_id, 'edited', 'code', r.fencing_token, jsonb_build_object('queue', p_to));
+  -- The two queues share their unique keys. But a key that was added to both while that was not known can't stay in both.
   update leasehold.jobs x
   set queue = p_to,
     unique_key = case

@@ -41,7 +41,7 @@ begin
   p_reason := left(p_reason, 1000);
   perform leasehold.lock_keys(array_remove(array[
     case when x.dedup_key is not null then leasehold.key_lock_id('dedup', x.queue, x.dedup_key) end,
-    case when x.unique_key is not null then leasehold.unique_lock_id(x.queue, x.type, x.unique_key) end
+    case when x.unique_key is not null then leasehold.unique_lock_id(x.type, x.unique_key) end
   ], null))
   from leasehold.jobs x
   where x.id = p_job_id;

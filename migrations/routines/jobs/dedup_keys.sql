@@ -40,7 +40,10 @@ begin
   if not exists (select from leasehold.jobs j where j.id = n.id) then
     if n.unique_key is not null then
       -- The lock keeps retention from deleting the job before the caller has read it.
-      select j.id into v_duplicate_id from leasehold.jobs j where j.queue = n.queue and j.type = n.type and j.unique_key = n.unique_key
+      select j.id into v_duplicate_id from leasehold.jobs j
+      where j.type = n.type and j.unique_key = n.unique_key
+        and (j.queue = n.queue or leasehold.shares_unique_keys(j.id, n.queue, leasehold.is_from_code(n.build, n.by_token)))
+      order by j.queue <> n.queue
       for key share;
     end if;
     if n.dedup_key is not null and v_duplicate_id is null then
@@ -109,6 +112,52 @@ begin
   return v_stored;
 end
 $$;
+
+-- leasehold.unique_key_holders: the jobs that have a unique key, and the batches of the items that have it. Those in p_queue come
+-- first. The other parameter is that of leasehold.shares_unique_keys. Internal.
+create or replace function leasehold.unique_key_holders(p_queue text, p_type text, p_key text, p_is_from_code boolean)
+returns table (job_id uuid, item_id uuid, queue text)
+language sql
+stable
+as $$
+  select h.job_id, h.item_id, h.queue
+  from (
+    select j.id, null::uuid, j.queue from leasehold.jobs j where j.type = p_type and j.unique_key = p_key
+    union all
+    select c.job_id, c.id, c.queue from leasehold.collected_items c where c.type = p_type and c.unique_key = p_key
+  ) h (job_id, item_id, queue)
+  where h.queue = p_queue or leasehold.shares_unique_keys(h.job_id, p_queue, p_is_from_code)
+  order by h.queue <> p_queue
+$$;
+
+-- leasehold.shares_unique_keys: whether the unique keys of a stored job also count in another queue. They do if a deploy has
+-- changed the queue of its type, which shows in that one app, and no other, has run the type in these queues. Internal.
+--
+-- The producers of a new version may add jobs before its first worker has declared the new queue. So a queue in which nobody has
+-- run the type counts too, but only for a job from the app's code: otherwise a token for any queue could take the app's keys.
+--   p_is_from_code  whether the app's code asks for p_queue
+create or replace function leasehold.shares_unique_keys(p_job_id uuid, p_queue text, p_is_from_code boolean) returns boolean
+language plpgsql
+stable
+as $$
+begin
+  return exists (
+    select from leasehold.jobs j
+    join leasehold.code_versions v on v.types ->> j.type in (j.queue, p_queue)
+    where j.id = p_job_id
+    having count(distinct v.app) = 1
+      and bool_or(v.types ->> j.type = p_queue or p_is_from_code)
+      and bool_or(v.types ->> j.type = j.queue or leasehold.is_from_code(j.build, j.by_token))
+  );
+end
+$$;
+
+-- leasehold.is_from_code: whether the code of an app has added a job, and not a token or plain SQL. Internal.
+create or replace function leasehold.is_from_code(p_build int, p_by_token boolean) returns boolean
+language sql
+immutable
+parallel safe
+return p_build is not null and p_by_token is not true;
 
 -- leasehold.dedup_problem: why the new job n can neither be a duplicate of the live job r nor replace it, or null. Internal.
 create or replace function leasehold.dedup_problem(n leasehold.new_job, r leasehold.job_state) returns text
@@ -293,13 +342,13 @@ begin
 end
 $$;
 
--- leasehold.unique_lock_id: the id of the lock for a unique key, which belongs to one type of one queue. Internal.
-create or replace function leasehold.unique_lock_id(p_queue text, p_type text, p_key text) returns bigint
+-- leasehold.unique_lock_id: the id of the lock for a unique key, which belongs to a type in all its queues. Internal.
+create or replace function leasehold.unique_lock_id(p_type text, p_key text) returns bigint
 language plpgsql
 immutable
 as $$
 begin
-  return leasehold.key_lock_id('unique', p_queue, p_type || ':' || p_key);
+  return leasehold.key_lock_id('unique', p_type, p_key);
 end
 $$;
 

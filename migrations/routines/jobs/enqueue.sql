@@ -124,7 +124,8 @@ comment on function leasehold.enqueue is 'roles: producer; router: after require
 --              on_duplicate    what to do when a live job has the dedup key. return (default): return that job.
 --                              replace: cancel it and add this one. If it is running, or has recorded a step or a wait, it
 --                              continues, and this one starts after it
---              unique_key      any text of 1 to 200 characters: one job per queue, type and key, until retention deletes it
+--              unique_key      any text of 1 to 200 characters: one job per queue, type and key, until retention deletes it.
+--                              If a deploy changes the queue of the type, its keys count in both
 --              debounce_key, debounce_seconds  the job waits this long, and a later job with the same type and key replaces it
 --              max_wait_seconds  with these: the last job is due no later than this after the first one was added
 --              collect         {"key", "size", "wait_seconds", "in_order"}: the payload is an item of a batch, which the returned

@@ -1,12 +1,14 @@
 -- leasehold.find_by_key: the jobs that hold a key, the newest first. Give one key; p_type belongs to a unique or debounce key.
 -- A unique key has one job, until that is deleted. The other keys have up to two, while they wait or run: see dedup_keys.sql.
+-- If the type has changed its queue, a unique key also finds its job in the other one, unless the list p_only_queues lacks that.
 -- Example: select * from leasehold.find_by_key('orders', p_dedup_key => 'order-17');
 create or replace function leasehold.find_by_key(
   p_queue text,
   p_type text default null,
   p_dedup_key text default null,
   p_debounce_key text default null,
-  p_unique_key text default null
+  p_unique_key text default null,
+  p_only_queues jsonb default null
 )
 returns table (job_id uuid, type text)
 language sql
@@ -16,9 +18,8 @@ set search_path = pg_catalog, pg_temp
 set enable_seqscan = off
 set jit = off
 as $$
-  select j.id, j.type from leasehold.jobs j where j.queue = p_queue and j.type = p_type and j.unique_key = p_unique_key
-  union all
-  select c.job_id, c.type from leasehold.collected_items c where c.queue = p_queue and c.type = p_type and c.unique_key = p_unique_key
+  select h.job_id, p_type from leasehold.unique_key_holders(p_queue, p_type, p_unique_key, true) h
+  where p_only_queues is null or p_only_queues ? h.queue
   union all (
     select s.job_id, (select j.type from leasehold.jobs j where j.id = s.job_id)
     from leasehold.job_state s

@@ -64,7 +64,7 @@ begin
       array_agg(leasehold.key_lock_id('dedup', i.queue, i.dedup_key)) filter (where i.dedup_key is not null)
         || array_agg(leasehold.key_lock_id('dedup', i.queue, leasehold.debounce_dedup_key(i.type, i.debounce_key)))
           filter (where i.debounce_key is not null)
-        || array_agg(leasehold.unique_lock_id(i.queue, i.type, i.unique_key)) filter (where i.unique_key is not null)
+        || array_agg(leasehold.unique_lock_id(i.type, i.unique_key)) filter (where i.unique_key is not null)
         || array_agg(uuid_hash_extended(i.id, 0)) filter (where i.collect is not null)
         || array_agg(hashtextextended(encode(leasehold.collect_group(i.value), 'hex'), 0)) filter (where i.collect -> 'in_order' = 'true')
         as key_locks

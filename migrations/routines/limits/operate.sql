@@ -162,7 +162,7 @@ create or replace function leasehold.stored_limit(p_id text) returns jsonb
 language sql
 stable
 as $$
-  select to_jsonb(x) - 'id' from leasehold.limits x where x.id = p_id
+  select to_jsonb(x) - '{id,has_stale_lists}'::text[] from leasehold.limits x where x.id = p_id
 $$;
 
 -- leasehold.limit_shown_for: for how long after its last use people still see a key with this period. Internal.

@@ -31,23 +31,23 @@ language plpgsql
 as $$
 declare
   v_changed text[];
+  v_is_settled boolean := true;
 begin
-  with changed as (
-    insert into leasehold.limits as x (id, units, per_ms, burst, concurrency)
-    select n.*
-    from (
-      select distinct on (d.key) d.key, l.units, l.per_ms, l.burst, l.concurrency
-      from leasehold.code_versions v, jsonb_each(v.limits -> 'values') d, jsonb_populate_record(null::leasehold.limits, d.value) l
-      where v.processes <> '{}'
-      order by d.key, v.first_seen_at desc
-    ) n
-    on conflict (id) do update set (units, per_ms, burst, concurrency) = (excluded.units, excluded.per_ms, excluded.burst, excluded.concurrency)
-    where (x.units, x.per_ms, x.burst, x.concurrency) is distinct from (excluded.units, excluded.per_ms, excluded.burst, excluded.concurrency)
-    returning x.id
-  )
-  select array_agg(c.id) into v_changed from changed c;
+  insert into leasehold.limits as x (id, units, per_ms, burst, concurrency, has_stale_lists)
+  select distinct on (d.key) d.key, l.units, l.per_ms, l.burst, l.concurrency, true
+  from leasehold.code_versions v, jsonb_each(v.limits -> 'values') d, jsonb_populate_record(null::leasehold.limits, d.value) l
+  where v.processes <> '{}'
+  order by d.key, v.first_seen_at desc
+  on conflict (id) do update
+  set (units, per_ms, burst, concurrency, has_stale_lists) = (excluded.units, excluded.per_ms, excluded.burst, excluded.concurrency, true)
+  where (x.units, x.per_ms, x.burst, x.concurrency) is distinct from (excluded.units, excluded.per_ms, excluded.burst, excluded.concurrency);
+  v_changed := array(select x.id from leasehold.limits x where strpos(x.id, ':') = 0 and x.has_stale_lists);
   -- A promotion that has read the old values may be about to commit a distant check_at. Wait for it, so that its key is seen below.
-  perform pg_advisory_xact_lock(leasehold.declared_limits_lock_id()) where v_changed is not null;
+  -- If it is part of an app's transaction that stays open, the next call looks at the lists again.
+  if v_changed <> '{}' then
+    v_is_settled := leasehold.wait_for_promotions();
+    update leasehold.limits x set has_stale_lists = false where x.id = any (v_changed) and v_is_settled;
+  end if;
 
   -- A deploy has taken the limit from a type, or has removed the limit. Its backlog need not wait any longer.
   with unlimited as (
@@ -74,7 +74,21 @@ begin
   select u.key_id, null from unlimited u
   union
   select f.key_id, f.flow_id from leasehold.flows_to_resume(null) f;
-  return found;
+  return found or not v_is_settled;
+end
+$$;
+
+-- leasehold.wait_for_promotions: waits until those in progress have ended, and keeps new ones out until the commit. Returns false
+-- if that takes more than a moment, because no list moves meanwhile, and no process can start. Internal.
+create or replace function leasehold.wait_for_promotions() returns boolean
+language plpgsql
+set lock_timeout = '250ms'
+as $$
+begin
+  perform pg_advisory_xact_lock(leasehold.declared_limits_lock_id());
+  return true;
+exception
+  when lock_not_available then return false;
 end
 $$;
 

@@ -150,7 +150,10 @@ test('a queue cannot be deleted while running code declares its settings', async
 
 const FAST = { units: 100, per: '1 s' } as const;
 
-test('a deploy that raises a limit reaches a list that is just being formed', async () => {
+test.each([
+  ['that is just being formed', false],
+  ['whose transaction outlasts the deploy', true],
+])('a deploy that raises a limit reaches a list %s', async (_title, outlastsDeploy) => {
   const { jobs } = await createSpent();
   const client = await begin();
   const { id } = await jobs.enqueue(plain, undefined, { tx: client });
@@ -161,7 +164,7 @@ test('a deploy that raises a limit reaches a list that is just being formed', as
   const next = createApp([defineJob({ type: 'plain', limit: faster, run })], [faster]);
   let isDeploying = true;
   const deployed = next.jobs.runDue().finally(() => (isDeploying = false));
-  await untilBlocked(db.pool, () => Number(isDeploying));
+  await (outlastsDeploy ? deployed : untilBlocked(db.pool, () => Number(isDeploying)));
   await client.query('commit');
   await deployed;
   await next.pass('1 s', 2);

@@ -268,6 +268,35 @@ describe.each([{ name: 'shop' }, {}])('after a change of queue, in the app %j', 
     expect(await isClosed()).toBe(false);
   });
 
+  test.each([
+    ['a job', {}],
+    ['an item', { collect: { size: 1, wait: '1 s' } }],
+  ] as const)('the unique key of %s counts in both queues', async (kind, options) => {
+    const type = `book-${kind.split(' ')[1]}-${'name' in name}`;
+    const [before, after] = ['old', 'new'].map((queue) =>
+      defineJob({ type, queue, ...options, run: () => 1 } as Parameters<typeof defineJob>[0]),
+    ) as [Job, Job];
+    const [old, app] = [deploy([before], name), deploy([after], name)];
+    const ended = await old.enqueue(before, null, { uniqueKey: 'ended' });
+    await old.runDue();
+    const waiting = await old.enqueue(before, null, { uniqueKey: 'waiting' });
+    // No worker of the new version has declared its queue yet.
+    const early = await app.enqueue(after, null, { uniqueKey: 'early' });
+
+    const expectDuplicates = async () => {
+      for (const [uniqueKey, { id }] of Object.entries({ ended, waiting, early }))
+        for (const job of [before, after]) {
+          const added = await app.enqueue(job, null, { uniqueKey });
+          expect(added).toMatchObject({ id, outcome: 'duplicate' });
+          expect(await app.get({ job, uniqueKey })).toMatchObject({ id });
+        }
+    };
+    await expectDuplicates();
+    await endOtherVersions();
+    await app.runDue();
+    await expectDuplicates();
+  });
+
   test('the jobs of an ordering key run one after another in both queues', async () => {
     const ran: number[] = [];
     const [began, mayEnd] = [Promise.withResolvers<void>(), Promise.withResolvers<void>()];
@@ -309,6 +338,46 @@ describe.each([{ name: 'shop' }, {}])('after a change of queue, in the app %j', 
     );
     expect(shared.rowCount).toBe(0);
   });
+});
+
+test('two apps that run a type in different queues have their own unique keys', async () => {
+  const apps = ['shop', 'office'].map((name) => {
+    const job = defineJob({ type: 'greet', queue: name, run: () => 1 });
+    return { job, jobs: deploy([job], { name }) };
+  });
+  for (const { jobs } of apps) await jobs.runDue();
+  for (const { job, jobs } of apps)
+    expect(await jobs.enqueue(job, null, { uniqueKey: 'ada' })).toMatchObject({
+      outcome: 'created',
+    });
+});
+
+test('a token for another queue can neither take nor reach the unique keys of a type', async () => {
+  const job = defineJob({ type: 'bonus', run: () => 1 });
+  const app = deploy([job]);
+  await app.runDue();
+  const { fetch } = deploy([], {
+    access: () => ({ name: 'eve', scopes: ['enqueue', 'signal'], queues: ['other'] }),
+  });
+  const post = async (path: string, body: object) =>
+    await fetch(
+      new Request(`http://localhost/leasehold/v1/${path}`, {
+        method: 'POST',
+        headers: { 'content-type': 'application/json', 'sec-fetch-site': 'same-origin' },
+        body: JSON.stringify(body),
+      }),
+    ).then((response) => response.json());
+  const toKey = (key: string) => ({ queue: 'other', type: 'bonus', unique_key: key });
+  const created = { outcome: 'created' };
+
+  expect(await post('jobs', { ...toKey('ada'), payload: null })).toMatchObject(created);
+  expect(await app.enqueue(job, null, { uniqueKey: 'ada' })).toMatchObject(created);
+
+  await app.enqueue(job, null, { uniqueKey: 'bob' });
+  expect(await post('jobs/signal', { job: toKey('bob'), name: 'go' })).toMatchObject({
+    outcome: 'not_found',
+  });
+  expect(await post('jobs', { ...toKey('bob'), payload: null })).toMatchObject(created);
 });
 
 test('in a rollback, limits hold at once, and a schedule that has to wait is logged', async () => {

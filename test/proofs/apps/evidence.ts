@@ -74,8 +74,6 @@ export interface StoredJob {
   readonly parentId: string | null;
   readonly orderingKey: string | null;
   readonly dedupKey: string | null;
-  /** It has moved to a queue in which another job had its unique key already (docs/run/versioning.md). */
-  readonly hasLostUniqueKey: boolean;
   readonly events: readonly JobEvent[];
   /** The names of its open waits. */
   readonly waits: readonly string[];
@@ -105,13 +103,11 @@ export interface JobEvent {
 
 /** Reads the tables, because the API has neither one order for the events of all jobs, nor times finer than a millisecond. */
 export async function readJobs(pool: pg.Pool, plan: Plan): Promise<StoredJob[]> {
-  const { rows } = await pool.query<
-    Omit<StoredJob, 'planned' | 'hasLostUniqueKey'> & { uniqueKey: string | null }
-  >({
+  const { rows } = await pool.query<Omit<StoredJob, 'planned'>>({
     name: 'jobs',
     text: `
       select j.id, j.queue, j.type, coalesce(j.payload ->> 'name', j.id::text) as name, j.origin ->> 'parent_id' as "parentId",
-        j.ordering_key as "orderingKey", j.dedup_key as "dedupKey", j.unique_key as "uniqueKey", j.max_attempts as "maxAttempts",
+        j.ordering_key as "orderingKey", j.dedup_key as "dedupKey", j.max_attempts as "maxAttempts",
         array(select s.job_id from leasehold.job_state s where s.dedup_key = j.dedup_key order by 1) as rivals,
         array(select t.name from leasehold.steps t where t.job_id = j.id and t.state = 'open') as waits,
         (select coalesce(json_agg(json_build_object(
@@ -121,22 +117,12 @@ export async function readJobs(pool: pg.Pool, plan: Plan): Promise<StoredJob[]> 
          from leasehold.job_events e where e.job_id = j.id) as events
       from leasehold.jobs j where j.type <> 'leasehold.question' order by j.created_at, j.id`,
   });
-  return rows.map((row) => {
-    const planned =
-      row.type.includes('.on') || row.type === 'digest' ? undefined : getJob(plan, row.name);
-    return {
-      ...row,
-      queue: row.queue.replace(OLD_PREFIX, ''),
-      isInOldQueue: row.queue.startsWith(OLD_PREFIX),
-      planned,
-      hasLostUniqueKey:
-        row.uniqueKey === null &&
-        row.events.some(({ type, details }) => type === 'edited' && details?.queue) &&
-        rows.some(
-          ({ type, uniqueKey }) => type === row.type && uniqueKey === planned?.options.uniqueKey,
-        ),
-    };
-  });
+  return rows.map((row) => ({
+    ...row,
+    queue: row.queue.replace(OLD_PREFIX, ''),
+    isInOldQueue: row.queue.startsWith(OLD_PREFIX),
+    planned: row.type.includes('.on') || row.type === 'digest' ? undefined : getJob(plan, row.name),
+  }));
 }
 
 export async function readEvidence(

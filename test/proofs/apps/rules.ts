@@ -427,7 +427,7 @@ function* checkOrderAndLimits(evidence: Evidence): Iterable<string> {
     const { concurrency, rateLimit, maxAttempts } = plan.queues[queue];
     const places = getKeyConcurrency(plan, queue);
     const inBoth = jobs.filter((job) => job.queue === queue);
-    // While a type changes its queue, each queue has its own limits and keys. They share only the order (docs/run/versioning.md).
+    // While a type changes its queue, each queue has its own limits and dedup keys (docs/run/versioning.md).
     for (const inQueue of [true, false].map((isOld) => inBoth.map((job) => getPart(job, isOld)))) {
       yield* checkConcurrency(`queue ${queue}`, inQueue, concurrency);
       yield* checkRate(`queue ${queue}`, inQueue, rateLimit);
@@ -455,7 +455,7 @@ function* checkOrderAndLimits(evidence: Evidence): Iterable<string> {
   for (const name of evidence.schedules) yield `the schedule ${name} has outlived its cron line`;
   const unique = jobs.flatMap((job) => {
     const key = job.planned?.options.uniqueKey;
-    return key ? [`${wasInOldQueue(job, 0) ? OLD_PREFIX : ''}${job.type} ${key}`] : [];
+    return key ? [`${job.type} ${key}`] : [];
   });
   for (const key of unique) if (count(unique, key) > 1) yield `two jobs have the unique key ${key}`;
   yield* checkPermits(evidence);

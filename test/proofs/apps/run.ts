@@ -561,8 +561,7 @@ function findHolds(run: Run, job: StoredJob): Hold[] {
     run.plan.signalsByKey === true &&
     !findAction(planned, 'waitFor')?.isEvent &&
     getExclusiveKeys(run.plan, [planned.name]).length > 0 &&
-    !job.isInOldQueue &&
-    !job.hasLostUniqueKey &&
+    (!job.isInOldQueue || job.dedupKey === null) &&
     job.rivals.every((rival) => rival === id);
   return hold('signal', () => (isByKey ? replyByKey : reply)(run, planned.name, id));
 }

@@ -10,7 +10,7 @@
  * - No job stalls: it rests only for waits and backoffs that are not over. The exception is a crash in code outside of steps.
  * - The job succeeds, or dies of what its handler has thrown, or of crashes.
  * - What the handler streams outside of steps appears once. That does not hold if parallel branches also read outside of steps
- *   (docs/internals/steps.md), and a Retry can double a piece. So there the proof only counts the misses.
+ *   (docs/internals/steps.md), so there the proof only counts the misses.
  *
  * `steps/program.ts` draws the handlers, `steps/handler.ts` runs them, and `steps/trial.ts` is all around them. A seed fixes these,
  * apart from the jitter of a backoff and the races for a lock.

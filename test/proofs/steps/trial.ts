@@ -248,9 +248,6 @@ export class Trial {
       if (times === 1) continue;
       if (sumReadMs(this.#program) > 0)
         witness.counts['programs with reads, and a piece lost or doubled'] = 1;
-      // A Retry deletes rows, by which a replay knows what it has written before.
-      else if (witness.isMended && times > 1)
-        witness.counts['programs with a Retry, and a piece doubled'] = 1;
       else witness.fault(`stream: ${word} appears ${times} times`);
     }
     for (const name of witness.runs.keys()) {
