@@ -323,6 +323,21 @@ test.for([
   },
 );
 
+test.for([
+  ['src/admin.ts', "import type { App } from './web/app';"],
+  ['src/admin.ts', "import app from './admin/app';"],
+  ['src/admin.ts', "import app from 'firebase/admin/app';"],
+  ['src/metrics.ts', "import app from './web/app';"],
+] as const)('the worker does not start in %s, which has: %s', async ([path, line]) => {
+  const app = createFolder(['express'], {
+    'src/web/app.ts': "import express from 'express';\nconst app = express();",
+    [path]: `${line}\nserver.listen(9000);`,
+  });
+  const { output } = await app.init();
+  expect(output).toContain('void jobs.start()');
+  expect(output).not.toContain(`by hand: ${path}`);
+});
+
 test('init follows a .env that has its own names for the database and the port', async () => {
   const app = createFolder(['express', 'pg'], {
     '.env': 'DB_HOST=localhost\nREDIS_PORT=6379\nFTP_HOST=a\nFTP_PORT=21\nSHOP_PORT=4100',
@@ -462,6 +477,12 @@ export default {
     ['astro'],
     { 'tsconfig.json': '{ "compilerOptions": { "checkJs": true } }' },
     /middleware\.js\n +\/\/ @ts-nocheck/,
+  ],
+  [
+    'checkJs and a linter',
+    ['astro', 'typescript-eslint'],
+    { 'tsconfig.json': '{ "compilerOptions": { "checkJs": true } }' },
+    /middleware\.js\n +\/\/ eslint-disable-next-line \S+ban-ts-comment\n +\/\/ @ts-nocheck/,
   ],
   [
     'POSTGRES_URL',

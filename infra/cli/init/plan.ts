@@ -225,9 +225,14 @@ function fitCheckJs(draft: Draft): void {
     readText(join(draft.folder, name)),
   );
   if (!/^[^/\n]*"checkJs":\s*true/m.test(configs.join('\n'))) return;
+  // Its recommended rules forbid the comment. But without it, ESLint rejects the name of the rule.
+  const isLinted = ['typescript-eslint', '@typescript-eslint/eslint-plugin'].some((name) =>
+    getRange(draft, name),
+  );
+  const head = `${isLinted ? '// eslint-disable-next-line @typescript-eslint/ban-ts-comment\n' : ''}// @ts-nocheck\n`;
   draft.files = draft.files.map(({ path, text }) => ({
     path,
-    text: path.endsWith('js') && !findFile(draft.folder, path) ? `// @ts-nocheck\n${text}` : text,
+    text: path.endsWith('js') && !findFile(draft.folder, path) ? head + text : text,
   }));
 }
 

@@ -23,7 +23,8 @@ const SERVES = /^export default \{|\bserve(?:<.*>)?\(/m;
 /** A worker's health check and a queue's dashboard are servers too, but on another port or path. */
 const SIDE_SERVER = /worker|bull|health|metrics/i;
 const LISTENS = /\.listen\(|\b(?:Bun|Deno)\.serve\(|\bserve\(\{/;
-const IMPORTS = /\b(?:from |import\(|require\()['"]([^'"]*\/[^'"]+)['"]/g;
+const IMPORTS = /\b(?:from |import\(|require\()['"]([^'"]+)['"]/g;
+const TYPE_IMPORTS = /^import type [^'"]*['"].*/gm;
 /** Test runners that don't set NODE_ENV, each with a condition that is false under it. */
 const OUTSIDE_TESTS = [
   [/\b(?:mocha|jasmine)\b/, "!('describe' in globalThis)"],
@@ -114,12 +115,18 @@ ${toStartLine(draft)}
 function findEntry(own: SourceFile, candidates: readonly SourceFile[]): SourceFile | undefined {
   const serves = (text: string): boolean => LISTENS.test(text) || SERVES.test(text);
   if (serves(own.text)) return undefined;
-  // Only the last part counts, because the import may begin with an alias.
-  const toName = (path: string): string => posix.basename(toModule(path));
   return candidates.find(
-    ({ text }) =>
-      serves(text) &&
-      [...text.matchAll(IMPORTS)].some(([, from = '']) => toName(from) === toName(own.path)),
+    (file) => serves(file.text) && !SIDE_SERVER.test(file.path) && importsModule(file, own.path),
+  );
+}
+
+/** An alias, such as `@/` or `#`, may stand for any folder, so there only the rest of the path counts. */
+function importsModule({ path, text }: SourceFile, target: string): boolean {
+  return [...text.replaceAll(TYPE_IMPORTS, '').matchAll(IMPORTS)].some(([, from = '']) =>
+    from.startsWith('.')
+      ? toModule(posix.join(posix.dirname(path), from)) === toModule(target)
+      : /[/#]/.test(from) &&
+        `/${toModule(target)}`.endsWith(`/${toModule(from.replace(/^(?:[^/]*\/|#)/, ''))}`),
   );
 }
 
