@@ -6,7 +6,8 @@
 --
 -- A job keeps its id, time, attempts, steps and keys. These jobs stay for a later call:
 --   - one that is running or locked, or waits for the job that it has replaced
---   - one whose dedup key a live job of the new queue has
+--   - one whose dedup key a live job of the new queue has. But if that job waits for the old queue in its ordering key, neither
+--     would ever run, so the old job moves without its dedup key
 --   - those that come after such a job in their ordering key. The jobs of a tenant have no order
 -- Safe to repeat. Example: select leasehold.move_jobs('email.send', 'default', 'emails');
 create or replace function leasehold.move_jobs(p_type text, p_from text, p_to text) returns int
@@ -57,6 +58,8 @@ as $$
 declare
   j leasehold.jobs;
   r leasehold.job_state;
+  -- Null: no job of the new queue has the dedup key.
+  v_holder_waits boolean;
 begin
   select x.* into j from leasehold.jobs x where x.id = p_job_id;
   perform leasehold.lock_keys(array_remove(array[
@@ -73,9 +76,16 @@ begin
       when lock_not_available then return false;
     end;
   end if;
+  select bool_and(s.lane = leasehold.lane('parked') and exists (
+    select from leasehold.job_state o, leasehold.queues q
+    where o.queue = p_from and o.ordering_key = s.ordering_key and q.name = p_to and q.key_mode = 'ordered'
+  ))
+  into v_holder_waits
+  from leasehold.job_state s
+  where s.queue = p_to and s.dedup_key = r.dedup_key;
   if r.queue is distinct from p_from or r.after_job_id is not null
     or r.lane = any (leasehold.lanes('leased', 'with_person')) and r.run_at > clock_timestamp()
-    or exists (select from leasehold.job_state s where s.queue = p_to and s.dedup_key = r.dedup_key)
+    or not v_holder_waits
   then
     return false;
   end if;
@@ -87,6 +97,7 @@ begin
   -- The two queues share their unique keys. But a key that was added to both while that was not known can't stay in both.
   update leasehold.jobs x
   set queue = p_to,
+    dedup_key = case when v_holder_waits is null then x.dedup_key end,
     unique_key = case
       when not exists (select from leasehold.jobs o where o.queue = p_to and o.type = j.type and o.unique_key = j.unique_key) then j.unique_key
     end
@@ -100,6 +111,7 @@ begin
   update leasehold.job_tags t set queue = p_to where t.tag = any (j.tags) and t.job_id = j.id;
   update leasehold.job_state s
   set queue = p_to,
+    dedup_key = case when v_holder_waits is null then s.dedup_key end,
     lane = case
       when r.ordering_key is null or r.lane not between leasehold.lane('urgent') and leasehold.lane('low') then r.lane
       -- A job that has begun keeps its turn in an ordering key. Fair scheduling counts per queue, so there it must wait again.

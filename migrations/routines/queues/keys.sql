@@ -31,7 +31,7 @@ begin
   if r.ordering_key is not null then
     perform leasehold.check_key_at_commit('ordering', r.queue, r.ordering_key, p_actor);
   end if;
-  if r.replaced_by is not null then
+  if r.replaced_by is not null and r.dedup_key is not null then
     perform leasehold.check_key_at_commit('dedup', r.queue, r.dedup_key, p_actor);
   end if;
 end

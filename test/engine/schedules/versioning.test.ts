@@ -340,6 +340,30 @@ describe.each([{ name: 'shop' }, {}])('after a change of queue, in the app %j', 
   });
 });
 
+test.each([
+  ['the same ordering key', ['a'], ['a']],
+  ['crossed ordering keys', ['a', 'b'], ['b', 'a']],
+])(
+  'old and new jobs with one dedup key and %s do not wait for each other',
+  async (_title, oldKeys, newKeys) => {
+    const ran: string[] = [];
+    const [before, after] = ['old', 'new'].map((queue) =>
+      defineJob({ type: 'sync', queue, run: () => void ran.push(queue) }),
+    ) as [Job, Job];
+    const [old, app] = [deploy([before]), deploy([after])];
+    await old.runDue();
+    for (const [at, orderingKey] of oldKeys.entries())
+      await old.enqueue(before, null, { orderingKey, dedupKey: `sync ${at}` });
+    const ids: string[] = [];
+    for (const [at, orderingKey] of newKeys.entries())
+      ids.push((await app.enqueue(after, null, { orderingKey, dedupKey: `sync ${at}` })).id);
+    await endOtherVersions();
+    for (const _tick of newKeys) await app.runDue();
+    expect(ran).toHaveLength(oldKeys.length + newKeys.length);
+    for (const id of ids) expect(await getState(id)).toBe('succeeded');
+  },
+);
+
 test('two apps that run a type in different queues have their own unique keys', async () => {
   const apps = ['shop', 'office'].map((name) => {
     const job = defineJob({ type: 'greet', queue: name, run: () => 1 });

@@ -561,7 +561,8 @@ function findHolds(run: Run, job: StoredJob): Hold[] {
     run.plan.signalsByKey === true &&
     !findAction(planned, 'waitFor')?.isEvent &&
     getExclusiveKeys(run.plan, [planned.name]).length > 0 &&
-    (!job.isInOldQueue || job.dedupKey === null) &&
+    // If a new job with its dedup key waits for it, it moves without that key (docs/run/versioning.md).
+    (job.dedupKey !== null || 'uniqueKey' in toKey(run.plan, planned.name)) &&
     job.rivals.every((rival) => rival === id);
   return hold('signal', () => (isByKey ? replyByKey : reply)(run, planned.name, id));
 }
