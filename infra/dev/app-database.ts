@@ -90,10 +90,16 @@ export function findAppDatabase(folder: string, env: NodeJS.ProcessEnv): AppData
         !known.includes(one) && known.some(({ url }) => url && identify(url) === identify(one.url)),
     ),
   ];
+  const local = names[0] && isLocal(names[0].url) ? names[0] : undefined;
+  // An app that names its database in parts gets a URL with the same values.
+  const isPartOfUrl = ({ name, url }: Setting): boolean =>
+    local !== undefined && HOST_NAME.test(name) && isLoopback(url);
   return {
     names,
-    local: names[0] && isLocal(names[0].url) ? names[0] : undefined,
-    others: settings.filter((one) => one.url && !names.includes(one)).map(({ label }) => label),
+    local,
+    others: settings
+      .filter((one) => one.url && !names.includes(one) && !isPartOfUrl(one))
+      .map(({ label }) => label),
     hasRemote: all.some(({ url }) => url && !isLocal(url) && !isLoopback(url)),
   };
 }

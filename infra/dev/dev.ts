@@ -265,7 +265,7 @@ export function guessPort({ command, folder, env }: Omit<DevOptions, 'print'>): 
   // Next.js chooses its port before it reads .env.
   const files = /\bnext\b/.test(text)
     ? []
-    : ['.env', ...(text.match(/\S+\.[cm]?[jt]sx?\b/g) ?? MAIN_FILES)];
+    : ['.env.local', '.env', ...(text.match(/\S+\.[cm]?[jt]sx?\b/g) ?? MAIN_FILES)];
   const code = files
     .map(read)
     .join('\n')

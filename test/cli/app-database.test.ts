@@ -79,7 +79,7 @@ test('the command gets the local database of .env, also in place of a real DIREC
   const db = await createTestDatabase();
   onTestFinished(() => db.drop());
   const folder = createFolder({
-    '.env': `POSTGRES_URL=${db.pgUrl}\nDIRECT_URL=${REAL}\nSTATS=${REAL}2`,
+    '.env': `POSTGRES_URL=${db.pgUrl}\nDIRECT_URL=${REAL}\nSTATS=${REAL}2\nDB_HOST=localhost`,
   });
   const command = ['/bin/sh', '-c', 'echo "$DATABASE_URL $POSTGRES_URL $DIRECT_URL" > seen'];
   let output = '';
@@ -88,7 +88,7 @@ test('the command gets the local database of .env, also in place of a real DIREC
   expect(new URL(url).pathname).toBe(new URL(db.pgUrl).pathname);
   expect(others).toEqual([url, url]);
   expect(output).toContain('STATS in .env is left as it is');
-  expect(output).not.toContain('secret');
+  expect(output).not.toMatch(/secret|DB_HOST/);
 });
 
 test('if the local database is down, dev takes no other one', async () => {

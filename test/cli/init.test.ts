@@ -1,4 +1,5 @@
 /** What `leasehold init` writes, and what it leaves alone. test/hosts/recipes/first-job.alone.test.ts runs the apps. */
+import { spawnSync } from 'node:child_process';
 import {
   mkdirSync,
   mkdtempSync,
@@ -343,7 +344,38 @@ test('init follows a .env that has its own names for the database and the port',
     '.env': 'DB_HOST=localhost\nREDIS_PORT=6379\nFTP_HOST=a\nFTP_PORT=21\nSHOP_PORT=4100',
     'web.js': 'const web = express();',
   });
-  expect((await app.init()).output).toMatch(/set DATABASE_URL in \.env\.\n[^]*localhost:4100/);
+  expect((await app.init()).output).toMatch(
+    /Beside DB_HOST in \.env,(?![^]*empty database)[^]*localhost:4100/,
+  );
+});
+
+test('the port in .env.local wins over the default in the code', async () => {
+  const app = createFolder(['express'], {
+    '.env.local': 'PORT=4200',
+    'src/server.js': 'const app = express();\napp.listen(process.env.PORT ?? 3000);',
+  });
+  expect((await app.init()).output).toContain('localhost:4200');
+});
+
+test("the new files pass the check of the app's Prettier, and its own files stay", async () => {
+  const own = { 'src/app.module.ts': 'export   const a = 1', '.prettierrc': '{ "semi": false }' };
+  const app = createFolder(['@nestjs/core', 'prettier'], own);
+  mkdirSync(join(app.folder, 'node_modules'));
+  const prettier = join(app.folder, 'node_modules/prettier');
+  symlinkSync(join(ROOT, 'node_modules/prettier'), prettier);
+  expect((await app.init()).output).toContain('Your Prettier formats the new files.');
+  const check = [join(prettier, 'bin/prettier.cjs'), '--list-different', 'src'];
+  const { stdout } = spawnSync(process.execPath, check, { cwd: app.folder, encoding: 'utf8' });
+  expect(stdout).toBe('src/app.module.ts\n');
+});
+
+test('a formatter that fails leaves the new files, and init says so', async () => {
+  const app = createFolder(['next', 'prettier'], {
+    'node_modules/prettier/package.json': '{ "bin": "missing.js" }',
+  });
+  const { code, output } = await app.init();
+  expect([code, output]).toEqual([0, expect.stringContaining('Prettier has failed')]);
+  expect(app.read()).toHaveProperty(['lib/jobs.js']);
 });
 
 const installed = (name: string, version: string): Files => ({
@@ -447,6 +479,7 @@ export default {
   ['cached pages', ['next'], { 'sync.ts': "revalidatePath('/')" }, /call them through a route/],
   ['Neon over HTTP', ['next'], { 'db.ts': 'neon(url)' }, /in db\.ts:\n.*\n.*fetchEndpoint/],
   ['only the API of Supabase', ['next', '@supabase/supabase-js'], {}, /need a connection string/],
+  ['drizzle-kit without pg', ['next', 'drizzle-kit', 'postgres'], {}, /NODE_EXTRA_CA_CERTS/],
   ['a middleware', ['next'], { 'middleware.ts': '' }, /If middleware\.ts redirects/],
   [
     'a folder jobs/',

@@ -1,6 +1,6 @@
 /** What `init` finds out about an app: its packages, its package manager, its database and its way to import. */
 import { existsSync } from 'node:fs';
-import { dirname, join, relative } from 'node:path';
+import { dirname, join, relative, resolve } from 'node:path';
 
 import { findAppDatabase, HOST_NAME, readText } from '../../dev/app-database.ts';
 import { findWorkspace, readJsonFile, ROOT } from '../../dev/state-folder.ts';
@@ -21,6 +21,38 @@ const PEERS = [
   ['@vercel/queue', '0.11.0', 'leasehold/vercel-queues'],
 ] as const;
 
+/** The package of a formatter, its name, its program, and the arguments with which it rewrites files. */
+const FORMATTERS = [
+  // `check` also sorts the imports.
+  ['@biomejs/biome', 'Biome', 'biome', ['check', '--write', '--linter-enabled=false']],
+  ['oxfmt', 'Oxfmt', 'oxfmt', []],
+  ['prettier', 'Prettier', 'prettier', ['--write']],
+] as const;
+
+export interface Formatter {
+  readonly name: string;
+  /** The path of a script for Node. */
+  readonly program: string;
+  readonly args: readonly string[];
+}
+
+/** Many apps check their format in CI, which new files in our style would fail. In a monorepo, the top often has the tool. */
+export function findFormatter({ folder }: Draft): Formatter | undefined {
+  for (const one of [folder, findWorkspace(folder)]) {
+    const manifest = readJsonFile<Manifest>(join(one, 'package.json')) ?? {};
+    for (const [tool, name, command, args] of FORMATTERS) {
+      const home = [one, findWorkspace(folder)]
+        .map((place) => resolve(place, 'node_modules', tool))
+        .find((path) => existsSync(path));
+      if (home === undefined || !getRange({ manifest }, tool)) continue;
+      const { bin } = readJsonFile<Manifest>(join(home, 'package.json')) ?? {};
+      const script = typeof bin === 'string' ? bin : bin?.[command];
+      if (script !== undefined) return { name, program: join(home, script), args };
+    }
+  }
+  return undefined;
+}
+
 export function findManager({ folder }: Draft): string {
   for (const one of [folder, findWorkspace(folder)]) {
     const named = readJsonFile<Manifest>(join(one, 'package.json'))?.packageManager;
@@ -38,7 +70,7 @@ export function findRunner({ folder }: Draft): string {
 }
 
 /** Returns the range that the app asks for. Packages that only others have brought along don't count. */
-export function getRange({ manifest }: Draft, name: string): string | undefined {
+export function getRange({ manifest }: Pick<Draft, 'manifest'>, name: string): string | undefined {
   return manifest.dependencies?.[name] ?? manifest.devDependencies?.[name];
 }
 
@@ -97,7 +129,8 @@ export function listPrerequisites(draft: Draft): string[] {
   );
   const { names, local, others, hasRemote } = findAppDatabase(draft.folder, {});
   const [host = '', place = 'your shell'] = others[0]?.split(' in ') ?? [];
-  if (names.length === 0 && others.length === 1 && HOST_NAME.test(host))
+  const isInParts = names.length === 0 && others.length === 1 && HOST_NAME.test(host);
+  if (isInParts)
     notes.push(
       `Your app names its database in parts, and jobs need one URL. Beside ${host} in ${place}, add this line with the same values. Special characters in the password must be %-encoded.
     DATABASE_URL=postgres://<user>:<password>@<host>:<port>/<database>`,
@@ -113,7 +146,7 @@ export function listPrerequisites(draft: Draft): string[] {
     notes.push(
       `"leasehold dev" uses your local database (${local.label}), and adds the schema "leasehold" to it. Start that database first.`,
     );
-  else if (names.length > 0 || USES_POSTGRES.some((name) => getRange(draft, name)))
+  else if (!isInParts && (names.length > 0 || USES_POSTGRES.some((name) => getRange(draft, name))))
     notes.push(
       `"leasehold dev" gives your app a new, empty database, without your tables or extensions such as vector. To use your own local one, set ${names[0]?.name ?? 'DATABASE_URL'} in ${file}.`,
     );

@@ -1,4 +1,5 @@
 /** `leasehold init`: shows the plan (plan.ts), asks, writes the files, and says what to type next. */
+import { spawnSync } from 'node:child_process';
 import { mkdirSync, writeFileSync } from 'node:fs';
 import { dirname, join } from 'node:path';
 
@@ -6,7 +7,10 @@ import { guessPort } from '../../dev/dev.ts';
 import type { Cli } from '../cli.ts';
 import { rejected, usageError } from '../errors.ts';
 import { printable } from '../terminal.ts';
+import type { Formatter } from './app.ts';
 import { planInit } from './plan.ts';
+
+const FORMAT_TIMEOUT_MS = 30_000;
 
 export async function init(cli: Cli, { yes }: { readonly yes?: boolean }): Promise<void> {
   const { folder, env, ask, out, err } = cli.terminal;
@@ -16,7 +20,7 @@ export async function init(cli: Cli, { yes }: { readonly yes?: boolean }): Promi
     return cli.print({ changes: [] }, () => text);
   }
 
-  const { stack, changes, command, route, notes } = plan;
+  const { stack, changes, formatter, command, route, notes } = plan;
   const shown = changes.map(({ action, path, text, summary = text }) => {
     const title = cli.paint(`${action}: ${path}`, action === 'create' ? 'green' : 'yellow');
     return `${title}\n${summary.replaceAll(/^(?=.)/gm, '    ')}`;
@@ -36,6 +40,9 @@ export async function init(cli: Cli, { yes }: { readonly yes?: boolean }): Promi
     mkdirSync(dirname(join(folder, path)), { recursive: true });
     writeFileSync(join(folder, path), text, { flag: action === 'create' ? 'wx' : 'w' });
   }
+  const created = changes.filter(({ action }) => action === 'create').map(({ path }) => path);
+  if (formatter && created.length > 0 && !format(folder, formatter, created))
+    err(`${formatter.name} has failed, so format the new files yourself.\n`);
 
   const port = guessPort({ command: command.split(' -- ')[1]?.split(' ') ?? [], folder, env });
   const signUp = `curl localhost:${port}${route} -H 'content-type: application/json' -d '{"email":"ada@example.com"}'`;
@@ -49,4 +56,9 @@ Add a job, in a second terminal:
 After "Welcome", the job sleeps. Stop your app with Ctrl-C, and start it again: the job goes on.
 `,
   );
+}
+
+function format(folder: string, { program, args }: Formatter, paths: readonly string[]): boolean {
+  const options = { cwd: folder, stdio: 'ignore', timeout: FORMAT_TIMEOUT_MS } as const;
+  return spawnSync(process.execPath, [program, ...args, ...paths], options).status === 0;
 }

@@ -16,6 +16,7 @@ import type { ParseError } from 'jsonc-parser';
 import { findAppDatabase, readText } from '../../dev/app-database.ts';
 import { rejected, usageError } from '../errors.ts';
 import {
+  findFormatter,
   findImportStyle,
   findManager,
   findPage,
@@ -27,6 +28,7 @@ import {
   readInstalled,
   toModule,
 } from './app.ts';
+import type { Formatter } from './app.ts';
 import { detectStack, findRecipe, isOnlyWorkspace, readWranglerBlocks } from './recipes.ts';
 import type { Draft, Manifest, SourceFile } from './recipes.ts';
 import { fitServer } from './server.ts';
@@ -44,6 +46,8 @@ export interface Change {
 export interface Plan {
   readonly stack: string;
   readonly changes: readonly Change[];
+  /** The app's own, which formats the files that are created. */
+  readonly formatter: Formatter | undefined;
   /** Starts the app in development. */
   readonly command: string;
   /** The path of the route that adds the first job. */
@@ -128,12 +132,15 @@ export function planInit(folder: string): Plan | { readonly setUpIn: string } {
   const changes = [...draft.files.map((file) => toChange(draft, file)), ...edits];
   for (const { path } of changes) checkInside(draft, path);
   const fullRoute = posix.join('/', findNestPrefix(draft), route);
+  const formatter = findFormatter(draft);
   return {
     stack: draft.stack,
     changes,
+    formatter,
     command: draft.command.replace('npx', findRunner(draft)),
     route: fullRoute,
     notes: [
+      ...(formatter ? [`Your ${formatter.name} formats the new files.`] : []),
       ...listPrerequisites(draft),
       ...draft.notes,
       ...listServiceNotes(draft),

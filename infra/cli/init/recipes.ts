@@ -99,6 +99,7 @@ export interface Manifest {
   readonly scripts?: Readonly<Record<string, string>>;
   readonly version?: string;
   readonly packageManager?: string;
+  readonly bin?: string | Readonly<Record<string, string>>;
   readonly dependencies?: Readonly<Record<string, string>>;
   readonly devDependencies?: Readonly<Record<string, string>>;
 }
