@@ -85,7 +85,7 @@ begin
       'next_cursor', case when count(*) > p_limit then max(o.id) filter (where o.place = p_limit) end
     )
     from (
-      select x.id, to_jsonb(x) - 'id' as own, row_number() over (order by x.id) as place
+      select x.id, leasehold.stored_limit(x.id) as own, row_number() over (order by x.id) as place
       from leasehold.limits x
       where x.id >= p_name || ':' and x.id < p_name || ';' and x.id > coalesce(p_after, '')
       order by x.id
@@ -120,7 +120,7 @@ begin
     v_from := d.id || ':';
     v_to := d.id || ';';
     v_since := v_now - leasehold.limit_shown_for(d.per_ms);
-    v_limits := v_limits || jsonb_build_object('name', d.id, 'declared', to_jsonb(d) - 'id', 'keys', array(
+    v_limits := v_limits || jsonb_build_object('name', d.id, 'declared', leasehold.stored_limit(d.id), 'keys', array(
       with candidates (id) as (
         (
           select f.key_id
