@@ -76,6 +76,11 @@ begin
       when lock_not_available then return false;
     end;
   end if;
+  -- An expired lease would arrive as a job that has its place, also if its tenant has none left in the new queue.
+  if r.queue = p_from and r.lane = leasehold.lane('leased') and r.run_at <= clock_timestamp() then
+    perform leasehold.reap_or_quarantine(r, 'code');
+    select s.* into r from leasehold.job_state s where s.job_id = p_job_id;
+  end if;
   select bool_and(s.lane = leasehold.lane('parked') and exists (
     select from leasehold.job_state o, leasehold.queues q
     where o.queue = p_from and o.ordering_key = s.ordering_key and q.name = p_to and q.key_mode = 'ordered'

@@ -8,9 +8,10 @@ import { defineJob } from '../../../functions/package/index.ts';
 import type { Job } from '../../../functions/package/index.ts';
 import { leasehold } from '../../../functions/package/node.ts';
 import type { NodeOptions } from '../../../functions/package/node.ts';
+import { callSql } from '../../../shared/database/call-sql.ts';
 import { hashCode } from '../../../shared/dispatch/declarations.ts';
 import { slotJobId } from '../../../shared/schedules/slots.ts';
-import { addJob } from '../../support/sql/lease-core.ts';
+import { addJob, claimJob, expireLease } from '../../support/sql/lease-core.ts';
 import { advanceClock, NO_GRACE } from '../../support/clock.ts';
 import { createTestDatabase } from '../../support/database.ts';
 import { RecordingLog } from '../../support/recording-log.ts';
@@ -363,6 +364,23 @@ test.each([
     for (const id of ids) expect(await getState(id)).toBe('succeeded');
   },
 );
+
+test('a job that moves with an expired lease needs a place of its tenant', async () => {
+  for (const queue of ['old', 'new'])
+    await callSql(sql, 'configure_queue', {
+      queue,
+      settings: { key_mode: 'fair', key_concurrency: 1 },
+      actor: 'test',
+    });
+  const crashed = await addJob(sql, { queue: 'old', type: 'sync', ordering_key: 'acme' });
+  await addJob(sql, { queue: 'new', type: 'sync', ordering_key: 'acme' });
+  for (const queue of ['old', 'new']) await claimJob(sql, queue, 'w', queue === 'old' ? 1 : 60);
+  await expireLease(pool, crashed);
+  await pool.query(`select leasehold.move_jobs('sync', 'old', 'new')`);
+  expect(await deploy([]).get(crashed)).toMatchObject({ queue: 'new' });
+  const claimed = await pool.query(`select from leasehold.claim('new', 'w', gen_random_uuid())`);
+  expect(claimed.rowCount).toBe(0);
+});
 
 test('two apps that run a type in different queues have their own unique keys', async () => {
   const apps = ['shop', 'office'].map((name) => {
