@@ -518,6 +518,12 @@ export default {
     /middleware\.js\n +\/\/ eslint-disable-next-line \S+ban-ts-comment\n +\/\/ @ts-nocheck/,
   ],
   [
+    'SvelteKit, a linter and a login',
+    ['@sveltejs/kit', 'typescript-eslint'],
+    { 'src/hooks.server.ts': 'export const handle = auth;' },
+    /ban-ts-comment\n +\/\/ @ts-ignore[^]*=== '\/signup'\) return resolve\(event\)/,
+  ],
+  [
     'POSTGRES_URL',
     ['next'],
     { '.env.example': 'POSTGRES_URL=****' },

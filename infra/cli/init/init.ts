@@ -53,6 +53,7 @@ export async function init(cli: Cli, { yes }: { readonly yes?: boolean }): Promi
   ${command}
 Add a job, in a second terminal:
   ${signUp}
+If it does not answer "Check your inbox.", add -i to see why. A redirect, 401 or 403 means that your login must let ${route} pass.
 After "Welcome", the job sleeps. Stop your app with Ctrl-C, and start it again: the job goes on.
 `,
   );

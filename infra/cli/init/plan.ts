@@ -119,7 +119,7 @@ export function planInit(folder: string): Plan | { readonly setUpIn: string } {
   if (stack.sign === 'next') fitNext(draft, route);
   if (stack.jobsFile) replace(draft, /^src\/jobs\.js$/g, stack.jobsFile);
   if (BUNDLES.test(command) && existsSync(join(folder, 'tsconfig.json'))) fitTypeScript(draft);
-  if (stack.sign === '@sveltejs/kit') fitSvelteKit(draft);
+  if (stack.sign === '@sveltejs/kit') fitSvelteKit(draft, route);
   if (stack.sign === 'astro') fitAstro(draft, route);
   if (stack.sign === '@react-router/node') fitReactRouter(draft);
   if (stack.sign === 'nuxt') fitNuxt(draft);
@@ -129,6 +129,7 @@ export function planInit(folder: string): Plan | { readonly setUpIn: string } {
   fitSchema(draft);
   fitDatabase(draft, isWorker);
   fitCheckJs(draft);
+  fitLinter(draft);
   const changes = [...draft.files.map((file) => toChange(draft, file)), ...edits];
   for (const { path } of changes) checkInside(draft, path);
   const fullRoute = posix.join('/', findNestPrefix(draft), route);
@@ -232,14 +233,24 @@ function fitCheckJs(draft: Draft): void {
     readText(join(draft.folder, name)),
   );
   if (!/^[^/\n]*"checkJs":\s*true/m.test(configs.join('\n'))) return;
-  // Its recommended rules forbid the comment. But without it, ESLint rejects the name of the rule.
-  const isLinted = ['typescript-eslint', '@typescript-eslint/eslint-plugin'].some((name) =>
-    getRange(draft, name),
-  );
-  const head = `${isLinted ? '// eslint-disable-next-line @typescript-eslint/ban-ts-comment\n' : ''}// @ts-nocheck\n`;
   draft.files = draft.files.map(({ path, text }) => ({
     path,
-    text: path.endsWith('js') && !findFile(draft.folder, path) ? head + text : text,
+    text: path.endsWith('js') && !findFile(draft.folder, path) ? `// @ts-nocheck\n${text}` : text,
+  }));
+}
+
+/** The recommended rules of typescript-eslint forbid such comments. But without it, ESLint rejects the name of the rule. */
+function fitLinter(draft: Draft): void {
+  if (
+    !['typescript-eslint', '@typescript-eslint/eslint-plugin'].some((one) => getRange(draft, one))
+  )
+    return;
+  draft.files = draft.files.map(({ path, text }) => ({
+    path,
+    text: text.replaceAll(
+      /^ *(?=\/\/ @ts-)/gm,
+      '$&// eslint-disable-next-line @typescript-eslint/ban-ts-comment\n$&',
+    ),
   }));
 }
 
@@ -248,16 +259,19 @@ function readConfig({ sources }: Draft, tool: string): string {
   return file?.text.replaceAll(/^\s*\/\/.*/gm, '') ?? '';
 }
 
-function fitSvelteKit(draft: Draft): void {
+function fitSvelteKit(draft: Draft, route: string): void {
   const hooks = findFile(draft.folder, 'src/hooks.server.js');
   const own = hooks ? read(draft.folder, hooks) : '';
   if (/\bhandle\b/.test(own)) {
     replace(draft, /^export const handle\b[^;]*;\n/gm, '');
     // A test that imports the hooks gives them only the parts of an event that they have used so far.
     const isTested = draft.sources.some(({ text }) => /\/hooks\.server(?:\.[jt]s)?['"]/.test(text));
+    const pathname = `event.url${isTested ? '?' : ''}.pathname`;
     draft.notes.push(
       `In ${hooks}, begin your "handle" (the first, in a sequence) with this line. /leasehold checks access itself.
-    if (event.url${isTested ? '?' : ''}.pathname.startsWith('/leasehold')) return jobs.fetch(event.request);`,
+    if (${pathname}.startsWith('/leasehold')) return jobs.fetch(event.request);
+If a "handle" redirects or asks for a login, begin that one with this line, which lets the example pass:
+    if (${pathname} === '${route}') return resolve(event);`,
     );
   }
   draft.notes.push(
