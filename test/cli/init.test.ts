@@ -524,6 +524,26 @@ export default {
     /ban-ts-comment\n +\/\/ @ts-ignore[^]*=== '\/signup'\) return resolve\(event\)/,
   ],
   [
+    'an image, docs on Vercel, and a start script that runs the build',
+    [],
+    {
+      'package.json': JSON.stringify({
+        dependencies: { fastify: '*' },
+        scripts: {
+          start: 'node dist',
+          'start:worker': 'tsx w.ts',
+          'start-ts': 'ts-node ./src/index.ts',
+        },
+      }),
+      'vercel.json': '{}',
+      Dockerfile: '',
+      'src/index.ts': "import { build } from './api/init';\nbuild().listen(80);",
+      'src/api/init.ts': 'const app = Fastify();',
+      'util/openapi.ts': 'const app = Fastify();',
+    },
+    /by hand: src\/api\/init\.ts[^]*by hand: src\/index\.ts[^]*npm run start-ts/,
+  ],
+  [
     'POSTGRES_URL',
     ['next'],
     { '.env.example': 'POSTGRES_URL=****' },

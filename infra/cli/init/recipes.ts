@@ -111,9 +111,12 @@ export function detectStack(folder: string, manifest: Manifest): Stack | { reado
   const has = (sign: string): boolean =>
     packages.includes(sign) || (/[./]/.test(sign) && existsSync(join(folder, sign)));
   const fits = ({ sign }: Stack): boolean => sign === undefined || has(sign);
-  const [host, page] =
-    HOSTS.find(([, , signs]) => signs.some(has)) ?? (['server', FRAMEWORKS] as const);
   const rows = FULL_STACKS.some(fits) ? FULL_STACKS : STACKS;
+  // A server that ships as an image often has Vercel only for its docs.
+  const isImage = rows === STACKS && has('./Dockerfile');
+  const [host, page] =
+    HOSTS.find(([name, , signs]) => signs.some(has) && !(isImage && name === 'vercel')) ??
+    (['server', FRAMEWORKS] as const);
   const stack = rows.find((row) => fits(row) && row.hosts.includes(host));
   // The top of a monorepo may list a queue only to share its version.
   if (

@@ -22,6 +22,7 @@ const HANDLES_FETCH =
 const SERVES = /^export default \{|\bserve(?:<.*>)?\(/m;
 /** A worker's health check and a queue's dashboard are servers too, but on another port or path. */
 const SIDE_SERVER = /worker|bull|health|metrics/i;
+const RUNS_SOURCES = /\b(?:tsx|ts-node|nodemon)\b/;
 const LISTENS = /\.listen\(|\b(?:Bun|Deno)\.serve\(|\bserve\(\{/;
 const IMPORTS = /\b(?:from |import\(|require\()['"]([^'"]+)['"]/g;
 const TYPE_IMPORTS = /^import type [^'"]*['"].*/gm;
@@ -31,12 +32,13 @@ const OUTSIDE_TESTS = [
   [/ --test(?![\w-])/, "!process.env['NODE_TEST_CONTEXT']"],
 ] as const;
 
+/** Files by the path under which they are imported, from the top of the app. */
+type Modules = readonly (readonly [name: string, file: SourceFile])[];
+
 export function fitServer(draft: Draft): void {
   const { manifest, sources } = draft;
   const has = (path: string): boolean => existsSync(join(draft.folder, path));
-  const script = ['dev', 'start:dev', 'dev:api', 'dev:server', 'start'].find(
-    (name) => manifest.scripts?.[name],
-  );
+  const script = findScript(manifest.scripts ?? {});
   const scriptText = manifest.scripts?.[script ?? ''] ?? '';
   const candidates = rankSources(listAppSources(draft), scriptText);
   const listener = candidates.find(({ text }) => LISTENS.test(text));
@@ -108,6 +110,17 @@ ${toStartLine(draft)}
   draft.files.push({ path: entry.path, text: isCommonJs(entry) ? toCommonJs(text) : text });
 }
 
+/** `start` comes last, because it often runs a build, which lacks the new lines. */
+function findScript(scripts: Readonly<Record<string, string>>): string | undefined {
+  const runningSources = Object.entries(scripts)
+    .filter(([name, text]) => /^(?:dev|start|serve|watch)\b/.test(name) && RUNS_SOURCES.test(text))
+    .map(([name]) => name)
+    .filter((name) => !SIDE_SERVER.test(name));
+  return ['dev', 'start:dev', 'dev:api', 'dev:server', ...runningSources, 'start'].find(
+    (name) => scripts[name],
+  );
+}
+
 /**
  * Returns the file that imports the app and opens its port, if the app's own file doesn't. The worker starts there, because scripts
  * import the app too, as to list its routes, and would never end.
@@ -115,19 +128,30 @@ ${toStartLine(draft)}
 function findEntry(own: SourceFile, candidates: readonly SourceFile[]): SourceFile | undefined {
   const serves = (text: string): boolean => LISTENS.test(text) || SERVES.test(text);
   if (serves(own.text)) return undefined;
+  const modules = toModules([own]);
   return candidates.find(
-    (file) => serves(file.text) && !SIDE_SERVER.test(file.path) && importsModule(file, own.path),
+    (file) =>
+      serves(file.text) && !SIDE_SERVER.test(file.path) && listImported(file, modules).length > 0,
   );
 }
 
+function toModules(sources: readonly SourceFile[]): Modules {
+  return sources.map((file) => [`/${toModule(file.path)}`, file]);
+}
+
 /** An alias, such as `@/` or `#`, may stand for any folder, so there only the rest of the path counts. */
-function importsModule({ path, text }: SourceFile, target: string): boolean {
-  return [...text.replaceAll(TYPE_IMPORTS, '').matchAll(IMPORTS)].some(([, from = '']) =>
-    from.startsWith('.')
-      ? toModule(posix.join(posix.dirname(path), from)) === toModule(target)
-      : /[/#]/.test(from) &&
-        `/${toModule(target)}`.endsWith(`/${toModule(from.replace(/^(?:[^/]*\/|#)/, ''))}`),
-  );
+function listImported({ path, text }: SourceFile, modules: Modules): SourceFile[] {
+  return [...text.replaceAll(TYPE_IMPORTS, '').matchAll(IMPORTS)].flatMap(([, from = '']) => {
+    if (!/[./#]/.test(from)) return [];
+    const isRelative = from.startsWith('.');
+    const rest = isRelative
+      ? posix.join(posix.dirname(path), from)
+      : from.replace(/^(?:[^/]*\/|#)/, '');
+    const wanted = `/${toModule(rest)}`;
+    return modules
+      .filter(([name]) => (isRelative ? name === wanted : name.endsWith(wanted)))
+      .map(([, file]) => file);
+  });
 }
 
 function isCommonJs({ text }: SourceFile): boolean {
@@ -135,17 +159,23 @@ function isCommonJs({ text }: SourceFile): boolean {
 }
 
 /**
- * Sub-routers are created like the app itself. So the file that the script starts comes first, then usual names near the top.
- * Side servers come last, because the script may start them too.
+ * Sub-routers are created like the app itself, and so are the servers of tools, as one that writes an OpenAPI document. So the file
+ * that the script starts comes first, then those that it loads, and among them usual names near the top. Side servers come last,
+ * because the script may start them too.
  */
 function rankSources(sources: readonly SourceFile[], script: string): SourceFile[] {
+  const modules = toModules(sources);
+  const loaded = new Set(sources.filter(({ path }) => script.includes(path)));
+  for (const file of loaded) for (const other of listImported(file, modules)) loaded.add(other);
   const rank = ({ path }: SourceFile): number =>
     script.includes(path)
       ? 0
       : path.split('/').length + (/\b(?:app|server|index|main)\.\w+$/.test(path) ? 0 : 0.5);
   return sources.toSorted(
     (a, b) =>
-      Number(SIDE_SERVER.test(a.path)) - Number(SIDE_SERVER.test(b.path)) || rank(a) - rank(b),
+      Number(SIDE_SERVER.test(a.path)) - Number(SIDE_SERVER.test(b.path)) ||
+      Number(loaded.has(b)) - Number(loaded.has(a)) ||
+      rank(a) - rank(b),
   );
 }
 

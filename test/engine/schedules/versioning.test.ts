@@ -389,7 +389,7 @@ test('two apps that run a type in different queues have their own unique keys', 
   });
   for (const { jobs } of apps) await jobs.runDue();
   for (const { job, jobs } of apps)
-    expect(await jobs.enqueue(job, null, { uniqueKey: 'ada' })).toMatchObject({
+    expect(await jobs.enqueue(job, undefined, { uniqueKey: 'ada' })).toMatchObject({
       outcome: 'created',
     });
 });
@@ -413,9 +413,9 @@ test('a token for another queue can neither take nor reach the unique keys of a 
   const created = { outcome: 'created' };
 
   expect(await post('jobs', { ...toKey('ada'), payload: null })).toMatchObject(created);
-  expect(await app.enqueue(job, null, { uniqueKey: 'ada' })).toMatchObject(created);
+  expect(await app.enqueue(job, undefined, { uniqueKey: 'ada' })).toMatchObject(created);
 
-  await app.enqueue(job, null, { uniqueKey: 'bob' });
+  await app.enqueue(job, undefined, { uniqueKey: 'bob' });
   expect(await post('jobs/signal', { job: toKey('bob'), name: 'go' })).toMatchObject({
     outcome: 'not_found',
   });
