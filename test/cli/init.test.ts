@@ -325,9 +325,9 @@ test.for([
 );
 
 test.for([
-  ['src/admin.ts', "import type { App } from './web/app';"],
-  ['src/admin.ts', "import app from './admin/app';"],
-  ['src/admin.ts', "import app from 'firebase/admin/app';"],
+  ['src/other.ts', "import type { App } from './web/app';"],
+  ['src/other.ts', "import app from './admin/app';"],
+  ['src/other.ts', "import app from 'firebase/admin/app';"],
   ['src/metrics.ts', "import app from './web/app';"],
 ] as const)('the worker does not start in %s, which has: %s', async ([path, line]) => {
   const app = createFolder(['express'], {
@@ -537,9 +537,11 @@ export default {
       }),
       'vercel.json': '{}',
       Dockerfile: '',
-      'src/index.ts': "import { build } from './api/init';\nbuild().listen(80);",
+      'src/index.ts':
+        "import { build } from './api/init';\nimport a from './admin/init';\nbuild().listen(80);",
       'src/api/init.ts': 'const app = Fastify();',
       'util/openapi.ts': 'const app = Fastify();',
+      'src/admin/init.ts': 'const app = Fastify();',
     },
     /by hand: src\/api\/init\.ts[^]*by hand: src\/index\.ts[^]*npm run start-ts/,
   ],

@@ -20,8 +20,8 @@ const CREATES_APP =
 const HANDLES_FETCH =
   /\b(?:fetch(?:: (?:async )?)?|Deno\.serve\((?:async )?)\((\w+)[^()\n]*\)(?::[^={\n]+)?(?: =>)? \{$/m;
 const SERVES = /^export default \{|\bserve(?:<.*>)?\(/m;
-/** A worker's health check and a queue's dashboard are servers too, but on another port or path. */
-const SIDE_SERVER = /worker|bull|health|metrics/i;
+/** A health check, an admin API and a queue's dashboard are servers too, but on another port or path. */
+const SIDE_SERVER = /worker|bull|health|metrics|admin/i;
 const RUNS_SOURCES = /\b(?:tsx|ts-node|nodemon)\b/;
 const LISTENS = /\.listen\(|\b(?:Bun|Deno)\.serve\(|\bserve\(\{/;
 const IMPORTS = /\b(?:from |import\(|require\()['"]([^'"]+)['"]/g;
