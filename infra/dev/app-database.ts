@@ -56,7 +56,7 @@ const USUAL_NAME =
 const FOR_MIGRATIONS = /DIRECT|NON_POOLING|UNPOOLED/;
 /** Tools empty these databases, so they must never become the app's own. */
 const DISPOSABLE = /SHADOW|TEST|E2E/;
-export const HOST_NAME = /^(?:DB_|DATABASE_|POSTGRES_|PG_?)HOST$/;
+export const HOST_NAME = /^(?:\w+_)?(?:DB_|DATABASE_|POSTGRES_|PG_?)HOST$/;
 const POSTGRES = /^postgres(?:ql)?:\/\//;
 
 /** Reads the shell's variables, the app's `.env` files and its wrangler file. It connects to nothing. */

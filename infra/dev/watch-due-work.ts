@@ -85,7 +85,8 @@ async function wake(
 function advise(queue: string, url: string, status: number | undefined): string {
   const advice = `jobs of "${queue}" are due, but nobody takes them. Pass the job to leasehold({ jobs }). On a server, call jobs.start().`;
   if (status === 202) return advice;
-  return `${advice} ${url} gives ${status ?? 'no response'}: if your app has another address, set LEASEHOLD_URL.`;
+  const elsewhere = `${url} gives ${status ?? 'no response'}: if your app has another address, set LEASEHOLD_URL.`;
+  return `${status === undefined ? 'unless your app is still starting: ' : ''}${advice} ${elsewhere}`;
 }
 
 /**

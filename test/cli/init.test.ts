@@ -546,6 +546,16 @@ export default {
     /by hand: src\/api\/init\.ts[^]*by hand: src\/index\.ts[^]*npm run start-ts/,
   ],
   [
+    'a narrow type for NODE_ENV',
+    ['express'],
+    {
+      'src/app.ts': 'const app = express();',
+      'src/env.d.ts': "interface ProcessEnv { NODE_ENV: 'testing' | 'production' }",
+    },
+    /if \(!String\(process\.env\['NODE_ENV'\]\)\.startsWith\('test'\)\) void jobs\.start/,
+  ],
+  ['a prefix on its parts', ['express'], { '.env': 'SHOP_DB_HOST=db' }, /Beside SHOP_DB_HOST in/],
+  [
     'POSTGRES_URL',
     ['next'],
     { '.env.example': 'POSTGRES_URL=****' },

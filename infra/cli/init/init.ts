@@ -49,7 +49,7 @@ export async function init(cli: Cli, { yes }: { readonly yes?: boolean }): Promi
   const byHand = changes.filter(({ action }) => action === 'by hand').map(({ path }) => path);
   cli.print(
     { stack, changes, commands: [command, signUp] },
-    () => `${byHand.length === 0 ? 'Done. Start' : `Merge the lines above into your ${byHand.join(' and ')}. Then start`} your app:
+    () => `${byHand.length === 0 ? 'Done. Start' : `Merge the lines above into your ${byHand.join(' and ')}${formatter ? `, and run ${formatter.name} on them` : ''}. Then start`} your app:
   ${command}
 Add a job, in a second terminal:
   ${signUp}

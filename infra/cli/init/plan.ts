@@ -130,6 +130,7 @@ export function planInit(folder: string): Plan | { readonly setUpIn: string } {
   fitDatabase(draft, isWorker);
   fitCheckJs(draft);
   fitLinter(draft);
+  fitNodeEnv(draft);
   const changes = [...draft.files.map((file) => toChange(draft, file)), ...edits];
   for (const { path } of changes) checkInside(draft, path);
   const fullRoute = posix.join('/', findNestPrefix(draft), route);
@@ -252,6 +253,16 @@ function fitLinter(draft: Draft): void {
       '$&// eslint-disable-next-line @typescript-eslint/ban-ts-comment\n$&',
     ),
   }));
+}
+
+/** If the app's type for NODE_ENV lacks 'test', the comparison would not compile, and its tests may say 'testing'. */
+function fitNodeEnv(draft: Draft): void {
+  if (draft.sources.some(({ text }) => /\binterface ProcessEnv\b/.test(text)))
+    replace(
+      draft,
+      /process\.env(?:\.NODE_ENV|\['NODE_ENV'\]) !== 'test'/g,
+      "!String(process.env['NODE_ENV']).startsWith('test')",
+    );
 }
 
 function readConfig({ sources }: Draft, tool: string): string {
