@@ -515,7 +515,7 @@ export default {
     'checkJs and a linter',
     ['astro', 'typescript-eslint'],
     { 'tsconfig.json': '{ "compilerOptions": { "checkJs": true } }' },
-    /middleware\.js\n +\/\/ eslint-disable-next-line \S+ban-ts-comment\n +\/\/ @ts-nocheck/,
+    /middleware\.js\n +\/\* eslint-disable \*\/\n +\/\/ @ts-nocheck/,
   ],
   [
     'SvelteKit, a linter and a login',

@@ -240,7 +240,7 @@ function fitCheckJs(draft: Draft): void {
   }));
 }
 
-/** The recommended rules of typescript-eslint forbid such comments. But without it, ESLint rejects the name of the rule. */
+/** The rules of typescript-eslint forbid such comments, and code without types. But without it, ESLint rejects a rule's name. */
 function fitLinter(draft: Draft): void {
   if (
     !['typescript-eslint', '@typescript-eslint/eslint-plugin'].some((one) => getRange(draft, one))
@@ -248,10 +248,12 @@ function fitLinter(draft: Draft): void {
     return;
   draft.files = draft.files.map(({ path, text }) => ({
     path,
-    text: text.replaceAll(
-      /^ *(?=\/\/ @ts-)/gm,
-      '$&// eslint-disable-next-line @typescript-eslint/ban-ts-comment\n$&',
-    ),
+    text: text
+      .replace(/^(?=\/\/ @ts-nocheck)/, '/* eslint-disable */\n')
+      .replaceAll(
+        /^ *(?=\/\/ @ts-ignore)/gm,
+        '$&// eslint-disable-next-line @typescript-eslint/ban-ts-comment\n$&',
+      ),
   }));
 }
 
@@ -286,7 +288,7 @@ If a "handle" redirects or asks for a login, begin that one with this line, whic
     );
   }
   draft.notes.push(
-    'SvelteKit does not put .env into process.env. So in development, jobs run only under "leasehold dev". Without it, Leasehold reports that its database is not set, and the rest of your app works as before.',
+    'SvelteKit does not put .env into process.env. So in development, unless your script does, jobs run only under "leasehold dev". Without it, Leasehold reports that its database is not set, and the rest of your app works as before.',
   );
   if (draft.stack === 'SvelteKit on Vercel')
     draft.notes.push(
