@@ -107,7 +107,7 @@ const CAUSED_BY_A_ROW = /^(?:22|23|54|P0|XX)/;
  * Runs a statement that claims jobs. If the data of one job makes it fail, this function quarantines that job and repeats
  * the claim. Otherwise one broken job would stop the whole queue. A claim that works costs nothing extra.
  *
- * @throws {LeaseholdError} the error of the claim, when no broken job is found
+ * @throws {LeaseholdError} the error of the claim, when its repeats fail too
  * @example const jobs = await queryClaim(sql, queue, () => callSql(sql, 'claim', { queue, owner, claim_id }));
  */
 export async function queryClaim<Rows>(
@@ -121,8 +121,8 @@ export async function queryClaim<Rows>(
       return await claim();
     } catch (error) {
       if (recoveries >= MAX_CLAIM_RECOVERIES || !isCausedByARow(error)) throw error;
-      const quarantined = await callSql(sql, 'quarantine_broken', { queue }, options);
-      if (quarantined.length === 0) throw error;
+      // If this finds nothing, another claim may have met the same job, and quarantined it first.
+      await callSql(sql, 'quarantine_broken', { queue }, options);
     }
   }
 }

@@ -6,7 +6,7 @@
 import { uuidv7 } from 'uuidv7';
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 
-import { callRow, callValue } from '../../../../shared/database/call-sql.ts';
+import { callRow, callSql, callValue, queryClaim } from '../../../../shared/database/call-sql.ts';
 import { advanceClock, advanceClockTo } from '../../../support/clock.ts';
 import { createTestDatabase } from '../../../support/database.ts';
 import type { TestDatabase } from '../../../support/database.ts';
@@ -225,6 +225,18 @@ describe.each(Object.entries(FAULTS))('a due job with %s', (fault, breakJob) => 
     );
     expect(queues).toEqual([]);
   });
+});
+
+test('a claim goes on if another one has quarantined the broken job first', async () => {
+  const queue = 'two claims';
+  await FAULTS['a counter at its maximum'](await addJob(db.sql, { queue }));
+  const sound = await addJob(db.sql, { queue });
+  const claimed = await queryClaim(db.sql, queue, () =>
+    callSql(db.sql, 'claim', { queue, owner: 'w', claim_id: uuidv7() }).finally(() =>
+      callSql(db.sql, 'quarantine_broken', { queue }),
+    ),
+  );
+  expect(claimed).toMatchObject([{ job_id: sound }]);
 });
 
 test('retention looks for broken jobs in queues whose first job has been due for ten minutes', async () => {
