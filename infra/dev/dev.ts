@@ -11,20 +11,12 @@
  */
 import { spawn } from 'node:child_process';
 import { randomBytes } from 'node:crypto';
-import {
-  chmodSync,
-  existsSync,
-  mkdtempSync,
-  readFileSync,
-  rmSync,
-  statSync,
-  writeFileSync,
-} from 'node:fs';
+import { chmodSync, existsSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { constants, tmpdir } from 'node:os';
 import { join } from 'node:path';
 
 import { isLoopback } from '../../shared/lib/http.ts';
-import { findAppDatabase, toVariables } from './app-database.ts';
+import { findAppDatabase, readText, toVariables } from './app-database.ts';
 import type { AppDatabase } from './app-database.ts';
 import { openLocalDatabase } from './database.ts';
 import type { LocalDatabase } from './database.ts';
@@ -112,7 +104,7 @@ async function runApp(options: DevOptions, stateIn: string, own: AppDatabase): P
     const url =
       given && isLoopback(given.hostname)
         ? given.href.replace(/\/$/, '')
-        : `http://localhost:${guessPort(options)}/leasehold`;
+        : `${usesHttps(options) ? 'https' : 'http'}://localhost:${guessPort(options)}/leasehold`;
     print(`the dashboard: ${url}/sign-in?token=${token}`);
     print('if your app has another port or path, change them in this link');
     if (hidesDashboard(folder)) print(SINGLE_PAGE_ADVICE);
@@ -240,15 +232,8 @@ export async function runWithDatabase(
 
 /** The dev server chooses its port later. So look at the command, at the npm script that it names, and at the app's main file. */
 export function guessPort({ command, folder, env }: Omit<DevOptions, 'print'>): string {
-  const read = (path: string): string => {
-    const file = join(folder, path);
-    return existsSync(file) && statSync(file).isFile() ? readFileSync(file, 'utf8') : '';
-  };
-  const { scripts = {} } = JSON.parse(read('package.json') || '{}') as {
-    readonly scripts?: Readonly<Record<string, string>>;
-  };
-  const runsScript = /^(?:npm|pnpm|yarn|bun)$/.test(command[0] ?? '');
-  const text = [...command, ...(runsScript ? command.map((word) => scripts[word]) : [])].join(' ');
+  const read = (path: string): string => readText(join(folder, path));
+  const text = expandScripts({ command, folder });
   const port = / (?:--port|-p|PORT)[ =](\d+)/.exec(text)?.[1];
   if (port !== undefined) return port;
   const tool = Object.entries(PORTS).find(([name]) => new RegExp(`\\b${name}\\b`).test(text));
@@ -275,6 +260,22 @@ export function guessPort({ command, folder, env }: Omit<DevOptions, 'print'>): 
     env['PORT'] ||
     ((PORT_IN_CODE.exec(code) ?? PORT_DEFAULT.exec(settings))?.[1] ?? findNamedPort(code) ?? '3000')
   );
+}
+
+/** Whether the command tells the dev server of Next.js, Nuxt or wrangler to serve HTTPS. */
+export function usesHttps(options: Pick<DevOptions, 'command' | 'folder'>): boolean {
+  return / --(?:(?:experimental-)?https|local-protocol[ =]https)(?: |$)/.test(
+    expandScripts(options),
+  );
+}
+
+/** Returns the command, followed by the npm scripts that it names. */
+function expandScripts({ command, folder }: Pick<DevOptions, 'command' | 'folder'>): string {
+  const { scripts = {} } = JSON.parse(readText(join(folder, 'package.json')) || '{}') as {
+    readonly scripts?: Readonly<Record<string, string>>;
+  };
+  const runsScript = /^(?:npm|pnpm|yarn|bun)$/.test(command[0] ?? '');
+  return [...command, ...(runsScript ? command.map((word) => scripts[word]) : [])].join(' ');
 }
 
 /** Finds a setting such as `SHOP_PORT=4000`, if only one can be the app's. A port with a host beside it is usually a service's. */

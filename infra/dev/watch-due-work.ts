@@ -3,6 +3,9 @@
  * no scheduler. So this calls `POST /v1/wake`. If that doesn't help, it tells the developer. `checkVariables` notices an
  * app that has not got the variables of `dev`.
  */
+import http from 'node:http';
+import https from 'node:https';
+import { text } from 'node:stream/consumers';
 import pg from 'pg';
 
 import { pause } from '../../shared/lib/async.ts';
@@ -63,23 +66,38 @@ export async function watchDueWork(options: WatchOptions, ended: AbortSignal): P
 
 /** Returns the status, or undefined without a response. */
 async function wake(
-  { url, token }: WatchOptions,
+  options: WatchOptions,
   queues: readonly string[],
   ended: AbortSignal,
 ): Promise<number | undefined> {
-  try {
-    const response = await fetch(`${url}/v1/wake`, {
-      method: 'POST',
-      headers: { authorization: `Bearer ${token}`, 'content-type': 'application/json' },
-      body: JSON.stringify({ queues, next_due_at: new Date(0) }),
-      redirect: 'manual',
-      signal: AbortSignal.any([ended, AbortSignal.timeout(WAKE_MS)]),
-    });
-    await response.arrayBuffer();
-    return response.status;
-  } catch {
-    return undefined;
-  }
+  const signal = AbortSignal.any([ended, AbortSignal.timeout(WAKE_MS)]);
+  return (await callApp(options, '/v1/wake', signal, { queues, next_due_at: new Date(0) }))?.status;
+}
+
+/**
+ * Sends a GET, or a POST if there is a body. Returns undefined without a response. A dev server on this machine signs its own
+ * certificate, which `fetch` would reject.
+ */
+function callApp(
+  { url, token }: WatchOptions,
+  path: string,
+  signal: AbortSignal,
+  body?: object,
+): Promise<{ readonly status: number | undefined; readonly body: string } | undefined> {
+  const options = {
+    method: body ? 'POST' : 'GET',
+    headers: { authorization: `Bearer ${token}`, 'content-type': 'application/json' },
+    rejectUnauthorized: false,
+    signal,
+  };
+  return new Promise<http.IncomingMessage>((resolve, reject) => {
+    (url.startsWith('https:') ? https : http)
+      .request(url + path, options, resolve)
+      .on('error', reject)
+      .end(body && JSON.stringify(body));
+  })
+    .then(async (response) => ({ status: response.statusCode, body: await text(response) }))
+    .catch(() => undefined);
 }
 
 function advise(queue: string, url: string, status: number | undefined): string {
@@ -93,15 +111,10 @@ function advise(queue: string, url: string, status: number | undefined): string 
  * Tries the token as soon as the app responds. Asking the app finds each tool that filters variables, also one that does it
  * inside of its process. Never rejects.
  */
-export async function checkVariables(
-  { url, token, print }: WatchOptions,
-  ended: AbortSignal,
-): Promise<void> {
-  const headers = { authorization: `Bearer ${token}` };
+export async function checkVariables(options: WatchOptions, ended: AbortSignal): Promise<void> {
+  const { url, print } = options;
   while (await pause(webTimer, PAUSE_MS, ended)) {
-    const body = await fetch(`${url}/session`, { headers, redirect: 'manual', signal: ended })
-      .then((response) => response.text())
-      .catch(() => undefined);
+    const body = (await callApp(options, '/session', ended))?.body;
     if (body === undefined) continue;
     if (/"code":"(?:unauthenticated|config_invalid)"/.test(body))
       print(`the app at ${url} does not accept the dashboard's link. ${FILTERED}`);

@@ -1,4 +1,5 @@
 /** Under `leasehold dev`, each name that an app has for its database leads to the one with the jobs. */
+import { execFileSync } from 'node:child_process';
 import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
@@ -7,7 +8,9 @@ import { expect, onTestFinished, test, vi } from 'vitest';
 import { leasehold } from '../../functions/package/node.ts';
 import { findAppDatabase, toVariables } from '../../infra/dev/app-database.ts';
 import { dev } from '../../infra/dev/dev.ts';
+import { freePort } from '../../infra/dev/processes.ts';
 import { createTestDatabase } from '../support/database.ts';
+import { addJob } from '../support/sql/lease-core.ts';
 
 const LOCAL = 'postgres://app:secret@localhost:2/shop';
 const REAL = 'postgres://app:secret@db.example.com/shop';
@@ -89,6 +92,28 @@ test('the command gets the local database of .env, also in place of a real DIREC
   expect(others).toEqual([url, url]);
   expect(output).toContain('STATS in .env is left as it is');
   expect(output).not.toMatch(/secret|DB_HOST/);
+});
+
+test('dev links to a server with its own certificate, and wakes it', async () => {
+  const db = await createTestDatabase({ clock: 'real' });
+  onTestFinished(() => db.drop());
+  await addJob(db.sql);
+  const port = await freePort();
+  const folder = createFolder({
+    'server.cjs': `const [key, cert] = ['key.pem', 'cert.pem'].map((name) => require('fs').readFileSync(name));
+      require('https')
+        .createServer({ key, cert }, ({ url }, res) => (url.endsWith('/v1/wake') ? process.exit(0) : res.end()))
+        .listen(${port}, '127.0.0.1');
+      setTimeout(() => process.exit(1), 30_000);`,
+  });
+  const request =
+    'req -x509 -newkey ed25519 -nodes -subj /CN=localhost -keyout key.pem -out cert.pem';
+  execFileSync('openssl', request.split(' '), { cwd: folder, stdio: 'ignore' });
+  const command = [process.execPath, 'server.cjs', '--experimental-https', '--port', String(port)];
+  let output = '';
+  const env = { DATABASE_URL: db.pgUrl };
+  expect(await dev({ command, folder, env, print: (line) => (output += line) })).toBe(0);
+  expect(output).toContain(`https://localhost:${port}/leasehold/sign-in`);
 });
 
 test('if the local database is down, dev takes no other one', async () => {

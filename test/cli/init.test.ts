@@ -556,6 +556,17 @@ export default {
   ],
   ['a prefix on its parts', ['express'], { '.env': 'SHOP_DB_HOST=db' }, /Beside SHOP_DB_HOST in/],
   [
+    'a dev server with HTTPS',
+    [],
+    {
+      'package.json': JSON.stringify({
+        dependencies: { next: '*' },
+        scripts: { dev: 'next dev --experimental-https' },
+      }),
+    },
+    /curl -k https:\/\/localhost:3000\/signup/,
+  ],
+  [
     'POSTGRES_URL',
     ['next'],
     { '.env.example': 'POSTGRES_URL=****' },

@@ -3,7 +3,7 @@ import { spawnSync } from 'node:child_process';
 import { mkdirSync, writeFileSync } from 'node:fs';
 import { dirname, join } from 'node:path';
 
-import { guessPort } from '../../dev/dev.ts';
+import { guessPort, usesHttps } from '../../dev/dev.ts';
 import type { Cli } from '../cli.ts';
 import { rejected, usageError } from '../errors.ts';
 import { printable } from '../terminal.ts';
@@ -44,8 +44,8 @@ export async function init(cli: Cli, { yes }: { readonly yes?: boolean }): Promi
   if (formatter && created.length > 0 && !format(folder, formatter, created))
     err(`${formatter.name} has failed, so format the new files yourself.\n`);
 
-  const port = guessPort({ command: command.split(' -- ')[1]?.split(' ') ?? [], folder, env });
-  const signUp = `curl localhost:${port}${route} -H 'content-type: application/json' -d '{"email":"ada@example.com"}'`;
+  const server = { command: command.split(' -- ')[1]?.split(' ') ?? [], folder, env };
+  const signUp = `curl ${usesHttps(server) ? '-k https://' : ''}localhost:${guessPort(server)}${route} -H 'content-type: application/json' -d '{"email":"ada@example.com"}'`;
   const byHand = changes.filter(({ action }) => action === 'by hand').map(({ path }) => path);
   cli.print(
     { stack, changes, commands: [command, signUp] },
