@@ -24,6 +24,8 @@ export type Fact =
   | { kind: 'opened'; by: string; job?: string; keys: string[]; pid?: number }
   | { kind: 'added'; by: string; id: string; isCreated: boolean; isUndone?: boolean; step?: string }
   | { kind: 'closed'; by: string; isCommitted: boolean }
+  /** The app has begun a transaction on the backend `pid`, for an action such as a cancel. */
+  | { kind: 'acting'; pid: number }
   /** The backend `pid` waits for the idle transaction `by`. */
   | { kind: 'blocked'; by: string; pid: number; query: string }
   | { kind: 'threw'; by: string; error: string; code: unknown }

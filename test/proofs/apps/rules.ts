@@ -127,7 +127,12 @@ const SERIALIZATION_FAILURE = '40001';
 function* checkTransactions({ jobs, notes }: Evidence): Iterable<string> {
   const all = getNotes(notes, 'opened').map((opened) => ({
     ...opened,
-    until: findNote(notes, 'closed', opened.by)?.at ?? Infinity,
+    // A handler that is cancelled during its commit notes no end. But its transaction is over once the connection serves another.
+    until: Math.min(
+      findNote(notes, 'closed', opened.by)?.at ?? Infinity,
+      getNotes(notes, 'acting').find(({ pid, at }) => pid === opened.pid && at > opened.at)?.at ??
+        Infinity,
+    ),
   }));
   type Transaction = (typeof all)[number];
   const shareKey = (one: Transaction, other: Transaction): boolean =>

@@ -434,11 +434,15 @@ function toKey(plan: Plan, name: string) {
 }
 
 function withTx<Result>(
-  { app, plan, pool }: Run,
+  { app, note, plan, pool }: Run,
   write: (tx: object | null) => Promise<Result>,
 ): Promise<Result> {
   if (plan.actsIn === undefined) return write(null);
-  return plan.actsIn === 'ours' ? app.jobs.transaction(pool, write) : createOpener(pool)(write);
+  const act = (tx: pg.ClientBase): Promise<Result> => {
+    note({ kind: 'acting', pid: getPid(tx) });
+    return write(tx);
+  };
+  return plan.actsIn === 'ours' ? app.jobs.transaction(pool, act) : createOpener(pool)(act);
 }
 
 function makeDue(run: Run, id: string): Promise<unknown> {
