@@ -232,8 +232,11 @@ test('a claim goes on if another one has quarantined the broken job first', asyn
   await FAULTS['a counter at its maximum'](await addJob(db.sql, { queue }));
   const sound = await addJob(db.sql, { queue });
   const claimed = await queryClaim(db.sql, queue, () =>
-    callSql(db.sql, 'claim', { queue, owner: 'w', claim_id: uuidv7() }).finally(() =>
-      callSql(db.sql, 'quarantine_broken', { queue }),
+    callSql(db.sql, 'claim', { queue, owner: 'w', claim_id: uuidv7() }).catch(
+      async (error: unknown) => {
+        await callSql(db.sql, 'quarantine_broken', { queue });
+        throw error;
+      },
     ),
   );
   expect(claimed).toMatchObject([{ job_id: sound }]);
