@@ -240,7 +240,10 @@ function fitCheckJs(draft: Draft): void {
   }));
 }
 
-/** The rules of typescript-eslint forbid such comments, and code without types. But without it, ESLint rejects a rule's name. */
+/**
+ * typescript-eslint forbids comments that turn off the type check, and code without types, so the examples would fail the app's
+ * lint. Other apps get no exemption, because ESLint rejects the name of a rule that it doesn't have.
+ */
 function fitLinter(draft: Draft): void {
   if (
     !['typescript-eslint', '@typescript-eslint/eslint-plugin'].some((one) => getRange(draft, one))

@@ -34,7 +34,7 @@ export function listServiceNotes(draft: Draft): string[] {
     import { neonConfig } from '@neondatabase/serverless';
     if (process.env['LEASEHOLD_DEV']) neonConfig.fetchEndpoint = (host, port) => \`http://\${host}:\${port}/sql\`;`,
     );
-  // It takes the first driver that it can import, and pg is its first choice.
+  // drizzle-kit takes the first driver that it can import, and tries pg first. So our install changes its driver.
   if (getRange(draft, 'drizzle-kit') && !getRange(draft, 'pg'))
     notes.push(
       `Leasehold brings pg along, which drizzle-kit prefers to your driver. With sslmode=require, pg also checks the server's certificate. If your provider signs its own, as Supabase and RDS do, run drizzle-kit and your jobs with NODE_EXTRA_CA_CERTS=<the file of its CA>.`,

@@ -58,7 +58,7 @@ as $$
 declare
   j leasehold.jobs;
   r leasehold.job_state;
-  -- Null: no job of the new queue has the dedup key.
+  -- Whether the job that has the dedup key in the new queue waits for the old queue. Null: there is no such job.
   v_holder_waits boolean;
 begin
   select x.* into j from leasehold.jobs x where x.id = p_job_id;
@@ -99,7 +99,7 @@ begin
   -- The event comes first, so that behind a shard router the guard of the old queue sees it.
   insert into leasehold.job_events (job_id, type, actor, fencing_token, details)
   values (r.job_id, 'edited', 'code', r.fencing_token, jsonb_build_object('queue', p_to));
-  -- The two queues share their unique keys. But a key that was added to both while that was not known can't stay in both.
+  -- A unique key can be in both queues if it was added before they shared their keys. The index allows it once, so this job loses it.
   update leasehold.jobs x
   set queue = p_to,
     dedup_key = case when v_holder_waits is null then x.dedup_key end,

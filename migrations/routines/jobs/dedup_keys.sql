@@ -39,7 +39,7 @@ begin
   -- 1. Is it a duplicate? If its id exists, this is a retry of an earlier call, which must not replace anything.
   if not exists (select from leasehold.jobs j where j.id = n.id) then
     if n.unique_key is not null then
-      -- The lock keeps retention from deleting the job before the caller has read it.
+      -- The lock keeps retention from deleting the job before the caller has read it. leasehold.unique_key_holders takes none.
       select j.id into v_duplicate_id from leasehold.jobs j
       where j.type = n.type and j.unique_key = n.unique_key
         and (j.queue = n.queue or leasehold.shares_unique_keys(j.id, n.queue, leasehold.is_from_code(n.build, n.by_token)))

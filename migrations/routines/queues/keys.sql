@@ -31,6 +31,7 @@ begin
   if r.ordering_key is not null then
     perform leasehold.check_key_at_commit('ordering', r.queue, r.ordering_key, p_actor);
   end if;
+  -- A job that has moved to another queue without its dedup key has none to hand over.
   if r.replaced_by is not null and r.dedup_key is not null then
     perform leasehold.check_key_at_commit('dedup', r.queue, r.dedup_key, p_actor);
   end if;
