@@ -297,7 +297,7 @@ export async function answer(
 
 /** @throws {LeaseholdError} `not_found` */
 export async function requireId(app: ActionContext, job: JobRef): Promise<string> {
-  const [id] = await knownJobs(app, await findIds(app.sql, parseRef(job)));
+  const [id] = await knownJobs(app, await findIds(app, parseRef(job)));
   if (id === undefined) throw noSuchJob();
   return id;
 }

@@ -235,6 +235,7 @@ function createRuntime(options: LeaseholdOptions, parts: RuntimeOptions & CorePa
       checkListed(limits, (job as Pick<NewJob, 'limits'>).limits);
       return {
         build,
+        app: declared.getApp?.(job as Pick<NewJob, 'type' | 'queue'>),
         added_by: currentHandler.get()?.jobId,
         declared: declared.forJobs?.get(job.queue),
         ...job,

@@ -17,7 +17,7 @@ export async function* watchJob(
   job: JobRef,
   { signal = new AbortController().signal }: Pick<WatchOptions, 'signal'> = {},
 ): AsyncGenerator<WatchedJob<never>, void> {
-  const [job_id] = await findIds(ports.sql, parseRef(job));
+  const [job_id] = await findIds(ports, parseRef(job));
   let [output, resets, after, shown] = [NO_OUTPUT, -1, 0, ''];
   while (!signal.aborted) {
     let page;

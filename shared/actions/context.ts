@@ -12,13 +12,13 @@
 import { callSql, callValue } from '../database/call-sql.ts';
 import type { JobRegistry } from '../handlers/registry.ts';
 import type { Changed } from '../jobs/changed.ts';
+import type { KeyPorts } from '../jobs/keys.ts';
 import { LeaseholdError } from '../lib/errors.ts';
 import type { JsonObject } from '../lib/json.ts';
-import type { Ids, Sql, WaitPorts } from '../lib/ports.ts';
+import type { Ids, WaitPorts } from '../lib/ports.ts';
 import type { QueueDocument } from '../queues/schemas.ts';
 
-export interface ActionContext extends WaitPorts {
-  readonly sql: Sql;
+export interface ActionContext extends WaitPorts, KeyPorts {
   /** `sql` runs in a transaction of the app. That may stay open for long, so the action must not lock a running job. */
   readonly isInTransaction?: boolean;
   /** The subject of a token, or the name that the app gives. The log uses only this name, never one from a body. */

@@ -250,7 +250,7 @@ export async function sendSignal(
       dedup_key: job.dedup_key,
     });
   } else {
-    const [job_id] = await findIds(sql, job);
+    const [job_id] = await findIds(context, job);
     if (job_id === undefined) return notFound(job);
     sent = await callRow<'signal', SignalRow>(sql, 'signal', { ...args, job_id });
   }
@@ -264,11 +264,12 @@ export async function sendSignal(
 
 /** Answers the `askPerson` of a job, in the name of the actor. */
 export async function answer(
-  { sql, actor, changed, isInTransaction }: ActionContext,
+  context: ActionContext,
   { job, ...input }: { readonly job: Ref; readonly name: string; readonly answer: JsonValue },
 ): Promise<Outcome<AnswerOutcome>> {
+  const { sql, actor, changed, isInTransaction } = context;
   // Of the two jobs of a key, only the older one has begun, and can have asked.
-  const id = (await findIds(sql, job)).at(-1);
+  const id = (await findIds(context, job)).at(-1);
   if (id === undefined) return notFound(job);
   const outcome: AnswerOutcome = await callValue(sql, 'answer', { ...input, job_id: id, actor });
   const dispatch = outcome === 'answered';

@@ -210,12 +210,10 @@ export function notFound(ref: Ref): Outcome<never> {
 }
 
 /** In a transaction, this locks the key first, so that it also finds the job that another transaction is adding. */
-export async function findLive(
-  { sql, isInTransaction }: ActionContext,
-  ref: Ref,
-): Promise<string[]> {
+export async function findLive(context: ActionContext, ref: Ref): Promise<string[]> {
+  const { sql, isInTransaction } = context;
   if (isInTransaction && typeof ref !== 'string') await callValue(sql, 'lock_job_key', ref);
-  return await findIds(sql, ref);
+  return await findIds(context, ref);
 }
 
 /** Finds one job, and prefers a dead or escalated one. That has given up its dedup key, so `findIds` would miss it. */
@@ -224,7 +222,7 @@ export async function findStopped(context: ActionContext, ref: Ref): Promise<str
     for (const state of ['dead', 'escalated'] as const)
       for await (const { id } of listAll(context, { ...ref, state })) return [id];
   }
-  return (await findIds(context.sql, ref)).slice(0, 1);
+  return (await findIds(context, ref)).slice(0, 1);
 }
 
 export function hasOnly(filter: Filter, fields: readonly (keyof Filter)[]): boolean {

@@ -426,6 +426,7 @@ async function toNewJob(
     origin: slot_at === undefined ? undefined : { slot_at },
     ...checked.source,
     build: definition && call.build,
+    app: call.declared?.getApp?.({ ...checked.options, type: request.type, queue }),
     declared: call.declared?.forJobs?.get(queue),
     delay_ms: delay === undefined ? undefined : Math.round(delay * 1000),
     schema_version: checked.schemaVersion,

@@ -92,6 +92,12 @@ export function createDeclared(app: App): Declared {
     hash: hashCode(declarations),
     hasSettings,
     isWithheld,
+    getApp: ({ type = '', queue, unique_key, collect }) => {
+      if (!unique_key && !collect) return undefined;
+      if (declarations.types[type] === queue) return app.name ?? '';
+      // With neither a handler nor a name, this code may feed the workers of another service, whose keys are their own.
+      return declarations.details.only_added[type] === queue ? app.name : undefined;
+    },
     forJobs: new Map(pick(/^(?:max_\w*attempts|retry_for_seconds)$/)),
     apply: async (deps, declarer = FUNCTION) => {
       const done = await apply(deps, declarer).catch((error: unknown) => {

@@ -2,6 +2,7 @@ import type { Routines } from '../database/routines.ts';
 import type { SchemaGate } from '../database/schema.ts';
 import type { LiveFeed } from '../history/log.ts';
 import type { EnqueueTogether } from '../jobs/enqueue-together.ts';
+import type { KeyScope } from '../jobs/keys.ts';
 import type { Chain } from '../jobs/middleware.ts';
 import type { Ids, Outbound, Random } from '../lib/ports.ts';
 import type { MetricsSource } from '../metrics/metrics.ts';
@@ -236,7 +237,7 @@ export type DeclareDeps = Pick<
 >;
 
 /** The schedules and limits that the app's code declares (`declarations.ts`). */
-export interface Declared {
+export interface Declared extends KeyScope {
   /** A hash of the declarations, so that the wake-up timer notices a deploy without a query. */
   readonly hash: number;
   hasSettings?(queue: string): boolean;

@@ -70,14 +70,27 @@ export function parseRef(given: unknown): Ref {
   };
 }
 
+/** What the code of an app knows about its unique keys. */
+export interface KeyScope {
+  /**
+   * Returns the app's name if its code gives this type this queue, so that unique keys also count in the type's former queue.
+   * Undefined for a job that can have no unique key.
+   */
+  getApp?(job: Partial<Key> & { readonly collect?: unknown }): string | undefined;
+}
+
+export interface KeyPorts {
+  readonly sql: Sql;
+  readonly declared?: KeyScope;
+}
+
 /** Returns the ids that a reference stands for, the newest first. A key has two while a job waits to replace one that has begun. */
-export async function findIds(sql: Sql, ref: Ref): Promise<string[]> {
+export async function findIds({ sql, declared }: KeyPorts, ref: Ref): Promise<string[]> {
   if (typeof ref === 'string') return isUuid(ref) ? [ref.toLowerCase()] : [];
-  const rows = await callSql<'find_by_key', { job_id: string; type: string }>(
-    sql,
-    'find_by_key',
-    ref,
-  );
+  const rows = await callSql<'find_by_key', { job_id: string; type: string }>(sql, 'find_by_key', {
+    ...ref,
+    app: declared?.getApp?.(ref),
+  });
   // A dedup key is unique per queue, so a job of another type may hold it.
   return rows.filter(({ type }) => type === (ref.type ?? type)).map((row) => row.job_id);
 }

@@ -208,6 +208,7 @@ export interface NewJob extends Options {
   readonly by_token?: true;
   readonly lacks_definition?: true;
   readonly build?: number;
+  readonly app?: string | undefined;
   readonly added_by?: string | undefined;
   readonly declared?: object | undefined;
 }

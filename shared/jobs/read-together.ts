@@ -8,9 +8,9 @@ import { afterMicrotask, createBatcher, MAX_BULK_IN_FLIGHT } from '../lib/batche
 import type { Batcher } from '../lib/batcher.ts';
 import type { LeaseholdError } from '../lib/errors.ts';
 import type { Sql, Timer } from '../lib/ports.ts';
+import type { KeyPorts } from './keys.ts';
 
-export interface ReadPorts {
-  readonly sql: Sql;
+export interface ReadPorts extends KeyPorts {
   readonly timer: Timer;
   readonly platform?: { readonly sharesPromises?: boolean };
 }

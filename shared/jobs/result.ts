@@ -7,7 +7,7 @@
 import { MAX_POLL_MS, pollUntil, waitAtMost } from '../lib/async.ts';
 import { checkKnownOptions, LeaseholdError } from '../lib/errors.ts';
 import { isUuid } from '../lib/names.ts';
-import type { Clock, Sql } from '../lib/ports.ts';
+import type { Clock } from '../lib/ports.ts';
 import { milliseconds } from '../lib/time.ts';
 import { decode } from '../lib/values.ts';
 import { findIds, noSuchJob, parseRef } from './keys.ts';
@@ -50,7 +50,7 @@ export async function getDetails(
 ): Promise<JobDetails | undefined> {
   const read = (job_id: string) =>
     readTogether(ports, 'get_job', { job_id, explain: false }) as Promise<Job | null>;
-  const named = await replaceKey(ports.sql, args);
+  const named = await replaceKey(ports, args);
   const job = await findJob(read, parseTarget(named), 0);
   // A newer job has taken the key between the two reads, so return that one.
   if (named !== args && job?.replaced_by) return await getDetails(ports, [job.replaced_by]);
@@ -64,15 +64,15 @@ export async function getResult(
 ): Promise<unknown> {
   const read = (job_id: string) =>
     readTogether(ports, 'job_status', { job_id }) as Promise<Job | null>;
-  return await waitForResult(ports, read, await replaceKey(ports.sql, args));
+  return await waitForResult(ports, read, await replaceKey(ports, args));
 }
 
 /** If the arguments of a read begin with a key, this puts the id of its job there. Otherwise it returns the same list. */
-async function replaceKey(sql: Sql, args: readonly unknown[]): Promise<readonly unknown[]> {
+async function replaceKey(ports: ReadPorts, args: readonly unknown[]): Promise<readonly unknown[]> {
   const [first, ...rest] = args;
   if (typeof first !== 'object' || first === null || '~options' in first) return args;
   const ref = parseRef(first);
-  return typeof ref === 'string' ? args : [{ id: (await findIds(sql, ref))[0] }, ...rest];
+  return typeof ref === 'string' ? args : [{ id: (await findIds(ports, ref))[0] }, ...rest];
 }
 
 export function toJobDetails(job: Job): JobDetails {

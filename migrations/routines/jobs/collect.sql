@@ -111,7 +111,7 @@ begin
       select n.id, coalesce(v_id, n.id), v_seq + v_next - 1, v_slot, v_count, v_item_bytes, n.nonce, p_group, n.queue, n.type, n.unique_key,
         nullif(array(select jsonb_array_elements_text(n.tags)), '{}'), n.origin #>> '{event,id}'
       where not exists (select from leasehold.jobs j where j.id = n.id)
-        and not exists (select from leasehold.unique_key_holders(n.queue, n.type, n.unique_key, leasehold.is_from_code(n.build, n.by_token)))
+        and not exists (select from leasehold.unique_key_holders(n.queue, n.type, n.unique_key, n.app))
       on conflict do nothing;
       if found then
         v_id := coalesce(v_id, n.id);
@@ -243,7 +243,7 @@ begin
   select x.* into c from leasehold.collected_items x where x.id = n.id;
   if not found then
     select x.* into c
-    from leasehold.unique_key_holders(n.queue, n.type, n.unique_key, leasehold.is_from_code(n.build, n.by_token)) h
+    from leasehold.unique_key_holders(n.queue, n.type, n.unique_key, n.app) h
     join leasehold.collected_items x on x.id = h.item_id;
   elsif c.nonce <> n.nonce and (c.queue, c.type, leasehold.with_defaults((select j.payload -> c.position from leasehold.jobs j where j.id = c.job_id), n.defaults))
     is distinct from (n.queue, n.type, coalesce(n.payload, 'null'))

@@ -42,7 +42,7 @@ begin
       -- The lock keeps retention from deleting the job before the caller has read it. leasehold.unique_key_holders takes none.
       select j.id into v_duplicate_id from leasehold.jobs j
       where j.type = n.type and j.unique_key = n.unique_key
-        and (j.queue = n.queue or leasehold.shares_unique_keys(j.id, n.queue, leasehold.is_from_code(n.build, n.by_token)))
+        and (j.queue = n.queue or leasehold.shares_unique_keys(j.id, n.queue, n.app))
       order by j.queue <> n.queue
       for key share;
     end if;
@@ -115,7 +115,7 @@ $$;
 
 -- leasehold.unique_key_holders: the jobs that have a unique key, and the batches of the items that have it. Those in p_queue come
 -- first. The other parameter is that of leasehold.shares_unique_keys. Internal.
-create or replace function leasehold.unique_key_holders(p_queue text, p_type text, p_key text, p_is_from_code boolean)
+create or replace function leasehold.unique_key_holders(p_queue text, p_type text, p_key text, p_app text)
 returns table (job_id uuid, item_id uuid, queue text)
 language sql
 stable
@@ -126,38 +126,35 @@ as $$
     union all
     select c.job_id, c.id, c.queue from leasehold.collected_items c where c.type = p_type and c.unique_key = p_key
   ) h (job_id, item_id, queue)
-  where h.queue = p_queue or leasehold.shares_unique_keys(h.job_id, p_queue, p_is_from_code)
+  where h.queue = p_queue or leasehold.shares_unique_keys(h.job_id, p_queue, p_app)
   order by h.queue <> p_queue
 $$;
 
 -- leasehold.shares_unique_keys: whether the unique keys of a stored job also count in another queue. They do if a deploy has
--- changed the queue of its type, which shows in that one app, and no other, has run the type in these queues. Internal.
---
--- The producers of a new version may add jobs before its first worker has declared the new queue. So a queue in which nobody has
--- run the type counts too, but only for a job from the app's code: otherwise a token for any queue could take the app's keys.
---   p_is_from_code  whether the app's code asks for p_queue
-create or replace function leasehold.shares_unique_keys(p_job_id uuid, p_queue text, p_is_from_code boolean) returns boolean
+-- changed the queue of its type, which shows in that both queues have the type from the same app. Internal.
+--   p_app  the app whose code gives the type p_queue, or null
+create or replace function leasehold.shares_unique_keys(p_job_id uuid, p_queue text, p_app text) returns boolean
 language plpgsql
 stable
 as $$
 begin
   return exists (
     select from leasehold.jobs j
-    join leasehold.code_versions v on v.types ->> j.type in (j.queue, p_queue)
-    where j.id = p_job_id
-    having count(distinct v.app) = 1
-      and bool_or(v.types ->> j.type = p_queue or p_is_from_code)
-      and bool_or(v.types ->> j.type = j.queue or leasehold.is_from_code(j.build, j.by_token))
+    where j.id = p_job_id and leasehold.app_of_type(j.type, j.queue, j.app) = leasehold.app_of_type(j.type, p_queue, p_app)
   );
 end
 $$;
 
--- leasehold.is_from_code: whether the code of an app has added a job, and not a token or plain SQL. Internal.
-create or replace function leasehold.is_from_code(p_build int, p_by_token boolean) returns boolean
+-- leasehold.app_of_type: the app that has run a type in a queue, or null if several have. If none has, it is p_app, which the
+-- producer has named, because a new version may add jobs before its first worker has declared anything. Internal.
+create or replace function leasehold.app_of_type(p_type text, p_queue text, p_app text) returns text
 language sql
-immutable
-parallel safe
-return p_build is not null and p_by_token is not true;
+stable
+as $$
+  select case count(distinct v.app) when 0 then p_app when 1 then min(v.app) end
+  from leasehold.code_versions v
+  where v.types ->> p_type = p_queue
+$$;
 
 -- leasehold.dedup_problem: why the new job n can neither be a duplicate of the live job r nor replace it, or null. Internal.
 create or replace function leasehold.dedup_problem(n leasehold.new_job, r leasehold.job_state) returns text

@@ -140,6 +140,7 @@ comment on function leasehold.enqueue is 'roles: producer; router: after require
 --              by_token        true: a caller of the API adds it, so an internal queue is an error (queues/internal.sql)
 --              lacks_definition  true: that API does not know the type, so a type with keys is an error
 --              build           of the app that adds it: see leasehold.decline
+--              app             whose code gives the type this queue: see leasehold.shares_unique_keys
 --              added_by        the id of the job whose handler adds it. The dashboard links the two
 --              for_all         only in the first job: options for each job of the batch
 --              declared        what that app's code says of the queue: see leasehold.with_declared
@@ -320,7 +321,7 @@ begin
     insert into leasehold.jobs
       (id, queue, type, payload, payload_types, headers, schema_version, home_lane, max_attempts, max_unknown_attempts,
         retry_for_seconds, escalate_after, ordering_key, dedup_key, unique_key, debounce_until, expires_in_seconds,
-        key_seq, tags, run_at, created_at, created_by, origin, cancel_on, nonce, build, has_own_attempts, by_token, added_by)
+        key_seq, tags, run_at, created_at, created_by, origin, cancel_on, nonce, build, app, has_own_attempts, by_token, added_by)
     select
       n.id, n.queue, n.type, coalesce(n.payload, 'null'), n.payload_types,
       coalesce(n.headers, '{}'), coalesce(n.schema_version, 1),
@@ -328,7 +329,7 @@ begin
       n.escalate_after, n.ordering_key, n.dedup_key, n.unique_key, p_debounce_until, n.expires_in_seconds,
       case when n.ordering_key is not null then p_key_seq + n.ordinality - 1 end,
       case when n.tags is not null then array(select distinct jsonb_array_elements_text(n.tags) order by 1) end,
-      n.final_run_at, p_now, p_actor, n.origin, leasehold.short_topics(n.cancel_on), n.nonce, n.build,
+      n.final_run_at, p_now, p_actor, n.origin, leasehold.short_topics(n.cancel_on), n.nonce, n.build, n.app,
       case when n.max_attempts is not null then true end, n.by_token,
       coalesce((n.origin ->> 'parent_id')::uuid, (n.origin #>> '{undoes,job_id}')::uuid, n.added_by)
     from input n

@@ -1,6 +1,7 @@
 -- leasehold.find_by_key: the jobs that hold a key, the newest first. Give one key; p_type belongs to a unique or debounce key.
 -- A unique key has one job, until that is deleted. The other keys have up to two, while they wait or run: see dedup_keys.sql.
 -- If the type has changed its queue, a unique key also finds its job in the other one, unless the list p_only_queues lacks that.
+-- For p_app, see leasehold.shares_unique_keys.
 -- Example: select * from leasehold.find_by_key('orders', p_dedup_key => 'order-17');
 create or replace function leasehold.find_by_key(
   p_queue text,
@@ -8,7 +9,8 @@ create or replace function leasehold.find_by_key(
   p_dedup_key text default null,
   p_debounce_key text default null,
   p_unique_key text default null,
-  p_only_queues jsonb default null
+  p_only_queues jsonb default null,
+  p_app text default null
 )
 returns table (job_id uuid, type text)
 language sql
@@ -18,7 +20,7 @@ set search_path = pg_catalog, pg_temp
 set enable_seqscan = off
 set jit = off
 as $$
-  select h.job_id, p_type from leasehold.unique_key_holders(p_queue, p_type, p_unique_key, true) h
+  select h.job_id, p_type from leasehold.unique_key_holders(p_queue, p_type, p_unique_key, p_app) h
   where p_only_queues is null or p_only_queues ? h.queue
   union all (
     select s.job_id, (select j.type from leasehold.jobs j where j.id = s.job_id)

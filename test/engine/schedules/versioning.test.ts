@@ -31,19 +31,19 @@ const deploy = (jobs: Job[], options?: Partial<NodeOptions>) =>
 /** A version that has called `runDue` counts as running for three minutes. */
 const endOtherVersions = () => advanceClock(pool, '4 min');
 const getState = async (id: string) => (await deploy([]).get(id))?.state;
+const access = () => ({ name: 'ada', scopes: 'everything' as const });
+const post = (app: ReturnType<typeof deploy>, path: string, body: object) =>
+  app.fetch(
+    new Request(`http://localhost/leasehold/v1/${path}`, {
+      method: 'POST',
+      headers: { 'content-type': 'application/json', 'sec-fetch-site': 'same-origin' },
+      body: JSON.stringify(body),
+    }),
+  );
 
 describe('before any worker has started', () => {
   const pay = defineJob({ type: 'pay', run: () => Promise.reject(new Error('No.')) });
   const queues = { pay: { maxAttempts: 1 } };
-  const access = () => ({ name: 'ada', scopes: 'everything' as const });
-  const post = (app: ReturnType<typeof deploy>, path: string, body: object) =>
-    app.fetch(
-      new Request(`http://localhost/leasehold/v1/${path}`, {
-        method: 'POST',
-        headers: { 'content-type': 'application/json', 'sec-fetch-site': 'same-origin' },
-        body: JSON.stringify(body),
-      }),
-    );
   const getAttempts = async () =>
     (await pool.query('select max_attempts from leasehold.job_state order by 1')).rows.map(
       (row: { max_attempts: number }) => row.max_attempts,
@@ -394,32 +394,69 @@ test('two apps that run a type in different queues have their own unique keys', 
     });
 });
 
+test.each([
+  ['pull workers', {}, {}, {}],
+  ['the pull workers of a second app', { name: 'shop' }, { name: 'office' }, {}],
+  ['a second app that has never started', { name: 'shop' }, { name: 'office' }, { run: () => 1 }],
+])('the queue of %s has its own unique keys', async (title, first, second, handler) => {
+  const own = defineJob({ type: 'notify', run: () => 1 });
+  const foreign = defineJob({ type: 'notify', queue: 'other', ...handler });
+  const sides = [
+    { job: own as Job, jobs: deploy([own], first) },
+    { job: foreign as Job, jobs: deploy([foreign], second) },
+  ];
+  await sides[0]?.jobs.runDue();
+  for (const [index, order] of [sides, sides.toReversed()].entries())
+    for (const { job, jobs } of order) {
+      const uniqueKey = `${title} ${index}`;
+      expect(await jobs.get({ job, uniqueKey })).toBeUndefined();
+      expect(await jobs.enqueue(job, null, { uniqueKey })).toMatchObject({ outcome: 'created' });
+    }
+});
+
+test.each([
+  ['its handler', {}, { run: () => 1 }],
+  ['the name of its app', { name: 'shop' }, {}],
+])(
+  'before any worker, a producer with %s keeps the unique keys of a type',
+  async (uniqueKey, name, handler) => {
+    const [before, after] = ['old', 'new'].map(
+      (queue) => defineJob({ type: 'remind', queue, ...handler }) as Job,
+    ) as [Job, Job];
+    const { id } = await deploy([before], name).enqueue(before, null, { uniqueKey });
+    const app = deploy([after], { ...name, access });
+    const duplicate = { id, outcome: 'duplicate' };
+    expect(await app.enqueue(after, null, { uniqueKey })).toMatchObject(duplicate);
+    const response = await post(app, 'jobs', {
+      type: 'remind',
+      payload: null,
+      unique_key: uniqueKey,
+    });
+    expect(await response.json()).toMatchObject(duplicate);
+    await app.cancel({ job: after, uniqueKey });
+    expect(await getState(id)).toBe('cancelled');
+  },
+);
+
 test('a token for another queue can neither take nor reach the unique keys of a type', async () => {
   const job = defineJob({ type: 'bonus', run: () => 1 });
   const app = deploy([job]);
   await app.runDue();
-  const { fetch } = deploy([], {
+  const api = deploy([], {
     access: () => ({ name: 'eve', scopes: ['enqueue', 'signal'], queues: ['other'] }),
   });
-  const post = async (path: string, body: object) =>
-    await fetch(
-      new Request(`http://localhost/leasehold/v1/${path}`, {
-        method: 'POST',
-        headers: { 'content-type': 'application/json', 'sec-fetch-site': 'same-origin' },
-        body: JSON.stringify(body),
-      }),
-    ).then((response) => response.json());
+  const send = async (path: string, body: object) => await (await post(api, path, body)).json();
   const toKey = (key: string) => ({ queue: 'other', type: 'bonus', unique_key: key });
   const created = { outcome: 'created' };
 
-  expect(await post('jobs', { ...toKey('ada'), payload: null })).toMatchObject(created);
+  expect(await send('jobs', { ...toKey('ada'), payload: null })).toMatchObject(created);
   expect(await app.enqueue(job, undefined, { uniqueKey: 'ada' })).toMatchObject(created);
 
   await app.enqueue(job, undefined, { uniqueKey: 'bob' });
-  expect(await post('jobs/signal', { job: toKey('bob'), name: 'go' })).toMatchObject({
+  expect(await send('jobs/signal', { job: toKey('bob'), name: 'go' })).toMatchObject({
     outcome: 'not_found',
   });
-  expect(await post('jobs', { ...toKey('bob'), payload: null })).toMatchObject(created);
+  expect(await send('jobs', { ...toKey('bob'), payload: null })).toMatchObject(created);
 });
 
 test('in a rollback, limits hold at once, and a schedule that has to wait is logged', async () => {
