@@ -4,7 +4,7 @@ import { afterAll, beforeAll, expect, test } from 'vitest';
 
 import { SCOPES } from '../../../shared/lib/names.ts';
 import { signToken } from '../../support/app-harness.ts';
-import { newPerson } from './support/dashboard-harness.ts';
+import { newPerson, signOut } from './support/dashboard-harness.ts';
 import { launchChromium, withBrowser } from './support/chromium.ts';
 import { createMountedApp } from './support/mounted-app.ts';
 import type { MountedApp } from './support/mounted-app.ts';
@@ -71,7 +71,7 @@ withBrowser('the dashboard under /leasehold', () => {
     await page.goBack();
     await page.waitForURL(`${app.url}/leasehold/jobs/${String(id)}`);
     expect(complaints.slice(expected)).toEqual([]);
-    await page.getByRole('button', { name: 'Sign out' }).click();
+    await signOut(page);
     await page.waitForURL((url) => url.pathname === '/leasehold/sign-in');
     expect(await context.cookies()).toEqual([]);
     await context.close();

@@ -10,7 +10,7 @@ import { defineJob } from '../../../shared/handlers/define-job.ts';
 import { SCOPES } from '../../../shared/lib/names.ts';
 import { signToken } from '../../support/app-harness.ts';
 import { startLoopbackServer } from '../../support/loopback-server.ts';
-import { newPerson } from './support/dashboard-harness.ts';
+import { newPerson, signOut } from './support/dashboard-harness.ts';
 import { launchChromium, withBrowser } from './support/chromium.ts';
 import { createMountedApp } from './support/mounted-app.ts';
 import type { MountedApp } from './support/mounted-app.ts';
@@ -95,8 +95,8 @@ withBrowser('the dashboard where people put it', () => {
     await page.getByLabel('Job type').press('Control+V');
     expect(await page.getByLabel('Job type').inputValue()).toContain(`${dashboard}/v1/jobs`);
 
-    await page.getByRole('button', { name: 'Sign out' }).click();
-    await page.waitForURL(`${dashboard}/sign-in`);
+    await signOut(page);
+    await page.waitForURL((url) => url.origin + url.pathname === `${dashboard}/sign-in`);
     expect(await page.context().cookies()).toEqual([]);
   });
 

@@ -4,7 +4,7 @@ import { MAX_SESSION_TOKEN_CHARS } from '../../../shared/lib/limits.ts';
 import { SCOPES } from '../../../shared/lib/names.ts';
 import { startLoopbackServer } from '../../support/loopback-server.ts';
 import { axeFaults } from './support/axe.ts';
-import { createServiceHarness, signIn } from './support/dashboard-harness.ts';
+import { createServiceHarness, signIn, signOut } from './support/dashboard-harness.ts';
 import type { DashboardHarness } from './support/dashboard-harness.ts';
 import { withBrowser } from './support/chromium.ts';
 
@@ -102,14 +102,11 @@ withBrowser('signing in to the dashboard', () => {
 
   test('signing out ends the session in every tab', async () => {
     const anna = await dashboard.person({ subject: 'anna' });
-    // The page notices the end of its session, and leaves while this call runs.
-    const signOut = async (): Promise<void> =>
-      void (await fetch('/dashboard/sign-out', { method: 'POST' }));
-    await anna.page.evaluate(signOut).catch(() => undefined);
-    await expect.poll(async () => await anna.context.cookies()).toEqual([]);
-    // The page may already be loading, which interrupts this call.
-    await anna.page.goto('/dashboard').catch(() => undefined);
-    await anna.page.waitForURL((url) => url.pathname === '/dashboard/sign-in');
+    await signOut(anna.page);
+    expect(await anna.context.cookies()).toEqual([]);
+    const other = await anna.context.newPage();
+    await other.goto('/dashboard', { waitUntil: 'commit' });
+    await other.waitForURL((url) => url.pathname === '/dashboard/sign-in');
     await anna.close();
   });
 });

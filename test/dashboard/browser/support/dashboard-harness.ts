@@ -129,6 +129,13 @@ export async function signIn(page: Page, token: string): Promise<void> {
   await page.waitForURL((url) => url.pathname === '/dashboard');
 }
 
+/** Signs out as a person does, and ends on the sign-in page. */
+export async function signOut(page: Page): Promise<void> {
+  await page.getByRole('button', { name: 'Sign out' }).click();
+  // The page also leaves when one of its calls gets a 401. That aborts the first navigation, which would fail `waitForURL`.
+  await page.getByRole('button', { name: 'Sign in' }).waitFor();
+}
+
 function complaintsOf(page: Page): string[] {
   const complaints: string[] = [];
   page.on('pageerror', (error) => complaints.push(`script: ${error.message}`));
