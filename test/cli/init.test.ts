@@ -612,6 +612,25 @@ export default {
     /2 or later\. Nothing has changed/,
   ],
   ['Next.js 12', ['next'], installed('next', '12.3.0'), /13\.4 or later\. Nothing has changed/],
+  [
+    'TypeScript 5.3',
+    ['express'],
+    { 'tsconfig.json': '{}', ...installed('typescript', '5.3.3') },
+    /TypeScript 5\.4 or later\. Nothing has changed\. Run "npm add -D typescript@5"/,
+  ],
+  ['TypeScript 4 without a project', ['express'], installed('typescript', '4.9.5'), /^Recipe: /],
+  [
+    'TypeScript 5.6 that checks libraries',
+    ['express'],
+    { 'tsconfig.json': '{\n// "skipLibCheck": true\n}', ...installed('typescript', '5.6.3') },
+    /need "skipLibCheck": true/,
+  ],
+  [
+    'both an image and Vercel',
+    ['express'],
+    { Dockerfile: '', 'vercel.json': '{}' },
+    /because you have a Dockerfile\. If this server runs on Vercel/,
+  ],
   ['no instrumentationHook', ['next'], installed('next', '14.2.0'), /instrumentationHook/],
   [
     'Express 4',

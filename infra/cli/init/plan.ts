@@ -105,6 +105,8 @@ export function planInit(folder: string): Plan | { readonly setUpIn: string } {
   for (const [sign, oldest] of Object.entries(OLDEST))
     if (sign === stack.sign && isOlder(draft, sign, oldest))
       throw noRecipe(draft, `The recipe needs ${sign} ${oldest} or later.`);
+  checkTypeScript(draft);
+  if (stack.note) draft.notes.push(stack.note);
   if (command.endsWith(' src/server.js')) fitServer(draft);
   else fitCommand(draft);
   const name = (manifest.name || basename(resolve(folder))).match(/[a-z\d]+/gi)?.join('-') ?? 'app';
@@ -151,6 +153,21 @@ export function planInit(folder: string): Plan | { readonly setUpIn: string } {
       `Anyone can call ${fullRoute}. Remove this example before you deploy.`,
     ],
   };
+}
+
+/** An older compiler fails on our declarations as soon as a file imports them, and with it the app's build, tests and `dev`. */
+function checkTypeScript(draft: Draft): void {
+  const config = readText(join(draft.folder, 'tsconfig.json'));
+  if (config === '') return;
+  if (isOlder(draft, 'typescript', '5.4'))
+    throw rejected(
+      'no_recipe',
+      `Leasehold's types need TypeScript 5.4 or later. Nothing has changed. Run "${findManager(draft)} add -D typescript@5", and then init again.`,
+    );
+  if (isOlder(draft, 'typescript', '5.7') && !/^[^/\n]*"skipLibCheck":\s*true/m.test(config))
+    draft.notes.push(
+      `Before TypeScript 5.7, Leasehold's types need "skipLibCheck": true. Add it to "compilerOptions" in tsconfig.json, unless that file inherits it.`,
+    );
 }
 
 /** The app's own script may load variables, generate code or choose a port. */

@@ -16,6 +16,8 @@ export interface Stack {
   readonly headings: readonly string[];
   /** Where `src/jobs.js` must be instead, so that the framework compiles it. */
   readonly jobsFile?: string;
+  /** Why this recipe was chosen, if the app's files fit another one too. */
+  readonly note?: string;
 }
 
 const FRAMEWORKS = 'start-frameworks.md';
@@ -104,6 +106,9 @@ export interface Manifest {
   readonly devDependencies?: Readonly<Record<string, string>>;
 }
 
+const IMAGE_OR_VERCEL =
+  'This recipe is for a server that stays up, because you have a Dockerfile. If this server runs on Vercel instead, its jobs would stop between requests: follow docs/run/deploy-serverless.md in the package.';
+
 /** Returns the stack of an app, or else only the page to read. */
 export function detectStack(folder: string, manifest: Manifest): Stack | { readonly page: string } {
   const packages = Object.keys({ ...manifest.dependencies, ...manifest.devDependencies });
@@ -114,16 +119,16 @@ export function detectStack(folder: string, manifest: Manifest): Stack | { reado
   const rows = FULL_STACKS.some(fits) ? FULL_STACKS : STACKS;
   // A server that ships as an image often has Vercel only for its docs.
   const isImage = rows === STACKS && has('./Dockerfile');
+  const hosts = HOSTS.filter(([, , signs]) => signs.some(has));
   const [host, page] =
-    HOSTS.find(([name, , signs]) => signs.some(has) && !(isImage && name === 'vercel')) ??
-    (['server', FRAMEWORKS] as const);
+    hosts.find(([name]) => !(isImage && name === 'vercel')) ?? (['server', FRAMEWORKS] as const);
   const stack = rows.find((row) => fits(row) && row.hosts.includes(host));
   // The top of a monorepo may list a queue only to share its version.
   if (
     stack !== undefined &&
     !(isOnlyWorkspace(folder) && /^(?:bullmq|pg-boss)$/.test(stack.sign ?? ''))
   )
-    return stack;
+    return host === 'server' && hosts.length > 0 ? { ...stack, note: IMAGE_OR_VERCEL } : stack;
   const isEmpty = packages.every((name) => name === 'leasehold' || name === 'zod');
   return host === 'server' && isEmpty && !isWorkspace(folder)
     ? on(host, 'leasehold', 'Node')
