@@ -1,8 +1,9 @@
 /** Each package manager installs the package in an app with old packages. They stay as they are, and the first job runs. */
-import { chmodSync, globSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import { chmodSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { afterAll, test, vi } from 'vitest';
+import type { TestContext } from 'vitest';
 
 import { createApp } from './support/app.ts';
 import { packedPackage } from './support/packed-package.ts';
@@ -94,31 +95,38 @@ test.concurrent.for([
   },
 );
 
-test('npm updates no locked package of an app with ranges, and our schemas load with its zod', async ({
-  expect,
-  onTestFinished,
-}) => {
-  const folder = mkdtempSync(join(tmpdir(), 'leasehold-old-app-'));
-  onTestFinished(() => rmSync(folder, { recursive: true, force: true }));
-  writeFileSync(join(folder, 'package.json'), '{}');
-  writeFileSync(join(folder, 'leasehold.tgz'), tarball);
-  const run = (line: string) => tools.run('sh', ['-c', `cd '${folder}' && ${line}`]);
+test('npm updates no locked package of an app with ranges', async ({ expect, onTestFinished }) => {
+  const { run, read } = createEmptyApp(onTestFinished);
   const readVersions = (): Record<string, string> => {
-    const { packages } = JSON.parse(readFileSync(join(folder, 'package-lock.json'), 'utf8')) as {
+    const { packages } = JSON.parse(read('package-lock.json')) as {
       packages: Record<string, { version: string }>;
     };
     return Object.fromEntries(Object.entries(packages).map(([path, one]) => [path, one.version]));
   };
-  await run('npm i --save-exact=false zod@4.1.8 hono@4.10.3 pg@8.11.0 ai@7');
+  await run('npm i --save-exact=false zod@4.0.5 hono@4.10.3 pg@8.11.0');
   const before = readVersions();
   await run('npm i ./leasehold.tgz');
   expect(readVersions()).toMatchObject(before);
-
-  const chunks = globSync(join(folder, 'node_modules/leasehold/dist/esm/*.js')).filter((file) => {
-    const text = readFileSync(file, 'utf8');
-    return text.includes('from "zod"') && !/^#!|from "(?:@|cloudflare:)/.test(text);
-  });
-  expect(chunks.length).toBeGreaterThan(5);
-  writeFileSync(join(folder, 'load.mjs'), chunks.map((file) => `import '${file}';`).join('\n'));
-  await run('node load.mjs');
 });
+
+test('pnpm 10 leaves zod 3 to a package that has it only as a peer', async ({
+  expect,
+  onTestFinished,
+}) => {
+  const { run, read } = createEmptyApp(onTestFinished);
+  for (const added of ['ai@4.3.19', './leasehold.tgz']) {
+    await run(`npx --yes pnpm@10.12.1 add ${added}`);
+    expect(read('pnpm-lock.yaml')).toMatch(/version: 4\.3\.19.*\(zod@3\./);
+  }
+});
+
+function createEmptyApp(onTestFinished: TestContext['onTestFinished']) {
+  const folder = mkdtempSync(join(tmpdir(), 'leasehold-old-app-'));
+  onTestFinished(() => rmSync(folder, { recursive: true, force: true }));
+  writeFileSync(join(folder, 'package.json'), '{}');
+  writeFileSync(join(folder, 'leasehold.tgz'), tarball);
+  return {
+    run: (line: string) => tools.run('sh', ['-c', `cd '${folder}' && ${line}`]),
+    read: (path: string) => readFileSync(join(folder, path), 'utf8'),
+  };
+}

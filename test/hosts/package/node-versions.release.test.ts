@@ -9,7 +9,6 @@ import { createApp, type App } from './support/app.ts';
 const LONG_MS = 240_000;
 const manifest = JSON.parse(readFileSync(join(ROOT, 'package.json'), 'utf8')) as {
   readonly engines: { readonly node: string };
-  readonly dependencies: { readonly zod: string };
 };
 const OLDEST = /\d+\.\d+\.\d+/.exec(manifest.engines.node)?.[0] ?? '';
 const CLI = 'node_modules/leasehold/dist/esm/_cli.js';
@@ -73,13 +72,12 @@ console.log(JSON.stringify({ node: process.versions.node, results, pages }));
 
 let app: App;
 beforeAll(async () => {
-  const oldestZod = manifest.dependencies.zod.slice(1);
   app = await createApp(
     {
       'package.json': JSON.stringify({ type: 'module', allowScripts: { node: true } }),
       'server.js': SERVER,
     },
-    [`node@${OLDEST}`, `zod@${oldestZod}`],
+    [`node@${OLDEST}`, 'zod@4.1.0'],
   );
 }, LONG_MS);
 afterAll(() => app.remove());
