@@ -29,6 +29,11 @@ function shell(context: RouteContext, { mount = AT_ROOT }: HttpDeps): Response |
   const depth = countPathParts(context);
   const asset = context.req.query('asset');
   if (depth === 0 && asset !== undefined) return serveAsset(context, asset);
+  // React Router resolves a relative `Location` itself, as if the requested path were a folder. So the redirects of the
+  // sign-in and the sign-out arrive below these. Only a whole path gets through it unchanged.
+  const { pathname, search } = new URL(context.req.url);
+  const meant = /^\/dashboard\/sign-(?:in|out)(\/.*)/.exec(pathname)?.[1];
+  if (meant !== undefined) return context.redirect(mount.dashboard + meant + search, 303);
   // A scheduler that calls a wrong path must not look healthy.
   const status =
     placeOf(context.req.path.slice('/dashboard'.length)).page === 'unknown' ? 404 : 200;

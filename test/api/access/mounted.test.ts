@@ -118,6 +118,16 @@ describe('the dashboard under a path', () => {
     expect([response.status, response.headers.get('location')]).toEqual([303, location]);
   });
 
+  test.each([
+    ['sign-in/', '/leasehold/'],
+    ['sign-in/queues/a%2Fb?state=dead', '/leasehold/queues/a%2Fb?state=dead'],
+    ['sign-out/sign-in', '/leasehold/sign-in'],
+    ['sign-in//evil.example', '/leasehold//evil.example'],
+  ])('a redirect that a framework has resolved to %s continues at %s', async (path, location) => {
+    const response = await send(`/leasehold/${path}`);
+    expect([response.status, response.headers.get('location')]).toEqual([303, location]);
+  });
+
   test('its cookie is only for the path, so that other apps of the host have their own', async () => {
     const [cookie = '', ...others] = (await signIn('')).headers.getSetCookie();
     expect(others).toEqual([]);

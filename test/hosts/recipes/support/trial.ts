@@ -107,6 +107,12 @@ export async function signIn(server: Program): Promise<{ cookie: string }> {
     const response = await fetch(link.replace('localhost', '127.0.0.1'), { redirect: 'manual' });
     const cookie = response.headers.get('set-cookie')?.split(';')[0] ?? '';
     if (cookie === '') throw new Error(await response.text());
+    const next = new URL(response.headers.get('location') ?? '', response.url);
+    const page = await fetch(next, { headers: { cookie, accept: 'text/html' } });
+    expect([page.status, await page.text()]).toEqual([
+      200,
+      expect.stringContaining('dashboard.js'),
+    ]);
     return { cookie };
   }, POLLING);
 }
