@@ -631,6 +631,7 @@ export default {
     { Dockerfile: '', 'vercel.json': '{}' },
     /because you have a Dockerfile\. If this server runs on Vercel/,
   ],
+  ['ESLint', ['next', 'eslint'], {}, /npx eslint --fix lib\/jobs\.js .*'app\/leasehold\/\[/],
   ['no instrumentationHook', ['next'], installed('next', '14.2.0'), /instrumentationHook/],
   [
     'Express 4',

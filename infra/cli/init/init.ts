@@ -20,7 +20,7 @@ export async function init(cli: Cli, { yes }: { readonly yes?: boolean }): Promi
     return cli.print({ changes: [] }, () => text);
   }
 
-  const { stack, changes, formatter, command, route, notes } = plan;
+  const { stack, changes, formatter, lintCommand, command, route, notes } = plan;
   const shown = changes.map(({ action, path, text, summary = text }) => {
     const title = cli.paint(`${action}: ${path}`, action === 'create' ? 'green' : 'yellow');
     return `${title}\n${summary.replaceAll(/^(?=.)/gm, '    ')}`;
@@ -55,7 +55,7 @@ Add a job, in a second terminal:
   ${signUp}
 If it does not answer "Check your inbox.", add -i to see why. A redirect, 401 or 403 means that your login must let ${route} pass.
 After "Welcome", the job sleeps. Stop your app with Ctrl-C, and start it again: the job goes on.
-`,
+${lintCommand ? `Before you commit, fit the new code to your rules of style:\n  ${lintCommand}\n` : ''}`,
   );
 }
 

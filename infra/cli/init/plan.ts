@@ -48,6 +48,8 @@ export interface Plan {
   readonly changes: readonly Change[];
   /** The app's own, which formats the files that are created. */
   readonly formatter: Formatter | undefined;
+  /** Lets the app's ESLint fit the code to its rules, such as the order of imports. */
+  readonly lintCommand: string | undefined;
   /** Starts the app in development. */
   readonly command: string;
   /** The path of the route that adds the first job. */
@@ -141,6 +143,7 @@ export function planInit(folder: string): Plan | { readonly setUpIn: string } {
     stack: draft.stack,
     changes,
     formatter,
+    lintCommand: getLintCommand(draft, changes),
     command: draft.command.replace('npx', findRunner(draft)),
     route: fullRoute,
     notes: [
@@ -277,6 +280,15 @@ function fitLinter(draft: Draft): void {
   }));
 }
 
+/** The person runs it, because it must come after the lines that they add by hand. */
+function getLintCommand(draft: Draft, changes: readonly Change[]): string | undefined {
+  if (!getRange(draft, 'eslint')) return undefined;
+  const paths = changes
+    .filter(({ path }) => /\.[cm]?[jt]sx?$/.test(path))
+    .map(({ path }) => (/^[\w./+-]+$/.test(path) ? path : `'${path.replaceAll("'", `'\\''`)}'`));
+  return `${findRunner(draft)} eslint --fix ${paths.join(' ')}`;
+}
+
 /** If the app's type for NODE_ENV lacks 'test', the comparison would not compile, and its tests may say 'testing'. */
 function fitNodeEnv(draft: Draft): void {
   if (draft.sources.some(({ text }) => /\binterface ProcessEnv\b/.test(text)))
@@ -367,6 +379,14 @@ function fitReactRouter(draft: Draft): void {
     draft.notes.push(`flatRoutes() in ${routes} must cover the two new routes.`);
   }
   move(draft, (path) => posix.normalize(path.replace(/^app\//, `${app}/`)));
+  // The types that it generates import each route, so one in JavaScript would fail the app's type check.
+  if (hasTypedJobs(draft)) {
+    replace(draft, /(?<=routes\/[\w.$]+)\.js\b|\.js$/g, '.ts');
+    const style = findImportStyle(draft.sources);
+    replace(draft, /(?<=\/jobs(?:\.server)?)(?:\.js)?'/g, style ? `.${style}'` : "'");
+    replace(draft, /\(\{ request \}\)/g, '({ request }: { request: Request })');
+    typeRequestBody(draft);
+  }
   // Its default build target has no top-level await.
   if (isOlder(draft, 'vite', '7')) {
     replace(
@@ -462,6 +482,11 @@ function fitTypeScript(draft: Draft): void {
   replace(draft, /\/jobs\.js$/g, '/jobs.ts');
 }
 
+/** With Cloudflare's types or ts-reset, the body is `unknown`. */
+function typeRequestBody(draft: Draft): void {
+  replace(draft, /= await request\.json\(\)/g, '= (await request.json()) as { email: string }');
+}
+
 function fitNext(draft: Draft, route: string): void {
   const has = (path: string): boolean => existsSync(join(draft.folder, path));
   // Next.js ignores src/ once the top folder has app/.
@@ -510,8 +535,7 @@ function fitNext(draft: Draft, route: string): void {
       `Your next.config sets ${key}. Check that the new routes and their URLs fit it.`,
     );
   if (has('tsconfig.json')) {
-    // With Cloudflare's types or ts-reset, the body is `unknown`.
-    replace(draft, /= await request\.json\(\)/g, '= (await request.json()) as { email: string }');
+    typeRequestBody(draft);
     return;
   }
   replace(draft, /\.ts$/g, '.js');

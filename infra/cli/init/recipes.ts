@@ -43,7 +43,7 @@ const FULL_STACKS: readonly Stack[] = [
   on('server', 'astro', 'Astro'),
   { ...on('server', '@nestjs/core', 'NestJS'), jobsFile: 'src/jobs.ts' },
   on('server', '@tanstack/react-start', 'TanStack Start'),
-  on('server', '@react-router/node', 'React Router'),
+  { ...on('server', '@react-router/node', 'React Router'), jobsFile: 'app/jobs.js' },
   on('server', '@solidjs/start', 'SolidStart'),
   { ...on('server', '@adonisjs/core', 'AdonisJS'), jobsFile: 'start/jobs.ts' },
 ];

@@ -193,6 +193,42 @@ test.concurrent.for([
   },
 );
 
+test.concurrent.for([
+  ['preserve', ''],
+  ['nodenext', '.js'],
+])(
+  "React Router: the app's type check still passes with the module %s",
+  async ([module, extension], context) => {
+    const base = TEMPLATES['React Router'] as Template;
+    const options = {
+      module,
+      target: 'es2022',
+      strict: true,
+      skipLibCheck: true,
+      types: ['node', 'vite/client'],
+      rootDirs: ['.', '.react-router/types'],
+    };
+    const template = {
+      ...base,
+      packages: [...base.packages, ...TYPESCRIPT],
+      files: {
+        'vite.config.js': base.files?.['vite.config.js'] ?? '',
+        'tsconfig.json': JSON.stringify({
+          include: ['**/*', '.react-router/types/**/*'],
+          compilerOptions: options,
+        }),
+        'app/root.ts': `export { default } from './page${extension}';`,
+        'app/page.ts': 'export default () => null;',
+        'app/routes.ts': 'export default [];',
+      },
+      byHand: (lines: string) => lines,
+    };
+    const trial = await createTrial(template, context);
+    await init(trial, template);
+    await trial.app.run('sh', ['-c', 'npx react-router typegen && npx tsc --noEmit']);
+  },
+);
+
 test.concurrent(
   "NestJS: the app's own tests still start it without a database",
   async (context) => {
