@@ -32,7 +32,7 @@ import {
   writePrivateFile,
 } from './state-folder.ts';
 import type { RunLock, StateFolder } from './state-folder.ts';
-import { checkVariables, watchDueWork } from './watch-due-work.ts';
+import { checkVariables, printLink, watchDueWork } from './watch-due-work.ts';
 
 interface DevOptions {
   /** The program and its arguments. */
@@ -105,7 +105,7 @@ async function runApp(options: DevOptions, stateIn: string, own: AppDatabase): P
       given && isLoopback(given.hostname)
         ? given.href.replace(/\/$/, '')
         : `${usesHttps(options) ? 'https' : 'http'}://localhost:${guessPort(options)}/leasehold`;
-    print(`the dashboard: ${url}/sign-in?token=${token}`);
+    printLink({ url, token, print });
     print('if your app has another port or path, change them in this link');
     if (hidesDashboard(folder)) print(SINGLE_PAGE_ADVICE);
     print(`starting ${command.join(' ')}`);

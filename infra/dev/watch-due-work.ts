@@ -118,8 +118,15 @@ export async function checkVariables(options: WatchOptions, ended: AbortSignal):
     if (body === undefined) continue;
     if (/"code":"(?:unauthenticated|config_invalid)"/.test(body))
       print(`the app at ${url} does not accept the dashboard's link. ${FILTERED}`);
+    // Vite and others clear the terminal when they start, and the first link with it.
+    else if (body.includes('"scopes"')) printLink(options);
     return;
   }
+}
+
+/** Prints the link that signs the developer in. */
+export function printLink({ url, token, print }: Omit<WatchOptions, 'databaseUrl'>): void {
+  print(`the dashboard: ${url}/sign-in?token=${token}`);
 }
 
 const FILTERED =

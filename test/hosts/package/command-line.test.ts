@@ -202,6 +202,8 @@ describe('dev', { timeout: LONG_MS }, () => {
     const LEASEHOLD_URL = `http://127.0.0.1:${PORT}/leasehold`;
     expect((await fetch(`${LEASEHOLD_URL}/v1/queues`)).status).toBe(401);
     const link = /the dashboard: (\S+)/.exec(run.output())?.[1] ?? '';
+    // A dev server may have cleared the terminal.
+    await expect.poll(() => run.output().split('server is up')[1]).toContain(link);
     const signedIn = await fetch(link.replace('localhost', '127.0.0.1'), { redirect: 'manual' });
     const [cookie = ''] = signedIn.headers.get('set-cookie')?.split(';') ?? [];
     expect((await fetch(`${LEASEHOLD_URL}/v1/queues`, { headers: { cookie } })).status).toBe(200);
