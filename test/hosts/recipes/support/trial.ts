@@ -1,5 +1,6 @@
 /** An app that follows a recipe, for tests that wait side by side. */
 import { symlinkSync } from 'node:fs';
+import { rm } from 'node:fs/promises';
 import { join } from 'node:path';
 import { expect, vi, type TestContext } from 'vitest';
 import { createApp } from '../../package/support/app.ts';
@@ -32,7 +33,8 @@ export async function createTrial(
       program.signal('SIGTERM');
       await program.exit;
     }
-    app.remove();
+    // `app.remove` would block the trials beside this one, which must press Ctrl-C before their job's sleep ends.
+    await rm(app.folder, { recursive: true, force: true });
   }, 60_000);
 
   const PORT = String(await freePort());
