@@ -13,7 +13,7 @@ import { spawn } from 'node:child_process';
 import { randomBytes } from 'node:crypto';
 import { chmodSync, existsSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { constants, tmpdir } from 'node:os';
-import { join } from 'node:path';
+import { dirname, join } from 'node:path';
 
 import { isLoopback } from '../../shared/lib/http.ts';
 import { findAppDatabase, readText, toVariables } from './app-database.ts';
@@ -248,17 +248,19 @@ export function guessPort({ command, folder, env }: Omit<DevOptions, 'print'>): 
     return PORT_IN_CONFIG.exec(config)?.[1] ?? (config.includes('nitro/vite') ? '3000' : tool[1]);
   }
   // Next.js chooses its port before it reads .env.
-  const files = /\bnext\b/.test(text)
-    ? []
-    : ['.env.local', '.env', ...(text.match(/\S+\.[cm]?[jt]sx?\b/g) ?? MAIN_FILES)];
+  if (/\bnext\b/.test(text)) return env['PORT'] || '3000';
+  const files = ['.env.local', '.env', ...(text.match(SOURCE_PATH) ?? MAIN_FILES)];
   const code = files
     .map(read)
     .join('\n')
     .replaceAll(/^\s*(?:#|\/\/).*/gm, '');
-  const settings = files.length > 0 ? [code, ...SETTINGS_FILES.map(read)].join('\n') : '';
+  const settings = [code, ...SETTINGS_FILES.map(read)].join('\n');
   return (
     env['PORT'] ||
-    ((PORT_IN_CODE.exec(code) ?? PORT_DEFAULT.exec(settings))?.[1] ?? findNamedPort(code) ?? '3000')
+    ((PORT_IN_CODE.exec(code) ?? PORT_DEFAULT.exec(settings))?.[1] ??
+      findPortConstant(folder, files) ??
+      findNamedPort(code) ??
+      '3000')
   );
 }
 
@@ -276,6 +278,30 @@ function expandScripts({ command, folder }: Pick<DevOptions, 'command' | 'folder
   };
   const runsScript = /^(?:npm|pnpm|yarn|bun)$/.test(command[0] ?? '');
   return [...command, ...(runsScript ? command.map((word) => scripts[word]) : [])].join(' ');
+}
+
+/** Follows `listen(SHOP_PORT)` in one of these files to the value or default of that constant, also in a file that it imports. */
+function findPortConstant(folder: string, files: readonly string[]): string | undefined {
+  const read = (path: string): string => readText(join(folder, path));
+  // A script "dev" often only starts others, such as "dev:server".
+  const started =
+    read('package.json')
+      .match(/"dev:.*/g)
+      ?.join()
+      .match(SOURCE_PATH) ?? [];
+  for (const path of [...files, ...started]) {
+    const name = /\.listen\(\s*(?:\{[^{}]*\bport: )?([A-Z_]+)\b/.exec(read(path))?.[1];
+    if (name === undefined) continue;
+    const imported = [...read(path).matchAll(/(?:from |require\()['"](\.[^'"]*?)(?:\.[jt]s)?['"]/g)]
+      .map(([, from = '']) => join(dirname(path), from))
+      .flatMap((module) => [`${module}.ts`, `${module}.js`]);
+    const value = new RegExp(
+      `^[\\w ]*\\b${name} ?=(?:.*(?:\\?\\?|\\|\\|))? ?['"]?(\\d{2,5})\\b`,
+      'm',
+    );
+    return value.exec([...files, path, ...imported].map(read).join('\n'))?.[1];
+  }
+  return undefined;
 }
 
 /** Finds a setting such as `SHOP_PORT=4000`, if only one can be the app's. A port with a host beside it is usually a service's. */
@@ -296,6 +322,7 @@ const SETTINGS_FILES = ['env', 'config', 'config/env', 'config/index', 'lib/env'
 /** `PORT: z.coerce.number().default(4000)`, `env.PORT || '4000'` or `config.get('PORT', 4000)`. */
 const PORT_DEFAULT = /\bPORT\b(?:['"],|[^,\n]*?(?:default[(:]|\?\?|\|\|)) ?['"]?(\d{2,5})\b/;
 
+const SOURCE_PATH = /[^\s"']+\.[cm]?[jt]sx?\b/g;
 const MAIN_FILES = ['server', 'index', 'main'].flatMap((name) => [
   `src/${name}.ts`,
   `src/${name}.js`,

@@ -349,6 +349,30 @@ test('init follows a .env that has its own names for the database and the port',
   );
 });
 
+test.each([
+  ['creates', 'const app = express();', {}],
+  ['imports', "import { app } from './app.js';", { 'src/app.js': 'export const app = express();' }],
+])(
+  'a file that %s the app, and has a command too, runs jobs only if it listens',
+  async (_, line, files) => {
+    const app = createFolder(['express'], {
+      ...files,
+      'src/constants.js':
+        'export const SHOP_DB_PORT = 5432;\nexport const SHOP_PORT = Number(process.env.SHOP_PORT || 1337);',
+      'src/server.js': `import { SHOP_PORT } from './constants.js';
+${line}
+if (process.argv[2]) printRoutes(app);
+else {
+  app.listen(SHOP_PORT);
+}`,
+    });
+    const { output } = await app.init();
+    expect(output).toMatch(/in line 5, under the same conditions: app\.listen.*\n.*jobs\.start/);
+    expect(output.match(/jobs\.start/g)).toHaveLength(1);
+    expect(output).toContain('localhost:1337');
+  },
+);
+
 test('the port in .env.local wins over the default in the code', async () => {
   const app = createFolder(['express'], {
     '.env.local': 'PORT=4200',
@@ -692,7 +716,7 @@ test('init names each pool of pg that has no error listener, except in a Worker'
     'scripts/seed.ts': bare,
   };
   const { output } = await createFolder(['express'], files).init();
-  expect(output.match(/the pool in \S+/g)).toEqual(['the pool in bare.ts']);
+  expect(output.match(/each pool in \S+/g)).toEqual(['each pool in bare.ts']);
   expect((await createFolder([], { ...files, ...WORKER }).init()).output).not.toContain('the pool');
 });
 

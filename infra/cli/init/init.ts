@@ -51,7 +51,7 @@ export async function init(cli: Cli, { yes }: { readonly yes?: boolean }): Promi
     { stack, changes, commands: [command, signUp] },
     () => `${byHand.length === 0 ? 'Done. Start' : `Merge the lines above into your ${byHand.join(' and ')}${formatter ? `, and run ${formatter.name} on them` : ''}. Then start`} your app:
   ${command}
-Add a job, in a second terminal:
+Add a job, in a second terminal. If your app reports another port, use that one:
   ${signUp}
 If it does not answer "Check your inbox.", add -i to see why. A redirect, 401 or 403 means that your login must let ${route} pass.
 After "Welcome", the job sleeps. Stop your app with Ctrl-C, and start it again: the job goes on.

@@ -66,7 +66,8 @@ export function fitServer(draft: Draft): void {
 
   let [jobs = '', server = ''] = draft.files.map(({ text }) => text);
   const entry = own && findEntry(own, candidates);
-  const start = entry ? '' : `${toStartLine(draft)}\n`;
+  const place = own && findStartPlace(entry ?? own);
+  const start = entry ? '' : `${place ? `\n// ${place}\n` : ''}${toStartLine(draft)}\n`;
   if (own) server = toFetchLines(draft, own) ?? toAddedLines(draft, own, start) ?? server;
   // The printed URLs take their port from .env, which the recipe's server may not load.
   else server = server.replace('3000', guessPort({ command: [], folder: draft.folder, env: {} }));
@@ -104,7 +105,7 @@ export function fitServer(draft: Draft): void {
   const text = `// At the top, after the other imports:
 import { jobs } from '${from.startsWith('../') ? '' : './'}${from}${imported}';
 
-// At the end of the file:
+// ${place ?? 'At the end of the file:'}
 ${toStartLine(draft)}
 `;
   draft.files.push({ path: entry.path, text: isCommonJs(entry) ? toCommonJs(text) : text });
@@ -133,6 +134,15 @@ function findEntry(own: SourceFile, candidates: readonly SourceFile[]): SourceFi
     (file) =>
       serves(file.text) && !SIDE_SERVER.test(file.path) && listImported(file, modules).length > 0,
   );
+}
+
+/** A file that opens its port inside of a block may also run without, as for a command that must end. Undefined: any place will do. */
+function findStartPlace({ text }: SourceFile): string | undefined {
+  const lines = text.split('\n');
+  const index = lines.findIndex((line) => LISTENS.test(line) && !/^\s*[/*]/.test(line));
+  const line = lines[index] ?? '';
+  if (!/^(?:\s|if\b)/.test(line)) return undefined;
+  return `Before the statement in line ${index + 1}, under the same conditions: ${printable(line.trim())}`;
 }
 
 function toModules(sources: readonly SourceFile[]): Modules {

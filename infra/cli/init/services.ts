@@ -72,7 +72,7 @@ export function listPoolNotes(draft: Draft): string[] {
     )
     .map(
       ({ path }) =>
-        `A lost database connection can end the process that runs your jobs. To prevent that, give the pool in ${path} a listener. Append it to the call, which still gives the pool:
+        `A lost database connection can end the process that runs your jobs. To prevent that, give each pool in ${path} a listener. Append it to the call, which still gives the pool:
     new Pool(…).on('error', (error) => console.error(error.message))`,
     );
 }
