@@ -127,5 +127,7 @@ async function useExisting(connectionString: string, running: Shutdown): Promise
   });
   running.add('SQL endpoint', endpoint.close);
   url.host = `127.0.0.1:${endpoint.port}`;
-  return { ...existing, url: url.href };
+  // The app's own errors will name this port.
+  const description = `${existing.description}, through a proxy on port ${endpoint.port}`;
+  return { ...existing, description, url: url.href };
 }
