@@ -225,7 +225,10 @@ test.concurrent.for([
     };
     const trial = await createTrial(template, context);
     await init(trial, template);
-    await trial.app.run('sh', ['-c', 'npx react-router typegen && npx tsc --noEmit']);
+    await trial.app.run('npx', ['react-router', 'typegen']);
+    expect(await trial.app.run('npx', ['tsc', '--noEmit', '--listFiles'])).toContain(
+      '+types/signup.ts',
+    );
   },
 );
 
