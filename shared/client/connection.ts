@@ -5,7 +5,8 @@
  *
  * 1. A POST gets an `Idempotency-Key`, unless an id in its body already makes it idempotent.
  * 2. Each attempt sends the same request, and has a time limit.
- * 3. After a temporary failure, it retries with exponential backoff and jitter, up to 5 attempts and 60 seconds.
+ * 3. After a temporary failure, it retries with exponential backoff and jitter, up to 5 attempts and 60 seconds. While an
+ *    earlier attempt still holds the key, it goes on for up to 120 seconds.
  * 4. Any other failure is a `LeaseholdApiError`. Callers turn the expected ones into values with `orOn`.
  *
  * The client must stay small, so it has no schemas: it takes only its types from the API.
@@ -18,6 +19,7 @@ import type { Contract } from '../api/subjects.ts';
 import type { Middleware } from '../handlers/context.ts';
 import { waitAtMost } from '../lib/async.ts';
 import type { WaitOutcome } from '../lib/async.ts';
+import { defined } from '../lib/collections.ts';
 import type { ErrorFacts, FieldProblem } from '../lib/errors.ts';
 import { isSuccessStatus, isTransientStatus } from '../lib/http.ts';
 import { isJsonObject } from '../lib/json.ts';
@@ -154,7 +156,7 @@ export interface CallOptions {
 }
 
 export interface SendOptions extends CallOptions {
-  /** How often the request is sent at most. Use 1 when your code repeats the call by itself. Default: 5. */
+  /** How often the request is sent at most. Use 1 when your code repeats the call by itself. Default: 5, and more while an earlier attempt holds the key. */
   readonly maxAttempts?: number;
   /** For a POST that you may repeat yourself after it has thrown. Default: a new key, which covers the client's own repeats. */
   readonly idempotencyKey?: string | undefined;
@@ -185,6 +187,8 @@ export const MAX_SEND_ATTEMPTS = 5;
 const ATTEMPT_TIMEOUT_MS = 30_000;
 /** No attempt starts later than this after the call began. */
 const RETRY_BUDGET_MS = 60_000;
+/** How long `leasehold.begin_request` reserves a key. While it does, the budget is longer by this. */
+const KEY_HOLD_MS = 60_000;
 
 /**
  * Sends a call until there is a response. Every attempt is the same request, so it does not matter which one succeeds.
@@ -195,7 +199,7 @@ async function send<Name extends CallName>(
   connection: Connection,
   name: Name,
   input: ApiInput<Name>,
-  { signal, trace, keyed, idempotencyKey, maxAttempts = MAX_SEND_ATTEMPTS }: KeyedOptions = {},
+  { signal, trace, keyed, idempotencyKey, maxAttempts }: KeyedOptions = {},
 ): Promise<Received<ApiResult<Name>>> {
   const { clock, timer, random, ids } = connection;
   const request = toCallRequest(name, input);
@@ -220,7 +224,14 @@ async function send<Name extends CallName>(
     const result = parseResponse(response);
     if (!(result instanceof LeaseholdApiError)) return { value: result as ApiResult<Name>, sentAt };
     const pause = pauseMs(result, attempt, random);
-    if (!isRetryable(result) || attempt >= maxAttempts || clock.now() + pause > lastStart)
+    // A function that was cut off holds the key until that expires. A caller who got an error now would repeat the call with a
+    // new key, and might do the work twice.
+    const isHeld = result.code === 'idempotency_key_in_flight';
+    if (
+      !isRetryable(result) ||
+      attempt >= (maxAttempts ?? (isHeld ? Infinity : MAX_SEND_ATTEMPTS)) ||
+      clock.now() + pause > lastStart + (isHeld ? KEY_HOLD_MS : 0)
+    )
       throw result;
     await timer.sleep(pause, signal);
   }
@@ -244,11 +255,8 @@ async function fetchOnce(
   headers: object,
   signal: AbortSignal,
 ): Promise<RawResponse> {
-  const search = new URLSearchParams();
-  for (const [name, value] of Object.entries(query)) {
-    if (value !== undefined) search.set(name, String(value));
-  }
-  const request = new Request(`${url}${path}${search.size === 0 ? '' : `?${search.toString()}`}`, {
+  const search = String(new URLSearchParams(defined(query) as Record<string, string>));
+  const request = new Request(`${url}${path}${search && '?'}${search}`, {
     method,
     headers: {
       ...(await authorization()),

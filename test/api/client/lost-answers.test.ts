@@ -14,6 +14,9 @@ import {
   snooze,
 } from '../../../shared/client/leases.ts';
 import type { LeasedJob } from '../../../shared/api/claims.ts';
+import type { SendOptions } from '../../../shared/client/connection.ts';
+import { webTimer } from '../../../shared/lib/web-ports.ts';
+import { advanceClock } from '../../support/clock.ts';
 import { createClientHarness } from '../../support/client-harness.ts';
 import type { ClientHarness } from '../../support/client-harness.ts';
 
@@ -41,6 +44,50 @@ function expectSameRequests(count: number): void {
   expect(harness.sent).toHaveLength(count);
   expect(new Set(harness.sent.map((request) => JSON.stringify(request))).size).toBe(1);
 }
+
+describe('a call whose first attempt was cut off, and still holds its key', () => {
+  /** @param heldFor an interval. The client's pauses move the clock of the database */
+  async function callCutOff(queue: string, heldFor: string, options: SendOptions = {}) {
+    const { pool } = harness.app.database;
+    const input = { jobs: [{ queue, ...JOB }] };
+    await harness.add(queue);
+    await harness.client.api.enqueueJobs(input, { idempotencyKey: queue });
+    await pool.query(
+      `update leasehold.idempotency_keys set status = null, headers = null, body = null, claimed_until = created_at + $2::interval
+       where key = leasehold.request_key($1)`,
+      [queue, heldFor],
+    );
+    let now = 0;
+    const sleep = async (ms: number, signal?: AbortSignal): Promise<void> => {
+      // The time limit of an attempt must not pass.
+      if (ms >= 30_000) return await webTimer.sleep(ms, signal);
+      now += ms;
+      await advanceClock(pool, `${Math.round(ms)} ms`);
+    };
+    const ports = {
+      clock: { now: () => now },
+      timer: { ...webTimer, sleep },
+      random: { next: () => 0.5 },
+    };
+    harness.sent.length = 0;
+    return await harness
+      .clientWith({ ports })
+      .api.enqueueJobs(input, { ...options, idempotencyKey: queue });
+  }
+  const inFlight = { code: 'idempotency_key_in_flight' };
+
+  test('waits until the key is free, and adds no second job', async () => {
+    await callCutOff('cut', '60 s');
+    expect(harness.sent.length).toBeGreaterThan(MAX_SEND_ATTEMPTS);
+    expect((await harness.client.api.listJobs({ queue: 'cut' })).jobs).toHaveLength(2);
+  });
+
+  test('gives up after two minutes, or after the attempts that its caller allows', async () => {
+    await expect(callCutOff('held', '121 s')).rejects.toMatchObject(inFlight);
+    await expect(callCutOff('once', '60 s', { maxAttempts: 1 })).rejects.toMatchObject(inFlight);
+    expectSameRequests(1);
+  });
+});
 
 describe('a repeat after a lost answer is safe', () => {
   test('adding a job: one job, reported as created', async () => {
