@@ -258,8 +258,8 @@ export function guessPort({ command, folder, env }: Omit<DevOptions, 'print'>): 
   return (
     env['PORT'] ||
     ((PORT_IN_CODE.exec(code) ?? PORT_DEFAULT.exec(settings))?.[1] ??
-      findPortConstant(folder, files) ??
       findNamedPort(code) ??
+      findPortConstant(folder, files) ??
       '3000')
   );
 }
@@ -299,7 +299,7 @@ function findPortConstant(folder: string, files: readonly string[]): string | un
       `^[\\w ]*\\b${name} ?=(?:.*(?:\\?\\?|\\|\\|))? ?['"]?(\\d{2,5})\\b`,
       'm',
     );
-    return value.exec([...files, path, ...imported].map(read).join('\n'))?.[1];
+    return value.exec([path, ...imported].map(read).join('\n'))?.[1];
   }
   return undefined;
 }
