@@ -94,7 +94,8 @@ export function untilReady(name: string, child: ChildProcess, ready: string): Pr
   return new Promise((resolve, reject) => {
     let tail = '';
     child.once('error', reject);
-    child.once('exit', (code, signal) => {
+    // At 'exit', the reason may still be in the pipe.
+    child.once('close', (code, signal) => {
       reject(new Error(`${name} did not start (${signal ?? code}):\n${tail}`));
     });
     child.stderr?.setEncoding('utf8').on('data', (text: string) => {

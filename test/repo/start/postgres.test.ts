@@ -1,3 +1,4 @@
+import { spawn } from 'node:child_process';
 import { chmodSync, existsSync, mkdtempSync, realpathSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
@@ -6,6 +7,7 @@ import { afterEach, beforeEach, describe, expect, test } from 'vitest';
 
 import { startPostgres } from '../../../infra/dev/postgres.ts';
 import type { Postgres } from '../../../infra/dev/postgres.ts';
+import { untilReady } from '../../../infra/dev/processes.ts';
 import { isAlive } from '../../support/processes.ts';
 
 describe('the built-in Postgres', { timeout: 60_000 }, () => {
@@ -80,6 +82,12 @@ describe('the built-in Postgres', { timeout: 60_000 }, () => {
     });
     await expect(wrong).rejects.toThrow('no_such_setting');
   });
+});
+
+test('a failed start reports output that arrives after the exit', async () => {
+  const late = 'while kill -0 $$ 2>/dev/null; do :; done; echo no room >&2';
+  const child = spawn('sh', ['-c', `(${late}) & exit 1`]);
+  await expect(untilReady('server', child, 'ready')).rejects.toThrow('no room');
 });
 
 async function query(postgres: Postgres, text: string): Promise<unknown[]> {
