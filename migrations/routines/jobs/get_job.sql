@@ -261,10 +261,11 @@ $$;
 
 -- leasehold.job_document: one job as the API shows it, without its attempts. Ids, tokens and other 64-bit numbers are
 -- strings, and times carry an offset, so that clients cannot round or shift them.
--- The settings make Postgres plan the query once, and not for each job of a page.
+-- The settings make Postgres plan the query once, and not for each job of a page. It is PL/pgSQL, because before
+-- version 18, a function in SQL keeps no plan between the statements that call it.
 -- Internal: routines that read jobs call it.
 create or replace function leasehold.job_document(j leasehold.jobs) returns jsonb
-language sql
+language plpgsql
 stable
 set search_path = pg_catalog, pg_temp
 set plan_cache_mode = force_generic_plan
@@ -274,6 +275,9 @@ set enable_bitmapscan = off
 set enable_hashjoin = off
 set enable_mergejoin = off
 as $$
+declare
+  v_document jsonb;
+begin
   select jsonb_build_object(
     'id', j.id,
     'queue', j.queue,
@@ -332,6 +336,7 @@ as $$
     'escalated', case when s.lane = any (leasehold.lanes('with_person', 'escalated')) then a.side end,
     'parent_id', (select c.parent_id from leasehold.children c where c.child_id = j.id and c.is_own)
   ) || case when w.awaited is null then '{}' else jsonb_build_object('limit', w.awaited) end
+  into v_document
   from (select 1) one
   left join leasehold.job_state s on s.job_id = j.id
   cross join leasehold.awaited_limit(s) w (awaited)
@@ -342,7 +347,9 @@ as $$
       'blocks_ordering_key', s.ordering_key is not null
         and (select q.key_after_death from leasehold.queues q where q.name = s.queue) is distinct from 'continue'
     )
-  ) a (side)
+  ) a (side);
+  return v_document;
+end
 $$;
 
 -- leasehold.delay_kind: what a job waits for that is not due yet. It returns a set of one row, because the planner does not
