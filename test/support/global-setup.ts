@@ -7,12 +7,14 @@ import type { TestProject } from 'vitest/node';
 import { writeDashboard } from '../../infra/build-dashboard.ts';
 import { natsServerBinary, NO_NATS_SERVER } from '../../infra/dev/nats-server.ts';
 import { startPostgres, stopLeftoverPostgres } from '../../infra/dev/postgres.ts';
+import type { PostgresPackage } from '../../infra/dev/postgres-programs.ts';
 import { isAlive } from './processes.ts';
 import { migrate } from '../../infra/migrate.ts';
 import { inParallel } from '../../shared/lib/async.ts';
 import { chromiumBinary, NO_CHROMIUM } from '../dashboard/browser/support/chromium-binary.ts';
 import { NO_PLPROXY, runsRouterTests } from '../hosts/router/support/plproxy.ts';
 import { installTestClock } from './clock.ts';
+import { findOrInstallFastPostgres } from './fast-postgres.ts';
 import { poolerBinary, startPooler } from './pooler.ts';
 import type { TestServer } from './server.ts';
 
@@ -47,11 +49,12 @@ export default async function setup(project: TestProject): Promise<() => Promise
   // `vitest` may run without `npm test`. If the build fails, its own test fails, and the other tests still run.
   await writeDashboard().catch((error: unknown) => process.stderr.write(`${String(error)}\n`));
   await removeLeftovers();
+  const programs = choosePrograms(project);
   const cleanup = new AsyncDisposableStack();
   try {
     const servers: TestServer[] = [];
     while (servers.length < project.globalConfig.maxWorkers)
-      servers.push(await startServer(cleanup));
+      servers.push(await startServer(programs, cleanup));
     project.provide('servers', servers);
   } catch (error) {
     await cleanup.disposeAsync();
@@ -60,17 +63,22 @@ export default async function setup(project: TestProject): Promise<() => Promise
   return () => cleanup.disposeAsync();
 }
 
-async function startServer(cleanup: AsyncDisposableStack): Promise<TestServer> {
+type Programs = { readonly binaries: string } | { readonly programs: PostgresPackage | undefined };
+
+function choosePrograms({ vitest }: TestProject): Programs {
+  // The folder above the `bin/` of another Postgres, such as /usr/lib/postgresql/15.
+  const binaries = process.env['TEST_POSTGRES'];
+  if (binaries) return { binaries };
+  // A release is tested on the build from npm, because `leasehold dev` installs that one.
+  const isRelease = vitest.projects.every(({ name }) => name.startsWith('release'));
+  return { programs: isRelease ? undefined : findOrInstallFastPostgres() };
+}
+
+async function startServer(programs: Programs, cleanup: AsyncDisposableStack): Promise<TestServer> {
   const folder = mkdtempSync(join(tmpdir(), `${PREFIX}${process.pid}-`));
   cleanup.defer(() => rmSync(folder, { recursive: true, force: true }));
   chmodSync(folder, 0o755); // Postgres may run as another user
-  // The folder above the `bin/` of another Postgres, such as /usr/lib/postgresql/15.
-  const binaries = process.env['TEST_POSTGRES'];
-  const postgres = await startPostgres({
-    dataDir: folder,
-    ...(binaries ? { binaries } : {}),
-    settings: SETTINGS,
-  });
+  const postgres = await startPostgres({ dataDir: folder, ...programs, settings: SETTINGS });
   cleanup.defer(async () => {
     await postgres.stop();
     rmSync(postgres.cluster, { recursive: true, force: true });
