@@ -22,6 +22,12 @@ export const WITHOUT_DEV_WAKE_UPS = { LEASEHOLD_URL: 'http://127.0.0.1:2/leaseho
  */
 const PUBLISHED_BEFORE = '2026-12-25';
 
+/**
+ * Node's pool of threads can lose a wake-up. Then a file call stays in its queue while all threads sleep, and `npm install`
+ * hangs. That looks like bug 25847 of glibc, which needs several waiting threads.
+ */
+const ONE_THREAD = { UV_THREADPOOL_SIZE: '1' };
+
 export interface App {
   readonly folder: string;
   /** Writes files of the app: their text, by path. */
@@ -97,7 +103,8 @@ async function install(app: App, packages: readonly string[]): Promise<void> {
   }
 
   const flags = ['--prefer-offline', '--no-audit', '--no-fund', '--loglevel=error'];
-  await app.run('npm', ['install', ...flags, tarball, ...packages]);
+  // Without the name, npm would unpack the tarball once more to read it.
+  await app.run('npm', ['install', ...flags, `leasehold@file:${tarball}`, ...packages], ONE_THREAD);
   const draft = mkdtempSync(`${cached}-`);
   writeFileSync(join(draft, 'package.json'), JSON.stringify(readManifest(app.folder)));
   // If another test file was faster, its copy stays.
