@@ -30,7 +30,8 @@ const CHECKS: readonly Check[] = [
   ...TYPED_FOLDERS.map((folder) => ({
     name: `types in ${folder}/`,
     command: 'tsc',
-    args: ['-p', folder],
+    // The default of four checkers needs twice the processor time, because each repeats much of the work.
+    args: ['-p', folder, '--checkers', '1'],
   })),
   { name: 'lint', command: 'oxlint', args: [] },
   { name: 'format', command: 'prettier', args: ['--check', '--log-level', 'warn', '.'] },

@@ -43,6 +43,12 @@ const everywhere: TestUserConfig = {
   restoreMocks: true,
   // A worker runs many files, and imports the product once.
   isolate: false,
+  // Otherwise its heap starts small, and is collected many times while it grows.
+  execArgv: [
+    '--min-semi-space-size=32',
+    '--max-semi-space-size=32',
+    '--initial-old-space-size=1024',
+  ],
   setupFiles: ['test/support/file-setup.ts'],
 };
 
@@ -52,7 +58,7 @@ const builds = {
 };
 
 /** Vitest guesses a file's time from its size. These short files run long suites, which must not be the last to start. */
-const LONG = /\/test\/(?:hosts\/acceptance|engine\/dispatch\/quiet|proofs)\//;
+const LONG = /\/test\/(?:hosts\/(?:acceptance|recipes)|engine\/dispatch\/quiet|proofs)\//;
 
 class LongFirst extends BaseSequencer {
   override async sort(all: TestSpecification[]): Promise<TestSpecification[]> {

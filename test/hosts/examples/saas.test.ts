@@ -33,7 +33,8 @@ async function start(file: string, ready: string): Promise<string> {
 
 test('the apps compile in strict mode', async () => {
   const files = ['daily-sync.ts', 'bulk-mailing.ts', 'payment-webhook.ts'];
-  const options = '--strict --module nodenext --target es2022 --types node --noEmit'.split(' ');
+  const options =
+    '--strict --module nodenext --target es2022 --types node --noEmit --checkers 1'.split(' ');
   const tsc = join(ROOT, 'node_modules/.bin/tsc');
   expect(await example.app.run(tsc, [...options, ...files])).toBe('');
 });

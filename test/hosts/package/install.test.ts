@@ -8,7 +8,7 @@ import { createApp, type App } from './support/app.ts';
 const LONG_MS = 240_000;
 const DIST = 'node_modules/leasehold/dist/esm';
 const TSC = join(ROOT, 'node_modules/.bin/tsc');
-const TSC_OPTIONS = ['--strict', '--module', 'nodenext', '--target', 'es2022', '--noEmit'];
+const TSC_OPTIONS = '--strict --module nodenext --target es2022 --noEmit --checkers 1'.split(' ');
 
 interface Manifest {
   readonly peerDependencies: Readonly<Record<string, string>>;

@@ -53,8 +53,13 @@ test('the TypeScript samples have no type errors', { timeout: 120_000 }, async (
 async function typeErrors(): Promise<string> {
   const tsc = join(ROOT, 'node_modules/.bin/tsc');
   return await new Promise((resolve) => {
-    execFile(tsc, ['-p', folder, '--pretty', 'false'], { cwd: folder }, (_, stdout) => {
-      resolve(stdout);
-    });
+    execFile(
+      tsc,
+      ['-p', folder, '--pretty', 'false', '--checkers', '1'],
+      { cwd: folder },
+      (_, stdout) => {
+        resolve(stdout);
+      },
+    );
   });
 }

@@ -45,7 +45,7 @@ export async function compile(
     writeFileSync(join(folder, 'app.ts'), lines.join('\n'));
     const config = { compilerOptions: { ...OPTIONS, paths }, files: ['app.ts'] };
     writeFileSync(join(folder, 'tsconfig.json'), JSON.stringify(config));
-    return faultsIn(await outputOf(['-p', folder, '--pretty', 'false']), lines);
+    return faultsIn(await outputOf(['-p', folder, '--pretty', 'false', '--checkers', '1']), lines);
   } finally {
     rmSync(folder, { recursive: true, force: true });
   }
