@@ -8,7 +8,7 @@
  * 3. The command's action gets a `Cli` (cli.ts): a client for the HTTP API (connection.ts), and functions that print text or JSON.
  * 4. An action throws to fail. `reportError` prints the error and chooses the exit code (errors.ts).
  *
- * Most commands only call the HTTP API. `dashboard`, `migrate`, `adopt`, `doctor` and `router` connect to Postgres, and `dev`
+ * Most commands only call the HTTP API. `dashboard`, `migrate`, `adopt` and `doctor` connect to Postgres, and `dev`
  * starts one. These load their code on use, so that the command line starts fast.
  *
  * Texts of jobs are untrusted. Print them only through `printable` or a table (terminal.ts), which escape control characters.
@@ -19,7 +19,6 @@ import { LeaseholdApiError } from '../../shared/client/connection.ts';
 import { errorFields, LeaseholdError } from '../../shared/lib/errors.ts';
 import type { FieldProblem } from '../../shared/lib/errors.ts';
 import { readManifest } from '../dev/state-folder.ts';
-import { routerCommands } from '../router/command.ts';
 import { CliCommand, usesColour, openCli } from './cli.ts';
 import type { GlobalOptions, Register } from './cli.ts';
 import { enqueueCommand } from './commands/enqueue.ts';
@@ -36,7 +35,7 @@ const GROUPS: readonly (readonly [heading: string, commands: readonly Register[]
   ['Jobs:', [enqueueCommand, jobCommands, retryCommands]],
   ['Queues:', [queueCommands]],
   ['Everything else:', [apiCommand]],
-  ['Your app:', [setupCommands, routerCommands]],
+  ['Your app:', [setupCommands]],
 ];
 
 const HELP = `

@@ -5,8 +5,8 @@ import { join } from 'node:path';
 import pg from 'pg';
 
 import { startPostgres } from '../dev/postgres.ts';
-import { readSignatures } from '../router/signatures.ts';
-import type { Signature } from '../router/signatures.ts';
+import { readSignatures } from './signatures.ts';
+import type { Signature } from './signatures.ts';
 import { migrate } from '../migrate.ts';
 
 export const ROUTINES_FILE = new URL('../../shared/database/routines.ts', import.meta.url);
@@ -30,9 +30,7 @@ const TYPES: Readonly<Record<string, readonly [string, string]>> = {
 
 /** Returns the text of `routines.ts` for the database of this client. */
 export async function describeRoutines(client: pg.ClientBase): Promise<string> {
-  const all = (await readSignatures(client)).filter(
-    ({ schema, isPublic }) => isPublic && schema === 'leasehold',
-  );
+  const all = await readSignatures(client);
   // Of overloaded routines, the first counts: `fail` with its error as JSON.
   const routines = all.filter(({ name }, at) => name !== all[at - 1]?.name);
   const types = routines.map(

@@ -6,7 +6,6 @@ import { claimCost } from './claim-cost.ts';
 import { coldStart } from './cold-start.ts';
 import { distance } from './distance.ts';
 import { featureCost } from './feature-cost.ts';
-import { routerCost } from './router-cost.ts';
 import { jobCost } from './job-cost.ts';
 import { limitsBench } from './limits.ts';
 import { oldSnapshot } from './old-snapshot.ts';
@@ -31,7 +30,6 @@ export const BENCHES: readonly Bench[] = [
   featureCost,
   sharedKeys,
   txBench,
-  routerCost,
   claimCost,
   oldSnapshot,
   workerCost,

@@ -6,7 +6,6 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { createInterface } from 'node:readline';
 import { text } from 'node:stream/consumers';
-import type { Command } from 'commander';
 import { jwtVerify } from 'jose';
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 
@@ -63,24 +62,16 @@ describe('the process', () => {
 });
 
 describe('every command', () => {
-  /** `router move`, `get`, … */
-  function commandNames(command: Command, prefix: string): string[] {
-    return command.commands.flatMap((inner) => {
-      const name = `${prefix}${inner.name()}`;
-      return inner.commands.length === 0 ? [name] : commandNames(inner, `${name} `);
-    });
-  }
-
-  const names = commandNames(createSilentProgram(), '');
+  const names = createSilentProgram().commands.map((command) => command.name());
 
   test('is one of at most 25: "api" reaches all other calls', () => {
-    expect(names).toEqual(expect.arrayContaining(['api', 'get', 'router move']));
+    expect(names).toEqual(expect.arrayContaining(['api', 'get']));
     expect(names.length).toBeLessThanOrEqual(25);
   });
 
   test('has help', async () => {
     for (const name of names) {
-      const { code, out } = await cli.run([...name.split(' '), '--help']);
+      const { code, out } = await cli.run([name, '--help']);
       expect([name, code]).toEqual([name, 0]);
       expect(out).toContain(`Usage: leasehold ${name}`);
     }

@@ -12,7 +12,6 @@ import { isAlive } from './processes.ts';
 import { migrate } from '../../infra/migrate.ts';
 import { inParallel } from '../../shared/lib/async.ts';
 import { chromiumBinary, NO_CHROMIUM } from '../dashboard/browser/support/chromium-binary.ts';
-import { NO_PLPROXY, runsRouterTests } from '../hosts/router/support/plproxy.ts';
 import { installTestClock } from './clock.ts';
 import { findOrInstallFastPostgres } from './fast-postgres.ts';
 import { poolerBinary, startPooler } from './pooler.ts';
@@ -44,8 +43,6 @@ export default async function setup(project: TestProject): Promise<() => Promise
   if (chromiumBinary() === undefined) {
     process.stderr.write(`The tests of the dashboard in a browser are left out. ${NO_CHROMIUM}\n`);
   }
-  if (!runsRouterTests())
-    process.stderr.write(`The tests of the shard router are left out. ${NO_PLPROXY}\n`);
   // `vitest` may run without `npm test`. If the build fails, its own test fails, and the other tests still run.
   await writeDashboard().catch((error: unknown) => process.stderr.write(`${String(error)}\n`));
   await removeLeftovers();

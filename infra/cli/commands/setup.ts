@@ -329,11 +329,8 @@ interface Adoption {
 }
 
 async function adopt(url: string, environment: string, options: AdoptOptions): Promise<Adoption> {
-  const { withClient } = await import('../../router/addresses.ts');
-  const { IS_ROUTER } = await import('../../../functions/platforms/node/migrations/sql.ts');
+  const { withClient } = await import('../with-client.ts');
   return await withClient(url, async (client) => {
-    if ((await client.query(IS_ROUTER)).rows.length > 0)
-      throw usageError('DATABASE_URL is a shard router. Adopt each of its databases instead.');
     for (let jobs = 0; ;) {
       const { rows } = await client.query<Adoption>('select * from leasehold.adopt($1, $2, $3)', [
         environment,

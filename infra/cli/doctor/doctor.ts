@@ -2,8 +2,6 @@
 import { DatabaseFailure, getRemedy } from '../../../shared/database/errors.ts';
 import { parseConfig } from '../../../shared/lib/config.ts';
 import { LeaseholdError } from '../../../shared/lib/errors.ts';
-import { checkRouterDatabases } from '../../router/status.ts';
-import { IS_ROUTER } from '../../../functions/platforms/node/migrations/sql.ts';
 import type { Cli } from '../cli.ts';
 import { readSettings } from '../connection.ts';
 import type { Connection, Settings } from '../connection.ts';
@@ -84,11 +82,6 @@ async function checkDatabase(query: Query, settings: Settings, now: () => number
   const findings: Finding[] = [];
   const run = async (name: string, check: (query: Query) => Promise<Finding | Finding[]>) =>
     findings.push(...(await guarded(name, check(query))));
-  if ((await query(IS_ROUTER).catch(() => [])).length > 0) {
-    await run('database.router', checkRouterDatabases);
-    await run('database.health', checkHealth);
-    return findings;
-  }
   await run('database.clock', () => checkDatabaseClock(query, now));
   await run('database.schema', checkSchema);
   // The other checks need a valid schema.

@@ -22,7 +22,7 @@ export function sqlFunctionTables(): string {
       markdownTable(
         ['function', 'what it does', 'named arguments'],
         access
-          .filter(([, { roles }]) => roles.includes(role))
+          .filter(([, roles]) => roles.includes(role))
           .map(([name]) => rowOf(name, routines.get(name) ?? '')),
       ),
     ]),

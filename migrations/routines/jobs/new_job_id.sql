@@ -11,7 +11,7 @@ return overlay(
   )
   placing '7' from 13 for 1
 )::uuid;
-comment on function leasehold.new_job_id is 'roles: producer; router: local';
+comment on function leasehold.new_job_id is 'roles: producer';
 
 -- leasehold.min_job_id: the smallest UUID whose version 7 time is p_at. It turns a search by time into one by id.
 -- Example: select leasehold.min_job_id('2026-11-30T00:00:00Z');

@@ -1,6 +1,6 @@
 -- Roles: which database user may call which routines. Only the owner can access the tables, so everybody else sees and changes
 -- rows only through routines. A routine is public if the comment after it names roles:
---   comment on function leasehold.cancel is 'roles: operator; router: job';
+--   comment on function leasehold.cancel is 'roles: operator';
 -- The second part says where it runs if there are several databases: see infra/router/routes.ts.
 --
 --   producer  adds jobs, and events to the outbox

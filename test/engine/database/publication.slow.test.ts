@@ -4,7 +4,6 @@ import { z } from 'zod';
 
 import { defineJob } from '../../../functions/package/index.ts';
 import { leasehold } from '../../../functions/package/node.ts';
-import { guardSql } from '../../../infra/router/guard.ts';
 import { advanceClock } from '../../support/clock.ts';
 import { createTestDatabase, type TestDatabase } from '../../support/database.ts';
 import { RecordingLog } from '../../support/recording-log.ts';
@@ -36,7 +35,6 @@ async function startApp() {
 }
 
 test('every table has a primary key', async () => {
-  await db.pool.query(guardSql('home'));
   const { rows } = await db.pool.query(
     `select c.oid::regclass::text from pg_class c
      where c.relkind in ('r', 'p') and starts_with(c.relnamespace::regnamespace::text, 'leasehold')

@@ -9,7 +9,7 @@ import { callSql } from '../../../shared/database/call-sql.ts';
 import { checkSchema, SCHEMA_VERSION } from '../../../shared/database/schema.ts';
 import { addJob, claimJob } from '../../support/sql/lease-core.ts';
 import { createTestDatabase, userWith } from '../../support/database.ts';
-import { withClient } from '../../../infra/router/addresses.ts';
+import { withClient } from '../../../infra/cli/with-client.ts';
 import { testServer } from '../../support/server.ts';
 import { createNextRelease, createPatchRelease, createRelease } from './support/next-release.ts';
 import type { NextRelease } from './support/next-release.ts';
@@ -134,7 +134,7 @@ test('roles follow the routines of a release, and a grant by hand follows a new 
   await run(
     await invent({
       'routines/z.sql': () =>
-        `create or replace function leasehold.z() returns int return 1;\ncomment on function leasehold.z is 'roles: worker; router: home';`,
+        `create or replace function leasehold.z() returns int return 1;\ncomment on function leasehold.z is 'roles: worker';`,
       'routines/leases/has_due.sql': (text) => text.replace('roles: worker', 'roles: service'),
     }),
   );

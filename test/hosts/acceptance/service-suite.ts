@@ -1,4 +1,4 @@
-/** What `functions/service/` promises as it is deployed: on Cloudflare, on Lambda, and behind a shard router. */
+/** What `functions/service/` promises as it is deployed: on Cloudflare and on Lambda. */
 import { readFileSync } from 'node:fs';
 import type { ServerResponse } from 'node:http';
 import { text } from 'node:stream/consumers';

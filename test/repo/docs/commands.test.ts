@@ -40,8 +40,6 @@ function findProblem(line: string): string | undefined {
     if (inner === undefined) return `no command ${name}`;
     command = inner;
   }
-  // `router` alone means `router apply`.
-  if (command.name() === 'router') command = command.commands[0] ?? command;
   const known = [...command.options, ...program.options].map(({ long }) => long);
   const own = words.includes('--') ? words.slice(0, words.indexOf('--')) : words;
   const unknown = own.find((word) => /^--(?!help$)/.test(word) && !known.includes(word));

@@ -20,8 +20,6 @@ import { readRoutines } from './routines.ts';
 
 /** The oldest major version of Postgres that has all that the SQL functions use. */
 export const OLDEST_POSTGRES = 15;
-/** Returns a row if the database is a shard router for other databases. */
-export const IS_ROUTER = "select from pg_namespace where nspname = 'leasehold_router'";
 /** An arbitrary number that all migrators of this schema use, and `leasehold.begin_grant` too. The app never takes this lock. */
 export const MIGRATE_LOCK_ID = 5_147_301_922;
 export const START_AGAIN =
@@ -186,8 +184,6 @@ perform pg_catalog.set_config('search_path', 'pg_catalog, pg_temp', true);
 begin
   if current_setting('server_version_num')::int < ${OLDEST_POSTGRES}0000 or current_setting('server_encoding') <> 'UTF8' then
     raise exception 'Leasehold needs Postgres ${OLDEST_POSTGRES} or later, and a database with the encoding UTF8.';
-  elsif exists (${IS_ROUTER}) then
-    raise exception 'This is a shard router. Migrate each of its databases, then run: leasehold router';
   end if;
   perform pg_advisory_xact_lock(${MIGRATE_LOCK_ID});
   v_is_new := not exists (select from pg_class where relnamespace = to_regnamespace('leasehold') and relname = 'migrations');

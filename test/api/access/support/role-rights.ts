@@ -3,9 +3,8 @@ import { uuidv7 } from 'uuidv7';
 import { afterAll, beforeAll, expect, test } from 'vitest';
 
 import { sourceFiles } from '../../../../infra/generate/source-files.ts';
-import { withClient } from '../../../../infra/router/addresses.ts';
-import { readSignatures } from '../../../../infra/router/signatures.ts';
-import type { Signature } from '../../../../infra/router/signatures.ts';
+import { readSignatures } from '../../../../infra/generate/signatures.ts';
+import type { Signature } from '../../../../infra/generate/signatures.ts';
 import { createTestDatabase, userWith } from '../../../support/database.ts';
 import type { TestDatabase } from '../../../support/database.ts';
 import { addJob, claimJob } from '../../../support/sql/lease-core.ts';
@@ -194,7 +193,7 @@ export function testRoleRights(): void {
   let chatId: string;
   beforeAll(async () => {
     db = await createTestDatabase();
-    routines = (await withClient(db.pgUrl, readSignatures)).filter(({ isPublic }) => isPublic);
+    routines = await readSignatures(db.pool);
     other = await userWith(
       db.pool,
       'producer',
