@@ -7,7 +7,6 @@
  * `apps.ts` rejects such a copy if it has another database.
  */
 import { callSql } from '../../shared/database/call-sql.ts';
-import { isDatabaseDown } from '../../shared/database/errors.ts';
 import { ensureSchema, reportMismatch } from '../../shared/database/schema.ts';
 import { GONE_AFTER_SECONDS } from '../../shared/dispatch/declarations.ts';
 import { createLoop } from '../../shared/dispatch/loop.ts';
@@ -304,10 +303,6 @@ async function prepare(deps: DispatchDeps, declarer: Platform['declarer']): Prom
     await explainMissingTables(ensureSchema(deps.sql, deps.schema));
     await deps.declared?.apply(deps, declarer);
   });
-  if (done.kind === 'error' && !isAway(done.error)) reportMismatch(deps, done.error);
+  if (done.kind === 'error' && getErrorCode(done.error) !== 'database_unavailable') reportMismatch(deps, done.error);
   return done.kind === 'value';
-}
-
-function isAway(error: unknown): boolean {
-  return getErrorCode(error) === 'database_unavailable' || isDatabaseDown(error);
 }

@@ -103,13 +103,12 @@ const listProblems = tool({
   input: z.strictObject({}),
   request: () => toCallRequest('readOverview', {}),
   toResult(body) {
-    const { at, problems, databases_left_out } = body as Overview;
+    const { at, problems } = body as Overview;
     return {
       problems: problems.map((problem) => ({
         ...(problem as JsonObject),
         message: `${describeProblem(problem, Date.parse(at))}. ${PROBLEM_ADVICE[problem.kind]}.`,
       })),
-      ...(databases_left_out && { databases_left_out }),
     };
   },
 });

@@ -88,9 +88,9 @@ groups:
             Schedules, retries and retention do not run. If the safety sweep is off, or runs less often than every three
             hours, raise the limit in this rule.
       - alert: LeaseholdMetricsMissing
-        expr: absent(leasehold_read_timestamp_seconds) or leasehold_databases_left_out > 0
+        expr: absent(leasehold_read_timestamp_seconds)
         for: 10m
         labels: { severity: critical }
         annotations:
-          summary: 'Leasehold returns no metrics, or none for one of its databases.'
+          summary: 'Leasehold returns no metrics.'
           description: The service does not answer, the token has expired, or the database is unavailable.

@@ -1,7 +1,6 @@
 /** What every command works with: the `Cli`, the class of commands, paged lists, short ids and misspelt names. */
 import { Command } from 'commander';
 
-import type { Coverage } from '../../shared/lib/fields.ts';
 import { withoutStep } from '../../shared/jobs/states.ts';
 import { createClient } from '../../shared/client/client.ts';
 import type { Client } from '../../shared/client/client.ts';
@@ -39,8 +38,6 @@ export interface Cli {
   ) => void;
   /** Prints a line on standard error, but not with `--json`. */
   readonly note: (text: string) => void;
-  /** Says once on standard error, also with `--json`, that a response does not cover all databases. */
-  readonly noteCoverage: (page: Coverage) => void;
   /** Sets the exit code of a command that throws no error. */
   readonly endWith: (code: number) => void;
 }
@@ -53,16 +50,9 @@ export function openCli(
   const json = options.json === true;
   const write = (value: unknown): void => terminal.out(`${printableJson(value)}\n`);
   const connection = (): Connection => findConnection(terminal, options);
-  let noted = '';
   return {
     note: (text) => {
       if (!json) terminal.err(`${text}\n`);
-    },
-    noteCoverage: ({ databases_left_out: down = [], covers_database: only }) => {
-      let text = down.map((name) => `Database "${name}" is down and left out.\n`).join('');
-      if (only !== undefined) text += `This covers only the database "${only}".\n`;
-      if (text !== noted) terminal.err(text);
-      noted = text;
     },
     terminal,
     json,

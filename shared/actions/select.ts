@@ -402,9 +402,6 @@ async function* listAll(context: ActionContext, filter: Filter, before?: string)
   let cursor = before;
   do {
     const page = await listJobs(context, { ...listed, limit: MAX_PAGE_SIZE, cursor });
-    // Behind a shard router, a list leaves out a database that is down. A write must not take that for all matches.
-    if (page.databases_left_out?.length)
-      throw new LeaseholdError('database_unavailable', 'One of the databases does not respond.');
     yield* page.jobs.filter(matches);
     cursor = page.next_cursor ?? undefined;
   } while (cursor !== undefined);

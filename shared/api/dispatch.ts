@@ -313,7 +313,6 @@ async function checkWork(call: CallContext, signal: AbortSignal): Promise<void> 
   if (Date.parse(alerts.at) - Date.parse(alerts.queues[0]?.oldest_job?.since ?? '') >= DELIVERY_MS)
     throw new LeaseholdError('work_stalled', `An alert is undelivered in ${ALERT_TYPE}.`);
   const report = await readProblems(call.sql);
-  if (report.databases_left_out?.length) throw notReady(undefined);
   const stalled = report.problems.filter(
     (one) => one.severity === 'critical' || one.queue === ALERT_TYPE,
   );

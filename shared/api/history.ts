@@ -6,7 +6,7 @@ import * as z from 'zod';
 import { noSuchJob, requireQueue } from './access.ts';
 import { DATABASE_ERRORS, operation } from './operation.ts';
 import type { CallContext } from './operation.ts';
-import { callValue } from '../database/call-sql.ts';
+import { callSql, callValue } from '../database/call-sql.ts';
 import type { Args } from '../database/call-sql.ts';
 import { JOB_STATES } from '../jobs/states.ts';
 import { defined } from '../lib/collections.ts';
@@ -14,7 +14,6 @@ import {
   anyJson,
   bigIntText,
   count,
-  coverage,
   instant,
   instantText,
   JOB_ID,
@@ -46,7 +45,7 @@ const logCursor = pageCursor(/^[0-9]{1,19}_[jq][0-9]{1,18}$/, 'must be the curso
  */
 const logEventPage = named(
   'LogEventPage',
-  coverage.extend({
+  z.object({
     events: z.array(logEvent),
     next_cursor: z.string().nullable(),
     more: z.boolean(),
@@ -86,7 +85,7 @@ const pastJob = z.object({
 /** The dashboard at a past moment. Only the first page has `counts`, `capped` and `queues`. */
 const pastDashboard = named(
   'PastDashboard',
-  coverage.extend({
+  z.object({
     at: instantText,
     /** Newest first. */
     jobs: z.array(pastJob),
@@ -331,16 +330,12 @@ function restrictToCaller(filter: { readonly queue?: string }, call: CallContext
   return { ...filter, queues: call.onlyQueues };
 }
 
-/** Reads one page of what people changed. A shard router returns the rows of several databases, so the statement sorts them. */
+/** Reads one page of what people changed. */
 export async function listChanges(
   sql: Sql,
   { filter, limit, cursor }: Args<'list_changes'>,
 ): Promise<ChangePage> {
-  const rows = await sql.query<{ cursor: string; change: Change | null; is_last: boolean }>(
-    `select c.cursor, c.change, c.is_last from leasehold.list_changes($1::jsonb, $2::int, $3::text) c
-     order by c.at desc, c.id desc limit $2::int`,
-    [JSON.stringify(filter), limit, cursor],
-  );
+  const rows: { cursor: string; change: Change | null; is_last: boolean }[] = await callSql(sql, 'list_changes', { filter, limit, cursor });
   const changes: Change[] = [];
   for (const row of rows) {
     if (row.change !== null) changes.push(row.change);

@@ -122,10 +122,6 @@ export const MEASURES = {
     help: 'Queues missing here, because only a thousand are reported.',
     labels: [],
   },
-  leasehold_databases_left_out: {
-    help: 'Databases behind a shard router that are down.',
-    labels: [],
-  },
   leasehold_lock_waits: { help: 'Waiting lock requests of the database server.', labels: [] },
   leasehold_connections: { help: 'Open connections of the database server.', labels: [] },
   leasehold_connections_limit: {
@@ -197,7 +193,6 @@ export function toSamples(metrics: Metrics, nowMs: number): readonly Sample[] {
     sample('leasehold_jobs_counted_up_to', metrics.counted_up_to),
     sample('leasehold_window_seconds', windowSeconds),
     sample('leasehold_queues_left_out', metrics.left_out),
-    sample('leasehold_databases_left_out', metrics.databases_left_out?.length ?? 0),
     sample('leasehold_lock_waits', metrics.database.lock_waits),
     sample('leasehold_connections', metrics.database.connections),
     sample('leasehold_connections_limit', metrics.database.max_connections),

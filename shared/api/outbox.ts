@@ -16,7 +16,6 @@ import {
   anyObject,
   cappedCount,
   count,
-  coverage,
   instant,
   instantText,
   integer,
@@ -136,7 +135,7 @@ const event = named(
 
 const eventPage = named(
   'EventPage',
-  coverage.extend({ events: z.array(eventSummary), next_cursor: nextCursor }),
+  z.object({ events: z.array(eventSummary), next_cursor: nextCursor }),
 );
 
 const feedFields = {
@@ -200,7 +199,7 @@ const optionalInt = z.int().nullable();
 /** The state of the outbox and the inbox, for people and monitors. */
 const outboxMetrics = named(
   'OutboxMetrics',
-  coverage.extend({
+  z.object({
     /** Age of the oldest event that waits, also if it is held or quarantined; null when no event waits. */
     oldest_unpublished_seconds: z.int().nullable(),
     pending: cappedCount,

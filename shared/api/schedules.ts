@@ -16,7 +16,7 @@ import type { CallContext } from './operation.ts';
 import { callValue } from '../database/call-sql.ts';
 import { defined } from '../lib/collections.ts';
 import { LeaseholdError } from '../lib/errors.ts';
-import { coverage, named, nextCursor, pageLimit, SCHEDULE, scheduleName } from '../lib/fields.ts';
+import { named, nextCursor, pageLimit, SCHEDULE, scheduleName } from '../lib/fields.ts';
 import { editScheduleRequest, scheduleRequest } from '../schedules/request.ts';
 import { cronProblem, zoneProblem } from '../schedules/cron.ts';
 import { slotTimes } from '../schedules/slots.ts';
@@ -40,7 +40,7 @@ const JOB_FIELDS = [
 
 const schedulePage = named(
   'SchedulePage',
-  coverage.extend({
+  z.object({
     schedules: z.array(scheduleSummary),
     next_cursor: nextCursor,
   }),

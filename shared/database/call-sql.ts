@@ -19,11 +19,6 @@ import type { Routines } from './routines.ts';
 /** Repeats of a claim after a broken job was quarantined. */
 const MAX_CLAIM_RECOVERIES = 3;
 
-/** Ends a statement that runs outside of a transaction. A shard router adds jobs and events only for such statements. */
-export const AUTOCOMMIT = '/* autocommit */';
-/** A shard router rejects statements with this comment, because it would commit them at once. */
-export const IN_TRANSACTION = '/* in transaction */';
-
 /** How many connections in an open transaction one call skips. It ends the search if each new connection begins one. */
 export const MAX_DISCARDS = 32;
 export const LEFT_OPEN =
@@ -63,7 +58,7 @@ export function callSql<
     values.push(isJson ? JSON.stringify(value) : (value as SqlValue));
     named.push(`p_${parameter} => $${values.length}${isJson && '::jsonb'}`);
   }
-  const text = `select * from leasehold.${name}(${named.join(', ')}) ${AUTOCOMMIT}`;
+  const text = `select * from leasehold.${name}(${named.join(', ')})`;
   return sql.query(text, values, options) as Promise<Row[]>;
 }
 

@@ -10,7 +10,6 @@ import {
   DatabaseFailure,
   getRemedy,
   isContention,
-  isDatabaseDown,
   READ_ONLY,
   toLeaseholdError,
 } from './errors.ts';
@@ -53,7 +52,7 @@ export function createSql(send: SendStatement, ports: SqlPorts): Sql {
   const { clock, timer, random, log } = ports;
   const outages = createOutageLog(log, clock);
   return {
-    query: async (text, values, { signal, failIfDown, breaker, isUnderLease = false } = {}) => {
+    query: async (text, values, { signal, breaker, isUnderLease = false } = {}) => {
       checkBindable(values);
       const attempt = (stop: AbortSignal) => send(text, values, stop, isUnderLease);
       const extraMs = getExtraMs(values);
@@ -80,7 +79,6 @@ export function createSql(send: SendStatement, ports: SqlPorts): Sql {
           throw toLeaseholdError(failure);
         }
         if (failure.message.includes('Too many subrequests')) throw outOfSubrequests(failure);
-        if (failIfDown && isDatabaseDown(failure)) throw unavailable(failure);
 
         const pauseMs = getBackoffMs(failure, tries, random);
         if (tries >= MAX_TRIES || clock.now() + pauseMs > lastStart) {

@@ -146,11 +146,6 @@ export function isContention(sqlState: string | undefined): boolean {
   return sqlState !== undefined && CONTENTION.includes(sqlState);
 }
 
-/** Whether a shard router reports that one of its databases is down. Its other databases may still work. */
-export function isDatabaseDown(error: unknown): boolean {
-  return error instanceof Error && 'sqlState' in error && error.sqlState === '08LH1';
-}
-
 /** Whether a query has failed because the database, or a pooler or proxy before it, did not accept the user or the password. */
 export function isLoginRejected(error: unknown): boolean {
   const failure = error instanceof Error ? error.cause : undefined;

@@ -8,7 +8,6 @@
  */
 import { errorWithState, resultRows, toAdapter } from '../database/adapters.ts';
 import type { Transaction } from '../database/adapters.ts';
-import { IN_TRANSACTION } from '../database/call-sql.ts';
 import { mergeChanges } from '../jobs/changed.ts';
 import type { Changed } from '../jobs/changed.ts';
 import type { OwnTransaction } from '../jobs/tx.ts';
@@ -27,9 +26,7 @@ const WAIT_MS = 1000;
 /** When the deployment behind `wakeUrl` looks for the jobs. For a nearer time, a coarse timer would keep a function running. */
 const FORWARDED_WATCHDOG_MS = 40_000;
 
-/** A shard router is not the server that runs the transaction, so there the id means nothing, and the status is null. */
-const STATUS = `select case when pg_catalog.to_regnamespace('leasehold_router') is null
-  then pg_catalog.pg_xact_status($1::text::xid8) end as status`;
+const STATUS = 'select pg_catalog.pg_xact_status($1::text::xid8) as status';
 
 /** By app and transaction id: what the calls have added so far. So a transaction has one watcher, however many calls it makes. */
 const WATCHED = new WeakMap<DispatchDeps['sent'], Map<string, Changed[]>>();
@@ -82,7 +79,7 @@ function createTransactionSql(adapter: Transaction, xid?: string): Sql {
           (all, name: string, at: string) => `${all}::${toType(name, values[Number(at) - 1])}`,
         )
         .replaceAll(/\$\d+/g, '$&::text');
-      let select = `select (select coalesce(json_agg(added), '[]')::text from (${inner}) added) as value ${IN_TRANSACTION}`;
+      let select = `select (select coalesce(json_agg(added), '[]')::text from (${inner}) added) as value`;
       const texts = values.map((value) => (value === null ? null : String(value)));
       if (xid !== undefined) {
         texts.push(xid);

@@ -3,7 +3,6 @@
  * `leasehold()`. They are applied before a process's first claim, and at each tick. During a deploy several versions run at
  * once, so the database merges theirs (`resolve_declarations`), and writes only what has changed (`apply_declarations`).
  */
-import { isDatabaseDown } from '../database/errors.ts';
 import type { CronOptions, Job } from '../handlers/define-job.ts';
 import { hasKeys } from '../jobs/defined-options.ts';
 import { encodePayload, newestVersion, readPayload } from '../jobs/payload.ts';
@@ -99,13 +98,7 @@ export function createDeclared(app: App): Declared {
       return declarations.details.only_added[type] === queue ? app.name : undefined;
     },
     forJobs: new Map(pick(/^(?:max_\w*attempts|retry_for_seconds)$/)),
-    apply: async (deps, declarer = FUNCTION) => {
-      const done = await apply(deps, declarer).catch((error: unknown) => {
-        // Once they are written, a database that is down behind a shard router must not fail each tick.
-        if (applied === undefined || !isDatabaseDown(error)) throw error;
-      });
-      return done?.recheckMs;
-    },
+    apply: async (deps, declarer = FUNCTION) => (await apply(deps, declarer)).recheckMs,
     applyBeforeClaim: async (deps, queue, declarer = FUNCTION) => {
       const isStale =
         withheld && (isWithheld('queue', queue) || deps.clock.now() > checkedAt + OWNER_CHECK_MS);
@@ -113,8 +106,8 @@ export function createDeclared(app: App): Declared {
       const done = await apply(deps, { ...declarer, ifNew: true }).catch((error: unknown) => {
         // The claim would fail in the same way, so leave the error to its caller, which logs it only once a minute.
         if (getErrorCode(error) === 'environment_mismatch') throw error;
-        // A queue must not run without its limits. But if only one shard is down, the others have stored theirs.
-        if (hasSettings(queue) && !isDatabaseDown(error)) throw error;
+        // A queue must not run without its limits.
+        if (hasSettings(queue)) throw error;
         deps.log.error('maintenance_failed', { part: 'declarations', ...errorFields(error) });
       });
       return Boolean(done?.hasChanged || done?.recheckMs);
@@ -124,7 +117,7 @@ export function createDeclared(app: App): Declared {
       const keys = JSON.stringify(Object.fromEntries(onCancel));
       await sql.query(APPLY_ON_CANCEL, [keys, environment]).catch((error: unknown) => {
         // In an outage, fail now. Otherwise the caller's own statement would go through the same retries again.
-        if (getErrorCode(error) === 'database_unavailable' && !isDatabaseDown(error)) throw error;
+        if (getErrorCode(error) === 'database_unavailable') throw error;
         log.error('maintenance_failed', { part: 'declarations', ...errorFields(error) });
       });
       onCancel = [];
@@ -352,7 +345,6 @@ export async function applyDeclared(
       ifNew,
       JSON.stringify({ ...details, sweep_ms: sweepMs }),
     ],
-    { failIfDown: applied !== undefined },
   );
   return row;
 }

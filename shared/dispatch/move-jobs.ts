@@ -11,7 +11,7 @@ export async function moveJobs(sql: Sql, log: Logger, moves: readonly Move[]): P
   let hasMoved = false;
   for (const move of moves) {
     try {
-      const jobs = await callValue(sql, 'move_jobs', move, { failIfDown: true });
+      const jobs = await callValue(sql, 'move_jobs', move);
       if (jobs === 0) continue;
       log.info('jobs_moved', { ...move, jobs });
       hasMoved = true;

@@ -37,7 +37,7 @@ export async function readPoll(sql: Sql, input: DueQuery): Promise<Poll> {
   const { limit, perQueue, served, environment = null } = input;
   const optional = [
     '(select leasehold.has_deferred_work()) as has_deferred_work',
-    `(select string_agg(e.xact_id, ',' order by e.xact_id) from leasehold.log_end() e) as log_end`,
+    '(select leasehold.log_end()) as log_end',
     'exists (select from leasehold.due_schedules(1)) as is_schedule_due',
     '(select leasehold.refresh_idle_watermarks()) as refreshed',
     ...(input.withOutbox ? OUTBOX_COLUMNS : []),

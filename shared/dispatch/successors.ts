@@ -4,7 +4,7 @@
  *
  * It is a statement of its own, so that no report fails, or holds its locks for longer, because of another job.
  */
-import { callSql, callValue } from '../database/call-sql.ts';
+import { callRow, callValue } from '../database/call-sql.ts';
 import type { Changed } from '../jobs/changed.ts';
 import type { ClaimedJob } from '../leases/store.ts';
 import { DEFAULT_MAX_CONCURRENCY } from '../lib/limits.ts';
@@ -47,12 +47,11 @@ async function findSuccessors(
     return { queues: queues ?? [], dispatch: true };
   }
   const slots = config.maxConcurrency ?? DEFAULT_MAX_CONCURRENCY;
-  // A shard router returns one row for each database.
-  const rows = await callSql(sql, 'wake_successors', { served: handlers.queues, slots });
-  const queues = rows.flatMap((row) => row.queues as string[]);
+  const row = await callRow(sql, 'wake_successors', { served: handlers.queues, slots });
+  const queues = row.queues as string[];
   // The next job of a key may be due later, and has no timer yet if it was added by SQL.
   const mayNeedTimer = ended.some(
     (job) => job.ordering_key !== null && !queues.includes(job.queue),
   );
-  return { queues, dispatch: mayNeedTimer || rows.some((row) => row.needs_dispatcher) };
+  return { queues, dispatch: mayNeedTimer || row.needs_dispatcher === true };
 }

@@ -77,8 +77,6 @@ export interface Problems {
   readonly problems: readonly Problem[];
   /** Before this time, only a write can begin or end a problem. Null: nothing waits for a time. */
   readonly check_at: string | null;
-  /** Behind a shard router: the databases that are down. Their problems are unknown, not over. */
-  readonly databases_left_out?: readonly string[] | undefined;
 }
 
 /** @param queues only these queues, and not the relay */

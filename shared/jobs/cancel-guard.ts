@@ -1,5 +1,4 @@
 /** This is not in `cancel.ts`, because every cold start loads it, while that file loads on first use. */
-import { AUTOCOMMIT } from '../database/call-sql.ts';
 import type { Sql, SqlOptions, SqlRow, SqlValue } from '../lib/ports.ts';
 
 /**
@@ -17,7 +16,7 @@ export function unlessCancelled(sql: Sql, jobId: string, onCancelled: () => neve
     ) => {
       // Postgres evaluates a condition without columns before it reads any row, so after a cancel the statement never runs.
       const check = `(select leasehold.check_cancelled($${values.length + 1}::uuid))`;
-      const guarded = `select * from (${text}) added where not ${check} ${AUTOCOMMIT}`;
+      const guarded = `select * from (${text}) added where not ${check}`;
       const rows = await sql.query<Row>(guarded, [...values, jobId], options);
       return rows.length > 0 ? rows : onCancelled();
     },

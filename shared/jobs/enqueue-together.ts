@@ -28,7 +28,7 @@ export function createEnqueueTogether(
   { sql, timer }: { readonly sql: Sql; readonly timer: Timer },
   defer: (run: () => void) => void,
 ): EnqueueTogether {
-  /** One batch per queue, because behind a shard router, one database that is down must not fail the jobs of the others. */
+  /** One batch per queue, because the first job of a queue waits for any open transaction that is creating that queue too. */
   const batchers = new Map<string, Batcher<NewJob, EnqueuedJob>>();
   const endTurn = (flush: () => void): void =>
     defer(() => {

@@ -10,7 +10,7 @@
  *
  * The caller creates the id of a job, which makes the call idempotent: it can be retried after a lost response.
  */
-import { AUTOCOMMIT, selectList } from '../database/call-sql.ts';
+import { selectList } from '../database/call-sql.ts';
 import { toEventError } from '../database/errors.ts';
 import { errorWithState } from '../database/adapters.ts';
 import type { TxOption } from '../database/adapters.ts';
@@ -217,11 +217,11 @@ export async function enqueueBatch(
 ): Promise<EnqueuedJob[]> {
   const values = [toJobsJson(jobs), actor];
   if (jobs.length < GROUPED_FROM) {
-    const text = `select ${selectList(ENQUEUED_COLUMNS)} from ${CALL} ${AUTOCOMMIT}`;
+    const text = `select ${selectList(ENQUEUED_COLUMNS)} from ${CALL}`;
     const rows = await sql.query<EnqueuedJob<string>>(text, values);
     return withExpiries(jobs, rows.map(parseTimes));
   }
-  const groups = await sql.query<EnqueuedGroup>(`${GROUPED} ${AUTOCOMMIT}`, values);
+  const groups = await sql.query<EnqueuedGroup>(GROUPED, values);
   return withExpiries(jobs, readGroups(groups));
 }
 

@@ -2,11 +2,10 @@
  * Those who wait for a job or watch it poll. In one process, their reads of one kind share a statement, and only two such
  * statements run at once. So a crowd of readers slows down its own polls, and nothing else.
  */
-import { AUTOCOMMIT, callValue } from '../database/call-sql.ts';
+import { callValue } from '../database/call-sql.ts';
 import type { Args } from '../database/call-sql.ts';
 import { afterMicrotask, createBatcher, MAX_BULK_IN_FLIGHT } from '../lib/batcher.ts';
 import type { Batcher } from '../lib/batcher.ts';
-import type { LeaseholdError } from '../lib/errors.ts';
 import type { Sql, Timer } from '../lib/ports.ts';
 import type { KeyPorts } from './keys.ts';
 
@@ -17,8 +16,6 @@ export interface ReadPorts extends KeyPorts {
 
 /** A statement reads no further job once its response has this size. */
 const MAX_RESPONSE_BYTES = 1024 * 1024;
-/** What a shard router raises if a database is down, or a queue moves. */
-const ONE_SHARD: readonly unknown[] = ['08LH1', 'LH0M1'];
 
 /** The arguments of each routine after the job's id, from the request `r`. */
 const ARGUMENTS = {
@@ -27,7 +24,7 @@ const ARGUMENTS = {
   watch_job: `, (r ->> 'resets')::int, (r ->> 'after')::int`,
 };
 type Routine = keyof typeof ARGUMENTS;
-type Read = { readonly value: unknown } | 'left_out' | 'read_alone';
+type Read = { readonly value: unknown } | 'left_out';
 
 const BATCHERS = new WeakMap<Sql, Partial<Record<Routine, Batcher<object, Read>>>>();
 
@@ -37,21 +34,14 @@ export async function readTogether<Name extends Routine>(
   routine: Name,
   args: Required<Args<Name>>,
 ): Promise<unknown> {
-  let read: Read = platform?.sharesPromises ? 'left_out' : 'read_alone';
-  while (read === 'left_out') {
-    const batchers = BATCHERS.get(sql) ?? {};
-    BATCHERS.set(sql, batchers);
-    const send = (requests: object[]) => readBatch(sql, routine, requests);
-    const join = (batchers[routine] ??= createBatcher(
-      timer,
-      afterMicrotask,
-      send,
-      'left_out',
-      MAX_BULK_IN_FLIGHT,
-    ));
-    read = await join(args, 0);
-  }
-  return read === 'read_alone' ? await callValue(sql, routine, args as never) : read.value;
+  if (!platform?.sharesPromises) return await callValue(sql, routine, args as never);
+  const batchers = BATCHERS.get(sql) ?? {};
+  BATCHERS.set(sql, batchers);
+  const send = (requests: object[]) => readBatch(sql, routine, requests);
+  const join = (batchers[routine] ??= createBatcher(timer, afterMicrotask, send, 'left_out', MAX_BULK_IN_FLIGHT));
+  let read: Read = 'left_out';
+  while (read === 'left_out') read = await join(args, 0);
+  return read.value;
 }
 
 /** Returns the responses to the first requests, at least one. */
@@ -63,12 +53,6 @@ async function readBatch(sql: Sql, routine: Routine, requests: object[]): Promis
       from reads, jsonb_array_element($1::jsonb, n) r, leasehold.${routine}((r ->> 'job_id')::uuid${ARGUMENTS[routine]}) v
       where n < jsonb_array_length($1::jsonb) and bytes < $2::int
     )
-    select value from reads where n > 0 order by n ${AUTOCOMMIT}`;
-  try {
-    const values = [JSON.stringify(requests), MAX_RESPONSE_BYTES];
-    return await sql.query<{ value: unknown }>(text, values, { failIfDown: true });
-  } catch (error) {
-    if (!ONE_SHARD.includes((error as LeaseholdError).sqlState)) throw error;
-    return requests.map(() => 'read_alone');
-  }
+    select value from reads where n > 0 order by n`;
+  return await sql.query<{ value: unknown }>(text, [JSON.stringify(requests), MAX_RESPONSE_BYTES]);
 }

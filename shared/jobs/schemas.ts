@@ -6,7 +6,6 @@ import {
   anyObject,
   bigIntText,
   count,
-  coverage,
   instantText,
   named,
   nextCursor,
@@ -381,7 +380,7 @@ export const job = named(
 
 export const jobPage = named(
   'JobPage',
-  coverage.extend({ jobs: z.array(jobSummary), next_cursor: nextCursor }),
+  z.object({ jobs: z.array(jobSummary), next_cursor: nextCursor }),
 );
 
 export const jobSearchPage = named(

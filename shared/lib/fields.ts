@@ -263,16 +263,6 @@ export const anyObject: z.ZodType<JsonObject> = z
 /** The cursor of the next page, or null on the last page. A page may be short although more pages follow. */
 export const nextCursor = z.string().nullable();
 
-/** Only responses that come through a shard router have these fields. */
-export const coverage = z.object({
-  databases_left_out: z.array(z.string()).describe('databases that did not respond').optional(),
-  covers_database: z
-    .string()
-    .describe('the only one of several databases that was read')
-    .optional(),
-});
-export type Coverage = z.infer<typeof coverage>;
-
 /**
  * One of these words, or a word that a later version adds. The schema accepts every string, and the type names the words
  * that this version knows. Clients need a branch for unknown words.

@@ -49,8 +49,6 @@ export type SqlRow = Record<string, unknown>;
 export interface SqlOptions {
   /** Aborts the statement. The outcome of an aborted write is unknown. */
   readonly signal?: AbortSignal;
-  /** Don't retry if a shard router reports that the database behind it is down. */
-  readonly failIfDown?: boolean;
   /** A job loses its lease if this statement waits too long. So it gets a spare connection when a pool is full. */
   readonly isUnderLease?: boolean;
   /** Stands before each attempt, also the first, on a host that limits their number. */

@@ -7,7 +7,6 @@ import { JOB_STATES } from '../jobs/states.ts';
 import {
   cappedCount,
   count,
-  coverage,
   instantText,
   integer,
   named,
@@ -113,7 +112,7 @@ export const switchedQueue = named(
 
 export const queuePage = named(
   'QueuePage',
-  coverage.extend({ queues: z.array(queueDocument), next_cursor: nextCursor }),
+  z.object({ queues: z.array(queueDocument), next_cursor: nextCursor }),
 );
 
 /** Why a queue is paused or resumed. */
@@ -214,7 +213,7 @@ const problem = cappedCount.extend({
 /** The state of the queues. The queue whose jobs have waited longest comes first. */
 export const overview = named(
   'Overview',
-  coverage.extend({
+  z.object({
     at: instantText,
     problems: z.array(problem).meta({ description: 'lists what is wrong, the worst first' }),
     check_at: instantText
@@ -223,10 +222,6 @@ export const overview = named(
     queues: z.array(queueOverview),
     /** The number of queues that the response leaves out. */
     left_out: count,
-    live_database: z
-      .string()
-      .describe('behind a shard router: the database of the live feed')
-      .optional(),
   }),
 );
 

@@ -7,7 +7,6 @@
 import * as z from 'zod';
 
 import type { Statement, TxOption } from '../database/adapters.ts';
-import { IN_TRANSACTION } from '../database/call-sql.ts';
 import type { Changed } from '../jobs/changed.ts';
 import { createNewJob } from '../jobs/enqueue.ts';
 import type { AnyJob, JobInput } from '../jobs/enqueue.ts';
@@ -78,7 +77,7 @@ export async function prepareUpsert(
   const runAt = slot === null ? [] : [new Date(slot)];
   return {
     statement: {
-      text: `select leasehold.put_schedule($1::text::jsonb, $2::text::timestamptz, $3::text) is not null as stored ${IN_TRANSACTION}`,
+      text: `select leasehold.put_schedule($1::text::jsonb, $2::text::timestamptz, $3::text) is not null as stored`,
       values: [JSON.stringify(schedule), runAt[0]?.toISOString() ?? null, actor],
     },
     changed: { runAt },
@@ -89,7 +88,7 @@ export async function prepareUpsert(
 export function prepareDelete(actor: string, name: string): ScheduleWrite {
   return {
     statement: {
-      text: `select leasehold.delete_schedule($1::text, $2::text) as deleted ${IN_TRANSACTION}`,
+      text: `select leasehold.delete_schedule($1::text, $2::text) as deleted`,
       values: [parseOptions(withName, { name }).name, actor],
     },
     changed: {},

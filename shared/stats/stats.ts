@@ -3,7 +3,7 @@
  *
  * Running a job writes no statistics. Instead, `rollUpStats` adds new events of the log to the table `stats`, in steps of a
  * minute, half an hour and two hours. Maintenance calls it, and so does each read. `readStats` and `listErrors` then sum the steps of
- * a range. Their statements are written here, because they also add up the rows of several databases behind a shard router.
+ * a range.
  *
  * Times are stored as histograms. Each histogram is one large number with twelve digits per bin, so Postgres adds histograms
  * with `sum`. `percentileMs` reads them.
@@ -61,13 +61,13 @@ const READ_STATS = `${WITH_PERIOD},
     select name, ended, sums, done, failed, lost
     from (select name, ended, sums from summed where name is not null order by ended desc, name limit $6::int) busiest
     join (
-      select name, jsonb_object_agg(step, done) as done, jsonb_object_agg(step, failed) as failed, jsonb_object_agg(step, lost) as lost
-      from (select name, step, sum(done) as done, sum(failed) as failed, sum(dead + expired) as lost from found group by name, step) s group by name
+      select name, jsonb_object_agg(step, done) as done, jsonb_object_agg(step, failed) as failed, jsonb_object_agg(step, dead + expired) as lost
+      from found group by name
     ) series using (name)
   )
   select
     to_jsonb(p) as period,
-    (select to_jsonb(min(g.since)) from leasehold.stats_gap() g) as gap,
+    to_jsonb(leasehold.stats_gap()) as gap,
     (select jsonb_object_agg(step, sums) from summed where step is not null) as steps,
     (select sums from summed where step is null and name is null) as total,
     (select jsonb_agg(parts order by ended desc, name) from parts) as parts,
@@ -179,9 +179,9 @@ const LIST_ERRORS = `${WITH_PERIOD},
   )
   select
     to_jsonb(p) as period,
-    (select to_jsonb(min(g.since)) from leasehold.stats_gap() g) as gap,
+    to_jsonb(leasehold.stats_gap()) as gap,
     (select jsonb_agg(to_jsonb(f) - 'left_out' order by dead desc, retrying desc, expired + caught desc, retried desc, queue, type, fingerprint) from found f) as groups,
-    (select coalesce(sum(1 + left_out), 0)::int from found) as count
+    (select coalesce(max(left_out), 0)::int from found) as left_out
   from period p`;
 
 /** Groups bad outcomes by queue, type and fingerprint. The group with the most dead jobs comes first. */
@@ -189,7 +189,7 @@ export async function listErrors(sql: Sql, input: StatsFilter & { readonly finge
   const [row] = await sql.query<
     PeriodRow & {
       groups: ErrorGroupRow[] | null;
-      count: number;
+      left_out: number;
     }
   >(LIST_ERRORS, [...filterValues(input), input.fingerprint ?? null, MAX_STATS_GROUPS]);
   if (row === undefined) throw new TypeError('leasehold.list_errors returned no row');
@@ -197,7 +197,7 @@ export async function listErrors(sql: Sql, input: StatsFilter & { readonly finge
     ...group,
     trend: fillSteps(RANGES[input.range], group.trend, 0),
   }));
-  return { ...toPeriod(RANGES[input.range], row), groups, left_out: row.count - groups.length };
+  return { ...toPeriod(RANGES[input.range], row), groups, left_out: row.left_out };
 }
 
 type ErrorGroupRow = Record<'queue' | 'type' | 'fingerprint' | 'first_at' | 'last_at', string> &
@@ -216,7 +216,7 @@ const LIST_WORKERS = `with found as (
   )
   select
     to_jsonb(now()) as at,
-    (select to_jsonb(min(g.since)) from leasehold.stats_gap() g) as gap,
+    to_jsonb(leasehold.stats_gap()) as gap,
     (select count(*)::int from found where worker <> '') as count,
     (select jsonb_agg(f) from (
       select * from found where worker <> '' order by running > 0 desc, last_at desc, worker limit $2::int

@@ -154,7 +154,7 @@ const LIST_STEPS = `${WITH_PERIOD},
     order by s.failures desc, s.runs desc, s.queue, s.type, s.name
     limit $5::int
   )
-  select (select to_jsonb(min(g.since)) from leasehold.stats_gap() g) as gap, (select jsonb_agg(f) from found f) as steps`;
+  select to_jsonb(leasehold.stats_gap()) as gap, (select jsonb_agg(f) from found f) as steps`;
 
 type StepRow = Record<'queue' | 'type' | 'times', string> &
   Record<'runs' | 'failures', number> & { name: string | null };

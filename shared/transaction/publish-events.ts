@@ -1,5 +1,4 @@
 /** `publish`: one or many events in one statement, with the jobs of their listeners. Only an app that calls it loads this file. */
-import { AUTOCOMMIT } from '../database/call-sql.ts';
 import { toEventError } from '../database/errors.ts';
 import { toBatchJson, toJobsJson } from '../jobs/batch.ts';
 import type { Published } from '../jobs/define-event.ts';
@@ -25,11 +24,8 @@ const PUBLISH_ALL = `select
    from jsonb_array_elements($3::jsonb) with ordinality i (v, ord),
      leasehold.append_event((v ->> 0)::uuid, v ->> 1, v ->> 2, v ->> 3, (v ->> 4)::jsonb, (v ->> 5)::bigint, (v ->> 6)::int,
        (v ->> 7)::jsonb, (v ->> 8)::timestamptz, v ->> 9, (v ->> 10)::int) a) as appended`;
-/**
- * Keyed events are stored last, so that one can cancel the jobs of an earlier event in the list. A shard router rejects them.
- * So an empty call runs first, and fails there before a job is committed.
- */
-const KEYED = `, leasehold.publish_keyed_events($4::jsonb, $2::text) from leasehold.publish_keyed_events('[]', $2::text)`;
+/** Keyed events are stored last, so that one can cancel the jobs of an earlier event in the list. */
+const KEYED = ', leasehold.publish_keyed_events($4::jsonb, $2::text)';
 
 type Row = { jobs: EnqueuedGroup[] | null; appended: NonNullable<Published['outbox']>[] | null };
 
@@ -50,7 +46,7 @@ export async function publishEvents(
       const entries = events.map(({ id, keyed }) => keyed ?? { id });
       values.push(toBatchJson(entries, 'events'));
     }
-    const text = `${PUBLISH_ALL}${dispatch ? KEYED : ''} ${AUTOCOMMIT}`;
+    const text = `${PUBLISH_ALL}${dispatch ? KEYED : ''}`;
     return await explainMissingTables(sql.query<Row>(text, values));
   }).catch((error: unknown) => {
     throw toEventError(error);

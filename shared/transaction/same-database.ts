@@ -8,12 +8,9 @@ import { waitAtMost } from '../lib/async.ts';
 import { LeaseholdError } from '../lib/errors.ts';
 import type { Sql, Timer } from '../lib/ports.ts';
 
-/** Behind a shard router, transactions are meant to run in other databases, which check their queues themselves. */
-const ROUTER = 'router';
 /** It needs no rights, and differs between a database and its copies. */
 const IDENTIFY = {
-  text: `select case when pg_catalog.to_regnamespace('leasehold_router') is not null then '${ROUTER}'
-    else pg_catalog.current_database() || ' ' || extract(epoch from pg_catalog.pg_postmaster_start_time())::text end as instance`,
+  text: `select pg_catalog.current_database() || ' ' || extract(epoch from pg_catalog.pg_postmaster_start_time())::text as instance`,
   values: [],
 };
 /** The transaction may hold the pool's last connection. The response then comes after the commit, and serves the next check. */
@@ -25,7 +22,7 @@ const INSTANCES = new WeakMap<Sql, string | undefined>();
 export function checkSameDatabase({ sql, timer }: { readonly sql: Sql; readonly timer: Timer }) {
   const compare = async (result: unknown): Promise<void> => {
     const theirs = resultRows(result, ['instance']).at(0)?.text('instance');
-    const fits = (): boolean => [theirs, ROUTER].includes(INSTANCES.get(sql));
+    const fits = (): boolean => theirs === INSTANCES.get(sql);
     if (fits()) return;
     // Ask again before an error, because the value changes when the server restarts.
     const asked = await waitAtMost(timer, WAIT_MS, async () => {

@@ -1,5 +1,5 @@
 /** The SQL functions as a worker's store. After each call, the live feed learns that something has changed. */
-import { AUTOCOMMIT, callSql, callValue, queryClaim, underLease } from '../database/call-sql.ts';
+import { callSql, callValue, queryClaim, underLease } from '../database/call-sql.ts';
 import { reportUnlisted } from '../handlers/registry.ts';
 import type { JobRegistry } from '../handlers/registry.ts';
 import type { Changed } from '../jobs/changed.ts';
@@ -90,10 +90,9 @@ export function createSqlStore(deps: SqlStoreDeps, options: SqlStoreOptions): St
       const args = { ...request, ...slots, owner, environment, worker_id, launch_id: launchId };
       const sentAt = clock.now();
       launchId = undefined;
-      // Unlike writes under a lease, claims get no spare connection, so that a full pool is backpressure. If their shard is
-      // down, they fail at once, because retries would keep slots reserved that other queues could use.
+      // Unlike writes under a lease, claims get no spare connection, so that a full pool is backpressure.
       const claim = (): Promise<ClaimedJob[]> =>
-        callSql(deps.sql, 'claim', args, { failIfDown: true });
+        callSql(deps.sql, 'claim', args);
       const jobs = await queryClaim(deps.sql, args.queue, claim);
       const metLastChance = jobs.at(-1)?.job_id === null;
       if (metLastChance) jobs.pop();
@@ -210,7 +209,7 @@ function withMoreDue(sql: Sql, served: readonly string[]): Sql {
     query: (text, values, options) =>
       sql.query(
         `with reported as materialized (${text})
-         select *, (select leasehold.needs_dispatcher($${values.length + 1}::jsonb)) as more_due from reported ${AUTOCOMMIT}`,
+         select *, (select leasehold.needs_dispatcher($${values.length + 1}::jsonb)) as more_due from reported`,
         [...values, JSON.stringify(served)],
         options,
       ),

@@ -1,6 +1,6 @@
 import { useEffect, useErrorBoundary, useLayoutEffect, useRef } from 'preact/hooks';
 
-import { currentPlace, notices, overlay, overview, reloadAll } from './dashboard-state.ts';
+import { currentPlace, notices, overlay } from './dashboard-state.ts';
 import { ShortcutHelp, SideBar, useShortcuts } from './frame.tsx';
 import { Head } from './parts/page.tsx';
 import { Button, Empty, Link } from './parts/parts.tsx';
@@ -55,7 +55,6 @@ function Sheet() {
   }, [where]);
   return (
     <main class="sheet" id="main">
-      <RouterNote />
       <View key={where} place={here} />
     </main>
   );
@@ -124,18 +123,3 @@ function Notices() {
   );
 }
 
-/** With several databases: says which one is live, and which are down. */
-function RouterNote() {
-  const { live_database: live, databases_left_out: down } = overview.value ?? {};
-  return live === undefined ? null : (
-    <p class={down ? 'note watch' : 'note'} role="status">
-      <span>
-        {down && <b>Down and left out: {down.join(', ')}. </b>}
-        Live updates, event log and outbox cover only the database “{live}”.{' '}
-        <Button class="link" onClick={reloadAll}>
-          Refresh all databases
-        </Button>
-      </span>
-    </p>
-  );
-}

@@ -116,15 +116,12 @@ export async function startDashboard(): Promise<void> {
   webTimer.after(STREAM_HEAD_START_MS, () => {
     if (generation.peek() === 0) reloadAll();
   });
-  // Behind a shard router, the stream covers only one database. So load again after each action, and on each new page.
-  currentPlace.subscribe(() => overview.peek()?.live_database && loadOverview());
   let polledAt = 0;
   everySecond(() => {
     clock.value = nowMs() + aheadMs;
     stream.checkLeader();
-    if (hasSent && overview.peek()?.live_database) reloadAll();
     // The outbox writes no event into the stream.
-    else if (hasSent && overview.peek()?.problems.some(({ queue }) => queue === null))
+    if (hasSent && overview.peek()?.problems.some(({ queue }) => queue === null))
       loadOverview();
     hasSent = false;
     // The stream sends the overview after events. When workers stop, no event says so.

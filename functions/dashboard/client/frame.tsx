@@ -44,7 +44,6 @@ const THEMES = [
 /** The side bar. On phones it becomes the top and bottom bars. */
 export function SideBar() {
   const state = connection.value;
-  const isPartlyLive = overview.value?.live_database !== undefined && state === 'live';
   const menu = getMenu();
   return (
     <header class="side">
@@ -80,7 +79,7 @@ export function SideBar() {
       <div class="side-foot">
         <div>
           <output class={`live is-${state}`}>
-            {isPartlyLive ? 'Partly live' : CONNECTION_WORDS[state]}
+            {CONNECTION_WORDS[state]}
           </output>
           <ThemeSwitch />
         </div>

@@ -195,7 +195,6 @@ async function listJobs(cli: Cli, words: readonly string[], options: ListOptions
   let backTo = null as string | null;
   const { items, cursor } = await readPages(paging, async (limit, at) => {
     const page = await api.listJobs({ ...filter, limit, cursor: at });
-    cli.noteCoverage(page);
     backTo = page.searched_back_to;
     return { items: page.jobs, cursor: page.next_cursor };
   });

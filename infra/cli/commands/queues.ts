@@ -42,7 +42,6 @@ Example
         cli.note(`${printable(name)}: ${describeWait(reason, Date.parse(overview.at))}.`);
       }
       if (overview.left_out > 0) cli.note(`${overview.left_out} more queues are not shown.`);
-      cli.noteCoverage(overview);
       const { complete_until: until } = hour;
       if (until !== null) cli.note(`Counted up to ${until}. Run the command again to count more.`);
     });

@@ -372,7 +372,7 @@ export async function checkRestore(query: Query): Promise<Finding[]> {
   if (canRead.length === 0) return [skipped(check, 'only the owner of the tables can check it')];
   const ahead = await query(
     `select where pg_snapshot_xmax(leasehold.log_snapshot()) <= greatest(
-       (select e.xact_id::xid8 from leasehold.log_end() e),
+       leasehold.log_end()::xid8,
        (select max(xact_id) from leasehold.outbox_events),
        (select xact_id from leasehold.maintenance where kind = 'cursor' and name = 'stats'))`,
   );

@@ -22,19 +22,15 @@ export function commandTables(): string {
       heading.replace(/:$/, ''),
       markdownTable(
         ['command', 'what it does'],
-        commands.flatMap((command) => rowsOf(command, '')),
+        commands.map(rowOf),
       ),
     ]),
   );
 }
 
-function rowsOf(command: Command, prefix: string): string[][] {
-  const name = `${prefix}${command.name()}`;
-  if (command.commands.length > 0) {
-    return command.commands.flatMap((inner) => rowsOf(inner, `${name} `));
-  }
-  const call = [name, ...command.registeredArguments.map(argumentText)].join(' ');
-  return [[`\`${call}\``, sentence(command.description())]];
+function rowOf(command: Command): string[] {
+  const call = [command.name(), ...command.registeredArguments.map(argumentText)].join(' ');
+  return [`\`${call}\``, sentence(command.description())];
 }
 
 function argumentText(argument: Argument): string {

@@ -1,7 +1,6 @@
 -- Roles: which database user may call which routines. Only the owner can access the tables, so everybody else sees and changes
 -- rows only through routines. A routine is public if the comment after it names roles:
 --   comment on function leasehold.cancel is 'roles: operator';
--- The second part says where it runs if there are several databases: see infra/router/routes.ts.
 --
 --   producer  adds jobs, and events to the outbox
 --   signaler  sends signals to jobs
@@ -128,21 +127,21 @@ as $$
 declare
   v_statement text;
 begin
-  -- A shard router has more schemas, such as leasehold_shard. Revoking all on the tables takes the roles too, so give them back.
+  -- Revoking all on the tables takes the roles too, so give them back.
   foreach v_statement in array array(
     select distinct format(
-      'revoke all on schema %1$I from %2$s; revoke all on all tables in schema %1$I from %2$s; '
-        'revoke all on all sequences in schema %1$I from %2$s; revoke all on all routines in schema %1$I from %2$s; %3$s',
-      n.nspname, case a.grantee when 0 then 'public' else a.grantee::regrole::text end,
+      'revoke all on schema leasehold from %1$s; revoke all on all tables in schema leasehold from %1$s; '
+        'revoke all on all sequences in schema leasehold from %1$s; revoke all on all routines in schema leasehold from %1$s; %2$s',
+      case a.grantee when 0 then 'public' else a.grantee::regrole::text end,
       'grant references (' || h.roles || ') on leasehold.roles to ' || a.grantee::regrole::text
     )
     from pg_namespace n
     join pg_default_acl d on d.defaclnamespace in (0, n.oid) and pg_get_userbyid(d.defaclrole) = current_user
     cross join lateral (select distinct x.grantee from aclexplode(d.defaclacl) x) a
     cross join lateral (select string_agg(quote_ident(x.role), ', ') from leasehold.role_holders() x where x.grantee = a.grantee) h (roles)
-    where n.nspname ~ '^leasehold(_|$)' and pg_has_role(n.nspowner, 'usage') and a.grantee not in (d.defaclrole, n.nspowner)
+    where n.nspname = 'leasehold' and pg_has_role(n.nspowner, 'usage') and a.grantee not in (d.defaclrole, n.nspowner)
       and a.grantee in (
-        select x.grantee from aclexplode(n.nspacl) x where h.roles is null or n.nspname <> 'leasehold' or x.privilege_type <> 'USAGE'
+        select x.grantee from aclexplode(n.nspacl) x where h.roles is null or x.privilege_type <> 'USAGE'
         union all select (aclexplode(c.relacl)).grantee from pg_class c where c.relnamespace = n.oid
         union all select x.grantee from pg_proc p, aclexplode(p.proacl) x
         where p.pronamespace = n.oid and (p.oid, x.grantee) not in (select g.routine, g.grantee from leasehold.role_grants() g)
@@ -173,15 +172,11 @@ end
 $$;
 
 -- leasehold.caller_has: whether the caller of a routine has a role. Inside of a routine, current_user is the owner. So this asks
--- for the user who has logged in, and for that of "set role": a session can switch between the two anyway.
--- A shard router logs in as the service, and says in leasehold.caller_lacks which roles its own caller lacks. Anybody may set that,
--- because it only takes rights away. Internal.
+-- for the user who has logged in, and for that of "set role": a session can switch between the two anyway. Internal.
 create or replace function leasehold.caller_has(p_role text) returns boolean
 language sql
 stable
 as $$
-  select (
-    has_column_privilege(session_user, 'leasehold.roles'::regclass, p_role, 'references')
+  select has_column_privilege(session_user, 'leasehold.roles'::regclass, p_role, 'references')
     or has_column_privilege(nullif(current_setting('role'), 'none')::name, 'leasehold.roles'::regclass, p_role, 'references') is true
-  ) and (strpos(current_setting('leasehold.caller_lacks', true), p_role) > 0) is not true
 $$;

@@ -74,12 +74,12 @@ test.for(['commit', 'rollback'])(
   },
 );
 
-test('an outdated report begins nothing, and one that lacks a database ends nothing', async () => {
+test('an outdated report begins and ends nothing', async () => {
   await record(10, ['a']);
   await record(1, []);
   await record(11, []);
   await record(12, ['a']);
-  for (const minute of [13, 20]) await record(minute, [], { databases_left_out: ['second'] });
+  await record(20, ['a']);
   await record(19, ['a', 'b']);
   expect(await told()).toEqual(['firing a']);
 });

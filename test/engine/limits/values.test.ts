@@ -62,9 +62,6 @@ test('a wrong call names its cure, and stores nothing', async () => {
   await expect(limits.set(api, own)).rejects.toThrow('declares only a rate');
   await expect(limits.set(plan, {})).rejects.toThrow('Give a "rate"');
   await expect(limits.set(plan.for(undefined as never), own)).rejects.toThrow('key');
-  await db.pool.query('create schema leasehold_shard');
-  await expect(limits.set(plan, own)).rejects.toThrow('behind the shard router');
-  await db.pool.query('drop schema leasehold_shard');
   expect(await select(`select id from leasehold.limits where id like '%:%'`)).toEqual([]);
 });
 

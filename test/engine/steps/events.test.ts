@@ -270,11 +270,6 @@ test('what cannot work gets a clear error', async () => {
   await expect(jobs.publish(paid, { key: 'a\nb' })).rejects.toThrow('control characters');
   script = (ctx) => ctx.waitFor(defineEvent({ type: 'plain' }), { key });
   await expect(runOnce(flow)).rejects.toThrow('missing in defineEvent');
-  const behindRouter = jobs.transaction(pool, async (tx) => {
-    await tx.query('create schema leasehold_shard');
-    await jobs.publish(paid, { key }, { tx });
-  });
-  await expect(behindRouter).rejects.toThrow('several databases');
 });
 
 test.each(['job', 'iteration'])(

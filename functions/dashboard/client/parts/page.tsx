@@ -3,7 +3,6 @@ import type { ComponentChildren } from 'preact';
 import { useLayoutEffect, useRef, useState } from 'preact/hooks';
 
 import { stored } from '../browser-ports.ts';
-import { overview } from '../dashboard-state.ts';
 import type { Filters, Query } from '../router.ts';
 import { Icon } from './icon.tsx';
 import { Button, Link } from './parts.tsx';
@@ -146,10 +145,9 @@ export function Fresh(props: {
   readonly calm: string;
   readonly show: () => void;
 }) {
-  const calm = overview.value?.live_database ? 'May be out of date' : props.calm;
   return (
     <button type="button" class={props.news ? 'fresh' : 'fresh calm'} onClick={props.show}>
-      {props.news || `${calm} · Refresh`}
+      {props.news || `${props.calm} · Refresh`}
     </button>
   );
 }

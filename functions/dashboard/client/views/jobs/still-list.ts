@@ -4,7 +4,7 @@ import { useEffect, useLayoutEffect, useMemo, useRef } from 'preact/hooks';
 import type { JobSearchPage, JobSummary } from '../../../../../shared/jobs/schemas.ts';
 import { MAX_PAGE_SIZE } from '../../../../../shared/lib/limits.ts';
 import { newUuid } from '../../browser-ports.ts';
-import { call, clock, generation, memory, onChange, overview } from '../../dashboard-state.ts';
+import { call, clock, generation, memory, onChange } from '../../dashboard-state.ts';
 import { useTicks } from '../../hooks.ts';
 import type { Filters } from '../../router.ts';
 import { matches } from './search.ts';
@@ -158,7 +158,7 @@ function createStillList(filter: Filters) {
   }
 
   function onStreamStart(): void {
-    if (!state.peek().page || overview.peek()?.live_database) return void load();
+    if (!state.peek().page) return void load();
     // The first page cannot show that a job has left its state, or what happened further down.
     set({ stale: state.peek().rows.length > (filter['state'] ? 0 : MAX_PAGE_SIZE) });
     void compareWithServer();
