@@ -36,7 +36,7 @@ export type Columns<Name extends RoutineName> = {
 const PARSED: Partial<Record<RoutineName, readonly RegExpExecArray[]>> = {};
 
 /**
- * Calls a public routine with named arguments, in a transaction of its own, and returns its rows. An argument that is
+ * Calls a routine with named arguments, in a transaction of its own, and returns its rows. An argument that is
  * `undefined` gets the routine's default. A routine that returns a plain value has one column, with the routine's name.
  *
  * A caller that knows more about the rows says so in its return type. The compiler checks that type against the catalogue.

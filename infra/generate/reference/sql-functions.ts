@@ -1,5 +1,4 @@
 import {
-  readPublicRoutines,
   readRoutines,
 } from '../../../functions/platforms/node/migrations/routines.ts';
 import { markdownTable } from '../../site/markdown.ts';
@@ -15,18 +14,22 @@ const ROLES = [
 
 export function sqlFunctionTables(): string {
   const routines = readRoutines();
-  const access = [...readPublicRoutines()];
   return sections(
     ROLES.map(([title, role]) => [
       title,
       markdownTable(
         ['function', 'what it does', 'named arguments'],
-        access
-          .filter(([, roles]) => roles.includes(role))
-          .map(([name]) => rowOf(name, routines.get(name) ?? '')),
+        [...routines]
+          .filter(([, routine]) => listPublicRoles(routine).includes(role))
+          .map(([name, routine]) => rowOf(name, routine)),
       ),
     ]),
   );
+}
+
+/** The roles that the comment after a routine names. None if it ends in `; internal`, because we promise nothing about such a routine. */
+function listPublicRoles(routine: string): string[] {
+  return /^comment on function .* is 'roles: ([a-z, ]+)';$/m.exec(routine)?.[1]?.split(', ') ?? [];
 }
 
 /** Arguments without a default stand in the call. The others can be given by name. */

@@ -1,6 +1,8 @@
 -- Roles: which database user may call which routines. Only the owner can access the tables, so everybody else sees and changes
--- rows only through routines. A routine is public if the comment after it names roles:
+-- rows only through routines. The comment after a routine names the roles that may call it:
 --   comment on function leasehold.cancel is 'roles: operator';
+-- The routines of the first four roles are public: the reference lists them, and their signatures stay. To keep one free to change,
+-- write 'roles: worker; internal'. That takes no right away.
 --
 --   producer  adds jobs, and events to the outbox
 --   signaler  sends signals to jobs

@@ -59,6 +59,16 @@ test('the listed SQL functions keep their arguments and their results', async ()
   );
 });
 
+test('each function that an app may call by its role is either listed or marked as internal', async () => {
+  const db = await createTestDatabase();
+  onTestFinished(() => db.drop());
+  const { rows } = await db.pool.query<{ proname: string }>(
+    `select proname from pg_proc, obj_description(oid, 'pg_proc') comment
+     where pronamespace = 'leasehold'::regnamespace and comment ~ 'producer|signaler|worker|consumer' and comment !~ '; internal$'`,
+  );
+  expect(new Set(listNames(sqlFunctionTables()))).toEqual(new Set(rows.map((row) => row.proname)));
+});
+
 /** Lines such as `node: leasehold` and `node: type NodeJobs`. */
 function listExports(): string[] {
   const entries = ['functions/package', 'infra/package/entries']
