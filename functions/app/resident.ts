@@ -303,6 +303,7 @@ async function prepare(deps: DispatchDeps, declarer: Platform['declarer']): Prom
     await explainMissingTables(ensureSchema(deps.sql, deps.schema));
     await deps.declared?.apply(deps, declarer);
   });
-  if (done.kind === 'error' && getErrorCode(done.error) !== 'database_unavailable') reportMismatch(deps, done.error);
+  if (done.kind === 'error' && getErrorCode(done.error) !== 'database_unavailable')
+    reportMismatch(deps, done.error);
   return done.kind === 'value';
 }

@@ -335,7 +335,11 @@ export async function listChanges(
   sql: Sql,
   { filter, limit, cursor }: Args<'list_changes'>,
 ): Promise<ChangePage> {
-  const rows: { cursor: string; change: Change | null; is_last: boolean }[] = await callSql(sql, 'list_changes', { filter, limit, cursor });
+  const rows: { cursor: string; change: Change | null; is_last: boolean }[] = await callSql(
+    sql,
+    'list_changes',
+    { filter, limit, cursor },
+  );
   const changes: Change[] = [];
   for (const row of rows) {
     if (row.change !== null) changes.push(row.change);

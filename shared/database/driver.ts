@@ -6,13 +6,7 @@ import { waitAtMost } from '../lib/async.ts';
 import { errorFields, LeaseholdError } from '../lib/errors.ts';
 import type { Clock, Logger, Random, Sql, SqlValue, WaitPorts } from '../lib/ports.ts';
 import { LEFT_OPEN, MAX_DISCARDS } from './call-sql.ts';
-import {
-  DatabaseFailure,
-  getRemedy,
-  isContention,
-  READ_ONLY,
-  toLeaseholdError,
-} from './errors.ts';
+import { DatabaseFailure, getRemedy, isContention, READ_ONLY, toLeaseholdError } from './errors.ts';
 import { RETRY_AFTER_SECONDS } from './pool.ts';
 
 /** What every driver needs to wait between its attempts, and to log an outage. */

@@ -38,7 +38,13 @@ export async function readTogether<Name extends Routine>(
   const batchers = BATCHERS.get(sql) ?? {};
   BATCHERS.set(sql, batchers);
   const send = (requests: object[]) => readBatch(sql, routine, requests);
-  const join = (batchers[routine] ??= createBatcher(timer, afterMicrotask, send, 'left_out', MAX_BULK_IN_FLIGHT));
+  const join = (batchers[routine] ??= createBatcher(
+    timer,
+    afterMicrotask,
+    send,
+    'left_out',
+    MAX_BULK_IN_FLIGHT,
+  ));
   let read: Read = 'left_out';
   while (read === 'left_out') read = await join(args, 0);
   return read.value;

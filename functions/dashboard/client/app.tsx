@@ -122,4 +122,3 @@ function Notices() {
     </div>
   );
 }
-

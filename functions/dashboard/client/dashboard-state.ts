@@ -121,8 +121,7 @@ export async function startDashboard(): Promise<void> {
     clock.value = nowMs() + aheadMs;
     stream.checkLeader();
     // The outbox writes no event into the stream.
-    if (hasSent && overview.peek()?.problems.some(({ queue }) => queue === null))
-      loadOverview();
+    if (hasSent && overview.peek()?.problems.some(({ queue }) => queue === null)) loadOverview();
     hasSent = false;
     // The stream sends the overview after events. When workers stop, no event says so.
     const seen = overview.peek();

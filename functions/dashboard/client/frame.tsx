@@ -78,9 +78,7 @@ export function SideBar() {
       <Pins />
       <div class="side-foot">
         <div>
-          <output class={`live is-${state}`}>
-            {CONNECTION_WORDS[state]}
-          </output>
+          <output class={`live is-${state}`}>{CONNECTION_WORDS[state]}</output>
           <ThemeSwitch />
         </div>
         <div class="who" title={`${session.actor}: ${session.scopes.join(', ')}`}>

@@ -20,10 +20,7 @@ export function commandTables(): string {
   return sections(
     [...groups].map(([heading, commands]) => [
       heading.replace(/:$/, ''),
-      markdownTable(
-        ['command', 'what it does'],
-        commands.map(rowOf),
-      ),
+      markdownTable(['command', 'what it does'], commands.map(rowOf)),
     ]),
   );
 }

@@ -1,6 +1,4 @@
-import {
-  readRoutines,
-} from '../../../functions/platforms/node/migrations/routines.ts';
+import { readRoutines } from '../../../functions/platforms/node/migrations/routines.ts';
 import { markdownTable } from '../../site/markdown.ts';
 import { sections, sentence } from './table.ts';
 
