@@ -23,11 +23,16 @@ export function installPackages(folder: string, print: (line: string) => void): 
   );
   if (!isMissing) return;
   print(`Installing packages: npm ci in ${folder}`);
-  const done = spawnSync('npm', ['ci', '--ignore-scripts', '--no-audit', '--no-fund'], {
-    cwd,
-    stdio: ['ignore', 'ignore', 'inherit'],
-    shell: process.platform === 'win32',
-  });
+  // npm passes its settings on to scripts, so `npm pack --dry-run` would otherwise install nothing.
+  const done = spawnSync(
+    'npm',
+    ['ci', '--include=dev', '--no-dry-run', '--ignore-scripts', '--no-audit', '--no-fund'],
+    {
+      cwd,
+      stdio: ['ignore', 'ignore', 'inherit'],
+      shell: process.platform === 'win32',
+    },
+  );
   if (done.status !== 0) throw new Error(`npm ci failed in ${folder}.`);
 }
 

@@ -9,7 +9,7 @@ import { OPERATIONS } from '../../shared/api/operations.ts';
 import type { JsonObject } from '../../shared/lib/json.ts';
 import { breakingChanges } from './openapi/breaking-changes.ts';
 import {
-  COMMITTED_FILE,
+  CURRENT_FILE,
   fileText,
   GENERATED,
   readDocument,
@@ -17,7 +17,7 @@ import {
 } from './openapi/documents.ts';
 
 const breaks = existsSync(RELEASED_FILE) ? brokenPromises(readDocument(RELEASED_FILE)) : [];
-writeFileSync(COMMITTED_FILE, fileText(GENERATED));
+writeFileSync(CURRENT_FILE, fileText(GENERATED));
 const routes = OPERATIONS.map(({ id, route }) => `  ${id}: '${route}',\n`).join('');
 writeFileSync(
   new URL('../../shared/api/routes.ts', import.meta.url),

@@ -6,6 +6,7 @@ export const ROOT = fileURLToPath(new URL('../..', import.meta.url));
 
 /** Folders that tools create. They are not checked. */
 const MADE = new Set(['node_modules', '.git', '.wrangler', '.leasehold', 'dist', 'coverage']);
+const TYPESCRIPT_REFERENCE = join(ROOT, 'docs/reference/typescript');
 
 export interface SourceFile {
   /** Path from the top folder of the project, with forward slashes. */
@@ -41,7 +42,7 @@ function walk(folder: string): string[] {
     return [];
   }
   return entries
-    .filter(({ name }) => !MADE.has(name))
+    .filter(({ name }) => !MADE.has(name) && join(folder, name) !== TYPESCRIPT_REFERENCE)
     .flatMap((entry) =>
       entry.isDirectory() ? walk(join(folder, entry.name)) : [join(folder, entry.name)],
     );

@@ -6,6 +6,8 @@
  *   emitted declarations may name any of them, so `types/` is exported.
  * - `dist/THIRD_PARTY_NOTICES.txt` has the licence of each package in these bundles.
  *
+ * It also writes the docs that git does not have: `docs/openapi.json` and `docs/reference/typescript/`.
+ *
  * All bundles lie two folders deep, as `infra/dev/state-folder.ts` does. So `ROOT` is the top of the package there too.
  */
 import { execFileSync } from 'node:child_process';
@@ -15,6 +17,8 @@ import { build, transform } from 'esbuild';
 
 import { listDashboardInputs } from '../build-dashboard.ts';
 import { ROOT } from '../dev/state-folder.ts';
+import { CURRENT_FILE, fileText, GENERATED } from '../generate/openapi/documents.ts';
+import { writeTypeScriptReference } from '../site/typescript-reference.ts';
 
 const ESM = join(ROOT, 'dist/esm');
 const CJS = join(ROOT, 'dist/cjs');
@@ -31,6 +35,8 @@ for (const folder of [ESM, CJS]) {
 }
 writeNotices([...(await buildCode()), ...(await listDashboardInputs())]);
 buildTypes();
+writeFileSync(CURRENT_FILE, fileText(GENERATED));
+writeTypeScriptReference();
 
 /** @returns the files that it has bundled */
 async function buildCode(): Promise<string[]> {

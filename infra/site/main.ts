@@ -8,6 +8,7 @@ import { parseArgs } from 'node:util';
 import { installPackages } from '../dev/install-packages.ts';
 import { ROOT } from '../dev/state-folder.ts';
 import { collectSite } from './pages.ts';
+import { writeTypeScriptReference } from './typescript-reference.ts';
 
 const SITE = join(ROOT, 'infra/site');
 const SOURCE = join(SITE, 'dist/pages');
@@ -23,6 +24,7 @@ const { values } = parseArgs({
 });
 
 installPackages('infra/site', console.log);
+writeTypeScriptReference();
 rmSync(SOURCE, { recursive: true, force: true });
 const { files, plainPages } = collectSite();
 write(SOURCE, files);

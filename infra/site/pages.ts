@@ -8,9 +8,13 @@ import { existsSync, readdirSync, readFileSync, statSync } from 'node:fs';
 import { join, posix } from 'node:path';
 
 import { ROOT } from '../dev/state-folder.ts';
+import { fileText, GENERATED } from '../generate/openapi/documents.ts';
 import { createHttpReference } from './http-reference.ts';
 
-const OPENAPI = 'docs/openapi.json';
+/** These pages stand in for generated files, which git does not have. On the site, a link to one leads to the real reference. */
+const OPENAPI = 'docs/reference/openapi.md';
+const TYPESCRIPT = 'docs/reference/typescript.md';
+const STAND_INS = [OPENAPI, TYPESCRIPT];
 /** A block of code, which stays as it is; or else the target of a link or of a picture. */
 const LINK = /^( *)```[^]*?^\1```$|(?<=\]\()[^()\s]+(?=\))|(?<=\bsrc(?:set)?=")[^"]+/gm;
 const PICTURE = /\.(?:png|svg)$/;
@@ -34,15 +38,15 @@ hero:
 
 /** @throws if a link leads to no file */
 export function collectSite() {
-  const reference = createHttpReference(read(OPENAPI));
+  const reference = createHttpReference(fileText(GENERATED));
   const files = new Map<string, string | Buffer>(reference.pages);
-  const plainPages = new Map<string, string>();
+  const plainPages = new Map(STAND_INS.map((path) => [path.slice('docs/'.length), read(path)]));
   // The loop also reaches what `toLink` adds to the set.
-  const found = new Set(['README.md']);
+  const found = new Set(['README.md', 'docs/reference/typescript/README.md']);
   const toLink = (from: string, path: string, anchor = ''): string => {
     if (!existsSync(join(ROOT, path))) throw new Error(`${from} links to ${path}, which is gone.`);
     const target = existsSync(join(ROOT, path, 'README.md')) ? `${path}/README.md` : path;
-    if (target !== OPENAPI) found.add(target);
+    if (!STAND_INS.includes(target)) found.add(target);
     return `./${posix.relative(posix.dirname(toSitePath(from)), toSitePath(target))}${anchor}`;
   };
 
@@ -78,7 +82,7 @@ export function collectSite() {
     files.set(`public/dashboard-${theme}.png`, picture);
   }
   files.set('public/llms.txt', read('docs/llms.txt'));
-  files.set('public/openapi.json', read(OPENAPI));
+  files.set('public/openapi.json', fileText(GENERATED));
   return { files, plainPages };
 }
 
@@ -99,6 +103,7 @@ function toSitePath(path: string): string {
   if (path === 'README.md') return 'index.md';
   if (path === 'docs/README.md') return 'contents.md';
   if (path === OPENAPI) return 'http/index.md';
+  if (path === TYPESCRIPT) return 'reference/typescript/index.md';
   const inSite = path.startsWith('docs/') ? path.slice('docs/'.length) : `repository/${path}`;
   if (PICTURE.test(path)) return inSite;
   if (path.endsWith('.md')) return inSite.replace(/README\.md$/, 'index.md');

@@ -6,7 +6,7 @@ import { text } from 'node:stream/consumers';
 import { uuidv7 } from 'uuidv7';
 import { afterAll, expect, onTestFinished, test } from 'vitest';
 
-import { readIfPresent } from '../../infra/generate/source-files.ts';
+import { GENERATED } from '../../infra/generate/openapi/documents.ts';
 import { createCliHarness } from '../support/cli-harness.ts';
 
 const cli = await createCliHarness();
@@ -25,7 +25,7 @@ interface Described {
 
 /** The calls with their fields, from the OpenAPI document: the command line does not read it. */
 function documentedCalls() {
-  const { paths, components } = JSON.parse(readIfPresent('docs/openapi.json') ?? '') as {
+  const { paths, components } = GENERATED as unknown as {
     paths: Record<string, Record<string, Described>>;
     components: { schemas: Record<string, { properties?: object }> };
   };

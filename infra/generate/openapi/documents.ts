@@ -7,8 +7,8 @@ import type { JsonObject } from '../../../shared/lib/json.ts';
 /** The OpenAPI document that the code generates. */
 export const GENERATED: JsonObject = openapiDocument();
 
-/** The committed copy for people and tools. */
-export const COMMITTED_FILE = fileURLToPath(new URL('../../../docs/openapi.json', import.meta.url));
+/** The copy for people and tools. The package has it, but git does not. */
+export const CURRENT_FILE = fileURLToPath(new URL('../../../docs/openapi.json', import.meta.url));
 
 /** The document of the last release. Only a release changes it. */
 export const RELEASED_FILE = fileURLToPath(

@@ -10,6 +10,6 @@ export function createLlmsText(): string {
 
 > Durable jobs and workflows for serverless TypeScript, in your own Postgres: on Cloudflare Workers, AWS Lambda, Vercel, Netlify, Supabase or Node. Jobs commit in your transaction, and run at least once. It has checkpointed steps, sagas, cron, AI chats, a transactional outbox, alerts and a dashboard. It has not run on a real cloud yet.
 
-Read [the skill](skills/leasehold/SKILL.md) before you write a job. [The OpenAPI document](openapi.json) has each HTTP call.
+Read [the skill](skills/leasehold/SKILL.md) before you write a job. [The OpenAPI document](reference/openapi.md) has each HTTP call.
 ${sections.join('')}`;
 }

@@ -1,16 +1,14 @@
-import { readFileSync } from 'node:fs';
 import { Validator } from '@seriousme/openapi-schema-validator';
 import { describe, expect, test } from 'vitest';
 
 import { MESSAGES } from '../../../functions/http/openapi.ts';
 import { OPERATIONS } from '../../../shared/api/operations.ts';
+import { CALLS } from '../../../shared/api/routes.ts';
 import { isJsonObject } from '../../../shared/lib/json.ts';
 import type { JsonValue } from '../../../shared/lib/json.ts';
 import { createSchemaJudge } from './support/answer-checker.ts';
 import { breakingChanges } from '../../../infra/generate/openapi/breaking-changes.ts';
 import {
-  COMMITTED_FILE,
-  fileText,
   GENERATED,
   readDocument,
   RELEASED_FILE,
@@ -23,9 +21,8 @@ describe('S2.9 the OpenAPI document', () => {
     expect({ valid, errors }).toEqual({ valid: true, errors: undefined });
   });
 
-  test('is the same as the committed docs/openapi.json', () => {
-    const isSame = readFileSync(COMMITTED_FILE, 'utf8') === fileText(GENERATED);
-    expect(isSame, 'docs/openapi.json is not what the code says; run: npm run openapi').toBe(true);
+  test('has the same calls as the client: otherwise run "npm run openapi"', () => {
+    expect(CALLS).toEqual(Object.fromEntries(OPERATIONS.map(({ id, route }) => [id, route])));
   });
 
   test('does not break clients of the released version', () => {

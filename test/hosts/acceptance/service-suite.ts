@@ -1,9 +1,9 @@
 /** What `functions/service/` promises as it is deployed: on Cloudflare and on Lambda. */
-import { readFileSync } from 'node:fs';
 import type { ServerResponse } from 'node:http';
 import { text } from 'node:stream/consumers';
 import { Webhook } from 'standardwebhooks';
 import { afterAll, beforeEach, expect, onTestFinished, test } from 'vitest';
+import { GENERATED } from '../../../infra/generate/openapi/documents.ts';
 import { Agent } from '../../api/mcp/support/agent.ts';
 import { connectAgent } from '../../api/mcp/support/connect-agent.ts';
 import { startLoopbackServer } from '../../support/loopback-server.ts';
@@ -136,10 +136,9 @@ export function serviceSuite(
     expect(await api.job(job.id)).toMatchObject({ payload: 'é 🎈', finished_by: 'agent-7' });
   });
 
-  test('S2.9 it serves the committed contract', async () => {
+  test('S2.9 it serves the documented contract', async () => {
     const { api } = await deploy();
-    const committed = readFileSync(new URL('../../../docs/openapi.json', import.meta.url), 'utf8');
-    expect(await api.call('GET', '/openapi.json')).toEqual(JSON.parse(committed));
+    expect(await api.call('GET', '/openapi.json')).toEqual(GENERATED);
   });
 
   test('a schedule can use the time zones of the runtime', async () => {

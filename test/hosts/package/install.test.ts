@@ -69,7 +69,16 @@ describe('the npm package', { timeout: LONG_MS }, () => {
       ...JSON.parse(readFileSync(join(folder, 'openapi.json'), 'utf8')),
       servers: 'differ',
     });
-    expect(read(app.folder)).toEqual(read(join(ROOT, 'docs')));
+    expect(read(app.folder)).toEqual(read(join(app.folder, 'node_modules/leasehold/docs')));
+  });
+
+  test.for([
+    ['typescript.md', '[leasehold/node](leasehold.node.md)'],
+    ['openapi.md', '"operationId": "enqueueJob"'],
+  ] as const)('has the generated reference where %s says', ([page, content]) => {
+    const read = (path = '') => readFileSync(join(app.folder, path), 'utf8');
+    const text = read(`node_modules/leasehold/docs/reference/${page}`);
+    expect(read(/`(node_modules.+?)`/.exec(text)?.[1])).toContain(content);
   });
 
   test('the types need no optional package, so an app can check them too', async () => {

@@ -28,10 +28,7 @@ test('llms.txt is current, and lists each page for users', () => {
   const pages = ['guides', 'run', 'reference'].flatMap((name) =>
     sourceFiles(`docs/${name}`, ['.md']),
   );
-  const paths = pages
-    .map(({ path }) => path.slice('docs/'.length))
-    // The index of the TypeScript reference lists its pages.
-    .map((path) => path.replace(/(?<=\/typescript\/).*/, 'README.md'));
+  const paths = pages.map(({ path }) => path.slice('docs/'.length));
   expect(paths.filter((path) => !text.includes(`(${path})`))).toEqual([]);
 });
 

@@ -15,9 +15,7 @@ const folder = mkdtempSync(join(tmpdir(), 'leasehold-samples-'));
 afterAll(() => rmSync(folder, { recursive: true, force: true }));
 
 test('the TypeScript samples have no type errors', { timeout: 120_000 }, async () => {
-  // The blocks of the TypeScript reference are signatures, which the compiler has written, and fragments.
-  const written = pages().filter(({ path }) => !path.startsWith('docs/reference/typescript/'));
-  const samples = written.flatMap((page) =>
+  const samples = pages().flatMap((page) =>
     ['ts', 'tsx'].flatMap((kind) =>
       samplesOf(page, kind).map(({ line, text }) => ({
         path: join(page.path, FILE_NAME.exec(text)?.[1] ?? `line-${line}.${kind}`),

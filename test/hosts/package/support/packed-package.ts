@@ -62,9 +62,7 @@ export async function packedPackage(): Promise<string> {
 function sourcesHash(): string {
   const hash = createHash('sha256').update(readIfPresent('package.json') ?? '');
   for (const folder of ['functions', 'infra', 'migrations', 'shared']) {
-    // The site is not in the package, and its test builds it while others run.
-    for (const { path, text } of sourceFiles(folder, ['']))
-      if (!path.startsWith('infra/site/')) hash.update(path).update(text);
+    for (const { path, text } of sourceFiles(folder, [''])) hash.update(path).update(text);
   }
   // `leasehold init` reads these pages.
   for (const { page } of STACKS) hash.update(readIfPresent(`docs/${page}`) ?? '');
