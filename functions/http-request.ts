@@ -104,10 +104,7 @@ type Send = (
 export function httpRequest<const Type extends string = 'http.request'>(
   options: PartOptions<HttpRequestOptions>,
   definition: Partial<
-    Omit<
-      JobOptions<Type, HttpRequest, HttpRequest>,
-      'schema' | 'run' | 'runBatch' | 'collect' | 'find' | 'on'
-    >
+    Omit<JobOptions<Type, HttpRequest, HttpRequest>, 'schema' | 'run' | 'runBatch' | 'find' | 'on'>
   > = {},
 ): Job<NoInfer<Type>, HttpRequest, HttpRequest, Send> {
   const getSettings = readOptions(options, parseOptions);

@@ -25,7 +25,7 @@ import type {
 import { noSuchJob, findIds, parseRef } from '../../shared/jobs/keys.ts';
 import type { JobRef } from '../../shared/jobs/keys.ts';
 import {
-  checkJobPayload,
+  checkPayload,
   checkStorable,
   encodePayload,
   readPayload,
@@ -143,19 +143,14 @@ function toListedJob(job: JobSummary): ListedJob {
 
 /** One round trip for the whole page. Retention may have deleted a job meanwhile, and then it is left out. */
 async function withPayloads(app: ActionContext, { '~options': options }: Job, jobs: ListedJob[]) {
-  const rows = await app.sql.query<{
-    id: string;
-    payload: JsonValue;
-    payload_types: JsonValue;
-    is_batch: boolean;
-  }>(
-    `select id, job -> 'payload' as payload, job -> 'payload_types' as payload_types, job ->> 'collected_items' is not null as is_batch
+  const rows = await app.sql.query<{ id: string; payload: JsonValue; payload_types: JsonValue }>(
+    `select id, job -> 'payload' as payload, job -> 'payload_types' as payload_types
      from jsonb_array_elements_text($1::jsonb) id, leasehold.get_job(id::uuid, false) job where job is not null`,
     [JSON.stringify(jobs.map(({ id }) => id))],
   );
   const payloads = new Map<string, unknown>();
   for (const row of rows) {
-    const checked = await checkJobPayload(options, readPayload(row), row.is_batch);
+    const checked = await checkPayload(options.schema, readPayload(row));
     payloads.set(row.id, checked.ok ? checked.value : undefined);
   }
   return jobs

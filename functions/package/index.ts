@@ -34,7 +34,6 @@ export type {
   MiddlewareContext,
   OnError,
 } from '../../shared/handlers/context.ts';
-export type { Collect } from '../../shared/jobs/defined-options.ts';
 export type { Debounce, EnqueueOptions } from '../../shared/jobs/options.ts';
 export type {
   JobCounts,

@@ -8,12 +8,10 @@ import { guardedFetch } from '../../shared/handlers/guarded-fetch.ts';
 import { createRegistry } from '../../shared/handlers/registry.ts';
 import type { RegisteredJob } from '../../shared/handlers/registry.ts';
 import { createNewJob } from '../../shared/jobs/enqueue.ts';
-import type { JobInput } from '../../shared/jobs/enqueue.ts';
 import { pickEnqueueHooks } from '../../shared/jobs/current-handler.ts';
 import { addThrough, pickChain } from '../../shared/jobs/middleware.ts';
 import type { NewJob } from '../../shared/jobs/options.ts';
 import { toStorableResult } from '../../shared/jobs/payload.ts';
-import type { PayloadRules } from '../../shared/jobs/payload.ts';
 import { LeaseLost } from '../../shared/leases/handler-result.ts';
 import type {
   ClaimedJob,
@@ -34,7 +32,7 @@ import { Attempt } from '../../shared/worker/attempt.ts';
 import type { BatchCall } from '../../shared/worker/batch.ts';
 import { extendInTest } from './context.ts';
 import type { AroundStep, TestContext } from './context.ts';
-import { toGroup, invalid, toStoredHeaders } from './memory-jobs.ts';
+import { invalid, toStoredHeaders } from './memory-jobs.ts';
 import type { MemoryJobs } from './memory-jobs.ts';
 import { asParent, getAttempts } from './memory-steps.ts';
 import type { MemoryUndos } from './memory-undos.ts';
@@ -88,33 +86,8 @@ const NO_DELAY: Timer = {
   },
 };
 
-/** The payload of a job under test: with `collect`, the list of its items. */
-export type TestInput<J extends Job> = J extends { readonly '~size'?: number }
-  ? readonly JobInput<J>[]
-  : JobInput<J>;
-
 /** Creates the job under test, as `jobs.enqueue` would. */
-export async function addInTest(job: Job, payload: unknown, context: TestContext): Promise<NewJob> {
-  const { collect }: PayloadRules = job['~options'];
-  if (!collect) return await addOne(job, payload, context);
-  const list: unknown[] = Array.isArray(payload) ? payload : [];
-  const items = await Promise.all(list.map((item) => addOne(job, item, context)));
-  const [first] = items;
-  if (!first || items.length > collect.size || new Set(items.map(toGroup)).size > 1)
-    throw invalid(
-      `"${job.type}" has collect, so pass a list of 1 to ${collect.size} items with the same keys.`,
-    );
-  return {
-    ...first,
-    payload: items.map((item) => item.payload),
-    payload_types: Object.fromEntries(
-      items.flatMap(({ payload_types: types }, at) => (types ? [[at, types]] : [])),
-    ),
-    origin: { collected: true },
-  };
-}
-
-async function addOne(
+export async function addInTest(
   job: Job,
   payload: unknown,
   { use, headers = {} }: TestContext,
@@ -293,12 +266,7 @@ function toClaim(job: Job, added: NewJob, given: TestContext, run: TestRun): Cla
     note: given.note ?? null,
     recovered: false,
     ...((run.undos.isSaga || undoes) && { has_steps: true }),
-    origin: defined({
-      collected: added.origin?.collected,
-      slot_at: given.scheduledAt?.toISOString(),
-      event: given.event,
-      undoes,
-    }),
+    origin: defined({ slot_at: given.scheduledAt?.toISOString(), event: given.event, undoes }),
   };
 }
 

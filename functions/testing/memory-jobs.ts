@@ -49,8 +49,6 @@ interface Entry {
   /** The run of a step that has added it. */
   readonly step: { readonly name: string } | undefined;
   state: 'live' | 'ended' | 'replaced';
-  /** For an item: its batch, as it was with this item. */
-  batch?: { readonly id: string; readonly dueAt: number; readonly items: number };
 }
 
 /** Undoes the writes of a transaction, if they are called from the last to the first. */
@@ -91,8 +89,7 @@ export class MemoryJobs {
     const before = undo.length;
     try {
       return jobs.map((job) => {
-        const [outcome, entry] = this.#addOne(job, undo);
-        const { id, dueAt } = entry.batch ?? entry;
+        const [outcome, { id, dueAt }] = this.#addOne(job, undo);
         return { id, outcome, runAt: new Date(dueAt) };
       });
     } catch (error) {
@@ -157,17 +154,6 @@ export class MemoryJobs {
     const keys = toKeys(job);
     const [unique, holder] = keys.map((key) => this.#byKey.get(key));
     if (unique) return ['duplicate', unique];
-    if (job.collect) {
-      const { size, wait_seconds = 0 } = job.collect;
-      const last = this.#byKey.get(toGroup(job))?.batch;
-      const { id, dueAt, items } =
-        last && last.dueAt > now
-          ? last
-          : { id: job.id, dueAt: now + wait_seconds * 1000, items: 0 };
-      const item = this.#store(job, toAddedJob(job), dueAt, [...keys, toGroup(job)], undo);
-      item.batch = { id, dueAt: items + 1 < size ? dueAt : now, items: items + 1 };
-      return ['created', item];
-    }
     if (holder?.state === 'live') {
       if (holder.added && holder.waits < this.world.waits && holder.dueAt <= now)
         throw this.world.cannotKnow(
@@ -217,28 +203,6 @@ function toKeys({ queue, type, unique_key, dedup_key, debounce_key }: NewJob) {
   ];
 }
 
-/** Items with the same group may share a batch, as in `leasehold.collect_group`. */
-export function toGroup(job: NewJob): string {
-  const {
-    queue,
-    type,
-    collect,
-    priority = 'normal',
-    ordering_key,
-    cancel_on,
-    expires_in_seconds,
-  } = job;
-  return JSON.stringify([
-    queue,
-    type,
-    collect?.key,
-    priority,
-    ordering_key,
-    cancel_on,
-    expires_in_seconds,
-  ]);
-}
-
 function describe(job: AddedJob | undefined): string | undefined {
   return job && encode([job.type, job.payload])[0];
 }
@@ -259,14 +223,6 @@ export function checkNewJob(job: NewJob, now: number): void {
   }
   if (getRunAt(job, now) > now + MAX_DELAY_SECONDS * 1000)
     throw invalid(`${job.run_at ? 'run_at' : 'delay_ms'}: must be at most 10 years ahead`);
-  if (job.collect && (job.dedup_key ?? job.debounce_key) !== undefined)
-    throw invalid(
-      'collect: keeps every item, so an item has no dedup key and no debounce; to drop repeats, give it a unique key',
-    );
-  if (job.collect && (job.delay_ms || job.run_at))
-    throw invalid(
-      'collect: its wait says when the batch runs, so an item has no delay and no time; let a delayed job add the item',
-    );
   if (job.debounce_key !== undefined && job.dedup_key !== undefined)
     throw invalid('debounce_key: cannot be given together with dedup_key');
   if ((job.max_wait_seconds ?? Infinity) < (job.debounce_seconds ?? 0))

@@ -3,8 +3,8 @@ import type { Job } from '../../shared/handlers/define-job.ts';
 import { toDeadJobError } from '../../shared/handlers/on-end.ts';
 import type { Cancellation } from '../../shared/handlers/on-end.ts';
 import { describeError } from '../../shared/jobs/attempt-error.ts';
+import type { JobInput } from '../../shared/jobs/enqueue.ts';
 import { LeaseholdError } from '../../shared/lib/errors.ts';
-import type { TestInput } from './attempt.ts';
 import { runOnce } from './run-once.ts';
 import type { TestContext } from './context.ts';
 import type { Ran } from './run-once.ts';
@@ -21,7 +21,7 @@ const NO_LIMIT: object = { limit: undefined };
  */
 export async function runOnDeadOnce<J extends Job>(
   job: J,
-  payload: TestInput<J>,
+  payload: JobInput<J>,
   thrown: unknown,
   context: TestContext = {},
 ): Promise<Ran> {
@@ -45,7 +45,7 @@ export async function runOnDeadOnce<J extends Job>(
  */
 export async function runOnCancelOnce<J extends Job>(
   job: J,
-  payload: TestInput<J>,
+  payload: JobInput<J>,
   cancellation: Partial<Cancellation> = {},
   context: TestContext = {},
 ): Promise<Ran> {

@@ -159,10 +159,6 @@ export async function deleteJobs(
       ...(page.next_cursor !== null && { next_cursor: `0_${page.next_cursor}` }),
     };
   }
-  if (filter?.tag !== undefined && input.cursor === undefined) {
-    const check_filter = { tag: filter.tag, queue: filter.queue, type: filter.type };
-    await callValue(sql, 'delete_jobs', { actor, reason, only, check_filter });
-  }
   const apply = async (chosen: readonly string[]) => {
     const job_ids = await knownJobs(context, chosen);
     if (job_ids.length === 0) return [];

@@ -1,7 +1,7 @@
 /** The worker of `shared/worker/` over the HTTP API. */
 import type { LeasedJob } from '../api/claims.ts';
 import type { AttemptContext, HandlerJob } from '../handlers/context.ts';
-import type { RegisteredJob } from '../handlers/registry.ts';
+import type { JobDefinition } from '../handlers/define-job.ts';
 import { pickChain } from '../jobs/middleware.ts';
 import { readPayload } from '../jobs/payload.ts';
 import type { ClaimedJob, Heartbeat, Reported, Store } from '../leases/store.ts';
@@ -94,9 +94,8 @@ export async function work(
   const fault = new AbortController();
   const stop = AbortSignal.any([options.signal, fault.signal]);
   // One built-in job runs all types.
-  const definition: RegisteredJob = {
+  const definition: JobDefinition = {
     type: 'leasehold.pull',
-    takesAnyPayload: true,
     ...defined({ lease, progressEvery, timeout }),
     run,
   };

@@ -91,8 +91,8 @@ export function createDeclared(app: App): Declared {
     hash: hashCode(declarations),
     hasSettings,
     isWithheld,
-    getApp: ({ type = '', queue, unique_key, collect }) => {
-      if (!unique_key && !collect) return undefined;
+    getApp: ({ type = '', queue, unique_key }) => {
+      if (!unique_key) return undefined;
       if (declarations.types[type] === queue) return app.name ?? '';
       // With neither a handler nor a name, this code may feed the workers of another service, whose keys are their own.
       return declarations.details.only_added[type] === queue ? app.name : undefined;

@@ -57,9 +57,6 @@ type RunWith<Output, Found> = RunAs<
   NoInfer<IfFind<Found, UndoJob<StepResult<Found>, Output>, HandlerJob<Output>>>
 >;
 
-/** What the handlers get. The compiler infers a `Size` only from `collect`. */
-type PayloadOf<Output, Size> = [Size] extends [never] ? Output : Output[];
-
 type ResultOf<Handler> = Handler extends (...args: never) => infer Value ? Value : AnyValue;
 
 export interface JobOptions<
@@ -69,9 +66,7 @@ export interface JobOptions<
   Handler = Run<Output>,
   On extends EventDefinition = EventDefinition,
   Found = unknown,
-  Size = never,
-  Payload = PayloadOf<Output, Size>,
-> extends DefinedOptions<Output, Size> {
+> extends DefinedOptions<Output> {
   /** Names this kind of job in the whole app, for ever: `'email.welcome'`. 1 to 128 characters. */
   readonly type: Type;
   /** Jobs of one queue share its limits and can be paused together. Default: a queue of its own, with the name of the type. */
@@ -115,9 +110,9 @@ export interface JobOptions<
   /** Instead of `run`: does the work of many due jobs in one call. */
   readonly runBatch?: RunBatch<Output>;
   /** Runs as a job of its own each time a job of this type dies, also by a crash. `null` removes it in an app without a `name`. */
-  readonly onDead?: OnDead<Payload> | null;
+  readonly onDead?: OnDead<Output> | null;
   /** The same for each job of this type that is cancelled, expires or is replaced. It gets the reason. */
-  readonly onCancel?: OnCancel<Payload> | null;
+  readonly onCancel?: OnCancel<Output> | null;
   /** The most jobs that a worker takes at once, 1 to 100. 1 turns batches off. The smallest value in a queue counts. Default: 50 with `runBatch`, else 100. */
   readonly batchSize?: number;
   /**
@@ -168,7 +163,6 @@ export interface Job<
   Output = AnyValue,
   Handler = unknown,
   Undone = AnyValue,
-  Size = unknown,
 > {
   readonly type: Type;
   readonly queue: string;
@@ -180,21 +174,21 @@ export interface Job<
    *
    * @example defineJob({ type: 'report.build', schema }).returns<{ url: string }>()
    */
-  returns<Result>(): Job<Type, Input, Output, () => Result, Undone, Size>;
+  returns<Result>(): Job<Type, Input, Output, () => Result, Undone>;
   /**
    * Declares what the steps return that this job undoes, if no `find` says so. It is the type of `undoes.result` in `implement`.
    * Nothing is checked at run time.
    *
    * @example defineJob({ type: 'refund' }).undoes<Charge>().implement(({ undoes }) => bank.refund(undoes.result.id))
    */
-  undoes<Result>(): Job<Type, Input, Output, Handler, Result, Size>;
+  undoes<Result>(): Job<Type, Input, Output, Handler, Result>;
   /** The same job with the code that runs it. */
   implement<Own extends Implementation<Output, Handler, Undone>>(
     run: Own,
     more?: Pick<JobOptions<Type, Input, Output>, 'onDead' | 'onCancel'> & {
       readonly find?: Find<Output, Undone>;
     },
-  ): Job<Type, Input, Output, () => ResultOf<Own>, Undone, Size>;
+  ): Job<Type, Input, Output, () => ResultOf<Own>, Undone>;
   // Keep the two signatures apart. With one, the jobs of two copies of the package don't fit each other's types.
   /** The same job with the code that runs many of them at once. */
   implement(
@@ -205,8 +199,6 @@ export interface Job<
   readonly '~input'?: Input;
   /** @internal Only a type. */
   readonly '~run'?: Handler;
-  /** @internal Only a type: `number` with `collect`. */
-  readonly '~size'?: Size;
   /** @internal See `JOB_FORMAT`. */
   readonly '~format': number;
   /** @internal */
@@ -230,31 +222,11 @@ export function defineJob<
   Output = [On] extends [never] ? Input : EventOutput<On>,
   Handler = unknown,
   Found = NoFind,
-  Size extends number = never,
 >(
   // As a constraint of `Handler`, `RunWith` would be resolved before the compiler has read `find`.
-  definition: JobOptions<
-    Type,
-    Input,
-    Output,
-    Handler & RunWith<PayloadOf<Output, Size>, Found>,
-    On,
-    Found,
-    Size
-  >,
-): Job<
-  Type,
-  Input,
-  PayloadOf<Output, Size>,
-  () => ResultOf<Handler>,
-  IfFind<Found, StepResult<Found>, unknown>,
-  [Size] extends [never] ? unknown : number
-> {
-  const options = withEventSchema(definition as object as JobDefinition) as JobOptions<
-    Type,
-    Input,
-    PayloadOf<Output, Size>
-  >;
+  definition: JobOptions<Type, Input, Output, Handler & RunWith<Output, Found>, On, Found>,
+): Job<Type, Input, Output, () => ResultOf<Handler>, IfFind<Found, StepResult<Found>, unknown>> {
+  const options = withEventSchema(definition as JobDefinition) as JobOptions<Type, Input, Output>;
   const { type, queue = type } = options;
   return {
     '~format': JOB_FORMAT,
@@ -269,7 +241,7 @@ export function defineJob<
     implement: (run: object, more?: object) => {
       const { run: _run, runBatch: _runBatch, ...rest } = definition;
       return defineJob({
-        ...(rest as object as JobDefinition),
+        ...rest,
         ...more,
         ...(typeof run === 'function' ? { run: run as Run<Output> } : run),
       }) as never;

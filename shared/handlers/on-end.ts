@@ -7,9 +7,9 @@
  */
 import type { AttemptError } from '../jobs/attempt-error.ts';
 import { PermanentError } from '../jobs/errors.ts';
-import { checkJobPayload } from '../jobs/payload.ts';
-import type { PayloadRules } from '../jobs/payload.ts';
+import { checkPayload } from '../jobs/payload.ts';
 import type { HeldLease } from '../leases/held-lease.ts';
+import type { StandardSchema } from '../lib/standard-schema.ts';
 import { recordedError } from '../steps/errors.ts';
 import type { HandlerJob, JobContext } from './context.ts';
 
@@ -75,7 +75,9 @@ type Cancel = End & {
 };
 
 /** What `runOnEnd` reads of the definition of the ended job. */
-interface Definition extends Pick<PayloadRules, 'type' | 'schema' | 'collect'> {
+interface Definition {
+  readonly type: string;
+  readonly schema?: StandardSchema<unknown, unknown>;
   readonly onDead?: OnDead<unknown> | null;
   readonly onCancel?: OnCancel<unknown> | null;
 }
@@ -94,7 +96,7 @@ export async function runOnEnd(
     throw new PermanentError(`Only the end of a job adds "${job.type}".`, {
       code: 'invalid_payload',
     });
-  const ended = await toEndedJob(definition, job, end, origin?.collected);
+  const ended = await toEndedJob(definition, job, end);
   if (handler === 'onCancel')
     return await definition.onCancel?.(ended, toCancellation(end as Cancel), context);
   const { reason, error } = end as Death;
@@ -114,20 +116,19 @@ export function toDeadJobError(stored: AttemptError): DeadJobError {
 }
 
 async function toEndedJob(
-  definition: Definition,
+  { type, schema }: Definition,
   job: HandlerJob<unknown>,
   end: End,
-  isBatch: boolean | undefined,
 ): Promise<EndedJob<unknown>> {
   const rawPayload = job.payload ?? null;
   // The handler must run also if the schema is what has killed the job. It gets a copy, because a schema may change its input.
-  const checked = await checkJobPayload(definition, structuredClone(rawPayload), isBatch).catch(
+  const checked = await checkPayload(schema, structuredClone(rawPayload)).catch(
     (thrown: unknown) => ({ ok: false as const, thrown }),
   );
   const ended: EndedJob<unknown> = {
     ...job,
     id: end.id,
-    type: definition.type,
+    type,
     attempt: end.attempt,
     maxAttempts: end.max_attempts,
     createdAt: new Date(end.created_at),

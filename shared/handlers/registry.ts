@@ -3,7 +3,6 @@ import { defined } from '../lib/collections.ts';
 import { LeaseholdError } from '../lib/errors.ts';
 import {
   MAX_CLAIM_BATCH,
-  MAX_COLLECT_ITEMS,
   MAX_LEASE_SECONDS,
   MAX_QUEUE_NAME_CHARS,
   MAX_RUN_SECONDS,
@@ -46,8 +45,6 @@ export interface JobRegistry {
 export interface RegisteredJob extends JobDefinition {
   /** Its `timeout` is that of the platform, and the app has asked for more. */
   readonly isCapped?: true;
-  /** Its `run` gets the payload as it is stored, also that of a batch. */
-  readonly takesAnyPayload?: true;
 }
 
 /**
@@ -186,11 +183,10 @@ function withDefaultTimeout(definition: JobDefinition, seconds: number | undefin
 }
 
 /** The job that `leasehold.add_on_end_job` adds. It has no schema, because it must run also for an invalid payload. */
-function toOnEndJob(definition: JobDefinition, handler: 'onDead' | 'onCancel'): RegisteredJob {
+function toOnEndJob(definition: JobDefinition, handler: 'onDead' | 'onCancel'): JobDefinition {
   const { type, timeout, lease, schemaVersions } = definition;
   return {
     type: `${type}.${handler}`,
-    takesAnyPayload: true,
     ...defined({ timeout, lease, schemaVersions }),
     run: async (...args) =>
       await (await import('./on-end.ts')).runOnEnd(definition, handler, ...args),
@@ -207,7 +203,6 @@ const JOB_OPTIONS: Readonly<Record<keyof JobDefinition, true>> = {
   dedupKey: true,
   uniqueKey: true,
   debounce: true,
-  collect: true,
   cancelOn: true,
   limit: true,
   expiresIn: true,
@@ -268,7 +263,7 @@ function findProblem(definition: JobDefinition): string | undefined {
   if (definition.run !== undefined && definition.runBatch !== undefined)
     return 'has both run and runBatch: remove one of them';
   if (definition.limit && definition.runBatch)
-    return 'has a limit, which would count each job of runBatch: use collect and run';
+    return 'has a limit, which would count each job of runBatch: send batches from a step (docs/guides/digests.md)';
   if (definition.fairShare !== undefined && definition.orderingKey !== undefined)
     return 'has both fairShare and orderingKey: remove one of them';
   const { keyConcurrency, fairShare, orderingKey } = definition;
@@ -280,13 +275,6 @@ function findProblem(definition: JobDefinition): string | undefined {
     return `has an incomplete debounce: write { key: (payload) => payload.id, wait: '5 s' }`;
   const other = Object.keys(debounce ?? {}).find((name) => !/^(?:key|wait|maxWait)$/.test(name));
   if (other) return `has the unknown option "debounce.${other}": use key, wait, maxWait`;
-  if (definition.collect) {
-    const { key: _, size, wait, ...others } = definition.collect;
-    if (!isCount(size, MAX_COLLECT_ITEMS) || !toSeconds(wait) || Object.keys(others).length > 0)
-      return `has an invalid collect: write { key, size: 1 to ${MAX_COLLECT_ITEMS}, wait: '5 s' }`;
-    const rival = (['runBatch', 'debounce', 'dedupKey'] as const).find((name) => definition[name]);
-    if (rival) return `has both collect and ${rival}: remove one of them`;
-  }
   if (!isValidName(queue, MAX_QUEUE_NAME_CHARS)) return `has a queue that ${QUEUE_NAME_RULE}`;
   if (!isValidName(type, MAX_TYPE_NAME_CHARS)) return `has a type that ${TYPE_NAME_RULE}`;
   for (const [option, least, most] of [

@@ -14,18 +14,8 @@ import { formatTopic } from './topic.ts';
 /** Returns a key of 1 to 200 characters for a payload, or undefined for a job without this key. */
 export type KeyFunction<Payload> = (payload: Payload) => string | undefined;
 
-/** How items are collected into batches. */
-export interface Collect<Item, Size = number> {
-  /** Only items with the same key share a batch. Default: one key for all. */
-  readonly key?: (item: Item) => string;
-  /** A batch is due at once when it has this many items, 1 to 1,000, or 256 KiB of JSON. */
-  readonly size: Size;
-  /** Otherwise it is due this long after its first item. */
-  readonly wait: Duration;
-}
-
 /** The options of `defineJob` that each new job gets, unless the call that adds it has its own. */
-export interface DefinedOptions<Payload, Size = number> {
+export interface DefinedOptions<Payload> {
   /** Jobs with a higher priority usually start first. May be a function of the payload. Default: `'normal'`. */
   readonly priority?: Priority | ((payload: Payload) => Priority | undefined);
   /** Attempts before the job is dead, 1 to 100. Default: the setting of the queue. */
@@ -38,8 +28,6 @@ export interface DefinedOptions<Payload, Size = number> {
   readonly uniqueKey?: KeyFunction<Payload>;
   /** Waits until no job with the same `key` has been added for `wait`, but at most `maxWait`. Only the last one runs. `key` is a function of the payload. */
   readonly debounce?: Debounce<KeyFunction<Payload>>;
-  /** Collects the payloads with the same `key` into one job, until it has `size` of them or `wait` is over. `enqueue` takes one item, and `run` gets the list. */
-  readonly collect?: Collect<Payload, Size>;
   /** No attempt starts later than this after the job was first due. The job is cancelled instead. */
   readonly expiresIn?: Duration;
   /** Returns the tenant of a job, 1 to 200 characters. Tenants are scheduled fairly, each with up to 10 jobs at once (`keyConcurrency`). */
@@ -48,8 +36,7 @@ export interface DefinedOptions<Payload, Size = number> {
    * The limits that the job takes before it runs, all or none: `api`, a list, or a function such as `({ tenant }) => plan.for(tenant)`.
    * Without room, it waits, and spends no attempt. It gives up its permits during a wait, and pays no rate when it resumes.
    */
-  readonly limit?:
-    LimitUses | ((payload: [Size] extends [never] ? Payload : Payload[]) => LimitUses | undefined);
+  readonly limit?: LimitUses | ((payload: Payload) => LimitUses | undefined);
   /** Cancels the job when one of these events is published with the key that `key` returns for the payload. Up to 20. */
   readonly cancelOn?: readonly {
     readonly event: { readonly type: string; readonly '~options': { readonly key?: unknown } };
@@ -60,13 +47,7 @@ export interface DefinedOptions<Payload, Size = number> {
 /** Whether a definition computes any key from the payload. */
 export function hasKeys(job: DefinedOptions<never>): true | undefined {
   return (
-    (job.uniqueKey ??
-      job.dedupKey ??
-      job.debounce ??
-      job.collect ??
-      job.orderingKey ??
-      job.fairShare) &&
-    true
+    (job.uniqueKey ?? job.dedupKey ?? job.debounce ?? job.orderingKey ?? job.fairShare) && true
   );
 }
 
@@ -110,16 +91,12 @@ export function withDefinedOptions(
   const debounce = call.dedup_key === undefined ? definition.debounce : undefined;
   const debounceKey = call.debounce_key ?? key('debounce.key', debounce?.key);
   const waits = debounceKey === undefined ? undefined : debounce;
-  const { priority, collect } = definition;
+  const { priority } = definition;
   let cancel_on: string[] | undefined;
   for (const on of definition.cancelOn ?? []) {
     const value = key('cancelOn', on.key);
     if (value !== undefined) (cancel_on ??= []).push(formatTopic(on.event, value));
   }
-  const ordering_key =
-    call.ordering_key ??
-    key('fairShare', definition.fairShare) ??
-    key('orderingKey', definition.orderingKey);
   return defined({
     ...call,
     ...getLimits(definition, payload),
@@ -130,14 +107,10 @@ export function withDefinedOptions(
         ? (key('priority', priority) as Priority | undefined)
         : priority),
     max_attempts: call.max_attempts ?? definition.maxAttempts,
-    ordering_key,
-    collect: collect && {
-      // A missing key is an error, because it would put the items of all users into one batch.
-      key: key('collect.key', collect.key && ((item) => collect.key?.(item) ?? '\0')),
-      size: collect.size,
-      wait_seconds: exactSeconds(collect.wait),
-      in_order: !definition.fairShare && ordering_key !== undefined,
-    },
+    ordering_key:
+      call.ordering_key ??
+      key('fairShare', definition.fairShare) ??
+      key('orderingKey', definition.orderingKey),
     dedup_key:
       call.dedup_key ??
       (call.debounce_key === undefined ? key('dedupKey', definition.dedupKey) : undefined),
@@ -148,16 +121,14 @@ export function withDefinedOptions(
       call.max_wait_seconds ??
       (call.debounce_seconds === undefined ? exactSeconds(waits?.maxWait) : undefined),
     expires_in_seconds: call.expires_in_seconds ?? exactSeconds(definition.expiresIn),
-  } satisfies Record<Exclude<AppOptionName, CallOnly> | 'cancel_on' | 'collect', unknown>);
+  } satisfies Record<Exclude<AppOptionName, CallOnly> | 'cancel_on', unknown>);
 }
 
 /** The limits in whose wait list a new job begins. Its worker computes them again. */
-function getLimits({ limit, fairShare, collect }: DefinedOptions<never>, payload: unknown) {
+function getLimits({ limit, fairShare }: DefinedOptions<never>, payload: unknown) {
   if (!limit) return undefined;
-  // An item is only checked, as a batch of one. It joins no list.
-  const input = (collect ? [payload] : payload) as never;
   try {
-    const limits = toStoredUses(typeof limit === 'function' ? limit(input) : limit);
+    const limits = toStoredUses(typeof limit === 'function' ? limit(payload as never) : limit);
     return { limits, has_tenant: fairShare && true };
   } catch (cause) {
     throw new LeaseholdError('invalid_request', `"limit": ${(cause as Error).message}`, { cause });

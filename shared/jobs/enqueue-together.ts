@@ -11,14 +11,7 @@ import type { EnqueuedJob } from './enqueue.ts';
 import type { NewJob } from './options.ts';
 
 /** Not batched: a wait for a key's lock would delay the other jobs, and a batch shifts each `run_at` by microseconds. */
-const ALONE = [
-  'ordering_key',
-  'dedup_key',
-  'unique_key',
-  'debounce_key',
-  'collect',
-  'run_at',
-] as const;
+const ALONE = ['ordering_key', 'dedup_key', 'unique_key', 'debounce_key', 'run_at'] as const;
 
 /** Adds a job as `enqueue` does. Its id must be new, because an open transaction with the same id would block the batch. */
 export type EnqueueTogether = (job: NewJob) => Promise<EnqueuedJob>;

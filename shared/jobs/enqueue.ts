@@ -25,7 +25,6 @@ export const APP = { actor: 'app' };
 
 /** The result of adding a job. */
 export interface Enqueued<J = unknown> {
-  /** For a job with `collect`, that of the batch which has the item. */
   readonly id: string;
   /** `exists`: the job had been added before. `duplicate`: this is another job, which has the same `uniqueKey` or `dedupKey`. */
   readonly outcome: 'created' | 'exists' | 'duplicate';

@@ -74,9 +74,9 @@ export function parseRef(given: unknown): Ref {
 export interface KeyScope {
   /**
    * Returns the app's name if its code gives this type this queue, so that unique keys also count in the type's former queue.
-   * Undefined for a job that can have no unique key.
+   * Undefined for a job without a unique key.
    */
-  getApp?(job: Partial<Key> & { readonly collect?: unknown }): string | undefined;
+  getApp?(job: Partial<Key>): string | undefined;
 }
 
 export interface KeyPorts {

@@ -194,13 +194,6 @@ export interface NewJob extends Options {
   /** ISO 8601 with an offset. */
   readonly run_at?: string;
   readonly origin?: Origin;
-  /** Makes it an item of a batch. */
-  readonly collect?: {
-    readonly key: string | undefined;
-    readonly size: number;
-    readonly wait_seconds: number | undefined;
-    readonly in_order: boolean;
-  };
   readonly cancel_on?: readonly string[];
   readonly limits?: readonly StoredUse[];
   readonly has_tenant?: boolean;
@@ -219,8 +212,6 @@ export type Origin = {
   readonly event?: { readonly type: string; readonly id: string };
   readonly slot_at?: string;
   readonly undoes?: Readonly<Record<'job_id' | 'step' | 'idempotency_key', string>>;
-  /** The payload is a list of items. */
-  readonly collected?: true;
   readonly dead_job?: JsonValue;
   readonly cancelled_job?: JsonValue;
 };

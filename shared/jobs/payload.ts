@@ -50,7 +50,7 @@ export interface PayloadRules extends DefinedOptions<never> {
   readonly schemaVersions?: readonly number[];
 }
 
-type NeedsPayload = `${string}Key` | 'debounce' | 'collect' | 'fairShare' | 'cancelOn' | 'limit';
+type NeedsPayload = `${string}Key` | 'debounce' | 'fairShare' | 'cancelOn' | 'limit';
 type EncodedPayload = readonly [text: string, types: JsonValue | undefined];
 type Schema = StandardSchema<unknown, unknown> | undefined;
 
@@ -90,18 +90,6 @@ export async function checkPayload(
   // Only an invalid payload needs this code, so it is kept out of the bundle that defines jobs.
   const { toFieldProblems } = await import('../lib/parse.ts');
   return { ok: false, problems: toFieldProblems(checked.issues, inside) };
-}
-
-/** Checks the payload of a stored job, and returns what its handler gets: with `collect`, a list. */
-export function checkJobPayload(
-  { schema, collect }: Pick<PayloadRules, 'schema' | 'collect'>,
-  stored: unknown,
-  isBatch: boolean | undefined,
-): Promise<ParseOutcome<unknown>> {
-  if (!collect && !isBatch) return checkPayload(schema, stored);
-  return import('./collect.ts').then(({ checkItems }) =>
-    checkItems(collect, isBatch, stored, (...args) => checkPayload(schema, ...args)),
-  );
 }
 
 /**

@@ -343,8 +343,6 @@ export const job = named(
       .meta({ description: 'is the event that has started the job' }),
     ...shownJobOptions,
     unique_key: z.string().nullable(),
-    /** Set for a batch of `collect`: how many items its payload has. */
-    collected_items: count.nullable(),
     /** Set for a debounced job. Later jobs put off the start no further than `latest_at`; null: no such limit. */
     debounce: z.object({ latest_at: instantText.nullable() }).nullable(),
     expires_in_seconds: z.number().nullable(),

@@ -350,7 +350,6 @@ export const JOB: JsonObject = {
   retry_for_seconds: null,
   escalate_after: null,
   unique_key: null,
-  collected_items: null,
   debounce: null,
   expires_in_seconds: null,
   expires_at: null,

@@ -236,6 +236,3 @@ export const DEFAULT_CONCURRENCY = 10;
 
 /** With `onAlert`, a process checks for problems this often while something happens. */
 export const ALERT_CHECK_MS = 60_000;
-
-/** The largest `collect.size`. */
-export const MAX_COLLECT_ITEMS = 1000;

@@ -86,12 +86,6 @@ export async function storeUndo(
   const job = await checkRequest(undo).catch((error: unknown) => {
     throw error instanceof LeaseholdError ? misuse('invalid_step', name, error.message) : error;
   });
-  if (job.collect)
-    throw misuse(
-      'invalid_step',
-      name,
-      'An undo cannot have "collect". Use another job as the undo, and let it add the item.',
-    );
   return await addThrough(hooks, [job], ([changed]) => store(changed));
 }
 

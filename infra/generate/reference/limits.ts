@@ -33,7 +33,6 @@ function jobs(): readonly Row[] {
     ['delay', time(limits.MAX_DELAY_SECONDS)],
     ['attempts', count(limits.MAX_ATTEMPTS)],
     ['name of a type or a queue', characters(limits.MAX_TYPE_NAME_CHARS)],
-    ['Items in a batch of `collect`', limits.MAX_COLLECT_ITEMS.toLocaleString('en-US')],
     ['`orderingKey`, `dedupKey`, `uniqueKey` or `debounce.key`', characters(limits.MAX_KEY_CHARS)],
     ['tags', `${count(limits.MAX_TAGS)}, each ${characters(limits.MAX_TAG_CHARS)}`],
     ['headers, as JSON', bytes(limits.MAX_JOB_HEADERS_BYTES)],

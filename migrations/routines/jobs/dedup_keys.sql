@@ -26,12 +26,7 @@ declare
   -- The live job that has the dedup key.
   r leasehold.job_state;
 begin
-  if n.collect is not null then
-    v_stored := leasehold.batch_of_item(n, p_index);
-    if v_stored.job_id is not null then
-      return v_stored;
-    end if;
-  elsif n.debounce_key is not null then
+  if n.debounce_key is not null then
     n.dedup_key := leasehold.debounce_dedup_key(n.type, n.debounce_key);
     n.on_duplicate := 'replace';
   end if;
@@ -39,7 +34,7 @@ begin
   -- 1. Is it a duplicate? If its id exists, this is a retry of an earlier call, which must not replace anything.
   if not exists (select from leasehold.jobs j where j.id = n.id) then
     if n.unique_key is not null then
-      -- The lock keeps retention from deleting the job before the caller has read it. leasehold.unique_key_holders takes none.
+      -- The lock keeps retention from deleting the job before the caller has read it.
       select j.id into v_duplicate_id from leasehold.jobs j
       where j.type = n.type and j.unique_key = n.unique_key
         and (j.queue = n.queue or leasehold.shares_unique_keys(j.id, n.queue, n.app))
@@ -111,23 +106,6 @@ begin
   end if;
   return v_stored;
 end
-$$;
-
--- leasehold.unique_key_holders: the jobs that have a unique key, and the batches of the items that have it. Those in p_queue come
--- first. The other parameter is that of leasehold.shares_unique_keys. Internal.
-create or replace function leasehold.unique_key_holders(p_queue text, p_type text, p_key text, p_app text)
-returns table (job_id uuid, item_id uuid, queue text)
-language sql
-stable
-as $$
-  select h.job_id, h.item_id, h.queue
-  from (
-    select j.id, null::uuid, j.queue from leasehold.jobs j where j.type = p_type and j.unique_key = p_key
-    union all
-    select c.job_id, c.id, c.queue from leasehold.collected_items c where c.type = p_type and c.unique_key = p_key
-  ) h (job_id, item_id, queue)
-  where h.queue = p_queue or leasehold.shares_unique_keys(h.job_id, p_queue, p_app)
-  order by h.queue <> p_queue
 $$;
 
 -- leasehold.shares_unique_keys: whether the unique keys of a stored job also count in another queue. They do if a deploy has

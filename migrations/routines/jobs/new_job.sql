@@ -52,7 +52,6 @@ begin
         when i.expires_in_seconds not between 0.001 and 316224000 then 'expires_in_seconds: must be between 0.001 and 316224000'
         when num_nonnulls(i.debounce_key, i.debounce_seconds, i.max_wait_seconds) > 0 and leasehold.debounce_problem(i.value) is not null
           then leasehold.debounce_problem(i.value)
-        when i.collect is not null and leasehold.collect_problem(i.value) is not null then leasehold.collect_problem(i.value)
         when i.tags is not null and leasehold.tags_problem(i.tags) is not null then leasehold.tags_problem(i.tags)
         when i.cancel_on is not null and leasehold.tags_problem(to_jsonb(leasehold.short_topics(i.cancel_on))) is not null
           then 'cancel_on: give at most 20 topics without control characters'
@@ -65,8 +64,6 @@ begin
         || array_agg(leasehold.key_lock_id('dedup', i.queue, leasehold.debounce_dedup_key(i.type, i.debounce_key)))
           filter (where i.debounce_key is not null)
         || array_agg(leasehold.unique_lock_id(i.type, i.unique_key)) filter (where i.unique_key is not null)
-        || array_agg(uuid_hash_extended(i.id, 0)) filter (where i.collect is not null)
-        || array_agg(hashtextextended(encode(leasehold.collect_group(i.value), 'hex'), 0)) filter (where i.collect -> 'in_order' = 'true')
         as key_locks
     from rows from (jsonb_populate_recordset(null::leasehold.new_job, p_jobs), jsonb_array_elements(p_jobs)) with ordinality i
     group by 1, 2, 3

@@ -93,11 +93,10 @@ test.for([plain, flow])('the ticket of $type moves with it, and gets its turn', 
   expect(await select(turns)).toEqual(['new']);
 });
 
-test('an item of a batch is rejected if its limit is not declared', async () => {
-  const collect = { size: 3, wait: '1 s' } as const;
-  const batch = defineJob({ type: 'batch', collect, limit: () => plan, run });
-  const { jobs } = createApp([batch], [api]);
-  await expect(jobs.enqueue(batch)).rejects.toThrow('"plan" is not declared');
+test('a job is rejected if its function returns a limit that is not declared', async () => {
+  const job = defineJob({ type: 'undeclared', limit: () => plan, run });
+  const { jobs } = createApp([job], [api]);
+  await expect(jobs.enqueue(job)).rejects.toThrow('"plan" is not declared');
 });
 
 test.for([

@@ -269,13 +269,10 @@ describe.each([{ name: 'shop' }, {}])('after a change of queue, in the app %j', 
     expect(await isClosed()).toBe(false);
   });
 
-  test.each([
-    ['a job', {}],
-    ['an item', { collect: { size: 1, wait: '1 s' } }],
-  ] as const)('the unique key of %s counts in both queues', async (kind, options) => {
-    const type = `book-${kind.split(' ')[1]}-${'name' in name}`;
-    const [before, after] = ['old', 'new'].map((queue) =>
-      defineJob({ type, queue, ...options, run: () => 1 } as Parameters<typeof defineJob>[0]),
+  test('the unique key of a job counts in both queues', async () => {
+    const type = `book-job-${'name' in name}`;
+    const [before, after] = ['old', 'new'].map((queue): Job =>
+      defineJob({ type, queue, run: () => 1 }),
     ) as [Job, Job];
     const [old, app] = [deploy([before], name), deploy([after], name)];
     const ended = await old.enqueue(before, null, { uniqueKey: 'ended' });

@@ -39,7 +39,7 @@ test.each([
     const warn = vi.spyOn(log, 'warn');
     await work('reader', { log });
     expect(await noted(job)).toEqual(counts.map((count) => ({ name: 'item', count })));
-    const advice = expect.stringContaining('"collect"') as string;
+    const advice = expect.stringContaining('docs/guides/digests.md') as string;
     expect(warn.mock.calls).toMatchObject(
       counts.map((count) => ['signals_unread', { count, advice }]),
     );

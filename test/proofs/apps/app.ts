@@ -73,13 +73,6 @@ export interface App {
   toLimit(use: Use): LimitUse;
   enqueue(name: string, through?: Enqueue, tx?: object): Promise<Enqueued>;
   request(name: string): JobRequest;
-  /** Adds an item, if the plan has `collect`. */
-  collect(
-    by: string,
-    name: string,
-    add: (item: JobRequest) => Promise<readonly Enqueued[]>,
-    isUndone?: boolean,
-  ): Promise<void>;
   /** Adds a schedule that is not due while the app runs. */
   schedule(name: string, tx: object | null): Promise<unknown>;
   call(ctx: JobContext, name: string): Promise<unknown>;
@@ -168,22 +161,6 @@ export function createApp(scope: Scope): App {
     sync: define('sync'),
     report: define('report'),
     bulk: define('bulk'),
-    ...(plan.collect && {
-      digest: defineJob({
-        type: 'digest',
-        schema: unchecked<string>(),
-        collect: plan.collect,
-        backoff: '50 ms',
-        ...(plan.permits !== undefined && { limit: limits.seats.for('b') }),
-        ...(plan.queues.main.lease && { lease: plan.queues.main.lease }),
-        // Items arrive during its backoff and its sleep too.
-        run: async ({ id, payload: items }, ctx) => {
-          note({ kind: 'digested', id, items });
-          if (visit(scope, `${id} digest`) === 1) throw new Error(PLANNED);
-          await ctx.sleep('pause', '50 ms');
-        },
-      }),
-    }),
   };
   const log = (event: string, fields: unknown): void =>
     note({ kind: 'logged', line: `${event} ${JSON.stringify(fields)}` });
@@ -220,12 +197,6 @@ export function createApp(scope: Scope): App {
     request: (name) => {
       const { type, options } = getJob(plan, name);
       return definitions[type].job(toPayload(name), options);
-    },
-    collect: async (by, name, add, isUndone = false) => {
-      if (!definitions.digest) return;
-      const since = Date.now();
-      for (const { id } of await add(definitions.digest.job(name)))
-        note({ kind: 'collected', by, id, item: name, since, isUndone });
     },
     schedule: (name, tx) =>
       jobs.schedules.upsert(name, definitions.mail, {
@@ -265,7 +236,6 @@ export function createApp(scope: Scope): App {
           const { add: name, isUndone = false } = write;
           if (isUndone) await tx.query('savepoint adding');
           const { id, outcome } = await app.enqueue(name, enqueue, tx);
-          await app.collect(by, `${by} ${name}`, (item) => enqueue([item], { tx }), isUndone);
           if (isUndone) await tx.query('rollback to savepoint adding');
           note({ kind: 'added', by, id, isCreated: outcome === 'created', isUndone });
         }
@@ -502,7 +472,6 @@ async function runScript(
             isCreated: added.outcome === 'created',
             step: place,
           });
-        await app.collect(by, `step ${place}`, (item) => ctx.enqueue('item', [item]));
         return note({ kind: 'closed', by, isCommitted: true });
       }
       case 'sleep':

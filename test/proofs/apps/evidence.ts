@@ -43,9 +43,6 @@ export type Fact =
   | { kind: 'copied' | 'looking'; id: string }
   /** Old code has run a job with a field that it doesn't know. */
   | { kind: 'misread'; id: string }
-  /** `id` is the batch that `enqueue` has returned. */
-  | { kind: 'collected'; by: string; id: string; item: string; since: number; isUndone: boolean }
-  | { kind: 'digested'; id: string; items: string[] }
   /** `spent`: a step begins, which was called at `since`. `occupied`: a job or a step has run since then. */
   | { kind: 'spent' | 'occupied'; id: string; uses: readonly Use[]; since: number }
   | { kind: 'killed' }
@@ -79,7 +76,7 @@ export interface StoredJob {
   readonly events: readonly JobEvent[];
   /** The names of its open waits. */
   readonly waits: readonly string[];
-  /** Undefined for the job of a hook, and for a batch of `collect`. */
+  /** Undefined for the job of a hook. */
   readonly planned: PlannedJob | undefined;
 }
 
@@ -108,7 +105,7 @@ export async function readJobs(pool: pg.Pool, plan: Plan): Promise<StoredJob[]> 
   const { rows } = await pool.query<Omit<StoredJob, 'planned'>>({
     name: 'jobs',
     text: `
-      select j.id, j.queue, j.type, coalesce(j.payload ->> 'name', j.id::text) as name, j.origin ->> 'parent_id' as "parentId",
+      select j.id, j.queue, j.type, j.payload ->> 'name' as name, j.origin ->> 'parent_id' as "parentId",
         j.ordering_key as "orderingKey", j.dedup_key as "dedupKey", j.max_attempts as "maxAttempts",
         array(select s.job_id from leasehold.job_state s where s.dedup_key = j.dedup_key order by 1) as rivals,
         array(select t.name from leasehold.steps t where t.job_id = j.id and t.state = 'open') as waits,
@@ -123,7 +120,7 @@ export async function readJobs(pool: pg.Pool, plan: Plan): Promise<StoredJob[]> 
     ...row,
     queue: row.queue.replace(OLD_PREFIX, ''),
     isInOldQueue: row.queue.startsWith(OLD_PREFIX),
-    planned: row.type.includes('.on') || row.type === 'digest' ? undefined : getJob(plan, row.name),
+    planned: row.type.includes('.on') ? undefined : getJob(plan, row.name),
   }));
 }
 

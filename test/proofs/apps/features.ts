@@ -90,9 +90,6 @@ const FEATURES = {
         as: random.pick(['job', 'list', 'event'] as const),
       }),
   },
-  collect: {
-    app: (plan, random) => (plan.collect = { size: random.between(1, 4), wait: short(random) }),
-  },
 
   // Handlers
   join: {

@@ -23,8 +23,6 @@ export interface Plan {
   maxDuration?: number;
   /** Definitions without a `timeout` in `limits` ask for more than a function has. */
   hasLongTimeouts?: boolean;
-  /** Beside each job, producers and handlers add an item for the type `digest`. */
-  collect?: { readonly size: number; readonly wait: Duration };
   /** If it is set, the app has the limits of `Use`. This is the concurrency of `seats` and `lines`. */
   permits?: number;
   losesResponses?: boolean;

@@ -75,8 +75,7 @@ function* checkFinishedWork({ plan, jobs, notes, effects }: Evidence): Iterable<
     if (count(effects, effect) > 1) yield `${effect} has committed twice`;
 }
 
-function* checkEnds({ plan, jobs, notes }: Evidence): Iterable<string> {
-  yield* checkItems(notes, plan);
+function* checkEnds({ jobs, notes }: Evidence): Iterable<string> {
   for (const job of jobs)
     if (getState(job) === 'open') yield `${job.name} (${job.type}) has not ended`;
   for (const { by, id, isCreated, isUndone, step } of getNotes(notes, 'added')) {
@@ -89,33 +88,6 @@ function* checkEnds({ plan, jobs, notes }: Evidence): Iterable<string> {
     if (closed.isCommitted && isUndone !== true) {
       if (!exists) yield `a job of ${by} was committed, and is lost`;
     } else if (exists || hasRun) yield `a job of ${by} was rolled back, and exists`;
-  }
-}
-
-/** Each committed item is in exactly one job, in the order of arrival, and all attempts of that job get the same list. */
-function* checkItems(notes: readonly Note[], { collect }: Plan): Iterable<string> {
-  const runs = getNotes(notes, 'digested');
-  const batches = new Map(runs.map(({ id, items }) => [id, items]));
-  const all = [...batches.values()].flat();
-  for (const { id, items } of runs) {
-    if (items.join() !== batches.get(id)?.join()) yield 'a batch has changed after it had begun';
-    if (items.length > (collect?.size ?? 0)) yield `a batch has ${items.length} items`;
-  }
-  for (const item of all) if (count(all, item) > 1) yield `the item "${item}" was collected twice`;
-  const added = getNotes(notes, 'collected');
-  for (const { by, id, item, since, isUndone } of added) {
-    const closed = findNote(notes, 'closed', by);
-    if (closed === undefined) continue;
-    const items = batches.get(id) ?? [];
-    if (!closed.isCommitted || isUndone) {
-      if (all.includes(item)) yield `the item "${item}" was rolled back, and has run`;
-    } else if (!items.includes(item)) yield `the item "${item}" is not in its batch`;
-    // A replay notes the item of a step again, so that note does not say when it was added.
-    else if (
-      !item.startsWith('step') &&
-      added.some((one) => one.at < since && items.indexOf(one.item) > items.indexOf(item))
-    )
-      yield `the item "${item}" has overtaken another`;
   }
 }
 

@@ -121,7 +121,6 @@ async function deleteAll({ app, observer }: Run, jobs: readonly StoredJob[]): Pr
     'steps',
     'children',
     'signals',
-    'collected_items',
     'tickets',
     'permits',
     'output_chunks',
@@ -251,18 +250,12 @@ async function addInTransaction(
 }
 
 /** Returns whether a backend waits for this one. */
-async function noteBlocked(
-  { observer, note, plan }: Run,
-  by: string,
-  pid: number,
-): Promise<boolean> {
+async function noteBlocked({ observer, note }: Run, by: string, pid: number): Promise<boolean> {
   const read = () =>
     observer.query<{ pid: number; query: string }>({
       name: 'blocked',
-      // An item waits briefly for its turn. The transaction then stays open, so the app hangs unless that wait ends by itself.
-      text: `select pid, query from pg_stat_activity where wait_event_type = 'Lock' and $1 = any (pg_blocking_pids(pid))
-        and not ($2 and wait_event = 'advisory' and query like '%enqueue_batch%')`,
-      values: [pid, plan.collect !== undefined],
+      text: `select pid, query from pg_stat_activity where wait_event_type = 'Lock' and $1 = any (pg_blocking_pids(pid))`,
+      values: [pid],
     });
   const before = (await read()).rows;
   if (before.length === 0) return false;
@@ -283,7 +276,6 @@ async function addDirectly(run: Run, producer: string, { way, writes }: Producer
       const added = way === 'enqueue' ? [await app.enqueue(first)] : await addAll(names);
       for (const { id, outcome } of added)
         note({ kind: 'added', by, id, isCreated: outcome === 'created' });
-      await app.collect(by, by, (item) => app.jobs.enqueue([item]));
     });
     note({ kind: 'closed', by, isCommitted: true });
   };

@@ -71,22 +71,6 @@ describe.each(Object.entries(HOSTS))('a quiet app on %s', (name, host) => {
     expect(await countRows(world, 'finished_jobs')).toBe(1);
   });
 
-  test('starts a batch when it is full, by items or by bytes, and else after its wait', async () => {
-    const world = await createWorld(1);
-    const ran: string[] = [];
-    const digest = defineJob({
-      type: 'digest',
-      schema: unchecked<string>(),
-      collect: { size: 3, wait: '8 min' },
-      run: ({ payload }) => ran.push(payload.map((item) => item[0]).join('')),
-    });
-    const jobs = await host.deploy(world, { jobs: [digest], logger: world.log });
-    for (const [at, item] of ['a', 'b', 'c', 'd', 'e'.repeat(300_000), 'f'].entries())
-      world.after(5000 + at * 2 * MINUTE_MS, () => void jobs.enqueue(digest, item), 'script');
-    await expectWakeUps(world, host);
-    expect(ran).toEqual(['abc', 'de', 'f']);
-  });
-
   test('moves the wait lists of limits on, also after a crash, and then sleeps', async () => {
     const world = await createWorld(1);
     const { limited, limits, uses } = defineLimited(world);
@@ -291,7 +275,6 @@ function drawApp(world: World) {
       await ctx.call('child', narrow);
     },
   });
-  const digest = defineJob({ type: 'digest', collect: { size: 3, wait: drawTime() }, run });
   const cron = defineJob({ type: 'cron', cron: '2,4 * * * *', run });
   const placed = defineEvent({
     type: 'placed',
@@ -315,8 +298,6 @@ function drawApp(world: World) {
     (jobs) => jobs.queues.pause(paused).then(() => jobs.enqueue(paused)),
     (jobs) => jobs.publish(some(() => placed.event(random.below(3)))),
     ...endings,
-    (jobs) => jobs.enqueue(digest),
-    (jobs) => jobs.enqueue(some(() => digest.job())),
     ...uses,
   ];
   const options = {
@@ -327,7 +308,6 @@ function drawApp(world: World) {
       rated,
       flaky,
       flow,
-      digest,
       ...sagas,
       ...limited,
       ...(random.chance(0.3) ? [cron] : []),

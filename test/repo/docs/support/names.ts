@@ -87,7 +87,7 @@ declare global {
   function askModel(text: string): Promise<{ tokens: number }>;
   function callCrm(account: string): Promise<Response>;
   function sendMail(key: string | undefined, to: string, options?: object): Promise<void>;
-  function mailDigest(userId: string | undefined, body: string): Promise<void>;
+  function mailDigest(userId: string, comments: object[], idempotencyKey: string): Promise<void>;
   function updateIndex(ids: string[], options: object): Promise<{ missing: string[] }>;
   function createAccount(): Promise<void>;
   function deleteAccount(): Promise<void>;

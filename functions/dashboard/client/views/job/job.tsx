@@ -111,7 +111,6 @@ function Facts({ job }: { readonly job: Job }) {
       </>
     ),
     'Runs at': waitsForTime(job) && <Moment at={job.run_at} />,
-    'Collected items': job.collected_items?.toString(),
     'Runs at the latest': isDebouncing(job) && job.debounce?.latest_at && (
       <Moment at={job.debounce.latest_at} />
     ),
