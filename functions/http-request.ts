@@ -119,7 +119,7 @@ export function httpRequest<const Type extends string = 'http.request'>(
     });
     const text = safeText(start, MAX_RESPONSE_BYTES);
     if (isSuccessStatus(response.status)) return { status: response.status, body: text };
-    throw toFailure(response, text, context.clock.now());
+    throw toFailure(response, text, context['~clock'].now());
   };
   return defineJob<Type, never, HttpRequest, HttpRequest, Send>({
     type: 'http.request' as Type,
@@ -152,7 +152,7 @@ async function send(
   const id = context.idempotencyKey;
   const own = {
     ...traceHeaders(job.headers),
-    ...(await signWebhook(keys, { id, body, nowMs: context.clock.now() })),
+    ...(await signWebhook(keys, { id, body, nowMs: context['~clock'].now() })),
     'idempotency-key': id,
     'leasehold-fencing-token': context.fencingToken,
     'leasehold-attempt': String(job.attempt),

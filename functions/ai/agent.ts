@@ -7,7 +7,7 @@ import type { StepContext } from '../../shared/steps/types.ts';
 
 export type AgentContext = Pick<
   JobContext,
-  'step' | 'askPerson' | '~fail' | 'clock' | 'timeLeftMs'
+  'step' | 'askPerson' | '~fail' | '~clock' | 'timeLeftMs'
 >;
 
 /** A data part as the step of its tool stores it. `order` is the attempt's fencing token, and a counter. */

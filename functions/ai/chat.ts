@@ -48,7 +48,11 @@ type Answer = StreamResult & { readonly output: PromiseLike<unknown> };
 type JobSetting =
   'type' | 'timeout' | 'lease' | 'maxAttempts' | 'backoff' | 'sla' | 'concurrency' | 'rateLimit';
 
-/** Adds data parts and sources to the answer, like the `writer` of the SDK's `createUIMessageStream`. */
+/**
+ * Adds data parts and sources to the answer, like the `writer` of the SDK's `createUIMessageStream`.
+ *
+ * @experimental
+ */
 export interface ChatWriter<Message extends UIMessage = UIMessage> {
   /**
    * A part replaces the one with its `type` and `id`. A `transient` one only reaches `onData`, and is not saved. If a tool runs again,
@@ -69,7 +73,11 @@ interface TurnInfo<Context> {
   readonly context: Context;
 }
 
-/** The defaults for the job are a `lease` of 10 s, 5 attempts, and a `backoff` from 1 to 10 s. */
+/**
+ * The defaults for the job are a `lease` of 10 s, 5 attempts, and a `backoff` from 1 to 10 s.
+ *
+ * @experimental
+ */
 export interface ChatOptions<
   Context = unknown,
   Body = unknown,
@@ -98,6 +106,7 @@ export interface ChatOptions<
   readonly tools?: ToolSet;
 }
 
+/** @experimental */
 export interface Chat {
   /** Add it to the `jobs` of `leasehold()`. */
   readonly job: Job<string, TurnPayload, TurnPayload>;
@@ -117,6 +126,7 @@ export interface Chat {
  * Defines a chat whose answers survive a reload and a crash (docs/guides/ai-agents.md). The page opens it with `openChat`
  * from `leasehold/chat`.
  *
+ * @experimental
  * @throws {LeaseholdError} `config_invalid` without `access`, `load`, `save` or `answer`
  * @example
  * const chat = defineChat({

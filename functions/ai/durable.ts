@@ -27,6 +27,7 @@ import { wrapTools } from './tools.ts';
 import type { DurableToolOptions } from './tools.ts';
 import { checkSdkVersion } from './version.ts';
 
+/** @experimental */
 export interface Durable {
   /**
    * Returns a model whose calls are steps. Calls count in their order, so give each conversation that runs in parallel its own,
@@ -62,6 +63,7 @@ export interface Durable {
 /**
  * Connects the AI SDK to a job. Call it once in the handler, or once in each iteration of a loop.
  *
+ * @experimental
  * @example
  * run: async ({ payload }, ctx) => {
  *   const ai = durable(ctx);

@@ -19,6 +19,7 @@ const READER_IDLE_MS = 1000;
 /** The SDK copies a call's `request` into its `start-step`. Under this key, the reader finds the call there. */
 const CALL = Symbol('call');
 
+/** @experimental */
 export interface DurableModelOptions {
   /** Begins the names of its steps, such as `model 1`. Default: `model`. Each model of a job needs another name. */
   readonly name?: string;

@@ -89,7 +89,7 @@ async function tryModels<Value>(
         return await call(model);
       } catch (thrown) {
         abortSignal?.throwIfAborted();
-        const failure = toFailure(thrown, ctx.clock.now());
+        const failure = toFailure(thrown, ctx['~clock'].now());
         if (!mayRepeat()) throw failure.error;
         failures.push({ ...failure, model });
       }

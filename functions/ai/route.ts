@@ -28,7 +28,11 @@ const CANCEL_AGAIN_MS = 3000;
 const OPEN_PER_CHAT = { max: 5, ms: 30_000 };
 const HEADERS = { 'cache-control': 'no-store' };
 
-/** A row of the app's table. */
+/**
+ * A row of the app's table.
+ *
+ * @experimental
+ */
 export interface StoredChat<Message extends UIMessage = UIMessage> {
   readonly messages: Message[];
   /** A whole number that grows with each save. */

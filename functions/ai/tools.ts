@@ -22,6 +22,7 @@ type ToolCallOptions = { toolCallId: string; abortSignal?: AbortSignal };
 type Execute = (input: unknown, call: ToolCallOptions) => unknown;
 type OnResult = (result: unknown) => void;
 
+/** @experimental */
 export interface DurableToolOptions<Tools> {
   /**
    * The tools that run only after a person has said yes on the dashboard. If the answer is no, the model is told so. With a
@@ -84,6 +85,7 @@ export function wrapTools<Tools extends ToolSet>(
 /**
  * Returns the step in which a tool runs.
  *
+ * @experimental
  * @param call the second argument of the tool's `execute`
  * @throws {LeaseholdError} `invalid_request` if the tool has not passed through `ai.tools`
  * @example execute: ({ order }, call) => bank.refund(order, { idempotencyKey: getStep(call).idempotencyKey })

@@ -9,6 +9,7 @@ import type { ChatMetadata, Turn } from './turn.ts';
 /** A function is called for each request. */
 type Resolvable<Value> = Value | (() => Value | PromiseLike<Value>);
 
+/** @experimental */
 export interface OpenChatOptions {
   /** Sent with each request to the chat's URL, such as `authorization`. Cookies need nothing here. */
   readonly headers?: Resolvable<Readonly<Record<string, string>> | Headers>;
@@ -20,6 +21,7 @@ export interface OpenChatOptions {
   readonly watchUrl?: string;
 }
 
+/** @experimental */
 export interface OpenedChat<Message extends UIMessage = UIMessage> {
   /** The history when the chat was opened, without the running answer. */
   readonly messages: Message[];
@@ -37,6 +39,7 @@ export interface OpenedChat<Message extends UIMessage = UIMessage> {
 /**
  * Opens a chat of `defineChat` for `useChat`. With `resume`, the page continues a running answer.
  *
+ * @experimental
  * @param url where your app calls `chat.serve`
  * @throws {Error} with the `status` and the text of a failed response, such as 403. `useChat` shows later ones as its `error`
  * @example

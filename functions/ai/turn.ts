@@ -23,7 +23,11 @@ export interface Turn {
   readonly version: number;
 }
 
-/** The `metadata` of each answer, beside your own. */
+/**
+ * The `metadata` of each answer, beside your own.
+ *
+ * @experimental
+ */
 export interface ChatMetadata {
   /** The id of the last job that has written to it. */
   readonly turn: string;

@@ -113,7 +113,7 @@ export function extendInTest(
     const held = <Call extends (...args: never[]) => unknown>(effect: string, call: Call): Call =>
       ((...args) => hold(Promise.resolve(call(...args)), effect)) as Call;
     return {
-      clock: webClock,
+      '~clock': webClock,
       schedules,
       transaction: (
         name: string,

@@ -108,8 +108,8 @@ export interface AttemptContext {
   readonly defer: (cleanUp: () => unknown) => void;
   /** Milliseconds until `signal` fires because the time of the attempt is up. */
   readonly timeLeftMs: () => number;
-  /** The clock of this process. Tests can control it. */
-  readonly clock: Clock;
+  /** @internal The worker's clock, for the handlers that Leasehold itself provides. */
+  readonly '~clock': Clock;
   /**
    * Each line goes to the job's page on the dashboard, up to 1 MiB per job, and to your app's logger with the job's id, queue, type
    * and attempt. Those who watch the job never see it. Do not log secrets.

@@ -9,6 +9,7 @@ import type { JobDefinition } from '../handlers/define-job.ts';
 import { JobStopped } from '../jobs/errors.ts';
 import type { Progress } from '../leases/lease.ts';
 import type { ClaimedJob } from '../leases/store.ts';
+import type { Clock } from '../lib/ports.ts';
 import { createOutputFunctions } from '../output/writer.ts';
 import type { Output } from '../output/writer.ts';
 import type { Steps } from '../steps/types.ts';
@@ -32,7 +33,7 @@ export type WorkerContext = AttemptContext & Steps<JobContext>;
 
 interface ContextParts
   extends Pick<AttemptContext, 'lease' | 'note' | 'defer'>, Pick<AttemptControl, 'hold'> {
-  readonly ports: Pick<AttemptContext, 'clock' | 'fetch'>;
+  readonly ports: { readonly clock: Clock; readonly fetch: AttemptContext['fetch'] };
   readonly signal: HandlerSignal;
   readonly progress: Progress;
   /** Local milliseconds at which the handler must have ended. */
@@ -62,7 +63,7 @@ export function createContext(parts: ContextParts): WorkerContext {
     },
     defer: parts.defer,
     timeLeftMs: () => Math.max(0, endsAt - clock.now()),
-    clock,
+    '~clock': clock,
     log,
     step: steps.step,
     sleep: steps.sleep,
