@@ -29,9 +29,9 @@ import type {
 import { readAtMost } from './http/body.ts';
 import type { Jobs } from './app/jobs.ts';
 
-interface WithJobs {
+export interface WithJobs {
   /** The result of `leasehold()`. With it, the jobs of a list start by themselves, and it may have events. */
-  readonly jobs?: Pick<Jobs, '~hooks'>;
+  readonly jobs?: Jobs;
 }
 
 /** These functions need no `leasehold()`. Without one, only the app can start the jobs that they add: with `jobs.wake()`. */

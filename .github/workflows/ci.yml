@@ -41,7 +41,10 @@ jobs:
     steps:
       - uses: actions/checkout@v6
         with: { persist-credentials: false }
-      # Known vulnerabilities in the packages that users install.
+      # The bundled libraries are dev dependencies, but users run them. The build lists them in its notices.
+      - run: npm run prepack
+      - run: sed -n 's/^=== \(.*\) \(.*\) ===$/\1@\2/p' dist/THIRD_PARTY_NOTICES.txt | xargs npm install --package-lock-only --save-prod
+      # Known vulnerabilities in those, and in the packages that users install.
       - run: npm audit --omit=dev --audit-level=high
 
   # CONTRIBUTING.md says how to release.

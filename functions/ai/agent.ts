@@ -5,10 +5,13 @@ import type { JobContext } from '../../shared/handlers/context.ts';
 import { createAsyncScope } from '../../shared/lib/web-ports.ts';
 import type { StepContext } from '../../shared/steps/types.ts';
 
-export type AgentContext = Pick<
+export interface AgentContext extends Pick<
   JobContext,
-  'step' | 'askPerson' | '~fail' | '~clock' | 'timeLeftMs'
->;
+  'step' | 'askPerson' | '~fail' | 'timeLeftMs'
+> {
+  /** @internal */
+  readonly '~clock': JobContext['~clock'];
+}
 
 /** A data part as the step of its tool stores it. `order` is the attempt's fencing token, and a counter. */
 export interface WrittenPart {

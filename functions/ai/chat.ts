@@ -67,7 +67,7 @@ export interface ChatWriter<Message extends UIMessage = UIMessage> {
   ): void;
 }
 
-interface TurnInfo<Context> {
+export interface TurnInfo<Context> {
   readonly chatId: string;
   /** What `access` has returned for the request that began this turn. */
   readonly context: Context;

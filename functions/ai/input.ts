@@ -8,7 +8,7 @@ import { BODY_TIMEOUT_MS, MAX_KEY_CHARS, MAX_REASON_CHARS } from '../../shared/l
 import { toFieldProblems } from '../../shared/lib/parse.ts';
 import type { StandardSchema } from '../../shared/lib/standard-schema.ts';
 import { webTimer } from '../../shared/lib/web-ports.ts';
-import type { Input, TurnPayload } from './messages.ts';
+import type { TurnInput, TurnPayload } from './messages.ts';
 
 /** The message must fit into the payload of a job, beside its context. */
 const MAX_MESSAGE_BYTES = 1_000_000;
@@ -32,7 +32,7 @@ export interface InputOptions<Body = unknown> {
 
 /** A POST that has passed all checks. `version` is the last one that its page knows. */
 export interface Post {
-  readonly input: Input;
+  readonly input: TurnInput;
   readonly version: unknown;
   readonly body: unknown;
 }
@@ -157,7 +157,7 @@ const MESSAGE = z.discriminatedUnion(
   'This is no message of a user.',
 );
 
-function parseInput(body: unknown): Input {
+function parseInput(body: unknown): TurnInput {
   const { data: message, error } = MESSAGE.safeParse(body);
   if (message === undefined) throw new Rejection(400, error.issues[0]?.message ?? '');
   if (message.role === 'user') {
@@ -179,7 +179,7 @@ function parseInput(body: unknown): Input {
 }
 
 /** The SDK would download any URL from the server. */
-function hasAllowedFiles(input: Input, { attachmentHosts = [] }: InputOptions): boolean {
+function hasAllowedFiles(input: TurnInput, { attachmentHosts = [] }: InputOptions): boolean {
   // A prefix, because parsers of URLs disagree about the host if a user name or a backslash comes before the first slash.
   const isAllowed = (url: string): boolean =>
     /^data:[^,]*;base64,[A-Za-z0-9+/]*={0,2}$/.test(url) ||

@@ -10,21 +10,22 @@ type Part = UIMessage['parts'][number];
 /** A longer part may be why its turn has died. */
 const MAX_DEAD_PART_CHARS = 20_000;
 
-interface Approval {
+export interface Approval {
   readonly id: string;
   readonly approved: boolean;
   readonly reason?: string | undefined;
 }
 
 /** All that is taken from the browser: its own message, or its yes and no to the approvals of the message with this id. */
-export type Input = UIMessage | { readonly id: string; readonly approvals: readonly Approval[] };
+export type TurnInput =
+  UIMessage | { readonly id: string; readonly approvals: readonly Approval[] };
 
 /** The payload of a turn. */
 export interface TurnPayload {
   readonly chatId: string;
   /** That of the chat before this turn. */
   readonly version: number;
-  readonly input: Input;
+  readonly input: TurnInput;
   /** What `access` has returned. */
   readonly context?: unknown;
 }
@@ -33,12 +34,12 @@ export interface TurnPayload {
 export const VERSION = { withInput: 1, withAnswer: 2 };
 
 /** After approvals, the answer continues the message that has asked. */
-export function getMessageId(jobId: string, input: Input): string {
+export function getMessageId(jobId: string, input: TurnInput): string {
   return 'approvals' in input ? input.id : jobId;
 }
 
 /** Idempotent. A message with a known id is an edit, or asks for a new answer, so all messages after it are dropped. */
-export function addInput(history: readonly UIMessage[], input: Input): UIMessage[] {
+export function addInput(history: readonly UIMessage[], input: TurnInput): UIMessage[] {
   const at = history.findIndex(({ id }) => id === input.id);
   if (!('approvals' in input)) return [...(at < 0 ? history : history.slice(0, at)), input];
   const respond = (part: Part): Part => {

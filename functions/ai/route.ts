@@ -16,7 +16,7 @@ import type { Jobs } from '../app/jobs.ts';
 import { ID, readPost, Rejection } from './input.ts';
 import type { InputOptions, Post } from './input.ts';
 import { addAnswer, addInput, getMessageId, VERSION } from './messages.ts';
-import type { Input, TurnPayload } from './messages.ts';
+import type { TurnInput, TurnPayload } from './messages.ts';
 import { readTurn, toStartChunk } from './turn.ts';
 import type { Turn } from './turn.ts';
 
@@ -41,7 +41,7 @@ export interface StoredChat<Message extends UIMessage = UIMessage> {
 
 export const NEW_CHAT: StoredChat = { messages: [], version: 0 };
 
-interface ChatKey {
+export interface ChatKey {
   readonly chatId: string;
   readonly env: Env;
 }
@@ -248,7 +248,11 @@ async function beginTurn(route: Route, post: Post, context: unknown): Promise<Tu
  * A message may replace only one of the user's own. That deletes all after it, so neither an old tab nor a repeated request may.
  * Approvals must respond to all that the last message asks.
  */
-export function fits(history: readonly UIMessage[], input: Input, isUpToDate: boolean): boolean {
+export function fits(
+  history: readonly UIMessage[],
+  input: TurnInput,
+  isUpToDate: boolean,
+): boolean {
   if (!('approvals' in input))
     return history.every(({ id, role }) => id !== input.id || (role === 'user' && isUpToDate));
   const asks = (messages: readonly UIMessage[]): boolean =>

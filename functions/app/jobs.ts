@@ -87,7 +87,7 @@ import type * as Actions from './actions.ts';
 
 /** Adds jobs and follows them. */
 export interface Jobs<List extends readonly Job[] = readonly Job[]> extends JobsApi {
-  /** @internal Only a type, for `createClient<typeof jobs>()`. */
+  /** @hidden Only a type, for `createClient<typeof jobs>()`. */
   readonly '~jobs'?: List;
 }
 

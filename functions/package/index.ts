@@ -1,6 +1,15 @@
 /** `leasehold`: what jobs are made of. It holds no platform, so any code can import it. */
 export { defineJob } from '../../shared/handlers/define-job.ts';
-export type { Job, JobOptions, Run } from '../../shared/handlers/define-job.ts';
+export type {
+  Cron,
+  CronOptions,
+  Job,
+  JobDefinition,
+  JobOptions,
+  PatternAndPayload,
+  RateLimit,
+  Run,
+} from '../../shared/handlers/define-job.ts';
 export { defineLimit } from '../../shared/jobs/define-limit.ts';
 export type {
   Limit,
@@ -13,52 +22,87 @@ export type {
 export { defineEvent } from '../../shared/jobs/define-event.ts';
 export type {
   EventDefinition,
+  EventInput,
   EventOptions,
+  EventOutput,
   EventRequest,
   Publish,
-  Published,
+  PublishAsStep,
   PublishOptions,
+  Published,
 } from '../../shared/jobs/define-event.ts';
-export type { Enqueue, Enqueued, JobRequest } from '../../shared/jobs/enqueue.ts';
 export type {
+  AnyJob,
+  Enqueue,
+  EnqueueAsStep,
+  Enqueued,
+  JobInput,
+  JobRequest,
+  PayloadArgs,
+  Returned,
+} from '../../shared/jobs/enqueue.ts';
+export type {
+  AttemptContext,
   AttemptEnd,
   BatchContext,
   BatchJob,
+  EnqueueAndPublish,
   Env,
   Find,
   FindContext,
   HandlerJob,
-  UndoJob,
   JobContext,
   Middleware,
   MiddlewareContext,
   OnError,
+  RunBatch,
+  UndoJob,
 } from '../../shared/handlers/context.ts';
-export type { Debounce, EnqueueOptions } from '../../shared/jobs/options.ts';
+export type { Debounce, EnqueueOptions, Priority } from '../../shared/jobs/options.ts';
 export type {
+  ChangeJobs,
+  FilterOptions,
   JobCounts,
-  JobSelection,
-  Queues,
   JobFilter,
-  QueueStatus,
+  JobList,
+  JobSelection,
+  LimitKeyList,
   LimitStatus,
+  Limits,
+  ListJobs,
   ListedJob,
   ListedSchedule,
-  Schedules,
+  ListedWithPayload,
+  NoTxOption,
+  PageOptions,
+  QueueList,
+  QueueRef,
+  QueueStatus,
+  Queues,
+  ReasonOption,
+  RescheduleOptions,
+  RetryOptions,
+  ScheduleList,
   ScheduleStatus,
+  Schedules,
+  StoredPayload,
 } from '../app/action-types.ts';
-export type { ScheduleOptions, ScheduleWriter } from '../../shared/schedules/write.ts';
+export type { ScheduleOptions, ScheduleWriter, Upsert } from '../../shared/schedules/write.ts';
 export type { JobKey, JobRef } from '../../shared/jobs/keys.ts';
 export type {
   ActionResult,
-  SingleResult,
+  CancelOptions,
+  CancelOutcome,
   JobDetails,
+  JobOutcome,
   JobProgress,
   JobResult,
   JobStatus,
   ResultOptions,
+  SingleResult,
 } from '../../shared/jobs/job-status.ts';
 export { JobFailedError, ResultTimeoutError } from '../../shared/jobs/result-errors.ts';
+export type { NoResultReason } from '../../shared/jobs/result-errors.ts';
 export type {
   Cancellation,
   DeadJob,
@@ -70,7 +114,11 @@ export type {
 export type { Alert, OnAlert } from '../../shared/alerts/types.ts';
 export type { AddingJob } from '../../shared/jobs/middleware.ts';
 export { unchecked } from '../../shared/lib/standard-schema.ts';
-export type { StandardSchema } from '../../shared/lib/standard-schema.ts';
+export type {
+  SchemaIssue,
+  SchemaResult,
+  StandardSchema,
+} from '../../shared/lib/standard-schema.ts';
 export {
   Escalate,
   JobStopped,
@@ -79,27 +127,71 @@ export {
   Snooze,
   TransientError,
 } from '../../shared/jobs/errors.ts';
+export type { FailureClass, HandlerErrorOptions, StopReason } from '../../shared/jobs/errors.ts';
 export { StepNotDone } from '../../shared/steps/errors.ts';
 export type {
   EndedChild,
+  EventWaitOptions,
+  Iteration,
   JoinOptions,
   LoopEnd,
   LoopOptions,
   PersonAnswer,
   RaceResult,
   ReceivedSignal,
-  Iteration,
+  SignalOutcome,
+  SignalWaitOptions,
   StepContext,
   StepOptions,
+  Steps,
   Undo,
   Undoes,
 } from '../../shared/steps/types.ts';
 export type { SignalUrlOptions, WatchToken } from '../../shared/output/tokens.ts';
-export type { Jobs } from '../app/jobs.ts';
-export type { Stored } from '../../shared/lib/values.ts';
+export type { Jobs, JobsApi } from '../app/jobs.ts';
+export type { IfStorable, Stored, StoredItem } from '../../shared/lib/values.ts';
 export type { RunDueOptions, RunDueResult } from '../../shared/dispatch/run-due.ts';
 export { LeaseholdError } from '../../shared/lib/errors.ts';
+export type { ErrorCode, ErrorFacts, FieldProblem } from '../../shared/lib/errors.ts';
 export type { Duration } from '../../shared/lib/time.ts';
-export type { Logger } from '../../shared/lib/ports.ts';
+export type {
+  LogFields,
+  Logger,
+  Sql,
+  SqlOptions,
+  SqlRow,
+  SqlValue,
+} from '../../shared/lib/ports.ts';
 export type { JobLog, Stream } from '../../shared/output/writer.ts';
 export type { Backoff } from '../../shared/jobs/backoff.ts';
+export type { Extension, PartOptions } from '../app/extension.ts';
+export type { LeaseholdOptions } from '../app/options.ts';
+export type {
+  AnswerOutcome,
+  DeleteOutcome,
+  RerunOutcome,
+  RescheduleOutcome,
+  RetryOutcome,
+} from '../../shared/actions/jobs.ts';
+export type {
+  NeonHttp,
+  TransactionClient,
+  TransactionOptions,
+  Transactional,
+  TxOption,
+} from '../../shared/database/adapters.ts';
+export type { SqlClient } from '../../shared/database/driver.ts';
+export type { GuardedFetch, GuardedInit } from '../../shared/handlers/guarded-fetch.ts';
+export type { Problem } from '../../shared/health/problems.ts';
+export type { AttemptError } from '../../shared/jobs/attempt-error.ts';
+export type { KeyFunction } from '../../shared/jobs/defined-options.ts';
+export type { CountedState, JobState } from '../../shared/jobs/states.ts';
+export type { Lease } from '../../shared/leases/store.ts';
+export type { EventRetention } from '../../shared/lib/config.ts';
+export type { JsonObject, JsonValue } from '../../shared/lib/json.ts';
+export type { Scope } from '../../shared/lib/names.ts';
+export type { TargetPolicy } from '../../shared/lib/targets.ts';
+export type { Delivery, QueueOptions } from '../../shared/queues/settings.ts';
+export type { ScheduleQuery } from '../../shared/schedules/queries.ts';
+export type { InTransaction, ListResults } from '../../shared/transaction/transaction.ts';
+export type { WatchedJob } from '../../shared/client/watch.ts';

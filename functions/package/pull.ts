@@ -12,5 +12,10 @@ export {
   release,
   snooze,
 } from '../../shared/client/leases.ts';
+export type { LeaseName, Sent } from '../../shared/client/leases.ts';
 export { work } from '../../shared/client/work.ts';
 export type { PullContext, PullHandler, WorkOptions } from '../../shared/client/work.ts';
+export type { LeasedJob } from '../../shared/api/claims.ts';
+export type { LogChanges } from '../../shared/history/schemas.ts';
+export type { Overview } from '../../shared/queues/schemas.ts';
+export type { ReportResult } from '../../shared/worker/report.ts';

@@ -1,6 +1,7 @@
 /**
  * `npm run service`: writes `dist/service/`, the folder from which `sam build` builds the service. SAM installs only
- * `dependencies`. The service also needs esbuild and the optional peers, which our own `package.json` must not give to apps.
+ * `dependencies`. The service also needs esbuild, Hono, zod and the optional peers, which our own `package.json` must not
+ * give to apps.
  */
 import { cpSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
@@ -10,7 +11,7 @@ import { readManifest, ROOT } from '../dev/state-folder.ts';
 const folder = join(ROOT, 'dist/service');
 const { dependencies, devDependencies, peerDependencies } = readManifest();
 const more = Object.entries(devDependencies).filter(
-  ([name]) => name in peerDependencies || name === 'esbuild',
+  ([name]) => name in peerDependencies || ['esbuild', 'hono', 'zod'].includes(name),
 );
 const manifest = {
   name: 'leasehold-service',

@@ -2,23 +2,23 @@
  * Builds `dist/`. `npm pack` and `npm publish` call this first.
  *
  * - `dist/esm/` has one bundle for each sub-path, and the chunks that they share or load on use. Names with `_` are private.
- * - `dist/cjs/` has the same files as CommonJS, for `require` and Jest. It also has the types of both. An app's
- *   emitted declarations may name any of them, so `types/` is exported.
+ * - `dist/cjs/` has the same files as CommonJS, for `require` and Jest.
+ * - `dist/types/` has the types of both.
  * - `dist/THIRD_PARTY_NOTICES.txt` has the licence of each package in these bundles.
  *
  * It also writes the docs that git does not have: `docs/openapi.json` and `docs/reference/typescript/`.
  *
  * All bundles lie two folders deep, as `infra/dev/state-folder.ts` does. So `ROOT` is the top of the package there too.
  */
-import { execFileSync } from 'node:child_process';
 import { globSync, mkdirSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
-import { basename, join, posix } from 'node:path';
+import { basename, join } from 'node:path';
 import { build, transform } from 'esbuild';
 
 import { listDashboardInputs } from '../build-dashboard.ts';
-import { ROOT } from '../dev/state-folder.ts';
+import { readManifest, ROOT } from '../dev/state-folder.ts';
 import { CURRENT_FILE, fileText, GENERATED } from '../generate/openapi/documents.ts';
 import { writeTypeScriptReference } from '../site/typescript-reference.ts';
+import { buildTypes } from './types.ts';
 
 const ESM = join(ROOT, 'dist/esm');
 const CJS = join(ROOT, 'dist/cjs');
@@ -34,12 +34,13 @@ for (const folder of [ESM, CJS]) {
   mkdirSync(folder, { recursive: true });
 }
 writeNotices([...(await buildCode()), ...(await listDashboardInputs())]);
-buildTypes();
+buildTypes(entries);
 writeFileSync(CURRENT_FILE, fileText(GENERATED));
 writeTypeScriptReference();
 
 /** @returns the files that it has bundled */
 async function buildCode(): Promise<string[]> {
+  const { dependencies, peerDependencies } = readManifest();
   const { outputFiles, metafile } = await build({
     absWorkingDir: ROOT,
     entryPoints: [...entries, { in: 'infra/cli/main.ts', out: '_cli' }],
@@ -50,14 +51,14 @@ async function buildCode(): Promise<string[]> {
     format: 'esm',
     platform: 'node',
     target: 'node20',
-    packages: 'external',
-    external: ['cloudflare:*'],
+    // zod and Hono are dev dependencies, so the parts that we use are bundled.
+    external: ['cloudflare:*', ...Object.keys({ ...dependencies, ...peerDependencies })],
     write: false,
     metafile: true,
   });
   writeFileSync(join(CJS, 'package.json'), '{ "type": "commonjs", "sideEffects": false }\n');
   for (const { path, text: bundled } of outputFiles) {
-    // esbuild also imports chunks of which a file uses nothing. Our modules have no effects, so that only costs time.
+    // esbuild also imports chunks of which a file uses nothing. No bundled module has effects, so that only costs time.
     const text = foldProducts(bundled.replaceAll(/^import "\.\/_chunk-\w+\.js";\n/gm, ''));
     const isProgram = basename(path) === '_cli.js';
     writeFileSync(path, text, { mode: isProgram ? 0o755 : 0o644 });
@@ -97,22 +98,4 @@ function foldProducts(code: string): string {
   return code.replaceAll(/(?<=^var \w+ = )\d[\de]*(?: \* \d[\de]*)+(?=;$)/gm, (product) =>
     String(product.split(' * ').reduce((result, factor) => result * Number(factor), 1)),
   );
-}
-
-/** An ES module can use the types of CommonJS, but not the other way round. So there is one copy of each type. */
-function buildTypes(): void {
-  execFileSync(join(ROOT, 'node_modules/.bin/tsc'), ['-p', 'infra/package'], {
-    cwd: ROOT,
-    stdio: ['ignore', 2, 2],
-  });
-  const types = join(CJS, 'types');
-  for (const file of globSync('**/*.d.ts', { cwd: types })) {
-    const text = readFileSync(join(types, file), 'utf8');
-    writeFileSync(join(types, file), text.replaceAll(/(['"]\.[^'"]*)\.ts(['"])/g, '$1.js$2'));
-  }
-  for (const entry of entries) {
-    const path = posix.join('types', entry.in.replace(/\.ts$/, '.js'));
-    writeFileSync(join(CJS, `${entry.out}.d.ts`), `export * from './${path}';\n`);
-    writeFileSync(join(ESM, `${entry.out}.d.ts`), `export * from '../cjs/${path}';\n`);
-  }
 }

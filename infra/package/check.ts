@@ -1,7 +1,7 @@
 /** `npm run package`: packs the package into `dist/`, checks its manifest and its types, and prints its sizes. It publishes nothing. */
 import { spawnSync } from 'node:child_process';
-import { mkdirSync, readdirSync, readFileSync, statSync } from 'node:fs';
-import { basename, join } from 'node:path';
+import { mkdirSync, readdirSync, readFileSync } from 'node:fs';
+import { basename, dirname, join } from 'node:path';
 import { gzipSync } from 'node:zlib';
 import { build } from 'esbuild';
 import type { Plugin } from 'esbuild';
@@ -9,6 +9,12 @@ import { publint } from 'publint';
 import { formatMessage } from 'publint/utils';
 
 import { readManifest, ROOT } from '../dev/state-folder.ts';
+
+interface Packed {
+  readonly filename: string;
+  readonly size: number;
+  readonly files: readonly { readonly path: string; readonly size: number }[];
+}
 
 const KB = 1024;
 const ESM = join(ROOT, 'dist/esm');
@@ -22,6 +28,9 @@ const LIMITS: Readonly<Record<string, number>> = {
   node: 70,
   serverless: 72,
 };
+/** The most that `node_modules/leasehold` may take on disk, in millions of bytes. */
+const MAX_INSTALLED_MB = 13;
+const BLOCK = 4 * KB;
 const manifest = readManifest();
 const withoutLazyParts: Plugin = {
   name: 'without what loads on first use',
@@ -32,9 +41,18 @@ const withoutLazyParts: Plugin = {
 };
 
 mkdirSync(join(ROOT, 'dist'), { recursive: true });
-run('npm', ['pack', '--pack-destination=dist', '--loglevel=error']);
-const tarball = join(ROOT, `dist/leasehold-${manifest.version}.tgz`);
-console.log(`${(statSync(tarball).size / KB).toFixed(0)} KB`);
+const [packed] = JSON.parse(
+  run('npm', ['pack', '--pack-destination=dist', '--loglevel=error', '--json']),
+) as [Packed];
+const tarball = join(ROOT, 'dist', packed.filename);
+const installedMb = sizeOnDisk(packed) / 1e6;
+console.log(
+  `${packed.filename}: ${(packed.size / KB).toFixed(0)} KB, and ${installedMb.toFixed(2)} MB when installed`,
+);
+if (installedMb > MAX_INSTALLED_MB) {
+  console.error(`The installed package may take at most ${MAX_INSTALLED_MB} MB.`);
+  process.exitCode = 1;
+}
 
 const names = readdirSync(ESM)
   .filter((file) => /^[^_].*\.js$/.test(file))
@@ -59,21 +77,27 @@ for (const message of messages) {
   process.exitCode = 1;
 }
 const subPaths = names.map((name) => (name === 'index' ? '.' : name));
-run(
-  'attw',
-  [tarball, '--format=ascii', '--no-definitely-typed', '--entrypoints', ...subPaths],
-  true,
-);
+run('attw', [tarball, '--format=ascii', '--no-definitely-typed', '--entrypoints', ...subPaths]);
 
-/** @param isQuiet shows the output only after a failure */
-function run(command: string, args: readonly string[], isQuiet = false): void {
+/** Returns the output. After a failure, it prints the output and ends this process. */
+function run(command: string, args: readonly string[]): string {
   const done = spawnSync(command, args, {
     cwd: ROOT,
     encoding: 'utf8',
     stdio: ['ignore', 'pipe', 2],
   });
-  if (done.status !== 0 || !isQuiet) process.stdout.write(done.stdout);
-  if (done.status !== 0) process.exit(1);
+  if (done.status !== 0) {
+    process.stdout.write(done.stdout);
+    process.exit(1);
+  }
+  return done.stdout;
+}
+
+/** In bytes, as `du` counts on most file systems: each file fills whole blocks, and each folder takes one. */
+function sizeOnDisk({ files }: Packed): number {
+  const folders = new Set(files.map(({ path }) => dirname(path)));
+  for (const folder of folders) folders.add(dirname(folder));
+  return files.reduce((blocks, { size }) => blocks + Math.ceil(size / BLOCK), folders.size) * BLOCK;
 }
 
 /** What a sub-path adds to the bundle of an app, minified and compressed. Optional peers don't count: the app has them anyway. */

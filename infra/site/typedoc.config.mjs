@@ -1,9 +1,37 @@
-/** The settings of the TypeScript reference. `typescript-reference.ts` adds the entries. */
-import { Converter, ReflectionKind } from 'typedoc';
+/**
+ * The settings of the TypeScript reference. `typescript-reference.ts` adds the entries.
+ *
+ * TypeDoc also checks the public types: it fails if one names a type that no entry exports. Export that type, or mark the member
+ * that names it as `@internal`. The two lists below are only for types that an app never needs to name.
+ */
+import { Converter, ReflectionKind, TypeScript as ts } from 'typedoc';
 
-/** An app only passes these on, or finds them in the reference of the HTTP API. Their members would pull in the whole engine. */
-const OPAQUE =
-  /^(?:(?:Lambda)?Extension|Mount|\w+Deps|Platform|Sql|Contract|CALLS|createOptionSchemas|Connect(?:ed|ion)|overview|leasedJob|logChanges)$/;
+/** Public types are built from these, so the reference shows them, and what they name is checked too. */
+const PARTS = [
+  // Bases of exported interfaces and classes.
+  `ChatStore ClassedError DefinedOptions DurableObject EnqueueMiddleware InputOptions ObjectLocation ScheduleTimes TargetOptions
+   TimerStub TypeParsers`,
+  // Lists from which a union derives.
+  `DELIVERIES FAILURE_CLASSES JOB_STATES LEVELS NOT_FOR_SCHEDULES PRIORITIES SCOPES UNITS`,
+  // Aliases that the compiler resolves, or writes out in an app's declarations because their file doesn't export them.
+  `AlreadyOpen Answer AnyValue ApiErrorDetails Awaitable ChildReply ChildResult ClaimRequest DataArgs Definition Details
+   EnqueueResult ErrorCodes Found HasOpaque IfFind Implementation Instead IsAny Isolation JobFor JobSetting LibraryTypes
+   ListOfJobsOrTypeWithPayload LoopResult Method NamesOne NoFind NotApplied NotStorable NullAsUndefined OnlyLists Opaque PayloadOf
+   PayloadOutput Report RequestFor Resolvable ResultOf RunAs RunSql RunWith Send Status StepResult ToolInput
+   UndoneResult ValueKind Variables`,
+].flatMap((names) => names.split(/\s+/));
+
+/** The types of HTTP calls and error codes derive from these. They have references of their own, so this one leaves them out. */
+const DOCUMENTED_ELSEWHERE = [
+  'CallInput',
+  'CALLS',
+  'Contract',
+  'leasedJob',
+  'logChanges',
+  'overview',
+  'PROBLEMS',
+  'ResponseBody',
+];
 
 function prune({ converter }) {
   const remove = (project, isUnwanted) => {
@@ -11,9 +39,14 @@ function prune({ converter }) {
       project.removeReflection(one);
   };
   const shouldIgnore = converter.shouldIgnore.bind(converter);
+  // Once the exports are converted, the plugin would add every missing type, and so leave nothing for the validation to find.
+  let areExportsDone = false;
+  converter.on(Converter.EVENT_RESOLVE_BEGIN, () => (areExportsDone = true), Infinity);
+  const isMissing = ({ name, declarations = [] }) =>
+    areExportsDone && declarations.some(isTopLevel) && !PARTS.includes(name);
   // Members that begin with `~` are private to the package.
   converter.shouldIgnore = (symbol, ...rest) =>
-    symbol.name.startsWith('~') || OPAQUE.test(symbol.name) || shouldIgnore(symbol, ...rest);
+    symbol.name.startsWith('~') || isMissing(symbol) || shouldIgnore(symbol, ...rest);
   // Each host's `jobs` extends the same interface, so link to that instead of repeating it.
   converter.on(
     Converter.EVENT_RESOLVE_END,
@@ -29,6 +62,10 @@ function prune({ converter }) {
   );
 }
 
+function isTopLevel(node) {
+  return ts.isVariableDeclaration(node) || (node.parent && ts.isSourceFile(node.parent));
+}
+
 export default {
   name: 'TypeScript reference',
   plugin: ['typedoc-plugin-markdown', 'typedoc-plugin-missing-exports', prune],
@@ -40,7 +77,9 @@ export default {
   disableSources: true,
   placeInternalsInOwningModule: true,
   flattenOutputFiles: true,
-  validation: { notExported: false },
+  validation: { notExported: true },
+  intentionallyNotExported: DOCUMENTED_ELSEWHERE,
+  treatValidationWarningsAsErrors: true,
   logLevel: 'Warn',
   classPropertiesFormat: 'table',
   typeAliasPropertiesFormat: 'table',

@@ -56,7 +56,7 @@ export interface Client<App = AnyApp, Values extends ValueKind = 'json'> extends
   enqueue<Type extends JobType<App>, Payload = unknown>(
     type: Type,
     ...args: EnqueueArgs<App, Type, Values, Payload>
-  ): Promise<Enqueued<Named<AppJob<App>, Type>>>;
+  ): Promise<Enqueued<JobOfType<AppJob<App>, Type>>>;
   /**
    * Reads a job with its state, attempts, progress and result. Undefined: there is no such job.
    *
@@ -65,7 +65,7 @@ export interface Client<App = AnyApp, Values extends ValueKind = 'json'> extends
   get<Type extends JobType<App>>(
     job: TypedKey<Type>,
     options?: { readonly wait?: Duration },
-  ): Promise<Status<JobResult<Named<AppJob<App>, Type>>, Values> | undefined>;
+  ): Promise<Status<JobResult<JobOfType<AppJob<App>, Type>>, Values> | undefined>;
   get<J = unknown>(
     job: ClientJobRef<App, J>,
     options?: { readonly wait?: Duration },
@@ -74,7 +74,7 @@ export interface Client<App = AnyApp, Values extends ValueKind = 'json'> extends
     type: Type,
     id: string,
     options?: { readonly wait?: Duration },
-  ): Promise<Status<JobResult<Named<AppJob<App>, Type>>, Values> | undefined>;
+  ): Promise<Status<JobResult<JobOfType<AppJob<App>, Type>>, Values> | undefined>;
   /** Cancels a job or a list, with their descendants. Running ones are asked to stop. `api.cancelJobs` also takes a filter. */
   cancel(job: ClientJobRef<App>, options?: CancelOptions): Promise<SingleResult<CancelOutcome>>;
   cancel(
@@ -193,7 +193,7 @@ export function buildClient<App, Values extends ValueKind>(
   };
 }
 
-/** Returns the id that a reference stands for, or `''` if no job has the key. */
+/** @internal Returns the id that a reference stands for, or `''` if no job has the key. */
 export async function findId(
   { send }: Connection,
   job: Ref,
@@ -204,7 +204,7 @@ export async function findId(
   return (await orOn('not_found', undefined, send('findJob', ref, { signal })))?.value.id ?? '';
 }
 
-/** Reads a job. The server waits up to `seconds` for its end. */
+/** @internal Reads a job. The server waits up to `seconds` for its end. */
 export async function readJob(
   { send }: Connection,
   id: string,
@@ -289,7 +289,7 @@ export type AppJob<App> = App extends { readonly '~jobs'?: infer List }
 /** The types of an app's jobs, such as `'email.welcome'`. */
 export type JobType<App> = AppJob<App>['type'];
 
-export type Named<J extends Job, Type> = J extends Job
+export type JobOfType<J extends Job, Type> = J extends Job
   ? Type extends J['type']
     ? J
     : never
@@ -301,10 +301,10 @@ type ValueKind = 'json' | 'stored';
 type Status<Result, Values> = Values extends 'json'
   ? JobStatus<JsonForm<Result>>
   : JobDetails<Result>;
-type Sendable<Value, Values> = Values extends 'json' ? JsonOnly<Value> : Value;
+export type Sendable<Value, Values> = Values extends 'json' ? JsonOnly<Value> : Value;
 
 /** Nothing fits where JSON has no form, and the compiler's message names the remedy. */
-type JsonOnly<Value> = Value extends JsonValue
+export type JsonOnly<Value> = Value extends JsonValue
   ? Value
   : Value extends Date | bigint | Uint8Array | ReadonlyMap<unknown, unknown> | ReadonlySet<unknown>
     ? { 'This is not JSON: use createFullClient of leasehold/pull': never }
@@ -318,9 +318,9 @@ type JsonOnly<Value> = Value extends JsonValue
 
 /** Payload and options of one job. Without definitions, any payload fits that the client can send. */
 export type EnqueueArgs<App, Type, Values = 'json', Payload = unknown> =
-  IsAny<JobInput<Named<AppJob<App>, Type>>> extends true
+  IsAny<JobInput<JobOfType<AppJob<App>, Type>>> extends true
     ? [payload?: Payload & Sendable<Payload, Values>, options?: UntypedOptions]
-    : PayloadArgs<Sendable<JobInput<Named<AppJob<App>, Type>>, Values>>;
+    : PayloadArgs<Sendable<JobInput<JobOfType<AppJob<App>, Type>>, Values>>;
 
 type RequestFor<J extends Job, Values> = J extends Job
   ? { readonly type: J['type'] } & (IsAny<JobInput<J>> extends true

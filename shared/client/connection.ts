@@ -39,31 +39,34 @@ export interface ClientOptions {
   /** Default: the global `fetch`. */
   readonly fetch?: (request: Request) => Promise<Response>;
   /** @internal Replaces the clock, timer, random numbers or ids in tests. */
-  readonly ports?: Partial<ClientPorts>;
-}
-
-interface ClientPorts {
-  readonly clock: Clock;
-  readonly timer: Timer;
-  readonly random: Random;
-  readonly ids: Ids;
+  readonly ports?: Partial<Pick<Connection, 'clock' | 'timer' | 'random' | 'ids'>>;
 }
 
 /** What the functions around a client share, such as `work` and `followLog`. */
-export interface Connection extends ClientPorts {
+export interface Connection {
   /** Without a slash at the end. */
   readonly url: string;
-  /** The header with the token. */
+  /** @internal The header with the token. */
   readonly authorization: () => Promise<Readonly<Record<string, string>>>;
+  /** @internal */
   readonly fetch: (request: Request) => Promise<Response>;
-  /** Only the client of `leasehold/pull` has middleware. */
+  /** @internal Only the client of `leasehold/pull` has middleware. */
   readonly use?: readonly Middleware[] | undefined;
+  /** @internal */
   readonly send: Send;
+  /** @internal */
+  readonly clock: Clock;
+  /** @internal */
+  readonly timer: Timer;
+  /** @internal */
+  readonly random: Random;
+  /** @internal */
+  readonly ids: Ids;
 }
 
 /** Any client, whatever jobs it knows. */
 export interface Connected {
-  /** @internal */
+  /** @hidden */
   readonly '~connection': Connection;
 }
 
@@ -124,6 +127,7 @@ export type ApiClient = {
   ) => Promise<ApiResult<Name> | Instead<Name>>;
 };
 
+/** @internal */
 export function createApi({ send }: Connection): ApiClient {
   const call = async (name: CallName, input: never, options?: SendOptions): Promise<unknown> => {
     const response = send(name, input, options).then(({ value }) => value);

@@ -14,7 +14,7 @@ import type {
   Client,
   ClientJobRef,
   JobType,
-  Named,
+  JobOfType,
   Ref,
   TypedKey,
 } from './client.ts';
@@ -40,13 +40,13 @@ export interface FullClient<App = AnyApp> extends Client<App, 'stored'> {
   result<Type extends JobType<App>>(
     job: TypedKey<Type>,
     options?: ResultOptions,
-  ): Promise<JobResult<Named<AppJob<App>, Type>>>;
+  ): Promise<JobResult<JobOfType<AppJob<App>, Type>>>;
   result<J = unknown>(job: ClientJobRef<App, J>, options?: ResultOptions): Promise<JobResult<J>>;
   result<Type extends JobType<App>>(
     type: Type,
     id: string,
     options?: ResultOptions,
-  ): Promise<JobResult<Named<AppJob<App>, Type>>>;
+  ): Promise<JobResult<JobOfType<AppJob<App>, Type>>>;
 }
 
 /**

@@ -1,5 +1,7 @@
 // Not in client.ts, because a bundler without code splitting would then count watch.ts as a part of the client.
-import type * as Watching from './watch.ts';
+import type { JobResult } from '../jobs/job-status.ts';
+import type { WatchToken } from '../output/tokens.ts';
+import type { WatchedJob, WatchOptions } from './watch.ts';
 
 /**
  * Follows one job until it has succeeded, was cancelled or is dead. It yields all that is known so far, at first and after each
@@ -9,6 +11,9 @@ import type * as Watching from './watch.ts';
  * @throws {WatchError} if the token has expired and there is no `refresh`, or the job does not exist
  * @example for await (const { progress, text } of watch(token)) show(progress, text);
  */
-export const watch: typeof Watching.watch = async function* (...args) {
-  yield* (await import('./watch.ts')).watch(...args);
-};
+export async function* watch<J>(
+  token: WatchToken<J>,
+  options?: WatchOptions,
+): AsyncGenerator<WatchedJob<JobResult<J>>, void> {
+  yield* (await import('./watch.ts')).watch(token, options);
+}

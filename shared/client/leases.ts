@@ -38,7 +38,7 @@ export async function claim(
   return (await claimBatch(client, queue, { ...options, limit: 1 })).jobs[0];
 }
 
-/** Takes up to `limit` jobs from a queue. The list is empty when none is due. */
+/** @internal Takes up to `limit` jobs from a queue. The list is empty when none is due. */
 export async function claimBatch(
   { '~connection': { ids, send } }: Connected,
   queue: string,

@@ -207,7 +207,7 @@ export interface JobContext extends AttemptContext, Steps<JobContext> {
 }
 
 /** The forms that need no steps. */
-interface Unnamed {
+export interface EnqueueAndPublish {
   /** Adds another job, or a list. */
   readonly enqueue: Enqueue;
   /** Publishes an event, or a list. */
@@ -217,8 +217,11 @@ interface Unnamed {
 /** One job, as `runBatch` gets it. Its first outcome counts, and is saved at once. */
 export interface BatchJob<Payload> extends HandlerJob<Payload> {
   /** What `run` would get for this job, such as its own `signal`, `log` and `finish`. It has no steps, because one job would stop all others. */
-  readonly context: Omit<JobContext, keyof Steps<unknown> | keyof Unnamed | 'transaction'> &
-    Unnamed;
+  readonly context: Omit<
+    JobContext,
+    keyof Steps<unknown> | keyof EnqueueAndPublish | 'transaction'
+  > &
+    EnqueueAndPublish;
   /** This job succeeds with this result, even if `runBatch` throws later. */
   succeed(result?: unknown): void;
   /** This job ends as if its `run` had thrown the error. `PermanentError`, `Snooze` and the others work too. */
@@ -226,7 +229,8 @@ export interface BatchJob<Payload> extends HandlerJob<Payload> {
 }
 
 /** What the whole batch may use. `signal` fires when all of its jobs without an outcome must stop, and `progress` counts for all of them. */
-export type BatchContext = Unnamed & Pick<JobContext, 'env' | 'signal' | 'progress' | 'timeLeftMs'>;
+export type BatchContext = EnqueueAndPublish &
+  Pick<JobContext, 'env' | 'signal' | 'progress' | 'timeLeftMs'>;
 
 /** Does the work of many jobs. Jobs without an outcome of their own succeed when it returns, and fail when it throws. */
 export type RunBatch<Output> = (
@@ -304,8 +308,11 @@ export type AttemptEnd =
   | { readonly outcome: 'stopped' };
 
 /** What the app adds to the context of a job. */
-type AppContext = Omit<JobContext, keyof AttemptContext | keyof Steps<unknown> | keyof Unnamed> &
-  Unnamed;
+type AppContext = Omit<
+  JobContext,
+  keyof AttemptContext | keyof Steps<unknown> | keyof EnqueueAndPublish
+> &
+  EnqueueAndPublish;
 
 /** How the app takes part in each attempt. Pull workers have only `runHooks` and `errorHooks`. */
 export interface Hooks {

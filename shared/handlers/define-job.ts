@@ -130,7 +130,7 @@ export interface RateLimit {
 }
 
 /** One schedule of a job. The pattern alone is enough if the job needs no payload. */
-type Cron<Input> = [Input] extends [undefined]
+export type Cron<Input> = [Input] extends [undefined]
   ? string | CronOptions<Input>
   : PatternAndPayload<Input>;
 
@@ -195,13 +195,13 @@ export interface Job<
     run: { readonly runBatch: RunBatch<Output> },
     more?: Pick<JobOptions<Type, Input, Output>, 'onDead' | 'onCancel'>,
   ): Job<Type, Input, Output, Run<Output>>;
-  /** @internal Only a type. */
+  /** @hidden Only a type. */
   readonly '~input'?: Input;
-  /** @internal Only a type. */
+  /** @hidden Only a type. */
   readonly '~run'?: Handler;
-  /** @internal See `JOB_FORMAT`. */
+  /** @hidden See `JOB_FORMAT`. */
   readonly '~format': number;
-  /** @internal */
+  /** @hidden */
   readonly '~options': JobOptions<Type, Input, Output>;
 }
 

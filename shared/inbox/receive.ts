@@ -72,7 +72,7 @@ export type ReadOutcome =
   | { readonly outcome: 'event'; readonly event: ReceivedEvent }
   | { readonly outcome: 'invalid'; readonly message: string };
 
-interface CloudEventMessage {
+export interface CloudEventMessage {
   /** Returns the value of a header. The name is in lower case. */
   readonly header: (name: string) => string | undefined;
   readonly body: string;

@@ -48,9 +48,9 @@ export interface EventDefinition<Type extends string = string, Input = any, Outp
   readonly type: Type;
   /** This event with its data, for the list of a `publish` or a `transaction`. */
   event(...args: DataArgs<Input>): EventRequest;
-  /** @internal Only a type. */
+  /** @hidden Only a type. */
   readonly '~data'?: { readonly input: Input; readonly output: Output };
-  /** @internal */
+  /** @hidden */
   readonly '~options': EventOptions<Type, Input, Output>;
 }
 
@@ -63,7 +63,7 @@ type DataArgs<Input, Options = PublishOptions> = [Input] extends [undefined]
 
 /** An event with its data, ready to be published. */
 export interface EventRequest {
-  /** @internal */
+  /** @hidden */
   readonly '~event': {
     // oxlint-disable-next-line typescript/no-explicit-any -- the data is checked at run time
     readonly definition: EventOptions<string, any, any>;

@@ -57,7 +57,7 @@ export interface Limit extends LimitUse {
    */
   // oxlint-disable-next-line typescript/no-explicit-any -- where TypeScript cannot infer the result
   for<Result = any>(...args: [] | [key: string, cost?: LimitCost<Result>]): LimitUse<Result>;
-  /** @internal */
+  /** @hidden */
   readonly '~options': LimitOptions;
 }
 

@@ -29,7 +29,7 @@ export interface Enqueued<J = unknown> {
   /** `exists`: the job had been added before. `duplicate`: this is another job, which has the same `uniqueKey` or `dedupKey`. */
   readonly outcome: 'created' | 'exists' | 'duplicate';
   readonly runAt: Date;
-  /** @internal Only a type, for `jobs.result`. */
+  /** @hidden Only a type, for `jobs.result`. */
   readonly '~job'?: J;
 }
 
@@ -72,13 +72,13 @@ type EnqueueResult<J> = J extends readonly unknown[]
 
 /** A job with its payload, ready to be added. */
 export interface JobRequest<J = unknown, Undone = never> {
-  /** @internal Only a type: see `Undo`. */
+  /** @hidden Only a type: see `Undo`. */
   readonly '~undoes'?: (whatTheUndoNeeds: Undone) => void;
-  /** @internal Only a type, for `jobs.result`. */
+  /** @hidden Only a type, for `jobs.result`. */
   readonly '~job'?: J;
-  /** @internal Its definition. */
+  /** @hidden Its definition. */
   readonly '~options': object;
-  /** @internal For `checkRequest`. */
+  /** @hidden For `checkRequest`. */
   readonly '~args': readonly [payload: unknown, options: EnqueueOptions];
 }
 

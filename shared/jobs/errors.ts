@@ -15,7 +15,7 @@ import type { Duration } from '../lib/time.ts';
 export const FAILURE_CLASSES = ['permanent', 'transient', 'unknown'] as const;
 export type FailureClass = (typeof FAILURE_CLASSES)[number];
 
-interface HandlerErrorOptions {
+export interface HandlerErrorOptions {
   /** Up to 100 letters, digits and `_ - . : /`, without data of the job, because it is logged. Default: `handler_error`. */
   readonly code?: string | undefined;
   readonly cause?: unknown;

@@ -49,9 +49,9 @@ export type SqlRow = Record<string, unknown>;
 export interface SqlOptions {
   /** Aborts the statement. The outcome of an aborted write is unknown. */
   readonly signal?: AbortSignal;
-  /** A job loses its lease if this statement waits too long. So it gets a spare connection when a pool is full. */
+  /** @internal A job loses its lease if this statement waits too long. So it gets a spare connection when a pool is full. */
   readonly isUnderLease?: boolean;
-  /** Stands before each attempt, also the first, on a host that limits their number. */
+  /** @internal Stands before each attempt, also the first, on a host that limits their number. */
   readonly breaker?: CircuitBreaker;
 }
 

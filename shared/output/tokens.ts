@@ -24,7 +24,7 @@ export interface WatchToken<J = unknown> {
   readonly path: string;
   /** In ISO 8601. */
   readonly expiresAt: string;
-  /** @internal Only a type, for the result. */
+  /** @hidden Only a type, for the result. */
   readonly '~job'?: J;
 }
 

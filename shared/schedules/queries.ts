@@ -3,7 +3,7 @@ import type { ScheduleWrite, Upsert } from './write.ts';
 
 /** A change of a schedule that is stored if its list commits. */
 export interface ScheduleQuery {
-  /** @internal Checks the options. */
+  /** @hidden Checks the options. */
   readonly '~schedule': () => Promise<ScheduleWrite>;
 }
 

@@ -55,11 +55,11 @@ type WithUrl = { readonly DATABASE_URL?: string };
 
 /* oxlint-disable typescript/no-explicit-any -- the app decides the types of its bindings and events */
 /** Your Worker: anything with `fetch`, such as a Hono app, with all its other events. */
-type WorkerApp = {
+export type WorkerApp = {
   fetch?(request: any, env: any, context: any): Response | Promise<Response>;
 } & object;
 /** Your Worker with the jobs beside it. */
-type WorkerWithJobs<App> = Omit<App, 'fetch' | 'scheduled'> & {
+export type WorkerWithJobs<App> = Omit<App, 'fetch' | 'scheduled'> & {
   fetch(request: any, env: any, context: any): Promise<Response>;
   scheduled(event: any, env: any, context: any): Promise<void>;
 };

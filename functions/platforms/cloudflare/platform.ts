@@ -75,13 +75,16 @@ export interface SelfProps {
 }
 
 /** The methods of `LeaseholdTimer`. */
-export interface TimerStub extends Pick<Platform, 'wakeAt'> {
-  /** Repairs the alarm if needed, and applies the schedules of a new deployment. */
+export interface TimerStub {
+  /** @internal */
+  readonly wakeAt: Platform['wakeAt'];
+  /** @internal Repairs the alarm if needed, and applies the schedules of a new deployment. */
   check(): Promise<void>;
-  /** Lets a runner start these tasks. False: it is busy, and has not taken them. */
+  /** @internal Lets a runner start these tasks. False: it is busy, and has not taken them. */
   run(tasks: readonly Task[]): Promise<boolean>;
-  /** Reports that something was committed. False: the feed has no viewer, and needs no hints for `MUTE_MS`. */
+  /** @internal Reports that something was committed. False: the feed has no viewer, and needs no hints for `MUTE_MS`. */
   changed(): Promise<boolean>;
+  /** @internal */
   metrics(options: { readonly fresh: boolean }): Promise<MetricsResult>;
   /** Opens a stream of events. */
   fetch(request: Request): Promise<Response>;

@@ -56,22 +56,27 @@ export class LeaseholdTimer extends DurableObject implements TimerStub {
   readonly #runner = new Runner(this.ctx.storage, this.#app);
   readonly #feed = new Feed(this.ctx.storage, this.#app);
 
+  /** @internal */
   wakeAt(time: number, keep?: boolean): Promise<void> {
     return this.#timer.wakeAt(time, keep);
   }
 
+  /** @internal */
   check(): Promise<void> {
     return this.#timer.check();
   }
 
+  /** @internal */
   run(tasks: readonly Task[]): Promise<boolean> {
     return this.#runner.run(tasks);
   }
 
+  /** @internal */
   changed(): Promise<boolean> {
     return this.#feed.changed();
   }
 
+  /** @internal */
   metrics(options: { readonly fresh: boolean }): Promise<MetricsResult> {
     return this.#feed.metrics(options);
   }

@@ -1,6 +1,6 @@
 /** The package in the builds that people have: emitted declarations, two copies, CommonJS and Jest. */
-import { cpSync, readdirSync, readFileSync, writeFileSync } from 'node:fs';
-import { join } from 'node:path';
+import { cpSync, globSync, readFileSync, writeFileSync } from 'node:fs';
+import { basename, join } from 'node:path';
 import { afterAll, beforeAll, describe, expect, onTestFinished, test } from 'vitest';
 import { createTestDatabase } from '../../support/database.ts';
 import { ROOT } from '../../../infra/generate/source-files.ts';
@@ -12,6 +12,9 @@ const COMPILERS = {
   'TypeScript 7': join(ROOT, 'node_modules/.bin/tsc'),
 };
 const STRICT = ['--strict', '--skipLibCheck', '--target', 'es2022', '--types', 'node'];
+const ENTRIES = globSync('{functions/package,infra/package/entries}/*.ts', { cwd: ROOT })
+  .filter((file) => !file.endsWith('-in-node.ts'))
+  .map((file) => `leasehold/${basename(file, '.ts')}`.replace('/index', ''));
 
 let app: App;
 beforeAll(async () => {
@@ -45,29 +48,18 @@ const JOB = `defineJob({ type: 'mail', schema: z.object({ to: z.string() }), run
 } })`;
 
 describe('the package in the build of an app', { timeout: LONG_MS }, () => {
-  test.for(Object.entries(COMPILERS))(
-    '%s emits declarations for all that our entries return',
-    async ([, tsc]) => {
-      const names = readdirSync(join(app.folder, 'node_modules/leasehold/dist/esm')).flatMap(
-        (file) => /^([^_].*)\.js$/.exec(file)?.[1] ?? [],
-      );
-      // Each export, what each function returns, each member of that, and what those return.
-      const lines = names.map(
-        (name, at) => `import * as m${at} from 'leasehold${name === 'index' ? '' : `/${name}`}';
-export const values${at} = { ...m${at} };
-export const results${at} = call(m${at});
-export const members${at} = open(results${at});
-export const inner${at} = open(members${at});`,
-      );
-      app.write({
-        'emit.ts': `${lines.join('\n')}
+  describe.for(['mts', 'cts'])('in a .%s file', (ending) => {
+    test.for(Object.entries(COMPILERS))(
+      '%s emits declarations for all that our entries return',
+      async ([, tsc]) => {
+        await expectDeclarations(
+          tsc,
+          ending,
+          `${ENTRIES.map(exportAll).join('\n')}
 import { z } from 'zod';
 import { defineEvent, defineJob, PermanentError } from 'leasehold';
 import { leasehold } from 'leasehold/node';
 import { createClient } from 'leasehold/client';
-type Result<F> = F extends (...args: never) => infer R ? Awaited<R> : F;
-declare function call<M>(module: M): { [K in keyof M]: Result<M[K]> };
-declare function open<M>(module: M): { [K in keyof M]: { [P in keyof M[K]]: Result<M[K][P]> } };
 export const mail = ${JOB};
 export const jobs = leasehold({ jobs: [mail] });
 export const { enqueue, transaction, handler, runDue, start } = jobs;
@@ -77,39 +69,26 @@ export const listed = client.api.listJobs({});
 export const read = client.api.getJob({ id: '' });
 export const event = defineEvent({ type: 'e' }).event();
 export const published = jobs.publish(defineEvent({ type: 'e' }));
-export const request = mail.job({ to: '' });`,
-      });
-      const options = [
-        ...STRICT,
-        '--module',
-        'nodenext',
-        '--declaration',
-        '--emitDeclarationOnly',
-        '--outDir',
-        'out',
-      ];
-      expect(await app.run(tsc, [...options, 'emit.ts'])).toBe('');
-      // Whoever imports these declarations must find all that they name.
-      const check = [
-        '--strict',
-        '--target',
-        'esnext',
-        '--module',
-        'nodenext',
-        '--noEmit',
-        'out/emit.d.ts',
-      ];
-      const checking = app.start(tsc, check);
-      await checking.exit;
-      expect(
-        checking
-          .output()
-          .split('\n')
-          .filter((line) => line.startsWith('out/')),
-      ).toEqual([]);
-      expect(readFileSync(join(app.folder, 'out/emit.d.ts'), 'utf8')).not.toContain('node_modules');
-    },
-  );
+export const request = mail.job({ to: '' });
+export const copy = { ...mail };
+export const flow = defineJob({ type: 'flow', run: (_job, ctx) => ctx.call('mail', mail, { to: '' }) });
+export const status = jobs.get(mail, '');
+export const getResult = async () => jobs.result(await jobs.enqueue(mail, { to: '' }));
+export const useContext = (ctx: import('leasehold').JobContext) => [{ ...ctx }, call(ctx)] as const;`,
+        );
+        // Whoever imports these declarations must find all that they name.
+        const check = '--strict --target esnext --module nodenext --noEmit'.split(' ');
+        const checking = app.start(tsc, [...check, `out/emit.d.${ending}`]);
+        await checking.exit;
+        expect(checking.output().match(/^out\/.*/gm)).toBeNull();
+      },
+    );
+  });
+
+  // The compiler can name a type only through an entry that it has loaded.
+  test.for(ENTRIES)('an app that imports only %s emits its declarations', async (entry) => {
+    await expectDeclarations(COMPILERS['TypeScript 7'], 'mts', exportAll(entry, 0));
+  });
 
   test('two copies understand each other, in types and when a job runs', async () => {
     app.write({
@@ -199,8 +178,10 @@ test(
   async () => {
     app.write({
       'loads.js': `import { registerHooks } from 'node:module';
+import { readFileSync } from 'node:fs';
+// Each loaded file, with the comments in which esbuild names the libraries that it has bundled there.
 const loaded = [];
-registerHooks({ load: (url, context, next) => (loaded.push(url), next(url, context)) });
+registerHooks({ load: (url, context, next) => (url.startsWith('file:') && loaded.push(url + readFileSync(new URL(url), 'utf8').match(/^\\/\\/ node_modules.*/gm)), next(url, context)) });
 const { defineJob } = await import('leasehold');
 const report = () => console.log(['/zod/', '/hono/', '/_app-'].filter((part) => loaded.some((url) => url.includes(part))).length);
 await import('leasehold/serverless');
@@ -266,3 +247,27 @@ describe('the installed command line', { timeout: LONG_MS }, () => {
     },
   );
 });
+
+/** Code that exports each export of an entry, what each function returns, each member of that, and what those return. */
+function exportAll(entry: string, at: number): string {
+  return `import * as m${at} from '${entry}';
+export const values${at} = { ...m${at} };
+export const results${at} = call(m${at});
+export const methods${at} = spread(results${at});
+export const members${at} = open(results${at});
+export const inner${at} = open(members${at});`;
+}
+
+async function expectDeclarations(tsc: string, ending: string, code: string): Promise<void> {
+  app.write({
+    [`emit.${ending}`]: `${code}
+type Result<F> = F extends (...args: never) => infer R ? Awaited<R> : F;
+declare function call<M>(module: M): { [K in keyof M]: Result<M[K]> };
+declare function open<M>(module: M): { [K in keyof M]: { [P in keyof M[K]]: Result<M[K][P]> } };
+declare function spread<M>(module: M): { [K in keyof M]: { [P in keyof M[K]]: M[K][P] } };`,
+  });
+  const options = '--module nodenext --declaration --emitDeclarationOnly --outDir out'.split(' ');
+  expect(await app.run(tsc, [...STRICT, ...options, `emit.${ending}`])).toBe('');
+  const emitted = `out/emit.d.${ending}`;
+  expect(readFileSync(join(app.folder, emitted), 'utf8')).not.toContain('node_modules');
+}

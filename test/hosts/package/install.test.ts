@@ -1,7 +1,8 @@
 /** The npm package as a user installs it. */
-import { readdirSync, readFileSync } from 'node:fs';
+import { globSync, readdirSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
+import { readManifest } from '../../../infra/dev/state-folder.ts';
 import { ROOT } from '../../../infra/generate/source-files.ts';
 import { createApp, type App } from './support/app.ts';
 
@@ -42,11 +43,24 @@ describe('the npm package', { timeout: LONG_MS }, () => {
     await app.run(TSC, [...TSC_OPTIONS, '--skipLibCheck', 'all.ts']);
   });
 
-  test('has the licence of each bundled package, and says where to report a vulnerability', () => {
+  test('has the version and the licence of each bundled package, and says where to report a vulnerability', () => {
     const read = (path: string) =>
       readFileSync(join(app.folder, 'node_modules/leasehold', path), 'utf8');
-    for (const name of ['preact', '@preact/signals', '@preact/signals-core', 'cronstrue']) {
-      const [, notice] = read('dist/THIRD_PARTY_NOTICES.txt').split(`=== ${name} `);
+    const notices = read('dist/THIRD_PARTY_NOTICES.txt');
+    const bundled = [
+      '@preact/signals',
+      '@preact/signals-core',
+      'croner',
+      'cronstrue',
+      'hono',
+      'preact',
+      'zod',
+    ];
+    // The build would also bundle any other dev dependency that the code imports by mistake.
+    expect(notices.match(/(?<=^=== )\S+/gm)).toEqual(bundled);
+    for (const name of bundled) {
+      const { version } = readManifest(join(ROOT, 'node_modules', name));
+      const [, notice] = notices.split(`=== ${name} ${version} ===`);
       expect(notice).toContain(
         readFileSync(join(ROOT, 'node_modules', name, 'LICENSE'), 'utf8').trim(),
       );
@@ -88,6 +102,33 @@ describe('the npm package', { timeout: LONG_MS }, () => {
     expect(await app.run(TSC, [...TSC_OPTIONS, 'server.ts'])).toBe('');
   });
 
+  test('no declaration needs zod, Hono, or a member that the build has left out', async () => {
+    const entries = globSync(`${DIST}/*.d.ts`, { cwd: app.folder });
+    const checking = app.start(TSC, [...TSC_OPTIONS, ...entries]);
+    await checking.exit;
+    // This app has neither the optional peers, nor the types of Lambda's Node and of Workers.
+    const ofHosts = ['node:stream', 'cloudflare:workers', 'Fetcher', 'RateLimit'];
+    const optional = [...Object.keys(manifest.peerDependencies), ...ofHosts];
+    const errors = checking.output().match(/^.*error TS.*/gm) ?? [];
+    expect(
+      errors.filter((line) => !optional.includes(/Cannot find \w+ '(.+?)'/.exec(line)?.[1] ?? '')),
+    ).toEqual([]);
+  });
+
+  test.for(['mts', 'cts'])(
+    'an app in a .%s file can import only the public types',
+    async (ending) => {
+      app.write({
+        [`names.${ending}`]: `export type { ErrorCode, JobState, Priority, QueueOptions } from 'leasehold';
+// @ts-expect-error
+export type * from 'leasehold/types/shared/jobs/states';
+// @ts-expect-error
+export type * from 'leasehold/dist/types/shared/jobs/states.js';`,
+      });
+      expect(await app.run(TSC, [...TSC_OPTIONS, '--skipLibCheck', `names.${ending}`])).toBe('');
+    },
+  );
+
   test('the manifest names each package that the code imports, and no other', () => {
     const imported = readdirSync(join(app.folder, DIST)).flatMap((file) => {
       const text = readFileSync(join(app.folder, DIST, file), 'utf8');
@@ -102,7 +143,7 @@ describe('the npm package', { timeout: LONG_MS }, () => {
 
   test('an app that needs no cloud, broker or agent does not install packages for them', () => {
     const names = Object.keys(manifest.dependencies);
-    expect(names).toContain('hono');
+    expect(names).toContain('pg');
     expect(names.filter((name) => /aws|nats|modelcontext|opentelemetry|next/.test(name))).toEqual(
       [],
     );
