@@ -52,7 +52,7 @@ describe('the package in the build of an app', { timeout: LONG_MS }, () => {
     test.for(Object.entries(COMPILERS))(
       '%s emits declarations for all that our entries return',
       async ([, tsc]) => {
-        await expectDeclarations(
+        const emitted = await emitDeclarations(
           tsc,
           ending,
           `${ENTRIES.map(exportAll).join('\n')}
@@ -76,8 +76,9 @@ export const status = jobs.get(mail, '');
 export const getResult = async () => jobs.result(await jobs.enqueue(mail, { to: '' }));
 export const useContext = (ctx: import('leasehold').JobContext) => [{ ...ctx }, call(ctx)] as const;`,
         );
+        expect(emitted).not.toContain('node_modules');
         // Whoever imports these declarations must find all that they name.
-        const check = '--strict --target esnext --module nodenext --noEmit'.split(' ');
+        const check = '--strict --target esnext --types node --module nodenext --noEmit'.split(' ');
         const checking = app.start(tsc, [...check, `out/emit.d.${ending}`]);
         await checking.exit;
         expect(checking.output().match(/^out\/.*/gm)).toBeNull();
@@ -87,7 +88,8 @@ export const useContext = (ctx: import('leasehold').JobContext) => [{ ...ctx }, 
 
   // The compiler can name a type only through an entry that it has loaded.
   test.for(ENTRIES)('an app that imports only %s emits its declarations', async (entry) => {
-    await expectDeclarations(COMPILERS['TypeScript 7'], 'mts', exportAll(entry, 0));
+    const emitted = await emitDeclarations(COMPILERS['TypeScript 7'], 'mts', exportAll(entry, 0));
+    expect(emitted).not.toContain('node_modules');
   });
 
   test('two copies understand each other, in types and when a job runs', async () => {
@@ -258,7 +260,7 @@ export const members${at} = open(results${at});
 export const inner${at} = open(members${at});`;
 }
 
-async function expectDeclarations(tsc: string, ending: string, code: string): Promise<void> {
+async function emitDeclarations(tsc: string, ending: string, code: string): Promise<string> {
   app.write({
     [`emit.${ending}`]: `${code}
 type Result<F> = F extends (...args: never) => infer R ? Awaited<R> : F;
@@ -268,6 +270,5 @@ declare function spread<M>(module: M): { [K in keyof M]: { [P in keyof M[K]]: M[
   });
   const options = '--module nodenext --declaration --emitDeclarationOnly --outDir out'.split(' ');
   expect(await app.run(tsc, [...STRICT, ...options, `emit.${ending}`])).toBe('');
-  const emitted = `out/emit.d.${ending}`;
-  expect(readFileSync(join(app.folder, emitted), 'utf8')).not.toContain('node_modules');
+  return readFileSync(join(app.folder, `out/emit.d.${ending}`), 'utf8');
 }
