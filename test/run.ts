@@ -11,7 +11,6 @@
  */
 import { runVitest } from './support/run-vitest.ts';
 
-const QUICK = ['--project=quick'];
 const GROUPS: Readonly<Record<string, readonly string[]>> = {
   '--slow': ['--project=slow*'],
   '--pooled': ['--project=pooled'],
@@ -19,6 +18,6 @@ const GROUPS: Readonly<Record<string, readonly string[]>> = {
 };
 
 const args = process.argv.slice(2).flatMap((arg) => GROUPS[arg] ?? arg);
-const { passed, failed, skipped } = await runVitest(args.length === 0 ? QUICK : args);
+const { passed, failed, skipped } = await runVitest(args);
 console.log(`${passed} passed, ${failed} failed${skipped === 0 ? '' : `, ${skipped} skipped`}`);
 process.exitCode = failed === 0 ? 0 : 1;

@@ -4,13 +4,13 @@ import { createServer } from 'node:http';
 import type { AddressInfo } from 'node:net';
 import { text } from 'node:stream/consumers';
 import { uuidv7 } from 'uuidv7';
-import { afterAll, expect, onTestFinished, test } from 'vitest';
+import { expect, onTestFinished, test } from 'vitest';
 
 import { GENERATED } from '../../infra/generate/openapi/documents.ts';
-import { createCliHarness } from '../support/cli-harness.ts';
+import { useApp } from '../support/app.ts';
+import { withCli } from '../support/with-cli.ts';
 
-const cli = await createCliHarness();
-afterAll(() => cli.close());
+const cli = await withCli(await useApp());
 const { api } = cli.client;
 
 const run = (line: string, ...more: string[]) => cli.run(['api', ...line.split(' '), ...more]);

@@ -12,22 +12,20 @@ import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 import { EXIT } from '../../infra/cli/errors.ts';
 import { createSilentProgram } from '../../infra/generate/reference/commands.ts';
 import { readIfPresent, ROOT } from '../../infra/generate/source-files.ts';
-import { createCliHarness } from '../support/cli-harness.ts';
-import type { CliHarness } from '../support/cli-harness.ts';
+import { useApp } from '../support/app.ts';
+import { withCli } from '../support/with-cli.ts';
 
 const BIN = join(ROOT, 'infra/cli/main.ts');
 /** Nothing answers there. */
 const NOWHERE = 'http://127.0.0.1:9';
 
-let cli: CliHarness;
 let folder: string;
+const cli = await withCli(await useApp());
 beforeAll(async () => {
-  cli = await createCliHarness();
   folder = mkdtempSync(join(tmpdir(), 'leasehold cli '));
 });
 afterAll(async () => {
   rmSync(folder, { recursive: true, force: true });
-  await cli.close();
 });
 
 describe('the process', () => {

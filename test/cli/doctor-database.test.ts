@@ -1,13 +1,13 @@
 /** The doctor on databases as they are in real life: small, published, restored, or without a worker. */
-import { afterAll, expect, onTestFinished, test, vi } from 'vitest';
+import { expect, onTestFinished, test, vi } from 'vitest';
 
+import { useApp } from '../support/app.ts';
 import { advanceClock } from '../support/clock.ts';
 import { askDoctor } from '../support/ask-doctor.ts';
-import { createCliHarness } from '../support/cli-harness.ts';
+import { withCli } from '../support/with-cli.ts';
 
-const cli = await createCliHarness();
+const cli = await withCli(await useApp());
 const { pool, pgUrl } = cli.app.database;
-afterAll(() => cli.close());
 
 async function findingsOf(check: string, env: Record<string, string> = {}) {
   const { findings } = await askDoctor(cli, { env });

@@ -6,21 +6,18 @@ import { join } from 'node:path';
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 
 import type { Finding } from '../../infra/cli/doctor/finding.ts';
-import { LEASEHOLD_AUTH_SECRET, signToken } from '../support/app-harness.ts';
+import { LEASEHOLD_AUTH_SECRET, signToken, useApp } from '../support/app.ts';
 import { askDoctor } from '../support/ask-doctor.ts';
 import type { Report } from '../support/ask-doctor.ts';
-import { createCliHarness } from '../support/cli-harness.ts';
-import type { CliHarness } from '../support/cli-harness.ts';
+import { withCli } from '../support/with-cli.ts';
 
-let cli: CliHarness;
 let folder: string;
+const cli = await withCli(await useApp({ clock: 'running' }));
 beforeAll(async () => {
-  cli = await createCliHarness({ clock: 'running' });
   folder = mkdtempSync(join(tmpdir(), 'leasehold-doctor-'));
 });
 afterAll(async () => {
   rmSync(folder, { recursive: true, force: true });
-  await cli.close();
 });
 
 describe('the database user', () => {

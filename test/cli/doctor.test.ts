@@ -1,22 +1,18 @@
-import { afterAll, beforeAll, describe, expect, test } from 'vitest';
+import { describe, expect, test } from 'vitest';
 
 import { openDatabase } from '../../infra/cli/doctor/database.ts';
 import type { Finding } from '../../infra/cli/doctor/finding.ts';
 import { checkVacuum } from '../../infra/cli/doctor/tables.ts';
 import { SCHEMA_VERSION } from '../../shared/database/schema.ts';
+import { useApp } from '../support/app.ts';
 import { advanceClock } from '../support/clock.ts';
 import { askDoctor } from '../support/ask-doctor.ts';
-import { createCliHarness } from '../support/cli-harness.ts';
-import type { CliHarness } from '../support/cli-harness.ts';
+import { withCli } from '../support/with-cli.ts';
 
 const HOUR_MS = 3_600_000;
 const DAY_MS = 24 * HOUR_MS;
 
-let cli: CliHarness;
-beforeAll(async () => {
-  cli = await createCliHarness({ clock: 'running' });
-});
-afterAll(() => cli.close());
+const cli = await withCli(await useApp({ clock: 'running' }));
 
 /** Changes the database with `statement`, runs the doctor, and returns the findings of one check. */
 async function findingsWhile(statement: string, undo: string, check: string): Promise<Finding[]> {

@@ -9,18 +9,18 @@ import { claim, claimBatch, complete, fail } from '../../shared/client/leases.ts
 import { defineJob } from '../../shared/handlers/define-job.ts';
 import type { Job, JobPage } from '../../shared/jobs/schemas.ts';
 import { startJob } from '../api/support/steps.ts';
-import { createCliHarness } from '../support/cli-harness.ts';
-import type { CliHarness } from '../support/cli-harness.ts';
+import { useApp } from '../support/app.ts';
+import { withCli } from '../support/with-cli.ts';
 
-let cli: CliHarness;
 let folder: string;
+const cli = await withCli(
+  await useApp({ jobs: [defineJob({ type: 'email.welcome', run: () => null })] }),
+);
 beforeAll(async () => {
-  cli = await createCliHarness({ jobs: [defineJob({ type: 'email.welcome', run: () => null })] });
   folder = mkdtempSync(join(tmpdir(), 'leasehold-cli-'));
 });
 afterAll(async () => {
   rmSync(folder, { recursive: true, force: true });
-  await cli.close();
 });
 
 type Enqueued = ApiResult<'enqueueJob'>;

@@ -1,14 +1,10 @@
-import { afterAll, beforeAll, describe, expect, test } from 'vitest';
+import { describe, expect, test } from 'vitest';
 
 import { claim, fail } from '../../shared/client/leases.ts';
-import { createCliHarness } from '../support/cli-harness.ts';
-import type { CliHarness } from '../support/cli-harness.ts';
+import { useApp } from '../support/app.ts';
+import { withCli } from '../support/with-cli.ts';
 
-let cli: CliHarness;
-beforeAll(async () => {
-  cli = await createCliHarness();
-});
-afterAll(() => cli.close());
+const cli = await withCli(await useApp());
 
 describe('queues', () => {
   test('are paused and resumed, and the answer says if that was a change', async () => {

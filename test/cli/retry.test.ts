@@ -1,18 +1,14 @@
 import { uuidv7 } from 'uuidv7';
-import { afterAll, beforeAll, describe, expect, test } from 'vitest';
+import { describe, expect, test } from 'vitest';
 
 import { claim, fail } from '../../shared/client/leases.ts';
 import { MAX_RESOLVED_JOBS } from '../../shared/lib/limits.ts';
 import { dieAfterUndo } from '../api/support/steps.ts';
+import { useApp } from '../support/app.ts';
 import { waitForStableLog } from '../support/stable-log.ts';
-import { createCliHarness } from '../support/cli-harness.ts';
-import type { CliHarness } from '../support/cli-harness.ts';
+import { withCli } from '../support/with-cli.ts';
 
-let cli: CliHarness;
-beforeAll(async () => {
-  cli = await createCliHarness();
-});
-afterAll(() => cli.close());
+const cli = await withCli(await useApp());
 
 /** Adds jobs and lets each fail permanently. Returns their ids. */
 async function addDeadJobs(queue: string, count: number): Promise<string[]> {

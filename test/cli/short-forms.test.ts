@@ -1,12 +1,11 @@
 import { uuidv7 } from 'uuidv7';
-import { afterAll, expect, test } from 'vitest';
+import { expect, test } from 'vitest';
 
 import { pastTime } from '../../infra/cli/options.ts';
-import { signToken } from '../support/app-harness.ts';
-import { createCliHarness } from '../support/cli-harness.ts';
+import { signToken, useApp } from '../support/app.ts';
+import { withCli } from '../support/with-cli.ts';
 
-const cli = await createCliHarness();
-afterAll(() => cli.close());
+const cli = await withCli(await useApp());
 
 test('a short id never selects a job by its payload, or one of two jobs', async () => {
   const job = { type: 't', payload: { ref: 'abcdef01' } };

@@ -1,16 +1,13 @@
 /** What the API and the command line say about a job that does not get on. */
-import { afterAll, beforeAll, expect, test } from 'vitest';
+import { expect, test } from 'vitest';
 
 import { startJob } from '../api/support/steps.ts';
 import { addJob, claimJob, report } from '../api/support/pull.ts';
+import { useApp } from '../support/app.ts';
 import { advanceClock, readClock } from '../support/clock.ts';
-import { createCliHarness, type CliHarness } from '../support/cli-harness.ts';
+import { withCli } from '../support/with-cli.ts';
 
-let cli: CliHarness;
-beforeAll(async () => {
-  cli = await createCliHarness();
-});
-afterAll(() => cli.close());
+const cli = await withCli(await useApp());
 
 const pass = (seconds: number) => advanceClock(cli.app.database.pool, seconds * 1000);
 const beat = (id: string, step: number, progress?: string) =>

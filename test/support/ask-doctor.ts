@@ -1,5 +1,5 @@
 import type { Finding } from '../../infra/cli/doctor/finding.ts';
-import type { CliHarness, RunOptions } from './cli-harness.ts';
+import type { AppWithCli, RunOptions } from './with-cli.ts';
 
 /** The doctor's report, as JSON. */
 export interface Report {
@@ -9,7 +9,7 @@ export interface Report {
 
 /** Runs the doctor on the deployment of a test. It reports a paused clock as wrong, so a healthy one needs `clock: 'running'`. */
 export async function askDoctor(
-  cli: CliHarness,
+  cli: AppWithCli,
   options: RunOptions = {},
 ): Promise<Report & { readonly code: number }> {
   const env = { DATABASE_URL: cli.app.database.pgUrl, ...options.env };

@@ -8,13 +8,17 @@
  * value in every snapshot. A paused clock still creeps, at a hundredth of the real speed, so that statements keep their order.
  * A lease of 30 s then lasts 50 minutes, longer than any test file.
  *
- * Only the database has this clock, so compare its times with `readClock`, not with `Date.now()`. Or use `shareClock`.
+ * `Date` and the database both start at a fixed date (see `conditions.ts`). But `Date` runs on at the real speed, and only the
+ * database has this clock, so compare its times with `readClock`, not with `Date.now()`. Or use `shareClock`.
  */
 import type pg from 'pg';
+import { uuidv7 } from 'uuidv7';
 
 import { replaceDate } from '../../functions/testing/replace-date.ts';
 import { delayMilliseconds } from '../../shared/lib/time.ts';
 import type { Duration } from '../../shared/lib/time.ts';
+import { webIds } from '../../shared/lib/web-ports.ts';
+import { START_MS } from './conditions.ts';
 
 type Database = Pick<pg.Pool, 'query'>;
 
@@ -85,6 +89,18 @@ export async function installTestClock(database: Database): Promise<void> {
   `);
 }
 
+/** Sets the clock of a database to the time that `Date` shows, and fixes the jitter. Call it while no statement runs. */
+export async function startClock(database: Database, speed: 'paused' | 'running'): Promise<void> {
+  // A running clock gets the distance from the real time, because this statement may take a while to arrive.
+  const now =
+    speed === 'paused'
+      ? `to_timestamp(${Date.now() / 1000})`
+      : `real_statement_timestamp() + make_interval(secs => ${shiftedMs / 1000})`;
+  await database.query(`
+    select setval('test_clock.slowdown', ${speed === 'paused' ? PAUSED_SLOWDOWN : 1}), setval('test_clock.random', ${JITTER * MILLION});
+    select test_clock.advance(${now} - statement_timestamp())`);
+}
+
 /**
  * Stops the clock of a migrated database at the time that it shows. Call it while no statement runs.
  *
@@ -126,23 +142,23 @@ export async function advanceClock(database: Database, time: Duration | number):
 }
 
 let shiftedMs = 0;
-let unshiftDate: (() => void) | undefined;
+let isDateFixed = false;
 
 /**
- * Lets time pass in the database, and for `Date` in this process until the test file ends. It fires no timer. Use it for long
+ * Lets time pass in the database, and for `Date` in this process until the next reset. It fires no timer. Use it for long
  * times, because the database rejects an id whose time is a day away from its clock.
  */
 export async function advanceAllClocks(database: Database, time: Duration | number): Promise<void> {
   await advanceClock(database, time);
   shiftedMs += toMs(time);
-  unshiftDate ??= replaceDate(() => realNow() + shiftedMs);
+  if (shared === undefined) setDate(() => realNow() + shiftedMs);
 }
 
 const realNow = Date.now;
 let shared: Database | undefined;
 
 /**
- * Makes `Date` in this process show the clock of this database, paused or running, until the test file ends. It fires no timer.
+ * Makes `Date` in this process show the clock of this database, paused or running, until the next reset. It fires no timer.
  * Use it where the product compares both clocks, or the test does.
  */
 export async function shareClock(database: Database): Promise<void> {
@@ -157,16 +173,42 @@ async function copyToDate(database: Database): Promise<void> {
        test_clock.read('test_clock.slowdown')::int as slowdown`,
   );
   const { real = 0, shown = 0, slowdown = 1 } = rows[0] ?? {};
-  unshiftDate?.();
-  unshiftDate = replaceDate(() => Math.floor(shown + (realNow() - real) / slowdown));
+  setDate(() => Math.floor(shown + (realNow() - real) / slowdown));
 }
 
-/** Gives `Date` the real time again. `file-setup.ts` calls it after each test file. */
-export function resetDate(): void {
-  unshiftDate?.();
-  unshiftDate = undefined;
-  shiftedMs = 0;
+const RealDate = Date;
+
+/** Without an argument, `Date` is the real one again. */
+function setDate(now?: () => number): void {
+  globalThis.Date = RealDate;
+  if (now) replaceDate(now);
+}
+
+/** Lets `Date` start at the fixed date. `file-setup.ts` calls it before each test file. */
+export function useFixedDate(): void {
+  isDateFixed = true;
+  restartDate();
+}
+
+/**
+ * Gives `Date` the real time until the test file ends. Call it first if another process uses the database, because the database
+ * rejects an id whose time is a day away from its clock.
+ */
+export function useRealDate(): void {
+  isDateFixed = false;
+  restartDate();
+}
+
+/** Undoes all moves of `Date`. */
+export function restartDate(): void {
+  // Ids keep ascending if the clock goes back by a few seconds, so they would show the previous test's time. A long step back
+  // makes both generators forget it.
+  setDate(() => 1);
+  webIds.uuidv7();
+  uuidv7();
   shared = undefined;
+  shiftedMs = isDateFixed ? START_MS - realNow() : 0;
+  setDate(isDateFixed ? () => realNow() + shiftedMs : undefined);
 }
 
 function toMs(time: Duration | number): number {

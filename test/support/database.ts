@@ -4,11 +4,11 @@ import { inject } from 'vitest';
 
 import { createPgSql } from '../../functions/platforms/node/pg.ts';
 import type { Sql } from '../../shared/lib/ports.ts';
-import { pauseClock } from './clock.ts';
+import { pauseClock, startClock, useRealDate } from './clock.ts';
 import { NODE_PORTS } from './node-ports.ts';
-import { testServer } from './server.ts';
+import { asAdmin, dropDatabase, testPooler, testServer, testTemplate } from './server.ts';
 
-/** A migrated database for one test file. */
+/** A migrated database. */
 export interface TestDatabase {
   readonly name: string;
   /** Direct connection string (TCP). */
@@ -19,6 +19,11 @@ export interface TestDatabase {
   readonly pool: pg.Pool;
   /** The database port for operations, over TCP. */
   readonly sql: Sql;
+}
+
+export interface OwnDatabase extends TestDatabase {
+  /** The connections of `sql`. */
+  readonly sqlPool: pg.Pool;
   /** Closes the pool and drops the database, even with open connections. */
   drop(): Promise<void>;
 }
@@ -27,13 +32,16 @@ export interface TestDatabaseOptions {
   /**
    * - `paused`, the default: time passes only when the test moves the clock (see `clock.ts`). The jitter is fixed.
    * - `running`: the same, but time also passes by itself. For hosts and workers that wait on real timers.
-   * - `real`: the clock and the chance of Postgres. For plans, costs and storms.
+   * - `real`: the clock and the chance of Postgres. For plans, costs and storms. `Date` becomes real too.
    */
   readonly clock?: 'paused' | 'running' | 'real';
+  /** Default: a random one. */
+  readonly name?: string;
 }
 
 /**
- * Creates a new database from the migrated template. Use one per test file, and drop it in `afterAll`.
+ * Creates a new, migrated database, whose clock starts at the time that `Date` shows. Prefer `useDatabase`, which is much
+ * faster. This is for tests that need a second database, the real clock, or a host in another process.
  *
  * @example
  * const database = await createTestDatabase();
@@ -41,33 +49,41 @@ export interface TestDatabaseOptions {
  */
 export async function createTestDatabase({
   clock = 'paused',
-}: TestDatabaseOptions = {}): Promise<TestDatabase> {
-  const { url: server, user } = testServer();
-  const template = clock === 'real' ? testServer().template : testServer().clockTemplate;
-  const name = `test_${randomBytes(6).toString('hex')}`;
+  name = `test_${randomBytes(6).toString('hex')}`,
+}: TestDatabaseOptions = {}): Promise<OwnDatabase> {
+  const { url: server, user } = await testServer();
+  const template = await testTemplate(clock === 'real' ? 'real' : 'test');
   // The default strategy writes the whole template to the write-ahead log too.
-  await asAdmin(server, `create database ${name} template ${template} strategy file_copy`);
+  await asAdmin(`create database ${name} template ${template} strategy file_copy`);
   const pgUrl = `${server}/${name}`;
-  const pool = new pg.Pool({ connectionString: pgUrl, max: 20 });
-  pool.on('error', () => undefined); // a test may end a connection on purpose
+  const pool = createPool(pgUrl);
   if (clock === 'paused') await pauseClock(pool);
-  const pooler = inject('pooled') ? testServer().pooler : undefined;
+  if (clock === 'real') useRealDate();
+  else await startClock(pool, clock);
+  const pooler = inject('pooled') ? await testPooler() : undefined;
   const sqlUrl =
     pooler === undefined ? pgUrl : `postgres://${user}:-@${pooler.host}:${pooler.port}/${name}`;
-  const sqlPool = pooler === undefined ? pool : new pg.Pool({ connectionString: sqlUrl, max: 20 });
-  sqlPool.on('error', () => undefined);
+  const sqlPool = pooler === undefined ? pool : createPool(sqlUrl);
   return {
     name,
     pgUrl,
     sqlUrl,
     pool,
+    sqlPool,
     sql: createPgSql(sqlPool, NODE_PORTS),
     drop: async () => {
       await pool.end();
       if (sqlPool !== pool) await sqlPool.end();
-      await asAdmin(server, `drop database if exists ${name} with (force)`);
+      await dropDatabase(name);
     },
   };
+}
+
+function createPool(connectionString: string): pg.Pool {
+  const pool = new pg.Pool({ connectionString, max: 20, idleTimeoutMillis: 0 });
+  // A test may end a connection on purpose.
+  pool.on('error', () => undefined);
+  return pool;
 }
 
 /** Creates a database user with these roles in this database, and returns its name. Its password is `secret`. */
@@ -76,14 +92,4 @@ export async function userWith(pool: Pick<pg.Pool, 'query'>, ...roles: string[])
   await pool.query(`create role ${user} login password 'secret'`);
   for (const role of roles) await pool.query('select leasehold.grant_role($1, $2)', [role, user]);
   return user;
-}
-
-async function asAdmin(server: string, statement: string): Promise<void> {
-  const client = new pg.Client({ connectionString: `${server}/postgres` });
-  await client.connect();
-  try {
-    await client.query(statement);
-  } finally {
-    await client.end();
-  }
 }

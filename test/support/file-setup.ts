@@ -1,8 +1,25 @@
 /** Runs before each test file. Files share their process, so this undoes what a file may leave behind. */
+import { crc32 } from 'node:zlib';
 import { types } from '@neondatabase/serverless';
-import { afterAll, vi } from 'vitest';
+import fc from 'fast-check';
+import { afterAll, beforeEach, expect, vi } from 'vitest';
 
-import { resetDate } from './clock.ts';
+import { useFixedDate, useRealDate } from './clock.ts';
+import { SEED } from './conditions.ts';
+import { endLoan } from './fixture.ts';
+import { seededRandom } from './seeded-random.ts';
+
+await endLoan();
+
+// The tests in the other folders start hosts and browsers, which have the machine's date.
+if (/\/test\/(?:engine|api|cli)\//.test(expect.getState().testPath ?? '')) useFixedDate();
+else useRealDate();
+
+fc.configureGlobal({ seed: SEED });
+// The seed includes the test's name, so that tests draw different numbers, and the same ones in any order.
+beforeEach(({ task }) => {
+  Math.random = seededRandom(crc32(task.fullName, SEED));
+});
 
 /** The built-in types of Postgres have ids below this one. */
 const TYPE_IDS = 5000;
@@ -12,7 +29,7 @@ const parsers = Array.from(
   (_, id) => types.getTypeParser(id) as (text: string) => unknown,
 );
 
-afterAll(() => {
+afterAll(async () => {
   for (const [id, parser] of parsers.entries())
     if (types.getTypeParser(id) !== parser) types.setTypeParser(id, parser);
   vi.useRealTimers();
@@ -20,5 +37,5 @@ afterAll(() => {
   vi.unstubAllGlobals();
   // Otherwise the apps of this file would count as part of the next file's deployment.
   Reflect.deleteProperty(globalThis, Symbol.for('leasehold.v1.apps'));
-  resetDate();
+  await endLoan();
 });

@@ -1,3 +1,4 @@
+import { randomUUID } from 'node:crypto';
 import { chmodSync, mkdtempSync, readdirSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
@@ -9,15 +10,12 @@ import { natsServerBinary, NO_NATS_SERVER } from '../../infra/dev/nats-server.ts
 import { startPostgres, stopLeftoverPostgres } from '../../infra/dev/postgres.ts';
 import type { PostgresPackage } from '../../infra/dev/postgres-programs.ts';
 import { isAlive } from './processes.ts';
-import { migrate } from '../../infra/migrate.ts';
-import { inParallel } from '../../shared/lib/async.ts';
 import { chromiumBinary, NO_CHROMIUM } from '../dashboard/browser/support/chromium-binary.ts';
-import { installTestClock } from './clock.ts';
 import { findOrInstallFastPostgres } from './fast-postgres.ts';
+import { serveFetch } from './loopback-server.ts';
 import { poolerBinary, startPooler } from './pooler.ts';
-import type { TestServer } from './server.ts';
+import type { Address, TestServer } from './server.ts';
 
-const TEMPLATES = { template: 'leasehold_template', clockTemplate: 'leasehold_clock_template' };
 /** Start of the folder name. The process id of the run follows, so that a later run can find what a killed run left. */
 const PREFIX = 'leasehold-test-';
 
@@ -35,7 +33,10 @@ const SETTINGS = {
   wal_keep_size: '4GB',
 };
 
-/** Starts one Postgres for each test worker, with a migrated template database. */
+/**
+ * Starts a worker's Postgres or PgBouncer when that worker first asks for it, so a run starts only what its files need. The
+ * servers belong to this process, because watch mode replaces the workers for each run.
+ */
 export default async function setup(project: TestProject): Promise<() => Promise<void>> {
   if (natsServerBinary() === undefined) {
     process.stderr.write(`The tests on a broker are left out. ${NO_NATS_SERVER}\n`);
@@ -46,18 +47,30 @@ export default async function setup(project: TestProject): Promise<() => Promise
   // `vitest` may run without `npm test`. If the build fails, its own test fails, and the other tests still run.
   await writeDashboard().catch((error: unknown) => process.stderr.write(`${String(error)}\n`));
   await removeLeftovers();
-  const programs = choosePrograms(project);
   const cleanup = new AsyncDisposableStack();
-  try {
-    const servers: TestServer[] = [];
-    while (servers.length < project.globalConfig.maxWorkers)
-      servers.push(await startServer(programs, cleanup));
-    project.provide('servers', servers);
-  } catch (error) {
+  const servers: Record<string, Promise<TestServer>> = {};
+  const poolers: Record<string, Promise<Address>> = {};
+  let programs: Programs | undefined;
+  // The response has a password, and other users of the machine can reach the port.
+  const secret = randomUUID();
+  const listener = await serveFetch(async (request) => {
+    const [, given, worker = '', kind] = new URL(request.url).pathname.split('/');
+    if (given !== secret) return new Response(null, { status: 404 });
+    try {
+      programs ??= choosePrograms(project);
+      const server = await (servers[worker] ??= startServer(programs, cleanup));
+      if (kind === 'postgres') return Response.json(server);
+      return Response.json(await (poolers[worker] ??= addPooler(server, cleanup)));
+    } catch (error) {
+      return new Response(String(error), { status: 500 });
+    }
+  });
+  project.provide('serversUrl', listener.url(`/${secret}`));
+  return async () => {
+    await listener.close();
+    await Promise.allSettled([...Object.values(servers), ...Object.values(poolers)]);
     await cleanup.disposeAsync();
-    throw error;
-  }
-  return () => cleanup.disposeAsync();
+  };
 }
 
 type Programs = { readonly binaries: string } | { readonly programs: PostgresPackage | undefined };
@@ -83,37 +96,19 @@ async function startServer(programs: Programs, cleanup: AsyncDisposableStack): P
   const { host, port, user, password } = postgres;
   const url = `postgres://${user}:${password}@${host}:${port}`;
   // Neon's driver hashes the password in JavaScript, which takes 4,096 rounds for each connection. Postgres 15 has no such setting.
-  await withConnection(`${url}/postgres`, (admin) =>
-    admin.query(`select set_config(name, '1', false) from pg_settings where name = 'scram_iterations';
-      alter role current_user password ${pg.escapeLiteral(password)}`),
-  );
-  await makeTemplates(url);
-  const server = { host, port, user, password, url, ...TEMPLATES };
+  const admin = new pg.Pool({ connectionString: `${url}/postgres` });
+  await admin.query(`select set_config(name, '1', false) from pg_settings where name = 'scram_iterations';
+    alter role current_user password ${pg.escapeLiteral(password)}`);
+  await admin.end();
+  return { host, port, user, password, url };
+}
+
+async function addPooler(server: TestServer, cleanup: AsyncDisposableStack): Promise<Address> {
   const binary = poolerBinary();
-  if (binary === undefined) return { ...server, pooler: undefined };
+  if (binary === undefined) throw new Error('This test needs PgBouncer, which is not installed.');
   const pooler = await startPooler(binary, server);
   cleanup.defer(() => pooler.stop());
-  return { ...server, pooler: { host, port: pooler.port } };
-}
-
-async function makeTemplates(url: string): Promise<void> {
-  await inParallel(Object.values(TEMPLATES), 2, async (name) => {
-    await withConnection(`${url}/postgres`, (admin) => admin.query(`create database ${name}`));
-    if (name === TEMPLATES.clockTemplate) await withConnection(`${url}/${name}`, installTestClock);
-    await migrate({ connectionString: `${url}/${name}`, log: () => undefined });
-  });
-}
-
-async function withConnection(
-  url: string,
-  use: (pool: pg.Pool) => Promise<unknown>,
-): Promise<void> {
-  const pool = new pg.Pool({ connectionString: url });
-  try {
-    await use(pool);
-  } finally {
-    await pool.end();
-  }
+  return { host: server.host, port: pooler.port };
 }
 
 /** Stops the Postgres of killed runs, and deletes their files. */

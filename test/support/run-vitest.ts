@@ -5,6 +5,8 @@ import { join } from 'node:path';
 import { fileURLToPath } from 'node:url';
 
 const ROOT = fileURLToPath(new URL('../..', import.meta.url));
+/** Not the file in `.bin`, which Windows cannot start without a shell. */
+const VITEST = join(ROOT, 'node_modules/vitest/vitest.mjs');
 const SIGNALS = ['SIGINT', 'SIGTERM', 'SIGHUP'] as const;
 
 interface Tally {
@@ -34,7 +36,6 @@ export async function runVitest(args: readonly string[]): Promise<Tally> {
   try {
     const exitCode = await vitest([
       'run',
-      '--config=test/vitest.config.ts',
       '--reporter=default',
       '--reporter=json',
       `--outputFile.json=${report}`,
@@ -48,7 +49,7 @@ export async function runVitest(args: readonly string[]): Promise<Tally> {
 
 function vitest(args: readonly string[]): Promise<number> {
   return new Promise((resolve, reject) => {
-    const child = spawn(`${ROOT}/node_modules/.bin/vitest`, args, { cwd: ROOT, stdio: 'inherit' });
+    const child = spawn(process.execPath, [VITEST, ...args], { cwd: ROOT, stdio: 'inherit' });
     const forward = (signal: NodeJS.Signals): void => void child.kill(signal);
     for (const signal of SIGNALS) process.on(signal, forward);
     child.once('error', reject);

@@ -1,9 +1,10 @@
-import { afterAll, beforeEach } from 'vitest';
-import type { Overrides } from './app-harness.ts';
+import { beforeEach } from 'vitest';
+import type { Overrides } from './app.ts';
 import { PermanentError, defineJob, unchecked } from '../../functions/package/index.ts';
 import type { EnqueueOptions, JobContext } from '../../functions/package/index.ts';
+import { useApp } from './app.ts';
 import { advanceAllClocksTo } from './clock.ts';
-import { createJobsHarness } from './jobs-harness.ts';
+import { withJobs } from './with-jobs.ts';
 import { ManualClock } from './manual-clock.ts';
 
 export type Script = (ctx: JobContext) => unknown;
@@ -24,14 +25,14 @@ export async function createStepsHarness() {
   const flow = defineJob({ type: 'flow', maxAttempts: 50, run: (_job, ctx) => script(ctx) });
   /** What `onError` got. */
   const errors: unknown[] = [];
-  const harness = await createJobsHarness([flow, double], (error) => void errors.push(error));
+  const harness = withJobs(
+    await useApp({ jobs: [flow, double] }),
+    (error) => void errors.push(error),
+  );
   const { pool, sql } = harness.app.database;
-  afterAll(() => harness.app.close());
   beforeEach(async () => {
     await harness.wakeUps();
-    harness.app.http.endpoint.faults.clear();
     errors.length = 0;
-    await pool.query('delete from leasehold.job_state');
   });
   // With a clock that stands still, jobs are short on any machine.
   const run = async (overrides?: Overrides) =>

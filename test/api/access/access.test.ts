@@ -1,23 +1,14 @@
-import { afterAll, beforeAll, describe, expect, test } from 'vitest';
+import { describe, expect, test } from 'vitest';
 
 import { OPERATIONS } from '../../../shared/api/operations.ts';
 import type { Route } from '../../../functions/http/route.ts';
 import { MAX_OWNER_CHARS } from '../../../shared/lib/limits.ts';
 import { SCOPES } from '../../../shared/lib/names.ts';
 import { webClock } from '../../../shared/lib/web-ports.ts';
-import {
-  ALL_ROUTES,
-  createAppHarness,
-  LEASEHOLD_AUTH_SECRET,
-  signToken,
-} from '../../support/app-harness.ts';
-import type { Answer, AppHarness } from '../../support/app-harness.ts';
+import { ALL_ROUTES, useApp, LEASEHOLD_AUTH_SECRET, signToken } from '../../support/app.ts';
+import type { Answer } from '../../support/app.ts';
 
-let app: AppHarness;
-beforeAll(async () => {
-  app = await createAppHarness();
-});
-afterAll(() => app.close());
+const app = await useApp();
 
 const ID = '01900000-0000-7000-8000-000000000001';
 const CLOSED = ALL_ROUTES.filter(({ access }) => access !== 'public').map((route) => ({

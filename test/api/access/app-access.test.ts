@@ -1,19 +1,15 @@
 /** The app around Leasehold decides who may use the dashboard and the API, with the option `access`. */
-import { afterAll, beforeAll, describe, expect, test } from 'vitest';
+import { describe, expect, test } from 'vitest';
 
 import type { LeaseholdOptions } from '../../../functions/app/options.ts';
 import { defined } from '../../../shared/lib/collections.ts';
 import { parseConfig } from '../../../shared/lib/config.ts';
 import { SCOPES } from '../../../shared/lib/names.ts';
-import { createAppHarness, signToken } from '../../support/app-harness.ts';
-import type { Answer, AppHarness, CallOptions } from '../../support/app-harness.ts';
+import { useApp, signToken } from '../../support/app.ts';
+import type { Answer, CallOptions } from '../../support/app.ts';
 import { ORIGIN, OWN_PAGE } from '../support/dashboard-calls.ts';
 
-let app: AppHarness;
-beforeAll(async () => {
-  app = await createAppHarness();
-});
-afterAll(() => app.close());
+const app = await useApp();
 
 type AccessOption = LeaseholdOptions['access'];
 

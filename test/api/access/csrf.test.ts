@@ -1,15 +1,10 @@
-import { afterAll, beforeAll, describe, expect, test } from 'vitest';
+import { describe, expect, test } from 'vitest';
 
 import { SCOPES } from '../../../shared/lib/names.ts';
-import { ALL_ROUTES, createAppHarness, signToken } from '../../support/app-harness.ts';
-import type { AppHarness } from '../../support/app-harness.ts';
+import { ALL_ROUTES, useApp, signToken } from '../../support/app.ts';
 import { dashboardCalls, codeOf, ORIGIN, OWN_PAGE } from '../support/dashboard-calls.ts';
 
-let app: AppHarness;
-beforeAll(async () => {
-  app = await createAppHarness();
-});
-afterAll(() => app.close());
+const app = await useApp();
 const { send, session } = dashboardCalls(() => app);
 
 function enqueue(headers: Readonly<Record<string, string>>): Promise<Response> {

@@ -1,17 +1,12 @@
-import { afterAll, beforeAll, describe, expect, onTestFinished, test, vi } from 'vitest';
+import { describe, expect, onTestFinished, test, vi } from 'vitest';
 
 import { DASHBOARD_ROUTES } from '../../../functions/dashboard/routes.ts';
 import { MAX_SESSION_SECONDS, MAX_SESSION_TOKEN_CHARS } from '../../../shared/lib/limits.ts';
 import { webClock } from '../../../shared/lib/web-ports.ts';
-import { createAppHarness, signToken } from '../../support/app-harness.ts';
-import type { AppHarness } from '../../support/app-harness.ts';
+import { useApp, signToken } from '../../support/app.ts';
 import { dashboardCalls, codeOf, ORIGIN, OWN_PAGE } from '../support/dashboard-calls.ts';
 
-let app: AppHarness;
-beforeAll(async () => {
-  app = await createAppHarness();
-});
-afterAll(() => app.close());
+const app = await useApp();
 const { send, signIn, session } = dashboardCalls(() => app);
 
 describe('the pages of the dashboard', () => {

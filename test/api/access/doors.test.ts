@@ -7,9 +7,9 @@ import { leasehold } from '../../../functions/package/serverless.ts';
 import { startDashboard } from '../../../functions/platforms/node/dashboard.ts';
 import { signJwt } from '../../../shared/lib/jwt.ts';
 import { createTestDatabase } from '../../support/database.ts';
-import { createAppHarness, LEASEHOLD_AUTH_SECRET, signToken } from '../../support/app-harness.ts';
+import { useApp, LEASEHOLD_AUTH_SECRET, signToken } from '../../support/app.ts';
 
-const app = await createAppHarness();
+const app = await useApp();
 const db = await createTestDatabase({ clock: 'running' });
 afterAll(() => Promise.all([app.close(), db.drop()]));
 

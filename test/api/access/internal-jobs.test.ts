@@ -1,6 +1,6 @@
 /** What a caller can write decides nothing about the product's own facts and jobs. */
 import { uuidv7 } from 'uuidv7';
-import { afterAll, beforeEach, describe, expect, test } from 'vitest';
+import { describe, expect, test } from 'vitest';
 
 import { defineChat } from '../../../functions/package/ai.ts';
 import {
@@ -14,7 +14,8 @@ import { leasehold } from '../../../functions/package/node.ts';
 import { toAlert } from '../../../shared/alerts/alerts.ts';
 import { createRegistry } from '../../../shared/handlers/registry.ts';
 import { addJob, claimJob } from '../../support/sql/lease-core.ts';
-import { createJobsHarness } from '../../support/jobs-harness.ts';
+import { useApp } from '../../support/app.ts';
+import { withJobs } from '../../support/with-jobs.ts';
 
 const paid = defineEvent({ type: 'order.paid', schema: unchecked<string>(), key: (id) => id });
 const die = () => Promise.reject(new PermanentError('No.', { code: 'no' }));
@@ -42,13 +43,11 @@ const review = defineJob({
   run: (_job, ctx) => ctx.askPerson('ok', 'Is it right?'),
 });
 const list = [chat.job, review, refund, ship, report, order];
-const harness = await createJobsHarness(list);
+const harness = withJobs(await useApp({ jobs: list }));
 const { app, jobs } = harness;
 const { pool, sql } = app.database;
 // This stores the declarations.
 await leasehold({ database: pool, logger: app.log, jobs: list }).runDue();
-afterAll(() => app.close());
-beforeEach(() => pool.query('delete from leasehold.job_state'));
 
 describe.each([
   ['the app', list],

@@ -2,7 +2,7 @@
  * Calls every route of the contract and every MCP tool, with each single scope, against data that carries a mark.
  * A new route or tool is covered by itself. If no call of it succeeds, give its fields a value in `fieldsFor`.
  */
-import { afterAll, expect, test } from 'vitest';
+import { expect, test } from 'vitest';
 import { z } from 'zod';
 
 import { createApp } from '../../../functions/http/app.ts';
@@ -13,7 +13,8 @@ import { toCallRequest } from '../../../shared/api/calls.ts';
 import type { CallName } from '../../../shared/api/calls.ts';
 import { defined } from '../../../shared/lib/collections.ts';
 import { SCOPES } from '../../../shared/lib/names.ts';
-import { createMcpHarness } from '../mcp/support/mcp-harness.ts';
+import { withAgents } from '../mcp/support/with-agents.ts';
+import { useApp } from '../../support/app.ts';
 import { readClock } from '../../support/clock.ts';
 import { waitForStableLog } from '../../support/stable-log.ts';
 import { addJob, claimJob, report } from '../support/pull.ts';
@@ -40,9 +41,8 @@ const CLAIMS = new Set(['claimFromQueue', 'claimFromQueues', 'claim', 'claim_as_
 const SECRET = '0123456789abcdef'.repeat(2);
 const LINK = `/signal/lh_signal_00000000${SECRET}.e30`;
 
-const harness = await createMcpHarness();
+const harness = await withAgents(await useApp());
 const { app } = harness;
-afterAll(() => harness.close());
 
 await addJob(app, 'first');
 await waitForStableLog(app.database.sql);

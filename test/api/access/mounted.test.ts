@@ -1,23 +1,18 @@
 /** The app under a path of another app. */
 import type { HttpDeps } from '../../../functions/http/route.ts';
-import { afterAll, beforeAll, describe, expect, test } from 'vitest';
+import { describe, expect, test } from 'vitest';
 
 import { PAGES } from '../../../functions/dashboard/client/router.ts';
 import type { Visitor } from '../../../functions/http/route.ts';
 import { createApp } from '../../../functions/http/app.ts';
 import { toAddress, mountedRequest, parseMount } from '../../../functions/http/mount.ts';
-import { ALL_ROUTES, createAppHarness, signToken } from '../../support/app-harness.ts';
-import type { AppHarness } from '../../support/app-harness.ts';
+import { ALL_ROUTES, useApp, signToken } from '../../support/app.ts';
 import { OWN_PAGE } from '../support/dashboard-calls.ts';
 
 const PATH = '/leasehold';
 const HOST = 'https://app.test';
 
-let app: AppHarness;
-beforeAll(async () => {
-  app = await createAppHarness();
-});
-afterAll(() => app.close());
+const app = await useApp();
 
 async function send(
   address: string,

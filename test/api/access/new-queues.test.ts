@@ -1,14 +1,13 @@
 /** The number of queues is limited. The least trusted caller must not use it up, and a full database must not stop a deployment. */
-import { afterAll, expect, onTestFinished, test } from 'vitest';
+import { expect, onTestFinished, test } from 'vitest';
 
 import { defineJob } from '../../../functions/package/index.ts';
 import { leasehold } from '../../../functions/package/node.ts';
 import type { Visitor } from '../../../functions/package/node.ts';
-import { createTestDatabase } from '../../support/database.ts';
+import { useDatabase } from '../../support/fixture.ts';
 import { RecordingLog } from '../../support/recording-log.ts';
 
-const db = await createTestDatabase();
-afterAll(() => db.drop());
+const db = await useDatabase();
 
 const known = defineJob({ type: 'mail.send', queue: 'mails' });
 

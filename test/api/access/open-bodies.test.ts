@@ -1,17 +1,12 @@
-import { afterAll, beforeAll, describe, expect, test } from 'vitest';
+import { describe, expect, test } from 'vitest';
 
 import { createApp } from '../../../functions/http/app.ts';
 import { MAX_OPEN_BODY_BYTES, OPEN_BODY_TIMEOUT_MS } from '../../../shared/lib/limits.ts';
 import { timerOf } from '../../support/timer-of.ts';
-import { ALL_ROUTES, createAppHarness } from '../../support/app-harness.ts';
-import type { AppHarness } from '../../support/app-harness.ts';
+import { ALL_ROUTES, useApp } from '../../support/app.ts';
 import { OWN_PAGE } from '../support/dashboard-calls.ts';
 
-let app: AppHarness;
-beforeAll(async () => {
-  app = await createAppHarness();
-});
-afterAll(() => app.close());
+const app = await useApp();
 
 const CHUNK_BYTES = 4096;
 /** Bytes that a stream produces before anything reads it. */

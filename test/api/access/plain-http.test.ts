@@ -1,14 +1,9 @@
-import { afterAll, beforeAll, describe, expect, test } from 'vitest';
+import { describe, expect, test } from 'vitest';
 
 import { createApp } from '../../../functions/http/app.ts';
-import { ALL_ROUTES, createAppHarness, signToken } from '../../support/app-harness.ts';
-import type { AppHarness } from '../../support/app-harness.ts';
+import { ALL_ROUTES, useApp, signToken } from '../../support/app.ts';
 
-let app: AppHarness;
-beforeAll(async () => {
-  app = await createAppHarness();
-});
-afterAll(() => app.close());
+const app = await useApp();
 
 async function send(url: string, init: RequestInit = {}): Promise<Response> {
   return await createApp(app.deps()).fetch(new Request(url, init));

@@ -1,15 +1,11 @@
-import { afterAll, beforeAll, describe, expect, test } from 'vitest';
+import { describe, expect, test } from 'vitest';
 
 import type { RateLimitedCall, RateVerdict } from '../../../shared/dispatch/platform.ts';
 import { createSignalUrl, createWatchToken } from '../../../shared/output/tokens.ts';
-import { createAppHarness } from '../../support/app-harness.ts';
-import type { Answer, AppHarness, CallOptions } from '../../support/app-harness.ts';
+import { useApp } from '../../support/app.ts';
+import type { Answer, CallOptions } from '../../support/app.ts';
 
-let app: AppHarness;
-beforeAll(async () => {
-  app = await createAppHarness();
-});
-afterAll(() => app.close());
+const app = await useApp();
 
 async function call(
   check: (call: RateLimitedCall) => Promise<RateVerdict>,

@@ -1,17 +1,12 @@
-import { afterAll, beforeAll, describe, expect, test } from 'vitest';
+import { describe, expect, test } from 'vitest';
 
 import { webIds } from '../../../shared/lib/web-ports.ts';
 import { seededRandom } from '../../support/seeded-random.ts';
-import { createAppHarness } from '../../support/app-harness.ts';
-import type { AppHarness } from '../../support/app-harness.ts';
+import { useApp } from '../../support/app.ts';
 import { addJob } from '../support/pull.ts';
 import type { PulledJob } from '../support/pull.ts';
 
-let app: AppHarness;
-beforeAll(async () => {
-  app = await createAppHarness();
-});
-afterAll(() => app.close());
+const app = await useApp();
 
 async function addJobs(queue: string, count: number): Promise<void> {
   for (let left = count; left > 0; left -= 1000) {

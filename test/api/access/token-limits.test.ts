@@ -1,13 +1,13 @@
 /** A token does only what it names: it gets around no key, handler or schema, and supplies no child. */
-import { afterAll, beforeEach, expect, test } from 'vitest';
+import { expect, test } from 'vitest';
 import * as z from 'zod';
 
 import { defineEvent, defineJob, unchecked } from '../../../functions/package/index.ts';
 import { leasehold } from '../../../functions/package/node.ts';
 import { runOnce } from '../../../functions/package/testing.ts';
 import { createRegistry } from '../../../shared/handlers/registry.ts';
-import { signToken } from '../../support/app-harness.ts';
-import { createJobsHarness } from '../../support/jobs-harness.ts';
+import { signToken, useApp } from '../../support/app.ts';
+import { withJobs } from '../../support/with-jobs.ts';
 import { claimJob } from '../../support/sql/lease-core.ts';
 
 const key = (id: string) => id;
@@ -30,13 +30,11 @@ const pay = defineJob({
     await (payload === 'fraud' ? ctx.call('check', fraud, '42') : ctx.call('check', bonus, '42')),
 });
 const list = [bonus, sync, mail, fraud, listener, pay];
-const harness = await createJobsHarness(list);
+const harness = withJobs(await useApp({ jobs: list }));
 const { app, jobs } = harness;
 const { pool, sql } = app.database;
 // This stores the declarations.
 await leasehold({ database: pool, logger: app.log, jobs: list }).runDue();
-afterAll(() => app.close());
-beforeEach(() => pool.query('delete from leasehold.job_state'));
 
 const DAILY = { cron: '0 8 * * *', time_zone: 'UTC' };
 const REPLACE = { type: 'fraud', payload: '42', on_duplicate: 'replace', dedup_key: '42' };

@@ -1,17 +1,12 @@
 /** The tokens here are signed by `jose` and by Node, so they also check our JWT code against other implementations. */
 import { createHmac } from 'node:crypto';
 import { uuidv7 } from 'uuidv7';
-import { afterAll, beforeAll, describe, expect, test } from 'vitest';
+import { describe, expect, test } from 'vitest';
 
 import { parseConfig } from '../../../shared/lib/config.ts';
-import { createAppHarness, LEASEHOLD_AUTH_SECRET, signToken } from '../../support/app-harness.ts';
-import type { AppHarness } from '../../support/app-harness.ts';
+import { useApp, LEASEHOLD_AUTH_SECRET, signToken } from '../../support/app.ts';
 
-let app: AppHarness;
-beforeAll(async () => {
-  app = await createAppHarness();
-});
-afterAll(() => app.close());
+const app = await useApp();
 
 /** Asks for a job that does not exist. So 404 means that the token was accepted. */
 async function call(token: string, deps = app.deps()) {

@@ -1,13 +1,13 @@
 import { setTimeout as sleep } from 'node:timers/promises';
-import { afterAll, expect, test } from 'vitest';
+import { expect, test } from 'vitest';
 
 import { work } from '../../../shared/client/work.ts';
 import { addJob, claimJob, readJob } from '../support/pull.ts';
-import { createClientHarness } from '../../support/client-harness.ts';
+import { useApp } from '../../support/app.ts';
+import { withClient } from '../../support/with-client.ts';
 
-const harness = await createClientHarness();
+const harness = await withClient(await useApp());
 const { app } = harness;
-afterAll(() => harness.close());
 
 const calls = (pathEnd: string): number =>
   harness.sent.filter(({ path }) => path.endsWith(pathEnd)).length;

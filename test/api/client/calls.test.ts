@@ -1,4 +1,4 @@
-import { afterAll, beforeAll, describe, expect, test } from 'vitest';
+import { describe, expect, test } from 'vitest';
 
 import {
   claim,
@@ -13,14 +13,10 @@ import {
 import type { LeaseName } from '../../../shared/client/leases.ts';
 import type { LeasedJob } from '../../../shared/api/claims.ts';
 import { webIds } from '../../../shared/lib/web-ports.ts';
-import { createClientHarness } from '../../support/client-harness.ts';
-import type { ClientHarness } from '../../support/client-harness.ts';
+import { useApp } from '../../support/app.ts';
+import { withClient } from '../../support/with-client.ts';
 
-let harness: ClientHarness;
-beforeAll(async () => {
-  harness = await createClientHarness();
-});
-afterAll(() => harness.close());
+const harness = await withClient(await useApp());
 
 const JOB = { type: 'email.welcome', payload: { to: 'ada@example.com' } };
 

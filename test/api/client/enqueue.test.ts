@@ -1,14 +1,13 @@
 /** A new job has the options of its request. The rest comes from the definition of its type in the deployment. */
-import { afterAll, beforeAll, expect, test } from 'vitest';
+import { beforeAll, expect, test } from 'vitest';
 import { z } from 'zod';
 
 import type { Client } from '../../../shared/client/client.ts';
 import { claimBatch } from '../../../shared/client/leases.ts';
 import { defineJob } from '../../../shared/handlers/define-job.ts';
-import { signToken } from '../../support/app-harness.ts';
+import { signToken, useApp } from '../../support/app.ts';
 import { readClock } from '../../support/clock.ts';
-import { createClientHarness } from '../../support/client-harness.ts';
-import type { ClientHarness } from '../../support/client-harness.ts';
+import { withClient } from '../../support/with-client.ts';
 
 const welcome = defineJob({
   type: 'email.welcome',
@@ -18,13 +17,11 @@ const welcome = defineJob({
 });
 const nightly = defineJob({ type: 'nightly', run: () => undefined });
 
-let harness: ClientHarness;
 let client: Client<{ readonly '~jobs'?: readonly [typeof welcome, typeof nightly] }>;
+const harness = await withClient(await useApp({ jobs: [welcome, nightly] }));
 beforeAll(async () => {
-  harness = await createClientHarness({ jobs: [welcome, nightly] });
   client = harness.client as typeof client;
 });
-afterAll(() => harness.close());
 
 test('a job gets the queue and the attempts of its definition, even if this deployment cannot run it', async () => {
   const { id } = await client.enqueue('email.welcome', { to: 'ada' });

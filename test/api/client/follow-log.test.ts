@@ -11,11 +11,9 @@ import type { Client } from '../../../shared/client/client.ts';
 import { followLog } from '../../../shared/client/follow-log.ts';
 import type { Followed } from '../../../shared/client/follow-log.ts';
 import { claim } from '../../../shared/client/leases.ts';
-import { createAppHarness, signToken } from '../../support/app-harness.ts';
-import type { AppHarness } from '../../support/app-harness.ts';
+import { useApp, signToken } from '../../support/app.ts';
 import { waitForStableLog } from '../../support/stable-log.ts';
 
-let app: AppHarness;
 let client: Client;
 /** Sockets of open streams, so that a test can break them. */
 const streams = new Set<{ destroy(): unknown }>();
@@ -40,8 +38,8 @@ const server = createServer((incoming, outgoing) => {
   })();
 });
 
+const app = await useApp();
 beforeAll(async () => {
-  app = await createAppHarness();
   await new Promise<void>((resolve) => server.listen(0, '127.0.0.1', resolve));
   const { port } = server.address() as AddressInfo;
   client = createClient({
@@ -52,7 +50,6 @@ beforeAll(async () => {
 afterAll(async () => {
   server.closeAllConnections();
   server.close();
-  await app.close();
 });
 
 async function nextOf<Kind extends Followed['kind']>(

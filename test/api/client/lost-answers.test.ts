@@ -1,4 +1,4 @@
-import { afterAll, beforeAll, beforeEach, describe, expect, test } from 'vitest';
+import { beforeEach, describe, expect, test } from 'vitest';
 
 import {
   LeaseholdApiError,
@@ -16,15 +16,11 @@ import {
 import type { LeasedJob } from '../../../shared/api/claims.ts';
 import type { SendOptions } from '../../../shared/client/connection.ts';
 import { webTimer } from '../../../shared/lib/web-ports.ts';
+import { useApp } from '../../support/app.ts';
 import { advanceClock } from '../../support/clock.ts';
-import { createClientHarness } from '../../support/client-harness.ts';
-import type { ClientHarness } from '../../support/client-harness.ts';
+import { withClient } from '../../support/with-client.ts';
 
-let harness: ClientHarness;
-beforeAll(async () => {
-  harness = await createClientHarness();
-});
-afterAll(() => harness.close());
+const harness = await withClient(await useApp());
 beforeEach(() => {
   harness.sent.length = 0;
 });

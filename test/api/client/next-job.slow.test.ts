@@ -1,18 +1,14 @@
 /** How a pull worker goes from one job to the next. */
-import { afterAll, beforeAll, beforeEach, describe, expect, test } from 'vitest';
+import { beforeEach, describe, expect, test } from 'vitest';
 
 import { heartbeat } from '../../../shared/client/leases.ts';
 import { work } from '../../../shared/client/work.ts';
 import type { PullHandler, WorkOptions } from '../../../shared/client/work.ts';
+import { useApp } from '../../support/app.ts';
 import { ManualClock } from '../../support/manual-clock.ts';
-import { createClientHarness } from '../../support/client-harness.ts';
-import type { ClientHarness } from '../../support/client-harness.ts';
+import { withClient } from '../../support/with-client.ts';
 
-let harness: ClientHarness;
-beforeAll(async () => {
-  harness = await createClientHarness();
-});
-afterAll(() => harness.close());
+const harness = await withClient(await useApp());
 beforeEach(() => {
   harness.sent.length = 0;
 });

@@ -1,15 +1,11 @@
-import { afterAll, beforeAll, describe, expect, test } from 'vitest';
+import { describe, expect, test } from 'vitest';
 
 import { runRelay } from '../../../shared/dispatch/tasks.ts';
 import { webIds } from '../../../shared/lib/web-ports.ts';
-import { createClientHarness } from '../../support/client-harness.ts';
-import type { ClientHarness } from '../../support/client-harness.ts';
+import { useApp } from '../../support/app.ts';
+import { withClient } from '../../support/with-client.ts';
 
-let harness: ClientHarness;
-beforeAll(async () => {
-  harness = await createClientHarness();
-});
-afterAll(() => harness.close());
+const harness = await withClient(await useApp());
 
 const ORDER = { aggregate_type: 'order', aggregate_id: 'ünï/1', type: 'order.placed' };
 

@@ -10,10 +10,8 @@ import { createClient } from '../../../shared/client/client.ts';
 import type { Client } from '../../../shared/client/client.ts';
 import { work } from '../../../shared/client/work.ts';
 import { SCOPES } from '../../../shared/lib/names.ts';
-import { createAppHarness, signToken } from '../../support/app-harness.ts';
-import type { AppHarness } from '../../support/app-harness.ts';
+import { useApp, signToken } from '../../support/app.ts';
 
-let app: AppHarness;
 let server: Server;
 let client: Client;
 /** The answers to these paths break off, once per entry. */
@@ -21,8 +19,8 @@ const pathsToBreak: string[] = [];
 /** Every request, in order. */
 const seenUrls: string[] = [];
 
+const app = await useApp();
 beforeAll(async () => {
-  app = await createAppHarness();
   server = createServer((incoming, outgoing) => void serve(incoming, outgoing));
   await new Promise<void>((resolve) => {
     server.listen(0, '127.0.0.1', resolve);
@@ -32,7 +30,6 @@ beforeAll(async () => {
 afterAll(async () => {
   server.closeAllConnections();
   server.close();
-  await app.close();
 });
 
 function clientAt(path: string): Client {

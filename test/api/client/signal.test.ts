@@ -1,11 +1,11 @@
-import { afterAll, expect, test } from 'vitest';
+import { expect, test } from 'vitest';
 
 import { signalsOf, startJob } from '../support/steps.ts';
-import { createClientHarness } from '../../support/client-harness.ts';
+import { useApp } from '../../support/app.ts';
+import { withClient } from '../../support/with-client.ts';
 
-const harness = await createClientHarness();
+const harness = await withClient(await useApp());
 const { app, client } = harness;
-afterAll(() => harness.close());
 
 test.each(['id', 'key'])(
   'a signal by %s arrives once, although its answer is lost',

@@ -1,20 +1,16 @@
-import { afterAll, beforeAll, beforeEach, describe, expect, test, vi } from 'vitest';
+import { beforeEach, describe, expect, test, vi } from 'vitest';
 
 import { complete } from '../../../shared/client/leases.ts';
 import { work } from '../../../shared/client/work.ts';
 import type { PullHandler, WorkOptions } from '../../../shared/client/work.ts';
 import { PermanentError, TransientError } from '../../../shared/jobs/errors.ts';
 import { JobStopped } from '../../../shared/jobs/errors.ts';
+import { useApp } from '../../support/app.ts';
 import { advanceClock } from '../../support/clock.ts';
 import { ManualClock } from '../../support/manual-clock.ts';
-import { createClientHarness } from '../../support/client-harness.ts';
-import type { ClientHarness } from '../../support/client-harness.ts';
+import { withClient } from '../../support/with-client.ts';
 
-let harness: ClientHarness;
-beforeAll(async () => {
-  harness = await createClientHarness();
-});
-afterAll(() => harness.close());
+const harness = await withClient(await useApp());
 beforeEach(() => {
   harness.sent.length = 0;
 });

@@ -1,23 +1,19 @@
-import { afterAll, beforeAll, describe, expect, test } from 'vitest';
+import { describe, expect, test } from 'vitest';
 
 import { OPERATIONS } from '../../../shared/api/operations.ts';
 import { runRelay } from '../../../shared/dispatch/tasks.ts';
 import { webIds } from '../../../shared/lib/web-ports.ts';
 import type { PublishOutcome } from '../../../shared/outbox/publish.ts';
-import { createAppHarness } from '../../support/app-harness.ts';
-import type { Answer, AppHarness, CallOptions } from '../../support/app-harness.ts';
+import { useApp } from '../../support/app.ts';
+import type { Answer, CallOptions } from '../../support/app.ts';
 import { startJob } from '../support/steps.ts';
 import { readClock } from '../../support/clock.ts';
 import { waitForStableLog } from '../../support/stable-log.ts';
 import { createAnswerChecker } from './support/answer-checker.ts';
 import { GENERATED } from '../../../infra/generate/openapi/documents.ts';
 
-let app: AppHarness;
 const checker = createAnswerChecker(GENERATED);
-beforeAll(async () => {
-  app = await createAppHarness();
-});
-afterAll(() => app.close());
+const app = await useApp();
 
 /** Calls the app, and checks its answer against the OpenAPI document. */
 async function call(method: string, path: string, options: CallOptions = {}): Promise<Answer> {

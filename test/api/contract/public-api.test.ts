@@ -1,7 +1,7 @@
 /**
  * The public names of the package and the public signatures in SQL. `docs/reference/versions.md` promises that they stay.
  *
- * After an addition, write the lists again: `npx vitest run -c test/vitest.config.ts test/api/contract/public-api.test.ts -u`.
+ * After an addition, write the lists again: `npx vitest run test/api/contract/public-api.test.ts -u`.
  * A line that changes or disappears needs a new major version (before 1.0, a minor one).
  */
 import { basename } from 'node:path';

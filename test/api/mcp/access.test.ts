@@ -3,16 +3,14 @@ import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 import { MAX_BODY_BYTES } from '../../../shared/lib/limits.ts';
 import { Agent } from './support/agent.ts';
 import type { HeldJob } from './support/agent.ts';
-import { createMcpHarness } from './support/mcp-harness.ts';
-import type { McpHarness } from './support/mcp-harness.ts';
+import { withAgents } from './support/with-agents.ts';
+import { useApp } from '../../support/app.ts';
 
-let dashboard: McpHarness;
 let producer: Agent;
+const dashboard = await withAgents(await useApp());
 beforeAll(async () => {
-  dashboard = await createMcpHarness();
   producer = await dashboard.agent('shop');
 });
-afterAll(() => dashboard.close());
 
 async function add(queue: string): Promise<string> {
   const { id } = await producer.done('enqueue', { queue, type: 't', payload: null });

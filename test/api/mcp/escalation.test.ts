@@ -3,18 +3,16 @@ import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 
 import { Agent } from './support/agent.ts';
 import type { HeldJob } from './support/agent.ts';
-import { createMcpHarness } from './support/mcp-harness.ts';
-import type { McpHarness } from './support/mcp-harness.ts';
+import { withAgents } from './support/with-agents.ts';
+import { useApp } from '../../support/app.ts';
 
-let dashboard: McpHarness;
 let agent: Agent;
 let maria: Agent;
+const dashboard = await withAgents(await useApp());
 beforeAll(async () => {
-  dashboard = await createMcpHarness();
   agent = await dashboard.agent('agent-7', { scope: 'enqueue work read' });
   maria = await dashboard.agent('maria', { scope: 'human read' });
 });
-afterAll(() => dashboard.close());
 
 async function held(queue: string): Promise<HeldJob> {
   await agent.done('enqueue', { queue, type: 'ship', payload: { order: 7 } });

@@ -1,5 +1,5 @@
 import fc from 'fast-check';
-import { afterAll, beforeAll, expect, test } from 'vitest';
+import { beforeAll, expect, test } from 'vitest';
 
 import { createApp } from '../../../functions/http/app.ts';
 import type { App } from '../../../functions/http/app.ts';
@@ -7,8 +7,7 @@ import { objectSchema } from '../../../functions/mcp/server.ts';
 import { TOOLS } from '../../../functions/mcp/tools.ts';
 import { MAX_POLL_MS } from '../../../shared/lib/async.ts';
 import { webTimer } from '../../../shared/lib/web-ports.ts';
-import { createAppHarness } from '../../support/app-harness.ts';
-import type { AppHarness } from '../../support/app-harness.ts';
+import { useApp } from '../../support/app.ts';
 import { anyField, fieldOf } from '../support/fuzz-values.ts';
 import { timerOf } from '../../support/timer-of.ts';
 
@@ -16,10 +15,9 @@ const CALLS = 1500;
 const SEED = 20_261_130;
 const TIMEOUT_MS = 120_000;
 
-let harness: AppHarness;
 let app: App;
+const harness = await useApp();
 beforeAll(async () => {
-  harness = await createAppHarness();
   // Pauses take no time, so a claim that waits ends at once.
   let passedMs = 0;
   const { clock } = harness.deps();
@@ -35,7 +33,6 @@ beforeAll(async () => {
     }),
   );
 });
-afterAll(() => harness.close());
 
 /** Arguments of a tool with odd values, and sometimes an unknown field. */
 const toolCall = fc.constantFrom(...TOOLS).chain(({ name, input }) => {

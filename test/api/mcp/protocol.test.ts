@@ -1,18 +1,16 @@
 import { afterAll, beforeAll, describe, expect, test, vi } from 'vitest';
 
-import type { Answer } from '../../support/app-harness.ts';
+import type { Answer } from '../../support/app.ts';
+import { useApp } from '../../support/app.ts';
 import { Agent } from './support/agent.ts';
 import type { HeldJob } from './support/agent.ts';
-import { createMcpHarness } from './support/mcp-harness.ts';
-import type { McpHarness } from './support/mcp-harness.ts';
+import { withAgents } from './support/with-agents.ts';
 
-let dashboard: McpHarness;
 let agent: Agent;
+const dashboard = await withAgents(await useApp());
 beforeAll(async () => {
-  dashboard = await createMcpHarness();
   agent = await dashboard.agent('agent-7');
 });
-afterAll(() => dashboard.close());
 
 const post = (body: unknown, headers: Readonly<Record<string, string>> = {}): Promise<Answer> =>
   dashboard.app.call('POST', '/mcp', { body, headers });

@@ -1,16 +1,12 @@
-import { afterAll, beforeAll, expect, test } from 'vitest';
+import { afterAll, expect, test } from 'vitest';
 
 import type { HeldJob } from './support/agent.ts';
-import { createMcpHarness } from './support/mcp-harness.ts';
-import type { McpHarness } from './support/mcp-harness.ts';
+import { withAgents } from './support/with-agents.ts';
+import { useApp } from '../../support/app.ts';
 
 const JOBS = 24;
 
-let dashboard: McpHarness;
-beforeAll(async () => {
-  dashboard = await createMcpHarness();
-});
-afterAll(() => dashboard.close());
+const dashboard = await withAgents(await useApp());
 
 type Taken = Pick<HeldJob, 'id' | 'fencing_token'>;
 

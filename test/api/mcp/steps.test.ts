@@ -3,11 +3,11 @@ import { afterAll, expect, test } from 'vitest';
 
 import { dieAfterUndo, signalsOf, startJob } from '../support/steps.ts';
 import { Agent, type HeldJob } from './support/agent.ts';
-import { createMcpHarness } from './support/mcp-harness.ts';
+import { withAgents } from './support/with-agents.ts';
+import { useApp } from '../../support/app.ts';
 
-const dashboard = await createMcpHarness();
+const dashboard = await withAgents(await useApp());
 const agent = await dashboard.agent('agent-7', { scope: 'signal operate read' });
-afterAll(() => dashboard.close());
 
 test('an agent sends a signal by id or by key, and can repeat it', async () => {
   const job = await startJob(dashboard.app, 'orders', { dedup_key: 'k' });

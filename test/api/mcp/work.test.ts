@@ -3,20 +3,18 @@ import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 
 import { MAX_POLL_MS } from '../../../shared/lib/async.ts';
 import { webTimer } from '../../../shared/lib/web-ports.ts';
+import { useApp } from '../../support/app.ts';
 import { advanceClock } from '../../support/clock.ts';
 import { timerOf } from '../../support/timer-of.ts';
 import { Agent } from './support/agent.ts';
 import type { HeldJob } from './support/agent.ts';
-import { createMcpHarness } from './support/mcp-harness.ts';
-import type { McpHarness } from './support/mcp-harness.ts';
+import { withAgents } from './support/with-agents.ts';
 
-let dashboard: McpHarness;
 let agent: Agent;
+const dashboard = await withAgents(await useApp());
 beforeAll(async () => {
-  dashboard = await createMcpHarness();
   agent = await dashboard.agent('agent-7');
 });
-afterAll(() => dashboard.close());
 
 /** Adds a job to its own queue and claims it. */
 async function held(queue: string, payload: unknown = { about: 'otters' }): Promise<HeldJob> {

@@ -3,14 +3,14 @@ import { afterAll, describe, expect, test } from 'vitest';
 
 import { defineJob, unchecked } from '../../../functions/package/index.ts';
 import { leasehold } from '../../../functions/package/node.ts';
-import { createAppHarness } from '../../support/app-harness.ts';
+import { useApp } from '../../support/app.ts';
 import { addJob, claimJob, report } from '../support/pull.ts';
 import { startJob } from '../support/steps.ts';
 import { RecordingLog } from '../../support/recording-log.ts';
 import { toPublishArgs } from '../../engine/outbox/support/outbox.ts';
 import { callTool } from './support/call-tool.ts';
 
-const app = await createAppHarness();
+const app = await useApp();
 const { pool } = app.database;
 
 const any = defineJob({ type: 'any', schema: unchecked<object>() });
@@ -22,7 +22,6 @@ const jobs = leasehold({ jobs: [any, asking], database: pool, logger: new Record
 const running = await jobs.start();
 afterAll(async () => {
   await running.stop();
-  await app.close();
 });
 
 const read = async (id: string) => (await app.call('GET', `/v1/jobs/${id}`)).body;

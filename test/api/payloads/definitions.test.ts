@@ -7,7 +7,8 @@ import { defineJob } from '../../../functions/package/index.ts';
 import { leasehold } from '../../../functions/package/node.ts';
 import { runOnce } from '../../../functions/package/testing.ts';
 import { fireSchedules } from '../../../shared/schedules/fire.ts';
-import { createCliHarness } from '../../support/cli-harness.ts';
+import { useApp } from '../../support/app.ts';
+import { withCli } from '../../support/with-cli.ts';
 import { advanceAllClocksTo } from '../../support/clock.ts';
 import { createTestDatabase } from '../../support/database.ts';
 import { RecordingLog } from '../../support/recording-log.ts';
@@ -41,10 +42,12 @@ const nightly = defineJob({
 const shared = defineJob({ type: 'shared', schema: z.string(), fairShare: (tenant) => tenant });
 const ALL = [charge, stored, parent, nightly, shared];
 
-const cli = await createCliHarness({
-  jobs: ALL,
-  database: await createTestDatabase({ clock: 'running' }),
-});
+const cli = await withCli(
+  await useApp({
+    jobs: ALL,
+    database: await createTestDatabase({ clock: 'running' }),
+  }),
+);
 const { app } = cli;
 const { pool } = app.database;
 const queues = { charge: { backoff: { initial: '1 ms', max: '1 ms' } } } as const;
@@ -52,7 +55,6 @@ const jobs = leasehold({ jobs: ALL, queues, database: pool, logger: new Recordin
 const running = await jobs.start();
 afterAll(async () => {
   await running.stop();
-  await cli.close();
 });
 
 async function row(id: unknown): Promise<{ payload: unknown; schema_version: number }> {

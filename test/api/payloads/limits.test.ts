@@ -1,10 +1,10 @@
 /** Each limit is the same on every way in, and what was accepted can be claimed and read. */
 import { uuidv7 } from 'uuidv7';
-import { afterAll, describe, expect, test } from 'vitest';
+import { describe, expect, test } from 'vitest';
 
 import { defineJob, unchecked } from '../../../functions/package/index.ts';
 import { leasehold } from '../../../functions/package/node.ts';
-import { createAppHarness } from '../../support/app-harness.ts';
+import { useApp } from '../../support/app.ts';
 import { addJob, claimJob, report } from '../support/pull.ts';
 import { toPublishArgs } from '../../engine/outbox/support/outbox.ts';
 import { callTool } from './support/call-tool.ts';
@@ -12,9 +12,8 @@ import { callTool } from './support/call-tool.ts';
 const MIB = 1024 * 1024;
 const LARGEST_LAMBDA_RESPONSE = 6_291_556;
 
-const app = await createAppHarness();
+const app = await useApp();
 const { pool } = app.database;
-afterAll(() => app.close());
 
 const any = defineJob({ type: 'any', schema: unchecked<object>() });
 const jobs = leasehold({ jobs: [any], database: pool });

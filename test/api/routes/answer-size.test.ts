@@ -1,10 +1,9 @@
 import { uuidv7 } from 'uuidv7';
-import { afterAll, beforeAll, describe, expect, test } from 'vitest';
+import { describe, expect, test } from 'vitest';
 
 import { append } from '../../engine/outbox/support/outbox.ts';
 import { eventTypes } from '../../support/sql/lease-core.ts';
-import { createAppHarness } from '../../support/app-harness.ts';
-import type { AppHarness } from '../../support/app-harness.ts';
+import { useApp } from '../../support/app.ts';
 import { startJob } from '../support/steps.ts';
 
 /** Only quotes: each takes twice the space in JSON. */
@@ -12,11 +11,7 @@ const LARGE = '"'.repeat(120_000);
 /** The largest answer of an AWS Lambda function. It is below the limit of the database endpoint. */
 const MAX_LAMBDA_ANSWER_BYTES = 6_291_556;
 
-let app: AppHarness;
-beforeAll(async () => {
-  app = await createAppHarness();
-});
-afterAll(() => app.close());
+const app = await useApp();
 
 /** Adds jobs with large payloads, in batches that fit into a request. */
 async function addLargeJobs(queue: string, count: number): Promise<string[]> {

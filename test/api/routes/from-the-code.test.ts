@@ -1,17 +1,16 @@
 /** What the API says about the things that the app declares in its code. */
-import { afterAll, expect, test } from 'vitest';
+import { expect, test } from 'vitest';
 
 import { declare } from '../../engine/schedules/support/declare.ts';
 import { defineJob } from '../../../shared/handlers/define-job.ts';
-import { createAppHarness } from '../../support/app-harness.ts';
+import { useApp } from '../../support/app.ts';
 
-const app = await createAppHarness({
+const app = await useApp({
   jobs: [
     defineJob({ type: 'email.receipt', queue: 'emails', run: () => null }),
     defineJob({ type: 'crm.sync', run: () => null }),
   ],
 });
-afterAll(() => app.close());
 
 test('a caller sees only the types of its queues', async () => {
   const { body } = await app.call('GET', '/v1/job-types', { queues: ['emails'] });

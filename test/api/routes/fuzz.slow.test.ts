@@ -1,7 +1,6 @@
 import { afterAll, beforeAll, expect, test } from 'vitest';
 
-import { createTestDatabase } from '../../support/database.ts';
-import type { TestDatabase } from '../../support/database.ts';
+import { useDatabase } from '../../support/fixture.ts';
 import { createHttpSql } from '../../support/http-sql.ts';
 import type { HttpSql } from '../../support/http-sql.ts';
 import { fuzz } from '../support/fuzz.ts';
@@ -11,15 +10,13 @@ const REQUESTS = 2000;
 const SEED = 20_261_130;
 const TIMEOUT_MS = 180_000;
 
-let database: TestDatabase;
 let http: HttpSql;
+const database = await useDatabase();
 beforeAll(async () => {
-  database = await createTestDatabase();
   http = await createHttpSql(database);
 });
 afterAll(async () => {
   await http.close();
-  await database.drop();
 });
 
 test(

@@ -1,14 +1,9 @@
-import { afterAll, beforeAll, describe, expect, test } from 'vitest';
+import { describe, expect, test } from 'vitest';
 
 import { SCHEMA_VERSION } from '../../../shared/database/schema.ts';
-import { createAppHarness } from '../../support/app-harness.ts';
-import type { AppHarness } from '../../support/app-harness.ts';
+import { useApp } from '../../support/app.ts';
 
-let app: AppHarness;
-beforeAll(async () => {
-  app = await createAppHarness();
-});
-afterAll(() => app.close());
+const app = await useApp();
 
 test('health needs no token and no query', async () => {
   const answer = await app.call('GET', '/v1/health', { scope: null });

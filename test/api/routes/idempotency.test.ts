@@ -1,4 +1,4 @@
-import { afterAll, beforeAll, describe, expect, test } from 'vitest';
+import { describe, expect, test } from 'vitest';
 
 import { IDEMPOTENCY_KEY_RULE } from '../../../functions/http/idempotency.ts';
 import type { HttpDeps } from '../../../functions/http/route.ts';
@@ -6,16 +6,12 @@ import { LeaseholdError } from '../../../shared/lib/errors.ts';
 import type { Sql } from '../../../shared/lib/ports.ts';
 import { webIds } from '../../../shared/lib/web-ports.ts';
 import { advanceClockTo } from '../../support/clock.ts';
-import { createAppHarness } from '../../support/app-harness.ts';
-import type { Answer, AppHarness, CallOptions } from '../../support/app-harness.ts';
+import { useApp } from '../../support/app.ts';
+import type { Answer, CallOptions } from '../../support/app.ts';
 import { addDeadJob, addJob, claimJob, readJob } from '../support/pull.ts';
 import type { PulledJob } from '../support/pull.ts';
 
-let app: AppHarness;
-beforeAll(async () => {
-  app = await createAppHarness();
-});
-afterAll(() => app.close());
+const app = await useApp();
 
 const JOB = { queue: 'orders', type: 'order.bill', payload: { order: 17 } };
 

@@ -1,16 +1,12 @@
-import { afterAll, beforeAll, describe, expect, test } from 'vitest';
+import { describe, expect, test } from 'vitest';
 
 import { webClock, webIds } from '../../../shared/lib/web-ports.ts';
-import { createAppHarness } from '../../support/app-harness.ts';
-import type { Answer, AppHarness } from '../../support/app-harness.ts';
+import { useApp } from '../../support/app.ts';
+import type { Answer } from '../../support/app.ts';
 import { addDeadJob, addJob, claimJob, claimJobs, readJob, report } from '../support/pull.ts';
 import { createSteppedTime } from '../support/stepped-time.ts';
 
-let app: AppHarness;
-beforeAll(async () => {
-  app = await createAppHarness();
-});
-afterAll(() => app.close());
+const app = await useApp();
 
 const enqueue = (body: unknown): Promise<Answer> => app.call('POST', '/v1/jobs', { body });
 

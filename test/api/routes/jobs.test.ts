@@ -1,14 +1,9 @@
-import { afterAll, beforeAll, describe, expect, test } from 'vitest';
+import { describe, expect, test } from 'vitest';
 
 import { webIds } from '../../../shared/lib/web-ports.ts';
-import { createAppHarness } from '../../support/app-harness.ts';
-import type { AppHarness } from '../../support/app-harness.ts';
+import { useApp } from '../../support/app.ts';
 
-let app: AppHarness;
-beforeAll(async () => {
-  app = await createAppHarness();
-});
-afterAll(() => app.close());
+const app = await useApp();
 
 const JOB = { queue: 'emails', type: 'email.send', payload: { to: 'ada@example.com' } };
 

@@ -1,4 +1,4 @@
-import { afterAll, beforeAll, describe, expect, test } from 'vitest';
+import { describe, expect, test } from 'vitest';
 
 import { createApp } from '../../../functions/http/app.ts';
 import { callRow } from '../../../shared/database/call-sql.ts';
@@ -6,14 +6,10 @@ import { MEASURES } from '../../../shared/api/metrics.ts';
 import { addJob, claimJob } from '../../support/sql/lease-core.ts';
 import { parsePrometheus } from '../../engine/metrics/support/parse-prometheus.ts';
 import type { ParsedSample } from '../../engine/metrics/support/parse-prometheus.ts';
-import { createAppHarness } from '../../support/app-harness.ts';
-import type { AppHarness, CallOptions } from '../../support/app-harness.ts';
+import { useApp } from '../../support/app.ts';
+import type { CallOptions } from '../../support/app.ts';
 
-let app: AppHarness;
-beforeAll(async () => {
-  app = await createAppHarness();
-});
-afterAll(() => app.close());
+const app = await useApp();
 
 const ask = async (path: string, options?: CallOptions): Promise<Response> =>
   await createApp(app.deps()).fetch(await app.request('GET', path, options));

@@ -3,19 +3,17 @@ import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 import { dispatch } from '../../../shared/dispatch/dispatcher.ts';
 import { createHttpSql } from '../../support/http-sql.ts';
 import type { HttpSql } from '../../support/http-sql.ts';
-import { createAppHarness } from '../../support/app-harness.ts';
-import type { Answer, AppHarness } from '../../support/app-harness.ts';
+import { useApp } from '../../support/app.ts';
+import type { Answer } from '../../support/app.ts';
 
-let app: AppHarness;
 let http: HttpSql;
+const app = await useApp();
 beforeAll(async () => {
-  app = await createAppHarness();
   // No jitter, so that the pauses between retries take no time.
   http = await createHttpSql(app.database, { ports: { random: { next: () => 0 }, log: app.log } });
 });
 afterAll(async () => {
   await http.close();
-  await app.close();
 });
 
 async function enqueue(): Promise<Answer> {

@@ -1,5 +1,5 @@
 import { uuidv7 } from 'uuidv7';
-import { afterAll, afterEach, beforeAll, describe, expect, test } from 'vitest';
+import { afterEach, describe, expect, test } from 'vitest';
 
 import { createApp } from '../../../functions/http/app.ts';
 import { callValue } from '../../../shared/database/call-sql.ts';
@@ -10,18 +10,14 @@ import type { OutboxEventDetails } from '../../../shared/api/outbox.ts';
 import { append, pendingCount } from '../../engine/outbox/support/outbox.ts';
 import { scriptedPublisher } from '../../engine/outbox/support/scripted-publisher.ts';
 import { ManualClock } from '../../support/manual-clock.ts';
-import { createAppHarness } from '../../support/app-harness.ts';
-import type { AppHarness } from '../../support/app-harness.ts';
+import { useApp } from '../../support/app.ts';
+import type { TestApp } from '../../support/app.ts';
 
-let app: AppHarness;
-beforeAll(async () => {
-  app = await createAppHarness();
-});
+const app = await useApp();
 afterEach(async () => {
   await app.backgroundDone();
   app.launched.length = 0;
 });
-afterAll(() => app.close());
 
 const EVENT = { aggregate_type: 'order', aggregate_id: '42', type: 'order.placed' };
 const RELAY = { queue: 'outbox', relay: true };
@@ -102,7 +98,7 @@ describe('appending an event over HTTP', () => {
   });
 
   test('stores one event per Idempotency-Key', async () => {
-    const send = (): ReturnType<AppHarness['call']> =>
+    const send = (): ReturnType<TestApp['call']> =>
       app.call('POST', '/v1/outbox/events', {
         body: { ...EVENT, aggregate_id: 'keyed' },
         headers: { 'idempotency-key': 'one' },

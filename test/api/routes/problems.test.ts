@@ -1,16 +1,11 @@
-import { afterAll, beforeAll, describe, expect, test } from 'vitest';
+import { describe, expect, test } from 'vitest';
 
 import type { Route } from '../../../functions/http/route.ts';
 import { ERROR_CODES, PROBLEMS } from '../../../shared/lib/error-codes.ts';
 import { LeaseholdError } from '../../../shared/lib/errors.ts';
-import { createAppHarness } from '../../support/app-harness.ts';
-import type { AppHarness } from '../../support/app-harness.ts';
+import { useApp } from '../../support/app.ts';
 
-let app: AppHarness;
-beforeAll(async () => {
-  app = await createAppHarness();
-});
-afterAll(() => app.close());
+const app = await useApp();
 
 function failingRoute(thrown: unknown): Route {
   return {

@@ -1,16 +1,14 @@
-import { afterAll, beforeAll, describe, expect, test } from 'vitest';
+import { beforeAll, describe, expect, test } from 'vitest';
 
-import { createAppHarness } from '../../support/app-harness.ts';
-import type { Answer, AppHarness } from '../../support/app-harness.ts';
+import { useApp } from '../../support/app.ts';
+import type { Answer } from '../../support/app.ts';
 import { addDeadJob, addJob, claimJob, readJob, report } from '../support/pull.ts';
 
-let app: AppHarness;
+const app = await useApp();
 beforeAll(async () => {
-  app = await createAppHarness();
   await addJob(app, 'mine');
   await addJob(app, 'theirs');
 });
-afterAll(() => app.close());
 
 const JOB = { type: 'task', payload: 0 };
 const LIMITED = { queues: ['mine'] };

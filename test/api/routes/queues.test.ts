@@ -1,18 +1,17 @@
-import { afterAll, beforeAll, describe, expect, test } from 'vitest';
+import { beforeAll, describe, expect, test } from 'vitest';
 import { z } from 'zod';
 
 import { defineJob } from '../../../shared/handlers/define-job.ts';
 import { waitForStableLog } from '../../support/stable-log.ts';
-import { createAppHarness } from '../../support/app-harness.ts';
-import type { AppHarness } from '../../support/app-harness.ts';
+import { useApp } from '../../support/app.ts';
+import type { TestApp } from '../../support/app.ts';
 import { addDeadJob, addJob, claimJob, claimJobs, readJob } from '../support/pull.ts';
 
-let app: AppHarness;
+let app: TestApp;
 beforeAll(async () => {
   const served = defineJob({ queue: 'served', type: 'task', schema: z.any(), run: () => null });
-  app = await createAppHarness({ jobs: [served] });
+  app = await useApp({ jobs: [served] });
 });
-afterAll(() => app.close());
 
 function pathsOf(body: Readonly<Record<string, unknown>>): string[] {
   return (body['problems'] as { path: string }[]).map(({ path }) => path);

@@ -1,16 +1,12 @@
-import { afterAll, beforeAll, beforeEach, describe, expect, test } from 'vitest';
+import { beforeEach, describe, expect, test } from 'vitest';
 
 import { tick } from '../../../shared/dispatch/dispatcher.ts';
 import type { Clock } from '../../../shared/lib/ports.ts';
 import { readClock } from '../../support/clock.ts';
-import { createAppHarness } from '../../support/app-harness.ts';
-import type { Answer, AppHarness, CallOptions } from '../../support/app-harness.ts';
+import { useApp } from '../../support/app.ts';
+import type { Answer, CallOptions } from '../../support/app.ts';
 
-let app: AppHarness;
-beforeAll(async () => {
-  app = await createAppHarness();
-});
-afterAll(() => app.close());
+const app = await useApp();
 beforeEach(async () => {
   await app.database.pool.query(
     `delete from leasehold.schedules; delete from leasehold.maintenance where kind = 'run'`,

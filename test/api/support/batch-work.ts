@@ -3,11 +3,11 @@ import type { NewJob } from '../../../shared/jobs/options.ts';
 import { createRegistry } from '../../../shared/handlers/registry.ts';
 import type { Sql } from '../../../shared/lib/ports.ts';
 import { addJob } from '../../support/sql/lease-core.ts';
-import type { AppHarness, Overrides } from '../../support/app-harness.ts';
+import type { TestApp, Overrides } from '../../support/app.ts';
 import { readJob } from './pull.ts';
 
 /** A worker for the queue of the first job. Its clock stands still, so jobs count as short on a busy machine too. */
-export function createBatchWork(app: AppHarness, ...jobs: readonly [Job, ...Job[]]) {
+export function createBatchWork(app: TestApp, ...jobs: readonly [Job, ...Job[]]) {
   const [{ queue, type }] = jobs;
   const handlers = createRegistry(jobs);
   const ids: string[] = [];

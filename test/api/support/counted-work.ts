@@ -3,7 +3,7 @@ import { expect } from 'vitest';
 
 import type { Sql } from '../../../shared/lib/ports.ts';
 import { expireLease } from '../../support/sql/lease-core.ts';
-import type { Answer, Overrides } from '../../support/app-harness.ts';
+import type { Answer, Overrides } from '../../support/app.ts';
 import type { ScriptedWork } from './scripted-work.ts';
 
 /** Adds jobs with these behaviours, in order, and waits for the background work. */

@@ -1,7 +1,7 @@
 import type { HttpDeps } from '../../../functions/http/route.ts';
 import { createApp } from '../../../functions/http/app.ts';
-import { signToken } from '../../support/app-harness.ts';
-import type { AppHarness } from '../../support/app-harness.ts';
+import { signToken } from '../../support/app.ts';
+import type { TestApp } from '../../support/app.ts';
 
 export const ORIGIN = 'https://leasehold.test';
 /** The header that a browser sends with a request from a page of the same origin. */
@@ -24,7 +24,7 @@ export interface DashboardCalls {
 }
 
 /** @param app called for each request, because the app starts after the test file is read */
-export function dashboardCalls(app: () => AppHarness): DashboardCalls {
+export function dashboardCalls(app: () => TestApp): DashboardCalls {
   const calls: DashboardCalls = {
     send: async (path, init = {}, { origin = ORIGIN, deps = app().deps() } = {}) =>
       await createApp(deps).fetch(new Request(`${origin}${path}`, init)),

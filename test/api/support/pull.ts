@@ -1,5 +1,5 @@
 import { createRegistry } from '../../../shared/handlers/registry.ts';
-import type { Answer, AppHarness, CallOptions } from '../../support/app-harness.ts';
+import type { Answer, TestApp, CallOptions } from '../../support/app.ts';
 
 /** A leased job, as the API returns it. */
 export interface PulledJob {
@@ -13,7 +13,7 @@ export interface PulledJob {
 
 /** Adds a job and returns its id. */
 export async function addJob(
-  app: AppHarness,
+  app: TestApp,
   queue: string,
   fields: Readonly<Record<string, unknown>> = {},
 ): Promise<string> {
@@ -26,7 +26,7 @@ export async function addJob(
 
 /** Takes jobs from one queue. The result may be empty. */
 export async function claimJobs(
-  app: AppHarness,
+  app: TestApp,
   queue: string,
   body: Readonly<Record<string, unknown>> = {},
   options: CallOptions = {},
@@ -41,7 +41,7 @@ export async function claimJobs(
 
 /** Takes one job. Throws when there is none. */
 export async function claimJob(
-  app: AppHarness,
+  app: TestApp,
   queue: string,
   body: Readonly<Record<string, unknown>> = {},
   options: CallOptions = {},
@@ -53,7 +53,7 @@ export async function claimJob(
 
 /** Reports about a leased job. */
 export async function report(
-  app: AppHarness,
+  app: TestApp,
   job: Pick<PulledJob, 'id' | 'fencing_token'>,
   verb: 'heartbeat' | 'complete' | 'fail' | 'release' | 'snooze' | 'escalate',
   fields: Readonly<Record<string, unknown>> = {},
@@ -67,7 +67,7 @@ export async function report(
 
 /** Adds a job and lets it fail permanently. Returns its id. */
 export async function addDeadJob(
-  app: AppHarness,
+  app: TestApp,
   queue: string,
   fields: Readonly<Record<string, unknown>> = {},
 ): Promise<string> {
@@ -82,14 +82,14 @@ export async function addDeadJob(
 }
 
 export async function readJob(
-  app: AppHarness,
+  app: TestApp,
   id: string,
 ): Promise<Readonly<Record<string, unknown>>> {
   return (await app.call('GET', `/v1/jobs/${id}`)).body;
 }
 
 /** The API of a deployment without handlers. Through it, a test takes a job that only the app's own workers could claim. */
-export function withoutHandlers(app: AppHarness): AppHarness {
+export function withoutHandlers(app: TestApp): TestApp {
   return {
     ...app,
     call: async (...args) =>

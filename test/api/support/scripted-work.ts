@@ -4,8 +4,8 @@ import type { JobContext } from '../../../shared/handlers/context.ts';
 import { defineJob } from '../../../shared/handlers/define-job.ts';
 import { webIds } from '../../../shared/lib/web-ports.ts';
 import { ManualClock } from '../../support/manual-clock.ts';
-import { createAppHarness } from '../../support/app-harness.ts';
-import type { Answer, AppHarness, Overrides } from '../../support/app-harness.ts';
+import { useApp } from '../../support/app.ts';
+import type { Answer, TestApp, Overrides } from '../../support/app.ts';
 
 const LEASE_SECONDS = 30;
 /** A worker sends a heartbeat after each third of its lease. */
@@ -13,7 +13,7 @@ export const HEARTBEAT_MS = (LEASE_SECONDS * 1000) / 3;
 
 /** An app with one handler, for the queue `scripted`. The test says what the handler does. */
 export interface ScriptedWork {
-  readonly app: AppHarness;
+  readonly app: TestApp;
   /** What the handler can do. The payload of a job names the entry. */
   readonly behaviours: Map<string, (context: JobContext, attempt: number) => unknown>;
   /** Adds a job with this behaviour and returns its id. */
@@ -40,7 +40,7 @@ export async function createScriptedWork({
     lease: `${LEASE_SECONDS} s`,
     run: (job, context) => behaviours.get(job.payload.behaviour)?.(context, job.attempt),
   });
-  const app = await createAppHarness({ jobs: [handler], jobsPerInvocation });
+  const app = await useApp({ jobs: [handler], jobsPerInvocation });
   return {
     app,
     behaviours,

@@ -3,11 +3,11 @@ import { uuidv7 } from 'uuidv7';
 import { callSql } from '../../../shared/database/call-sql.ts';
 import type { Job } from '../../../shared/jobs/schemas.ts';
 import { toWaits } from '../../support/sql/step-calls.ts';
-import type { AppHarness } from '../../support/app-harness.ts';
+import type { TestApp } from '../../support/app.ts';
 import { addJob, claimJob, report, withoutHandlers } from './pull.ts';
 
 /** A running job. Its methods record steps in the database, as a handler would. */
-export async function startJob(app: AppHarness, queue: string, fields = {}) {
+export async function startJob(app: TestApp, queue: string, fields = {}) {
   await addJob(app, queue, fields);
   const job = await claimJob(withoutHandlers(app), queue);
   const record = async (routine: string, ...values: unknown[]): Promise<void> => {
@@ -51,7 +51,7 @@ export async function startJob(app: AppHarness, queue: string, fields = {}) {
 }
 
 /** Adds a job that is dead of the error of its step "ship", after it has run "refund". Returns its id. */
-export async function dieAfterUndo(app: AppHarness, queue: string): Promise<string> {
+export async function dieAfterUndo(app: TestApp, queue: string): Promise<string> {
   await addJob(app, queue);
   const { id, fencing_token } = await claimJob(app, queue);
   const { sql } = app.database;
@@ -70,7 +70,7 @@ export async function dieAfterUndo(app: AppHarness, queue: string): Promise<stri
 }
 
 /** The signals that a job has got, by name. */
-export async function signalsOf(app: AppHarness, id: string): Promise<unknown[]> {
+export async function signalsOf(app: TestApp, id: string): Promise<unknown[]> {
   const text = 'select name, payload from leasehold.signals where job_id = $1 order by name';
   return (await app.database.pool.query<object>(text, [id])).rows;
 }

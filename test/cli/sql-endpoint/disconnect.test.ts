@@ -1,10 +1,10 @@
 import { afterAll, beforeAll, beforeEach, describe, expect, test } from 'vitest';
 import type pg from 'pg';
-import { createTestDatabase, type TestDatabase } from '../../support/database.ts';
+import { createTestDatabase, type OwnDatabase } from '../../support/database.ts';
 import { failureOf } from './support/failure-of.ts';
 import { officialDriver, type OfficialDriver } from './support/official-driver.ts';
 
-let db: TestDatabase;
+let db: OwnDatabase;
 let driver: OfficialDriver;
 beforeAll(async () => {
   db = await createTestDatabase();

@@ -1,8 +1,8 @@
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
-import { createTestDatabase, type TestDatabase } from '../../support/database.ts';
+import { createTestDatabase, type OwnDatabase } from '../../support/database.ts';
 import { officialDriver, type OfficialDriver } from './support/official-driver.ts';
 
-let db: TestDatabase;
+let db: OwnDatabase;
 let driver: OfficialDriver;
 beforeAll(async () => {
   db = await createTestDatabase();

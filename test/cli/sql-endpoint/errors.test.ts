@@ -4,11 +4,11 @@ import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 
 import { startSqlEndpoint } from '../../support/sql-endpoint.ts';
 import { createTestDatabase } from '../../support/database.ts';
-import type { TestDatabase } from '../../support/database.ts';
+import type { OwnDatabase } from '../../support/database.ts';
 import { officialDriver } from './support/official-driver.ts';
 import type { OfficialDriver } from './support/official-driver.ts';
 
-let db: TestDatabase;
+let db: OwnDatabase;
 let driver: OfficialDriver;
 beforeAll(async () => {
   db = await createTestDatabase();

@@ -6,7 +6,7 @@ import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 
 import { RESET_SESSION } from '../../../infra/dev/sql-endpoint/statements.ts';
 import { createTestDatabase } from '../../support/database.ts';
-import type { TestDatabase } from '../../support/database.ts';
+import type { OwnDatabase } from '../../support/database.ts';
 import { poolerBinary, startPooler } from '../../support/pooler.ts';
 import type { Pooler } from '../../support/pooler.ts';
 import { testServer } from '../../support/server.ts';
@@ -23,13 +23,13 @@ test('the session reset has no statement that fails in a list or breaks a pooler
 const binary = poolerBinary();
 
 describe.runIf(binary !== undefined)('behind PgBouncer', () => {
-  let db: TestDatabase;
+  let db: OwnDatabase;
   let pooler: Pooler;
   let driver: OfficialDriver;
   let sql: OfficialDriver['sql'];
   beforeAll(async () => {
     db = await createTestDatabase();
-    pooler = await startPooler(binary ?? '', testServer());
+    pooler = await startPooler(binary ?? '', await testServer());
     const url = new URL(db.pgUrl);
     url.port = String(pooler.port);
     driver = await officialDriver({ pgUrl: url.href });

@@ -2,11 +2,11 @@ import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 
 import { RESET_SESSION } from '../../../infra/dev/sql-endpoint/statements.ts';
 import { createTestDatabase } from '../../support/database.ts';
-import type { TestDatabase } from '../../support/database.ts';
+import type { OwnDatabase } from '../../support/database.ts';
 import { officialDriver } from './support/official-driver.ts';
 import type { OfficialDriver } from './support/official-driver.ts';
 
-let db: TestDatabase;
+let db: OwnDatabase;
 let driver: OfficialDriver;
 beforeAll(async () => {
   db = await createTestDatabase();

@@ -1,9 +1,9 @@
 import { neon } from '@neondatabase/serverless';
 import { afterAll, beforeAll, beforeEach, describe, expect, test } from 'vitest';
-import { createTestDatabase, type TestDatabase } from '../../support/database.ts';
+import { createTestDatabase, type OwnDatabase } from '../../support/database.ts';
 import { officialDriver, type OfficialDriver } from './support/official-driver.ts';
 
-let db: TestDatabase;
+let db: OwnDatabase;
 let driver: OfficialDriver;
 beforeAll(async () => {
   db = await createTestDatabase();

@@ -3,7 +3,7 @@ import type { Browser } from 'playwright-core';
 import { afterAll, beforeAll, expect, test } from 'vitest';
 
 import { SCOPES } from '../../../shared/lib/names.ts';
-import { signToken } from '../../support/app-harness.ts';
+import { signToken } from '../../support/app.ts';
 import { newPerson, signOut } from './support/dashboard-harness.ts';
 import { launchChromium, withBrowser } from './support/chromium.ts';
 import { createMountedApp } from './support/mounted-app.ts';

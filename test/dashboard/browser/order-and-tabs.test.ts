@@ -3,7 +3,7 @@ import type { Browser, Page } from 'playwright-core';
 import { afterAll, beforeAll, expect, test } from 'vitest';
 
 import { SCOPES } from '../../../shared/lib/names.ts';
-import { signToken } from '../../support/app-harness.ts';
+import { signToken } from '../../support/app.ts';
 import { newPerson } from './support/dashboard-harness.ts';
 import { launchChromium, withBrowser } from './support/chromium.ts';
 import { createMountedApp, type MountedApp } from './support/mounted-app.ts';

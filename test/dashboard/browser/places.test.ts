@@ -8,7 +8,7 @@ import { afterAll, beforeAll, expect, onTestFinished, test } from 'vitest';
 import { declare } from '../../engine/schedules/support/declare.ts';
 import { defineJob } from '../../../shared/handlers/define-job.ts';
 import { SCOPES } from '../../../shared/lib/names.ts';
-import { signToken } from '../../support/app-harness.ts';
+import { signToken } from '../../support/app.ts';
 import { startLoopbackServer } from '../../support/loopback-server.ts';
 import { newPerson, signOut } from './support/dashboard-harness.ts';
 import { launchChromium, withBrowser } from './support/chromium.ts';

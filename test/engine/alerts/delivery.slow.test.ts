@@ -11,15 +11,15 @@ import { createIdlePlatform } from '../../../functions/app/resident.ts';
 import { wake } from '../../../shared/dispatch/dispatcher.ts';
 import type { Platform } from '../../../shared/dispatch/platform.ts';
 import { runTask } from '../../../shared/dispatch/tasks.ts';
-import { LEASEHOLD_AUTH_SECRET, signToken } from '../../support/app-harness.ts';
+import { LEASEHOLD_AUTH_SECRET, signToken } from '../../support/app.ts';
 import { claimJob } from '../../support/sql/lease-core.ts';
 import { advanceClock, shareClock } from '../../support/clock.ts';
 import { createTestDatabase } from '../../support/database.ts';
-import type { TestDatabase } from '../../support/database.ts';
+import type { OwnDatabase } from '../../support/database.ts';
 import { createFunctionApp } from '../../support/function-app.ts';
 import { RecordingLog } from '../../support/recording-log.ts';
 
-let db: TestDatabase;
+let db: OwnDatabase;
 let told: string[];
 beforeEach(async () => {
   vi.stubEnv('LEASEHOLD_AUTH_SECRET', LEASEHOLD_AUTH_SECRET);

@@ -7,7 +7,7 @@ import type { Alert, Job, JobContext } from '../../../functions/package/index.ts
 import { leasehold } from '../../../functions/package/node.ts';
 import { relay } from '../../../functions/package/relay.ts';
 import { PROBLEM_KINDS } from '../../../shared/health/problems.ts';
-import { LEASEHOLD_AUTH_SECRET } from '../../support/app-harness.ts';
+import { LEASEHOLD_AUTH_SECRET } from '../../support/app.ts';
 import { advanceClock } from '../../support/clock.ts';
 import { startLoopbackServer } from '../../support/loopback-server.ts';
 import { launchChromium, withBrowser } from '../../dashboard/browser/support/chromium.ts';

@@ -1,5 +1,5 @@
 /** Which reports of problems become jobs. The reports are made up, so that they can flap, overlap and come late. */
-import { afterAll, beforeEach, expect, onTestFinished, test } from 'vitest';
+import { beforeEach, expect, onTestFinished, test } from 'vitest';
 
 import { toAlert } from '../../../shared/alerts/alerts.ts';
 import { callRow } from '../../../shared/database/call-sql.ts';
@@ -7,10 +7,9 @@ import { defineJob } from '../../../shared/handlers/define-job.ts';
 import { createRegistry } from '../../../shared/handlers/registry.ts';
 import { PROBLEM_KINDS } from '../../../shared/health/problems.ts';
 import { parseConfig } from '../../../shared/lib/config.ts';
-import { createTestDatabase } from '../../support/database.ts';
+import { useDatabase } from '../../support/fixture.ts';
 
-const db = await createTestDatabase();
-afterAll(() => db.drop());
+const db = await useDatabase();
 beforeEach(() =>
   db.pool.query(
     `delete from leasehold.alerts; delete from leasehold.maintenance where kind = 'run'; delete from leasehold.job_state`,

@@ -2,10 +2,9 @@
 import { afterAll, afterEach, beforeAll, beforeEach, describe, expect, test } from 'vitest';
 
 import { freePort } from '../../../infra/dev/processes.ts';
+import { useDatabase } from '../../support/fixture.ts';
 import { startSqlEndpoint } from '../../support/sql-endpoint.ts';
 import { createNeonSql } from '../../../shared/database/neon.ts';
-import { createTestDatabase } from '../../support/database.ts';
-import type { TestDatabase } from '../../support/database.ts';
 import { createHttpSql } from '../../support/http-sql.ts';
 import type { HttpSql } from '../../support/http-sql.ts';
 import { NODE_PORTS } from '../../support/node-ports.ts';
@@ -18,21 +17,18 @@ const ports = {
   log: { info: record, warn: record, error: record },
 };
 
-let db: TestDatabase;
 let http: HttpSql;
+const db = await useDatabase();
 beforeAll(async () => {
-  db = await createTestDatabase();
   http = await createHttpSql(db, { ports });
   await db.pool.query('create table public.marks (id int primary key)');
 });
 beforeEach(async () => {
   events.length = 0;
-  await db.pool.query('truncate public.marks');
 });
 afterEach(() => http.endpoint.faults.clear());
 afterAll(async () => {
   await http.close();
-  await db.drop();
 });
 
 /** Safe to repeat: it leaves the same row, however often it runs. */

@@ -6,15 +6,16 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { TLSSocket } from 'node:tls';
 import pg from 'pg';
-import { afterAll, describe, expect, onTestFinished, test } from 'vitest';
+import { describe, expect, onTestFinished, test } from 'vitest';
 import { z } from 'zod';
 
 import { defineJob } from '../../../functions/package/index.ts';
 import { leasehold } from '../../../functions/package/node.ts';
 import { migrationsFolder } from '../../../functions/platforms/node/migrations/folder.ts';
 import { readRoutines } from '../../../functions/platforms/node/migrations/routines.ts';
+import { useApp } from '../../support/app.ts';
 import { askDoctor } from '../../support/ask-doctor.ts';
-import { createCliHarness } from '../../support/cli-harness.ts';
+import { withCli } from '../../support/with-cli.ts';
 import { toPublishArgs } from '../outbox/support/outbox.ts';
 import { RecordingLog } from '../../support/recording-log.ts';
 
@@ -28,9 +29,8 @@ const mails = defineJob({
     return payload;
   },
 });
-const cli = await createCliHarness();
+const cli = await withCli(await useApp());
 const db = cli.app.database;
-afterAll(() => cli.close());
 
 function urlWith(parts: Partial<URL>, query: Record<string, string> = {}): string {
   const url = Object.assign(new URL(db.pgUrl), parts);

@@ -3,8 +3,7 @@ import { neon, neonConfig } from '@neondatabase/serverless';
 import { afterAll, afterEach, beforeAll, describe, expect, test, vi } from 'vitest';
 
 import { createNeonSql, useLocalEndpoint } from '../../../shared/database/neon.ts';
-import { createTestDatabase } from '../../support/database.ts';
-import type { TestDatabase } from '../../support/database.ts';
+import { useDatabase } from '../../support/fixture.ts';
 import { createHttpSql } from '../../support/http-sql.ts';
 import type { HttpSql } from '../../support/http-sql.ts';
 import { NODE_PORTS } from '../../support/node-ports.ts';
@@ -13,10 +12,9 @@ import { CONNECTION_STRING, rowsAnswer } from './support/fake-answers.ts';
 const ORIGINAL = neonConfig.fetchEndpoint;
 const OF_THE_APP = (host: string): string => `https://proxy.example/${host}`;
 
-let db: TestDatabase;
 let http: HttpSql;
+const db = await useDatabase();
 beforeAll(async () => {
-  db = await createTestDatabase();
   http = await createHttpSql(db);
 });
 afterEach(() => {
@@ -25,7 +23,6 @@ afterEach(() => {
 });
 afterAll(async () => {
   await http.close();
-  await db.drop();
 });
 
 /** Where the driver sends a statement of the app for this database. */

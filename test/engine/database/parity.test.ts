@@ -17,11 +17,11 @@ import type { JsonValue } from '../../../shared/lib/json.ts';
 import type { Sql, SqlValue } from '../../../shared/lib/ports.ts';
 import { tryClaim } from '../../support/sql/lease-core.ts';
 import { createTestDatabase } from '../../support/database.ts';
-import type { TestDatabase } from '../../support/database.ts';
+import type { OwnDatabase } from '../../support/database.ts';
 import { createHttpSql } from '../../support/http-sql.ts';
 import type { HttpSql } from '../../support/http-sql.ts';
 
-let db: TestDatabase;
+let db: OwnDatabase;
 let http: HttpSql;
 beforeAll(async () => {
   vi.stubEnv('TZ', 'America/New_York');

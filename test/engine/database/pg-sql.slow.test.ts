@@ -2,24 +2,19 @@
 import { once } from 'node:events';
 import net from 'node:net';
 import pg from 'pg';
-import { afterAll, afterEach, beforeAll, describe, expect, test } from 'vitest';
+import { afterEach, describe, expect, test } from 'vitest';
 
 import { createPgSql } from '../../../functions/platforms/node/pg.ts';
 import type { Sql } from '../../../shared/lib/ports.ts';
-import { createTestDatabase } from '../../support/database.ts';
-import type { TestDatabase } from '../../support/database.ts';
+import { useDatabase } from '../../support/fixture.ts';
 import { NODE_PORTS } from '../../support/node-ports.ts';
 import { neonPool } from '../transaction/support/drivers.ts';
 
 const PORTS = { ...NODE_PORTS, random: { next: () => 0 } }; // no pauses
 
-let db: TestDatabase;
 let pool: pg.Pool;
 let sql: Sql;
-beforeAll(async () => {
-  db = await createTestDatabase();
-});
-afterAll(() => db.drop());
+const db = await useDatabase();
 afterEach(() => pool.end());
 
 /** A pool as an app creates it, without a listener for errors. */

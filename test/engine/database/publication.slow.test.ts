@@ -5,7 +5,7 @@ import { z } from 'zod';
 import { defineJob } from '../../../functions/package/index.ts';
 import { leasehold } from '../../../functions/package/node.ts';
 import { advanceClock } from '../../support/clock.ts';
-import { createTestDatabase, type TestDatabase } from '../../support/database.ts';
+import { createTestDatabase, type OwnDatabase } from '../../support/database.ts';
 import { RecordingLog } from '../../support/recording-log.ts';
 
 const POLLING = { timeout: 20_000 };
@@ -19,7 +19,7 @@ const parent = defineJob({
   },
 });
 
-let db: TestDatabase;
+let db: OwnDatabase;
 beforeEach(async () => {
   db = await createTestDatabase({ clock: 'running' });
   return () => db.drop();

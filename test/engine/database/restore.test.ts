@@ -12,11 +12,11 @@ import { startPostgres } from '../../../infra/dev/postgres.ts';
 import type { Postgres } from '../../../infra/dev/postgres.ts';
 import { migrate } from '../../../infra/migrate.ts';
 import { readRoutines } from '../../../functions/platforms/node/migrations/routines.ts';
-import { createTestDatabase } from '../../support/database.ts';
+import { useDatabase } from '../../support/fixture.ts';
 import { waitForStableLog } from '../../support/stable-log.ts';
 
 const POLLING = { timeout: 20_000 };
-const old = await createTestDatabase();
+const old = await useDatabase();
 const folder = mkdtempSync(join(tmpdir(), `leasehold-test-${process.pid}-`));
 let server: Postgres;
 let moved: pg.Pool;

@@ -1,16 +1,16 @@
 import pg from 'pg';
 import { uuidv7 } from 'uuidv7';
-import { afterAll, expect, onTestFinished, test } from 'vitest';
+import { expect, onTestFinished, test } from 'vitest';
 
 import { createPgSql, PREPARE_AFTER } from '../../../functions/platforms/node/pg.ts';
 import { tryClaim } from '../../support/sql/lease-core.ts';
-import { createTestDatabase } from '../../support/database.ts';
+import { useDatabase } from '../../support/fixture.ts';
 import { NODE_PORTS } from '../../support/node-ports.ts';
-import { testServer } from '../../support/server.ts';
+import { poolerBinary } from '../../support/pooler.ts';
+import { testPooler } from '../../support/server.ts';
 
-const db = await createTestDatabase();
-afterAll(() => db.drop());
-const pooler = testServer().pooler;
+const db = await useDatabase();
+const pooler = poolerBinary() === undefined ? undefined : await testPooler();
 
 /** Opens one connection, and claims on it until it would prepare the claim. */
 async function busyConnection(connectionString: string) {

@@ -1,5 +1,5 @@
 /** Most tests rely on the test clock, so it has its own. */
-import { afterAll, expect, test } from 'vitest';
+import { expect, test } from 'vitest';
 
 import { callSql } from '../../../shared/database/call-sql.ts';
 import { addBatch, addJob, claimJob, newJob } from '../../support/sql/lease-core.ts';
@@ -11,10 +11,9 @@ import {
   resumeClock,
   setRandom,
 } from '../../support/clock.ts';
-import { createTestDatabase } from '../../support/database.ts';
+import { useDatabase } from '../../support/fixture.ts';
 
-const db = await createTestDatabase();
-afterAll(() => db.drop());
+const db = await useDatabase();
 
 async function select<Value>(expression: string): Promise<Value | undefined> {
   return (await db.pool.query<{ value: Value }>(`select ${expression} as value`)).rows[0]?.value;

@@ -7,12 +7,12 @@ import { enqueue } from '../../../shared/jobs/enqueue.ts';
 import type { Job, JobSearchPage } from '../../../shared/jobs/schemas.ts';
 import { tryClaim } from '../../support/sql/lease-core.ts';
 import { createTestDatabase } from '../../support/database.ts';
-import type { TestDatabase } from '../../support/database.ts';
+import type { OwnDatabase } from '../../support/database.ts';
 import { createHttpSql } from '../../support/http-sql.ts';
 import type { HttpSql } from '../../support/http-sql.ts';
 
 const ROLE = `kolkata_${randomBytes(4).toString('hex')}`;
-let db: TestDatabase;
+let db: OwnDatabase;
 /** Connects as a role whose sessions use the time zone of Kolkata (UTC+5:30). */
 let kolkata: HttpSql;
 let utc: HttpSql;

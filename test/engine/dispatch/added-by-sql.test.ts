@@ -10,7 +10,7 @@ import { createJobs } from '../../../functions/app/jobs.ts';
 import { createClient } from '../../../shared/client/client.ts';
 import type { Client } from '../../../shared/client/client.ts';
 import { defineJob } from '../../../shared/handlers/define-job.ts';
-import { signToken } from '../../support/app-harness.ts';
+import { signToken } from '../../support/app.ts';
 import { startLoopbackServer } from '../../support/loopback-server.ts';
 import { createWakeWorld } from './support/wake-world.ts';
 import type { WakeWorld } from './support/wake-world.ts';

@@ -1,6 +1,6 @@
 /** What the dispatcher and producers launch, with a real database and a platform that only records. */
 import { readFileSync } from 'node:fs';
-import { afterAll, beforeEach, describe, expect, test } from 'vitest';
+import { beforeEach, describe, expect, test } from 'vitest';
 
 import { defineJob } from '../../../functions/package/index.ts';
 import { describeRoutines, ROUTINES_FILE } from '../../../infra/generate/routines.ts';
@@ -14,24 +14,19 @@ import { runTask } from '../../../shared/dispatch/tasks.ts';
 import { MAX_POKED_WORKERS, MAX_POKES_PER_COMMIT } from '../../../shared/lib/limits.ts';
 import type { Sql } from '../../../shared/lib/ports.ts';
 import { webIds, webTimer } from '../../../shared/lib/web-ports.ts';
-import { createAppHarness } from '../../support/app-harness.ts';
-import { advanceClock, advanceClockTo, shareClock } from '../../support/clock.ts';
+import { useApp } from '../../support/app.ts';
+import { advanceClock, advanceClockTo } from '../../support/clock.ts';
 
 const SLOTS = 8;
 const jobs = [
   ...['a', 'b'].map((type) => defineJob({ type, run: () => undefined })),
   defineJob({ type: 'batched', batchSize: 10, runBatch: () => undefined }),
 ];
-const app = await createAppHarness({ jobs, maxConcurrency: SLOTS });
+const app = await useApp({ clock: 'shared', jobs, maxConcurrency: SLOTS });
 const { pool, sql } = app.database;
-await shareClock(pool);
-afterAll(() => app.close());
 beforeEach(async () => {
-  await app.backgroundDone();
   await pool.query(`delete from leasehold.job_state; delete from leasehold.launches; delete from leasehold.maintenance where kind = 'dispatcher';
     delete from leasehold.rate_starts; update leasehold.queues set weight = 1, concurrency = null, rate_limit_jobs = null`);
-  app.launched.length = 0;
-  app.wakes.length = 0;
   Object.assign(app.deps().dispatcher, createDispatchState().dispatcher);
 });
 

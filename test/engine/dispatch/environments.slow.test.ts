@@ -7,15 +7,16 @@ import { defineJob } from '../../../functions/package/index.ts';
 import { leasehold } from '../../../functions/package/node.ts';
 import { relay } from '../../../functions/package/relay.ts';
 import { signingKey } from '../../../infra/dev/secrets.ts';
+import { useApp } from '../../support/app.ts';
 import { askDoctor } from '../../support/ask-doctor.ts';
-import { createCliHarness } from '../../support/cli-harness.ts';
+import { withCli } from '../../support/with-cli.ts';
 import { createTestDatabase } from '../../support/database.ts';
 import { startLoopbackServer } from '../../support/loopback-server.ts';
 import { RecordingLog } from '../../support/recording-log.ts';
 
 const POLLING = { timeout: 20_000 };
 
-const cli = await createCliHarness();
+const cli = await withCli(await useApp());
 const receiver = await startLoopbackServer();
 /** Production's database with work of every kind. The tests use copies of it. */
 const original = await createTestDatabase({ clock: 'running' });

@@ -1,20 +1,19 @@
 /** Each change that makes work due, or due sooner, sets the wake-up timer after its commit. */
-import { afterAll, beforeAll, beforeEach, describe, expect, test, vi } from 'vitest';
+import { beforeAll, beforeEach, describe, expect, test, vi } from 'vitest';
 import { z } from 'zod';
 
 import { afterCommit } from '../../../shared/dispatch/wake-ups.ts';
 import { defineJob } from '../../../shared/handlers/define-job.ts';
 import { Snooze, TransientError } from '../../../shared/jobs/errors.ts';
-import { createAppHarness } from '../../support/app-harness.ts';
-import type { AppHarness } from '../../support/app-harness.ts';
+import { useApp } from '../../support/app.ts';
+import type { TestApp } from '../../support/app.ts';
 import { addJob, claimJob, report } from '../../api/support/pull.ts';
-import { shareClock } from '../../support/clock.ts';
 
 const MINE = 'mine';
 const LEASE_SECONDS = 30;
 const SLACK_SECONDS = 3;
 
-let app: AppHarness;
+let app: TestApp;
 /** What the handler does next. */
 let run: () => unknown;
 beforeAll(async () => {
@@ -24,12 +23,9 @@ beforeAll(async () => {
     schema: z.unknown(),
     run: () => run(),
   });
-  app = await createAppHarness({ jobs: [handler] });
-  await shareClock(app.database.pool);
+  app = await useApp({ clock: 'shared', jobs: [handler] });
 });
-afterAll(() => app.close());
 beforeEach(async () => {
-  await app.database.pool.query('truncate leasehold.job_state, leasehold.queues');
   run = () => undefined;
   await forget();
 });

@@ -4,7 +4,7 @@ import { describe, expect, test } from 'vitest';
 import { dispatch } from '../../../shared/dispatch/dispatcher.ts';
 import type { Timer } from '../../../shared/lib/ports.ts';
 import { webTimer } from '../../../shared/lib/web-ports.ts';
-import type { Overrides } from '../../support/app-harness.ts';
+import type { Overrides } from '../../support/app.ts';
 import { advanceClock } from '../../support/clock.ts';
 import { createLab } from './support/lab.ts';
 

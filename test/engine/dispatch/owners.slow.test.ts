@@ -1,5 +1,5 @@
 /** Apps that share a database: who runs a job type, and what a deploy says about work that it can't do. */
-import { afterAll, beforeEach, describe, expect, onTestFinished, test } from 'vitest';
+import { beforeEach, describe, expect, onTestFinished, test } from 'vitest';
 
 import { defineJob } from '../../../functions/package/index.ts';
 import type { Job } from '../../../functions/package/index.ts';
@@ -7,12 +7,11 @@ import { leasehold } from '../../../functions/package/node.ts';
 import type { NodeOptions } from '../../../functions/package/node.ts';
 import { readProblems } from '../../../shared/health/problems.ts';
 import { advanceClock, NO_GRACE } from '../../support/clock.ts';
-import { createTestDatabase } from '../../support/database.ts';
+import { useDatabase } from '../../support/fixture.ts';
 import { createFunctionApp } from '../../support/function-app.ts';
 
-const db = await createTestDatabase();
+const db = await useDatabase();
 const { pool, sql } = db;
-afterAll(() => db.drop());
 let ran: string[];
 let warnings: Record<string, unknown>[];
 beforeEach(async () => {

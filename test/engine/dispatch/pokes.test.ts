@@ -7,7 +7,7 @@ import { runTask } from '../../../shared/dispatch/tasks.ts';
 import { defineJob } from '../../../shared/handlers/define-job.ts';
 import { createRegistry } from '../../../shared/handlers/registry.ts';
 import { MAX_POKED_WORKERS, MAX_POKES_PER_COMMIT } from '../../../shared/lib/limits.ts';
-import type { Overrides } from '../../support/app-harness.ts';
+import type { Overrides } from '../../support/app.ts';
 import { BATCH_SIZE, createLab, MAX_CONCURRENCY } from './support/lab.ts';
 
 const lab = await createLab();

@@ -1,5 +1,5 @@
 /** `leasehold.wake_successors` and its callers. No dispatcher runs here, so a job starts only if the one before it hands over. */
-import { afterAll, beforeEach, expect, test } from 'vitest';
+import { beforeEach, expect, test } from 'vitest';
 
 import { defineJob, PermanentError, unchecked } from '../../../functions/package/index.ts';
 import type { JobContext } from '../../../functions/package/index.ts';
@@ -8,13 +8,13 @@ import { createLoop } from '../../../shared/dispatch/loop.ts';
 import { runTask } from '../../../shared/dispatch/tasks.ts';
 import { afterCommit } from '../../../shared/dispatch/wake-ups.ts';
 import type { Sql } from '../../../shared/lib/ports.ts';
-import { createAppHarness } from '../../support/app-harness.ts';
+import { useApp } from '../../support/app.ts';
 
 let run: (ctx: JobContext) => unknown;
 let runChild: () => unknown;
 const parent = defineJob({ type: 'parent', schema: unchecked(), run: (_, ctx) => run(ctx) });
 const child = defineJob({ type: 'child', run: () => runChild() });
-const app = await createAppHarness({ jobs: [parent, child] });
+const app = await useApp({ jobs: [parent, child] });
 const { pool } = app.database;
 let statements: string[];
 let failing: string | undefined;
@@ -26,9 +26,7 @@ const sql: Sql = {
   },
 };
 
-afterAll(() => app.close());
 beforeEach(async () => {
-  await pool.query('truncate leasehold.job_state, leasehold.queues, leasehold.parents_to_wake');
   run = (ctx) => ctx.call('call', child);
   runChild = () => undefined;
   failing = undefined;

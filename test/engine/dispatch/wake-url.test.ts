@@ -2,10 +2,10 @@
 import type { ServerResponse } from 'node:http';
 import { json } from 'node:stream/consumers';
 import { jwtVerify } from 'jose';
-import { afterAll, afterEach, expect, onTestFinished, test, vi } from 'vitest';
+import { afterEach, expect, onTestFinished, test, vi } from 'vitest';
 import { defineJob } from '../../../functions/package/index.ts';
 import { leasehold } from '../../../functions/package/node.ts';
-import { createTestDatabase } from '../../support/database.ts';
+import { useDatabase } from '../../support/fixture.ts';
 import { startLoopbackServer } from '../../support/loopback-server.ts';
 import { RecordingLog } from '../../support/recording-log.ts';
 
@@ -14,8 +14,7 @@ const POLLING = { timeout: 20_000 };
 const mail = defineJob({ type: 'mail' });
 const report = defineJob({ type: 'report' });
 
-const db = await createTestDatabase({ clock: 'running' });
-afterAll(() => db.drop());
+const db = await useDatabase({ clock: 'running' });
 afterEach(() => vi.unstubAllEnvs());
 
 /** A web process, and the requests that it has sent. The test responds to each. */

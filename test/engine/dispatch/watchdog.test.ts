@@ -7,7 +7,7 @@ import { runTask } from '../../../shared/dispatch/tasks.ts';
 import { defineJob } from '../../../shared/handlers/define-job.ts';
 import { createRegistry } from '../../../shared/handlers/registry.ts';
 import type { Sql } from '../../../shared/lib/ports.ts';
-import type { Overrides } from '../../support/app-harness.ts';
+import type { Overrides } from '../../support/app.ts';
 import { createLab } from './support/lab.ts';
 
 const lab = await createLab();

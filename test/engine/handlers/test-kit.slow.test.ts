@@ -1,7 +1,7 @@
 /** The test kit against Postgres: the same handler must end in the same way, and add the same jobs. */
 import { setTimeout } from 'node:timers/promises';
 import fc from 'fast-check';
-import { afterAll, describe, expect, onTestFinished, test, vi } from 'vitest';
+import { describe, expect, onTestFinished, test, vi } from 'vitest';
 import { z } from 'zod';
 
 import {
@@ -14,12 +14,11 @@ import type { EnqueueOptions, JobContext, Middleware } from '../../../functions/
 import { leasehold } from '../../../functions/package/node.ts';
 import { clearJobs, rehearse, runOnce } from '../../../functions/package/testing.ts';
 import * as limits from '../../../shared/lib/limits.ts';
-import { createTestDatabase } from '../../support/database.ts';
+import { useDatabase } from '../../support/fixture.ts';
 import { RecordingLog } from '../../support/recording-log.ts';
 import type { Script } from '../../support/steps-harness.ts';
 
-const db = await createTestDatabase();
-afterAll(() => db.drop());
+const db = await useDatabase();
 
 const mail = defineJob({ type: 'mail', schema: z.unknown() });
 const paid = defineEvent({ type: 'paid', schema: z.unknown() });

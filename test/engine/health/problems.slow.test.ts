@@ -1,4 +1,4 @@
-import { afterAll, beforeEach, describe, expect, test } from 'vitest';
+import { beforeEach, describe, expect, test } from 'vitest';
 
 import { callRow, callSql, callValue } from '../../../shared/database/call-sql.ts';
 import type { NewJob } from '../../../shared/jobs/options.ts';
@@ -23,11 +23,10 @@ import type { Lease } from '../../support/sql/lease-core.ts';
 import { pagesOf } from '../../support/sql/plan-rules.ts';
 import { callStep } from '../../support/sql/step-calls.ts';
 import { advanceAllClocks, advanceClockTo } from '../../support/clock.ts';
-import { createTestDatabase } from '../../support/database.ts';
+import { useDatabase } from '../../support/fixture.ts';
 import { waitForStableLog } from '../../support/stable-log.ts';
 
-const db = await createTestDatabase();
-afterAll(() => db.drop());
+const db = await useDatabase();
 
 const error = { code: 'refused', message: 'no' };
 let queues = 0;

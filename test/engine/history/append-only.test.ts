@@ -1,22 +1,20 @@
 /** The event log is evidence. Even its owner cannot change it. */
-import { afterAll, beforeAll, describe, expect, test } from 'vitest';
+import { beforeAll, describe, expect, test } from 'vitest';
 
 import { callRow, callValue } from '../../../shared/database/call-sql.ts';
 import { addJob, claimJob, eventTypes } from '../../support/sql/lease-core.ts';
-import { createTestDatabase, userWith } from '../../support/database.ts';
-import type { TestDatabase } from '../../support/database.ts';
+import { userWith } from '../../support/database.ts';
+import { useDatabase } from '../../support/fixture.ts';
 
-let db: TestDatabase;
 let jobId: string;
 
 const LOGS = ['leasehold.job_events', 'leasehold.queue_events'];
+const db = await useDatabase();
 beforeAll(async () => {
-  db = await createTestDatabase();
   jobId = await addJob(db.sql, { queue: 'kept' });
   await claimJob(db.sql, 'kept');
   await callValue(db.sql, 'set_queue_paused', { queue: 'kept', paused: true, actor: 'maria' });
 });
-afterAll(() => db.drop());
 
 const ROLES = [
   'producer',

@@ -1,6 +1,6 @@
 /** The dashboard at a past time. It must show what the dashboard showed at that time. */
 import { uuidv7 } from 'uuidv7';
-import { afterAll, beforeAll, describe, expect, test } from 'vitest';
+import { beforeAll, describe, expect, test } from 'vitest';
 
 import { callRow, callSql, callValue } from '../../../shared/database/call-sql.ts';
 import type { PastDashboard } from '../../../shared/api/history.ts';
@@ -10,17 +10,14 @@ import { fillQueue } from '../../support/sql/backlog.ts';
 import { addJob, claimJob, makeDue, tryClaimAsPerson } from '../../support/sql/lease-core.ts';
 import type { ClaimedJob, Lease } from '../../support/sql/lease-core.ts';
 import { advanceClock, advanceClockTo, shareClock } from '../../support/clock.ts';
-import { createTestDatabase } from '../../support/database.ts';
-import type { TestDatabase } from '../../support/database.ts';
+import { useDatabase } from '../../support/fixture.ts';
 
 type PastJob = PastDashboard['jobs'][number];
 
-let db: TestDatabase;
+const db = await useDatabase();
 beforeAll(async () => {
-  db = await createTestDatabase();
   await shareClock(db.pool);
 });
-afterAll(() => db.drop());
 
 const QUEUE = 'past';
 const AGENT = 'agent';

@@ -1,6 +1,6 @@
 /** What an open dashboard costs the database in a server process. */
 import { Client } from 'pg';
-import { afterAll, expect, onTestFinished, test, vi } from 'vitest';
+import { expect, onTestFinished, test, vi } from 'vitest';
 import { z } from 'zod';
 
 import { leasehold } from '../../../functions/package/node.ts';
@@ -9,14 +9,13 @@ import { readPoll } from '../../../shared/dispatch/poll.ts';
 import { defineJob } from '../../../shared/handlers/define-job.ts';
 import { FEED_PACE_MS } from '../../../shared/lib/limits.ts';
 import { view } from './support/viewer.ts';
-import { createTestDatabase } from '../../support/database.ts';
+import { useDatabase } from '../../support/fixture.ts';
 import { waitForStableLog } from '../../support/stable-log.ts';
 import { RecordingLog } from '../../support/recording-log.ts';
 
 const POLL_MS = 100;
 const sendMail = defineJob({ type: 'mail.send', schema: z.null(), run: () => undefined });
-const db = await createTestDatabase({ clock: 'running' });
-afterAll(() => db.drop());
+const db = await useDatabase({ clock: 'running' });
 
 function newProcess(): NodeJobs {
   return leasehold({

@@ -1,7 +1,7 @@
 /** Reads of the event log. They never skip a late commit, never block a writer, and never scan the history. */
 import type pg from 'pg';
 import { uuidv7 } from 'uuidv7';
-import { afterAll, afterEach, beforeAll, describe, expect, test } from 'vitest';
+import { afterEach, describe, expect, test } from 'vitest';
 
 import { callValue } from '../../../shared/database/call-sql.ts';
 import type { JobHistory, LogEventPage } from '../../../shared/api/history.ts';
@@ -9,14 +9,9 @@ import type { LogEvent } from '../../../shared/history/schemas.ts';
 import { readChanges } from '../../../shared/history/feed.ts';
 import type { LogChangesPage, LogPosition } from '../../../shared/history/feed.ts';
 import { addJob, claimJob } from '../../support/sql/lease-core.ts';
-import { createTestDatabase } from '../../support/database.ts';
-import type { TestDatabase } from '../../support/database.ts';
+import { useDatabase } from '../../support/fixture.ts';
 
-let db: TestDatabase;
-beforeAll(async () => {
-  db = await createTestDatabase();
-});
-afterAll(() => db.drop());
+const db = await useDatabase();
 
 /** Functions that end the open transactions. */
 const open = new Set<(how: 'rollback') => Promise<void>>();

@@ -5,13 +5,13 @@ import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 import { callValue } from '../../../shared/database/call-sql.ts';
 import type { LogEventPage } from '../../../shared/api/history.ts';
 import type { LogEvent } from '../../../shared/history/schemas.ts';
-import { createAppHarness } from '../../support/app-harness.ts';
+import { useApp } from '../../support/app.ts';
 import { addJob, claimJob } from '../../support/sql/lease-core.ts';
 import { createTestDatabase } from '../../support/database.ts';
-import type { TestDatabase } from '../../support/database.ts';
+import type { OwnDatabase } from '../../support/database.ts';
 import { waitForStableLog } from '../../support/stable-log.ts';
 
-let db: TestDatabase;
+let db: OwnDatabase;
 beforeAll(async () => {
   db = await createTestDatabase();
 });
@@ -168,7 +168,7 @@ describe('leasehold.job_events_before', () => {
 });
 
 test('GET /v1/events with order=newest returns the newest events first, only for the queues of the token', async () => {
-  const app = await createAppHarness();
+  const app = await useApp();
   try {
     const job = { queue: 'mine', type: 't', payload: 1 };
     await app.call('POST', '/v1/jobs', { body: job });
@@ -200,6 +200,5 @@ test('GET /v1/events with order=newest returns the newest events first, only for
       detail: expect.stringContaining('order') as unknown,
     });
   } finally {
-    await app.close();
   }
 });

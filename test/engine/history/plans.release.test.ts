@@ -4,9 +4,9 @@ import { afterAll, beforeAll, expect, test } from 'vitest';
 
 import { buffers, nodes, runExplained } from '../../support/sql/explained.ts';
 import { createTestDatabase } from '../../support/database.ts';
-import type { TestDatabase } from '../../support/database.ts';
+import type { OwnDatabase } from '../../support/database.ts';
 
-let db: TestDatabase;
+let db: OwnDatabase;
 let client: pg.PoolClient;
 beforeAll(async () => {
   db = await createTestDatabase({ clock: 'real' });

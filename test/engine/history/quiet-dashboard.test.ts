@@ -1,17 +1,16 @@
 /** The dashboard's stream against the feeds of Lambda, which must poll. */
-import { afterAll, expect, onTestFinished, test, vi } from 'vitest';
+import { expect, onTestFinished, test, vi } from 'vitest';
 
 import { QUIET_MS, SharedStream } from '../../../functions/dashboard/client/live-stream.ts';
 import { createApp } from '../../../functions/http/app.ts';
 import { connect } from '../../../shared/client/connection.ts';
 import { createPacedFeed, createSingleBatchFeed } from '../../../shared/history/feed.ts';
 import { FEED_PACE_MS } from '../../../shared/lib/limits.ts';
-import { createAppHarness } from '../../support/app-harness.ts';
+import { useApp } from '../../support/app.ts';
 import { waitForStableLog } from '../../support/stable-log.ts';
 import { ManualClock } from '../../support/manual-clock.ts';
 
-const app = await createAppHarness();
-afterAll(() => app.close());
+const app = await useApp();
 
 test.each([
   ['streams', createPacedFeed],

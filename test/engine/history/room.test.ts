@@ -1,5 +1,5 @@
 /** How many viewers the live feed serves, and how much unread data all of them together may keep in its memory. */
-import { afterAll, beforeAll, describe, expect, test } from 'vitest';
+import { beforeAll, describe, expect, test } from 'vitest';
 
 import { createApp } from '../../../functions/http/app.ts';
 import { createRemoteFeed } from '../../../functions/platforms/cloudflare/remote.ts';
@@ -15,8 +15,8 @@ import {
   STREAM_LINGER_MS,
 } from '../../../shared/lib/limits.ts';
 import { webClock, webTimer } from '../../../shared/lib/web-ports.ts';
-import { createAppHarness } from '../../support/app-harness.ts';
-import type { AppHarness } from '../../support/app-harness.ts';
+import { useApp } from '../../support/app.ts';
+import type { TestApp } from '../../support/app.ts';
 import { RecordingLog } from '../../support/recording-log.ts';
 import { view } from './support/viewer.ts';
 
@@ -192,11 +192,10 @@ describe('S2.7 readers that do not read', () => {
 });
 
 describe('a full feed', () => {
-  let app: AppHarness;
+  let app: TestApp;
   beforeAll(async () => {
-    app = await createAppHarness();
+    app = await useApp();
   });
-  afterAll(() => app.close());
 
   test('answers 503 with the time to try again, also when another object has the feed', async () => {
     const feed = createRemoteFeed(app.deps().feed, async () => new Response(null, { status: 503 }));

@@ -1,5 +1,5 @@
 /** GET /v1/events/stream, and how the app notifies it of changes. */
-import { afterAll, beforeAll, describe, expect, test } from 'vitest';
+import { beforeAll, describe, expect, test } from 'vitest';
 import { z } from 'zod';
 
 import { createApp } from '../../../functions/http/app.ts';
@@ -16,15 +16,15 @@ import type { LiveFeed, ViewerRequest } from '../../../shared/history/log.ts';
 import { defineJob } from '../../../shared/handlers/define-job.ts';
 import { createRegistry } from '../../../shared/handlers/registry.ts';
 import { FEED_PACE_MS } from '../../../shared/lib/limits.ts';
-import { createAppHarness, signToken } from '../../support/app-harness.ts';
-import type { AppHarness, CallOptions } from '../../support/app-harness.ts';
+import { useApp, signToken } from '../../support/app.ts';
+import type { TestApp, CallOptions } from '../../support/app.ts';
 import { advanceClock, readClock } from '../../support/clock.ts';
 import { waitForStableLog } from '../../support/stable-log.ts';
 import { ManualClock } from '../../support/manual-clock.ts';
 import { view } from './support/viewer.ts';
 import type { TestViewer } from './support/viewer.ts';
 
-let app: AppHarness;
+let app: TestApp;
 beforeAll(async () => {
   const handler = defineJob({
     queue: 'handled',
@@ -32,9 +32,8 @@ beforeAll(async () => {
     schema: z.unknown(),
     run: () => undefined,
   });
-  app = await createAppHarness({ jobs: [handler] });
+  app = await useApp({ jobs: [handler] });
 });
-afterAll(() => app.close());
 
 const JOB = { queue: 'routed', type: 't', payload: 1 };
 

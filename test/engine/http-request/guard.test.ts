@@ -1,12 +1,12 @@
 /** Which hosts a job can call: public ones, or those that its code lists, but never other private networks. */
-import { afterAll, describe, expect, test } from 'vitest';
+import { describe, expect, test } from 'vitest';
 import { z } from 'zod';
 
 import { httpRequest } from '../../../functions/package/http-request.ts';
 import { defineJob } from '../../../shared/handlers/define-job.ts';
 import type { Job } from '../../../shared/handlers/define-job.ts';
 import type { Outbound } from '../../../shared/lib/ports.ts';
-import { createAppHarness } from '../../support/app-harness.ts';
+import { useApp } from '../../support/app.ts';
 import { SIGNING_KEY } from '../../support/receiver.ts';
 import { HOSTILE_HOSTS } from './support/hostile-hosts.ts';
 
@@ -24,8 +24,7 @@ const readPage = defineJob({
   run: async ({ payload }, { fetch }) => (await fetch(payload.url, payload as object)).status,
 });
 
-const app = await createAppHarness({ jobs: [toPublic, toListed, toNone, readPage] });
-afterAll(() => app.close());
+const app = await useApp({ jobs: [toPublic, toListed, toNone, readPage] });
 
 /** Runs one job per payload. Returns the requests that reach the network, and the errors of dead jobs. */
 async function send({ type }: Job, payloads: readonly object[], lookup?: Outbound['lookup']) {

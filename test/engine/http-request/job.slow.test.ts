@@ -8,8 +8,8 @@ import { httpRequest } from '../../../functions/package/http-request.ts';
 import type { HttpRequestOptions } from '../../../functions/package/http-request.ts';
 import { signingKey } from '../../../infra/dev/secrets.ts';
 import { callSql } from '../../../shared/database/call-sql.ts';
-import { createAppHarness } from '../../support/app-harness.ts';
-import type { Answer, Overrides } from '../../support/app-harness.ts';
+import { useApp } from '../../support/app.ts';
+import type { Answer, Overrides } from '../../support/app.ts';
 import { makeDue } from '../../support/sql/lease-core.ts';
 import { startLoopbackServer } from '../../support/loopback-server.ts';
 
@@ -27,7 +27,7 @@ const HEADERS: Readonly<Record<number, Record<string, string>>> = {
 const [KEY, OLD_KEY] = [signingKey(), signingKey()];
 const OPTIONS = { secrets: [KEY, OLD_KEY], allowedHosts: ['127.0.0.1:*', '127.0.0.1:2'] };
 
-const app = await createAppHarness({
+const app = await useApp({
   jobs: [
     httpRequest(OPTIONS, { queue: 'http' }),
     httpRequest(() => ({ ...OPTIONS, secrets: [undefined] }), { type: 'keyless', queue: 'http' }),
@@ -64,7 +64,6 @@ receiver.serve((request, response) => {
 afterAll(() => Promise.all([receiver.close(), app.close()]));
 beforeEach(async () => {
   received.length = 0;
-  await app.database.pool.query('delete from leasehold.job_state; delete from leasehold.queues');
 });
 
 const limitAttempts = (seconds: number) =>

@@ -1,13 +1,9 @@
 /** The SQL functions of the inbox, which a consumer in any language can use. */
 import { randomUUID } from 'node:crypto';
-import { afterAll, beforeAll, describe, expect, test } from 'vitest';
-import { createTestDatabase, type TestDatabase } from '../../support/database.ts';
+import { describe, expect, test } from 'vitest';
+import { useDatabase } from '../../support/fixture.ts';
 
-let db: TestDatabase;
-beforeAll(async () => {
-  db = await createTestDatabase();
-});
-afterAll(() => db.drop());
+const db = await useDatabase();
 
 type Policy = 'any' | 'apply-newer-only' | 'strict';
 interface Delivery {

@@ -1,23 +1,19 @@
 /** Two deliveries of one event at the same time, in a forced order. */
 import { randomUUID } from 'node:crypto';
 import pg from 'pg';
-import { afterAll, afterEach, beforeAll, beforeEach, describe, expect, test } from 'vitest';
+import { afterEach, beforeAll, describe, expect, test } from 'vitest';
 
 import { processOnceIn } from '../../../shared/inbox/inbox.ts';
 import type { ProcessOutcome, Receipt } from '../../../shared/inbox/inbox.ts';
-import { createTestDatabase } from '../../support/database.ts';
-import type { TestDatabase } from '../../support/database.ts';
+import { useDatabase } from '../../support/fixture.ts';
 import { untilBlocked } from '../../support/locks.ts';
 import { pgTransaction } from '../../support/pg-transaction.ts';
 import { createNotes, notes } from '../transaction/support/notes.ts';
 
-let db: TestDatabase;
+const db = await useDatabase();
 beforeAll(async () => {
-  db = await createTestDatabase();
   await createNotes(db.pool);
 });
-beforeEach(() => db.pool.query('truncate notes'));
-afterAll(() => db.drop());
 
 interface Delivery {
   process(receipt: Receipt): Promise<ProcessOutcome<void>>;

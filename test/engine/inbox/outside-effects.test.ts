@@ -10,25 +10,22 @@ import type { Job } from '../../../shared/jobs/schemas.ts';
 import { enqueueIn } from '../../../shared/transaction/transaction.ts';
 import { claimJob, expireLease, newJob } from '../../support/sql/lease-core.ts';
 import { callStep } from '../../support/sql/step-calls.ts';
-import { createTestDatabase } from '../../support/database.ts';
-import type { TestDatabase } from '../../support/database.ts';
 import { startEffects } from '../../support/effects.ts';
 import type { Effects } from '../../support/effects.ts';
+import { useDatabase } from '../../support/fixture.ts';
 import { openDriver } from '../transaction/support/drivers.ts';
 import type { Driver, OpenTransaction } from '../transaction/support/drivers.ts';
 
-let db: TestDatabase;
 let driver: Driver;
 let bank: Effects;
+const db = await useDatabase();
 beforeAll(async () => {
-  db = await createTestDatabase();
   driver = await openDriver('pg', db.pgUrl);
   bank = await startEffects();
 });
 afterAll(async () => {
   await bank.close();
   await driver.close();
-  await db.drop();
 });
 
 const payment = (): Receipt => ({ consumer: 'payments', event: { id: randomUUID() } });

@@ -2,11 +2,10 @@
  * The strict policy with parked events. Events may arrive in any order; their effects follow the order of the versions.
  */
 import fc from 'fast-check';
-import { afterAll, beforeAll, describe, expect, test } from 'vitest';
+import { beforeAll, describe, expect, test } from 'vitest';
 
 import { processInOrder } from '../../../shared/inbox/inbox.ts';
-import { createTestDatabase } from '../../support/database.ts';
-import type { TestDatabase } from '../../support/database.ts';
+import { useDatabase } from '../../support/fixture.ts';
 import {
   appliedVersions,
   createApplied,
@@ -15,12 +14,10 @@ import {
 } from './support/ordered-consumer.ts';
 import type { OrderEvent } from './support/ordered-consumer.ts';
 
-let db: TestDatabase;
+const db = await useDatabase();
 beforeAll(async () => {
-  db = await createTestDatabase();
   await createApplied(db.pool);
 });
-afterAll(() => db.drop());
 
 async function parked(): Promise<number> {
   const { rows } = await db.pool.query<{ n: number }>(

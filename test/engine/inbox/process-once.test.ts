@@ -1,25 +1,21 @@
 /** An event is applied once, in the transaction of the caller or in one batch. */
 import { randomUUID } from 'node:crypto';
-import { afterAll, beforeAll, beforeEach, describe, expect, test } from 'vitest';
+import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 
 import { processListOnce, processOnceIn } from '../../../shared/inbox/inbox.ts';
 import type { Receipt } from '../../../shared/inbox/inbox.ts';
 import { officialDriver } from '../../cli/sql-endpoint/support/official-driver.ts';
 import type { OfficialDriver } from '../../cli/sql-endpoint/support/official-driver.ts';
-import { createTestDatabase } from '../../support/database.ts';
-import type { TestDatabase } from '../../support/database.ts';
+import { useDatabase } from '../../support/fixture.ts';
 import { DRIVERS } from '../transaction/support/drivers.ts';
 import type { Driver } from '../transaction/support/drivers.ts';
 import { createNotes, notes } from '../transaction/support/notes.ts';
 import { createPrismaClient } from '../transaction/support/prisma-client.ts';
 
-let db: TestDatabase;
+const db = await useDatabase();
 beforeAll(async () => {
-  db = await createTestDatabase();
   await createNotes(db.pool);
 });
-beforeEach(() => db.pool.query('truncate notes'));
-afterAll(() => db.drop());
 
 function receipt(overrides: Partial<Receipt> = {}, version = 1): Receipt {
   const event = { id: randomUUID(), aggregateType: 'order', aggregateId: randomUUID(), version };

@@ -10,7 +10,7 @@ import { createEventRequest } from '../../../shared/outbox/publish.ts';
 import type { HttpFormat } from '../../../shared/outbox/publish.ts';
 import { publishedEvent } from '../../proofs/brokers/support/published-event.ts';
 import { createTestDatabase } from '../../support/database.ts';
-import type { TestDatabase } from '../../support/database.ts';
+import type { OwnDatabase } from '../../support/database.ts';
 import { openDriver } from '../transaction/support/drivers.ts';
 import type { Driver } from '../transaction/support/drivers.ts';
 import { createNotes, notes } from '../transaction/support/notes.ts';
@@ -144,7 +144,7 @@ test('a signed body that is not an event is answered with 400', async () => {
 });
 
 describe('together with the inbox', () => {
-  let db: TestDatabase;
+  let db: OwnDatabase;
   let driver: Driver;
   beforeAll(async () => {
     db = await createTestDatabase();

@@ -1,7 +1,7 @@
 /** `leasehold/inbox` as an app uses it. */
 import { randomBytes } from 'node:crypto';
 import { neon } from '@neondatabase/serverless';
-import { afterAll, beforeAll, beforeEach, describe, expect, test } from 'vitest';
+import { beforeAll, describe, expect, test } from 'vitest';
 import { z } from 'zod';
 
 import { createJobs } from '../../../functions/app/jobs.ts';
@@ -15,21 +15,17 @@ import { defineJob } from '../../../shared/handlers/define-job.ts';
 import { MAX_BODY_BYTES } from '../../../shared/lib/limits.ts';
 import { createEventRequest } from '../../../shared/outbox/publish.ts';
 import { publishedEvent } from '../../proofs/brokers/support/published-event.ts';
-import { createAppHarness } from '../../support/app-harness.ts';
-import type { AppHarness } from '../../support/app-harness.ts';
+import { useApp } from '../../support/app.ts';
 import { createNotes, notes } from '../transaction/support/notes.ts';
 import { orderEvents } from './support/ordered-consumer.ts';
 
 const ship = defineJob({ type: 'ship', schema: z.object({ order: z.string() }) });
 const INSERT = 'insert into notes (note) values ($1)';
 
-let app: AppHarness;
+const app = await useApp();
 beforeAll(async () => {
-  app = await createAppHarness();
   await createNotes(app.database.pool);
 });
-beforeEach(() => app.database.pool.query('truncate notes, leasehold.jobs, leasehold.job_state'));
-afterAll(() => app.close());
 
 const newEvent = (): OrderedEvent => orderEvents(1)[0] as OrderedEvent;
 

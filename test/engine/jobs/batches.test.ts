@@ -1,9 +1,10 @@
 import { uuidv7 } from 'uuidv7';
-import { afterAll, expect, test } from 'vitest';
+import { expect, test } from 'vitest';
 
 import { defineEvent, defineJob, unchecked } from '../../../functions/package/index.ts';
 import { runOnce } from '../../../functions/package/testing.ts';
-import { createJobsHarness } from '../../support/jobs-harness.ts';
+import { useApp } from '../../support/app.ts';
+import { withJobs } from '../../support/with-jobs.ts';
 
 const paid = defineEvent({
   type: 'paid',
@@ -23,8 +24,7 @@ const parent = defineJob({
     spawned.push(await ctx.spawn('items', Array(items).fill(item.job('.'.repeat(bytes)))));
   },
 });
-const { app, jobs, work, stored } = await createJobsHarness([bill, count, item, parent]);
-afterAll(() => app.close());
+const { app, jobs, work, stored } = withJobs(await useApp({ jobs: [bill, count, item, parent] }));
 
 const countStored = async (type: string) =>
   (await app.database.pool.query('select from leasehold.jobs where type = $1', [type])).rowCount;

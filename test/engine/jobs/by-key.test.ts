@@ -1,9 +1,10 @@
 /** `get`, `cancel` and `reschedule` for an app that has kept no id, or an outdated one. */
-import { afterAll, beforeEach, expect, expectTypeOf, test, vi } from 'vitest';
+import { expect, expectTypeOf, test, vi } from 'vitest';
 
 import { defineJob, PermanentError, unchecked } from '../../../functions/package/index.ts';
 import { claimJob } from '../../support/sql/lease-core.ts';
-import { createJobsHarness } from '../../support/jobs-harness.ts';
+import { useApp } from '../../support/app.ts';
+import { withJobs } from '../../support/with-jobs.ts';
 
 const at = new Date(0);
 const job = defineJob({
@@ -18,9 +19,7 @@ const job = defineJob({
   },
 });
 const other = defineJob({ type: 'other', queue: 'remind', run: () => 1 });
-const { app, jobs, ...harness } = await createJobsHarness([job, other]);
-afterAll(() => app.close());
-beforeEach(() => app.database.pool.query('delete from leasehold.job_state'));
+const { app, jobs, ...harness } = withJobs(await useApp({ jobs: [job, other] }));
 
 const KEY = { job, dedupKey: 'k' };
 const LONG = 'k'.repeat(200);

@@ -1,16 +1,15 @@
 /** Cancels as an app uses them. test/engine/jobs/sql/cancel-races.test.ts has the forced orders. */
-import { afterAll, describe, expect, onTestFinished, test, vi } from 'vitest';
+import { describe, expect, onTestFinished, test, vi } from 'vitest';
 import { z } from 'zod';
 
 import { defineEvent, defineJob, PermanentError } from '../../../functions/package/index.ts';
 import type { Job, JobContext } from '../../../functions/package/index.ts';
 import { leasehold } from '../../../functions/package/node.ts';
 import { advanceAllClocks, advanceClock, NO_GRACE } from '../../support/clock.ts';
-import { createTestDatabase } from '../../support/database.ts';
+import { useDatabase } from '../../support/fixture.ts';
 import { RecordingLog } from '../../support/recording-log.ts';
 
-const db = await createTestDatabase();
-afterAll(() => db.drop());
+const db = await useDatabase();
 
 const app = { database: db.pool, logger: new RecordingLog(), ...NO_GRACE };
 

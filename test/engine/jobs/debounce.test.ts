@@ -1,5 +1,5 @@
 /** Also covers leasehold.debounce_problem and leasehold.debounce_dedup_key. */
-import { afterAll, expect, test } from 'vitest';
+import { expect, test } from 'vitest';
 import * as z from 'zod';
 
 import { defineJob } from '../../../functions/package/index.ts';
@@ -7,9 +7,10 @@ import { callRow } from '../../../shared/database/call-sql.ts';
 import { enqueueBatch } from '../../../shared/jobs/enqueue.ts';
 import { addJob, claimJob, makeDue, newJob } from '../../support/sql/lease-core.ts';
 import { callStep } from '../../support/sql/step-calls.ts';
+import { useApp } from '../../support/app.ts';
 import { advanceClock } from '../../support/clock.ts';
 import { untilBlocked } from '../../support/locks.ts';
-import { createJobsHarness } from '../../support/jobs-harness.ts';
+import { withJobs } from '../../support/with-jobs.ts';
 
 const schema = z.object({ id: z.string(), n: z.number() });
 const sync = defineJob({
@@ -19,9 +20,8 @@ const sync = defineJob({
   run: ({ payload }) => payload.n,
 });
 const steady = defineJob({ type: 'steady', schema: z.number(), run: () => null });
-const { app, jobs, work } = await createJobsHarness([sync, steady]);
+const { app, jobs, work } = withJobs(await useApp({ jobs: [sync, steady] }));
 const { pool, sql } = app.database;
-afterAll(() => app.close());
 
 const read = async (id: unknown) => (await app.call('GET', `/v1/jobs/${String(id)}`)).body;
 const latestOf = async (id: unknown) =>

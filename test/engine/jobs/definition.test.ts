@@ -1,10 +1,11 @@
 /** What the definition of a job says holds on every way in. */
-import { afterAll, describe, expect, test } from 'vitest';
+import { describe, expect, test } from 'vitest';
 import { z } from 'zod';
 
 import { defineJob } from '../../../functions/package/index.ts';
 import { leasehold } from '../../../functions/package/node.ts';
-import { createCliHarness } from '../../support/cli-harness.ts';
+import { useApp } from '../../support/app.ts';
+import { withCli } from '../../support/with-cli.ts';
 import { advanceAllClocksTo } from '../../support/clock.ts';
 import { RecordingLog } from '../../support/recording-log.ts';
 
@@ -39,7 +40,7 @@ const report = defineJob({
 });
 const ALL = [sync, parent, report];
 
-const cli = await createCliHarness({ jobs: ALL });
+const cli = await withCli(await useApp({ jobs: ALL }));
 const { api } = cli.client;
 const { pool } = cli.app.database;
 const jobs = leasehold({
@@ -49,7 +50,6 @@ const jobs = leasehold({
   logger: new RecordingLog(),
 });
 await jobs.runDue();
-afterAll(() => cli.close());
 
 /** Lets time pass until the schedule has added its next job. */
 async function fire(name: string): Promise<string> {

@@ -1,5 +1,5 @@
 /** Each job gets a secret, and spreads it wherever it can. The tests then search every table. */
-import { afterAll, beforeEach, expect, test } from 'vitest';
+import { beforeEach, expect, test } from 'vitest';
 
 import {
   defineEvent,
@@ -8,8 +8,9 @@ import {
   unchecked,
 } from '../../../functions/package/index.ts';
 import { leasehold } from '../../../functions/package/node.ts';
+import { useApp } from '../../support/app.ts';
 import { advanceAllClocks, NO_GRACE } from '../../support/clock.ts';
-import { createJobsHarness } from '../../support/jobs-harness.ts';
+import { withJobs } from '../../support/with-jobs.ts';
 
 let secret = '';
 const schema = unchecked<string>();
@@ -63,14 +64,12 @@ const tree = defineJob({
 });
 
 const list = [leaf, tree, echo, fail, ask, parent, refund];
-const { app, jobs, ...harness } = await createJobsHarness(list);
+const { app, jobs, ...harness } = withJobs(await useApp({ jobs: list }));
 const { pool } = app.database;
 const runner = leasehold({ database: pool, logger: app.log, jobs: list, ...NO_GRACE });
 await runner.runDue();
-afterAll(() => app.close());
 beforeEach(async () => {
   secret = `secret${crypto.randomUUID().replaceAll('-', '')}`;
-  await pool.query('delete from leasehold.job_state');
 });
 
 /** The tables that have the secret. */

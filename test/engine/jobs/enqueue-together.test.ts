@@ -5,17 +5,16 @@ import { defineJob, unchecked } from '../../../functions/package/index.ts';
 import type { Enqueued, EnqueueOptions } from '../../../functions/package/index.ts';
 import { leasehold } from '../../../functions/package/node.ts';
 import { webIds } from '../../../shared/lib/web-ports.ts';
-import { createTestDatabase } from '../../support/database.ts';
+import { useDatabase } from '../../support/fixture.ts';
 import { RecordingLog } from '../../support/recording-log.ts';
 
-const db = await createTestDatabase({ clock: 'running' });
+const db = await useDatabase({ clock: 'running' });
 const mail = defineJob({ type: 'mail', schema: unchecked<unknown>() });
 const sms = defineJob({ type: 'sms', schema: unchecked<unknown>() });
 const jobs = leasehold({ jobs: [mail, sms], database: db.pool, logger: new RecordingLog() });
 const running = await jobs.start();
 afterAll(async () => {
   await running.stop();
-  await db.drop();
 });
 
 /** Returns each job's payload, and how many of these jobs its transaction has added. */

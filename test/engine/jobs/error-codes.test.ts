@@ -1,5 +1,5 @@
 /** The code of an error, from its constructor to each place where the app gets it back. */
-import { afterAll, expect, test } from 'vitest';
+import { expect, test } from 'vitest';
 
 import {
   defineJob,
@@ -12,11 +12,10 @@ import { leasehold } from '../../../functions/package/node.ts';
 import { callRow } from '../../../shared/database/call-sql.ts';
 import { claimJob } from '../../support/sql/lease-core.ts';
 import { NO_GRACE } from '../../support/clock.ts';
-import { createTestDatabase } from '../../support/database.ts';
+import { useDatabase } from '../../support/fixture.ts';
 import { RecordingLog } from '../../support/recording-log.ts';
 
-const db = await createTestDatabase();
-afterAll(() => db.drop());
+const db = await useDatabase();
 const app = { database: db.pool, logger: new RecordingLog(), ...NO_GRACE };
 
 const CONSTRUCTORS = [

@@ -1,6 +1,6 @@
 /** One `publish` adds one job per listener. */
 import { uuidv7 } from 'uuidv7';
-import { afterAll, expect, test } from 'vitest';
+import { expect, test } from 'vitest';
 import { z } from 'zod';
 
 import { processOnce } from '../../../functions/package/inbox.ts';
@@ -8,7 +8,8 @@ import { defineEvent, defineJob } from '../../../functions/package/index.ts';
 import type { Middleware } from '../../../functions/package/index.ts';
 import { leasehold } from '../../../functions/package/node.ts';
 import { runOnce } from '../../../functions/package/testing.ts';
-import { createCliHarness } from '../../support/cli-harness.ts';
+import { useApp } from '../../support/app.ts';
+import { withCli } from '../../support/with-cli.ts';
 import { untilBlocked } from '../../support/locks.ts';
 import { RecordingLog } from '../../support/recording-log.ts';
 
@@ -46,10 +47,9 @@ const relayer = defineJob({
 });
 const ALL = [welcome, sync, relayer];
 
-const cli = await createCliHarness({ jobs: ALL });
+const cli = await withCli(await useApp({ jobs: ALL }));
 const { pool } = cli.app.database;
 const jobs = leasehold({ jobs: ALL, database: pool, logger: new RecordingLog() });
-afterAll(() => cli.close());
 
 async function jobsOf(user: string): Promise<string[]> {
   const text = `select type from leasehold.jobs where payload ->> 'user' = $1 order by type`;

@@ -1,13 +1,14 @@
 /** Also covers leasehold.is_late, leasehold.will_expire and leasehold.expire. */
 import { uuidv7 } from 'uuidv7';
-import { afterAll, expect, test } from 'vitest';
+import { expect, test } from 'vitest';
 
 import { defineJob } from '../../../functions/package/index.ts';
 import { callRow, callSql, callValue } from '../../../shared/database/call-sql.ts';
 import { addJob, claimJob, claimJobs, expireLease, makeDue } from '../../support/sql/lease-core.ts';
 import { wakeParents } from '../../support/sql/step-calls.ts';
+import { useApp } from '../../support/app.ts';
 import { advanceAllClocks, advanceClock } from '../../support/clock.ts';
-import { createJobsHarness } from '../../support/jobs-harness.ts';
+import { withJobs } from '../../support/with-jobs.ts';
 
 const code = defineJob({ type: 'code', expiresIn: '1 h', run: () => 'sent' });
 const sleeper = defineJob({
@@ -23,9 +24,8 @@ const parent = defineJob({
     return await ctx.join('children');
   },
 });
-const { app, jobs, work } = await createJobsHarness([code, sleeper, parent, pulled]);
+const { app, jobs, work } = withJobs(await useApp({ jobs: [code, sleeper, parent, pulled] }));
 const { pool, sql } = app.database;
-afterAll(() => app.close());
 
 const EXPIRED = { state: 'cancelled', reason: 'expired' };
 const HOUR = { expires_in_seconds: 3600 };

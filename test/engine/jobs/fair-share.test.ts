@@ -1,5 +1,5 @@
 /** `fairShare` from the definition of a job to its handler. test/proofs/simulation/fair-share/ proves the bound. */
-import { afterAll, expect, onTestFinished, test } from 'vitest';
+import { expect, onTestFinished, test } from 'vitest';
 import { z } from 'zod';
 
 import { leasehold } from '../../../functions/package/node.ts';
@@ -7,12 +7,11 @@ import type { NodeOptions } from '../../../functions/package/node.ts';
 import { callValue } from '../../../shared/database/call-sql.ts';
 import { defineJob } from '../../../shared/handlers/define-job.ts';
 import { PermanentError } from '../../../shared/jobs/errors.ts';
-import { createTestDatabase } from '../../support/database.ts';
+import { useDatabase } from '../../support/fixture.ts';
 import { RecordingLog } from '../../support/recording-log.ts';
 import { startWalk } from './support/walk.ts';
 
-const db = await createTestDatabase({ clock: 'running' });
-afterAll(() => db.drop());
+const db = await useDatabase({ clock: 'running' });
 
 const app = { database: db.pool, logger: new RecordingLog() };
 const fairJob = (type: string) =>

@@ -1,9 +1,10 @@
 /** Batches at their limits. */
-import { afterAll, beforeEach, expect, test, vi } from 'vitest';
+import { expect, test, vi } from 'vitest';
 
 import { defineEvent, defineJob, unchecked } from '../../../functions/package/index.ts';
 import { leasehold } from '../../../functions/package/node.ts';
-import { createJobsHarness } from '../../support/jobs-harness.ts';
+import { useApp } from '../../support/app.ts';
+import { withJobs } from '../../support/with-jobs.ts';
 import { RecordingLog } from '../../support/recording-log.ts';
 
 vi.setConfig({ testTimeout: 600_000 });
@@ -27,13 +28,9 @@ const parent = defineJob({
   },
 });
 
-const { app, jobs: overHttp } = await createJobsHarness([item]);
+const { app, jobs: overHttp } = withJobs(await useApp({ jobs: [item] }));
 const { pool } = app.database;
 const overTcp = leasehold({ jobs: [item, parent], database: pool, logger: new RecordingLog() });
-afterAll(() => app.close());
-beforeEach(async () => {
-  await pool.query('truncate leasehold.job_state');
-});
 
 const countCommits = async () =>
   (

@@ -1,6 +1,6 @@
 /** Each call that writes runs twice: undisturbed, and with the first response to each of its statements lost. */
 import { uuidv7 } from 'uuidv7';
-import { afterAll, expect, test, vi } from 'vitest';
+import { expect, test, vi } from 'vitest';
 
 import {
   defineEvent,
@@ -8,7 +8,8 @@ import {
   PermanentError,
   unchecked,
 } from '../../../functions/package/index.ts';
-import { createJobsHarness } from '../../support/jobs-harness.ts';
+import { useApp } from '../../support/app.ts';
+import { withJobs } from '../../support/with-jobs.ts';
 
 type State = 'new' | 'dead' | 'retrying' | 'waiting' | 'asking';
 const placed = defineEvent({
@@ -26,9 +27,8 @@ const order = defineJob({
     await (payload === 'asking' ? ctx.askPerson('go', 'Well?') : ctx.waitFor('go'));
   },
 });
-const harness = await createJobsHarness([order]);
+const harness = withJobs(await useApp({ jobs: [order] }));
 const { app, jobs } = harness;
-afterAll(() => app.close());
 
 const http = async (method: string, path: string, body?: object) => {
   const response = await app.call(method, `/v1/${path}`, { body });

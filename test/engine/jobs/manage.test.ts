@@ -1,14 +1,15 @@
 /** `jobs.list`, `jobs.retry`, `jobs.schedules` and the other calls that do in code what the dashboard can. */
 import { neon } from '@neondatabase/serverless';
-import { afterAll, beforeEach, expect, expectTypeOf, test, vi } from 'vitest';
+import { beforeEach, expect, expectTypeOf, test, vi } from 'vitest';
 import { z } from 'zod';
 
 import { defineJob, PermanentError } from '../../../functions/package/index.ts';
 import type { Job } from '../../../functions/package/index.ts';
 import { leasehold } from '../../../functions/package/node.ts';
 import { runOnce } from '../../../functions/package/testing.ts';
+import { useApp } from '../../support/app.ts';
 import { advanceAllClocks } from '../../support/clock.ts';
-import { createJobsHarness } from '../../support/jobs-harness.ts';
+import { withJobs } from '../../support/with-jobs.ts';
 import { RecordingLog } from '../../support/recording-log.ts';
 
 const synced: { customer: string; run: string }[] = [];
@@ -40,9 +41,8 @@ const onboard = defineJob({
 });
 const unused = defineJob({ type: 'unused', run: () => undefined });
 
-const harness = await createJobsHarness([sync]);
+const harness = withJobs(await useApp({ jobs: [sync] }));
 const { pool } = harness.app.database;
-afterAll(() => harness.app.close());
 
 const log = new RecordingLog();
 const deploy = (...more: Job[]) =>
@@ -55,9 +55,6 @@ const deploy = (...more: Job[]) =>
 const jobs = deploy();
 
 beforeEach(async () => {
-  await pool.query(
-    'delete from leasehold.job_state; truncate leasehold.schedules, leasehold.schedule_slots',
-  );
   await harness.wakeUps();
   synced.length = 0;
   isMailDown = true;

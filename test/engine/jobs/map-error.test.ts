@@ -1,17 +1,16 @@
 /** The `mapError` hook of middleware, and the error that `onDead` gets. */
 import { setTimeout } from 'node:timers/promises';
-import { afterAll, expect, test } from 'vitest';
+import { expect, test } from 'vitest';
 
 import { defineJob, PermanentError, RetryAfter } from '../../../functions/package/index.ts';
 import type { Middleware } from '../../../functions/package/index.ts';
 import { leasehold } from '../../../functions/package/node.ts';
 import { runOnce } from '../../../functions/package/testing.ts';
-import { createTestDatabase } from '../../support/database.ts';
+import { useDatabase } from '../../support/fixture.ts';
 import { RecordingLog } from '../../support/recording-log.ts';
 import type { Script } from '../../support/steps-harness.ts';
 
-const db = await createTestDatabase();
-afterAll(() => db.drop());
+const db = await useDatabase();
 
 const down = () => Promise.reject(new TypeError('Down.', { cause: new Error('Reset.') }));
 const declined = () => new PermanentError('Declined.', { code: 'declined' });

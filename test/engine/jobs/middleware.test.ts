@@ -1,7 +1,7 @@
 /** Middleware, through `leasehold/node`, the client and `leasehold/testing`. */
 import { AsyncLocalStorage } from 'node:async_hooks';
 import { neon } from '@neondatabase/serverless';
-import { afterAll, afterEach, beforeAll, describe, expect, test } from 'vitest';
+import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 import { z } from 'zod';
 
 import { defineJob, PermanentError, Snooze } from '../../../functions/package/index.ts';
@@ -11,22 +11,18 @@ import { rehearse, runBatchOnce, runOnce } from '../../../functions/package/test
 import { createFullClient, work } from '../../../functions/package/pull.ts';
 import type { JobOptions } from '../../../shared/handlers/define-job.ts';
 import { NO_GRACE } from '../../support/clock.ts';
-import { createTestDatabase } from '../../support/database.ts';
-import type { TestDatabase } from '../../support/database.ts';
+import { useDatabase } from '../../support/fixture.ts';
 import { createHttpSql } from '../../support/http-sql.ts';
 import type { HttpSql } from '../../support/http-sql.ts';
 import { RecordingLog } from '../../support/recording-log.ts';
 
-let db: TestDatabase;
 let http: HttpSql;
+const db = await useDatabase();
 beforeAll(async () => {
-  db = await createTestDatabase();
   http = await createHttpSql(db);
 });
-afterEach(() => db.pool.query('delete from leasehold.job_state'));
 afterAll(async () => {
   await http.close();
-  await db.drop();
 });
 
 const tenant = new AsyncLocalStorage<unknown>();

@@ -1,15 +1,14 @@
 /** A job that the app adds, but has forgotten in `leasehold({ jobs })`. */
-import { afterAll, expect, test } from 'vitest';
+import { expect, test } from 'vitest';
 
 import { defineJob } from '../../../functions/package/index.ts';
 import type { Job, JobContext } from '../../../functions/package/index.ts';
 import { leasehold } from '../../../functions/package/node.ts';
 import type { NodeJobs } from '../../../functions/package/node.ts';
-import { createTestDatabase } from '../../support/database.ts';
+import { useDatabase } from '../../support/fixture.ts';
 import { RecordingLog } from '../../support/recording-log.ts';
 
-const db = await createTestDatabase();
-afterAll(() => db.drop());
+const db = await useDatabase();
 
 const forgotten = defineJob({ type: 'forgotten', run: () => 'done' });
 const elsewhere = defineJob({ type: 'elsewhere' });

@@ -1,5 +1,5 @@
 /** `onCancel`, from the definition to its handler. on-dead.test.ts has what both handlers share. */
-import { afterAll, expect, test } from 'vitest';
+import { expect, test } from 'vitest';
 import { z } from 'zod';
 
 import { defineJob, PermanentError } from '../../../functions/package/index.ts';
@@ -9,12 +9,11 @@ import { runOnCancelOnce } from '../../../functions/package/testing.ts';
 import { callRow, callValue } from '../../../shared/database/call-sql.ts';
 import { claimJob, expireLease } from '../../support/sql/lease-core.ts';
 import { advanceClock } from '../../support/clock.ts';
-import { createTestDatabase } from '../../support/database.ts';
+import { useDatabase } from '../../support/fixture.ts';
 import { createFunctionApp } from '../../support/function-app.ts';
 import { RecordingLog } from '../../support/recording-log.ts';
 
-const db = await createTestDatabase();
-afterAll(() => db.drop());
+const db = await useDatabase();
 
 const app = { database: db.pool, logger: new RecordingLog() };
 const schema = z.object({ file: z.string() });

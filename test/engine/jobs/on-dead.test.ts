@@ -1,5 +1,5 @@
 /** `onDead`, from the definition to its handler. test/proofs/simulation/ checks the same under random crashes. */
-import { afterAll, describe, expect, onTestFinished, test } from 'vitest';
+import { describe, expect, onTestFinished, test } from 'vitest';
 import { z } from 'zod';
 
 import { defineJob, PermanentError } from '../../../functions/package/index.ts';
@@ -8,12 +8,11 @@ import { leasehold } from '../../../functions/package/node.ts';
 import { runOnDeadOnce } from '../../../functions/package/testing.ts';
 import { callRow, callSql, callValue } from '../../../shared/database/call-sql.ts';
 import { addJob, claimJob, expireLease } from '../../support/sql/lease-core.ts';
-import { createTestDatabase } from '../../support/database.ts';
+import { useDatabase } from '../../support/fixture.ts';
 import { createFunctionApp } from '../../support/function-app.ts';
 import { RecordingLog } from '../../support/recording-log.ts';
 
-const db = await createTestDatabase();
-afterAll(() => db.drop());
+const db = await useDatabase();
 
 const app = { database: db.pool, logger: new RecordingLog() };
 const schema = z.object({ file: z.string() });

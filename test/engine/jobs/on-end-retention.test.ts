@@ -1,15 +1,14 @@
-import { afterAll, expect, test } from 'vitest';
+import { expect, test } from 'vitest';
 
 import { defineJob } from '../../../functions/package/index.ts';
 import type { Duration } from '../../../functions/package/index.ts';
 import { leasehold } from '../../../functions/package/node.ts';
 import { callRow } from '../../../shared/database/call-sql.ts';
 import { advanceAllClocks, NO_GRACE } from '../../support/clock.ts';
-import { createTestDatabase } from '../../support/database.ts';
+import { useDatabase } from '../../support/fixture.ts';
 import { RecordingLog } from '../../support/recording-log.ts';
 
-const db = await createTestDatabase();
-afterAll(() => db.drop());
+const db = await useDatabase();
 
 test('retention keeps a job until its onCancel has finished', async () => {
   const job = defineJob({

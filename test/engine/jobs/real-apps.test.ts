@@ -3,7 +3,7 @@ import { Console } from 'node:console';
 import { PassThrough } from 'node:stream';
 import fc from 'fast-check';
 import { pino } from 'pino';
-import { afterAll, beforeEach, expect, onTestFinished, test, vi } from 'vitest';
+import { beforeEach, expect, onTestFinished, test, vi } from 'vitest';
 import winston from 'winston';
 import { z } from 'zod';
 
@@ -13,12 +13,11 @@ import type { Backoff, Job, JobContext, Logger } from '../../../functions/packag
 import { leasehold } from '../../../functions/package/node.ts';
 import { decode, encode } from '../../../shared/lib/values.ts';
 import { advanceClock, readClock, setRandom } from '../../support/clock.ts';
-import { createTestDatabase } from '../../support/database.ts';
+import { useDatabase } from '../../support/fixture.ts';
 import { RecordingLog } from '../../support/recording-log.ts';
 
-const db = await createTestDatabase();
+const db = await useDatabase();
 const { pool } = db;
-afterAll(() => db.drop());
 beforeEach(async () => {
   for (const table of ['job_state', 'queues', 'code_versions'])
     await pool.query(`delete from leasehold.${table}`);

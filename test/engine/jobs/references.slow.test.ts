@@ -11,8 +11,9 @@ import type {
 import { createFullClient } from '../../../shared/client/full-client.ts';
 import { webIds } from '../../../shared/lib/web-ports.ts';
 import { connectAgent } from '../../api/mcp/support/connect-agent.ts';
-import { serveForCli } from '../../support/cli-harness.ts';
-import { createJobsHarness } from '../../support/jobs-harness.ts';
+import { useApp } from '../../support/app.ts';
+import { withCli } from '../../support/with-cli.ts';
+import { withJobs } from '../../support/with-jobs.ts';
 import { advanceClock } from '../../support/clock.ts';
 
 type Stage = 'new' | 'dead' | 'asking';
@@ -26,20 +27,18 @@ const job = defineJob({
     await ctx.askPerson('go', 'Go on?');
   },
 });
-const harness = await createJobsHarness([job]);
+const harness = withJobs(await useApp({ jobs: [job] }));
 const { jobs, app } = harness;
 const { pool } = app.database;
-const cli = await serveForCli(app);
+const cli = await withCli(app);
 const agent = await connectAgent(`${cli.url}/mcp`, cli.token);
 afterAll(async () => {
   await agent.close();
-  await cli.close();
 });
 
 let key = '';
 beforeEach(async () => {
   key = webIds.uuidv7();
-  await pool.query('delete from leasehold.job_state');
 });
 
 async function add(stage: Stage, options: object = {}): Promise<Enqueued> {

@@ -17,10 +17,10 @@ import { waitForResult } from '../../../shared/jobs/result.ts';
 import type { ReadJob } from '../../../shared/jobs/result.ts';
 import { LeaseholdError } from '../../../shared/lib/errors.ts';
 import { advanceClock } from '../../support/clock.ts';
-import { createTestDatabase } from '../../support/database.ts';
+import { useDatabase } from '../../support/fixture.ts';
 import { RecordingLog } from '../../support/recording-log.ts';
 
-const db = await createTestDatabase({ clock: 'running' });
+const db = await useDatabase({ clock: 'running' });
 let gate = Promise.withResolvers<void>();
 
 const double = defineJob({
@@ -82,7 +82,6 @@ const client = createFullClient<typeof jobs>({
 const running = await jobs.start();
 afterAll(async () => {
   await running.stop();
-  await db.drop();
 });
 
 const LATER = { delay: '1 hour' } as const;

@@ -1,5 +1,5 @@
 /** One job in each state. Every surface must agree on which it is. */
-import { afterAll, beforeAll, expect, test } from 'vitest';
+import { beforeAll, expect, test } from 'vitest';
 
 import {
   defineJob,
@@ -13,8 +13,9 @@ import { callValue } from '../../../shared/database/call-sql.ts';
 import { isCounted, isPending, JOB_STATES } from '../../../shared/jobs/states.ts';
 import type { JobState } from '../../../shared/jobs/states.ts';
 import type { Metrics } from '../../../shared/metrics/metrics.ts';
+import { useApp } from '../../support/app.ts';
 import { advanceClock, readClock } from '../../support/clock.ts';
-import { createJobsHarness } from '../../support/jobs-harness.ts';
+import { withJobs } from '../../support/with-jobs.ts';
 import { claimJob } from '../../support/sql/lease-core.ts';
 
 const job = defineJob({
@@ -27,9 +28,8 @@ const job = defineJob({
     if (payload === 'dead') throw new PermanentError('No.');
   },
 });
-const { app, jobs, work } = await createJobsHarness([job]);
+const { app, jobs, work } = withJobs(await useApp({ jobs: [job] }));
 const { pool, sql } = app.database;
-afterAll(() => app.close());
 
 const ids = {} as Record<JobState, string>;
 let before: Date;

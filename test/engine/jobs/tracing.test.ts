@@ -17,7 +17,7 @@ import type { NodeJobs } from '../../../functions/package/node.ts';
 import { tracing } from '../../../functions/package/tracing.ts';
 import { createFullClient, work } from '../../../functions/package/pull.ts';
 import { createTestDatabase } from '../../support/database.ts';
-import type { TestDatabase } from '../../support/database.ts';
+import type { OwnDatabase } from '../../support/database.ts';
 import { RecordingLog } from '../../support/recording-log.ts';
 
 const spans: ReadableSpan[] = [];
@@ -34,7 +34,7 @@ const pay = defineJob({
   },
 });
 
-let db: TestDatabase;
+let db: OwnDatabase;
 let jobs: NodeJobs;
 beforeAll(async () => {
   const nothing = async (): Promise<void> => undefined;

@@ -1,12 +1,13 @@
-import { afterAll, expect, test } from 'vitest';
+import { expect, test } from 'vitest';
 import * as z from 'zod';
 
 import { defineJob } from '../../../functions/package/index.ts';
 import { enqueueBatch } from '../../../shared/jobs/enqueue.ts';
 import type { NewJob } from '../../../shared/jobs/options.ts';
 import { newJob } from '../../support/sql/lease-core.ts';
+import { useApp } from '../../support/app.ts';
 import { untilBlocked } from '../../support/locks.ts';
-import { createJobsHarness } from '../../support/jobs-harness.ts';
+import { withJobs } from '../../support/with-jobs.ts';
 
 const schema = z.object({ event: z.string(), cents: z.number().optional() });
 const book = defineJob({
@@ -24,9 +25,8 @@ const parent = defineJob({
       ['old', 'new', 'new'].map((event) => book.job({ event })),
     ),
 });
-const { app, jobs, work } = await createJobsHarness([book, refund, parent]);
+const { app, jobs, work } = withJobs(await useApp({ jobs: [book, refund, parent] }));
 const { pool, sql } = app.database;
-afterAll(() => app.close());
 
 const ADD = `select job_id, outcome from leasehold.enqueue(leasehold.new_job_id(), 'sql', 't', '1', p_unique_key => $1)`;
 type Row = { job_id: string; outcome: string };

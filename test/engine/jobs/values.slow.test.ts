@@ -1,7 +1,7 @@
 /** Dates, big integers, maps, sets and bytes keep their types on every way into a job and out of it. */
 import fc from 'fast-check';
 import { uuidv7 } from 'uuidv7';
-import { afterAll, describe, expect, expectTypeOf, test } from 'vitest';
+import { describe, expect, expectTypeOf, test } from 'vitest';
 import { z } from 'zod';
 
 import { createClient as createSmallClient } from '../../../functions/package/client.ts';
@@ -19,11 +19,10 @@ import { callSql } from '../../../shared/database/call-sql.ts';
 import { checkRequest } from '../../../shared/jobs/new-job.ts';
 import { decode, encode } from '../../../shared/lib/values.ts';
 import { advanceAllClocksTo } from '../../support/clock.ts';
-import { createTestDatabase } from '../../support/database.ts';
+import { useDatabase } from '../../support/fixture.ts';
 import { RecordingLog } from '../../support/recording-log.ts';
 
-const db = await createTestDatabase();
-afterAll(() => db.drop());
+const db = await useDatabase();
 
 const ISO = '2030-01-31T12:00:00.000Z';
 const AT = new Date(ISO);

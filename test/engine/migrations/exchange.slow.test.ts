@@ -5,7 +5,7 @@ import { migrate } from '../../../infra/migrate.ts';
 import { createNextRelease } from './support/next-release.ts';
 import { testServer } from '../../support/server.ts';
 
-const { url: server } = testServer();
+const { url: server } = await testServer();
 const nextRelease = await createNextRelease();
 afterAll(() => nextRelease.remove());
 

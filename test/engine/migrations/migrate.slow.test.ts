@@ -14,10 +14,12 @@ import {
 } from 'vitest';
 import { migrate } from '../../../infra/migrate.ts';
 import { createNextRelease } from './support/next-release.ts';
-import { testServer } from '../../support/server.ts';
+import { poolerBinary } from '../../support/pooler.ts';
+import { testPooler, testServer, testTemplate } from '../../support/server.ts';
 
 const SCRIPT = fileURLToPath(new URL('../../../infra/cli/main.ts', import.meta.url));
-const { url: server, user, password, template } = testServer();
+const { url: server, user, password } = await testServer();
+const template = await testTemplate();
 
 let admin: pg.Client;
 let url: string;
@@ -80,11 +82,11 @@ const SHAPE = `
 const shape = async (connectionString: string): Promise<unknown> =>
   (await query(connectionString, SHAPE))[0]?.['shape'];
 
-test.runIf(testServer().pooler !== undefined)(
+test.runIf(poolerBinary() !== undefined)(
   'migrating through PgBouncer in transaction mode leaves no locks and no settings behind',
   async () => {
-    const pooler = testServer().pooler;
-    const pooled = `postgres://${user}:${password}@${pooler?.host}:${pooler?.port}/${name}`;
+    const pooler = await testPooler();
+    const pooled = `postgres://${user}:${password}@${pooler.host}:${pooler.port}/${name}`;
     const runs = await Promise.all([1, 2, 3].map((at) => runMigration(`pooled-${at}`, pooled)));
     expect(runs).toMatchObject([{ exit: 0 }, { exit: 0 }, { exit: 0 }]);
     expect(await shape(url)).toBe(await shape(`${server}/${template}`));

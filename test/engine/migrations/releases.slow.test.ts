@@ -10,7 +10,7 @@ import { checkSchema, SCHEMA_VERSION } from '../../../shared/database/schema.ts'
 import { addJob, claimJob } from '../../support/sql/lease-core.ts';
 import { createTestDatabase, userWith } from '../../support/database.ts';
 import { withClient } from '../../../infra/cli/with-client.ts';
-import { testServer } from '../../support/server.ts';
+import { testServer, testTemplate } from '../../support/server.ts';
 import { createNextRelease, createPatchRelease, createRelease } from './support/next-release.ts';
 import type { NextRelease } from './support/next-release.ts';
 import {
@@ -20,6 +20,7 @@ import {
   SLOW_AUTOVACUUM,
 } from './support/schema-facts.ts';
 
+const { url: server } = await testServer();
 const [next, patch] = [await createNextRelease(), await createPatchRelease()];
 afterAll(() => [next, patch].forEach((release) => release.remove()));
 const current = { migrate, migrationSql };
@@ -148,13 +149,13 @@ test('a role in a copy opens nothing in the original, and stays after a rename',
   const [original, copy] = [`${db.name}_original`, `${db.name}_copy`];
   const [production, staging] = [await userWith(db.pool), await userWith(db.pool)];
   const at = (name: string, text: string) =>
-    withClient(`${testServer().url}/${name}`, (client) => client.query(text));
+    withClient(`${server}/${name}`, (client) => client.query(text));
   const read = (name: string, user: string) =>
     at(name, `set session authorization ${user}; select leasehold.log_end()`).then(
       () => 'read',
       String,
     );
-  await rows(`create database ${original} template ${testServer().template}`);
+  await rows(`create database ${original} template ${await testTemplate()}`);
   await at(original, `select leasehold.grant_role('service', '${production}')`);
   await rows(`create database ${copy} template ${original}`);
   await at(

@@ -1,17 +1,16 @@
 /** A real signal URL in a job's data. test/api/access/marked-data.slow.test.ts tries every call and tool of MCP with one. */
-import { afterAll, expect, test } from 'vitest';
+import { expect, test } from 'vitest';
 
 import { createSignalUrl, createWatchToken } from '../../../shared/output/tokens.ts';
 import { webTimer } from '../../../shared/lib/web-ports.ts';
 import { readPage } from '../../../shared/output/reader.ts';
-import { createCliHarness } from '../../support/cli-harness.ts';
-import { signToken } from '../../support/app-harness.ts';
+import { withCli } from '../../support/with-cli.ts';
+import { signToken, useApp } from '../../support/app.ts';
 import { addJob, claimJob, report } from '../../api/support/pull.ts';
 import { waitForStableLog } from '../../support/stable-log.ts';
 import { startChatApp } from './support/chat-app.ts';
 
-const cli = await createCliHarness();
-afterAll(() => cli.close());
+const cli = await withCli(await useApp());
 const { app } = cli;
 const chats = await startChatApp();
 const deps = { ...app.deps(), config: { ...app.deps().config, url: cli.url } };

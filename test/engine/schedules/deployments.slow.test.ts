@@ -1,18 +1,12 @@
 /** Two versions of an app at once: rolling deployments and rollbacks. */
-import { afterAll, beforeEach, expect, onTestFinished, test } from 'vitest';
+import { expect, onTestFinished, test } from 'vitest';
 
 import { defineJob } from '../../../functions/package/index.ts';
 import { leasehold } from '../../../functions/package/node.ts';
-import { createTestDatabase } from '../../support/database.ts';
+import { useDatabase } from '../../support/fixture.ts';
 import { RecordingLog } from '../../support/recording-log.ts';
 
-const db = await createTestDatabase({ clock: 'running' });
-afterAll(() => db.drop());
-beforeEach(async () => {
-  await db.pool.query(
-    'delete from leasehold.schedules; delete from leasehold.queues; delete from leasehold.code_versions',
-  );
-});
+const db = await useDatabase({ clock: 'running' });
 
 const cron = (type: string, hour: number) =>
   defineJob({ type, cron: `0 ${hour} 29 2 *`, run: () => undefined });

@@ -1,18 +1,12 @@
 import { uuidv7 } from 'uuidv7';
-import { afterAll, beforeAll, beforeEach, describe, expect, test } from 'vitest';
+import { describe, expect, test } from 'vitest';
 
 import { callValue } from '../../../shared/database/call-sql.ts';
 import type { Schedule } from '../../../shared/schedules/schemas.ts';
 import type { ScheduleSettings } from './support/tick-world.ts';
-import { createTestDatabase } from '../../support/database.ts';
-import type { TestDatabase } from '../../support/database.ts';
+import { useDatabase } from '../../support/fixture.ts';
 
-let database: TestDatabase;
-beforeAll(async () => {
-  database = await createTestDatabase();
-});
-afterAll(() => database.drop());
-beforeEach(() => database.pool.query('delete from leasehold.schedules'));
+const database = await useDatabase();
 
 const SETTINGS: ScheduleSettings = {
   name: 'nightly',

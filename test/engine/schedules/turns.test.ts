@@ -1,15 +1,10 @@
 import { callValue } from '../../../shared/database/call-sql.ts';
-import { afterAll, beforeAll, beforeEach, expect, test } from 'vitest';
+import { beforeEach, expect, test } from 'vitest';
 
 import { advanceClock } from '../../support/clock.ts';
-import { createTestDatabase } from '../../support/database.ts';
-import type { TestDatabase } from '../../support/database.ts';
+import { useDatabase } from '../../support/fixture.ts';
 
-let database: TestDatabase;
-beforeAll(async () => {
-  database = await createTestDatabase();
-});
-afterAll(() => database.drop());
+const database = await useDatabase();
 beforeEach(() => database.pool.query(`delete from leasehold.maintenance where kind = 'run'`));
 
 const turn = { name: 'retention', every_seconds: 3600 } as const;

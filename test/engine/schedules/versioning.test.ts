@@ -1,7 +1,7 @@
 /** What the first deployment, and each later one, means for the jobs that exist. */
 import { type } from 'arktype';
 import * as v from 'valibot';
-import { afterAll, beforeEach, describe, expect, onTestFinished, test } from 'vitest';
+import { beforeEach, describe, expect, onTestFinished, test } from 'vitest';
 import { z } from 'zod';
 
 import { defineJob } from '../../../functions/package/index.ts';
@@ -13,12 +13,11 @@ import { hashCode } from '../../../shared/dispatch/declarations.ts';
 import { slotJobId } from '../../../shared/schedules/slots.ts';
 import { addJob, claimJob, expireLease } from '../../support/sql/lease-core.ts';
 import { advanceClock, NO_GRACE } from '../../support/clock.ts';
-import { createTestDatabase } from '../../support/database.ts';
+import { useDatabase } from '../../support/fixture.ts';
 import { RecordingLog } from '../../support/recording-log.ts';
 
-const db = await createTestDatabase();
+const db = await useDatabase();
 const { pool, sql } = db;
-afterAll(() => db.drop());
 let log: RecordingLog;
 beforeEach(async () => {
   log = new RecordingLog();

@@ -2,21 +2,20 @@
  * Also covers leasehold.error_fingerprint, leasehold.root_cause, leasehold.message_kind, leasehold.constant_words,
  * leasehold.app_function, leasehold.matching_messages and leasehold.newest_error.
  */
-import { afterAll, expect, test } from 'vitest';
+import { expect, test } from 'vitest';
 
 import { callRow } from '../../../shared/database/call-sql.ts';
 import { describeError } from '../../../shared/jobs/attempt-error.ts';
 import { invalidPayload } from '../../../shared/leases/handler-result.ts';
-import { createCliHarness } from '../../support/cli-harness.ts';
+import { useApp } from '../../support/app.ts';
+import { withCli } from '../../support/with-cli.ts';
 import { addJob, claimJob } from '../../support/sql/lease-core.ts';
-import { advanceClock, shareClock } from '../../support/clock.ts';
+import { advanceClock } from '../../support/clock.ts';
 import { rollUpAll } from './support/history.ts';
 
-const cli = await createCliHarness();
-afterAll(() => cli.close());
+const cli = await withCli(await useApp({ clock: 'shared' }));
 const { api } = cli.client;
 const { sql, pool } = cli.app.database;
-await shareClock(pool);
 
 /** Adds a job that fails with this error. It is dead, or else waits an hour for its retry. */
 async function failJob(queue: string, error: unknown, failureClass = 'permanent'): Promise<string> {

@@ -1,8 +1,9 @@
 /** Covers leasehold.delay_kind, leasehold.run_retries, leasehold.is_retrying, leasehold.is_in_backoff, leasehold.backoff_error and leasehold.edit_pending. */
-import { afterAll, expect, test } from 'vitest';
+import { expect, test } from 'vitest';
 
 import { callSql, callValue } from '../../../shared/database/call-sql.ts';
-import { createCliHarness } from '../../support/cli-harness.ts';
+import { useApp } from '../../support/app.ts';
+import { withCli } from '../../support/with-cli.ts';
 import {
   addJob,
   claimJob,
@@ -10,14 +11,12 @@ import {
   makeDue,
   type Lease,
 } from '../../support/sql/lease-core.ts';
-import { advanceClock, shareClock } from '../../support/clock.ts';
+import { advanceClock } from '../../support/clock.ts';
 import { rollUpAll } from './support/history.ts';
 
-const cli = await createCliHarness();
-afterAll(() => cli.close());
+const cli = await withCli(await useApp({ clock: 'shared' }));
 const { api } = cli.client;
 const { sql, pool } = cli.app.database;
-await shareClock(pool);
 const HOUR_MS = 3_600_000;
 
 async function start(queue: string, type = 'mail'): Promise<Lease> {

@@ -4,16 +4,15 @@ import { rollUpStats } from '../../../shared/stats/roll-up.ts';
 import { listErrors, readStats } from '../../../shared/stats/stats.ts';
 import { addJob } from '../../support/sql/lease-core.ts';
 import { advanceClock, shareClock } from '../../support/clock.ts';
-import { createTestDatabase } from '../../support/database.ts';
+import { useDatabase } from '../../support/fixture.ts';
 import { untilBlocked } from '../../support/locks.ts';
 import { waitForStableLog } from '../../support/stable-log.ts';
 import { addCompletions, rollUpAll } from './support/history.ts';
 
-const db = await createTestDatabase();
+const db = await useDatabase();
 const session = await db.pool.connect();
 afterAll(async () => {
   session.release(true);
-  await db.drop();
 });
 
 const stats = (queue: string, range: '1h' | '24h' | '7d' = '1h') =>

@@ -1,21 +1,19 @@
-import { afterAll, expect, test } from 'vitest';
+import { expect, test } from 'vitest';
 
 import { callRow } from '../../../shared/database/call-sql.ts';
 import { tick } from '../../../shared/dispatch/dispatcher.ts';
 import { runTask } from '../../../shared/dispatch/tasks.ts';
 import { STATS_API } from '../../../shared/api/stats.ts';
 import { MAX_ROLL_UP_CALLS_PER_PASS, MAX_ROLL_UP_EVENTS } from '../../../shared/stats/roll-up.ts';
-import { createAppHarness } from '../../support/app-harness.ts';
-import type { CallOptions } from '../../support/app-harness.ts';
+import { useApp } from '../../support/app.ts';
+import type { CallOptions } from '../../support/app.ts';
 import { addJob, claimJob, expireLease, makeDue } from '../../support/sql/lease-core.ts';
-import { advanceClock, shareClock } from '../../support/clock.ts';
+import { advanceClock } from '../../support/clock.ts';
 import { waitForStableLog } from '../../support/stable-log.ts';
 import { addCompletions, rollUpAll } from './support/history.ts';
 
-const app = await createAppHarness();
-afterAll(() => app.close());
+const app = await useApp({ clock: 'shared' });
 const { sql, pool } = app.database;
-await shareClock(pool);
 
 const stats = async (query: string, options?: CallOptions) =>
   STATS_API.readStats.responses[200].body.parse(

@@ -2,7 +2,7 @@
  * Covers leasehold.compare_stats, leasehold.list_step_stats, leasehold.step_pattern, leasehold.histogram_bin,
  * leasehold.error_matches, leasehold.due_before and leasehold.run_ms_before.
  */
-import { afterAll, expect, test } from 'vitest';
+import { expect, test } from 'vitest';
 import * as z from 'zod';
 
 import { defineJob, defineLimit, PermanentError } from '../../../functions/package/index.ts';
@@ -10,16 +10,14 @@ import { leasehold } from '../../../functions/package/node.ts';
 import { STATS_API } from '../../../shared/api/stats.ts';
 import { callRow } from '../../../shared/database/call-sql.ts';
 import { listErrors, listWorkers, readStats } from '../../../shared/stats/stats.ts';
-import { createAppHarness, type CallOptions } from '../../support/app-harness.ts';
-import { advanceClock, shareClock } from '../../support/clock.ts';
+import { useApp, type CallOptions } from '../../support/app.ts';
+import { advanceClock } from '../../support/clock.ts';
 import { RecordingLog } from '../../support/recording-log.ts';
 import { addJob, claimJob, expireLease } from '../../support/sql/lease-core.ts';
 import { addTraffic, rollUpAll } from './support/history.ts';
 
-const app = await createAppHarness();
-afterAll(() => app.close());
+const app = await useApp({ clock: 'shared' });
 const { sql, pool } = app.database;
-await shareClock(pool);
 
 const read = async (query: string, options?: CallOptions) =>
   STATS_API.readTypes.responses[200].body.parse(

@@ -1,22 +1,21 @@
 /** Why jobs do not start, who ran them and for how long: from the database to the API and the command line. */
-import { afterAll, expect, test } from 'vitest';
+import { expect, test } from 'vitest';
 
 import { callRow, callSql } from '../../../shared/database/call-sql.ts';
 import { job } from '../../../shared/jobs/schemas.ts';
 import { overview } from '../../../shared/queues/schemas.ts';
 import { STATS_API } from '../../../shared/api/stats.ts';
+import { useApp } from '../../support/app.ts';
 import { askDoctor } from '../../support/ask-doctor.ts';
-import { createCliHarness } from '../../support/cli-harness.ts';
-import type { CallOptions } from '../../support/app-harness.ts';
+import { withCli } from '../../support/with-cli.ts';
+import type { CallOptions } from '../../support/app.ts';
 import { addJob, expireLease } from '../../support/sql/lease-core.ts';
-import { advanceClock, shareClock } from '../../support/clock.ts';
+import { advanceClock } from '../../support/clock.ts';
 import { rollUpAll } from './support/history.ts';
 
-const cli = await createCliHarness();
-afterAll(() => cli.close());
+const cli = await withCli(await useApp({ clock: 'shared' }));
 const { app } = cli;
 const { sql, pool } = app.database;
-await shareClock(pool);
 
 const read = async (path: string, options?: CallOptions) =>
   (await app.call('GET', `/v1/${path}`, options)).body;

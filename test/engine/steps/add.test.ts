@@ -1,11 +1,12 @@
 /** `ctx.enqueue` and `ctx.publish` with a name, and `leasehold.add_as_step` behind them. */
-import { afterAll, beforeEach, expect, test } from 'vitest';
+import { expect, test } from 'vitest';
 
 import { defineEvent, defineJob, unchecked } from '../../../functions/package/index.ts';
 import { runOnce } from '../../../functions/package/testing.ts';
 import type { Sql } from '../../../shared/lib/ports.ts';
+import { useApp } from '../../support/app.ts';
 import { advanceAllClocks } from '../../support/clock.ts';
-import { createJobsHarness } from '../../support/jobs-harness.ts';
+import { withJobs } from '../../support/with-jobs.ts';
 import type { Script } from '../../support/steps-harness.ts';
 
 const schema = unchecked<string>();
@@ -18,10 +19,8 @@ const told = defineEvent({
 const mail = defineJob({ type: 'mail', on: [told], run: () => undefined });
 let script: Script;
 const flow = defineJob({ type: 'flow', run: (_job, ctx) => script(ctx) });
-const { app, jobs, work } = await createJobsHarness([flow, mail]);
+const { app, jobs, work } = withJobs(await useApp({ jobs: [flow, mail] }));
 const { pool, sql } = app.database;
-afterAll(() => app.close());
-beforeEach(() => pool.query('delete from leasehold.job_state'));
 
 /** Returns the payloads of the mails since the last call. */
 async function takeMails(): Promise<string[]> {

@@ -1,8 +1,9 @@
-import { afterAll, expect, test } from 'vitest';
+import { expect, test } from 'vitest';
 import { z } from 'zod';
 import { defineJob } from '../../../functions/package/index.ts';
 import { makeDue } from '../../support/sql/lease-core.ts';
-import { createJobsHarness } from '../../support/jobs-harness.ts';
+import { useApp } from '../../support/app.ts';
+import { withJobs } from '../../support/with-jobs.ts';
 
 let fits = true;
 let charges = 0;
@@ -15,9 +16,8 @@ const order = defineJob({
     await ctx.waitFor('shipped');
   },
 });
-const harness = await createJobsHarness([order]);
+const harness = withJobs(await useApp({ jobs: [order] }));
 const { app, jobs } = harness;
-afterAll(() => app.close());
 const run = async () => (await harness.work('order')).body;
 
 test('a half-done job whose payload no longer fits needs a person, and then continues', async () => {

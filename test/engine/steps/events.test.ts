@@ -1,15 +1,16 @@
 /** Events with a key wake and cancel jobs. */
 import { neon } from '@neondatabase/serverless';
 import { uuidv7 } from 'uuidv7';
-import { afterAll, beforeEach, expect, expectTypeOf, test } from 'vitest';
+import { beforeEach, expect, expectTypeOf, test } from 'vitest';
 
 import { processInOrder, processOnce } from '../../../functions/package/inbox.ts';
 import { defineEvent, defineJob, unchecked } from '../../../functions/package/index.ts';
 import { rehearse, runOnce } from '../../../functions/package/testing.ts';
 import { wakeParents } from '../../support/sql/step-calls.ts';
+import { useApp } from '../../support/app.ts';
 import { advanceAllClocks } from '../../support/clock.ts';
 import { untilBlocked } from '../../support/locks.ts';
-import { createJobsHarness } from '../../support/jobs-harness.ts';
+import { withJobs } from '../../support/with-jobs.ts';
 import { double } from '../../support/steps-harness.ts';
 import type { Script } from '../../support/steps-harness.ts';
 import { userWith } from '../../support/database.ts';
@@ -28,13 +29,11 @@ const draft = defineJob({
   cancelOn: [{ event: edited, key: (payload) => payload.key }],
   run: ({ payload }, ctx) => ctx.waitFor(edited, payload),
 });
-const { app, jobs, work, wakeUps } = await createJobsHarness([flow, pay, draft, double]);
+const { app, jobs, work, wakeUps } = withJobs(await useApp({ jobs: [flow, pay, draft, double] }));
 const { pool, sql } = app.database;
-afterAll(() => app.close());
 beforeEach(async () => {
   key = uuidv7();
   script = (ctx) => ctx.waitFor(paid, { key, timeout: '1 day' });
-  await pool.query('delete from leasehold.job_state');
 });
 
 const add = async () => (await jobs.enqueue(flow, undefined, { tx: null })).id;

@@ -1,11 +1,10 @@
 /** The first few of `npm run prove -- steps`. */
-import { afterAll, expect, test } from 'vitest';
+import { expect, test } from 'vitest';
 import { FAULTS, readSource } from '../../proofs/steps/faults.ts';
 import { Trial } from '../../proofs/steps/trial.ts';
-import { createTestDatabase } from '../../support/database.ts';
+import { useDatabase } from '../../support/fixture.ts';
 
-const db = await createTestDatabase();
-afterAll(() => db.drop());
+const db = await useDatabase();
 
 /** Returns the story of the first program that has such a fault. */
 async function findFault(start = ''): Promise<string | undefined> {

@@ -1,7 +1,7 @@
 /** What a holder does when the database lacks what it has written. `npm run prove -- chaos` has the real standby. */
 import pg from 'pg';
 import { drizzle } from 'drizzle-orm/node-postgres';
-import { beforeEach, describe, expect, onTestFinished, test, vi } from 'vitest';
+import { describe, expect, onTestFinished, test, vi } from 'vitest';
 
 import { Escalate, Snooze } from '../../../functions/package/index.ts';
 import type { JobContext } from '../../../functions/package/index.ts';
@@ -14,7 +14,6 @@ import type { Script } from '../../support/steps-harness.ts';
 
 const { add, run, runToEnd, app, jobs, pool, errors } = await createStepsHarness();
 await pool.query('create table ledger (entry text)');
-beforeEach(() => pool.query('delete from ledger'));
 
 const write = (entry: string) => async (tx: pg.ClientBase) =>
   void (await tx.query('insert into ledger values ($1)', [entry]));

@@ -1,20 +1,18 @@
 /** A person's retry, after something other than a `catch` of the job itself has gone on without the failed work. */
-import { afterAll, beforeEach, expect, test } from 'vitest';
+import { expect, test } from 'vitest';
 
 import { defineJob, PermanentError } from '../../../functions/package/index.ts';
 import type { JobContext } from '../../../functions/package/index.ts';
 import { leasehold } from '../../../functions/package/node.ts';
 import { NO_GRACE } from '../../support/clock.ts';
-import { createTestDatabase } from '../../support/database.ts';
+import { useDatabase } from '../../support/fixture.ts';
 import { RecordingLog } from '../../support/recording-log.ts';
 
-const db = await createTestDatabase();
-afterAll(() => db.drop());
+const db = await useDatabase();
 
 type Script = (ctx: JobContext) => Promise<unknown>;
 let script: Script;
 let [ran, broken] = [[] as string[], [] as string[]];
-beforeEach(() => db.pool.query('delete from leasehold.job_state'));
 
 const step = (ctx: JobContext, name: string, before?: () => unknown) =>
   ctx.step(name, async () => {

@@ -1,5 +1,5 @@
 /** What a person's retry, send-back and rerun do to a job whose handler has used steps. */
-import { afterAll, beforeEach, describe, expect, test } from 'vitest';
+import { beforeEach, describe, expect, test } from 'vitest';
 
 import {
   Escalate,
@@ -9,9 +9,10 @@ import {
 } from '../../../functions/package/index.ts';
 import type { EnqueueOptions, JobContext, StepContext } from '../../../functions/package/index.ts';
 import { claimJob } from '../../support/sql/lease-core.ts';
+import { useApp } from '../../support/app.ts';
 import { advanceAllClocks } from '../../support/clock.ts';
 import { untilBlocked } from '../../support/locks.ts';
-import { createJobsHarness } from '../../support/jobs-harness.ts';
+import { withJobs } from '../../support/with-jobs.ts';
 import { ManualClock } from '../../support/manual-clock.ts';
 
 type Script = (ctx: JobContext, payload: unknown) => Promise<unknown>;
@@ -22,15 +23,13 @@ const order = defineJob({
   run: ({ payload }, ctx) => script(ctx, payload),
   onCancel: () => void ran.push('onCancel'),
 });
-const harness = await createJobsHarness([order]);
+const harness = withJobs(await useApp({ jobs: [order] }));
 const { app, jobs } = harness;
 const { pool } = app.database;
-afterAll(() => app.close());
 
 /** The steps whose functions have run, their idempotency keys, and the names of those that fail. */
 let [ran, keys, broken] = [[] as string[], [] as string[], new Set<string>()];
 beforeEach(async () => {
-  await pool.query('delete from leasehold.job_state');
   await pool.query(`update leasehold.queues set on_exhausted = 'dead'`);
   [ran, keys, broken] = [[], [], new Set()];
   await harness.wakeUps();

@@ -1,20 +1,20 @@
 /** The time limit of an attempt meets a commit, a write or a suspension. The random apps have found each of these cases. */
 import { once } from 'node:events';
 import { setTimeout as sleep } from 'node:timers/promises';
-import { afterAll, beforeEach, expect, test, vi } from 'vitest';
+import { beforeEach, expect, test, vi } from 'vitest';
 
 import { defineJob } from '../../../functions/package/index.ts';
 import { createRegistry } from '../../../shared/handlers/registry.ts';
 import { ABORT_GRACE_MS, REPORT_MARGIN_MS } from '../../../shared/lib/limits.ts';
 import { webClock } from '../../../shared/lib/web-ports.ts';
-import { createJobsHarness } from '../../support/jobs-harness.ts';
+import { useApp } from '../../support/app.ts';
+import { withJobs } from '../../support/with-jobs.ts';
 import type { Script } from '../../support/steps-harness.ts';
 
 let script: Script;
 const brief = defineJob({ type: 'brief', timeout: '2 s', run: (_job, ctx) => script(ctx) });
-const { app, jobs, work } = await createJobsHarness([brief]);
+const { app, jobs, work } = withJobs(await useApp({ jobs: [brief] }));
 const { pool } = app.database;
-afterAll(() => app.close());
 beforeEach(async () => void (await pool.query('delete from leasehold.job_state')));
 
 const run = async (handler: Script): Promise<unknown> => {

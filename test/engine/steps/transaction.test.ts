@@ -1,5 +1,5 @@
 import { neon } from '@neondatabase/serverless';
-import { beforeEach, expect, test } from 'vitest';
+import { expect, test } from 'vitest';
 import { faultyPool } from '../transaction/support/faulty-pool.ts';
 import { createNotes, notes } from '../transaction/support/notes.ts';
 import { createStepsHarness } from '../../support/steps-harness.ts';
@@ -7,7 +7,6 @@ import type { Script } from '../../support/steps-harness.ts';
 
 const { add, run, runLater, resultOf, app, jobs, pool } = await createStepsHarness();
 await createNotes(pool);
-beforeEach(() => pool.query('truncate notes'));
 
 const INSERT = 'insert into notes (note) values ($1)';
 const lose = (): Promise<never> => Promise.reject(new Error('connection lost'));

@@ -1,8 +1,9 @@
-import { afterAll, expect, test, vi } from 'vitest';
+import { expect, test, vi } from 'vitest';
 import * as z from 'zod';
 
 import { defineJob } from '../../../functions/package/index.ts';
-import { createJobsHarness } from '../../support/jobs-harness.ts';
+import { useApp } from '../../support/app.ts';
+import { withJobs } from '../../support/with-jobs.ts';
 import { RecordingLog } from '../../support/recording-log.ts';
 
 const reader = defineJob({
@@ -13,9 +14,8 @@ const reader = defineJob({
     if (payload === 'finishes') await ctx.finish(pool, async () => null);
   },
 });
-const { app, jobs, work } = await createJobsHarness([reader]);
+const { app, jobs, work } = withJobs(await useApp({ jobs: [reader] }));
 const { pool } = app.database;
-afterAll(() => app.close());
 
 async function noted({ id }: { id: string }): Promise<unknown[]> {
   const { rows } = await pool.query<{ details: unknown }>(

@@ -1,12 +1,13 @@
 /** Cancels, reschedules, signals and schedules with `{ tx }`. The rules of a cancel are in `cancel_at_commit.sql`. */
 import pg from 'pg';
 import { uuidv7 } from 'uuidv7';
-import { afterAll, beforeEach, describe, expect, onTestFinished, test } from 'vitest';
+import { describe, expect, onTestFinished, test } from 'vitest';
 
 import { defineEvent, defineJob, PermanentError } from '../../../functions/package/index.ts';
 import { callRow, callSql } from '../../../shared/database/call-sql.ts';
+import { useApp } from '../../support/app.ts';
 import { advanceAllClocks } from '../../support/clock.ts';
-import { createJobsHarness } from '../../support/jobs-harness.ts';
+import { withJobs } from '../../support/with-jobs.ts';
 import { untilBlocked } from '../../support/locks.ts';
 import type { Script } from '../../support/steps-harness.ts';
 import { DRIVERS, openDriver } from './support/drivers.ts';
@@ -15,12 +16,8 @@ let script: Script;
 const remind = defineJob({ type: 'remind', run: (_job, ctx) => script(ctx) });
 const child = defineJob({ type: 'child', run: () => undefined });
 const booked = defineEvent({ type: 'booked' });
-const { app, jobs, work, wakeUps } = await createJobsHarness([remind, child]);
+const { app, jobs, work, wakeUps } = withJobs(await useApp({ jobs: [remind, child] }));
 const { pool, pgUrl, sql } = app.database;
-afterAll(() => app.close());
-beforeEach(() =>
-  pool.query('delete from leasehold.job_state; delete from leasehold.jobs_to_cancel'),
-);
 
 const DAILY = { cron: '0 6 * * *' };
 const KEY = { job: remind, dedupKey: 'booking' };

@@ -15,8 +15,8 @@ import { newEvent, toPublishArgs } from '../outbox/support/outbox.ts';
 import { expireLease } from '../../support/sql/lease-core.ts';
 import { DRIVERS, toSerializable } from './support/drivers.ts';
 import type { Driver, OpenForJobs } from './support/drivers.ts';
-import { createJobsHarness } from '../../support/jobs-harness.ts';
-import type { JobsHarness } from '../../support/jobs-harness.ts';
+import { useApp } from '../../support/app.ts';
+import { withJobs } from '../../support/with-jobs.ts';
 import { createNotes, notes } from './support/notes.ts';
 
 /** Values that some drivers encode in their own way. */
@@ -44,19 +44,16 @@ const send = defineJob({
 let handle: (context: JobContext) => unknown;
 const ship = defineJob({ type: 'ship', run: (_job, context) => handle(context) });
 
-let harness: JobsHarness;
+const harness = withJobs(await useApp({ jobs: [send, ship] }));
 beforeAll(async () => {
-  harness = await createJobsHarness([send, ship]);
   const { pool } = harness.app.database;
   await createNotes(pool);
   // The commit itself fails on two equal notes.
   await pool.query('alter table notes add unique (note) deferrable initially deferred');
 });
 beforeEach(async () => {
-  await harness.app.database.pool.query('truncate notes');
   await harness.wakeUps();
 });
-afterAll(() => harness.app.close());
 
 describe.each(Object.entries(DRIVERS))('%s', (name, connect) => {
   let driver: Driver;

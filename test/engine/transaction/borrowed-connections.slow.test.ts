@@ -6,11 +6,11 @@ import { drizzle } from 'drizzle-orm/node-postgres';
 import { Kysely, PostgresDialect } from 'kysely';
 import pg from 'pg';
 import postgres from 'postgres';
-import { afterAll, beforeEach, describe, expect, onTestFinished, test, vi } from 'vitest';
+import { describe, expect, onTestFinished, test, vi } from 'vitest';
 import { defineJob } from '../../../functions/package/index.ts';
 import { processOnce } from '../../../functions/package/inbox.ts';
 import { leasehold, type NodeOptions } from '../../../functions/package/node.ts';
-import { createTestDatabase } from '../../support/database.ts';
+import { useDatabase } from '../../support/fixture.ts';
 import { neonPool } from './support/drivers.ts';
 import { createNotes, notes } from './support/notes.ts';
 import { createPrismaClient } from './support/prisma-client.ts';
@@ -18,10 +18,8 @@ import { createPrismaClient } from './support/prisma-client.ts';
 const send = defineJob({ type: 'email.send' });
 const LEAK = `begin; insert into notes (note) values ('never committed')`;
 
-const db = await createTestDatabase();
+const db = await useDatabase();
 await createNotes(db.pool);
-beforeEach(() => db.pool.query('truncate notes, leasehold.jobs, leasehold.job_state cascade'));
-afterAll(() => db.drop());
 
 describe('a connection that the app has released inside a transaction', () => {
   describe.each([

@@ -1,7 +1,7 @@
 /** The changes of a job are saved exactly once, whatever fails around its commit. */
 import { randomUUID } from 'node:crypto';
 import type pg from 'pg';
-import { afterAll, beforeAll, beforeEach, describe, expect, test } from 'vitest';
+import { beforeAll, describe, expect, test } from 'vitest';
 
 import { callRow } from '../../../shared/database/call-sql.ts';
 import {
@@ -12,27 +12,24 @@ import {
   snapshot,
   tryClaim,
 } from '../../support/sql/lease-core.ts';
+import { useApp } from '../../support/app.ts';
 import type { TestDatabase } from '../../support/database.ts';
 import { untilBlocked } from '../../support/locks.ts';
 import { faultyPool } from './support/faulty-pool.ts';
 import type { AroundCommit } from './support/faulty-pool.ts';
 import { heldLease } from '../../support/held-lease.ts';
 import type { Claimed } from '../../support/held-lease.ts';
-import { createJobsHarness } from '../../support/jobs-harness.ts';
-import type { JobsHarness } from '../../support/jobs-harness.ts';
+import { withJobs } from '../../support/with-jobs.ts';
 import { createNotes, notes } from './support/notes.ts';
 
 const LEASE_LOST = { name: 'LeaseLost' };
 
-let harness: JobsHarness;
 let db: TestDatabase;
+const harness = withJobs(await useApp({ jobs: [] }));
 beforeAll(async () => {
-  harness = await createJobsHarness([]);
   db = harness.app.database;
   await createNotes(db.pool);
 });
-beforeEach(() => db.pool.query('truncate notes'));
-afterAll(() => harness.app.close());
 
 describe('a job that finishes in its own transaction', () => {
   test('a crash before the commit undoes everything, and the next attempt does it all', async () => {

@@ -1,12 +1,13 @@
 /** `{ tx }`: jobs in a transaction that the app has opened. Kills and frozen functions are in acceptance/tx.test.ts. */
 import pg from 'pg';
 import { uuidv7 } from 'uuidv7';
-import { afterAll, beforeAll, describe, expect, onTestFinished, test } from 'vitest';
+import { beforeAll, describe, expect, onTestFinished, test } from 'vitest';
 import * as z from 'zod';
 
 import { defineEvent, defineJob } from '../../../functions/package/index.ts';
 import type { JobContext } from '../../../functions/package/index.ts';
 import { runOnce } from '../../../functions/package/testing.ts';
+import { useApp } from '../../support/app.ts';
 import { advanceClock } from '../../support/clock.ts';
 import { createTestDatabase } from '../../support/database.ts';
 import { untilBlocked } from '../../support/locks.ts';
@@ -14,7 +15,7 @@ import { DRIVERS, openDriver } from './support/drivers.ts';
 import type { Driver } from './support/drivers.ts';
 import { HOSTS } from './support/hosts.ts';
 import type { InProcessHost } from './support/hosts.ts';
-import { createJobsHarness } from '../../support/jobs-harness.ts';
+import { withJobs } from '../../support/with-jobs.ts';
 
 /** Characters that a library might take for a parameter. */
 const AWKWARD = `? $1 $& :name \\ ' " 🚀`;
@@ -98,8 +99,7 @@ describe.each(Object.entries(HOSTS))('on %s', (_host, startHost) => {
   });
 });
 
-const harness = await createJobsHarness([mail, listener, parent]);
-afterAll(() => harness.app.close());
+const harness = withJobs(await useApp({ jobs: [mail, listener, parent] }));
 const { jobs } = harness;
 const { pool, pgUrl } = harness.app.database;
 

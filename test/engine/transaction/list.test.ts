@@ -4,7 +4,7 @@ import type { NeonQueryFunction } from '@neondatabase/serverless';
 import { sql as drizzleTag } from 'drizzle-orm';
 import { drizzle } from 'drizzle-orm/neon-http';
 import { uuidv7 } from 'uuidv7';
-import { afterAll, beforeAll, beforeEach, describe, expect, test } from 'vitest';
+import { beforeAll, beforeEach, describe, expect, test } from 'vitest';
 import { z } from 'zod';
 
 import { callValue } from '../../../shared/database/call-sql.ts';
@@ -12,8 +12,8 @@ import type { JobContext } from '../../../shared/handlers/context.ts';
 import { defineEvent } from '../../../shared/jobs/define-event.ts';
 import { defineJob } from '../../../shared/handlers/define-job.ts';
 import { expireLease } from '../../support/sql/lease-core.ts';
-import { createJobsHarness } from '../../support/jobs-harness.ts';
-import type { JobsHarness } from '../../support/jobs-harness.ts';
+import { useApp } from '../../support/app.ts';
+import { withJobs } from '../../support/with-jobs.ts';
 import { createNotes, notes } from './support/notes.ts';
 
 const send = defineJob({
@@ -32,18 +32,15 @@ const ADA = { to: ['ada', '1'] };
 let handle: (context: JobContext) => unknown;
 const ship = defineJob({ type: 'ship', run: (_job, context) => handle(context) });
 
-let harness: JobsHarness;
 let sql: NeonQueryFunction<false, false>;
+const harness = withJobs(await useApp({ jobs: [send, ship, pack] }));
 beforeAll(async () => {
-  harness = await createJobsHarness([send, ship, pack]);
   sql = neon(harness.app.http.connectionString);
   await createNotes(harness.app.database.pool);
 });
 beforeEach(async () => {
-  await harness.app.database.pool.query('truncate notes');
   await harness.wakeUps();
 });
-afterAll(() => harness.app.close());
 
 const allNotes = (): Promise<string[]> => notes(harness.app.database.pool);
 

@@ -1,16 +1,14 @@
 /** The SQL in docs/guides/other-languages.md for producers in any language: one select in their own transaction. */
-import { afterAll, beforeAll, beforeEach, describe, expect, test } from 'vitest';
+import { beforeAll, describe, expect, test } from 'vitest';
 import { callValue } from '../../../shared/database/call-sql.ts';
-import { createTestDatabase, type TestDatabase, userWith } from '../../support/database.ts';
+import { userWith } from '../../support/database.ts';
+import { useDatabase } from '../../support/fixture.ts';
 import { createNotes, notes } from './support/notes.ts';
 
-let db: TestDatabase;
+const db = await useDatabase();
 beforeAll(async () => {
-  db = await createTestDatabase();
   await createNotes(db.pool);
 });
-beforeEach(() => db.pool.query('truncate notes'));
-afterAll(() => db.drop());
 
 const ONE_LINE = `select job_id, outcome from leasehold.enqueue(leasehold.new_job_id(), 'emails', 'email.send', '{"to": ["a@example.com", "1"]}')`;
 

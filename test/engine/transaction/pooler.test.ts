@@ -1,29 +1,30 @@
 import pg from 'pg';
 import postgres from 'postgres';
-import { afterAll, beforeAll, beforeEach, describe, expect, test } from 'vitest';
+import { beforeAll, describe, expect, test } from 'vitest';
 import { defineJob } from '../../../shared/handlers/define-job.ts';
-import { createJobsHarness, type JobsHarness } from '../../support/jobs-harness.ts';
+import { useApp } from '../../support/app.ts';
+import { withJobs } from '../../support/with-jobs.ts';
 import { createNotes, notes } from './support/notes.ts';
-import { testServer } from '../../support/server.ts';
+import { poolerBinary } from '../../support/pooler.ts';
+import { testPooler, testServer } from '../../support/server.ts';
 
+const { user } = await testServer();
+const pooler = poolerBinary() === undefined ? undefined : await testPooler();
 const CLIENTS = 20;
 const ROUNDS = Array.from({ length: CLIENTS * 5 }, (_, round) => `round ${round}`);
 const send = defineJob({ type: 'email.send' });
 
-let harness: JobsHarness;
+const harness = withJobs(await useApp({ jobs: [send] }));
 beforeAll(async () => {
-  harness = await createJobsHarness([send]);
   await createNotes(harness.app.database.pool);
 });
-beforeEach(() => harness.app.database.pool.query('truncate notes, leasehold.jobs cascade'));
-afterAll(() => harness.app.close());
 
-describe.runIf(testServer().pooler !== undefined)('behind PgBouncer in transaction mode', () => {
+describe.runIf(poolerBinary() !== undefined)('behind PgBouncer in transaction mode', () => {
   const address = (): { host: string; port: number; user: string; database: string } => ({
     host: '',
     port: 0,
-    ...testServer().pooler,
-    user: testServer().user,
+    ...pooler,
+    user,
     database: harness.app.database.name,
   });
 

@@ -8,7 +8,7 @@ import type { Run } from '../../../shared/handlers/define-job.ts';
 import { PermanentError } from '../../../shared/jobs/errors.ts';
 import { officialDriver } from '../../cli/sql-endpoint/support/official-driver.ts';
 import { createTestDatabase } from '../../support/database.ts';
-import type { TestDatabase } from '../../support/database.ts';
+import type { OwnDatabase } from '../../support/database.ts';
 import { createNotes, notes } from './support/notes.ts';
 
 const schema = z.object({ to: z.email() });
@@ -50,7 +50,7 @@ test('refuses a job without code', async () => {
 });
 
 describe("a job that ends with its own changes uses the test's database", () => {
-  let db: TestDatabase;
+  let db: OwnDatabase;
   beforeAll(async () => {
     db = await createTestDatabase();
     await createNotes(db.pool);

@@ -2,13 +2,14 @@
 import { setTimeout as sleep } from 'node:timers/promises';
 import pg from 'pg';
 import { uuidv7 } from 'uuidv7';
-import { afterAll, beforeEach, describe, expect, onTestFinished, test } from 'vitest';
+import { describe, expect, onTestFinished, test } from 'vitest';
 
 import { defineEvent, defineJob } from '../../../functions/package/index.ts';
 import { createOpener, toAdapter } from '../../../shared/database/adapters.ts';
 import type { JobContext } from '../../../shared/handlers/context.ts';
+import { useApp } from '../../support/app.ts';
 import { advanceClock, readClock } from '../../support/clock.ts';
-import { createJobsHarness } from '../../support/jobs-harness.ts';
+import { withJobs } from '../../support/with-jobs.ts';
 import { DRIVERS, openDriver, toSerializable } from './support/drivers.ts';
 import { createNotes, notes } from './support/notes.ts';
 
@@ -28,9 +29,8 @@ const timed = defineJob({
 });
 const booked = defineEvent({ type: 'booked', key: () => 'trip' });
 const mail = defineJob({ type: 'mail', run: () => undefined });
-const { app, jobs, work, stored } = await createJobsHarness([book, brief, timed, mail]);
+const { app, jobs, work, stored } = withJobs(await useApp({ jobs: [book, brief, timed, mail] }));
 const { pool, pgUrl, name: database } = app.database;
-afterAll(() => app.close());
 
 const TENANT = `${database}_tenant`;
 await createNotes(pool);
@@ -43,7 +43,6 @@ await pool.query(`
     begin assert current_setting('role') = '${TENANT}' and current_user = '${TENANT}'; return null; end $$;
   create constraint trigger check_role after insert on notes initially deferred
     for each row when (new.note like 'own %') execute function check_role()`);
-beforeEach(() => pool.query('truncate notes'));
 
 const execute = (tx: unknown, text: string) => toAdapter(tx).run({ text, values: [] });
 const write = async (tx: unknown, note: string) =>

@@ -2,13 +2,14 @@
 import { neon } from '@neondatabase/serverless';
 import { drizzle as drizzleOverHttp } from 'drizzle-orm/neon-http';
 import { uuidv7 } from 'uuidv7';
-import { afterAll, beforeAll, beforeEach, describe, expect, test } from 'vitest';
+import { beforeAll, beforeEach, describe, expect, test } from 'vitest';
 import { z } from 'zod';
 import { defineJob } from '../../../shared/handlers/define-job.ts';
-import { createTestDatabase, type TestDatabase } from '../../support/database.ts';
+import { useApp } from '../../support/app.ts';
+import { createTestDatabase, type OwnDatabase } from '../../support/database.ts';
 import { openDriver } from './support/drivers.ts';
 import { faultyPool } from './support/faulty-pool.ts';
-import { createJobsHarness, type JobsHarness } from '../../support/jobs-harness.ts';
+import { withJobs } from '../../support/with-jobs.ts';
 import { createNotes, notes } from './support/notes.ts';
 
 const send = defineJob({
@@ -18,18 +19,15 @@ const send = defineJob({
 });
 const ADA = { to: 'ada' };
 
-let harness: JobsHarness;
-let db: TestDatabase;
+let db: OwnDatabase;
+const harness = withJobs(await useApp({ jobs: [send] }));
 beforeAll(async () => {
-  harness = await createJobsHarness([send]);
   db = harness.app.database;
   await createNotes(db.pool);
 });
 beforeEach(async () => {
-  await db.pool.query('truncate notes');
   await harness.wakeUps();
 });
-afterAll(() => harness.app.close());
 
 test('a payload that does not fit its schema rolls everything back', async () => {
   const failing = harness.jobs.transaction(db.pool, async (tx) => {

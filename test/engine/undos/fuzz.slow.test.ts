@@ -1,13 +1,12 @@
 /** The first few of `npm run prove -- sagas`. */
-import { afterAll, expect, test } from 'vitest';
+import { expect, test } from 'vitest';
 
 import { readRoutines } from '../../../functions/platforms/node/migrations/routines.ts';
 import { FAULTS, findFault } from '../../proofs/sagas/faults.ts';
 import { Trial } from '../../proofs/sagas/trial.ts';
-import { createTestDatabase } from '../../support/database.ts';
+import { useDatabase } from '../../support/fixture.ts';
 
-const db = await createTestDatabase();
-afterAll(() => db.drop());
+const db = await useDatabase();
 
 test.each([
   ['node', 1],

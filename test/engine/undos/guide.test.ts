@@ -1,7 +1,7 @@
 /** The trip of the guide, as the page prints it, on a real database. */
 import { stripTypeScriptTypes } from 'node:module';
 import { runInThisContext } from 'node:vm';
-import { afterAll, expect, test } from 'vitest';
+import { expect, test } from 'vitest';
 import * as z from 'zod';
 
 import { defineJob } from '../../../functions/package/index.ts';
@@ -9,13 +9,12 @@ import type { Job } from '../../../functions/package/index.ts';
 import { leasehold } from '../../../functions/package/node.ts';
 import { readIfPresent } from '../../../infra/generate/source-files.ts';
 import { samplesOf } from '../../repo/docs/support/pages.ts';
-import { createAppHarness } from '../../support/app-harness.ts';
+import { useApp } from '../../support/app.ts';
 import { advanceAllClocks, NO_GRACE } from '../../support/clock.ts';
 
 const sample =
   samplesOf({ text: readIfPresent('docs/guides/sagas.md') ?? '' }, 'ts')[0]?.text ?? '';
-const app = await createAppHarness();
-afterAll(() => app.close());
+const app = await useApp();
 
 test('the handler has no try, and at most 20 lines', () => {
   const handler = sample.slice(sample.lastIndexOf('  run: async'));

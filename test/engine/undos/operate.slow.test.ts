@@ -3,7 +3,7 @@ import { afterAll, beforeEach, describe, expect, test, vi } from 'vitest';
 
 import type { JobContext } from '../../../functions/package/index.ts';
 import { describeProblem, readProblems } from '../../../shared/health/problems.ts';
-import { serveForCli } from '../../support/cli-harness.ts';
+import { withCli } from '../../support/with-cli.ts';
 import { advanceAllClocks } from '../../support/clock.ts';
 import { userWith } from '../../support/database.ts';
 import { createSagaHarness, refuse, timeOut } from './support/saga-harness.ts';
@@ -11,7 +11,7 @@ import { createSagaHarness, refuse, timeOut } from './support/saga-harness.ts';
 const harness = await createSagaHarness();
 const { app, jobs, pool, scripts, start, run, book, issue, saga, child, unbook, blind, stateOf } =
   harness;
-const cli = await serveForCli({ ...app, close: () => Promise.resolve() });
+const cli = await withCli({ ...app, close: () => Promise.resolve() });
 afterAll(() => cli.close());
 beforeEach(async () => {
   await pool.query('delete from leasehold.undos; delete from leasehold.rollbacks');

@@ -1,6 +1,6 @@
 /** Many jobs and readers in one process share statements, and hold up neither each other nor heartbeats and claims. */
 import pg from 'pg';
-import { afterAll, expect, onTestFinished, test } from 'vitest';
+import { expect, onTestFinished, test } from 'vitest';
 
 import { defineJob, unchecked } from '../../../functions/package/index.ts';
 import { leasehold } from '../../../functions/package/node.ts';
@@ -12,12 +12,11 @@ import { writeTogether } from '../../../shared/leases/write-together.ts';
 import { createBatcher } from '../../../shared/lib/batcher.ts';
 import type { Sql, Timer } from '../../../shared/lib/ports.ts';
 import { webClock, webIds, webRandom, webTimer } from '../../../shared/lib/web-ports.ts';
-import { createTestDatabase } from '../../support/database.ts';
+import { useDatabase } from '../../support/fixture.ts';
 import { RecordingLog } from '../../support/recording-log.ts';
 import { startDatabaseProxy } from '../../hosts/support/database-proxy.ts';
 
-const db = await createTestDatabase({ clock: 'running' });
-afterAll(() => db.drop());
+const db = await useDatabase({ clock: 'running' });
 
 const logger = new RecordingLog();
 const platform = { sharesPromises: true };

@@ -1,15 +1,14 @@
 /** A job that kills its process, in real processes. `recovered-jobs.test.ts` has the rules that protect the other jobs. */
 import { spawn } from 'node:child_process';
-import { afterAll, expect, onTestFinished, test } from 'vitest';
+import { expect, onTestFinished, test } from 'vitest';
 
 import { enqueueBatch } from '../../../shared/jobs/enqueue.ts';
 import { newJob } from '../../support/sql/lease-core.ts';
 import { advanceClock } from '../../support/clock.ts';
-import { createTestDatabase } from '../../support/database.ts';
+import { useDatabase } from '../../support/fixture.ts';
 
-const db = await createTestDatabase();
+const db = await useDatabase();
 const { pool, sql, pgUrl: url } = db;
-afterAll(() => db.drop());
 
 test.each(['slow', 'empty', 'batched'])(
   'among 300 %s jobs with two attempts, only the one that kills its process dies',

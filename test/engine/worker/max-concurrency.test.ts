@@ -1,14 +1,13 @@
 /** Resident workers under the `maxConcurrency` of their app. */
-import { afterAll, beforeEach, expect, test } from 'vitest';
+import { beforeEach, expect, test } from 'vitest';
 
 import { leasehold } from '../../../functions/package/node.ts';
 import { defineJob } from '../../../shared/handlers/define-job.ts';
 import { addJob, claimJob } from '../../support/sql/lease-core.ts';
-import { createTestDatabase } from '../../support/database.ts';
+import { useDatabase } from '../../support/fixture.ts';
 import { RecordingLog } from '../../support/recording-log.ts';
 
-const db = await createTestDatabase({ clock: 'running' });
-afterAll(() => db.drop());
+const db = await useDatabase({ clock: 'running' });
 beforeEach(async () => void (await db.pool.query('delete from leasehold.job_state')));
 
 const createApp = (maxConcurrency: number, jobs: Parameters<typeof leasehold>[0]['jobs']) =>

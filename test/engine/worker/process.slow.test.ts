@@ -6,7 +6,7 @@ import type { AddressInfo } from 'node:net';
 import { hostname } from 'node:os';
 import { inspect } from 'node:util';
 import pg from 'pg';
-import { afterAll, afterEach, beforeAll, beforeEach, describe, expect, test, vi } from 'vitest';
+import { afterEach, beforeEach, describe, expect, test, vi } from 'vitest';
 import { z } from 'zod';
 
 import { leasehold } from '../../../functions/package/node.ts';
@@ -15,18 +15,13 @@ import { ROOT } from '../../../infra/dev/state-folder.ts';
 import { defineJob } from '../../../shared/handlers/define-job.ts';
 import { PermanentError } from '../../../shared/jobs/errors.ts';
 import { webClock, webTimer } from '../../../shared/lib/web-ports.ts';
-import { createTestDatabase } from '../../support/database.ts';
-import type { TestDatabase } from '../../support/database.ts';
+import { useDatabase } from '../../support/fixture.ts';
 import { startProgram } from '../../support/program.ts';
 import { RecordingLog } from '../../support/recording-log.ts';
 
 const OFTEN = '50 ms';
 
-let db: TestDatabase;
-beforeAll(async () => {
-  db = await createTestDatabase({ clock: 'running' });
-});
-afterAll(() => db.drop());
+const db = await useDatabase({ clock: 'running' });
 
 /** What the next jobs do, by their payload. */
 let work: Map<string, () => unknown>;

@@ -1,13 +1,14 @@
 /** The rules of one claim are in test/engine/leases/sql/recovered-jobs.test.ts. Here, workers keep them across claims. */
 import { uuidv7 } from 'uuidv7';
-import { afterAll, describe, expect, test } from 'vitest';
+import { describe, expect, test } from 'vitest';
 
 import { defineJob } from '../../../functions/package/index.ts';
 import { work } from '../../../shared/client/work.ts';
 import { createWorker } from '../../../shared/dispatch/tasks.ts';
 import type { RecoveredJobs } from '../../../shared/worker/policy.ts';
 import type { Worker } from '../../../shared/worker/worker.ts';
-import { createClientHarness } from '../../support/client-harness.ts';
+import { useApp } from '../../support/app.ts';
+import { withClient } from '../../support/with-client.ts';
 import { advanceClock } from '../../support/clock.ts';
 
 /** The names of the handlers that have begun, and what ends each of them. */
@@ -20,9 +21,8 @@ const hold = ({ payload }: { readonly payload: unknown }) =>
   });
 
 const jobs = ['a', 'b'].map((type) => defineJob({ type, run: hold }));
-const harness = await createClientHarness({ jobs });
+const harness = await withClient(await useApp({ jobs }));
 const { pool } = harness.app.database;
-afterAll(() => harness.close());
 
 async function add(queue: string, attempts: number, names: readonly string[]): Promise<void> {
   const job = { queue, type: queue, max_attempts: attempts };

@@ -1,15 +1,14 @@
 /** `jobs.runDue()`, for scripts and outside schedulers. */
-import { afterAll, beforeEach, expect, test } from 'vitest';
+import { beforeEach, expect, test } from 'vitest';
 
 import { defineJob, unchecked } from '../../../functions/package/index.ts';
 import type { Job } from '../../../functions/package/index.ts';
 import { leasehold } from '../../../functions/package/node.ts';
 import { advanceAllClocks, advanceAllClocksTo } from '../../support/clock.ts';
-import { createTestDatabase } from '../../support/database.ts';
+import { useDatabase } from '../../support/fixture.ts';
 import { RecordingLog } from '../../support/recording-log.ts';
 
-const db = await createTestDatabase({ clock: 'running' });
-afterAll(() => db.drop());
+const db = await useDatabase({ clock: 'running' });
 beforeEach(
   async () =>
     void (await db.pool.query('delete from leasehold.job_state; delete from leasehold.schedules')),

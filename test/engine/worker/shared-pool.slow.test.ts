@@ -2,7 +2,7 @@
 import { drizzle } from 'drizzle-orm/node-postgres';
 import { Kysely, PostgresDialect } from 'kysely';
 import pg from 'pg';
-import { afterAll, expect, onTestFinished, test } from 'vitest';
+import { expect, onTestFinished, test } from 'vitest';
 
 import { problemResponse } from '../../../functions/http/problems.ts';
 import { defineJob } from '../../../functions/package/index.ts';
@@ -12,12 +12,11 @@ import { createFullClient, work } from '../../../functions/package/pull.ts';
 import type { PullContext } from '../../../functions/package/pull.ts';
 import { freePort } from '../../../infra/dev/processes.ts';
 import { createOpener } from '../../../shared/database/adapters.ts';
-import { createTestDatabase } from '../../support/database.ts';
+import { useDatabase } from '../../support/fixture.ts';
 import { ManualClock } from '../../support/manual-clock.ts';
 import { RecordingLog } from '../../support/recording-log.ts';
 
-const db = await createTestDatabase({ clock: 'running' });
-afterAll(() => db.drop());
+const db = await useDatabase({ clock: 'running' });
 
 const POLLING = { timeout: 20_000 };
 const EXHAUSTED = {

@@ -1,7 +1,7 @@
 /** One deployment with two apps, which have the same jobs and a database each. The host's entry exports only the first. */
 import { expect, onTestFinished, test } from 'vitest';
 import { watch, type WatchToken } from '../../../functions/package/client.ts';
-import { createTestDatabase, type TestDatabase } from '../../support/database.ts';
+import { createTestDatabase, type OwnDatabase } from '../../support/database.ts';
 import type { Order } from './app/shop.ts';
 import { startDatabaseProxy } from '../support/database-proxy.ts';
 import { openTransaction, POLLING, type DeploySettings, type Shop } from '../support/deploy.ts';
@@ -60,13 +60,13 @@ export function databasesSuite(deploy: (settings: DeploySettings) => Promise<Sho
 }
 
 /** Waits until the database has exactly these jobs, and all have ended. */
-async function expectJobs(db: TestDatabase, names: readonly string[]): Promise<void> {
+async function expectJobs(db: OwnDatabase, names: readonly string[]): Promise<void> {
   const text = `select coalesce(j.payload ->> 'name', j.type) || case when s.job_id is null then '' else ' (open)' end
     from leasehold.jobs j left join leasehold.job_state s on s.job_id = j.id`;
   const read = async () => (await select<string>(db, text)).toSorted();
   await expect.poll(read, POLLING).toEqual(names.toSorted());
 }
 
-async function select<Value>({ pool }: TestDatabase, text: string): Promise<Value[]> {
+async function select<Value>({ pool }: OwnDatabase, text: string): Promise<Value[]> {
   return (await pool.query<[Value]>({ text, rowMode: 'array' })).rows.map(([value]) => value);
 }

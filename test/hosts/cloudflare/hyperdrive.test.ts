@@ -13,11 +13,11 @@ import type { SqlValue } from '../../../shared/lib/ports.ts';
 import { tryClaim } from '../../support/sql/lease-core.ts';
 import { wrangler } from '../../support/build-worker.ts';
 import { createTestDatabase } from '../../support/database.ts';
-import type { TestDatabase } from '../../support/database.ts';
+import type { OwnDatabase } from '../../support/database.ts';
 
 const NAME = 'over-hyperdrive';
 
-let db: TestDatabase;
+let db: OwnDatabase;
 let worker: Miniflare;
 beforeAll(async () => {
   db = await createTestDatabase({ clock: 'running' });

@@ -1,7 +1,7 @@
 import { json } from 'node:stream/consumers';
 import pg from 'pg';
 import { afterAll, beforeAll, expect, onTestFinished } from 'vitest';
-import { createTestDatabase, type TestDatabase } from '../../support/database.ts';
+import { createTestDatabase, type OwnDatabase } from '../../support/database.ts';
 import { startLoopbackServer } from '../../support/loopback-server.ts';
 import type { Order } from '../acceptance/app/shop.ts';
 import { createApi, type Api } from './api.ts';
@@ -18,7 +18,7 @@ export interface Shop<D extends Deployment = Deployment> {
   readonly api: Api;
   readonly observer: Observer;
   readonly proxy: DatabaseProxy;
-  readonly db: TestDatabase;
+  readonly db: OwnDatabase;
   add(...orders: readonly Order[]): Promise<string[]>;
   /** Asks the database directly, and returns the first column. */
   readonly select: <Value>(text: string, ...values: unknown[]) => Promise<Value[]>;
@@ -112,7 +112,7 @@ async function startShop<D extends Deployment>(
 }
 
 /** Begins a transaction, in which the shop runs statements through `txUrl`. */
-export async function openTransaction(db: TestDatabase) {
+export async function openTransaction(db: OwnDatabase) {
   const client = new pg.Client(db.pgUrl);
   const server = await startLoopbackServer();
   onTestFinished(() => client.end().then(() => server.close()));

@@ -7,7 +7,7 @@ import { openStage } from './stage.ts';
 import { testServer } from '../../support/server.ts';
 
 test('the check of each rule notices a deliberate fault', async () => {
-  await using stage = await openStage(testServer().url, 5);
+  await using stage = await openStage((await testServer()).url, 5);
   const verdicts = await Promise.all(FAULTS.map((fault) => showFault(stage, fault)));
   const shown = FAULTS.filter((_, index) => verdicts[index] !== undefined);
   expect(shown).toEqual(FAULTS);
@@ -15,7 +15,7 @@ test('the check of each rule notices a deliberate fault', async () => {
 }, 600_000);
 
 test('a failure shrinks to the features that it needs', async () => {
-  await using stage = await openStage(testServer().url, 3);
+  await using stage = await openStage((await testServer()).url, 3);
   const fault = FAULTS.find(({ features }) => features.join() === 'streams');
   const faulty = { run: (seed, features) => stage.run(seed, features, fault) } satisfies Parameters<
     typeof shrink

@@ -8,7 +8,7 @@ import { testServer } from '../../support/server.ts';
 const SEEDS = [21, 5, 6, 8, 9];
 
 test('random apps break no rule as functions, under kills and lost responses', async () => {
-  await using stage = await openStage(testServer().url, 3);
+  await using stage = await openStage((await testServer()).url, 3);
   const verdicts = await Promise.all(
     SEEDS.map((seed) => stage.run(seed, [...drawFeatures(seed, true), 'kill', 'lostResponses'])),
   );

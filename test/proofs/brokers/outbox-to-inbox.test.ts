@@ -23,7 +23,7 @@ import {
   relay,
 } from '../../engine/outbox/support/outbox.ts';
 import { createTestDatabase } from '../../support/database.ts';
-import type { TestDatabase } from '../../support/database.ts';
+import type { OwnDatabase } from '../../support/database.ts';
 import { startBroker, stored } from './support/broker.ts';
 import type { Broker } from './support/broker.ts';
 import { withBroker } from './support/with-broker.ts';
@@ -33,7 +33,7 @@ const STREAM = 'EVENTS';
 const ACKNOWLEDGE_WITHIN_MS = 60_000;
 
 withBroker('orders over NATS', () => {
-  let db: TestDatabase;
+  let db: OwnDatabase;
   let broker: Broker;
   let manager: JetStreamManager;
   let publisher: Publisher;

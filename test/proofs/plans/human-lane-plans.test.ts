@@ -1,14 +1,14 @@
 import type pg from 'pg';
 import { uuidv7 } from 'uuidv7';
 import { afterAll, beforeAll, expect, test } from 'vitest';
-import { createTestDatabase, type TestDatabase } from '../../support/database.ts';
+import { createTestDatabase, type OwnDatabase } from '../../support/database.ts';
 import { explain, nodes } from '../../support/sql/explained.ts';
 import { addJob } from '../../support/sql/lease-core.ts';
 import { pagesOf, planFaults } from '../../support/sql/plan-rules.ts';
 
 const ROWS = 20_000;
 
-let db: TestDatabase;
+let db: OwnDatabase;
 let client: pg.PoolClient;
 beforeAll(async () => {
   db = await createTestDatabase({ clock: 'real' });

@@ -1,5 +1,5 @@
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
-import { createTestDatabase, type TestDatabase } from '../../support/database.ts';
+import { createTestDatabase, type OwnDatabase } from '../../support/database.ts';
 import { measureJobCosts, STAGES, type JobCost, type Stage } from '../../support/sql/job-cost.ts';
 import { withoutAutovacuum } from '../../support/sql/old-snapshot.ts';
 
@@ -11,7 +11,7 @@ const BOUNDS: Readonly<Record<Stage, Omit<JobCost, 'roundTrips' | 'commits'>>> =
   complete: { walBytes: 450, indexEntries: 2, pages: 20 },
 };
 
-let db: TestDatabase;
+let db: OwnDatabase;
 let costs: Readonly<Record<Stage, JobCost>>;
 beforeAll(async () => {
   db = await createTestDatabase({ clock: 'real' });

@@ -2,7 +2,7 @@ import type pg from 'pg';
 import { uuidv7 } from 'uuidv7';
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 import { advanceClock } from '../../support/clock.ts';
-import { createTestDatabase, type TestDatabase } from '../../support/database.ts';
+import { createTestDatabase, type OwnDatabase } from '../../support/database.ts';
 import { fillQueue } from '../../support/sql/backlog.ts';
 import { buffers, explain, nodes, type ExplainedStatement } from '../../support/sql/explained.ts';
 import { newJob } from '../../support/sql/lease-core.ts';
@@ -22,7 +22,7 @@ import { steadyPages } from '../../support/sql/steady-pages.ts';
 /** `npm run prove -- plans` does the same with 1,000, 100,000 and 1,000,000 rows. */
 const ROWS = 50_000;
 
-let db: TestDatabase;
+let db: OwnDatabase;
 let client: pg.PoolClient;
 beforeAll(async () => {
   db = await createTestDatabase({ clock: 'real' });

@@ -1,10 +1,10 @@
 /** Reading a page of jobs uses indexes, and plans the query once. */
 import { afterAll, beforeAll, expect, test } from 'vitest';
 
-import { createTestDatabase, type TestDatabase } from '../../support/database.ts';
+import { createTestDatabase, type OwnDatabase } from '../../support/database.ts';
 import { nodes, runExplained } from '../../support/sql/explained.ts';
 
-let db: TestDatabase;
+let db: OwnDatabase;
 beforeAll(async () => {
   db = await createTestDatabase({ clock: 'real' });
 });

@@ -6,9 +6,9 @@ import type { Priority } from '../../../shared/jobs/options.ts';
 import { addBatch, newJob, tryClaim } from '../../support/sql/lease-core.ts';
 import { advanceClock } from '../../support/clock.ts';
 import { createTestDatabase } from '../../support/database.ts';
-import type { TestDatabase } from '../../support/database.ts';
+import type { OwnDatabase } from '../../support/database.ts';
 
-let db: TestDatabase;
+let db: OwnDatabase;
 beforeAll(async () => {
   db = await createTestDatabase();
 });

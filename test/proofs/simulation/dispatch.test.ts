@@ -19,7 +19,7 @@ import { parseConfig } from '../../../shared/lib/config.ts';
 import { LeaseholdError } from '../../../shared/lib/errors.ts';
 import type { Sql, Timer } from '../../../shared/lib/ports.ts';
 import { webOutbound } from '../../../shared/lib/web-ports.ts';
-import { testServer } from '../../support/server.ts';
+import { testServer, testTemplate } from '../../support/server.ts';
 import { RecordingLog } from '../../support/recording-log.ts';
 import type { Fault } from './routine-faults.ts';
 import { prepareGround } from './world/ground.ts';
@@ -76,7 +76,8 @@ test.each<[string, number, ...Fault[]]>([
 );
 
 async function prepare(faults: readonly Fault[]): Promise<Ground> {
-  const { url: server, template } = testServer();
+  const { url: server } = await testServer();
+  const template = await testTemplate();
   const ground = await prepareGround({ server, template, faults });
   onTestFinished(() => ground.drop());
   return ground;

@@ -1,11 +1,11 @@
 import fc from 'fast-check';
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
-import { createTestDatabase, type TestDatabase } from '../../support/database.ts';
+import { createTestDatabase, type OwnDatabase } from '../../support/database.ts';
 import { replay } from './event-replay.ts';
 import { runSequence } from './run-sequence.ts';
 import { steps } from './steps.ts';
 
-let db: TestDatabase;
+let db: OwnDatabase;
 beforeAll(async () => {
   db = await createTestDatabase({ clock: 'real' });
 });

@@ -1,7 +1,7 @@
 import { describe, expect, test } from 'vitest';
 import { hunt, SEEDS_AFTER_SHOWN } from './hunt.ts';
 import { MUTATIONS } from './mutations.ts';
-import { testServer } from '../../support/server.ts';
+import { testServer, testTemplate } from '../../support/server.ts';
 
 /** One mutation per rule. `npm run prove -- mutations` runs all of them. */
 const OF_EACH_RULE = [
@@ -12,7 +12,8 @@ describe('the history of a simulated run shows a broken routine', () => {
   test.each(OF_EACH_RULE)(
     '$rule: $name',
     async (mutation) => {
-      const { url, template } = testServer();
+      const { url } = await testServer();
+      const template = await testTemplate();
       const where = { server: url, template };
       const seeds = { from: mutation.shownBy, count: SEEDS_AFTER_SHOWN };
       expect(await hunt(mutation, where, seeds)).toBeDefined();

@@ -2,14 +2,15 @@ import { isDeepStrictEqual } from 'node:util';
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 import { prepareGround, type Ground } from './world/ground.ts';
 import { runSeed, type SeedResult } from './world/run-seed.ts';
-import { testServer } from '../../support/server.ts';
+import { testServer, testTemplate } from '../../support/server.ts';
 
 /** A quick check. `npm run prove -- simulation` runs many more. */
 const SEEDS = Array.from({ length: 10 }, (_, index) => index + 1);
 
 let ground: Ground;
 beforeAll(async () => {
-  const { url: server, template } = testServer();
+  const { url: server } = await testServer();
+  const template = await testTemplate();
   ground = await prepareGround({ server, template });
 });
 afterAll(() => ground.drop());

@@ -1,13 +1,13 @@
 import { uuidv7 } from 'uuidv7';
-import { afterAll, beforeEach } from 'vitest';
+import { beforeEach } from 'vitest';
 
 import { callRow, callValue } from '../../../shared/database/call-sql.ts';
 import type { NewJob } from '../../../shared/jobs/options.ts';
 import type { Sql, SqlRow } from '../../../shared/lib/ports.ts';
 import type { QueueSettings } from '../../../shared/queues/settings.ts';
 import { advanceClockTo } from '../clock.ts';
-import { createTestDatabase } from '../database.ts';
 import type { TestDatabase } from '../database.ts';
+import { useDatabase } from '../fixture.ts';
 import { untilBlocked } from '../locks.ts';
 import { addJob, claimJob, snapshot, tryClaimAsPerson } from './lease-core.ts';
 import type { Lease } from './lease-core.ts';
@@ -18,11 +18,10 @@ const TIMEOUT_MS = 5_000;
 
 /** Creates a database for one test file, with a new queue for each test. */
 export async function createStepLab(): Promise<StepLab> {
-  const lab = new StepLab(await createTestDatabase());
+  const lab = new StepLab(await useDatabase());
   beforeEach(() => {
     lab.queue = uuidv7();
   });
-  afterAll(() => lab.db.drop());
   return lab;
 }
 

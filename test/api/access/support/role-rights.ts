@@ -6,7 +6,7 @@ import { sourceFiles } from '../../../../infra/generate/source-files.ts';
 import { readSignatures } from '../../../../infra/generate/signatures.ts';
 import type { Signature } from '../../../../infra/generate/signatures.ts';
 import { createTestDatabase, userWith } from '../../../support/database.ts';
-import type { TestDatabase } from '../../../support/database.ts';
+import type { OwnDatabase } from '../../../support/database.ts';
 import { addJob, claimJob } from '../../../support/sql/lease-core.ts';
 
 const PRODUCER = [
@@ -186,7 +186,7 @@ const LOADS = ['load_steps', 'load_children', 'load_concurrent_output'];
 const REFUSED = /needs the role service.*grant_role/;
 
 export function testRoleRights(): void {
-  let db: TestDatabase;
+  let db: OwnDatabase;
   let routines: Signature[];
   /** Has every role but the service. */
   let other: string;

@@ -1,5 +1,5 @@
 /** Which token may make which call. The table is written by hand, so that a change of `access` has to be made twice. */
-import { afterAll, beforeAll, expect, test } from 'vitest';
+import { beforeAll, expect, test } from 'vitest';
 
 import { OPERATIONS } from '../../../../shared/api/operations.ts';
 import type { DescribedCall } from '../../../../shared/api/operations.ts';
@@ -7,8 +7,8 @@ import { createApp } from '../../../../functions/http/app.ts';
 import { JOB_ID, SCHEDULE } from '../../../../shared/lib/fields.ts';
 import { SCOPES } from '../../../../shared/lib/names.ts';
 import type { Scope } from '../../../../shared/lib/names.ts';
-import { createAppHarness } from '../../../support/app-harness.ts';
-import type { AppHarness, CallOptions } from '../../../support/app-harness.ts';
+import { useApp } from '../../../support/app.ts';
+import type { TestApp, CallOptions } from '../../../support/app.ts';
 import { addJob } from '../../../support/sql/lease-core.ts';
 
 const READ = ['read', 'operate'] as const;
@@ -101,11 +101,10 @@ const QUERIES: Readonly<Record<string, string>> = {
 };
 
 export function testTokenRights(): void {
-  let app: AppHarness;
+  let app: TestApp;
   beforeAll(async () => {
-    app = await createAppHarness();
+    app = await useApp();
   });
-  afterAll(() => app.close());
 
   async function send(
     { id, method, path, example }: DescribedCall,

@@ -1,5 +1,5 @@
 import { createApp } from '../../../../functions/http/app.ts';
-import type { AppHarness } from '../../../support/app-harness.ts';
+import type { TestApp } from '../../../support/app.ts';
 
 export interface ToolResult {
   readonly isError?: boolean;
@@ -7,7 +7,7 @@ export interface ToolResult {
 }
 
 /** Calls one MCP tool with a plain request. */
-export async function callTool(app: AppHarness, name: string, input: object): Promise<ToolResult> {
+export async function callTool(app: TestApp, name: string, input: object): Promise<ToolResult> {
   const request = await app.request('POST', '/mcp', {
     headers: { accept: 'application/json, text/event-stream' },
     body: { jsonrpc: '2.0', id: 1, method: 'tools/call', params: { name, arguments: input } },

@@ -4,10 +4,10 @@ import { z } from 'zod';
 import { work } from '../../../../shared/client/work.ts';
 import { defineJob } from '../../../../shared/handlers/define-job.ts';
 import { Escalate } from '../../../../shared/jobs/errors.ts';
-import { createClientHarness } from '../../../support/client-harness.ts';
-import type { ClientHarness } from '../../../support/client-harness.ts';
-import { createAppHarness } from '../../../support/app-harness.ts';
-import type { AppHarness } from '../../../support/app-harness.ts';
+import { withClient } from '../../../support/with-client.ts';
+import type { AppWithClient } from '../../../support/with-client.ts';
+import { useApp } from '../../../support/app.ts';
+import type { TestApp } from '../../../support/app.ts';
 import { addJob, readJob } from '../../support/pull.ts';
 
 const QUESTION = 'Which of the two addresses counts?';
@@ -18,8 +18,8 @@ const askOrReturn = (note: string | null): string => {
   return note;
 };
 
-let app: AppHarness;
-let clientHarness: ClientHarness;
+let app: TestApp;
+let clientHarness: AppWithClient;
 beforeAll(async () => {
   const askingHandler = defineJob({
     queue: 'asking',
@@ -27,11 +27,10 @@ beforeAll(async () => {
     schema: z.unknown(),
     run: (_job, { note }) => askOrReturn(note),
   });
-  app = await createAppHarness({ jobs: [askingHandler] });
-  clientHarness = await createClientHarness();
+  app = await useApp({ jobs: [askingHandler] });
+  clientHarness = await withClient(await useApp());
 });
 afterAll(async () => {
-  await app.close();
   await clientHarness.close();
 });
 

@@ -1,5 +1,5 @@
 /** Also covers leasehold.changed_fields, leasehold.log_schedule_change and leasehold.log_job_action. */
-import { afterAll, expect, test } from 'vitest';
+import { expect, test } from 'vitest';
 
 import { callRow } from '../../../../shared/database/call-sql.ts';
 import { listChanges } from '../../../../shared/api/history.ts';
@@ -7,11 +7,10 @@ import type { Change } from '../../../../shared/api/history.ts';
 import { addJob, claimJob } from '../../../support/sql/lease-core.ts';
 import { advanceAllClocks, advanceClock, readClock } from '../../../support/clock.ts';
 import { waitForStableLog } from '../../../support/stable-log.ts';
-import { createAppHarness } from '../../../support/app-harness.ts';
-import type { CallOptions } from '../../../support/app-harness.ts';
+import { useApp } from '../../../support/app.ts';
+import type { CallOptions } from '../../../support/app.ts';
 
-const app = await createAppHarness();
-afterAll(() => app.close());
+const app = await useApp();
 const { sql, pool } = app.database;
 
 const SCHEDULE = { cron: '0 7 * * *', time_zone: 'UTC', type: 't', payload: 'secret' };

@@ -1,15 +1,11 @@
-import { afterAll, beforeAll, describe, expect, test } from 'vitest';
+import { describe, expect, test } from 'vitest';
 
 import { webIds } from '../../../../shared/lib/web-ports.ts';
-import { createAppHarness } from '../../../support/app-harness.ts';
-import type { Answer, AppHarness } from '../../../support/app-harness.ts';
+import { useApp } from '../../../support/app.ts';
+import type { Answer } from '../../../support/app.ts';
 import { addDeadJob, addJob, claimJob, claimJobs, readJob, report } from '../../support/pull.ts';
 
-let app: AppHarness;
-beforeAll(async () => {
-  app = await createAppHarness();
-});
-afterAll(() => app.close());
+const app = await useApp();
 
 const TRACE = '00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01';
 

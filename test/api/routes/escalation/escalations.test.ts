@@ -1,11 +1,11 @@
-import { afterAll, beforeAll, describe, expect, test } from 'vitest';
+import { describe, expect, test } from 'vitest';
 import { z } from 'zod';
 
 import { defineJob } from '../../../../shared/handlers/define-job.ts';
 import { PermanentError } from '../../../../shared/jobs/errors.ts';
 import { webIds } from '../../../../shared/lib/web-ports.ts';
-import { createAppHarness } from '../../../support/app-harness.ts';
-import type { Answer, AppHarness, CallOptions } from '../../../support/app-harness.ts';
+import { useApp } from '../../../support/app.ts';
+import type { Answer, CallOptions } from '../../../support/app.ts';
 import { addJob, claimJob, claimJobs, readJob, report } from '../../support/pull.ts';
 
 const notes: (string | null)[] = [];
@@ -19,11 +19,7 @@ const needsNote = defineJob({
   },
 });
 
-let app: AppHarness;
-beforeAll(async () => {
-  app = await createAppHarness({ jobs: [needsNote] });
-});
-afterAll(() => app.close());
+const app = await useApp({ jobs: [needsNote] });
 
 const FAILED = { error: { code: 'no_answer', message: 'The shop did not answer.' } };
 

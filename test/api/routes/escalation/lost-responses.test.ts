@@ -1,13 +1,12 @@
 /** Bulk actions whose response is lost. Also covers leasehold.plan_request and leasehold.was_resolved_by. */
-import { afterAll, expect, test } from 'vitest';
+import { expect, test } from 'vitest';
 
 import { createClient } from '../../../../shared/client/client.ts';
 import { advanceClockTo } from '../../../support/clock.ts';
-import { createAppHarness, signToken } from '../../../support/app-harness.ts';
+import { useApp, signToken } from '../../../support/app.ts';
 import { createApp } from '../../../../functions/http/app.ts';
 
-const app = await createAppHarness();
-afterAll(() => app.close());
+const app = await useApp();
 const { pool } = app.database;
 const { faults } = app.http.endpoint;
 const token = await signToken('operate');

@@ -1,13 +1,12 @@
-import { afterAll, expect, test } from 'vitest';
+import { expect, test } from 'vitest';
 
 import type { Claim } from '../../../../shared/api/claims.ts';
-import { createAppHarness } from '../../../support/app-harness.ts';
-import type { CallOptions } from '../../../support/app-harness.ts';
+import { useApp } from '../../../support/app.ts';
+import type { CallOptions } from '../../../support/app.ts';
 import { addJob, claimJob, claimJobs, readJob } from '../../support/pull.ts';
 import { startJob } from '../../support/steps.ts';
 
-const app = await createAppHarness();
-afterAll(() => app.close());
+const app = await useApp();
 
 const post = (path: string, body: object, options?: CallOptions) =>
   app.call('POST', `/v1/${path}`, { body, ...options });

@@ -1,16 +1,15 @@
 import { uuidv7 } from 'uuidv7';
-import { afterAll, expect, test } from 'vitest';
+import { expect, test } from 'vitest';
 
 import { defineJob } from '../../../../shared/handlers/define-job.ts';
 import { MAX_PAYLOAD_BYTES } from '../../../../shared/lib/limits.ts';
-import { createAppHarness } from '../../../support/app-harness.ts';
-import type { CallOptions } from '../../../support/app-harness.ts';
+import { useApp } from '../../../support/app.ts';
+import type { CallOptions } from '../../../support/app.ts';
 import { signalsOf, startJob } from '../../support/steps.ts';
 
-const app = await createAppHarness({
+const app = await useApp({
   jobs: [defineJob({ queue: 'served', type: 'order', run: () => null })],
 });
-afterAll(() => app.close());
 
 const post = (path: string, body: object, options?: CallOptions) =>
   app.call('POST', `/v1/${path}`, { body, ...options });

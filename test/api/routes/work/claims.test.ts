@@ -1,18 +1,14 @@
-import { afterAll, beforeAll, describe, expect, test } from 'vitest';
+import { describe, expect, test } from 'vitest';
 
 import { Waits } from '../../../../shared/api/operation.ts';
 import { webIds } from '../../../../shared/lib/web-ports.ts';
-import { createAppHarness } from '../../../support/app-harness.ts';
-import type { Answer, AppHarness } from '../../../support/app-harness.ts';
+import { useApp } from '../../../support/app.ts';
+import type { Answer } from '../../../support/app.ts';
 import { addJob, claimJob, claimJobs } from '../../support/pull.ts';
 import type { PulledJob } from '../../support/pull.ts';
 import { createSteppedTime } from '../../support/stepped-time.ts';
 
-let app: AppHarness;
-beforeAll(async () => {
-  app = await createAppHarness();
-});
-afterAll(() => app.close());
+const app = await useApp();
 
 describe('taking jobs over HTTP', () => {
   test('returns the job, its lease and its fencing token, and stores the caller as owner', async () => {

@@ -1,4 +1,4 @@
-import { afterAll, beforeAll, beforeEach, describe, expect, test } from 'vitest';
+import { beforeEach, describe, expect, test } from 'vitest';
 
 import {
   Escalate,
@@ -9,13 +9,8 @@ import {
 } from '../../../../shared/jobs/errors.ts';
 import { advanceAllClocksTo } from '../../../support/clock.ts';
 import { createScriptedWork } from '../../support/scripted-work.ts';
-import type { ScriptedWork } from '../../support/scripted-work.ts';
 
-let scripted: ScriptedWork;
-beforeAll(async () => {
-  scripted = await createScriptedWork();
-});
-afterAll(() => scripted.app.close());
+const scripted = await createScriptedWork();
 beforeEach(() => scripted.reset());
 
 /** Runs the job until it has ended, and skips the time between attempts. Returns the outcomes. */

@@ -1,11 +1,10 @@
-import { afterAll, describe, expect, test } from 'vitest';
+import { describe, expect, test } from 'vitest';
 
 import { csvReport } from '../../../../docs/examples/csv-report/csv-report.ts';
-import { createAppHarness } from '../../../support/app-harness.ts';
-import type { Answer } from '../../../support/app-harness.ts';
+import { useApp } from '../../../support/app.ts';
+import type { Answer } from '../../../support/app.ts';
 
-const app = await createAppHarness({ jobs: [csvReport] });
-afterAll(() => app.close());
+const app = await useApp({ jobs: [csvReport] });
 
 async function run(
   queue: string,

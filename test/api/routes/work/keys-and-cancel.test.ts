@@ -1,17 +1,12 @@
-import { afterAll, beforeAll, beforeEach, describe, expect, test } from 'vitest';
+import { beforeEach, describe, expect, test } from 'vitest';
 
 import { callSql, callValue } from '../../../../shared/database/call-sql.ts';
 import { TransientError } from '../../../../shared/jobs/errors.ts';
 import { eventTypes, makeDue } from '../../../support/sql/lease-core.ts';
 import { ManualClock } from '../../../support/manual-clock.ts';
 import { createScriptedWork, HEARTBEAT_MS } from '../../support/scripted-work.ts';
-import type { ScriptedWork } from '../../support/scripted-work.ts';
 
-let scripted: ScriptedWork;
-beforeAll(async () => {
-  scripted = await createScriptedWork();
-});
-afterAll(() => scripted.app.close());
+const scripted = await createScriptedWork();
 beforeEach(() => scripted.reset());
 
 describe('what a handler passes to other services', () => {

@@ -1,26 +1,19 @@
 /** The answer to a claim can be so slow that the lease is over when it arrives. Another worker may then have the job. */
-import { afterAll, beforeAll, beforeEach, describe, expect, test } from 'vitest';
+import { beforeEach, describe, expect, test } from 'vitest';
 
 import type { Sql } from '../../../../shared/lib/ports.ts';
 import { claimJob } from '../../../support/sql/lease-core.ts';
 import { advanceClock } from '../../../support/clock.ts';
 import { ManualClock } from '../../../support/manual-clock.ts';
-import type { AppHarness } from '../../../support/app-harness.ts';
+import type { TestApp } from '../../../support/app.ts';
 import { addJobs, afterStatement, expireOneLease, workOnce } from '../../support/counted-work.ts';
 import { createScriptedWork } from '../../support/scripted-work.ts';
-import type { ScriptedWork } from '../../support/scripted-work.ts';
 
-let scripted: ScriptedWork;
-beforeAll(async () => {
-  scripted = await createScriptedWork({ jobsPerInvocation: 4 });
-});
-afterAll(async () => {
-  await scripted.app.close();
-});
+const scripted = await createScriptedWork({ jobsPerInvocation: 4 });
 beforeEach(() => scripted.reset());
 
 /** Ends the lease, and lets another worker take the job, while the answer is still on its way. */
-async function takeOver({ database }: AppHarness, queue: string, jobId: string): Promise<void> {
+async function takeOver({ database }: TestApp, queue: string, jobId: string): Promise<void> {
   await expireOneLease(database.pool, jobId);
   await claimJob(database.sql, queue, 'another worker');
 }

@@ -1,12 +1,12 @@
-import { afterAll, beforeAll, describe, expect, test } from 'vitest';
+import { beforeAll, describe, expect, test } from 'vitest';
 import { z } from 'zod';
 
 import { defineJob } from '../../../../shared/handlers/define-job.ts';
 import { webIds } from '../../../../shared/lib/web-ports.ts';
 import { makeDue } from '../../../support/sql/lease-core.ts';
 import { readClock } from '../../../support/clock.ts';
-import { createAppHarness } from '../../../support/app-harness.ts';
-import type { AppHarness } from '../../../support/app-harness.ts';
+import { useApp } from '../../../support/app.ts';
+import type { TestApp } from '../../../support/app.ts';
 import {
   addJob,
   claimJob,
@@ -16,7 +16,7 @@ import {
   withoutHandlers,
 } from '../../support/pull.ts';
 
-let app: AppHarness;
+let app: TestApp;
 beforeAll(async () => {
   const handler = defineJob({
     queue: 'handled',
@@ -24,9 +24,8 @@ beforeAll(async () => {
     schema: z.unknown(),
     run: () => undefined,
   });
-  app = await createAppHarness({ jobs: [handler] });
+  app = await useApp({ jobs: [handler] });
 });
-afterAll(() => app.close());
 
 const ERROR = { code: 'timeout', message: 'No answer.', port: 443 };
 

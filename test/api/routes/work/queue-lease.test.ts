@@ -3,7 +3,7 @@ import { z } from 'zod';
 
 import { callValue } from '../../../../shared/database/call-sql.ts';
 import { defineJob } from '../../../../shared/handlers/define-job.ts';
-import { createAppHarness } from '../../../support/app-harness.ts';
+import { useApp } from '../../../support/app.ts';
 
 test.each([
   ['its own length, if it has one', '7 s', 7],
@@ -22,7 +22,7 @@ test.each([
       leases.push(...rows.map(({ seconds }) => seconds));
     },
   });
-  const app = await createAppHarness({ jobs: [handler] });
+  const app = await useApp({ jobs: [handler] });
   try {
     await callValue(app.database.sql, 'configure_queue', {
       queue: 'leased',
@@ -33,6 +33,5 @@ test.each([
     await app.call('POST', '/v1/work', { body: { queue: 'leased' } });
     expect(leases).toEqual([expected]);
   } finally {
-    await app.close();
   }
 });

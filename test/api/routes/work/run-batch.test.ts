@@ -1,4 +1,4 @@
-import { afterAll, expect, test, vi } from 'vitest';
+import { expect, test, vi } from 'vitest';
 import { z } from 'zod';
 
 import { runBatchOnce, runOnce } from '../../../../functions/package/testing.ts';
@@ -7,12 +7,11 @@ import { PermanentError, Snooze } from '../../../../shared/jobs/errors.ts';
 import { createRegistry } from '../../../../shared/handlers/registry.ts';
 import { makeDue } from '../../../support/sql/lease-core.ts';
 import { ManualClock } from '../../../support/manual-clock.ts';
-import { createAppHarness } from '../../../support/app-harness.ts';
+import { useApp } from '../../../support/app.ts';
 import { createBatchWork } from '../../support/batch-work.ts';
 import { afterStatement } from '../../support/counted-work.ts';
 
-const app = await createAppHarness();
-afterAll(() => app.close());
+const app = await useApp();
 
 const schema = z.number();
 

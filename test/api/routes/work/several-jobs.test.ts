@@ -1,24 +1,21 @@
 /** Runs several jobs in one invocation, one after the other. */
-import { afterAll, beforeAll, beforeEach, describe, expect, test } from 'vitest';
+import { beforeAll, beforeEach, describe, expect, test } from 'vitest';
 
 import { completeStatement } from '../../../../shared/transaction/commit.ts';
 import { pgTransaction } from '../../../support/pg-transaction.ts';
 import { ManualClock } from '../../../support/manual-clock.ts';
 import { addJobs, countRunning, fine, workOnce } from '../../support/counted-work.ts';
 import { createScriptedWork } from '../../support/scripted-work.ts';
-import type { ScriptedWork } from '../../support/scripted-work.ts';
 
 const JOBS_PER_INVOCATION = 4;
 
-let scripted: ScriptedWork;
+const scripted = await createScriptedWork({
+  jobsPerInvocation: JOBS_PER_INVOCATION,
+});
 beforeAll(async () => {
-  scripted = await createScriptedWork({
-    jobsPerInvocation: JOBS_PER_INVOCATION,
-  });
   // The first statement in a process checks the schema version. Do it before the tests count.
   await scripted.work();
 });
-afterAll(() => scripted.app.close());
 beforeEach(async () => {
   await scripted.reset();
   scripted.behaviours.set('fine', () => 'done');

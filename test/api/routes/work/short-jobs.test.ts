@@ -1,4 +1,4 @@
-import { afterAll, expect, test, vi } from 'vitest';
+import { expect, test, vi } from 'vitest';
 import { z } from 'zod';
 
 import { callRow } from '../../../../shared/database/call-sql.ts';
@@ -7,12 +7,11 @@ import type { Run } from '../../../../shared/handlers/define-job.ts';
 import { LeaseholdError } from '../../../../shared/lib/errors.ts';
 import type { Sql } from '../../../../shared/lib/ports.ts';
 import { readClock } from '../../../support/clock.ts';
-import { createAppHarness } from '../../../support/app-harness.ts';
+import { useApp } from '../../../support/app.ts';
 import { createBatchWork } from '../../support/batch-work.ts';
 import { expireOneLease } from '../../support/counted-work.ts';
 
-const app = await createAppHarness({ jobsPerInvocation: 40 });
-afterAll(() => app.close());
+const app = await useApp({ jobsPerInvocation: 40 });
 
 /** The first job runs alone, because the worker has not timed one yet. It prefetches the others. */
 const FIRST = 1;

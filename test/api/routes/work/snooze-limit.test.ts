@@ -1,19 +1,16 @@
-import { afterAll, beforeAll, expect, test } from 'vitest';
+import { beforeAll, expect, test } from 'vitest';
 
 import { Snooze } from '../../../../shared/jobs/errors.ts';
 import { claimJob, makeDue } from '../../../support/sql/lease-core.ts';
 import { createScriptedWork } from '../../support/scripted-work.ts';
-import type { ScriptedWork } from '../../support/scripted-work.ts';
 
-let scripted: ScriptedWork;
+const scripted = await createScriptedWork();
 beforeAll(async () => {
-  scripted = await createScriptedWork();
   const body = { max_snoozes: 2, max_attempts: 2 };
   for (const queue of ['scripted', 'pulled']) {
     await scripted.app.call('PUT', `/v1/queues/${queue}`, { body });
   }
 });
-afterAll(() => scripted.app.close());
 
 test('after max_snoozes, each further snooze of a handler spends an attempt', async () => {
   const { pool } = scripted.app.database;

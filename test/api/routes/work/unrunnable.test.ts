@@ -1,16 +1,11 @@
-import { afterAll, beforeAll, beforeEach, describe, expect, test } from 'vitest';
+import { beforeEach, describe, expect, test } from 'vitest';
 
 import { dispatch } from '../../../../shared/dispatch/dispatcher.ts';
 import { runTask } from '../../../../shared/dispatch/tasks.ts';
 import { claimJob, expireLease } from '../../../support/sql/lease-core.ts';
 import { createScriptedWork } from '../../support/scripted-work.ts';
-import type { ScriptedWork } from '../../support/scripted-work.ts';
 
-let scripted: ScriptedWork;
-beforeAll(async () => {
-  scripted = await createScriptedWork();
-});
-afterAll(() => scripted.app.close());
+const scripted = await createScriptedWork();
 beforeEach(() => scripted.reset());
 
 /** Adds a job by SQL, which skips the checks of the API. */

@@ -1,4 +1,4 @@
-import { afterAll, beforeAll, beforeEach, describe, expect, test } from 'vitest';
+import { beforeEach, describe, expect, test } from 'vitest';
 import { z } from 'zod';
 
 import { defineJob } from '../../../../shared/handlers/define-job.ts';
@@ -6,13 +6,8 @@ import type { Job } from '../../../../shared/handlers/define-job.ts';
 import { createRegistry } from '../../../../shared/handlers/registry.ts';
 import { addJob, expireLease, makeDue } from '../../../support/sql/lease-core.ts';
 import { createScriptedWork } from '../../support/scripted-work.ts';
-import type { ScriptedWork } from '../../support/scripted-work.ts';
 
-let scripted: ScriptedWork;
-beforeAll(async () => {
-  scripted = await createScriptedWork();
-});
-afterAll(() => scripted.app.close());
+const scripted = await createScriptedWork();
 beforeEach(() => scripted.reset());
 
 describe('S1.10 an attempt counts from the moment the job is taken', () => {

@@ -1,14 +1,9 @@
-import { afterAll, beforeAll, beforeEach, describe, expect, test } from 'vitest';
+import { beforeEach, describe, expect, test } from 'vitest';
 
 import { REPORT_MARGIN_MS } from '../../../../shared/lib/limits.ts';
 import { createScriptedWork } from '../../support/scripted-work.ts';
-import type { ScriptedWork } from '../../support/scripted-work.ts';
 
-let scripted: ScriptedWork;
-beforeAll(async () => {
-  scripted = await createScriptedWork();
-});
-afterAll(() => scripted.app.close());
+const scripted = await createScriptedWork();
 beforeEach(() => scripted.reset());
 
 describe('C.2 POST /v1/work takes one job and runs it', () => {

@@ -1,21 +1,18 @@
 import { createApp } from '../../../../functions/http/app.ts';
 import { mountedRequest, parseMount } from '../../../../functions/http/mount.ts';
-import { createAppHarness } from '../../../support/app-harness.ts';
-import type { AppHarness, HarnessOptions } from '../../../support/app-harness.ts';
+import { useApp } from '../../../support/app.ts';
+import type { TestApp, AppOptions } from '../../../support/app.ts';
 import { serveFetch } from '../../../support/loopback-server.ts';
 
 /** A web app that serves Leasehold under a path. It has no pages of its own. */
 export interface MountedApp {
   readonly url: string;
-  readonly leasehold: AppHarness;
+  readonly leasehold: TestApp;
   close(): Promise<void>;
 }
 
-export async function createMountedApp(
-  path: string,
-  options?: HarnessOptions,
-): Promise<MountedApp> {
-  const leasehold = await createAppHarness(options);
+export async function createMountedApp(path: string, options?: AppOptions): Promise<MountedApp> {
+  const leasehold = await useApp(options);
   const deps = leasehold.deps({ mount: parseMount(path) });
   const server = await serveFetch((outer) => {
     const request = mountedRequest(outer, path);

@@ -4,14 +4,14 @@ import { freePort } from '../../../../infra/dev/processes.ts';
 import { localToken, type TokenClaims } from '../../../../infra/dev/secrets.ts';
 import type { ShopSettings } from '../../../hosts/acceptance/app/shop.ts';
 import { AUTH_SECRET } from '../../../hosts/support/host.ts';
-import { createTestDatabase, type TestDatabase } from '../../../support/database.ts';
+import { createTestDatabase, type OwnDatabase } from '../../../support/database.ts';
 import { startProgram, type Program } from '../../../support/program.ts';
 
 /** The subject of a token, its scopes and its queues. */
 export type TokenOf = Pick<TokenClaims, 'subject' | 'scopes' | 'queues'>;
 
 export interface Deployment {
-  readonly database: TestDatabase;
+  readonly database: OwnDatabase;
   token(of: TokenOf): Promise<string>;
   /** Stops all that runs, and drops the database. */
   close(): Promise<void>;

@@ -7,7 +7,7 @@ import type { Alert, Job } from '../../../../functions/package/index.ts';
 import { leasehold } from '../../../../functions/package/node.ts';
 import { runCommandLine } from '../../../../infra/cli/program.ts';
 import { delayMilliseconds, type Duration } from '../../../../shared/lib/time.ts';
-import { LEASEHOLD_AUTH_SECRET, signToken } from '../../../support/app-harness.ts';
+import { LEASEHOLD_AUTH_SECRET, signToken } from '../../../support/app.ts';
 import { advanceClock, shareClock } from '../../../support/clock.ts';
 import { createTestDatabase } from '../../../support/database.ts';
 import { startLoopbackServer } from '../../../support/loopback-server.ts';

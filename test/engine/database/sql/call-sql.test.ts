@@ -1,13 +1,12 @@
 import { randomUUID } from 'node:crypto';
-import { afterAll, describe, expect, test, vi } from 'vitest';
+import { describe, expect, test, vi } from 'vitest';
 
 import { callSql } from '../../../../shared/database/call-sql.ts';
 import type { Sql } from '../../../../shared/lib/ports.ts';
-import { createTestDatabase } from '../../../support/database.ts';
+import { useDatabase } from '../../../support/fixture.ts';
 import { addJob, claimJob } from '../../../support/sql/lease-core.ts';
 
-const db = await createTestDatabase();
-afterAll(() => db.drop());
+const db = await useDatabase();
 
 describe('callSql', () => {
   test('gives an undefined argument its default, and passes null as null', async () => {

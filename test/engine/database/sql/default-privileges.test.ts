@@ -4,9 +4,9 @@ import { afterAll, expect, test } from 'vitest';
 import type { Query } from '../../../../infra/cli/doctor/database.ts';
 import { checkRoles } from '../../../../infra/cli/doctor/schema.ts';
 import { migrate } from '../../../../infra/migrate.ts';
-import { createTestDatabase } from '../../../support/database.ts';
+import { useDatabase } from '../../../support/fixture.ts';
 
-const db = await createTestDatabase();
+const db = await useDatabase();
 const ANON = `anon_${process.pid}`;
 const ANALYST = `analyst_${process.pid}`;
 await db.pool.query(`create role ${ANON}; create role ${ANALYST}; drop schema leasehold cascade`);
@@ -17,7 +17,6 @@ await db.pool.query('alter default privileges grant select on tables to public')
 await migrate({ connectionString: db.pgUrl });
 afterAll(async () => {
   await db.pool.query(`drop owned by ${ANON}, ${ANALYST}; drop role ${ANON}, ${ANALYST}`);
-  await db.drop();
 });
 
 async function closedFinding() {

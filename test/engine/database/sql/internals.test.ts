@@ -1,17 +1,12 @@
 /** Tests of routines that only other routines call. */
-import { afterAll, beforeAll, describe, expect, test } from 'vitest';
+import { describe, expect, test } from 'vitest';
 
 import { callRow, callValue } from '../../../../shared/database/call-sql.ts';
 import type { QueueDocument } from '../../../../shared/queues/schemas.ts';
-import { createTestDatabase } from '../../../support/database.ts';
-import type { TestDatabase } from '../../../support/database.ts';
+import { useDatabase } from '../../../support/fixture.ts';
 import { addJob, claimJob, expireLease } from '../../../support/sql/lease-core.ts';
 
-let db: TestDatabase;
-beforeAll(async () => {
-  db = await createTestDatabase();
-});
-afterAll(() => db.drop());
+const db = await useDatabase();
 
 /** Returns the first value of the first row. */
 async function value(text: string, values: unknown[] = []): Promise<unknown> {

@@ -1,14 +1,13 @@
-import { afterAll, beforeEach, describe, expect, test } from 'vitest';
+import { beforeEach, describe, expect, test } from 'vitest';
 
 import { advanceClock } from '../../../support/clock.ts';
-import { createTestDatabase } from '../../../support/database.ts';
+import { useDatabase } from '../../../support/fixture.ts';
 import { buffers, explain, nodes } from '../../../support/sql/explained.ts';
 import { withoutAutovacuum } from '../../../support/sql/old-snapshot.ts';
 import { pagesOf } from '../../../support/sql/plan-rules.ts';
 
-const db = await createTestDatabase();
+const db = await useDatabase();
 await withoutAutovacuum(db.pool);
-afterAll(() => db.drop());
 beforeEach(() =>
   db.pool.query(`
     drop function if exists cancel_large_write cascade;

@@ -1,20 +1,16 @@
 import { uuidv7 } from 'uuidv7';
-import { afterAll, beforeAll, describe, expect, test } from 'vitest';
+import { describe, expect, test } from 'vitest';
 
 import type { Query } from '../../../../infra/cli/doctor/database.ts';
 import { checkRoles } from '../../../../infra/cli/doctor/schema.ts';
 import { callRow, callValue } from '../../../../shared/database/call-sql.ts';
 import type { Job } from '../../../../shared/jobs/schemas.ts';
-import { createTestDatabase, userWith } from '../../../support/database.ts';
-import type { TestDatabase } from '../../../support/database.ts';
+import { userWith } from '../../../support/database.ts';
+import { useDatabase } from '../../../support/fixture.ts';
 import { addJob, claimJob } from '../../../support/sql/lease-core.ts';
 import { callStep } from '../../../support/sql/step-calls.ts';
 
-let db: TestDatabase;
-beforeAll(async () => {
-  db = await createTestDatabase();
-});
-afterAll(() => db.drop());
+const db = await useDatabase();
 
 /** Runs statements as this role. */
 async function runAs<Result>(

@@ -1,25 +1,15 @@
-import { afterAll, beforeAll, beforeEach, describe, expect, test } from 'vitest';
+import { describe, expect, test } from 'vitest';
 
 import { callValue } from '../../../../shared/database/call-sql.ts';
 import { readPoll } from '../../../../shared/dispatch/poll.ts';
 import { advanceClock, readClock } from '../../../support/clock.ts';
-import { createTestDatabase } from '../../../support/database.ts';
-import type { TestDatabase } from '../../../support/database.ts';
+import { useDatabase } from '../../../support/fixture.ts';
 import { buffers, explain } from '../../../support/sql/explained.ts';
 import { addJob, claimJob, expireLease } from '../../../support/sql/lease-core.ts';
 
 const SERVED = ['mine'];
 
-let db: TestDatabase;
-beforeAll(async () => {
-  db = await createTestDatabase();
-});
-afterAll(() => db.drop());
-beforeEach(async () => {
-  await db.pool.query(
-    `truncate leasehold.job_state, leasehold.schedules, leasehold.queues, leasehold.rate_starts`,
-  );
-});
+const db = await useDatabase();
 
 /** Seconds until the next wake-up, rounded. null: none is needed. */
 async function nextIn(served: readonly string[] = SERVED): Promise<number | null> {

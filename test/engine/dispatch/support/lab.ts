@@ -1,4 +1,4 @@
-import { afterAll, beforeEach } from 'vitest';
+import { beforeEach } from 'vitest';
 import { z } from 'zod';
 
 import type { HttpDeps } from '../../../../functions/http/route.ts';
@@ -8,10 +8,10 @@ import { runTask } from '../../../../shared/dispatch/tasks.ts';
 import { defineJob } from '../../../../shared/handlers/define-job.ts';
 import { enqueueBatch } from '../../../../shared/jobs/enqueue.ts';
 import type { NewJob } from '../../../../shared/jobs/options.ts';
-import { createAppHarness } from '../../../support/app-harness.ts';
-import type { Overrides } from '../../../support/app-harness.ts';
+import { useApp } from '../../../support/app.ts';
+import type { Overrides } from '../../../support/app.ts';
 import { newJob } from '../../../support/sql/lease-core.ts';
-import { advanceClock, shareClock } from '../../../support/clock.ts';
+import { advanceClock } from '../../../support/clock.ts';
 import { ManualClock } from '../../../support/manual-clock.ts';
 
 export const MAX_CONCURRENCY = 6;
@@ -24,7 +24,8 @@ export const BATCH_SIZE = 10;
 export async function createLab() {
   const ran: unknown[] = [];
   const job = { type: 't', schema: z.unknown() };
-  const app = await createAppHarness({
+  const app = await useApp({
+    clock: 'shared',
     maxConcurrency: MAX_CONCURRENCY,
     jobs: [
       ...['a', 'b', 'c'].map((queue) =>
@@ -39,13 +40,9 @@ export async function createLab() {
     ],
   });
   const { pool, sql } = app.database;
-  await shareClock(pool);
   const clock = new ManualClock();
   const deps = (overrides?: Overrides): HttpDeps => app.deps({ clock, ...overrides });
-  afterAll(() => app.close());
   beforeEach(async () => {
-    await app.backgroundDone();
-    app.http.endpoint.faults.clear();
     const tables = 'job_state launches rate_starts schedule_slots schedules quarantine queues';
     await pool.query(tables.replaceAll(/\w+/g, 'delete from leasehold.$&;'));
     await pool.query(`delete from leasehold.maintenance where kind = 'dispatcher'`);

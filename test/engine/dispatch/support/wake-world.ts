@@ -5,9 +5,9 @@ import type { Platform } from '../../../../shared/dispatch/platform.ts';
 import { runTask } from '../../../../shared/dispatch/tasks.ts';
 import type { Job } from '../../../../shared/handlers/define-job.ts';
 import { webClock, webTimer } from '../../../../shared/lib/web-ports.ts';
-import { createAppHarness } from '../../../support/app-harness.ts';
-import type { Answer, AppHarness, CallOptions } from '../../../support/app-harness.ts';
-import { advanceClock, shareClock } from '../../../support/clock.ts';
+import { useApp } from '../../../support/app.ts';
+import type { Answer, TestApp, CallOptions } from '../../../support/app.ts';
+import { advanceClock } from '../../../support/clock.ts';
 import { FakeAlarm } from './fake-alarm.ts';
 
 const MINUTE_MS = 60_000;
@@ -29,7 +29,7 @@ export interface WakeWorldOptions {
  * and a cron. Time passes only when the test says so, for the database and for `Date`.
  */
 export interface WakeWorld {
-  readonly app: AppHarness;
+  readonly app: TestApp;
   readonly alarm: FakeAlarm;
   /** The ports of a request. */
   readonly deps: HttpDeps;
@@ -53,12 +53,12 @@ export interface WakeWorld {
 }
 
 export async function createWakeWorld(options: WakeWorldOptions): Promise<WakeWorld> {
-  const app = await createAppHarness({
+  const app = await useApp({
+    clock: 'shared',
     jobs: options.jobs,
     ...(options.config === undefined ? {} : { config: options.config }),
   });
   const { pool } = app.database;
-  await shareClock(pool);
   const counts = { ticks: 0, launches: 0 };
   const sweepMs = options.sweepMs === undefined ? 60 * MINUTE_MS : (options.sweepMs ?? undefined);
   const alarm = new FakeAlarm({ now: webClock.now, fire: (isRetry) => wakeTimer.fire(isRetry) });

@@ -1,10 +1,9 @@
 import { uuidv7 } from 'uuidv7';
-import { afterAll, beforeAll, describe, expect, test } from 'vitest';
+import { describe, expect, test } from 'vitest';
 
 import { callRow, callValue } from '../../../../shared/database/call-sql.ts';
 import type { Job, JobPage } from '../../../../shared/jobs/schemas.ts';
-import { createTestDatabase } from '../../../support/database.ts';
-import type { TestDatabase } from '../../../support/database.ts';
+import { useDatabase } from '../../../support/fixture.ts';
 import {
   addEscalatedJob,
   createEscalatingQueue,
@@ -13,11 +12,7 @@ import {
 } from '../../../support/sql/escalated.ts';
 import { expireLease, snapshot, tryClaimAsPerson } from '../../../support/sql/lease-core.ts';
 
-let db: TestDatabase;
-beforeAll(async () => {
-  db = await createTestDatabase();
-});
-afterAll(() => db.drop());
+const db = await useDatabase();
 
 const take = async (owner: string, wanted: { queues?: string[]; job_id?: string } = {}) =>
   await tryClaimAsPerson(db.sql, { owner, claim_id: uuidv7(), ...wanted });

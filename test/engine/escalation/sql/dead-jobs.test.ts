@@ -1,12 +1,11 @@
 import { uuidv7 } from 'uuidv7';
-import { afterAll, beforeAll, describe, expect, test } from 'vitest';
+import { describe, expect, test } from 'vitest';
 
 import { callRow, callSql, callValue } from '../../../../shared/database/call-sql.ts';
 import type { Args } from '../../../../shared/database/call-sql.ts';
 import type { NewJob } from '../../../../shared/jobs/options.ts';
 import type { Job, JobPage } from '../../../../shared/jobs/schemas.ts';
-import { createTestDatabase } from '../../../support/database.ts';
-import type { TestDatabase } from '../../../support/database.ts';
+import { useDatabase } from '../../../support/fixture.ts';
 import {
   addJob,
   claimJob,
@@ -16,11 +15,7 @@ import {
   snapshot,
 } from '../../../support/sql/lease-core.ts';
 
-let db: TestDatabase;
-beforeAll(async () => {
-  db = await createTestDatabase();
-});
-afterAll(() => db.drop());
+const db = await useDatabase();
 
 const error = { code: 'card_declined', message: 'Declined.' };
 

@@ -1,9 +1,8 @@
 import { uuidv7 } from 'uuidv7';
-import { afterAll, beforeAll, describe, expect, test } from 'vitest';
+import { describe, expect, test } from 'vitest';
 
 import { callRow, callSql, callValue } from '../../../../shared/database/call-sql.ts';
-import { createTestDatabase } from '../../../support/database.ts';
-import type { TestDatabase } from '../../../support/database.ts';
+import { useDatabase } from '../../../support/fixture.ts';
 import { sendDecision } from '../../../support/sql/decisions.ts';
 import type { Decision } from '../../../support/sql/decisions.ts';
 import {
@@ -16,11 +15,7 @@ import {
 import { addJob, claimJob, snapshot, tryClaim } from '../../../support/sql/lease-core.ts';
 import type { Lease } from '../../../support/sql/lease-core.ts';
 
-let db: TestDatabase;
-beforeAll(async () => {
-  db = await createTestDatabase();
-});
-afterAll(() => db.drop());
+const db = await useDatabase();
 
 const decide = (lease: Lease, decision: Decision) => sendDecision(db.sql, lease, decision);
 

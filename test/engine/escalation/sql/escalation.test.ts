@@ -1,10 +1,9 @@
 import { uuidv7 } from 'uuidv7';
-import { afterAll, beforeAll, describe, expect, test } from 'vitest';
+import { describe, expect, test } from 'vitest';
 
 import { callRow, callSql, callValue } from '../../../../shared/database/call-sql.ts';
 import type { Job, JobPage } from '../../../../shared/jobs/schemas.ts';
-import { createTestDatabase } from '../../../support/database.ts';
-import type { TestDatabase } from '../../../support/database.ts';
+import { useDatabase } from '../../../support/fixture.ts';
 import {
   addEscalatedJob,
   createEscalatingQueue,
@@ -21,11 +20,7 @@ import {
   tryClaim,
 } from '../../../support/sql/lease-core.ts';
 
-let db: TestDatabase;
-beforeAll(async () => {
-  db = await createTestDatabase();
-});
-afterAll(() => db.drop());
+const db = await useDatabase();
 
 const reasonOf = async (jobId: string) =>
   (await callValue<'get_job', Job | null>(db.sql, 'get_job', { job_id: jobId }))?.escalated?.reason;

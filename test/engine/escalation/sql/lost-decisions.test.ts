@@ -12,21 +12,18 @@ import {
   snapshot,
   tryClaimAsPerson,
 } from '../../../support/sql/lease-core.ts';
-import { createTestDatabase } from '../../../support/database.ts';
-import type { TestDatabase } from '../../../support/database.ts';
+import { useDatabase } from '../../../support/fixture.ts';
 import { createHttpSql } from '../../../support/http-sql.ts';
 import type { HttpSql } from '../../../support/http-sql.ts';
 import type { Fault } from '../../../support/sql-endpoint.ts';
 
-let db: TestDatabase;
 let http: HttpSql;
+const db = await useDatabase();
 beforeAll(async () => {
-  db = await createTestDatabase();
   http = await createHttpSql(db);
 });
 afterAll(async () => {
   await http.close();
-  await db.drop();
 });
 
 /** After each of these faults the caller cannot know if its write was committed. */

@@ -1,16 +1,15 @@
-import { afterAll, describe, expect, test } from 'vitest';
+import { describe, expect, test } from 'vitest';
 
 import { callRow, callValue } from '../../../../shared/database/call-sql.ts';
 import type { Overview, QueueOverview } from '../../../../shared/queues/schemas.ts';
 import { advanceClock, readClock } from '../../../support/clock.ts';
-import { createTestDatabase } from '../../../support/database.ts';
+import { useDatabase } from '../../../support/fixture.ts';
 import { fillQueue } from '../../../support/sql/backlog.ts';
 import { explain, nodes } from '../../../support/sql/explained.ts';
 import { addJob, claimJob } from '../../../support/sql/lease-core.ts';
 import { pagesOf } from '../../../support/sql/plan-rules.ts';
 
-const db = await createTestDatabase();
-afterAll(() => db.drop());
+const db = await useDatabase();
 
 const ERROR = { code: 'declined', message: 'no' };
 const LATER = new Date((await readClock(db.pool)) + 30 * 86_400_000).toISOString();

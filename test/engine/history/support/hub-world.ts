@@ -6,7 +6,7 @@ import type { JsonObject } from '../../../../shared/lib/json.ts';
 import type { Sql } from '../../../../shared/lib/ports.ts';
 import { webClock, webTimer } from '../../../../shared/lib/web-ports.ts';
 import { createTestDatabase } from '../../../support/database.ts';
-import type { TestDatabase } from '../../../support/database.ts';
+import type { OwnDatabase } from '../../../support/database.ts';
 import { createHttpSql } from '../../../support/http-sql.ts';
 import type { HttpSql } from '../../../support/http-sql.ts';
 import { waitForStableLog } from '../../../support/stable-log.ts';
@@ -16,7 +16,7 @@ import type { TestViewer } from './viewer.ts';
 
 /** A feed on a real database, with the driver and the endpoint of production. */
 export interface HubWorld {
-  readonly database: TestDatabase;
+  readonly database: OwnDatabase;
   readonly http: HttpSql;
   readonly sql: Sql;
   readonly log: RecordingLog;

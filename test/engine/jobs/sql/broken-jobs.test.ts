@@ -4,12 +4,11 @@
  * the history who had the lease.
  */
 import { uuidv7 } from 'uuidv7';
-import { afterAll, beforeAll, describe, expect, test } from 'vitest';
+import { describe, expect, test } from 'vitest';
 
 import { callRow, callSql, callValue, queryClaim } from '../../../../shared/database/call-sql.ts';
 import { advanceClock, advanceClockTo } from '../../../support/clock.ts';
-import { createTestDatabase } from '../../../support/database.ts';
-import type { TestDatabase } from '../../../support/database.ts';
+import { useDatabase } from '../../../support/fixture.ts';
 import { addEscalatedJob, createEscalatingQueue } from '../../../support/sql/escalated.ts';
 import {
   addJob,
@@ -23,11 +22,7 @@ import {
   tryClaimAsPerson,
 } from '../../../support/sql/lease-core.ts';
 
-let db: TestDatabase;
-beforeAll(async () => {
-  db = await createTestDatabase();
-});
-afterAll(() => db.drop());
+const db = await useDatabase();
 
 interface Quarantine {
   readonly job_id: string;

@@ -1,6 +1,6 @@
 import fc from 'fast-check';
 import { uuidv7 } from 'uuidv7';
-import { afterAll, beforeAll, describe, expect, test } from 'vitest';
+import { describe, expect, test } from 'vitest';
 
 import { callRow, callValue } from '../../../../shared/database/call-sql.ts';
 import { enqueue, enqueueBatch } from '../../../../shared/jobs/enqueue.ts';
@@ -9,8 +9,7 @@ import type { NewJob } from '../../../../shared/jobs/options.ts';
 import type { Job } from '../../../../shared/jobs/schemas.ts';
 import { defined } from '../../../../shared/lib/collections.ts';
 import { readClock } from '../../../support/clock.ts';
-import { createTestDatabase } from '../../../support/database.ts';
-import type { TestDatabase } from '../../../support/database.ts';
+import { useDatabase } from '../../../support/fixture.ts';
 import {
   claimJob,
   eventTypes,
@@ -19,11 +18,7 @@ import {
   tryClaim,
 } from '../../../support/sql/lease-core.ts';
 
-let db: TestDatabase;
-beforeAll(async () => {
-  db = await createTestDatabase();
-});
-afterAll(() => db.drop());
+const db = await useDatabase();
 
 const error = { code: 'timeout', message: 'No answer.' };
 const add = (queue: string, more: Partial<Parameters<typeof newJob>[0]> = {}) =>

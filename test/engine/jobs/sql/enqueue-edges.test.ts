@@ -1,20 +1,15 @@
 import { uuidv7 } from 'uuidv7';
-import { afterAll, beforeAll, describe, expect, test } from 'vitest';
+import { describe, expect, test } from 'vitest';
 
 import { callValue } from '../../../../shared/database/call-sql.ts';
 import { readPoll } from '../../../../shared/dispatch/poll.ts';
 import { enqueue, enqueueBatch } from '../../../../shared/jobs/enqueue.ts';
 import { MAX_DELAY_SECONDS } from '../../../../shared/lib/limits.ts';
 import { readClock } from '../../../support/clock.ts';
-import { createTestDatabase } from '../../../support/database.ts';
-import type { TestDatabase } from '../../../support/database.ts';
+import { useDatabase } from '../../../support/fixture.ts';
 import { addJob, claimJob, newJob } from '../../../support/sql/lease-core.ts';
 
-let db: TestDatabase;
-beforeAll(async () => {
-  db = await createTestDatabase();
-});
-afterAll(() => db.drop());
+const db = await useDatabase();
 
 const DAY_MS = 24 * 60 * 60 * 1000;
 const SLACK_MS = 1000;

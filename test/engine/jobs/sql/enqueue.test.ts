@@ -1,17 +1,12 @@
 import { uuidv7 } from 'uuidv7';
-import { afterAll, beforeAll, describe, expect, test } from 'vitest';
+import { describe, expect, test } from 'vitest';
 
 import { callValue } from '../../../../shared/database/call-sql.ts';
 import { enqueue, enqueueBatch } from '../../../../shared/jobs/enqueue.ts';
-import { createTestDatabase } from '../../../support/database.ts';
-import type { TestDatabase } from '../../../support/database.ts';
+import { useDatabase } from '../../../support/fixture.ts';
 import { claimJob, eventTypes, newJob } from '../../../support/sql/lease-core.ts';
 
-let db: TestDatabase;
-beforeAll(async () => {
-  db = await createTestDatabase();
-});
-afterAll(() => db.drop());
+const db = await useDatabase();
 
 const count = async (table: string): Promise<number> => {
   const { rows } = await db.pool.query(`select count(*)::int as n from leasehold.${table}`);

@@ -1,12 +1,11 @@
 /** leasehold.end_attempt writes the history, and leasehold.job_end reads how a job ended. */
-import { afterAll, expect, test } from 'vitest';
+import { expect, test } from 'vitest';
 
 import { callRow, callSql, callValue } from '../../../../shared/database/call-sql.ts';
-import { createTestDatabase } from '../../../support/database.ts';
+import { useDatabase } from '../../../support/fixture.ts';
 import { addJob, claimJob, eventTypes } from '../../../support/sql/lease-core.ts';
 
-const db = await createTestDatabase();
-afterAll(() => db.drop());
+const db = await useDatabase();
 
 test('a job has one row per transition, and one state row until it has ended for good', async () => {
   const lanes = async () =>

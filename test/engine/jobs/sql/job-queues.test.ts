@@ -1,16 +1,11 @@
 import { uuidv7 } from 'uuidv7';
-import { afterAll, beforeAll, expect, test } from 'vitest';
+import { expect, test } from 'vitest';
 
 import { callSql } from '../../../../shared/database/call-sql.ts';
 import { enqueue } from '../../../../shared/jobs/enqueue.ts';
-import { createTestDatabase } from '../../../support/database.ts';
-import type { TestDatabase } from '../../../support/database.ts';
+import { useDatabase } from '../../../support/fixture.ts';
 
-let db: TestDatabase;
-beforeAll(async () => {
-  db = await createTestDatabase();
-});
-afterAll(() => db.drop());
+const db = await useDatabase();
 
 test('returns the queue of each job, and leaves out unknown ids', async () => {
   const [a, b, missing] = [uuidv7(), uuidv7(), uuidv7()];

@@ -1,23 +1,18 @@
 import { uuidv7 } from 'uuidv7';
-import { afterAll, beforeAll, describe, expect, test } from 'vitest';
+import { describe, expect, test } from 'vitest';
 
 import { callRow, callValue } from '../../../../shared/database/call-sql.ts';
 import { readSchemaVersion, SCHEMA_VERSION } from '../../../../shared/database/schema.ts';
 import { enqueueBatch } from '../../../../shared/jobs/enqueue.ts';
 import type { Job, JobSearchPage } from '../../../../shared/jobs/schemas.ts';
 import { readClock } from '../../../support/clock.ts';
-import { createTestDatabase } from '../../../support/database.ts';
-import type { TestDatabase } from '../../../support/database.ts';
+import { useDatabase } from '../../../support/fixture.ts';
 import { addJob, claimJob, expireLease, newJob } from '../../../support/sql/lease-core.ts';
 
 /** `get_job` shows this many of the latest attempts. */
 const MAX_SHOWN_ATTEMPTS = 100;
 
-let db: TestDatabase;
-beforeAll(async () => {
-  db = await createTestDatabase();
-});
-afterAll(() => db.drop());
+const db = await useDatabase();
 
 describe('leasehold.get_job and leasehold.job_document', () => {
   test('an unknown id returns nothing', async () => {

@@ -1,14 +1,10 @@
 import { uuidv7 } from 'uuidv7';
-import { afterAll, beforeAll, describe, expect, test } from 'vitest';
+import { describe, expect, test } from 'vitest';
 import { callRow } from '../../../../shared/database/call-sql.ts';
 import { advanceClock } from '../../../support/clock.ts';
-import { createTestDatabase, type TestDatabase } from '../../../support/database.ts';
+import { useDatabase } from '../../../support/fixture.ts';
 
-let db: TestDatabase;
-beforeAll(async () => {
-  db = await createTestDatabase();
-});
-afterAll(() => db.drop());
+const db = await useDatabase();
 
 const begin = (key: string, more: { actor?: string; fingerprint?: string; seed?: string } = {}) =>
   callRow(db.sql, 'begin_request', {

@@ -1,15 +1,14 @@
 /** Also covers leasehold.candidate_jobs, leasehold.matches_word, leasehold.payload_path, leasehold.last_error and leasehold.live_state. */
-import { afterAll, beforeAll, describe, expect, test } from 'vitest';
+import { beforeAll, describe, expect, test } from 'vitest';
 
 import { callRow, callValue } from '../../../../shared/database/call-sql.ts';
 import type { JobSearchPage } from '../../../../shared/jobs/schemas.ts';
 import { advanceClock } from '../../../support/clock.ts';
-import { createTestDatabase } from '../../../support/database.ts';
+import { useDatabase } from '../../../support/fixture.ts';
 import { untilBlocked } from '../../../support/locks.ts';
 import { addJob, claimJob } from '../../../support/sql/lease-core.ts';
 
-const db = await createTestDatabase();
-afterAll(() => db.drop());
+const db = await useDatabase();
 
 const ORDER = '11111111-2222-4333-8444-555555555555';
 const refund = await addJob(db.sql, {

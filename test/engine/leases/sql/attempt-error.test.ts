@@ -1,16 +1,11 @@
 /** Workers in other languages call the SQL functions, with errors in the form of their runtimes. */
-import { afterAll, beforeAll, describe, expect, test } from 'vitest';
+import { describe, expect, test } from 'vitest';
 
 import { MAX_NOTE_CHARS, MAX_REASON_CHARS } from '../../../../shared/lib/limits.ts';
-import { createTestDatabase } from '../../../support/database.ts';
-import type { TestDatabase } from '../../../support/database.ts';
+import { useDatabase } from '../../../support/fixture.ts';
 import { addJob, attemptsOf, claimJob } from '../../../support/sql/lease-core.ts';
 
-let db: TestDatabase;
-beforeAll(async () => {
-  db = await createTestDatabase();
-});
-afterAll(() => db.drop());
+const db = await useDatabase();
 
 describe('leasehold.fail accepts every error that a worker reports', () => {
   const none = 'The worker reported no message.';

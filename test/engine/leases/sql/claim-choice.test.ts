@@ -1,19 +1,14 @@
 import { uuidv7 } from 'uuidv7';
-import { afterAll, afterEach, beforeAll, describe, expect, test } from 'vitest';
+import { afterEach, describe, expect, test } from 'vitest';
 
 import { callRow, callValue } from '../../../../shared/database/call-sql.ts';
 import { PRIORITIES } from '../../../../shared/jobs/options.ts';
 import type { Job } from '../../../../shared/jobs/schemas.ts';
 import { advanceClock, JITTER, setRandom } from '../../../support/clock.ts';
-import { createTestDatabase } from '../../../support/database.ts';
-import type { TestDatabase } from '../../../support/database.ts';
+import { useDatabase } from '../../../support/fixture.ts';
 import { addJob, claimJob, expireLease, tryClaim } from '../../../support/sql/lease-core.ts';
 
-let db: TestDatabase;
-beforeAll(async () => {
-  db = await createTestDatabase();
-});
-afterAll(() => db.drop());
+const db = await useDatabase();
 afterEach(() => setRandom(db.pool, JITTER));
 
 describe('leasehold.claim: which job it takes', () => {

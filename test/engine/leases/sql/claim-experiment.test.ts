@@ -1,12 +1,8 @@
-import { afterAll, beforeAll, describe, expect, test } from 'vitest';
-import { createTestDatabase, type TestDatabase } from '../../../support/database.ts';
+import { describe, expect, test } from 'vitest';
+import { useDatabase } from '../../../support/fixture.ts';
 import { runClaimExperiment } from './claim-experiment.ts';
 
-let db: TestDatabase;
-beforeAll(async () => {
-  db = await createTestDatabase();
-});
-afterAll(() => db.drop());
+const db = await useDatabase();
 
 describe('why taking a job uses skip locked: 4 workers, 8 jobs', () => {
   test('S3.1 select, then update: each job runs four times, 24 runs too many', async () => {

@@ -2,7 +2,7 @@
 import type pg from 'pg';
 import { uuidv7 } from 'uuidv7';
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
-import { createTestDatabase, type TestDatabase } from '../../../support/database.ts';
+import { createTestDatabase, type OwnDatabase } from '../../../support/database.ts';
 import { fillQueue } from '../../../support/sql/backlog.ts';
 import { explain } from '../../../support/sql/explained.ts';
 import { newJob } from '../../../support/sql/lease-core.ts';
@@ -10,7 +10,7 @@ import { withoutAutovacuum } from '../../../support/sql/old-snapshot.ts';
 import { MAX_CLAIM_BUFFERS, pagesOf, planFaults } from '../../../support/sql/plan-rules.ts';
 import { steadyPages } from '../../../support/sql/steady-pages.ts';
 
-let db: TestDatabase;
+let db: OwnDatabase;
 let client: pg.PoolClient;
 beforeAll(async () => {
   db = await createTestDatabase({ clock: 'real' });

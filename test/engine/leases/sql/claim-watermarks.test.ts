@@ -5,13 +5,13 @@
  */
 import type pg from 'pg';
 import { uuidv7 } from 'uuidv7';
-import { afterAll, describe, expect, test } from 'vitest';
+import { describe, expect, test } from 'vitest';
 
 import { callRow, callValue } from '../../../../shared/database/call-sql.ts';
 import type { Metrics } from '../../../../shared/metrics/metrics.ts';
 import { median } from '../../../bench/support/stats.ts';
 import { advanceClock, beginAtClock, pauseClock, resumeClock } from '../../../support/clock.ts';
-import { createTestDatabase } from '../../../support/database.ts';
+import { useDatabase } from '../../../support/fixture.ts';
 import { fillQueue } from '../../../support/sql/backlog.ts';
 import { buffers, explain } from '../../../support/sql/explained.ts';
 import { addBatch, addJob, claimJob, newJob, tryClaim } from '../../../support/sql/lease-core.ts';
@@ -25,9 +25,8 @@ import {
 const DEAD = 20_000;
 const CLAIM = 'select job_id from leasehold.claim($1, $2, $3)';
 
-const db = await createTestDatabase();
+const db = await useDatabase();
 await withoutAutovacuum(db.pool);
-afterAll(() => db.drop());
 
 async function rowsOf(queue: string): Promise<{ watermarks: (Date | number)[] | null }[]> {
   const { rows } = await db.pool.query<{ watermarks: (Date | number)[] | null }>(

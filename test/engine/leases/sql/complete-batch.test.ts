@@ -1,10 +1,10 @@
 import { uuidv7 } from 'uuidv7';
-import { afterAll, describe, expect, test } from 'vitest';
+import { describe, expect, test } from 'vitest';
 
 import { callSql, callValue } from '../../../../shared/database/call-sql.ts';
 import type { NewJob } from '../../../../shared/jobs/options.ts';
 import { advanceClock } from '../../../support/clock.ts';
-import { createTestDatabase } from '../../../support/database.ts';
+import { useDatabase } from '../../../support/fixture.ts';
 import {
   addBatch,
   addJob,
@@ -15,8 +15,7 @@ import {
   newJob,
 } from '../../../support/sql/lease-core.ts';
 
-const db = await createTestDatabase();
-afterAll(() => db.drop());
+const db = await useDatabase();
 
 const owner = 'worker-a';
 

@@ -1,10 +1,9 @@
-import { afterAll, beforeAll, describe, expect, test } from 'vitest';
+import { describe, expect, test } from 'vitest';
 
 import { callRow, callSql, callValue } from '../../../../shared/database/call-sql.ts';
 import type { Columns } from '../../../../shared/database/call-sql.ts';
 import { advanceAllClocks } from '../../../support/clock.ts';
-import { createTestDatabase } from '../../../support/database.ts';
-import type { TestDatabase } from '../../../support/database.ts';
+import { useDatabase } from '../../../support/fixture.ts';
 import {
   addJob,
   attemptsOf,
@@ -13,11 +12,7 @@ import {
   tryClaim,
 } from '../../../support/sql/lease-core.ts';
 
-let db: TestDatabase;
-beforeAll(async () => {
-  db = await createTestDatabase();
-});
-afterAll(() => db.drop());
+const db = await useDatabase();
 
 const WEEK_MINUTES = 7 * 24 * 60;
 

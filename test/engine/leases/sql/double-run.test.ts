@@ -1,19 +1,17 @@
 import { uuidv7 } from 'uuidv7';
-import { afterAll, describe, expect, test, vi } from 'vitest';
+import { describe, expect, test, vi } from 'vitest';
 import { z } from 'zod';
 
 import { callValue } from '../../../../shared/database/call-sql.ts';
 import { runWork } from '../../../../shared/dispatch/tasks.ts';
 import { defineJob } from '../../../../shared/handlers/define-job.ts';
 import { createRegistry } from '../../../../shared/handlers/registry.ts';
-import { createAppHarness } from '../../../support/app-harness.ts';
+import { useApp } from '../../../support/app.ts';
 import { addJob, tryClaim } from '../../../support/sql/lease-core.ts';
-import { createTestDatabase } from '../../../support/database.ts';
 
 // The worker's timer races against the lease, so both run in real time.
-const app = await createAppHarness({ database: await createTestDatabase({ clock: 'running' }) });
+const app = await useApp({ clock: 'running' });
 const { database: db, http } = app;
-afterAll(() => app.close());
 
 const LEASE_SECONDS = 3;
 

@@ -1,12 +1,11 @@
 import { uuidv7 } from 'uuidv7';
-import { afterAll, afterEach, beforeAll, describe, expect, test } from 'vitest';
+import { afterEach, describe, expect, test } from 'vitest';
 
 import { callValue } from '../../../../shared/database/call-sql.ts';
 import { enqueue } from '../../../../shared/jobs/enqueue.ts';
 import type { Job } from '../../../../shared/jobs/schemas.ts';
 import { advanceClock, JITTER, setRandom } from '../../../support/clock.ts';
-import { createTestDatabase } from '../../../support/database.ts';
-import type { TestDatabase } from '../../../support/database.ts';
+import { useDatabase } from '../../../support/fixture.ts';
 import {
   addBatch,
   addJob,
@@ -19,11 +18,7 @@ import {
   tryClaim,
 } from '../../../support/sql/lease-core.ts';
 
-let db: TestDatabase;
-beforeAll(async () => {
-  db = await createTestDatabase();
-});
-afterAll(() => db.drop());
+const db = await useDatabase();
 afterEach(() => setRandom(db.pool, JITTER));
 
 /** Values of `random()` with which a claim takes expired leases before or after new jobs of their priority. */

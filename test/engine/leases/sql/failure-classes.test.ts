@@ -1,20 +1,15 @@
-import { afterAll, beforeAll, describe, expect, test } from 'vitest';
+import { describe, expect, test } from 'vitest';
 
 import { callRow, callValue } from '../../../../shared/database/call-sql.ts';
 import type { FailureClass } from '../../../../shared/jobs/errors.ts';
 import type { Job } from '../../../../shared/jobs/schemas.ts';
 import type { QueueSettings } from '../../../../shared/queues/settings.ts';
 import { advanceClock, JITTER } from '../../../support/clock.ts';
-import { createTestDatabase } from '../../../support/database.ts';
-import type { TestDatabase } from '../../../support/database.ts';
+import { useDatabase } from '../../../support/fixture.ts';
 import { addJob, claimJob, makeDue } from '../../../support/sql/lease-core.ts';
 import { withSeededRandom } from '../../../support/sql/seeded-random.ts';
 
-let db: TestDatabase;
-beforeAll(async () => {
-  db = await createTestDatabase();
-});
-afterAll(() => db.drop());
+const db = await useDatabase();
 
 const updateQueue = (queue: string, settings: QueueSettings) =>
   callValue(db.sql, 'configure_queue', { queue, settings, actor: 'test' });

@@ -1,17 +1,12 @@
-import { afterAll, beforeAll, describe, expect, test } from 'vitest';
+import { describe, expect, test } from 'vitest';
 
 import { callRow, callValue } from '../../../../shared/database/call-sql.ts';
 import type { Job } from '../../../../shared/jobs/schemas.ts';
 import { advanceClock } from '../../../support/clock.ts';
-import { createTestDatabase } from '../../../support/database.ts';
-import type { TestDatabase } from '../../../support/database.ts';
+import { useDatabase } from '../../../support/fixture.ts';
 import { addJob, claimJob } from '../../../support/sql/lease-core.ts';
 
-let db: TestDatabase;
-beforeAll(async () => {
-  db = await createTestDatabase();
-});
-afterAll(() => db.drop());
+const db = await useDatabase();
 
 describe('leasehold.heartbeat', () => {
   test('S1.5 the same step renews the lease only once, even after a lower step', async () => {

@@ -1,17 +1,12 @@
-import { afterAll, beforeAll, describe, expect, test } from 'vitest';
+import { describe, expect, test } from 'vitest';
 
 import { callRow } from '../../../../shared/database/call-sql.ts';
 import { advanceAllClocks, advanceClock } from '../../../support/clock.ts';
-import { createTestDatabase } from '../../../support/database.ts';
-import type { TestDatabase } from '../../../support/database.ts';
+import { useDatabase } from '../../../support/fixture.ts';
 import { addJob, claimJob, expireLease } from '../../../support/sql/lease-core.ts';
 import type { Lease } from '../../../support/sql/lease-core.ts';
 
-let db: TestDatabase;
-beforeAll(async () => {
-  db = await createTestDatabase();
-});
-afterAll(() => db.drop());
+const db = await useDatabase();
 
 const error = { code: 'e', message: 'Nothing came.' };
 const calls: Readonly<Record<string, (lease: Lease) => Promise<{ outcome: string }>>> = {

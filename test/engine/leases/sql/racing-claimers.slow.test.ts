@@ -1,21 +1,18 @@
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 
 import { callValue } from '../../../../shared/database/call-sql.ts';
-import { createTestDatabase } from '../../../support/database.ts';
-import type { TestDatabase } from '../../../support/database.ts';
+import { useDatabase } from '../../../support/fixture.ts';
 import { createHttpSql } from '../../../support/http-sql.ts';
 import type { HttpSql } from '../../../support/http-sql.ts';
 import { raceThrough } from './racing-claimers.ts';
 
-let db: TestDatabase;
 let http: HttpSql;
+const db = await useDatabase();
 beforeAll(async () => {
-  db = await createTestDatabase();
   http = await createHttpSql(db);
 });
 afterAll(async () => {
   await http.close();
-  await db.drop();
 });
 
 describe('many workers at one queue', () => {

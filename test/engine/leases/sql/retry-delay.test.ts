@@ -1,13 +1,9 @@
 import fc from 'fast-check';
-import { afterAll, beforeAll, describe, expect, test } from 'vitest';
-import { createTestDatabase, type TestDatabase } from '../../../support/database.ts';
+import { describe, expect, test } from 'vitest';
+import { useDatabase } from '../../../support/fixture.ts';
 import { withSeededRandom } from '../../../support/sql/seeded-random.ts';
 
-let db: TestDatabase;
-beforeAll(async () => {
-  db = await createTestDatabase();
-});
-afterAll(() => db.drop());
+const db = await useDatabase();
 
 const delayMs = async (
   attempt: number,

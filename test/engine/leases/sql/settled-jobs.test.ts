@@ -1,10 +1,9 @@
 import { uuidv7 } from 'uuidv7';
-import { afterAll, beforeAll, describe, expect, test } from 'vitest';
+import { describe, expect, test } from 'vitest';
 
 import { callValue } from '../../../../shared/database/call-sql.ts';
 import { advanceClock } from '../../../support/clock.ts';
-import { createTestDatabase } from '../../../support/database.ts';
-import type { TestDatabase } from '../../../support/database.ts';
+import { useDatabase } from '../../../support/fixture.ts';
 import {
   addBatch,
   addJob,
@@ -17,11 +16,7 @@ import {
   tryClaim,
 } from '../../../support/sql/lease-core.ts';
 
-let db: TestDatabase;
-beforeAll(async () => {
-  db = await createTestDatabase();
-});
-afterAll(() => db.drop());
+const db = await useDatabase();
 
 const settleTen = (queue: string) => callValue(db.sql, 'reap', { queue, limit: 10, actor: 'tick' });
 

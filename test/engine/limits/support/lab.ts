@@ -1,16 +1,15 @@
-import { afterAll, beforeEach } from 'vitest';
+import { beforeEach } from 'vitest';
 
 import type { Job, Limit } from '../../../../functions/package/index.ts';
 import { leasehold } from '../../../../functions/package/node.ts';
 import type { Duration } from '../../../../shared/lib/time.ts';
 import { advanceClock, NO_GRACE } from '../../../support/clock.ts';
-import { createTestDatabase } from '../../../support/database.ts';
+import { useDatabase } from '../../../support/fixture.ts';
 import { RecordingLog } from '../../../support/recording-log.ts';
 
 /** Apps with limits on a database whose clock only the test moves. Each test begins with no jobs and full buckets. */
 export async function createLab() {
-  const db = await createTestDatabase();
-  afterAll(() => db.drop());
+  const db = await useDatabase();
   beforeEach(async () => {
     await db.pool.query(`
       delete from leasehold.job_state; select leasehold.remove_jobs(array(select id from leasehold.jobs));

@@ -1,20 +1,15 @@
-import { afterAll, beforeAll, expect, test } from 'vitest';
+import { expect, test } from 'vitest';
 
 import { callValue } from '../../../../shared/database/call-sql.ts';
 import type { Overview } from '../../../../shared/queues/schemas.ts';
 import type { Metrics } from '../../../../shared/metrics/metrics.ts';
-import { createTestDatabase } from '../../../support/database.ts';
-import type { TestDatabase } from '../../../support/database.ts';
+import { useDatabase } from '../../../support/fixture.ts';
 import { addJob } from '../../../support/sql/lease-core.ts';
 
 const MOST_EVENTS = 10_000;
 const APART_MS = 10;
 
-let db: TestDatabase;
-beforeAll(async () => {
-  db = await createTestDatabase();
-});
-afterAll(() => db.drop());
+const db = await useDatabase();
 
 /** Adds this many completions of one job, a few milliseconds apart, the last one now. */
 async function addCompletions(jobId: string, count: number): Promise<void> {

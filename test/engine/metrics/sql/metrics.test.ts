@@ -1,20 +1,15 @@
-import { afterAll, beforeAll, describe, expect, test } from 'vitest';
+import { describe, expect, test } from 'vitest';
 
 import { callRow, callValue } from '../../../../shared/database/call-sql.ts';
 import type { Metrics, QueueMetrics } from '../../../../shared/metrics/metrics.ts';
 import { advanceClock, pauseClock, resumeClock } from '../../../support/clock.ts';
-import { createTestDatabase } from '../../../support/database.ts';
-import type { TestDatabase } from '../../../support/database.ts';
+import { useDatabase } from '../../../support/fixture.ts';
 import { fillQueue } from '../../../support/sql/backlog.ts';
 import { explain, nodes } from '../../../support/sql/explained.ts';
 import { addJob, claimJob, makeDue } from '../../../support/sql/lease-core.ts';
 import { pagesOf } from '../../../support/sql/plan-rules.ts';
 
-let db: TestDatabase;
-beforeAll(async () => {
-  db = await createTestDatabase();
-});
-afterAll(() => db.drop());
+const db = await useDatabase();
 
 const read = async (): Promise<Metrics> => await callValue(db.sql, 'metrics', {});
 const queueIn = ({ queues }: Metrics, name: string): QueueMetrics => {

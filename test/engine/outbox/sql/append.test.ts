@@ -1,21 +1,18 @@
 import type pg from 'pg';
 import { uuidv7 } from 'uuidv7';
-import { afterAll, beforeAll, describe, expect, test } from 'vitest';
+import { beforeAll, describe, expect, test } from 'vitest';
 
+import { useDatabase } from '../../../support/fixture.ts';
 import { untilBlocked } from '../../../support/locks.ts';
 import { appendIn } from '../support/append-in.ts';
-import { createTestDatabase } from '../../../support/database.ts';
-import type { TestDatabase } from '../../../support/database.ts';
 import { createHttpSql } from '../../../support/http-sql.ts';
 import { pgTransaction } from '../../../support/pg-transaction.ts';
 import { append, newEvent } from '../support/outbox.ts';
 
-let db: TestDatabase;
+const db = await useDatabase();
 beforeAll(async () => {
-  db = await createTestDatabase();
   await db.pool.query('create table orders (id text primary key)');
 });
-afterAll(() => db.drop());
 
 async function versionsOf(aggregateId: string): Promise<number[]> {
   const { rows } = await db.pool.query<{ version: string }>(

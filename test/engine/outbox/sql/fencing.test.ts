@@ -1,9 +1,8 @@
-import { afterAll, beforeAll, beforeEach, describe, expect, test } from 'vitest';
+import { beforeEach, describe, expect, test } from 'vitest';
 
 import { callRow } from '../../../../shared/database/call-sql.ts';
 import type { PublishResult } from '../../../../shared/outbox/relay.ts';
-import { createTestDatabase } from '../../../support/database.ts';
-import type { TestDatabase } from '../../../support/database.ts';
+import { useDatabase } from '../../../support/fixture.ts';
 import {
   append,
   appendRounds,
@@ -13,12 +12,8 @@ import {
 } from '../support/outbox.ts';
 import { acknowledge, allPublished, claimed } from '../support/shard-calls.ts';
 
-let db: TestDatabase;
-beforeAll(async () => {
-  db = await createTestDatabase();
-});
+const db = await useDatabase();
 beforeEach(() => clearOutbox(db.pool));
-afterAll(() => db.drop());
 
 describe('fencing of relays', () => {
   test('a relay that lost its shard to another relay can neither acknowledge events nor renew the lease', async () => {

@@ -1,10 +1,9 @@
-import { afterAll, beforeAll, beforeEach, describe, expect, test } from 'vitest';
+import { beforeEach, describe, expect, test } from 'vitest';
 
 import { callSql, callValue } from '../../../../shared/database/call-sql.ts';
 import type { OutboxEventDetails } from '../../../../shared/api/outbox.ts';
 import { advanceClock, readClock } from '../../../support/clock.ts';
-import { createTestDatabase } from '../../../support/database.ts';
-import type { TestDatabase } from '../../../support/database.ts';
+import { useDatabase } from '../../../support/fixture.ts';
 import {
   append,
   appendMany,
@@ -17,16 +16,12 @@ import {
 import { scriptedPublisher } from '../support/scripted-publisher.ts';
 import type { ScriptedPublisher } from '../support/scripted-publisher.ts';
 
-let db: TestDatabase;
 let publisher: ScriptedPublisher;
-beforeAll(async () => {
-  db = await createTestDatabase();
-});
+const db = await useDatabase();
 beforeEach(async () => {
   publisher = scriptedPublisher();
   await clearOutbox(db.pool);
 });
-afterAll(() => db.drop());
 
 /** The receiver asks for a delay that is longer than the first backoffs. */
 const failed = {

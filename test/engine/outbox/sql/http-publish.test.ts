@@ -6,20 +6,18 @@ import { afterAll, beforeAll, beforeEach, describe, expect, test } from 'vitest'
 import { Secret } from '../../../../shared/lib/secret.ts';
 import { createHttpPublisher } from '../../../../shared/outbox/publish.ts';
 import type { HttpFormat, Publisher } from '../../../../shared/outbox/publish.ts';
+import { useDatabase } from '../../../support/fixture.ts';
 import { startReceiver } from '../../../support/receiver.ts';
 import type { Received, Receiver } from '../../../support/receiver.ts';
-import { createTestDatabase } from '../../../support/database.ts';
-import type { TestDatabase } from '../../../support/database.ts';
 import { NODE_PORTS } from '../../../support/node-ports.ts';
 import { append, pendingCount, publishedIds, relay } from '../support/outbox.ts';
 
 const OLD_KEY = `whsec_${Buffer.alloc(32, 1).toString('base64')}`;
 const NEW_KEY = `whsec_${Buffer.alloc(32, 2).toString('base64')}`;
 
-let db: TestDatabase;
 let receiver: Receiver;
+const db = await useDatabase();
 beforeAll(async () => {
-  db = await createTestDatabase();
   receiver = await startReceiver([OLD_KEY, NEW_KEY]);
 });
 beforeEach(async () => {
@@ -28,7 +26,6 @@ beforeEach(async () => {
 });
 afterAll(async () => {
   await receiver.close();
-  await db.drop();
 });
 
 function publisher(format: HttpFormat): Publisher {

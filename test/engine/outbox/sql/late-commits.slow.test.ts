@@ -1,20 +1,15 @@
 /** events get their numbers in one order and are committed in another. */
 import type pg from 'pg';
 import { uuidv7 } from 'uuidv7';
-import { afterAll, beforeAll, beforeEach, describe, expect, test } from 'vitest';
+import { beforeEach, describe, expect, test } from 'vitest';
 
 import { callSql } from '../../../../shared/database/call-sql.ts';
-import { createTestDatabase } from '../../../support/database.ts';
-import type { TestDatabase } from '../../../support/database.ts';
+import { useDatabase } from '../../../support/fixture.ts';
 import { append, appendMany, clearOutbox, pendingCount, relay } from '../support/outbox.ts';
 import { scriptedPublisher } from '../support/scripted-publisher.ts';
 
-let db: TestDatabase;
-beforeAll(async () => {
-  db = await createTestDatabase();
-});
+const db = await useDatabase();
 beforeEach(() => clearOutbox(db.pool));
-afterAll(() => db.drop());
 
 /** A producer that has appended an event and not committed it yet. */
 async function openProducer(aggregateId: string): Promise<{

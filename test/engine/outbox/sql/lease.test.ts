@@ -2,8 +2,7 @@ import { uuidv7 } from 'uuidv7';
 import { afterAll, beforeAll, beforeEach, describe, expect, test } from 'vitest';
 
 import type { ClaimedEvents, PublishResult } from '../../../../shared/outbox/relay.ts';
-import { createTestDatabase } from '../../../support/database.ts';
-import type { TestDatabase } from '../../../support/database.ts';
+import { useDatabase } from '../../../support/fixture.ts';
 import { createHttpSql } from '../../../support/http-sql.ts';
 import type { HttpSql } from '../../../support/http-sql.ts';
 import {
@@ -17,10 +16,9 @@ import {
 } from '../support/outbox.ts';
 import { acknowledge, allPublished, claim, claimed } from '../support/shard-calls.ts';
 
-let db: TestDatabase;
 let http: HttpSql;
+const db = await useDatabase();
 beforeAll(async () => {
-  db = await createTestDatabase();
   http = await createHttpSql(db);
 });
 beforeEach(async () => {
@@ -29,7 +27,6 @@ beforeEach(async () => {
 });
 afterAll(async () => {
   await http.close();
-  await db.drop();
 });
 
 describe('leasehold.claim_events and leasehold.shard_has_due', () => {

@@ -1,17 +1,12 @@
-import { afterAll, beforeAll, expect, test } from 'vitest';
+import { expect, test } from 'vitest';
 
 import { callValue } from '../../../../shared/database/call-sql.ts';
 import type { PublishOutcome } from '../../../../shared/outbox/publish.ts';
-import { createTestDatabase } from '../../../support/database.ts';
-import type { TestDatabase } from '../../../support/database.ts';
+import { useDatabase } from '../../../support/fixture.ts';
 import { appendRounds, relay } from '../support/outbox.ts';
 import { scriptedPublisher } from '../support/scripted-publisher.ts';
 
-let db: TestDatabase;
-beforeAll(async () => {
-  db = await createTestDatabase();
-});
-afterAll(() => db.drop());
+const db = await useDatabase();
 
 const error = { code: 'x', message: 'X.' };
 const ODD: readonly unknown[] = [

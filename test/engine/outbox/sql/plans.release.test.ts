@@ -3,12 +3,12 @@ import { uuidv7 } from 'uuidv7';
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 
 import { buffers, explain } from '../../../support/sql/explained.ts';
-import { createTestDatabase, type TestDatabase } from '../../../support/database.ts';
+import { createTestDatabase, type OwnDatabase } from '../../../support/database.ts';
 import { appendMany, clearOutbox, relay } from '../support/outbox.ts';
 import { batchCost, fillPublished } from '../support/relay-cost.ts';
 import { scriptedPublisher } from '../support/scripted-publisher.ts';
 
-let db: TestDatabase;
+let db: OwnDatabase;
 let client: pg.PoolClient;
 beforeAll(async () => {
   db = await createTestDatabase({ clock: 'real' });

@@ -8,13 +8,13 @@ import { RELAY_BATCH_EVENTS } from '../../../../shared/lib/limits.ts';
 import { SIGNING_KEY, startReceiver } from '../../../support/receiver.ts';
 import type { Receiver } from '../../../support/receiver.ts';
 import { createTestDatabase } from '../../../support/database.ts';
-import type { TestDatabase } from '../../../support/database.ts';
+import type { OwnDatabase } from '../../../support/database.ts';
 import { createHttpSql } from '../../../support/http-sql.ts';
 import type { HttpSql } from '../../../support/http-sql.ts';
 import { clearOutbox, publishedIds } from '../support/outbox.ts';
 import { relayRace } from '../support/relay-race.ts';
 
-let db: TestDatabase;
+let db: OwnDatabase;
 let http: HttpSql;
 let receiver: Receiver;
 beforeAll(async () => {

@@ -1,13 +1,12 @@
 import { uuidv7 } from 'uuidv7';
-import { afterAll, beforeAll, beforeEach, describe, expect, test } from 'vitest';
+import { beforeEach, describe, expect, test } from 'vitest';
 
 import { callSql, callValue } from '../../../../shared/database/call-sql.ts';
 import type { OutboxEventPage, OutboxMetrics } from '../../../../shared/api/outbox.ts';
 import type { OUTBOX_STATES } from '../../../../shared/outbox/events.ts';
 import { claimEvents } from '../../../../shared/outbox/relay.ts';
 import { advanceClock, readClock } from '../../../support/clock.ts';
-import { createTestDatabase } from '../../../support/database.ts';
-import type { TestDatabase } from '../../../support/database.ts';
+import { useDatabase } from '../../../support/fixture.ts';
 import {
   append,
   appendMany,
@@ -21,12 +20,8 @@ import { scriptedPublisher } from '../support/scripted-publisher.ts';
 
 type OutboxState = (typeof OUTBOX_STATES)[number];
 
-let db: TestDatabase;
-beforeAll(async () => {
-  db = await createTestDatabase();
-});
+const db = await useDatabase();
 beforeEach(() => clearOutbox(db.pool));
-afterAll(() => db.drop());
 
 const failed = { outcome: 'failed', error: { code: 'http_500', message: 'No.' } } as const;
 const rejected = { outcome: 'rejected', error: { code: 'http_422', message: 'No.' } } as const;

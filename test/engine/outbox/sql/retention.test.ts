@@ -1,11 +1,10 @@
 import { uuidv7 } from 'uuidv7';
-import { afterAll, beforeAll, beforeEach, describe, expect, test } from 'vitest';
+import { beforeEach, describe, expect, test } from 'vitest';
 
 import { callRow, callSql, callValue } from '../../../../shared/database/call-sql.ts';
 import type { OutboxMetrics } from '../../../../shared/api/outbox.ts';
 import { advanceAllClocks } from '../../../support/clock.ts';
-import { createTestDatabase } from '../../../support/database.ts';
-import type { TestDatabase } from '../../../support/database.ts';
+import { useDatabase } from '../../../support/fixture.ts';
 import {
   append,
   appendRounds,
@@ -16,18 +15,13 @@ import {
 } from '../support/outbox.ts';
 import { scriptedPublisher } from '../support/scripted-publisher.ts';
 
-let db: TestDatabase;
-beforeAll(async () => {
-  db = await createTestDatabase();
-});
+const db = await useDatabase();
 beforeEach(async () => {
   await clearOutbox(db.pool);
-  await db.pool.query(`truncate leasehold.inbox_events`);
   await db.pool
     .query(`update leasehold.maintenance set at = '-infinity', payload_days = null, event_days = null, inbox_days = null
      where kind = 'cursor' and name = 'outbox'`);
 });
-afterAll(() => db.drop());
 
 const publisher = scriptedPublisher();
 const DAYS = { payload_days: 30, event_days: 90, inbox_days: 60 };

@@ -2,7 +2,7 @@
 import { uuidv7 } from 'uuidv7';
 import { afterAll, afterEach, beforeEach, describe, expect, test } from 'vitest';
 import { advanceClock } from '../../../support/clock.ts';
-import { createTestDatabase } from '../../../support/database.ts';
+import { useDatabase } from '../../../support/fixture.ts';
 import {
   holdSnapshot,
   withoutAutovacuum,
@@ -11,19 +11,17 @@ import {
 
 const JOBS = 1_000;
 
-const db = await createTestDatabase();
+const db = await useDatabase();
 await withoutAutovacuum(db.pool);
 const session = await db.pool.connect();
 afterAll(async () => {
   session.release();
-  await db.drop();
 });
 
 let old: OldSnapshot;
 let queue: string;
 beforeEach(async () => {
   queue = uuidv7();
-  await db.pool.query('truncate leasehold.job_state');
   old = await holdSnapshot(db.pool);
 });
 afterEach(() => old.release());

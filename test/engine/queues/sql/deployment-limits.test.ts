@@ -1,19 +1,14 @@
-import { afterAll, beforeAll, beforeEach, describe, expect, test } from 'vitest';
+import { beforeEach, describe, expect, test } from 'vitest';
 
 import { callRow, callValue } from '../../../../shared/database/call-sql.ts';
 import { enqueueBatch } from '../../../../shared/jobs/enqueue.ts';
 import type { Overview } from '../../../../shared/queues/schemas.ts';
 import type { Metrics } from '../../../../shared/metrics/metrics.ts';
 import { advanceClock } from '../../../support/clock.ts';
-import { createTestDatabase } from '../../../support/database.ts';
-import type { TestDatabase } from '../../../support/database.ts';
+import { useDatabase } from '../../../support/fixture.ts';
 import { addJob, claimJob, newJob } from '../../../support/sql/lease-core.ts';
 
-let db: TestDatabase;
-beforeAll(async () => {
-  db = await createTestDatabase();
-});
-afterAll(() => db.drop());
+const db = await useDatabase();
 
 async function setLimit(name: 'max_queues' | 'max_retention_days', value: number): Promise<void> {
   await db.pool.query(`update leasehold.installation set ${name} = $1`, [value]);

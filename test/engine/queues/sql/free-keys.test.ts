@@ -1,17 +1,12 @@
-import { afterAll, beforeAll, describe, expect, test } from 'vitest';
+import { describe, expect, test } from 'vitest';
 
 import { callRow, callSql, callValue } from '../../../../shared/database/call-sql.ts';
 import { runDeferredWork } from '../../../../shared/dispatch/poll.ts';
 import type { QueueSettings } from '../../../../shared/queues/settings.ts';
-import { createTestDatabase } from '../../../support/database.ts';
-import type { TestDatabase } from '../../../support/database.ts';
+import { useDatabase } from '../../../support/fixture.ts';
 import { addJob, claimJob } from '../../../support/sql/lease-core.ts';
 
-let db: TestDatabase;
-beforeAll(async () => {
-  db = await createTestDatabase();
-});
-afterAll(() => db.drop());
+const db = await useDatabase();
 
 const updateQueue = (queue: string, settings: QueueSettings): Promise<unknown> =>
   callValue(db.sql, 'configure_queue', { queue, settings, actor: 'maria' });

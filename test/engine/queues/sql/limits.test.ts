@@ -1,12 +1,11 @@
 import { uuidv7 } from 'uuidv7';
-import { afterAll, beforeAll, describe, expect, test } from 'vitest';
+import { describe, expect, test } from 'vitest';
 
 import { callRow, callValue } from '../../../../shared/database/call-sql.ts';
 import { readPoll } from '../../../../shared/dispatch/poll.ts';
 import type { QueueSettings } from '../../../../shared/queues/settings.ts';
 import { advanceClock } from '../../../support/clock.ts';
-import { createTestDatabase } from '../../../support/database.ts';
-import type { TestDatabase } from '../../../support/database.ts';
+import { useDatabase } from '../../../support/fixture.ts';
 import {
   addBatch,
   addJob,
@@ -17,11 +16,7 @@ import {
   tryClaim,
 } from '../../../support/sql/lease-core.ts';
 
-let db: TestDatabase;
-beforeAll(async () => {
-  db = await createTestDatabase();
-});
-afterAll(() => db.drop());
+const db = await useDatabase();
 
 const claimOne = (queue: string) => tryClaim(db.sql, { queue, owner: 'w', claim_id: uuidv7() });
 const takeBatch = (queue: string, limit: number, more = {}) =>

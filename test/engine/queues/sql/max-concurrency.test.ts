@@ -1,18 +1,16 @@
 /** How claims enforce the `maxConcurrency` of an app. */
 import { randomUUID } from 'node:crypto';
-import { afterAll, beforeEach, describe, expect, test } from 'vitest';
+import { beforeEach, describe, expect, test } from 'vitest';
 
 import { callSql } from '../../../../shared/database/call-sql.ts';
 import type { Args } from '../../../../shared/database/call-sql.ts';
-import { createTestDatabase } from '../../../support/database.ts';
+import { useDatabase } from '../../../support/fixture.ts';
 import { untilBlocked } from '../../../support/locks.ts';
 import { addJob, claimJob, expireLease } from '../../../support/sql/lease-core.ts';
 
-const db = await createTestDatabase();
+const db = await useDatabase();
 const { sql, pool } = db;
-afterAll(() => db.drop());
 beforeEach(async () => {
-  await pool.query('delete from leasehold.job_state; delete from leasehold.queues');
   for (const queue of 'aaaaabbcc') await addJob(sql, { queue });
 });
 

@@ -1,17 +1,14 @@
-import { afterAll, beforeAll, describe, expect, test } from 'vitest';
+import { beforeAll, describe, expect, test } from 'vitest';
 
 import { callValue } from '../../../../shared/database/call-sql.ts';
-import { createTestDatabase } from '../../../support/database.ts';
-import type { TestDatabase } from '../../../support/database.ts';
+import { useDatabase } from '../../../support/fixture.ts';
 
-let db: TestDatabase;
+const db = await useDatabase();
 beforeAll(async () => {
-  db = await createTestDatabase();
   for (const queue of ['emails', 'invoices', 'reports']) {
     await callValue(db.sql, 'configure_queue', { queue, settings: {}, actor: 'test' });
   }
 });
-afterAll(() => db.drop());
 
 describe('leasehold.nearest_name', () => {
   test.each([

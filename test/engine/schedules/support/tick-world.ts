@@ -9,9 +9,9 @@ import { defineJob } from '../../../../shared/handlers/define-job.ts';
 import type { Schedule } from '../../../../shared/schedules/schemas.ts';
 import type { scheduleRequest } from '../../../../shared/schedules/request.ts';
 import { slotTimes } from '../../../../shared/schedules/slots.ts';
-import { createAppHarness } from '../../../support/app-harness.ts';
-import type { Overrides } from '../../../support/app-harness.ts';
-import { advanceClock, advanceClockTo, shareClock } from '../../../support/clock.ts';
+import { useApp } from '../../../support/app.ts';
+import type { Overrides } from '../../../support/app.ts';
+import { advanceClock, advanceClockTo } from '../../../support/clock.ts';
 import type { TestDatabase } from '../../../support/database.ts';
 import { createHttpSql } from '../../../support/http-sql.ts';
 import type { HttpSql } from '../../../support/http-sql.ts';
@@ -62,12 +62,11 @@ export async function createTickWorld(): Promise<TickWorld> {
     schema: z.unknown(),
     run: () => undefined,
   });
-  const app = await createAppHarness({ jobs: [handler] });
+  const app = await useApp({ clock: 'shared', jobs: [handler] });
   const { database, log, launched, wakes } = app;
   // Use the shortest jitter, so that retries do not wait.
   const http = await createHttpSql(database, { ports: { random: { next: () => 0 } } });
   const { pool, sql } = database;
-  await shareClock(pool);
   const deps = (overrides?: Overrides): HttpDeps => app.deps({ sql: http.sql, ...overrides });
   return {
     database,
@@ -144,7 +143,6 @@ export async function createTickWorld(): Promise<TickWorld> {
     },
     close: async () => {
       await http.close();
-      await app.close();
     },
   };
 }

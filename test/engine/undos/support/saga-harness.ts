@@ -1,4 +1,4 @@
-import { afterAll, beforeEach } from 'vitest';
+import { beforeEach } from 'vitest';
 
 import {
   defineJob,
@@ -8,8 +8,9 @@ import {
 } from '../../../../functions/package/index.ts';
 import type { EnqueueOptions, JobContext } from '../../../../functions/package/index.ts';
 import { leasehold } from '../../../../functions/package/node.ts';
+import { useApp } from '../../../support/app.ts';
 import { advanceAllClocks, NO_GRACE } from '../../../support/clock.ts';
-import { createJobsHarness } from '../../../support/jobs-harness.ts';
+import { withJobs } from '../../../support/with-jobs.ts';
 
 type Script = (ctx: JobContext) => unknown;
 
@@ -47,14 +48,12 @@ export async function createSagaHarness() {
     run: (_job, ctx) => scripts.child?.(ctx),
   });
   const list = [unbook, blind, saga, child];
-  const harness = await createJobsHarness(list);
+  const harness = withJobs(await useApp({ jobs: list }));
   const { pool } = harness.app.database;
   const runner = leasehold({ ...NO_GRACE, database: pool, logger: harness.app.log, jobs: list });
-  afterAll(() => harness.app.close());
   beforeEach(async () => {
     ledger.length = 0;
     delete scripts.undo;
-    await pool.query('delete from leasehold.job_state');
   });
   /** Lets this time pass, and runs all that is due. Returns the ledger. */
   const run = async (time: Parameters<typeof advanceAllClocks>[1] = 1): Promise<string> => {

@@ -15,7 +15,7 @@ export interface Example {
   close(): Promise<void>;
 }
 
-const { url: SERVER } = testServer();
+const { url: SERVER } = await testServer();
 let serial = 0;
 
 /**

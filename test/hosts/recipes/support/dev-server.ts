@@ -1,14 +1,14 @@
 import { expect, onTestFinished } from 'vitest';
 import { freePort } from '../../../../infra/dev/processes.ts';
 import { WITHOUT_DEV_WAKE_UPS, type App } from '../../package/support/app.ts';
-import { createTestDatabase, type TestDatabase } from '../../../support/database.ts';
+import { createTestDatabase, type OwnDatabase } from '../../../support/database.ts';
 import { addDelayed, expectOutput, signUp, type Served } from './recipe.ts';
 
 /** Runs a command of a page on a new database and a free port. Returns when the dashboard responds. */
 export async function startDevServer(
   app: App,
   command = '',
-): Promise<{ served: Served; db: TestDatabase; stop(): Promise<unknown> }> {
+): Promise<{ served: Served; db: OwnDatabase; stop(): Promise<unknown> }> {
   const db = await createTestDatabase({ clock: 'running' });
   const port = String(await freePort());
   const flags = / vite /.test(command)

@@ -9,7 +9,7 @@ import { tryClaim, tryClaimAsPerson } from '../../../support/sql/lease-core.ts';
 import type { ClaimedJob } from '../../../support/sql/lease-core.ts';
 import { callStep } from '../../../support/sql/step-calls.ts';
 import { createTestDatabase } from '../../../support/database.ts';
-import type { TestDatabase } from '../../../support/database.ts';
+import type { OwnDatabase } from '../../../support/database.ts';
 import { BROKEN } from './broken-histories.ts';
 import { checkHistory } from './check-history.ts';
 import type { HistoryOptions } from './check-history.ts';
@@ -21,7 +21,7 @@ const QUEUE = 'history';
 /** A queue whose failed jobs go to people. */
 const ASKING = 'asking';
 
-let db: TestDatabase;
+let db: OwnDatabase;
 /** Ids of the jobs, by what happened to them. */
 const ids: Record<string, string> = {};
 const options: HistoryOptions = {

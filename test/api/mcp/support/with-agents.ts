@@ -1,7 +1,9 @@
+import { afterAll, beforeEach } from 'vitest';
+
 import { createApp } from '../../../../functions/http/app.ts';
 import { SCOPES } from '../../../../shared/lib/names.ts';
-import { createAppHarness, signToken } from '../../../support/app-harness.ts';
-import type { AppHarness, HarnessOptions } from '../../../support/app-harness.ts';
+import { signToken } from '../../../support/app.ts';
+import type { TestApp } from '../../../support/app.ts';
 import { serveFetch } from '../../../support/loopback-server.ts';
 import type { Agent } from './agent.ts';
 import { connectAgent } from './connect-agent.ts';
@@ -15,18 +17,17 @@ export interface AgentOptions {
 }
 
 /** The app behind a real socket, and agents that connect to it with the SDK. */
-export interface McpHarness {
-  readonly app: AppHarness;
+export interface AppWithAgents {
+  readonly app: TestApp;
   readonly url: string;
   /** Every request that arrived, such as `POST /mcp`. */
   readonly requests: string[];
   /** Connects an agent. `name` is the subject of its token. */
   agent(name: string, options?: AgentOptions): Promise<Agent>;
-  close(): Promise<void>;
 }
 
-export async function createMcpHarness(options: HarnessOptions = {}): Promise<McpHarness> {
-  const app = await createAppHarness(options);
+/** Lets agents connect to the app of `useApp`. */
+export async function withAgents(app: TestApp): Promise<AppWithAgents> {
   const requests: string[] = [];
   const server = await serveFetch((request) => {
     const { pathname, search } = new URL(request.url);
@@ -35,6 +36,11 @@ export async function createMcpHarness(options: HarnessOptions = {}): Promise<Mc
   });
   const url = server.url('');
   const agents: Agent[] = [];
+  afterAll(async () => {
+    await Promise.all(agents.map((agent) => agent.close()));
+    await server.close();
+  });
+  beforeEach(() => void requests.splice(0));
   return {
     app,
     url,
@@ -44,11 +50,6 @@ export async function createMcpHarness(options: HarnessOptions = {}): Promise<Mc
       const agent = await connectAgent(`${url}/mcp`, token, era);
       agents.push(agent);
       return agent;
-    },
-    close: async () => {
-      await Promise.all(agents.map((agent) => agent.close()));
-      await server.close();
-      await app.close();
     },
   };
 }

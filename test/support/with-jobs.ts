@@ -1,20 +1,20 @@
+import { beforeEach } from 'vitest';
+
 import type { HttpDeps } from '../../functions/http/route.ts';
 import { createJobHooks, createJobs } from '../../functions/app/jobs.ts';
 import type { Jobs } from '../../functions/app/jobs.ts';
 import { callRow, callValue } from '../../shared/database/call-sql.ts';
 import type { JobContext, OnError } from '../../shared/handlers/context.ts';
-import type { Job } from '../../shared/handlers/define-job.ts';
 import { createRegistry } from '../../shared/handlers/registry.ts';
 import type { Job as JobDocument } from '../../shared/jobs/schemas.ts';
-import { createAppHarness } from './app-harness.ts';
-import type { Answer, AppHarness, Overrides } from './app-harness.ts';
+import type { Answer, TestApp, Overrides } from './app.ts';
 import { HeldLease } from '../../shared/leases/held-lease.ts';
 import { LocalLease } from '../../shared/leases/lease.ts';
 import type { Claimed } from './held-lease.ts';
 
 /** What `leasehold()` returns, over a real database. Wake-ups are recorded, and start nothing. */
-export interface JobsHarness {
-  readonly app: AppHarness;
+export interface AppWithJobs {
+  readonly app: TestApp;
   readonly jobs: Jobs;
   /** A job with everything that the database knows about it. */
   stored(id: string): Promise<JobDocument | null>;
@@ -29,13 +29,12 @@ export interface JobsHarness {
   holderOf(lease: Claimed): Pick<JobContext, 'finish'> & Pick<Jobs, 'enqueue' | 'publish'>;
 }
 
-export async function createJobsHarness(
-  list: readonly Job[],
-  onError: OnError = () => undefined,
-): Promise<JobsHarness> {
-  const app = await createAppHarness({ jobs: list });
+/** Adds `jobs.*` to the app of `useApp`. */
+export function withJobs(app: TestApp, onError: OnError = () => undefined): AppWithJobs {
+  const list = app.definitions;
   const leases = new WeakMap<Claimed, HeldLease>();
   const seen: Promise<number>[] = [];
+  beforeEach(() => void seen.splice(0));
   const countJobs = async (): Promise<number> => {
     const { rows } = await app.database.pool.query<{ n: number }>(
       'select count(*)::int as n from leasehold.job_state',
@@ -51,7 +50,11 @@ export async function createJobsHarness(
     handlerLog: app.log,
     onError,
   });
-  const record = async (): Promise<void> => void seen.push(countJobs());
+  const record = async (): Promise<void> => {
+    const count = countJobs();
+    seen.push(count);
+    app.database.waitUntil(count);
+  };
   const createDeps = (overrides: Overrides = {}) =>
     app.deps({
       handlers,

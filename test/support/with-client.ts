@@ -1,11 +1,13 @@
+import { beforeEach } from 'vitest';
+
 import { createApp } from '../../functions/http/app.ts';
 import { createClient } from '../../shared/client/client.ts';
 import type { Client, UntypedOptions } from '../../shared/client/client.ts';
 import type { ClientOptions } from '../../shared/client/connection.ts';
 import type { Enqueued } from '../../shared/jobs/enqueue.ts';
 import { SCOPES } from '../../shared/lib/names.ts';
-import { createAppHarness, signToken } from './app-harness.ts';
-import type { AppHarness, HarnessOptions } from './app-harness.ts';
+import { signToken } from './app.ts';
+import type { TestApp } from './app.ts';
 
 /** A request that the client sent. */
 export interface SentRequest {
@@ -22,8 +24,8 @@ export interface SentRequest {
 export type Mishap = 'lost' | 'refused' | (() => Response);
 
 /** The client and the real app in one process, with a network that a test can break. */
-export interface ClientHarness {
-  readonly app: AppHarness;
+export interface AppWithClient {
+  readonly app: TestApp;
   readonly client: Client;
   /** Adds a job to the queue with the client. */
   add(queue: string, options?: UntypedOptions): Promise<Enqueued>;
@@ -35,14 +37,16 @@ export interface ClientHarness {
   readonly fetch: (request: Request) => Promise<Response>;
   /** Creates another client on the same network. */
   clientWith(options?: Partial<ClientOptions>): Client;
-  close(): Promise<void>;
 }
 
-export async function createClientHarness(options: HarnessOptions = {}): Promise<ClientHarness> {
-  const app = await createAppHarness(options);
+/** Connects the client to the app of `useApp`. */
+export async function withClient(app: TestApp): Promise<AppWithClient> {
   const token = await signToken(SCOPES.join(' '));
   const sent: SentRequest[] = [];
   const mishaps: { readonly pathEnd: string; readonly mishap: Mishap }[] = [];
+  beforeEach(() => {
+    for (const list of [sent, mishaps]) list.length = 0;
+  });
   const fetch = async (request: Request): Promise<Response> => {
     const { pathname } = new URL(request.url);
     sent.push({
@@ -59,7 +63,7 @@ export async function createClientHarness(options: HarnessOptions = {}): Promise
     if (hit?.mishap === 'lost') throw new TypeError('connection reset');
     return response;
   };
-  const clientWith: ClientHarness['clientWith'] = (given = {}) =>
+  const clientWith: AppWithClient['clientWith'] = (given = {}) =>
     createClient({
       url: 'https://leasehold.test/',
       token,
@@ -79,6 +83,5 @@ export async function createClientHarness(options: HarnessOptions = {}): Promise
       mishaps.push(...several.map((mishap) => ({ pathEnd, mishap })));
     },
     clientWith,
-    close: () => app.close(),
   };
 }

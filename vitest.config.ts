@@ -6,18 +6,22 @@
  *   whole machine, such as the compiler of a framework.
  * - Tests in a folder `sql/` or `routes/` run a second time, behind PgBouncer, unless their name gives a group.
  * - Tests in a folder `browser/` or `built/` get the built Worker and the installed shop.
+ *
+ * Without arguments, Vitest runs the quick group. With a file or folder, it runs those tests, whichever group they are in.
  */
 import { globSync } from 'node:fs';
 import { sep } from 'node:path';
 import { fileURLToPath } from 'node:url';
 import { defineConfig, type TestUserConfig } from 'vitest/config';
-import { BaseSequencer, type TestSpecification } from 'vitest/node';
-import { poolerBinary } from './support/pooler.ts';
+import { BaseSequencer, parseCLI, type TestSpecification } from 'vitest/node';
 
-const root = fileURLToPath(new URL('..', import.meta.url));
+import { SEED } from './test/support/conditions.ts';
+import { poolerBinary } from './test/support/pooler.ts';
+
+const root = fileURLToPath(new URL('.', import.meta.url));
 
 const FOLDERS = {
-  /** `npm test`. It must take at most 4 minutes on two cores. */
+  /** `npm test`. It must take about 2 minutes on two cores. */
   quick: ['engine', 'api'],
   /** The rest of what each change must pass. */
   slow: ['hosts', 'dashboard', 'cli', 'repo'],
@@ -34,6 +38,13 @@ const needsBuild = (path: string): boolean => /\/(?:browser|built)\//.test(path)
 const needsNoBuild = (path: string): boolean => !needsBuild(path);
 const isPooled = (path: string): boolean => /\/(?:sql|routes)\//.test(path);
 
+const { filter, options } = parseCLI(['vitest', ...process.argv.slice(2)], {
+  allowUnknownOptions: true,
+});
+const isWanted = (name: string): boolean =>
+  options.project !== undefined || (filter.length === 0 ? name === 'quick' : name !== 'pooled');
+const order = process.env['TEST_SEED'] ? { shuffle: true, seed: SEED } : undefined;
+
 const everywhere: TestUserConfig = {
   // It only ends a test that hangs. A busy machine can be ten times slower than an idle one.
   testTimeout: 60_000,
@@ -41,6 +52,7 @@ const everywhere: TestUserConfig = {
   // A poll waits for a state, not for speed. The default of 1 s is too short on a busy machine.
   expect: { poll: { timeout: 10_000 } },
   restoreMocks: true,
+  fsModuleCache: true,
   // A worker runs many files, and imports the product once.
   isolate: false,
   // Otherwise its heap starts small, and is collected many times while it grows.
@@ -72,12 +84,14 @@ class LongFirst extends BaseSequencer {
 export default defineConfig({
   root,
   test: {
-    // Starts one Postgres for each worker, once for all projects.
+    // No test imports the SQL, so watch mode would not notice an edit.
+    forceRerunTriggers: ['**/migrations/**/*.sql'],
+    // Starts the servers, once for all projects.
     globalSetup: ['test/support/global-setup.ts'],
     pool: 'forks',
     // Most tests wait for Postgres or for workerd, not for their own processor.
     maxWorkers: 3,
-    sequence: { sequencer: LongFirst },
+    sequence: order ?? { sequencer: LongFirst },
     teardownTimeout: 30_000,
     // Vitest starts the projects in the order of their names. So the short files of the last one fill the gaps at the end.
     projects: [
@@ -96,12 +110,15 @@ export default defineConfig({
       ...(poolerBinary() === undefined
         ? []
         : [project('pooled', inGroup('quick').filter(isPooled), { provide: { pooled: true } })]),
-    ],
+    ].filter(({ test }) => isWanted(test.name)),
   },
 });
 
 function project(name: string, include: string[], more: TestUserConfig = {}) {
-  return { root, test: { ...everywhere, name, include, ...more } };
+  return {
+    root,
+    test: { ...everywhere, ...more, name, include, sequence: { ...order, ...more.sequence } },
+  };
 }
 
 function getGroup(path: string): string {

@@ -1,4 +1,5 @@
 import { SignJWT } from 'jose';
+import { beforeEach } from 'vitest';
 
 import { apiDocs } from '../../functions/extensions/api-docs.ts';
 import { mcp } from '../../functions/extensions/mcp.ts';
@@ -20,10 +21,8 @@ import type { Sql, SqlRow } from '../../shared/lib/ports.ts';
 import { webClock, webIds, webOutbound, webTimer } from '../../shared/lib/web-ports.ts';
 import { relayPass } from '../../shared/outbox/relay.ts';
 import { createIsolateMetrics } from '../../shared/metrics/metrics.ts';
-import { createTestDatabase } from './database.ts';
-import type { TestDatabase, TestDatabaseOptions } from './database.ts';
-import { createHttpSql } from './http-sql.ts';
-import type { HttpSql } from './http-sql.ts';
+import { useDatabase } from './fixture.ts';
+import type { Fixture, FixtureOptions } from './fixture.ts';
 import { RecordingLog } from './recording-log.ts';
 import { seededRandom } from './seeded-random.ts';
 
@@ -59,9 +58,11 @@ export type Overrides = Partial<Omit<HttpDeps, 'platform'>> & {
 };
 
 /** The real app in this process, with the real driver, a real `/sql` endpoint and a real database. */
-export interface AppHarness {
-  readonly database: TestDatabase;
-  readonly http: HttpSql;
+export interface TestApp {
+  readonly database: Fixture;
+  readonly http: Fixture['http'];
+  /** The jobs that the app runs. */
+  readonly definitions: readonly Job[];
   readonly log: RecordingLog;
   /** Tasks that the app launched, in order. They are recorded only. */
   readonly launched: Task[];
@@ -78,26 +79,29 @@ export interface AppHarness {
   request(method: string, path: string, options?: CallOptions): Promise<Request>;
   /** Waits for all background work. */
   backgroundDone(): Promise<void>;
-  close(): Promise<void>;
+  /** Forgets all that the app has in memory, as a new process would, and all that was recorded. */
+  restart(): void;
 }
 
-export interface HarnessOptions extends ConfigOptions, TestDatabaseOptions {
-  /** Default: a new one, with the given `clock`. `close` drops it. */
-  readonly database?: TestDatabase;
+export interface AppOptions extends ConfigOptions {
   /** The jobs that the app runs. */
   readonly jobs?: readonly Job[];
   readonly config?: Readonly<Record<string, string>>;
 }
 
-export async function createAppHarness(options: HarnessOptions = {}): Promise<AppHarness> {
-  const database = options.database ?? (await createTestDatabase(options));
-  // No jitter, so the driver repeats a statement without a pause.
-  const driver = await createHttpSql(database, { ports: { random: { next: () => 0 } } });
+/** Gives each test of this file a new app on the fixture. Call it once, at the top of the file, instead of `useDatabase`. */
+export async function useApp(options: AppOptions & FixtureOptions = {}): Promise<TestApp> {
+  const app = createTestApp(await useDatabase(options), options);
+  if (options.resetPer !== 'file') beforeEach(() => app.restart());
+  return app;
+}
+
+/** Creates an app for one test, or a second app on the same database. */
+export function createTestApp(database: Fixture, options: AppOptions = {}): TestApp {
+  const driver = database.http;
   const log = new RecordingLog();
   const launched: Task[] = [];
   const wakes: number[] = [];
-  const background: Promise<unknown>[] = [];
-  const schema = { verified: false };
   const parentWakeUps = new Set<Promise<unknown>>();
   const sql: Sql = {
     ...driver.sql,
@@ -111,16 +115,11 @@ export async function createAppHarness(options: HarnessOptions = {}): Promise<Ap
       return rows;
     },
   };
-  const http = { ...driver, sql };
-  const isolate: Omit<HttpDeps, 'platform' | 'feed'> = {
-    config: parseConfig(
-      {
-        DATABASE_URL: http.connectionString,
-        LEASEHOLD_AUTH_SECRET,
-        ...options.config,
-      },
-      options,
-    ),
+  // The app gets its driver as a port, so it never connects to this address.
+  const DATABASE_URL = 'postgres://app:secret@127.0.0.1:1/app';
+  const config = parseConfig({ DATABASE_URL, LEASEHOLD_AUTH_SECRET, ...options.config }, options);
+  const createIsolate = (schema = { verified: false }): Omit<HttpDeps, 'platform' | 'feed'> => ({
+    config,
     sql,
     clock: webClock,
     timer: webTimer,
@@ -130,12 +129,13 @@ export async function createAppHarness(options: HarnessOptions = {}): Promise<Ap
     handlers: createRegistry(options.jobs ?? []),
     ...createDispatchState(),
     schema,
-    metrics: createIsolateMetrics({ sql: http.sql, clock: webClock, schema }),
+    metrics: createIsolateMetrics({ sql, clock: webClock, schema }),
     waits: new Waits(),
     outbound: webOutbound,
     use: [apiDocs, mcp, metrics, { relayPass }],
-  };
-  const feed = createFeedHub(isolate);
+  });
+  let isolate = createIsolate();
+  let feed = createFeedHub(isolate);
   const createInvocation = (given: Overrides = {}): HttpDeps => {
     const { platform, invocationMs = 30_000, ...overrides } = given;
     const endsAt = (overrides.clock ?? webClock).now() + invocationMs;
@@ -144,7 +144,7 @@ export async function createAppHarness(options: HarnessOptions = {}): Promise<Ap
       deadline: () => endsAt,
       // Tests wait for all background tasks. Those of late code set their own grace.
       suspendGraceMs: 0,
-      waitUntil: (task) => void background.push(task),
+      waitUntil: database.waitUntil,
       launch: async (tasks) => void launched.push(...tasks),
       wakeAt: async (time) => void wakes.push(time),
       feed,
@@ -161,9 +161,10 @@ export async function createAppHarness(options: HarnessOptions = {}): Promise<Ap
     };
   };
 
-  const harness: AppHarness = {
+  const testApp: TestApp = {
     database,
-    http,
+    http: driver,
+    definitions: options.jobs ?? [],
     log,
     launched,
     wakes,
@@ -184,7 +185,7 @@ export async function createAppHarness(options: HarnessOptions = {}): Promise<Ap
       });
     },
     call: async (method, path, callOptions) =>
-      await harness.callApp({}, await harness.request(method, path, callOptions)),
+      await testApp.callApp({}, await testApp.request(method, path, callOptions)),
     callApp: async ({ deps = createInvocation(), routes }, request) => {
       const app = routes === undefined ? createApp(deps) : createApp(deps, routes);
       const answer = await answerOf(await app.fetch(request));
@@ -192,16 +193,14 @@ export async function createAppHarness(options: HarnessOptions = {}): Promise<Ap
       await Promise.allSettled(parentWakeUps);
       return answer;
     },
-    backgroundDone: async () => {
-      while (background.length > 0) await background.shift();
-    },
-    close: async () => {
-      await harness.backgroundDone();
-      await http.close();
-      await database.drop();
+    backgroundDone: database.backgroundDone,
+    restart: () => {
+      isolate = createIsolate();
+      feed = createFeedHub(isolate);
+      for (const list of [log.lines, launched, wakes]) list.length = 0;
     },
   };
-  return harness;
+  return testApp;
 }
 
 /** Signs a token that the app accepts. A test can change its claims. */

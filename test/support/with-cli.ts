@@ -1,11 +1,13 @@
+import { afterAll, beforeEach } from 'vitest';
+
 import { createApp } from '../../functions/http/app.ts';
 import { runCommandLine } from '../../infra/cli/program.ts';
 import type { Terminal } from '../../infra/cli/terminal.ts';
 import { createClient } from '../../shared/client/client.ts';
 import type { Client } from '../../shared/client/client.ts';
 import { SCOPES } from '../../shared/lib/names.ts';
-import { createAppHarness, signToken } from './app-harness.ts';
-import type { AppHarness, HarnessOptions } from './app-harness.ts';
+import { signToken } from './app.ts';
+import type { TestApp } from './app.ts';
 import { serveFetch } from './loopback-server.ts';
 
 /** How a command ended: its exit code and its output. */
@@ -29,8 +31,8 @@ export interface RunOptions {
 }
 
 /** The command line against the real app behind a real socket. */
-export interface CliHarness {
-  readonly app: AppHarness;
+export interface AppWithCli {
+  readonly app: TestApp;
   readonly url: string;
   readonly token: string;
   readonly client: Client;
@@ -41,15 +43,10 @@ export interface CliHarness {
   run(args: readonly string[], options?: RunOptions): Promise<CommandResult>;
   /** Runs the command with `--json` and parses its output. */
   json<Value>(args: readonly string[], options?: RunOptions): Promise<Value>;
-  close(): Promise<void>;
 }
 
-export async function createCliHarness(appOptions?: HarnessOptions): Promise<CliHarness> {
-  return await serveForCli(await createAppHarness(appOptions));
-}
-
-/** For an app that exists already. `close` closes it too. */
-export async function serveForCli(app: AppHarness): Promise<CliHarness> {
+/** Puts the app of `useApp` behind a socket, and gives the command line a terminal. */
+export async function withCli(app: TestApp): Promise<AppWithCli> {
   const requests: string[] = [];
   const questions: string[] = [];
   const server = await serveFetch((request) => {
@@ -60,6 +57,10 @@ export async function serveForCli(app: AppHarness): Promise<CliHarness> {
     return createApp(app.deps()).fetch(
       new Request(`https://leasehold.test${path}${search}`, request),
     );
+  });
+  afterAll(() => server.close());
+  beforeEach(() => {
+    for (const list of [requests, questions]) list.length = 0;
   });
   const url = server.url('');
   const token = await signToken(SCOPES.join(' '), { subject: 'cli-tests' });
@@ -89,7 +90,7 @@ export async function serveForCli(app: AppHarness): Promise<CliHarness> {
       signal: new AbortController().signal,
     };
   };
-  const run: CliHarness['run'] = async (args, options = {}) => {
+  const run: AppWithCli['run'] = async (args, options = {}) => {
     const pieces: Record<'out' | 'err', string[]> = { out: [], err: [] };
     const { scope } = options;
     const ownToken = scope === undefined ? token : await signToken(scope);
@@ -110,10 +111,6 @@ export async function serveForCli(app: AppHarness): Promise<CliHarness> {
       const { out, err } = await run([...args, '--json'], options);
       if (out === '') throw new Error(err);
       return JSON.parse(out) as Value;
-    },
-    close: async () => {
-      await server.close();
-      await app.close();
     },
   };
 }
