@@ -16,7 +16,7 @@ import { clearJobs, rehearse, runOnce } from '../../../functions/package/testing
 import * as limits from '../../../shared/lib/limits.ts';
 import { useDatabase } from '../../support/fixture.ts';
 import { RecordingLog } from '../../support/recording-log.ts';
-import type { Script } from '../../support/steps-harness.ts';
+import type { Script } from '../../support/flow-app.ts';
 
 const db = await useDatabase();
 

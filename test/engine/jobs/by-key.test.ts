@@ -19,7 +19,7 @@ const job = defineJob({
   },
 });
 const other = defineJob({ type: 'other', queue: 'remind', run: () => 1 });
-const { app, jobs, ...harness } = withJobs(await useApp({ jobs: [job, other] }));
+const { app, jobs, ...fixture } = withJobs(await useApp({ jobs: [job, other] }));
 
 const KEY = { job, dedupKey: 'k' };
 const LONG = 'k'.repeat(200);
@@ -60,12 +60,12 @@ test.each([
   expect((await jobs.get(KEY))?.id).toBe(next.id);
   expect((await jobs.cancel(KEY, { unlessStarted })).outcome).toBe(outcome);
   expect(await stateOf(next)).toBe('cancelled');
-  expect((await harness.stored(running.id))?.cancel_requested === null).toBe(unlessStarted);
+  expect((await fixture.stored(running.id))?.cancel_requested === null).toBe(unlessStarted);
 });
 
 test('unless_started spares a job that waits after a step', async () => {
   const added = await jobs.enqueue(job, { at, does: 'wait' });
-  await harness.work('remind');
+  await fixture.work('remind');
   const body = { unless_started: true };
   expect(
     await app.call('POST', '/v1/jobs/cancel', { body: { job: added.id, ...body } }),
@@ -77,7 +77,7 @@ test('unless_started spares a job that waits after a step', async () => {
 
 test('cancel follows a rerun and replacements', async () => {
   const { id } = await jobs.enqueue(job, { at, does: 'die' }, { dedupKey: 'k' });
-  await harness.work('remind');
+  await fixture.work('remind');
   await jobs.rerun(id);
   await replace();
   const last = await replace();
@@ -93,7 +93,7 @@ test('over HTTP, following gives a person no right, and hides no success', async
   const body = { job: (await replace()).id };
   await replace();
   expect((await app.call('POST', path, { body, scope: 'human', actor: 'app' })).status).toBe(403);
-  await harness.work('remind');
+  await fixture.work('remind');
   expect((await app.call('POST', path, { body })).body).toMatchObject({ outcome: 'already_ended' });
 });
 
@@ -115,7 +115,7 @@ test.each([
 test('get has the payload, tags, headers and step results, and names those that it lacks', async () => {
   const options = { tags: ['user:1'], headers: { tenant: 'acme' } };
   const small = await jobs.enqueue(job, { at }, options);
-  await harness.work('remind');
+  await fixture.work('remind');
   const found = await jobs.get(small);
   expect(found).toMatchObject({ ...options, omittedSteps: [] });
   expect([found?.payload, found?.stepResults]).toEqual([{ at }, { read: at }]);
@@ -123,6 +123,6 @@ test('get has the payload, tags, headers and step results, and names those that 
   expectTypeOf((await jobs.get(KEY))?.payload.at).toEqualTypeOf<Date | undefined>();
 
   const large = await jobs.enqueue(job, { at, does: 'grow' });
-  await harness.work('remind');
+  await fixture.work('remind');
   expect((await jobs.get(large))?.omittedSteps).toEqual(['read', 'a']);
 });

@@ -64,7 +64,7 @@ const tree = defineJob({
 });
 
 const list = [leaf, tree, echo, fail, ask, parent, refund];
-const { app, jobs, ...harness } = withJobs(await useApp({ jobs: list }));
+const { app, jobs, ...fixture } = withJobs(await useApp({ jobs: list }));
 const { pool } = app.database;
 const runner = leasehold({ database: pool, logger: app.log, jobs: list, ...NO_GRACE });
 await runner.runDue();
@@ -183,7 +183,7 @@ test('a token deletes no descendant in a queue that it lacks', async () => {
 
 test('a dead job stays for its onDead, and for a job behind it', async () => {
   const { id } = await jobs.enqueue(fail, secret, { orderingKey: 'k' });
-  await harness.work('fail');
+  await fixture.work('fail');
   expect((await jobs.delete(id)).outcome).toBe('in_use');
   const behind = await jobs.enqueue(fail, '', { orderingKey: 'k' });
   await runner.runDue();

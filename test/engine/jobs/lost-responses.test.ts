@@ -27,8 +27,8 @@ const order = defineJob({
     await (payload === 'asking' ? ctx.askPerson('go', 'Well?') : ctx.waitFor('go'));
   },
 });
-const harness = withJobs(await useApp({ jobs: [order] }));
-const { app, jobs } = harness;
+const fixture = withJobs(await useApp({ jobs: [order] }));
+const { app, jobs } = fixture;
 
 const http = async (method: string, path: string, body?: object) => {
   const response = await app.call(method, `/v1/${path}`, { body });
@@ -157,8 +157,8 @@ test.each(CALLS)(
       await app.database.pool.query('delete from leasehold.job_state');
       await jobs.queues.resume(order);
       const { id } = await jobs.enqueue(order, state, { dedupKey: 'key' });
-      if (state !== 'new') await harness.work('order');
-      await harness.wakeUps();
+      if (state !== 'new') await fixture.work('order');
+      await fixture.wakeUps();
       const { sql, sent } = app.deps();
       sent.pokes.length = app.launched.length = app.wakes.length = 0;
       const query = sql.query.bind(sql);
@@ -167,7 +167,7 @@ test.each(CALLS)(
         return query(...args);
       });
       const answer = await call(id);
-      const wakeUps = (await harness.wakeUps()).length + app.launched.length + app.wakes.length;
+      const wakeUps = (await fixture.wakeUps()).length + app.launched.length + app.wakes.length;
       return JSON.stringify({ answer, wakeUps }).replaceAll(
         /[\da-f-]{36}|\d{4}-[\d-]+T[\d:.]+Z/g,
         '',

@@ -41,8 +41,8 @@ const onboard = defineJob({
 });
 const unused = defineJob({ type: 'unused', run: () => undefined });
 
-const harness = withJobs(await useApp({ jobs: [sync] }));
-const { pool } = harness.app.database;
+const fixture = withJobs(await useApp({ jobs: [sync] }));
+const { pool } = fixture.app.database;
 
 const log = new RecordingLog();
 const deploy = (...more: Job[]) =>
@@ -55,7 +55,7 @@ const deploy = (...more: Job[]) =>
 const jobs = deploy();
 
 beforeEach(async () => {
-  await harness.wakeUps();
+  await fixture.wakeUps();
   synced.length = 0;
   isMailDown = true;
 });
@@ -126,7 +126,7 @@ test('a schedule runs in its time zone with its payload, and can be changed, pau
   await jobs.runDue();
   expect(synced).toEqual([{ customer: '1', run: expect.any(String) as unknown }]);
   const { lastJobId = '' } = (await jobs.schedules.get('sync:1')) ?? {};
-  expect(await harness.stored(lastJobId)).toMatchObject({
+  expect(await fixture.stored(lastJobId)).toMatchObject({
     max_attempts: 4,
     dedup_key: synced[0]?.run,
   });
@@ -180,19 +180,19 @@ test('a wrong payload or option is rejected under the name that the code uses', 
 
 test('a schedule commits with the transaction, and the dispatcher hears of it only then', async () => {
   const signUp = (fails: boolean) =>
-    harness.jobs.transaction(pool, async (tx) => {
-      await harness.jobs.schedules.upsert('sync:1', sync, {
+    fixture.jobs.transaction(pool, async (tx) => {
+      await fixture.jobs.schedules.upsert('sync:1', sync, {
         ...DAILY,
         payload: { customer: '1' },
         tx,
       });
-      expect([await names(), await harness.wakeUps()]).toEqual([[], []]);
+      expect([await names(), await fixture.wakeUps()]).toEqual([[], []]);
       if (fails) throw new Error('Rolled back.');
     });
   await expect(signUp(true)).rejects.toThrow('Rolled back.');
-  expect([await names(), await harness.wakeUps()]).toEqual([[], []]);
+  expect([await names(), await fixture.wakeUps()]).toEqual([[], []]);
   await signUp(false);
-  expect([await names(), await harness.wakeUps()]).toEqual([['sync:1'], [0]]);
+  expect([await names(), await fixture.wakeUps()]).toEqual([['sync:1'], [0]]);
 
   const leave = (fails: boolean) =>
     jobs.transaction(pool, async (tx) => {
@@ -206,14 +206,14 @@ test('a schedule commits with the transaction, and the dispatcher hears of it on
 });
 
 test('the same holds in a list of queries for Neon over HTTP', async () => {
-  const sql = neon(harness.app.http.connectionString);
-  const { schedules } = harness.jobs;
+  const sql = neon(fixture.app.http.connectionString);
+  const { schedules } = fixture.jobs;
   const create = schedules.upsertQuery('sync:1', sync, { ...DAILY, payload: { customer: '1' } });
-  await expect(harness.jobs.transaction(sql, [create, sql`select 1 / 0`])).rejects.toThrow('zero');
-  expect([await names(), await harness.wakeUps()]).toEqual([[], []]);
-  await harness.jobs.transaction(sql, [create]);
-  expect([await names(), await harness.wakeUps()]).toEqual([['sync:1'], [0]]);
-  await harness.jobs.transaction(sql, [schedules.deleteQuery('sync:1')]);
+  await expect(fixture.jobs.transaction(sql, [create, sql`select 1 / 0`])).rejects.toThrow('zero');
+  expect([await names(), await fixture.wakeUps()]).toEqual([[], []]);
+  await fixture.jobs.transaction(sql, [create]);
+  expect([await names(), await fixture.wakeUps()]).toEqual([['sync:1'], [0]]);
+  await fixture.jobs.transaction(sql, [schedules.deleteQuery('sync:1')]);
   expect(await names()).toEqual([]);
 });
 

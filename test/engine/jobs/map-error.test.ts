@@ -8,7 +8,7 @@ import { leasehold } from '../../../functions/package/node.ts';
 import { runOnce } from '../../../functions/package/testing.ts';
 import { useDatabase } from '../../support/fixture.ts';
 import { RecordingLog } from '../../support/recording-log.ts';
-import type { Script } from '../../support/steps-harness.ts';
+import type { Script } from '../../support/flow-app.ts';
 
 const db = await useDatabase();
 

@@ -27,8 +27,8 @@ const job = defineJob({
     await ctx.askPerson('go', 'Go on?');
   },
 });
-const harness = withJobs(await useApp({ jobs: [job] }));
-const { jobs, app } = harness;
+const fixture = withJobs(await useApp({ jobs: [job] }));
+const { jobs, app } = fixture;
 const { pool } = app.database;
 const cli = await withCli(app);
 const agent = await connectAgent(`${cli.url}/mcp`, cli.token);
@@ -45,7 +45,7 @@ async function add(stage: Stage, options: object = {}): Promise<Enqueued> {
   const added = await jobs.enqueue(job, stage, options);
   if (stage === 'new') return added;
   await advanceClock(pool, '2 s');
-  await harness.work('tasks');
+  await fixture.work('tasks');
   return added;
 }
 
@@ -140,7 +140,7 @@ const writesOf = (...verbs: string[]) =>
 const NOT_FOUND = { outcome: 'not_found', count: 0, results: [{ outcome: 'not_found' }] };
 
 async function changedOne({ id: old }: Enqueued, outcome: string) {
-  const id = (await harness.stored(old))?.replaced_by ?? old;
+  const id = (await fixture.stored(old))?.replaced_by ?? old;
   return { id, outcome, count: 1, results: [{ id, outcome }] };
 }
 
@@ -305,7 +305,7 @@ describe.each<[string, Stage, string, Many]>([
   ])(
     'S1.11 a filter with %s takes what the list shows, if the count is right',
     async (_fields, filter) => {
-      const other = await harness.stored((await add(stage)).id);
+      const other = await fixture.stored((await add(stage)).id);
       for (let at = 0; at < 2; at += 1) await add(stage, { tags: [key] });
       expect((await jobs.list(filter())).jobs).toHaveLength(2);
       expect(await call(filter(), { dryRun: true })).toEqual({ count: 2, results: [] });

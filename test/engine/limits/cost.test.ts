@@ -3,9 +3,10 @@ import pg from 'pg';
 import { expect, onTestFinished, test, vi } from 'vitest';
 
 import { defineJob, defineLimit, unchecked } from '../../../functions/package/index.ts';
-import { createLab } from './support/lab.ts';
+import { withLimits } from './support/with-limits.ts';
+import { useDatabase } from '../../support/fixture.ts';
 
-const { db, select, createApp } = await createLab();
+const { db, select, createApp } = withLimits(await useDatabase());
 const api = defineLimit({ name: 'api', rate: { units: 1, per: '1 min' } });
 const fast = defineLimit({ name: 'fast', rate: { units: 5, per: '1 s' } });
 

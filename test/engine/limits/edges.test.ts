@@ -9,9 +9,10 @@ import {
 } from '../../../functions/package/index.ts';
 import { runOnCancelOnce, runOnDeadOnce } from '../../../functions/package/testing.ts';
 import { untilBlocked } from '../../support/locks.ts';
-import { createLab } from './support/lab.ts';
+import { withLimits } from './support/with-limits.ts';
+import { useDatabase } from '../../support/fixture.ts';
 
-const { db, select, createApp } = await createLab();
+const { db, select, createApp } = withLimits(await useDatabase());
 const api = defineLimit({ name: 'api', rate: { units: 1, per: '1 h' } });
 const plan = defineLimit({ name: 'plan', concurrency: 1 });
 const run = () => 1;

@@ -4,9 +4,10 @@ import { beforeEach, expect, expectTypeOf, test } from 'vitest';
 import { defineJob, defineLimit, RetryAfter, unchecked } from '../../../functions/package/index.ts';
 import type { JobContext, LimitUses } from '../../../functions/package/index.ts';
 import { createGates } from '../../support/node-app.ts';
-import { createLab } from './support/lab.ts';
+import { withLimits } from './support/with-limits.ts';
+import { useDatabase } from '../../support/fixture.ts';
 
-const { select, createApp, countClaims } = await createLab();
+const { select, createApp, countClaims } = withLimits(await useDatabase());
 const api = defineLimit({ name: 'api', rate: { units: 1, per: '1 min' } });
 const llm = defineLimit({ name: 'llm', rate: { units: 100, per: '1 h', burst: 100 } });
 const plan = defineLimit({ name: 'plan', concurrency: 1 });

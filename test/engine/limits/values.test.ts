@@ -4,9 +4,10 @@ import { expect, test } from 'vitest';
 import { defineJob, defineLimit, RetryAfter, unchecked } from '../../../functions/package/index.ts';
 import type { Limit } from '../../../functions/package/index.ts';
 import { advanceClock } from '../../support/clock.ts';
-import { createLab } from './support/lab.ts';
+import { withLimits } from './support/with-limits.ts';
+import { useDatabase } from '../../support/fixture.ts';
 
-const { db, select, createApp } = await createLab();
+const { db, select, createApp } = withLimits(await useDatabase());
 const api = defineLimit({ name: 'api', rate: { units: 1, per: '1 min' } });
 const plan = defineLimit({ name: 'plan', concurrency: 1 });
 

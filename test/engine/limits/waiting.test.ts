@@ -24,9 +24,10 @@ import { job as jobSchema } from '../../../shared/jobs/schemas.ts';
 import { advanceClock } from '../../support/clock.ts';
 import { startModelServer } from '../output/support/anthropic.ts';
 import type { Reply } from '../output/support/anthropic.ts';
-import { createLab } from './support/lab.ts';
+import { withLimits } from './support/with-limits.ts';
+import { useDatabase } from '../../support/fixture.ts';
 
-const { db, select, createApp, countClaims } = await createLab();
+const { db, select, createApp, countClaims } = withLimits(await useDatabase());
 const api = defineLimit({ name: 'api', rate: { units: 1, per: '1 h' } });
 const plan = defineLimit({ name: 'plan', concurrency: 1 });
 const limit = api.for('shop:7');

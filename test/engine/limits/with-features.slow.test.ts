@@ -9,9 +9,10 @@ import {
   unchecked,
 } from '../../../functions/package/index.ts';
 import type { JobContext } from '../../../functions/package/index.ts';
-import { createLab } from './support/lab.ts';
+import { withLimits } from './support/with-limits.ts';
+import { useDatabase } from '../../support/fixture.ts';
 
-const { db, select, createApp } = await createLab();
+const { db, select, createApp } = withLimits(await useDatabase());
 const api = defineLimit({ name: 'api', rate: { units: 1, per: '10 min' } });
 const schema = unchecked<string>();
 let ran: string[] = [];

@@ -7,7 +7,7 @@ import type { Sql } from '../../../shared/lib/ports.ts';
 import { useApp } from '../../support/app.ts';
 import { advanceAllClocks } from '../../support/clock.ts';
 import { withJobs } from '../../support/with-jobs.ts';
-import type { Script } from '../../support/steps-harness.ts';
+import type { Script } from '../../support/flow-app.ts';
 
 const schema = unchecked<string>();
 const told = defineEvent({

@@ -3,10 +3,10 @@ import { beforeEach, describe, expect, test, vi } from 'vitest';
 
 import { PermanentError } from '../../../functions/package/index.ts';
 import type { JobContext } from '../../../functions/package/index.ts';
-import { createStepsHarness, double } from '../../support/steps-harness.ts';
-import type { Script } from '../../support/steps-harness.ts';
+import { useFlowApp, double } from '../../support/flow-app.ts';
+import type { Script } from '../../support/flow-app.ts';
 
-const { add, run, runLater, runToEnd, jobs, pool, sql } = await createStepsHarness();
+const { add, run, runLater, runToEnd, jobs, pool, sql } = await useFlowApp();
 const CHANGED = { outcome: 'dead', code: 'branch_changed' };
 let ran: string[] = [];
 beforeEach(() => void (ran = []));

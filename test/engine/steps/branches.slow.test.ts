@@ -4,10 +4,10 @@ import { expect, test } from 'vitest';
 import { RetryAfter, Snooze, TransientError } from '../../../functions/package/index.ts';
 import type { JobContext } from '../../../functions/package/index.ts';
 import { faultyPool } from '../transaction/support/faulty-pool.ts';
-import { createStepsHarness } from '../../support/steps-harness.ts';
-import type { Script } from '../../support/steps-harness.ts';
+import { useFlowApp } from '../../support/flow-app.ts';
+import type { Script } from '../../support/flow-app.ts';
 
-const { add, run, runLater, app, pool } = await createStepsHarness();
+const { add, run, runLater, app, pool } = await useFlowApp();
 const backOff = (ctx: JobContext) =>
   ctx.step('flaky', () => Promise.reject(new TransientError('No answer.', { code: 'away' })), {
     backoff: '1 hour',

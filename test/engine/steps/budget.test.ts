@@ -2,9 +2,9 @@
 import { setTimeout } from 'node:timers/promises';
 import { expect, test, vi } from 'vitest';
 import { TransientError } from '../../../functions/package/index.ts';
-import { createStepsHarness } from '../../support/steps-harness.ts';
+import { useFlowApp } from '../../support/flow-app.ts';
 
-const { add, run, app } = await createStepsHarness();
+const { add, run, app } = await useFlowApp();
 
 /** Adds jobs with parallel steps. Returns the idempotency keys of the steps that have run. */
 async function addJobs(jobs: number, steps: number): Promise<string[]> {

@@ -16,9 +16,9 @@ const order = defineJob({
     await ctx.waitFor('shipped');
   },
 });
-const harness = withJobs(await useApp({ jobs: [order] }));
-const { app, jobs } = harness;
-const run = async () => (await harness.work('order')).body;
+const fixture = withJobs(await useApp({ jobs: [order] }));
+const { app, jobs } = fixture;
+const run = async () => (await fixture.work('order')).body;
 
 test('a half-done job whose payload no longer fits needs a person, and then continues', async () => {
   fits = true;

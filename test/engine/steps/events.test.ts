@@ -11,8 +11,8 @@ import { useApp } from '../../support/app.ts';
 import { advanceAllClocks } from '../../support/clock.ts';
 import { untilBlocked } from '../../support/locks.ts';
 import { withJobs } from '../../support/with-jobs.ts';
-import { double } from '../../support/steps-harness.ts';
-import type { Script } from '../../support/steps-harness.ts';
+import { double } from '../../support/flow-app.ts';
+import type { Script } from '../../support/flow-app.ts';
 import { userWith } from '../../support/database.ts';
 
 type Order = { key: string; at?: Date };

@@ -7,10 +7,10 @@ import type { JobContext, StepContext } from '../../../functions/package/index.t
 import { callValue } from '../../../shared/database/call-sql.ts';
 import { webClock } from '../../../shared/lib/web-ports.ts';
 import { ManualClock } from '../../support/manual-clock.ts';
-import { createStepsHarness, double } from '../../support/steps-harness.ts';
+import { useFlowApp, double } from '../../support/flow-app.ts';
 
 const { add, run, runToEnd, resultOf, stored, errors, app, jobs, pool, sql } =
-  await createStepsHarness();
+  await useFlowApp();
 const away = (): Promise<string> =>
   Promise.reject(new TransientError('No answer.', { code: 'away' }));
 const never = (): Promise<never> => new Promise(() => undefined);

@@ -2,9 +2,10 @@ import { expect, test } from 'vitest';
 
 import { defineJob } from '../../../functions/package/index.ts';
 import type { JobContext } from '../../../functions/package/index.ts';
-import { createLab } from '../limits/support/lab.ts';
+import { withLimits } from '../limits/support/with-limits.ts';
+import { useDatabase } from '../../support/fixture.ts';
 
-const { createApp } = await createLab();
+const { createApp } = withLimits(await useDatabase());
 const ROUNDS = 16;
 
 async function runRound(ctx: Pick<JobContext, 'step' | 'sleep'>, round: number): Promise<void> {

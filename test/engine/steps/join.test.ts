@@ -5,9 +5,9 @@ import { rehearse, runOnce } from '../../../functions/package/testing.ts';
 import { callRow, callSql } from '../../../shared/database/call-sql.ts';
 import { claimJob } from '../../support/sql/lease-core.ts';
 import { wakeParents } from '../../support/sql/step-calls.ts';
-import { createStepsHarness, double } from '../../support/steps-harness.ts';
+import { useFlowApp, double } from '../../support/flow-app.ts';
 
-const { add, run, runLater, resultOf, work, wakeUps, jobs, sql } = await createStepsHarness();
+const { add, run, runLater, resultOf, work, wakeUps, jobs, sql } = await useFlowApp();
 
 /** A job that the test ends by hand. */
 const part = defineJob({ type: 'part', schema: unchecked<number>() });

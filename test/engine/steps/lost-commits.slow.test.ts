@@ -9,10 +9,10 @@ import { completeStatement, stepStatement } from '../../../shared/transaction/co
 import { webClock } from '../../../shared/lib/web-ports.ts';
 import { expireLease } from '../../support/sql/lease-core.ts';
 import { readClock } from '../../support/clock.ts';
-import { createStepsHarness, double } from '../../support/steps-harness.ts';
-import type { Script } from '../../support/steps-harness.ts';
+import { useFlowApp, double } from '../../support/flow-app.ts';
+import type { Script } from '../../support/flow-app.ts';
 
-const { add, run, runToEnd, app, jobs, pool, errors } = await createStepsHarness();
+const { add, run, runToEnd, app, jobs, pool, errors } = await useFlowApp();
 await pool.query('create table ledger (entry text)');
 
 const write = (entry: string) => async (tx: pg.ClientBase) =>

@@ -2,9 +2,9 @@
 import { expect, test } from 'vitest';
 
 import { advanceClock } from '../../support/clock.ts';
-import { createStepsHarness } from '../../support/steps-harness.ts';
+import { useFlowApp } from '../../support/flow-app.ts';
 
-const { add, run, resultOf, jobs, pool } = await createStepsHarness();
+const { add, run, resultOf, jobs, pool } = await useFlowApp();
 
 test('many waits end in the order of their signals and times, however late the job resumes', async () => {
   const id = await add(async (ctx) => {

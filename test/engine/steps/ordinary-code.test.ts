@@ -9,10 +9,10 @@ import {
 } from '../../../functions/package/index.ts';
 import type { Duration } from '../../../functions/package/index.ts';
 import { runOnce } from '../../../functions/package/testing.ts';
-import { createStepsHarness, double } from '../../support/steps-harness.ts';
-import type { Script } from '../../support/steps-harness.ts';
+import { useFlowApp, double } from '../../support/flow-app.ts';
+import type { Script } from '../../support/flow-app.ts';
 
-const { add, run, runLater, resultOf, errors, jobs } = await createStepsHarness();
+const { add, run, runLater, resultOf, errors, jobs } = await useFlowApp();
 const jobOf = (script: Script) => defineJob({ type: 'flow', run: (_job, ctx) => script(ctx) });
 
 describe('a time that the handler computes', () => {

@@ -14,10 +14,10 @@ import type { StepContext } from '../../../functions/package/index.ts';
 import { wakeParents } from '../../support/sql/step-calls.ts';
 import { advanceAllClocks } from '../../support/clock.ts';
 import { answerQuestion } from './support/answer-question.ts';
-import { createStepsHarness, double } from '../../support/steps-harness.ts';
-import type { Script } from '../../support/steps-harness.ts';
+import { useFlowApp, double } from '../../support/flow-app.ts';
+import type { Script } from '../../support/flow-app.ts';
 
-const { add, run, runLater, resultOf, work, app, jobs, pool, sql } = await createStepsHarness();
+const { add, run, runLater, resultOf, work, app, jobs, pool, sql } = await useFlowApp();
 const away = (): Promise<string> =>
   Promise.reject(new TransientError('No answer.', { code: 'away' }));
 const never = (): Promise<never> => new Promise(() => undefined);

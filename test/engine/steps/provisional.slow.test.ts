@@ -4,9 +4,9 @@ import { expect, test, vi } from 'vitest';
 import { PermanentError, Snooze, TransientError } from '../../../functions/package/index.ts';
 import type { JobContext } from '../../../functions/package/index.ts';
 import { callRow } from '../../../shared/database/call-sql.ts';
-import { createStepsHarness } from '../../support/steps-harness.ts';
+import { useFlowApp } from '../../support/flow-app.ts';
 
-const { add, run, runLater, resultOf, jobs, sql } = await createStepsHarness();
+const { add, run, runLater, resultOf, jobs, sql } = await useFlowApp();
 const BAD = new TransientError('That is no answer.', { code: 'bad_answer' });
 
 /** Its answers are 1, 2, 3 and so on. */

@@ -7,9 +7,9 @@ import type { JobContext, StepContext } from '../../../functions/package/index.t
 import { ABORT_GRACE_MS } from '../../../shared/lib/limits.ts';
 import { webClock } from '../../../shared/lib/web-ports.ts';
 import { faultyPool } from '../transaction/support/faulty-pool.ts';
-import { createStepsHarness, double } from '../../support/steps-harness.ts';
+import { useFlowApp, double } from '../../support/flow-app.ts';
 
-const { add, run, runLater, runToEnd, resultOf, app, jobs, pool } = await createStepsHarness();
+const { add, run, runLater, runToEnd, resultOf, app, jobs, pool } = await useFlowApp();
 const away = (): Promise<string> =>
   Promise.reject(new TransientError('No answer.', { code: 'away' }));
 const never = (): Promise<never> => new Promise(() => undefined);

@@ -6,13 +6,13 @@ import { rehearse } from '../../../functions/package/testing.ts';
 import { samplesOf } from '../../repo/docs/support/pages.ts';
 import { advanceClock } from '../../support/clock.ts';
 import { readIfPresent } from '../../../infra/generate/source-files.ts';
-import { createStepsHarness } from '../../support/steps-harness.ts';
-import type { Script } from '../../support/steps-harness.ts';
+import { useFlowApp } from '../../support/flow-app.ts';
+import type { Script } from '../../support/flow-app.ts';
 
 const GUIDES = ['workflows', 'sagas']
   .map((name) => readIfPresent(`docs/guides/${name}.md`))
   .join('');
-const steps = await createStepsHarness();
+const steps = await useFlowApp();
 
 /**
  * Returns the first sample below a heading as a handler.

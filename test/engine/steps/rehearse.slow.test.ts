@@ -8,7 +8,7 @@ import { PermanentError, defineJob } from '../../../functions/package/index.ts';
 import type { JobContext, StepContext } from '../../../functions/package/index.ts';
 import { rehearse, runBatchOnce, runOnce } from '../../../functions/package/testing.ts';
 import { startServices } from './support/services.ts';
-import type { Script } from '../../support/steps-harness.ts';
+import type { Script } from '../../support/flow-app.ts';
 
 const services = await startServices();
 afterAll(() => services.close());

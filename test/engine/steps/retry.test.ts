@@ -23,8 +23,8 @@ const order = defineJob({
   run: ({ payload }, ctx) => script(ctx, payload),
   onCancel: () => void ran.push('onCancel'),
 });
-const harness = withJobs(await useApp({ jobs: [order] }));
-const { app, jobs } = harness;
+const fixture = withJobs(await useApp({ jobs: [order] }));
+const { app, jobs } = fixture;
 const { pool } = app.database;
 
 /** The steps whose functions have run, their idempotency keys, and the names of those that fail. */
@@ -32,7 +32,7 @@ let [ran, keys, broken] = [[] as string[], [] as string[], new Set<string>()];
 beforeEach(async () => {
   await pool.query(`update leasehold.queues set on_exhausted = 'dead'`);
   [ran, keys, broken] = [[], [], new Set()];
-  await harness.wakeUps();
+  await fixture.wakeUps();
 });
 
 const work = (name: string) => (context: StepContext) => {
@@ -42,7 +42,7 @@ const work = (name: string) => (context: StepContext) => {
   return name;
 };
 const step = (ctx: JobContext, name: string) => ctx.step(name, work(name));
-const stored = async (id: string) => (await harness.stored(id)) ?? expect.unreachable();
+const stored = async (id: string) => (await fixture.stored(id)) ?? expect.unreachable();
 const post = (path: string, body: object) => app.call('POST', `/v1/${path}`, { body });
 
 /** Runs all that is due, and returns the steps that ran. */
@@ -52,7 +52,7 @@ async function run(): Promise<string[]> {
     await pool.query('select leasehold.wake_parents()');
     const { rows } = await pool.query(`select where leasehold.has_due('order')`);
     if (rows.length === 0) return ran;
-    await harness.work('order', { clock: new ManualClock(Date.now()) });
+    await fixture.work('order', { clock: new ManualClock(Date.now()) });
   }
 }
 
@@ -307,9 +307,9 @@ describe('an escalated job follows the same rule', () => {
   test('retry takes its id, and wakes its queue', async () => {
     const id = await start(pay, ['card', 'receipt']);
     expect((await stored(id)).state).toBe('escalated');
-    await harness.wakeUps();
+    await fixture.wakeUps();
     expect((await jobs.retry(id)).outcome).toBe('retried');
-    expect(await harness.wakeUps()).not.toEqual([]);
+    expect(await fixture.wakeUps()).not.toEqual([]);
     expect(await run()).toEqual(['receipt']);
   });
 
@@ -367,10 +367,10 @@ describe('a job runs again as a new job', () => {
     const old = await start(saga, ['ship'], { ...same, dedupKey: 'd', uniqueKey: 'u' });
     const [before, oldKeys] = [await stored(old), keys.splice(0)];
     await jobs.enqueue(order, 'next', { orderingKey: 'ada' });
-    await harness.wakeUps();
+    await fixture.wakeUps();
 
     const { id = '' } = await jobs.rerun(old, { reason: 'They ship again.' });
-    expect(await harness.wakeUps()).not.toEqual([]);
+    expect(await fixture.wakeUps()).not.toEqual([]);
     const { payload, payload_types, headers } = before;
     expect(await stored(id)).toMatchObject({
       payload,

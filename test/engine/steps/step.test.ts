@@ -9,10 +9,10 @@ import type { Timer } from '../../../shared/lib/ports.ts';
 import { webTimer } from '../../../shared/lib/web-ports.ts';
 import { tryClaimAsPerson } from '../../support/sql/lease-core.ts';
 import { seededRandom } from '../../support/seeded-random.ts';
-import { createStepsHarness } from '../../support/steps-harness.ts';
-import type { Script } from '../../support/steps-harness.ts';
+import { useFlowApp } from '../../support/flow-app.ts';
+import type { Script } from '../../support/flow-app.ts';
 
-const { add, run, runLater, resultOf, errors, app, jobs, pool, sql } = await createStepsHarness();
+const { add, run, runLater, resultOf, errors, app, jobs, pool, sql } = await useFlowApp();
 const AWAY = new TransientError('No answer.', { code: 'away' });
 const away = (): Promise<string> => Promise.reject(AWAY);
 const codeOf = (error: unknown): string => (error as PermanentError).code;

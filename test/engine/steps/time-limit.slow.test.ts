@@ -9,7 +9,7 @@ import { ABORT_GRACE_MS, REPORT_MARGIN_MS } from '../../../shared/lib/limits.ts'
 import { webClock } from '../../../shared/lib/web-ports.ts';
 import { useApp } from '../../support/app.ts';
 import { withJobs } from '../../support/with-jobs.ts';
-import type { Script } from '../../support/steps-harness.ts';
+import type { Script } from '../../support/flow-app.ts';
 
 let script: Script;
 const brief = defineJob({ type: 'brief', timeout: '2 s', run: (_job, ctx) => script(ctx) });

@@ -6,9 +6,9 @@ import type { JobContext } from '../../../functions/package/index.ts';
 import { createRegistry } from '../../../shared/handlers/registry.ts';
 import type { Sql, SqlValue } from '../../../shared/lib/ports.ts';
 import { addJob } from '../../support/sql/lease-core.ts';
-import { createStepsHarness } from '../../support/steps-harness.ts';
+import { useFlowApp } from '../../support/flow-app.ts';
 
-const { app, pool, sql } = await createStepsHarness();
+const { app, pool, sql } = await useFlowApp();
 
 /** Runs jobs at once in one worker. Returns the routines that store steps and the outcomes of the jobs, as they come. */
 async function start(count: number, run: (ctx: JobContext, index: number) => unknown) {

@@ -2,10 +2,10 @@ import { neon } from '@neondatabase/serverless';
 import { expect, test } from 'vitest';
 import { faultyPool } from '../transaction/support/faulty-pool.ts';
 import { createNotes, notes } from '../transaction/support/notes.ts';
-import { createStepsHarness } from '../../support/steps-harness.ts';
-import type { Script } from '../../support/steps-harness.ts';
+import { useFlowApp } from '../../support/flow-app.ts';
+import type { Script } from '../../support/flow-app.ts';
 
-const { add, run, runLater, resultOf, app, jobs, pool } = await createStepsHarness();
+const { add, run, runLater, resultOf, app, jobs, pool } = await useFlowApp();
 await createNotes(pool);
 
 const INSERT = 'insert into notes (note) values ($1)';

@@ -3,10 +3,10 @@ import { expect, test, vi } from 'vitest';
 import { dispatch } from '../../../shared/dispatch/dispatcher.ts';
 import { wakeParents } from '../../support/sql/step-calls.ts';
 import { answerQuestion } from './support/answer-question.ts';
-import { createStepsHarness, double } from '../../support/steps-harness.ts';
+import { useFlowApp, double } from '../../support/flow-app.ts';
 
 const { add, run, runLater, resultOf, work, wakeUps, app, jobs, pool, sql } =
-  await createStepsHarness();
+  await useFlowApp();
 
 test('a sleep stops the handler for good and spends no attempt, even if its answer is lost', async () => {
   const seen: string[] = [];

@@ -5,7 +5,7 @@ import { afterAll, expect, test } from 'vitest';
 import { createJobs } from '../../../functions/app/jobs.ts';
 import { defineJob } from '../../../functions/package/index.ts';
 import { createWakeWorld } from '../dispatch/support/wake-world.ts';
-import { double } from '../../support/steps-harness.ts';
+import { double } from '../../support/flow-app.ts';
 
 let reached = '';
 let lateChild = '';

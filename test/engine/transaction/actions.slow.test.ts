@@ -9,7 +9,7 @@ import { useApp } from '../../support/app.ts';
 import { advanceAllClocks } from '../../support/clock.ts';
 import { withJobs } from '../../support/with-jobs.ts';
 import { untilBlocked } from '../../support/locks.ts';
-import type { Script } from '../../support/steps-harness.ts';
+import type { Script } from '../../support/flow-app.ts';
 import { DRIVERS, openDriver } from './support/drivers.ts';
 
 let script: Script;

@@ -4,10 +4,10 @@ import { expect, test } from 'vitest';
 import { defineJob } from '../../../functions/package/index.ts';
 import type { JobContext } from '../../../functions/package/index.ts';
 import { runOnce } from '../../../functions/package/testing.ts';
-import { createSagaHarness, refuse, timeOut } from './support/saga-harness.ts';
+import { useSagaApp, refuse, timeOut } from './support/saga-app.ts';
 
 const { jobs, pool, scripts, start, run, book, issue, land, stateOf, unbook, blind, child } =
-  await createSagaHarness();
+  await useSagaApp();
 
 async function expectError(id: string, state: string, cure: string): Promise<void> {
   const job = await jobs.get(id);

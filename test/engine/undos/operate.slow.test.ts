@@ -6,11 +6,11 @@ import { describeProblem, readProblems } from '../../../shared/health/problems.t
 import { withCli } from '../../support/with-cli.ts';
 import { advanceAllClocks } from '../../support/clock.ts';
 import { userWith } from '../../support/database.ts';
-import { createSagaHarness, refuse, timeOut } from './support/saga-harness.ts';
+import { useSagaApp, refuse, timeOut } from './support/saga-app.ts';
 
-const harness = await createSagaHarness();
+const fixture = await useSagaApp();
 const { app, jobs, pool, scripts, start, run, book, issue, saga, child, unbook, blind, stateOf } =
-  harness;
+  fixture;
 const cli = await withCli({ ...app, close: () => Promise.resolve() });
 afterAll(() => cli.close());
 beforeEach(async () => {
@@ -77,7 +77,7 @@ test('a step costs one statement, and its undo one more', async () => {
   await jobs.enqueue(saga);
   const { sql } = app.deps();
   const query = vi.fn<typeof sql.query>(sql.query.bind(sql));
-  await harness.work('saga', { sql: { ...sql, query } as typeof sql });
+  await fixture.work('saga', { sql: { ...sql, query } as typeof sql });
   const called = query.mock.calls.map(([text]) => /leasehold\.(\w+)/.exec(text)?.[1]);
   expect(called.join(' ')).toContain('claim save_steps begin_undo save_steps save_steps complete');
 });
@@ -119,7 +119,7 @@ describe('a cancel', () => {
       ),
     );
     expect(await statesOf(id)).toBe('dropped dropped passed held');
-    expect((await harness.stored(id))?.on_cancel).toEqual({ undos: 1, pivot: 'ticket' });
+    expect((await fixture.stored(id))?.on_cancel).toEqual({ undos: 1, pivot: 'ticket' });
     expect((await cli.run(['cancel', id])).out).toContain(
       'starts 1 undo. It has passed the pivot "ticket"',
     );
@@ -278,7 +278,7 @@ describe('health', () => {
     ]);
     expect(await problemsOf('blocked_key')).toEqual([]);
     await jobs.cancel(id, { state: 'dead' });
-    expect((await harness.stored(next.id))?.wait_reason).toEqual({ cause: 'rollback', job_id: id });
+    expect((await fixture.stored(next.id))?.wait_reason).toEqual({ cause: 'rollback', job_id: id });
     expect(
       (await pool.query(`select * from leasehold.blocked_keys('saga', null, 1)`)).rows,
     ).toMatchObject([{ blocked_by: id, blocked_by_state: 'cancelled' }]);

@@ -8,7 +8,7 @@ import type { JobContext, StepContext, StepOptions } from '../../../functions/pa
 import { rehearse, runOnce } from '../../../functions/package/testing.ts';
 import type { Ending, RehearseOptions } from '../../../functions/package/testing.ts';
 import { BUG_CODES } from '../../../functions/testing/memory-undos.ts';
-import { createSagaHarness, refuse, timeOut } from './support/saga-harness.ts';
+import { useSagaApp, refuse, timeOut } from './support/saga-app.ts';
 
 const {
   jobs,
@@ -24,7 +24,7 @@ const {
   child,
   ledger,
   booked,
-} = await createSagaHarness();
+} = await useSagaApp();
 
 type Script = (ctx: JobContext) => unknown;
 type Options = StepOptions<string, string>;

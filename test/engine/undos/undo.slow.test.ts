@@ -3,10 +3,10 @@ import { describe, expect, test } from 'vitest';
 
 import { StepNotDone } from '../../../functions/package/index.ts';
 import type { JobContext, StepContext } from '../../../functions/package/index.ts';
-import { createSagaHarness, refuse, timeOut } from './support/saga-harness.ts';
+import { useSagaApp, refuse, timeOut } from './support/saga-app.ts';
 
 const { jobs, pool, scripts, start, run, book, issue, land, stateOf, unbook, blind, saga, child } =
-  await createSagaHarness();
+  await useSagaApp();
 
 const rest = (ctx: JobContext) => ctx.sleep('rest', '1 day');
 const trip = (last: (ctx: JobContext) => unknown) => async (ctx: JobContext) => {

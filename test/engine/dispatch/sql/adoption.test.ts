@@ -1,8 +1,9 @@
 import { expect, test } from 'vitest';
 
-import { createStepLab } from '../../../support/sql/step-lab.ts';
+import { withQueue } from '../../../support/sql/with-queue.ts';
+import { useDatabase } from '../../../support/fixture.ts';
 
-const lab = await createStepLab();
+const lab = withQueue(await useDatabase());
 
 test('a check that overlaps the adoption of its database records no rejection', async () => {
   const { pool } = lab.db;

@@ -2,9 +2,10 @@ import { describe, expect, test } from 'vitest';
 
 import { callRow, callValue } from '../../../../shared/database/call-sql.ts';
 import { addJob, claimJob, expireLease } from '../../../support/sql/lease-core.ts';
-import { createStepLab } from '../../../support/sql/step-lab.ts';
+import { withQueue } from '../../../support/sql/with-queue.ts';
+import { useDatabase } from '../../../support/fixture.ts';
 
-const lab = await createStepLab();
+const lab = withQueue(await useDatabase());
 const { db } = lab;
 const to = () => `${lab.queue}.new`;
 const add = (job: object = {}) => addJob(db.sql, { queue: lab.queue, type: 'mail', ...job });

@@ -6,10 +6,11 @@ import { runDeferredWork } from '../../../../shared/dispatch/poll.ts';
 import { unlessCancelled } from '../../../../shared/jobs/cancel-guard.ts';
 import { addJob } from '../../../support/sql/lease-core.ts';
 import type { Lease } from '../../../support/sql/lease-core.ts';
-import { createStepLab } from '../../../support/sql/step-lab.ts';
+import { withQueue } from '../../../support/sql/with-queue.ts';
+import { useDatabase } from '../../../support/fixture.ts';
 
-const lab = await createStepLab();
-const { db } = lab;
+const db = await useDatabase();
+const scene = withQueue(db);
 
 function cancel({ job_id }: Lease, sql = db.sql) {
   return callValue(sql, 'cancel', { job_id, actor: 'tom' });
@@ -21,7 +22,7 @@ function continueCancel({ job_id }: Lease) {
 
 function claim(limit: number) {
   return callSql(db.sql, 'claim', {
-    queue: lab.queue,
+    queue: scene.queue,
     owner: 'w',
     claim_id: crypto.randomUUID(),
     limit,
@@ -30,24 +31,24 @@ function claim(limit: number) {
 
 /** The states of the queue's jobs, the oldest first. A running job that was asked to stop is "stopping". */
 function states() {
-  return lab.value(
+  return scene.value(
     `array(select case when job -> 'cancel_requested' = 'null' then job ->> 'state' else 'stopping' end
        from leasehold.jobs j, leasehold.get_job(j.id) job where j.queue = $1 order by j.id)`,
-    lab.queue,
+    scene.queue,
   );
 }
 
 /** A running root, and its running child. */
 async function startPair() {
-  const root = await lab.start();
-  await lab.spawn(root, [{}]);
-  return [root, await lab.claim()] as const;
+  const root = await scene.start();
+  await scene.spawn(root, [{}]);
+  return [root, await scene.claim()] as const;
 }
 
 test('a cancel waits for the spawn of its job, and reaches those children', async () => {
-  const root = await lab.start();
-  await lab.overlap(
-    (sql) => lab.spawn(root, [{}, {}], sql),
+  const root = await scene.start();
+  await scene.overlap(
+    (sql) => scene.spawn(root, [{}, {}], sql),
     (sql) => cancel(root, sql),
   );
   expect(await states()).toEqual(['stopping', 'cancelled', 'cancelled']);
@@ -55,9 +56,9 @@ test('a cancel waits for the spawn of its job, and reaches those children', asyn
 
 test('a spawn of a child waits for the cancel, and adds nothing', async () => {
   const [root, child] = await startPair();
-  const spawned = await lab.overlap(
+  const spawned = await scene.overlap(
     (sql) => cancel(root, sql),
-    (sql) => lab.spawn(child, [{}], sql),
+    (sql) => scene.spawn(child, [{}], sql),
   );
   expect(spawned.outcome).toBe('cancel_requested');
   expect(await states()).toEqual(['stopping', 'stopping']);
@@ -67,8 +68,8 @@ test.each([1, 10])(
   'grandchildren that are being spawned never start, also if the caller is gone: claims of %i',
   async (limit) => {
     const [root, child] = await startPair();
-    await lab.inTransaction(async (sql) => {
-      await lab.spawn(child, [{}, {}], sql);
+    await scene.inTransaction(async (sql) => {
+      await scene.spawn(child, [{}, {}], sql);
       await cancel(root);
       expect(await continueCancel(root)).toEqual({ count: 0, more: true });
     });
@@ -82,43 +83,43 @@ test.each([1, 10])(
 
 test('a descendant that the cancel has not reached yet spawns nothing, and ends as cancelled', async () => {
   const [root, child] = await startPair();
-  await lab.spawn(child, [{}]);
-  const grandchild = await lab.claim();
-  await lab.inTransaction(async (sql) => {
-    await lab.signal(child, { sql });
+  await scene.spawn(child, [{}]);
+  const grandchild = await scene.claim();
+  await scene.inTransaction(async (sql) => {
+    await scene.signal(child, { sql });
     await cancel(root);
-    expect((await lab.spawn(grandchild, [{}])).outcome).toBe('cancel_requested');
-    expect(await lab.kill(grandchild)).toMatchObject({ outcome: 'cancelled' });
+    expect((await scene.spawn(grandchild, [{}])).outcome).toBe('cancel_requested');
+    expect(await scene.kill(grandchild)).toMatchObject({ outcome: 'cancelled' });
   });
   expect(await continueCancel(root)).toEqual({ count: 1, more: false });
 });
 
 test('the dispatcher finishes a cancel, also for a dead child that is being retried', async () => {
   const [root, child] = await startPair();
-  await lab.kill(child);
-  await lab.inTransaction(async (sql) => {
-    await lab.retry(child, null, sql);
+  await scene.kill(child);
+  await scene.inTransaction(async (sql) => {
+    await scene.retry(child, null, sql);
     await cancel(root);
   });
-  await lab.wakes();
-  expect(await lab.value(`leasehold.next_wake('[]') < statement_timestamp() + '1 s'`)).toBe(true);
+  await scene.wakes();
+  expect(await scene.value(`leasehold.next_wake('[]') < statement_timestamp() + '1 s'`)).toBe(true);
   await runDeferredWork(db.sql);
   expect(await states()).toEqual(['stopping', 'cancelled']);
 });
 
 test('a retry after the cancel finds no dead child', async () => {
   const [root, child] = await startPair();
-  await lab.kill(child);
-  const retried = await lab.overlap(
+  await scene.kill(child);
+  const retried = await scene.overlap(
     (sql) => cancel(root, sql),
-    (sql) => lab.retry(child, null, sql),
+    (sql) => scene.retry(child, null, sql),
   );
   expect(retried).toEqual([{ outcome: 'not_dead' }]);
 });
 
 test('cancels and reports that take the jobs of a tree in opposite orders do not deadlock', async () => {
-  const [root, first, second] = await lab.family();
-  await lab.overlap(
+  const [root, first, second] = await scene.family();
+  await scene.overlap(
     (sql) => cancel(second, sql),
     (sql) => cancel(root, sql),
     async (sql) => {
@@ -131,12 +132,12 @@ test('cancels and reports that take the jobs of a tree in opposite orders do not
 });
 
 test('cancel_matching finds a job that is being added by a job that then ends', async () => {
-  const job = await lab.start();
-  const cancelQueue = () => callRow(db.sql, 'cancel_matching', { actor: 'tom', queue: lab.queue });
-  await lab.inTransaction(async (sql) => {
+  const job = await scene.start();
+  const cancelQueue = () => callRow(db.sql, 'cancel_matching', { actor: 'tom', queue: scene.queue });
+  await scene.inTransaction(async (sql) => {
     await addJob(
       unlessCancelled(sql, job.job_id, () => expect.unreachable()),
-      { queue: lab.queue },
+      { queue: scene.queue },
     );
     expect(await cancelQueue()).toEqual({ count: 0, more: true });
     expect(await callRow(db.sql, 'heartbeat', { ...job, step: 1 })).toMatchObject({
@@ -152,26 +153,26 @@ test('cancel_matching finds a job that is being added by a job that then ends', 
 });
 
 test('a tree of more than one page starts nothing after the first', async () => {
-  const root = await lab.start();
-  const rest = `${lab.queue} rest`;
-  await lab.spawn(root, [{ priority: 'high' }]);
-  const child = await lab.claim();
-  await lab.spawn(
+  const root = await scene.start();
+  const rest = `${scene.queue} rest`;
+  await scene.spawn(root, [{ priority: 'high' }]);
+  const child = await scene.claim();
+  await scene.spawn(
     child,
     Array.from({ length: 1000 }, () => ({ queue: rest })),
   );
   await cancel(root);
   const left = `select count(*)::int from leasehold.job_state where queue = $1`;
-  expect(await lab.value(left, rest)).toBe(1);
-  lab.queue = rest;
+  expect(await scene.value(left, rest)).toBe(1);
+  scene.queue = rest;
   expect(await claim(1)).toEqual([]);
-  expect(await lab.value(left, rest)).toBe(0);
+  expect(await scene.value(left, rest)).toBe(0);
 });
 
 test('a cancel waits for the transaction that replaces its job, and reaches the new one', async () => {
-  const job = { queue: lab.queue, dedup_key: 'k', on_duplicate: 'replace' } as const;
+  const job = { queue: scene.queue, dedup_key: 'k', on_duplicate: 'replace' } as const;
   const job_id = await addJob(db.sql, job);
-  await lab.overlap(
+  await scene.overlap(
     (sql) => addJob(sql, job),
     (sql) => callValue(sql, 'cancel', { job_id, actor: 'tom' }),
   );
@@ -179,13 +180,13 @@ test('a cancel waits for the transaction that replaces its job, and reaches the 
 });
 
 test('a delete waits for the retry of a dead job, and keeps it', async () => {
-  const { job_id } = await lab.start();
+  const { job_id } = await scene.start();
   await db.pool.query(
     `select leasehold.bury(s, now(), 'w', 'permanent', '{}', 'dead') from leasehold.job_state s where job_id = $1`,
     [job_id],
   );
   const args = { job_ids: [job_id], actor: 'tom', reason: 'r' };
-  await lab.overlap(
+  await scene.overlap(
     (sql) => callSql(sql, 'retry', args),
     (sql) => callValue(sql, 'delete_jobs', args),
   );

@@ -4,13 +4,14 @@ import { describe, expect, test } from 'vitest';
 
 import { callSql } from '../../../../shared/database/call-sql.ts';
 import { addJob, claimJob } from '../../../support/sql/lease-core.ts';
-import { createStepLab } from '../../../support/sql/step-lab.ts';
+import { withQueue } from '../../../support/sql/with-queue.ts';
+import { useDatabase } from '../../../support/fixture.ts';
 
-const lab = await createStepLab();
-const { sql, pool } = lab.db;
+const scene = withQueue(await useDatabase());
+const { sql, pool } = scene.db;
 
 const countQueues = () =>
-  lab.value(`select count(*)::int from leasehold.queues where name ^@ '${lab.queue}/'`);
+  scene.value(`select count(*)::int from leasehold.queues where name ^@ '${scene.queue}/'`);
 
 describe('leasehold.create_queues_at_commit, leasehold.create_queues_now and leasehold.create_noted_queues', () => {
   describe.each([
@@ -23,13 +24,13 @@ describe('leasehold.create_queues_at_commit, leasehold.create_queues_now and lea
       async (key) => {
         const add = (on: typeof sql, name: string) =>
           addJob(on, {
-            queue: `${lab.queue}/${name}`,
+            queue: `${scene.queue}/${name}`,
             ...(key !== 'no key' && { [key]: uuidv7() }),
           });
-        await lab.inTransaction(async (one) => {
+        await scene.inTransaction(async (one) => {
           await one.query(first, []);
           await add(one, 'a');
-          await lab.inTransaction(async (two) => {
+          await scene.inTransaction(async (two) => {
             await add(two, 'b');
             await add(one, 'b');
             await add(two, 'a');
@@ -39,52 +40,52 @@ describe('leasehold.create_queues_at_commit, leasehold.create_queues_now and lea
         });
         expect(await countQueues()).toBe(3);
         for (const name of 'aabbc') {
-          const queue = `${lab.queue}/${name}`;
+          const queue = `${scene.queue}/${name}`;
           await callSql(sql, 'free_keys', { queue, limit: 10, actor: 'dispatcher' });
           await claimJob(sql, queue);
         }
-        expect(await lab.value('select count(*)::int from leasehold.queues_to_create')).toBe(0);
+        expect(await scene.value('select count(*)::int from leasehold.queues_to_create')).toBe(0);
       },
     );
   });
 
   test('a job that was rolled back creates no queue', async () => {
-    await lab.inTransaction(async (producer) => {
+    await scene.inTransaction(async (producer) => {
       await producer.query('savepoint first', []);
-      await addJob(producer, { queue: `${lab.queue}/a` });
-      await addJob(producer, { queue: `${lab.queue}/b` });
+      await addJob(producer, { queue: `${scene.queue}/a` });
+      await addJob(producer, { queue: `${scene.queue}/b` });
       await producer.query('rollback to savepoint first', []);
-      await addJob(producer, { queue: `${lab.queue}/a` });
+      await addJob(producer, { queue: `${scene.queue}/a` });
     });
     expect(await countQueues()).toBe(1);
   });
 
   test('the first job gets the same settings as the second', async () => {
-    await addJob(sql, { queue: lab.queue });
-    await addJob(sql, { queue: lab.queue });
+    await addJob(sql, { queue: scene.queue });
+    await addJob(sql, { queue: scene.queue });
     const { rows } = await pool.query(
       `select distinct max_attempts, max_unknown_attempts, retry_until - run_at
        from leasehold.job_state where queue = $1`,
-      [lab.queue],
+      [scene.queue],
     );
     expect(rows).toHaveLength(1);
   });
 
   test('a transaction can claim the first job that it has added', async () => {
-    await lab.inTransaction(async (on) => {
-      const id = await addJob(on, { queue: lab.queue });
-      expect(await claimJob(on, lab.queue)).toMatchObject({ job_id: id });
+    await scene.inTransaction(async (on) => {
+      const id = await addJob(on, { queue: scene.queue });
+      expect(await claimJob(on, scene.queue)).toMatchObject({ job_id: id });
     });
   });
 
   test('leasehold.require_room_for_queues rejects the job, and not only the commit', async () => {
-    await lab.inTransaction(async (on) => {
+    await scene.inTransaction(async (on) => {
       await on.query(
         'update leasehold.installation set max_queues = (select count(*) + 1 from leasehold.queues)',
         [],
       );
-      await addJob(on, { queue: `${lab.queue}/a` });
-      await expect(addJob(on, { queue: `${lab.queue}/b` })).rejects.toThrow('cannot be created');
+      await addJob(on, { queue: `${scene.queue}/a` });
+      await expect(addJob(on, { queue: `${scene.queue}/b` })).rejects.toThrow('cannot be created');
       await on.query('rollback', []);
     });
   });

@@ -7,10 +7,11 @@ import { expect, test } from 'vitest';
 import { callRow, callValue } from '../../../../shared/database/call-sql.ts';
 import type { NewJob } from '../../../../shared/jobs/options.ts';
 import { addJob, expireLease } from '../../../support/sql/lease-core.ts';
-import { createStepLab } from '../../../support/sql/step-lab.ts';
+import { withQueue } from '../../../support/sql/with-queue.ts';
+import { useDatabase } from '../../../support/fixture.ts';
 
-const lab = await createStepLab();
-const { sql, pool } = lab.db;
+const scene = withQueue(await useDatabase());
+const { sql, pool } = scene.db;
 
 // The clock jumps when a transaction first reads it with an id. So each time that it has read before is clearly earlier.
 await pool.query(`
@@ -39,11 +40,11 @@ await pool.query(`
 
 const KEY = { ordering_key: 'k' };
 const error = { code: 'broken', message: 'M.' };
-const add = (job: Partial<NewJob> = {}) => addJob(sql, { queue: lab.queue, ...job });
+const add = (job: Partial<NewJob> = {}) => addJob(sql, { queue: scene.queue, ...job });
 
 /** Starts a job, and adds one that must wait for it. Returns the call that lets that one go. */
 async function waitBehind(job: Partial<NewJob>) {
-  const first = await lab.start(job);
+  const first = await scene.start(job);
   await add(job);
   return () => callRow(sql, 'complete', first);
 }
@@ -53,59 +54,59 @@ const WRITERS: Record<string, () => Promise<() => Promise<unknown>>> = {
   'an enqueue': () => Promise.resolve(add),
   'the end of a job with an ordering key': () => waitBehind(KEY),
   'the end of a job with fair share': async () => {
-    await lab.configure({ key_mode: 'fair', key_after_death: 'continue', key_concurrency: 1 });
+    await scene.configure({ key_mode: 'fair', key_after_death: 'continue', key_concurrency: 1 });
     return await waitBehind(KEY);
   },
   'a failure': async () => {
-    await lab.configure({ backoff_initial_ms: 10 });
-    const job = await lab.start();
+    await scene.configure({ backoff_initial_ms: 10 });
+    const job = await scene.start();
     return () => callRow(sql, 'fail', { ...job, error });
   },
   'a snooze': async () => {
-    const job = await lab.start();
+    const job = await scene.start();
     return () => callRow(sql, 'snooze', { ...job, delay_ms: 1 });
   },
   'a release': async () => {
-    const job = await lab.start();
+    const job = await scene.start();
     return () => callRow(sql, 'release', job);
   },
   'reaping a lease': async () => {
-    await lab.configure({ backoff_initial_ms: 10 });
-    await expireLease(pool, (await lab.start()).job_id);
-    await expireLease(pool, (await lab.claim()).job_id);
-    return () => lab.value(`leasehold.reap($1, 10, 'test')`, lab.queue);
+    await scene.configure({ backoff_initial_ms: 10 });
+    await expireLease(pool, (await scene.start()).job_id);
+    await expireLease(pool, (await scene.claim()).job_id);
+    return () => scene.value(`leasehold.reap($1, 10, 'test')`, scene.queue);
   },
   'an edit': async () => {
     const id = await add({ delay_ms: 60_000 });
-    return () => lab.value(`leasehold.edit_job($1, now() - interval '1 s', null, 'maria')`, id);
+    return () => scene.value(`leasehold.edit_job($1, now() - interval '1 s', null, 'maria')`, id);
   },
   'running retries now': async () => {
-    await callRow(sql, 'fail', { ...(await lab.start()), error });
-    return () => lab.value(`leasehold.run_retries($1, 'maria')`, lab.queue);
+    await callRow(sql, 'fail', { ...(await scene.start()), error });
+    return () => scene.value(`leasehold.run_retries($1, 'maria')`, scene.queue);
   },
   'the retry of a dead job': async () => {
-    const job = await lab.start();
-    await lab.kill(job);
-    return () => lab.retry(job);
+    const job = await scene.start();
+    await scene.kill(job);
+    return () => scene.retry(job);
   },
   'a move to another queue': async () => {
     await add({ type: 'mail' });
-    return () => callValue(sql, 'move_jobs', { type: 'mail', from: lab.queue, to: 'other' });
+    return () => callValue(sql, 'move_jobs', { type: 'mail', from: scene.queue, to: 'other' });
   },
   'a spawn': async () => {
-    const job = await lab.start();
-    return () => lab.spawn(job, [{}]);
+    const job = await scene.start();
+    return () => scene.spawn(job, [{}]);
   },
   'a signal': async () => {
-    const job = await lab.start();
-    await lab.waitFor(job);
-    return () => lab.signal(job).then(() => lab.wakes());
+    const job = await scene.start();
+    await scene.waitFor(job);
+    return () => scene.signal(job).then(() => scene.wakes());
   },
   'waking a parent': async () => {
-    const [parent, ...children] = await lab.family();
-    await lab.join(parent);
+    const [parent, ...children] = await scene.family();
+    await scene.join(parent);
     for (const child of children) await callRow(sql, 'complete', child);
-    return () => lab.wakes();
+    return () => scene.wakes();
   },
 };
 
@@ -116,6 +117,6 @@ test.each(Object.entries(WRITERS))(
     await pool.query('delete from test_clock.writes');
     await write();
     // Null would mean that the call has written nothing.
-    expect(await lab.value('select bool_and(keeps_rule) from test_clock.writes')).toBe(true);
+    expect(await scene.value('select bool_and(keeps_rule) from test_clock.writes')).toBe(true);
   },
 );

@@ -10,12 +10,13 @@ import { advanceClock } from '../../../support/clock.ts';
 import { addJob, claimJobs, eventTypes } from '../../../support/sql/lease-core.ts';
 import type { Lease } from '../../../support/sql/lease-core.ts';
 import { callStep } from '../../../support/sql/step-calls.ts';
-import { createStepLab } from '../../../support/sql/step-lab.ts';
+import { withQueue } from '../../../support/sql/with-queue.ts';
+import { useDatabase } from '../../../support/fixture.ts';
 
 const HOUR = 3_600_000;
 const ACME = { ordering_key: 'acme' };
 
-const lab = await createStepLab();
+const lab = withQueue(await useDatabase());
 const { sql, pool } = lab.db;
 beforeEach(async () => {
   await lab.configure({ key_mode: 'fair', key_after_death: 'continue', key_concurrency: 1 });

@@ -8,9 +8,10 @@ import { enqueue, enqueueBatch } from '../../../../shared/jobs/enqueue.ts';
 import type { NewJob } from '../../../../shared/jobs/options.ts';
 import type { Sql } from '../../../../shared/lib/ports.ts';
 import { addJob, expireLease, newJob, tryClaim } from '../../../support/sql/lease-core.ts';
-import { createStepLab } from '../../../support/sql/step-lab.ts';
+import { withQueue } from '../../../support/sql/with-queue.ts';
+import { useDatabase } from '../../../support/fixture.ts';
 
-const lab = await createStepLab();
+const lab = withQueue(await useDatabase());
 const { sql, pool } = lab.db;
 
 const add = (on: Sql, job: Partial<NewJob>) => addJob(on, { queue: lab.queue, ...job });

@@ -5,9 +5,10 @@ import { beforeAll, expect, test } from 'vitest';
 import { callValue } from '../../../../shared/database/call-sql.ts';
 import type { Sql } from '../../../../shared/lib/ports.ts';
 import { addJob, eventTypes, tryClaim } from '../../../support/sql/lease-core.ts';
-import { createStepLab } from '../../../support/sql/step-lab.ts';
+import { withQueue } from '../../../support/sql/with-queue.ts';
+import { useDatabase } from '../../../support/fixture.ts';
 
-const lab = await createStepLab();
+const lab = withQueue(await useDatabase());
 const { pool } = lab.db;
 
 const GATE = 'pg_advisory_xact_lock(1)';

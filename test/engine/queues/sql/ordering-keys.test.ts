@@ -16,9 +16,10 @@ import {
   newJob,
   tryClaim,
 } from '../../../support/sql/lease-core.ts';
-import { createStepLab } from '../../../support/sql/step-lab.ts';
+import { withQueue } from '../../../support/sql/with-queue.ts';
+import { useDatabase } from '../../../support/fixture.ts';
 
-const lab = await createStepLab();
+const lab = withQueue(await useDatabase());
 const { db } = lab;
 
 const error = { code: 'timeout', message: 'No answer.' };

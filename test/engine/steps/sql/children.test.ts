@@ -4,18 +4,19 @@ import { callRow, callSql, callValue } from '../../../../shared/database/call-sq
 import type { Sql } from '../../../../shared/lib/ports.ts';
 import { addJob, expireLease } from '../../../support/sql/lease-core.ts';
 import { wakeParents } from '../../../support/sql/step-calls.ts';
-import { createStepLab } from '../../../support/sql/step-lab.ts';
+import { withQueue } from '../../../support/sql/with-queue.ts';
+import { useDatabase } from '../../../support/fixture.ts';
 
-const lab = await createStepLab();
-const { db } = lab;
+const db = await useDatabase();
+const scene = withQueue(db);
 
 const outcomes = ({ result }: { result: string | null }): unknown => JSON.parse(result ?? 'null');
 
 test('leasehold.job_span: children are ordered by how long they ran, not by when they ended', async () => {
-  const job = await lab.start();
+  const job = await scene.start();
   const { job_id } = job;
-  await lab.spawn(job, [{}, {}, {}]);
-  const [quick, slow] = [await lab.claim(), await lab.claim()];
+  await scene.spawn(job, [{}, {}, {}]);
+  const [quick, slow] = [await scene.claim(), await scene.claim()];
   await db.pool.query(
     `update leasehold.job_state set started_at = started_at - interval '70 s' where job_id = $1`,
     [slow.job_id],
@@ -25,22 +26,22 @@ test('leasehold.job_span: children are ordered by how long they ran, not by when
     await callSql(db.sql, 'list_children', { job_id, step: 'parts', order: 'slowest' }),
   ).toMatchObject([{ id: slow.job_id }, { id: quick.job_id }, { times: { duration_ms: null } }]);
   expect(
-    await lab.value(`leasehold.get_job($1) -> 'duration_ms'`, slow.job_id),
+    await scene.value(`leasehold.get_job($1) -> 'duration_ms'`, slow.job_id),
   ).toBeGreaterThanOrEqual(70_000);
   expect(await callSql(db.sql, 'list_children', { job_id })).toEqual([]);
 });
 
 describe('leasehold.spawn', () => {
   test('a repeat gets the children of the first call', async () => {
-    const job = await lab.start();
-    const first = await lab.spawn(job, [{}, {}]);
-    expect(await lab.spawn(job, [{}])).toEqual({ ...first, outcome: 'exists' });
+    const job = await scene.start();
+    const first = await scene.spawn(job, [{}, {}]);
+    expect(await scene.spawn(job, [{}])).toEqual({ ...first, outcome: 'exists' });
     const children = await callSql(db.sql, 'list_children', { job_id: job.job_id, step: 'parts' });
     expect(children.map(({ id }) => id)).toEqual(outcomes(first));
     expect(
-      await lab.value('select count(*)::int from leasehold.jobs where queue = $1', lab.queue),
+      await scene.value('select count(*)::int from leasehold.jobs where queue = $1', scene.queue),
     ).toBe(3);
-    expect((await lab.claim()).origin).toEqual({ parent_id: job.job_id });
+    expect((await scene.claim()).origin).toEqual({ parent_id: job.job_id });
   });
 
   test.each([
@@ -48,26 +49,26 @@ describe('leasehold.spawn', () => {
     [{ dedup_key: 'k', on_duplicate: 'replace' }, /on_duplicate:/],
     [{ priority: 'soon' }, /priority:/],
   ])('with the invalid child %j, there is neither a step nor a child', async (child, problem) => {
-    const job = await lab.start({ ordering_key: 'mine' });
-    const before = await lab.snapshot(job);
-    await expect(lab.spawn(job, [{}, child])).rejects.toThrow(problem);
-    expect(await lab.snapshot(job)).toEqual(before);
+    const job = await scene.start({ ordering_key: 'mine' });
+    const before = await scene.snapshot(job);
+    await expect(scene.spawn(job, [{}, child])).rejects.toThrow(problem);
+    expect(await scene.snapshot(job)).toEqual(before);
   });
 
   test('a join of no children is over at once', async () => {
-    const job = await lab.start();
-    await lab.spawn(job, []);
-    expect(outcomes(await lab.join(job))).toEqual([]);
+    const job = await scene.start();
+    await scene.spawn(job, []);
+    expect(outcomes(await scene.join(job))).toEqual([]);
   });
 });
 
 describe('leasehold.end_links, leasehold.join_state and leasehold.wake_parents', () => {
-  type Child = Awaited<ReturnType<typeof lab.claim>>;
+  type Child = Awaited<ReturnType<typeof scene.claim>>;
   const ENDS: Record<string, (child: Child) => Promise<unknown>> = {
     completes: (child) => callRow(db.sql, 'complete', child),
     'completes in a batch': (child) =>
       callSql(db.sql, 'complete_batch', { ...child, reports: [child] }),
-    fails: (child) => lab.kill(child),
+    fails: (child) => scene.kill(child),
     'is cancelled': async (child) => {
       await callValue(db.sql, 'cancel', { job_id: child.job_id, actor: 'tom' });
       await callRow(db.sql, 'release', child);
@@ -75,7 +76,7 @@ describe('leasehold.end_links, leasehold.join_state and leasehold.wake_parents',
     'is replaced': async (child) => {
       await callRow(db.sql, 'release', child);
       const job = {
-        queue: lab.queue,
+        queue: scene.queue,
         type: 'child',
         dedup_key: 'k',
         on_duplicate: 'replace',
@@ -87,25 +88,25 @@ describe('leasehold.end_links, leasehold.join_state and leasehold.wake_parents',
     },
     'loses its last lease': async (child) => {
       await expireLease(db.pool, child.job_id);
-      await expect(lab.claim()).rejects.toThrow(/nothing was due/);
+      await expect(scene.claim()).rejects.toThrow(/nothing was due/);
     },
   };
 
   test.each(Object.entries(ENDS))(
     'the parent continues when its last child %s',
     async (how, end) => {
-      const parent = await lab.start();
-      await lab.spawn(parent, [
+      const parent = await scene.start();
+      await scene.spawn(parent, [
         { priority: 'high' },
         { max_attempts: 1, ...(how === 'is replaced' && { dedup_key: 'k' }) },
       ]);
-      await lab.join(parent);
-      await callRow(db.sql, 'complete', { ...(await lab.claim()), result: 7 });
-      const last = await lab.claim();
-      expect(await lab.wakes()).toBe(false);
+      await scene.join(parent);
+      await callRow(db.sql, 'complete', { ...(await scene.claim()), result: 7 });
+      const last = await scene.claim();
+      expect(await scene.wakes()).toBe(false);
       await end(last);
-      expect(await wakeParents(db.sql)).toEqual([lab.queue]);
-      expect(outcomes(await lab.join(await lab.claim()))).toMatchObject([
+      expect(await wakeParents(db.sql)).toEqual([scene.queue]);
+      expect(outcomes(await scene.join(await scene.claim()))).toMatchObject([
         { state: 'succeeded', result: 7 },
         { id: last.job_id },
       ]);
@@ -113,167 +114,167 @@ describe('leasehold.end_links, leasehold.join_state and leasehold.wake_parents',
   );
 
   test('on_dead_child: fail ends the join at once, and a retry of the parent joins again', async () => {
-    const [parent, first] = await lab.family();
-    await lab.join(parent, 'fail');
-    await lab.kill(first);
-    await lab.wakes();
-    const resumed = await lab.claim();
-    const answer = await lab.join(resumed, 'fail');
+    const [parent, first] = await scene.family();
+    await scene.join(parent, 'fail');
+    await scene.kill(first);
+    await scene.wakes();
+    const resumed = await scene.claim();
+    const answer = await scene.join(resumed, 'fail');
     expect(answer.state).toBe('failed');
     expect(outcomes(answer)).toMatchObject([
       { id: first.job_id, state: 'dead', error: { code: 'broken' } },
     ]);
-    await lab.kill(resumed);
-    await lab.retry(first);
-    await lab.claim();
-    await lab.retry(parent);
-    expect((await lab.join(await lab.claim(), 'fail')).outcome).toBe('suspended');
+    await scene.kill(resumed);
+    await scene.retry(first);
+    await scene.claim();
+    await scene.retry(parent);
+    expect((await scene.join(await scene.claim(), 'fail')).outcome).toBe('suspended');
   });
 
   test('on_dead_child: wait lasts until a person has decided on the dead child', async () => {
-    const [parent, first, second] = await lab.family();
-    await lab.join(parent, 'wait');
-    await lab.kill(first);
+    const [parent, first, second] = await scene.family();
+    await scene.join(parent, 'wait');
+    await scene.kill(first);
     await callRow(db.sql, 'complete', second);
-    expect(await lab.wakes()).toBe(false);
+    expect(await scene.wakes()).toBe(false);
     await callSql(db.sql, 'cancel_dead', { job_ids: [first.job_id], reason: 'r', actor: 'tom' });
-    expect(await lab.wakes()).toBe(true);
+    expect(await scene.wakes()).toBe(true);
   });
 
   test('a child that is retried before the join is decided is open again', async () => {
-    const [parent, first, second] = await lab.family();
-    await lab.kill(first);
+    const [parent, first, second] = await scene.family();
+    await scene.kill(first);
     await callRow(db.sql, 'complete', second);
-    await lab.retry(first);
-    expect((await lab.join(parent)).outcome).toBe('suspended');
-    await callRow(db.sql, 'complete', await lab.claim());
-    expect(await lab.wakes()).toBe(true);
+    await scene.retry(first);
+    expect((await scene.join(parent)).outcome).toBe('suspended');
+    await callRow(db.sql, 'complete', await scene.claim());
+    expect(await scene.wakes()).toBe(true);
   });
 });
 
 describe('leasehold.link_children and leasehold.failed_child', () => {
-  type Job = Awaited<ReturnType<typeof lab.claim>>;
+  type Job = Awaited<ReturnType<typeof scene.claim>>;
   const complete = (job: Job, sql = db.sql) => callRow(sql, 'complete', { ...job, result: 7 });
   const joinAgain = async () => {
-    expect(await lab.wakes()).toBe(true);
-    return outcomes(await lab.join(await lab.claim()));
+    expect(await scene.wakes()).toBe(true);
+    return outcomes(await scene.join(await scene.claim()));
   };
 
   test('several parents wait for one duplicate', async () => {
-    const other = await lab.start({ type: 'child', dedup_key: 'k' });
-    for (const parent of [await lab.start(), await lab.start()]) {
-      await lab.spawn(parent, [{ dedup_key: 'k' }]);
-      expect((await lab.join(parent)).outcome).toBe('suspended');
+    const other = await scene.start({ type: 'child', dedup_key: 'k' });
+    for (const parent of [await scene.start(), await scene.start()]) {
+      await scene.spawn(parent, [{ dedup_key: 'k' }]);
+      expect((await scene.join(parent)).outcome).toBe('suspended');
     }
     await callSql(db.sql, 'complete_batch', { ...other, reports: [{ ...other, result: 7 }] });
     const joined = [{ id: other.job_id, state: 'succeeded', result: 7 }];
     expect([await joinAgain(), await joinAgain()]).toMatchObject([joined, joined]);
-    expect(await lab.value(`leasehold.get_job($1) -> 'parent_id'`, other.job_id)).toBeNull();
+    expect(await scene.value(`leasehold.get_job($1) -> 'parent_id'`, other.job_id)).toBeNull();
   });
 
   test.each([
     ['succeeded', (job: Job) => complete(job), { result: 7 }],
-    ['dead', (job: Job) => lab.kill(job), { error: { code: 'broken' } }],
+    ['dead', (job: Job) => scene.kill(job), { error: { code: 'broken' } }],
   ])('a join gets the outcome of a duplicate that is %s already', async (state, end, more) => {
     const key = { type: 'child', unique_key: 'k' };
-    await end(await lab.start(key));
-    const parent = await lab.start();
-    await lab.spawn(parent, [key]);
-    expect(outcomes(await lab.join(parent))).toMatchObject([{ state, ...more }]);
+    await end(await scene.start(key));
+    const parent = await scene.start();
+    await scene.spawn(parent, [key]);
+    expect(outcomes(await scene.join(parent))).toMatchObject([{ state, ...more }]);
   });
 
   test.each(['spawn', 'end'])(
     'a duplicate ends during the spawn, and the %s commits last',
     async (last) => {
       const key = { type: 'child', unique_key: 'k' };
-      const [other, parent] = [await lab.start(key), await lab.start()];
+      const [other, parent] = [await scene.start(key), await scene.start()];
       const end = (sql: Sql) => complete(other, sql);
       const spawn = async (sql: Sql) => {
-        await lab.spawn(parent, [key], sql);
-        expect((await lab.join(parent, 'continue', sql)).outcome).toBe('suspended');
+        await scene.spawn(parent, [key], sql);
+        expect((await scene.join(parent, 'continue', sql)).outcome).toBe('suspended');
       };
-      await (last === 'end' ? lab.overlap(end, spawn, () => lab.wakes()) : lab.overlap(spawn, end));
+      await (last === 'end' ? scene.overlap(end, spawn, () => scene.wakes()) : scene.overlap(spawn, end));
       expect(await joinAgain()).toMatchObject([{ state: 'succeeded', result: 7 }]);
     },
   );
 
   test.each(['an own child', 'a duplicate'])('a join follows %s that is replaced', async (kind) => {
-    const parent = await lab.start();
-    const child = { queue: lab.queue, type: 'child', dedup_key: 'k' };
+    const parent = await scene.start();
+    const child = { queue: scene.queue, type: 'child', dedup_key: 'k' };
     if (kind === 'a duplicate') await addJob(db.sql, child);
-    const [id] = outcomes(await lab.spawn(parent, [child])) as string[];
-    await lab.join(parent);
+    const [id] = outcomes(await scene.spawn(parent, [child])) as string[];
+    await scene.join(parent);
     await addJob(db.sql, { ...child, on_duplicate: 'replace' });
     await addJob(db.sql, { ...child, on_duplicate: 'replace' });
-    await lab.wakes();
-    await complete(await lab.claim());
+    await scene.wakes();
+    await complete(await scene.claim());
     expect(await joinAgain()).toMatchObject([{ id, state: 'succeeded', result: 7 }]);
   });
 
   test('a join fails for a duplicate that is the job itself, or its replacement', async () => {
     for (const dedup_key of ['kept', 'replaced']) {
-      const job = await lab.start({ type: 'child', dedup_key });
+      const job = await scene.start({ type: 'child', dedup_key });
       if (dedup_key === 'replaced')
         await addJob(db.sql, {
-          queue: lab.queue,
+          queue: scene.queue,
           type: 'child',
           dedup_key,
           on_duplicate: 'replace',
         });
-      await lab.spawn(job, [{ dedup_key }]);
-      expect((await lab.join(job)).state).toBe('failed');
+      await scene.spawn(job, [{ dedup_key }]);
+      expect((await scene.join(job)).state).toBe('failed');
     }
   });
 
   test('a join fails for a duplicate that is an ancestor, whose own join goes on', async () => {
-    const root = await lab.start({ type: 'child', dedup_key: 'k' });
-    await lab.spawn(root, [{}]);
-    await lab.spawn(await lab.claim(), [{}]);
-    const grandchild = await lab.claim();
-    await lab.spawn(grandchild, [{ delay_ms: 60_000 }, { dedup_key: 'k' }]);
-    const joined = await lab.join(grandchild);
+    const root = await scene.start({ type: 'child', dedup_key: 'k' });
+    await scene.spawn(root, [{}]);
+    await scene.spawn(await scene.claim(), [{}]);
+    const grandchild = await scene.claim();
+    await scene.spawn(grandchild, [{ delay_ms: 60_000 }, { dedup_key: 'k' }]);
+    const joined = await scene.join(grandchild);
     expect([joined.state, outcomes(joined)]).toMatchObject(['failed', [{ id: root.job_id }]]);
-    expect((await lab.join(root)).outcome).toBe('suspended');
+    expect((await scene.join(root)).outcome).toBe('suspended');
   });
 
   test('two jobs that spawn each other at the same time neither deadlock nor hang', async () => {
     const [a, b] = [
-      await lab.start({ type: 'child', dedup_key: 'a' }),
-      await lab.start({ type: 'child', dedup_key: 'b' }),
+      await scene.start({ type: 'child', dedup_key: 'a' }),
+      await scene.start({ type: 'child', dedup_key: 'b' }),
     ];
-    await lab.overlap(
-      (sql) => lab.spawn(a, [{ dedup_key: 'b' }], sql),
-      (sql) => lab.spawn(b, [{ dedup_key: 'a' }], sql),
+    await scene.overlap(
+      (sql) => scene.spawn(a, [{ dedup_key: 'b' }], sql),
+      (sql) => scene.spawn(b, [{ dedup_key: 'a' }], sql),
     );
-    expect((await lab.join(a)).state).toBe('failed');
+    expect((await scene.join(a)).state).toBe('failed');
   });
 });
 
 test('retention keeps the result of a child for its parent, and deletes all records with the parent', async () => {
-  const [parent, first, second] = await lab.family();
-  const remove = (jobId: string) => lab.value('leasehold.remove_jobs(array[$1::uuid])', jobId);
+  const [parent, first, second] = await scene.family();
+  const remove = (jobId: string) => scene.value('leasehold.remove_jobs(array[$1::uuid])', jobId);
   for (const child of [first, second]) {
     await callRow(db.sql, 'complete', { ...child, result: 7 });
     expect(await remove(child.job_id)).toBe(1);
   }
-  expect(outcomes(await lab.join(parent))).toMatchObject([{ result: 7 }, { result: 7 }]);
-  await lab.signal(parent);
+  expect(outcomes(await scene.join(parent))).toMatchObject([{ result: 7 }, { result: 7 }]);
+  await scene.signal(parent);
   await callRow(db.sql, 'complete', parent);
   await remove(parent.job_id);
-  await lab.wakes();
+  await scene.wakes();
   const isLeft = `$1 in (select job_id from leasehold.steps union select job_id from leasehold.signals
     union select parent_id from leasehold.children union select parent_id from leasehold.parents_to_wake)`;
-  expect(await lab.value(isLeft, parent.job_id)).toBe(false);
+  expect(await scene.value(isLeft, parent.job_id)).toBe(false);
 });
 
 test('a grandchild cannot have the ordering key of a grandparent that may wait for it', async () => {
-  await lab.spawn(await lab.start({ ordering_key: 'a' }), [{ ordering_key: 'b' }]);
-  const child = await lab.claim();
-  await expect(lab.spawn(child, [{}, { ordering_key: 'a' }])).rejects.toThrow(
+  await scene.spawn(await scene.start({ ordering_key: 'a' }), [{ ordering_key: 'b' }]);
+  const child = await scene.claim();
+  await expect(scene.spawn(child, [{}, { ordering_key: 'a' }])).rejects.toThrow(
     /jobs\[1\].ordering_key: .* could never start; use another key/,
   );
-  await lab.spawn(child, [{}, { queue: 'other', ordering_key: 'a' }]);
+  await scene.spawn(child, [{}, { queue: 'other', ordering_key: 'a' }]);
   // Once the job between them has ended, nothing waits for the later generations.
   await callRow(db.sql, 'complete', child);
-  expect((await lab.spawn(await lab.claim(), [{ ordering_key: 'a' }])).outcome).toBe('saved');
+  expect((await scene.spawn(await scene.claim(), [{ ordering_key: 'a' }])).outcome).toBe('saved');
 });

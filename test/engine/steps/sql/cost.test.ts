@@ -6,10 +6,11 @@ import type { Job } from '../../../../shared/jobs/schemas.ts';
 import type { Sql } from '../../../../shared/lib/ports.ts';
 import { addJob, claimJob } from '../../../support/sql/lease-core.ts';
 import { callStep } from '../../../support/sql/step-calls.ts';
-import { createStepLab } from '../../../support/sql/step-lab.ts';
+import { withQueue } from '../../../support/sql/with-queue.ts';
+import { useDatabase } from '../../../support/fixture.ts';
 
-const lab = await createStepLab();
-const { db } = lab;
+const db = await useDatabase();
+const scene = withQueue(db);
 
 const TABLES = [
   'steps',
@@ -22,9 +23,9 @@ const TABLES = [
 ];
 
 test('a plain job touches none of the tables of steps', async () => {
-  const { queue } = lab;
-  await lab.configure({ backoff_initial_ms: 0 });
-  const locked = await lab.inTransaction(async (sql) => {
+  const { queue } = scene;
+  await scene.configure({ backoff_initial_ms: 0 });
+  const locked = await scene.inTransaction(async (sql) => {
     const take = () => claimJob(sql, queue);
     for (let i = 0; i < 4; i += 1) await addJob(sql, { queue });
     const job = await take();
@@ -35,7 +36,7 @@ test('a plain job touches none of the tables of steps', async () => {
       error: { code: 'busy', message: 'M.' },
       class: 'transient',
     });
-    await lab.kill(await take(), sql);
+    await scene.kill(await take(), sql);
     await callRow(sql, 'complete', await take());
     await callSql(sql, 'complete_batch', { owner: job.owner, reports: [await take()] });
     await callValue(sql, 'cancel', { job_id: await addJob(sql, { queue }), actor: 'tom' });
@@ -51,7 +52,7 @@ test('a plain job touches none of the tables of steps', async () => {
 
 test('no call reads the steps, signals or children of other jobs, even with plans from a small database', async () => {
   await db.pool.query('vacuum analyze');
-  const rowsRead = await lab.inTransaction(async (sql) => {
+  const rowsRead = await scene.inTransaction(async (sql) => {
     // From the sixth call on, Postgres may keep a plan.
     for (let i = 0; i < 7; i += 1) await useEverything(sql);
     for (const rows of [
@@ -70,9 +71,9 @@ test('no call reads the steps, signals or children of other jobs, even with plan
 });
 
 test('steps without an undo touch none of the tables of sagas', async () => {
-  const locked = await lab.inTransaction(async (sql) => {
-    await addJob(sql, { queue: lab.queue });
-    const job = await claimJob(sql, lab.queue);
+  const locked = await scene.inTransaction(async (sql) => {
+    await addJob(sql, { queue: scene.queue });
+    const job = await claimJob(sql, scene.queue);
     await callStep(sql, job, 'save_step', 'a', 'done', '1');
     await callRow(sql, 'complete', job);
     return await sql.query(
@@ -86,13 +87,13 @@ test('steps without an undo touch none of the tables of sagas', async () => {
 
 test('a saga reads no undos or rollbacks of others, even with plans from a small database', async () => {
   await db.pool.query('vacuum analyze');
-  const rowsRead = await lab.inTransaction(async (sql) => {
+  const rowsRead = await scene.inTransaction(async (sql) => {
     for (let i = 0; i < 7; i += 1) await useSaga(sql);
     for (const rows of [
       `undos (owner_id, seq, via, job_id, step, idempotency_key, is_pivot, state, effect, settle_ms, owed_at, undo_job_id)
        select gen_random_uuid(), 1, 'a', gen_random_uuid(), 'a', 'k', n % 2 = 0, (array['open', 'held', 'owed'])[1 + n % 3], 'done', 0, now(),
          case when n % 5 < 3 then gen_random_uuid() end`,
-      `rollbacks select gen_random_uuid(), null, '${lab.queue}', n`,
+      `rollbacks select gen_random_uuid(), null, '${scene.queue}', n`,
     ])
       await sql.query(`insert into leasehold.${rows} from generate_series(1, 10000) n`, []);
     const before = await countRowsRead(sql, ['undos', 'rollbacks']);
@@ -106,7 +107,7 @@ test('a saga reads no undos or rollbacks of others, even with plans from a small
 
 /** Two sagas of one ordering key pass a pivot and a step. The first dies and is undone, and the second succeeds. */
 async function useSaga(sql: Sql): Promise<void> {
-  const { queue } = lab;
+  const { queue } = scene;
   const settle = async () => {
     await sql.query('select leasehold.wake_parents()', []);
     await sql.query('set constraints all immediate', []);
@@ -125,7 +126,7 @@ async function useSaga(sql: Sql): Promise<void> {
     await callSql(sql, 'load_steps', job);
     await callValue(sql, 'get_job', job);
     if (dies) {
-      await lab.kill(job, sql);
+      await scene.kill(job, sql);
       await callSql(sql, 'cancel_dead', { job_ids: [job.job_id], reason: 'r', actor: 'tom' });
       await settle();
     }
@@ -139,7 +140,7 @@ test('events read only their own topic, even with plans from a small database', 
   await db.pool.query('vacuum analyze');
   const tables = [...TABLES, 'job_tags', 'job_state', 'jobs'];
   const events = 100;
-  const rowsRead = await lab.inTransaction(async (sql) => {
+  const rowsRead = await scene.inTransaction(async (sql) => {
     for (let i = 0; i < 7; i += 1) await useEvents(sql, `paid=${i}`, 1);
     for (const statement of [
       `insert into leasehold.keyed_events (id, topic, actor, is_new, at) select gen_random_uuid(), 'other=' || n, 'ada', false, now() + interval '1 hour'`,
@@ -159,7 +160,7 @@ test('events read only their own topic, even with plans from a small database', 
 
 /** A job that an event has started waits, and this many events wake it. They cancel another job. */
 async function useEvents(sql: Sql, topic: string, count: number): Promise<void> {
-  const { queue } = lab;
+  const { queue } = scene;
   await addJob(sql, { queue, origin: { event: { type: 't', id: crypto.randomUUID() } } });
   await addJob(sql, { queue: 'other', cancel_on: [topic] });
   const wait = async () =>
@@ -175,26 +176,26 @@ async function useEvents(sql: Sql, topic: string, count: number): Promise<void> 
 }
 
 async function useEverything(sql: Sql): Promise<void> {
-  const { queue } = lab;
+  const { queue } = scene;
   const take = () => claimJob(sql, queue);
   await addJob(sql, { queue });
   const job = await take();
   await sql.query('select from leasehold.load_steps($1, $2, 1)', [job.job_id, job.owner]);
-  await lab.signal(job, { sql });
-  await lab.waitFor(job, { name: 'copy/0/reply', sql });
+  await scene.signal(job, { sql });
+  await scene.waitFor(job, { name: 'copy/0/reply', sql });
   await callStep(sql, job, 'next_iteration', 'copy', 1, null);
-  await lab.spawn(job, [{}, {}], sql);
-  await lab.join(job, 'continue', sql);
+  await scene.spawn(job, [{}, {}], sql);
+  await scene.join(job, 'continue', sql);
   await callRow(sql, 'complete', await take());
   const child = await take();
-  await lab.kill(child, sql);
+  await scene.kill(child, sql);
   await callSql(sql, 'cancel_dead', { job_ids: [child.job_id], reason: 'r', actor: 'tom' });
   await sql.query('select leasehold.wake_parents()', []);
   await callValue<'get_job', Job | null>(sql, 'get_job', { job_id: job.job_id });
   await callSql(sql, 'list_children', { job_id: job.job_id, step: 'parts' });
-  await lab.kill(await take(), sql);
-  await lab.retry(job, 'parts', sql);
-  await lab.ask(await take(), sql);
+  await scene.kill(await take(), sql);
+  await scene.retry(job, 'parts', sql);
+  await scene.ask(await take(), sql);
   await callValue(sql, 'cancel', { job_id: job.job_id, actor: 'tom' });
 }
 

@@ -2,15 +2,16 @@ import { describe, expect, test } from 'vitest';
 
 import { callRow, callValue } from '../../../../shared/database/call-sql.ts';
 import { expireLease } from '../../../support/sql/lease-core.ts';
-import { createStepLab } from '../../../support/sql/step-lab.ts';
+import { withQueue } from '../../../support/sql/with-queue.ts';
+import { useDatabase } from '../../../support/fixture.ts';
 
-const lab = await createStepLab();
-const { db } = lab;
+const db = await useDatabase();
+const scene = withQueue(db);
 
 async function askAndClaim({ forever = false } = {}) {
-  const parent = await lab.start({ dedup_key: 'k' });
-  await lab.ask(parent, db.sql, { forever });
-  return { parent, question: await lab.claimAsPerson() };
+  const parent = await scene.start({ dedup_key: 'k' });
+  await scene.ask(parent, db.sql, { forever });
+  return { parent, question: await scene.claimAsPerson() };
 }
 
 describe('a question', () => {
@@ -19,12 +20,12 @@ describe('a question', () => {
     await expect(callRow(db.sql, 'send_back', { ...question, note: 'You.' })).rejects.toThrow(
       /a question cannot go to a worker/,
     );
-    expect((await lab.kill(question)).outcome).toBe('lease_lost');
+    expect((await scene.kill(question)).outcome).toBe('lease_lost');
     await expireLease(db.pool, question.job_id);
-    await expect(lab.claim()).rejects.toThrow(/nothing was due/);
-    await callRow(db.sql, 'release', await lab.claimAsPerson());
-    expect(await lab.retry(question)).toEqual([{ outcome: 'not_dead' }]);
-    expect(await lab.wakes()).toBe(false);
+    await expect(scene.claim()).rejects.toThrow(/nothing was due/);
+    await callRow(db.sql, 'release', await scene.claimAsPerson());
+    expect(await scene.retry(question)).toEqual([{ outcome: 'not_dead' }]);
+    expect(await scene.wakes()).toBe(false);
   });
 
   test('an answer must be one of the choices, and then reaches the job', async () => {
@@ -35,46 +36,46 @@ describe('a question', () => {
       );
     }
     await callRow(db.sql, 'complete_as_person', { ...question, result: 'yes' });
-    await lab.wakes();
-    const { result } = await lab.ask(await lab.claim());
+    await scene.wakes();
+    const { result } = await scene.ask(await scene.claim());
     expect(JSON.parse(result ?? '')).toEqual({ state: 'succeeded', answer: 'yes', by: 'maria' });
   });
 
   test('after its timeout, the job waits for the person who has the question', async () => {
     const { parent, question } = await askAndClaim();
-    expect((await lab.ask(await lab.resumeAfterTimeout(parent))).outcome).toBe('suspended');
+    expect((await scene.ask(await scene.resumeAfterTimeout(parent))).outcome).toBe('suspended');
     await callRow(db.sql, 'complete_as_person', { ...question, result: 'yes' });
-    await lab.wakes();
-    expect((await lab.ask(await lab.claim())).result).toContain('yes');
+    await scene.wakes();
+    expect((await scene.ask(await scene.claim())).result).toContain('yes');
   });
 
   test('after its timeout, nobody can take the question, although the job has not resumed yet', async () => {
-    const parent = await lab.start();
-    await lab.ask(parent);
-    await lab.resumeAfterTimeout(parent);
-    await expect(lab.claimAsPerson()).rejects.toThrow('no job needs a person');
+    const parent = await scene.start();
+    await scene.ask(parent);
+    await scene.resumeAfterTimeout(parent);
+    await expect(scene.claimAsPerson()).rejects.toThrow('no job needs a person');
   });
 
   test('after its timeout, the job stops waiting when the person releases the question', async () => {
     const { parent, question } = await askAndClaim();
-    await lab.ask(await lab.resumeAfterTimeout(parent));
+    await scene.ask(await scene.resumeAfterTimeout(parent));
     await callRow(db.sql, 'release', question);
-    expect(await lab.wakes()).toBe(true);
-    expect(await lab.ask(await lab.claim())).toMatchObject({ state: 'done', result: null });
+    expect(await scene.wakes()).toBe(true);
+    expect(await scene.ask(await scene.claim())).toMatchObject({ state: 'done', result: null });
   });
 });
 
 describe('leasehold.withdraw_question and leasehold.drop_children', () => {
-  const ENDS: Record<string, (parent: Awaited<ReturnType<typeof lab.claim>>) => Promise<unknown>> =
+  const ENDS: Record<string, (parent: Awaited<ReturnType<typeof scene.claim>>) => Promise<unknown>> =
     {
       'is cancelled': (parent) =>
         callValue(db.sql, 'cancel', { job_id: parent.job_id, actor: 'tom' }),
-      'stops waiting': async (parent) => await lab.ask(await lab.resumeAfterTimeout(parent)),
+      'stops waiting': async (parent) => await scene.ask(await scene.resumeAfterTimeout(parent)),
       'succeeds without asking again': async (parent) =>
-        await callRow(db.sql, 'complete', await lab.resumeAfterTimeout(parent)),
+        await callRow(db.sql, 'complete', await scene.resumeAfterTimeout(parent)),
       'is retried from the question': async (parent) => {
-        await lab.kill(await lab.resumeAfterTimeout(parent));
-        await lab.retry(parent, 'approve');
+        await scene.kill(await scene.resumeAfterTimeout(parent));
+        await scene.retry(parent, 'approve');
       },
     };
 
@@ -82,7 +83,7 @@ describe('leasehold.withdraw_question and leasehold.drop_children', () => {
     const { parent, question } = await askAndClaim();
     await callRow(db.sql, 'release', question);
     await end(parent);
-    expect(await lab.stateOf(question)).toBe('cancelled');
+    expect(await scene.stateOf(question)).toBe('cancelled');
   });
 
   test('the person who has a withdrawn question learns of it', async () => {

@@ -5,78 +5,79 @@ import type { Job } from '../../../../shared/jobs/schemas.ts';
 import { advanceClock } from '../../../support/clock.ts';
 import { eventTypes, expireLease } from '../../../support/sql/lease-core.ts';
 import { callStep, pause } from '../../../support/sql/step-calls.ts';
-import { createStepLab } from '../../../support/sql/step-lab.ts';
+import { withQueue } from '../../../support/sql/with-queue.ts';
+import { useDatabase } from '../../../support/fixture.ts';
 
-const lab = await createStepLab();
-const { db } = lab;
+const db = await useDatabase();
+const scene = withQueue(db);
 
 describe('leasehold.save_step, with leasehold.enter_step, leasehold.write_step and leasehold.to_step_result', () => {
   test.each(['done', 'failed'])(
     'a step that is %s keeps its bytes in every attempt',
     async (state) => {
       const result = '{"b": 1.0,  "a": "\\u0000", "n": 12345678901234567890}';
-      const first = await lab.start();
-      expect(await lab.save(first, 'a', state, result)).toEqual({
+      const first = await scene.start();
+      expect(await scene.save(first, 'a', state, result)).toEqual({
         outcome: 'saved',
         state,
         result: null,
       });
       await expireLease(db.pool, first.job_id);
-      const second = await lab.claim();
+      const second = await scene.claim();
       for (const other of ['done', 'failed', 'retrying', 'begun']) {
-        expect(await lab.save(second, 'a', other)).toEqual({ outcome: 'exists', state, result });
+        expect(await scene.save(second, 'a', other)).toEqual({ outcome: 'exists', state, result });
       }
       const loaded = await callSql(db.sql, 'load_steps', second);
       expect(loaded).toMatchObject([{ result }]);
-      expect((await lab.waitFor(second, { name: 'a' })).outcome).toBe('step_changed');
+      expect((await scene.waitFor(second, { name: 'a' })).outcome).toBe('step_changed');
     },
   );
 
   test.each(['has expired', 'was taken over', 'is from before a sleep'])(
     'S1.4 a lease that %s records nothing and starts no child',
     async (how) => {
-      const old = await lab.start();
+      const old = await scene.start();
       if (how === 'is from before a sleep') {
         await callStep(db.sql, old, 'wait', 'nap', 'sleep', 60_000);
-        await lab.resumeAfterTimeout(old);
+        await scene.resumeAfterTimeout(old);
       } else {
         await expireLease(db.pool, old.job_id);
-        if (how === 'was taken over') await lab.claim();
+        if (how === 'was taken over') await scene.claim();
       }
-      const before = await lab.snapshot(old);
-      expect((await lab.save(old, 'a')).outcome).toBe('lease_lost');
-      expect((await lab.spawn(old, [{}])).outcome).toBe('lease_lost');
+      const before = await scene.snapshot(old);
+      expect((await scene.save(old, 'a')).outcome).toBe('lease_lost');
+      expect((await scene.spawn(old, [{}])).outcome).toBe('lease_lost');
       expect((await callStep(db.sql, old, 'next_iteration', 'copy', 1, '1')).outcome).toBe(
         'lease_lost',
       );
-      await lab.ask(old);
+      await scene.ask(old);
       await pause(db.sql, old);
-      expect(await lab.snapshot(old)).toEqual(before);
+      expect(await scene.snapshot(old)).toEqual(before);
     },
   );
 
   test('calls that come again or late change nothing', async () => {
-    const job = await lab.start();
+    const job = await scene.start();
     const calls = [
-      () => lab.save(job, 'a', 'begun'),
+      () => scene.save(job, 'a', 'begun'),
       () => callStep(db.sql, job, 'save_step', 'a', 'retrying', null, 1),
-      () => lab.save(job, 'a', 'begun', '{}', 1),
-      () => lab.save(job, 'a'),
-      () => lab.save(job, 'copy/0/inner/0/read'),
+      () => scene.save(job, 'a', 'begun', '{}', 1),
+      () => scene.save(job, 'a'),
+      () => scene.save(job, 'copy/0/inner/0/read'),
       () => callStep(db.sql, job, 'next_iteration', 'copy/0/inner', 1, null),
       () => callStep(db.sql, job, 'wait', 'copy/0/nap', 'sleep', 0),
       () => callStep(db.sql, job, 'next_iteration', 'copy', 1, '500'),
       () => callStep(db.sql, job, 'next_iteration', 'copy', 2, '1000'),
-      () => lab.spawn(job, [{}]),
-      () => lab.ask(job),
+      () => scene.spawn(job, [{}]),
+      () => scene.ask(job),
     ];
     for (const [index, call] of calls.entries()) {
       await call();
-      const before = await lab.snapshot(job);
+      const before = await scene.snapshot(job);
       for (const late of calls.slice(0, index + 1)) await late();
-      expect(await lab.snapshot(job)).toEqual(before);
+      expect(await scene.snapshot(job)).toEqual(before);
     }
-    expect(await lab.steps(job)).toEqual(['a done', 'copy open', 'parts done', 'approve open']);
+    expect(await scene.steps(job)).toEqual(['a done', 'copy open', 'parts done', 'approve open']);
   });
 
   test.each([
@@ -86,11 +87,11 @@ describe('leasehold.save_step, with leasehold.enter_step, leasehold.write_step a
   ])(
     'only progress gives back the attempts and leasehold.retry_for: after %s, the job is %s',
     async (state, outcome) => {
-      const { job_id: jobId } = await lab.start({ max_attempts: 2, retry_for_seconds: 40 });
+      const { job_id: jobId } = await scene.start({ max_attempts: 2, retry_for_seconds: 40 });
       await expireLease(db.pool, jobId);
-      const last = await lab.claim();
+      const last = await scene.claim();
       await advanceClock(db.pool, '11 s');
-      await lab.save(last, 'a', state);
+      await scene.save(last, 'a', state);
       const error = { code: 'busy', message: 'M.' };
       expect(await callRow(db.sql, 'fail', { ...last, error, class: 'transient' })).toMatchObject({
         outcome,
@@ -99,32 +100,32 @@ describe('leasehold.save_step, with leasehold.enter_step, leasehold.write_step a
   );
 
   test('a job has at most 1,000 steps, and leasehold.next_iteration makes room again', async () => {
-    const job = await lab.start();
+    const job = await scene.start();
     await db.pool.query(
       `select leasehold.save_step($1, $2, 1, 'copy/0/' || i, 'done') from generate_series(1, 999) i`,
       [job.job_id, job.owner],
     );
-    expect((await lab.save(job, 'copy/0/last', 'begun')).outcome).toBe('saved');
-    expect((await lab.save(job, 'more')).outcome).toBe('too_many_steps');
-    expect((await lab.save(job, 'copy/0/last')).outcome).toBe('saved');
+    expect((await scene.save(job, 'copy/0/last', 'begun')).outcome).toBe('saved');
+    expect((await scene.save(job, 'more')).outcome).toBe('too_many_steps');
+    expect((await scene.save(job, 'copy/0/last')).outcome).toBe('saved');
     await callStep(db.sql, job, 'next_iteration', 'copy', 1, '1');
-    expect((await lab.save(job, 'more')).outcome).toBe('saved');
+    expect((await scene.save(job, 'more')).outcome).toBe('saved');
   });
 
   test('a result has at most 4 MiB, all results 32 MiB, and a name 500 characters', async () => {
-    const job = await lab.start();
+    const job = await scene.start();
     const large = JSON.stringify('x'.repeat(2 ** 22 - 2));
-    await expect(lab.save(job, 'a', 'done', `${large} `)).rejects.toThrow(/result: give at most/);
+    await expect(scene.save(job, 'a', 'done', `${large} `)).rejects.toThrow(/result: give at most/);
     for (const name of '12345678')
-      expect((await lab.save(job, name, 'done', large)).outcome).toBe('saved');
-    expect((await lab.save(job, 'e')).outcome).toBe('too_many_steps');
+      expect((await scene.save(job, name, 'done', large)).outcome).toBe('saved');
+    expect((await scene.save(job, 'e')).outcome).toBe('too_many_steps');
     for (const name of ['', 'k'.repeat(501), 'a\u0001'])
-      await expect(lab.save(job, name)).rejects.toThrow(/name: give/);
+      await expect(scene.save(job, name)).rejects.toThrow(/name: give/);
   });
 });
 
 test('leasehold.get_job does not read the results that it leaves out', async () => {
-  const { job_id, owner, fencing_token } = await lab.start();
+  const { job_id, owner, fencing_token } = await scene.start();
   await db.pool.query(
     `select leasehold.save_step($1, $2, $3, n::text, 'done', (select to_json(string_agg(md5(i::text), ''))::text from generate_series(1, 31000) i))
      from generate_series(1, 32) n`,
@@ -148,7 +149,7 @@ describe('a step with a check, as leasehold.get_job shows it', () => {
   ])(
     'S1.12 it is uncertain after a crash, until a person decides (happened: %s)',
     async (happened, state) => {
-      const job = await lab.start();
+      const job = await scene.start();
       const steps = async () =>
         (await callValue<'get_job', Job | null>(db.sql, 'get_job', { job_id: job.job_id }))?.steps;
       const decision = {
@@ -158,7 +159,7 @@ describe('a step with a check, as leasehold.get_job shows it', () => {
         result: JSON.stringify('seen'),
         actor: 'maria',
       };
-      await lab.save(job, 'charge', 'begun');
+      await scene.save(job, 'charge', 'begun');
       expect(await steps()).toMatchObject([{ state: 'running' }]);
       expect(await callValue(db.sql, 'resolve_step', decision)).toBe('running');
       await expireLease(db.pool, job.job_id);
@@ -196,32 +197,32 @@ describe('the steps of a job that a person retries', () => {
   ])(
     'a retry from the step %s keeps the errors of %j, and each step that may have happened',
     async (from, names, left) => {
-      const job = await lab.start();
-      await lab.save(job, 'a');
-      await lab.save(job, 'caught', 'failed');
-      await lab.save(job, 'b');
-      await lab.save(job, 'charge', 'begun');
-      await lab.save(job, 'charge', 'failed');
-      await lab.spawn(job, [{}]);
+      const job = await scene.start();
+      await scene.save(job, 'a');
+      await scene.save(job, 'caught', 'failed');
+      await scene.save(job, 'b');
+      await scene.save(job, 'charge', 'begun');
+      await scene.save(job, 'charge', 'failed');
+      await scene.spawn(job, [{}]);
       await callRow(db.sql, 'keep_errors', { ...job, names });
       await callRow(db.sql, 'fail', { ...job, error: {}, class: 'permanent' });
-      await expect(lab.retry(job, 'typo')).rejects.toThrow(/from_step: the job has no step/);
-      await lab.retry(job, from);
-      expect(await lab.steps(job)).toEqual(left);
+      await expect(scene.retry(job, 'typo')).rejects.toThrow(/from_step: the job has no step/);
+      await scene.retry(job, from);
+      expect(await scene.steps(job)).toEqual(left);
       expect(
-        await lab.value('select state from leasehold.children where parent_id = $1', job.job_id),
+        await scene.value('select state from leasehold.children where parent_id = $1', job.job_id),
       ).toBe(from === null ? 'open' : 'detached');
     },
   );
 
   test('a person can send a job back from a step, but cannot record one', async () => {
-    await lab.configure({ on_exhausted: 'escalate' });
-    const job = await lab.start();
-    for (const name of 'abc') await lab.save(job, name);
-    await lab.kill(job);
-    const lease = await lab.claimAsPerson();
-    expect((await lab.save(lease, 'd')).outcome).toBe('lease_lost');
+    await scene.configure({ on_exhausted: 'escalate' });
+    const job = await scene.start();
+    for (const name of 'abc') await scene.save(job, name);
+    await scene.kill(job);
+    const lease = await scene.claimAsPerson();
+    expect((await scene.save(lease, 'd')).outcome).toBe('lease_lost');
     await callRow(db.sql, 'send_back', { ...lease, note: 'Again.', from_step: 'b' });
-    expect(await lab.steps(job)).toEqual(['a done']);
+    expect(await scene.steps(job)).toEqual(['a done']);
   });
 });

@@ -7,10 +7,11 @@ import type { Sql } from '../../../../shared/lib/ports.ts';
 import { advanceClock, readClock } from '../../../support/clock.ts';
 import { addJob, expireLease } from '../../../support/sql/lease-core.ts';
 import type { Lease } from '../../../support/sql/lease-core.ts';
-import { createStepLab } from '../../../support/sql/step-lab.ts';
+import { withQueue } from '../../../support/sql/with-queue.ts';
+import { useDatabase } from '../../../support/fixture.ts';
 
-const lab = await createStepLab();
-const { db } = lab;
+const db = await useDatabase();
+const scene = withQueue(db);
 
 type Step = Args<'save_step'>;
 
@@ -37,9 +38,9 @@ const CASES: Record<string, { before?: (job: Lease) => Promise<unknown>; step?: 
     step: { result: '{"b": 1.0, "a": "\\u0000"}', result_types: '{}', took_ms: 700, failures: 2 },
   },
   'earlier steps': { before: (job) => fill(job, 3, 1) },
-  'a repeat': { before: (job) => lab.save(job, 'b', 'done', '2') },
+  'a repeat': { before: (job) => scene.save(job, 'b', 'done', '2') },
   'a name that comes twice': { step: { name: 'a' } },
-  'a step that has begun': { before: (job) => lab.save(job, 'b', 'begun') },
+  'a step that has begun': { before: (job) => scene.save(job, 'b', 'begun') },
   'a failure': { step: { state: 'failed' } },
   'a backoff': { step: { state: 'retrying', failures: 1, backoff_ms: 100 } },
   'an iteration that is over': { step: { name: 'copy/7/b' } },
@@ -56,20 +57,20 @@ const CASES: Record<string, { before?: (job: Lease) => Promise<unknown>; step?: 
   'a job that has ended': { before: (job) => callRow(db.sql, 'complete', job) },
   'a cancel': { before: ({ job_id }) => callValue(db.sql, 'cancel', { job_id, actor: 'tom' }) },
   'a replacement': {
-    before: () => addJob(db.sql, { queue: lab.queue, dedup_key: 'd', on_duplicate: 'replace' }),
+    before: () => addJob(db.sql, { queue: scene.queue, dedup_key: 'd', on_duplicate: 'replace' }),
   },
 };
 
 test.each(Object.entries(CASES))(
   'leasehold.save_steps does the same as single calls, with %s',
   async (_, { before, step }) => {
-    const [job, other] = [await lab.start({ dedup_key: 'd' }), await lab.start()];
+    const [job, other] = [await scene.start({ dedup_key: 'd' }), await scene.start()];
     await advanceClock(db.pool, '1 s');
     await before?.(job);
     const steps = [toStep(job, 'c'), toStep(other, 'c'), toStep(job, 'b', step), toStep(job, 'a')];
     const now = Number(await readClock(db.pool));
     const tryOut = (save: (sql: Sql) => Promise<unknown>) =>
-      lab.inTransaction(async (sql) => {
+      scene.inTransaction(async (sql) => {
         await sql.query('savepoint before', []);
         const rows = await save(sql);
         const tables = await sql.query(
@@ -92,10 +93,10 @@ test.each(Object.entries(CASES))(
 );
 
 test('a batch skips a locked job, whose step later gets the next position', async () => {
-  const [job, other] = [await lab.start(), await lab.start()];
+  const [job, other] = [await scene.start(), await scene.start()];
   const steps = [toStep(job, 'b'), toStep(other, 'b')];
   expect(
-    await lab.overlap(
+    await scene.overlap(
       (sql) => callRow(sql, 'save_step', toStep(job, 'a')),
       (sql) => saveAll(steps, sql),
     ),
@@ -107,7 +108,7 @@ test('a batch skips a locked job, whose step later gets the next position', asyn
 });
 
 test('the short way stores no invalid step', async () => {
-  const job = await lab.start();
+  const job = await scene.start();
   const tooLarge = '1'.repeat(4 * 1024 * 1024 + 1);
   for (const invalid of [
     { name: '' },

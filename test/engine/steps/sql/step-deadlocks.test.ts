@@ -5,24 +5,25 @@ import { callRow, callSql, callValue } from '../../../../shared/database/call-sq
 import type { Sql } from '../../../../shared/lib/ports.ts';
 import { addJob } from '../../../support/sql/lease-core.ts';
 import { callStep } from '../../../support/sql/step-calls.ts';
-import { createStepLab } from '../../../support/sql/step-lab.ts';
+import { withQueue } from '../../../support/sql/with-queue.ts';
+import { useDatabase } from '../../../support/fixture.ts';
 
-const lab = await createStepLab();
-const { db } = lab;
+const db = await useDatabase();
+const scene = withQueue(db);
 
 /** A running parent with keys, a question that a person has, a running child and a dead child. */
 async function createFamily() {
-  lab.queue = uuidv7();
-  const first = await lab.start({ ordering_key: 'parent', dedup_key: 'parent' });
-  await lab.spawn(first, [{ ordering_key: 'child', dedup_key: 'child', priority: 'high' }, {}]);
-  const [child, dead] = [await lab.claim(), await lab.claim()];
-  await lab.kill(dead);
-  await lab.ask(first);
+  scene.queue = uuidv7();
+  const first = await scene.start({ ordering_key: 'parent', dedup_key: 'parent' });
+  await scene.spawn(first, [{ ordering_key: 'child', dedup_key: 'child', priority: 'high' }, {}]);
+  const [child, dead] = [await scene.claim(), await scene.claim()];
+  await scene.kill(dead);
+  await scene.ask(first);
   return {
     child,
     dead,
-    question: await lab.claimAsPerson(),
-    parent: await lab.resumeAfterTimeout(first),
+    question: await scene.claimAsPerson(),
+    parent: await scene.resumeAfterTimeout(first),
   };
 }
 
@@ -32,15 +33,15 @@ const OPERATIONS = Object.entries<(sql: Sql, family: Family) => Promise<unknown>
   'a step': (sql, { parent }) => callStep(sql, parent, 'save_step', 'a', 'done'),
   'a spawn': (sql, { parent }) =>
     callStep(sql, parent, 'spawn', 'more', [
-      { id: uuidv7(), queue: lab.queue, type: 't', payload: 1, ordering_key: 'child' },
-      { id: uuidv7(), queue: lab.queue, type: 'email.send', payload: 1, dedup_key: 'parent' },
+      { id: uuidv7(), queue: scene.queue, type: 't', payload: 1, ordering_key: 'child' },
+      { id: uuidv7(), queue: scene.queue, type: 'email.send', payload: 1, dedup_key: 'parent' },
     ]),
-  'a join': (sql, { parent }) => lab.join(parent, 'continue', sql),
-  'a timeout': (sql, { parent }) => lab.ask(parent, sql),
+  'a join': (sql, { parent }) => scene.join(parent, 'continue', sql),
+  'a timeout': (sql, { parent }) => scene.ask(parent, sql),
   'a signal by key': (sql) =>
     callRow(sql, 'signal_by_key', {
       autocommit: true,
-      queue: lab.queue,
+      queue: scene.queue,
       dedup_key: 'parent',
       name: 'go',
       signal_id: uuidv7(),
@@ -54,7 +55,7 @@ const OPERATIONS = Object.entries<(sql: Sql, family: Family) => Promise<unknown>
     callSql(sql, 'complete_batch', { ...parent, reports: [child, parent] }),
   'a cancellation': (sql, { parent }) =>
     callValue(sql, 'cancel', { job_id: parent.job_id, actor: 'tom' }),
-  'a retry': (sql, { dead }) => lab.retry(dead, null, sql),
+  'a retry': (sql, { dead }) => scene.retry(dead, null, sql),
   'a wake-up': (sql) => sql.query('select leasehold.wake_parents()', []),
 });
 
@@ -67,17 +68,17 @@ test.each(OPERATIONS)(
       const family = await createFamily();
       const running: Promise<unknown>[] = [];
       const errors: unknown[] = [];
-      await lab.inTransaction(async (gate) => {
+      await scene.inTransaction(async (gate) => {
         await gate.query('lock leasehold.job_events in share mode', []);
         let ended = 0;
         for (const operation of [first, second]) {
           running.push(
-            lab
+            scene
               .inTransaction((sql) => operation(sql, family))
               .catch((error: unknown) => errors.push(error))
               .finally(() => (ended += 1)),
           );
-          await lab.untilBlocked(() => running.length - ended);
+          await scene.untilBlocked(() => running.length - ended);
         }
       });
       await Promise.all(running);
@@ -87,21 +88,21 @@ test.each(OPERATIONS)(
 );
 
 test('a cancelled job that waits locks its key before its row', async () => {
-  const job = await lab.start({ ordering_key: 'k' });
+  const job = await scene.start({ ordering_key: 'k' });
   await callValue(db.sql, 'cancel', { job_id: job.job_id, actor: 'tom' });
-  const answer = await lab.overlap(
-    (sql) => addJob(sql, { queue: lab.queue, ordering_key: 'k' }),
-    (sql) => lab.waitFor(job, { sql }),
-    (sql) => lab.signal(job, { sql }),
+  const answer = await scene.overlap(
+    (sql) => addJob(sql, { queue: scene.queue, ordering_key: 'k' }),
+    (sql) => scene.waitFor(job, { sql }),
+    (sql) => scene.signal(job, { sql }),
   );
   expect(answer.outcome).toBe('cancelled');
 });
 
 test('a retry of a parent and its child does not deadlock with cancelling that child', async () => {
-  const [parent, child] = await lab.family();
-  await lab.kill(parent);
-  await lab.kill(child);
-  const outcomes = await lab.overlap(
+  const [parent, child] = await scene.family();
+  await scene.kill(parent);
+  await scene.kill(child);
+  const outcomes = await scene.overlap(
     // The first half of cancelling: it has the row of the child, and needs the parent's record of it next.
     (sql) =>
       sql.query('select from leasehold.job_state where job_id = $1 for update', [child.job_id]),

@@ -6,61 +6,62 @@ import type { Job } from '../../../../shared/jobs/schemas.ts';
 import { advanceClock } from '../../../support/clock.ts';
 import { addJob } from '../../../support/sql/lease-core.ts';
 import { callStep, pause } from '../../../support/sql/step-calls.ts';
-import { createStepLab } from '../../../support/sql/step-lab.ts';
+import { withQueue } from '../../../support/sql/with-queue.ts';
+import { useDatabase } from '../../../support/fixture.ts';
 
-const lab = await createStepLab();
-const { db } = lab;
+const db = await useDatabase();
+const scene = withQueue(db);
 
 describe('leasehold.wait and leasehold.suspend', () => {
   test('a waiting job has no lease, no place in a limit, and spends no attempt', async () => {
-    await lab.configure({ concurrency: 1 });
-    const job = await lab.start({ max_attempts: 1 });
-    await lab.waitFor(job, { forever: true });
+    await scene.configure({ concurrency: 1 });
+    const job = await scene.start({ max_attempts: 1 });
+    await scene.waitFor(job, { forever: true });
     expect(await callValue(db.sql, 'get_job', { job_id: job.job_id })).toMatchObject({
       state: 'waiting',
       lease: null,
       waiting_for: 'signal',
     });
-    await callRow(db.sql, 'complete', await lab.start());
-    await lab.signal(job);
-    expect(await lab.claim()).toMatchObject({ job_id: job.job_id, attempt: 1, fencing_token: '2' });
+    await callRow(db.sql, 'complete', await scene.start());
+    await scene.signal(job);
+    expect(await scene.claim()).toMatchObject({ job_id: job.job_id, attempt: 1, fencing_token: '2' });
   });
 
   test('a job that is replaced while it runs keeps its first wait, and ends before the new job', async () => {
-    const first = await lab.start({ dedup_key: 'k' });
+    const first = await scene.start({ dedup_key: 'k' });
     const next = await addJob(db.sql, {
-      queue: lab.queue,
+      queue: scene.queue,
       dedup_key: 'k',
       on_duplicate: 'replace',
     });
-    expect(await lab.waitFor(first, { forever: true })).toMatchObject({ outcome: 'suspended' });
-    await lab.signal(first);
-    const resumed = await lab.claim();
+    expect(await scene.waitFor(first, { forever: true })).toMatchObject({ outcome: 'suspended' });
+    await scene.signal(first);
+    const resumed = await scene.claim();
     expect(resumed.job_id).toBe(first.job_id);
     await callRow(db.sql, 'complete', resumed);
-    expect(await lab.claim()).toMatchObject({ job_id: next });
+    expect(await scene.claim()).toMatchObject({ job_id: next });
   });
 
   test('leasehold.pause spends an attempt only without progress', async () => {
-    const first = await lab.start({ max_attempts: 1 });
-    await lab.save(first, 'a');
+    const first = await scene.start({ max_attempts: 1 });
+    await scene.save(first, 'a');
     expect((await pause(db.sql, first)).outcome).toBe('queued');
-    const second = await lab.claim();
-    await lab.save(second, 'b', 'begun');
+    const second = await scene.claim();
+    await scene.save(second, 'b', 'begun');
     expect((await pause(db.sql, second)).outcome).toBe('dead');
     expect((await pause(db.sql, second)).outcome).toBe('dead');
   });
 
   test('only the first claim counts towards a rate limit', async () => {
-    await lab.configure({ rate_limit_jobs: 2 });
-    let job = await lab.start({ ordering_key: 'a' });
+    await scene.configure({ rate_limit_jobs: 2 });
+    let job = await scene.start({ ordering_key: 'a' });
     for (const name of 'abc') {
-      await lab.waitFor(job, { name });
-      job = await lab.resumeAfterTimeout(job);
+      await scene.waitFor(job, { name });
+      job = await scene.resumeAfterTimeout(job);
     }
     await callRow(db.sql, 'complete', job);
-    await callRow(db.sql, 'complete', await lab.start({ ordering_key: 'a' }));
-    await expect(lab.start({ ordering_key: 'a' })).rejects.toThrow(/nothing was due/);
+    await callRow(db.sql, 'complete', await scene.start({ ordering_key: 'a' }));
+    await expect(scene.start({ ordering_key: 'a' })).rejects.toThrow(/nothing was due/);
   });
 
   describe.each([{ rate_limit_jobs: 2 }, { rate_limit_jobs: 2, key_mode: 'fair' }] as const)(
@@ -69,40 +70,40 @@ describe('leasehold.wait and leasehold.suspend', () => {
       test.each(['fails', 'snoozes'])(
         'a step that %s beside an open wait starts no more often',
         async (how) => {
-          await lab.configure({ ...limit, backoff_initial_ms: 0, backoff_max_ms: 0 });
+          await scene.configure({ ...limit, backoff_initial_ms: 0, backoff_max_ms: 0 });
           const waits = JSON.stringify([{ name: 'nap', kind: 'sleep', timeout_ms: 3_600_000 }]);
           const error = { code: 'busy', message: 'M.' };
-          await addJob(db.sql, { queue: lab.queue, ordering_key: 'a' });
+          await addJob(db.sql, { queue: scene.queue, ordering_key: 'a' });
           for (const failures of [1, 2]) {
-            const job = await lab.claim();
-            await lab.value(
+            const job = await scene.claim();
+            await scene.value(
               'leasehold.wait($1, $2, $3, $4, false)',
               job.job_id,
               job.owner,
               job.fencing_token,
               waits,
             );
-            await lab.save(job, 'send', 'retrying', '{}', failures);
+            await scene.save(job, 'send', 'retrying', '{}', failures);
             if (how === 'fails')
               await callRow(db.sql, 'fail', { ...job, error, class: 'transient' });
             else await callRow(db.sql, 'snooze', { ...job, delay_ms: 1 });
             await advanceClock(db.pool, '1 s');
           }
-          await expect(lab.claim()).rejects.toThrow(/nothing was due/);
+          await expect(scene.claim()).rejects.toThrow(/nothing was due/);
           await advanceClock(db.pool, '1 min');
-          await lab.claim();
+          await scene.claim();
         },
       );
     },
   );
 
   test('a job that starts too early sleeps again, until the time of the first call', async () => {
-    const job = await lab.start();
+    const job = await scene.start();
     await callStep(db.sql, job, 'wait', 'nap', 'sleep', 60_000);
     const before = await callValue<'get_job', Job | null>(db.sql, 'get_job', {
       job_id: job.job_id,
     });
-    await callStep(db.sql, await lab.resumeEarly(job), 'wait', 'nap', 'sleep', 0);
+    await callStep(db.sql, await scene.resumeEarly(job), 'wait', 'nap', 'sleep', 0);
     expect(await callValue(db.sql, 'get_job', { job_id: job.job_id })).toMatchObject({
       state: 'waiting',
       run_at: before?.run_at,
@@ -110,11 +111,11 @@ describe('leasehold.wait and leasehold.suspend', () => {
   });
 
   test('a cancelled job starts no child, and ends instead of waiting', async () => {
-    const job = await lab.start();
+    const job = await scene.start();
     await callValue(db.sql, 'cancel', { job_id: job.job_id, actor: 'tom' });
-    expect((await lab.spawn(job, [{}])).outcome).toBe('cancel_requested');
-    expect((await lab.waitFor(job)).outcome).toBe('cancelled');
-    expect(await lab.signal(job)).toBe('ended');
+    expect((await scene.spawn(job, [{}])).outcome).toBe('cancel_requested');
+    expect((await scene.waitFor(job)).outcome).toBe('cancelled');
+    expect(await scene.signal(job)).toBe('ended');
   });
 
   test.each([
@@ -126,14 +127,14 @@ describe('leasehold.wait and leasehold.suspend', () => {
     ['question', { question: 'Q?', choices: [] }, /choices:/],
   ])('leasehold.wait rejects %s with %j', async (kind, options, problem) => {
     await expect(
-      callStep(db.sql, await lab.start(), 'wait', 'a', kind, null, options),
+      callStep(db.sql, await scene.start(), 'wait', 'a', kind, null, options),
     ).rejects.toThrow(problem);
   });
 });
 
 describe('signals, and leasehold.decide_wait', () => {
   test('a signal wakes the job, also if the answers of both calls were lost', async () => {
-    const job = await lab.start();
+    const job = await scene.start();
     const input = {
       job_id: job.job_id,
       name: 'go',
@@ -142,56 +143,56 @@ describe('signals, and leasehold.decide_wait', () => {
       actor: 'ada',
       autocommit: true,
     };
-    await lab.waitFor(job);
-    expect(await lab.wakes()).toBe(false);
+    await scene.waitFor(job);
+    expect(await scene.wakes()).toBe(false);
     expect((await callRow(db.sql, 'signal', input)).outcome).toBe('woken');
-    expect(await lab.waitFor(job)).toMatchObject({ outcome: 'suspended', result: null });
-    const { result } = await lab.waitFor(await lab.claim());
+    expect(await scene.waitFor(job)).toMatchObject({ outcome: 'suspended', result: null });
+    const { result } = await scene.waitFor(await scene.claim());
     expect(JSON.parse(result ?? '')).toMatchObject({ signal: 'go', payload: 7, by: 'ada' });
     expect((await callRow(db.sql, 'signal', input)).outcome).toBe('woken');
   });
 
   test('a signal that is sent after the timeout loses, and is kept for a later wait', async () => {
-    const job = await lab.start();
-    await lab.waitFor(job);
-    await lab.passTimeout(job);
-    expect(await lab.signal(job)).toBe('buffered');
-    const resumed = await lab.claim();
-    expect(await lab.waitFor(resumed)).toMatchObject({ state: 'done', result: null });
-    expect((await lab.waitFor(resumed, { name: 'later' })).result).toContain('go');
+    const job = await scene.start();
+    await scene.waitFor(job);
+    await scene.passTimeout(job);
+    expect(await scene.signal(job)).toBe('buffered');
+    const resumed = await scene.claim();
+    expect(await scene.waitFor(resumed)).toMatchObject({ state: 'done', result: null });
+    expect((await scene.waitFor(resumed, { name: 'later' })).result).toContain('go');
   });
 
   test('a signal that is sent in time wins, although the job resumes after the timeout', async () => {
-    const job = await lab.start();
-    await lab.waitFor(job);
-    await lab.signal(job);
-    expect((await lab.waitFor(await lab.resumeAfterTimeout(job))).result).toContain('go');
+    const job = await scene.start();
+    await scene.waitFor(job);
+    await scene.signal(job);
+    expect((await scene.waitFor(await scene.resumeAfterTimeout(job))).result).toContain('go');
   });
 
   test('1,000 other signals do not keep out one that comes before its wait', async () => {
-    const job = await lab.start();
+    const job = await scene.start();
     await db.pool.query(`select leasehold.signal($1, 'other') from generate_series(1, 1000)`, [
       job.job_id,
     ]);
-    await expect(lab.signal(job, { name: 'other' })).rejects.toThrow(/has 1000 signals/);
-    expect(await lab.signal(job)).toBe('buffered');
-    expect((await lab.waitFor(job)).result).toContain('go');
+    await expect(scene.signal(job, { name: 'other' })).rejects.toThrow(/has 1000 signals/);
+    expect(await scene.signal(job)).toBe('buffered');
+    expect((await scene.waitFor(job)).result).toContain('go');
   });
 
   test('each signal is taken once, in the order of arrival', async () => {
-    const job = await lab.start();
+    const job = await scene.start();
     const ids = [uuidv7(), uuidv7()].toReversed();
-    for (const id of ids) await lab.signal(job, { id });
+    for (const id of ids) await scene.signal(job, { id });
     for (const id of ids) {
-      expect((await lab.waitFor(job, { name: id })).result).toContain(id);
-      await lab.signal(job, { id });
+      expect((await scene.waitFor(job, { name: id })).result).toContain(id);
+      await scene.signal(job, { id });
     }
-    expect((await lab.waitFor(job)).outcome).toBe('suspended');
+    expect((await scene.waitFor(job)).outcome).toBe('suspended');
   });
 
   test('a signal by key finds no job before it exists, and a repeat never reaches the next job', async () => {
     const input = {
-      queue: lab.queue,
+      queue: scene.queue,
       dedup_key: 'order',
       name: 'go',
       signal_id: uuidv7(),
@@ -203,31 +204,31 @@ describe('signals, and leasehold.decide_wait', () => {
       job_id: null,
       queue: null,
     });
-    const job = await lab.start({ dedup_key: 'order' });
+    const job = await scene.start({ dedup_key: 'order' });
     const first = await callRow(db.sql, 'signal_by_key', input);
     expect(first).toMatchObject({ outcome: 'buffered', job_id: job.job_id });
     await callRow(db.sql, 'complete', job);
-    await lab.start({ dedup_key: 'order' });
+    await scene.start({ dedup_key: 'order' });
     expect(await callRow(db.sql, 'signal_by_key', input)).toEqual(first);
   });
 
   test('a signal shortens neither a lease nor a backoff', async () => {
-    const first = await lab.start();
-    await lab.waitFor(first);
-    const job = await lab.resumeAfterTimeout(first);
-    expect(await lab.signal(job)).toBe('buffered');
+    const first = await scene.start();
+    await scene.waitFor(first);
+    const job = await scene.resumeAfterTimeout(first);
+    expect(await scene.signal(job)).toBe('buffered');
     const error = { code: 'busy', message: 'M.' };
     expect((await callRow(db.sql, 'fail', { ...job, error, class: 'transient' })).outcome).toBe(
       'retrying',
     );
-    expect(await lab.signal(job)).toBe('buffered');
+    expect(await scene.signal(job)).toBe('buffered');
   });
 });
 
 test('leasehold.step_awaits_limit: the backoff of a step that started a year ago is no wait for a limit', async () => {
-  const job = await lab.start();
+  const job = await scene.start();
   const { job_id } = job;
-  await lab.save(job, 'poll', 'begun');
+  await scene.save(job, 'poll', 'begun');
   const readWith = async (delay: string) => {
     const { rows } = await db.pool.query<{ backs_off: boolean }>(
       `update leasehold.steps t

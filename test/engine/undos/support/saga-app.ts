@@ -8,6 +8,7 @@ import {
 } from '../../../../functions/package/index.ts';
 import type { EnqueueOptions, JobContext } from '../../../../functions/package/index.ts';
 import { leasehold } from '../../../../functions/package/node.ts';
+import type { NodeJobs } from '../../../../functions/package/node.ts';
 import { useApp } from '../../../support/app.ts';
 import { advanceAllClocks, NO_GRACE } from '../../../support/clock.ts';
 import { withJobs } from '../../../support/with-jobs.ts';
@@ -18,8 +19,8 @@ export const refuse = (): Promise<never> =>
   Promise.reject(new PermanentError('Sold out.', { code: 'sold_out' }));
 export const timeOut = (): Promise<never> => Promise.reject(new TransientError('No response.'));
 
-/** An app with a saga and its child, whose handlers the test writes, and a service that books by idempotency key. */
-export async function createSagaHarness() {
+/** `useApp` with a saga and its child, whose handlers the test writes, and a service that books by idempotency key. */
+export async function useSagaApp() {
   const scripts: { saga?: Script; child?: Script; undo?: (name: unknown) => unknown } = {};
   /** By idempotency key. */
   const booked = new Map<string, string>();
@@ -48,11 +49,13 @@ export async function createSagaHarness() {
     run: (_job, ctx) => scripts.child?.(ctx),
   });
   const list = [unbook, blind, saga, child];
-  const harness = withJobs(await useApp({ jobs: list }));
-  const { pool } = harness.app.database;
-  const runner = leasehold({ ...NO_GRACE, database: pool, logger: harness.app.log, jobs: list });
-  beforeEach(async () => {
+  const base = withJobs(await useApp({ jobs: list }));
+  const { pool } = base.app.database;
+  let runner: NodeJobs;
+  beforeEach(() => {
+    runner = leasehold({ ...NO_GRACE, database: pool, logger: base.app.log, jobs: list });
     ledger.length = 0;
+    booked.clear();
     delete scripts.undo;
   });
   /** Lets this time pass, and runs all that is due. Returns the ledger. */
@@ -62,7 +65,7 @@ export async function createSagaHarness() {
     return ledger.join(' ');
   };
   return {
-    ...harness,
+    ...base,
     pool,
     scripts,
     ledger,
@@ -75,7 +78,7 @@ export async function createSagaHarness() {
     child,
     start: async (script: Script, options?: EnqueueOptions) => {
       scripts.saga = script;
-      const { id } = await harness.jobs.enqueue(saga, undefined, options);
+      const { id } = await base.jobs.enqueue(saga, undefined, options);
       await run();
       return id;
     },
@@ -92,6 +95,6 @@ export async function createSagaHarness() {
           check: ({ idempotencyKey }) => booked.get(idempotencyKey),
         },
       ),
-    stateOf: async (id: string) => (await harness.jobs.get(id))?.state,
+    stateOf: async (id: string) => (await base.jobs.get(id))?.state,
   };
 }

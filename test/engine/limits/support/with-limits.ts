@@ -1,23 +1,13 @@
-import { beforeEach } from 'vitest';
-
 import type { Job, Limit } from '../../../../functions/package/index.ts';
 import { leasehold } from '../../../../functions/package/node.ts';
 import type { Duration } from '../../../../shared/lib/time.ts';
 import { advanceClock, NO_GRACE } from '../../../support/clock.ts';
-import { useDatabase } from '../../../support/fixture.ts';
+import type { Fixture } from '../../../support/fixture.ts';
 import { RecordingLog } from '../../../support/recording-log.ts';
 
-/** Apps with limits on a database whose clock only the test moves. Each test begins with no jobs and full buckets. */
-export async function createLab() {
-  const db = await useDatabase();
-  beforeEach(async () => {
-    await db.pool.query(`
-      delete from leasehold.job_state; select leasehold.remove_jobs(array(select id from leasehold.jobs));
-      delete from leasehold.limits; delete from leasehold.limit_keys; delete from leasehold.limit_flows;
-      delete from leasehold.limit_checks; delete from leasehold.code_versions; delete from leasehold.queues`);
-  });
-  const select = async <Value>(text: string, ...values: unknown[]): Promise<Value[]> =>
-    (await db.pool.query<[Value]>({ text, values, rowMode: 'array' })).rows.map(([value]) => value);
+/** Helpers for apps with limits on the fixture. */
+export function withLimits(db: Fixture) {
+  const { select } = db;
   const createApp = (list: Job[], limits: Limit[]) => {
     const log = new RecordingLog();
     const jobs = leasehold({ jobs: list, limits, database: db.pool, logger: log, ...NO_GRACE });

@@ -1,13 +1,11 @@
 import { uuidv7 } from 'uuidv7';
-import { beforeEach } from 'vitest';
 
 import { callRow, callValue } from '../../../shared/database/call-sql.ts';
 import type { NewJob } from '../../../shared/jobs/options.ts';
 import type { Sql, SqlRow } from '../../../shared/lib/ports.ts';
 import type { QueueSettings } from '../../../shared/queues/settings.ts';
 import { advanceClockTo } from '../clock.ts';
-import type { TestDatabase } from '../database.ts';
-import { useDatabase } from '../fixture.ts';
+import type { Fixture } from '../fixture.ts';
 import { untilBlocked } from '../locks.ts';
 import { addJob, claimJob, snapshot, tryClaimAsPerson } from './lease-core.ts';
 import type { Lease } from './lease-core.ts';
@@ -16,21 +14,17 @@ import { callStep, sendSignal } from './step-calls.ts';
 /** How long signals and questions are waited for. It is shorter than a lease, so other jobs keep theirs. */
 const TIMEOUT_MS = 5_000;
 
-/** Creates a database for one test file, with a new queue for each test. */
-export async function createStepLab(): Promise<StepLab> {
-  const lab = new StepLab(await useDatabase());
-  beforeEach(() => {
-    lab.queue = uuidv7();
-  });
-  return lab;
+/** Gives short forms of the SQL calls for one queue of the fixture. */
+export function withQueue(db: Fixture): QueueCalls {
+  return new QueueCalls(db);
 }
 
 /** Short forms of the calls that tests of steps repeat. Give `sql` to make a call in an open transaction. */
-class StepLab {
-  readonly db: TestDatabase;
-  queue = '';
+class QueueCalls {
+  readonly db: Fixture;
+  queue = uuidv7();
 
-  constructor(db: TestDatabase) {
+  constructor(db: Fixture) {
     this.db = db;
   }
 
@@ -171,11 +165,7 @@ class StepLab {
   }
 
   async value(expression: string, ...values: unknown[]): Promise<unknown> {
-    const { rows } = await this.db.pool.query<{ value: unknown }>(
-      `select (${expression}) as value`,
-      values,
-    );
-    return rows[0]?.value;
+    return (await this.db.select(`select (${expression})`, ...values))[0];
   }
 
   /** Resolves when this many connections wait for a lock. */

@@ -19,24 +19,18 @@ export const double = defineJob({
   },
 });
 
-/** An app over a real database, with one job whose handler the test writes. The test starts each attempt. */
-export async function createStepsHarness() {
+/** `useApp` with one job whose handler the test writes. The test starts each attempt. */
+export async function useFlowApp() {
   let script: Script;
   const flow = defineJob({ type: 'flow', maxAttempts: 50, run: (_job, ctx) => script(ctx) });
   /** What `onError` got. */
   const errors: unknown[] = [];
-  const harness = withJobs(
-    await useApp({ jobs: [flow, double] }),
-    (error) => void errors.push(error),
-  );
-  const { pool, sql } = harness.app.database;
-  beforeEach(async () => {
-    await harness.wakeUps();
-    errors.length = 0;
-  });
+  const base = withJobs(await useApp({ jobs: [flow, double] }), (error) => void errors.push(error));
+  const { pool, sql } = base.app.database;
+  beforeEach(() => void errors.splice(0));
   // With a clock that stands still, jobs are short on any machine.
   const run = async (overrides?: Overrides) =>
-    (await harness.work('flow', { clock: new ManualClock(Date.now()), ...overrides })).body;
+    (await base.work('flow', { clock: new ManualClock(Date.now()), ...overrides })).body;
   /** Lets the backoff, sleep or timeout of the job pass, and runs it. */
   const runLater = async (overrides?: Overrides) => {
     await advanceAllClocksTo(
@@ -46,7 +40,7 @@ export async function createStepsHarness() {
     return await run(overrides);
   };
   return {
-    ...harness,
+    ...base,
     pool,
     sql,
     errors,
@@ -54,7 +48,7 @@ export async function createStepsHarness() {
     run,
     add: async (handler: Script, options?: EnqueueOptions) => {
       script = handler;
-      return (await harness.jobs.enqueue(flow, undefined, options)).id;
+      return (await base.jobs.enqueue(flow, undefined, options)).id;
     },
     runLater,
     /** Runs the job whenever it is due, until it has ended. Returns the outcomes of its attempts. */
@@ -64,6 +58,6 @@ export async function createStepsHarness() {
       while (outcomes.length < most && /retrying|suspended|snoozed/.test(String(outcomes.at(-1))));
       return outcomes;
     },
-    resultOf: async (id: string) => (await harness.jobs.get(id))?.result,
+    resultOf: async (id: string) => (await base.jobs.get(id))?.result,
   };
 }
