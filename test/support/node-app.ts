@@ -10,18 +10,19 @@ import { leasehold } from '../../functions/package/node.ts';
 import type { NodeJobs, NodeOptions } from '../../functions/package/node.ts';
 import { signJwt } from '../../shared/lib/jwt.ts';
 import { SCOPES } from '../../shared/lib/names.ts';
-import { createTestDatabase } from './database.ts';
+import { useDatabase } from './fixture.ts';
 import { RecordingLog } from './recording-log.ts';
 
 export const SECRET = 'only-for-the-tests-of-output-0123456789abcdef';
 export const QUICK_RETRY = { backoff: { initial: '50 ms', max: '50 ms' } } as const;
 
+/** Call it once, at the top of the file, instead of `useDatabase`. The worker runs throughout, so the tests share their rows. */
 export async function startApp(
   list: readonly Job[],
   options: Partial<NodeOptions> = {},
   start: Parameters<NodeJobs['start']>[0] = { concurrency: 20 },
 ) {
-  const db = await createTestDatabase({ clock: 'running' });
+  const db = await useDatabase({ clock: 'running', resetPer: 'file' });
   const server = createServer((request, response) => jobs.handler(request, response));
   await new Promise<void>((resolve) => server.listen(0, '127.0.0.1', resolve));
   const url = `http://127.0.0.1:${(server.address() as AddressInfo).port}/leasehold`;
@@ -33,7 +34,6 @@ export async function startApp(
   afterAll(async () => {
     server.close().closeAllConnections();
     await running.stop({ timeout: '1 s' });
-    await db.drop();
   });
   const token = await signJwt(
     { sub: 'ada', scope: SCOPES.join(' '), queues: 'all', exp: Date.now() / 1000 + 3600 },
@@ -64,10 +64,7 @@ export async function startApp(
     follow,
     /** What a reader sees in the end who comes now. */
     readAll: async <J>(job: Enqueued<J> | string) => await (await follow(job)).ended,
-    select: async <Value>(text: string, ...values: unknown[]): Promise<Value[]> =>
-      (await db.pool.query<[Value]>({ text, values, rowMode: 'array' })).rows.map(
-        ([value]) => value,
-      ),
+    select: db.select,
   };
 }
 

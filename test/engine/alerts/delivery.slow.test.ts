@@ -1,6 +1,6 @@
 /** `onAlert` in an app: retries, deployments, full slots, and the timer. Also what a monitor sees. */
 import pg from 'pg';
-import { afterEach, beforeEach, expect, onTestFinished, test, vi } from 'vitest';
+import { beforeEach, expect, onTestFinished, test, vi } from 'vitest';
 
 import { createCore } from '../../../functions/app/leasehold.ts';
 import type { Runtime } from '../../../functions/app/leasehold.ts';
@@ -12,22 +12,18 @@ import { wake } from '../../../shared/dispatch/dispatcher.ts';
 import type { Platform } from '../../../shared/dispatch/platform.ts';
 import { runTask } from '../../../shared/dispatch/tasks.ts';
 import { LEASEHOLD_AUTH_SECRET, signToken } from '../../support/app.ts';
+import { useDatabase } from '../../support/fixture.ts';
 import { claimJob } from '../../support/sql/lease-core.ts';
-import { advanceClock, shareClock } from '../../support/clock.ts';
-import { createTestDatabase } from '../../support/database.ts';
-import type { OwnDatabase } from '../../support/database.ts';
+import { advanceClock, NO_GRACE } from '../../support/clock.ts';
 import { createFunctionApp } from '../../support/function-app.ts';
 import { RecordingLog } from '../../support/recording-log.ts';
 
-let db: OwnDatabase;
+const db = await useDatabase({ clock: 'shared' });
 let told: string[];
-beforeEach(async () => {
+beforeEach(() => {
   vi.stubEnv('LEASEHOLD_AUTH_SECRET', LEASEHOLD_AUTH_SECRET);
-  db = await createTestDatabase();
-  await shareClock(db.pool);
   told = [];
 });
-afterEach(() => db.drop());
 
 const plain = defineJob({ type: 'plain', run: () => undefined });
 const remote = defineJob({ type: 'remote' });
@@ -39,6 +35,7 @@ const onAlert = ({ status, kind }: Alert): void => void told.push(`${status} ${k
 const getOptions = () => ({
   jobs: [plain, remote, dying],
   database: db.pool,
+  ...NO_GRACE,
   logger: new RecordingLog(),
 });
 
@@ -60,7 +57,6 @@ function monitor(
 
 /** An app on a host with one alarm, which forgets all times when it fires. With `isCold`, each firing has a new process. */
 function createSleeper(isCold: boolean, more = {}) {
-  const tasks: Promise<unknown>[] = [];
   let alarm = 0;
   const core = createCore(
     { jobs: [plain, remote, dying], logger: new RecordingLog(), onAlert, ...more },
@@ -70,16 +66,16 @@ function createSleeper(isCold: boolean, more = {}) {
   let runtime: Runtime = start();
   const platform: Platform = {
     ...createIdlePlatform(runtime, 'test'),
-    waitUntil: (task) => void tasks.push(task),
+    waitUntil: db.waitUntil,
     launch: async (all) =>
-      void tasks.push(...all.map((task) => runTask(runtime.createDeps(platform), task))),
+      all.forEach((task) => db.waitUntil(runTask(runtime.createDeps(platform), task))),
     wakeAt: async (time) => void (alarm = Math.min(alarm, time)),
   };
   /** Fires until the alarm is off. Returns the minutes that this took, or Infinity after 20 firings. */
   const fireAll = async (): Promise<number> => {
     const from = Date.now();
     for (let firings = 0; firings < 20; firings += 1) {
-      while (tasks.length > 0) await tasks.shift();
+      await db.backgroundDone();
       if (alarm === Infinity) return (Date.now() - from) / 60_000;
       await advanceClock(db.pool, Math.max(alarm - Date.now(), 0) + 1000);
       alarm = Infinity;

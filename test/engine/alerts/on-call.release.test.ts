@@ -9,9 +9,12 @@ import { relay } from '../../../functions/package/relay.ts';
 import { PROBLEM_KINDS } from '../../../shared/health/problems.ts';
 import { LEASEHOLD_AUTH_SECRET } from '../../support/app.ts';
 import { advanceClock } from '../../support/clock.ts';
+import { useDatabase } from '../../support/fixture.ts';
 import { startLoopbackServer } from '../../support/loopback-server.ts';
 import { launchChromium, withBrowser } from '../../dashboard/browser/support/chromium.ts';
 import { createApp, type App } from './support/app.ts';
+
+const db = await useDatabase({ clock: 'shared' });
 
 interface Incident {
   readonly words: RegExp;
@@ -434,7 +437,7 @@ const CALM: [title: string, Scene][] = [
 const PARTIAL = /rare tool|one tenant/;
 
 test.for(PROBLEM_KINDS)('amid noise, %s has its severity within 5 minutes', async (kind) => {
-  const app = await createApp({ hasNoise: true });
+  const app = await createApp(db, { hasNoise: true });
   const { toldBy, words, alertWords = words } = INCIDENTS[kind];
   isDown = true;
   await INCIDENTS[kind].begin(app);
@@ -445,7 +448,7 @@ test.for(PROBLEM_KINDS)('amid noise, %s has its severity within 5 minutes', asyn
 });
 
 test.for(OUTCOMES)('amid noise, %s', async ([title, kind, words, begin]) => {
-  const app = await createApp({ hasNoise: true });
+  const app = await createApp(db, { hasNoise: true });
   isDown = true;
   await app.work((await begin(app)).traffic);
   expect(app.alerts.map(({ message }) => message).join()).toMatch(words);
@@ -462,7 +465,7 @@ withBrowser('on call', () => {
     const incident = INCIDENTS[kind];
     const { words, alertWords = words, toldBy } = incident;
     const named: unknown = expect.stringMatching(words);
-    const app = await createApp();
+    const app = await createApp(db);
     const told = () => app.alerts.filter((alert) => alert.kind === kind);
     isDown = true;
     const remedy = await incident.begin(app);
@@ -517,7 +520,7 @@ withBrowser('on call', () => {
       (ctx) => Promise.all([ctx.step('send', send), ctx.sleep('nap', '150 s')]),
     ],
   ])('an outage shows in a step %s', async ([, most, work]) => {
-    const app = await createApp();
+    const app = await createApp(db);
     const sync = defineJob({ type: 'sync', run: (_, ctx) => work(ctx) });
     const jobs = await app.deploy([sync, mail]);
     let added = 0;
@@ -533,7 +536,7 @@ withBrowser('on call', () => {
 
   for (const [title, kind, words, begin] of OUTCOMES)
     test(`${title}: all surfaces name it within 5 minutes, and its end`, async () => {
-      const app = await createApp();
+      const app = await createApp(db);
       const named: unknown = expect.stringMatching(words);
       const told = () => app.alerts.filter((alert) => alert.kind === kind);
       isDown = true;
@@ -558,7 +561,7 @@ withBrowser('on call', () => {
     }, 180_000);
 
   test.for(CALM)('nothing is raised by %s', { timeout: 180_000 }, async ([, begin]) => {
-    const app = await createApp();
+    const app = await createApp(db);
     isDown = true;
     const { traffic } = await begin(app);
     for (const _ of 'ab') await app.work(traffic);
@@ -567,7 +570,7 @@ withBrowser('on call', () => {
   });
 
   test('a queue with 2 % of failed attempts raises nothing', async () => {
-    const app = await createApp();
+    const app = await createApp(db);
     let attempts = 0;
     const flaky = defineJob({
       type: 'flaky',

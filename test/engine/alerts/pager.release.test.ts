@@ -12,8 +12,11 @@ import {
   unchecked,
 } from '../../../functions/package/index.ts';
 import { callRow } from '../../../shared/database/call-sql.ts';
+import { useDatabase } from '../../support/fixture.ts';
 import { claimJob, tryClaim, type Lease } from '../../support/sql/lease-core.ts';
 import { createApp, failAsUsual, type App } from './support/app.ts';
+
+const db = await useDatabase({ clock: 'shared' });
 
 type Scene = (app: App, world: { readonly isDown: boolean }) => Promise<() => Promise<unknown>>;
 
@@ -246,7 +249,7 @@ const HEALTHY: [title: string, Scene, minutes?: number][] = [
 ];
 
 async function play(scene: Scene, minutes = 10) {
-  const app = await createApp({ hasNoise: true });
+  const app = await createApp(db, { hasNoise: true });
   const world = { isDown: false };
   const traffic = await scene(app, world);
   await app.work(traffic);
@@ -287,7 +290,7 @@ test(
   'a known false alarm: the first long job of a type pages, but no later one',
   LONG,
   async () => {
-    const app = await createApp({ hasNoise: true });
+    const app = await createApp(db, { hasNoise: true });
     const video = defineJob({ type: 'video', concurrency: 1 });
     await (await app.deploy([video])).enqueue(times(30, () => video.job()));
     const end = createWorker(app, 'video');

@@ -1,5 +1,5 @@
 /** Which reports of problems become jobs. The reports are made up, so that they can flap, overlap and come late. */
-import { beforeEach, expect, onTestFinished, test } from 'vitest';
+import { expect, onTestFinished, test } from 'vitest';
 
 import { toAlert } from '../../../shared/alerts/alerts.ts';
 import { callRow } from '../../../shared/database/call-sql.ts';
@@ -8,13 +8,9 @@ import { createRegistry } from '../../../shared/handlers/registry.ts';
 import { PROBLEM_KINDS } from '../../../shared/health/problems.ts';
 import { parseConfig } from '../../../shared/lib/config.ts';
 import { useDatabase } from '../../support/fixture.ts';
+import { untilBlocked } from '../../support/locks.ts';
 
 const db = await useDatabase();
-beforeEach(() =>
-  db.pool.query(
-    `delete from leasehold.alerts; delete from leasehold.maintenance where kind = 'run'; delete from leasehold.job_state`,
-  ),
-);
 
 const handlers = createRegistry(['q100', 'q101'].map((type) => defineJob({ type })));
 const toTime = (minute: number): string => new Date(Date.UTC(2030, 0, 1, 0, minute)).toISOString();
@@ -64,9 +60,7 @@ test.for(['commit', 'rollback'])(
     await first.query('begin');
     await first.query('select leasehold.record_alerts($1)', [toReport(0, ['a'])]);
     const second = record(0, ['a']);
-    await expect
-      .poll(async () => (await first.query('select from pg_locks where not granted')).rowCount)
-      .toBe(1);
+    await untilBlocked(db.pool);
     await first.query(end);
     await second;
     expect(await told()).toEqual(['firing a']);

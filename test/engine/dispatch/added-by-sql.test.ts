@@ -1,8 +1,8 @@
 /** Jobs that a producer adds by SQL. One call tells the service about them, and they start on time. */
-import { execFile } from 'node:child_process';
+import { execFile, spawnSync } from 'node:child_process';
 import { readFileSync } from 'node:fs';
 import { promisify } from 'node:util';
-import { afterEach, beforeEach, describe, expect, test } from 'vitest';
+import { beforeEach, describe, expect, test } from 'vitest';
 import { z } from 'zod';
 
 import { createApp } from '../../../functions/http/app.ts';
@@ -11,9 +11,10 @@ import { createClient } from '../../../shared/client/client.ts';
 import type { Client } from '../../../shared/client/client.ts';
 import { defineJob } from '../../../shared/handlers/define-job.ts';
 import { signToken } from '../../support/app.ts';
+import { useDatabase } from '../../support/fixture.ts';
 import { startLoopbackServer } from '../../support/loopback-server.ts';
-import { createWakeWorld } from './support/wake-world.ts';
-import type { WakeWorld } from './support/wake-world.ts';
+import { createFunctionHost } from './support/function-host.ts';
+import type { FunctionHost } from './support/function-host.ts';
 
 const sendEmail = defineJob({
   queue: 'emails',
@@ -22,28 +23,28 @@ const sendEmail = defineJob({
   run: ({ payload }) => void payloads.push(payload),
 });
 
-let world: WakeWorld;
+const db = await useDatabase({ clock: 'shared' });
+let host: FunctionHost;
 let client: Client;
 let payloads: unknown[];
 beforeEach(async () => {
   payloads = [];
   // The sweep is off, so only the wake-up can start a job.
-  world = await createWakeWorld({ jobs: [sendEmail], sweepMs: null });
+  host = createFunctionHost(db, { jobs: [sendEmail], sweepMs: null });
   client = createClient({
     url: 'https://leasehold.test',
     token: await signToken('enqueue'),
-    fetch: (request) => createApp(world.deps).fetch(request),
+    fetch: (request) => createApp(host.deps).fetch(request),
   });
 });
-afterEach(() => world.close());
 
 const addBySql = async (payload: string, delayMs = 0): Promise<void> => {
-  await world.app.database.pool.query(
+  await db.pool.query(
     `select leasehold.enqueue(leasehold.new_job_id(), 'emails', 'email.send', to_jsonb($1::text), p_delay_ms => $2)`,
     [payload, delayMs],
   );
 };
-const oneSecond = (): Promise<void> => world.pass(1000, { cron: false });
+const oneSecond = (): Promise<void> => host.pass(1000, { cron: false });
 
 describe('a job that was added by plain SQL', () => {
   test('starts after one call without a body; a delayed job starts at its time', async () => {
@@ -51,21 +52,21 @@ describe('a job that was added by plain SQL', () => {
     await addBySql('later', 60_000);
     await oneSecond();
     expect(payloads).toEqual([]);
-    expect(await world.call('POST', '/v1/wake', { scope: 'enqueue' })).toMatchObject({
+    expect(await host.call('POST', '/v1/wake', { scope: 'enqueue' })).toMatchObject({
       status: 202,
     });
     await oneSecond();
     expect(payloads).toEqual(['now']);
-    await world.pass(60_000, { cron: false });
+    await host.pass(60_000, { cron: false });
     expect(payloads).toEqual(['now', 'later']);
   });
 
   test('starts without a search of the whole database when the call names its queue', async () => {
     await addBySql('now');
     await client.api.wake({ queues: ['emails'], next_due_at: null });
-    await world.app.backgroundDone();
+    await host.app.backgroundDone();
     expect(payloads).toEqual(['now']);
-    expect(world.counts.ticks).toBe(0);
+    expect(host.counts.ticks).toBe(0);
   });
 
   test('does not hide a delayed job that the call does not mention', async () => {
@@ -73,15 +74,15 @@ describe('a job that was added by plain SQL', () => {
     await addBySql('later', 5000);
     await client.api.wake({ queues: ['emails'] });
     // The dispatcher rounds its alarm up to the next millisecond.
-    await world.pass(5002, { cron: false });
+    await host.pass(5002, { cron: false });
     expect(payloads).toEqual(['now', 'later']);
   });
 
   test('can be announced a hundred times: the calls share a few queries and do not wait for them', async () => {
     await Promise.all(Array.from({ length: 100 }, () => client.wake()));
     await oneSecond();
-    expect(world.counts.ticks).toBeGreaterThan(0);
-    expect(world.counts.ticks).toBeLessThan(6);
+    expect(host.counts.ticks).toBeGreaterThan(0);
+    expect(host.counts.ticks).toBeLessThan(6);
   });
 });
 
@@ -95,15 +96,17 @@ describe('the examples for producers in other languages work as documented', () 
   // The statements of the transaction need a driver. They are the lines between the two statements of the call.
   const python = block('python').replace(/^with .*?^(?=urllib)/ms, '');
 
-  test.each([
+  test.for([
     ['sh', '-c', block('sh')],
     ['python3', '-c', `import os, urllib.request\n${python}`],
-  ])('%s', async (program, flag, text) => {
+  ] as const)('%s', async ([program, flag, text], { skip }) => {
+    const needed = program === 'sh' ? 'curl' : program;
+    skip(spawnSync(needed, ['--version']).status !== 0, `${needed} is not installed`);
     const server = await startLoopbackServer();
     server.serve(({ method = '', url = '', headers }, response) => {
       const { authorization = '' } = headers;
       const request = new Request(server.url(url), { method, headers: { authorization } });
-      void createApp(world.deps)
+      void createApp(host.deps)
         .fetch(request)
         .then(({ status }) => response.writeHead(status).end());
     });
@@ -117,16 +120,16 @@ describe('the examples for producers in other languages work as documented', () 
 });
 
 test('jobs of a transaction start by themselves after the commit, a delayed one at its time', async () => {
-  const jobs = createJobs({ deps: async () => world.deps });
-  await jobs.transaction(world.app.database.pool, async (tx) => {
+  const jobs = createJobs({ deps: async () => host.deps });
+  await jobs.transaction(db.pool, async (tx) => {
     await jobs.enqueue(sendEmail, 'now', { tx });
     await jobs.enqueue(sendEmail, 'later', { delay: '5 s', tx });
-    await world.app.backgroundDone();
+    await host.app.backgroundDone();
     expect(payloads).toEqual([]);
   });
-  await world.app.backgroundDone();
+  await host.app.backgroundDone();
   expect(payloads).toEqual(['now']);
-  await world.pass(5000, { cron: false });
+  await host.pass(5000, { cron: false });
   expect(payloads).toEqual(['now', 'later']);
 });
 
@@ -137,13 +140,13 @@ describe('POST /v1/wake', () => {
     ['for a queue that its token does not allow', { queues: ['other'] }, 403],
   ])('refuses a call %s', async (_, options, status) => {
     const body = { queues: ['emails'] };
-    expect(await world.call('POST', '/v1/wake', { body, ...options })).toMatchObject({ status });
-    expect(world.counts.launches).toBe(0);
+    expect(await host.call('POST', '/v1/wake', { body, ...options })).toMatchObject({ status });
+    expect(host.counts.launches).toBe(0);
   });
 
   test('refuses a call that names too many queues', async () => {
     const queues = Array.from({ length: 33 }, (_, i) => `q${i}`);
-    expect(await world.call('POST', '/v1/wake', { body: { queues } })).toMatchObject({
+    expect(await host.call('POST', '/v1/wake', { body: { queues } })).toMatchObject({
       status: 400,
       body: {
         problems: [{ path: 'queues', message: 'must be an array of at most 32 queue names' }],

@@ -1,6 +1,6 @@
 /** What the dispatcher and producers launch, with a real database and a platform that only records. */
 import { readFileSync } from 'node:fs';
-import { beforeEach, describe, expect, test } from 'vitest';
+import { describe, expect, test } from 'vitest';
 
 import { defineJob } from '../../../functions/package/index.ts';
 import { describeRoutines, ROUTINES_FILE } from '../../../infra/generate/routines.ts';
@@ -24,11 +24,6 @@ const jobs = [
 ];
 const app = await useApp({ clock: 'shared', jobs, maxConcurrency: SLOTS });
 const { pool, sql } = app.database;
-beforeEach(async () => {
-  await pool.query(`delete from leasehold.job_state; delete from leasehold.launches; delete from leasehold.maintenance where kind = 'dispatcher';
-    delete from leasehold.rate_starts; update leasehold.queues set weight = 1, concurrency = null, rate_limit_jobs = null`);
-  Object.assign(app.deps().dispatcher, createDispatchState().dispatcher);
-});
 
 async function add(queue: string, count: number, settings = {}, fields = {}): Promise<void> {
   await callSql(sql, 'configure_queue', { queue, settings, actor: 'test' });

@@ -16,7 +16,7 @@ import { RecordingLog } from '../../support/recording-log.ts';
 
 const POLLING = { timeout: 20_000 };
 
-const cli = await withCli(await useApp());
+const cli = await withCli(await useApp({ resetPer: 'file' }));
 const receiver = await startLoopbackServer();
 /** Production's database with work of every kind. The tests use copies of it. */
 const original = await createTestDatabase({ clock: 'running' });
@@ -35,14 +35,14 @@ beforeAll(async () => {
     from (values ('default', 'mail'), ('pulled', 'c'), ('pulled', 'a'), ('pulled', 'b')) j (q, t);
     select leasehold.append_event(leasehold.new_job_id(), 'order', '42', 'order.placed', '{}');
     select test_clock.advance('-730 days');
-    select leasehold.put_schedule('{"name": "by-hand", "cron": "0 0 1 1 *", "time_zone": "UTC", "queue": "default", "type": "report"}', now(), 'ada');
+    select leasehold.put_schedule('{"name": "by-hand", "cron": "0 0 ${FAR_DAY} *", "time_zone": "UTC", "queue": "default", "type": "report"}', now(), 'ada');
     select test_clock.advance('730 days')`);
 });
 afterEach(() => {
   vi.unstubAllEnvs();
   effects = [];
 });
-afterAll(() => Promise.all([cli.close(), receiver.close(), original.drop()]));
+afterAll(() => Promise.all([receiver.close(), original.drop()]));
 
 test('a copy runs, schedules and publishes nothing until it is adopted', async () => {
   const copy = await createCopy();

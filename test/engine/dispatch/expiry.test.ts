@@ -1,11 +1,12 @@
 /** Covers leasehold.expire_jobs, leasehold.expiries and leasehold.paused_queues_to_reap, without a sweep or later traffic. */
-import { afterEach, beforeEach, expect, test } from 'vitest';
+import { beforeEach, expect, test } from 'vitest';
 
 import { callValue } from '../../../shared/database/call-sql.ts';
 import { defineJob } from '../../../shared/handlers/define-job.ts';
+import { useDatabase } from '../../support/fixture.ts';
 import { addJob, claimJob, claimJobs } from '../../support/sql/lease-core.ts';
-import { createWakeWorld } from './support/wake-world.ts';
-import type { WakeWorld } from './support/wake-world.ts';
+import { createFunctionHost } from './support/function-host.ts';
+import type { FunctionHost } from './support/function-host.ts';
 
 const code = defineJob({ type: 'code', expiresIn: '2 min', run: () => 'sent' });
 const parent = defineJob({
@@ -21,21 +22,21 @@ const waiter = defineJob({
   run: async (_job, ctx) => (await ctx.waitFor('reply', { timeout: '2 min' })) ?? 'timed out',
 });
 
-let world: WakeWorld;
+const db = await useDatabase({ clock: 'shared' });
+let host: FunctionHost;
 beforeEach(async () => {
-  world = await createWakeWorld({ jobs: [code, parent, waiter], sweepMs: null });
-  await world.call('PUT', '/v1/queues/code', { body: {} });
+  host = createFunctionHost(db, { jobs: [code, parent, waiter], sweepMs: null });
+  await host.call('PUT', '/v1/queues/code', { body: {} });
 });
-afterEach(() => world.close());
 
 const EXPIRED = { state: 'cancelled', reason: 'expired' };
-const pass = (seconds: number) => world.pass(seconds * 1000, { cron: false });
-const read = async (id: string) => (await world.call('GET', `/v1/jobs/${id}`)).body;
+const pass = (seconds: number) => host.pass(seconds * 1000, { cron: false });
+const read = async (id: string) => (await host.call('GET', `/v1/jobs/${id}`)).body;
 const pause = (queue: string) =>
-  callValue(world.deps.sql, 'set_queue_paused', { queue, paused: true, actor: 'ada' });
+  callValue(host.deps.sql, 'set_queue_paused', { queue, paused: true, actor: 'ada' });
 
 async function add(type: string, options = {}): Promise<string> {
-  const added = await world.call('POST', '/v1/jobs', {
+  const added = await host.call('POST', '/v1/jobs', {
     body: { queue: type, type, payload: null, ...options },
   });
   expect(added.status).toBe(201);
@@ -44,10 +45,10 @@ async function add(type: string, options = {}): Promise<string> {
 
 /** Lets another worker hold a job of the queue for ten minutes. */
 async function occupy(settings: object, options = {}): Promise<void> {
-  await world.call('PUT', '/v1/queues/code', { body: settings });
-  await world.settle();
-  await addJob(world.deps.sql, { queue: 'code', ...options });
-  await claimJobs(world.deps.sql, {
+  await host.call('PUT', '/v1/queues/code', { body: settings });
+  await host.settle();
+  await addJob(host.deps.sql, { queue: 'code', ...options });
+  await claimJobs(host.deps.sql, {
     queue: 'code',
     owner: 'other',
     claim_id: crypto.randomUUID(),
@@ -77,16 +78,16 @@ test('a parent goes on when its child expires in a paused queue, and then the da
   await pass(122);
   expect(await read(id)).toMatchObject({ state: 'succeeded', result: [{ state: 'cancelled' }] });
   await pass(60);
-  expect(await world.requests(() => pass(3600))).toBe(0);
+  expect(await host.requests(() => pass(3600))).toBe(0);
 });
 
 test.each([
   ['is dead after its last attempt', { max_attempts: 1 }, { state: 'dead' }],
   ['expires when its lease has ended', { expires_in_seconds: 5 }, EXPIRED],
 ])('a job whose worker dies in a paused queue %s', async (_, options, end) => {
-  await world.app.backgroundDone();
-  const id = await addJob(world.deps.sql, { queue: 'code', ...options });
-  await claimJob(world.deps.sql, 'code');
+  await host.app.backgroundDone();
+  const id = await addJob(host.deps.sql, { queue: 'code', ...options });
+  await claimJob(host.deps.sql, 'code');
   await pause('code');
   await pass(29);
   expect(await read(id)).toMatchObject({ state: 'running' });
@@ -99,15 +100,15 @@ test('a job that waits does not expire, and a pause does not extend the time-out
   await pass(5);
   await pause('waiter');
   await pass(180);
-  expect(await world.requests(() => pass(3600))).toBe(0);
-  await world.app.database.pool.query(`select leasehold.signal($1, 'reply', '"late"')`, [id]);
-  await world.call('POST', '/v1/queues/waiter/resume', { body: {} });
+  expect(await host.requests(() => pass(3600))).toBe(0);
+  await db.pool.query(`select leasehold.signal($1, 'reply', '"late"')`, [id]);
+  await host.call('POST', '/v1/queues/waiter/resume', { body: {} });
   await pass(2);
   expect(await read(id)).toMatchObject({ state: 'succeeded', result: 'timed out' });
 });
 
 test('a job that cannot be ended delays no other expiry, and is tried again', async () => {
-  const { pool } = world.app.database;
+  const { pool } = db;
   await pause('code');
   const [broken, other] = [await add('code'), await add('code')];
   await pool.query(
@@ -115,7 +116,7 @@ test('a job that cannot be ended delays no other expiry, and is tried again', as
   );
   await pass(125);
   expect([await read(broken), await read(other)]).toMatchObject([{ state: 'scheduled' }, EXPIRED]);
-  expect(await world.requests(() => pass(30))).toBe(0);
+  expect(await host.requests(() => pass(30))).toBe(0);
   await pool.query('alter table leasehold.job_events drop constraint broken');
   await pass(30);
   expect(await read(broken)).toMatchObject(EXPIRED);

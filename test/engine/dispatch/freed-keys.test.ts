@@ -1,13 +1,12 @@
-import { afterEach, expect, test } from 'vitest';
+import { expect, test } from 'vitest';
 import { z } from 'zod';
 
 import { defineJob } from '../../../shared/handlers/define-job.ts';
 import { PermanentError } from '../../../shared/jobs/errors.ts';
-import { createWakeWorld } from './support/wake-world.ts';
-import type { WakeWorld } from './support/wake-world.ts';
+import { useDatabase } from '../../support/fixture.ts';
+import { createFunctionHost } from './support/function-host.ts';
 
-let world: WakeWorld;
-afterEach(() => world.close());
+const db = await useDatabase({ clock: 'shared' });
 
 test('a change of the queue settings starts the jobs that waited for their ordering key', async () => {
   const payloads = new Set<unknown>();
@@ -20,7 +19,7 @@ test('a change of the queue settings starts the jobs that waited for their order
       payloads.add(payload);
     },
   });
-  world = await createWakeWorld({ jobs: [job], sweepMs: null });
+  const host = createFunctionHost(db, { jobs: [job], sweepMs: null });
   const keys = Array.from({ length: 8 }, (_, i) => `customer-${i}`);
   const jobs = ['broken', 'next'].flatMap((payload) =>
     keys.map((key) => ({
@@ -30,12 +29,12 @@ test('a change of the queue settings starts the jobs that waited for their order
       ordering_key: key,
     })),
   );
-  expect(await world.call('POST', '/v1/jobs/batch', { body: { jobs } })).toMatchObject({
+  expect(await host.call('POST', '/v1/jobs/batch', { body: { jobs } })).toMatchObject({
     status: 201,
   });
-  await world.pass(60_000, { cron: false });
+  await host.pass(60_000, { cron: false });
   expect(payloads.size).toBe(0);
-  await world.call('PUT', '/v1/queues/orders', { body: { key_after_death: 'continue' } });
-  await world.pass(60_000, { cron: false });
+  await host.call('PUT', '/v1/queues/orders', { body: { key_after_death: 'continue' } });
+  await host.pass(60_000, { cron: false });
   expect(payloads).toEqual(new Set(keys));
 });

@@ -1,33 +1,28 @@
 /** Each change that makes work due, or due sooner, sets the wake-up timer after its commit. */
-import { beforeAll, beforeEach, describe, expect, test, vi } from 'vitest';
+import { beforeEach, describe, expect, test, vi } from 'vitest';
 import { z } from 'zod';
 
 import { afterCommit } from '../../../shared/dispatch/wake-ups.ts';
 import { defineJob } from '../../../shared/handlers/define-job.ts';
 import { Snooze, TransientError } from '../../../shared/jobs/errors.ts';
 import { useApp } from '../../support/app.ts';
-import type { TestApp } from '../../support/app.ts';
 import { addJob, claimJob, report } from '../../api/support/pull.ts';
 
 const MINE = 'mine';
 const LEASE_SECONDS = 30;
 const SLACK_SECONDS = 3;
 
-let app: TestApp;
 /** What the handler does next. */
 let run: () => unknown;
-beforeAll(async () => {
-  const handler = defineJob({
-    queue: MINE,
-    type: 'task',
-    schema: z.unknown(),
-    run: () => run(),
-  });
-  app = await useApp({ clock: 'shared', jobs: [handler] });
+const handler = defineJob({
+  queue: MINE,
+  type: 'task',
+  schema: z.unknown(),
+  run: () => run(),
 });
-beforeEach(async () => {
+const app = await useApp({ clock: 'shared', jobs: [handler] });
+beforeEach(() => {
   run = () => undefined;
-  await forget();
 });
 
 async function forget(): Promise<void> {

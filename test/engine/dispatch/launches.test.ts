@@ -6,13 +6,19 @@ import { tick, wake } from '../../../shared/dispatch/dispatcher.ts';
 import type { JobPage } from '../../../shared/jobs/schemas.ts';
 import { DEFAULT_MAX_CONCURRENCY, MAX_RETRY_MS, MIN_POLL_MS } from '../../../shared/lib/limits.ts';
 import type { Metrics } from '../../../shared/metrics/metrics.ts';
+import { useApp } from '../../support/app.ts';
 import { claimJob } from '../../support/sql/lease-core.ts';
 import { advanceClock, advanceClockTo } from '../../support/clock.ts';
 import { waitForStableLog } from '../../support/stable-log.ts';
-import { BATCH_SIZE, createLab, MAX_CONCURRENCY } from './support/lab.ts';
+import {
+  BATCH_SIZE,
+  DISPATCHING_APP,
+  MAX_CONCURRENCY,
+  withRecordingHost,
+} from './support/recording-host.ts';
 
-const lab = await createLab();
-const { app, pool, add, configure, poll } = lab;
+const host = withRecordingHost(await useApp(DISPATCHING_APP));
+const { app, pool, add, configure, poll } = host;
 
 const HOUR_MS = 3_600_000;
 const launched = async () => (await poll()).launches;
@@ -36,20 +42,20 @@ describe('the dispatcher launches the difference', () => {
   test('up to maxConcurrency, counting workers that run and workers on their way, in all queues', async () => {
     await add('b', 2);
     await poll();
-    await lab.arrive(2);
+    await host.arrive(2);
     await add('a', 20);
     expect(await launched()).toEqual({ a: MAX_CONCURRENCY - 2 });
-    await lab.arrive(3);
+    await host.arrive(3);
     expect(await launched()).toEqual({});
-    await lab.finish(3);
+    await host.finish(3);
     expect(await launched()).toEqual({ a: 3 });
   });
 
   test('runBatch needs one launch per batch, and a batch takes one slot', async () => {
     await add('batches', 2 * BATCH_SIZE + 1);
     expect(await launched()).toEqual({ batches: 3 });
-    await lab.work();
-    expect(lab.ran).toEqual([BATCH_SIZE, BATCH_SIZE, 1]);
+    await host.work();
+    expect(host.ran).toEqual([BATCH_SIZE, BATCH_SIZE, 1]);
     await add('batches', 100);
     await pool.query(
       `select from leasehold.claim('batches', 'w', gen_random_uuid(), p_limit => 10, p_worker_id => gen_random_uuid())`,
@@ -61,9 +67,9 @@ describe('the dispatcher launches the difference', () => {
     for (const queue of ['a', 'b', 'c']) await add(queue, 5);
     for (let round = 0; round < 3; round += 1) {
       await Promise.all([poll(), poll()]);
-      await lab.work();
+      await host.work();
     }
-    expect([lab.ran.length, await count('true')]).toEqual([15, 0]);
+    expect([host.ran.length, await count('true')]).toEqual([15, 0]);
   });
 });
 
@@ -79,9 +85,9 @@ describe('S1.15 no queue starves', () => {
     await configure('a', { weight: 100 });
     await add('a', 100);
     await poll();
-    await lab.arrive(MAX_CONCURRENCY);
+    await host.arrive(MAX_CONCURRENCY);
     await add('b');
-    await lab.finish(1);
+    await host.finish(1);
     expect(await launched()).toEqual({ b: 1 });
   });
 
@@ -92,7 +98,7 @@ describe('S1.15 no queue starves', () => {
     await add('b', 3);
     // Claims would reject a worker beyond a limit that the app has set.
     expect(await launched()).toEqual({});
-    const config = { ...lab.deps().config, maxConcurrency: undefined };
+    const config = { ...host.deps().config, maxConcurrency: undefined };
     expect((await poll({ config })).launches).toEqual({ b: 1 });
     expect((await poll({ config })).launches).toEqual({});
   });
@@ -100,7 +106,7 @@ describe('S1.15 no queue starves', () => {
   test('with fewer slots than queues, a weighted lot decides', async () => {
     await configure('b', { weight: 3 });
     for (const queue of ['a', 'b']) await add(queue);
-    const config = { ...lab.deps().config, maxConcurrency: 1 };
+    const config = { ...host.deps().config, maxConcurrency: 1 };
     let seed = 1;
     const random = { next: () => (seed = (seed * 48_271) % 2_147_483_647) / 2_147_483_647 };
     let wins = 0;
@@ -118,20 +124,20 @@ describe('the limits of a queue', () => {
     await configure('a', { concurrency: 2 });
     await add('a', 5);
     expect(await launched()).toEqual({ a: 2 });
-    await lab.arrive(1);
+    await host.arrive(1);
     expect(await launched()).toEqual({});
-    await lab.arrive(1);
+    await host.arrive(1);
     await poll();
-    lab.clock.jump(HOUR_MS);
+    host.clock.jump(HOUR_MS);
     expect(await poll()).toEqual({ launches: {}, inMs: almost(600_000) });
     expect((await poll({ platform: { maxWakingWorkers: 1 } })).inMs).toBeLessThanOrEqual(1000);
-    await lab.finish(1);
+    await host.finish(1);
     expect(await launched()).toEqual({ a: 1 });
   });
 
   test('no launch and no poll while it is paused', async () => {
     await add('a');
-    await callValue(lab.sql, 'set_queue_paused', { queue: 'a', paused: true, actor: 'test' });
+    await callValue(host.sql, 'set_queue_paused', { queue: 'a', paused: true, actor: 'test' });
     expect(await poll()).toEqual({ launches: {}, inMs: Infinity });
   });
 });
@@ -140,7 +146,7 @@ describe('while nothing is due, a poll is one statement and sets the timer', () 
   test('not at all in an idle database, or for jobs of other deployments', async () => {
     await add('elsewhere');
     expect(await poll()).toEqual({ launches: {}, inMs: Infinity });
-    expect(await lab.countStatements(poll)).toBe(1);
+    expect(await host.countStatements(poll)).toBe(1);
   });
 
   test('to the time of the next job', async () => {
@@ -152,7 +158,7 @@ describe('while nothing is due, a poll is one statement and sets the timer', () 
   test('to the end of the lease of a worker that it has launched', async () => {
     await add('a');
     await poll();
-    await lab.arrive(1);
+    await host.arrive(1);
     expect(await poll()).toEqual({ launches: {}, inMs: almost(600_000) });
     await expireLeases();
     expect(await launched()).toEqual({ a: 1 });
@@ -165,7 +171,7 @@ describe('queues whose jobs no handler here runs', () => {
     async (queue) => {
       await configure(queue, { delivery: 'pull' });
       await add(queue, 2);
-      await claimJob(lab.sql, queue);
+      await claimJob(host.sql, queue);
       await expireLeases();
       expect(await launched()).toEqual({});
       expect(await count('lane = 0')).toBe(0);
@@ -176,7 +182,7 @@ describe('queues whose jobs no handler here runs', () => {
   test('one poll reaps a bounded number of queues, and the next one continues', async () => {
     for (let at = 0; at < 21; at += 1) {
       await add(`crashed-${at}`);
-      await claimJob(lab.sql, `crashed-${at}`);
+      await claimJob(host.sql, `crashed-${at}`);
     }
     await expireLeases();
     expect((await poll()).inMs).toBe(MIN_POLL_MS);
@@ -189,13 +195,13 @@ describe('queues whose jobs no handler here runs', () => {
     await add('deleted', 3);
     await pool.query('delete from leasehold.queues');
     const measure = async () =>
-      (await callValue<'metrics', Metrics>(lab.sql, 'metrics', {})).queues;
+      (await callValue<'metrics', Metrics>(host.sql, 'metrics', {})).queues;
     expect(await measure()).toMatchObject([{ name: 'deleted', due: 3, dead: 0 }]);
     expect(await launched()).toEqual({});
     expect(await measure()).toMatchObject([{ name: 'deleted', due: 0, dead: 3 }]);
     expect(
       (
-        await callValue<'list_dead_jobs', JobPage>(lab.sql, 'list_dead_jobs', {
+        await callValue<'list_dead_jobs', JobPage>(host.sql, 'list_dead_jobs', {
           queue: 'deleted',
           limit: 10,
           after: null,
@@ -210,8 +216,8 @@ describe('a failure stops nothing else, and the dispatcher does not spin', () =>
 
   test.each(['launch', 'add_launches'])('if %s fails, schedules still fire', async (part) => {
     await add('a');
-    await lab.addDueSchedule('yearly');
-    lab.breakRoutine(part);
+    await host.addDueSchedule('yearly');
+    host.breakRoutine(part);
     expect((await poll({ platform: { launch } })).inMs).toBe(MIN_POLL_MS);
     expect(app.log.events).toContain('worker_start_failed');
     expect(await count('true')).toBe(2);
@@ -225,46 +231,49 @@ describe('a failure stops nothing else, and the dispatcher does not spin', () =>
 
   test('launches that get no job become single probes, ever further apart', async () => {
     await add('a', 3);
-    await waitForStableLog(lab.sql);
+    await waitForStableLog(host.sql);
     const locker = await pool.connect();
     onTestFinished(() => locker.release(true));
     await locker.query('begin; select from leasehold.job_state for update');
     expect(await launched()).toEqual({ a: 3 });
-    await lab.work();
-    await lab.pass(10_000);
+    await host.work();
+    await host.pass(10_000);
     for (const inMs of [20_000, MAX_RETRY_MS, MAX_RETRY_MS]) {
       expect(await launched()).toEqual({ a: 1 });
-      await lab.work();
+      await host.work();
       expect(await poll()).toEqual({ launches: {}, inMs });
-      await lab.pass(inMs);
+      await host.pass(inMs);
     }
     expect(app.log.events).toContain('launches_stalled');
   });
 
   test('a failed tick is repeated after growing pauses, which other wake-ups do not lengthen', async () => {
-    lab.breakRoutine('due_queues');
+    host.breakRoutine('due_queues');
     for (const pauseMs of [2000, 4000, 8000, 16_000, 32_000, MAX_RETRY_MS, MAX_RETRY_MS]) {
       for (const run of [tick, wake])
-        await expect(run(lab.deps())).rejects.toMatchObject({ code: 'database_error' });
-      expect(app.wakes.splice(0).map((time) => time - lab.clock.now())).toEqual([pauseMs, pauseMs]);
-      await lab.pass(pauseMs);
+        await expect(run(host.deps())).rejects.toMatchObject({ code: 'database_error' });
+      expect(app.wakes.splice(0).map((time) => time - host.clock.now())).toEqual([
+        pauseMs,
+        pauseMs,
+      ]);
+      await host.pass(pauseMs);
     }
     app.http.endpoint.faults.clear();
-    await wake(lab.deps());
+    await wake(host.deps());
     expect(app.wakes).toEqual([]);
   });
 
   test('on a coarse timer, a tick that hangs sets its retry before the host ends it', async () => {
     const sql = { query: () => new Promise<never>(() => undefined) };
     void tick(
-      lab.deps({
+      host.deps({
         sql,
-        timer: lab.clock.timer,
+        timer: host.clock.timer,
         platform: { leaderWaitMs: 10_000, waitUntil: () => undefined },
       }),
     );
-    await lab.clock.advance(6000);
-    expect(app.wakes.map((time) => time - lab.clock.now())).toEqual([
+    await host.clock.advance(6000);
+    expect(app.wakes.map((time) => time - host.clock.now())).toEqual([
       expect.toSatisfy((ms: number) => ms > 10_000 && ms <= MAX_RETRY_MS),
     ]);
   });
@@ -280,7 +289,7 @@ describe('a failure stops nothing else, and the dispatcher does not spin', () =>
     async (routine) => {
       await add('a');
       await pool.query(`update leasehold.queues set free_keys_after = ''`);
-      lab.breakRoutine(routine);
+      host.breakRoutine(routine);
       expect(await launched()).toEqual({ a: 1 });
       expect(app.log.text).toContain(routine);
     },
@@ -290,31 +299,31 @@ describe('a failure stops nothing else, and the dispatcher does not spin', () =>
     'if %s fails, jobs start, and it is tried again within a minute',
     async (routine) => {
       await add('a');
-      if (routine.includes('schedule')) await lab.addDueSchedule('yearly');
-      lab.breakRoutine(routine);
+      if (routine.includes('schedule')) await host.addDueSchedule('yearly');
+      host.breakRoutine(routine);
       expect(await launched()).toEqual({ a: 1 });
       expect(app.log.text).toContain('42501');
-      await lab.work();
+      await host.work();
       expect(await pauseAfter(HOUR_MS)).toBe(MAX_RETRY_MS);
     },
   );
 
   test('a broken schedule waits for its next attempt, and the others fire', async () => {
-    await lab.addDueSchedule('broken');
+    await host.addDueSchedule('broken');
     await pool.query(`update leasehold.schedules set time_zone = 'Mars/Base'`);
-    await lab.addDueSchedule('fine');
+    await host.addDueSchedule('fine');
     await poll();
     expect(await launched()).toEqual({ a: 1 });
-    await lab.work();
+    await host.work();
     expect(await poll()).toEqual({ launches: {}, inMs: almost(60_000) });
   });
 
   test('the job of a schedule starts at once, however long another maintenance task has been failing', async () => {
     await add('elsewhere');
-    await claimJob(lab.sql, 'elsewhere');
+    await claimJob(host.sql, 'elsewhere');
     await expireLeases();
-    await lab.addDueSchedule('yearly', '1 day');
-    lab.breakRoutine('reap');
+    await host.addDueSchedule('yearly', '1 day');
+    host.breakRoutine('reap');
     expect(await pauseAfter(HOUR_MS)).toBe(MAX_RETRY_MS);
     await advanceClock(pool, '1 day');
     expect((await poll()).inMs).toBe(MIN_POLL_MS);
@@ -325,10 +334,10 @@ describe('a failure stops nothing else, and the dispatcher does not spin', () =>
     await pool.query('update leasehold.job_state set attempt = 2147483647');
     await add('a');
     await poll();
-    await lab.work();
-    await tick(lab.deps());
+    await host.work();
+    await tick(host.deps());
     await app.backgroundDone();
-    expect(lab.ran).toHaveLength(1);
+    expect(host.ran).toHaveLength(1);
     expect(app.log.lines.find(({ event }) => event === 'job_quarantined')).toMatchObject({
       fields: { queue: 'a', sql_state: '22003', failures: 1 },
     });
@@ -338,15 +347,14 @@ describe('a failure stops nothing else, and the dispatcher does not spin', () =>
     await add('a');
     await pool.query('update leasehold.migrations set version = 99, oldest_code = 99');
     const failure = await poll({ schema: { verified: false } }).catch((error: unknown) => error);
-    await pool.query('update leasehold.migrations set version = 1, oldest_code = 1');
     expect([failure, app.launched]).toMatchObject([{ code: 'schema_mismatch' }, []]);
   });
 });
 
 /** The pause that the dispatcher asks for when nothing has happened for this long. */
 async function pauseAfter(quietMs: number): Promise<number> {
-  await waitForStableLog(lab.sql);
+  await waitForStableLog(host.sql);
   await poll();
-  lab.clock.jump(quietMs);
+  host.clock.jump(quietMs);
   return (await poll()).inMs;
 }

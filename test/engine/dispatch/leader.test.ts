@@ -5,11 +5,12 @@ import { dispatch } from '../../../shared/dispatch/dispatcher.ts';
 import type { Timer } from '../../../shared/lib/ports.ts';
 import { webTimer } from '../../../shared/lib/web-ports.ts';
 import type { Overrides } from '../../support/app.ts';
+import { useApp } from '../../support/app.ts';
 import { advanceClock } from '../../support/clock.ts';
-import { createLab } from './support/lab.ts';
+import { DISPATCHING_APP, withRecordingHost } from './support/recording-host.ts';
 
-const lab = await createLab();
-const { app, pool, clock, add } = lab;
+const host = withRecordingHost(await useApp(DISPATCHING_APP));
+const { app, pool, clock, add } = host;
 
 const LEADER_WAIT_MS = 5000;
 const isHeld = async () =>
@@ -26,18 +27,18 @@ async function lead(duringPause: () => Promise<unknown>, overrides?: Overrides):
     sleep: async (milliseconds, signal) => {
       if (milliseconds > 1000) return await webTimer.sleep(milliseconds, signal);
       pauses.push(milliseconds);
-      await lab.pass(milliseconds);
+      await host.pass(milliseconds);
       await duringPause().catch((error: unknown) => failures.push(error));
     },
   };
-  await dispatch(lab.deps({ timer, platform: { leaderWaitMs: LEADER_WAIT_MS }, ...overrides }));
+  await dispatch(host.deps({ timer, platform: { leaderWaitMs: LEADER_WAIT_MS }, ...overrides }));
   expect(failures).toEqual([]);
   return pauses;
 }
 
 /** The database port, with a callback before the statement that ends the leader's lease. */
 function beforeLeaving(happens: () => Promise<unknown>): Overrides {
-  const { sql } = lab.deps();
+  const { sql } = host.deps();
   const query: typeof sql.query = async (text, values, options) => {
     if (text.includes('elect_leader') && values.at(-1) === 0) await happens();
     return await sql.query(text, values, options);
@@ -48,63 +49,63 @@ function beforeLeaving(happens: () => Promise<unknown>): Overrides {
 describe('a dispatcher on a coarse timer', () => {
   test('takes no lease and leaves after one statement, if nothing is due soon', async () => {
     await add('a', 1, { delay_ms: 600_000 });
-    await lab.poll();
-    expect(await lab.countStatements(() => lead(lab.work))).toBe(1);
+    await host.poll();
+    expect(await host.countStatements(() => lead(host.work))).toBe(1);
     expect(asked().at(-1)).toBeGreaterThan(500_000);
   });
 
   test('leads while jobs are due, and then ends its lease', async () => {
     await add('a', 14);
-    expect(await lead(lab.work)).toHaveLength(3);
-    expect([lab.ran.length, await isHeld()]).toEqual([14, false]);
+    expect(await lead(host.work)).toHaveLength(3);
+    expect([host.ran.length, await isHeld()]).toEqual([14, false]);
   });
 
   test('waits for a job that is due in a few seconds', async () => {
     await add('a', 1, { delay_ms: LEADER_WAIT_MS - 1 });
-    await lead(lab.work);
-    expect(lab.ran).toHaveLength(1);
+    await lead(host.work);
+    expect(host.ran).toHaveLength(1);
   });
 
   test('leaves without a launch while another one has the lease, which then starts its job', async () => {
     await add('a');
     let isFirst = true;
     await lead(async () => {
-      await lab.work();
+      await host.work();
       if (!isFirst) return;
       isFirst = false;
       await add('b');
-      expect([await lead(lab.work), app.launched]).toEqual([[], []]);
+      expect([await lead(host.work), app.launched]).toEqual([[], []]);
     });
-    expect(lab.ran).toHaveLength(2);
+    expect(host.ran).toHaveLength(2);
   });
 
   test('is replaced after its lease, if it dies', async () => {
     await add('a');
-    lab.breakRoutine('elect_leader');
-    await expect(lead(lab.work)).rejects.toMatchObject({ code: 'database_error' });
+    host.breakRoutine('elect_leader');
+    await expect(lead(host.work)).rejects.toMatchObject({ code: 'database_error' });
     // The second time is the retry of the failed run. A dead one would neither ask for it, nor remember it.
     expect(asked()).toEqual([2 * LEADER_WAIT_MS, expect.any(Number)]);
     app.wakes.pop();
-    lab.deps().dispatcher.tick = { state: 'due' };
+    host.deps().dispatcher.tick = { state: 'due' };
     app.http.endpoint.faults.clear();
     await pool.query('select leasehold.elect_leader($1, gen_random_uuid(), 3600)', [
-      JSON.stringify(lab.deps().handlers.queues),
+      JSON.stringify(host.deps().handlers.queues),
     ]);
-    await lead(lab.work);
-    expect([lab.ran, asked()]).toEqual([[], [2 * LEADER_WAIT_MS, 2 * LEADER_WAIT_MS]]);
-    await lab.pass(3_600_000);
-    await lead(lab.work);
-    expect(lab.ran).toHaveLength(1);
+    await lead(host.work);
+    expect([host.ran, asked()]).toEqual([[], [2 * LEADER_WAIT_MS, 2 * LEADER_WAIT_MS]]);
+    await host.pass(3_600_000);
+    await lead(host.work);
+    expect(host.ran).toHaveLength(1);
   });
 
   test('does not miss the job of another one that left between its last poll and the end of its lease', async () => {
     await add('a');
     const other = beforeLeaving(async () => {
       await add('b');
-      await lead(lab.work);
+      await lead(host.work);
     });
-    await lead(lab.work, other);
-    expect([lab.ran.length, asked().at(-1), await isHeld()]).toEqual([1, 0, false]);
+    await lead(host.work, other);
+    expect([host.ran.length, asked().at(-1), await isHeld()]).toEqual([1, 0, false]);
   });
 
   test('renews its lease, and hands over before its deadline', async () => {
@@ -123,7 +124,7 @@ describe('a dispatcher on a coarse timer', () => {
       // The dispatcher stalls until its lease has ended.
       await advanceClock(pool, 2 * LEADER_WAIT_MS);
       await pool.query('select leasehold.elect_leader($1, gen_random_uuid(), 3600)', [
-        JSON.stringify(lab.deps().handlers.queues),
+        JSON.stringify(host.deps().handlers.queues),
       ]);
     });
     expect(pauses.reduce((sum, ms) => sum + ms)).toBeLessThan(2500);

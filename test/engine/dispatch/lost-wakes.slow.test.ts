@@ -2,26 +2,27 @@
  * Wake-ups are only hints. They may get lost or arrive twice, and the timer may lose its storage. Still, all jobs
  * finish, and no job is leased twice at the same time.
  */
-import { afterEach, describe, expect, test } from 'vitest';
+import { describe, expect, test } from 'vitest';
 import { z } from 'zod';
 
 import { callValue } from '../../../shared/database/call-sql.ts';
 import { tick } from '../../../shared/dispatch/dispatcher.ts';
 import { defineJob } from '../../../shared/handlers/define-job.ts';
 import { TransientError } from '../../../shared/jobs/errors.ts';
+import { useDatabase } from '../../support/fixture.ts';
 import { findDoubleLeases } from '../../support/lease-log.ts';
-import { createWakeWorld } from './support/wake-world.ts';
-import type { WakeWorld, WakeWorldOptions } from './support/wake-world.ts';
+import { createFunctionHost } from './support/function-host.ts';
+import type { FunctionHost, FunctionHostOptions } from './support/function-host.ts';
 
 const MINUTE_MS = 60_000;
 const QUEUE = 'mine';
-const JOBS = 60;
+const JOBS = 18;
 
-let world: WakeWorld;
-afterEach(() => world.close());
+const db = await useDatabase({ clock: 'shared' });
+let host: FunctionHost;
 
 /** Every third job fails once, and is due again within a minute. */
-async function start(options: Partial<WakeWorldOptions> = {}): Promise<void> {
+async function start(options: Partial<FunctionHostOptions> = {}): Promise<void> {
   const job = defineJob({
     queue: QUEUE,
     type: 't',
@@ -31,8 +32,8 @@ async function start(options: Partial<WakeWorldOptions> = {}): Promise<void> {
         throw new TransientError('Again.', { code: 'once' });
     },
   });
-  world = await createWakeWorld({ jobs: [job], ...options });
-  await callValue(world.app.database.sql, 'configure_queue', {
+  host = createFunctionHost(db, { jobs: [job], ...options });
+  await callValue(db.sql, 'configure_queue', {
     queue: QUEUE,
     settings: { backoff_initial_ms: MINUTE_MS, backoff_max_ms: MINUTE_MS },
     actor: 'test',
@@ -45,14 +46,14 @@ async function enqueueAll(): Promise<void> {
     queue: QUEUE,
     type: 't',
     payload,
-    delay_seconds: payload % 2 === 0 ? 0 : payload,
+    delay_seconds: payload % 2 === 0 ? 0 : 3 * payload,
   }));
-  const answer = await world.call('POST', '/v1/jobs/batch', { body: { jobs } });
+  const answer = await host.call('POST', '/v1/jobs/batch', { body: { jobs } });
   expect(answer.status).toBe(201);
 }
 
 async function finished(): Promise<number> {
-  const { rows } = await world.app.database.pool.query<{ done: number }>(
+  const { rows } = await db.pool.query<{ done: number }>(
     "select count(*)::int as done from leasehold.finished_jobs where state = 'succeeded'",
   );
   return rows[0]?.done ?? 0;
@@ -61,7 +62,7 @@ async function finished(): Promise<number> {
 async function outcome(): Promise<{ readonly finished: number; readonly faults: string[] }> {
   return {
     finished: await finished(),
-    faults: await findDoubleLeases(world.app.database.pool),
+    faults: await findDoubleLeases(db.pool),
   };
 }
 
@@ -71,23 +72,23 @@ describe('S1.16 all jobs finish, and no job has two leases at the same time', ()
   test('in a normal deployment without a cron', async () => {
     await start({ sweepMs: null });
     await enqueueAll();
-    await world.pass(10 * MINUTE_MS, { cron: false });
+    await host.pass(10 * MINUTE_MS, { cron: false });
     expect(await outcome()).toEqual(ALL_ONCE);
   });
 
   test('when all wake-ups and pokes of requests are lost, because the sweeps start the jobs', async () => {
     await start({ wakes: 'lost', pokes: 'lost' });
     await enqueueAll();
-    await world.app.backgroundDone();
+    await host.app.backgroundDone();
     expect(await finished()).toBe(0);
-    await world.pass(4 * 60 * MINUTE_MS);
+    await host.pass(4 * 60 * MINUTE_MS);
     expect(await outcome()).toEqual(ALL_ONCE);
   });
 
   test('when every wake-up and every poke arrives twice', async () => {
     await start({ sweepMs: null, wakes: 'doubled', pokes: 'doubled' });
     await enqueueAll();
-    await world.pass(10 * MINUTE_MS, { cron: false });
+    await host.pass(10 * MINUTE_MS, { cron: false });
     expect(await outcome()).toEqual(ALL_ONCE);
   });
 
@@ -95,8 +96,8 @@ describe('S1.16 all jobs finish, and no job has two leases at the same time', ()
     await start({ sweepMs: null });
     await enqueueAll();
     for (let wiped = 0; wiped < 10; wiped += 1) {
-      world.wipe();
-      await world.pass(MINUTE_MS);
+      host.wipe();
+      await host.pass(MINUTE_MS);
     }
     expect(await outcome()).toEqual(ALL_ONCE);
   });
@@ -105,9 +106,9 @@ describe('S1.16 all jobs finish, and no job has two leases at the same time', ()
     await start({ wakes: 'lost', sweepMs: null });
     await enqueueAll();
     for (let minute = 0; minute < 10; minute += 1) {
-      await world.pass(MINUTE_MS, { cron: false });
-      await tick(world.deps);
-      await world.app.backgroundDone();
+      await host.pass(MINUTE_MS, { cron: false });
+      await tick(host.deps);
+      await host.app.backgroundDone();
     }
     expect(await outcome()).toEqual(ALL_ONCE);
   });

@@ -9,15 +9,14 @@ import { readProblems } from '../../../shared/health/problems.ts';
 import { advanceClock, NO_GRACE } from '../../support/clock.ts';
 import { useDatabase } from '../../support/fixture.ts';
 import { createFunctionApp } from '../../support/function-app.ts';
+import { FAR_DAY } from '../schedules/support/far-day.ts';
 
 const db = await useDatabase();
 const { pool, sql } = db;
 let ran: string[];
 let warnings: Record<string, unknown>[];
-beforeEach(async () => {
+beforeEach(() => {
   [ran, warnings] = [[], []];
-  for (const table of ['job_state', 'schedules', 'queues', 'code_versions', 'rate_starts'])
-    await pool.query(`delete from leasehold.${table}`);
 });
 
 const warn = (event: string, fields?: object) => void warnings.push({ event, ...fields });
@@ -45,8 +44,8 @@ const getStored = async () =>
       'select cron, concurrency from leasehold.schedules s join leasehold.queues q on q.name = s.queue',
     )
   ).rows;
-const FIRST = { cron: '0 1 29 2 *', concurrency: 1 };
-const SECOND = { cron: '0 2 29 2 *', concurrency: 2 };
+const FIRST = { cron: `0 1 ${FAR_DAY} *`, concurrency: 1 };
+const SECOND = { cron: `0 2 ${FAR_DAY} *`, concurrency: 2 };
 
 describe('a second app with the same type', () => {
   test.each(['shop', ''])(

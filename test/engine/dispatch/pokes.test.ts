@@ -8,10 +8,16 @@ import { defineJob } from '../../../shared/handlers/define-job.ts';
 import { createRegistry } from '../../../shared/handlers/registry.ts';
 import { MAX_POKED_WORKERS, MAX_POKES_PER_COMMIT } from '../../../shared/lib/limits.ts';
 import type { Overrides } from '../../support/app.ts';
-import { BATCH_SIZE, createLab, MAX_CONCURRENCY } from './support/lab.ts';
+import { useApp } from '../../support/app.ts';
+import {
+  BATCH_SIZE,
+  DISPATCHING_APP,
+  MAX_CONCURRENCY,
+  withRecordingHost,
+} from './support/recording-host.ts';
 
-const lab = await createLab();
-const { app, pool, clock, add, poll } = lab;
+const host = withRecordingHost(await useApp(DISPATCHING_APP));
+const { app, pool, clock, add, poll } = host;
 
 const POKE = { task: 'work', queue: 'a' } as const;
 const isDispatchAsked = () => app.wakes.splice(0).some((time) => time <= clock.now());
@@ -19,7 +25,7 @@ const isDispatchAsked = () => app.wakes.splice(0).some((time) => time <= clock.n
 async function post(queue: string, count: number, overrides?: Overrides): Promise<void> {
   const jobs = Array.from({ length: count }, () => ({ queue, type: 't', payload: 1 }));
   const request = await app.request('POST', '/v1/jobs/batch', { body: { jobs } });
-  expect((await app.callApp({ deps: lab.deps(overrides) }, request)).status).toBe(201);
+  expect((await app.callApp({ deps: host.deps(overrides) }, request)).status).toBe(201);
   await app.backgroundDone();
 }
 
@@ -37,7 +43,7 @@ describe('C.4 a producer', () => {
   });
 
   test('leaves all jobs to the dispatcher if pokes are off', async () => {
-    await post('a', 1, { config: { ...lab.deps().config, insertPokes: false } });
+    await post('a', 1, { config: { ...host.deps().config, insertPokes: false } });
     expect([app.launched, isDispatchAsked()]).toEqual([[], true]);
   });
 
@@ -59,7 +65,7 @@ describe('jobs that are added one by one', () => {
       defineJob({ queue: 'a', type: 't', schema: z.unknown(), run }),
     ]);
     await add('a');
-    const done = runTask(lab.deps({ handlers, ...overrides }), POKE);
+    const done = runTask(host.deps({ handlers, ...overrides }), POKE);
     return { done, runs: await Promise.race([started.promise, done.then(() => false)]) };
   }
 
@@ -68,7 +74,7 @@ describe('jobs that are added one by one', () => {
     [undefined, 40, false],
   ])('with maxConcurrency %s, %i of 40 run; dispatcher: %s', async (maxConcurrency, most, asks) => {
     const end = Promise.withResolvers<void>();
-    const config = { ...lab.deps().config, maxConcurrency };
+    const config = { ...host.deps().config, maxConcurrency };
     const jobs = [];
     while (jobs.length < 40) jobs.push(await startJob(end.promise, { config }));
     end.resolve();
@@ -79,18 +85,18 @@ describe('jobs that are added one by one', () => {
   test('leave the last slot to a queue that waits', async () => {
     await add('a', MAX_CONCURRENCY - 1);
     await poll();
-    await lab.arrive(MAX_CONCURRENCY - 1);
+    await host.arrive(MAX_CONCURRENCY - 1);
     await add('b', 1, { payload: 'b' });
     await post('a', 1);
-    await lab.work();
-    expect([lab.ran, isDispatchAsked()]).toEqual([[], true]);
+    await host.work();
+    expect([host.ran, isDispatchAsked()]).toEqual([[], true]);
     await poll();
-    await lab.work();
-    expect(lab.ran).toEqual(['b']);
+    await host.work();
+    expect(host.ran).toEqual(['b']);
   });
 
   test('need no dispatcher at 20 a second, also if their workers run in other processes', () => {
-    const deps = lab.deps();
+    const deps = host.deps();
     for (let job = 0; job < 200; job += 1) {
       afterCommit(deps, { queues: ['a'] });
       clock.jump(50);
@@ -99,8 +105,8 @@ describe('jobs that are added one by one', () => {
   });
 
   test('count against the pokes of their process for as long as they run in it', async () => {
-    const sent = { ...lab.deps().sent, pokes: [] };
-    const deps = lab.deps({ sent });
+    const sent = { ...host.deps().sent, pokes: [] };
+    const deps = host.deps({ sent });
     const countPokes = (commits: number): number => {
       for (let commit = 0; commit < commits; commit += 1) afterCommit(deps, { queues: ['a'] });
       return app.launched.splice(0).length;
@@ -120,7 +126,7 @@ describe('a poked worker', () => {
   test('claims only after the timer has the end of its lease', async () => {
     await add('a');
     const order: string[] = [];
-    const { sql } = lab.deps();
+    const { sql } = host.deps();
     const query: typeof sql.query = (text, values, options) => {
       if (text.includes('leasehold.claim(')) order.push('claim');
       return sql.query(text, values, options);
@@ -130,32 +136,32 @@ describe('a poked worker', () => {
       order.push(`timer in ${time - clock.now()} ms`);
     };
     const overrides = { sql: { query }, timer: clock.timer, invocationMs: 60_000 };
-    await runTask(lab.deps({ ...overrides, platform: { wakeAt } }), POKE);
+    await runTask(host.deps({ ...overrides, platform: { wakeAt } }), POKE);
     expect(order).toEqual(['timer in 32000 ms', 'claim']);
   });
 
   test('sets the timer again if the queue gives it a shorter lease', async () => {
-    await lab.configure('a', { lease_seconds: 10 });
+    await host.configure('a', { lease_seconds: 10 });
     await add('a');
-    await runTask(lab.deps(), POKE);
+    await runTask(host.deps(), POKE);
     expect(app.wakes.at(-1)).toBeLessThanOrEqual(clock.now() + 10_000);
   });
 
   test('runs its job also if the timer fails', async () => {
     await add('a');
-    await runTask(lab.deps({ platform: { wakeAt: () => Promise.reject(new Error('no')) } }), POKE);
-    expect(lab.ran).toHaveLength(1);
+    await runTask(host.deps({ platform: { wakeAt: () => Promise.reject(new Error('no')) } }), POKE);
+    expect(host.ran).toHaveLength(1);
   });
 
   test('costs a plain job three statements, and one poll when its lease would have ended', async () => {
     await poll();
-    const statements = await lab.countStatements(async () => {
+    const statements = await host.countStatements(async () => {
       await post('a', 1);
-      await lab.work();
+      await host.work();
       expect(isDispatchAsked()).toBe(false);
       expect(await poll()).toEqual({ launches: {}, inMs: Infinity });
     });
-    expect([lab.ran.length, statements]).toEqual([1, 4]);
+    expect([host.ran.length, statements]).toEqual([1, 4]);
   });
 
   test('begins a job whose timeout is capped, also after a slow start', async () => {
@@ -165,50 +171,50 @@ describe('a poked worker', () => {
         type: 't',
         schema: z.unknown(),
         timeout: '30 min',
-        run: () => lab.ran.push(1),
+        run: () => host.ran.push(1),
       }),
     ]);
     handlers.capTimeouts({ name: 'its function', maxTimeoutSeconds: 295 }, app.log);
     await add('a');
-    await runTask(lab.deps({ handlers, invocationMs: 280_000 }), POKE);
-    expect(lab.ran).toHaveLength(1);
+    await runTask(host.deps({ handlers, invocationMs: 280_000 }), POKE);
+    expect(host.ran).toHaveLength(1);
   });
 
   test('under a limit, wakes the dispatcher at its end only if another job can start, without a further statement', async () => {
     await add('a', 2);
-    await runTask(lab.deps(), POKE);
+    await runTask(host.deps(), POKE);
     expect(isDispatchAsked()).toBe(true);
-    expect(await lab.countStatements(() => runTask(lab.deps(), POKE))).toBe(2);
+    expect(await host.countStatements(() => runTask(host.deps(), POKE))).toBe(2);
     expect(isDispatchAsked()).toBe(false);
   });
 
   test('S1.16 asks for the dispatcher if it gets no job, and a launched worker does not', async () => {
-    await runTask(lab.deps(), POKE);
+    await runTask(host.deps(), POKE);
     expect(isDispatchAsked()).toBe(true);
-    await runTask(lab.deps(), { ...POKE, launch_id: crypto.randomUUID() });
+    await runTask(host.deps(), { ...POKE, launch_id: crypto.randomUUID() });
     expect(app.wakes).toEqual([]);
   });
 
   test('S1.16 asks for the dispatcher if it gets an old job, because its own may be left', async () => {
     await add('a');
-    await runTask(lab.deps(), POKE);
+    await runTask(host.deps(), POKE);
     expect(isDispatchAsked()).toBe(false);
     await add('a');
-    await lab.pass(60_000);
-    await runTask(lab.deps(), POKE);
+    await host.pass(60_000);
+    await runTask(host.deps(), POKE);
     expect(isDispatchAsked()).toBe(true);
   });
 
   test('S1.16 asks for the dispatcher after a batch, because a limit may have held back some of its jobs', async () => {
-    await lab.configure('batches', { concurrency: 2 });
+    await host.configure('batches', { concurrency: 2 });
     await post('batches', 3);
-    await lab.work();
-    expect([lab.ran, isDispatchAsked()]).toEqual([[2], true]);
+    await host.work();
+    expect([host.ran, isDispatchAsked()]).toEqual([[2], true]);
   });
 
   test('S1.16 sets the timer to a second from now if its claim fails', async () => {
-    lab.breakRoutine('claim');
-    await runTask(lab.deps(), POKE);
+    host.breakRoutine('claim');
+    await runTask(host.deps(), POKE);
     expect(app.log.events).toEqual(['background_task_failed']);
     expect(app.wakes.at(-1)).toBe(clock.now() + 1000);
   });
@@ -218,11 +224,11 @@ describe('S1.16 the end of a job starts', () => {
   test('the next job of its ordering key', async () => {
     for (const payload of [1, 2]) await add('a', 1, { ordering_key: 'k', payload });
     expect((await poll()).launches).toEqual({ a: 1 });
-    await lab.work();
+    await host.work();
     expect(isDispatchAsked()).toBe(true);
     await poll();
-    await lab.work();
-    expect(lab.ran).toEqual([1, 2]);
+    await host.work();
+    expect(host.ran).toEqual([1, 2]);
   });
 
   test.each(['returns', 'fails'])(
@@ -236,11 +242,11 @@ describe('S1.16 the end of a job starts', () => {
         if (end === 'fails') throw new Error('boom');
       };
       const job = defineJob({ queue: 'a', type: 't', schema: z.number(), run });
-      await runTask(lab.deps({ handlers: createRegistry([job]) }), POKE);
+      await runTask(host.deps({ handlers: createRegistry([job]) }), POKE);
       expect(isDispatchAsked()).toBe(true);
       await poll();
-      await lab.work();
-      expect(lab.ran).toEqual([2]);
+      await host.work();
+      expect(host.ran).toEqual([2]);
     },
   );
 });

@@ -1,10 +1,11 @@
 /** Counts the queries of an idle deployment at its own database endpoint. */
-import { afterEach, describe, expect, test } from 'vitest';
+import { describe, expect, test } from 'vitest';
 import { z } from 'zod';
 
 import { defineJob } from '../../../shared/handlers/define-job.ts';
-import { createWakeWorld } from './support/wake-world.ts';
-import type { WakeWorld, WakeWorldOptions } from './support/wake-world.ts';
+import { useDatabase } from '../../support/fixture.ts';
+import { createFunctionHost } from './support/function-host.ts';
+import type { FunctionHost, FunctionHostOptions } from './support/function-host.ts';
 
 const MINUTE_MS = 60_000;
 const HOUR_MS = 60 * MINUTE_MS;
@@ -12,13 +13,13 @@ const QUEUE = 'mine';
 /** A tick runs five queries: the poll, broken jobs, charts, retention and last tick. */
 const STATEMENTS_A_TICK = 5;
 
-let world: WakeWorld;
-afterEach(() => world.close());
+const db = await useDatabase({ clock: 'shared' });
+let host: FunctionHost;
 
 /** Jobs that ran, with their delay in seconds. */
 let payloads: unknown[];
 
-async function start(options: Partial<WakeWorldOptions> = {}): Promise<void> {
+async function start(options: Partial<FunctionHostOptions> = {}): Promise<void> {
   payloads = [];
   const job = defineJob({
     queue: QUEUE,
@@ -26,15 +27,15 @@ async function start(options: Partial<WakeWorldOptions> = {}): Promise<void> {
     schema: z.unknown(),
     run: (job) => void payloads.push(job.payload),
   });
-  world = await createWakeWorld({ jobs: [job], ...options });
+  host = createFunctionHost(db, { jobs: [job], ...options });
   // A new deployment checks the database once, and its isolate checks the schema.
-  await world.check();
-  await world.settle();
-  await world.pass(MINUTE_MS);
+  await host.check();
+  await host.settle();
+  await host.pass(MINUTE_MS);
 }
 
 async function enqueue(payload: unknown, fields: Record<string, unknown> = {}): Promise<string> {
-  const answer = await world.call('POST', '/v1/jobs', {
+  const answer = await host.call('POST', '/v1/jobs', {
     body: { queue: QUEUE, type: 't', payload, ...fields },
   });
   expect(answer.status).toBe(201);
@@ -46,9 +47,9 @@ describe('an idle deployment does not query the database', () => {
     await start({ sweepMs: null });
     await enqueue('later', { delay_seconds: 7200 });
     await enqueue('much later', { delay_seconds: 864_000 });
-    await world.settle();
-    expect(await world.requests(() => world.pass(HOUR_MS))).toBe(0);
-    expect(await world.requests(() => world.pass(HOUR_MS))).toBeGreaterThan(0);
+    await host.settle();
+    expect(await host.requests(() => host.pass(HOUR_MS))).toBe(0);
+    expect(await host.requests(() => host.pass(HOUR_MS))).toBeGreaterThan(0);
     expect(payloads).toEqual(['later']);
   });
 
@@ -56,42 +57,42 @@ describe('an idle deployment does not query the database', () => {
     // A little more than an hour, so that the sweep does not race the hourly retention.
     await start({ sweepMs: HOUR_MS + 30_000 });
     await enqueue('much later', { delay_seconds: 864_000 });
-    await world.settle();
-    const ticks = world.counts.ticks;
-    expect(await world.requests(() => world.pass(58 * MINUTE_MS))).toBe(0);
-    const swept = await world.requests(() => world.pass(2 * MINUTE_MS));
+    await host.settle();
+    const ticks = host.counts.ticks;
+    expect(await host.requests(() => host.pass(58 * MINUTE_MS))).toBe(0);
+    const swept = await host.requests(() => host.pass(2 * MINUTE_MS));
     // The hourly retention is due too: one statement for jobs, and one for events.
     expect(swept).toBe(STATEMENTS_A_TICK + 2);
-    expect(world.counts.ticks).toBe(ticks + 1);
-    expect(await world.requests(() => world.pass(57 * MINUTE_MS))).toBe(0);
+    expect(host.counts.ticks).toBe(ticks + 1);
+    expect(await host.requests(() => host.pass(57 * MINUTE_MS))).toBe(0);
   });
 
   test('after a job has run, except once when its lease would have ended', async () => {
     await start({ sweepMs: null });
     await enqueue('now');
-    await world.settle();
+    await host.settle();
     expect(payloads).toEqual(['now']);
-    expect(await world.requests(() => world.pass(MINUTE_MS))).toBe(STATEMENTS_A_TICK);
-    expect(await world.requests(() => world.pass(HOUR_MS))).toBe(0);
+    expect(await host.requests(() => host.pass(MINUTE_MS))).toBe(STATEMENTS_A_TICK);
+    expect(await host.requests(() => host.pass(HOUR_MS))).toBe(0);
   });
 
   test('for a queue that external workers pull from, or for a paused queue', async () => {
     await start({ sweepMs: null });
-    await world.call('PUT', '/v1/queues/pulled', { body: { delivery: 'pull' } });
-    await world.call('POST', '/v1/jobs', { body: { queue: 'pulled', type: 't', payload: 1 } });
-    await world.call('PUT', `/v1/queues/${QUEUE}`, { body: {} });
-    await world.call('POST', `/v1/queues/${QUEUE}/pause`, { body: {} });
+    await host.call('PUT', '/v1/queues/pulled', { body: { delivery: 'pull' } });
+    await host.call('POST', '/v1/jobs', { body: { queue: 'pulled', type: 't', payload: 1 } });
+    await host.call('PUT', `/v1/queues/${QUEUE}`, { body: {} });
+    await host.call('POST', `/v1/queues/${QUEUE}/pause`, { body: {} });
     await enqueue('held');
-    await world.settle();
-    expect(await world.requests(() => world.pass(HOUR_MS))).toBe(0);
+    await host.settle();
+    expect(await host.requests(() => host.pass(HOUR_MS))).toBe(0);
     expect(payloads).toEqual([]);
   });
 
   test('when the health route is called', async () => {
     await start({ sweepMs: null });
-    const asked = world.requests(async () => {
+    const asked = host.requests(async () => {
       for (let probe = 0; probe < 60; probe += 1) {
-        expect((await world.call('GET', '/v1/health', { scope: null })).status).toBe(200);
+        expect((await host.call('GET', '/v1/health', { scope: null })).status).toBe(200);
       }
     });
     expect(await asked).toBe(0);
@@ -102,10 +103,10 @@ describe('a delayed job still starts on time', () => {
   test('with the cron off, a job that is delayed by 90 seconds causes a query when it is due and not before', async () => {
     await start({ sweepMs: null });
     await enqueue('later', { delay_seconds: 90 });
-    await world.settle();
-    expect(await world.requests(() => world.pass(89_000, { cron: false }))).toBe(0);
+    await host.settle();
+    expect(await host.requests(() => host.pass(89_000, { cron: false }))).toBe(0);
     expect(payloads).toEqual([]);
-    await world.pass(1100, { cron: false });
+    await host.pass(1100, { cron: false });
     expect(payloads).toEqual(['later']);
   });
 
@@ -114,7 +115,7 @@ describe('a delayed job still starts on time', () => {
     await enqueue('second', { delay_seconds: 600 });
     await enqueue('first', { delay_seconds: 300 });
     await enqueue('third', { delay_seconds: 900 });
-    await world.pass(HOUR_MS, { cron: false });
+    await host.pass(HOUR_MS, { cron: false });
     expect(payloads).toEqual(['first', 'second', 'third']);
   });
 });

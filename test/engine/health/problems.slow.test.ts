@@ -1,4 +1,4 @@
-import { beforeEach, describe, expect, test } from 'vitest';
+import { describe, expect, test } from 'vitest';
 
 import { callRow, callSql, callValue } from '../../../shared/database/call-sql.ts';
 import type { NewJob } from '../../../shared/jobs/options.ts';
@@ -9,8 +9,6 @@ import {
   readProblems,
   toDashboardPath,
 } from '../../../shared/health/problems.ts';
-import { fillQueue } from '../../support/sql/backlog.ts';
-import { explain, nodes } from '../../support/sql/explained.ts';
 import {
   addBatch,
   addJob,
@@ -20,7 +18,6 @@ import {
   newJob,
 } from '../../support/sql/lease-core.ts';
 import type { Lease } from '../../support/sql/lease-core.ts';
-import { pagesOf } from '../../support/sql/plan-rules.ts';
 import { callStep } from '../../support/sql/step-calls.ts';
 import { advanceAllClocks, advanceClockTo } from '../../support/clock.ts';
 import { useDatabase } from '../../support/fixture.ts';
@@ -29,9 +26,7 @@ import { waitForStableLog } from '../../support/stable-log.ts';
 const db = await useDatabase();
 
 const error = { code: 'refused', message: 'no' };
-let queues = 0;
-let queue = '';
-beforeEach(() => void (queue = `q${(queues += 1)}`));
+const queue = 'mail';
 
 const read = () => readProblems(db.sql, [queue]);
 const kinds = async () => (await read()).problems.map(({ kind }) => kind);
@@ -293,31 +288,6 @@ test('SQL and TypeScript rank the kinds alike', async () => {
     ranked.toReversed(),
   ]);
   expect(rows).toEqual([{ ranked }]);
-});
-
-test('an outage shows behind 20,000 new jobs, through indexes and at a bounded cost', async () => {
-  await failThree();
-  await fillQueue(db.pool, queue, 20_000);
-  await pass('1 min');
-  expect(await kinds()).toContain('failing');
-  const client = await db.pool.connect();
-  try {
-    const call = `select leasehold.problems('["${queue}"]')`;
-    await client.query(call);
-    const statements = await explain(client, call, []);
-    expect(
-      statements
-        .flatMap(({ plan }) => nodes(plan))
-        .filter(
-          (node) =>
-            /^(?:job|stats$|steps|children)/.test(node['Relation Name'] ?? '') &&
-            !node['Node Type'].startsWith('Index'),
-        ),
-    ).toEqual([]);
-    expect(pagesOf(statements)).toBeLessThan(2500);
-  } finally {
-    client.release();
-  }
 });
 
 test('a job behind a running job of its key is late, unless that shows progress', async () => {

@@ -1,5 +1,5 @@
 /** The event log is evidence. Even its owner cannot change it. */
-import { beforeAll, describe, expect, test } from 'vitest';
+import { beforeEach, describe, expect, test } from 'vitest';
 
 import { callRow, callValue } from '../../../shared/database/call-sql.ts';
 import { addJob, claimJob, eventTypes } from '../../support/sql/lease-core.ts';
@@ -10,7 +10,7 @@ let jobId: string;
 
 const LOGS = ['leasehold.job_events', 'leasehold.queue_events'];
 const db = await useDatabase();
-beforeAll(async () => {
+beforeEach(async () => {
   jobId = await addJob(db.sql, { queue: 'kept' });
   await claimJob(db.sql, 'kept');
   await callValue(db.sql, 'set_queue_paused', { queue: 'kept', paused: true, actor: 'maria' });

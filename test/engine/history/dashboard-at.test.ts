@@ -1,6 +1,6 @@
 /** The dashboard at a past time. It must show what the dashboard showed at that time. */
 import { uuidv7 } from 'uuidv7';
-import { beforeAll, describe, expect, test } from 'vitest';
+import { describe, expect, test } from 'vitest';
 
 import { callRow, callSql, callValue } from '../../../shared/database/call-sql.ts';
 import type { PastDashboard } from '../../../shared/api/history.ts';
@@ -9,15 +9,12 @@ import type { JobSearchPage, JobSummary } from '../../../shared/jobs/schemas.ts'
 import { fillQueue } from '../../support/sql/backlog.ts';
 import { addJob, claimJob, makeDue, tryClaimAsPerson } from '../../support/sql/lease-core.ts';
 import type { ClaimedJob, Lease } from '../../support/sql/lease-core.ts';
-import { advanceClock, advanceClockTo, shareClock } from '../../support/clock.ts';
+import { advanceClock, advanceClockTo } from '../../support/clock.ts';
 import { useDatabase } from '../../support/fixture.ts';
 
 type PastJob = PastDashboard['jobs'][number];
 
-const db = await useDatabase();
-beforeAll(async () => {
-  await shareClock(db.pool);
-});
+const db = await useDatabase({ clock: 'shared' });
 
 const QUEUE = 'past';
 const AGENT = 'agent';

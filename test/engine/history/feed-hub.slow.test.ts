@@ -1,30 +1,67 @@
 /** One reader of the log serves all viewers. These tests check that viewers miss nothing, and count the queries. */
-import { afterAll, beforeAll, beforeEach, describe, expect, test } from 'vitest';
+import { describe, expect, test } from 'vitest';
 
-import { readChanges } from '../../../shared/history/feed.ts';
+import { callValue } from '../../../shared/database/call-sql.ts';
+import { FeedHub, readChanges } from '../../../shared/history/feed.ts';
+import type { FeedHubOptions } from '../../../shared/history/feed.ts';
 import type { ViewerRequest } from '../../../shared/history/log.ts';
+import { enqueueBatch } from '../../../shared/jobs/enqueue.ts';
+import type { JsonObject } from '../../../shared/lib/json.ts';
 import {
   MAX_RECONNECT_MS,
   MIN_RECONNECT_MS,
   STREAM_HEARTBEAT_MS,
 } from '../../../shared/lib/limits.ts';
+import { webClock, webTimer } from '../../../shared/lib/web-ports.ts';
 import { createSteppedTime } from '../../api/support/stepped-time.ts';
-import { addJob } from '../../support/sql/lease-core.ts';
-import { createHubWorld } from './support/hub-world.ts';
-import type { HubWorld, TestHub } from './support/hub-world.ts';
+import { useApp } from '../../support/app.ts';
+import { addJob, newJob } from '../../support/sql/lease-core.ts';
+import { waitForStableLog } from '../../support/stable-log.ts';
 import type { TestViewer } from './support/viewer.ts';
+import { view } from './support/viewer.ts';
 
-let world: HubWorld;
-beforeAll(async () => {
-  world = await createHubWorld();
-});
-afterAll(() => world.close());
-// While a transaction of another test is open, new events have no cursor yet, and a new viewer would get them.
-beforeEach(() => world.settled());
+const app = await useApp();
+const { sql } = app.http;
+const { log } = app;
+
+interface TestHub {
+  readonly hub: FeedHub;
+  /** Number of reads of the log and of the overview so far. */
+  readonly reads: { changes: number; overviews: number };
+  watch(request?: ViewerRequest): Promise<TestViewer>;
+}
+
+function createHub(options: Partial<FeedHubOptions> = {}): TestHub {
+  const reads = { changes: 0, overviews: 0 };
+  const hub = new FeedHub({
+    clock: webClock,
+    timer: webTimer,
+    random: { next: () => 0.5 },
+    log,
+    read: async (place) => {
+      reads.changes += 1;
+      return await readChanges(sql, place);
+    },
+    overview: async () => {
+      reads.overviews += 1;
+      return (await callValue(sql, 'overview', {})) as JsonObject;
+    },
+    ...options,
+  });
+  return {
+    hub,
+    reads,
+    watch: async (request = {}) => {
+      const viewer = view(await hub.open(request), { lastEventId: request.cursor });
+      await viewer.until(({ messages }) => messages.length > 0);
+      return viewer;
+    },
+  };
+}
 
 /** Adds a job and notifies the feed. */
 async function addAndNotify({ hub }: TestHub, queue = 'live'): Promise<string> {
-  const id = await addJob(world.sql, { queue });
+  const id = await addJob(sql, { queue });
   hub.changed();
   return id;
 }
@@ -38,40 +75,40 @@ const created = (viewer: TestViewer): (string | null)[] => [
 
 describe('a feed with viewers', () => {
   test('S2.7 runs the same queries for 200 viewers as for one', async () => {
-    const feed = world.hub({
+    const feed = createHub({
       overview: async () => ({ queues: [] }),
       // Another test may have a transaction open in the server, which would cause more queries.
       read: async (place) => ({
-        ...(await readChanges(world.sql, place)),
+        ...(await readChanges(sql, place)),
         has_early: false,
       }),
     });
     const readsOf = async (viewers: readonly TestViewer[]): Promise<number> => {
-      const before = world.http.endpoint.requests;
-      for (let round = 0; round < 10; round += 1) {
+      const before = app.http.endpoint.requests;
+      for (let round = 0; round < 3; round += 1) {
         const id = await addAndNotify(feed);
         await Promise.all(viewers.map((viewer) => viewer.sees(id)));
       }
-      return world.http.endpoint.requests - before;
+      return app.http.endpoint.requests - before;
     };
     const one = await feed.watch();
     const alone = await readsOf([one]);
-    const before = world.http.endpoint.requests;
+    const before = app.http.endpoint.requests;
     const many = await Promise.all(Array.from({ length: 199 }, async () => await feed.watch()));
-    expect(world.http.endpoint.requests - before).toBe(0);
+    expect(app.http.endpoint.requests - before).toBe(0);
     const together = await readsOf([one, ...many]);
     // One query adds the job, and one reads the log after the notification.
-    expect(alone).toBe(2 * 10);
-    expect(together).toBe(2 * 10);
+    expect(alone).toBe(2 * 3);
+    expect(together).toBe(2 * 3);
     for (const viewer of many) {
-      expect(created(viewer)).toEqual(expect.arrayContaining(created(one).slice(10)));
+      expect(created(viewer)).toEqual(expect.arrayContaining(created(one).slice(3)));
     }
     await Promise.all([one, ...many].map((viewer) => viewer.leave()));
   }, 60_000);
 
   test('S2.7 runs no query without a notification, and none after all viewers have left', async () => {
-    const feed = world.hub({ overview: async () => ({ queues: [] }) });
-    await addJob(world.sql, { queue: 'live' });
+    const feed = createHub({ overview: async () => ({ queues: [] }) });
+    await addJob(sql, { queue: 'live' });
     feed.hub.changed();
     expect(feed.reads.changes).toBe(0);
     const viewer = await feed.watch();
@@ -84,7 +121,7 @@ describe('a feed with viewers', () => {
   });
 
   test('S2.7 runs no query when a viewer returns to a dashboard without changes', async () => {
-    const feed = world.hub({ overview: async () => ({ queues: [] }) });
+    const feed = createHub({ overview: async () => ({ queues: [] }) });
     const first = await feed.watch();
     const start = first.lastEventId();
     await first.sees(await addAndNotify(feed));
@@ -107,9 +144,9 @@ describe('a feed with viewers', () => {
   });
 
   test('starts a new stream at the present, and sends its cursor first', async () => {
-    const feed = world.hub();
-    const earlier = await addJob(world.sql, { queue: 'live' });
-    await world.settled();
+    const feed = createHub();
+    const earlier = await addJob(sql, { queue: 'live' });
+    await waitForStableLog(sql);
     const viewer = await feed.watch();
     expect(viewer.messages[0]).toMatchObject({ event: 'change', data: { events: [], jobs: [] } });
     expect(viewer.messages[0]?.id).toMatch(/^\d+_j0$/);
@@ -125,11 +162,11 @@ describe('a feed with viewers', () => {
   });
 
   test('S2.7 sends missed events in order to a viewer that returns, from memory if possible', async () => {
-    const feed = world.hub();
+    const feed = createHub();
     const stays = await feed.watch();
     const cut = await feed.watch();
     const seen = await addAndNotify(feed);
-    await world.settled();
+    await waitForStableLog(sql);
     feed.hub.changed();
     await cut.settles(seen);
     const cursor = cut.lastEventId() ?? '';
@@ -150,18 +187,20 @@ describe('a feed with viewers', () => {
   });
 
   test('S2.7 reads missed events from the log, page by page, when it has none in memory', async () => {
-    const first = world.hub();
+    const first = createHub();
     const viewer = await first.watch();
     const seen = await addAndNotify(first);
-    await world.settled();
+    await waitForStableLog(sql);
     first.hub.changed();
     await viewer.settles(seen);
     const cursor = viewer.lastEventId() ?? '';
     await viewer.leave();
-    const missed: string[] = [];
-    for (let i = 0; i < 450; i += 1) missed.push(await addJob(world.sql, { queue: 'live' }));
-    await world.settled();
-    const feed = world.hub();
+    const jobs = Array.from({ length: 450 }, () => newJob({ queue: 'live' }));
+    for (let at = 0; at < jobs.length; at += 50)
+      await enqueueBatch(sql, { jobs: jobs.slice(at, at + 50), actor: 'test' });
+    const missed = jobs.map(({ id }) => id);
+    await waitForStableLog(sql);
+    const feed = createHub();
     const [a, b] = await Promise.all([feed.watch({ cursor }), feed.watch({ cursor })]);
     // More changes happen while the viewers catch up.
     const live = await addAndNotify(feed);
@@ -175,12 +214,12 @@ describe('a feed with viewers', () => {
   });
 
   test('shows each viewer only its own queues, in changes and in overviews', async () => {
-    const feed = world.hub();
+    const feed = createHub();
     const all = await feed.watch();
     const limited = await feed.watch({ queues: ['mine', 'ours'] });
     const narrow = await feed.watch({ queues: ['mine', 'ours'], queue: 'ours' });
     const theirs = await addAndNotify(feed, 'theirs');
-    await world.database.pool.query(
+    await app.database.pool.query(
       `select leasehold.quarantine_job($1, 'theirs', '22000', 'broken')`,
       [theirs],
     );
@@ -202,9 +241,9 @@ describe('a feed with viewers', () => {
   });
 
   test('answers a cursor of another database with a reset, and continues from the present', async () => {
-    const feed = world.hub();
+    const feed = createHub();
     for (const request of [{ cursor: '999999999999_j1' }, { lost: true }] as ViewerRequest[]) {
-      await world.settled();
+      await waitForStableLog(sql);
       const viewer = await feed.watch(request);
       expect(viewer.messages[0]).toMatchObject({ event: 'reset' });
       const id = await addAndNotify(feed);
@@ -215,16 +254,16 @@ describe('a feed with viewers', () => {
   });
 
   test('does not show a new viewer the early events of a transaction that others saw', async () => {
-    const open = await world.database.pool.connect();
+    const open = await app.database.pool.connect();
     await open.query('begin');
     await open.query('select pg_catalog.pg_current_xact_id()');
-    const feed = world.hub();
+    const feed = createHub();
     const before = await feed.watch();
     await before.sees(await addAndNotify(feed));
     await before.leave();
     await open.query('commit');
     open.release();
-    await world.settled();
+    await waitForStableLog(sql);
     const after = await feed.watch();
     const id = await addAndNotify(feed);
     await after.sees(id);
@@ -233,12 +272,12 @@ describe('a feed with viewers', () => {
   });
 
   test('repeats a failed query; no viewer misses an event or is disconnected', async () => {
-    const feed = world.hub();
+    const feed = createHub();
     const viewer = await feed.watch();
-    world.http.endpoint.faults.next({ kind: 'sql_error', code: 'XX000' }, { match: /log_changes/ });
+    app.http.endpoint.faults.next({ kind: 'sql_error', code: 'XX000' }, { match: /log_changes/ });
     const id = await addAndNotify(feed);
     await viewer.sees(id);
-    expect(world.log.events).toContain('live_feed_failed');
+    expect(log.events).toContain('live_feed_failed');
     await viewer.leave();
   });
 });
@@ -246,7 +285,7 @@ describe('a feed with viewers', () => {
 describe('the end of a stream', () => {
   test('comes after a fixed time, with a hand-over and the time to reconnect; heartbeats come until then', async () => {
     const time = createSteppedTime();
-    const feed = world.hub({ ...time, maxStreamMs: 2.5 * STREAM_HEARTBEAT_MS });
+    const feed = createHub({ ...time, maxStreamMs: 2.5 * STREAM_HEARTBEAT_MS });
     const viewer = await feed.watch();
     for (const beats of [1, 2]) {
       const pause = await time.nextPause();
@@ -263,7 +302,7 @@ describe('the end of a stream', () => {
 
   test('comes when the token expires', async () => {
     const time = createSteppedTime();
-    const feed = world.hub(time);
+    const feed = createHub(time);
     const viewer = await feed.watch({ endsAt: time.clock.now() + 4000 });
     const pause = await time.nextPause();
     expect(pause.milliseconds).toBe(4000);

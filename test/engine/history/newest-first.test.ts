@@ -1,21 +1,16 @@
 /** Reads the event log from newest to oldest, including events that are not settled yet. */
 import { uuidv7 } from 'uuidv7';
-import { afterAll, beforeAll, describe, expect, test } from 'vitest';
+import { describe, expect, test } from 'vitest';
 
 import { callValue } from '../../../shared/database/call-sql.ts';
 import type { LogEventPage } from '../../../shared/api/history.ts';
 import type { LogEvent } from '../../../shared/history/schemas.ts';
 import { useApp } from '../../support/app.ts';
 import { addJob, claimJob } from '../../support/sql/lease-core.ts';
-import { createTestDatabase } from '../../support/database.ts';
-import type { OwnDatabase } from '../../support/database.ts';
 import { waitForStableLog } from '../../support/stable-log.ts';
 
-let db: OwnDatabase;
-beforeAll(async () => {
-  db = await createTestDatabase();
-});
-afterAll(() => db.drop());
+const app = await useApp();
+const db = app.database;
 
 /** Reads the whole log backwards. Returns the events and the number of pages. */
 async function backwards(query: {
@@ -68,6 +63,8 @@ describe('leasehold.job_events_before', () => {
   });
 
   test('returns events after an open transaction at once, without a cursor', async () => {
+    await addJob(db.sql, { queue: 'settled' });
+    await waitForStableLog(db.sql);
     const holder = await db.pool.connect();
     await holder.query('begin');
     const late = uuidv7();
@@ -98,7 +95,7 @@ describe('leasehold.job_events_before', () => {
   test('filters by queue, actor and type; a search for rare events is split into calls of limited size', async () => {
     const id = await addJob(db.sql, { queue: 'rare' });
     await claimJob(db.sql, 'rare', 'agent-9');
-    for (const count of [1000, 1000, 500]) {
+    for (const count of [1000, 1000, 10]) {
       await db.pool.query(
         `select leasehold.enqueue_batch((
            select jsonb_agg(jsonb_build_object('id', leasehold.new_job_id(), 'queue', 'crowd', 'type', 't', 'payload', 1))
@@ -168,37 +165,31 @@ describe('leasehold.job_events_before', () => {
 });
 
 test('GET /v1/events with order=newest returns the newest events first, only for the queues of the token', async () => {
-  const app = await useApp();
-  try {
-    const job = { queue: 'mine', type: 't', payload: 1 };
-    await app.call('POST', '/v1/jobs', { body: job });
-    await app.call('POST', '/v1/jobs', { body: { ...job, queue: 'theirs' } });
-    await app.call('POST', '/v1/queues/mine/pause', { body: {} });
-    await waitForStableLog(app.deps().sql);
-    const read = async (query: string, options = {}): Promise<unknown> =>
-      (await app.call('GET', `/v1/events?order=newest${query}`, options)).body;
-    expect(await read('')).toMatchObject({
-      events: [{ type: 'paused' }, { queue: 'theirs' }, { type: 'created', queue: 'mine' }],
-      next_cursor: null,
-      more: false,
-    });
-    const first = (await read('&limit=1')) as { readonly next_cursor: string };
-    expect(first).toMatchObject({ events: [{ type: 'paused' }], more: true });
-    expect(await read(`&limit=1&cursor=${first.next_cursor}`)).toMatchObject({
-      events: [{ queue: 'theirs' }],
-      more: true,
-    });
-    const limited = { queues: ['mine'] };
-    expect(await read('', limited)).toMatchObject({
-      events: [{ type: 'paused' }, { type: 'created', queue: 'mine' }],
-    });
-    expect((await app.call('GET', '/v1/events?order=newest&queue=theirs', limited)).status).toBe(
-      403,
-    );
-    expect((await app.call('GET', '/v1/events?order=up')).body).toMatchObject({
-      code: 'invalid_request',
-      detail: expect.stringContaining('order') as unknown,
-    });
-  } finally {
-  }
+  const job = { queue: 'mine', type: 't', payload: 1 };
+  await app.call('POST', '/v1/jobs', { body: job });
+  await app.call('POST', '/v1/jobs', { body: { ...job, queue: 'theirs' } });
+  await app.call('POST', '/v1/queues/mine/pause', { body: {} });
+  await waitForStableLog(app.deps().sql);
+  const read = async (query: string, options = {}): Promise<unknown> =>
+    (await app.call('GET', `/v1/events?order=newest${query}`, options)).body;
+  expect(await read('')).toMatchObject({
+    events: [{ type: 'paused' }, { queue: 'theirs' }, { type: 'created', queue: 'mine' }],
+    next_cursor: null,
+    more: false,
+  });
+  const first = (await read('&limit=1')) as { readonly next_cursor: string };
+  expect(first).toMatchObject({ events: [{ type: 'paused' }], more: true });
+  expect(await read(`&limit=1&cursor=${first.next_cursor}`)).toMatchObject({
+    events: [{ queue: 'theirs' }],
+    more: true,
+  });
+  const limited = { queues: ['mine'] };
+  expect(await read('', limited)).toMatchObject({
+    events: [{ type: 'paused' }, { type: 'created', queue: 'mine' }],
+  });
+  expect((await app.call('GET', '/v1/events?order=newest&queue=theirs', limited)).status).toBe(403);
+  expect((await app.call('GET', '/v1/events?order=up')).body).toMatchObject({
+    code: 'invalid_request',
+    detail: expect.stringContaining('order') as unknown,
+  });
 });

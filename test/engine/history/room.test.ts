@@ -1,5 +1,5 @@
 /** How many viewers the live feed serves, and how much unread data all of them together may keep in its memory. */
-import { beforeAll, describe, expect, test } from 'vitest';
+import { describe, expect, test } from 'vitest';
 
 import { createApp } from '../../../functions/http/app.ts';
 import { createRemoteFeed } from '../../../functions/platforms/cloudflare/remote.ts';
@@ -16,9 +16,10 @@ import {
 } from '../../../shared/lib/limits.ts';
 import { webClock, webTimer } from '../../../shared/lib/web-ports.ts';
 import { useApp } from '../../support/app.ts';
-import type { TestApp } from '../../support/app.ts';
 import { RecordingLog } from '../../support/recording-log.ts';
 import { view } from './support/viewer.ts';
+
+const app = await useApp();
 
 const MIB = 1024 * 1024;
 
@@ -192,11 +193,6 @@ describe('S2.7 readers that do not read', () => {
 });
 
 describe('a full feed', () => {
-  let app: TestApp;
-  beforeAll(async () => {
-    app = await useApp();
-  });
-
   test('answers 503 with the time to try again, also when another object has the feed', async () => {
     const feed = createRemoteFeed(app.deps().feed, async () => new Response(null, { status: 503 }));
     const request = await app.request('GET', '/v1/events/stream');

@@ -1,5 +1,5 @@
 /** GET /v1/events/stream, and how the app notifies it of changes. */
-import { beforeAll, describe, expect, test } from 'vitest';
+import { describe, expect, test } from 'vitest';
 import { z } from 'zod';
 
 import { createApp } from '../../../functions/http/app.ts';
@@ -17,23 +17,20 @@ import { defineJob } from '../../../shared/handlers/define-job.ts';
 import { createRegistry } from '../../../shared/handlers/registry.ts';
 import { FEED_PACE_MS } from '../../../shared/lib/limits.ts';
 import { useApp, signToken } from '../../support/app.ts';
-import type { TestApp, CallOptions } from '../../support/app.ts';
+import type { CallOptions } from '../../support/app.ts';
 import { advanceClock, readClock } from '../../support/clock.ts';
 import { waitForStableLog } from '../../support/stable-log.ts';
 import { ManualClock } from '../../support/manual-clock.ts';
 import { view } from './support/viewer.ts';
 import type { TestViewer } from './support/viewer.ts';
 
-let app: TestApp;
-beforeAll(async () => {
-  const handler = defineJob({
-    queue: 'handled',
-    type: 't',
-    schema: z.unknown(),
-    run: () => undefined,
-  });
-  app = await useApp({ jobs: [handler] });
+const handler = defineJob({
+  queue: 'handled',
+  type: 't',
+  schema: z.unknown(),
+  run: () => undefined,
 });
+const app = await useApp({ jobs: [handler] });
 
 const JOB = { queue: 'routed', type: 't', payload: 1 };
 

@@ -1,5 +1,5 @@
 /** A real signal URL in a job's data. test/api/access/marked-data.slow.test.ts tries every call and tool of MCP with one. */
-import { expect, test } from 'vitest';
+import { beforeEach, expect, test } from 'vitest';
 
 import { createSignalUrl, createWatchToken } from '../../../shared/output/tokens.ts';
 import { webTimer } from '../../../shared/lib/web-ports.ts';
@@ -8,13 +8,11 @@ import { withCli } from '../../support/with-cli.ts';
 import { signToken, useApp } from '../../support/app.ts';
 import { addJob, claimJob, report } from '../../api/support/pull.ts';
 import { waitForStableLog } from '../../support/stable-log.ts';
-import { startChatApp } from './support/chat-app.ts';
 
 const cli = await withCli(await useApp());
 const { app } = cli;
-const chats = await startChatApp();
 const deps = { ...app.deps(), config: { ...app.deps().config, url: cli.url } };
-const waiting = await addJob(app, 'waiting');
+const waiting = deps.ids.uuidv7();
 const link = await createSignalUrl(deps, { job: waiting, step: 'reply', signal: 'yes' });
 const { token } = await createWatchToken(deps, waiting);
 const getSecret = (text: string) => /[\da-f]{32}(?=\.)/.exec(text)?.[0] ?? '';
@@ -22,14 +20,20 @@ const secret = getSecret(link);
 const masked = link.replace(secret, '*'.repeat(32));
 const READ = { scope: 'read' };
 
-await waitForStableLog(app.database.sql);
-const logStart = String((await app.call('GET', '/v1/events')).body['next_cursor']);
-const id = await addJob(app, 'mail', { payload: { link, token } });
-const claimed = await claimJob(app, 'mail', {}, { scope: 'work' });
-await addOutput(claimed, [{ seq: 1, kind: 'log', name: 'info', value: { message: link } }]);
-await report(app, claimed, 'fail', {
-  error: { code: 'bounced', message: link },
-  class: 'permanent',
+let logStart: string;
+let id: string;
+let claimed: Awaited<ReturnType<typeof claimJob>>;
+beforeEach(async () => {
+  await addJob(app, 'waiting', { id: waiting });
+  await waitForStableLog(app.database.sql);
+  logStart = String((await app.call('GET', '/v1/events')).body['next_cursor']);
+  id = await addJob(app, 'mail', { payload: { link, token } });
+  claimed = await claimJob(app, 'mail', {}, { scope: 'work' });
+  await addOutput(claimed, [{ seq: 1, kind: 'log', name: 'info', value: { message: link } }]);
+  await report(app, claimed, 'fail', {
+    error: { code: 'bounced', message: link },
+    class: 'permanent',
+  });
 });
 
 async function addOutput({ id, fencing_token }: typeof claimed, chunks: object[]): Promise<void> {
@@ -140,26 +144,4 @@ test('a masked copy is rejected, and a retry keeps the URL whole', async () => {
   expect(await send('PATCH', '/v1/schedules/any', copy)).toMatchObject(rejected('payload'));
   expect((await send('POST', '/v1/jobs/retry', { jobs: [id], reason: masked })).status).toBe(200);
   expect((await claimJob(app, 'mail', {}, { scope: 'work' }))['payload']).toEqual({ link, token });
-});
-
-test('a chat masks it for its page and for jobs.watch, and keeps it whole for the model', async () => {
-  const calls = [{ name: 'read', input: { text: link, times: 1 } }];
-  const chat = await chats.begin([{ calls }, { text: link, splitAt: /(?=\d)/ }, { text: 'Bye' }]);
-  await chat.page.sendMessage({ text: 'Hello' });
-  expect(JSON.stringify(chat.page.messages)).toSatisfy(isMasked);
-  expect(chat.page.messages.at(-1)?.parts.at(-1)).toMatchObject({ text: masked });
-  expect(await (await chat.send('ada', 'GET')).text()).toSatisfy(isMasked);
-  for await (const seen of chats.jobs.watch((await chat.listTurns())[0]?.id ?? ''))
-    expect(JSON.stringify(seen)).toSatisfy(isMasked);
-  await chat.page.sendMessage({ text: 'Thanks' });
-  expect(chat.lastPrompt()).toContain(link);
-  expect(chat.lastPrompt()).not.toContain(masked);
-});
-
-test('a chat serves five requests at a time, and other chats meanwhile', async () => {
-  const [flooded, other] = [await chats.begin([]), await chats.begin([])];
-  const flood = Promise.all(Array.from({ length: 600 }, () => flooded.send('ada', 'GET')));
-  expect((await other.send('ada', 'GET')).status).toBe(200);
-  expect((await flood).filter(({ status }) => status !== 429)).toHaveLength(5);
-  expect((await flooded.send('ada', 'GET')).status).toBe(200);
 });

@@ -1,14 +1,14 @@
-import { expect, onTestFinished, test } from 'vitest';
+import { expect, test } from 'vitest';
 
 import { defineJob } from '../../../functions/package/index.ts';
 import { leasehold } from '../../../functions/package/node.ts';
 import { LeaseholdError } from '../../../shared/lib/errors.ts';
 import type { Sql } from '../../../shared/lib/ports.ts';
-import { createTestDatabase } from '../../support/database.ts';
+import { useDatabase } from '../../support/fixture.ts';
+
+const db = await useDatabase();
 
 test('jobs.watch waits out an outage, but not at its first read', async () => {
-  const db = await createTestDatabase();
-  onTestFinished(() => db.drop());
   let failures = 1;
   const sql: Sql = {
     query: async (text, values, options) => {

@@ -1,4 +1,4 @@
-import { afterAll, beforeAll, beforeEach, describe, expect, test } from 'vitest';
+import { describe, expect, test } from 'vitest';
 
 import { callValue } from '../../../shared/database/call-sql.ts';
 import { createDeclared } from '../../../shared/dispatch/declarations.ts';
@@ -8,22 +8,15 @@ import type { QueueDocument } from '../../../shared/queues/schemas.ts';
 import type { QueueOptions } from '../../../shared/queues/settings.ts';
 import type { Schedule } from '../../../shared/schedules/schemas.ts';
 import { fireSchedules } from '../../../shared/schedules/fire.ts';
+import { useApp } from '../../support/app.ts';
+import { untilBlocked } from '../../support/locks.ts';
 import { declare } from './support/declare.ts';
 import type { Declarations, DeclaredSchedule } from './support/declare.ts';
-import { createTickWorld } from './support/tick-world.ts';
-import type { TickWorld } from './support/tick-world.ts';
+import { TICKING_APP, withSchedules } from './support/with-schedules.ts';
 
-let world: TickWorld;
-beforeAll(async () => {
-  world = await createTickWorld();
-});
-afterAll(() => world.close());
-beforeEach(async () => {
-  await world.reset();
-  await world.database.pool.query(
-    'delete from leasehold.queues; delete from leasehold.code_versions',
-  );
-});
+const app = await useApp(TICKING_APP);
+const db = app.database;
+const schedules = withSchedules(app);
 
 const NIGHTLY: DeclaredSchedule = {
   name: 'nightly',
@@ -39,19 +32,19 @@ const SHOP: Declarations = {
 };
 
 const apply = async (changes: Partial<Declarations> = {}) => {
-  const { changed, notApplied } = await declare(world.database.sql, { ...SHOP, ...changes });
+  const { changed, notApplied } = await declare(db.sql, { ...SHOP, ...changes });
   return { changed, notApplied };
 };
 const schedule = async (name = 'nightly') =>
-  await callValue<'get_schedule', Schedule | null>(world.database.sql, 'get_schedule', { name });
+  await callValue<'get_schedule', Schedule | null>(db.sql, 'get_schedule', { name });
 const queue = async (name = 'emails') =>
-  await callValue<'queue_document', QueueDocument | null>(world.database.sql, 'queue_document', {
+  await callValue<'queue_document', QueueDocument | null>(db.sql, 'queue_document', {
     queue: name,
   });
 
 /** All rows that a call could change, with the transactions that wrote them. */
 async function rows(): Promise<unknown> {
-  const { rows: found } = await world.database.pool.query(
+  const { rows: found } = await db.pool.query(
     `select
        (select jsonb_agg(to_jsonb(s) || jsonb_build_object('xmin', s.xmin::text) order by s.name) from leasehold.schedules s) as schedules,
        (select jsonb_agg(to_jsonb(q) || jsonb_build_object('xmin', q.xmin::text) order by q.name) from leasehold.queues q) as queues,
@@ -81,7 +74,7 @@ describe('schedules and limits in the code', () => {
   });
 
   test('are written by only one of two processes that start together', async () => {
-    const { pool, sql } = world.database;
+    const { pool, sql } = db;
     const first = await pool.connect();
     await first.query('begin');
     await first.query('select * from leasehold.apply_declarations($1, $2, $3)', [
@@ -94,7 +87,7 @@ describe('schedules and limits in the code', () => {
       schedules: [],
       queues: { emails: { concurrency: 5 } },
     });
-    await world.blocked('apply_declarations');
+    await untilBlocked(db.pool);
     await first.query('commit');
     first.release();
     expect(await second).toMatchObject({ changed: false, notApplied: [] });
@@ -142,14 +135,14 @@ describe('schedules and limits in the code', () => {
 describe('a schedule in the code', () => {
   test('gets its next time from the next tick, and no job before it', async () => {
     await apply();
-    await fireSchedules(world.deps());
-    expect(await world.fired('nightly')).toEqual([]);
+    await fireSchedules(app.deps());
+    expect(await schedules.fired('nightly')).toEqual([]);
     expect(Date.parse((await schedule())?.next_slot_at ?? '')).toBeGreaterThan(Date.now());
   });
 
   test('stays paused, even if its line changes or leaves the code for a while', async () => {
     await apply();
-    await callValue(world.database.sql, 'set_schedule_paused', {
+    await callValue(db.sql, 'set_schedule_paused', {
       name: 'nightly',
       paused: true,
       actor: 'maria',
@@ -173,20 +166,20 @@ describe('a schedule in the code', () => {
 
   test('is not deleted by an app without a name that does not run its type', async () => {
     const { app: _app, ...nameless } = SHOP;
-    await declare(world.database.sql, nameless);
-    await declare(world.database.sql, { ...nameless, schedules: [] });
+    await declare(db.sql, nameless);
+    await declare(db.sql, { ...nameless, schedules: [] });
     expect(await schedule()).toMatchObject({ created_by: 'code' });
   });
 
   test('comes back after a person has deleted it', async () => {
     await apply();
-    await callValue(world.database.sql, 'delete_schedule', { name: 'nightly', actor: 'maria' });
+    await callValue(db.sql, 'delete_schedule', { name: 'nightly', actor: 'maria' });
     expect(await apply()).toMatchObject({ changed: true });
     expect(await schedule()).toBeDefined();
   });
 
   test('does not replace or delete one that a person has made with the same name', async () => {
-    await world.put('nightly', { cron: '0 5 * * *' });
+    await schedules.put('nightly', { cron: '0 5 * * *' });
     expect(await apply()).toMatchObject({ notApplied: ['nightly'] });
     expect(await apply()).toEqual({ changed: false, notApplied: ['nightly'] });
     await apply({ schedules: [] });
@@ -196,7 +189,7 @@ describe('a schedule in the code', () => {
 
 describe('a limit in the code', () => {
   test('leaves other settings alone, and does not undo what a person has changed', async () => {
-    const { sql } = world.database;
+    const { sql } = db;
     await callValue(sql, 'configure_queue', {
       queue: 'emails',
       settings: { weight: 7 },
@@ -215,7 +208,7 @@ describe('a limit in the code', () => {
   });
 
   test('stays changed when another app declares other limits of the same queue', async () => {
-    const { sql } = world.database;
+    const { sql } = db;
     await apply({ queues: { emails: { concurrency: 5 } } });
     await apply({ app: 'blog', queues: { emails: { timeout: '1 h' } } });
     await callValue(sql, 'configure_queue', {
@@ -231,7 +224,7 @@ describe('a limit in the code', () => {
   test('applies again after its queue was deleted', async () => {
     await apply();
     expect(
-      await callValue(world.database.sql, 'delete_queue', { queue: 'emails', actor: 'maria' }),
+      await callValue(db.sql, 'delete_queue', { queue: 'emails', actor: 'maria' }),
     ).toBeDefined();
     await apply();
     expect(await queue()).toMatchObject({ concurrency: 5 });

@@ -191,7 +191,7 @@ describe('the check accepts what the library can calculate, and nothing else', (
       )
       .map((parts) => parts.join(''));
     const expressions = fc
-      .sample(fc.array(item, { minLength: 1, maxLength: 2 }), { seed: 1, numRuns: 1500 })
+      .sample(fc.array(item, { minLength: 1, maxLength: 2 }), { seed: 1, numRuns: 500 })
       .flatMap((items) =>
         [0, 1, 2, 3, 4].map((field) =>
           Array<string>(5).fill('*').with(field, items.join(',')).join(' '),

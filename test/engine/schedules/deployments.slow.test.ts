@@ -5,11 +5,12 @@ import { defineJob } from '../../../functions/package/index.ts';
 import { leasehold } from '../../../functions/package/node.ts';
 import { useDatabase } from '../../support/fixture.ts';
 import { RecordingLog } from '../../support/recording-log.ts';
+import { FAR_DAY } from './support/far-day.ts';
 
 const db = await useDatabase({ clock: 'running' });
 
 const cron = (type: string, hour: number) =>
-  defineJob({ type, cron: `0 ${hour} 29 2 *`, run: () => undefined });
+  defineJob({ type, cron: `0 ${hour} ${FAR_DAY} *`, run: () => undefined });
 const mail = defineJob({ type: 'mail' });
 const VERSIONS = {
   old: {

@@ -1,20 +1,18 @@
 /** Every way to create a job accepts the same list of job options. */
 import { readFileSync } from 'node:fs';
 import { uuidv7 } from 'uuidv7';
-import { afterAll, beforeAll, describe, expect, test } from 'vitest';
+import { describe, expect, test } from 'vitest';
 
 import { toJobFields } from '../../../shared/jobs/options.ts';
 import type { EnqueueOptions, JobOptionName } from '../../../shared/jobs/options.ts';
 import { job as jobSchema, jobOptions } from '../../../shared/jobs/schemas.ts';
 import { fireSchedules } from '../../../shared/schedules/fire.ts';
-import { createTickWorld } from './support/tick-world.ts';
-import type { TickWorld } from './support/tick-world.ts';
+import { useApp } from '../../support/app.ts';
+import { TICKING_APP, withSchedules } from './support/with-schedules.ts';
 
-let world: TickWorld;
-beforeAll(async () => {
-  world = await createTickWorld();
-});
-afterAll(() => world.close());
+const app = await useApp(TICKING_APP);
+const db = app.database;
+const schedules = withSchedules(app);
 
 const OPTIONS = {
   priority: 'high',
@@ -36,7 +34,7 @@ const OPTIONS = {
 const DEBOUNCE = { debounce_key: 'k', debounce_seconds: 5, max_wait_seconds: 60 };
 
 async function enqueueBySql(job: object): Promise<unknown> {
-  return await world.database.pool.query(
+  return await db.pool.query(
     `select * from leasehold.enqueue_batch(jsonb_build_array($1::jsonb), 'test')`,
     [JSON.stringify({ id: uuidv7(), queue: 'q', type: 't', payload: null, ...job })],
   );
@@ -44,20 +42,21 @@ async function enqueueBySql(job: object): Promise<unknown> {
 
 test('a schedule can set every job option', async () => {
   expect(Object.keys({ ...OPTIONS, ...DEBOUNCE }).sort()).toEqual(Object.keys(jobOptions).sort());
-  await world.put('full', OPTIONS);
-  await world.pass(61);
-  expect(await fireSchedules(world.deps())).toMatchObject({ decided: 1, failed: 0 });
-  const { rows } = await world.database.pool.query(
+  await schedules.put('full', OPTIONS);
+  await schedules.pass(61);
+  expect(await fireSchedules(app.deps())).toMatchObject({ decided: 1, failed: 0 });
+  const { rows } = await db.pool.query(
     `select *, leasehold.lane_priority(home_lane) as priority from leasehold.jobs where queue = 'served'`,
   );
   const { on_duplicate: _, headers, ...columns } = OPTIONS;
   expect(rows[0]).toMatchObject({ ...columns, headers: { ...headers, schedule: 'full' } });
+});
 
-  await world.reset();
-  await world.put('debounced', DEBOUNCE);
-  await world.pass(61);
-  expect(await fireSchedules(world.deps())).toMatchObject({ decided: 1, failed: 0 });
-  const debounced = await world.database.pool.query(
+test('a schedule can debounce its jobs', async () => {
+  await schedules.put('debounced', DEBOUNCE);
+  await schedules.pass(61);
+  expect(await fireSchedules(app.deps())).toMatchObject({ decided: 1, failed: 0 });
+  const debounced = await db.pool.query(
     `select extract(epoch from debounce_until - created_at)::int as seconds from leasehold.jobs
      where debounce_until is not null order by created_at limit 1`,
   );
@@ -65,11 +64,10 @@ test('a schedule can set every job option', async () => {
 });
 
 test('if a live job has the same dedup key, a slot uses that job', async () => {
-  await world.reset();
-  await world.put('keyed', { dedup_key: 'only one', missed: 'all' });
-  await world.pass(300);
-  expect(await fireSchedules(world.deps())).toMatchObject({ decided: 1, jobs: 1 });
-  const fired = await world.fired('keyed');
+  await schedules.put('keyed', { dedup_key: 'only one', missed: 'all' });
+  await schedules.pass(300);
+  expect(await fireSchedules(app.deps())).toMatchObject({ decided: 1, jobs: 1 });
+  const fired = await schedules.fired('keyed');
   expect(fired.length).toBeGreaterThan(3);
   expect(new Set(fired.map(({ jobId }) => jobId)).size).toBe(1);
 });
@@ -92,7 +90,7 @@ test.each([
     type: 't',
     [name]: 5,
   };
-  await expect(world.database.pool.query(put, [JSON.stringify(schedule)])).rejects.toMatchObject({
+  await expect(db.pool.query(put, [JSON.stringify(schedule)])).rejects.toMatchObject({
     code: 'LH001',
     message: expect.stringContaining(message) as string,
   });
@@ -147,9 +145,6 @@ describe.each(Object.entries({ ...OPTIONS, ...DEBOUNCE }))('the option %s', (nam
 });
 
 async function selectValue(expression: string, ...values: string[]): Promise<unknown> {
-  const { rows } = await world.database.pool.query<{ value: unknown }>(
-    `select ${expression} as value`,
-    values,
-  );
+  const { rows } = await db.pool.query<{ value: unknown }>(`select ${expression} as value`, values);
   return rows[0]?.value;
 }

@@ -3,7 +3,7 @@ import { describe, expect, test } from 'vitest';
 
 import { callValue } from '../../../shared/database/call-sql.ts';
 import type { Schedule } from '../../../shared/schedules/schemas.ts';
-import type { ScheduleSettings } from './support/tick-world.ts';
+import type { ScheduleSettings } from './support/with-schedules.ts';
 import { useDatabase } from '../../support/fixture.ts';
 
 const database = await useDatabase();

@@ -1,22 +1,19 @@
-import { afterAll, beforeAll, beforeEach, describe, expect, test } from 'vitest';
+import { describe, expect, test } from 'vitest';
 
 import { callValue } from '../../../shared/database/call-sql.ts';
 import type { Schedule } from '../../../shared/schedules/schemas.ts';
 import { slotJobId } from '../../../shared/schedules/slots.ts';
-import { createTickWorld, dailyAt } from './support/tick-world.ts';
-import type { TickWorld } from './support/tick-world.ts';
+import { useApp } from '../../support/app.ts';
+import { dailyAt, TICKING_APP, withSchedules } from './support/with-schedules.ts';
 
-let world: TickWorld;
-beforeAll(async () => {
-  world = await createTickWorld();
-});
-afterAll(() => world.close());
-beforeEach(() => world.reset());
+const app = await useApp(TICKING_APP);
+const db = app.database;
+const schedules = withSchedules(app);
 
 const MINUTE_MS = 60_000;
 
 async function countFired(name: string): Promise<number> {
-  return (await world.fired(name)).length;
+  return (await schedules.fired(name)).length;
 }
 
 describe('overlap', () => {
@@ -26,7 +23,7 @@ describe('overlap', () => {
   ] as const)(
     '%s, while the job of the slot before is unfinished: %d jobs',
     async (overlap, jobs) => {
-      await world.put('overlap', { cron: dailyAt(-60), overlap });
+      await schedules.put('overlap', { cron: dailyAt(-60), overlap });
       await fireSlot('overlap', -60 - 24 * 60);
       await fireSlot('overlap', -60);
       expect(await countFired('overlap')).toBe(jobs);
@@ -34,18 +31,18 @@ describe('overlap', () => {
   );
 
   test('skip: slots fire again when the running job has ended', async () => {
-    await world.put('overlap', { cron: dailyAt(-60), overlap: 'skip' });
+    await schedules.put('overlap', { cron: dailyAt(-60), overlap: 'skip' });
     await fireSlot('overlap', -60 - 24 * 60);
-    await world.database.pool.query('delete from leasehold.job_state');
+    await db.pool.query('delete from leasehold.job_state');
     await fireSlot('overlap', -60);
     expect(await countFired('overlap')).toBe(2);
   });
 
   async function fireSlot(name: string, minutesFromNow: number): Promise<void> {
-    const schedule: Schedule | null = await callValue(world.http.sql, 'get_schedule', { name });
+    const schedule: Schedule | null = await callValue(app.http.sql, 'get_schedule', { name });
     const now = Date.now();
     const slot = Math.floor(now / MINUTE_MS + minutesFromNow) * MINUTE_MS;
-    await callValue(world.http.sql, 'fire_schedule', {
+    await callValue(app.http.sql, 'fire_schedule', {
       name,
       decided_until: schedule?.decided_until ?? '',
       slots: [

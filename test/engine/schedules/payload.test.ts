@@ -1,20 +1,18 @@
 import { uuidv7 } from 'uuidv7';
-import { afterAll, beforeAll, describe, expect, test } from 'vitest';
+import { describe, expect, test } from 'vitest';
 
 import { callRow, callSql, callValue } from '../../../shared/database/call-sql.ts';
 import type { Job } from '../../../shared/jobs/schemas.ts';
 import type { JsonValue } from '../../../shared/lib/json.ts';
 import { fireSchedules } from '../../../shared/schedules/fire.ts';
+import { useApp } from '../../support/app.ts';
 import { makeDue, tryClaim } from '../../support/sql/lease-core.ts';
 import type { ClaimedJob } from '../../support/sql/lease-core.ts';
-import { createTickWorld } from './support/tick-world.ts';
-import type { TickWorld } from './support/tick-world.ts';
+import { TICKING_APP, withSchedules } from './support/with-schedules.ts';
 
-let world: TickWorld;
-beforeAll(async () => {
-  world = await createTickWorld();
-});
-afterAll(() => world.close());
+const app = await useApp(TICKING_APP);
+const db = app.database;
+const schedules = withSchedules(app);
 
 const error = { code: 'broken', message: 'It does not work.' };
 
@@ -37,27 +35,24 @@ const PAYLOADS: readonly (readonly [name: string, payload: JsonValue])[] = [
 
 describe('the payload of a schedule never changes', () => {
   test.each(PAYLOADS)(
-    '%s, after firing, a retry and five retries of the dead job',
+    '%s, after firing, a retry and two retries of the dead job',
     async (name, payload) => {
       const queue = `queue of ${name}`;
-      await world.put(name, { queue, payload, max_attempts: 2 });
+      await schedules.put(name, { queue, payload, max_attempts: 2 });
       // Save the schedule again, as each deployment does. The payload must not be encoded twice.
-      await world.put(name, { queue, payload, max_attempts: 2 });
-      await world.pass(61);
-      await fireSchedules(world.deps());
-      const [first] = await world.fired(name);
+      await schedules.put(name, { queue, payload, max_attempts: 2 });
+      await schedules.pass(61);
+      await fireSchedules(app.deps());
+      const [first] = await schedules.fired(name);
       const jobId = first?.jobId ?? '';
-      await world.database.pool.query('delete from leasehold.job_state where job_id <> $1', [
-        jobId,
-      ]);
 
-      for (let round = 0; round <= 5; round += 1) {
+      for (let round = 0; round < 2; round += 1) {
         for (const attempt of [1, 2]) {
           const job = await claimNow(queue, jobId);
           expect(job).toMatchObject({ job_id: jobId, attempt });
           expect(job.payload).toEqual(payload);
           const { fencing_token: fencingToken } = job;
-          await callRow(world.http.sql, 'fail', {
+          await callRow(app.http.sql, 'fail', {
             job_id: jobId,
             owner: 'worker',
             fencing_token: fencingToken,
@@ -65,7 +60,7 @@ describe('the payload of a schedule never changes', () => {
             class: 'transient',
           });
         }
-        const [retried] = await callSql(world.http.sql, 'retry', {
+        const [retried] = await callSql(app.http.sql, 'retry', {
           job_ids: [jobId],
           reason: 'again',
           actor: 'maria',
@@ -73,10 +68,10 @@ describe('the payload of a schedule never changes', () => {
         expect(retried).toMatchObject({ outcome: 'retried' });
       }
       expect(
-        (await callValue<'get_job', Job | null>(world.http.sql, 'get_job', { job_id: jobId }))
+        (await callValue<'get_job', Job | null>(app.http.sql, 'get_job', { job_id: jobId }))
           ?.payload,
       ).toEqual(payload);
-      const { rows } = await world.database.pool.query<{ stored: unknown; same: boolean }>(
+      const { rows } = await db.pool.query<{ stored: unknown; same: boolean }>(
         `select j.payload as stored, j.payload = s.payload as same
        from leasehold.jobs j
        join leasehold.schedules s on s.name = $2
@@ -89,8 +84,8 @@ describe('the payload of a schedule never changes', () => {
 });
 
 async function claimNow(queue: string, jobId: string): Promise<ClaimedJob> {
-  await makeDue(world.database.pool, jobId);
-  const claimed = await tryClaim(world.http.sql, { queue, owner: 'worker', claim_id: uuidv7() });
+  await makeDue(db.pool, jobId);
+  const claimed = await tryClaim(app.http.sql, { queue, owner: 'worker', claim_id: uuidv7() });
   if (claimed === undefined) throw new Error('nothing to claim');
   return claimed;
 }

@@ -1,35 +1,26 @@
 import { callRow } from '../../../shared/database/call-sql.ts';
 import { uuidv7 } from 'uuidv7';
-import { afterAll, beforeAll, beforeEach, describe, expect, test } from 'vitest';
+import { describe, expect, test } from 'vitest';
 
 import { retainHourly, runMaintenance } from '../../../shared/dispatch/maintenance.ts';
 import { MAX_RETENTION_CALLS, MAX_RETENTION_ROWS } from '../../../shared/lib/limits.ts';
+import { useApp } from '../../support/app.ts';
 import { eventTypes } from '../../support/sql/lease-core.ts';
 import { addOldJob } from './support/old-job.ts';
 import type { OldJobOptions } from './support/old-job.ts';
-import { createTickWorld } from './support/tick-world.ts';
-import type { TickWorld } from './support/tick-world.ts';
+import { TICKING_APP } from './support/with-schedules.ts';
 
-let world: TickWorld;
-beforeAll(async () => {
-  world = await createTickWorld();
-});
-afterAll(() => world.close());
-beforeEach(async () => {
-  await world.reset();
-  await world.database.pool.query(
-    `delete from leasehold.idempotency_keys; delete from leasehold.queues`,
-  );
-});
+const app = await useApp(TICKING_APP);
+const db = app.database;
 
 const oldJob = (
   state: 'live' | 'dead' | 'finished',
   days: number,
   options?: OldJobOptions,
-): Promise<string> => addOldJob(world.database.pool, state, days, options);
+): Promise<string> => addOldJob(db.pool, state, days, options);
 
 async function left(ids: readonly string[]): Promise<boolean[]> {
-  const { rows } = await world.database.pool.query<{ id: string }>(
+  const { rows } = await db.pool.query<{ id: string }>(
     'select id from leasehold.jobs where id = any ($1)',
     [ids],
   );
@@ -43,7 +34,7 @@ describe('retention never deletes a live or a dead job', () => {
     const finished = await oldJob('finished', 365);
     const lately = await oldJob('finished', 365, { finishedDaysAgo: 1 });
     const young = await oldJob('finished', 6);
-    expect(await retainHourly(world.deps())).toMatchObject({ ran: true, finished: true });
+    expect(await retainHourly(app.deps())).toMatchObject({ ran: true, finished: true });
     expect(await left([live, dead, finished, lately, young])).toEqual([
       true,
       true,
@@ -51,7 +42,7 @@ describe('retention never deletes a live or a dead job', () => {
       true,
       true,
     ]);
-    const { rows } = await world.database.pool.query(
+    const { rows } = await db.pool.query(
       "select job_id from leasehold.job_tags where tag = 'old' and job_id = $1",
       [finished],
     );
@@ -61,10 +52,8 @@ describe('retention never deletes a live or a dead job', () => {
   test('retention follows the setting of each queue', async () => {
     const kept = await oldJob('finished', 6, { queue: 'long' });
     const gone = await oldJob('finished', 6, { queue: 'short' });
-    await world.database.pool.query(
-      "update leasehold.queues set retention_days = 5 where name = 'short'",
-    );
-    await retainHourly(world.deps());
+    await db.pool.query("update leasehold.queues set retention_days = 5 where name = 'short'");
+    await retainHourly(app.deps());
     expect(await left([kept, gone])).toEqual([true, false]);
   });
 
@@ -74,8 +63,8 @@ describe('retention never deletes a live or a dead job', () => {
       await oldJob('dead', 200),
       await oldJob('finished', 200),
     ];
-    await retainHourly(world.deps());
-    const histories = await Promise.all(ids.map((id) => eventTypes(world.database.pool, id)));
+    await retainHourly(app.deps());
+    const histories = await Promise.all(ids.map((id) => eventTypes(db.pool, id)));
     expect(histories).toEqual([['created'], ['created'], []]);
   });
 });
@@ -83,15 +72,15 @@ describe('retention never deletes a live or a dead job', () => {
 describe('a pass of retention is limited', () => {
   test('it makes no further call when nothing is left', async () => {
     for (let at = 0; at < 3; at += 1) await oldJob('finished', 100);
-    const before = world.http.endpoint.requests;
-    await retainHourly(world.deps());
+    const before = app.http.endpoint.requests;
+    await retainHourly(app.deps());
     // Three calls: take the turn, delete jobs, and clean up outbox and inbox.
-    expect(world.http.endpoint.requests - before).toBe(3);
+    expect(app.http.endpoint.requests - before).toBe(3);
   });
 
   /** Each call reports as many deleted rows as `removed` returns. */
   function deleting(removed: () => number) {
-    const { sql } = world.deps();
+    const { sql } = app.deps();
     const query: typeof sql.query = async (text, values, options) =>
       text.includes('leasehold.retain')
         ? ([removed()].map((rows) => ({
@@ -99,7 +88,7 @@ describe('a pass of retention is limited', () => {
             more: rows === MAX_RETENTION_ROWS,
           })) as never)
         : await sql.query(text, values, options);
-    return world.deps({ sql: { query } });
+    return app.deps({ sql: { query } });
   }
 
   test('it stops at its limit, and the next pass continues at once', async () => {
@@ -112,10 +101,10 @@ describe('a pass of retention is limited', () => {
       finished: false,
     });
     await runMaintenance(deps);
-    expect(world.launched).toEqual([{ task: 'maintenance' }]);
-    expect(await retainHourly(world.deps())).toMatchObject({ ran: true, finished: true });
+    expect(app.launched).toEqual([{ task: 'maintenance' }]);
+    expect(await retainHourly(app.deps())).toMatchObject({ ran: true, finished: true });
     expect(await left([id])).toEqual([false]);
-    expect(await retainHourly(world.deps())).toMatchObject({ ran: false });
+    expect(await retainHourly(app.deps())).toMatchObject({ ran: false });
   });
 
   test('the next pass continues a long pass that was cut off', async () => {
@@ -125,29 +114,29 @@ describe('a pass of retention is limited', () => {
       return MAX_RETENTION_ROWS;
     });
     await expect(retainHourly(deps)).rejects.toThrow('cut off');
-    expect(await retainHourly(world.deps())).toMatchObject({ ran: true });
+    expect(await retainHourly(app.deps())).toMatchObject({ ran: true });
   });
 
   test('a few newly expired rows in each call do not start another pass', async () => {
     const deps = deleting(() => 3);
     await runMaintenance(deps);
-    expect(world.launched).toEqual([]);
+    expect(app.launched).toEqual([]);
     expect(await retainHourly(deps)).toMatchObject({ ran: false });
   });
 
   test('one call deletes no more than its limit', async () => {
     const ids = [await oldJob('finished', 100), await oldJob('finished', 101)];
-    await callRow(world.http.sql, 'retain', { limit: 1, key_hours: 24 });
+    await callRow(app.http.sql, 'retain', { limit: 1, key_hours: 24 });
     expect((await left(ids)).filter(Boolean)).toHaveLength(1);
   });
 
   test('it does not wait for readers of the history', async () => {
     const finished = await oldJob('finished', 300);
-    const reader = await world.database.pool.connect();
+    const reader = await db.pool.connect();
     try {
       await reader.query('begin');
       await reader.query('select count(*) from leasehold.job_events');
-      await callRow(world.http.sql, 'retain', { limit: 100, key_hours: 24 });
+      await callRow(app.http.sql, 'retain', { limit: 100, key_hours: 24 });
       expect(await left([finished])).toEqual([false]);
     } finally {
       await reader.query('rollback');
@@ -158,13 +147,13 @@ describe('a pass of retention is limited', () => {
 
 test('workers can claim jobs while retention runs', async () => {
   const id = uuidv7();
-  await world.database.pool.query("select leasehold.enqueue($1, 'q', 't', '1')", [id]);
-  const cleaner = await world.database.pool.connect();
+  await db.pool.query("select leasehold.enqueue($1, 'q', 't', '1')", [id]);
+  const cleaner = await db.pool.connect();
   try {
     await cleaner.query('begin');
     await oldJob('finished', 100);
     await cleaner.query('select leasehold.retain(100, 24)');
-    const { rows } = await world.database.pool.query(
+    const { rows } = await db.pool.query(
       "select job_id from leasehold.claim('q', 'worker', gen_random_uuid())",
     );
     expect(rows).toEqual([{ job_id: id }]);

@@ -1,11 +1,11 @@
 import { callValue } from '../../../shared/database/call-sql.ts';
-import { beforeEach, expect, test } from 'vitest';
+import { expect, test } from 'vitest';
 
 import { advanceClock } from '../../support/clock.ts';
 import { useDatabase } from '../../support/fixture.ts';
+import { untilBlocked } from '../../support/locks.ts';
 
 const database = await useDatabase();
-beforeEach(() => database.pool.query(`delete from leasehold.maintenance where kind = 'run'`));
 
 const turn = { name: 'retention', every_seconds: 3600 } as const;
 
@@ -38,15 +38,7 @@ test.each([
     expect((await first.query(asked)).rows).toEqual([{ taken: true }]);
     // This caller saw no turn taken. Now it waits for the row of the first caller.
     const late = second.query(asked);
-    let waiting = 0;
-    while (waiting === 0) {
-      const { rows } = await pool.query<{ waiting: number }>(
-        `select count(*)::int as waiting from pg_stat_activity
-         where datname = current_database() and wait_event_type = 'Lock' and query = $1`,
-        [asked],
-      );
-      waiting = rows[0]?.waiting ?? 0;
-    }
+    await untilBlocked(pool);
     await first.query('commit');
     expect((await late).rows).toEqual([{ taken: false }]);
   } finally {

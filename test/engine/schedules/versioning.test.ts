@@ -15,14 +15,13 @@ import { addJob, claimJob, expireLease } from '../../support/sql/lease-core.ts';
 import { advanceClock, NO_GRACE } from '../../support/clock.ts';
 import { useDatabase } from '../../support/fixture.ts';
 import { RecordingLog } from '../../support/recording-log.ts';
+import { FAR_DAY } from './support/far-day.ts';
 
 const db = await useDatabase();
 const { pool, sql } = db;
 let log: RecordingLog;
-beforeEach(async () => {
+beforeEach(() => {
   log = new RecordingLog();
-  for (const table of ['job_state', 'schedules', 'queues', 'code_versions'])
-    await pool.query(`delete from leasehold.${table}`);
 });
 
 const deploy = (jobs: Job[], options?: Partial<NodeOptions>) =>
@@ -207,7 +206,7 @@ describe('an open wait', () => {
 
 test('without a name, a deleted cron line goes, and what may belong to another app is logged', async () => {
   const job = (name: string, more?: object) => defineJob({ type: name, run: () => 1, ...more });
-  const cron = '0 0 29 2 *';
+  const cron = `0 0 ${FAR_DAY} *`;
   await deploy([job('report', { cron, concurrency: 1 }), job('gone', { cron })]).runDue();
   const app = deploy([job('report')]);
   await app.runDue();
@@ -269,7 +268,7 @@ describe.each([{ name: 'shop' }, {}])('after a change of queue, in the app %j', 
   });
 
   test('the unique key of a job counts in both queues', async () => {
-    const type = `book-job-${'name' in name}`;
+    const type = 'book';
     const [before, after] = ['old', 'new'].map((queue): Job =>
       defineJob({ type, queue, run: () => 1 }),
     ) as [Job, Job];
@@ -457,7 +456,7 @@ test('a token for another queue can neither take nor reach the unique keys of a 
 
 test('in a rollback, limits hold at once, and a schedule that has to wait is logged', async () => {
   const mail = defineJob({ type: 'mail', run: () => 1 });
-  const pay = defineJob({ type: 'pay', concurrency: 1, cron: '0 0 29 2 *', run: () => 1 });
+  const pay = defineJob({ type: 'pay', concurrency: 1, cron: `0 0 ${FAR_DAY} *`, run: () => 1 });
   await deploy([mail, pay], { name: 'shop' }).runDue();
   await endOtherVersions();
   await deploy([mail], { name: 'shop' }).runDue();

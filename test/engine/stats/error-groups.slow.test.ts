@@ -218,6 +218,7 @@ test('an error is new only if it has not come before, even if those jobs are gon
 });
 
 test('a search finds parts of messages, of dead jobs and of those that will retry', async () => {
+  await addJob(sql, { queue: 'pay' });
   const dead = await failJob('found', 'Mailbox is full');
   const retrying = await failJob('found', 'Mailbox is locked', 'transient');
   const search = async (words: string, filter = {}) =>

@@ -107,6 +107,7 @@ test.each(['commit', 'rollback'])(
 );
 
 test('a roll-up without new events writes nothing', async () => {
+  await addCompletions(db.pool, await addJob(db.sql), 1);
   await rollUpAll(db);
   expect(
     await rows(

@@ -185,19 +185,22 @@ test('a read catches up when the last pass was long ago', async () => {
   });
 });
 
-test('the tick rolls up, and asks for another pass only while it is behind', async () => {
-  const count = MAX_ROLL_UP_CALLS_PER_PASS * MAX_ROLL_UP_EVENTS + 1;
-  await addCompletions(pool, await addJob(sql, { queue: 'flood' }), count);
+test('the tick rolls up, and asks for another pass only while each call was full', async () => {
+  await addCompletions(pool, await addJob(sql, { queue: 'flood' }), 3);
   await waitForStableLog(sql);
+  let calls = 0;
+  const query: typeof sql.query = async (text, ...rest) => {
+    if (!text.includes('roll_up_stats(')) return await sql.query(text, ...rest);
+    calls += 1;
+    return [{ roll_up_stats: MAX_ROLL_UP_EVENTS }] as never;
+  };
+  await tick(app.deps({ sql: { query } }));
   await app.backgroundDone();
-  app.launched.length = 0;
-  await tick(app.deps());
-  await app.backgroundDone();
-  expect(app.launched.splice(0)).toEqual([{ task: 'maintenance' }]);
+  expect([calls, app.launched.splice(0)]).toEqual([
+    MAX_ROLL_UP_CALLS_PER_PASS,
+    [{ task: 'maintenance' }],
+  ]);
   await runTask(app.deps(), { task: 'maintenance' });
-  const { rows } = await pool.query(
-    `select distinct done::int from leasehold.stats where queue = 'flood'`,
-  );
-  expect(rows).toEqual([{ done: count }]);
+  expect(await app.database.select('select max(done)::int from leasehold.stats')).toEqual([3]);
   expect(app.launched).toEqual([]);
 });

@@ -11,7 +11,7 @@ import { STATS_API } from '../../../shared/api/stats.ts';
 import { callRow } from '../../../shared/database/call-sql.ts';
 import { listErrors, listWorkers, readStats } from '../../../shared/stats/stats.ts';
 import { useApp, type CallOptions } from '../../support/app.ts';
-import { advanceClock } from '../../support/clock.ts';
+import { advanceClock, NO_GRACE } from '../../support/clock.ts';
 import { RecordingLog } from '../../support/recording-log.ts';
 import { addJob, claimJob, expireLease } from '../../support/sql/lease-core.ts';
 import { addTraffic, rollUpAll } from './support/history.ts';
@@ -47,6 +47,7 @@ test('the waiting time includes the wait for a limit', async () => {
     jobs: [job],
     limits: [limit],
     database: pool,
+    ...NO_GRACE,
     logger: new RecordingLog(),
   });
   await jobs.enqueue([job.job(), job.job()]);
@@ -97,7 +98,12 @@ test('each try of a step counts, errors tell steps apart, and names go with thei
         });
     },
   });
-  const jobs = leasehold({ jobs: [order], database: pool, logger: new RecordingLog() });
+  const jobs = leasehold({
+    jobs: [order],
+    database: pool,
+    ...NO_GRACE,
+    logger: new RecordingLog(),
+  });
   const added = await jobs.enqueue(
     ['reserve', 'charge', 'charge', 'none'].map((name) => order.job(name)),
   );
@@ -131,7 +137,7 @@ test('a code is one group per step, selects all of them, and goes with its jobs'
     run: ({ payload }, ctx) =>
       ctx.step(payload, () => Promise.reject(new PermanentError('No.', { code }))),
   });
-  const jobs = leasehold({ jobs: [sync], database: pool, logger: new RecordingLog() });
+  const jobs = leasehold({ jobs: [sync], database: pool, ...NO_GRACE, logger: new RecordingLog() });
   const added = await jobs.enqueue(['read-1', 'read-2', 'write'].map((name) => sync.job(name)));
   await jobs.runDue();
   const { groups } = await listErrors(sql, { range: '1h', fingerprint: code });
@@ -172,7 +178,12 @@ test('a job links to the handler that added it, also if earlier runs have added 
       if (adds) await jobs.enqueue(mail);
     },
   });
-  const jobs = leasehold({ jobs: [note, mail], database: pool, logger: new RecordingLog() });
+  const jobs = leasehold({
+    jobs: [note, mail],
+    database: pool,
+    ...NO_GRACE,
+    logger: new RecordingLog(),
+  });
   await jobs.enqueue(note, false);
   await jobs.runDue();
   const { id } = await jobs.enqueue(note, true);

@@ -1,8 +1,9 @@
-import { expect, onTestFinished, test } from 'vitest';
+import { expect, test } from 'vitest';
 
 import { createJobs } from '../../../functions/app/jobs.ts';
 import { defineJob } from '../../../functions/package/index.ts';
-import { createWakeWorld } from '../dispatch/support/wake-world.ts';
+import { useDatabase } from '../../support/fixture.ts';
+import { createFunctionHost } from '../dispatch/support/function-host.ts';
 
 const MINUTE_MS = 60_000;
 
@@ -22,17 +23,18 @@ begin
   end loop;
 end $$`;
 
+const db = await useDatabase({ clock: 'shared' });
+
 test('10,000 waiting jobs cause no statement in an hour, and the next one wakes on time', async () => {
   const nap = defineJob({ type: 'nap', run: (_job, ctx) => ctx.sleep('rest', '70 min') });
-  const world = await createWakeWorld({ jobs: [nap], sweepMs: null });
-  onTestFinished(() => world.close());
-  const { pool } = world.app.database;
+  const host = createFunctionHost(db, { jobs: [nap], sweepMs: null });
+  const { pool } = db;
   for (let count = 0; count < 100; count += 1) await pool.query(SUSPEND);
-  const jobs = createJobs({ deps: async () => world.deps });
+  const jobs = createJobs({ deps: async () => host.deps });
   const { id } = await jobs.enqueue(nap);
-  await world.check();
-  await world.settle();
-  await world.pass(MINUTE_MS);
+  await host.check();
+  await host.settle();
+  await host.pass(MINUTE_MS);
   expect(
     (await pool.query("select from leasehold.job_state where waits_for = 'rest'")).rowCount,
   ).toBe(10_001);
@@ -40,13 +42,13 @@ test('10,000 waiting jobs cause no statement in an hour, and the next one wakes 
   const idleHour = async (): Promise<void> => {
     // Moving the time rewrites every row, so the cron runs less often than each minute.
     for (let quarter = 0; quarter < 4; quarter += 1) {
-      await world.pass(15 * MINUTE_MS, { cron: false });
-      await world.check();
+      await host.pass(15 * MINUTE_MS, { cron: false });
+      await host.check();
     }
   };
-  expect(await world.requests(idleHour)).toBe(0);
+  expect(await host.requests(idleHour)).toBe(0);
   const runAt = (await jobs.get(id))?.runAt.getTime() ?? 0;
-  expect(Math.abs((world.alarm.alarm ?? Infinity) - runAt)).toBeLessThan(1000);
-  await world.pass(runAt + 1000 - Date.now(), { cron: false });
+  expect(Math.abs((host.alarm.alarm ?? Infinity) - runAt)).toBeLessThan(1000);
+  await host.pass(runAt + 1000 - Date.now(), { cron: false });
   expect(await jobs.get(id)).toMatchObject({ state: 'succeeded' });
 }, 180_000);

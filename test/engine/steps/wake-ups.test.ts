@@ -1,10 +1,11 @@
 /** There is no cron and no sweep here, so a missing wake-up leaves the job waiting. */
 import { uuidv7 } from 'uuidv7';
-import { afterAll, expect, test } from 'vitest';
+import { expect, test } from 'vitest';
 
 import { createJobs } from '../../../functions/app/jobs.ts';
 import { defineJob } from '../../../functions/package/index.ts';
-import { createWakeWorld } from '../dispatch/support/wake-world.ts';
+import { useDatabase } from '../../support/fixture.ts';
+import { createFunctionHost } from '../dispatch/support/function-host.ts';
 import { double } from '../../support/flow-app.ts';
 
 let reached = '';
@@ -26,17 +27,17 @@ const flow = defineJob({
     reached = 'end';
   },
 });
-const world = await createWakeWorld({ jobs: [flow, double], sweepMs: null });
-afterAll(() => world.close());
+const db = await useDatabase({ clock: 'shared' });
+const host = createFunctionHost(db, { jobs: [flow, double], sweepMs: null });
 
 async function reachedAfter(ms: number): Promise<string> {
-  await world.app.backgroundDone();
-  await world.pass(ms, { cron: false });
+  await host.app.backgroundDone();
+  await host.pass(ms, { cron: false });
   return reached;
 }
 
 test('a time, a child, a signal, an answer and a cancelled child each wake the job', async () => {
-  const jobs = createJobs({ deps: async () => world.deps });
+  const jobs = createJobs({ deps: async () => host.deps });
   const { id } = await jobs.enqueue(flow);
   expect(await reachedAfter(3_599_000)).toBe('');
   // The dispatcher rounds its alarm up to the next millisecond.
@@ -47,10 +48,10 @@ test('a time, a child, a signal, an answer and a cancelled child each wake the j
   expect(await reachedAfter(0)).toBe('signalled');
   await reachedAfter(600_000);
   const claim = { as_person: true, claim_id: uuidv7() };
-  const claimed = await world.call('POST', '/v1/claims', { body: claim });
+  const claimed = await host.call('POST', '/v1/claims', { body: claim });
   const [held] = claimed.body['jobs'] as [{ id: string; fencing_token: string }];
   const body = { fencing_token: held.fencing_token, result: 'yes' };
-  await world.call('POST', `/v1/leases/${held.id}/complete`, { body });
+  await host.call('POST', `/v1/leases/${held.id}/complete`, { body });
   expect(await reachedAfter(300)).toBe('answered');
   await reachedAfter(600_000);
   await jobs.cancel(lateChild);

@@ -4,16 +4,16 @@ import { expect, onTestFinished, test } from 'vitest';
 
 import { enqueueBatch } from '../../../shared/jobs/enqueue.ts';
 import { newJob } from '../../support/sql/lease-core.ts';
-import { advanceClock } from '../../support/clock.ts';
+import { advanceClock, useRealDate } from '../../support/clock.ts';
 import { useDatabase } from '../../support/fixture.ts';
 
+useRealDate();
 const db = await useDatabase();
 const { pool, sql, pgUrl: url } = db;
 
 test.each(['slow', 'empty', 'batched'])(
   'among 300 %s jobs with two attempts, only the one that kills its process dies',
   async (kind) => {
-    await pool.query('delete from leasehold.job_state');
     const names = Array.from({ length: 300 }, (_, i) => (i === 292 ? 'killer' : 'bystander'));
     // Empty jobs are prefetched. The killer comes late, so that fresh jobs don't fill the slots when it runs again.
     const jobs = names.map((payload) =>

@@ -1,17 +1,17 @@
 /** Resident workers under the `maxConcurrency` of their app. */
-import { beforeEach, expect, test } from 'vitest';
+import { expect, test } from 'vitest';
 
 import { leasehold } from '../../../functions/package/node.ts';
 import { defineJob } from '../../../shared/handlers/define-job.ts';
+import { NO_GRACE } from '../../support/clock.ts';
 import { addJob, claimJob } from '../../support/sql/lease-core.ts';
 import { useDatabase } from '../../support/fixture.ts';
 import { RecordingLog } from '../../support/recording-log.ts';
 
 const db = await useDatabase({ clock: 'running' });
-beforeEach(async () => void (await db.pool.query('delete from leasehold.job_state')));
 
 const createApp = (maxConcurrency: number, jobs: Parameters<typeof leasehold>[0]['jobs']) =>
-  leasehold({ jobs, maxConcurrency, database: db.pool, logger: new RecordingLog() });
+  leasehold({ jobs, maxConcurrency, database: db.pool, ...NO_GRACE, logger: new RecordingLog() });
 
 async function add(types: string): Promise<void> {
   for (const type of types) await addJob(db.sql, { queue: type, type, payload: null });

@@ -15,12 +15,14 @@ import { ROOT } from '../../../infra/dev/state-folder.ts';
 import { defineJob } from '../../../shared/handlers/define-job.ts';
 import { PermanentError } from '../../../shared/jobs/errors.ts';
 import { webClock, webTimer } from '../../../shared/lib/web-ports.ts';
+import { useRealDate } from '../../support/clock.ts';
 import { useDatabase } from '../../support/fixture.ts';
 import { startProgram } from '../../support/program.ts';
 import { RecordingLog } from '../../support/recording-log.ts';
 
 const OFTEN = '50 ms';
 
+useRealDate();
 const db = await useDatabase({ clock: 'running' });
 
 /** What the next jobs do, by their payload. */
@@ -37,7 +39,6 @@ afterEach(async () => {
   vi.useRealTimers();
   vi.unstubAllEnvs();
   await Promise.all(running.map((one) => one.stop()));
-  await db.pool.query('delete from leasehold.job_state');
 });
 
 const run = ({ payload }: { readonly payload: string }): unknown => {

@@ -21,8 +21,8 @@ const hold = ({ payload }: { readonly payload: unknown }) =>
   });
 
 const jobs = ['a', 'b'].map((type) => defineJob({ type, run: hold }));
-const harness = await withClient(await useApp({ jobs }));
-const { pool } = harness.app.database;
+const { app, client } = await withClient(await useApp({ jobs }));
+const { pool } = app.database;
 
 async function add(queue: string, attempts: number, names: readonly string[]): Promise<void> {
   const job = { queue, type: queue, max_attempts: attempts };
@@ -51,7 +51,7 @@ async function next(count: number): Promise<string[]> {
 const end = (...names: string[]): void => names.forEach((name) => ends.get(name)?.());
 
 function startWorker(recovered: RecoveredJobs, ...queues: string[]): Worker {
-  const worker = createWorker(harness.app.deps({ platform: { recovered } }), { concurrency: 10 });
+  const worker = createWorker(app.deps({ platform: { recovered } }), { concurrency: 10 });
   for (const queue of queues) worker.wake(queue);
   return worker;
 }
@@ -104,7 +104,7 @@ describe('a recovered job on its last attempt', () => {
   test("runs beside no other in the client's work", async () => {
     await addRecovered('pulled', 2, ['last 1', 'last 2']);
     const stop = new AbortController();
-    const working = work(harness.client, 'pulled', hold, { concurrency: 10, signal: stop.signal });
+    const working = work(client, 'pulled', hold, { concurrency: 10, signal: stop.signal });
     const [first = ''] = await next(1);
     await add('pulled', 1, ['fresh']);
     expect(await next(1)).toEqual(['fresh']);

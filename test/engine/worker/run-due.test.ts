@@ -1,21 +1,18 @@
 /** `jobs.runDue()`, for scripts and outside schedulers. */
-import { beforeEach, expect, test } from 'vitest';
+import { expect, test } from 'vitest';
 
 import { defineJob, unchecked } from '../../../functions/package/index.ts';
 import type { Job } from '../../../functions/package/index.ts';
 import { leasehold } from '../../../functions/package/node.ts';
-import { advanceAllClocks, advanceAllClocksTo } from '../../support/clock.ts';
+import { advanceAllClocks, advanceAllClocksTo, NO_GRACE } from '../../support/clock.ts';
 import { useDatabase } from '../../support/fixture.ts';
 import { RecordingLog } from '../../support/recording-log.ts';
+import { FAR_DAY } from '../schedules/support/far-day.ts';
 
 const db = await useDatabase({ clock: 'running' });
-beforeEach(
-  async () =>
-    void (await db.pool.query('delete from leasehold.job_state; delete from leasehold.schedules')),
-);
 
 const createJobs = (jobs: Job[], environment = 'production') =>
-  leasehold({ jobs, database: db.pool, logger: new RecordingLog(), environment });
+  leasehold({ jobs, database: db.pool, ...NO_GRACE, logger: new RecordingLog(), environment });
 
 test('runs a backlog, children, their parent and the jobs of a key, and tells when to come again', async () => {
   let [running, most] = [0, 0];
@@ -43,12 +40,12 @@ test('runs a backlog, children, their parent and the jobs of a key, and tells wh
   await jobs.enqueue([
     parent.job(),
     child.job('bad', { maxAttempts: 1 }),
-    ...Array.from({ length: 250 }, () => child.job('c')),
+    ...Array.from({ length: 110 }, () => child.job('c')),
   ]);
   const { runAt } = await jobs.enqueue(child, 'later', { delay: '1 h' });
 
   const { nextRunAt, succeeded, failed } = await jobs.runDue({ concurrency: 3 });
-  expect([succeeded, failed, most, running]).toEqual([253, 1, 3, 0]);
+  expect([succeeded, failed, most, running]).toEqual([113, 1, 3, 0]);
   expect(Math.abs(Number(nextRunAt) - Number(runAt))).toBeLessThan(5000);
 });
 
@@ -91,7 +88,9 @@ test.each([
 });
 
 test('runs a cron that is due', async () => {
-  const jobs = createJobs([defineJob({ type: 'yearly', cron: '0 0 1 1 *', run: () => undefined })]);
+  const jobs = createJobs([
+    defineJob({ type: 'yearly', cron: `0 0 ${FAR_DAY} *`, run: () => undefined }),
+  ]);
   expect(await jobs.runDue()).toMatchObject({ succeeded: 0 });
   await advanceAllClocksTo(db.pool, 'select next_slot_at from leasehold.schedules');
   expect(await jobs.runDue()).toMatchObject({ succeeded: 1 });

@@ -1,4 +1,4 @@
-/** An app with `onAlert` and a monitor, on a database of its own, whose clock the test moves. */
+/** An app with `onAlert` and a monitor, on a fixture with the clock `shared`. */
 import type { Browser } from 'playwright-core';
 import { onTestFinished, vi } from 'vitest';
 
@@ -8,8 +8,8 @@ import { leasehold } from '../../../../functions/package/node.ts';
 import { runCommandLine } from '../../../../infra/cli/program.ts';
 import { delayMilliseconds, type Duration } from '../../../../shared/lib/time.ts';
 import { LEASEHOLD_AUTH_SECRET, signToken } from '../../../support/app.ts';
-import { advanceClock, shareClock } from '../../../support/clock.ts';
-import { createTestDatabase } from '../../../support/database.ts';
+import { advanceClock } from '../../../support/clock.ts';
+import type { Fixture } from '../../../support/fixture.ts';
 import { startLoopbackServer } from '../../../support/loopback-server.ts';
 import { RecordingLog } from '../../../support/recording-log.ts';
 
@@ -34,12 +34,10 @@ const approval = defineJob({
 });
 
 /** @param options.hasNoise adds a dead job, one failing customer, 3 % of declined cards and an open approval to each deploy */
-export async function createApp({ hasNoise = false } = {}) {
-  const db = await createTestDatabase();
+export async function createApp(db: Fixture, { hasNoise = false } = {}) {
   const server = await startLoopbackServer();
-  onTestFinished(() => server.close().then(() => db.drop()));
+  onTestFinished(() => server.close());
   const { pool } = db;
-  await shareClock(pool);
   const url = server.url('/leasehold');
   vi.stubEnv('LEASEHOLD_URL', url);
   vi.stubEnv('LEASEHOLD_AUTH_SECRET', LEASEHOLD_AUTH_SECRET);

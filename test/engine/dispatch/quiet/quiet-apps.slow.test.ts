@@ -20,8 +20,9 @@ import {
 import { webTimer } from '../../../../shared/lib/web-ports.ts';
 import type { PublishOutcome } from '../../../../shared/outbox/publish.ts';
 import { relayPass } from '../../../../shared/outbox/relay.ts';
+import { useDatabase } from '../../../support/fixture.ts';
 import { HOSTS } from './hosts.ts';
-import { createWorld, DATABASE_FAULTS, HOST_FAULTS } from './world.ts';
+import { BREAKPOINT, createWorld, DATABASE_FAULTS, HOST_FAULTS } from './world.ts';
 import type { World } from './world.ts';
 
 vi.mock('cloudflare:workers', () => import('../../../support/cloudflare-workers.ts'));
@@ -34,6 +35,9 @@ const SEEDS = Array.from({ length: Number(process.env['TEST_SEEDS'] ?? 2) }, (_,
 
 type Host = (typeof HOSTS)[keyof typeof HOSTS];
 
+const db = await useDatabase();
+await db.pool.query(BREAKPOINT);
+
 beforeEach(() => {
   vi.unstubAllEnvs();
   vi.stubEnv('LEASEHOLD_SAFETY_SWEEP_MINUTES', 'off');
@@ -42,7 +46,7 @@ beforeEach(() => {
 
 describe.each(Object.entries(HOSTS))('a quiet app on %s', (name, host) => {
   test.each(SEEDS)('S1.16 has a wake-up for each due time, with seed %i', async (seed) => {
-    const world = await createWorld(seed + 1000 * name.length);
+    const world = await createWorld(db, seed + 1000 * name.length);
     const { random, start, faults } = world;
     const { options, actions } = drawApp(world);
     const jobs = await host.deploy(world, options);
@@ -61,7 +65,7 @@ describe.each(Object.entries(HOSTS))('a quiet app on %s', (name, host) => {
   });
 
   test('goes on after the database and the timer have both failed for five minutes', async () => {
-    const world = await createWorld(1);
+    const world = await createWorld(db, 1);
     const later = defineJob({ type: 'later', run: () => undefined });
     const jobs = await host.deploy(world, { jobs: [later], logger: world.log });
     world.after(5000, () => void jobs.enqueue(later, undefined, { delay: '1 min' }), 'script');
@@ -72,7 +76,7 @@ describe.each(Object.entries(HOSTS))('a quiet app on %s', (name, host) => {
   });
 
   test('moves the wait lists of limits on, also after a crash, and then sleeps', async () => {
-    const world = await createWorld(1);
+    const world = await createWorld(db, 1);
     const { limited, limits, uses } = defineLimited(world);
     const jobs = await host.deploy(world, { jobs: limited, limits, logger: world.log });
     for (const [at, use] of uses.entries())
@@ -84,7 +88,7 @@ describe.each(Object.entries(HOSTS))('a quiet app on %s', (name, host) => {
   });
 
   test('undoes on time: before a sleep of days, and after a cancel, a failure and an expired lease', async () => {
-    const world = await createWorld(1);
+    const world = await createWorld(db, 1);
     const { sagas, undone, endings } = defineSagas(world);
     const jobs = await host.deploy(world, { jobs: sagas, logger: world.log });
     // Far apart, so that none is woken for another.
@@ -102,7 +106,7 @@ describe.each(Object.entries(HOSTS))('a quiet app on %s', (name, host) => {
 });
 
 test('S1.16 jobs behind a rate never stall, although claims commit in the middle of polls', async () => {
-  const world = await createWorld(1);
+  const world = await createWorld(db, 1);
   const rated = defineJob({ type: 'rated', rateLimit: { jobs: 1, per: '2 s' }, run: () => 1 });
   const jobs = await HOSTS.Cloudflare.deploy(world, { jobs: [rated], logger: world.log });
   void jobs.enqueue(Array.from({ length: 60 }, () => rated.job()));
@@ -113,7 +117,7 @@ test('S1.16 jobs behind a rate never stall, although claims commit in the middle
 describe.each([{ concurrency: 1 }, { maxConcurrency: 1 }])('behind %o', (limit) => {
   /** Returns the bill of the second minute, while jobs of 50 s run one after another. */
   const wait = async (host: Host) => {
-    const world = await createWorld(1);
+    const world = await createWorld(db, 1);
     const { concurrency, ...ofApp } = limit;
     const run = () => webTimer.sleep(50_000);
     const slow = defineJob({ type: 'slow', timeout: '1 min', run });
@@ -140,7 +144,7 @@ describe.each([{ concurrency: 1 }, { maxConcurrency: 1 }])('behind %o', (limit) 
 });
 
 test('100 jobs cause at most 200 invocations while the host starts none, and the log says so', async () => {
-  const world = await createWorld(1);
+  const world = await createWorld(db, 1);
   const plain = defineJob({ type: 'plain', run: () => undefined });
   const jobs = await HOSTS.Cloudflare.deploy(world, { jobs: [plain], logger: world.log });
   world.faults.push({ kind: 'throttled', from: 0, until: world.start + 10 * MINUTE_MS });

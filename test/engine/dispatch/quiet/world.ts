@@ -14,7 +14,7 @@ import { DatabaseFailure } from '../../../../shared/database/errors.ts';
 import type { SqlValue } from '../../../../shared/lib/ports.ts';
 import { webClock, webRandom, webTimer } from '../../../../shared/lib/web-ports.ts';
 import { SeededRandom } from '../../../proofs/simulation/world/random.ts';
-import { createTestDatabase } from '../../../support/database.ts';
+import type { Fixture } from '../../../support/fixture.ts';
 import { RecordingLog } from '../../../support/recording-log.ts';
 
 export const DATABASE_FAULTS = ['refuses', 'hangs', 'read-only'] as const;
@@ -29,13 +29,13 @@ export interface Fault {
 
 interface SimulatedEvent {
   readonly at: number;
-  readonly run: (client: pg.Client) => unknown;
+  readonly run: (client: pg.PoolClient) => unknown;
   /** `script`: what users will do. `timer`: a wake-up that the host has stored. The others belong to running functions. */
   readonly kind: 'script' | 'timer' | 'function' | 'statement';
 }
 
 /** Each routine of a poll reads the clock. This stops a session at its nth reading, so that another one can commit there. */
-const BREAKPOINT = `
+export const BREAKPOINT = `
   create or replace function test_clock.ahead_us() returns bigint stable language plpgsql as $$
   begin
     if current_setting('test.readings', true) > '0' then
@@ -49,11 +49,9 @@ const BREAKPOINT = `
 
 export type World = Awaited<ReturnType<typeof createWorld>>;
 
-export async function createWorld(seed: number) {
-  const db = await createTestDatabase();
-  const [main, second] = [new pg.Client(db.pgUrl), new pg.Client(db.pgUrl)];
-  await Promise.all([main.connect(), second.connect()]);
-  await main.query(BREAKPOINT);
+/** @param db a fixture in which `BREAKPOINT` has run */
+export async function createWorld(db: Fixture, seed: number) {
+  const [main, second] = [await db.pool.connect(), await db.pool.connect()];
 
   const random = new SeededRandom(seed);
   const log = new RecordingLog();
@@ -87,11 +85,13 @@ export async function createWorld(seed: number) {
   onTestFinished(async () => {
     restoreDate();
     Object.assign(webTimer, realTimer);
-    await Promise.all([main.end(), second.end()]);
-    await db.drop();
+    for (const client of [second, main])
+      await client
+        .query('reset all; select pg_advisory_unlock_all()')
+        .finally(() => client.release());
   });
 
-  const execute = async (client: pg.Client, text: string, values: readonly SqlValue[]) => {
+  const execute = async (client: pg.PoolClient, text: string, values: readonly SqlValue[]) => {
     if (getFault('refuses')) throw Object.assign(new Error('Refused.'), { code: 'ECONNREFUSED' });
     const isPoll = client === main && text.includes('leasehold.next_wake(');
     const rival = isPoll ? [...events].find(({ kind }) => kind === 'statement') : undefined;
@@ -123,7 +123,7 @@ export async function createWorld(seed: number) {
         const respond = (end: () => void) => after(random.between(15, 50), end);
         const fail = (error: unknown) =>
           reject(new DatabaseFailure(error, { abortedByUs: false, redact: String }));
-        const arrive = (client: pg.Client) =>
+        const arrive = (client: pg.PoolClient) =>
           execute(client, text, values).then(
             (rows) => respond(() => resolve(rows)),
             (error: unknown) => respond(() => fail(error)),

@@ -1,6 +1,6 @@
 /** What the database keeps and counts for dispatchers. */
 import { randomUUID } from 'node:crypto';
-import { beforeEach, describe, expect, test } from 'vitest';
+import { describe, expect, test } from 'vitest';
 
 import { callSql } from '../../../../shared/database/call-sql.ts';
 import { useDatabase } from '../../../support/fixture.ts';
@@ -9,12 +9,6 @@ import { addJob, claimJob, expireLease } from '../../../support/sql/lease-core.t
 
 const db = await useDatabase();
 const { sql, pool } = db;
-beforeEach(async () => {
-  await pool.query(
-    `delete from leasehold.job_state; delete from leasehold.launches; delete from leasehold.maintenance where kind = 'dispatcher';
-     delete from leasehold.queues`,
-  );
-});
 
 const launch = (queue = 'q') => ({ queue, launch_id: randomUUID() });
 const addLaunches = async (launches: readonly object[], seconds = 600) =>

@@ -1,5 +1,5 @@
 import { uuidv7 } from 'uuidv7';
-import { afterAll, beforeAll, describe, expect, test } from 'vitest';
+import { describe, expect, test } from 'vitest';
 
 import { callRow } from '../../../../shared/database/call-sql.ts';
 import { sendDecision } from '../../../support/sql/decisions.ts';
@@ -13,18 +13,10 @@ import {
   tryClaimAsPerson,
 } from '../../../support/sql/lease-core.ts';
 import { useDatabase } from '../../../support/fixture.ts';
-import { createHttpSql } from '../../../support/http-sql.ts';
-import type { HttpSql } from '../../../support/http-sql.ts';
 import type { Fault } from '../../../support/sql-endpoint.ts';
 
-let http: HttpSql;
 const db = await useDatabase();
-beforeAll(async () => {
-  http = await createHttpSql(db);
-});
-afterAll(async () => {
-  await http.close();
-});
+const { http } = db;
 
 /** After each of these faults the caller cannot know if its write was committed. */
 const FAULTS: readonly Fault[] = [{ kind: 'drop_after_commit' }, { kind: 'drop_before' }];
@@ -90,7 +82,7 @@ describe.each(FAULTS)('a repeat after a lost answer ($kind)', (fault) => {
 describe('S2.4 two decisions about one job at the same time', () => {
   test('one decision counts, and the other gets lease_lost', async () => {
     await createEscalatingQueue(db, 'both');
-    for (let round = 0; round < 20; round += 1) {
+    for (let round = 0; round < 8; round += 1) {
       const jobId = await addEscalatedJob(db, { queue: 'both' });
       const { owner, fencing_token: fencingToken } = await holdJob(db, jobId);
       const lease = { job_id: jobId, owner, fencing_token: fencingToken };

@@ -37,6 +37,7 @@ test('S1.19 metrics count the newest 10,000 events, and say how much time these 
 
 test('S1.19 with more than 100 queues each is counted less far, and with more than 1,000 some are left out', async () => {
   await db.pool.query('update leasehold.installation set max_queues = 2000');
+  await addJob(db.sql, { queue: 'busy' });
   const queues = async (count: number): Promise<void> => {
     await db.pool.query(
       `insert into leasehold.queues (name)

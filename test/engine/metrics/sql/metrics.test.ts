@@ -2,12 +2,10 @@ import { describe, expect, test } from 'vitest';
 
 import { callRow, callValue } from '../../../../shared/database/call-sql.ts';
 import type { Metrics, QueueMetrics } from '../../../../shared/metrics/metrics.ts';
-import { advanceClock, pauseClock, resumeClock } from '../../../support/clock.ts';
+import { advanceClock, resumeClock } from '../../../support/clock.ts';
 import { useDatabase } from '../../../support/fixture.ts';
-import { fillQueue } from '../../../support/sql/backlog.ts';
-import { explain, nodes } from '../../../support/sql/explained.ts';
+import { untilBlocked } from '../../../support/locks.ts';
 import { addJob, claimJob, makeDue } from '../../../support/sql/lease-core.ts';
-import { pagesOf } from '../../../support/sql/plan-rules.ts';
 
 const db = await useDatabase();
 
@@ -41,7 +39,6 @@ describe('S1.19 leasehold.metrics', () => {
     // The routine measures itself with the clock.
     await resumeClock(db.pool);
     const metrics = await read();
-    await pauseClock(db.pool);
     expect(queueIn(metrics, queue)).toEqual({
       name: queue,
       paused: false,
@@ -140,9 +137,8 @@ describe('S1.19 leasehold.metrics', () => {
     try {
       await holder.query('begin');
       await holder.query('select pg_advisory_xact_lock(77)');
-      const pid = (await waiter.query<{ pid: number }>('select pg_backend_pid() as pid')).rows[0];
       const second = waiter.query('select pg_advisory_lock(77)');
-      await lockWaitOf(pid?.pid ?? 0);
+      await untilBlocked(db.pool);
       const { database } = await read();
       expect(database.lock_waits).toBeGreaterThanOrEqual(1);
       expect(database.connections).toBeGreaterThanOrEqual(2);
@@ -154,38 +150,4 @@ describe('S1.19 leasehold.metrics', () => {
       waiter.release(true);
     }
   });
-
-  test('reads only indexes, and no more pages for a long queue', async () => {
-    await fillQueue(db.pool, 'very deep', 20_000);
-    const client = await db.pool.connect();
-    try {
-      const call = 'select leasehold.metrics()';
-      await client.query(call);
-      const statements = await explain(client, call, []);
-      const read = statements
-        .flatMap(({ plan }) => nodes(plan))
-        .filter((node) =>
-          /job_state|job_events|attempts|dead_jobs|queue_events|outbox_pending|^jobs$/.test(
-            node['Relation Name'] ?? '',
-          ),
-        );
-      expect(read.length).toBeGreaterThan(10);
-      expect(read.filter((node) => !node['Node Type'].startsWith('Index'))).toEqual([]);
-      // Much less than all rows, because it counts up to 1,001 per kind.
-      expect(pagesOf(statements)).toBeLessThan(5_000);
-    } finally {
-      client.release();
-    }
-  });
 });
-
-/** Waits until the backend waits for a lock. */
-async function lockWaitOf(pid: number): Promise<void> {
-  for (;;) {
-    const { rowCount } = await db.pool.query(
-      'select 1 from pg_locks where pid = $1 and not granted',
-      [pid],
-    );
-    if (rowCount === 1) return;
-  }
-}

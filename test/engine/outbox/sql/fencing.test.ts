@@ -1,19 +1,12 @@
-import { beforeEach, describe, expect, test } from 'vitest';
+import { describe, expect, test } from 'vitest';
 
 import { callRow } from '../../../../shared/database/call-sql.ts';
 import type { PublishResult } from '../../../../shared/outbox/relay.ts';
 import { useDatabase } from '../../../support/fixture.ts';
-import {
-  append,
-  appendRounds,
-  clearOutbox,
-  expireShards,
-  pendingCount,
-} from '../support/outbox.ts';
+import { append, appendRounds, expireShards, pendingCount } from '../support/outbox.ts';
 import { acknowledge, allPublished, claimed } from '../support/shard-calls.ts';
 
 const db = await useDatabase();
-beforeEach(() => clearOutbox(db.pool));
 
 describe('fencing of relays', () => {
   test('a relay that lost its shard to another relay can neither acknowledge events nor renew the lease', async () => {

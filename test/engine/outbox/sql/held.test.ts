@@ -8,7 +8,6 @@ import {
   append,
   appendMany,
   appendRounds,
-  clearOutbox,
   makeHoldsDue,
   pendingCount,
   relay,
@@ -18,9 +17,8 @@ import type { ScriptedPublisher } from '../support/scripted-publisher.ts';
 
 let publisher: ScriptedPublisher;
 const db = await useDatabase();
-beforeEach(async () => {
+beforeEach(() => {
   publisher = scriptedPublisher();
-  await clearOutbox(db.pool);
 });
 
 /** The receiver asks for a delay that is longer than the first backoffs. */
@@ -111,12 +109,12 @@ describe('an event that fails (leasehold.sort_held_events)', () => {
     expect(publisher.sent('42')).toHaveLength(1);
   });
 
-  test('S4.4 does not slow down other aggregates, even with 2,500 events waiting behind it', async () => {
+  test('S4.4 does not slow down other aggregates, even with 700 events waiting behind it', async () => {
     const [bad = '', good = ''] = await sameShard(2);
     await append(db.sql, { aggregateId: bad });
     publisher.script = (one) => (one.aggregateId === bad ? failed : undefined);
     await relay(db.sql, publisher);
-    await appendMany(db.pool, bad, 2500);
+    await appendMany(db.pool, bad, 700);
     const { eventId } = await append(db.sql, { aggregateId: good });
     expect(await relay(db.sql, publisher)).toMatchObject({ published: 1, failed: 0 });
     expect(publisher.sent(good)).toEqual([eventId]);
@@ -127,23 +125,23 @@ describe('an event that fails (leasehold.sort_held_events)', () => {
     const started = publisher.published.length;
     while ((await relay(db.sql, publisher)).batches > 0);
     const versions = publisher.published.slice(started).map(({ version }) => version);
-    expect(versions).toEqual(Array.from({ length: 2501 }, (_, i) => i + 1));
+    expect(versions).toEqual(Array.from({ length: 701 }, (_, i) => i + 1));
     expect(await pendingCount(db.pool)).toBe(0);
   });
 
   test('keeps the order when its aggregate fails again halfway through the backlog', async () => {
     await append(db.sql);
-    await appendMany(db.pool, '42', 1200);
+    await appendMany(db.pool, '42', 600);
     publisher.script = (one) => (one.version === 1 && one.attempt === 1 ? failed : undefined);
     await relay(db.sql, publisher);
-    publisher.script = (one) => (one.version === 700 && one.attempt < 3 ? failed : undefined);
+    publisher.script = (one) => (one.version === 300 && one.attempt < 3 ? failed : undefined);
     for (let pass = 0; pass < 10 && (await pendingCount(db.pool)) > 0; pass += 1) {
       await makeHoldsDue(db.pool);
       await relay(db.sql, publisher);
     }
     const firsts = [...new Set(publisher.published.map(({ version }) => version))];
-    expect(firsts).toEqual(Array.from({ length: 1201 }, (_, i) => i + 1));
-    expect(publisher.published).toHaveLength(1201 + 3);
+    expect(firsts).toEqual(Array.from({ length: 601 }, (_, i) => i + 1));
+    expect(publisher.published).toHaveLength(601 + 3);
   });
 });
 

@@ -1,15 +1,14 @@
 /** events get their numbers in one order and are committed in another. */
 import type pg from 'pg';
 import { uuidv7 } from 'uuidv7';
-import { beforeEach, describe, expect, test } from 'vitest';
+import { describe, expect, test } from 'vitest';
 
 import { callSql } from '../../../../shared/database/call-sql.ts';
 import { useDatabase } from '../../../support/fixture.ts';
-import { append, appendMany, clearOutbox, pendingCount, relay } from '../support/outbox.ts';
+import { append, appendMany, pendingCount, relay } from '../support/outbox.ts';
 import { scriptedPublisher } from '../support/scripted-publisher.ts';
 
 const db = await useDatabase();
-beforeEach(() => clearOutbox(db.pool));
 
 /** A producer that has appended an event and not committed it yet. */
 async function openProducer(aggregateId: string): Promise<{

@@ -1,14 +1,11 @@
 import { uuidv7 } from 'uuidv7';
-import { afterAll, beforeAll, beforeEach, describe, expect, test } from 'vitest';
+import { describe, expect, test } from 'vitest';
 
 import type { ClaimedEvents, PublishResult } from '../../../../shared/outbox/relay.ts';
 import { useDatabase } from '../../../support/fixture.ts';
-import { createHttpSql } from '../../../support/http-sql.ts';
-import type { HttpSql } from '../../../support/http-sql.ts';
 import {
   append,
   appendRounds,
-  clearOutbox,
   expireShards,
   makeHoldsDue,
   pendingCount,
@@ -16,18 +13,8 @@ import {
 } from '../support/outbox.ts';
 import { acknowledge, allPublished, claim, claimed } from '../support/shard-calls.ts';
 
-let http: HttpSql;
 const db = await useDatabase();
-beforeAll(async () => {
-  http = await createHttpSql(db);
-});
-beforeEach(async () => {
-  http.endpoint.faults.clear();
-  await clearOutbox(db.pool);
-});
-afterAll(async () => {
-  await http.close();
-});
+const { http } = db;
 
 describe('leasehold.claim_events and leasehold.shard_has_due', () => {
   test('return the events of one shard in version order, under one token', async () => {

@@ -2,43 +2,28 @@
  * Relays run in their own processes with the production driver, and the receiver runs in another. Some relays are
  * killed.
  */
-import { afterAll, beforeAll, beforeEach, describe, expect, test } from 'vitest';
+import { afterAll, beforeEach, describe, expect, test } from 'vitest';
 
 import { RELAY_BATCH_EVENTS } from '../../../../shared/lib/limits.ts';
+import { useRealDate } from '../../../support/clock.ts';
+import { useDatabase } from '../../../support/fixture.ts';
 import { SIGNING_KEY, startReceiver } from '../../../support/receiver.ts';
-import type { Receiver } from '../../../support/receiver.ts';
-import { createTestDatabase } from '../../../support/database.ts';
-import type { OwnDatabase } from '../../../support/database.ts';
-import { createHttpSql } from '../../../support/http-sql.ts';
-import type { HttpSql } from '../../../support/http-sql.ts';
-import { clearOutbox, publishedIds } from '../support/outbox.ts';
+import { publishedIds } from '../support/outbox.ts';
 import { relayRace } from '../support/relay-race.ts';
 
-let db: OwnDatabase;
-let http: HttpSql;
-let receiver: Receiver;
-beforeAll(async () => {
-  // The lease of a killed relay must end while the others go on.
-  db = await createTestDatabase({ clock: 'running' });
-  http = await createHttpSql(db);
-  receiver = await startReceiver([SIGNING_KEY]);
-});
-beforeEach(async () => {
-  await clearOutbox(db.pool);
-  receiver.received.length = 0;
-});
-afterAll(async () => {
-  await receiver.close();
-  await http.close();
-  await db.drop();
-});
+useRealDate();
+// The lease of a killed relay must end while the others go on.
+const db = await useDatabase({ clock: 'running' });
+const receiver = await startReceiver([SIGNING_KEY]);
+beforeEach(() => void receiver.received.splice(0));
+afterAll(() => receiver.close());
 
 describe('relays that run at the same time', () => {
   test('R16 slow receiver, two relays, one killed after sending: few duplicates, all with the same event id', async () => {
     await receiver.answer({ status: 200, delayMs: 10 });
     const report = await relayRace({
       pool: db.pool,
-      connectionString: http.connectionString,
+      connectionString: db.http.connectionString,
       receiver,
       key: SIGNING_KEY,
       relays: 2,
@@ -57,7 +42,7 @@ describe('relays that run at the same time', () => {
     await receiver.answer({ status: 200 });
     const report = await relayRace({
       pool: db.pool,
-      connectionString: http.connectionString,
+      connectionString: db.http.connectionString,
       receiver,
       key: SIGNING_KEY,
       relays: 4,

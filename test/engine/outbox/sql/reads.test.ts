@@ -1,5 +1,5 @@
 import { uuidv7 } from 'uuidv7';
-import { beforeEach, describe, expect, test } from 'vitest';
+import { describe, expect, test } from 'vitest';
 
 import { callSql, callValue } from '../../../../shared/database/call-sql.ts';
 import type { OutboxEventPage, OutboxMetrics } from '../../../../shared/api/outbox.ts';
@@ -11,7 +11,6 @@ import {
   append,
   appendMany,
   appendRounds,
-  clearOutbox,
   expireShards,
   makeHoldsDue,
   relay,
@@ -21,10 +20,20 @@ import { scriptedPublisher } from '../support/scripted-publisher.ts';
 type OutboxState = (typeof OUTBOX_STATES)[number];
 
 const db = await useDatabase();
-beforeEach(() => clearOutbox(db.pool));
 
 const failed = { outcome: 'failed', error: { code: 'http_500', message: 'No.' } } as const;
 const rejected = { outcome: 'rejected', error: { code: 'http_422', message: 'No.' } } as const;
+
+/** Copies the rows of the only event until there are this many, which is much faster than appending. */
+async function multiplyEvent(count: number): Promise<void> {
+  for (const table of ['outbox_events', 'outbox_pending'])
+    await db.pool.query(
+      `insert into leasehold.${table} overriding system value
+       select copied.* from leasehold.${table} t, generate_series(2, $1::int) n, md5(n::text) new_id,
+         jsonb_populate_record(t, jsonb_build_object('id', new_id, 'event_id', new_id, 'position', n, 'version', n)) copied`,
+      [count],
+    );
+}
 
 /** Event ids of all pages. */
 async function listed(filter: object, limit = 2): Promise<string[]> {
@@ -115,7 +124,8 @@ describe('leasehold.list_outbox_events', () => {
   });
 
   test('reads at most 2,000 events per call and continues with a cursor', async () => {
-    await appendMany(db.pool, 'many', 2100);
+    await append(db.sql, { aggregateId: 'many' });
+    await multiplyEvent(2100);
     const page = await callValue(db.sql, 'list_outbox_events', {
       filter: { aggregate_type: 'order', aggregate_id: 'many', state: 'published' },
       cursor: null,
@@ -279,8 +289,8 @@ describe('leasehold.outbox_metrics', () => {
   });
 
   test('stop counting at 10,000', async () => {
-    // Many short transactions, because each append in one transaction passes the old versions of its aggregate's row.
-    for (let i = 0; i < 41; i += 1) await appendMany(db.pool, `many ${i}`, 250);
+    await append(db.sql);
+    await multiplyEvent(10_001);
     const metrics: OutboxMetrics = await callValue(db.sql, 'outbox_metrics', {});
     expect(metrics.pending).toEqual({ count: 10_000, capped: true });
   });

@@ -1,27 +1,14 @@
 import { uuidv7 } from 'uuidv7';
-import { beforeEach, describe, expect, test } from 'vitest';
+import { describe, expect, test } from 'vitest';
 
 import { callRow, callSql, callValue } from '../../../../shared/database/call-sql.ts';
 import type { OutboxMetrics } from '../../../../shared/api/outbox.ts';
 import { advanceAllClocks } from '../../../support/clock.ts';
 import { useDatabase } from '../../../support/fixture.ts';
-import {
-  append,
-  appendRounds,
-  clearOutbox,
-  makeHoldsDue,
-  newEvent,
-  relay,
-} from '../support/outbox.ts';
+import { append, appendRounds, makeHoldsDue, newEvent, relay } from '../support/outbox.ts';
 import { scriptedPublisher } from '../support/scripted-publisher.ts';
 
 const db = await useDatabase();
-beforeEach(async () => {
-  await clearOutbox(db.pool);
-  await db.pool
-    .query(`update leasehold.maintenance set at = '-infinity', payload_days = null, event_days = null, inbox_days = null
-     where kind = 'cursor' and name = 'outbox'`);
-});
 
 const publisher = scriptedPublisher();
 const DAYS = { payload_days: 30, event_days: 90, inbox_days: 60 };

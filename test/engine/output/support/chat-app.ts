@@ -69,7 +69,7 @@ export async function startChatApp() {
       listTurns: async () => (await jobs.list({ dedupKey: id })).jobs,
     };
   };
-  return { jobs, begin };
+  return { db, jobs, url, begin };
 }
 
 function createTools(ran: unknown[]) {

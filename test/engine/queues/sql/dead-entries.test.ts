@@ -1,27 +1,20 @@
 /** While an old snapshot is open, each job leaves dead entries in the claim index. No reader may step over all of them. */
-import { uuidv7 } from 'uuidv7';
 import { afterAll, afterEach, beforeEach, describe, expect, test } from 'vitest';
 import { advanceClock } from '../../../support/clock.ts';
 import { useDatabase } from '../../../support/fixture.ts';
-import {
-  holdSnapshot,
-  withoutAutovacuum,
-  type OldSnapshot,
-} from '../../../support/sql/old-snapshot.ts';
+import { holdSnapshot, type OldSnapshot } from '../../../support/sql/old-snapshot.ts';
 
 const JOBS = 1_000;
 
 const db = await useDatabase();
-await withoutAutovacuum(db.pool);
 const session = await db.pool.connect();
 afterAll(async () => {
   session.release();
 });
 
 let old: OldSnapshot;
-let queue: string;
+const queue = 'q';
 beforeEach(async () => {
-  queue = uuidv7();
   old = await holdSnapshot(db.pool);
 });
 afterEach(() => old.release());

@@ -1,4 +1,4 @@
-import { beforeEach, describe, expect, test } from 'vitest';
+import { beforeEach, describe, expect, onTestFinished, test } from 'vitest';
 
 import { callRow, callValue } from '../../../../shared/database/call-sql.ts';
 import { enqueueBatch } from '../../../../shared/jobs/enqueue.ts';
@@ -23,8 +23,6 @@ async function queueCount(): Promise<number> {
 
 describe('leasehold.check_queue_limit', () => {
   beforeEach(async () => {
-    await db.pool.query(`alter function leasehold.check_queue_limit set lock_timeout = '500ms'`);
-    await setLimit('max_queues', 1000);
     await addJob(db.sql, { queue: 'first' });
     await setLimit('max_queues', await queueCount());
   });
@@ -77,6 +75,9 @@ describe('leasehold.check_queue_limit', () => {
     await setLimit('max_queues', most);
     // On a slow machine, each call must still wait for the one before.
     await db.pool.query(`alter function leasehold.check_queue_limit set lock_timeout = '60s'`);
+    onTestFinished(async () => {
+      await db.pool.query(`alter function leasehold.check_queue_limit set lock_timeout = '500ms'`);
+    });
     const batches = Array.from({ length: 4 }, (_, batch) =>
       enqueueBatch(db.sql, {
         jobs: Array.from({ length: 6 }, (_job, at) => newJob({ queue: `at once ${batch} ${at}` })),

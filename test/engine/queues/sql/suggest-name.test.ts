@@ -1,10 +1,10 @@
-import { beforeAll, describe, expect, test } from 'vitest';
+import { beforeEach, describe, expect, test } from 'vitest';
 
 import { callValue } from '../../../../shared/database/call-sql.ts';
 import { useDatabase } from '../../../support/fixture.ts';
 
 const db = await useDatabase();
-beforeAll(async () => {
+beforeEach(async () => {
   for (const queue of ['emails', 'invoices', 'reports']) {
     await callValue(db.sql, 'configure_queue', { queue, settings: {}, actor: 'test' });
   }

@@ -3,13 +3,11 @@ import { z } from 'zod';
 
 import type { HttpDeps } from '../../../../functions/http/route.ts';
 import { dispatch } from '../../../../shared/dispatch/dispatcher.ts';
-import { createDispatchState } from '../../../../shared/dispatch/platform.ts';
 import { runTask } from '../../../../shared/dispatch/tasks.ts';
 import { defineJob } from '../../../../shared/handlers/define-job.ts';
 import { enqueueBatch } from '../../../../shared/jobs/enqueue.ts';
 import type { NewJob } from '../../../../shared/jobs/options.ts';
-import { useApp } from '../../../support/app.ts';
-import type { Overrides } from '../../../support/app.ts';
+import type { Overrides, TestApp } from '../../../support/app.ts';
 import { newJob } from '../../../support/sql/lease-core.ts';
 import { advanceClock } from '../../../support/clock.ts';
 import { ManualClock } from '../../../support/manual-clock.ts';
@@ -17,42 +15,33 @@ import { ManualClock } from '../../../support/manual-clock.ts';
 export const MAX_CONCURRENCY = 6;
 export const BATCH_SIZE = 10;
 
-/**
- * An app on a real database, whose platform only records launches and times. Its clock moves only when the test says so. It
- * serves the queues `a`, `b` and `c`, and `batches` with `runBatch`. Each test begins with an empty database.
- */
-export async function createLab() {
-  const ran: unknown[] = [];
-  const job = { type: 't', schema: z.unknown() };
-  const app = await useApp({
-    clock: 'shared',
-    maxConcurrency: MAX_CONCURRENCY,
-    jobs: [
-      ...['a', 'b', 'c'].map((queue) =>
-        defineJob({ ...job, queue, run: ({ payload }) => void ran.push(payload) }),
-      ),
-      defineJob({
-        ...job,
-        queue: 'batches',
-        batchSize: BATCH_SIZE,
-        runBatch: (jobs) => void ran.push(jobs.length),
-      }),
-    ],
-  });
+const ran: unknown[] = [];
+const job = { type: 't', schema: z.unknown() };
+
+/** It serves the queues `a`, `b` and `c`, and `batches` with `runBatch`. */
+export const DISPATCHING_APP = {
+  clock: 'shared',
+  maxConcurrency: MAX_CONCURRENCY,
+  jobs: [
+    ...['a', 'b', 'c'].map((queue) =>
+      defineJob({ ...job, queue, run: ({ payload }) => void ran.push(payload) }),
+    ),
+    defineJob({
+      ...job,
+      queue: 'batches',
+      batchSize: BATCH_SIZE,
+      runBatch: (jobs) => void ran.push(jobs.length),
+    }),
+  ],
+} as const;
+
+/** Drives a `DISPATCHING_APP` by hand. Launches and times are only recorded, and `clock` moves only when the test says so. */
+export function withRecordingHost(app: TestApp) {
   const { pool, sql } = app.database;
   const clock = new ManualClock();
   const deps = (overrides?: Overrides): HttpDeps => app.deps({ clock, ...overrides });
-  beforeEach(async () => {
-    const tables = 'job_state launches rate_starts schedule_slots schedules quarantine queues';
-    await pool.query(tables.replaceAll(/\w+/g, 'delete from leasehold.$&;'));
-    await pool.query(`delete from leasehold.maintenance where kind = 'dispatcher'`);
-    for (const list of [ran, app.launched, app.wakes, app.log.lines]) list.length = 0;
-    const { dispatcher, sent } = createDispatchState();
-    Object.assign(deps().dispatcher, dispatcher);
-    Object.assign(deps().sent, sent);
-    // The job of an old slot has the current millisecond in its id. The paused clock could give two tests the same one.
-    // And within a second, their enqueues would count as one burst.
-    await advanceClock(pool, 1000);
+  beforeEach(() => {
+    ran.length = 0;
     clock.jump(Date.now() - clock.now());
   });
   return {
@@ -112,7 +101,7 @@ export async function createLab() {
     addDueSchedule: (name: string, delay = '0 s') =>
       pool.query(
         `select test_clock.advance('-730 days');
-         select leasehold.put_schedule('{"name": "${name}", "cron": "0 0 1 1 *", "time_zone": "UTC", "queue": "a", "type": "t"}', now() + '730 days' + '${delay}', 'test');
+         select leasehold.put_schedule('{"name": "${name}", "cron": "0 0 ${FAR_DAY} *", "time_zone": "UTC", "queue": "a", "type": "t"}', now() + '730 days' + '${delay}', 'test');
          select test_clock.advance('730 days')`,
       ),
     /** Makes each statement fail that calls this routine. */

@@ -5,15 +5,16 @@ import type { Platform } from '../../../../shared/dispatch/platform.ts';
 import { runTask } from '../../../../shared/dispatch/tasks.ts';
 import type { Job } from '../../../../shared/handlers/define-job.ts';
 import { webClock, webTimer } from '../../../../shared/lib/web-ports.ts';
-import { useApp } from '../../../support/app.ts';
+import { createTestApp } from '../../../support/app.ts';
 import type { Answer, TestApp, CallOptions } from '../../../support/app.ts';
 import { advanceClock } from '../../../support/clock.ts';
+import type { Fixture } from '../../../support/fixture.ts';
 import { FakeAlarm } from './fake-alarm.ts';
 
 const MINUTE_MS = 60_000;
 const COPIES = { lost: 0, arrive: 1, doubled: 2 };
 
-export interface WakeWorldOptions {
+export interface FunctionHostOptions {
   readonly jobs: readonly Job[];
   readonly config?: Readonly<Record<string, string>>;
   /** Milliseconds between two sweeps; null turns them off. Default: one hour. */
@@ -28,7 +29,7 @@ export interface WakeWorldOptions {
  * A function host in one process, with a real database: the app that launches its own tasks, an exact timer with its alarm,
  * and a cron. Time passes only when the test says so, for the database and for `Date`.
  */
-export interface WakeWorld {
+export interface FunctionHost {
   readonly app: TestApp;
   readonly alarm: FakeAlarm;
   /** The ports of a request. */
@@ -49,16 +50,12 @@ export interface WakeWorld {
   settle(): Promise<void>;
   /** Counts the requests to the `/sql` endpoint while `during` runs. */
   requests(during: () => Promise<void>): Promise<number>;
-  close(): Promise<void>;
 }
 
-export async function createWakeWorld(options: WakeWorldOptions): Promise<WakeWorld> {
-  const app = await useApp({
-    clock: 'shared',
-    jobs: options.jobs,
-    ...(options.config === undefined ? {} : { config: options.config }),
-  });
-  const { pool } = app.database;
+/** @param db a fixture with the clock `shared` */
+export function createFunctionHost(db: Fixture, options: FunctionHostOptions): FunctionHost {
+  const app = createTestApp(db, options);
+  const { pool } = db;
   const counts = { ticks: 0, launches: 0 };
   const sweepMs = options.sweepMs === undefined ? 60 * MINUTE_MS : (options.sweepMs ?? undefined);
   const alarm = new FakeAlarm({ now: webClock.now, fire: (isRetry) => wakeTimer.fire(isRetry) });
@@ -92,7 +89,7 @@ export async function createWakeWorld(options: WakeWorldOptions): Promise<WakeWo
   // A real alarm fires a little late, and the database counts in microseconds.
   const untilAlarm = (): number => (alarm.alarm ?? Infinity) + 1 - webClock.now();
 
-  const world: WakeWorld = {
+  return {
     app,
     alarm,
     deps,
@@ -135,7 +132,5 @@ export async function createWakeWorld(options: WakeWorldOptions): Promise<WakeWo
       await during();
       return app.http.endpoint.requests - before;
     },
-    close: () => app.close(),
   };
-  return world;
 }

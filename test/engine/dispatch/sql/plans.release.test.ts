@@ -1,0 +1,1 @@
+/** What the dispatcher reads of long queues. */

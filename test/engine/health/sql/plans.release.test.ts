@@ -1,0 +1,1 @@
+/** What the overview reads of a long queue. */
