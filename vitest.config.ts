@@ -55,12 +55,10 @@ const everywhere: TestUserConfig = {
   fsModuleCache: true,
   // A worker runs many files, and imports the product once.
   isolate: false,
-  // Otherwise its heap starts small, and is collected many times while it grows.
-  execArgv: [
-    '--min-semi-space-size=32',
-    '--max-semi-space-size=32',
-    '--initial-old-space-size=1024',
-  ],
+  // Otherwise its heap starts small, and is collected many times while it grows. Stryker uses threads, which reject these.
+  execArgv: process.env['STRYKER_MUTATOR_WORKER']
+    ? []
+    : ['--min-semi-space-size=32', '--max-semi-space-size=32', '--initial-old-space-size=1024'],
   setupFiles: ['test/support/file-setup.ts'],
 };
 
@@ -74,9 +72,11 @@ const LONG = /\/test\/(?:hosts\/(?:acceptance|recipes)|engine\/dispatch\/quiet|p
 
 class LongFirst extends BaseSequencer {
   override async sort(all: TestSpecification[]): Promise<TestSpecification[]> {
-    const projects = Map.groupBy(await super.sort(all), (file) => file.project);
-    return [...projects.values()].flatMap((sorted) =>
-      sorted.toSorted((a, b) => Number(LONG.test(b.moduleId)) - Number(LONG.test(a.moduleId))),
+    const sorted = await super.sort(all);
+    return [...new Set(sorted.map((file) => file.project))].flatMap((one) =>
+      sorted
+        .filter((file) => file.project === one)
+        .toSorted((a, b) => Number(LONG.test(b.moduleId)) - Number(LONG.test(a.moduleId))),
     );
   }
 }

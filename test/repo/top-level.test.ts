@@ -15,6 +15,7 @@ const ALLOWED = new Set([
   'package.json',
   'package-lock.json',
   'tsconfig.json',
+  'vitest.config.ts',
   'README.md',
   'LICENSE',
   'CHANGELOG.md',

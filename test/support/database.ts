@@ -57,6 +57,8 @@ export async function createTestDatabase({
   await asAdmin(`create database ${name} template ${template} strategy file_copy`);
   const pgUrl = `${server}/${name}`;
   const pool = createPool(pgUrl);
+  const patch = inject('patch');
+  if (patch) await pool.query(patch);
   if (clock === 'paused') await pauseClock(pool);
   if (clock === 'real') useRealDate();
   else await startClock(pool, clock);

@@ -16,6 +16,8 @@ declare module 'vitest' {
     serversUrl: string;
     /** True in the test project that uses the pooler. */
     pooled: boolean;
+    /** SQL that changes the routines of each test database. `npm run mutants` sets it. */
+    patch?: string;
   }
 }
 
@@ -79,7 +81,8 @@ async function findOrCreateTemplate(clock: TemplateClock): Promise<string> {
   const connectionString = `${(await testServer()).url}/${draft}`;
   if (clock === 'test') {
     const pool = new pg.Pool({ connectionString });
-    await installTestClock(pool).finally(() => pool.end());
+    await installTestClock(pool);
+    await pool.end();
   }
   await migrate({ connectionString });
   await asAdmin(`alter database ${draft} rename to ${name}`);
