@@ -13,6 +13,7 @@ import { withCli } from '../../support/with-cli.ts';
 import { createTestDatabase } from '../../support/database.ts';
 import { startLoopbackServer } from '../../support/loopback-server.ts';
 import { RecordingLog } from '../../support/recording-log.ts';
+import { FAR_DAY } from '../schedules/support/far-day.ts';
 
 const POLLING = { timeout: 20_000 };
 

@@ -1,4 +1,4 @@
-/** Two versions of an app at once: rolling deployments and rollbacks. */
+/** What a process that does not poll learns of a deployment by its real timers. */
 import { expect, onTestFinished, test } from 'vitest';
 
 import { defineJob } from '../../../functions/package/index.ts';
@@ -23,112 +23,6 @@ const VERSIONS = {
   },
 } as const;
 const OLD = { schedules: { changed: 1, removed: 1 }, concurrency: 10, seconds: 900 };
-const NEW = { schedules: { changed: 2, added: 2 }, concurrency: 2, seconds: 3600 };
-const BOTH = { ...NEW, schedules: { ...NEW.schedules, removed: 1 } };
-
-test('an old process that restarts during a deployment undoes nothing', async () => {
-  const [first, second] = [await start('old'), await start('old')];
-  await start('new');
-  expect(await stored()).toEqual(BOTH);
-  await first.stop();
-  const restarted = await start('old');
-  expect(await stored()).toEqual(BOTH);
-  await second.stop();
-  expect(await stored()).toEqual(BOTH);
-  await restarted.stop();
-  expect(await stored()).toEqual(NEW);
-  await start('old');
-  expect(await stored()).toEqual(NEW);
-});
-
-test('a rollback takes effect when the last new process stops, and so does the next try', async () => {
-  await (await start('old')).stop();
-  const bad = await start('new');
-  const old = await start('old');
-  expect(await stored()).toEqual(NEW);
-  await bad.stop();
-  expect(await stored()).toEqual(OLD);
-  await old.stop();
-  expect(await stored()).toEqual(OLD);
-  await start('new');
-  expect(await stored()).toEqual(NEW);
-});
-
-test('a process that does not poll wakes up when a killed version is gone', async () => {
-  await (await start('old')).stop();
-  await (await start('new')).stop();
-  // What a killed process of the new version leaves behind.
-  await db.pool.query(
-    `update leasehold.code_versions set processes = jsonb_build_object('killed', extract(epoch from now()) + 2)
-     where schedules ? 'added'`,
-  );
-  await start('old');
-  await expect.poll(stored, { timeout: 20_000 }).toEqual(OLD);
-});
-
-test('without a name, the newer version wins too, and nothing is removed', async () => {
-  await (await start('old', {})).stop();
-  const newer = await start('new', {});
-  await start('old', {});
-  expect(await stored()).toEqual(BOTH);
-  await newer.stop();
-  expect(await stored()).toEqual({
-    ...OLD,
-    schedules: { ...OLD.schedules, added: 2 },
-    seconds: 3600,
-  });
-});
-
-test('a limit stays while another app declares it', async () => {
-  await start('new', { name: 'office' });
-  await (await start('new')).stop();
-  await start('old');
-  expect(await stored()).toMatchObject({ seconds: 3600 });
-});
-
-test('apps that do not disagree ask for no extra pass, so the database can sleep', async () => {
-  const recheck = async (app: string | null, queues: object) =>
-    (
-      await db.pool.query<{ recheck_ms: number | null }>(
-        `select recheck_ms from leasehold.resolve_declarations($1, '{}', $2, '', 180)`,
-        [app, queues],
-      )
-    ).rows[0]?.recheck_ms;
-  for (const app of ['shop', 'shop', 'office', null])
-    expect(await recheck(app, { mail: { concurrency: 1 } })).toBeNull();
-  expect(await recheck(null, { pdf: { concurrency: 1 } })).toBeNull();
-  expect(await recheck(null, { mail: { concurrency: 1 } })).toBeNull();
-});
-
-test.each([{ name: 'shop' }, {}])(
-  'waiting jobs follow their type to a new queue, in the app %j',
-  async (app) => {
-    const deploy = (queue: string, name = app) => {
-      const job = defineJob({ type: 'report', queue, run: () => queue });
-      const jobs = leasehold({
-        jobs: [job],
-        ...name,
-        database: db.pool,
-        logger: new RecordingLog(),
-      });
-      return { job, jobs, start: () => jobs.start({ pollInterval: false }) };
-    };
-    const [old, next] = [deploy('slow'), deploy('fast')];
-    const oldProcess = await old.start();
-    const added = await old.jobs.enqueue(old.job, undefined, { delay: '1 h' });
-    const findQueue = async () => (await next.jobs.get(added))?.queue;
-    await (await next.start()).stop();
-    expect(await findQueue()).toBe('slow');
-    await oldProcess.stop();
-    await (await deploy('theirs', { name: 'office' }).start()).stop();
-    expect(await findQueue()).toBe('slow');
-
-    await next.jobs.reschedule(added.id, { delay: '0 s' });
-    const running = await next.start();
-    onTestFinished(() => running.stop());
-    expect(await next.jobs.result(added)).toBe('fast');
-  },
-);
 
 async function start(version: keyof typeof VERSIONS, app: { name?: string } = { name: 'shop' }) {
   const jobs = leasehold({
@@ -151,6 +45,18 @@ async function stored(): Promise<unknown> {
   );
   return rows[0];
 }
+
+test('a process that does not poll wakes up when a killed version is gone', async () => {
+  await (await start('old')).stop();
+  await (await start('new')).stop();
+  // What a killed process of the new version leaves behind.
+  await db.pool.query(
+    `update leasehold.code_versions set processes = jsonb_build_object('killed', extract(epoch from now()) + 2)
+     where schedules ? 'added'`,
+  );
+  await start('old');
+  await expect.poll(stored, { timeout: 20_000 }).toEqual(OLD);
+});
 
 test('a job that reaches the old queue after the move follows without a poll', async () => {
   const deploy = (queue: string) => {

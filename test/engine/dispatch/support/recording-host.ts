@@ -11,6 +11,7 @@ import type { Overrides, TestApp } from '../../../support/app.ts';
 import { newJob } from '../../../support/sql/lease-core.ts';
 import { advanceClock } from '../../../support/clock.ts';
 import { ManualClock } from '../../../support/manual-clock.ts';
+import { FAR_DAY } from '../../schedules/support/far-day.ts';
 
 export const MAX_CONCURRENCY = 6;
 export const BATCH_SIZE = 10;

@@ -6,6 +6,7 @@ import { afterAll, beforeAll, beforeEach, describe, expect, test } from 'vitest'
 import { Secret } from '../../../../shared/lib/secret.ts';
 import { createHttpPublisher } from '../../../../shared/outbox/publish.ts';
 import type { HttpFormat, Publisher } from '../../../../shared/outbox/publish.ts';
+import { useRealDate } from '../../../support/clock.ts';
 import { useDatabase } from '../../../support/fixture.ts';
 import { startReceiver } from '../../../support/receiver.ts';
 import type { Received, Receiver } from '../../../support/receiver.ts';
@@ -16,6 +17,8 @@ const OLD_KEY = `whsec_${Buffer.alloc(32, 1).toString('base64')}`;
 const NEW_KEY = `whsec_${Buffer.alloc(32, 2).toString('base64')}`;
 
 let receiver: Receiver;
+// The receiver is another process, and checks the time of each signature.
+useRealDate();
 const db = await useDatabase();
 beforeAll(async () => {
   receiver = await startReceiver([OLD_KEY, NEW_KEY]);

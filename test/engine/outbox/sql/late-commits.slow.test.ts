@@ -1,11 +1,10 @@
-/** events get their numbers in one order and are committed in another. */
+/** The watermark of a shard, while many producers commit late. */
 import type pg from 'pg';
 import { uuidv7 } from 'uuidv7';
 import { describe, expect, test } from 'vitest';
 
-import { callSql } from '../../../../shared/database/call-sql.ts';
 import { useDatabase } from '../../../support/fixture.ts';
-import { append, appendMany, pendingCount, relay } from '../support/outbox.ts';
+import { appendMany, pendingCount, relay } from '../support/outbox.ts';
 import { scriptedPublisher } from '../support/scripted-publisher.ts';
 
 const db = await useDatabase();
@@ -32,85 +31,6 @@ async function openProducer(aggregateId: string): Promise<{
     },
   };
 }
-
-/**
- * Reads with a cursor until there is nothing new.
- *
- * @param atLeast keep reading until this many events have come: an open transaction in any database of the server
- * delays the feed
- */
-async function readToEnd(
-  cursor: string | undefined,
-  atLeast = 0,
-): Promise<{ ids: string[]; cursor?: string }> {
-  const ids: string[] = [];
-  let at = cursor;
-  for (const until = Date.now() + 60_000; Date.now() < until;) {
-    const events: { event_id: string; cursor: string }[] = await callSql(db.sql, 'events_since', {
-      cursor: at ?? null,
-      limit: 500,
-    });
-    ids.push(...events.map(({ event_id }) => event_id));
-    at = events.at(-1)?.cursor ?? at;
-    if (events.length > 0 || ids.length < atLeast) continue;
-    return at === undefined ? { ids } : { ids, cursor: at };
-  }
-  throw new Error(`${ids.length} events came, not ${atLeast}`);
-}
-
-describe('an event whose transaction stays open while 10,000 later events commit', () => {
-  test.each(['commit', 'rollback'] as const)(
-    'I1 does not block the relay and is not skipped; the transaction ends by %s',
-    async (how) => {
-      const publisher = scriptedPublisher();
-      const late = await openProducer('late');
-      for (let round = 0; round < 10; round += 1) {
-        await appendMany(db.pool, `later ${round}`, 1000);
-        while ((await relay(db.sql, publisher)).batches > 0);
-      }
-      expect(publisher.published).toHaveLength(10_000);
-      expect(publisher.sent('late')).toEqual([]);
-      // The position of the event is far below the watermark by now.
-      const { rows } = await db.pool.query<{ watermark: string }>(
-        `select max(watermark)::text as watermark from leasehold.outbox_shards`,
-      );
-      expect(Number(rows[0]?.watermark)).toBeGreaterThan(5000);
-
-      await late.end(how);
-      await relay(db.sql, publisher);
-      expect(publisher.sent('late')).toEqual(how === 'commit' ? [late.id] : []);
-      expect(await pendingCount(db.pool)).toBe(0);
-      const after = await append(db.sql, { aggregateId: 'late' });
-      expect(after.version).toBe(how === 'commit' ? 2 : 1);
-      await relay(db.sql, publisher);
-      expect(publisher.sent('late').at(-1)).toBe(after.eventId);
-    },
-    120_000,
-  );
-
-  test('I1 is not skipped by a reader with a cursor', async () => {
-    const before = await append(db.sql, { aggregateId: 'before' });
-    const first = await readToEnd(undefined, 1);
-    expect(first.ids).toEqual([before.eventId]);
-    const late = await openProducer('late');
-    await appendMany(db.pool, 'later', 1000);
-    const meanwhile = await readToEnd(first.cursor);
-    expect(meanwhile.ids).toEqual([]);
-    await late.end('commit');
-    const { ids } = await readToEnd(meanwhile.cursor, 1001);
-    expect(ids).toHaveLength(1001);
-    expect(ids).toContain(late.id);
-    expect(new Set(ids).size).toBe(1001);
-  }, 120_000);
-
-  test('I1 leaves no gap for the reader when it is rolled back', async () => {
-    const late = await openProducer('late');
-    await appendMany(db.pool, 'later', 10);
-    expect((await readToEnd(undefined)).ids).toEqual([]);
-    await late.end('rollback');
-    expect((await readToEnd(undefined, 10)).ids).toHaveLength(10);
-  }, 120_000);
-});
 
 describe('leasehold.raise_outbox_watermark', () => {
   test('moves forward during a long-running snapshot, and late commits below it are still found', async () => {

@@ -2,8 +2,6 @@ import { beforeEach, describe, expect, onTestFinished, test } from 'vitest';
 
 import { callRow, callValue } from '../../../../shared/database/call-sql.ts';
 import { enqueueBatch } from '../../../../shared/jobs/enqueue.ts';
-import type { Overview } from '../../../../shared/queues/schemas.ts';
-import type { Metrics } from '../../../../shared/metrics/metrics.ts';
 import { advanceClock } from '../../../support/clock.ts';
 import { useDatabase } from '../../../support/fixture.ts';
 import { addJob, claimJob, newJob } from '../../../support/sql/lease-core.ts';
@@ -103,35 +101,6 @@ describe('leasehold.check_queue_limit', () => {
   });
 });
 
-describe('leasehold.chosen_queues', () => {
-  test('many queues that only receive jobs do not hide the others from metrics and overview', async () => {
-    await setLimit('max_queues', 100_000);
-    await callValue(db.sql, 'configure_queue', {
-      queue: 'z configured',
-      settings: { weight: 2 },
-      actor: 'test',
-    });
-    await addJob(db.sql, { queue: 'z served' });
-    await claimJob(db.sql, 'z served', 'w', 600);
-    await addJob(db.sql, { queue: 'z waits', delay_ms: 60_000 });
-    const jobs = Array.from({ length: 1000 }, (_, at) => newJob({ queue: `!${at}` }));
-    await enqueueBatch(db.sql, { jobs, actor: 'test' });
-    // These jobs have waited longest.
-    await advanceClock(db.pool, '61 s');
-    const metrics: Metrics = await callValue(db.sql, 'metrics', {});
-    expect(metrics.left_out).toBeGreaterThan(0);
-    expect(metrics.queues).toHaveLength(1000);
-    expect(metrics.queues.map(({ name }) => name)).toEqual(
-      expect.arrayContaining(['z configured', 'z served', 'z waits']),
-    );
-    const overview: Overview = await callValue(db.sql, 'overview', {});
-    expect(overview.queues).toHaveLength(200);
-    expect(overview.queues.map(({ name }) => name)).toEqual(
-      expect.arrayContaining(['z configured', 'z served']),
-    );
-  });
-});
-
 describe('retention', () => {
   test('no queue can keep its history longer than the deployment allows', async () => {
     const queue = 'first';
@@ -150,4 +119,20 @@ describe('retention', () => {
     );
     expect(rows).toEqual([{ days: 90 }]);
   });
+});
+
+test('leasehold.chosen_queues prefers queues in use, then those with jobs, then the oldest', async () => {
+  await db.pool.query(`insert into leasehold.queues (name) values ('empty')`);
+  for (const queue of ['older', 'newer', 'served']) {
+    await addJob(db.sql, { queue });
+    await advanceClock(db.pool, '1 s');
+  }
+  await callValue(db.sql, 'configure_queue', {
+    queue: 'configured',
+    settings: { weight: 2 },
+    actor: 'test',
+  });
+  expect(
+    await db.select(`select (queue).name from leasehold.chosen_queues(null, '{served}', 4)`),
+  ).toEqual(['served', 'configured', 'older', 'newer']);
 });

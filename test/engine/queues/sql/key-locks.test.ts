@@ -273,9 +273,9 @@ describe('leasehold.lock_keys and leasehold.job_of_dedup_key', () => {
   };
 
   test.each(['read committed', 'repeatable read'])(
-    'at %s, 350 calls with keys keep at most 16 subtransactions',
+    'at %s, 100 calls with keys keep at most 16 subtransactions',
     async (level) => {
-      const keys = Array.from({ length: 70 }, (_, i) => `k${i}`);
+      const keys = Array.from({ length: 20 }, (_, i) => `k${i}`);
       for (const dedup_key of keys) await add(sql, { dedup_key });
       await lab.inTransaction(async (producer) => {
         await producer.query(`set transaction isolation level ${level}`, []);

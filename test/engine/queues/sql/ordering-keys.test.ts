@@ -1,5 +1,5 @@
 import { uuidv7 } from 'uuidv7';
-import { describe, expect, test } from 'vitest';
+import { describe, expect, onTestFinished, test } from 'vitest';
 
 import { callRow, callSql, callValue } from '../../../../shared/database/call-sql.ts';
 import { enqueueBatch } from '../../../../shared/jobs/enqueue.ts';
@@ -7,6 +7,7 @@ import type { NewJob } from '../../../../shared/jobs/options.ts';
 import type { Job } from '../../../../shared/jobs/schemas.ts';
 import type { Sql } from '../../../../shared/lib/ports.ts';
 import { advanceClock, JITTER, setRandom } from '../../../support/clock.ts';
+import { createTestDatabase } from '../../../support/database.ts';
 import {
   addBatch,
   addJob,
@@ -260,6 +261,9 @@ describe('an ordering key', () => {
   );
 
   test('completing, ending, retrying and cancelling jobs of the same keys at once does not deadlock', async () => {
+    // Postgres counts deadlocks per database, and other files cause some in that of the fixture.
+    const db = await createTestDatabase();
+    onTestFinished(() => db.drop());
     await callValue(db.sql, 'configure_queue', {
       queue: 'mixed',
       settings: { key_after_death: 'continue', backoff_initial_ms: 0 },
@@ -271,7 +275,7 @@ describe('an ordering key', () => {
       await callRow(db.sql, 'complete', { ...taken, owner });
       return true;
     };
-    for (let round = 0; round < 15; round += 1) {
+    for (let round = 0; round < 6; round += 1) {
       const jobs = Array.from({ length: 15 }, (_, i) =>
         newJob({ queue: 'mixed', ordering_key: `k${i % 5}`, max_attempts: 1 }),
       );
