@@ -4,6 +4,8 @@ import type { Sql } from '../../shared/lib/ports.ts';
 
 /** What an experiment can use. */
 export interface Lab {
+  /** `postgres://user:password@host:port` of a superuser, for more databases. */
+  readonly server: string;
   readonly pool: pg.Pool;
   /** The database for the operations of shared/, over direct connections. */
   readonly sql: Sql;

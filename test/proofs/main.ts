@@ -14,6 +14,7 @@ import { migrate } from '../../infra/migrate.ts';
 import { NODE_PORTS } from '../support/node-ports.ts';
 import { apps } from './apps/experiment.ts';
 import { chaos } from './chaos/experiment.ts';
+import { createDatabase } from './databases.ts';
 import type { Experiment } from './experiment.ts';
 import { fairShare } from './fair-share.ts';
 import { fuzz } from './fuzz.ts';
@@ -96,17 +97,14 @@ if (help || names.length === 0 || unknown.length > 0) {
   async function prove(experiment: Experiment): Promise<void> {
     const { host, port, user, password } = postgres;
     const server = `postgres://${user}:${password}@${host}:${port}`;
-    const database = `prove_${experiment.name.replaceAll('-', '_')}`;
-    const admin = new pg.Client({ connectionString: `${server}/postgres` });
-    await admin.connect();
-    await admin.query(`create database ${database}`);
-    await admin.end();
-    await migrate({ connectionString: `${server}/${database}` });
-    const pool = new pg.Pool({ connectionString: `${server}/${database}`, max: CONNECTIONS });
+    const { url } = await createDatabase(server);
+    await migrate({ connectionString: url });
+    const pool = new pg.Pool({ connectionString: url, max: CONNECTIONS });
     pool.on('error', () => undefined); // the stopping server closes idle connections
     console.log(`\n${experiment.name}: ${experiment.summary}`);
     try {
       const faults = await experiment.run({
+        server,
         pool,
         sql: createPgSql(pool, NODE_PORTS),
         short,

@@ -1,3 +1,6 @@
+import type { ChildProcess } from 'node:child_process';
+import { once } from 'node:events';
+
 import { commandLine, listProcesses } from '../../infra/dev/processes.ts';
 
 /** Ids of the running child processes whose command line contains `text`. */
@@ -18,4 +21,12 @@ export function processesWith(text: string): number[] {
 /** Whether a process with this id is running. A zombie has no command line and does not count. */
 export function isAlive(pid: number): boolean {
   return commandLine(pid) !== '';
+}
+
+/** Kills a child with SIGKILL, and resolves when it has ended. */
+export async function kill(child: ChildProcess): Promise<void> {
+  if (child.exitCode !== null || child.signalCode !== null) return;
+  const ended = once(child, 'exit');
+  child.kill('SIGKILL');
+  await ended;
 }

@@ -18,40 +18,42 @@ import { breaks, showFault, shrink } from './search.ts';
 import { openStage } from './stage.ts';
 import type { Stage, Verdict } from './stage.ts';
 import type { Experiment, Lab } from '../experiment.ts';
+import { runSeeds, showFaults, type Scheduler } from '../runner.ts';
 
 const APPS = 2000;
 const FUNCTION_APPS = 500;
 const SHORT_APPS = 200;
 /** Apps mostly wait. */
 const AT_ONCE = 12;
-const PRINT_EVERY = 200;
+
+/** The stage itself makes each app wait for a free database. */
+const allAtOnce: Scheduler<void> = (items, run) => Promise.all(items.map((item) => run(item)));
 
 export const apps: Experiment = {
   name: 'apps',
   summary: `${APPS} random apps on the packed package keep eleven rules; --functions: ${FUNCTION_APPS} as functions, under kills and lost responses; --seeds N --from M; --features a,b, --with a,b or --without a,b; --faults: each check can fire; --no-shrink; --at-once N; --short: ${SHORT_APPS}`,
   run: async (lab) => {
-    const server = new URL('/', lab.pool.options.connectionString).href.slice(0, -1);
     const usual = lab.options['seeds'] === '1' ? 3 : AT_ONCE;
-    await using stage = await openStage(server, Number(lab.options['at-once'] ?? usual));
-    return 'faults' in lab.options ? await showFaults(lab, stage) : await runApps(lab, stage);
+    await using stage = await openStage(lab.server, Number(lab.options['at-once'] ?? usual));
+    return 'faults' in lab.options
+      ? await showFaults(lab, FAULTS, allAtOnce, (fault) => showFault(stage, fault))
+      : await runApps(lab, stage);
   },
 };
 
 async function runApps(lab: Lab, stage: Stage): Promise<string[]> {
   const { options, print } = lab;
-  const from = Number(options['from'] ?? 1);
   const isFunctions = 'functions' in options;
   const all = isFunctions ? FUNCTION_APPS : APPS;
-  const count = Number(options['seeds'] ?? (lab.short ? SHORT_APPS : all));
   const [only, without] = [parseFeatures(options['features']), parseFeatures(options['without'])];
   if (isFunctions) only?.push('functions');
-  const faultCounts = { killed: 0, lost: 0, cron: 0 };
   const failed: Verdict[] = [];
-  const startedAt = performance.now();
-  let [done, jobs] = [0, 0];
-  await Promise.all(
-    Array.from({ length: count }, async (_, index) => {
-      const seed = from + index;
+  // The faults are reported below, by rule, each with the smallest app that shows it.
+  await runSeeds(lab, {
+    command: isFunctions ? 'apps --functions' : 'apps',
+    count: lab.short ? SHORT_APPS : all,
+    schedule: allAtOnce,
+    run: async (seed) => {
       const features = only ?? drawFeatures(seed, isFunctions);
       const verdict = await stage.run(
         seed,
@@ -60,28 +62,20 @@ async function runApps(lab: Lab, stage: Stage): Promise<string[]> {
         ),
       );
       const firsts = verdict.violations.filter(({ rule }, at, all) => all[at - 1]?.rule !== rule);
-      for (const { rule, text } of firsts) print(`  seed ${seed}, rule ${rule}: ${text}`);
-      if (firsts.length > 0) {
-        failed.push(verdict);
-        // A failure that needs a race may not come again.
-        const file = join(tmpdir(), `leasehold-app-${process.pid}-${seed}.log`);
-        const { evidence } = verdict;
-        writeFileSync(file, [JSON.stringify(evidence.plan), ...describeRun(evidence)].join('\n'));
-        print(`  Its history is in ${file}`);
-      }
-      jobs += verdict.evidence.jobs.length;
-      for (const kind of ['killed', 'lost', 'cron'] as const)
-        faultCounts[kind] += getNotes(verdict.evidence.notes, kind).length;
-      done += 1;
-      (done % PRINT_EVERY === 0 ? print : lab.progress)(
-        `  ${done} of ${count} apps, ${failed.length} break a rule`,
-      );
-    }),
-  );
-  const seconds = Math.round((performance.now() - startedAt) / 1000);
-  print(`  ${failed.length} of ${count} apps break a rule (${jobs} jobs, ${seconds} s)`);
-  const { killed, lost, cron } = faultCounts;
-  print(`  ${killed} kills, ${lost} lost responses, ${cron} calls of the cron after a stall`);
+      if (firsts.length > 0) failed.push(verdict);
+      const { jobs, notes } = verdict.evidence;
+      return {
+        faults: firsts.map(({ rule, text }) => `rule ${rule}: ${text}`),
+        counts: {
+          jobs: jobs.length,
+          kills: getNotes(notes, 'killed').length,
+          'lost responses': getNotes(notes, 'lost').length,
+          'calls of the cron after a stall': getNotes(notes, 'cron').length,
+        },
+        story: firsts.length > 0 ? `  Its history is in ${saveHistory(verdict)}` : '',
+      };
+    },
+  });
 
   const byRule = RULES.map(({ text }, index) => ({
     rule: index + 1,
@@ -113,13 +107,9 @@ function parseFeatures(list: string | undefined): FeatureName[] | undefined {
   });
 }
 
-async function showFaults({ print }: Lab, stage: Stage): Promise<string[]> {
-  const verdicts = await Promise.all(FAULTS.map((fault) => showFault(stage, fault)));
-  return FAULTS.flatMap(({ rule, name, says = '' }, index) => {
-    const { evidence, violations = [] } = verdicts[index] ?? {};
-    const found = violations.find((one) => one.rule === rule && one.text.includes(says));
-    if (found === undefined) return [`rule ${rule} does not notice that ${name}`];
-    print(`  rule ${rule}, ${name}. Seed ${evidence?.plan.seed}: ${found.text}`);
-    return [];
-  });
+/** Writes the run to a file and returns its path, because a failure that needs a race may not come again. */
+function saveHistory({ evidence }: Verdict): string {
+  const file = join(tmpdir(), `leasehold-app-${process.pid}-${evidence.plan.seed}.log`);
+  writeFileSync(file, [JSON.stringify(evidence.plan), ...describeRun(evidence)].join('\n'));
+  return file;
 }

@@ -8,7 +8,7 @@
 import { crc32 } from 'node:zlib';
 import type { Duration } from 'leasehold';
 
-import { SeededRandom } from '../simulation/world/random.ts';
+import { SeededRandom } from '../../support/seeded-random.ts';
 import {
   BURST,
   findAction,

@@ -1,4 +1,5 @@
 /** The two searches on a stage: for the smallest app that breaks a rule, and for an app that shows a deliberate fault. */
+import { findSeed, listSeeds, type Finding } from '../runner.ts';
 import type { Fault } from './faults.ts';
 import type { FeatureName } from './features.ts';
 import type { Stage, Verdict } from './stage.ts';
@@ -30,18 +31,16 @@ export async function shrink(
 }
 
 /** Returns the first app that breaks the rule with the fault, and keeps it without. */
-export async function showFault(stage: Stage, fault: Fault): Promise<Verdict | undefined> {
-  for (let seed = 1; seed <= FAULT_SEEDS; seed += 1) {
-    const faulty = await stage.run(seed, fault.features, fault);
-    if (
-      breaks(faulty, fault.rule, fault.says) &&
-      !breaks(await stage.run(seed, fault.features), fault.rule)
-    )
-      return faulty;
-  }
-  return undefined;
+export function showFault(stage: Stage, fault: Fault): Promise<Finding | undefined> {
+  const { features, rule, says = '' } = fault;
+  return findSeed(listSeeds(1, FAULT_SEEDS), async (seed) => {
+    const { violations } = await stage.run(seed, features, fault);
+    const found = violations.find((one) => one.rule === rule && one.text.includes(says));
+    if (found === undefined || breaks(await stage.run(seed, features), rule)) return undefined;
+    return `rule ${rule}: ${found.text}`;
+  });
 }
 
-export function breaks({ violations }: Verdict, rule: number, says = ''): boolean {
-  return violations.some((violation) => violation.rule === rule && violation.text.includes(says));
+export function breaks({ violations }: Verdict, rule: number): boolean {
+  return violations.some((violation) => violation.rule === rule);
 }

@@ -1,11 +1,10 @@
 /** Installs the packed package, and runs many apps on it at once, each in a database that it has to itself. */
-import { randomBytes } from 'node:crypto';
 import { createRequire } from 'node:module';
 import { join } from 'node:path';
 import { build } from 'esbuild';
-import pg from 'pg';
 
 import { createApp } from '../../hosts/package/support/app.ts';
+import { createDatabase, createPool } from '../databases.ts';
 import type { Evidence } from './evidence.ts';
 import { toSql } from './faults.ts';
 import type { Fault } from './faults.ts';
@@ -54,29 +53,21 @@ export async function openStage(server: string, atOnce: number): Promise<Stage> 
   // Not `import`, which Vitest would take over.
   const { runApp } = createRequire(import.meta.url)(join(app.folder, 'run.js')) as typeof Runner;
 
-  const admin = createPool(`${server}/postgres`, 1);
-  cleanup.defer(() => admin.end());
-  const names: string[] = [];
-  const createDatabase = async (template: string): Promise<string> => {
-    const name = `apps_${randomBytes(6).toString('hex')}`;
-    await admin.query(`create database ${name} template ${template}`);
-    names.push(name);
-    await admin.query(`alter database ${name} set synchronous_commit = off`);
-    return name;
-  };
-  cleanup.defer(async () => {
-    for (const name of names) await admin.query(`drop database ${name} with (force)`);
-  });
-  const template = await createDatabase('template0');
+  const template = await createDatabase(server);
+  cleanup.defer(template.drop);
   await app.run('node', ['node_modules/.bin/leasehold', 'migrate'], {
-    DATABASE_URL: `${server}/${template}`,
+    DATABASE_URL: template.url,
   });
-  const clear = await prepareTemplate(`${server}/${template}`);
+  const clear = await prepareTemplate(template.url);
 
   const free: Runner.Database[] = [];
   const waiting: ((database: Runner.Database) => void)[] = [];
   while (free.length < atOnce) {
-    const url = `${server}/${await createDatabase(template)}`;
+    const { url, drop } = await createDatabase(server, {
+      template: template.name,
+      isDurable: false,
+    });
+    cleanup.defer(drop);
     const pools = {
       appPool: createPool(url, POOL_SIZE),
       leaseholdPool: createPool(url, POOL_SIZE),
@@ -105,11 +96,6 @@ export async function openStage(server: string, atOnce: number): Promise<Stage> 
       }
     },
   };
-}
-
-function createPool(connectionString: string, max: number): pg.Pool {
-  const pool = new pg.Pool({ connectionString, max, idleTimeoutMillis: 0 });
-  return pool.on('error', () => undefined); // A database that is dropped closes its connections.
 }
 
 /** Creates the app's own tables. Returns the statements that remove all that an app has left. */

@@ -24,6 +24,7 @@ import {
 } from '../../engine/outbox/support/outbox.ts';
 import { createTestDatabase } from '../../support/database.ts';
 import type { OwnDatabase } from '../../support/database.ts';
+import { kill } from '../../support/processes.ts';
 import { startBroker, stored } from './support/broker.ts';
 import type { Broker } from './support/broker.ts';
 import { withBroker } from './support/with-broker.ts';
@@ -117,12 +118,6 @@ withBroker('orders over NATS', () => {
       child,
       next: async () => ((await once(child, 'message')) as [Committed])[0],
     };
-  }
-
-  async function kill(child: ChildProcess): Promise<void> {
-    const ended = once(child, 'exit');
-    child.kill('SIGKILL');
-    await ended;
   }
 
   test('S4.1 S4.5 each order changes the stock once, and an order that was rolled back is never sent', async () => {

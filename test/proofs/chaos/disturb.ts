@@ -1,7 +1,7 @@
 import { setTimeout as pause } from 'node:timers/promises';
 
 import type { SqlEndpoint } from '../../support/sql-endpoint.ts';
-import type { SeededRandom } from '../simulation/world/random.ts';
+import type { SeededRandom } from '../../support/seeded-random.ts';
 import type { Fault } from '../../support/sql-endpoint.ts';
 
 /** What the endpoint did to its callers. */

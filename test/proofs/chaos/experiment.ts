@@ -1,7 +1,7 @@
 import { setTimeout as pause } from 'node:timers/promises';
 import pg from 'pg';
 import { checkHistory } from '../simulation/history/check-history.ts';
-import { SeededRandom } from '../simulation/world/random.ts';
+import { SeededRandom } from '../../support/seeded-random.ts';
 import { every, breakAnswers, type LostAnswers } from './disturb.ts';
 import { proveFailovers } from './failovers.ts';
 import { JobLedger } from './job-ledger.ts';

@@ -7,7 +7,7 @@ import pg from 'pg';
 
 import { defineJob, type JobContext, type JobStopped } from '../../../functions/package/index.ts';
 import { leasehold } from '../../../functions/package/node.ts';
-import type { SeededRandom } from '../simulation/world/random.ts';
+import type { SeededRandom } from '../../support/seeded-random.ts';
 
 export const LEASE_MS = 5000;
 /** There is no unique key on `entries`, because it would hide a second write. */

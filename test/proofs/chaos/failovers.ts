@@ -12,7 +12,7 @@ import { setTimeout as pause } from 'node:timers/promises';
 import { inspect } from 'node:util';
 
 import { migrate } from '../../../infra/migrate.ts';
-import type { SeededRandom } from '../simulation/world/random.ts';
+import type { SeededRandom } from '../../support/seeded-random.ts';
 import type { Lab } from '../experiment.ts';
 import { ENTRIES, KINDS, LEASE_MS, startApp, TABLES } from './failover-app.ts';
 import type { App, Authors, Kind, Run } from './failover-app.ts';

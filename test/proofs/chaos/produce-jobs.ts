@@ -4,7 +4,7 @@ import { uuidv7 } from 'uuidv7';
 
 import { enqueueIn } from '../../../shared/transaction/transaction.ts';
 import { appendIn } from '../../engine/outbox/support/append-in.ts';
-import type { SeededRandom } from '../simulation/world/random.ts';
+import type { SeededRandom } from '../../support/seeded-random.ts';
 import { pgTransaction } from '../../support/pg-transaction.ts';
 import type { JobLedger } from './job-ledger.ts';
 import { HANDLER_QUEUE, PULL_QUEUE } from './plan.ts';

@@ -1,7 +1,7 @@
 import { setTimeout as pause } from 'node:timers/promises';
 import { createClient } from '../../../shared/client/client.ts';
 import { work } from '../../../shared/client/work.ts';
-import type { SeededRandom } from '../simulation/world/random.ts';
+import type { SeededRandom } from '../../support/seeded-random.ts';
 import { LEASE_SECONDS, PULL_QUEUE } from './plan.ts';
 import type { EffectReceiver } from './receiver.ts';
 

@@ -3,7 +3,7 @@ import type pg from 'pg';
 
 import { processOnceIn } from '../../../shared/inbox/inbox.ts';
 import { receiveSignedEvent } from '../../../shared/inbox/receive.ts';
-import type { SeededRandom } from '../simulation/world/random.ts';
+import type { SeededRandom } from '../../support/seeded-random.ts';
 import { startLoopbackServer } from '../../support/loopback-server.ts';
 import type { LoopbackServer } from '../../support/loopback-server.ts';
 import { pgTransaction } from '../../support/pg-transaction.ts';

@@ -9,12 +9,13 @@ import { localToken, signingKey } from '../../../infra/dev/secrets.ts';
 import { migrate } from '../../../infra/migrate.ts';
 import { callValue } from '../../../shared/database/call-sql.ts';
 import { SCOPES } from '../../../shared/lib/names.ts';
-import type { SeededRandom } from '../simulation/world/random.ts';
+import type { SeededRandom } from '../../support/seeded-random.ts';
 import { NODE_PORTS } from '../../support/node-ports.ts';
 import { poolerBinary, startPooler } from '../../support/pooler.ts';
 import type { Pooler } from '../../support/pooler.ts';
 import { startSqlEndpoint } from '../../support/sql-endpoint.ts';
 import type { SqlEndpoint } from '../../support/sql-endpoint.ts';
+import { createDatabase } from '../databases.ts';
 import { KilledPostgres } from './killed-postgres.ts';
 import { HANDLER_QUEUE, LEASE_SECONDS, PULL_QUEUE } from './plan.ts';
 import type { Plan } from './plan.ts';
@@ -53,7 +54,7 @@ export async function setStage(plan: Plan, random: SeededRandom): Promise<Stage>
   const postgres = await KilledPostgres.start(folder);
   const { host, port, user, password } = postgres.server;
   const direct = `postgres://${user}:${password}@${host}:${port}`;
-  await createDatabase(direct);
+  await createDatabase(direct, { name: DATABASE });
   await migrate({ connectionString: `${direct}/${DATABASE}` });
   const pool = quietPool(`${direct}/${DATABASE}`, 16);
   await scaleRetention(pool);
@@ -120,13 +121,6 @@ export async function setStage(plan: Plan, random: SeededRandom): Promise<Stage>
       rmSync(folder, { recursive: true, force: true });
     },
   };
-}
-
-async function createDatabase(server: string): Promise<void> {
-  const admin = new pg.Client({ connectionString: `${server}/postgres` });
-  await admin.connect();
-  await admin.query(`create database ${DATABASE}`);
-  await admin.end();
 }
 
 /** A pool that ignores broken idle connections. Only the next query on such a connection fails. */

@@ -2,6 +2,7 @@ import { fork, type ChildProcess } from 'node:child_process';
 import { once } from 'node:events';
 import { setTimeout as pause } from 'node:timers/promises';
 import { fileURLToPath } from 'node:url';
+import { kill } from '../../support/processes.ts';
 
 const FILE = fileURLToPath(new URL('./relay-process.ts', import.meta.url));
 
@@ -56,11 +57,4 @@ export function startRelays(options: {
       await Promise.all(running.map(kill));
     },
   };
-}
-
-async function kill(child: ChildProcess): Promise<void> {
-  if (child.exitCode !== null || child.signalCode !== null) return;
-  const ended = once(child, 'exit');
-  child.kill('SIGKILL');
-  await ended;
 }

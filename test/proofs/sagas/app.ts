@@ -4,7 +4,7 @@ import type pg from 'pg';
 import { defineJob, PermanentError, unchecked } from '../../../functions/package/index.ts';
 import type { JobContext, StepContext } from '../../../functions/package/index.ts';
 import type { Timer } from '../../../shared/lib/ports.ts';
-import type { SeededRandom } from '../simulation/world/random.ts';
+import type { SeededRandom } from '../../support/seeded-random.ts';
 import { PLANNED } from './bank.ts';
 import type { Bank, Recorder } from './bank.ts';
 import type { Effect, Part } from './program.ts';

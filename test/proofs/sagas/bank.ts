@@ -1,7 +1,7 @@
 /** A service that books by idempotency key. It declines, loses requests and responses, and lets requests land late. */
 import { PermanentError, StepNotDone, TransientError } from '../../../functions/package/index.ts';
 import type { Timer } from '../../../shared/lib/ports.ts';
-import type { SeededRandom } from '../simulation/world/random.ts';
+import type { SeededRandom } from '../../support/seeded-random.ts';
 
 /** In the message of each error that the trial has caused on purpose. */
 export const PLANNED = 'planned';

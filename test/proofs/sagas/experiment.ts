@@ -10,8 +10,8 @@
  * orders of transactions, and no races within them.
  */
 import type { Experiment, Lab } from '../experiment.ts';
-import { shareOut } from '../steps/experiment.ts';
-import { FAULTS, findFault, SEEDS_PER_FAULT } from './faults.ts';
+import { inDatabases, runSeeds, showFaults } from '../runner.ts';
+import { FAULTS, findFault } from './faults.ts';
 import type { Mode } from './host.ts';
 import { FIRST_RARE_SEED } from './program.ts';
 import { Trial } from './trial.ts';
@@ -25,7 +25,8 @@ export const sagas: Experiment = {
   name: 'sagas',
   summary: `${SAGAS.node} random sagas in Node and ${SAGAS.functions} as functions: all done, all undone, or a person is asked; --seeds N --from M [--functions]; --faults: each rule, taken out, is missed; --short: ${SHORT_SAGAS.node} and ${SHORT_SAGAS.functions}`,
   run: async (lab) => {
-    if ('faults' in lab.options) return await showFaults(lab);
+    if ('faults' in lab.options)
+      return await showFaults(lab, FAULTS, inDatabases(lab.server, DATABASES), findFault);
     if ('functions' in lab.options) return await runSagas(lab, 'functions');
     const faults = await runSagas(lab, 'node');
     if ('seeds' in lab.options) return faults;
@@ -34,51 +35,12 @@ export const sagas: Experiment = {
   },
 };
 
-async function runSagas(
-  { pool: admin, options, short, print, progress }: Lab,
-  mode: Mode,
-): Promise<string[]> {
-  const from = Number(options['from'] ?? (mode === 'node' ? 1 : SAGAS.node + 1));
-  const count = Number(options['seeds'] ?? (short ? SHORT_SAGAS : SAGAS)[mode]);
-  const seeds = Array.from({ length: count }, (_, index) => from + index);
-  const startedAt = performance.now();
-  const sums: Record<string, number> = {};
-  const faults: string[] = [];
-  const again = `npm run prove -- sagas${mode === 'node' ? '' : ' --functions'} --seeds 1 --from`;
-  await shareOut(
-    admin,
-    seeds,
-    async (seed, pool) => {
-      const trial = await new Trial(pool, seed, mode).run();
-      for (const [what, sum] of Object.entries(trial.counts)) sums[what] = (sums[what] ?? 0) + sum;
-      const [fault] = trial.faults;
-      if (fault !== undefined) faults.push(`${fault} (again: ${again} ${seed})`);
-      if (fault !== undefined || count === 1)
-        print(`  seed ${seed}: ${fault ?? 'holds'}\n${trial.story}\n`);
-      const done = seed - from + 1;
-      (done % 100 === 0 ? print : progress)(
-        `  ${done} of ${count} sagas, ${faults.length} went wrong`,
-      );
-    },
-    DATABASES,
-  );
-  for (const what of Object.keys(sums).sort())
-    print(`  ${String(sums[what]).padStart(8)}  ${what}`);
-  print(`  ${mode}: ${count} sagas in ${Math.round((performance.now() - startedAt) / 1000)} s`);
-  return faults;
-}
-
-async function showFaults({ pool: admin, print }: Lab): Promise<string[]> {
-  const missed: string[] = [];
-  await shareOut(
-    admin,
-    FAULTS,
-    async (fault, pool) => {
-      const found = await findFault(fault, pool);
-      if (found === undefined) missed.push(`${fault.name}: not shown by ${SEEDS_PER_FAULT} sagas`);
-      else print(`  ${fault.name}: seed ${found.seed}, ${found.text.slice(0, 80)}`);
-    },
-    DATABASES,
-  );
-  return missed;
+function runSagas(lab: Lab, mode: Mode): Promise<string[]> {
+  return runSeeds(lab, {
+    command: mode === 'node' ? 'sagas' : 'sagas --functions',
+    from: mode === 'node' ? 1 : SAGAS.node + 1,
+    count: (lab.short ? SHORT_SAGAS : SAGAS)[mode],
+    schedule: inDatabases(lab.server, DATABASES),
+    run: (seed, pool) => new Trial(pool, seed, mode).run(),
+  });
 }

@@ -2,12 +2,13 @@
 import type pg from 'pg';
 
 import { readRoutines } from '../../../functions/platforms/node/migrations/routines.ts';
-import type { Fault as AnyFault, Finding } from '../steps/faults.ts';
+import { findSeed, listSeeds, type Finding } from '../runner.ts';
+import type { Fault as AnyFault } from '../steps/faults.ts';
 import { Trial } from './trial.ts';
 
 type Fault = Omit<Extract<AnyFault, { routine: string }>, 'shows'>;
 
-export const SEEDS_PER_FAULT = 500;
+const SEEDS_PER_FAULT = 500;
 
 export const FAULTS: readonly Fault[] = [
   {
@@ -242,11 +243,7 @@ export async function findFault(fault: Fault, pool: pg.Pool): Promise<Finding | 
   const run = async (seed: number) => (await new Trial(pool, seed, 'node').run()).faults[0];
   if (!source.includes(fault.from)) throw new Error(`Nothing to change for "${fault.name}".`);
   await pool.query(source.replace(fault.from, () => fault.to));
-  let found: Finding | undefined;
-  for (let seed = fault.seed; !found && seed < fault.seed + SEEDS_PER_FAULT; seed += 1) {
-    const text = await run(seed);
-    if (text !== undefined) found = { seed, text };
-  }
+  const found = await findSeed(listSeeds(fault.seed, SEEDS_PER_FAULT), run);
   await pool.query(source);
   return found && (await run(found.seed)) === undefined ? found : undefined;
 }

@@ -1,5 +1,5 @@
 /** Draws the handler of a random saga, as data. */
-import type { SeededRandom } from '../simulation/world/random.ts';
+import type { SeededRandom } from '../../support/seeded-random.ts';
 
 export interface Effect {
   readonly kind: 'book' | 'pivot';

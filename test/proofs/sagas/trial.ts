@@ -6,7 +6,7 @@ import type pg from 'pg';
 
 import { callValue } from '../../../shared/database/call-sql.ts';
 import { getStepKey } from '../../../shared/steps/idempotency-key.ts';
-import { SeededRandom } from '../simulation/world/random.ts';
+import { SeededRandom } from '../../support/seeded-random.ts';
 import { VirtualTime } from '../steps/time.ts';
 import { ROOT } from './app.ts';
 import type { World } from './app.ts';

@@ -24,7 +24,7 @@ import { RecordingLog } from '../../support/recording-log.ts';
 import type { Fault } from './routine-faults.ts';
 import { prepareGround } from './world/ground.ts';
 import type { Ground } from './world/ground.ts';
-import { SeededRandom } from './world/random.ts';
+import { SeededRandom } from '../../support/seeded-random.ts';
 
 const QUEUES = ['plain', 'keyed', 'narrow', 'steps', 'batch'] as const;
 const NARROW_LIMIT = 2;

@@ -3,7 +3,7 @@ import { uuidv7 } from 'uuidv7';
 
 import { advanceClock } from '../../support/clock.ts';
 import { createTestDatabase } from '../../support/database.ts';
-import type { TestDatabase } from '../../support/database.ts';
+import type { OwnDatabase } from '../../support/database.ts';
 import type { WatermarkStep, StepJob, StepOnJob } from './watermark-steps.ts';
 import { OpenTransactions } from './open-transactions.ts';
 import type { Row } from './open-transactions.ts';
@@ -20,9 +20,7 @@ interface Claimed {
 const DEAD_ENTRIES = 260;
 
 /** Creates a database in which many worlds can run, one after the other. */
-export async function createWatermarkDatabase(
-  faults: readonly Fault[] = [],
-): Promise<TestDatabase> {
+export async function createWatermarkDatabase(faults: readonly Fault[] = []): Promise<OwnDatabase> {
   const db = await createTestDatabase();
   // The steps decide when dead rows are removed, not autovacuum.
   await db.pool.query('alter table leasehold.job_state set (autovacuum_enabled = off)');

@@ -8,6 +8,7 @@ import { Worker } from 'node:worker_threads';
 import type pg from 'pg';
 
 import { readRoutines } from '../../../functions/platforms/node/migrations/routines.ts';
+import { listSeeds, type Finding } from '../runner.ts';
 
 export type Fault = ({ readonly routine: string } | { readonly file: string }) & {
   readonly name: string;
@@ -19,18 +20,14 @@ export type Fault = ({ readonly routine: string } | { readonly file: string }) &
   readonly seed: number;
 };
 
-/** What `hunt.ts` gets, and what it answers if a program shows the fault. */
+/** What `hunt.ts` gets. It answers with a `Finding` if a program shows the fault. */
 export interface Hunt {
   readonly fault: Fault;
   readonly connectionString: string;
   readonly seeds: readonly number[];
 }
-export interface Finding {
-  readonly seed: number;
-  readonly text: string;
-}
 
-export const SEEDS_PER_FAULT = 500;
+const SEEDS_PER_FAULT = 500;
 
 export const FAULTS: readonly Fault[] = [
   {
@@ -143,7 +140,7 @@ export async function findFault(fault: Fault, pool: pg.Pool): Promise<Finding | 
   const hunt: Hunt = {
     fault,
     connectionString: String(pool.options.connectionString),
-    seeds: Array.from({ length: SEEDS_PER_FAULT }, (_, index) => fault.seed + index),
+    seeds: listSeeds(fault.seed, SEEDS_PER_FAULT),
   };
   if ('routine' in fault) await pool.query(source.replace(fault.from, () => fault.to));
   const worker = new Worker(new URL('hunt.ts', import.meta.url), { workerData: hunt });

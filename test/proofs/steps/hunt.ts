@@ -1,9 +1,9 @@
 /** The thread that `faults.ts` starts for one fault. It has modules of its own, so it can load the product with a change. */
 import { registerHooks } from 'node:module';
 import { parentPort, workerData } from 'node:worker_threads';
-import pg from 'pg';
 
-import type { Finding, Hunt } from './faults.ts';
+import { createPool } from '../databases.ts';
+import type { Hunt } from './faults.ts';
 
 const { fault, connectionString, seeds } = workerData as Hunt;
 
@@ -15,17 +15,15 @@ registerHooks({
     return { ...loaded, source: source.replace(fault.from, () => fault.to) };
   },
 });
+// These import the product, so they must load after the hook.
+const { findSeed } = await import('../runner.ts');
 const { Trial } = await import('./trial.ts');
 
-const pool = new pg.Pool({ connectionString, max: 20, idleTimeoutMillis: 0 });
-let finding: Finding | undefined;
-for (const seed of seeds) {
+const pool = createPool(connectionString);
+const finding = await findSeed(seeds, async (seed) => {
   const trial = new Trial(pool, seed);
   await trial.run();
-  const text = trial.witness.faults.find((one) => one.startsWith(fault.shows));
-  if (text === undefined) continue;
-  finding = { seed, text };
-  break;
-}
+  return trial.witness.faults.find((one) => one.startsWith(fault.shows));
+});
 await pool.end();
 parentPort?.postMessage(finding);

@@ -2,7 +2,7 @@
  * What the attempts of one job have in common, and the rules that span them. The witness learns from the handler what that has
  * done and seen, so it does not share a mistake of the worker's own bookkeeping. Names are full names, with their iterations.
  */
-export type Counts = Record<string, number>;
+import type { Counts } from '../runner.ts';
 
 export class Witness {
   readonly faults: string[] = [];

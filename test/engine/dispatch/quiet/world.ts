@@ -13,7 +13,7 @@ import { createSql, createTypeParsers } from '../../../../shared/database/driver
 import { DatabaseFailure } from '../../../../shared/database/errors.ts';
 import type { SqlValue } from '../../../../shared/lib/ports.ts';
 import { webClock, webRandom, webTimer } from '../../../../shared/lib/web-ports.ts';
-import { SeededRandom } from '../../../proofs/simulation/world/random.ts';
+import { SeededRandom } from '../../../support/seeded-random.ts';
 import type { Fixture } from '../../../support/fixture.ts';
 import { RecordingLog } from '../../../support/recording-log.ts';
 

@@ -1,6 +1,6 @@
 import { callSql } from '../../../../shared/database/call-sql.ts';
 import type { TestDatabase } from '../../../support/database.ts';
-import { SeededRandom } from '../world/random.ts';
+import { SeededRandom } from '../../../support/seeded-random.ts';
 import { checkTurns } from './check-turns.ts';
 import type { Turns } from './check-turns.ts';
 import { LEASE_SECONDS, openTenants } from './tenants.ts';

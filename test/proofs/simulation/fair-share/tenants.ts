@@ -3,9 +3,9 @@ import type { NewJob } from '../../../../shared/jobs/options.ts';
 import { plainSql } from '../../../bench/support/systems/leasehold-calls.ts';
 import { claimJobs } from '../../../support/sql/lease-core.ts';
 import { createTestDatabase } from '../../../support/database.ts';
-import type { TestDatabase } from '../../../support/database.ts';
+import type { OwnDatabase, TestDatabase } from '../../../support/database.ts';
 import type { Fault } from '../routine-faults.ts';
-import { SeededRandom } from '../world/random.ts';
+import { SeededRandom } from '../../../support/seeded-random.ts';
 import { installSimulatedClock, moveCall } from '../world/simulated-clock.ts';
 
 export const LEASE_SECONDS = 30;
@@ -14,7 +14,7 @@ export type Tenants = Awaited<ReturnType<typeof openTenants>>;
 export type Held = Awaited<ReturnType<Tenants['claim']>>[number];
 
 /** The real routines, or broken ones, with a clock that moves only when the test says so. */
-export async function createSimulatedDatabase(faults?: readonly Fault[]): Promise<TestDatabase> {
+export async function createSimulatedDatabase(faults?: readonly Fault[]): Promise<OwnDatabase> {
   const db = await createTestDatabase({ clock: 'real' });
   const client = await db.pool.connect();
   await installSimulatedClock(client, faults).finally(() => client.release());

@@ -1,5 +1,5 @@
 import type { Sql } from '../../../../shared/lib/ports.ts';
-import type { SeededRandom } from './random.ts';
+import type { SeededRandom } from '../../../support/seeded-random.ts';
 import { isRetryable } from './session.ts';
 import type { Session } from './session.ts';
 import type { World } from './world.ts';

@@ -1,5 +1,6 @@
-import { randomBytes } from 'node:crypto';
 import pg from 'pg';
+import { migrate } from '../../../../infra/migrate.ts';
+import { createDatabase, runStatement } from '../../databases.ts';
 import type { Fault } from '../routine-faults.ts';
 import { Connections } from './connections.ts';
 import { installSimulatedClock } from './simulated-clock.ts';
@@ -79,11 +80,7 @@ const CLEARING = `
 
 export async function prepareGround(options: GroundOptions): Promise<Ground> {
   const { server, template, faults, statements } = options;
-  const name = `simulation_${randomBytes(6).toString('hex')}`;
-  const url = `${server}/${name}`;
-  await withClient(`${server}/postgres`, `create database ${name} template ${template}`);
-  const drop = (): Promise<void> =>
-    withClient(`${server}/postgres`, `drop database if exists ${name} with (force)`);
+  const { url, drop } = await createDatabase(server, { template });
   const client = new pg.Client({ connectionString: url });
   try {
     await client.connect();
@@ -103,7 +100,7 @@ export async function prepareGround(options: GroundOptions): Promise<Ground> {
   return {
     url,
     connections,
-    clear: () => withClient(url, 'call fresh.clear()'),
+    clear: () => runStatement(url, 'call fresh.clear()'),
     drop: async () => {
       await connections.close();
       await drop();
@@ -111,12 +108,9 @@ export async function prepareGround(options: GroundOptions): Promise<Ground> {
   };
 }
 
-async function withClient(connectionString: string, statement: string): Promise<void> {
-  const client = new pg.Client({ connectionString });
-  await client.connect();
-  try {
-    await client.query(statement);
-  } finally {
-    await client.end();
-  }
+/** Creates the migrated database from which simulated ones are copied. */
+export async function createTemplate(server: string): Promise<GroundOptions> {
+  const { name, url } = await createDatabase(server);
+  await migrate({ connectionString: url });
+  return { server, template: name };
 }

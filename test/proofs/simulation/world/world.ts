@@ -1,5 +1,5 @@
 import type { HistoryRule } from '../history/report.ts';
-import { SeededRandom } from './random.ts';
+import { SeededRandom } from '../../../support/seeded-random.ts';
 
 /** The queues of the simulated deployment, with their settings. */
 export const QUEUES = {
