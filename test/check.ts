@@ -1,10 +1,12 @@
 /** `npm run check`: types, lint and format. It prints one line for each check, and the report of the tool for a failed one. */
-import { execFile } from 'node:child_process';
+import { exec } from 'node:child_process';
+import { join } from 'node:path';
 import { fileURLToPath } from 'node:url';
 
 import { inParallel } from '../shared/lib/async.ts';
 
 const ROOT = fileURLToPath(new URL('..', import.meta.url));
+const BIN = join('node_modules', '.bin/');
 /** Each folder has its own compiler settings, because it may use different things. */
 const TYPED_FOLDERS = [
   'shared',
@@ -23,24 +25,23 @@ const TYPED_FOLDERS = [
 interface Check {
   readonly name: string;
   readonly command: string;
-  readonly args: readonly string[];
 }
 
 const CHECKS: readonly Check[] = [
   ...TYPED_FOLDERS.map((folder) => ({
     name: `types in ${folder}/`,
-    command: 'tsc',
     // The default of four checkers needs twice the processor time, because each repeats much of the work.
-    args: ['-p', folder, '--checkers', '1'],
+    command: `tsc -p ${folder} --checkers 1`,
   })),
-  { name: 'lint', command: 'oxlint', args: [] },
-  { name: 'format', command: 'prettier', args: ['--check', '--log-level', 'warn', '.'] },
+  { name: 'lint', command: 'oxlint' },
+  { name: 'format', command: 'prettier --check --log-level warn .' },
 ];
 
 // Two at a time, because none of the tools keeps all cores busy.
-await inParallel(CHECKS, 2, async ({ name, command, args }) => {
+await inParallel(CHECKS, 2, async ({ name, command }) => {
   const report = await new Promise<string | undefined>((resolve) => {
-    execFile(`${ROOT}/node_modules/.bin/${command}`, args, { cwd: ROOT }, (error, stdout) =>
+    // In a shell, because the files in `.bin` are batch files on Windows.
+    exec(`${BIN}${command}`, { cwd: ROOT }, (error, stdout) =>
       resolve(error ? `${stdout}${error.message}` : undefined),
     );
   });

@@ -4,7 +4,7 @@
  * - `npm test`: the core, in a few minutes.
  * - `npm test -- --slow`: all else that a change must pass, such as the API, hosts, the browser, installations and kills.
  * - `npm test -- --pooled`: the tests of the database behind PgBouncer.
- * - `npm test -- --release`: exact counts, simulations and brokers.
+ * - `npm test -- --release`: exact counts, simulations, brokers, more hosts, frameworks and examples.
  * - `npm test -- <file>`: the tests of a file or folder, whichever group they are in.
  *
  * The last line is `N passed, N failed`, with `, N skipped` where tests were skipped. The exit code says the same.

@@ -15,6 +15,9 @@ concurrency:
 
 jobs:
   test:
+    strategy:
+      fail-fast: false
+      matrix: { group: [check, quick, slow, pooled] }
     runs-on: ubuntu-latest
     # .ci/run installs PgBouncer, nats-server, Chromium and Prometheus from Debian.
     container: node:22-bookworm
@@ -22,17 +25,73 @@ jobs:
     steps:
       - uses: actions/checkout@v6
         with: { persist-credentials: false }
-      - run: bash .ci/run
+      # The checkout belongs to a user outside of the container, and some tests call git.
+      - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
+      # It installs cfn-lint, and a faster build of Postgres.
+      - uses: mamba-org/setup-micromamba@v2
+        with: { init-shell: none }
+      # Fail if it is missing, because .ci/run would only skip cfn-lint.
+      - run: micromamba --version
+      - run: bash .ci/run ${{ matrix.group }}
+
+  package:
+    runs-on: ubuntu-latest
+    timeout-minutes: 15
+    steps:
+      - uses: actions/checkout@v6
+        with: { persist-credentials: false }
+      - run: bash .ci/run package
+      - uses: actions/upload-artifact@v6
+        with: { name: package, path: dist/leasehold-*.tgz, if-no-files-found: error }
+
+  smoke:
+    needs: package
+    strategy:
+      fail-fast: false
+      matrix: { os: [ubuntu-latest, macos-latest, windows-latest] }
+    runs-on: ${{ matrix.os }}
+    timeout-minutes: 15
+    steps:
+      - uses: actions/checkout@v6
+        with: { persist-credentials: false }
+      - uses: actions/setup-node@v6
+        with: { node-version: 24, package-manager-cache: false }
+      - uses: actions/download-artifact@v7
+        with: { name: package, path: dist }
+      # The runner is an administrator, and Postgres refuses to run as one. So `leasehold dev` gets the image's own server.
+      - if: runner.os == 'Windows'
+        shell: pwsh
+        run: |
+          Get-Service postgresql* | Set-Service -StartupType Manual -PassThru | Start-Service
+          Add-Content $env:GITHUB_ENV 'DATABASE_URL=postgres://postgres:root@127.0.0.1:5432/postgres'
+      - shell: bash
+        run: node test/hosts/package/smoke.ts dist/leasehold-*.tgz
+
+  # `npm test` with a new seed, and so in a new order, at a random time within four years. It runs as a user who is not root.
+  shuffled:
+    if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch' || github.ref_type == 'tag'
+    runs-on: ubuntu-latest
+    timeout-minutes: 20
+    steps:
+      - uses: actions/checkout@v6
+        with: { persist-credentials: false }
+      - run: |
+          TEST_SEED="$(shuf -n 1 -i 1-1000000)"
+          TEST_DATE="$(date -u -d "$(shuf -n 1 -i 0-126230400) seconds" +%FT%TZ)"
+          export TEST_SEED TEST_DATE
+          echo "To repeat this run: TEST_SEED=$TEST_SEED TEST_DATE=$TEST_DATE npm test" | tee -a "$GITHUB_STEP_SUMMARY"
+          npm test
 
   # The long proofs: each night, on demand, and for the tag of a release.
   release:
     if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch' || github.ref_type == 'tag'
     runs-on: ubuntu-latest
     container: node:22-bookworm
-    timeout-minutes: 150
+    timeout-minutes: 180
     steps:
       - uses: actions/checkout@v6
         with: { persist-credentials: false }
+      - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
       - run: bash .ci/run release
 
   audit:
@@ -50,7 +109,7 @@ jobs:
   # CONTRIBUTING.md says how to release.
   publish:
     if: github.event_name == 'push' && github.ref_type == 'tag'
-    needs: [test, release, audit]
+    needs: [test, package, smoke, shuffled, release, audit]
     runs-on: ubuntu-latest
     timeout-minutes: 15
     permissions:

@@ -17,7 +17,8 @@ const BUILD_DASHBOARD = 'infra/build-dashboard.ts';
 
 const root = dirname(dirname(dirname(fileURLToPath(import.meta.url))));
 const modules = join(root, 'node_modules');
-const node = join(modules, '.bin', process.platform === 'win32' ? 'node.cmd' : 'node');
+// Not the file in `.bin`. Windows would need a shell for that, which splits a path at its spaces.
+const node = join(modules, 'node/bin', process.platform === 'win32' ? 'node.exe' : 'node');
 
 const [script, ...args] = process.argv.slice(2);
 if (script === undefined) stop('Usage: node infra/dev/with-setup.mjs <script> [arguments]');
@@ -62,7 +63,7 @@ function install(why) {
       cwd: root,
       // Send npm's output to stderr, because stdout belongs to the script.
       stdio: ['ignore', 2, 2],
-      shell: process.platform === 'win32',
+      shell: command === 'npm' && process.platform === 'win32',
     },
   );
   if (done.status !== 0) {
@@ -80,7 +81,6 @@ function install(why) {
 function buildDashboard() {
   const done = spawnSync(node, [join(root, BUILD_DASHBOARD)], {
     stdio: ['ignore', 2, 2],
-    shell: process.platform === 'win32',
   });
   if (done.status !== 0) stop('Building the dashboard failed. Nothing was started.');
 }
@@ -88,7 +88,6 @@ function buildDashboard() {
 function run(file, rest) {
   const child = spawn(node, [file, ...rest], {
     stdio: 'inherit',
-    shell: process.platform === 'win32',
     env: { ...process.env, PATH: `${join(modules, '.bin')}${delimiter}${process.env.PATH ?? ''}` },
   });
   for (const signal of FORWARDED) process.on(signal, () => void child.kill(signal));
