@@ -2,10 +2,11 @@
  * The groups of tests. The path of a file says in which one it runs:
  *
  * - Its folder below `test/` gives the group, as `FOLDERS` lists.
- * - A name that ends in `.slow.test.ts` or `.release.test.ts` overrides that. `.alone.test.ts` is for release tests that need the
- *   whole machine, such as the compiler of a framework.
+ * - A name that ends in `.quick.test.ts`, `.slow.test.ts` or `.release.test.ts` overrides that. `.alone.test.ts` is for release
+ *   tests that need the whole machine, such as the compiler of a framework.
  * - Tests in a folder `sql/` or `routes/` run a second time, behind PgBouncer, unless their name gives a group.
- * - Tests in a folder `browser/` or `built/` get the built Worker and the installed shop.
+ * - Tests in a folder `browser/` or `built/` get the built Worker and the installed shop. That takes time, so they are slow
+ *   even below a quick folder.
  *
  * Without arguments, Vitest runs the quick group. With a file or folder, it runs those tests, whichever group they are in.
  */
@@ -22,9 +23,9 @@ const root = fileURLToPath(new URL('.', import.meta.url));
 
 const FOLDERS = {
   /** `npm test`. It must take about 2 minutes on two cores. */
-  quick: ['engine', 'api'],
+  quick: ['engine', 'api', 'dashboard'],
   /** The rest of what each change must pass. */
-  slow: ['hosts', 'dashboard', 'cli', 'repo'],
+  slow: ['hosts', 'cli', 'repo'],
   /** These run each night, and before a release. */
   release: ['proofs'],
 };
@@ -124,8 +125,9 @@ function project(name: string, include: string[], more: TestUserConfig = {}) {
 function getGroup(path: string): string {
   const folder = path.split('/')[1] ?? '';
   const group =
-    /\.(slow|release|alone)\.test\.ts$/.exec(path)?.[1] ??
+    /\.(quick|slow|release|alone)\.test\.ts$/.exec(path)?.[1] ??
     Object.entries(FOLDERS).find(([, folders]) => folders.includes(folder))?.[0];
+  if (group === 'quick' && needsBuild(path)) return 'slow';
   if (group !== undefined) return group;
   throw new Error(
     `${path} would never run. Move it to one of: ${Object.values(FOLDERS).flat().join(', ')}.`,

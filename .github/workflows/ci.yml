@@ -126,5 +126,5 @@ jobs:
       - env:
           NPM_TOKEN: ${{ secrets.NPM_TOKEN }}
         run: |
-          echo "$(npm config get registry | cut -d: -f2-)"':_authToken=${NPM_TOKEN}' >>~/.npmrc
+          echo "$(npm config get registry | cut -d: -f2-):_authToken=\${NPM_TOKEN}" >>~/.npmrc
           npm publish --provenance --access public ./dist/leasehold-*.tgz

@@ -11,8 +11,9 @@ import { seededRandom } from './seeded-random.ts';
 
 await endLoan();
 
-// The tests in the other folders start hosts and browsers, which have the machine's date.
-if (/\/test\/(?:engine|api|cli)\//.test(expect.getState().testPath ?? '')) useFixedDate();
+// The other tests start hosts and browsers, which have the machine's date.
+const FIXED_DATE = /\/test\/(?:engine|api|cli|dashboard(?!\/browser))\/|\.quick\.test\.ts$/;
+if (FIXED_DATE.test(expect.getState().testPath ?? '')) useFixedDate();
 else useRealDate();
 
 fc.configureGlobal({ seed: SEED });

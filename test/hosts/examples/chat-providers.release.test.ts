@@ -1,4 +1,4 @@
-/** The pairs of host and provider that support-agent.test.ts leaves out. */
+/** The pairs of host and provider that support-agent.release.test.ts leaves out. */
 import { testChat } from './support/chat-suite.ts';
 
 testChat([

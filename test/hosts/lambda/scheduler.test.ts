@@ -97,7 +97,9 @@ describe('the time of a wake-up', () => {
     }
     clock.jump(250);
     await producer.wakeAt(clock.now());
-    expect(invoked()).toMatchObject([0, 250, 250, 0].map((delay) => ({ delay_ms: delay })));
+    const delays = invoked().map((event) => (event as { delay_ms: number }).delay_ms);
+    // The first two requests are sent together, so either may arrive first.
+    expect([new Set(delays.slice(0, 2)), ...delays.slice(2)]).toEqual([new Set([0, 250]), 250, 0]);
   });
 
   test('a dispatcher that could not be invoked is asked for again', async () => {

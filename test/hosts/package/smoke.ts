@@ -28,7 +28,7 @@ const order = defineJob({
   run: async ({ payload }, ctx) => {
     await ctx.step('charge', () => effects.push('charge'));
     await ctx.sleep('cool off', '1 s');
-    return await ctx.call('confirm', mail.job(payload));
+    return await ctx.call('confirm', mail, payload);
   },
 });
 const jobs = leasehold({ jobs: [order, mail] });

@@ -1,4 +1,4 @@
-/** `leasehold/next` outside of Vercel. test/hosts/acceptance/vercel.test.ts has the rest, and test/hosts/examples has `next dev`. */
+/** `leasehold/next` outside of Vercel. test/hosts/acceptance/vercel.release.test.ts has the rest, and test/hosts/examples has `next dev`. */
 import { afterAll, afterEach, expect, test, vi } from 'vitest';
 
 import { defineJob, unchecked } from '../../../functions/package/index.ts';

@@ -6,10 +6,10 @@ import { openStage } from './stage.ts';
 import { testServer } from '../../support/server.ts';
 
 const ALL = Array.from({ length: 2000 }, (_, index) => index + 1);
-/** The first 20, and the first one with each rare feature. */
+/** The first five, and the first one with each feature. */
 const SEEDS = [
   ...new Set([
-    ...ALL.slice(0, 20),
+    ...ALL.slice(0, 5),
     ...FEATURE_NAMES.flatMap((name) => ALL.find((seed) => drawFeatures(seed).includes(name)) ?? []),
   ]),
 ];

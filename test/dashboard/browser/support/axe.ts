@@ -9,7 +9,10 @@ const AXE = readFileSync(createRequire(import.meta.url).resolve('axe-core/axe.mi
 export async function axeFaults(page: Page): Promise<string[]> {
   // The policy of the page forbids foreign scripts. It does not apply to scripts from the debugger.
   await page.evaluate(`(() => { if (!window.axe) { ${AXE} } })()`);
-  const results = await page.evaluate<AxeResults>('window.axe.run()');
+  // All rules still run, but axe does not describe each element that has passed.
+  const results = await page.evaluate<AxeResults>(
+    "window.axe.run({ resultTypes: ['violations'] })",
+  );
   return results.violations.flatMap(({ id, nodes }) =>
     nodes.map(({ html, failureSummary }) => `${id}: ${html} ${failureSummary ?? ''}`),
   );

@@ -50,6 +50,7 @@ export async function createShopDeployment(): Promise<ShopDeployment> {
       const program = startProgram(process.execPath, ['main.ts'], {
         cwd: inject('shop'),
         env: {
+          NODE_COMPILE_CACHE: process.env['NODE_COMPILE_CACHE'],
           NODE_ENV: 'production',
           // As under `npm start`.
           npm_package_version: VERSIONS[release],

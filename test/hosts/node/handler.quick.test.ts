@@ -7,16 +7,15 @@ import { afterAll, expect, test, vi } from 'vitest';
 import { jobPath, PAGES, pathTo, queuePath } from '../../../functions/dashboard/client/router.ts';
 import { leasehold } from '../../../functions/package/node.ts';
 import { localToken } from '../../../infra/dev/secrets.ts';
-import { createTestDatabase } from '../../support/database.ts';
+import { useDatabase } from '../../support/fixture.ts';
 import { startLoopbackServer } from '../../support/loopback-server.ts';
 
 const SECRET = 'only-for-this-test-0123456789abcdef0123';
 vi.stubEnv('LEASEHOLD_AUTH_SECRET', SECRET);
 const token = await localToken(SECRET, { subject: 'ada', scopes: ['enqueue', 'operate'], days: 1 });
-const db = await createTestDatabase({ clock: 'running' });
+const db = await useDatabase();
 const server = await startLoopbackServer();
-afterAll(() => void vi.unstubAllEnvs());
-afterAll(() => server.close().then(() => db.drop()));
+afterAll(() => server.close());
 const jobs = leasehold({ jobs: [], database: db.pool });
 
 // As Express with its parsers. It mounts the handler at /<tenant>/admin, and also at the root.
