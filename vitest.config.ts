@@ -77,7 +77,7 @@ class LongFirst extends BaseSequencer {
     return [...new Set(sorted.map((file) => file.project))].flatMap((one) =>
       sorted
         .filter((file) => file.project === one)
-        .toSorted((a, b) => Number(LONG.test(b.moduleId)) - Number(LONG.test(a.moduleId))),
+        .sort((a, b) => Number(LONG.test(b.moduleId)) - Number(LONG.test(a.moduleId))),
     );
   }
 }

@@ -54,7 +54,7 @@ try {
     result: 'Sent to Zoë',
     effects: ['charge', 'mail'],
   });
-  console.log(`Both jobs ran on ${process.platform} with Node ${process.version}.`);
+  process.stdout.write(`Both jobs ran on ${process.platform} with Node ${process.version}.\n`);
 } finally {
   // Windows keeps files locked for a moment after their process has ended.
   rmSync(folder, { recursive: true, force: true, maxRetries: 10 });

@@ -14,7 +14,9 @@ export const simulation: Experiment = {
   name: 'simulation',
   summary: `${SEEDS} seeds of a simulated deployment on Postgres; checks the history of each; --seeds N --from M; --short: ${SHORT_SEEDS}`,
   run: async (lab) => {
+    await using cleanup = new AsyncDisposableStack();
     const ground = await prepareGround(await createTemplate(lab.server));
+    cleanup.defer(() => ground.drop());
     return await runSeeds(lab, {
       command: 'simulation',
       count: lab.short ? SHORT_SEEDS : SEEDS,
@@ -28,7 +30,7 @@ export const simulation: Experiment = {
           story: result.log.slice(-LINES_SHOWN).join('\n'),
         };
       },
-    }).finally(() => ground.drop());
+    });
   },
 };
 

@@ -10,6 +10,8 @@ const MARKDOWN_LINK = /\]\(([^()\s]+)\)/g;
 const PICTURE = /\bsrc(?:set)?="([^"]+)"/g;
 const OUTSIDE = /^[a-z]+:/;
 const MENTION = /\bdocs\/[\w/-]+\.md\b/g;
+/** A build writes it, so a fresh clone does not have it. */
+const GENERATED = 'docs/reference/typescript/README.md';
 
 test('each link on a page leads to a file, and to a heading that exists', () => {
   const top = ['ARCHITECTURE.md', 'CONTRIBUTING.md', 'SECURITY.md', 'CHANGELOG.md'].map((path) => ({
@@ -32,7 +34,7 @@ test('each page of the docs that a comment or message names exists', () => {
   );
   const named = [...files, { path: 'wrangler.toml', text: readIfPresent('wrangler.toml') ?? '' }]
     .flatMap(({ path, text }) => (text.match(MENTION) ?? []).map((page) => ({ path, page })))
-    .filter(({ page }) => !existsSync(join(ROOT, page)));
+    .filter(({ page }) => page !== GENERATED && !existsSync(join(ROOT, page)));
   expect(named).toEqual([]);
 });
 
