@@ -39,4 +39,6 @@ afterAll(async () => {
   // Otherwise the apps of this file would count as part of the next file's deployment.
   Reflect.deleteProperty(globalThis, Symbol.for('leasehold.v1.apps'));
   await endLoan();
+  // After `vi.resetModules`, the next file loads `clock.ts` again, which must find the real `Date`.
+  useRealDate();
 });
