@@ -41,12 +41,15 @@ test('a spawn of more than 1,000 children returns their ids, also if its respons
   expect(await countStored('item')).toBe(1001);
 });
 
-test('too many jobs, or too many bytes, get an error that names the limit', async () => {
+test('too many jobs get an error that names the limit', async () => {
   const one = item.job('');
   await expect(jobs.enqueue(Array(100_001).fill(one))).rejects.toThrow(
     'jobs: one call takes 100,000, not 100001. Split them into several calls.',
   );
-  await expect(runOnce(parent, { items: 34, bytes: 1_000_000 })).rejects.toMatchObject({
+  });
+
+test('too many bytes get an error that names the limit', async () => {
+await expect(runOnce(parent, { items: 34, bytes: 1_000_000 })).rejects.toMatchObject({
     code: 'invalid_step',
     message: expect.stringContaining('32 MiB') as string,
   });

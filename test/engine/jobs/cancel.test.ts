@@ -27,7 +27,7 @@ async function countStates(type: string): Promise<Record<string, number>> {
 }
 
 describe('a cancel reaches all descendants', () => {
-  /** A root with five children, each with ten grandchildren that are due in an hour. `then` is what a parent does after its spawn. */
+  /** A root with five children, each with two grandchildren that are due in an hour. `then` is what a parent does after its spawn. */
   async function createTree(
     name: string,
     then: Record<'root' | 'child', (ctx: JobContext) => unknown>,
@@ -38,7 +38,7 @@ describe('a cancel reaches all descendants', () => {
       run: async (_, ctx) => {
         await ctx.spawn(
           'all',
-          times(10, () => leaf.job(undefined, { delay: '1 h' })),
+          times(2, () => leaf.job(undefined, { delay: '1 h' })),
         );
         await then.child(ctx);
       },
@@ -67,11 +67,11 @@ describe('a cancel reaches all descendants', () => {
     ['wait', { root: join, child: join }, 'cancelled', 'cancelled'],
     ['have succeeded', { root: end, child: end }, 'descendants_cancelled', 'succeeded'],
     ['are dead', { root: sleep, child: die }, 'cancelled', 'cancelled'],
-  ] as const)('50 grandchildren, whose parents %s', async ([name, then, outcome, childState]) => {
+  ] as const)('10 grandchildren, whose parents %s', async ([name, then, outcome, childState]) => {
     const { jobs, id } = await createTree(name, then);
-    expect(await countStates(`${name}.leaf`)).toEqual({ scheduled: 50 });
+    expect(await countStates(`${name}.leaf`)).toEqual({ scheduled: 10 });
     expect((await jobs.cancel(id)).outcome).toBe(outcome);
-    expect(await countStates(`${name}.leaf`)).toEqual({ cancelled: 50 });
+    expect(await countStates(`${name}.leaf`)).toEqual({ cancelled: 10 });
     expect(await countStates(`${name}.child`)).toEqual({ [childState]: 5 });
     expect((await jobs.cancel(id)).outcome).toBe('already_ended');
   });

@@ -1,9 +1,10 @@
 /** What the definition of a job says holds on every way in. */
-import { describe, expect, test } from 'vitest';
+import { beforeEach, describe, expect, test } from 'vitest';
 import { z } from 'zod';
 
 import { defineJob } from '../../../functions/package/index.ts';
 import { leasehold } from '../../../functions/package/node.ts';
+import type { NodeJobs } from '../../../functions/package/node.ts';
 import { useApp } from '../../support/app.ts';
 import { withCli } from '../../support/with-cli.ts';
 import { advanceAllClocksTo } from '../../support/clock.ts';
@@ -43,13 +44,16 @@ const ALL = [sync, parent, report];
 const cli = await withCli(await useApp({ jobs: ALL }));
 const { api } = cli.client;
 const { pool } = cli.app.database;
-const jobs = leasehold({
+let jobs: NodeJobs;
+beforeEach(async () => {
+jobs = leasehold({
   jobs: ALL,
   queues: { sync: { concurrency: 4 } },
   database: pool,
   logger: new RecordingLog(),
 });
 await jobs.runDue();
+});
 
 /** Lets time pass until the schedule has added its next job. */
 async function fire(name: string): Promise<string> {
@@ -144,7 +148,9 @@ test('the limits of a definition are those of its queue, and `queues` wins', asy
 });
 
 test('each entry of `cron` adds a job with its payload, which knows its scheduled time', async () => {
-  const [eu, us] = [await fire('report'), await fire('report:2')];
+  // Between the two slots, the first would be a year after the second.
+await fire('report:2');
+const [eu, us] = [await fire('report'), await fire('report:2')];
   expect(await api.getJob({ id: eu })).toMatchObject({
     priority: 'low',
     result: 'eu,-01-01T03:00:00.000Z',

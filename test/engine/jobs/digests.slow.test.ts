@@ -2,15 +2,18 @@
 import { expect, onTestFinished, test, vi } from 'vitest';
 
 import { PermanentError } from '../../../functions/package/index.ts';
-import { advanceClock, readClock } from '../../support/clock.ts';
-import { createTestDatabase } from '../../support/database.ts';
+import { advanceClock, readClock, useRealDate } from '../../support/clock.ts';
 import { startProgram } from '../../support/program.ts';
 import { loadDigestApp, readSample } from './support/digest-app.ts';
 import type { Mail } from './support/digest-app.ts';
+import { useDatabase } from '../../support/fixture.ts';
 
-async function createApp(sample?: string) {
-  const db = await createTestDatabase();
-  await db.pool.query(readSample('sql'));
+useRealDate();
+const db = await useDatabase();
+await db.pool.query(readSample('sql'));
+
+function createApp(sample?: string) {
+  
   const mails: (Mail & { at: number })[] = [];
   const beforeMail = vi.fn<() => Promise<unknown>>();
   const send = async (mail: Mail) => {
@@ -19,13 +22,9 @@ async function createApp(sample?: string) {
     mails.push({ ...mail, at: await readClock(db.pool) });
   };
   const app = loadDigestApp(db.pgUrl, send, sample);
-  onTestFinished(async () => {
-    await app.pool.end();
-    await db.drop();
-  });
+  onTestFinished(() => app.pool.end());
   return {
     ...app,
-    db,
     mails,
     beforeMail,
     getSent: () => mails.map(({ bodies }) => bodies),
@@ -53,7 +52,7 @@ async function createApp(sample?: string) {
 }
 
 test('a steady stream of 250 comments becomes three mails after half an hour', async () => {
-  const { db, addComment, pass, getSent } = await createApp();
+  const { addComment, pass, getSent } = createApp();
   await db.pool.query(
     `insert into unsent_comments (user_id, body) select 'ada', generate_series(1, 242)`,
   );
@@ -67,7 +66,7 @@ test('a steady stream of 250 comments becomes three mails after half an hour', a
 });
 
 test('each comment is sent once, with concurrent producers, a rate limit and a killed worker', async () => {
-  const { db, addComment, pass, mails, beforeMail, readUnsent } = await createApp();
+  const { addComment, pass, mails, beforeMail, readUnsent } = createApp();
   const added: string[] = [];
   const produce = (counts: Record<string, number>) =>
     Promise.all(
@@ -111,7 +110,7 @@ test('each comment is sent once, with concurrent producers, a rate limit and a k
 });
 
 test('a comment whose lower id commits during a mail gets the next mail', async () => {
-  const { jobs, requestDigest, addComment, begin, beforeMail, pass, getSent } = await createApp();
+  const { jobs, requestDigest, addComment, begin, beforeMail, pass, getSent } = createApp();
   const tx = await begin();
   await tx.query(`insert into unsent_comments (user_id, body) values ('ada', 'slow')`);
   await jobs.enqueue(requestDigest, { userId: 'ada' }, { tx });
@@ -125,7 +124,7 @@ test.for([
   ['sendDigest', 'hold the mail beyond maxWait', []],
   ['requestDigest', 'do not delay the mail', [['first']]],
 ] as const)('overlapping transactions that add %s %s', async ([job, , sent]) => {
-  const app = await createApp();
+  const app = createApp();
   await app.addComment('ada', 'first');
   await app.pass();
   const [earlier, later] = [await app.begin(), await app.begin()];
@@ -150,7 +149,7 @@ test.for([
     ['late'],
   ],
 ] as const)('%s a comment that arrives during the last mail', async ([, sample, unsent]) => {
-  const { db, addComment, beforeMail, pass, readUnsent } = await createApp(sample);
+  const { addComment, beforeMail, pass, readUnsent } = createApp(sample);
   const other = loadDigestApp(db.pgUrl, () => Promise.resolve(), sample);
   onTestFinished(() => other.pool.end());
   beforeMail.mockImplementationOnce(async () => {
@@ -166,7 +165,7 @@ test.for([
 });
 
 test('a bad comment blocks only its own user, until its row is deleted', async () => {
-  const { db, jobs, requestDigest, addComment, pass, getSent } = await createApp();
+  const { jobs, requestDigest, addComment, pass, getSent } = createApp();
   await addComment('ada', 'bad');
   await pass('6 min');
   await addComment('ada', 'for Ada');

@@ -8,7 +8,7 @@ import { webIds } from '../../../shared/lib/web-ports.ts';
 import { useDatabase } from '../../support/fixture.ts';
 import { RecordingLog } from '../../support/recording-log.ts';
 
-const db = await useDatabase({ clock: 'running' });
+const db = await useDatabase({ clock: 'running', resetPer: 'file' });
 const mail = defineJob({ type: 'mail', schema: unchecked<unknown>() });
 const sms = defineJob({ type: 'sms', schema: unchecked<unknown>() });
 const jobs = leasehold({ jobs: [mail, sms], database: db.pool, logger: new RecordingLog() });

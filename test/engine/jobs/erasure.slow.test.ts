@@ -20,9 +20,12 @@ import { createPgSql } from '../../../functions/platforms/node/pg.ts';
 import { startPostgres } from '../../../infra/dev/postgres.ts';
 import type { Postgres } from '../../../infra/dev/postgres.ts';
 import { migrate } from '../../../infra/migrate.ts';
-import { advanceClock, installTestClock, NO_GRACE } from '../../support/clock.ts';
+import { advanceClock, installTestClock, NO_GRACE, useRealDate } from '../../support/clock.ts';
 import { NODE_PORTS } from '../../support/node-ports.ts';
 import { relay } from '../outbox/support/outbox.ts';
+
+// This file starts its own server, which has the real date.
+useRealDate();
 
 /** The Postgres from npm has no pg_dump. */
 const BINARIES = `/usr/lib/postgresql/${OLDEST_POSTGRES}`;

@@ -1,12 +1,13 @@
 /** One `publish` adds one job per listener. */
 import { uuidv7 } from 'uuidv7';
-import { expect, test } from 'vitest';
+import { beforeEach, expect, test } from 'vitest';
 import { z } from 'zod';
 
 import { processOnce } from '../../../functions/package/inbox.ts';
 import { defineEvent, defineJob } from '../../../functions/package/index.ts';
 import type { Middleware } from '../../../functions/package/index.ts';
 import { leasehold } from '../../../functions/package/node.ts';
+import type { NodeJobs } from '../../../functions/package/node.ts';
 import { runOnce } from '../../../functions/package/testing.ts';
 import { useApp } from '../../support/app.ts';
 import { withCli } from '../../support/with-cli.ts';
@@ -49,7 +50,10 @@ const ALL = [welcome, sync, relayer];
 
 const cli = await withCli(await useApp({ jobs: ALL }));
 const { pool } = cli.app.database;
-const jobs = leasehold({ jobs: ALL, database: pool, logger: new RecordingLog() });
+let jobs: NodeJobs;
+beforeEach(() => {
+jobs = leasehold({ jobs: ALL, database: pool, logger: new RecordingLog() });
+});
 
 async function jobsOf(user: string): Promise<string[]> {
   const text = `select type from leasehold.jobs where payload ->> 'user' = $1 order by type`;

@@ -1,7 +1,7 @@
 /** Middleware, through `leasehold/node`, the client and `leasehold/testing`. */
 import { AsyncLocalStorage } from 'node:async_hooks';
 import { neon } from '@neondatabase/serverless';
-import { afterAll, beforeAll, describe, expect, test } from 'vitest';
+import { describe, expect, test } from 'vitest';
 import { z } from 'zod';
 
 import { defineJob, PermanentError, Snooze } from '../../../functions/package/index.ts';
@@ -12,18 +12,10 @@ import { createFullClient, work } from '../../../functions/package/pull.ts';
 import type { JobOptions } from '../../../shared/handlers/define-job.ts';
 import { NO_GRACE } from '../../support/clock.ts';
 import { useDatabase } from '../../support/fixture.ts';
-import { createHttpSql } from '../../support/http-sql.ts';
-import type { HttpSql } from '../../support/http-sql.ts';
 import { RecordingLog } from '../../support/recording-log.ts';
 
-let http: HttpSql;
 const db = await useDatabase();
-beforeAll(async () => {
-  http = await createHttpSql(db);
-});
-afterAll(async () => {
-  await http.close();
-});
+const { http } = db;
 
 const tenant = new AsyncLocalStorage<unknown>();
 const tenants: Middleware = {

@@ -8,14 +8,14 @@ import { leasehold } from '../../../functions/package/node.ts';
 import { runOnCancelOnce } from '../../../functions/package/testing.ts';
 import { callRow, callValue } from '../../../shared/database/call-sql.ts';
 import { claimJob, expireLease } from '../../support/sql/lease-core.ts';
-import { advanceClock } from '../../support/clock.ts';
+import { advanceClock, NO_GRACE } from '../../support/clock.ts';
 import { useDatabase } from '../../support/fixture.ts';
 import { createFunctionApp } from '../../support/function-app.ts';
 import { RecordingLog } from '../../support/recording-log.ts';
 
 const db = await useDatabase();
 
-const app = { database: db.pool, logger: new RecordingLog() };
+const app = { database: db.pool, logger: new RecordingLog(), ...NO_GRACE };
 const schema = z.object({ file: z.string() });
 type Payload = z.infer<typeof schema>;
 const FILE = { file: 'a.csv' };

@@ -11,10 +11,11 @@ import { addJob, claimJob, expireLease } from '../../support/sql/lease-core.ts';
 import { useDatabase } from '../../support/fixture.ts';
 import { createFunctionApp } from '../../support/function-app.ts';
 import { RecordingLog } from '../../support/recording-log.ts';
+import { NO_GRACE } from '../../support/clock.ts';
 
 const db = await useDatabase();
 
-const app = { database: db.pool, logger: new RecordingLog() };
+const app = { database: db.pool, logger: new RecordingLog(), ...NO_GRACE };
 const schema = z.object({ file: z.string() });
 type Payload = z.infer<typeof schema>;
 const FILE = { file: 'a.csv' };

@@ -3,7 +3,7 @@ import { Console } from 'node:console';
 import { PassThrough } from 'node:stream';
 import fc from 'fast-check';
 import { pino } from 'pino';
-import { beforeEach, expect, onTestFinished, test, vi } from 'vitest';
+import { expect, onTestFinished, test, vi } from 'vitest';
 import winston from 'winston';
 import { z } from 'zod';
 
@@ -18,10 +18,7 @@ import { RecordingLog } from '../../support/recording-log.ts';
 
 const db = await useDatabase();
 const { pool } = db;
-beforeEach(async () => {
-  for (const table of ['job_state', 'queues', 'code_versions'])
-    await pool.query(`delete from leasehold.${table}`);
-});
+
 const createApp = (jobs: Job[], logger: Logger = new RecordingLog()) =>
   leasehold({ database: pool, jobs, logger, suspendGrace: '0 s' });
 
@@ -251,7 +248,7 @@ test('any string survives in a payload, a default, a signal, a child and a resul
     }),
   });
   const app = createApp([parent, child]);
-  const texts = ['😀'.slice(0, 1), ...fc.sample(oddText, { numRuns: 10, seed: 1 })];
+  const texts = ['😀'.slice(0, 1), ...fc.sample(oddText, { numRuns: 10 })];
   const added = await app.enqueue(texts.map((text) => parent.job({ text })));
   for (const [at, { id }] of added.entries()) await app.sendSignal(id, 'go', texts[at]);
   await app.runDue();

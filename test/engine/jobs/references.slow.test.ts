@@ -1,5 +1,5 @@
 /** Whoever knows one method can guess the others: each takes every kind of reference, and answers an unknown one alike. */
-import { afterAll, beforeEach, describe, expect, test, vi } from 'vitest';
+import { afterAll, describe, expect, test, vi } from 'vitest';
 
 import { defineJob, PermanentError, unchecked } from '../../../functions/package/index.ts';
 import type {
@@ -36,10 +36,7 @@ afterAll(async () => {
   await agent.close();
 });
 
-let key = '';
-beforeEach(async () => {
-  key = webIds.uuidv7();
-});
+const key = 'order-7';
 
 async function add(stage: Stage, options: object = {}): Promise<Enqueued> {
   const added = await jobs.enqueue(job, stage, options);

@@ -20,7 +20,7 @@ import { advanceClock } from '../../support/clock.ts';
 import { useDatabase } from '../../support/fixture.ts';
 import { RecordingLog } from '../../support/recording-log.ts';
 
-const db = await useDatabase({ clock: 'running' });
+const db = await useDatabase({ clock: 'running', resetPer: 'file' });
 let gate = Promise.withResolvers<void>();
 
 const double = defineJob({

@@ -1,5 +1,5 @@
 /** One job in each state. Every surface must agree on which it is. */
-import { beforeAll, expect, test } from 'vitest';
+import { beforeEach, expect, test } from 'vitest';
 
 import {
   defineJob,
@@ -33,7 +33,7 @@ const { pool, sql } = app.database;
 
 const ids = {} as Record<JobState, string>;
 let before: Date;
-beforeAll(async () => {
+beforeEach(async () => {
   for (const state of JOB_STATES.filter((one) => one !== 'queued')) {
     ids[state] = (await jobs.enqueue(job, state, state === 'scheduled' ? { delay: '1 h' } : {})).id;
     if (state === 'cancelled') await jobs.cancel(ids[state]);

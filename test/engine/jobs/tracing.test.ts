@@ -16,9 +16,9 @@ import { leasehold } from '../../../functions/package/node.ts';
 import type { NodeJobs } from '../../../functions/package/node.ts';
 import { tracing } from '../../../functions/package/tracing.ts';
 import { createFullClient, work } from '../../../functions/package/pull.ts';
-import { createTestDatabase } from '../../support/database.ts';
-import type { OwnDatabase } from '../../support/database.ts';
 import { RecordingLog } from '../../support/recording-log.ts';
+import { NO_GRACE } from '../../support/clock.ts';
+import { useDatabase } from '../../support/fixture.ts';
 
 const spans: ReadableSpan[] = [];
 const tracer = trace.getTracer('shop');
@@ -34,9 +34,9 @@ const pay = defineJob({
   },
 });
 
-let db: OwnDatabase;
+const db = await useDatabase();
 let jobs: NodeJobs;
-beforeAll(async () => {
+beforeAll( () => {
   const nothing = async (): Promise<void> => undefined;
   const onEnd = (span: ReadableSpan): void => void spans.push(span);
   const processor = { onStart: () => undefined, onEnd, forceFlush: nothing, shutdown: nothing };
@@ -44,19 +44,22 @@ beforeAll(async () => {
   trace.setGlobalTracerProvider(new TracerProvider({ spanProcessors: [processor] }));
   propagation.setGlobalPropagator(new CompositePropagator({ propagators }));
   context.setGlobalContextManager(new AsyncLocalStorageContextManager().enable());
-  db = await createTestDatabase();
+  });
+beforeEach(() => {
+spans.length = 0;
   jobs = leasehold({
-    jobs: [pay],
+    ...NO_GRACE,
+jobs: [pay],
     use: [tracing],
     database: db.pool,
     logger: new RecordingLog(),
     access: () => ({ name: 'tester', scopes: 'everything' }),
   });
 });
-beforeEach(() => void spans.splice(0));
-afterAll(async () => {
+
+afterAll( () => {
   for (const api of [trace, propagation, context]) api.disable();
-  await db.drop();
+  
 });
 
 function only(name: string): ReadableSpan {

@@ -1,7 +1,7 @@
 /** Dates, big integers, maps, sets and bytes keep their types on every way into a job and out of it. */
 import fc from 'fast-check';
 import { uuidv7 } from 'uuidv7';
-import { describe, expect, expectTypeOf, test } from 'vitest';
+import { beforeEach, describe, expect, expectTypeOf, test } from 'vitest';
 import { z } from 'zod';
 
 import { createClient as createSmallClient } from '../../../functions/package/client.ts';
@@ -13,12 +13,13 @@ import {
 } from '../../../functions/package/index.ts';
 import type { Enqueued, Stored } from '../../../functions/package/index.ts';
 import { leasehold } from '../../../functions/package/node.ts';
+import type { NodeJobs } from '../../../functions/package/node.ts';
 import { rehearse, runOnce } from '../../../functions/package/testing.ts';
 import { createFullClient, work } from '../../../functions/package/pull.ts';
 import { callSql } from '../../../shared/database/call-sql.ts';
 import { checkRequest } from '../../../shared/jobs/new-job.ts';
 import { decode, encode } from '../../../shared/lib/values.ts';
-import { advanceAllClocksTo } from '../../support/clock.ts';
+import { advanceAllClocksTo, NO_GRACE } from '../../support/clock.ts';
 import { useDatabase } from '../../support/fixture.ts';
 import { RecordingLog } from '../../support/recording-log.ts';
 
@@ -126,7 +127,9 @@ const opaque = defineJob({
 const NEXT_SLOT = 'select next_slot_at from leasehold.schedules where type = $1';
 const FLOW = { step: VALUE, children: ['plain', VALUE], signal: VALUE };
 
-const jobs = leasehold({
+let jobs: NodeJobs;
+beforeEach(() => {
+jobs = leasehold({
   jobs: [
     typed,
     echo,
@@ -141,12 +144,14 @@ const jobs = leasehold({
     catching,
     opaque,
   ],
+...NO_GRACE,
   database: db.pool,
   logger: new RecordingLog(),
   access: () => ({ name: 'test', scopes: 'everything' }),
 });
+});
 const BASE = 'https://shop.test/leasehold';
-const client = createFullClient({ url: BASE, token: 'any', fetch: jobs.fetch });
+const client = createFullClient({ url: BASE, token: 'any', fetch: (request) => jobs.fetch(request) });
 
 async function call(method: string, path: string, body?: unknown) {
   const headers = { authorization: 'Bearer any', 'content-type': 'application/json' };
@@ -170,7 +175,7 @@ async function addBySql(type: string, payload: string, types: string) {
 }
 
 describe('leasehold/client has only JSON', () => {
-  const small = createSmallClient<typeof jobs>({ url: BASE, token: 'any', fetch: jobs.fetch });
+  const small = createSmallClient<typeof jobs>({ url: BASE, token: 'any', fetch: (request) => jobs.fetch(request) });
 
   test('a result is its JSON, also in its type', async () => {
     const { id } = await jobs.enqueue(typed, VALUE);

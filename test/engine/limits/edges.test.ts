@@ -11,6 +11,8 @@ import { runOnCancelOnce, runOnDeadOnce } from '../../../functions/package/testi
 import { untilBlocked } from '../../support/locks.ts';
 import { withLimits } from './support/with-limits.ts';
 import { useDatabase } from '../../support/fixture.ts';
+import { addJob, claimJob, expireLease } from '../../support/sql/lease-core.ts';
+import type { Lease } from '../../support/sql/lease-core.ts';
 
 const { db, select, createApp } = withLimits(await useDatabase());
 const api = defineLimit({ name: 'api', rate: { units: 1, per: '1 h' } });
@@ -54,6 +56,27 @@ test('a release ends although another transaction holds the job', async () => {
   const limits = [{ key_id: 'api:', cost: 1 }];
   const requests = JSON.stringify([{ job_id: id, fencing_token: 1, step: 'other', limits }]);
   expect(await select('select leasehold.release_limits($1)', requests)).toEqual([null]);
+});
+
+test('a stale attempt cannot release the permit of its successor', async () => {
+await createApp([plain], [api, plan]).pass('0 s');
+const toRequests = ({ job_id, fencing_token }: Lease) =>
+JSON.stringify([{ job_id, fencing_token, step: 'call', limits: [{ key_id: 'plan:', cost: 1 }] }]);
+const acquire = (lease: Lease) => select('select outcome from leasehold.acquire_limits($1, $2)', lease.owner, toRequests(lease));
+const release = (lease: Lease) => select('select leasehold.release_limits($1)', toRequests(lease));
+await addJob(db.sql);
+const stale = await claimJob(db.sql);
+expect(await acquire(stale)).toEqual(['acquired']);
+await expireLease(db.pool, stale.job_id);
+const successor = await claimJob(db.sql);
+expect(await acquire(successor)).toEqual(['acquired']);
+
+await release(stale);
+await addJob(db.sql);
+const other = await claimJob(db.sql);
+expect(await acquire(other)).toEqual(['waiting']);
+await release(successor);
+expect(await acquire(other)).toEqual(['acquired']);
 });
 
 test.for([plain, flow, endless])('a duplicate of $type has no time in a year', async (job) => {

@@ -4,10 +4,11 @@ import { mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { afterAll, expect, test } from 'vitest';
 
-import { createTestDatabase } from '../../support/database.ts';
+import { useDatabase } from '../../support/fixture.ts';
+import { useRealDate } from '../../support/clock.ts';
 
-const db = await createTestDatabase();
-afterAll(() => db.drop());
+useRealDate();
+const db = await useDatabase();
 // Without it, each process spends most of its time on stripping types.
 const cache = mkdtempSync(`${tmpdir()}/leasehold-kills-`);
 afterAll(() => rmSync(cache, { recursive: true }));

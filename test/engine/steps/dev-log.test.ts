@@ -3,16 +3,16 @@ import { setTimeout } from 'node:timers/promises';
 import { expect, onTestFinished, test, vi } from 'vitest';
 import { defineJob } from '../../../functions/package/index.ts';
 import { leasehold } from '../../../functions/package/node.ts';
-import { createTestDatabase } from '../../support/database.ts';
+import { useDatabase } from '../../support/fixture.ts';
 
+const db = await useDatabase({ clock: 'running' });
 const POLLING = { timeout: 20_000 };
 const ADVICE = '\n  During a wait, put all that you await into steps.';
 
 test('under leasehold dev, late code and a stalled branch are printed as text, with advice', async () => {
-  const db = await createTestDatabase({ clock: 'running' });
-  onTestFinished(() => db.drop());
+  
   vi.stubEnv('LEASEHOLD_DEV', '1');
-  vi.stubEnv('DATABASE_URL', db.pgUrl);
+  vi.stubEnv('DATABASE_URL', 'postgres://app:secret@127.0.0.1:1/app');
   const lines: string[] = [];
   for (const level of ['warn', 'error'] as const) {
     const spy = vi.spyOn(console, level).mockImplementation((line: string) => {

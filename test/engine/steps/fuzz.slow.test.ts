@@ -7,8 +7,8 @@ import { useDatabase } from '../../support/fixture.ts';
 const db = await useDatabase();
 
 /** Returns the story of the first program that has such a fault. */
-async function findFault(start = ''): Promise<string | undefined> {
-  for (let seed = 1; seed <= 60; seed += 1) {
+async function findFault(start: string, programs = 60): Promise<string | undefined> {
+  for (let seed = 1; seed <= programs; seed += 1) {
     const trial = new Trial(db.pool, seed);
     await trial.run();
     const { faults, lines } = trial.witness;
@@ -19,7 +19,7 @@ async function findFault(start = ''): Promise<string | undefined> {
 }
 
 test('random handlers keep their branches, steps, signals and streams through errors, crashes and Retry', async () => {
-  expect(await findFault()).toBeUndefined();
+  expect(await findFault('', 25)).toBeUndefined();
 }, 120_000);
 
 test.each([

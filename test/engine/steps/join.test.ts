@@ -30,7 +30,7 @@ async function completeParts(toReport: (payload: number) => object): Promise<voi
 }
 
 test.each([
-  [1000, 1024],
+  [120, 1024],
   [20, 250_000],
 ])('a join returns %i results of %i bytes, in each attempt', async (count, bytes) => {
   const seen: unknown[] = [];

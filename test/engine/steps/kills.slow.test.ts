@@ -12,6 +12,9 @@ import type { Job } from '../../../shared/jobs/schemas.ts';
 import { createTestDatabase } from '../../support/database.ts';
 import { answerQuestion } from './support/answer-question.ts';
 import { RECIPIENTS, startServices } from './support/services.ts';
+import { useRealDate } from '../../support/clock.ts';
+
+useRealDate();
 
 test('S1.12 a killed order has every effect once, and no job is stuck', async () => {
   // Always between the charge and its answer. Then around random mails, and around the last one, which wakes the parent.

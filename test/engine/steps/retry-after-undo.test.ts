@@ -1,9 +1,10 @@
 /** A person's retry, after something other than a `catch` of the job itself has gone on without the failed work. */
-import { expect, test } from 'vitest';
+import { beforeEach, expect, test } from 'vitest';
 
 import { defineJob, PermanentError } from '../../../functions/package/index.ts';
 import type { JobContext } from '../../../functions/package/index.ts';
 import { leasehold } from '../../../functions/package/node.ts';
+import type { NodeJobs } from '../../../functions/package/node.ts';
 import { NO_GRACE } from '../../support/clock.ts';
 import { useDatabase } from '../../support/fixture.ts';
 import { RecordingLog } from '../../support/recording-log.ts';
@@ -28,11 +29,14 @@ const insured = defineJob({
   run: (_job, ctx) => script(ctx),
   onDead: () => void ran.push('onDead'),
 });
-const jobs = leasehold({
+let jobs: NodeJobs;
+beforeEach(() => {
+jobs = leasehold({
   database: db.pool,
   logger: new RecordingLog(),
   jobs: [ship, pack, order, insured],
   ...NO_GRACE,
+});
 });
 
 async function run(failing: string[] = []): Promise<string[]> {

@@ -29,10 +29,8 @@ const { pool } = app.database;
 
 /** The steps whose functions have run, their idempotency keys, and the names of those that fail. */
 let [ran, keys, broken] = [[] as string[], [] as string[], new Set<string>()];
-beforeEach(async () => {
-  await pool.query(`update leasehold.queues set on_exhausted = 'dead'`);
-  [ran, keys, broken] = [[], [], new Set()];
-  await fixture.wakeUps();
+beforeEach(() => {
+[ran, keys, broken] = [[], [], new Set()];
 });
 
 const work = (name: string) => (context: StepContext) => {
@@ -81,7 +79,7 @@ const saga: Script = async (ctx) => {
 };
 
 async function detailsOf(id: string, type: string): Promise<unknown[]> {
-  const query = 'select details from leasehold.job_events where job_id = $1 and type = $2';
+  const query = 'select details from leasehold.job_events where job_id = $1 and type = $2 order by id';
   return (await pool.query<{ details: unknown }>(query, [id, type])).rows.map((e) => e.details);
 }
 

@@ -1,7 +1,7 @@
 /** The time limit of an attempt meets a commit, a write or a suspension. The random apps have found each of these cases. */
 import { once } from 'node:events';
 import { setTimeout as sleep } from 'node:timers/promises';
-import { beforeEach, expect, test, vi } from 'vitest';
+import { expect, test, vi } from 'vitest';
 
 import { defineJob } from '../../../functions/package/index.ts';
 import { createRegistry } from '../../../shared/handlers/registry.ts';
@@ -15,7 +15,7 @@ let script: Script;
 const brief = defineJob({ type: 'brief', timeout: '2 s', run: (_job, ctx) => script(ctx) });
 const { app, jobs, work } = withJobs(await useApp({ jobs: [brief] }));
 const { pool } = app.database;
-beforeEach(async () => void (await pool.query('delete from leasehold.job_state')));
+
 
 const run = async (handler: Script): Promise<unknown> => {
   script = handler;

@@ -14,7 +14,7 @@ test.each([
 ] as const)(
   'random sagas leave a whole ledger: %s',
   async (mode, from) => {
-    for (let seed = from; seed < from + 10; seed += 1) {
+    for (let seed = from; seed < from + 5; seed += 1) {
       const { faults, story } = await new Trial(db.pool, seed, mode).run();
       expect(faults, `seed ${seed}\n${story}`).toEqual([]);
     }

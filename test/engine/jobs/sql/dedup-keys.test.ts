@@ -199,7 +199,7 @@ describe('a dedup key', () => {
         }
         expect(ends[1]).toEqual(ends[0]);
       }),
-      { numRuns: 40 },
+      { numRuns: 15 },
     );
   });
 

@@ -5,6 +5,7 @@ import { leasehold } from '../../../../functions/package/node.ts';
 import { defineJob } from '../../../../shared/handlers/define-job.ts';
 import type { TestDatabase } from '../../../support/database.ts';
 import { RecordingLog } from '../../../support/recording-log.ts';
+import { NO_GRACE } from '../../../support/clock.ts';
 
 const SUBFOLDERS = 3;
 
@@ -30,7 +31,7 @@ export async function startWalk(
     const ended = await ctx.join('subfolders');
     return ended.reduce((sum, child) => sum + Number(child.result), 1);
   });
-  const jobs = leasehold({ database: db.pool, logger: new RecordingLog(), jobs: [walk] });
+  const jobs = leasehold({ database: db.pool, logger: new RecordingLog(), jobs: [walk], ...NO_GRACE });
   const running = await jobs.start();
   onTestFinished(() => running.stop());
   return { jobs, root: await jobs.enqueue(walk, 0) };

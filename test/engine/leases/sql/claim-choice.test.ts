@@ -1,15 +1,15 @@
 import { uuidv7 } from 'uuidv7';
-import { afterEach, describe, expect, test } from 'vitest';
+import { describe, expect, test } from 'vitest';
 
 import { callRow, callValue } from '../../../../shared/database/call-sql.ts';
 import { PRIORITIES } from '../../../../shared/jobs/options.ts';
 import type { Job } from '../../../../shared/jobs/schemas.ts';
-import { advanceClock, JITTER, setRandom } from '../../../support/clock.ts';
+import { advanceClock, setRandom } from '../../../support/clock.ts';
 import { useDatabase } from '../../../support/fixture.ts';
 import { addJob, claimJob, expireLease, tryClaim } from '../../../support/sql/lease-core.ts';
 
 const db = await useDatabase();
-afterEach(() => setRandom(db.pool, JITTER));
+
 
 describe('leasehold.claim: which job it takes', () => {
   test('a claim id belongs to one owner, and returns no job of another queue', async () => {

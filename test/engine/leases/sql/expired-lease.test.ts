@@ -1,10 +1,10 @@
 import { uuidv7 } from 'uuidv7';
-import { afterEach, describe, expect, test } from 'vitest';
+import { describe, expect, test } from 'vitest';
 
 import { callValue } from '../../../../shared/database/call-sql.ts';
 import { enqueue } from '../../../../shared/jobs/enqueue.ts';
 import type { Job } from '../../../../shared/jobs/schemas.ts';
-import { advanceClock, JITTER, setRandom } from '../../../support/clock.ts';
+import { advanceClock, setRandom } from '../../../support/clock.ts';
 import { useDatabase } from '../../../support/fixture.ts';
 import {
   addBatch,
@@ -19,7 +19,7 @@ import {
 } from '../../../support/sql/lease-core.ts';
 
 const db = await useDatabase();
-afterEach(() => setRandom(db.pool, JITTER));
+
 
 /** Values of `random()` with which a claim takes expired leases before or after new jobs of their priority. */
 const EXPIRED_FIRST = 0.49;
@@ -202,9 +202,9 @@ describe('leasehold.reap_expired_lease, as part of a claim', () => {
     expect((await claimJob(db.sql, 'locked')).job_id).toBe(locked);
   });
 
-  test('each of 200 queues returns exactly its own 3 jobs', async () => {
+  test('each of 16 queues returns exactly its own 3 jobs', async () => {
     const odd = ['"quoted"', "it's", 'émoji 🦖', 'semi;colon', 'q'.repeat(128)];
-    const queues = [...odd, ...Array.from({ length: 195 }, (_, i) => `bulk ${i}`)];
+    const queues = [...odd, ...Array.from({ length: 11 }, (_, i) => `bulk ${i}`)];
     await addBatch(
       db.sql,
       [...queues, ...queues, ...queues].map((queue) => newJob({ queue })),

@@ -1,5 +1,5 @@
 import { uuidv7 } from 'uuidv7';
-import { afterAll, beforeAll, describe, expect, test } from 'vitest';
+import { describe, expect, test } from 'vitest';
 
 import { callRow } from '../../../../shared/database/call-sql.ts';
 import { enqueue, enqueueBatch } from '../../../../shared/jobs/enqueue.ts';
@@ -12,18 +12,10 @@ import {
   tryClaim,
 } from '../../../support/sql/lease-core.ts';
 import { useDatabase } from '../../../support/fixture.ts';
-import { createHttpSql } from '../../../support/http-sql.ts';
-import type { HttpSql } from '../../../support/http-sql.ts';
 import type { Fault } from '../../../support/sql-endpoint.ts';
 
-let http: HttpSql;
 const db = await useDatabase();
-beforeAll(async () => {
-  http = await createHttpSql(db);
-});
-afterAll(async () => {
-  await http.close();
-});
+const { http } = db;
 
 const error = { code: 'timeout', message: 'No answer.' };
 

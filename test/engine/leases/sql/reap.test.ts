@@ -130,7 +130,6 @@ describe('leasehold.reap', () => {
 
 describe('leasehold.due_queues', () => {
   test('returns queues with due jobs, longest waiting first, counted up to a limit', async () => {
-    await db.pool.query('delete from leasehold.job_state');
     await addJob(db.sql, { queue: 'old', priority: 'low' });
     await advanceClock(db.pool, '1 h');
     for (let i = 0; i < 4; i += 1) await addJob(db.sql, { queue: 'busy' });

@@ -1,17 +1,16 @@
 /** A job is recovered if a lease of it has expired. It waits in lane 0, or in its own lane once the lease was reaped. */
 import type pg from 'pg';
 import { uuidv7 } from 'uuidv7';
-import { afterEach, describe, expect, test } from 'vitest';
+import { describe, expect, test } from 'vitest';
 
 import type { Priority } from '../../../../shared/jobs/options.ts';
-import { advanceClock, JITTER, setRandom } from '../../../support/clock.ts';
+import { advanceClock, setRandom } from '../../../support/clock.ts';
 import { useDatabase } from '../../../support/fixture.ts';
 import { addBatch } from '../../../support/sql/lease-core.ts';
-import { withoutAutovacuum } from '../../../support/sql/old-snapshot.ts';
 
 const db = await useDatabase();
-await withoutAutovacuum(db.pool);
-afterEach(() => setRandom(db.pool, JITTER));
+
+
 
 interface Job {
   readonly type: string;

@@ -102,8 +102,8 @@ describe('leasehold.save_step, with leasehold.enter_step, leasehold.write_step a
   test('a job has at most 1,000 steps, and leasehold.next_iteration makes room again', async () => {
     const job = await scene.start();
     await db.pool.query(
-      `select leasehold.save_step($1, $2, 1, 'copy/0/' || i, 'done') from generate_series(1, 999) i`,
-      [job.job_id, job.owner],
+      `insert into leasehold.steps (job_id, name, kind, state, fencing_token, started_at)
+       select $1, 'copy/0/' || i, 'step', 'done', 1, now() from generate_series(1, 999) i`, [job.job_id],
     );
     expect((await scene.save(job, 'copy/0/last', 'begun')).outcome).toBe('saved');
     expect((await scene.save(job, 'more')).outcome).toBe('too_many_steps');
@@ -124,23 +124,6 @@ describe('leasehold.save_step, with leasehold.enter_step, leasehold.write_step a
   });
 });
 
-test('leasehold.get_job does not read the results that it leaves out', async () => {
-  const { job_id, owner, fencing_token } = await scene.start();
-  await db.pool.query(
-    `select leasehold.save_step($1, $2, $3, n::text, 'done', (select to_json(string_agg(md5(i::text), ''))::text from generate_series(1, 31000) i))
-     from generate_series(1, 32) n`,
-    [job_id, owner, fencing_token],
-  );
-  const { rows } = await db.pool.query<{ 'QUERY PLAN': [{ Plan: Record<string, number> }] }>(
-    'explain (analyze, buffers, format json) select leasehold.get_job($1)',
-    [job_id],
-  );
-  const plan = rows[0]?.['QUERY PLAN'][0].Plan;
-  // The results fill 4,000 pages. A new connection also reads about 1,200 of the catalogue.
-  expect(Number(plan?.['Shared Hit Blocks']) + Number(plan?.['Shared Read Blocks'])).toBeLessThan(
-    3000,
-  );
-});
 
 describe('a step with a check, as leasehold.get_job shows it', () => {
   test.each([

@@ -10,7 +10,7 @@ import { useDatabase } from '../../../support/fixture.ts';
 
 const db = await useDatabase();
 const scene = withQueue(db);
-await db.pool.query('create table orders as select 0 as changes');
+await db.pool.query('create table orders (changes int)');
 
 const WAYS = {
   signal: (sql: Sql, { job_id }: Lease) => callRow(sql, 'signal', { job_id, name: 'go' }),
@@ -36,7 +36,8 @@ describe.each(Object.entries(WAYS))('%s in an open transaction', (_name, send) =
 
   test('does not deadlock with a job that writes the same row and finishes', async () => {
     const job = await start();
-    const write = (sql: Sql) => sql.query('update orders set changes = changes + 1', []);
+    await db.pool.query('insert into orders values (0)');
+const write = (sql: Sql) => sql.query('update orders set changes = changes + 1', []);
     await scene.inTransaction(async (app) => {
       await send(app, job);
       const { writing } = await scene.inTransaction(async (handler) => {

@@ -1,5 +1,5 @@
 /** What operators, retention and health do with a saga. */
-import { afterAll, beforeEach, describe, expect, test, vi } from 'vitest';
+import { describe, expect, test, vi } from 'vitest';
 
 import type { JobContext } from '../../../functions/package/index.ts';
 import { describeProblem, readProblems } from '../../../shared/health/problems.ts';
@@ -11,11 +11,7 @@ import { useSagaApp, refuse, timeOut } from './support/saga-app.ts';
 const fixture = await useSagaApp();
 const { app, jobs, pool, scripts, start, run, book, issue, saga, child, unbook, blind, stateOf } =
   fixture;
-const cli = await withCli({ ...app, close: () => Promise.resolve() });
-afterAll(() => cli.close());
-beforeEach(async () => {
-  await pool.query('delete from leasehold.undos; delete from leasehold.rollbacks');
-});
+const cli = await withCli(app);
 
 const SKIP = { skipUndos: true, reason: 'Refunded by phone.' };
 const wait = (ctx: JobContext) => ctx.waitFor('go');

@@ -5,7 +5,7 @@ import { useDatabase } from '../../../support/fixture.ts';
 import { withSeededRandom } from '../../../support/sql/seeded-random.ts';
 
 let storm: Storm;
-const database = await useDatabase();
+const database = await useDatabase({ resetPer: 'file' });
 beforeAll(async () => {
   storm = await withSeededRandom(database, retryStorm);
 });
