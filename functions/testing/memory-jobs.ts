@@ -1,6 +1,6 @@
 /**
  * The jobs that a job under test adds. It follows `leasehold.enqueue_batch` in a database that has no other jobs.
- * `test/engine/handlers/test-kit.slow.test.ts` compares the two.
+ * `test/engine/handlers/test-kit.test.ts` compares the two.
  */
 import * as z from 'zod';
 

@@ -1,6 +1,6 @@
 /**
  * Which undos a job under test owes. It follows `migrations/routines/undos/begin_undo.sql`, and has its names.
- * `test/engine/undos/test-kit.slow.test.ts` compares the two. `run-job.ts` runs what is owed.
+ * The tests in `test/engine/undos/` compare the two. `run-job.ts` runs what is owed.
  */
 import type { JobDefinition } from '../../shared/handlers/define-job.ts';
 import type { NewJob } from '../../shared/jobs/options.ts';

@@ -2,12 +2,19 @@ import { beforeEach } from 'vitest';
 import type { Overrides } from './app.ts';
 import { PermanentError, defineJob, unchecked } from '../../functions/package/index.ts';
 import type { EnqueueOptions, JobContext } from '../../functions/package/index.ts';
+import { webTimer } from '../../shared/lib/web-ports.ts';
+import { MIN_IDLE_MS } from '../../shared/steps/late-code.ts';
 import { useApp } from './app.ts';
 import { advanceAllClocksTo } from './clock.ts';
 import { withJobs } from './with-jobs.ts';
 import { ManualClock } from './manual-clock.ts';
 
 export type Script = (ctx: JobContext) => unknown;
+
+/** For handlers that await nothing outside of steps. It skips the second for which an attempt waits for their next call. */
+export const NO_IDLE: Overrides = {
+timer: { ...webTimer, sleep: (ms, signal) => webTimer.sleep(ms === MIN_IDLE_MS ? 0 : ms, signal) },
+};
 
 /** Doubles a number, and dies of a negative one. */
 export const double = defineJob({

@@ -1,5 +1,5 @@
 /** Cancels as an app uses them. test/engine/jobs/sql/cancel-races.test.ts has the forced orders. */
-import { describe, expect, onTestFinished, test, vi } from 'vitest';
+import { describe, expect, onTestFinished, test } from 'vitest';
 import { z } from 'zod';
 
 import { defineEvent, defineJob, PermanentError } from '../../../functions/package/index.ts';
@@ -8,6 +8,7 @@ import { leasehold } from '../../../functions/package/node.ts';
 import { advanceAllClocks, advanceClock, NO_GRACE } from '../../support/clock.ts';
 import { useDatabase } from '../../support/fixture.ts';
 import { RecordingLog } from '../../support/recording-log.ts';
+import { replaceDate } from '../../../functions/testing/replace-date.ts';
 
 const db = await useDatabase();
 
@@ -149,7 +150,8 @@ describe('a cancel reaches all descendants', () => {
     await jobs.enqueue(times(60, () => step.job('plain')));
     await advanceClock(db.pool, '2 s');
     // With a stopped clock they are quick on any machine.
-    vi.spyOn(Date, 'now').mockReturnValue(Date.now());
+    const now = Date.now();
+onTestFinished(replaceDate(() => now));
     await jobs.runDue({ concurrency: 1 });
     expect(started).toBe(1);
     expect(await countStates('ahead')).toEqual({ succeeded: 61, cancelled: 5 });

@@ -1,8 +1,9 @@
 /** Batches at their limits. */
-import { expect, test, vi } from 'vitest';
+import { beforeEach, expect, test, vi } from 'vitest';
 
 import { defineEvent, defineJob, unchecked } from '../../../functions/package/index.ts';
 import { leasehold } from '../../../functions/package/node.ts';
+import type { NodeJobs } from '../../../functions/package/node.ts';
 import { useApp } from '../../support/app.ts';
 import { withJobs } from '../../support/with-jobs.ts';
 import { RecordingLog } from '../../support/recording-log.ts';
@@ -30,7 +31,10 @@ const parent = defineJob({
 
 const { app, jobs: overHttp } = withJobs(await useApp({ jobs: [item] }));
 const { pool } = app.database;
-const overTcp = leasehold({ jobs: [item, parent], database: pool, logger: new RecordingLog() });
+let overTcp: NodeJobs;
+beforeEach(() => {
+overTcp = leasehold({ jobs: [item, parent], database: pool, logger: new RecordingLog() });
+});
 
 const countCommits = async () =>
   (
@@ -81,3 +85,18 @@ test('a job spawns 100,000 children, and joins their results', async () => {
   await overTcp.runDue();
   expect(await overTcp.result(job)).toBe(MOST);
 });
+
+test('too many jobs get an error that names the limit', async () => {
+  const one = item.job(0);
+  await expect(overHttp.enqueue(Array(100_001).fill(one))).rejects.toThrow(
+    'jobs: one call takes 100,000, not 100001. Split them into several calls.',
+  );
+  });
+
+test('too many bytes get an error that names the limit', async () => {
+await expect(runOnce(parent, { items: 34, bytes: 1_000_000 })).rejects.toMatchObject({
+    code: 'invalid_step',
+    message: expect.stringContaining('32 MiB') as string,
+  });
+});
+

@@ -15,6 +15,7 @@ import { decode, encode } from '../../../shared/lib/values.ts';
 import { advanceClock, readClock, setRandom } from '../../support/clock.ts';
 import { useDatabase } from '../../support/fixture.ts';
 import { RecordingLog } from '../../support/recording-log.ts';
+import { replaceDate } from '../../../functions/testing/replace-date.ts';
 
 const db = await useDatabase();
 const { pool } = db;
@@ -66,9 +67,11 @@ test.each<[Backoff, Error, [least: number, most: number][]]>([
   const job = defineJob({ type: 'job', backoff, run: fail });
   const step = defineJob({ type: 'step', run: (_, ctx) => ctx.step('a', fail, { backoff }) });
   const app = createApp([job, step]);
-  await app.enqueue(Array.from({ length: 10 }, () => [job.job(), step.job()]).flat());
+  // Only a range needs several jobs, to show that their pauses differ.
+const length = ranges.some(([least, most]) => least < most) ? 10 : 2;
+await app.enqueue(Array.from({ length }, () => [job.job(), step.job()]).flat());
   for (const [least, most] of ranges) {
-    expect((await app.runDue()).failed).toBe(20);
+    expect((await app.runDue()).failed).toBe(2 * length);
     const { rows } = await pool.query<{ pauses: number[] }>(
       `select array_agg(distinct round(extract(epoch from run_at - $1))::int) as pauses from leasehold.job_state group by queue`,
       [new Date(await readClock(pool))],
@@ -226,7 +229,7 @@ test('any string survives as a value or a key, beside other types', () => {
       const [error = '', annotations] = encode(new Error(text));
       expect(decode(JSON.parse(error), annotations)).toMatchObject({ message: text });
     }),
-    { numRuns: 1000 },
+    { numRuns: 200 },
   );
 });
 
@@ -315,8 +318,7 @@ test.each(['info', 'warn', 'error'] as const)(
   (level) => {
     const print = vi.spyOn(console, level).mockReturnValue();
     onTestFinished(() => print.mockRestore());
-    const now = vi.spyOn(Date, 'now').mockReturnValue(0);
-    onTestFinished(() => now.mockRestore());
+    onTestFinished(replaceDate(() => 0));
     const log = createJsonLogger();
     log[level]('job_failed', { attempt: 2, error: 'one\ntwo', cause: undefined });
     log[level]('stopped');

@@ -44,17 +44,16 @@ beforeEach(async () => {
   before = new Date(await readClock(pool));
 });
 
-test.each(JOB_STATES)(
-  'get, list, HTTP and the history agree on a job that is %s',
-  async (state) => {
+test('get, list, HTTP and the history agree on the job in each state', async () => {
+for (const state of JOB_STATES) {
     const page = { jobs: [{ id: ids[state], state }] };
     expect(await jobs.get(ids[state])).toMatchObject({ state });
     expect(await jobs.list({ state })).toMatchObject(page);
     expect((await app.call('GET', `/v1/jobs?state=${state}`)).body).toMatchObject(page);
     const past = { at: before.toISOString(), filter: { state }, limit: 10, before: null };
     expect(await callValue(sql, 'dashboard_at', past)).toMatchObject(page);
-  },
-);
+}
+});
 
 test('counts and metrics have each unfinished job once', async () => {
   const counts = JOB_STATES.filter(isCounted).map((state) => [state, 1]);
@@ -66,12 +65,10 @@ test('counts and metrics have each unfinished job once', async () => {
   expect(samples.map(({ labels, value }) => [labels['state'], value])).toEqual(counts);
 });
 
-test.each(JOB_STATES.filter(isCounted))(
-  'a cancel selects the one job that is %s',
-  async (state) => {
-    expect(await jobs.cancel({ state }, { dryRun: true })).toMatchObject({ count: 1 });
-  },
-);
+test('a cancel selects the one job in each state', async () => {
+for (const state of JOB_STATES.filter(isCounted))
+expect(await jobs.cancel({ state }, { dryRun: true }), `cancel ${state}`).toMatchObject({ count: 1 });
+});
 
 test('time alone makes a job queued, after a delay, a sleep, a backoff or a lease', async () => {
   await advanceClock(pool, '2 h');

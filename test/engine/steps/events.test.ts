@@ -11,7 +11,7 @@ import { useApp } from '../../support/app.ts';
 import { advanceAllClocks } from '../../support/clock.ts';
 import { untilBlocked } from '../../support/locks.ts';
 import { withJobs } from '../../support/with-jobs.ts';
-import { double } from '../../support/flow-app.ts';
+import { double, NO_IDLE } from '../../support/flow-app.ts';
 import type { Script } from '../../support/flow-app.ts';
 import { userWith } from '../../support/database.ts';
 
@@ -41,7 +41,7 @@ const resultOf = async (id: string) => (await jobs.get(id))?.result;
 const statesOf = (ids: string[]) => Promise.all(ids.map(async (id) => (await jobs.get(id))?.state));
 async function expectRun(outcome: string, queue = 'flow'): Promise<void> {
   await wakeParents(sql);
-  expect((await work(queue)).body).toMatchObject({ outcome });
+  expect((await work(queue, NO_IDLE)).body).toMatchObject({ outcome });
 }
 
 test.each<[string, () => Promise<unknown>]>([

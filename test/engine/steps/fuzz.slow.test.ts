@@ -3,7 +3,10 @@ import { expect, test } from 'vitest';
 import { FAULTS, readSource } from '../../proofs/steps/faults.ts';
 import { Trial } from '../../proofs/steps/trial.ts';
 import { useDatabase } from '../../support/fixture.ts';
+import { useRealDate } from '../../support/clock.ts';
 
+// Each trial sets the clock of the database to the real time.
+useRealDate();
 const db = await useDatabase();
 
 /** Returns the story of the first program that has such a fault. */
@@ -43,8 +46,7 @@ test.each([
     await db.pool.query(`
     create function fault() returns trigger language plpgsql as $$ begin ${statement}; return null; end $$;
     create trigger fault after insert on leasehold.job_events for each row when (new.type = 'claimed') execute function fault()`);
-    const found = await findFault(fault);
-    await db.pool.query('drop function fault cascade');
+    const found = await findFault(fault).finally(() => db.pool.query('drop function fault cascade'));
     expect(found).toBeDefined();
   },
   120_000,

@@ -14,6 +14,7 @@ import { advanceAllClocks } from '../../support/clock.ts';
 import { untilBlocked } from '../../support/locks.ts';
 import { withJobs } from '../../support/with-jobs.ts';
 import { ManualClock } from '../../support/manual-clock.ts';
+import { NO_IDLE } from '../../support/flow-app.ts';
 
 type Script = (ctx: JobContext, payload: unknown) => Promise<unknown>;
 let script: Script;
@@ -50,7 +51,7 @@ async function run(): Promise<string[]> {
     await pool.query('select leasehold.wake_parents()');
     const { rows } = await pool.query(`select where leasehold.has_due('order')`);
     if (rows.length === 0) return ran;
-    await fixture.work('order', { clock: new ManualClock(Date.now()) });
+    await fixture.work('order', { ...NO_IDLE, clock: new ManualClock(Date.now()) });
   }
 }
 

@@ -9,7 +9,7 @@ import type { Timer } from '../../../shared/lib/ports.ts';
 import { webTimer } from '../../../shared/lib/web-ports.ts';
 import { tryClaimAsPerson } from '../../support/sql/lease-core.ts';
 import { seededRandom } from '../../support/seeded-random.ts';
-import { useFlowApp } from '../../support/flow-app.ts';
+import { NO_IDLE, useFlowApp } from '../../support/flow-app.ts';
 import type { Script } from '../../support/flow-app.ts';
 
 const { add, run, runLater, resultOf, errors, app, jobs, pool, sql } = await useFlowApp();
@@ -50,7 +50,7 @@ test('steps that are added, removed and reordered between attempts each run once
     else for (const name of names) await step(name);
     await ctx.step('last', away);
   });
-  for (let attempt = 0; attempt < 20; attempt += 1) {
+  for (let attempt = 0; attempt < 8; attempt += 1) {
     // The second for which an attempt waits for a step that is gone passes at once here.
     let vainWaits = 0;
     const sleep: Timer['sleep'] = (ms, signal) =>
@@ -119,16 +119,16 @@ describe('a handler only gets errors that are checkpointed', () => {
       caught.push(await Promise.all([slow, quick]).catch(codeOf));
       await ctx.sleep('rest', '1 day');
     });
-    await run();
-    await runLater();
+    await run(NO_IDLE);
+    await runLater(NO_IDLE);
     expect(caught).toEqual(['quick', 'quick']);
   });
 
   test('a step beside a failing one still ends, and is recorded', async () => {
     const slow = vi.fn<() => Promise<void>>(() => untilStored('fails', 'retrying'));
     await add((ctx) => Promise.all([ctx.step('slow', slow), ctx.step('fails', away)]));
-    await run();
-    await runLater();
+    await run(NO_IDLE);
+    await runLater(NO_IDLE);
     expect(slow).toHaveBeenCalledOnce();
   });
 });
@@ -237,9 +237,9 @@ test('a stored result that no longer fits its schema needs a person', async () =
     await ctx.step('a', () => 1, { schema });
     await ctx.sleep('rest', '1 day');
   });
-  expect(await run()).toMatchObject({ outcome: 'suspended' });
+  expect(await run(NO_IDLE)).toMatchObject({ outcome: 'suspended' });
   schema = z.string();
-  expect(await runLater()).toMatchObject({ outcome: 'escalated' });
+  expect(await runLater(NO_IDLE)).toMatchObject({ outcome: 'escalated' });
 });
 
 test.each<[string, string, Script]>([

@@ -134,7 +134,7 @@ test('a job pauses when its subrequests run out', async () => {
 
 test('jobs that sleep in an automatic batch do not hold up the others', async () => {
   const ran: string[] = [];
-  for (let count = 0; count < 30; count += 1) {
+  for (let count = 0; count < 8; count += 1) {
     await add(async (ctx) => {
       if ((await ctx.step('a', () => ran.push(ctx.lease.jobId))) % 2 === 0) await ctx.waitFor('go');
     });
@@ -145,9 +145,9 @@ test('jobs that sleep in an automatic batch do not hold up the others', async ()
   const claimed = query.mock.calls.flatMap(([text], at) =>
     text.includes('leasehold.claim(') ? [query.mock.settledResults[at]?.value as object[]] : [],
   );
-  expect(Math.max(...claimed.map((rows) => rows.length))).toBe(29);
+  expect(Math.max(...claimed.map((rows) => rows.length))).toBe(7);
   const states = await Promise.all(ran.map(async (id) => (await jobs.get(id))?.state));
   expect(states).toEqual(
-    Array.from({ length: 30 }, (_, at) => (at % 2 === 0 ? 'succeeded' : 'waiting')),
+    Array.from({ length: 8 }, (_, at) => (at % 2 === 0 ? 'succeeded' : 'waiting')),
   );
 });

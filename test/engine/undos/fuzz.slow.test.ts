@@ -5,7 +5,10 @@ import { readRoutines } from '../../../functions/platforms/node/migrations/routi
 import { FAULTS, findFault } from '../../proofs/sagas/faults.ts';
 import { Trial } from '../../proofs/sagas/trial.ts';
 import { useDatabase } from '../../support/fixture.ts';
+import { useRealDate } from '../../support/clock.ts';
 
+// Each trial sets the clock of the database to the real time.
+useRealDate();
 const db = await useDatabase();
 
 test.each([

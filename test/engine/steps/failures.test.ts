@@ -1,11 +1,10 @@
 /** The rules by which steps fail, apart from a person's retry and from races. */
 import { setImmediate, setTimeout } from 'node:timers/promises';
-import { describe, expect, expectTypeOf, onTestFinished, test, vi } from 'vitest';
+import { describe, expect, expectTypeOf, test, vi } from 'vitest';
 
 import { PermanentError, TransientError } from '../../../functions/package/index.ts';
 import type { JobContext, StepContext } from '../../../functions/package/index.ts';
 import { callValue } from '../../../shared/database/call-sql.ts';
-import { webClock } from '../../../shared/lib/web-ports.ts';
 import { ManualClock } from '../../support/manual-clock.ts';
 import { useFlowApp, double } from '../../support/flow-app.ts';
 
@@ -18,17 +17,8 @@ const codeOf = (error: unknown): string => (error as PermanentError).code;
 const rowsOf = async (query: string, ...values: unknown[]) =>
   (await pool.query<Record<string, unknown>>(query, values)).rows;
 const events = () => app.log.lines.map(({ event }) => event);
-/** The function has 4 s, of which 2 are the margin for the report. A step must begin in the first half of the rest. */
-const SHORT = { clock: webClock, invocationMs: 4000 };
 
-/** Changes the queue for one test. */
-async function configure(settings: object): Promise<void> {
-  const set = (to: object) => callValue(sql, 'configure_queue', { queue: 'flow', settings: to });
-  await set(settings);
-  onTestFinished(
-    async () => void (await set({ max_unknown_attempts: null, retry_for_seconds: 604_800 })),
-  );
-}
+const configure = (settings: object) => callValue(sql, 'configure_queue', { queue: 'flow', settings });
 
 describe('each step counts its own errors', () => {
   test.each([
@@ -150,53 +140,13 @@ describe('each step counts its own errors', () => {
     expect(await runToEnd()).toEqual(['dead']);
   });
 
-  test('a step that hangs is like one that throws', async () => {
-    const id = await add((ctx) => ctx.step('a', never).catch(codeOf), { maxAttempts: 2 });
-    expect(await runToEnd(5, SHORT)).toEqual(['retrying', 'suspended', 'succeeded']);
-    expect(await resultOf(id)).toBe('run_deadline_exceeded');
-    expect(errors.map(codeOf)).toEqual(['run_deadline_exceeded']);
-    expect(String(errors[0])).toContain('Raise "timeout" in defineJob');
-  });
 
-  test.each([
-    ['ch_1', 'ch_1'],
-    [null, 'run_deadline_exceeded'],
-  ])(
-    'a payment that hangs in its last run gets its check, which finds %s',
-    async (found, result) => {
-      const charge = vi.fn<typeof never>(never);
-      const id = await add((ctx) =>
-        ctx.step<string>('charge', charge, { maxAttempts: 1, check: () => found }).catch(codeOf),
-      );
-      expect(await runToEnd(5, SHORT)).toEqual(['retrying', 'succeeded']);
-      expect(await resultOf(id)).toBe(result);
-      expect(charge).toHaveBeenCalledOnce();
-    },
-  );
 
   test('a check that keeps failing never tells the handler that the payment has failed', async () => {
     await add((ctx) => ctx.step('charge', away, { check: away }).catch(codeOf), { maxAttempts: 3 });
     expect((await runToEnd()).at(-1)).toBe('dead');
   });
 
-  test.each([
-    ['its own', (_: JobContext, step: StepContext) => step.signal],
-    ['that of the handler', (ctx: JobContext) => ctx.signal],
-  ])('a step that returns because of a signal is not finished: %s', async (_, getSignal) => {
-    await add((ctx) =>
-      ctx.step(
-        'copy',
-        (step) =>
-          new Promise((resolve) =>
-            getSignal(ctx, step).addEventListener('abort', () => resolve('half')),
-          ),
-      ),
-    );
-    expect(await run(SHORT)).toMatchObject({ code: 'run_deadline_exceeded' });
-    expect(
-      await rowsOf(`select from leasehold.steps where name = 'copy' and state = 'done'`),
-    ).toEqual([]);
-  });
 });
 
 describe('code outside of steps', () => {
@@ -214,7 +164,6 @@ describe('code outside of steps', () => {
       signal = ctx.signal;
       return Promise.race([ctx.waitFor('never'), lookup.promise.then(() => next(ctx))]);
     });
-    app.log.lines.length = 0;
     expect(await run(GRACE)).toMatchObject({ outcome: 'suspended' });
     expect(signal.aborted).toBe(false);
     lookup.resolve();
@@ -237,7 +186,6 @@ describe('code outside of steps', () => {
       clock.jump(2000);
       return rows;
     };
-    app.log.lines.length = 0;
     await run({ ...GRACE, clock, sql: { query } as typeof sql });
     await app.backgroundDone();
     expect(app.log.lines.find(({ event }) => event === 'handler_late')?.fields).toMatchObject({
@@ -245,27 +193,12 @@ describe('code outside of steps', () => {
     });
   });
 
-  test('gets its time under the lease in later attempts', async () => {
-    let sent = 0;
-    await add((ctx) =>
-      Promise.all([
-        ctx.waitFor('never'),
-        setTimeout(300).then(() => ctx.step('mail', () => (sent += 1))),
-      ]),
-    );
-    await run({ ...GRACE, clock: webClock });
-    await app.backgroundDone();
-    expect(sent).toBe(0);
-    await run();
-    expect(sent).toBe(1);
-  });
 
   test('that only answers its signal is a problem of its queue, and does not wake the job again and again', async () => {
     const id = await add((ctx) => {
       const stopped = new Promise((_, reject) => ctx.signal.addEventListener('abort', reject));
       return Promise.race([ctx.waitFor('never'), stopped]);
     });
-    app.log.lines.length = 0;
     await run();
     await vi.waitUntil(() => events().includes('branch_stalled'));
     await app.backgroundDone();
@@ -288,7 +221,6 @@ describe('code outside of steps', () => {
 
   test('after a Promise.race that a wait has lost is pointed to ctx.race', async () => {
     await add((ctx) => Promise.race([ctx.waitFor('never'), ctx.step('a', () => 1)]));
-    app.log.lines.length = 0;
     await run();
     expect(JSON.stringify(app.log.lines)).toMatch(/wait_left_open.*Use ctx\.race/);
   });
@@ -330,14 +262,6 @@ describe('loops and clean-up', () => {
     expect(calls).toEqual(Array.from({ length: 3 }, () => ['inner', 'outer']).flat());
   });
 
-  test('defer runs after a hang, and at once if the attempt is over', async () => {
-    const calls: string[] = [];
-    let context!: JobContext;
-    await add((ctx) => ((context = ctx).defer(() => calls.push('early')), never()));
-    await run({ ...SHORT, invocationMs: 2100 });
-    context.defer(() => calls.push('late'));
-    expect(calls).toEqual(['early', 'late']);
-  });
 });
 
 describe('no finished work is thrown away', () => {

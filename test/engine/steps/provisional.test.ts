@@ -4,7 +4,7 @@ import { expect, test, vi } from 'vitest';
 import { PermanentError, Snooze, TransientError } from '../../../functions/package/index.ts';
 import type { JobContext } from '../../../functions/package/index.ts';
 import { callRow } from '../../../shared/database/call-sql.ts';
-import { useFlowApp } from '../../support/flow-app.ts';
+import { NO_IDLE, useFlowApp } from '../../support/flow-app.ts';
 
 const { add, run, runLater, resultOf, jobs, sql } = await useFlowApp();
 const BAD = new TransientError('That is no answer.', { code: 'bad_answer' });
@@ -58,7 +58,7 @@ test('five rejections in an iteration end the job, and a retry by a person asks 
       return undefined;
     }),
   );
-  for (let attempt = 0; attempt < 6; attempt += 1) await runLater();
+  for (let attempt = 0; attempt < 6; attempt += 1) await runLater(NO_IDLE);
   expect(await jobs.get(id)).toMatchObject({ state: 'dead', error: { code: 'bad_answer' } });
   expect(model.calls).toBe(5);
   await jobs.retry(id);

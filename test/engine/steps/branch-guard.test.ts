@@ -3,7 +3,7 @@ import { beforeEach, describe, expect, test, vi } from 'vitest';
 
 import { PermanentError } from '../../../functions/package/index.ts';
 import type { JobContext } from '../../../functions/package/index.ts';
-import { useFlowApp, double } from '../../support/flow-app.ts';
+import { double, NO_IDLE, useFlowApp } from '../../support/flow-app.ts';
 import type { Script } from '../../support/flow-app.ts';
 
 const { add, run, runLater, runToEnd, jobs, pool, sql } = await useFlowApp();
@@ -41,20 +41,20 @@ describe('after a refund for an error outside of steps', () => {
     ],
   ])('the next attempt does not %s', async (_, script) => {
     await add(script);
-    expect(await run()).toMatchObject({ outcome: 'retrying' });
-    expect(await runLater()).toMatchObject(CHANGED);
+    expect(await run(NO_IDLE)).toMatchObject({ outcome: 'retrying' });
+    expect(await runLater(NO_IDLE)).toMatchObject(CHANGED);
     expect(ran).toEqual(['charge', 'refund']);
   });
 
   test('only "Retry anyway" ships', async () => {
     const id = await add(saga(ship, new PermanentError('No.', { code: 'no_address' })));
-    await run();
+    await run(NO_IDLE);
     await jobs.retry(id);
-    expect(await run()).toMatchObject(CHANGED);
+    expect(await run(NO_IDLE)).toMatchObject(CHANGED);
     expect((await jobs.retry(id)).outcome).toBe('error_handled');
     expect(ran).toEqual(['charge', 'refund']);
     await jobs.retry(id, { anyway: true });
-    expect(await run()).toMatchObject({ outcome: 'succeeded' });
+    expect(await run(NO_IDLE)).toMatchObject({ outcome: 'succeeded' });
     expect(ran).toEqual(['charge', 'refund', 'ship']);
   });
 });
@@ -69,7 +69,7 @@ test.each([
       await (name === 'sleep' ? ctx.sleep(name, '1 day') : step(ctx, name));
     }
   });
-  expect((await runToEnd()).at(-1)).toBe('succeeded');
+  expect((await runToEnd(20, NO_IDLE)).at(-1)).toBe('succeeded');
   expect(ran).toEqual(['a', 'b', 'c']);
 });
 
@@ -77,7 +77,7 @@ test('the retry of a job without steps reads none before its finish', async () =
   await add((ctx) =>
     ctx.fencingToken === '1' ? Promise.reject(new Error('No.')) : ctx.finish(pool, async () => 1),
   );
-  await run();
+  await run(NO_IDLE);
   const query = vi.spyOn(sql, 'query');
   expect(await runLater({ sql })).toMatchObject({ outcome: 'succeeded' });
   const routines = query.mock.calls.map(([text]) => /leasehold\.(\w+)/.exec(text)?.[1]);

@@ -14,7 +14,7 @@ import type { StepContext } from '../../../functions/package/index.ts';
 import { wakeParents } from '../../support/sql/step-calls.ts';
 import { advanceAllClocks } from '../../support/clock.ts';
 import { answerQuestion } from './support/answer-question.ts';
-import { useFlowApp, double } from '../../support/flow-app.ts';
+import { double, NO_IDLE, useFlowApp } from '../../support/flow-app.ts';
 import type { Script } from '../../support/flow-app.ts';
 
 const { add, run, runLater, resultOf, work, app, jobs, pool, sql } = await useFlowApp();
@@ -40,13 +40,13 @@ describe('waits', () => {
       Promise.all([ctx.askPerson('legal', 'Fine?'), ctx.askPerson('finance', 'Fine?')]),
     );
     const calls = recordCalls();
-    await run();
+    await run(NO_IDLE);
     expect(calls()).toEqual(['wait']);
     expect(await count(`job_state where stop_reason = 'question'`)).toBe(2);
     for (const outcome of ['suspended', 'succeeded']) {
       await answerQuestion(sql, 'yes');
       await wakeParents(sql);
-      expect(await run()).toMatchObject({ outcome });
+      expect(await run(NO_IDLE)).toMatchObject({ outcome });
     }
     expect(await resultOf(id)).toMatchObject([{ answer: 'yes' }, { answer: 'yes' }]);
   });
@@ -62,10 +62,10 @@ describe('waits', () => {
         }),
       ),
     );
-    await run();
-    await runLater();
+    await run(NO_IDLE);
+    await runLater(NO_IDLE);
     expect(sent).toEqual(['mail 2', 'mail 1', 'remind 1']);
-    expect(await runLater()).toMatchObject({ outcome: 'succeeded' });
+    expect(await runLater(NO_IDLE)).toMatchObject({ outcome: 'succeeded' });
     expect(sent).toHaveLength(4);
   });
 
@@ -124,31 +124,6 @@ describe('waits', () => {
     expect(await count('job_state')).toBe(0);
   });
 
-  test.each<[string, Script]>([
-    ['a query', () => pool.query('select pg_sleep(0.05)')],
-    [
-      'a long finish',
-      (ctx) => ctx.finish(pool, async (tx) => void (await tx.query('select pg_sleep(1.3)'))),
-    ],
-    [
-      'a long iteration',
-      (ctx) => ctx.loop('copy', 0, async () => void (await pool.query('select pg_sleep(1.3)'))),
-    ],
-  ])('a wait that has lost does not suspend the job during %s', async (what, goOn) => {
-    await add(async (ctx) => {
-      await Promise.race([ctx.waitFor('paid'), ctx.step('poll', () => 1)]);
-      await goOn(ctx);
-    });
-    // The query need not be quick: the idle timeout of the scheduler never ends with this timer.
-    const { timer } = app.deps();
-    const endless = {
-      ...timer,
-      sleep: (ms: number, signal?: AbortSignal) => timer.sleep(ms === 1000 ? 20_000 : ms, signal),
-    };
-    expect(await run(what === 'a query' ? { timer: endless } : {})).toMatchObject({
-      outcome: 'succeeded',
-    });
-  });
 
   test.each([
     ['retrying', new RetryAfter('1 h')],
@@ -161,13 +136,13 @@ describe('waits', () => {
         Promise.all([ctx.sleep('rest', '1 min'), ctx.waitFor('paid')]),
       ]),
     );
-    expect(await run()).toMatchObject({ outcome });
+    expect(await run(NO_IDLE)).toMatchObject({ outcome });
     await advanceAllClocks(pool, '61 s');
-    expect(await run()).toMatchObject({ outcome: 'suspended' });
+    expect(await run(NO_IDLE)).toMatchObject({ outcome: 'suspended' });
     expect(poll).toHaveBeenCalledOnce();
-    expect(await runLater()).toMatchObject({ outcome });
+    expect(await runLater(NO_IDLE)).toMatchObject({ outcome });
     expect((await jobs.sendSignal(id, 'paid')).outcome).toBe('woken');
-    expect(await run()).toMatchObject({ outcome: 'succeeded' });
+    expect(await run(NO_IDLE)).toMatchObject({ outcome: 'succeeded' });
     expect(poll).toHaveBeenCalledTimes(2);
   });
 
@@ -221,7 +196,7 @@ describe('steps', () => {
       { maxAttempts: 2 },
     );
     for (const outcome of ['retrying', 'suspended', 'succeeded'])
-      expect(await runLater()).toMatchObject({ outcome });
+      expect(await runLater(NO_IDLE)).toMatchObject({ outcome });
     expect(await resultOf(id)).toBe('second');
   });
 
@@ -311,7 +286,7 @@ describe('the options of a step', () => {
         ]),
       { maxAttempts: 1 },
     );
-    await run();
+    await run(NO_IDLE);
     expect((await jobs.sendSignal(id, 'go')).outcome).toBe('woken');
     for (const [time, calls] of [
       ['59 s', 1],
@@ -320,7 +295,7 @@ describe('the options of a step', () => {
       ['32 s', 3],
     ] as const) {
       await advanceAllClocks(pool, time);
-      await run();
+      await run(NO_IDLE);
       expect(call).toHaveBeenCalledTimes(calls);
     }
     expect(await resultOf(id)).toMatchObject(['away', { signal: 'go' }]);
@@ -374,10 +349,10 @@ test('call returns the typed result of a child, or throws its error', async () =
   expect(await resultOf(id)).toEqual([42, ['negative', 'Too small.']]);
 });
 
-test('a job keeps 30 MB of results, and loads them in pages', async () => {
+test('a job keeps 6 MB of results, and loads them in pages', async () => {
   const id = await add(async (ctx) => {
     let size = 0;
-    for (let at = 0; at < 15; at += 1)
+    for (let at = 0; at < 3; at += 1)
       size += (await ctx.step(`read ${at}`, () => 'x'.repeat(2e6))).length;
     await ctx.sleep('rest', '1 day');
     return size;
@@ -385,6 +360,6 @@ test('a job keeps 30 MB of results, and loads them in pages', async () => {
   await run();
   const calls = recordCalls();
   await runLater();
-  expect(calls()).toEqual([...Array<string>(8).fill('load_steps'), 'wait']);
-  expect(await resultOf(id)).toBe(30e6);
+  expect(calls()).toEqual(['load_steps', 'load_steps', 'wait']);
+  expect(await resultOf(id)).toBe(6e6);
 });

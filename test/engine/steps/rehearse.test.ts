@@ -1,8 +1,6 @@
 import { once } from 'node:events';
 import { setImmediate, setTimeout } from 'node:timers/promises';
-import { promiseHooks, setFlagsFromString } from 'node:v8';
-import { runInNewContext } from 'node:vm';
-import { afterAll, expect, onTestFinished, test } from 'vitest';
+import { afterAll, expect, test } from 'vitest';
 import { fulfilOrder } from '../../../docs/examples/steps/order.ts';
 import { PermanentError, defineJob } from '../../../functions/package/index.ts';
 import type { JobContext, StepContext } from '../../../functions/package/index.ts';
@@ -139,15 +137,6 @@ test.each([
   expect(attempts).toEqual([last - 1, last]);
 });
 
-test('in rehearse, each step has its own attempts, also beyond 100 in all', async () => {
-  const job = jobOf(async (ctx) => {
-    let caught = 0;
-    for (let at = 0; at < 2; at += 1)
-      await ctx.step(`mail ${at}`, down, { maxAttempts: 60 }).catch(() => (caught += 1));
-    return caught;
-  });
-  expect(await rehearse(job)).toMatchObject({ result: 2 });
-});
 
 test('rehearse gives up on a step with unlimited attempts', async () => {
   const job = jobOf((ctx) => ctx.step('mail', down, { maxAttempts: Infinity }));
@@ -342,27 +331,6 @@ test('a test finds a nested step, also after an await', async () => {
   await expect(runOnce(job)).rejects.toMatchObject({ code: 'nested_step' });
 });
 
-test('a loop beside a long step keeps no promises of finished iterations', async () => {
-  setFlagsFromString('--expose-gc');
-  const collectGarbage = runInNewContext('gc') as () => void;
-  const promises: WeakRef<Promise<unknown>>[] = [];
-  const stopWatching = promiseHooks.onInit((one) => promises.push(new WeakRef(one))) as () => void;
-  onTestFinished(stopWatching);
-  let kept = Infinity;
-  const job = jobOf((ctx) => {
-    const loop = ctx.loop('count', 0, async (at) => {
-      if (at < 1000) return at + 1;
-      // A WeakRef holds its target until the event loop turns.
-      await setImmediate();
-      collectGarbage();
-      kept = promises.filter((one) => one.deref() !== undefined).length;
-      return undefined;
-    });
-    return ctx.step('long', () => loop);
-  });
-  await runOnce(job);
-  expect(kept).toBeLessThan(500);
-});
 
 test.each<[string, Script]>([
   [

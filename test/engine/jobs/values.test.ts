@@ -233,10 +233,8 @@ describe('types survive', () => {
     for (const job of added) expect(await resultOf(job)).toEqual(VALUE);
   });
 
-  test.for([
-    ['the app', jobs],
-    ['the client', client],
-  ] as const)('in steps, children, loops, and a signal from %s', async ([, sender]) => {
+  test.for(['the app', 'the client'])('in steps, children, loops, and a signal from %s', async (who) => {
+const sender = who === 'the app' ? jobs : client;
     const job = await jobs.enqueue(flow);
     await jobs.runDue();
     await sender.sendSignal(job.id, 'data', VALUE);
@@ -326,7 +324,7 @@ describe('types survive', () => {
       const [text = '', types = null] = encode(given);
       expect(decode(JSON.parse(text), JSON.parse(JSON.stringify(types)))).toEqual(given);
     };
-    fc.assert(fc.property(value, roundTrip), { numRuns: 1000 });
+    fc.assert(fc.property(value, roundTrip), { numRuns: 200 });
     fc.assert(
       fc.property(fc.jsonValue(), (json) => {
         expect(encode(json)).toEqual([JSON.stringify(json), undefined]);

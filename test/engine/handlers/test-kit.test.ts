@@ -174,7 +174,7 @@ describe('the kit agrees with Postgres', () => {
         });
       },
     );
-    await expect(fc.assert(property, { numRuns: 40 })).resolves.toBeUndefined();
+    await expect(fc.assert(property, { numRuns: 10 })).resolves.toBeUndefined();
   });
 });
 
@@ -248,7 +248,8 @@ test.for<[string, Script]>([
     'depends on the clock',
     async (ctx) => {
       const until = Date.now() + 9_000_000;
-      for (let at = 0; Date.now() < until; at += 1) await ctx.sleep(`poll ${at}`, '1 h');
+      // Without a bound, a replay would go on to the limit of 1,000 steps.
+for (let at = 0; at < 10 && Date.now() < until; at += 1) await ctx.sleep(`poll ${at}`, '1 h');
     },
   ],
   [

@@ -1,87 +1,18 @@
-/** Sagas without a database: the mistakes that `rehearse` finds, and that each of its endings is the one on Postgres. */
+/** Sagas without a database: the mistakes that `rehearse` finds, and that the kit agrees with Postgres. */
+
 import { setImmediate } from 'node:timers/promises';
 import { describe, expect, test } from 'vitest';
 import * as z from 'zod';
 
 import { defineJob, PermanentError, StepNotDone } from '../../../functions/package/index.ts';
-import type { JobContext, StepContext, StepOptions } from '../../../functions/package/index.ts';
+import type { JobContext, StepContext } from '../../../functions/package/index.ts';
 import { rehearse, runOnce } from '../../../functions/package/testing.ts';
-import type { Ending, RehearseOptions } from '../../../functions/package/testing.ts';
 import { BUG_CODES } from '../../../functions/testing/memory-undos.ts';
-import { useSagaApp, refuse, timeOut } from './support/saga-app.ts';
+import { refuse, timeOut } from './support/saga-app.ts';
+import { useTrips } from './support/trips.ts';
+import type { Options, Script } from './support/trips.ts';
 
-const {
-  jobs,
-  pool,
-  scripts,
-  start,
-  run,
-  land,
-  stateOf,
-  unbook,
-  blind,
-  saga,
-  child,
-  ledger,
-  booked,
-} = await useSagaApp();
-
-type Script = (ctx: JobContext) => unknown;
-type Options = StepOptions<string, string>;
-
-/** The name of the ending that Postgres is to play. */
-let playing = '';
-
-function act(
-  ctx: JobContext,
-  name: string,
-  options: Options = {},
-  after?: (step: StepContext) => unknown,
-) {
-  const work = async (step: StepContext) => {
-    if (playing.includes(`"${step.name}" fails before`)) await refuse();
-    land(name, step.idempotencyKey);
-    await after?.(step);
-    if (playing.includes(`"${step.name}" fails after`)) await timeOut();
-    if (playing.includes(`during "${step.name}"`)) await jobs.cancel(ctx.idempotencyKey);
-    return name;
-  };
-  return ctx.step(name, work, options);
-}
-const undo = unbook.job();
-const check = ({ idempotencyKey }: StepContext) => booked.get(idempotencyKey);
-const book = (ctx: JobContext, name: string) => act(ctx, name, { undo });
-const issue = (ctx: JobContext) => act(ctx, 'ticket', { pivot: true, check });
-const trip =
-  (...rest: Script[]): Script =>
-  async (ctx) => {
-    await book(ctx, 'flight');
-    for (const next of rest) await next(ctx);
-  };
-const hotel: Script = (ctx) => book(ctx, 'hotel');
-const mail: Script = (ctx) => act(ctx, 'mail');
-const twice =
-  (body: Script, keepUndos = false): Script =>
-  (ctx) =>
-    ctx.loop(
-      'l',
-      0,
-      async (at, iteration) => {
-        await body(iteration);
-        return at === 0 ? 1 : undefined;
-      },
-      { keepUndos },
-    );
-
-function reset(): void {
-  ledger.length = 0;
-  booked.clear();
-}
-
-function play(script: Script, options: RehearseOptions) {
-  [scripts.saga, playing] = [script, ''];
-  return rehearse(saga, undefined, { reset, ...options });
-}
+const { pool, scripts, land, unbook, blind, saga, child, ledger, act, undo, check, book, issue, trip, hotel, mail, twice, reset, play, onPostgres } = await useTrips();
 
 describe('rehearse', () => {
   const verify = (): void => {
@@ -212,47 +143,7 @@ describe('rehearse', () => {
 });
 
 describe('the kit agrees with Postgres', () => {
-  async function onPostgres(script: Script, name = '') {
-    await pool.query('delete from leasehold.job_state');
-    reset();
-    playing = name;
-    const id = await start(script);
-    await run('61 s');
-    const left = await run('61 s');
-    playing = '';
-    const { rowCount } = await pool.query(
-      `select from leasehold.job_state where lane = leasehold.lane('escalated')`,
-    );
-    return { name, state: await stateOf(id), left, asks: rowCount !== 0 };
-  }
 
-  test.for<[string, Script]>([
-    ['a pivot', trip(hotel, issue, (ctx) => book(ctx, 'seat'))],
-    ['a fallback', trip((ctx) => book(ctx, 'card').catch(() => book(ctx, 'wallet')))],
-    ['no find', trip((ctx) => act(ctx, 'hotel', { undo: blind.job() }))],
-    [
-      'other checks',
-      trip(
-        (ctx) => act(ctx, 'hotel', { undo, check: 'find' }),
-        (ctx) => act(ctx, 'ticket', { pivot: true, check: 'person' }),
-      ),
-    ],
-    [
-      'a bug in a catch',
-      trip((ctx) => book(ctx, 'hotel').catch(() => ctx.step('flight', () => 1))),
-    ],
-    ['a loop with pivots', twice(trip(issue))],
-    ['a loop that keeps its undos', twice(hotel, true)],
-  ])('on the endings of a saga with %s', async ([, script]) => {
-    const ends: Awaited<ReturnType<typeof onPostgres>>[] = [];
-    const verify = ({ name, state, question }: Ending) =>
-      ends.push({ name, state, left: ledger.join(' '), asks: question !== undefined });
-    await play(script, { verify });
-    expect(ends.length).toBeGreaterThan(6);
-    // The end of an iteration has no function from which to cancel.
-    for (const end of ends.filter(({ name }) => !/"l\/\d"/.test(name)))
-      expect(await onPostgres(script, end.name)).toEqual(end);
-  });
 
   /** The first branch books a hotel, and then hangs in a step. */
   const race =

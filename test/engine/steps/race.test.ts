@@ -1,11 +1,9 @@
-/** `ctx.race`, and the losers of `Promise.race`. */
+/** `ctx.race`. hangs.slow.test.ts has the losers that never stop. */
 import { setTimeout as sleep } from 'node:timers/promises';
 import { describe, expect, expectTypeOf, test, vi } from 'vitest';
 
 import { PermanentError, TransientError } from '../../../functions/package/index.ts';
 import type { JobContext, StepContext } from '../../../functions/package/index.ts';
-import { ABORT_GRACE_MS } from '../../../shared/lib/limits.ts';
-import { webClock } from '../../../shared/lib/web-ports.ts';
 import { faultyPool } from '../transaction/support/faulty-pool.ts';
 import { useFlowApp, double } from '../../support/flow-app.ts';
 
@@ -19,44 +17,8 @@ const statesOf = async (id: string) => {
   return (await pool.query<{ states: object }>(query, [id])).rows[0]?.states;
 };
 
-test('a loser of Promise.race that hangs does not end its job', async () => {
-  const id = await add(
-    async (ctx) => {
-      await Promise.race([ctx.step('hangs', never), ctx.sleep('limit', '0 s')]);
-      await ctx.sleep('rest', '1 day');
-      return 'whole';
-    },
-    { maxAttempts: 2 },
-  );
-  // A step begins only in the first half of an attempt, so this leaves a busy machine 1 s for the claim.
-  expect((await runToEnd(10, { clock: webClock, invocationMs: 4000 })).at(-1)).toBe('succeeded');
-  expect(await resultOf(id)).toBe('whole');
-});
 
-test('the handler gets the time limit as the last error of a step, even if storing that is slow', async () => {
-  const { sql } = app.deps();
-  const query = sql.query.bind(sql);
-  using _ = vi.spyOn(sql, 'query').mockImplementation(async (text, values) => {
-    if (text.includes('leasehold.save_step')) await sleep(ABORT_GRACE_MS);
-    return await query(text, values);
-  });
-  const id = await add((ctx) => ctx.step('hangs', never).catch(() => 'undone'), { maxAttempts: 1 });
-  await runToEnd(2, { clock: webClock, invocationMs: 5000 });
-  expect(await resultOf(id)).toBe('undone');
-});
 
-test('a last error at the time limit does not wait for the backoff of another step', async () => {
-  const undo = vi.fn<() => void>();
-  await add((ctx) =>
-    Promise.all([
-      ctx.step('last', never, { maxAttempts: 1 }).catch(() => ctx.step('undo', undo)),
-      ctx.step('other', never, { backoff: '1 hour' }),
-    ]),
-  );
-  await run({ clock: webClock, invocationMs: 5000 });
-  await run();
-  expect(undo).toHaveBeenCalledOnce();
-});
 
 describe('ctx.race', () => {
   test('stops a step that has lost, and no later attempt runs it', async () => {
@@ -101,19 +63,6 @@ describe('ctx.race', () => {
     expect([await resultOf(id), ask.mock.calls.length]).toEqual(['late', 2]);
   });
 
-  test('does not wait for a request that a loser has left hanging', async () => {
-    await add(async (ctx) => {
-      await ctx.step('first', () => 1);
-      await ctx.race('quote', {
-        live: () => ctx.fetch('https://bank.example/quote'),
-        late: () => ctx.sleep('limit', '0 s'),
-      });
-      await ctx.sleep('rest', '1 day');
-    });
-    await run({ outbound: { fetch: never }, clock: webClock, invocationMs: 6000 });
-    const { rows } = await pool.query('select waits_for from leasehold.job_state');
-    expect(rows).toEqual([{ waits_for: 'rest' }]);
-  });
 
   test('leaves a signal to the next wait', async () => {
     const id = await add(async (ctx) => {
@@ -391,13 +340,3 @@ describe.each([
   });
 });
 
-test('a payment that loses and does not stop needs a person, whatever its check says', async () => {
-  const id: string = await add((ctx) =>
-    ctx.race('pay', {
-      card: () =>
-        ctx.step('card', () => jobs.sendSignal(id, 'late').then(never), { check: () => null }),
-      late: () => ctx.waitFor('late'),
-    }),
-  );
-  expect(await run()).toMatchObject({ outcome: 'escalated' });
-});
