@@ -13,7 +13,10 @@ export type Script = (ctx: JobContext) => unknown;
 
 /** For handlers that await nothing outside of steps. It skips the second for which an attempt waits for their next call. */
 export const NO_IDLE: Overrides = {
-timer: { ...webTimer, sleep: (ms, signal) => webTimer.sleep(ms === MIN_IDLE_MS ? 0 : ms, signal) },
+  timer: {
+    ...webTimer,
+    sleep: (ms, signal) => webTimer.sleep(ms === MIN_IDLE_MS ? 0 : ms, signal),
+  },
 };
 
 /** Doubles a number, and dies of a negative one. */

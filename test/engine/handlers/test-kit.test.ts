@@ -249,7 +249,7 @@ test.for<[string, Script]>([
     async (ctx) => {
       const until = Date.now() + 9_000_000;
       // Without a bound, a replay would go on to the limit of 1,000 steps.
-for (let at = 0; at < 10 && Date.now() < until; at += 1) await ctx.sleep(`poll ${at}`, '1 h');
+      for (let at = 0; at < 10 && Date.now() < until; at += 1) await ctx.sleep(`poll ${at}`, '1 h');
     },
   ],
   [

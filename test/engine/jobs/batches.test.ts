@@ -4,6 +4,8 @@ import { expect, test } from 'vitest';
 import { defineEvent, defineJob, unchecked } from '../../../functions/package/index.ts';
 import { useApp } from '../../support/app.ts';
 import { withJobs } from '../../support/with-jobs.ts';
+import { runOnce } from '../../../functions/package/testing.ts';
+import { toBatchJson } from '../../../shared/jobs/batch.ts';
 
 const paid = defineEvent({
   type: 'paid',
@@ -40,6 +42,17 @@ test('a spawn of more than 1,000 children returns their ids, also if its respons
   expect(await countStored('item')).toBe(1001);
 });
 
+test('too many jobs get an error that names the limit', () => {
+  expect(() => toBatchJson(Array(100_000).fill(0))).not.toThrow();
+  expect(() => toBatchJson(Array(100_001).fill(0))).toThrow('one call takes 100,000, not 100001');
+});
+
+test('too many bytes get an error that names the limit', async () => {
+  await expect(runOnce(parent, { items: 34, bytes: 1_000_000 })).rejects.toMatchObject({
+    code: 'invalid_step',
+    message: expect.stringContaining('32 MiB') as string,
+  });
+});
 
 test('publish with a list stores all events or none, and is safe to repeat', async () => {
   const events = [paid.event(1, { id: uuidv7() }), unheard.event(), seen.event(2), paid.event(3)];

@@ -151,7 +151,7 @@ describe('a cancel reaches all descendants', () => {
     await advanceClock(db.pool, '2 s');
     // With a stopped clock they are quick on any machine.
     const now = Date.now();
-onTestFinished(replaceDate(() => now));
+    onTestFinished(replaceDate(() => now));
     await jobs.runDue({ concurrency: 1 });
     expect(started).toBe(1);
     expect(await countStates('ahead')).toEqual({ succeeded: 61, cancelled: 5 });

@@ -46,13 +46,13 @@ const { api } = cli.client;
 const { pool } = cli.app.database;
 let jobs: NodeJobs;
 beforeEach(async () => {
-jobs = leasehold({
-  jobs: ALL,
-  queues: { sync: { concurrency: 4 } },
-  database: pool,
-  logger: new RecordingLog(),
-});
-await jobs.runDue();
+  jobs = leasehold({
+    jobs: ALL,
+    queues: { sync: { concurrency: 4 } },
+    database: pool,
+    logger: new RecordingLog(),
+  });
+  await jobs.runDue();
 });
 
 /** Lets time pass until the schedule has added its next job. */
@@ -149,8 +149,8 @@ test('the limits of a definition are those of its queue, and `queues` wins', asy
 
 test('each entry of `cron` adds a job with its payload, which knows its scheduled time', async () => {
   // Between the two slots, the first would be a year after the second.
-await fire('report:2');
-const [eu, us] = [await fire('report'), await fire('report:2')];
+  await fire('report:2');
+  const [eu, us] = [await fire('report'), await fire('report:2')];
   expect(await api.getJob({ id: eu })).toMatchObject({
     priority: 'low',
     result: 'eu,-01-01T03:00:00.000Z',

@@ -69,8 +69,8 @@ const { app, jobs, ...fixture } = withJobs(await useApp({ jobs: list }));
 const { pool } = app.database;
 let runner: NodeJobs;
 beforeEach(async () => {
-runner = leasehold({ database: pool, logger: app.log, jobs: list, ...NO_GRACE });
-await runner.runDue();
+  runner = leasehold({ database: pool, logger: app.log, jobs: list, ...NO_GRACE });
+  await runner.runDue();
   secret = `secret${crypto.randomUUID().replaceAll('-', '')}`;
 });
 
@@ -213,7 +213,6 @@ test('a tag is deleted in pages, past the jobs that stay', async () => {
   for (const index of [0, 999, 1000]) await jobs.cancel(added[index]?.id ?? '');
   const { count, results } = await jobs.delete({ tag: secret });
   expect([count, results.length]).toEqual([3, 999]);
-  
 });
 
 test('a token needs the scope delete, and reaches no other queues and no internal jobs', async () => {

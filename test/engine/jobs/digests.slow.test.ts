@@ -13,7 +13,6 @@ const db = await useDatabase();
 await db.pool.query(readSample('sql'));
 
 function createApp(sample?: string) {
-  
   const mails: (Mail & { at: number })[] = [];
   const beforeMail = vi.fn<() => Promise<unknown>>();
   const send = async (mail: Mail) => {

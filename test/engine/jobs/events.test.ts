@@ -52,7 +52,7 @@ const cli = await withCli(await useApp({ jobs: ALL }));
 const { pool } = cli.app.database;
 let jobs: NodeJobs;
 beforeEach(() => {
-jobs = leasehold({ jobs: ALL, database: pool, logger: new RecordingLog() });
+  jobs = leasehold({ jobs: ALL, database: pool, logger: new RecordingLog() });
 });
 
 async function jobsOf(user: string): Promise<string[]> {

@@ -131,7 +131,6 @@ test('a job that a person retries, or that sleeps between steps, no longer expir
 });
 
 test('a child that expires in the claim of a pull worker wakes its parent', async () => {
-  
   const { id } = await jobs.enqueue(parent);
   await work('parent');
   const { rows } = await pool.query(

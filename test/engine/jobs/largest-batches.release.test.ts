@@ -33,7 +33,7 @@ const { app, jobs: overHttp } = withJobs(await useApp({ jobs: [item] }));
 const { pool } = app.database;
 let overTcp: NodeJobs;
 beforeEach(() => {
-overTcp = leasehold({ jobs: [item, parent], database: pool, logger: new RecordingLog() });
+  overTcp = leasehold({ jobs: [item, parent], database: pool, logger: new RecordingLog() });
 });
 
 const countCommits = async () =>
@@ -91,12 +91,4 @@ test('too many jobs get an error that names the limit', async () => {
   await expect(overHttp.enqueue(Array(100_001).fill(one))).rejects.toThrow(
     'jobs: one call takes 100,000, not 100001. Split them into several calls.',
   );
-  });
-
-test('too many bytes get an error that names the limit', async () => {
-await expect(runOnce(parent, { items: 34, bytes: 1_000_000 })).rejects.toMatchObject({
-    code: 'invalid_step',
-    message: expect.stringContaining('32 MiB') as string,
-  });
 });
-

@@ -55,7 +55,7 @@ const deploy = (...more: Job[]) =>
 let jobs: ReturnType<typeof deploy>;
 
 beforeEach(() => {
-jobs = deploy();
+  jobs = deploy();
   synced.length = 0;
   isMailDown = true;
 });
@@ -245,25 +245,21 @@ test('a deployment deletes the schedules of its cron lines, and none that the ap
   expect(await names()).toEqual(['own', 'taken']);
 });
 
-test(
-  'schedules fall due together, and each adds one job',
-  
-  async () => {
-    const customers = 11;
-    await jobs.transaction(pool, async (tx) => {
-      for (let at = 0; at < customers; at += 1)
-        await jobs.schedules.upsert(`sync:${at}`, sync, {
-          ...DAILY,
-          payload: { customer: String(at) },
-          tx,
-        });
-    });
-    await advanceAllClocks(pool, '1 day');
-    await jobs.runDue();
-    expect(synced).toHaveLength(customers);
-    expect(new Set(synced.map(({ customer }) => customer)).size).toBe(customers);
-    const first = await jobs.schedules.list({ limit: 2 });
-    const second = await jobs.schedules.list({ limit: 1, cursor: first.nextCursor });
-    expect(second.schedules).toMatchObject([{ name: 'sync:10' }]);
-  },
-);
+test('schedules fall due together, and each adds one job', async () => {
+  const customers = 11;
+  await jobs.transaction(pool, async (tx) => {
+    for (let at = 0; at < customers; at += 1)
+      await jobs.schedules.upsert(`sync:${at}`, sync, {
+        ...DAILY,
+        payload: { customer: String(at) },
+        tx,
+      });
+  });
+  await advanceAllClocks(pool, '1 day');
+  await jobs.runDue();
+  expect(synced).toHaveLength(customers);
+  expect(new Set(synced.map(({ customer }) => customer)).size).toBe(customers);
+  const first = await jobs.schedules.list({ limit: 2 });
+  const second = await jobs.schedules.list({ limit: 1, cursor: first.nextCursor });
+  expect(second.schedules).toMatchObject([{ name: 'sync:10' }]);
+});

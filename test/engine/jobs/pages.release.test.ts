@@ -13,8 +13,8 @@ const app = { database: pool, logger: new RecordingLog() };
 
 test('a tag is deleted in pages, past the jobs that stay', async () => {
   const mail = defineJob({ type: 'mail' });
-const jobs = leasehold({ ...app, jobs: [mail] });
-const added = await jobs.enqueue(
+  const jobs = leasehold({ ...app, jobs: [mail] });
+  const added = await jobs.enqueue(
     Array.from({ length: 1002 }, () => mail.job(undefined, { tags: ['ada'] })),
   );
   for (const index of [0, 999, 1000]) await jobs.cancel(added[index]?.id ?? '');
@@ -24,16 +24,20 @@ const added = await jobs.enqueue(
   expect(await jobs.delete({ tag: 'ada' })).toEqual({ count: 999, results: [] });
 });
 
-
 test('more schedules than one pass reads fall due together, and each adds one job', async () => {
-const customers = Array.from({ length: 520 }, (_, at) => at);
-const synced: number[] = [];
-const sync = defineJob({ type: 'sync', schema: unchecked<number>(), run: ({ payload }) => void synced.push(payload) });
-const jobs = leasehold({ ...app, jobs: [sync] });
-await jobs.transaction(pool, async (tx) => {
-for (const payload of customers) await jobs.schedules.upsert(`sync:${payload}`, sync, { cron: '0 6 * * *', payload, tx });
-});
-await advanceAllClocks(pool, '1 day');
-await jobs.runDue();
-expect(synced.toSorted((a, b) => a - b)).toEqual(customers);
+  const customers = Array.from({ length: 520 }, (_, at) => at);
+  const synced: number[] = [];
+  const sync = defineJob({
+    type: 'sync',
+    schema: unchecked<number>(),
+    run: ({ payload }) => void synced.push(payload),
+  });
+  const jobs = leasehold({ ...app, jobs: [sync] });
+  await jobs.transaction(pool, async (tx) => {
+    for (const payload of customers)
+      await jobs.schedules.upsert(`sync:${payload}`, sync, { cron: '0 6 * * *', payload, tx });
+  });
+  await advanceAllClocks(pool, '1 day');
+  await jobs.runDue();
+  expect(synced.toSorted((a, b) => a - b)).toEqual(customers);
 }, 200_000);

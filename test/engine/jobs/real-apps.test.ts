@@ -68,8 +68,8 @@ test.each<[Backoff, Error, [least: number, most: number][]]>([
   const step = defineJob({ type: 'step', run: (_, ctx) => ctx.step('a', fail, { backoff }) });
   const app = createApp([job, step]);
   // Only a range needs several jobs, to show that their pauses differ.
-const length = ranges.some(([least, most]) => least < most) ? 10 : 2;
-await app.enqueue(Array.from({ length }, () => [job.job(), step.job()]).flat());
+  const length = ranges.some(([least, most]) => least < most) ? 10 : 2;
+  await app.enqueue(Array.from({ length }, () => [job.job(), step.job()]).flat());
   for (const [least, most] of ranges) {
     expect((await app.runDue()).failed).toBe(2 * length);
     const { rows } = await pool.query<{ pauses: number[] }>(

@@ -36,7 +36,8 @@ afterAll(async () => {
   await agent.close();
 });
 
-const key = 'order-7';
+/** It also serves as the id of an unknown job. */
+const key = '01980000-0000-7000-8000-000000000000';
 
 async function add(stage: Stage, options: object = {}): Promise<Enqueued> {
   const added = await jobs.enqueue(job, stage, options);

@@ -45,14 +45,14 @@ beforeEach(async () => {
 });
 
 test('get, list, HTTP and the history agree on the job in each state', async () => {
-for (const state of JOB_STATES) {
+  for (const state of JOB_STATES) {
     const page = { jobs: [{ id: ids[state], state }] };
     expect(await jobs.get(ids[state])).toMatchObject({ state });
     expect(await jobs.list({ state })).toMatchObject(page);
     expect((await app.call('GET', `/v1/jobs?state=${state}`)).body).toMatchObject(page);
     const past = { at: before.toISOString(), filter: { state }, limit: 10, before: null };
     expect(await callValue(sql, 'dashboard_at', past)).toMatchObject(page);
-}
+  }
 });
 
 test('counts and metrics have each unfinished job once', async () => {
@@ -66,8 +66,10 @@ test('counts and metrics have each unfinished job once', async () => {
 });
 
 test('a cancel selects the one job in each state', async () => {
-for (const state of JOB_STATES.filter(isCounted))
-expect(await jobs.cancel({ state }, { dryRun: true }), `cancel ${state}`).toMatchObject({ count: 1 });
+  for (const state of JOB_STATES.filter(isCounted))
+    expect(await jobs.cancel({ state }, { dryRun: true }), `cancel ${state}`).toMatchObject({
+      count: 1,
+    });
 });
 
 test('time alone makes a job queued, after a delay, a sleep, a backoff or a lease', async () => {

@@ -36,7 +36,7 @@ const pay = defineJob({
 
 const db = await useDatabase();
 let jobs: NodeJobs;
-beforeAll( () => {
+beforeAll(() => {
   const nothing = async (): Promise<void> => undefined;
   const onEnd = (span: ReadableSpan): void => void spans.push(span);
   const processor = { onStart: () => undefined, onEnd, forceFlush: nothing, shutdown: nothing };
@@ -44,12 +44,12 @@ beforeAll( () => {
   trace.setGlobalTracerProvider(new TracerProvider({ spanProcessors: [processor] }));
   propagation.setGlobalPropagator(new CompositePropagator({ propagators }));
   context.setGlobalContextManager(new AsyncLocalStorageContextManager().enable());
-  });
+});
 beforeEach(() => {
-spans.length = 0;
+  spans.length = 0;
   jobs = leasehold({
     ...NO_GRACE,
-jobs: [pay],
+    jobs: [pay],
     use: [tracing],
     database: db.pool,
     logger: new RecordingLog(),
@@ -57,9 +57,8 @@ jobs: [pay],
   });
 });
 
-afterAll( () => {
+afterAll(() => {
   for (const api of [trace, propagation, context]) api.disable();
-  
 });
 
 function only(name: string): ReadableSpan {

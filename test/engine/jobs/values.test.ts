@@ -13,7 +13,6 @@ import {
 } from '../../../functions/package/index.ts';
 import type { Enqueued, Stored } from '../../../functions/package/index.ts';
 import { leasehold } from '../../../functions/package/node.ts';
-import type { NodeJobs } from '../../../functions/package/node.ts';
 import { rehearse, runOnce } from '../../../functions/package/testing.ts';
 import { createFullClient, work } from '../../../functions/package/pull.ts';
 import { callSql } from '../../../shared/database/call-sql.ts';
@@ -127,31 +126,35 @@ const opaque = defineJob({
 const NEXT_SLOT = 'select next_slot_at from leasehold.schedules where type = $1';
 const FLOW = { step: VALUE, children: ['plain', VALUE], signal: VALUE };
 
-let jobs: NodeJobs;
-beforeEach(() => {
-jobs = leasehold({
-  jobs: [
-    typed,
-    echo,
-    batch,
-    finishing,
-    dated,
-    flow,
-    booking,
-    listener,
-    dying,
-    failing,
-    catching,
-    opaque,
-  ],
-...NO_GRACE,
-  database: db.pool,
-  logger: new RecordingLog(),
-  access: () => ({ name: 'test', scopes: 'everything' }),
-});
-});
+const createApp = () =>
+  leasehold({
+    jobs: [
+      typed,
+      echo,
+      batch,
+      finishing,
+      dated,
+      flow,
+      booking,
+      listener,
+      dying,
+      failing,
+      catching,
+      opaque,
+    ],
+    ...NO_GRACE,
+    database: db.pool,
+    logger: new RecordingLog(),
+    access: () => ({ name: 'test', scopes: 'everything' }),
+  });
+let jobs: ReturnType<typeof createApp>;
+beforeEach(() => void (jobs = createApp()));
 const BASE = 'https://shop.test/leasehold';
-const client = createFullClient({ url: BASE, token: 'any', fetch: (request) => jobs.fetch(request) });
+const client = createFullClient({
+  url: BASE,
+  token: 'any',
+  fetch: (request) => jobs.fetch(request),
+});
 
 async function call(method: string, path: string, body?: unknown) {
   const headers = { authorization: 'Bearer any', 'content-type': 'application/json' };
@@ -175,7 +178,11 @@ async function addBySql(type: string, payload: string, types: string) {
 }
 
 describe('leasehold/client has only JSON', () => {
-  const small = createSmallClient<typeof jobs>({ url: BASE, token: 'any', fetch: (request) => jobs.fetch(request) });
+  const small = createSmallClient<typeof jobs>({
+    url: BASE,
+    token: 'any',
+    fetch: (request) => jobs.fetch(request),
+  });
 
   test('a result is its JSON, also in its type', async () => {
     const { id } = await jobs.enqueue(typed, VALUE);
@@ -233,14 +240,17 @@ describe('types survive', () => {
     for (const job of added) expect(await resultOf(job)).toEqual(VALUE);
   });
 
-  test.for(['the app', 'the client'])('in steps, children, loops, and a signal from %s', async (who) => {
-const sender = who === 'the app' ? jobs : client;
-    const job = await jobs.enqueue(flow);
-    await jobs.runDue();
-    await sender.sendSignal(job.id, 'data', VALUE);
-    expect((await sender.sendSignal(job.id, 'go')).outcome).toBe('woken');
-    expect(await resultOf(job)).toEqual(FLOW);
-  });
+  test.for(['the app', 'the client'])(
+    'in steps, children, loops, and a signal from %s',
+    async (who) => {
+      const sender = who === 'the app' ? jobs : client;
+      const job = await jobs.enqueue(flow);
+      await jobs.runDue();
+      await sender.sendSignal(job.id, 'data', VALUE);
+      expect((await sender.sendSignal(job.id, 'go')).outcome).toBe('woken');
+      expect(await resultOf(job)).toEqual(FLOW);
+    },
+  );
 
   test('in leasehold/testing', async () => {
     const replies = {

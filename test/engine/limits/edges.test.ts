@@ -59,24 +59,28 @@ test('a release ends although another transaction holds the job', async () => {
 });
 
 test('a stale attempt cannot release the permit of its successor', async () => {
-await createApp([plain], [api, plan]).pass('0 s');
-const toRequests = ({ job_id, fencing_token }: Lease) =>
-JSON.stringify([{ job_id, fencing_token, step: 'call', limits: [{ key_id: 'plan:', cost: 1 }] }]);
-const acquire = (lease: Lease) => select('select outcome from leasehold.acquire_limits($1, $2)', lease.owner, toRequests(lease));
-const release = (lease: Lease) => select('select leasehold.release_limits($1)', toRequests(lease));
-await addJob(db.sql);
-const stale = await claimJob(db.sql);
-expect(await acquire(stale)).toEqual(['acquired']);
-await expireLease(db.pool, stale.job_id);
-const successor = await claimJob(db.sql);
-expect(await acquire(successor)).toEqual(['acquired']);
+  await createApp([plain], [api, plan]).pass('0 s');
+  const toRequests = ({ job_id, fencing_token }: Lease) =>
+    JSON.stringify([
+      { job_id, fencing_token, step: 'call', limits: [{ key_id: 'plan:', cost: 1 }] },
+    ]);
+  const acquire = (lease: Lease) =>
+    select('select outcome from leasehold.acquire_limits($1, $2)', lease.owner, toRequests(lease));
+  const release = (lease: Lease) =>
+    select('select leasehold.release_limits($1)', toRequests(lease));
+  await addJob(db.sql);
+  const stale = await claimJob(db.sql);
+  expect(await acquire(stale)).toEqual(['acquired']);
+  await expireLease(db.pool, stale.job_id);
+  const successor = await claimJob(db.sql);
+  expect(await acquire(successor)).toEqual(['acquired']);
 
-await release(stale);
-await addJob(db.sql);
-const other = await claimJob(db.sql);
-expect(await acquire(other)).toEqual(['waiting']);
-await release(successor);
-expect(await acquire(other)).toEqual(['acquired']);
+  await release(stale);
+  await addJob(db.sql);
+  const other = await claimJob(db.sql);
+  expect(await acquire(other)).toEqual(['waiting']);
+  await release(successor);
+  expect(await acquire(other)).toEqual(['acquired']);
 });
 
 test.for([plain, flow, endless])('a duplicate of $type has no time in a year', async (job) => {

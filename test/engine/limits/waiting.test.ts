@@ -120,7 +120,7 @@ test('jobs of a schedule, an event and a spawn join the list without a claim', a
     },
   });
   const { jobs, pass } = createApp([plain, heard, timed, parent], [api]);
-  
+
   await jobs.enqueue([plain.job(), parent.job()]);
   await pass('0 s');
   await jobs.publish(paid, 1);

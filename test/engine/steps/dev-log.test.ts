@@ -10,7 +10,6 @@ const POLLING = { timeout: 20_000 };
 const ADVICE = '\n  During a wait, put all that you await into steps.';
 
 test('under leasehold dev, late code and a stalled branch are printed as text, with advice', async () => {
-  
   vi.stubEnv('LEASEHOLD_DEV', '1');
   vi.stubEnv('DATABASE_URL', 'postgres://app:secret@127.0.0.1:1/app');
   const lines: string[] = [];

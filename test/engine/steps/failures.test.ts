@@ -8,17 +8,16 @@ import { callValue } from '../../../shared/database/call-sql.ts';
 import { ManualClock } from '../../support/manual-clock.ts';
 import { useFlowApp, double } from '../../support/flow-app.ts';
 
-const { add, run, runToEnd, resultOf, stored, errors, app, jobs, pool, sql } =
-  await useFlowApp();
+const { add, run, runToEnd, resultOf, stored, errors, app, jobs, pool, sql } = await useFlowApp();
 const away = (): Promise<string> =>
   Promise.reject(new TransientError('No answer.', { code: 'away' }));
-const never = (): Promise<never> => new Promise(() => undefined);
 const codeOf = (error: unknown): string => (error as PermanentError).code;
 const rowsOf = async (query: string, ...values: unknown[]) =>
   (await pool.query<Record<string, unknown>>(query, values)).rows;
 const events = () => app.log.lines.map(({ event }) => event);
 
-const configure = (settings: object) => callValue(sql, 'configure_queue', { queue: 'flow', settings });
+const configure = (settings: object) =>
+  callValue(sql, 'configure_queue', { queue: 'flow', settings });
 
 describe('each step counts its own errors', () => {
   test.each([
@@ -140,13 +139,10 @@ describe('each step counts its own errors', () => {
     expect(await runToEnd()).toEqual(['dead']);
   });
 
-
-
   test('a check that keeps failing never tells the handler that the payment has failed', async () => {
     await add((ctx) => ctx.step('charge', away, { check: away }).catch(codeOf), { maxAttempts: 3 });
     expect((await runToEnd()).at(-1)).toBe('dead');
   });
-
 });
 
 describe('code outside of steps', () => {
@@ -192,7 +188,6 @@ describe('code outside of steps', () => {
       after_ms: 0,
     });
   });
-
 
   test('that only answers its signal is a problem of its queue, and does not wake the job again and again', async () => {
     const id = await add((ctx) => {
@@ -261,7 +256,6 @@ describe('loops and clean-up', () => {
     expect(await runToEnd()).toEqual(['retrying', 'suspended', 'succeeded']);
     expect(calls).toEqual(Array.from({ length: 3 }, () => ['inner', 'outer']).flat());
   });
-
 });
 
 describe('no finished work is thrown away', () => {

@@ -46,7 +46,9 @@ test.each([
     await db.pool.query(`
     create function fault() returns trigger language plpgsql as $$ begin ${statement}; return null; end $$;
     create trigger fault after insert on leasehold.job_events for each row when (new.type = 'claimed') execute function fault()`);
-    const found = await findFault(fault).finally(() => db.pool.query('drop function fault cascade'));
+    const found = await findFault(fault).finally(() =>
+      db.pool.query('drop function fault cascade'),
+    );
     expect(found).toBeDefined();
   },
   120_000,

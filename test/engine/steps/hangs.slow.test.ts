@@ -54,19 +54,19 @@ test('a last error at the time limit does not wait for the backoff of another st
   expect(undo).toHaveBeenCalledOnce();
 });
 
-  test('a race does not wait for a request that a loser has left hanging', async () => {
-    await add(async (ctx) => {
-      await ctx.step('first', () => 1);
-      await ctx.race('quote', {
-        live: () => ctx.fetch('https://bank.example/quote'),
-        late: () => ctx.sleep('limit', '0 s'),
-      });
-      await ctx.sleep('rest', '1 day');
+test('a race does not wait for a request that a loser has left hanging', async () => {
+  await add(async (ctx) => {
+    await ctx.step('first', () => 1);
+    await ctx.race('quote', {
+      live: () => ctx.fetch('https://bank.example/quote'),
+      late: () => ctx.sleep('limit', '0 s'),
     });
-    await run({ outbound: { fetch: never }, clock: webClock, invocationMs: 6000 });
-    const { rows } = await pool.query('select waits_for from leasehold.job_state');
-    expect(rows).toEqual([{ waits_for: 'rest' }]);
+    await ctx.sleep('rest', '1 day');
   });
+  await run({ outbound: { fetch: never }, clock: webClock, invocationMs: 6000 });
+  const { rows } = await pool.query('select waits_for from leasehold.job_state');
+  expect(rows).toEqual([{ waits_for: 'rest' }]);
+});
 
 test('a payment that loses and does not stop needs a person, whatever its check says', async () => {
   const id: string = await add((ctx) =>
@@ -79,96 +79,89 @@ test('a payment that loses and does not stop needs a person, whatever its check 
   expect(await run()).toMatchObject({ outcome: 'escalated' });
 });
 
-  test('a step that hangs is like one that throws', async () => {
-    const id = await add((ctx) => ctx.step('a', never).catch(codeOf), { maxAttempts: 2 });
-    expect(await runToEnd(5, SHORT)).toEqual(['retrying', 'suspended', 'succeeded']);
-    expect(await resultOf(id)).toBe('run_deadline_exceeded');
-    expect(errors.map(codeOf)).toEqual(['run_deadline_exceeded']);
-    expect(String(errors[0])).toContain('Raise "timeout" in defineJob');
-  });
+test('a step that hangs is like one that throws', async () => {
+  const id = await add((ctx) => ctx.step('a', never).catch(codeOf), { maxAttempts: 2 });
+  expect(await runToEnd(5, SHORT)).toEqual(['retrying', 'suspended', 'succeeded']);
+  expect(await resultOf(id)).toBe('run_deadline_exceeded');
+  expect(errors.map(codeOf)).toEqual(['run_deadline_exceeded']);
+  expect(String(errors[0])).toContain('Raise "timeout" in defineJob');
+});
 
-  test.each([
-    ['ch_1', 'ch_1'],
-    [null, 'run_deadline_exceeded'],
-  ])(
-    'a payment that hangs in its last run gets its check, which finds %s',
-    async (found, result) => {
-      const charge = vi.fn<typeof never>(never);
-      const id = await add((ctx) =>
-        ctx.step<string>('charge', charge, { maxAttempts: 1, check: () => found }).catch(codeOf),
-      );
-      expect(await runToEnd(5, SHORT)).toEqual(['retrying', 'succeeded']);
-      expect(await resultOf(id)).toBe(result);
-      expect(charge).toHaveBeenCalledOnce();
-    },
+test.each([
+  ['ch_1', 'ch_1'],
+  [null, 'run_deadline_exceeded'],
+])('a payment that hangs in its last run gets its check, which finds %s', async (found, result) => {
+  const charge = vi.fn<typeof never>(never);
+  const id = await add((ctx) =>
+    ctx.step<string>('charge', charge, { maxAttempts: 1, check: () => found }).catch(codeOf),
   );
+  expect(await runToEnd(5, SHORT)).toEqual(['retrying', 'succeeded']);
+  expect(await resultOf(id)).toBe(result);
+  expect(charge).toHaveBeenCalledOnce();
+});
 
-  test.each([
-    ['its own', (_: JobContext, step: StepContext) => step.signal],
-    ['that of the handler', (ctx: JobContext) => ctx.signal],
-  ])('a step that returns because of a signal is not finished: %s', async (_, getSignal) => {
-    await add((ctx) =>
-      ctx.step(
-        'copy',
-        (step) =>
-          new Promise((resolve) =>
-            getSignal(ctx, step).addEventListener('abort', () => resolve('half')),
-          ),
-      ),
-    );
-    expect(await run(SHORT)).toMatchObject({ code: 'run_deadline_exceeded' });
-    expect(
-      await app.database.select(`select from leasehold.steps where name = 'copy' and state = 'done'`),
-    ).toEqual([]);
+test.each([
+  ['its own', (_: JobContext, step: StepContext) => step.signal],
+  ['that of the handler', (ctx: JobContext) => ctx.signal],
+])('a step that returns because of a signal is not finished: %s', async (_, getSignal) => {
+  await add((ctx) =>
+    ctx.step(
+      'copy',
+      (step) =>
+        new Promise((resolve) =>
+          getSignal(ctx, step).addEventListener('abort', () => resolve('half')),
+        ),
+    ),
+  );
+  expect(await run(SHORT)).toMatchObject({ code: 'run_deadline_exceeded' });
+  expect(
+    await app.database.select(`select from leasehold.steps where name = 'copy' and state = 'done'`),
+  ).toEqual([]);
+});
+
+test('code outside of steps gets its time under the lease in later attempts', async () => {
+  let sent = 0;
+  await add((ctx) =>
+    Promise.all([ctx.waitFor('never'), sleep(300).then(() => ctx.step('mail', () => (sent += 1)))]),
+  );
+  await run({ platform: { suspendGraceMs: 20_000 }, clock: webClock });
+  await app.backgroundDone();
+  expect(sent).toBe(0);
+  await run();
+  expect(sent).toBe(1);
+});
+
+test('defer runs after a hang, and at once if the attempt is over', async () => {
+  const calls: string[] = [];
+  let context!: JobContext;
+  await add((ctx) => ((context = ctx).defer(() => calls.push('early')), never()));
+  await run({ ...SHORT, invocationMs: 2100 });
+  context.defer(() => calls.push('late'));
+  expect(calls).toEqual(['early', 'late']);
+});
+
+test.each<[string, Script]>([
+  ['a query', () => pool.query('select pg_sleep(0.05)')],
+  [
+    'a long finish',
+    (ctx) => ctx.finish(pool, async (tx) => void (await tx.query('select pg_sleep(1.3)'))),
+  ],
+  [
+    'a long iteration',
+    (ctx) => ctx.loop('copy', 0, async () => void (await pool.query('select pg_sleep(1.3)'))),
+  ],
+])('a wait that has lost does not suspend the job during %s', async (what, goOn) => {
+  await add(async (ctx) => {
+    await Promise.race([ctx.waitFor('paid'), ctx.step('poll', () => 1)]);
+    await goOn(ctx);
   });
-
-  test('code outside of steps gets its time under the lease in later attempts', async () => {
-    let sent = 0;
-    await add((ctx) =>
-      Promise.all([
-        ctx.waitFor('never'),
-        sleep(300).then(() => ctx.step('mail', () => (sent += 1))),
-      ]),
-    );
-    await run({ platform: { suspendGraceMs: 20_000 }, clock: webClock });
-    await app.backgroundDone();
-    expect(sent).toBe(0);
-    await run();
-    expect(sent).toBe(1);
+  // The query need not be quick: the idle timeout of the scheduler never ends with this timer.
+  const { timer } = app.deps();
+  const endless = {
+    ...timer,
+    sleep: (ms: number, signal?: AbortSignal) => timer.sleep(ms === 1000 ? 20_000 : ms, signal),
+  };
+  expect(await run(what === 'a query' ? { timer: endless } : {})).toMatchObject({
+    outcome: 'succeeded',
   });
-
-  test('defer runs after a hang, and at once if the attempt is over', async () => {
-    const calls: string[] = [];
-    let context!: JobContext;
-    await add((ctx) => ((context = ctx).defer(() => calls.push('early')), never()));
-    await run({ ...SHORT, invocationMs: 2100 });
-    context.defer(() => calls.push('late'));
-    expect(calls).toEqual(['early', 'late']);
-  });
-
-  test.each<[string, Script]>([
-    ['a query', () => pool.query('select pg_sleep(0.05)')],
-    [
-      'a long finish',
-      (ctx) => ctx.finish(pool, async (tx) => void (await tx.query('select pg_sleep(1.3)'))),
-    ],
-    [
-      'a long iteration',
-      (ctx) => ctx.loop('copy', 0, async () => void (await pool.query('select pg_sleep(1.3)'))),
-    ],
-  ])('a wait that has lost does not suspend the job during %s', async (what, goOn) => {
-    await add(async (ctx) => {
-      await Promise.race([ctx.waitFor('paid'), ctx.step('poll', () => 1)]);
-      await goOn(ctx);
-    });
-    // The query need not be quick: the idle timeout of the scheduler never ends with this timer.
-    const { timer } = app.deps();
-    const endless = {
-      ...timer,
-      sleep: (ms: number, signal?: AbortSignal) => timer.sleep(ms === 1000 ? 20_000 : ms, signal),
-    };
-    expect(await run(what === 'a query' ? { timer: endless } : {})).toMatchObject({
-      outcome: 'succeeded',
-    });
-  });
-
+});

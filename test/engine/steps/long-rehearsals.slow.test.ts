@@ -41,4 +41,3 @@ test('a loop beside a long step keeps no promises of finished iterations', async
   await runOnce(job);
   expect(kept).toBeLessThan(500);
 });
-

@@ -124,7 +124,6 @@ describe('waits', () => {
     expect(await count('job_state')).toBe(0);
   });
 
-
   test.each([
     ['retrying', new RetryAfter('1 h')],
     ['snoozed', new Snooze('1 h')],

@@ -17,9 +17,6 @@ const statesOf = async (id: string) => {
   return (await pool.query<{ states: object }>(query, [id])).rows[0]?.states;
 };
 
-
-
-
 describe('ctx.race', () => {
   test('stops a step that has lost, and no later attempt runs it', async () => {
     const signals: AbortSignal[] = [];
@@ -62,7 +59,6 @@ describe('ctx.race', () => {
     expect(await runToEnd()).toEqual(['retrying', 'retrying', 'suspended', 'succeeded']);
     expect([await resultOf(id), ask.mock.calls.length]).toEqual(['late', 2]);
   });
-
 
   test('leaves a signal to the next wait', async () => {
     const id = await add(async (ctx) => {
@@ -339,4 +335,3 @@ describe.each([
     expect(wallet).toHaveBeenCalledTimes(fallbacks);
   });
 });
-

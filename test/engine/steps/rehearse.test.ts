@@ -137,7 +137,6 @@ test.each([
   expect(attempts).toEqual([last - 1, last]);
 });
 
-
 test('rehearse gives up on a step with unlimited attempts', async () => {
   const job = jobOf((ctx) => ctx.step('mail', down, { maxAttempts: Infinity }));
   await expect(rehearse(job)).rejects.toThrow('Down.');
@@ -330,7 +329,6 @@ test('a test finds a nested step, also after an await', async () => {
   );
   await expect(runOnce(job)).rejects.toMatchObject({ code: 'nested_step' });
 });
-
 
 test.each<[string, Script]>([
   [

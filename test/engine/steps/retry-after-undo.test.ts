@@ -31,12 +31,12 @@ const insured = defineJob({
 });
 let jobs: NodeJobs;
 beforeEach(() => {
-jobs = leasehold({
-  database: db.pool,
-  logger: new RecordingLog(),
-  jobs: [ship, pack, order, insured],
-  ...NO_GRACE,
-});
+  jobs = leasehold({
+    database: db.pool,
+    logger: new RecordingLog(),
+    jobs: [ship, pack, order, insured],
+    ...NO_GRACE,
+  });
 });
 
 async function run(failing: string[] = []): Promise<string[]> {

@@ -31,7 +31,7 @@ const { pool } = app.database;
 /** The steps whose functions have run, their idempotency keys, and the names of those that fail. */
 let [ran, keys, broken] = [[] as string[], [] as string[], new Set<string>()];
 beforeEach(() => {
-[ran, keys, broken] = [[], [], new Set()];
+  [ran, keys, broken] = [[], [], new Set()];
 });
 
 const work = (name: string) => (context: StepContext) => {
@@ -80,7 +80,8 @@ const saga: Script = async (ctx) => {
 };
 
 async function detailsOf(id: string, type: string): Promise<unknown[]> {
-  const query = 'select details from leasehold.job_events where job_id = $1 and type = $2 order by id';
+  const query =
+    'select details from leasehold.job_events where job_id = $1 and type = $2 order by id';
   return (await pool.query<{ details: unknown }>(query, [id, type])).rows.map((e) => e.details);
 }
 

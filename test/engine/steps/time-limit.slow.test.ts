@@ -16,7 +16,6 @@ const brief = defineJob({ type: 'brief', timeout: '2 s', run: (_job, ctx) => scr
 const { app, jobs, work } = withJobs(await useApp({ jobs: [brief] }));
 const { pool } = app.database;
 
-
 const run = async (handler: Script): Promise<unknown> => {
   script = handler;
   return (await work('brief', { clock: webClock, invocationMs: 60_000 })).body['outcome'];

@@ -5,8 +5,7 @@ import { wakeParents } from '../../support/sql/step-calls.ts';
 import { answerQuestion } from './support/answer-question.ts';
 import { useFlowApp, double } from '../../support/flow-app.ts';
 
-const { add, run, runLater, resultOf, work, wakeUps, app, jobs, pool, sql } =
-  await useFlowApp();
+const { add, run, runLater, resultOf, work, wakeUps, app, jobs, pool, sql } = await useFlowApp();
 
 test('a sleep stops the handler for good and spends no attempt, even if its answer is lost', async () => {
   const seen: string[] = [];

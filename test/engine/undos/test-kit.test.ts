@@ -6,13 +6,34 @@ import * as z from 'zod';
 
 import { defineJob, PermanentError, StepNotDone } from '../../../functions/package/index.ts';
 import type { JobContext, StepContext } from '../../../functions/package/index.ts';
-import { rehearse, runOnce } from '../../../functions/package/testing.ts';
+import { runOnce } from '../../../functions/package/testing.ts';
 import { BUG_CODES } from '../../../functions/testing/memory-undos.ts';
 import { refuse, timeOut } from './support/saga-app.ts';
 import { useTrips } from './support/trips.ts';
 import type { Options, Script } from './support/trips.ts';
 
-const { pool, scripts, land, unbook, blind, saga, child, ledger, act, undo, check, book, issue, trip, hotel, mail, twice, reset, play, onPostgres } = await useTrips();
+const {
+  pool,
+  scripts,
+  land,
+  unbook,
+  blind,
+  saga,
+  child,
+  ledger,
+  act,
+  undo,
+  check,
+  book,
+  issue,
+  trip,
+  hotel,
+  mail,
+  twice,
+  reset,
+  play,
+  onPostgres,
+} = await useTrips();
 
 describe('rehearse', () => {
   const verify = (): void => {
@@ -143,8 +164,6 @@ describe('rehearse', () => {
 });
 
 describe('the kit agrees with Postgres', () => {
-
-
   /** The first branch books a hotel, and then hangs in a step. */
   const race =
     (options: Options, before: Script = hotel, win?: Script): Script =>

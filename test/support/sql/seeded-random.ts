@@ -14,8 +14,8 @@ export async function withSeededRandom<Result>(
   run: (session: Pick<TestDatabase, 'pool' | 'sql'>) => Promise<Result>,
 ): Promise<Result> {
   // Reading `db.pgUrl` would cost a new database, although this pool cannot outlive its test.
-const { connectionString } = db.pool.options;
-const pool = new pg.Pool({ connectionString, max: 1, idleTimeoutMillis: 0 });
+  const { connectionString } = db.pool.options;
+  const pool = new pg.Pool({ connectionString, max: 1, idleTimeoutMillis: 0 });
   try {
     await setRandom(db.pool, 'real');
     await pool.query('select setseed(0.5)');

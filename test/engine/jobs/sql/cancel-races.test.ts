@@ -133,7 +133,8 @@ test('cancels and reports that take the jobs of a tree in opposite orders do not
 
 test('cancel_matching finds a job that is being added by a job that then ends', async () => {
   const job = await scene.start();
-  const cancelQueue = () => callRow(db.sql, 'cancel_matching', { actor: 'tom', queue: scene.queue });
+  const cancelQueue = () =>
+    callRow(db.sql, 'cancel_matching', { actor: 'tom', queue: scene.queue });
   await scene.inTransaction(async (sql) => {
     await addJob(
       unlessCancelled(sql, job.job_id, () => expect.unreachable()),

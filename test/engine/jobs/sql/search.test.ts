@@ -14,7 +14,7 @@ const { addScene, addRows, addBacklog, pages } = withSearch(db);
 
 let refund: string, running: string, dead: string, retrying: string;
 beforeEach(async () => {
-({ refund, running, dead, retrying } = await addScene());
+  ({ refund, running, dead, retrying } = await addScene());
 });
 
 test('finds a job by id, type, tag, key and payload', async () => {
@@ -54,8 +54,6 @@ test('a job shows its own options and the start of its last error', async () => 
 });
 
 describe('behind many newer jobs', () => {
-  
-
   test('a search through large payloads stops early, and continues by cursor', async () => {
     await addRows(3, 10_000);
     // The search waits for the table, and its time runs out meanwhile.
@@ -81,11 +79,10 @@ describe('behind many newer jobs', () => {
       [{ fingerprint: 'permanent' }, dead],
       [{ fingerprint: 'transient' }, retrying],
       [{ search: refund }, refund],
-[{ queue: 'billing' }, refund],
+      [{ queue: 'billing' }, refund],
     ] as const) {
       expect(await pages(filter)).toEqual([[id]]);
     }
-    
   });
 
   test('a backlog hides no other state', async () => {
@@ -93,6 +90,5 @@ describe('behind many newer jobs', () => {
     expect(await pages({ state: 'running' })).toEqual([[running]]);
     expect(await pages({ state: 'scheduled' })).toEqual([[retrying]]);
     expect((await pages({ state: 'queued', type: 'Refund.issue' })).flat()).toEqual([refund]);
-    
   });
 });

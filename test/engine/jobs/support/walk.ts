@@ -31,7 +31,12 @@ export async function startWalk(
     const ended = await ctx.join('subfolders');
     return ended.reduce((sum, child) => sum + Number(child.result), 1);
   });
-  const jobs = leasehold({ database: db.pool, logger: new RecordingLog(), jobs: [walk], ...NO_GRACE });
+  const jobs = leasehold({
+    database: db.pool,
+    logger: new RecordingLog(),
+    jobs: [walk],
+    ...NO_GRACE,
+  });
   const running = await jobs.start();
   onTestFinished(() => running.stop());
   return { jobs, root: await jobs.enqueue(walk, 0) };

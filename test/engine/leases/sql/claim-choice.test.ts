@@ -10,7 +10,6 @@ import { addJob, claimJob, expireLease, tryClaim } from '../../../support/sql/le
 
 const db = await useDatabase();
 
-
 describe('leasehold.claim: which job it takes', () => {
   test('a claim id belongs to one owner, and returns no job of another queue', async () => {
     const first = await addJob(db.sql, { queue: 'mine' });

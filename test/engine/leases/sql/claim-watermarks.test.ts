@@ -15,13 +15,16 @@ import { useDatabase } from '../../../support/fixture.ts';
 import { fillQueue } from '../../../support/sql/backlog.ts';
 import { buffers, explain } from '../../../support/sql/explained.ts';
 import { addBatch, addJob, claimJob, newJob, tryClaim } from '../../../support/sql/lease-core.ts';
-import { holdSnapshot, leaveDeadEntries, removeDeadEntries } from '../../../support/sql/old-snapshot.ts';
+import {
+  holdSnapshot,
+  leaveDeadEntries,
+  removeDeadEntries,
+} from '../../../support/sql/old-snapshot.ts';
 
 const DEAD = 20_000;
 const CLAIM = 'select job_id from leasehold.claim($1, $2, $3)';
 
 const db = await useDatabase();
-
 
 async function rowsOf(queue: string): Promise<{ watermarks: (Date | number)[] | null }[]> {
   const { rows } = await db.pool.query<{ watermarks: (Date | number)[] | null }>(

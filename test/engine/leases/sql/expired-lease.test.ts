@@ -20,7 +20,6 @@ import {
 
 const db = await useDatabase();
 
-
 /** Values of `random()` with which a claim takes expired leases before or after new jobs of their priority. */
 const EXPIRED_FIRST = 0.49;
 const NEW_FIRST = 0.5;

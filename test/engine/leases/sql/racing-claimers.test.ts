@@ -24,9 +24,6 @@ describe('many workers at one queue', () => {
     expect(rows).toEqual([{ left_over: 0, finished: 80, attempts: 80, claimed: 80 }]);
   });
 
-
-
-
   test('with ordering keys and a concurrency limit: no deadlock, none lost', async () => {
     const queue = 'limited';
     await callValue(db.sql, 'configure_queue', {

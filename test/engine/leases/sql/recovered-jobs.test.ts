@@ -10,8 +10,6 @@ import { addBatch } from '../../../support/sql/lease-core.ts';
 
 const db = await useDatabase();
 
-
-
 interface Job {
   readonly type: string;
   readonly max_attempts?: number;

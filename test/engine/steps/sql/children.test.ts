@@ -193,7 +193,9 @@ describe('leasehold.link_children and leasehold.failed_child', () => {
         await scene.spawn(parent, [key], sql);
         expect((await scene.join(parent, 'continue', sql)).outcome).toBe('suspended');
       };
-      await (last === 'end' ? scene.overlap(end, spawn, () => scene.wakes()) : scene.overlap(spawn, end));
+      await (last === 'end'
+        ? scene.overlap(end, spawn, () => scene.wakes())
+        : scene.overlap(spawn, end));
       expect(await joinAgain()).toMatchObject([{ state: 'succeeded', result: 7 }]);
     },
   );

@@ -13,8 +13,6 @@ import { TABLES } from '../support/tables.ts';
 const db = await useDatabase();
 const scene = withQueue(db);
 
-
-
 test('no call reads the steps, signals or children of other jobs, even with plans from a small database', async () => {
   await db.pool.query('vacuum analyze');
   const rowsRead = await scene.inTransaction(async (sql) => {
@@ -34,7 +32,6 @@ test('no call reads the steps, signals or children of other jobs, even with plan
   expect(rowsRead).toBeGreaterThan(0);
   expect(rowsRead).toBeLessThan(1000);
 });
-
 
 test('a saga reads no undos or rollbacks of others, even with plans from a small database', async () => {
   await db.pool.query('vacuum analyze');
@@ -175,4 +172,3 @@ test('leasehold.get_job does not read the results that it leaves out', async () 
     3000,
   );
 });
-

@@ -10,7 +10,6 @@ import { TABLES } from '../support/tables.ts';
 const db = await useDatabase();
 const scene = withQueue(db);
 
-
 test('a plain job touches none of the tables of steps', async () => {
   const { queue } = scene;
   await scene.configure({ backoff_initial_ms: 0 });
@@ -53,4 +52,3 @@ test('steps without an undo touch none of the tables of sagas', async () => {
   });
   expect(locked).toEqual([{ relname: 'steps' }]);
 });
-

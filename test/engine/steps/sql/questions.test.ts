@@ -66,18 +66,20 @@ describe('a question', () => {
 });
 
 describe('leasehold.withdraw_question and leasehold.drop_children', () => {
-  const ENDS: Record<string, (parent: Awaited<ReturnType<typeof scene.claim>>) => Promise<unknown>> =
-    {
-      'is cancelled': (parent) =>
-        callValue(db.sql, 'cancel', { job_id: parent.job_id, actor: 'tom' }),
-      'stops waiting': async (parent) => await scene.ask(await scene.resumeAfterTimeout(parent)),
-      'succeeds without asking again': async (parent) =>
-        await callRow(db.sql, 'complete', await scene.resumeAfterTimeout(parent)),
-      'is retried from the question': async (parent) => {
-        await scene.kill(await scene.resumeAfterTimeout(parent));
-        await scene.retry(parent, 'approve');
-      },
-    };
+  const ENDS: Record<
+    string,
+    (parent: Awaited<ReturnType<typeof scene.claim>>) => Promise<unknown>
+  > = {
+    'is cancelled': (parent) =>
+      callValue(db.sql, 'cancel', { job_id: parent.job_id, actor: 'tom' }),
+    'stops waiting': async (parent) => await scene.ask(await scene.resumeAfterTimeout(parent)),
+    'succeeds without asking again': async (parent) =>
+      await callRow(db.sql, 'complete', await scene.resumeAfterTimeout(parent)),
+    'is retried from the question': async (parent) => {
+      await scene.kill(await scene.resumeAfterTimeout(parent));
+      await scene.retry(parent, 'approve');
+    },
+  };
 
   test.each(Object.entries(ENDS))('a question is withdrawn when its job %s', async (_, end) => {
     const { parent, question } = await askAndClaim();

@@ -16,7 +16,10 @@ test('of two results for one step, both callers get the first', async () => {
   const job = await scene.start();
   const save = (result: string) => (sql: Sql) =>
     callStep(sql, job, 'save_step', 'a', 'done', result);
-  expect(await scene.overlap(save('1'), save('2'))).toMatchObject({ outcome: 'exists', result: '1' });
+  expect(await scene.overlap(save('1'), save('2'))).toMatchObject({
+    outcome: 'exists',
+    result: '1',
+  });
 });
 
 test('a lease that ends while its call waits for the job starts no child', async () => {
@@ -107,7 +110,9 @@ test.each(['join', 'child'])(
     const join = (sql: Sql) => scene.join(parent, 'continue', sql);
     const end = (sql: Sql) => callRow(sql, 'complete', second);
     const wakeEarly = () => scene.wakes();
-    await (last === 'join' ? scene.overlap(join, end, wakeEarly) : scene.overlap(end, join, wakeEarly));
+    await (last === 'join'
+      ? scene.overlap(join, end, wakeEarly)
+      : scene.overlap(end, join, wakeEarly));
     expect(await scene.wakes()).toBe(true);
   },
 );

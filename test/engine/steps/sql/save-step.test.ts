@@ -103,7 +103,8 @@ describe('leasehold.save_step, with leasehold.enter_step, leasehold.write_step a
     const job = await scene.start();
     await db.pool.query(
       `insert into leasehold.steps (job_id, name, kind, state, fencing_token, started_at)
-       select $1, 'copy/0/' || i, 'step', 'done', 1, now() from generate_series(1, 999) i`, [job.job_id],
+       select $1, 'copy/0/' || i, 'step', 'done', 1, now() from generate_series(1, 999) i`,
+      [job.job_id],
     );
     expect((await scene.save(job, 'copy/0/last', 'begun')).outcome).toBe('saved');
     expect((await scene.save(job, 'more')).outcome).toBe('too_many_steps');
@@ -123,7 +124,6 @@ describe('leasehold.save_step, with leasehold.enter_step, leasehold.write_step a
       await expect(scene.save(job, name)).rejects.toThrow(/name: give/);
   });
 });
-
 
 describe('a step with a check, as leasehold.get_job shows it', () => {
   test.each([

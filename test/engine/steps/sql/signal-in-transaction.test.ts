@@ -37,7 +37,7 @@ describe.each(Object.entries(WAYS))('%s in an open transaction', (_name, send) =
   test('does not deadlock with a job that writes the same row and finishes', async () => {
     const job = await start();
     await db.pool.query('insert into orders values (0)');
-const write = (sql: Sql) => sql.query('update orders set changes = changes + 1', []);
+    const write = (sql: Sql) => sql.query('update orders set changes = changes + 1', []);
     await scene.inTransaction(async (app) => {
       await send(app, job);
       const { writing } = await scene.inTransaction(async (handler) => {

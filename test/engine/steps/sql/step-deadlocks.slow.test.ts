@@ -85,5 +85,3 @@ test.each(OPERATIONS)(
     }
   },
 );
-
-

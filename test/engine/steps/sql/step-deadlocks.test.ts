@@ -35,4 +35,3 @@ test('a retry of a parent and its child does not deadlock with cancelling that c
   );
   expect(outcomes).toEqual([{ outcome: 'retried' }, { outcome: 'not_dead' }]);
 });
-

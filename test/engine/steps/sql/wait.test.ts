@@ -24,7 +24,11 @@ describe('leasehold.wait and leasehold.suspend', () => {
     });
     await callRow(db.sql, 'complete', await scene.start());
     await scene.signal(job);
-    expect(await scene.claim()).toMatchObject({ job_id: job.job_id, attempt: 1, fencing_token: '2' });
+    expect(await scene.claim()).toMatchObject({
+      job_id: job.job_id,
+      attempt: 1,
+      fencing_token: '2',
+    });
   });
 
   test('a job that is replaced while it runs keeps its first wait, and ends before the new job', async () => {
