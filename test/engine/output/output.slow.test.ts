@@ -16,7 +16,7 @@ const scripted = defineJob({
   run: ({ payload, attempt }, ctx) => scripts[payload]?.(ctx, attempt),
 });
 const remote = defineJob({ type: 'remote' });
-const { jobs, db, client, log, follow, readAll, select } = await startApp([scripted, remote]);
+const { jobs, client, log, readAll, select } = await startApp([scripted, remote]);
 const gates = createGates();
 const run = (script: Script) => jobs.enqueue(scripted, scripts.push(script) - 1);
 

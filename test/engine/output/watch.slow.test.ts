@@ -4,9 +4,7 @@ import { build } from 'esbuild';
 import pg from 'pg';
 import { describe, expect, onTestFinished, test, vi } from 'vitest';
 
-import { watch } from '../../../functions/package/client.ts';
 import { defineJob, PermanentError, unchecked } from '../../../functions/package/index.ts';
-import { leasehold } from '../../../functions/package/node.ts';
 import { webClock } from '../../../shared/lib/web-ports.ts';
 import { getPauseMs } from '../../../shared/output/reader.ts';
 import { advanceClock } from '../../support/clock.ts';

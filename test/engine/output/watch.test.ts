@@ -1,4 +1,4 @@
-/** Who may watch a job, and what that costs. */
+/** Who may watch a job. */
 import { describe, expect, onTestFinished, test, vi } from 'vitest';
 
 import { watch } from '../../../functions/package/client.ts';
@@ -24,22 +24,9 @@ const talk = defineJob({
     return name;
   },
 });
-const wait = defineJob({
-  type: 'wait',
-  run: async (_job, ctx) => (await ctx.waitFor('go'))?.signal,
-});
-const long = defineJob({
-  type: 'long',
-  schema: unchecked<string>(),
-  run: async ({ payload }, ctx) => {
-    for (let at = 0; at < 600; at += 1) ctx.stream(['x'.repeat(1000)], 'rows');
-    for (let at = 0; at < 600; at += 1) ctx.log.info('line');
-    await gates.wait(payload);
-  },
-});
 const ORIGIN = 'https://app.example.com';
-const app = await startApp([talk, wait, long], { watchOrigins: [ORIGIN] });
-const { jobs, url, follow } = app;
+const app = await startApp([talk], { watchOrigins: [ORIGIN] });
+const { jobs, url } = app;
 
 const get = (token: string, headers: object = {}, path = '/v1/watch') =>
   fetch(url + path, { headers: { authorization: `Bearer ${token}`, ...headers } });

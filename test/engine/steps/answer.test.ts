@@ -3,7 +3,7 @@ import { expect, test } from 'vitest';
 
 import { defineJob } from '../../../functions/package/index.ts';
 import { startApp } from '../../support/node-app.ts';
-import { advanceClock } from '../../support/clock.ts';
+import { advanceAllClocks } from '../../support/clock.ts';
 
 const refund = defineJob({
   type: 'refund',
@@ -70,7 +70,7 @@ test('a wrong answer leaves the question open, and only its holder can answer a 
 test('an answer after a cancel or after the time-out finds no question', async () => {
   const [cancelled, late] = [await ask(), await ask()];
   await jobs.cancel(cancelled);
-  await advanceClock(db.pool, '25 hours');
+  await advanceAllClocks(db.pool, '25 hours');
   for (const id of [cancelled, late])
     expect((await jobs.answer(id, 'yes/no', 'yes')).outcome).toBe('not_found');
 });

@@ -364,7 +364,7 @@ async function expectWakeUps(world: World, host: Host, maxConcurrency?: number):
   const show = (time: number) => `${Math.round((time - start) / 1000)} s`;
   // Prepared, and without a parameter, so that it is planned only once.
   const earliest = {
-    name: 'earliest',
+    name: `earliest ${maxConcurrency}`,
     text: EARLIEST.replaceAll('$1', `${maxConcurrency ?? null}`),
   };
   await world.runUntil(end, async (pauseEnd) => {

@@ -1,16 +1,12 @@
 /** What the metrics read of a long queue. */
 import { expect, test } from 'vitest';
 
-import { callValue } from '../../../../shared/database/call-sql.ts';
-import type { Metrics } from '../../../../shared/metrics/metrics.ts';
 import { useDatabase } from '../../../support/fixture.ts';
 import { fillQueue } from '../../../support/sql/backlog.ts';
 import { explain, nodes } from '../../../support/sql/explained.ts';
 import { pagesOf } from '../../../support/sql/plan-rules.ts';
 
 const db = await useDatabase();
-
-const read = async (): Promise<Metrics> => await callValue(db.sql, 'metrics', {});
 
 test('reads only indexes, and no more pages for a long queue', async () => {
   await fillQueue(db.pool, 'very deep', 20_000);

@@ -64,8 +64,11 @@ describe('an event whose transaction stays open while 200 later events commit', 
     async (how) => {
       const publisher = scriptedPublisher();
       const late = await openProducer('late');
+      const [neighbour = ''] =
+        await db.select<string>(`select i::text from generate_series(1, 1000) i
+         where leasehold.outbox_shard('order', i::text) = leasehold.outbox_shard('order', 'late') limit 1`);
       for (let round = 0; round < 10; round += 1) {
-        await appendMany(db.pool, `later ${round}`, 20);
+        await appendMany(db.pool, neighbour, 20);
         while ((await relay(db.sql, publisher)).batches > 0);
       }
       expect(publisher.published).toHaveLength(200);

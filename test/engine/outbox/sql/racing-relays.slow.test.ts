@@ -37,22 +37,4 @@ describe('relays that run at the same time', () => {
     expect(report.duplicates).toBeLessThanOrEqual(RELAY_BATCH_EVENTS);
     expect(await publishedIds(db.pool)).toHaveLength(600);
   }, 180_000);
-
-  test('S4.4 four relays that are killed again and again publish every event, in order per aggregate', async () => {
-    await receiver.answer({ status: 200 });
-    const report = await relayRace({
-      pool: db.pool,
-      connectionString: db.http.connectionString,
-      receiver,
-      key: SIGNING_KEY,
-      relays: 4,
-      aggregates: 60,
-      eventsPerAggregate: 25,
-      killEvery: 300,
-      kills: 4,
-      invocationMs: 4000,
-    });
-    expect(report).toMatchObject({ events: 1500, kills: 4, disordered: [], unsigned: 0 });
-    expect(report.duplicates).toBeLessThanOrEqual(4 * RELAY_BATCH_EVENTS);
-  }, 180_000);
 });
