@@ -135,7 +135,7 @@ test('defer runs after a hang, and at once if the attempt is over', async () => 
   const calls: string[] = [];
   let context!: JobContext;
   await add((ctx) => ((context = ctx).defer(() => calls.push('early')), never()));
-  await run({ ...SHORT, invocationMs: 2100 });
+  await run(SHORT);
   context.defer(() => calls.push('late'));
   expect(calls).toEqual(['early', 'late']);
 });
