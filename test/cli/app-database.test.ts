@@ -11,6 +11,9 @@ import { dev } from '../../infra/dev/dev.ts';
 import { freePort } from '../../infra/dev/processes.ts';
 import { createTestDatabase } from '../support/database.ts';
 import { addJob } from '../support/sql/lease-core.ts';
+import { useRealDate } from '../support/clock.ts';
+
+useRealDate();
 
 const LOCAL = 'postgres://app:secret@localhost:2/shop';
 const REAL = 'postgres://app:secret@db.example.com/shop';

@@ -7,7 +7,7 @@ import { join } from 'node:path';
 import { createInterface } from 'node:readline';
 import { text } from 'node:stream/consumers';
 import { jwtVerify } from 'jose';
-import { afterAll, beforeAll, describe, expect, test } from 'vitest';
+import { afterAll, describe, expect, test } from 'vitest';
 
 import { EXIT } from '../../infra/cli/errors.ts';
 import { createSilentProgram } from '../../infra/generate/reference/commands.ts';
@@ -19,11 +19,8 @@ const BIN = join(ROOT, 'infra/cli/main.ts');
 /** Nothing answers there. */
 const NOWHERE = 'http://127.0.0.1:9';
 
-let folder: string;
 const cli = await withCli(await useApp());
-beforeAll(async () => {
-  folder = mkdtempSync(join(tmpdir(), 'leasehold cli '));
-});
+const folder = mkdtempSync(join(tmpdir(), 'leasehold cli '));
 afterAll(async () => {
   rmSync(folder, { recursive: true, force: true });
 });

@@ -3,7 +3,7 @@ import { randomBytes } from 'node:crypto';
 import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
-import { afterAll, beforeAll, describe, expect, test } from 'vitest';
+import { afterAll, describe, expect, test } from 'vitest';
 
 import type { Finding } from '../../infra/cli/doctor/finding.ts';
 import { LEASEHOLD_AUTH_SECRET, signToken, useApp } from '../support/app.ts';
@@ -11,11 +11,8 @@ import { askDoctor } from '../support/ask-doctor.ts';
 import type { Report } from '../support/ask-doctor.ts';
 import { withCli } from '../support/with-cli.ts';
 
-let folder: string;
 const cli = await withCli(await useApp({ clock: 'running' }));
-beforeAll(async () => {
-  folder = mkdtempSync(join(tmpdir(), 'leasehold-doctor-'));
-});
+const folder = mkdtempSync(join(tmpdir(), 'leasehold-doctor-'));
 afterAll(async () => {
   rmSync(folder, { recursive: true, force: true });
 });
@@ -124,7 +121,6 @@ describe('the service and its variables', () => {
   });
 
   test('warnings exit with 1 only with --strict', async () => {
-    await cli.app.database.pool.query(`delete from leasehold.maintenance where kind = 'run'`);
     const env = { DATABASE_URL: cli.app.database.pgUrl };
     expect(await cli.run(['doctor'], { env })).toMatchObject({ code: 0 });
     expect(await cli.run(['doctor', '--strict'], { env })).toMatchObject({ code: 1 });

@@ -5,14 +5,22 @@ import type { Finding } from '../../infra/cli/doctor/finding.ts';
 import { checkVacuum } from '../../infra/cli/doctor/tables.ts';
 import { SCHEMA_VERSION } from '../../shared/database/schema.ts';
 import { useApp } from '../support/app.ts';
-import { advanceClock } from '../support/clock.ts';
+import { advanceClock, useRealDate } from '../support/clock.ts';
 import { askDoctor } from '../support/ask-doctor.ts';
 import { withCli } from '../support/with-cli.ts';
 
 const HOUR_MS = 3_600_000;
 const DAY_MS = 24 * HOUR_MS;
 
+// The doctor compares the clock with the times of sessions, which are real.
+useRealDate();
 const cli = await withCli(await useApp({ clock: 'running' }));
+// The fixture turns autovacuum off, and the doctor would warn of that.
+const tables = await cli.app.database.select<string>(
+  `select tablename from pg_tables where schemaname = 'leasehold'`,
+);
+for (const table of tables)
+  await cli.app.database.pool.query(`alter table leasehold.${table} reset (autovacuum_enabled)`);
 
 /** Changes the database with `statement`, runs the doctor, and returns the findings of one check. */
 async function findingsWhile(statement: string, undo: string, check: string): Promise<Finding[]> {
@@ -201,6 +209,7 @@ describe('doctor', () => {
   });
 
   test('warns when the last tick was hours ago', async () => {
+    await cli.app.database.sql.query(`select leasehold.begin_maintenance('tick', 1)`, []);
     const { findings } = await askDoctor(cli, { now: () => Date.now() + 3 * HOUR_MS });
     expect(findings.filter(({ check }) => check === 'service.tick')).toMatchObject([
       { status: 'warn', todo: expect.stringContaining('cron or schedule') as string },
@@ -260,6 +269,7 @@ describe('doctor', () => {
 
   test('names the session that holds an old snapshot, and tables with dead rows', async () => {
     const { pool, pgUrl } = cli.app.database;
+    await cli.client.enqueue('try', 1);
     const holder = await pool.connect();
     const writer = await pool.connect();
     const database = await openDatabase(pgUrl);

@@ -2,7 +2,7 @@ import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { uuidv7 } from 'uuidv7';
-import { afterAll, beforeAll, describe, expect, test } from 'vitest';
+import { afterAll, describe, expect, test } from 'vitest';
 
 import type { ApiResult } from '../../shared/client/connection.ts';
 import { claim, claimBatch, complete, fail } from '../../shared/client/leases.ts';
@@ -12,13 +12,10 @@ import { startJob } from '../api/support/steps.ts';
 import { useApp } from '../support/app.ts';
 import { withCli } from '../support/with-cli.ts';
 
-let folder: string;
 const cli = await withCli(
   await useApp({ jobs: [defineJob({ type: 'email.welcome', run: () => null })] }),
 );
-beforeAll(async () => {
-  folder = mkdtempSync(join(tmpdir(), 'leasehold-cli-'));
-});
+const folder = mkdtempSync(join(tmpdir(), 'leasehold-cli-'));
 afterAll(async () => {
   rmSync(folder, { recursive: true, force: true });
 });

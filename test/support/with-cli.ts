@@ -49,14 +49,17 @@ export interface AppWithCli {
 export async function withCli(app: TestApp): Promise<AppWithCli> {
   const requests: string[] = [];
   const questions: string[] = [];
-  const server = await serveFetch((request) => {
+  const server = await serveFetch(async (request) => {
     const { pathname, search } = new URL(request.url);
     requests.push(`${request.method} ${pathname}${search}`);
     // In an app, Leasehold is under a path.
     const path = pathname.replace(/^\/leasehold(?=\/)/, '');
-    return createApp(app.deps()).fetch(
+    const response = await createApp(app.deps()).fetch(
       new Request(`https://leasehold.test${path}${search}`, request),
     );
+    // The doctor reads this header, and Node would put the machine's date in it.
+    response.headers.set('date', new Date().toUTCString());
+    return response;
   });
   afterAll(() => server.close());
   beforeEach(() => {

@@ -108,7 +108,6 @@ describe('S2.8 dashboard and API are closed', () => {
     ['a list', [], '"name"'],
     ['true', true, '"name"'],
   ])('if it returns %s, and the response and the log say why', async (_name, value, field) => {
-    app.log.lines.length = 0;
     expect(await call((() => value) as AccessOption, '/v1/jobs')).toMatchObject({
       status: 403,
       body: { code: 'forbidden', detail: expect.stringContaining(`return ${field}`) as string },

@@ -1,17 +1,15 @@
 /** Each way in checks for itself. */
-import { afterAll, expect, onTestFinished, test, vi } from 'vitest';
+import { expect, onTestFinished, test, vi } from 'vitest';
 
 import type { MessageQueue } from '../../../functions/app/extension.ts';
 import { defineJob } from '../../../functions/package/index.ts';
 import { leasehold } from '../../../functions/package/serverless.ts';
 import { startDashboard } from '../../../functions/platforms/node/dashboard.ts';
 import { signJwt } from '../../../shared/lib/jwt.ts';
-import { createTestDatabase } from '../../support/database.ts';
 import { useApp, LEASEHOLD_AUTH_SECRET, signToken } from '../../support/app.ts';
 
-const app = await useApp();
-const db = await createTestDatabase({ clock: 'running' });
-afterAll(() => Promise.all([app.close(), db.drop()]));
+const app = await useApp({ clock: 'running' });
+const db = app.database;
 
 test.for(['leasehold.question', 'leasehold.tests', 'mail.onDead', 'mail.onCancel'])(
   'no caller adds a job of the type %s',
@@ -56,33 +54,31 @@ test('jobs.queueRoute runs only messages that the app has signed', async () => {
   vi.stubEnv('VERCEL_ENV', 'production');
   vi.stubEnv('CRON_SECRET', 'secret');
   const sent: unknown[] = [];
-  const tasks: Promise<unknown>[] = [];
   const messageQueue: MessageQueue = {
     send: async (messages) => void sent.push(...messages.map(({ payload }) => payload)),
     receive: async (request, run) => (await run(await request.json()), new Response()),
   };
   const run = vi.fn<() => void>();
   const mail = defineJob({ type: 'mail', run });
-  const waitUntil = (task: Promise<unknown>) => void tasks.push(task);
   const jobs = leasehold({
     jobs: [mail],
     database: db.pool,
     use: [{ messageQueue }],
     url: false,
-    waitUntil,
+    waitUntil: db.waitUntil,
   });
   const deliver = (payload: unknown) =>
     jobs.queueRoute.POST(
       new Request('https://app.test', { method: 'POST', body: JSON.stringify(payload) }),
     );
   await jobs.enqueue(mail);
-  for (const task of tasks) await task;
+  await db.backgroundDone();
 
   const message = { task: 'work', queue: 'mail' };
   for (const forged of [message, null, await signJwt({ message }, 'secret')])
     await expect(deliver(forged)).rejects.toThrow('not signed');
   expect(run).not.toHaveBeenCalled();
   await Promise.all(sent.map(deliver));
-  for (const task of tasks) await task;
+  await db.backgroundDone();
   expect(run).toHaveBeenCalledOnce();
 });

@@ -1,6 +1,6 @@
 /** What a caller can write decides nothing about the product's own facts and jobs. */
 import { uuidv7 } from 'uuidv7';
-import { describe, expect, test } from 'vitest';
+import { beforeEach, describe, expect, test } from 'vitest';
 
 import { defineChat } from '../../../functions/package/ai.ts';
 import {
@@ -43,11 +43,12 @@ const review = defineJob({
   run: (_job, ctx) => ctx.askPerson('ok', 'Is it right?'),
 });
 const list = [chat.job, review, refund, ship, report, order];
-const harness = withJobs(await useApp({ jobs: list }));
-const { app, jobs } = harness;
+const { app, jobs, stored, work } = withJobs(await useApp({ jobs: list }));
 const { pool, sql } = app.database;
 // This stores the declarations.
-await leasehold({ database: pool, logger: app.log, jobs: list }).runDue();
+beforeEach(async () => {
+  await leasehold({ database: pool, logger: app.log, jobs: list }).runDue();
+});
 
 describe.each([
   ['the app', list],
@@ -104,13 +105,13 @@ describe.each([
 
   test('cannot claim or edit the job of an onDead', async () => {
     const { id } = await jobs.enqueue(ship);
-    await harness.work('ship');
+    await work('ship');
     expect(JSON.stringify(await send('POST', 'queues/ship/claims', {}))).toMatch(
       /^"internal"$|has a handler/,
     );
     expect(
       await send('POST', 'jobs/reschedule', {
-        job: (await harness.stored(id))?.on_dead_job_id,
+        job: (await stored(id))?.on_dead_job_id,
         priority: 'low',
       }),
     ).toBe('internal');
@@ -122,8 +123,8 @@ describe.each([
       .not.toHaveProperty('delivery');
     expect.soft(await send('DELETE', 'queues/ship')).toBe('internal');
     const { id } = await jobs.enqueue(ship);
-    await harness.work('ship');
-    expect((await harness.stored(id))?.on_dead_job_id).toEqual(expect.any(String));
+    await work('ship');
+    expect((await stored(id))?.on_dead_job_id).toEqual(expect.any(String));
   });
 
   test('cannot add an internal type to another queue, from which it could move', async () => {
@@ -136,8 +137,8 @@ describe.each([
 
   test('holds no lease of an internal job, but can retry, cancel and pause it', async () => {
     const { id } = await jobs.enqueue(refund);
-    await harness.work('refund');
-    expect((await harness.stored(id))?.attempts).toMatchObject([{ owner: 'test-worker' }]);
+    await work('refund');
+    expect((await stored(id))?.attempts).toMatchObject([{ owner: 'test-worker' }]);
     expect(await send('POST', 'claims', { as_person: true })).toMatchObject({ jobs: [] });
     expect(await send('POST', 'jobs/retry', { jobs: [id], reason: 'Yes.' })).toMatchObject({
       results: [{ outcome: 'retried' }],
@@ -148,13 +149,12 @@ describe.each([
       results: [{ outcome: 'internal' }],
     });
     expect(await send('POST', 'queues/refund/pause', {})).toMatchObject({ changed: true });
-    await jobs.queues.resume(refund);
   });
 });
 
 test('a person whose name has a slash can repeat the answer to a question of an internal job', async () => {
   await jobs.enqueue(review);
-  await harness.work('review');
+  await work('review');
   const actor = 'support/ann';
   const claimed = await app.call('POST', '/v1/claims', { body: { as_person: true }, actor });
   const [{ id, fencing_token }] = claimed.body['jobs'] as [{ id: string; fencing_token: string }];
@@ -177,7 +177,7 @@ test('the job of a chat rejects an input that brings its own approved call', asy
     type: 'chat',
     payload: { chatId: 'victim', version: 0, input: { id: 'm', role: 'assistant', parts } },
   });
-  expect((await harness.work('chat')).body).toMatchObject({
+  expect((await work('chat')).body).toMatchObject({
     outcome: 'dead',
     code: 'invalid_payload',
   });
@@ -187,18 +187,18 @@ test('headers and tags pose as no event, slot or cancelOn', async () => {
   const headers = { event: 'order.paid', event_id: uuidv7(), slot_at: '2030-01-01T00:00:00Z' };
   const { id } = await jobs.enqueue(report, undefined, { headers, tags: ['cancel:order.paid=7'] });
   await jobs.publish(paid, '7');
-  await harness.work('report');
+  await work('report');
   expect((await jobs.get(id))?.result).toEqual({});
 });
 
 test('a signal neither poses as an event, nor hides one by its id', async () => {
   const [{ id }, eventId] = [await jobs.enqueue(order), uuidv7()];
   await jobs.sendSignal(id, 'order.paid=42', 'forged', { id: eventId });
-  expect((await harness.work('order')).body).toMatchObject({ outcome: 'suspended' });
+  expect((await work('order')).body).toMatchObject({ outcome: 'suspended' });
   expect((await jobs.sendSignal(id, 'order.paid=42', 'forged')).outcome).toBe('buffered');
   await jobs.publish(paid, '42', { id: eventId });
   await pool.query('select leasehold.wake_parents()');
-  await harness.work('order');
+  await work('order');
   expect((await jobs.get(id))?.result).toBe('42');
 });
 

@@ -2,7 +2,7 @@
  * Calls every route of the contract and every MCP tool, with each single scope, against data that carries a mark.
  * A new route or tool is covered by itself. If no call of it succeeds, give its fields a value in `fieldsFor`.
  */
-import { expect, test } from 'vitest';
+import { expect, onTestFinished, test } from 'vitest';
 import { z } from 'zod';
 
 import { createApp } from '../../../functions/http/app.ts';
@@ -41,8 +41,7 @@ const CLAIMS = new Set(['claimFromQueue', 'claimFromQueues', 'claim', 'claim_as_
 const SECRET = '0123456789abcdef'.repeat(2);
 const LINK = `/signal/lh_signal_00000000${SECRET}.e30`;
 
-const harness = await withAgents(await useApp());
-const { app } = harness;
+const { app, agent: connect } = await withAgents(await useApp({ resetPer: 'file' }));
 
 await addJob(app, 'first');
 await waitForStableLog(app.database.sql);
@@ -57,7 +56,7 @@ const lastJob = await addJob(app, 'mine', { payload: 'MARK-mine' });
 await waitForStableLog(app.database.sql);
 const filledAt = new Date(await readClock(app.database.pool)).toISOString();
 const restore = await saveTables();
-const agents = await Promise.all(CALLERS.map((caller) => harness.agent('route-tests', caller)));
+const agents = await Promise.all(CALLERS.map((caller) => connect('route-tests', caller)));
 
 test.each(OPERATIONS)('$method $path shows only what the caller may read', async (operation) => {
   const schemas = [operation.query, operation.body, z.object(operation.params)];
@@ -116,6 +115,7 @@ test('only a caller who may add jobs chooses what a schedule adds', async () => 
 });
 
 test('a search by tag does not tell what other queues have', async () => {
+  onTestFinished(async () => void (await restore()));
   const jobs = Array.from({ length: 1000 }, () => ({
     queue: 'other',
     type: 'task',

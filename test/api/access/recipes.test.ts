@@ -7,23 +7,16 @@ import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 import type { Identify } from '../../../functions/http/route.ts';
 import { ROOT } from '../../../infra/generate/source-files.ts';
 import { useApp, signToken } from '../../support/app.ts';
-import type { TestApp } from '../../support/app.ts';
 import { OWN_PAGE } from '../support/dashboard-calls.ts';
 import { startKeyProvider } from '../support/key-provider.ts';
-import type { KeyProvider } from '../support/key-provider.ts';
 
 const folder = mkdtempSync(join(tmpdir(), 'leasehold-recipes-'));
-let app: TestApp;
-let provider: KeyProvider;
-let stranger: KeyProvider;
-beforeAll(async () => {
-  symlinkSync(join(ROOT, 'node_modules'), join(folder, 'node_modules'));
-  app = await useApp();
-  provider = await startKeyProvider();
-  stranger = await startKeyProvider();
-});
+symlinkSync(join(ROOT, 'node_modules'), join(folder, 'node_modules'));
+const app = await useApp();
+const provider = await startKeyProvider();
+const stranger = await startKeyProvider();
 afterAll(async () => {
-  await Promise.all([app.close(), provider.close(), stranger.close()]);
+  await Promise.all([provider.close(), stranger.close()]);
   rmSync(folder, { recursive: true, force: true });
 });
 

@@ -1,5 +1,5 @@
 /** A token does only what it names: it gets around no key, handler or schema, and supplies no child. */
-import { expect, test } from 'vitest';
+import { beforeEach, expect, test } from 'vitest';
 import * as z from 'zod';
 
 import { defineEvent, defineJob, unchecked } from '../../../functions/package/index.ts';
@@ -30,11 +30,12 @@ const pay = defineJob({
     await (payload === 'fraud' ? ctx.call('check', fraud, '42') : ctx.call('check', bonus, '42')),
 });
 const list = [bonus, sync, mail, fraud, listener, pay];
-const harness = withJobs(await useApp({ jobs: list }));
-const { app, jobs } = harness;
+const { app, jobs, work } = withJobs(await useApp({ jobs: list }));
 const { pool, sql } = app.database;
 // This stores the declarations.
-await leasehold({ database: pool, logger: app.log, jobs: list }).runDue();
+beforeEach(async () => {
+  await leasehold({ database: pool, logger: app.log, jobs: list }).runDue();
+});
 
 const DAILY = { cron: '0 8 * * *', time_zone: 'UTC' };
 const REPLACE = { type: 'fraud', payload: '42', on_duplicate: 'replace', dedup_key: '42' };
@@ -62,7 +63,7 @@ async function addInEachWay(job: object, known = list) {
 
 async function runParent(child: 'fraud' | 'bonus') {
   const { id } = await jobs.enqueue(pay, child);
-  await harness.work('pay');
+  await work('pay');
   return id;
 }
 
@@ -177,8 +178,8 @@ test('a token replaces no child, and the parent follows no replacement of its su
   expect(await send('POST jobs', REPLACE)).toContain('is a child');
   await jobs.enqueue(fraud, '42', { onDuplicate: 'replace' });
   expect(await send('POST jobs', REPLACE)).toBe('ok');
-  await harness.work('orders');
+  await work('orders');
   await pool.query('select leasehold.wake_parents()');
-  await harness.work('pay');
+  await work('pay');
   expect(await jobs.get(id)).toMatchObject({ state: 'dead', error: { code: 'child_failed' } });
 });

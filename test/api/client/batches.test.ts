@@ -6,19 +6,19 @@ import { addJob, claimJob, readJob } from '../support/pull.ts';
 import { useApp } from '../../support/app.ts';
 import { withClient } from '../../support/with-client.ts';
 
-const harness = await withClient(await useApp());
-const { app } = harness;
+const network = await withClient(await useApp());
+const { app } = network;
 
 const calls = (pathEnd: string): number =>
-  harness.sent.filter(({ path }) => path.endsWith(pathEnd)).length;
+  network.sent.filter(({ path }) => path.endsWith(pathEnd)).length;
 
 /** Adds twelve jobs, and stops the worker during the tenth. The clock stands still, so all jobs count as short. */
 async function runTen(queue: string, batchSize = 50): Promise<void> {
   const ids = [];
   for (let at = 0; at < 12; at += 1) ids.push(await addJob(app, queue, { payload: at }));
-  harness.sent.length = 0;
+  network.sent.length = 0;
   const now = Date.now();
-  const client = harness.clientWith({ ports: { clock: { now: () => now } } });
+  const client = network.clientWith({ ports: { clock: { now: () => now } } });
   const stop = new AbortController();
   const ended: string[] = [];
   await work(
@@ -28,7 +28,12 @@ async function runTen(queue: string, batchSize = 50): Promise<void> {
       if (payload === 9) stop.abort();
       return payload;
     },
-    { signal: stop.signal, batchSize, onEnd: (_job, { outcome }) => ended.push(outcome) },
+    {
+      signal: stop.signal,
+      batchSize,
+      wait: '0 s',
+      onEnd: (_job, { outcome }) => ended.push(outcome),
+    },
   );
   expect(ended.filter((outcome) => outcome !== 'released')).toEqual(
     Array.from({ length: 10 }, () => 'succeeded'),
@@ -51,11 +56,11 @@ test('a claim that is on its way when work stops leaves no job running', async (
   const id = await addJob(app, 'slow way');
   const stop = new AbortController();
   let slow: Promise<Response> | undefined;
-  const client = harness.clientWith({
+  const client = network.clientWith({
     fetch: (request) => {
-      if (slow !== undefined) return harness.fetch(request);
+      if (slow !== undefined) return network.fetch(request);
       // An abort does not call back a request that has been sent.
-      slow = sleep(400).then(() => harness.fetch(new Request(request, { signal: null })));
+      slow = sleep(400).then(() => network.fetch(new Request(request, { signal: null })));
       stop.abort();
       return slow;
     },
@@ -66,7 +71,7 @@ test('a claim that is on its way when work stops leaves no job running', async (
 });
 
 test('work repeats the report of a batch after a lost answer', async () => {
-  harness.befall('/leases/complete', 'lost');
+  network.befall('/leases/complete', 'lost');
   await runTen('lost');
   expect(calls('/leases/complete')).toBeGreaterThan(1);
 });

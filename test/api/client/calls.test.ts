@@ -16,20 +16,20 @@ import { webIds } from '../../../shared/lib/web-ports.ts';
 import { useApp } from '../../support/app.ts';
 import { withClient } from '../../support/with-client.ts';
 
-const harness = await withClient(await useApp());
+const network = await withClient(await useApp());
 
 const JOB = { type: 'email.welcome', payload: { to: 'ada@example.com' } };
 
 async function leaseNewJob(queue: string): Promise<LeasedJob> {
-  await harness.add(queue);
-  const job = await claim(harness.client, queue);
+  await network.add(queue);
+  const job = await claim(network.client, queue);
   if (job === undefined) throw new Error(`nothing in ${queue}`);
   return job;
 }
 
 describe('producers', () => {
   test('adding a job says if the job is new', async () => {
-    const { client } = harness;
+    const { client } = network;
     const id = webIds.uuidv7();
     const add = (options = {}): ReturnType<typeof client.enqueue> =>
       client.enqueue('email.welcome', { to: 'ada@example.com' }, { dedupKey: 'k', ...options });
@@ -40,17 +40,17 @@ describe('producers', () => {
   });
 
   test('a batch returns an outcome for each job', async () => {
-    const stored = await harness.client.enqueue([
+    const stored = await network.client.enqueue([
       { queue: 'batch', ...JOB },
       { queue: 'batch', ...JOB, tags: ['second'] },
     ]);
     expect(stored.map(({ outcome }) => outcome)).toEqual(['created', 'created']);
-    const { jobs } = await harness.client.api.listJobs({ queue: 'batch', tag: 'second' });
+    const { jobs } = await network.client.api.listJobs({ queue: 'batch', tag: 'second' });
     expect(jobs.map(({ id }) => id)).toEqual([stored[1]?.id]);
   });
 
   test('get with wait answers as soon as the job ends', async () => {
-    const { client } = harness;
+    const { client } = network;
     expect(await client.api.getJob({ id: webIds.uuidv7() })).toBeUndefined();
     const job = await leaseNewJob('awaited');
     const waiting = client.get(job.id, { wait: '20 s' });
@@ -59,7 +59,7 @@ describe('producers', () => {
   });
 
   test('reads a list page by page', async () => {
-    const { client } = harness;
+    const { client } = network;
     await client.enqueue(Array.from({ length: 5 }, () => ({ queue: 'paged', ...JOB })));
     const seen: string[] = [];
     let cursor: string | undefined;
@@ -72,8 +72,8 @@ describe('producers', () => {
   });
 
   test('cancel returns an outcome when the job cannot be cancelled', async () => {
-    const { client } = harness;
-    const { id } = await harness.add('steered', { delay: '1 min' });
+    const { client } = network;
+    const { id } = await network.add('steered', { delay: '1 min' });
     expect((await client.cancel(id, { reason: 'twice' })).outcome).toBe('cancelled');
     expect(await client.api.getJob({ id })).toMatchObject({ state: 'cancelled', reason: 'twice' });
     const running = await leaseNewJob('steered');
@@ -88,12 +88,12 @@ describe('producers', () => {
 
 describe('S3.7 a worker that uses the client', () => {
   test('an empty queue is an outcome, not an error', async () => {
-    expect(await claim(harness.client, 'nothing')).toBeUndefined();
-    expect(await claimBatch(harness.client, 'nothing', { limit: 3 })).toMatchObject({ jobs: [] });
+    expect(await claim(network.client, 'nothing')).toBeUndefined();
+    expect(await claimBatch(network.client, 'nothing', { limit: 3 })).toMatchObject({ jobs: [] });
   });
 
   test('renews a lease, and ends it with each kind of report', async () => {
-    const { client } = harness;
+    const { client } = network;
     const job = await leaseNewJob('kept');
     expect(await heartbeat(client, job, { step: 1, progress: 'half' })).toMatchObject({
       outcome: 'held',
@@ -124,7 +124,7 @@ describe('S3.7 a worker that uses the client', () => {
   });
 
   test('each report returns lease_lost for a lost lease', async () => {
-    const { client } = harness;
+    const { client } = network;
     const job = { ...(await leaseNewJob('stale')), fencing_token: '999' };
     const lost = { outcome: 'lease_lost' };
     expect(await heartbeat(client, job, { step: 1 })).toEqual(lost);
@@ -135,8 +135,8 @@ describe('S3.7 a worker that uses the client', () => {
   });
 
   test('takes jobs from several queues in one call', async () => {
-    const { client } = harness;
-    const { id } = await harness.add('second');
+    const { client } = network;
+    const { id } = await network.add('second');
     const { jobs } = await client.api.claimFromQueues({ queues: ['first', 'second'], limit: 5 });
     expect(jobs.map((job) => job.id)).toEqual([id]);
   });
@@ -147,7 +147,7 @@ const leaseOf = ({ id, fencing_token }: LeaseName): LeaseName => ({ id, fencing_
 
 describe('operators', () => {
   test('queues', async () => {
-    const { api } = harness.client;
+    const { api } = network.client;
     const queue = 'q';
     expect(await api.getQueue({ queue: 'none' })).toBeUndefined();
     expect(await api.putQueue({ queue, weight: 3 })).toMatchObject({ name: 'q', weight: 3 });
@@ -161,7 +161,7 @@ describe('operators', () => {
   });
 
   test('dead jobs', async () => {
-    const { client } = harness;
+    const { client } = network;
     const { api } = client;
     const ids: string[] = [];
     for (let at = 0; at < 3; at += 1) {
@@ -198,7 +198,7 @@ describe('operators', () => {
   });
 
   test('jobs that need a person', async () => {
-    const { client } = harness;
+    const { client } = network;
     const { api } = client;
     await api.putQueue({ queue: 'people', on_exhausted: 'escalate' });
     const failed = await leaseNewJob('people');
@@ -226,7 +226,7 @@ describe('operators', () => {
   });
 
   test('schedules', async () => {
-    const { api } = harness.client;
+    const { api } = network.client;
     const name = 'daily';
     const daily = {
       cron: '0 7 * * *',

@@ -1,5 +1,5 @@
 /** A new job has the options of its request. The rest comes from the definition of its type in the deployment. */
-import { beforeAll, expect, test } from 'vitest';
+import { expect, test } from 'vitest';
 import { z } from 'zod';
 
 import type { Client } from '../../../shared/client/client.ts';
@@ -17,11 +17,9 @@ const welcome = defineJob({
 });
 const nightly = defineJob({ type: 'nightly', run: () => undefined });
 
-let client: Client<{ readonly '~jobs'?: readonly [typeof welcome, typeof nightly] }>;
-const harness = await withClient(await useApp({ jobs: [welcome, nightly] }));
-beforeAll(async () => {
-  client = harness.client as typeof client;
-});
+type TypedClient = Client<{ readonly '~jobs'?: readonly [typeof welcome, typeof nightly] }>;
+const network = await withClient(await useApp({ jobs: [welcome, nightly] }));
+const client = network.client as TypedClient;
 
 test('a job gets the queue and the attempts of its definition, even if this deployment cannot run it', async () => {
   const { id } = await client.enqueue('email.welcome', { to: 'ada' });
@@ -50,7 +48,7 @@ test('a schedule gets the queue of the definition too', async () => {
 
 test('a token for another queue is refused, although the request names no queue', async () => {
   const token = await signToken('enqueue operate', { queues: ['email.welcome'] });
-  const limited = harness.clientWith({ token });
+  const limited = network.clientWith({ token });
   const times = { cron: '0 7 * * *', time_zone: 'UTC', payload: {} };
   const job = { type: 'email.welcome', payload: { to: 'ada' } };
   for (const refused of [
@@ -64,8 +62,8 @@ test('a token for another queue is refused, although the request names no queue'
 });
 
 test('every option arrives', async () => {
-  const { client } = harness;
-  const { pool } = harness.app.database;
+  const { client } = network;
+  const { pool } = network.app.database;
   const at = new Date((await readClock(pool)) + 3_600_000);
   const options = {
     runAt: at,
@@ -95,11 +93,11 @@ test('every option arrives', async () => {
 });
 
 test('the ids of a batch have its order, and so have its jobs', async () => {
-  const added = await harness.client.enqueue(
+  const added = await network.client.enqueue(
     Array.from({ length: 50 }, (_, payload) => ({ type: 'in-order', payload })),
   );
   const ids = added.map(({ id }) => id);
   expect(ids.toSorted()).toEqual(ids);
-  const { jobs } = await claimBatch(harness.client, 'in-order', { limit: 50 });
+  const { jobs } = await claimBatch(network.client, 'in-order', { limit: 50 });
   expect(jobs.map(({ payload }) => payload)).toEqual(jobs.map((_, at) => at));
 });

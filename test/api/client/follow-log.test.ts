@@ -3,7 +3,7 @@ import { createServer } from 'node:http';
 import type { AddressInfo } from 'node:net';
 import { Readable } from 'node:stream';
 import type { ReadableStream as NodeStream } from 'node:stream/web';
-import { afterAll, beforeAll, describe, expect, test } from 'vitest';
+import { afterAll, describe, expect, test } from 'vitest';
 
 import { createApp } from '../../../functions/http/app.ts';
 import { createClient } from '../../../shared/client/client.ts';
@@ -14,7 +14,6 @@ import { claim } from '../../../shared/client/leases.ts';
 import { useApp, signToken } from '../../support/app.ts';
 import { waitForStableLog } from '../../support/stable-log.ts';
 
-let client: Client;
 /** Sockets of open streams, so that a test can break them. */
 const streams = new Set<{ destroy(): unknown }>();
 const server = createServer((incoming, outgoing) => {
@@ -39,13 +38,12 @@ const server = createServer((incoming, outgoing) => {
 });
 
 const app = await useApp();
-beforeAll(async () => {
-  await new Promise<void>((resolve) => server.listen(0, '127.0.0.1', resolve));
-  const { port } = server.address() as AddressInfo;
-  client = createClient({
-    url: `http://127.0.0.1:${port}`,
-    token: await signToken('enqueue read operate work'),
-  });
+await new Promise<void>((resolve) => server.listen(0, '127.0.0.1', resolve));
+const { port } = server.address() as AddressInfo;
+const client = createClient({
+  url: `http://127.0.0.1:${port}`,
+  token: await signToken('enqueue read operate work'),
+  ports: { random: { next: () => 0 } },
 });
 afterAll(async () => {
   server.closeAllConnections();

@@ -1,4 +1,4 @@
-import { beforeEach, describe, expect, test } from 'vitest';
+import { describe, expect, test } from 'vitest';
 
 import {
   LeaseholdApiError,
@@ -20,25 +20,22 @@ import { useApp } from '../../support/app.ts';
 import { advanceClock } from '../../support/clock.ts';
 import { withClient } from '../../support/with-client.ts';
 
-const harness = await withClient(await useApp());
-beforeEach(() => {
-  harness.sent.length = 0;
-});
+const network = await withClient(await useApp());
 
 const JOB = { type: 'try', payload: { a: 1 } };
 
 async function leaseNewJob(queue: string): Promise<LeasedJob> {
-  await harness.add(queue);
-  const job = await claim(harness.client, queue);
+  await network.add(queue);
+  const job = await claim(network.client, queue);
   if (job === undefined) throw new Error(`nothing in ${queue}`);
-  harness.sent.length = 0;
+  network.sent.length = 0;
   return job;
 }
 
 /** Checks that this number of requests was sent, and that all of them were the same. */
 function expectSameRequests(count: number): void {
-  expect(harness.sent).toHaveLength(count);
-  expect(new Set(harness.sent.map((request) => JSON.stringify(request))).size).toBe(1);
+  expect(network.sent).toHaveLength(count);
+  expect(new Set(network.sent.map((request) => JSON.stringify(request))).size).toBe(1);
 }
 
 describe('a call whose first attempt was cut off, and still holds its key', () => {
@@ -47,12 +44,12 @@ describe('a call whose first attempt was cut off, and still holds its key', () =
     queue: string,
     heldFor: string,
     options: SendOptions = {},
-    fetch = harness.fetch,
+    fetch = network.fetch,
   ) {
-    const { pool } = harness.app.database;
+    const { pool } = network.app.database;
     const input = { jobs: [{ queue, ...JOB }] };
-    await harness.add(queue);
-    await harness.client.api.enqueueJobs(input, { idempotencyKey: queue });
+    await network.add(queue);
+    await network.client.api.enqueueJobs(input, { idempotencyKey: queue });
     await pool.query(
       `update leasehold.idempotency_keys set status = null, headers = null, body = null, claimed_until = created_at + $2::interval
        where key = leasehold.request_key($1)`,
@@ -70,8 +67,8 @@ describe('a call whose first attempt was cut off, and still holds its key', () =
       timer: { ...webTimer, sleep },
       random: { next: () => 0.5 },
     };
-    harness.sent.length = 0;
-    return await harness
+    network.sent.length = 0;
+    return await network
       .clientWith({ ports, fetch })
       .api.enqueueJobs(input, { ...options, idempotencyKey: queue });
   }
@@ -79,8 +76,8 @@ describe('a call whose first attempt was cut off, and still holds its key', () =
 
   test('waits until the key is free, and adds no second job', async () => {
     await callCutOff('cut', '60 s');
-    expect(harness.sent.length).toBeGreaterThan(MAX_SEND_ATTEMPTS);
-    expect((await harness.client.api.listJobs({ queue: 'cut' })).jobs).toHaveLength(2);
+    expect(network.sent.length).toBeGreaterThan(MAX_SEND_ATTEMPTS);
+    expect((await network.client.api.listJobs({ queue: 'cut' })).jobs).toHaveLength(2);
   });
 
   test('also waits for a key that was taken at the end of its first minute', async () => {
@@ -89,9 +86,9 @@ describe('a call whose first attempt was cut off, and still holds its key', () =
       'late',
       '119 s',
       {},
-      async (request) => outage.pop() ?? harness.fetch(request),
+      async (request) => outage.pop() ?? network.fetch(request),
     );
-    expect((await harness.client.api.listJobs({ queue: 'late' })).jobs).toHaveLength(2);
+    expect((await network.client.api.listJobs({ queue: 'late' })).jobs).toHaveLength(2);
   });
 
   test('gives up once the key should be free, or after the attempts that its caller allows', async () => {
@@ -103,43 +100,43 @@ describe('a call whose first attempt was cut off, and still holds its key', () =
 
 describe('a repeat after a lost answer is safe', () => {
   test('adding a job: one job, reported as created', async () => {
-    harness.befall('/v1/jobs', 'lost', 'lost');
-    const stored = await harness.add('one');
+    network.befall('/v1/jobs', 'lost', 'lost');
+    const stored = await network.add('one');
     expectSameRequests(3);
     expect(stored.outcome).toBe('created');
-    expect((await harness.client.api.listJobs({ queue: 'one' })).jobs).toMatchObject([
+    expect((await network.client.api.listJobs({ queue: 'one' })).jobs).toMatchObject([
       { id: stored.id },
     ]);
   });
 
   test('adding a batch: each job once', async () => {
-    harness.befall('/v1/jobs/batch', 'lost');
-    const stored = await harness.client.enqueue([
+    network.befall('/v1/jobs/batch', 'lost');
+    const stored = await network.client.enqueue([
       { queue: 'batch', ...JOB },
       { queue: 'batch', ...JOB },
     ]);
     expectSameRequests(2);
     expect(stored.map(({ outcome }) => outcome)).toEqual(['created', 'created']);
-    expect((await harness.client.api.listJobs({ queue: 'batch' })).jobs).toHaveLength(2);
+    expect((await network.client.api.listJobs({ queue: 'batch' })).jobs).toHaveLength(2);
   });
 
   test('taking a job: the same lease, not a second one', async () => {
-    await harness.client.enqueue([
+    await network.client.enqueue([
       { queue: 'claimed', ...JOB },
       { queue: 'claimed', ...JOB },
     ]);
-    harness.sent.length = 0;
-    harness.befall('/claims', 'lost');
-    expect(await claim(harness.client, 'claimed')).toMatchObject({ queue: 'claimed' });
+    network.sent.length = 0;
+    network.befall('/claims', 'lost');
+    expect(await claim(network.client, 'claimed')).toMatchObject({ queue: 'claimed' });
     expectSameRequests(2);
-    const { jobs } = await harness.client.api.listJobs({ queue: 'claimed', state: 'running' });
+    const { jobs } = await network.client.api.listJobs({ queue: 'claimed', state: 'running' });
     expect(jobs).toHaveLength(1);
   });
 
   test('completing a job: the job has succeeded', async () => {
     const job = await leaseNewJob('completed');
-    harness.befall('/complete', 'lost', 'lost');
-    expect(await complete(harness.client, job, { result: 1 })).toMatchObject({
+    network.befall('/complete', 'lost', 'lost');
+    expect(await complete(network.client, job, { result: 1 })).toMatchObject({
       outcome: 'succeeded',
     });
     expectSameRequests(3);
@@ -147,58 +144,58 @@ describe('a repeat after a lost answer is safe', () => {
 
   test('reporting a failure: one attempt, one retry', async () => {
     const job = await leaseNewJob('failing');
-    harness.befall('/fail', 'lost');
-    const end = await fail(harness.client, job, { error: { code: 'x', message: 'y' } });
+    network.befall('/fail', 'lost');
+    const end = await fail(network.client, job, { error: { code: 'x', message: 'y' } });
     expect(end.outcome).toBe('retrying');
-    expect((await harness.client.api.getJob({ id: job.id }))?.attempts).toHaveLength(1);
+    expect((await network.client.api.getJob({ id: job.id }))?.attempts).toHaveLength(1);
   });
 
   test.each(['release', 'snooze'] as const)('%s: the job is returned once', async (verb) => {
     const job = await leaseNewJob(verb);
-    harness.befall(`/${verb}`, 'lost');
+    network.befall(`/${verb}`, 'lost');
     const end =
       verb === 'release'
-        ? await release(harness.client, job)
-        : await snooze(harness.client, job, { delay_seconds: 9 });
+        ? await release(network.client, job)
+        : await snooze(network.client, job, { delay_seconds: 9 });
     expect(end.outcome).toBe(verb === 'release' ? 'queued' : 'scheduled');
     expectSameRequests(2);
   });
 
   test('cancelling a job: the job is cancelled', async () => {
-    const { id } = await harness.add('off');
-    harness.befall('/cancel', 'lost');
-    expect((await harness.client.cancel(id)).outcome).toBe('cancelled');
+    const { id } = await network.add('off');
+    network.befall('/cancel', 'lost');
+    expect((await network.client.cancel(id)).outcome).toBe('cancelled');
   });
 
   test('retrying a dead job: retried once, and reported as retried', async () => {
     const job = await leaseNewJob('letters');
-    await fail(harness.client, job, { error: { code: 'x', message: 'y' }, class: 'permanent' });
-    harness.sent.length = 0;
-    harness.befall('/retry', 'lost');
+    await fail(network.client, job, { error: { code: 'x', message: 'y' }, class: 'permanent' });
+    network.sent.length = 0;
+    network.befall('/retry', 'lost');
     const order = { jobs: [job.id], reason: 'r' };
-    expect(await harness.client.api.retryJobs(order)).toMatchObject({ count: 1 });
+    expect(await network.client.api.retryJobs(order)).toMatchObject({ count: 1 });
     expectSameRequests(2);
   });
 
   test('deleting a schedule: the schedule is gone', async () => {
     const schedule = { cron: '0 7 * * *', time_zone: 'UTC', queue: 's', type: 't', payload: {} };
-    const { api } = harness.client;
+    const { api } = network.client;
     await api.putSchedule({ name: 'daily', ...schedule });
-    harness.befall('/daily', 'lost');
+    network.befall('/daily', 'lost');
     await api.deleteSchedule({ name: 'daily' });
     expect(await api.getSchedule({ name: 'daily' })).toBeUndefined();
   });
 });
 
 test('only a POST without ids of its own gets an idempotency key', async () => {
-  const { client } = harness;
+  const { client } = network;
   const job = await leaseNewJob('keys');
   await heartbeat(client, job, { step: 1 });
   await complete(client, job);
-  await harness.add('keys');
+  await network.add('keys');
   await client.api.enqueueJob(JOB);
   await client.api.pauseQueue({ queue: 'keys' });
-  const keyed = harness.sent.map(({ path, key }) => [path.split('/').at(-1), key !== null]);
+  const keyed = network.sent.map(({ path, key }) => [path.split('/').at(-1), key !== null]);
   expect(keyed).toEqual([
     ['heartbeat', false],
     ['complete', false],
@@ -206,39 +203,39 @@ test('only a POST without ids of its own gets an idempotency key', async () => {
     ['jobs', true],
     ['pause', true],
   ]);
-  const keys = harness.sent.flatMap(({ key }) => key ?? []);
+  const keys = network.sent.flatMap(({ key }) => key ?? []);
   expect(new Set(keys).size).toBe(keys.length);
 });
 
 describe('which answers the client retries', () => {
   test('retries an unreachable service, up to the limit', async () => {
-    harness.befall(
+    network.befall(
       '/v1/jobs',
       ...Array.from({ length: MAX_SEND_ATTEMPTS }, () => 'refused' as const),
     );
-    const failed = harness.add('away');
+    const failed = network.add('away');
     await expect(failed).rejects.toMatchObject({ code: 'no_response', status: 0 });
     expectSameRequests(MAX_SEND_ATTEMPTS);
   });
 
   test.each([429, 502, 503, 504])('retries a %s from a proxy', async (status) => {
-    harness.befall('/v1/jobs', () => new Response('<html>', { status }));
-    expect(await harness.add('proxy')).toMatchObject({
+    network.befall('/v1/jobs', () => new Response('<html>', { status }));
+    expect(await network.add('proxy')).toMatchObject({
       outcome: 'created',
     });
     expectSameRequests(2);
   });
 
   test('retries when a proxy answers with its own page', async () => {
-    harness.befall('/v1/jobs', () => new Response('<html>Sign in to the hotel', { status: 200 }));
-    expect(await harness.add('hotel')).toMatchObject({
+    network.befall('/v1/jobs', () => new Response('<html>Sign in to the hotel', { status: 200 }));
+    expect(await network.add('hotel')).toMatchObject({
       outcome: 'created',
     });
     expectSameRequests(2);
   });
 
   test('does not retry a refused request, and throws all its details', async () => {
-    const error = await harness
+    const error = await network
       .add('refused', { maxAttempts: 0 })
       .catch((thrown: unknown) => thrown);
     expect(error).toBeInstanceOf(LeaseholdApiError);
@@ -253,19 +250,19 @@ describe('which answers the client retries', () => {
 
   test('does not follow a redirect', async () => {
     const location = { location: 'https://elsewhere.test/' };
-    harness.befall('/v1/jobs', () => new Response(null, { status: 307, headers: location }));
-    const failed = harness.add('moved');
+    network.befall('/v1/jobs', () => new Response(null, { status: 307, headers: location }));
+    const failed = network.add('moved');
     await expect(failed).rejects.toMatchObject({ code: 'unexpected_response', status: 307 });
     expectSameRequests(1);
   });
 
   test('does not retry after the caller aborted', async () => {
     const stop = new AbortController();
-    harness.befall('/v1/jobs', () => {
+    network.befall('/v1/jobs', () => {
       stop.abort(new Error('gone'));
       return new Response('', { status: 503 });
     });
-    const failed = harness.client.api.enqueueJob(JOB, { signal: stop.signal });
+    const failed = network.client.api.enqueueJob(JOB, { signal: stop.signal });
     await expect(failed).rejects.toThrow('gone');
     expectSameRequests(1);
   });

@@ -5,13 +5,13 @@ import { webIds } from '../../../shared/lib/web-ports.ts';
 import { useApp } from '../../support/app.ts';
 import { withClient } from '../../support/with-client.ts';
 
-const harness = await withClient(await useApp());
+const network = await withClient(await useApp());
 
 const ORDER = { aggregate_type: 'order', aggregate_id: 'ünï/1', type: 'order.placed' };
 
 describe('the outbox', () => {
   test('stores events with their versions, and returns them in order', async () => {
-    const { api } = harness.client;
+    const { api } = network.client;
     const first = await api.appendEvent({ ...ORDER, payload: { total: 10 } });
     expect(first).toMatchObject({ outcome: 'appended', version: 1 });
     const second = await api.appendEvent({ ...ORDER, version: 2 });
@@ -44,8 +44,8 @@ describe('the outbox', () => {
   }, 120_000);
 
   test('appending is safe to repeat after a lost answer', async () => {
-    const { api } = harness.client;
-    harness.app.http.endpoint.faults.next({ kind: 'drop_after_commit' }, { match: /append_event/ });
+    const { api } = network.client;
+    network.app.http.endpoint.faults.next({ kind: 'drop_after_commit' }, { match: /append_event/ });
     const { id } = await api.appendEvent({ ...ORDER, aggregate_id: 'lost' });
     const { events } = await api.readAggregateEvents({
       aggregate_type: 'order',
@@ -55,9 +55,9 @@ describe('the outbox', () => {
   });
 
   test('shows an event that could not be published, and can replay or skip it', async () => {
-    const { api } = harness.client;
+    const { api } = network.client;
     const { id } = await api.appendEvent({ ...ORDER, aggregate_id: 'poison' });
-    const publishing = harness.app.deps({
+    const publishing = network.app.deps({
       publisher: {
         publish: async () => ({
           outcome: 'rejected',

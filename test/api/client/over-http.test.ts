@@ -1,9 +1,9 @@
 /** The client with the fetch of the runtime, over real sockets. */
 import { createServer } from 'node:http';
-import type { IncomingMessage, Server, ServerResponse } from 'node:http';
+import type { IncomingMessage, ServerResponse } from 'node:http';
 import type { AddressInfo } from 'node:net';
 import { buffer } from 'node:stream/consumers';
-import { afterAll, beforeAll, expect, test } from 'vitest';
+import { afterAll, expect, test } from 'vitest';
 
 import { createApp } from '../../../functions/http/app.ts';
 import { createClient } from '../../../shared/client/client.ts';
@@ -12,21 +12,17 @@ import { work } from '../../../shared/client/work.ts';
 import { SCOPES } from '../../../shared/lib/names.ts';
 import { useApp, signToken } from '../../support/app.ts';
 
-let server: Server;
-let client: Client;
 /** The answers to these paths break off, once per entry. */
 const pathsToBreak: string[] = [];
 /** Every request, in order. */
 const seenUrls: string[] = [];
 
 const app = await useApp();
-beforeAll(async () => {
-  server = createServer((incoming, outgoing) => void serve(incoming, outgoing));
-  await new Promise<void>((resolve) => {
-    server.listen(0, '127.0.0.1', resolve);
-  });
-  client = clientAt('');
+const server = createServer((incoming, outgoing) => void serve(incoming, outgoing));
+await new Promise<void>((resolve) => {
+  server.listen(0, '127.0.0.1', resolve);
 });
+const client = clientAt('');
 afterAll(async () => {
   server.closeAllConnections();
   server.close();
@@ -37,6 +33,7 @@ function clientAt(path: string): Client {
   return createClient({
     url: `http://127.0.0.1:${port}${path}`,
     token: async () => await signToken(SCOPES.join(' ')),
+    ports: { random: { next: () => 0 } },
   });
 }
 
@@ -76,7 +73,11 @@ test('a job succeeds although each answer breaks off once', async () => {
     seen.push(job.payload);
     return 'done';
   };
-  await work(client, 'http', handler, { signal: stop.signal, onEnd: () => stop.abort() });
+  await work(client, 'http', handler, {
+    signal: stop.signal,
+    wait: '0 s',
+    onEnd: () => stop.abort(),
+  });
   expect(pathsToBreak).toEqual([]);
   expect(seen).toEqual(['é 🎈']);
   expect(await client.api.getJob({ id })).toMatchObject({

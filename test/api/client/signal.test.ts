@@ -4,15 +4,14 @@ import { signalsOf, startJob } from '../support/steps.ts';
 import { useApp } from '../../support/app.ts';
 import { withClient } from '../../support/with-client.ts';
 
-const harness = await withClient(await useApp());
-const { app, client } = harness;
+const { app, client, befall } = await withClient(await useApp());
 
 test.each(['id', 'key'])(
   'a signal by %s arrives once, although its answer is lost',
   async (queue) => {
     const job = await startJob(app, queue, { dedup_key: 'k' });
     await job.waitFor('paid');
-    harness.befall('/signal', 'lost');
+    befall('/signal', 'lost');
     expect(
       (await client.sendSignal(queue === 'id' ? job.id : { queue, dedupKey: 'k' }, 'paid', 7))
         .outcome,

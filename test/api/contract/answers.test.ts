@@ -13,7 +13,8 @@ import { createAnswerChecker } from './support/answer-checker.ts';
 import { GENERATED } from '../../../infra/generate/openapi/documents.ts';
 
 const checker = createAnswerChecker(GENERATED);
-const app = await useApp();
+// The tests share their rows, so that lists show jobs in all states.
+const app = await useApp({ resetPer: 'file' });
 
 /** Calls the app, and checks its answer against the OpenAPI document. */
 async function call(method: string, path: string, options: CallOptions = {}): Promise<Answer> {
@@ -57,7 +58,8 @@ async function makeDead(queue: string, fields = {}): Promise<string> {
   return id;
 }
 
-describe('S2.9 real answers match the OpenAPI document', () => {
+// The last test needs the responses of all others.
+describe('S2.9 real answers match the OpenAPI document', { shuffle: false }, () => {
   test('jobs', async () => {
     const id = webIds.uuidv7();
     const job = {

@@ -5,7 +5,7 @@
  * A line that changes or disappears needs a new major version (before 1.0, a minor one).
  */
 import { basename } from 'node:path';
-import { expect, onTestFinished, test } from 'vitest';
+import { expect, test } from 'vitest';
 
 import { readRoutines } from '../../../functions/platforms/node/migrations/routines.ts';
 import { pages } from '../../repo/docs/support/pages.ts';
@@ -15,8 +15,10 @@ import {
   listInternalNames,
   sqlFunctionTables,
 } from '../../../infra/generate/reference/sql-functions.ts';
-import { createTestDatabase } from '../../support/database.ts';
 import { sourceFiles } from '../../../infra/generate/source-files.ts';
+import { useDatabase } from '../../support/fixture.ts';
+
+const db = await useDatabase();
 
 test('the package keeps its exports, options, functions and error codes', async () => {
   const members = Object.entries({ ...OPTION_TABLES, errors: errorTable }).flatMap(
@@ -35,8 +37,6 @@ test('a page for users names each function and class that the package exports', 
 });
 
 test('the listed SQL functions keep their arguments and their results', async () => {
-  const db = await createTestDatabase();
-  onTestFinished(() => db.drop());
   const { rows } = await db.pool.query<{ line: string }>(
     `with f as (select p.* from pg_proc p where p.pronamespace = 'leasehold'::regnamespace and p.proname = any ($1))
      select format('%s: needs %s, returns %s%s', proname, pronargs - pronargdefaults,
@@ -60,8 +60,6 @@ test('the listed SQL functions keep their arguments and their results', async ()
 });
 
 test('each function that an app may call by its role is either listed or marked as internal', async () => {
-  const db = await createTestDatabase();
-  onTestFinished(() => db.drop());
   const { rows } = await db.pool.query<{ proname: string }>(
     `select proname from pg_proc, obj_description(oid, 'pg_proc') comment
      where pronamespace = 'leasehold'::regnamespace and comment ~ 'producer|signaler|worker|consumer' and comment !~ '; internal$'`,

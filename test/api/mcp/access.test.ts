@@ -1,4 +1,4 @@
-import { afterAll, beforeAll, describe, expect, test } from 'vitest';
+import { describe, expect, test } from 'vitest';
 
 import { MAX_BODY_BYTES } from '../../../shared/lib/limits.ts';
 import { Agent } from './support/agent.ts';
@@ -6,11 +6,8 @@ import type { HeldJob } from './support/agent.ts';
 import { withAgents } from './support/with-agents.ts';
 import { useApp } from '../../support/app.ts';
 
-let producer: Agent;
-const dashboard = await withAgents(await useApp());
-beforeAll(async () => {
-  producer = await dashboard.agent('shop');
-});
+const server = await withAgents(await useApp());
+const producer = await server.agent('shop');
 
 async function add(queue: string): Promise<string> {
   const { id } = await producer.done('enqueue', { queue, type: 't', payload: null });
@@ -24,8 +21,8 @@ async function toolsOf(agent: Agent): Promise<string[]> {
 
 describe('S2.8 an agent may do only what its token allows', () => {
   test('it sees only the tools of its scopes', async () => {
-    const worker = await dashboard.agent('worker', { scope: 'work' });
-    const reader = await dashboard.agent('reader', { scope: 'read' });
+    const worker = await server.agent('worker', { scope: 'work' });
+    const reader = await server.agent('reader', { scope: 'read' });
     expect(await toolsOf(worker)).toEqual(
       expect.arrayContaining(['claim', 'heartbeat', 'complete', 'fail', 'release']),
     );
@@ -37,12 +34,12 @@ describe('S2.8 an agent may do only what its token allows', () => {
   });
 
   test('it learns only the problems of its queues', async () => {
-    await dashboard.app.database.pool.query(`
+    await server.app.database.pool.query(`
       select leasehold.enqueue(leasehold.new_job_id(), q, 't', '{}') from unnest('{ours,theirs}'::text[]) q;
       commit;
       select leasehold.fail(job_id, 'w', fencing_token, 'No.', 'permanent')
       from unnest('{ours,theirs}'::text[]) q, leasehold.claim(q, 'w', gen_random_uuid())`);
-    const agent = await dashboard.agent('on call', { scope: 'read', queues: ['ours'] });
+    const agent = await server.agent('on call', { scope: 'read', queues: ['ours'] });
     expect(await agent.done('list_problems')).toMatchObject({
       problems: [
         { kind: 'dead', message: '1 job is dead in ours. Retry or cancel the dead jobs.' },
@@ -51,14 +48,14 @@ describe('S2.8 an agent may do only what its token allows', () => {
   });
 
   test('a token without a scope of this service is refused before the message is read', async () => {
-    const answer = await dashboard.app.call('POST', '/mcp', { scope: 'other', body: '{"broken' });
+    const answer = await server.app.call('POST', '/mcp', { scope: 'other', body: '{"broken' });
     expect(answer).toMatchObject({ status: 403, body: { code: 'forbidden' } });
   });
 
   test('a message may be as large as one payload needs, and no larger', async () => {
     const frame = JSON.stringify({ jsonrpc: '2.0', id: 1, method: 'ping' });
     const call = (bytes: number) =>
-      dashboard.app.call('POST', '/mcp', { body: frame.padEnd(bytes, ' ') });
+      server.app.call('POST', '/mcp', { body: frame.padEnd(bytes, ' ') });
     expect((await call(MAX_BODY_BYTES)).body['code']).not.toBe('body_too_large');
     expect(await call(MAX_BODY_BYTES + 1)).toMatchObject({
       status: 413,
@@ -68,7 +65,7 @@ describe('S2.8 an agent may do only what its token allows', () => {
 
   test('a hidden tool is refused and changes nothing', async () => {
     await add('guarded');
-    const reader = await dashboard.agent('reader', { scope: 'read' });
+    const reader = await server.agent('reader', { scope: 'read' });
     const { isError, content } = await reader.call('claim', { queues: ['guarded'] });
     expect(isError).toBe(true);
     expect(content).toMatchObject({
@@ -76,7 +73,7 @@ describe('S2.8 an agent may do only what its token allows', () => {
       detail:
         'The token lacks the scope "work" or "human". Create one with: leasehold token --scope work',
     });
-    const worker = await dashboard.agent('worker', { scope: 'work' });
+    const worker = await server.agent('worker', { scope: 'work' });
     for (const [name, args] of [
       ['enqueue', { queue: 'guarded', type: 't', payload: 1 }],
       ['list_queues', {}],
@@ -93,7 +90,7 @@ describe('S2.8 an agent may do only what its token allows', () => {
   test('a token for certain queues claims only from these, and sees no others', async () => {
     const hidden = await add('hidden');
     await add('shown');
-    const limited = await dashboard.agent('limited', { queues: ['shown'] });
+    const limited = await server.agent('limited', { queues: ['shown'] });
     expect(await limited.call('claim', { queues: ['hidden'] })).toMatchObject({
       isError: true,
       content: { code: 'forbidden' },
@@ -118,9 +115,9 @@ describe('S2.8 an agent may do only what its token allows', () => {
 
   test('the actor is the subject of the token, and no other agent can report for it', async () => {
     await add('owned');
-    const owner = await dashboard.agent('owner');
+    const owner = await server.agent('owner');
     const job = (await owner.claim({ queues: ['owned'] })) as HeldJob;
-    const thief = await dashboard.agent('thief');
+    const thief = await server.agent('thief');
     expect(await thief.done('complete', Agent.lease(job))).toMatchObject({ outcome: 'lease_lost' });
     expect(await owner.done('complete', Agent.lease(job))).toMatchObject({ outcome: 'succeeded' });
     const { finished_by: by } = await owner.done('get_job', { job_id: job.id });
@@ -128,9 +125,9 @@ describe('S2.8 an agent may do only what its token allows', () => {
   });
 
   test('a request without a token or with an expired token is refused', async () => {
-    const before = dashboard.app.http.endpoint.requests;
+    const before = server.app.http.endpoint.requests;
     for (const headers of [{}, { authorization: 'Bearer nonsense' }]) {
-      const answer = await dashboard.app.call('POST', '/mcp', {
+      const answer = await server.app.call('POST', '/mcp', {
         scope: null,
         headers,
         body: { jsonrpc: '2.0', id: 1, method: 'tools/list' },
@@ -138,11 +135,11 @@ describe('S2.8 an agent may do only what its token allows', () => {
       expect(answer).toMatchObject({ status: 401, body: { code: 'unauthenticated' } });
       expect(answer.headers.get('www-authenticate')).toMatch(/^Bearer realm="leasehold"/);
     }
-    expect(dashboard.app.http.endpoint.requests).toBe(before);
+    expect(server.app.http.endpoint.requests).toBe(before);
   });
 
   test('the log has the call and the tool under one request id', async () => {
-    const { lines } = dashboard.app.log;
+    const { lines } = server.app.log;
     lines.length = 0;
     await producer.done('list_queues');
     const served = lines.filter(({ event }) => event === 'request_served');
@@ -153,8 +150,7 @@ describe('S2.8 an agent may do only what its token allows', () => {
 
 test('S2.8 a page of another site cannot call it', async () => {
   const body = { jsonrpc: '2.0', id: 1, method: 'tools/list' };
-  const from = (origin: string) =>
-    dashboard.app.call('POST', '/mcp', { body, headers: { origin } });
+  const from = (origin: string) => server.app.call('POST', '/mcp', { body, headers: { origin } });
   expect(await from('https://elsewhere.test')).toMatchObject({
     status: 403,
     body: { code: 'forbidden' },
@@ -164,7 +160,7 @@ test('S2.8 a page of another site cannot call it', async () => {
 });
 
 test('when a limit of the deployment is reached, the agent gets the time to wait', async () => {
-  const limited = dashboard.app.deps({
+  const limited = server.app.deps({
     platform: {
       rateLimit: {
         check: async ({ route }) =>
@@ -172,7 +168,7 @@ test('when a limit of the deployment is reached, the agent gets the time to wait
       },
     },
   });
-  const request = await dashboard.app.request('POST', '/mcp', {
+  const request = await server.app.request('POST', '/mcp', {
     body: {
       jsonrpc: '2.0',
       id: 1,
@@ -180,7 +176,7 @@ test('when a limit of the deployment is reached, the agent gets the time to wait
       params: { name: 'list_queues', arguments: {} },
     },
   });
-  const { body } = await dashboard.app.callApp({ deps: limited }, request);
+  const { body } = await server.app.callApp({ deps: limited }, request);
   expect(body).toMatchObject({
     result: { isError: true, structuredContent: { code: 'rate_limited', retry_after_seconds: 7 } },
   });

@@ -1,18 +1,14 @@
 /** Jobs that agents hand to people, and the notes that both exchange. */
-import { afterAll, beforeAll, describe, expect, test } from 'vitest';
+import { describe, expect, test } from 'vitest';
 
 import { Agent } from './support/agent.ts';
 import type { HeldJob } from './support/agent.ts';
 import { withAgents } from './support/with-agents.ts';
 import { useApp } from '../../support/app.ts';
 
-let agent: Agent;
-let maria: Agent;
-const dashboard = await withAgents(await useApp());
-beforeAll(async () => {
-  agent = await dashboard.agent('agent-7', { scope: 'enqueue work read' });
-  maria = await dashboard.agent('maria', { scope: 'human read' });
-});
+const server = await withAgents(await useApp());
+const agent = await server.agent('agent-7', { scope: 'enqueue work read' });
+const maria = await server.agent('maria', { scope: 'human read' });
 
 async function held(queue: string): Promise<HeldJob> {
   await agent.done('enqueue', { queue, type: 'ship', payload: { order: 7 } });
@@ -78,7 +74,7 @@ describe('S2.4 an agent asks a person for help', () => {
   });
 
   test('after the third failure, a job needs a person', async () => {
-    const { status } = await dashboard.app.call('PUT', '/v1/queues/thrice', {
+    const { status } = await server.app.call('PUT', '/v1/queues/thrice', {
       body: { on_exhausted: 'escalate', backoff_initial_ms: 0, max_attempts: 10 },
     });
     expect(status).toBe(200);

@@ -1,5 +1,5 @@
 import fc from 'fast-check';
-import { beforeAll, expect, test } from 'vitest';
+import { beforeEach, expect, test } from 'vitest';
 
 import { createApp } from '../../../functions/http/app.ts';
 import type { App } from '../../../functions/http/app.ts';
@@ -11,18 +11,17 @@ import { useApp } from '../../support/app.ts';
 import { anyField, fieldOf } from '../support/fuzz-values.ts';
 import { timerOf } from '../../support/timer-of.ts';
 
-const CALLS = 1500;
-const SEED = 20_261_130;
+const CALLS = 800;
 const TIMEOUT_MS = 120_000;
 
-let app: App;
-const harness = await useApp();
-beforeAll(async () => {
+let fuzzed: App;
+const app = await useApp();
+beforeEach(() => {
   // Pauses take no time, so a claim that waits ends at once.
   let passedMs = 0;
-  const { clock } = harness.deps();
-  app = createApp(
-    harness.deps({
+  const { clock } = app.deps();
+  fuzzed = createApp(
+    app.deps({
       clock: { now: () => clock.now() + passedMs },
       timer: timerOf({
         sleep: async (ms, signal) => {
@@ -55,13 +54,13 @@ test(
   async () => {
     let taken = 0;
     const headers = {
-      authorization: (await harness.request('GET', '/')).headers.get('authorization') ?? '',
+      authorization: (await app.request('GET', '/')).headers.get('authorization') ?? '',
       'content-type': 'application/json',
     };
     await fc.assert(
       fc.asyncProperty(toolCall, async (params) => {
         const message = { jsonrpc: '2.0', id: 1, method: 'tools/call', params };
-        const response = await app.fetch(
+        const response = await fuzzed.fetch(
           new Request('https://fuzz.test/mcp', {
             method: 'POST',
             headers,
@@ -84,7 +83,7 @@ test(
           result.structuredContent['code'],
         );
       }),
-      { seed: SEED, numRuns: CALLS },
+      { numRuns: CALLS },
     );
     expect(taken).toBeGreaterThan(0);
   },

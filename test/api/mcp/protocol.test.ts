@@ -1,4 +1,4 @@
-import { afterAll, beforeAll, describe, expect, test, vi } from 'vitest';
+import { describe, expect, test, vi } from 'vitest';
 
 import type { Answer } from '../../support/app.ts';
 import { useApp } from '../../support/app.ts';
@@ -6,14 +6,11 @@ import { Agent } from './support/agent.ts';
 import type { HeldJob } from './support/agent.ts';
 import { withAgents } from './support/with-agents.ts';
 
-let agent: Agent;
-const dashboard = await withAgents(await useApp());
-beforeAll(async () => {
-  agent = await dashboard.agent('agent-7');
-});
+const server = await withAgents(await useApp());
+const agent = await server.agent('agent-7');
 
 const post = (body: unknown, headers: Readonly<Record<string, string>> = {}): Promise<Answer> =>
-  dashboard.app.call('POST', '/mcp', { body, headers });
+  server.app.call('POST', '/mcp', { body, headers });
 const LIST = { jsonrpc: '2.0', id: 1, method: 'tools/list' };
 
 /** A request in the protocol version of 2026. Each request names its client and its version. */
@@ -34,7 +31,7 @@ describe('/mcp uses streamable HTTP without sessions or streams', () => {
   test.each(['2026-07-28', 'legacy'] as const)(
     'an agent with protocol %s connects and works',
     async (era) => {
-      const one = await dashboard.agent('agent-8', { era });
+      const one = await server.agent('agent-8', { era });
       expect(one.client.getServerVersion()).toMatchObject({ name: 'leasehold' });
       expect(Object.keys(one.client.getServerCapabilities() ?? {}).toSorted()).toEqual([
         'prompts',
@@ -58,16 +55,16 @@ describe('/mcp uses streamable HTTP without sessions or streams', () => {
     'a message of protocol %s writes only to the log',
     async (era) => {
       const warned = vi.spyOn(console, 'warn');
-      const one = await dashboard.agent('agent-8', { era });
+      const one = await server.agent('agent-8', { era });
       await one.done('list_queues');
       expect(warned).not.toHaveBeenCalled();
     },
   );
 
   test('an older client asks for a stream, is told that there is none, and continues', async () => {
-    dashboard.requests.length = 0;
-    const one = await dashboard.agent('agent-8', { era: 'legacy' });
-    await expect.poll(() => dashboard.requests).toContain('GET /mcp');
+    server.requests.length = 0;
+    const one = await server.agent('agent-8', { era: 'legacy' });
+    await expect.poll(() => server.requests).toContain('GET /mcp');
     expect(await one.done('list_queues', { limit: 1 })).toHaveProperty('queues');
   });
 
@@ -97,7 +94,7 @@ describe('/mcp uses streamable HTTP without sessions or streams', () => {
   });
 
   test.each(['GET', 'DELETE'])('%s is not allowed for this path', async (method) => {
-    const { status, headers } = await dashboard.app.call(method, '/mcp');
+    const { status, headers } = await server.app.call(method, '/mcp');
     expect({ status, allow: headers.get('allow') }).toEqual({ status: 405, allow: 'POST' });
   });
 
@@ -143,7 +140,7 @@ describe('/mcp uses streamable HTTP without sessions or streams', () => {
   });
 
   test('invalid arguments are named, and nothing changes', async () => {
-    const before = dashboard.app.http.endpoint.requests;
+    const before = server.app.http.endpoint.requests;
     const { isError, content } = await agent.call('complete', {
       job_id: 'nonsense',
       fencing_token: 7,
@@ -160,7 +157,7 @@ describe('/mcp uses streamable HTTP without sessions or streams', () => {
       'job_id',
       'mood',
     ]);
-    expect(dashboard.app.http.endpoint.requests).toBe(before);
+    expect(server.app.http.endpoint.requests).toBe(before);
   });
 
   test('errors that only the database finds are reported in the same way', async () => {
@@ -198,13 +195,13 @@ describe('resources and prompts', () => {
 
   test('an unknown job is not found, and neither is a job of another queue', async () => {
     const { id } = await agent.done('enqueue', { queue: 'secret', type: 't', payload: 1 });
-    const limited = await dashboard.agent('limited', { queues: ['read'] });
+    const limited = await server.agent('limited', { queues: ['read'] });
     for (const job of [String(id), '01900000-0000-7000-8000-000000000001']) {
       await expect(
         limited.client.readResource({ uri: `leasehold://jobs/${job}` }),
       ).rejects.toMatchObject({ code: -32_602 });
     }
-    const worker = await dashboard.agent('worker', { scope: 'work' });
+    const worker = await server.agent('worker', { scope: 'work' });
     await expect(worker.client.readResource({ uri: 'leasehold://queues' })).rejects.toMatchObject({
       code: -32_600,
       data: { code: 'forbidden' },

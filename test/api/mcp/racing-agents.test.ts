@@ -1,4 +1,4 @@
-import { afterAll, expect, test } from 'vitest';
+import { expect, test } from 'vitest';
 
 import type { HeldJob } from './support/agent.ts';
 import { withAgents } from './support/with-agents.ts';
@@ -6,7 +6,7 @@ import { useApp } from '../../support/app.ts';
 
 const JOBS = 24;
 
-const dashboard = await withAgents(await useApp());
+const server = await withAgents(await useApp());
 
 type Taken = Pick<HeldJob, 'id' | 'fencing_token'>;
 
@@ -18,7 +18,7 @@ interface Taker {
 }
 
 async function agentTaker(name: string): Promise<Taker> {
-  const agent = await dashboard.agent(name);
+  const agent = await server.agent(name);
   return {
     name,
     claim: () => agent.claim({ queues: ['raced'] }),
@@ -28,7 +28,7 @@ async function agentTaker(name: string): Promise<Taker> {
 }
 
 function personTaker(actor: string): Taker {
-  const { app } = dashboard;
+  const { app } = server;
   return {
     name: actor,
     claim: async () => {
@@ -49,7 +49,7 @@ test('S2.1 two agents and a person take jobs from the same queue, and each job i
     type: 't',
     payload,
   }));
-  await dashboard.app.call('POST', '/v1/jobs/batch', { body: { jobs } });
+  await server.app.call('POST', '/v1/jobs/batch', { body: { jobs } });
   const takers = [await agentTaker('agent-1'), await agentTaker('agent-2'), personTaker('ada')];
   const taken: { readonly by: string; readonly id: string }[] = [];
 
@@ -68,7 +68,7 @@ test('S2.1 two agents and a person take jobs from the same queue, and each job i
   expect(new Set(taken.map(({ id }) => id)).size).toBe(JOBS);
   expect(new Set(taken.map(({ by }) => by))).toEqual(new Set(['agent-1', 'agent-2', 'ada']));
   // The log must agree.
-  const { rows } = await dashboard.app.database.pool.query<{ id: string; by: string }>(
+  const { rows } = await server.app.database.pool.query<{ id: string; by: string }>(
     `select job_id as id, actor as by from leasehold.job_events where type = 'claimed'`,
   );
   const sorted = (list: readonly { readonly id: string; readonly by: string }[]): string[] =>

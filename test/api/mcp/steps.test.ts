@@ -1,16 +1,16 @@
 import { uuidv7 } from 'uuidv7';
-import { afterAll, expect, test } from 'vitest';
+import { expect, test } from 'vitest';
 
 import { dieAfterUndo, signalsOf, startJob } from '../support/steps.ts';
 import { Agent, type HeldJob } from './support/agent.ts';
 import { withAgents } from './support/with-agents.ts';
 import { useApp } from '../../support/app.ts';
 
-const dashboard = await withAgents(await useApp());
-const agent = await dashboard.agent('agent-7', { scope: 'signal operate read' });
+const server = await withAgents(await useApp());
+const agent = await server.agent('agent-7', { scope: 'signal operate read' });
 
 test('an agent sends a signal by id or by key, and can repeat it', async () => {
-  const job = await startJob(dashboard.app, 'orders', { dedup_key: 'k' });
+  const job = await startJob(server.app, 'orders', { dedup_key: 'k' });
   await job.waitFor('paid');
   const signal = { name: 'paid', payload: 7, signal_id: uuidv7() };
   for (const to of [{ queue: 'orders', dedup_key: 'k' }, { job_id: job.id }]) {
@@ -19,15 +19,15 @@ test('an agent sends a signal by id or by key, and can repeat it', async () => {
       outcome: 'woken',
     });
   }
-  expect(await signalsOf(dashboard.app, job.id)).toEqual([{ name: 'paid', payload: 7 }]);
+  expect(await signalsOf(server.app, job.id)).toEqual([{ name: 'paid', payload: 7 }]);
   expect(await agent.call('signal', { ...signal, dedup_key: 'k' })).toMatchObject({
     content: { code: 'invalid_request' },
   });
 });
 
 test('the agent of a person answers a question', async () => {
-  await (await startJob(dashboard.app, 'asking')).ask();
-  const maria = await dashboard.agent('maria', { scope: 'human' });
+  await (await startJob(server.app, 'asking')).ask();
+  const maria = await server.agent('maria', { scope: 'human' });
   const { tools } = await maria.client.listTools();
   expect(tools.map(({ name }) => name)).toEqual([
     'heartbeat',
@@ -47,8 +47,8 @@ test('the agent of a person answers a question', async () => {
 
 test('an agent whose retry is refused can retry anyway, or rerun the job', async () => {
   const [one, other] = [
-    await dieAfterUndo(dashboard.app, 'undone'),
-    await dieAfterUndo(dashboard.app, 'undone'),
+    await dieAfterUndo(server.app, 'undone'),
+    await dieAfterUndo(server.app, 'undone'),
   ];
   const retry = (more = {}) => agent.done('retry', { job_id: one, reason: 'r', ...more });
   expect(await agent.done('get_job', { job_id: one })).toMatchObject({
@@ -61,7 +61,7 @@ test('an agent whose retry is refused can retry anyway, or rerun the job', async
 });
 
 test('an agent settles a step, retries from another, and cancels the job with its children', async () => {
-  const job = await startJob(dashboard.app, 'broken');
+  const job = await startJob(server.app, 'broken');
   await job.spawn('mails', ['mails']);
   await job.begin('charge');
   await job.save('label', 1);

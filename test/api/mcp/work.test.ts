@@ -1,5 +1,5 @@
 /** Agents work with jobs, using the client of the official SDK over real sockets. */
-import { afterAll, beforeAll, describe, expect, test } from 'vitest';
+import { describe, expect, test } from 'vitest';
 
 import { MAX_POLL_MS } from '../../../shared/lib/async.ts';
 import { webTimer } from '../../../shared/lib/web-ports.ts';
@@ -10,11 +10,8 @@ import { Agent } from './support/agent.ts';
 import type { HeldJob } from './support/agent.ts';
 import { withAgents } from './support/with-agents.ts';
 
-let agent: Agent;
-const dashboard = await withAgents(await useApp());
-beforeAll(async () => {
-  agent = await dashboard.agent('agent-7');
-});
+const server = await withAgents(await useApp());
+const agent = await server.agent('agent-7');
 
 /** Adds a job to its own queue and claims it. */
 async function held(queue: string, payload: unknown = { about: 'otters' }): Promise<HeldJob> {
@@ -57,10 +54,10 @@ describe('an agent that uses the Model Context Protocol', () => {
     const at = async (progress: string): Promise<unknown> =>
       (await agent.done('heartbeat', { ...lease, progress }))['lease_expires_at'];
     const first = await at('one');
-    await advanceClock(dashboard.app.database.pool, '1 s');
+    await advanceClock(server.app.database.pool, '1 s');
     const second = await at('two');
     expect(second).not.toBe(first);
-    await advanceClock(dashboard.app.database.pool, '1 s');
+    await advanceClock(server.app.database.pool, '1 s');
     expect(await at('two')).toBe(second);
   });
 
@@ -132,7 +129,7 @@ describe('an agent that uses the Model Context Protocol', () => {
 
   test('is told that its job was cancelled', async () => {
     const job = await held('called-off');
-    const { body } = await dashboard.app.call('POST', '/v1/jobs/cancel', { body: { job: job.id } });
+    const { body } = await server.app.call('POST', '/v1/jobs/cancel', { body: { job: job.id } });
     expect(body['outcome']).toBe('cancel_requested');
     const beat = await agent.done('heartbeat', { ...Agent.lease(job), progress: 'on it' });
     expect(beat).toMatchObject({ cancel_requested: true });
@@ -170,7 +167,7 @@ describe('an agent that uses the Model Context Protocol', () => {
         sleeping.resolve();
       });
     };
-    const { app } = dashboard;
+    const { app } = server;
     const params = { name: 'claim', arguments: { queues: ['left'], wait_seconds: 20 } };
     const message = { jsonrpc: '2.0', id: 1, method: 'tools/call', params };
     const request = await app.request('POST', '/mcp', { body: message });

@@ -1,14 +1,14 @@
 /** Reports and texts for people are cleaned. Other bad input gets a message that names the field. */
-import { afterAll, describe, expect, test } from 'vitest';
+import { beforeEach, describe, expect, test } from 'vitest';
 
 import { defineJob, unchecked } from '../../../functions/package/index.ts';
 import { leasehold } from '../../../functions/package/node.ts';
 import { useApp } from '../../support/app.ts';
 import { addJob, claimJob, report } from '../support/pull.ts';
 import { startJob } from '../support/steps.ts';
-import { RecordingLog } from '../../support/recording-log.ts';
 import { toPublishArgs } from '../../engine/outbox/support/outbox.ts';
 import { callTool } from './support/call-tool.ts';
+import { NO_GRACE } from '../../support/clock.ts';
 
 const app = await useApp();
 const { pool } = app.database;
@@ -18,10 +18,9 @@ const asking = defineJob({
   type: 'asking',
   run: async (_job, { askPerson }) => await askPerson('ok', `a\0b${'c'.repeat(5000)}`),
 });
-const jobs = leasehold({ jobs: [any, asking], database: pool, logger: new RecordingLog() });
-const running = await jobs.start();
-afterAll(async () => {
-  await running.stop();
+let jobs: ReturnType<typeof leasehold>;
+beforeEach(() => {
+  jobs = leasehold({ jobs: [any, asking], database: pool, logger: app.log, ...NO_GRACE });
 });
 
 const read = async (id: string) => (await app.call('GET', `/v1/jobs/${id}`)).body;
@@ -90,8 +89,9 @@ describe('a text for people is cleaned and shortened', () => {
 
   test('a question', async () => {
     await jobs.enqueue(asking);
-    const questions = async () => JSON.stringify((await app.call('GET', '/v1/escalations')).body);
-    await expect.poll(questions, { timeout: 30_000 }).toContain(`ab${'c'.repeat(3997)}…`);
+    await jobs.runDue();
+    const { body } = await app.call('GET', '/v1/escalations');
+    expect(JSON.stringify(body)).toContain(`ab${'c'.repeat(3997)}…`);
   });
 
   test('a note, and the reason of a retry', async () => {

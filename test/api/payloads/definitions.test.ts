@@ -1,6 +1,6 @@
 /** The definition of a job decides the version of its payload and checks it, on every way in that knows the definition. */
 import { uuidv7 } from 'uuidv7';
-import { afterAll, describe, expect, onTestFinished, test, vi } from 'vitest';
+import { beforeEach, describe, expect, onTestFinished, test, vi } from 'vitest';
 import { z } from 'zod';
 
 import { defineJob } from '../../../functions/package/index.ts';
@@ -9,9 +9,7 @@ import { runOnce } from '../../../functions/package/testing.ts';
 import { fireSchedules } from '../../../shared/schedules/fire.ts';
 import { useApp } from '../../support/app.ts';
 import { withCli } from '../../support/with-cli.ts';
-import { advanceAllClocksTo } from '../../support/clock.ts';
-import { createTestDatabase } from '../../support/database.ts';
-import { RecordingLog } from '../../support/recording-log.ts';
+import { advanceAllClocksTo, NO_GRACE } from '../../support/clock.ts';
 import { callTool } from './support/call-tool.ts';
 
 const schema = z.object({
@@ -42,19 +40,13 @@ const nightly = defineJob({
 const shared = defineJob({ type: 'shared', schema: z.string(), fairShare: (tenant) => tenant });
 const ALL = [charge, stored, parent, nightly, shared];
 
-const cli = await withCli(
-  await useApp({
-    jobs: ALL,
-    database: await createTestDatabase({ clock: 'running' }),
-  }),
-);
+const cli = await withCli(await useApp({ jobs: ALL }));
 const { app } = cli;
 const { pool } = app.database;
-const queues = { charge: { backoff: { initial: '1 ms', max: '1 ms' } } } as const;
-const jobs = leasehold({ jobs: ALL, queues, database: pool, logger: new RecordingLog() });
-const running = await jobs.start();
-afterAll(async () => {
-  await running.stop();
+const queues = { charge: { backoff: { initial: '0 ms', max: '1 ms' } } } as const;
+let jobs: ReturnType<typeof leasehold>;
+beforeEach(() => {
+  jobs = leasehold({ jobs: ALL, queues, database: pool, logger: app.log, ...NO_GRACE });
 });
 
 async function row(id: unknown): Promise<{ payload: unknown; schema_version: number }> {
@@ -63,7 +55,8 @@ async function row(id: unknown): Promise<{ payload: unknown; schema_version: num
 }
 
 async function resultOf(id: string): Promise<unknown> {
-  await expect.poll(async () => (await jobs.get(id))?.state, { timeout: 30_000 }).toBe('succeeded');
+  await jobs.runDue();
+  expect((await jobs.get(id))?.state).toBe('succeeded');
   return (await jobs.get(id))?.result;
 }
 
@@ -78,9 +71,7 @@ async function fire(name: string): Promise<unknown> {
     name,
   ]);
   await fireSchedules(app.deps());
-  const last = async () => (await app.call('GET', `/v1/schedules/${name}`)).body['last_job_id'];
-  await expect.poll(last, { timeout: 30_000 }).not.toBeNull();
-  return await last();
+  return (await app.call('GET', `/v1/schedules/${name}`)).body['last_job_id'];
 }
 
 describe('a new job has the newest version of its definition, and the defaults of its schema', () => {
@@ -121,6 +112,7 @@ describe('a new job has the newest version of its definition, and the defaults o
   });
 
   test('cron', async () => {
+    await jobs.runDue();
     expect(await resultOf(String(await fire('nightly')))).toBe(1);
   });
 

@@ -1,30 +1,21 @@
-import { afterAll, beforeAll, expect, test } from 'vitest';
+import { expect, test } from 'vitest';
 
 import { useDatabase } from '../../support/fixture.ts';
-import { createHttpSql } from '../../support/http-sql.ts';
-import type { HttpSql } from '../../support/http-sql.ts';
 import { fuzz } from '../support/fuzz.ts';
+import { SEED } from '../../support/conditions.ts';
 
 /** `npm run prove -- fuzz` sends ten times as many. */
 const REQUESTS = 2000;
-const SEED = 20_261_130;
 const TIMEOUT_MS = 180_000;
 
-let http: HttpSql;
 const database = await useDatabase();
-beforeAll(async () => {
-  http = await createHttpSql(database);
-});
-afterAll(async () => {
-  await http.close();
-});
 
 test(
   'invalid requests to all routes never cause a 5xx or a hang, and store nothing',
   { timeout: TIMEOUT_MS },
   async () => {
     const { statuses, fault } = await fuzz({
-      sql: http.sql,
+      sql: database.http.sql,
       pool: database.pool,
       seed: SEED,
       requests: REQUESTS,

@@ -6,10 +6,11 @@ import { useApp } from '../../support/app.ts';
 const app = await useApp();
 
 test('health needs no token and no query', async () => {
+  const before = app.http.endpoint.requests;
   const answer = await app.call('GET', '/v1/health', { scope: null });
   expect(answer).toMatchObject({ status: 200, body: { status: 'ok' } });
   expect((await app.call('HEAD', '/v1/health', { scope: null })).status).toBe(200);
-  expect(app.http.endpoint.requests).toBe(0);
+  expect(app.http.endpoint.requests).toBe(before);
 });
 
 describe('the readiness check', () => {

@@ -1,11 +1,12 @@
-import { describe, expect, test } from 'vitest';
+import { beforeEach, describe, expect, test } from 'vitest';
 
 import { IDEMPOTENCY_KEY_RULE } from '../../../functions/http/idempotency.ts';
 import type { HttpDeps } from '../../../functions/http/route.ts';
+import { callRow, callValue } from '../../../shared/database/call-sql.ts';
 import { LeaseholdError } from '../../../shared/lib/errors.ts';
 import type { Sql } from '../../../shared/lib/ports.ts';
 import { webIds } from '../../../shared/lib/web-ports.ts';
-import { advanceClockTo } from '../../support/clock.ts';
+import { advanceClock, advanceClockTo } from '../../support/clock.ts';
 import { useApp } from '../../support/app.ts';
 import type { Answer, CallOptions } from '../../support/app.ts';
 import { addDeadJob, addJob, claimJob, readJob } from '../support/pull.ts';
@@ -112,6 +113,26 @@ describe('an Idempotency-Key', () => {
     expect(two.body['id']).not.toBe(one.body['id']);
   });
 
+  test('that two actors use replays to each only its own response', async () => {
+    for (const payload of ['for one', 'for two']) await addJob(app, 'shared', { payload });
+    const headers = { 'idempotency-key': 'shared' };
+    const claim = async (actor: string) =>
+      (await app.call('POST', '/v1/queues/shared/claims', { headers, actor })).body;
+    const first = [await claim('one'), await claim('two')];
+    expect(first).toMatchObject([
+      { jobs: [{ payload: 'for one' }] },
+      { jobs: [{ payload: 'for two' }] },
+    ]);
+    expect([await claim('one'), await claim('two')]).toEqual(first);
+  });
+
+  test('replays nothing to a token of the same actor that may see less', async () => {
+    const call = { body: JOB, headers: { 'idempotency-key': 'scopes' } };
+    expect((await app.call('POST', '/v1/jobs', call)).status).toBe(201);
+    expect((await app.call('POST', '/v1/jobs', { ...call, scope: 'enqueue' })).status).toBe(422);
+    expect((await app.call('POST', '/v1/jobs', { ...call, scope: 'read' })).status).toBe(403);
+  });
+
   test.each(['', 'k'.repeat(256), '"open', 'a\u00e9'])(
     'that is invalid is 400: %j',
     async (key) => {
@@ -210,6 +231,40 @@ describe('an Idempotency-Key', () => {
       });
       expect([status, answered.get('idempotency-replayed')]).toEqual([200, null]);
     }
+  });
+});
+
+describe.each([
+  ['another actor', { actor: 'two', key: 'a' }],
+  ['another key', { actor: 'one', key: 'b' }],
+])('beside a request of %s', (_, other) => {
+  const { sql, pool } = app.database;
+  const own = { actor: 'one', key: 'a' };
+  const begin = (request: typeof own) =>
+    callRow(sql, 'begin_request', { ...request, fingerprint: 'same', seed: webIds.uuidv7() });
+  beforeEach(async () => {
+    for (const request of [other, own]) await begin(request);
+  });
+
+  test.each([
+    [201, 'replay'],
+    [403, 'new'],
+    [null, 'new'],
+  ])('the status %s ends only its own request', async (status, outcome) => {
+    await callRow(sql, 'end_request', { ...own, status, body: 'secret' });
+    await advanceClock(pool, '1 s');
+    expect(await begin(other)).toMatchObject({ outcome: 'in_flight', body: null });
+    expect(await begin(own)).toMatchObject({ outcome });
+  });
+
+  test('a repeat takes over only its own key, seed and plan', async () => {
+    await advanceClock(pool, '61 s');
+    const [first, second] = [await begin(own), await begin(other)];
+    expect([first.outcome, second.outcome]).toEqual(['new', 'new']);
+    expect(first.seed).not.toBe(second.seed);
+    await callValue(sql, 'plan_request', { ...own, plan: ['own'] });
+    expect(await callValue(sql, 'plan_request', { ...other, plan: ['other'] })).toEqual(['other']);
+    expect(await callValue(sql, 'plan_request', { ...own, plan: ['later'] })).toEqual(['own']);
   });
 });
 

@@ -1,20 +1,16 @@
-import { afterAll, beforeAll, describe, expect, test } from 'vitest';
+import { afterAll, describe, expect, test } from 'vitest';
 
 import { dispatch } from '../../../shared/dispatch/dispatcher.ts';
 import { createHttpSql } from '../../support/http-sql.ts';
-import type { HttpSql } from '../../support/http-sql.ts';
 import { useApp } from '../../support/app.ts';
 import type { Answer } from '../../support/app.ts';
 
-let http: HttpSql;
 const app = await useApp();
-beforeAll(async () => {
-  // No jitter, so that the pauses between retries take no time.
-  http = await createHttpSql(app.database, { ports: { random: { next: () => 0 }, log: app.log } });
+// No jitter, so that the pauses between retries take no time.
+const http = await createHttpSql(app.database, {
+  ports: { random: { next: () => 0 }, log: app.log },
 });
-afterAll(async () => {
-  await http.close();
-});
+afterAll(() => http.close());
 
 async function enqueue(): Promise<Answer> {
   const body = { queue: 'q', type: 't', payload: 1 };
@@ -26,7 +22,6 @@ describe('an unavailable database', () => {
   test.each(['25006', '57P03', '53300'])(
     '%s: 503 with Retry-After, few log lines, and recovery without a restart',
     async (code) => {
-      app.log.lines.length = 0;
       const before = http.endpoint.requests;
       http.endpoint.faults.next({ kind: 'sql_error', code }, { times: 1000 });
       const { status, headers, body } = await enqueue();

@@ -1,5 +1,5 @@
 import { uuidv7 } from 'uuidv7';
-import { afterEach, describe, expect, test } from 'vitest';
+import { describe, expect, test } from 'vitest';
 
 import { createApp } from '../../../functions/http/app.ts';
 import { callValue } from '../../../shared/database/call-sql.ts';
@@ -14,10 +14,6 @@ import { useApp } from '../../support/app.ts';
 import type { TestApp } from '../../support/app.ts';
 
 const app = await useApp();
-afterEach(async () => {
-  await app.backgroundDone();
-  app.launched.length = 0;
-});
 
 const EVENT = { aggregate_type: 'order', aggregate_id: '42', type: 'order.placed' };
 const RELAY = { queue: 'outbox', relay: true };

@@ -1,11 +1,11 @@
-import { beforeAll, describe, expect, test } from 'vitest';
+import { beforeEach, describe, expect, test } from 'vitest';
 
 import { useApp } from '../../support/app.ts';
 import type { Answer } from '../../support/app.ts';
 import { addDeadJob, addJob, claimJob, readJob, report } from '../support/pull.ts';
 
 const app = await useApp();
-beforeAll(async () => {
+beforeEach(async () => {
   await addJob(app, 'mine');
   await addJob(app, 'theirs');
 });

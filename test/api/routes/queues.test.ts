@@ -1,17 +1,13 @@
-import { beforeAll, describe, expect, test } from 'vitest';
+import { describe, expect, test } from 'vitest';
 import { z } from 'zod';
 
 import { defineJob } from '../../../shared/handlers/define-job.ts';
 import { waitForStableLog } from '../../support/stable-log.ts';
 import { useApp } from '../../support/app.ts';
-import type { TestApp } from '../../support/app.ts';
 import { addDeadJob, addJob, claimJob, claimJobs, readJob } from '../support/pull.ts';
 
-let app: TestApp;
-beforeAll(async () => {
-  const served = defineJob({ queue: 'served', type: 'task', schema: z.any(), run: () => null });
-  app = await useApp({ jobs: [served] });
-});
+const served = defineJob({ queue: 'served', type: 'task', schema: z.any(), run: () => null });
+const app = await useApp({ jobs: [served] });
 
 function pathsOf(body: Readonly<Record<string, unknown>>): string[] {
   return (body['problems'] as { path: string }[]).map(({ path }) => path);

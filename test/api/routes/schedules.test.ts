@@ -1,4 +1,4 @@
-import { beforeEach, describe, expect, test } from 'vitest';
+import { describe, expect, test } from 'vitest';
 
 import { tick } from '../../../shared/dispatch/dispatcher.ts';
 import type { Clock } from '../../../shared/lib/ports.ts';
@@ -7,11 +7,6 @@ import { useApp } from '../../support/app.ts';
 import type { Answer, CallOptions } from '../../support/app.ts';
 
 const app = await useApp();
-beforeEach(async () => {
-  await app.database.pool.query(
-    `delete from leasehold.schedules; delete from leasehold.maintenance where kind = 'run'`,
-  );
-});
 
 const NIGHTLY = {
   cron: '30 2 * * *',

@@ -1,3 +1,4 @@
+import { beforeEach } from 'vitest';
 import { z } from 'zod';
 
 import type { JobContext } from '../../../shared/handlers/context.ts';
@@ -21,15 +22,13 @@ export interface ScriptedWork {
   /** Calls `POST /v1/work`. By default, the clock of the worker stands still. */
   work(overrides?: Overrides): Promise<Answer>;
   job(id: string): Promise<Readonly<Record<string, unknown>>>;
-  /** Removes live jobs, pokes and behaviours. */
-  reset(): Promise<void>;
 }
 
 export interface ScriptedWorkOptions {
   readonly jobsPerInvocation?: number;
 }
 
-export async function createScriptedWork({
+export async function useScriptedWork({
   jobsPerInvocation = 1,
 }: ScriptedWorkOptions = {}): Promise<ScriptedWork> {
   const behaviours: ScriptedWork['behaviours'] = new Map();
@@ -40,6 +39,7 @@ export async function createScriptedWork({
     lease: `${LEASE_SECONDS} s`,
     run: (job, context) => behaviours.get(job.payload.behaviour)?.(context, job.attempt),
   });
+  beforeEach(() => behaviours.clear());
   const app = await useApp({ jobs: [handler], jobsPerInvocation });
   return {
     app,
@@ -58,11 +58,5 @@ export async function createScriptedWork({
       return await app.callApp({ deps }, request);
     },
     job: async (id) => (await app.call('GET', `/v1/jobs/${id}`)).body,
-    reset: async () => {
-      await app.backgroundDone();
-      await app.database.pool.query('delete from leasehold.job_state');
-      app.launched.length = 0;
-      behaviours.clear();
-    },
   };
 }

@@ -1,21 +1,13 @@
-import { afterAll, beforeAll, beforeEach, describe, expect, test } from 'vitest';
+import { afterAll, describe, expect, test } from 'vitest';
 import type pg from 'pg';
-import { createTestDatabase, type OwnDatabase } from '../../support/database.ts';
 import { failureOf } from './support/failure-of.ts';
-import { officialDriver, type OfficialDriver } from './support/official-driver.ts';
+import { officialDriver } from './support/official-driver.ts';
+import { useDatabase } from '../../support/fixture.ts';
 
-let db: OwnDatabase;
-let driver: OfficialDriver;
-beforeAll(async () => {
-  db = await createTestDatabase();
-  driver = await officialDriver(db);
-  await db.pool.query('create table marks (n int)');
-});
-beforeEach(() => db.pool.query('truncate marks'));
-afterAll(async () => {
-  await driver.close();
-  await db.drop();
-});
+const db = await useDatabase();
+const driver = await officialDriver(db);
+await db.pool.query('create table marks (n int)');
+afterAll(() => driver.close());
 
 /** Holds an advisory lock that a request then waits for. So the test knows how far the request is. */
 async function gate(id: number): Promise<pg.PoolClient> {

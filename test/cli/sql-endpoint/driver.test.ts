@@ -1,17 +1,10 @@
-import { afterAll, beforeAll, describe, expect, test } from 'vitest';
-import { createTestDatabase, type OwnDatabase } from '../../support/database.ts';
-import { officialDriver, type OfficialDriver } from './support/official-driver.ts';
+import { afterAll, describe, expect, test } from 'vitest';
+import { officialDriver } from './support/official-driver.ts';
+import { useDatabase } from '../../support/fixture.ts';
 
-let db: OwnDatabase;
-let driver: OfficialDriver;
-beforeAll(async () => {
-  db = await createTestDatabase();
-  driver = await officialDriver(db);
-});
-afterAll(async () => {
-  await driver.close();
-  await db.drop();
-});
+const db = await useDatabase();
+const driver = await officialDriver(db);
+afterAll(() => driver.close());
 
 describe('the official driver, single queries', () => {
   test('a template sends its values as parameters, and templates can be combined', async () => {
@@ -65,13 +58,16 @@ describe('the official driver, single queries', () => {
   });
 
   test.each([
-    ['create table counted (n int)', 'CREATE', null],
+    ['create table created (n int)', 'CREATE', null],
     ['insert into counted select generate_series(1, 3)', 'INSERT', 3],
     ['update counted set n = n where n > 1', 'UPDATE', 2],
     ['delete from counted', 'DELETE', 3],
     ['select 1 where false', 'SELECT', 0],
     ['set work_mem = 65536', 'SET', null],
   ])('%s returns the row count of the server', async (text, command, rowCount) => {
+    await db.pool.query(
+      'create table if not exists counted (n int); insert into counted values (1), (2), (3)',
+    );
     const result = await driver.sql.query(text, [], { fullResults: true });
     expect(result).toMatchObject({ command, rowCount });
   });

@@ -1,27 +1,18 @@
 import { request } from 'node:http';
 import { neon } from '@neondatabase/serverless';
-import { afterAll, beforeAll, describe, expect, test } from 'vitest';
+import { afterAll, describe, expect, test } from 'vitest';
 
 import { startSqlEndpoint } from '../../support/sql-endpoint.ts';
-import { createTestDatabase } from '../../support/database.ts';
-import type { OwnDatabase } from '../../support/database.ts';
 import { officialDriver } from './support/official-driver.ts';
-import type { OfficialDriver } from './support/official-driver.ts';
+import { useDatabase } from '../../support/fixture.ts';
 
-let db: OwnDatabase;
-let driver: OfficialDriver;
-beforeAll(async () => {
-  db = await createTestDatabase();
-  driver = await officialDriver(db);
-  await db.pool.query('create table public.parents (id int primary key)');
-  await db.pool.query(
-    'create table public.children (parent int not null constraint has_parent references public.parents)',
-  );
-});
-afterAll(async () => {
-  await driver.close();
-  await db.drop();
-});
+const db = await useDatabase();
+const driver = await officialDriver(db);
+await db.pool.query('create table public.parents (id int primary key)');
+await db.pool.query(
+  'create table public.children (parent int not null constraint has_parent references public.parents)',
+);
+afterAll(() => driver.close());
 
 const TEN_MIB = 10 * 1024 * 1024;
 
@@ -196,7 +187,8 @@ describe('errors before a statement', () => {
     expect(new Set(ids).size).toBe(answers.length);
   });
 
-  test('the endpoint listens only on loopback', async () => {
+  // Only Linux has more than one loopback address by default.
+  test.runIf(process.platform === 'linux')('the endpoint listens only on loopback', async () => {
     // A server that listens on all interfaces would also respond at this address.
     const other = `http://127.0.0.2:${driver.endpoint.port}/sql`;
     await expect(fetch(other, { signal: AbortSignal.timeout(1000) })).rejects.toThrow(

@@ -1,21 +1,13 @@
-import { afterAll, afterEach, beforeAll, beforeEach, describe, expect, test } from 'vitest';
-import { createTestDatabase, type OwnDatabase } from '../../support/database.ts';
+import { afterAll, afterEach, describe, expect, test } from 'vitest';
 import { failureOf } from './support/failure-of.ts';
-import { officialDriver, type OfficialDriver } from './support/official-driver.ts';
+import { officialDriver } from './support/official-driver.ts';
+import { useDatabase } from '../../support/fixture.ts';
 
-let db: OwnDatabase;
-let driver: OfficialDriver;
-beforeAll(async () => {
-  db = await createTestDatabase();
-  driver = await officialDriver(db);
-  await db.pool.query('create table marks (n int)');
-});
-beforeEach(() => db.pool.query('truncate marks'));
+const db = await useDatabase();
+const driver = await officialDriver(db);
+await db.pool.query('create table marks (n int)');
 afterEach(() => driver.endpoint.faults.clear());
-afterAll(async () => {
-  await driver.close();
-  await db.drop();
-});
+afterAll(() => driver.close());
 
 const mark = () => driver.sql`insert into marks values (1)`;
 

@@ -1,17 +1,10 @@
-import { afterAll, beforeAll, describe, expect, test } from 'vitest';
-import { createTestDatabase, type OwnDatabase } from '../../support/database.ts';
-import { officialDriver, type OfficialDriver } from './support/official-driver.ts';
+import { afterAll, describe, expect, test } from 'vitest';
+import { officialDriver } from './support/official-driver.ts';
+import { useDatabase } from '../../support/fixture.ts';
 
-let db: OwnDatabase;
-let driver: OfficialDriver;
-beforeAll(async () => {
-  db = await createTestDatabase();
-  driver = await officialDriver(db);
-});
-afterAll(async () => {
-  await driver.close();
-  await db.drop();
-});
+const db = await useDatabase();
+const driver = await officialDriver(db);
+afterAll(() => driver.close());
 
 interface Answer {
   readonly rowAsArray: boolean;

@@ -5,30 +5,27 @@
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 
 import { RESET_SESSION } from '../../../infra/dev/sql-endpoint/statements.ts';
-import { createTestDatabase } from '../../support/database.ts';
-import type { OwnDatabase } from '../../support/database.ts';
 import { poolerBinary, startPooler } from '../../support/pooler.ts';
 import type { Pooler } from '../../support/pooler.ts';
 import { testServer } from '../../support/server.ts';
 import { officialDriver } from './support/official-driver.ts';
 import type { OfficialDriver } from './support/official-driver.ts';
+import { useDatabase } from '../../support/fixture.ts';
+
+const db = await useDatabase();
 
 test('the session reset has no statement that fails in a list or breaks a pooler', async () => {
   expect(RESET_SESSION).not.toMatch(/discard all|deallocate/i);
-  const database = await createTestDatabase();
-  await expect(database.pool.query(RESET_SESSION)).resolves.toBeDefined();
-  await database.drop();
+  await expect(db.pool.query(RESET_SESSION)).resolves.toBeDefined();
 });
 
 const binary = poolerBinary();
 
 describe.runIf(binary !== undefined)('behind PgBouncer', () => {
-  let db: OwnDatabase;
   let pooler: Pooler;
   let driver: OfficialDriver;
   let sql: OfficialDriver['sql'];
   beforeAll(async () => {
-    db = await createTestDatabase();
     pooler = await startPooler(binary ?? '', await testServer());
     const url = new URL(db.pgUrl);
     url.port = String(pooler.port);
@@ -38,7 +35,6 @@ describe.runIf(binary !== undefined)('behind PgBouncer', () => {
   afterAll(async () => {
     await driver.close();
     await pooler.stop();
-    await db.drop();
   });
 
   test('twenty clients share two connections, for single queries and batches', async () => {

@@ -1,22 +1,13 @@
-import { afterAll, beforeAll, describe, expect, test } from 'vitest';
+import { afterAll, describe, expect, test } from 'vitest';
 
 import { RESET_SESSION } from '../../../infra/dev/sql-endpoint/statements.ts';
-import { createTestDatabase } from '../../support/database.ts';
-import type { OwnDatabase } from '../../support/database.ts';
 import { officialDriver } from './support/official-driver.ts';
-import type { OfficialDriver } from './support/official-driver.ts';
+import { useDatabase } from '../../support/fixture.ts';
 
-let db: OwnDatabase;
-let driver: OfficialDriver;
-beforeAll(async () => {
-  db = await createTestDatabase();
-  // With only one connection, every request gets the session of the one before.
-  driver = await officialDriver(db, { poolSize: 1 });
-});
-afterAll(async () => {
-  await driver.close();
-  await db.drop();
-});
+const db = await useDatabase();
+// With only one connection, every request gets the session of the one before.
+const driver = await officialDriver(db, { poolSize: 1 });
+afterAll(() => driver.close());
 
 async function backend(): Promise<unknown> {
   const [row] = await driver.sql`select pg_backend_pid() as pid`;

@@ -1,20 +1,12 @@
 import { neon } from '@neondatabase/serverless';
-import { afterAll, beforeAll, beforeEach, describe, expect, test } from 'vitest';
-import { createTestDatabase, type OwnDatabase } from '../../support/database.ts';
-import { officialDriver, type OfficialDriver } from './support/official-driver.ts';
+import { afterAll, describe, expect, test } from 'vitest';
+import { officialDriver } from './support/official-driver.ts';
+import { useDatabase } from '../../support/fixture.ts';
 
-let db: OwnDatabase;
-let driver: OfficialDriver;
-beforeAll(async () => {
-  db = await createTestDatabase();
-  driver = await officialDriver(db);
-  await db.pool.query('create table facts (n int primary key deferrable initially deferred)');
-});
-beforeEach(() => db.pool.query('truncate facts'));
-afterAll(async () => {
-  await driver.close();
-  await db.drop();
-});
+const db = await useDatabase();
+const driver = await officialDriver(db);
+await db.pool.query('create table facts (n int primary key deferrable initially deferred)');
+afterAll(() => driver.close());
 
 async function facts(): Promise<number[]> {
   const { rows } = await db.pool.query<{ n: number }>('select n from facts order by n');

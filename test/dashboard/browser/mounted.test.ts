@@ -6,20 +6,16 @@ import { SCOPES } from '../../../shared/lib/names.ts';
 import { signToken } from '../../support/app.ts';
 import { newPerson, signOut } from './support/dashboard-harness.ts';
 import { launchChromium, withBrowser } from './support/chromium.ts';
-import { createMountedApp } from './support/mounted-app.ts';
-import type { MountedApp } from './support/mounted-app.ts';
+import { useMountedApp } from './support/mounted-app.ts';
+
+const app = await useMountedApp('/leasehold');
 
 withBrowser('the dashboard under /leasehold', () => {
-  let app: MountedApp;
   let browser: Browser;
   beforeAll(async () => {
-    app = await createMountedApp('/leasehold');
     browser = await launchChromium();
   });
-  afterAll(async () => {
-    await browser.close();
-    await app.close();
-  });
+  afterAll(() => browser.close());
 
   test('on plain http, the form warns, the dashboard works, and direction marks show as codes', async () => {
     const baseURL = app.url.replace('127.0.0.1', 'intranet.test');

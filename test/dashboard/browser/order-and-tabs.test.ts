@@ -6,14 +6,15 @@ import { SCOPES } from '../../../shared/lib/names.ts';
 import { signToken } from '../../support/app.ts';
 import { newPerson } from './support/dashboard-harness.ts';
 import { launchChromium, withBrowser } from './support/chromium.ts';
-import { createMountedApp, type MountedApp } from './support/mounted-app.ts';
+import { useMountedApp } from './support/mounted-app.ts';
+
+const app = await useMountedApp('/ops');
 
 withBrowser('a dashboard that is not alone', () => {
-  let app: MountedApp;
   let browser: Browser;
   let page: Page;
   beforeAll(async () => {
-    [app, browser] = await Promise.all([createMountedApp('/ops'), launchChromium()]);
+    browser = await launchChromium();
     ({ page } = await newPerson(browser, {
       baseURL: app.url.replace('127.0.0.1', 'intranet.test'),
     }));
@@ -22,10 +23,7 @@ withBrowser('a dashboard that is not alone', () => {
     await page.keyboard.press('Enter');
     await isLive(page);
   });
-  afterAll(async () => {
-    await browser.close();
-    await app.close();
-  });
+  afterAll(() => browser.close());
 
   const isLive = (tab: Page): Promise<void> => tab.getByText('Live', { exact: true }).waitFor();
   const read = async (path: string) => (await app.leasehold.call('GET', path)).body;

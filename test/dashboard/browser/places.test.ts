@@ -12,20 +12,16 @@ import { signToken } from '../../support/app.ts';
 import { startLoopbackServer } from '../../support/loopback-server.ts';
 import { newPerson, signOut } from './support/dashboard-harness.ts';
 import { launchChromium, withBrowser } from './support/chromium.ts';
-import { createMountedApp } from './support/mounted-app.ts';
-import type { MountedApp } from './support/mounted-app.ts';
+import { useMountedApp } from './support/mounted-app.ts';
+
+const app = await useMountedApp('/leasehold', { jobs: [defineJob({ type: 'crm.sync' })] });
 
 withBrowser('the dashboard where people put it', () => {
-  let app: MountedApp;
   let browser: Browser;
   beforeAll(async () => {
-    app = await createMountedApp('/leasehold', { jobs: [defineJob({ type: 'crm.sync' })] });
     browser = await launchChromium();
   });
-  afterAll(async () => {
-    await browser.close();
-    await app.close();
-  });
+  afterAll(() => browser.close());
 
   /** Serves the app's `/leasehold/*` as `/ops/queue/*`, and nothing else. It rewrites no response. */
   async function startProxy(host: string, headers: Record<string, string>): Promise<string> {

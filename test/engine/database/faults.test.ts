@@ -1,12 +1,11 @@
 /** The driver, the SQL endpoint and Postgres together, with faults between them. */
-import { afterAll, afterEach, beforeAll, beforeEach, describe, expect, test } from 'vitest';
+import { afterAll, afterEach, beforeEach, describe, expect, test } from 'vitest';
 
 import { freePort } from '../../../infra/dev/processes.ts';
 import { useDatabase } from '../../support/fixture.ts';
 import { startSqlEndpoint } from '../../support/sql-endpoint.ts';
 import { createNeonSql } from '../../../shared/database/neon.ts';
 import { createHttpSql } from '../../support/http-sql.ts';
-import type { HttpSql } from '../../support/http-sql.ts';
 import { NODE_PORTS } from '../../support/node-ports.ts';
 
 const events: string[] = [];
@@ -17,19 +16,14 @@ const ports = {
   log: { info: record, warn: record, error: record },
 };
 
-let http: HttpSql;
 const db = await useDatabase();
-beforeAll(async () => {
-  http = await createHttpSql(db, { ports });
-  await db.pool.query('create table public.marks (id int primary key)');
-});
+const http = await createHttpSql(db, { ports });
+await db.pool.query('create table public.marks (id int primary key)');
 beforeEach(async () => {
   events.length = 0;
 });
 afterEach(() => http.endpoint.faults.clear());
-afterAll(async () => {
-  await http.close();
-});
+afterAll(() => http.close());
 
 /** Safe to repeat: it leaves the same row, however often it runs. */
 const MARK =

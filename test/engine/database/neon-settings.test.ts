@@ -1,28 +1,19 @@
 /** Neon's driver has settings for the whole process. They belong to the app, which may use the same copy of the driver. */
 import { neon, neonConfig } from '@neondatabase/serverless';
-import { afterAll, afterEach, beforeAll, describe, expect, test, vi } from 'vitest';
+import { afterEach, describe, expect, test, vi } from 'vitest';
 
 import { createNeonSql, useLocalEndpoint } from '../../../shared/database/neon.ts';
 import { useDatabase } from '../../support/fixture.ts';
-import { createHttpSql } from '../../support/http-sql.ts';
-import type { HttpSql } from '../../support/http-sql.ts';
 import { NODE_PORTS } from '../../support/node-ports.ts';
 import { CONNECTION_STRING, rowsAnswer } from './support/fake-answers.ts';
 
 const ORIGINAL = neonConfig.fetchEndpoint;
 const OF_THE_APP = (host: string): string => `https://proxy.example/${host}`;
 
-let http: HttpSql;
-const db = await useDatabase();
-beforeAll(async () => {
-  http = await createHttpSql(db);
-});
+const { http } = await useDatabase();
 afterEach(() => {
   neonConfig.fetchEndpoint = ORIGINAL;
   vi.unstubAllGlobals();
-});
-afterAll(async () => {
-  await http.close();
 });
 
 /** Where the driver sends a statement of the app for this database. */

@@ -6,7 +6,7 @@
  * do not use the time zone of the process.
  */
 import { uuidv7 } from 'uuidv7';
-import { afterAll, beforeAll, describe, expect, test, vi } from 'vitest';
+import { describe, expect, test, vi } from 'vitest';
 
 import { callRow, callValue } from '../../../shared/database/call-sql.ts';
 import { readSchemaVersion } from '../../../shared/database/schema.ts';
@@ -16,23 +16,11 @@ import type { Job, JobSearchPage } from '../../../shared/jobs/schemas.ts';
 import type { JsonValue } from '../../../shared/lib/json.ts';
 import type { Sql, SqlValue } from '../../../shared/lib/ports.ts';
 import { tryClaim } from '../../support/sql/lease-core.ts';
-import { createTestDatabase } from '../../support/database.ts';
-import type { OwnDatabase } from '../../support/database.ts';
-import { createHttpSql } from '../../support/http-sql.ts';
-import type { HttpSql } from '../../support/http-sql.ts';
+import { useDatabase } from '../../support/fixture.ts';
 
-let db: OwnDatabase;
-let http: HttpSql;
-beforeAll(async () => {
-  vi.stubEnv('TZ', 'America/New_York');
-  db = await createTestDatabase();
-  http = await createHttpSql(db);
-});
-afterAll(async () => {
-  vi.unstubAllEnvs();
-  await http.close();
-  await db.drop();
-});
+vi.stubEnv('TZ', 'America/New_York');
+const db = await useDatabase();
+const { http } = db;
 
 /** Makes values comparable by type and by bytes. */
 function comparable(value: unknown): unknown {

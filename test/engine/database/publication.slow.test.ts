@@ -1,12 +1,12 @@
 /** Replication tools publish all tables. Postgres then rejects updates and deletes in a table without a primary key. */
-import { beforeEach, expect, test } from 'vitest';
+import { expect, onTestFinished, test } from 'vitest';
 import { z } from 'zod';
 
 import { defineJob } from '../../../functions/package/index.ts';
 import { leasehold } from '../../../functions/package/node.ts';
 import { advanceClock } from '../../support/clock.ts';
-import { createTestDatabase, type OwnDatabase } from '../../support/database.ts';
 import { RecordingLog } from '../../support/recording-log.ts';
+import { useDatabase } from '../../support/fixture.ts';
 
 const POLLING = { timeout: 20_000 };
 const child = defineJob({ type: 'child', schema: z.null(), run: () => 1 });
@@ -19,11 +19,7 @@ const parent = defineJob({
   },
 });
 
-let db: OwnDatabase;
-beforeEach(async () => {
-  db = await createTestDatabase({ clock: 'running' });
-  return () => db.drop();
-});
+const db = await useDatabase({ clock: 'running' });
 
 async function startApp() {
   const log = new RecordingLog();
@@ -67,6 +63,9 @@ test.each(['wake_parents', 'queues_to_free', 'log_end', 'quarantined_jobs', 'fre
     await db.pool.query(
       `insert into leasehold.queues (name, free_keys_after) values ('keyed', '');
        alter function leasehold.${task} rename to away`,
+    );
+    onTestFinished(
+      async () => void (await db.pool.query(`alter function leasehold.away rename to ${task}`)),
     );
     const { jobs, log, running, succeeds } = await startApp();
     const failures = () =>

@@ -1,132 +1,15 @@
-/**
- * A database moves to a server with lower transaction ids. The Postgres from npm has no pg_dump, so this file does the same: it
- * creates the schema anew, and copies the rows and sequences as text.
- */
-import { chmodSync, mkdtempSync, rmSync } from 'node:fs';
-import { tmpdir } from 'node:os';
-import { join } from 'node:path';
-import pg from 'pg';
-import { afterAll, beforeAll, expect, test } from 'vitest';
+/** What keeps the logs right after a restore. restore.slow.test.ts moves a real database. */
+import { expect, test } from 'vitest';
 
-import { startPostgres } from '../../../infra/dev/postgres.ts';
-import type { Postgres } from '../../../infra/dev/postgres.ts';
-import { migrate } from '../../../infra/migrate.ts';
 import { readRoutines } from '../../../functions/platforms/node/migrations/routines.ts';
 import { useDatabase } from '../../support/fixture.ts';
-import { waitForStableLog } from '../../support/stable-log.ts';
 
-const POLLING = { timeout: 20_000 };
-const old = await useDatabase();
-const folder = mkdtempSync(join(tmpdir(), `leasehold-test-${process.pid}-`));
-let server: Postgres;
-let moved: pg.Pool;
-/** What readers have kept from the old server, each after the first of two events. */
-let cursors: { feed: string; log: string; seen: string };
-
-beforeAll(async () => {
-  chmodSync(folder, 0o755);
-  server = await startPostgres({ dataDir: folder, settings: { fsync: 'off' } });
-  await old.pool.query(
-    'do $$ begin while pg_current_xact_id()::text::bigint < 5000 loop commit; end loop; end $$',
-  );
-  await work(old.pool, 'read');
-  await waitForStableLog(old.sql);
-  await old.pool.query('select leasehold.roll_up_stats(100)');
-  cursors = await value(
-    old.pool,
-    `jsonb_build_object(
-       'feed', (select cursor from leasehold.events_since(null, 1)),
-       'log', leasehold.job_events_since(null, '{}', 9) ->> 'next_cursor',
-       'seen', leasehold.log_changes(null, null, 9) ->> 'seen')`,
-  );
-  await work(old.pool, 'unread');
-  moved = await restore(old.pool, 'moved');
-  // The app writes before anybody has looked after the database.
-  await work(moved, 'new');
-}, 120_000);
-
-afterAll(async () => {
-  await moved.end();
-  await Promise.all([old.drop(), server.stop()]);
-  for (const path of [folder, server.cluster]) rmSync(path, { recursive: true, force: true });
-});
-
-test('the new server has lower transaction ids', async () => {
-  expect(await value(moved, 'pg_current_xact_id()::text::int')).toBeLessThan(5000);
-});
-
-test('the outbox feed has old and new events, and continues from a cursor of the old server', async () => {
-  await expect.poll(() => feed(moved, null), POLLING).toEqual(['read', 'unread', 'new']);
-  expect(await feed(moved, cursors.feed)).toEqual(['unread', 'new']);
-});
-
-test('the log has old and new events in both directions, and continues from a cursor of the old server', async () => {
-  const since = `leasehold.job_events_since($1, '{"type": "created"}', 50)`;
-  await expect.poll(() => queues(since, null), POLLING).toEqual(['read', 'unread', 'new']);
-  expect(await queues(since, cursors.log)).toEqual(['unread', 'new']);
-  const before = `leasehold.job_events_before($1, '{"type": "created"}', 50)`;
-  expect(await queues(before, null)).toEqual(['new', 'unread', 'read']);
-  expect(await queues(before, cursors.log)).toEqual(['read']);
-  const live = await queues('leasehold.log_changes($1, $2, 50)', cursors.log, cursors.seen);
-  expect([...new Set(live)]).toEqual(['unread', 'new']);
-});
-
-test('the charts count each job once', async () => {
-  const counted = `(select array_agg(queue || ' ' || done order by queue) from leasehold.stats where step_seconds = 60 and done > 0)`;
-  await expect
-    .poll(async () => {
-      await moved.query('select leasehold.roll_up_stats(100)');
-      return await value(moved, counted);
-    }, POLLING)
-    .toEqual(['new 1', 'read 1', 'unread 1']);
-});
-
-test('the relay finds an event that a transaction of the old server committed below the watermark', async () => {
-  await moved.query(
-    `update leasehold.outbox_shards set watermark = 1000, full_at = now(), in_flight_xids = array[split_part($1, '_', 1)::xid8]`,
-    [cursors.feed],
-  );
-  const claimed = await moved.query(
-    `select from leasehold.claim_events('relay', gen_random_uuid(), 30, 10)`,
-  );
-  expect(claimed.rowCount).toBeGreaterThan(0);
-});
-
-test('after a second move, cursors of the second server continue too', async () => {
-  await moved.query('select leasehold.roll_up_stats(100)');
-  await moved.query('vacuum (full, freeze) pg_constraint, leasehold.installation');
-  const cursor = await value<string>(
-    moved,
-    `(select cursor from leasehold.events_since(null, 9) where type = 'new')`,
-  );
-  const again = await restore(moved, 'again');
-  try {
-    await work(again, 'newest');
-    await expect.poll(() => feed(again, cursor), POLLING).toEqual(['newest']);
-    const generations = 'select (xact_id::text::bigint >> 48)::int from leasehold.outbox_events';
-    expect(await value(again, `array(${generations} order by position)`)).toEqual([0, 0, 1, 2]);
-  } finally {
-    await again.end();
-  }
-}, 120_000);
-
-test('a warm connection does not look up the generation again', async () => {
-  const client = await moved.connect();
-  const lookups = async (): Promise<unknown> => {
-    await work(client, 'warm');
-    return await value(client, `pg_stat_get_xact_function_calls('leasehold.log_offset'::regproc)`);
-  };
-  try {
-    await client.query(`begin; set local track_functions = 'all'`);
-    for (let round = 0; round < 10; round += 1) await lookups();
-    expect(await lookups()).toBe(await lookups());
-  } finally {
-    client.release(true);
-  }
-});
+const db = await useDatabase();
 
 test('the outbox feed rejects a cursor from the future, instead of skipping events', async () => {
-  await expect(feed(old.pool, '999999999999_1')).rejects.toMatchObject({
+  await expect(
+    db.select(`select from leasehold.events_since('999999999999_1', 50)`),
+  ).rejects.toMatchObject({
     code: 'LH001',
     message: expect.stringContaining('cursor: comes from another database') as string,
   });
@@ -140,58 +23,3 @@ test('no routine stores or compares the transaction ids of the server itself', (
     .map(([name]) => name);
   expect(names).toEqual(['log_xact_id']);
 });
-
-/** Adds an event, and runs a job to its end. `name` is the type of the event, and the queue of the job. */
-async function work(pool: pg.Pool | pg.PoolClient, name: string): Promise<void> {
-  await pool.query(
-    `select leasehold.append_event(leasehold.new_job_id(), 'order', '1', '${name}', '{}');
-     select leasehold.enqueue(leasehold.new_job_id(), '${name}', 't', '{}');
-     select leasehold.complete(c.job_id, 'w', c.fencing_token) from leasehold.claim('${name}', 'w', gen_random_uuid()) c`,
-  );
-}
-
-async function restore(source: pg.Pool, name: string): Promise<pg.Pool> {
-  const url = `postgres://${server.user}:${server.password}@${server.host}:${server.port}`;
-  const admin = new pg.Pool({ connectionString: `${url}/postgres` });
-  await admin.query(`create database ${name}`);
-  await admin.end();
-  await migrate({ connectionString: `${url}/${name}` });
-  const target = new pg.Client({ connectionString: `${url}/${name}` });
-  await target.connect();
-  await target.query('set session_replication_role = replica');
-  const { rows } = await source.query<{ name: string; relkind: string }>(
-    `select oid::regclass::text as name, relkind from pg_class
-     where relnamespace = 'leasehold'::regnamespace and relkind in ('r', 'S')`,
-  );
-  for (const { name: table, relkind } of rows) {
-    if (relkind === 'S') {
-      const last = await value(source, `(select last_value from ${table})`);
-      await target.query('select setval($1, $2)', [table, last]);
-      continue;
-    }
-    await target.query(`delete from ${table}`);
-    await target.query(
-      `insert into ${table} overriding system value select * from unnest($1::${table}[])`,
-      [await value(source, `array(select r from ${table} r)::text`)],
-    );
-  }
-  await target.end();
-  return new pg.Pool({ connectionString: `${url}/${name}` });
-}
-
-function feed(pool: pg.Pool, cursor: string | null): Promise<string[]> {
-  return value(pool, 'array(select type from leasehold.events_since($1, 50))', cursor);
-}
-
-function queues(page: string, ...values: (string | null)[]): Promise<string[]> {
-  return value(moved, `jsonb_path_query_array(${page}, '$.events[*].queue')`, ...values);
-}
-
-async function value<Value>(
-  pool: pg.Pool | pg.PoolClient,
-  sql: string,
-  ...values: unknown[]
-): Promise<Value> {
-  const { rows } = await pool.query<{ value: Value }>(`select ${sql} as value`, values);
-  return rows[0]?.value as Value;
-}

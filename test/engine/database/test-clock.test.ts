@@ -16,7 +16,7 @@ import { useDatabase } from '../../support/fixture.ts';
 const db = await useDatabase();
 
 async function select<Value>(expression: string): Promise<Value | undefined> {
-  return (await db.pool.query<{ value: Value }>(`select ${expression} as value`)).rows[0]?.value;
+  return (await db.select<Value>(`select ${expression}`))[0];
 }
 
 test('a lease outlasts its length in real time, and ends when the test moves the clock', async () => {
@@ -44,6 +44,7 @@ test('all jobs of a large batch are due at once', async () => {
 });
 
 test('each clock of Postgres, and the default of a column, shows the moved time', async () => {
+  const start = `timestamptz '${new Date().toISOString()}'`;
   await advanceAllClocks(db.pool, '3 days');
   const jobId = await addJob(db.sql);
   for (const time of [
@@ -53,7 +54,7 @@ test('each clock of Postgres, and the default of a column, shows the moved time'
     'clock_timestamp()',
     `(select at from leasehold.job_events where job_id = '${jobId}')`,
   ]) {
-    const isMoved = await select(`${time} > current_timestamp + interval '71 hours'`);
+    const isMoved = await select(`${time} > ${start} + interval '71 hours'`);
     expect([time, isMoved]).toEqual([time, true]);
   }
 });

@@ -1,38 +1,28 @@
 import { randomBytes } from 'node:crypto';
 import { uuidv7 } from 'uuidv7';
-import { afterAll, beforeAll, expect, test, vi } from 'vitest';
+import { afterAll, expect, test, vi } from 'vitest';
 
 import { callValue } from '../../../shared/database/call-sql.ts';
 import { enqueue } from '../../../shared/jobs/enqueue.ts';
 import type { Job, JobSearchPage } from '../../../shared/jobs/schemas.ts';
 import { tryClaim } from '../../support/sql/lease-core.ts';
-import { createTestDatabase } from '../../support/database.ts';
-import type { OwnDatabase } from '../../support/database.ts';
 import { createHttpSql } from '../../support/http-sql.ts';
-import type { HttpSql } from '../../support/http-sql.ts';
+import { useDatabase } from '../../support/fixture.ts';
 
 const ROLE = `kolkata_${randomBytes(4).toString('hex')}`;
-let db: OwnDatabase;
+vi.stubEnv('TZ', 'America/New_York');
+const db = await useDatabase();
+await db.pool.query(`create role ${ROLE} login superuser password 'secret'`);
+await db.pool.query(`alter role ${ROLE} set timezone = 'Asia/Kolkata'`);
+const url = new URL(db.pgUrl);
+url.username = ROLE;
+url.password = 'secret';
 /** Connects as a role whose sessions use the time zone of Kolkata (UTC+5:30). */
-let kolkata: HttpSql;
-let utc: HttpSql;
-beforeAll(async () => {
-  vi.stubEnv('TZ', 'America/New_York');
-  db = await createTestDatabase();
-  await db.pool.query(`create role ${ROLE} login superuser password 'secret'`);
-  await db.pool.query(`alter role ${ROLE} set timezone = 'Asia/Kolkata'`);
-  const url = new URL(db.pgUrl);
-  url.username = ROLE;
-  url.password = 'secret';
-  kolkata = await createHttpSql({ sqlUrl: url.href });
-  utc = await createHttpSql(db);
-});
+const kolkata = await createHttpSql({ sqlUrl: url.href });
+const utc = db.http;
 afterAll(async () => {
-  vi.unstubAllEnvs();
   await kolkata.close();
-  await utc.close();
   await db.pool.query(`drop role ${ROLE}`);
-  await db.drop();
 });
 
 test('each request uses the time zone of its role, even after another request changed it', async () => {

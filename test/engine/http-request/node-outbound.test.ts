@@ -102,6 +102,8 @@ describe('the address of a request', () => {
     await (await nodeOutbound.fetch(post('/in'), HERE)).text();
     await (await nodeOutbound.fetch(post('/in'), HERE)).text();
     expect(connections).toBe(2);
+    // Only Linux has more than one loopback address by default.
+    if (process.platform !== 'linux') return;
     await expect(nodeOutbound.fetch(post('/in'), { addresses: ['127.0.0.9'] })).rejects.toThrow(
       'The request failed.',
     );

@@ -1,7 +1,7 @@
 /** Effects outside the database of a consumer. They cannot be rolled back, so they need a key or their own job. */
 import { randomUUID } from 'node:crypto';
 import { uuidv7 } from 'uuidv7';
-import { afterAll, beforeAll, expect, test } from 'vitest';
+import { afterAll, expect, test } from 'vitest';
 
 import { callSql, callValue } from '../../../shared/database/call-sql.ts';
 import { processOnceIn } from '../../../shared/inbox/inbox.ts';
@@ -11,22 +11,14 @@ import { enqueueIn } from '../../../shared/transaction/transaction.ts';
 import { claimJob, expireLease, newJob } from '../../support/sql/lease-core.ts';
 import { callStep } from '../../support/sql/step-calls.ts';
 import { startEffects } from '../../support/effects.ts';
-import type { Effects } from '../../support/effects.ts';
 import { useDatabase } from '../../support/fixture.ts';
-import { openDriver } from '../transaction/support/drivers.ts';
-import type { Driver, OpenTransaction } from '../transaction/support/drivers.ts';
+import type { OpenTransaction } from '../transaction/support/drivers.ts';
+import { pgDriver } from '../transaction/support/drivers.ts';
 
-let driver: Driver;
-let bank: Effects;
 const db = await useDatabase();
-beforeAll(async () => {
-  driver = await openDriver('pg', db.pgUrl);
-  bank = await startEffects();
-});
-afterAll(async () => {
-  await bank.close();
-  await driver.close();
-});
+const driver = pgDriver(db.pool);
+const bank = await startEffects();
+afterAll(() => bank.close());
 
 const payment = (): Receipt => ({ consumer: 'payments', event: { id: randomUUID() } });
 

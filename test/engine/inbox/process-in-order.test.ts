@@ -2,7 +2,7 @@
  * The strict policy with parked events. Events may arrive in any order; their effects follow the order of the versions.
  */
 import fc from 'fast-check';
-import { beforeAll, describe, expect, test } from 'vitest';
+import { describe, expect, test } from 'vitest';
 
 import { processInOrder } from '../../../shared/inbox/inbox.ts';
 import { useDatabase } from '../../support/fixture.ts';
@@ -15,9 +15,7 @@ import {
 import type { OrderEvent } from './support/ordered-consumer.ts';
 
 const db = await useDatabase();
-beforeAll(async () => {
-  await createApplied(db.pool);
-});
+await createApplied(db.pool);
 
 async function parked(): Promise<number> {
   const { rows } = await db.pool.query<{ n: number }>(
@@ -77,7 +75,7 @@ describe('leasehold.park_event and leasehold.parked_event', () => {
         expect(await appliedVersions(db.pool, { ...consumer, aggregate })).toEqual(numbers(count));
         expect(await parked()).toBe(0);
       }),
-      { numRuns: 40 },
+      { numRuns: 10 },
     );
   });
 

@@ -7,15 +7,14 @@ import type { Receipt } from '../../../shared/inbox/inbox.ts';
 import { officialDriver } from '../../cli/sql-endpoint/support/official-driver.ts';
 import type { OfficialDriver } from '../../cli/sql-endpoint/support/official-driver.ts';
 import { useDatabase } from '../../support/fixture.ts';
-import { DRIVERS } from '../transaction/support/drivers.ts';
 import type { Driver } from '../transaction/support/drivers.ts';
 import { createNotes, notes } from '../transaction/support/notes.ts';
 import { createPrismaClient } from '../transaction/support/prisma-client.ts';
+import { listLibraries } from '../transaction/support/libraries.ts';
+import { openDriver } from '../transaction/support/drivers.ts';
 
 const db = await useDatabase();
-beforeAll(async () => {
-  await createNotes(db.pool);
-});
+await createNotes(db.pool);
 
 function receipt(overrides: Partial<Receipt> = {}, version = 1): Receipt {
   const event = { id: randomUUID(), aggregateType: 'order', aggregateId: randomUUID(), version };
@@ -34,10 +33,10 @@ async function duplicatesOf({ event }: Receipt): Promise<number | undefined> {
   return rows[0]?.duplicates;
 }
 
-describe.each(Object.entries(DRIVERS))('in a transaction of %s', (_name, open) => {
+describe.each(listLibraries())('in a transaction of %s', (name) => {
   let driver: Driver;
   beforeAll(async () => {
-    driver = await open(db.pgUrl);
+    driver = await openDriver(name, db.pgUrl);
   });
   afterAll(() => driver.close());
 

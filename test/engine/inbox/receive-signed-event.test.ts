@@ -1,6 +1,6 @@
 /** a message of one sender has one effect, however often it arrives. */
 import { randomBytes, randomUUID } from 'node:crypto';
-import { afterAll, beforeAll, describe, expect, test } from 'vitest';
+import { describe, expect, test } from 'vitest';
 
 import { processOnceIn } from '../../../shared/inbox/inbox.ts';
 import { receiveSignedEvent } from '../../../shared/inbox/receive.ts';
@@ -9,11 +9,12 @@ import { signWebhook } from '../../../shared/lib/webhook.ts';
 import { createEventRequest } from '../../../shared/outbox/publish.ts';
 import type { HttpFormat } from '../../../shared/outbox/publish.ts';
 import { publishedEvent } from '../../proofs/brokers/support/published-event.ts';
-import { createTestDatabase } from '../../support/database.ts';
-import type { OwnDatabase } from '../../support/database.ts';
-import { openDriver } from '../transaction/support/drivers.ts';
-import type { Driver } from '../transaction/support/drivers.ts';
 import { createNotes, notes } from '../transaction/support/notes.ts';
+import { useDatabase } from '../../support/fixture.ts';
+import { pgDriver } from '../transaction/support/drivers.ts';
+
+const db = await useDatabase();
+await createNotes(db.pool);
 
 const NOW = Date.UTC(2026, 10, 30, 12);
 const MINUTE = 60_000;
@@ -144,17 +145,7 @@ test('a signed body that is not an event is answered with 400', async () => {
 });
 
 describe('together with the inbox', () => {
-  let db: OwnDatabase;
-  let driver: Driver;
-  beforeAll(async () => {
-    db = await createTestDatabase();
-    await createNotes(db.pool);
-    driver = await openDriver('pg', db.pgUrl);
-  });
-  afterAll(async () => {
-    await driver.close();
-    await db.drop();
-  });
+  const driver = pgDriver(db.pool);
 
   const deliver = async (sender: typeof SHOP, message: Message, nowMs = NOW): Promise<unknown> => {
     const read = await received(sender, message, nowMs);

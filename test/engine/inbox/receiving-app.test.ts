@@ -1,7 +1,7 @@
 /** `leasehold/inbox` as an app uses it. */
 import { randomBytes } from 'node:crypto';
 import { neon } from '@neondatabase/serverless';
-import { beforeAll, describe, expect, test } from 'vitest';
+import { describe, expect, test } from 'vitest';
 import { z } from 'zod';
 
 import { createJobs } from '../../../functions/app/jobs.ts';
@@ -23,9 +23,7 @@ const ship = defineJob({ type: 'ship', schema: z.object({ order: z.string() }) }
 const INSERT = 'insert into notes (note) values ($1)';
 
 const app = await useApp();
-beforeAll(async () => {
-  await createNotes(app.database.pool);
-});
+await createNotes(app.database.pool);
 
 const newEvent = (): OrderedEvent => orderEvents(1)[0] as OrderedEvent;
 

@@ -1,7 +1,7 @@
 /** The changes of a job are saved exactly once, whatever fails around its commit. */
 import { randomUUID } from 'node:crypto';
 import type pg from 'pg';
-import { beforeAll, describe, expect, test } from 'vitest';
+import { describe, expect, test } from 'vitest';
 
 import { callRow } from '../../../shared/database/call-sql.ts';
 import {
@@ -13,7 +13,6 @@ import {
   tryClaim,
 } from '../../support/sql/lease-core.ts';
 import { useApp } from '../../support/app.ts';
-import type { TestDatabase } from '../../support/database.ts';
 import { untilBlocked } from '../../support/locks.ts';
 import { faultyPool } from './support/faulty-pool.ts';
 import type { AroundCommit } from './support/faulty-pool.ts';
@@ -24,12 +23,9 @@ import { createNotes, notes } from './support/notes.ts';
 
 const LEASE_LOST = { name: 'LeaseLost' };
 
-let db: TestDatabase;
-const harness = withJobs(await useApp({ jobs: [] }));
-beforeAll(async () => {
-  db = harness.app.database;
-  await createNotes(db.pool);
-});
+const { app, holderOf, jobs, stored } = withJobs(await useApp({ jobs: [] }));
+const db = app.database;
+await createNotes(db.pool);
 
 describe('a job that finishes in its own transaction', () => {
   test('a crash before the commit undoes everything, and the next attempt does it all', async () => {
@@ -97,7 +93,7 @@ describe('a job that finishes in its own transaction', () => {
         expect(await tryClaim(db.sql, next)).toBeUndefined();
       },
     });
-    expect(await harness.stored(lease.job_id)).toMatchObject({ state: 'succeeded' });
+    expect(await stored(lease.job_id)).toMatchObject({ state: 'succeeded' });
     expect(await notes(db.pool)).toEqual(['slow']);
   });
 
@@ -113,7 +109,7 @@ describe('a job that finishes in its own transaction', () => {
     ['serializable', 'released'],
   ] as const)('a stale worker is rolled back at isolation level %s (%s)', async (level, end) => {
     const stale = await heldLease(db.sql);
-    const late = harness.holderOf(stale).finish(db.pool, async (tx) => {
+    const late = holderOf(stale).finish(db.pool, async (tx) => {
       await tx.query(`set transaction isolation level ${level}`);
       await tx.query(`insert into notes (note) values ('stale')`); // takes the snapshot
       await endLease[end](stale);
@@ -121,7 +117,7 @@ describe('a job that finishes in its own transaction', () => {
     });
     await expect(late).rejects.toMatchObject(LEASE_LOST);
     await expect(finish(stale, 'stale')).rejects.toMatchObject(LEASE_LOST);
-    expect(await harness.stored(stale.job_id)).toMatchObject({ state: 'running' });
+    expect(await stored(stale.job_id)).toMatchObject({ state: 'running' });
     expect(await notes(db.pool)).toEqual([]);
   });
 
@@ -135,9 +131,7 @@ describe('a job that finishes in its own transaction', () => {
 
   test('the changes of a cancelled job are rolled back', async () => {
     const lease = await heldLease(db.sql);
-    expect((await harness.jobs.cancel(lease.job_id, { reason: 'twice' })).outcome).toBe(
-      'cancel_requested',
-    );
+    expect((await jobs.cancel(lease.job_id, { reason: 'twice' })).outcome).toBe('cancel_requested');
     await expect(finish(lease, 'too late')).rejects.toMatchObject({ why: 'cancelled' });
     expect(await notes(db.pool)).toEqual([]);
   });
@@ -145,8 +139,8 @@ describe('a job that finishes in its own transaction', () => {
   test('a result that cannot be stored is reported, and the changes are kept', async () => {
     for (const result of [10n ** 1000n, 'x'.repeat(300_000)]) {
       const lease = await heldLease(db.sql);
-      await harness.holderOf(lease).finish(db.pool, async () => result);
-      expect(await harness.stored(lease.job_id)).toMatchObject({
+      await holderOf(lease).finish(db.pool, async () => result);
+      expect(await stored(lease.job_id)).toMatchObject({
         state: 'succeeded',
         result: null,
         result_problem: expect.stringMatching(/^The result /) as string,
@@ -165,13 +159,13 @@ describe('a job that finishes in its own transaction', () => {
       outcome: 'lease_lost',
     });
     expect(await snapshot(db.pool, lease.job_id)).toBe(after);
-    expect(await harness.stored(lease.job_id)).toMatchObject({ result: 'of the transaction' });
+    expect(await stored(lease.job_id)).toMatchObject({ result: 'of the transaction' });
   });
 });
 
 /** The end of one attempt: it saves a note, which is also the result of the job. */
 async function finish(lease: Claimed, note: string, around: AroundCommit = {}): Promise<void> {
-  await harness.holderOf(lease).finish(faultyPool(db.pool, around), async (tx) => {
+  await holderOf(lease).finish(faultyPool(db.pool, around), async (tx) => {
     await tx.query('insert into notes (note) values ($1)', [note]);
     return note;
   });

@@ -1,21 +1,20 @@
 /** `{ tx }`: jobs in a transaction that the app has opened. Kills and frozen functions are in acceptance/tx.test.ts. */
 import pg from 'pg';
 import { uuidv7 } from 'uuidv7';
-import { beforeAll, describe, expect, onTestFinished, test } from 'vitest';
+import { beforeAll, beforeEach, describe, expect, onTestFinished, test } from 'vitest';
 import * as z from 'zod';
 
 import { defineEvent, defineJob } from '../../../functions/package/index.ts';
 import type { JobContext } from '../../../functions/package/index.ts';
 import { runOnce } from '../../../functions/package/testing.ts';
 import { useApp } from '../../support/app.ts';
-import { advanceClock } from '../../support/clock.ts';
-import { createTestDatabase } from '../../support/database.ts';
+import { advanceClock, startClock } from '../../support/clock.ts';
 import { untilBlocked } from '../../support/locks.ts';
 import { DRIVERS, openDriver } from './support/drivers.ts';
 import type { Driver } from './support/drivers.ts';
 import { HOSTS } from './support/hosts.ts';
-import type { InProcessHost } from './support/hosts.ts';
 import { withJobs } from '../../support/with-jobs.ts';
+import { listLibraries } from './support/libraries.ts';
 
 /** Characters that a library might take for a parameter. */
 const AWKWARD = `? $1 $& :name \\ ' " 🚀`;
@@ -38,28 +37,29 @@ let handle: (context: JobContext) => unknown;
 const parent = defineJob({ type: 'parent', run: (_, context) => handle(context) });
 const unique = () => ({ name: uuidv7() });
 
-describe.each(Object.entries(HOSTS))('on %s', (_host, startHost) => {
-  let host: InProcessHost;
-  let url: string;
-  beforeAll(async () => {
-    const db = await createTestDatabase({ clock: 'running' });
-    url = db.pgUrl;
-    host = await startHost({
-      jobs: [mail],
-      database: db.pool,
-      use: [{ enqueue: (job, next) => ((job.headers['tenant'] = AWKWARD), next()) }],
-    });
-    return async () => {
-      await host.stop();
-      await db.drop();
-    };
-  });
+const {
+  app,
+  jobs,
+  stored: readJob,
+  wakeUps,
+  work,
+} = withJobs(await useApp({ jobs: [mail, listener, parent] }));
+const { pool, pgUrl } = app.database;
 
-  test.each(Object.keys(DRIVERS))(
+describe.each(Object.entries(HOSTS))('on %s', (_host, startHost) => {
+  beforeEach(() => startClock(pool, 'running'));
+
+  test.each(listLibraries())(
     'with %s, a job runs after a commit and not after a rollback, with its schema, keys and middleware',
     async (name) => {
+      const host = await startHost({
+        jobs: [mail],
+        database: pool,
+        use: [{ enqueue: (job, next) => ((job.headers['tenant'] = AWKWARD), next()) }],
+      });
+      onTestFinished(() => host.stop());
       const { jobs } = host;
-      const driver = await openDriver(name, url);
+      const driver = await openDriver(name, pgUrl);
       onTestFinished(() => driver.close());
       const [kept, id] = [unique(), uuidv7()];
       await host.request(async () => {
@@ -83,25 +83,19 @@ describe.each(Object.entries(HOSTS))('on %s', (_host, startHost) => {
   );
 
   test('a transaction may hold the only connection of the pool', async () => {
-    const db = await createTestDatabase({ clock: 'running' });
-    const pool = new pg.Pool({ connectionString: db.pgUrl, max: 1 });
+    const single = new pg.Pool({ connectionString: pgUrl, max: 1 });
     const job = defineJob({ type: 'alone', run: () => 'done', onCancel: () => undefined });
-    const own = await startHost({ jobs: [job], database: pool });
-    const tx = await pool.connect();
+    const own = await startHost({ jobs: [job], database: single });
+    const tx = await single.connect();
     await tx.query('begin');
     const added = await own.request(() => own.jobs.enqueue(job, undefined, { tx }));
     await tx.query('commit');
     tx.release();
     expect(await own.jobs.result(added)).toBe('done');
     await own.stop();
-    await pool.end();
-    await db.drop();
+    await single.end();
   });
 });
-
-const harness = withJobs(await useApp({ jobs: [mail, listener, parent] }));
-const { jobs } = harness;
-const { pool, pgUrl } = harness.app.database;
 
 describe.each(Object.keys(DRIVERS))('with %s', (name) => {
   let driver: Driver;
@@ -141,7 +135,7 @@ describe.each(Object.keys(DRIVERS))('with %s', (name) => {
     await expect(jobs.enqueue(mail, unique(), { id, tx: driver.db as object })).rejects.toThrow(
       '"tx" is not',
     );
-    expect(await harness.stored(id)).toBeNull();
+    expect(await readJob(id)).toBeNull();
   });
 
   test('an error of ours has the code that it has without `tx`', async () => {
@@ -152,8 +146,27 @@ describe.each(Object.keys(DRIVERS))('with %s', (name) => {
   });
 });
 
+test.each([
+  'postgres',
+  'Drizzle over pg',
+  'Kysely',
+  'Prisma',
+  'Knex',
+  'TypeORM',
+  'Sequelize',
+  'MikroORM',
+])('an open transaction of %s cannot open another', async (name) => {
+  const driver = await openDriver(name, pgUrl);
+  await driver.save(jobs, async ({ tx }) => {
+    await expect(jobs.transaction(tx as pg.Pool, async () => 1)).rejects.toThrow(
+      'This is an open transaction',
+    );
+  });
+  await driver.close();
+});
+
 async function begin(): Promise<pg.PoolClient> {
-  await harness.wakeUps();
+  await wakeUps();
   const tx = await pool.connect();
   onTestFinished(() => tx.release(true));
   await tx.query('begin');
@@ -167,10 +180,10 @@ test('any library joins through a function, on which nothing polls', async () =>
     tx: (text, values) => ((statements += 1), client.query(text, values)),
   });
   // This waits until the producer has stopped asking, and has called the dispatcher.
-  expect(await harness.wakeUps()).not.toEqual([]);
+  expect(await wakeUps()).not.toEqual([]);
   await client.query('commit');
   expect(statements).toBe(2);
-  expect(await harness.stored(id)).not.toBeNull();
+  expect(await readJob(id)).not.toBeNull();
 });
 
 test('a transaction that is not passed as `{ tx }` is an error', async () => {
@@ -207,7 +220,7 @@ test('`ctx.enqueue` and `ctx.publish` join, add nothing after a cancel, and work
     await context.enqueue(mail, unique(), { tx }).catch((error: Error) => seen.push(error.name));
     await tx.query('commit');
   };
-  await harness.work('parent');
+  await work('parent');
   await expect.poll(() => seen).toEqual([undefined, undefined, 'queued', 'queued', 'AbortError']);
   handle = (context) =>
     Promise.all([
@@ -218,26 +231,25 @@ test('`ctx.enqueue` and `ctx.publish` join, add nothing after a cancel, and work
 });
 
 test('leasehold.announce_commit, leasehold.wait_for_commits and leasehold.announcement_lock: polls go on until one has seen the commit', async () => {
-  const db = await createTestDatabase();
-  const tx = await db.pool.connect();
-  onTestFinished(() => (tx.release(true), db.drop()));
+  const tx = await pool.connect();
+  onTestFinished(() => tx.release(true));
   const nextIn = async (from = '') => {
     const text = `select extract(epoch from leasehold.next_wake(served) - now())::float8 as seconds
       from (select null::jsonb as served ${from} offset 0) first`;
-    return (await db.pool.query<{ seconds: number | null }>(text)).rows[0]?.seconds;
+    return (await pool.query<{ seconds: number | null }>(text)).rows[0]?.seconds;
   };
   await tx.query(
     `begin; select pg_advisory_xact_lock(1), leasehold.enqueue(leasehold.new_job_id(), 'q', 't', '1')`,
   );
   expect(await nextIn()).toBeNull();
   await tx.query('select leasehold.announce_commit()');
-  await advanceClock(db.pool, '29 s');
+  await advanceClock(pool, '29 s');
   expect(await nextIn()).toBeCloseTo(0.5);
-  await advanceClock(db.pool, '32 s');
+  await advanceClock(pool, '32 s');
   expect(await nextIn()).toBeCloseTo(60);
   // This poll has its snapshot from before the commit, and tries the locks after it.
   const polling = nextIn('from pg_advisory_xact_lock(1)');
-  await untilBlocked(db.pool);
+  await untilBlocked(pool);
   await tx.query('commit');
   expect(await polling).toBeCloseTo(0.5);
   expect(await nextIn()).toBeNull();

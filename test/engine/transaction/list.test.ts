@@ -1,10 +1,9 @@
 /** Neon over HTTP. A transaction is one batch, and its answer can get lost. */
 import { neon } from '@neondatabase/serverless';
-import type { NeonQueryFunction } from '@neondatabase/serverless';
 import { sql as drizzleTag } from 'drizzle-orm';
 import { drizzle } from 'drizzle-orm/neon-http';
 import { uuidv7 } from 'uuidv7';
-import { beforeAll, beforeEach, describe, expect, test } from 'vitest';
+import { describe, expect, test } from 'vitest';
 import { z } from 'zod';
 
 import { callValue } from '../../../shared/database/call-sql.ts';
@@ -32,21 +31,14 @@ const ADA = { to: ['ada', '1'] };
 let handle: (context: JobContext) => unknown;
 const ship = defineJob({ type: 'ship', run: (_job, context) => handle(context) });
 
-let sql: NeonQueryFunction<false, false>;
-const harness = withJobs(await useApp({ jobs: [send, ship, pack] }));
-beforeAll(async () => {
-  sql = neon(harness.app.http.connectionString);
-  await createNotes(harness.app.database.pool);
-});
-beforeEach(async () => {
-  await harness.wakeUps();
-});
+const { app, jobs, stored, wakeUps, work } = withJobs(await useApp({ jobs: [send, ship, pack] }));
+const sql = neon(app.http.connectionString);
+await createNotes(app.database.pool);
 
-const allNotes = (): Promise<string[]> => notes(harness.app.database.pool);
+const allNotes = (): Promise<string[]> => notes(app.database.pool);
 
 describe('jobs.transaction with a list', () => {
   test('S4.1 saves rows, jobs and events together, and answers in their order', async () => {
-    const { app, jobs } = harness;
     const event = { id: uuidv7() };
     const [rows, job, published] = await jobs.transaction(sql, [
       sql`insert into notes (note) values ('order') returning note`,
@@ -55,7 +47,7 @@ describe('jobs.transaction with a list', () => {
     ]);
     expect(rows).toEqual([{ note: 'order' }]);
     expect(job.outcome).toBe('created');
-    expect(await harness.stored(job.id)).toMatchObject({ payload: ADA, created_by: 'app' });
+    expect(await stored(job.id)).toMatchObject({ payload: ADA, created_by: 'app' });
     expect(published).toMatchObject({
       id: event.id,
       jobs: [{ type: 'pack', outcome: 'created' }],
@@ -64,21 +56,20 @@ describe('jobs.transaction with a list', () => {
     expect(
       await callValue(app.database.sql, 'get_outbox_event', { event_id: event.id }),
     ).not.toBeNull();
-    expect(await harness.wakeUps()).toEqual([0]);
+    expect(await wakeUps()).toEqual([0]);
   });
 
   test('works with Drizzle on the same driver', async () => {
     const db = drizzle(sql);
-    const [, job] = await harness.jobs.transaction(db, [
+    const [, job] = await jobs.transaction(db, [
       db.execute(drizzleTag`insert into notes (note) values ('order')`),
       send.job(ADA),
     ]);
-    expect(await harness.stored(job.id)).toMatchObject({ payload: ADA });
+    expect(await stored(job.id)).toMatchObject({ payload: ADA });
     expect(await allNotes()).toEqual(['order']);
   });
 
   test('S4.1 saves nothing if one part fails', async () => {
-    const { app, jobs } = harness;
     const [id, event] = [uuidv7(), { id: uuidv7() }];
     const failing = jobs.transaction(sql, [
       send.job(ADA, { id }),
@@ -86,7 +77,7 @@ describe('jobs.transaction with a list', () => {
       sql`insert into notes (note) values (null)`,
     ]);
     await expect(failing).rejects.toMatchObject({ code: '23502' });
-    expect(await harness.stored(id)).toBeNull();
+    expect(await stored(id)).toBeNull();
     expect(
       await callValue(app.database.sql, 'get_outbox_event', { event_id: event.id }),
     ).toBeNull();
@@ -101,18 +92,16 @@ describe('jobs.transaction with a list', () => {
     ]);
     await expect(wrong).rejects.toMatchObject({ code: 'invalid_request' });
     expect(await allNotes()).toEqual([]);
-    expect(await harness.wakeUps()).toEqual([]);
+    expect(await wakeUps()).toEqual([]);
   });
 
   test('reads the answer in every format that the driver supports', async () => {
-    const url = harness.app.http.connectionString;
+    const url = app.http.connectionString;
     const [id, at] = [uuidv7(), new Date(Date.now() + 60_000)];
     const added = await Promise.all([
-      harness.jobs.transaction(neon(url, { arrayMode: true }), [send.job(ADA, { id, runAt: at })]),
-      harness.jobs.transaction(neon(url, { fullResults: true }), [
-        send.job(ADA, { id, runAt: at }),
-      ]),
-      harness.jobs.transaction(neon(url, { arrayMode: true, fullResults: true }), [
+      jobs.transaction(neon(url, { arrayMode: true }), [send.job(ADA, { id, runAt: at })]),
+      jobs.transaction(neon(url, { fullResults: true }), [send.job(ADA, { id, runAt: at })]),
+      jobs.transaction(neon(url, { arrayMode: true, fullResults: true }), [
         send.job(ADA, { id, runAt: at }),
       ]),
     ]);
@@ -120,18 +109,18 @@ describe('jobs.transaction with a list', () => {
   });
 
   test('rejects a client that takes callbacks, and says what to pass', async () => {
-    const { pool } = harness.app.database;
-    await expect(harness.jobs.transaction(pool as never, [send.job(ADA)])).rejects.toThrow(
+    const { pool } = app.database;
+    await expect(jobs.transaction(pool as never, [send.job(ADA)])).rejects.toThrow(
       'pass a callback in place of the list',
     );
   });
 
   test('a job starts although the answer was lost', async () => {
     const id = uuidv7();
-    harness.app.http.endpoint.faults.next({ kind: 'drop_after_commit' }, { match: /enqueue/ });
-    await expect(harness.jobs.transaction(sql, [send.job(ADA, { id })])).rejects.toThrow(/./);
-    expect(await harness.stored(id)).toMatchObject({ state: 'queued' });
-    expect(await harness.wakeUps()).toEqual([0]);
+    app.http.endpoint.faults.next({ kind: 'drop_after_commit' }, { match: /enqueue/ });
+    await expect(jobs.transaction(sql, [send.job(ADA, { id })])).rejects.toThrow(/./);
+    expect(await stored(id)).toMatchObject({ state: 'queued' });
+    expect(await wakeUps()).toEqual([0]);
   });
 });
 
@@ -140,23 +129,23 @@ describe('finish with a list', () => {
     context.finish(sql, [sql`insert into notes (note) values (${note})`], { note });
 
   test('finishes the job with its changes', async () => {
-    const { id } = await harness.jobs.enqueue(ship);
+    const { id } = await jobs.enqueue(ship);
     handle = (context) => finish(context, 'shipped');
-    expect((await harness.work('ship')).body).toMatchObject({ outcome: 'succeeded' });
-    expect(await harness.stored(id)).toMatchObject({ result: { note: 'shipped' } });
+    expect((await work('ship')).body).toMatchObject({ outcome: 'succeeded' });
+    expect(await stored(id)).toMatchObject({ result: { note: 'shipped' } });
     expect(await allNotes()).toEqual(['shipped']);
   });
 
   test('works at serializable after a change of role, which needs a grant only to add jobs', async () => {
-    const { id } = await harness.jobs.enqueue(ship);
+    const { id } = await jobs.enqueue(ship);
     const queries = [
       sql`set local role pg_write_all_data`,
       sql`insert into notes (note) values ('shipped')`,
     ];
     handle = (context) => context.finish(sql, queries, 1, { isolationLevel: 'Serializable' });
-    await harness.work('ship');
-    expect(await harness.stored(id)).toMatchObject({ state: 'succeeded', result: 1 });
-    await expect(harness.jobs.transaction(sql, [...queries, send.job(ADA)])).rejects.toThrow(
+    await work('ship');
+    expect(await stored(id)).toMatchObject({ state: 'succeeded', result: 1 });
+    await expect(jobs.transaction(sql, [...queries, send.job(ADA)])).rejects.toThrow(
       "grant_role('producer'",
     );
     expect(await allNotes()).toEqual(['shipped']);
@@ -165,34 +154,34 @@ describe('finish with a list', () => {
   test.each(['drop_after_commit', 'truncate', 'drop_before'] as const)(
     'a repeat after %s saves the changes once',
     async (kind) => {
-      await harness.jobs.enqueue(ship);
-      harness.app.http.endpoint.faults.next({ kind }, { match: /leasehold\.complete/ });
+      await jobs.enqueue(ship);
+      app.http.endpoint.faults.next({ kind }, { match: /leasehold\.complete/ });
       handle = async (context) => {
         await expect(finish(context, 'shipped')).rejects.toThrow(/./);
         await finish(context, 'shipped');
       };
-      expect((await harness.work('ship')).body).toMatchObject({ outcome: 'succeeded' });
+      expect((await work('ship')).body).toMatchObject({ outcome: 'succeeded' });
       expect(await allNotes()).toEqual(['shipped']);
     },
   );
 
   test('a job that gives up after a lost answer has still succeeded', async () => {
-    const { id } = await harness.jobs.enqueue(ship);
-    const { faults } = harness.app.http.endpoint;
+    const { id } = await jobs.enqueue(ship);
+    const { faults } = app.http.endpoint;
     faults.next({ kind: 'drop_after_commit' }, { match: /leasehold\.complete/ });
     handle = (context) => finish(context, 'shipped');
-    await harness.work('ship');
-    expect(await harness.stored(id)).toMatchObject({ state: 'succeeded' });
+    await work('ship');
+    expect(await stored(id)).toMatchObject({ state: 'succeeded' });
     expect(await allNotes()).toEqual(['shipped']);
   });
 
   test('a job that lost its lease saves nothing', async () => {
-    const { id } = await harness.jobs.enqueue(ship);
+    const { id } = await jobs.enqueue(ship);
     handle = async (context) => {
-      await expireLease(harness.app.database.pool, id);
+      await expireLease(app.database.pool, id);
       await finish(context, 'late');
     };
-    expect((await harness.work('ship')).body).toMatchObject({ outcome: 'lease_lost' });
+    expect((await work('ship')).body).toMatchObject({ outcome: 'lease_lost' });
     expect(await allNotes()).toEqual([]);
   });
 });

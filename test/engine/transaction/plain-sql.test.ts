@@ -1,14 +1,12 @@
 /** The SQL in docs/guides/other-languages.md for producers in any language: one select in their own transaction. */
-import { beforeAll, describe, expect, test } from 'vitest';
+import { describe, expect, test } from 'vitest';
 import { callValue } from '../../../shared/database/call-sql.ts';
 import { userWith } from '../../support/database.ts';
 import { useDatabase } from '../../support/fixture.ts';
 import { createNotes, notes } from './support/notes.ts';
 
 const db = await useDatabase();
-beforeAll(async () => {
-  await createNotes(db.pool);
-});
+await createNotes(db.pool);
 
 const ONE_LINE = `select job_id, outcome from leasehold.enqueue(leasehold.new_job_id(), 'emails', 'email.send', '{"to": ["a@example.com", "1"]}')`;
 

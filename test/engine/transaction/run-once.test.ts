@@ -1,5 +1,5 @@
 import { drizzle } from 'drizzle-orm/node-postgres';
-import { afterAll, beforeAll, describe, expect, test } from 'vitest';
+import { describe, expect, test } from 'vitest';
 import { z } from 'zod';
 
 import { runOnce } from '../../../functions/package/testing.ts';
@@ -7,9 +7,11 @@ import { defineJob } from '../../../shared/handlers/define-job.ts';
 import type { Run } from '../../../shared/handlers/define-job.ts';
 import { PermanentError } from '../../../shared/jobs/errors.ts';
 import { officialDriver } from '../../cli/sql-endpoint/support/official-driver.ts';
-import { createTestDatabase } from '../../support/database.ts';
-import type { OwnDatabase } from '../../support/database.ts';
 import { createNotes, notes } from './support/notes.ts';
+import { useDatabase } from '../../support/fixture.ts';
+
+const db = await useDatabase();
+await createNotes(db.pool);
 
 const schema = z.object({ to: z.email() });
 const TO = { to: 'ada@example.com' };
@@ -50,13 +52,6 @@ test('refuses a job without code', async () => {
 });
 
 describe("a job that ends with its own changes uses the test's database", () => {
-  let db: OwnDatabase;
-  beforeAll(async () => {
-    db = await createTestDatabase();
-    await createNotes(db.pool);
-  });
-  afterAll(() => db.drop());
-
   test('and a database error that it has caught still fails the job', async () => {
     const job = welcome((_job, { finish }) =>
       finish(drizzle(db.pool), (tx) => tx.execute('select 1 / 0').catch(() => undefined)),

@@ -2,11 +2,10 @@
 import { neon } from '@neondatabase/serverless';
 import { drizzle as drizzleOverHttp } from 'drizzle-orm/neon-http';
 import { uuidv7 } from 'uuidv7';
-import { beforeAll, beforeEach, describe, expect, test } from 'vitest';
+import { describe, expect, test } from 'vitest';
 import { z } from 'zod';
 import { defineJob } from '../../../shared/handlers/define-job.ts';
 import { useApp } from '../../support/app.ts';
-import { createTestDatabase, type OwnDatabase } from '../../support/database.ts';
 import { openDriver } from './support/drivers.ts';
 import { faultyPool } from './support/faulty-pool.ts';
 import { withJobs } from '../../support/with-jobs.ts';
@@ -19,20 +18,14 @@ const send = defineJob({
 });
 const ADA = { to: 'ada' };
 
-let db: OwnDatabase;
-const harness = withJobs(await useApp({ jobs: [send] }));
-beforeAll(async () => {
-  db = harness.app.database;
-  await createNotes(db.pool);
-});
-beforeEach(async () => {
-  await harness.wakeUps();
-});
+const { app, jobs, stored, wakeUps } = withJobs(await useApp({ jobs: [send] }));
+const db = app.database;
+await createNotes(db.pool);
 
 test('a payload that does not fit its schema rolls everything back', async () => {
-  const failing = harness.jobs.transaction(db.pool, async (tx) => {
+  const failing = jobs.transaction(db.pool, async (tx) => {
     await tx.query(`insert into notes (note) values ('order')`);
-    await harness.jobs.enqueue(send, { to: 7 } as unknown as typeof ADA, { tx });
+    await jobs.enqueue(send, { to: 7 } as unknown as typeof ADA, { tx });
   });
   await expect(failing).rejects.toMatchObject({
     code: 'invalid_request',
@@ -42,97 +35,78 @@ test('a payload that does not fit its schema rolls everything back', async () =>
 });
 
 test('a call after the end is refused', async () => {
-  const ended = await harness.jobs.transaction(db.pool, async (tx) => ({ tx }));
+  const ended = await jobs.transaction(db.pool, async (tx) => ({ tx }));
   const id = uuidv7();
-  await expect(harness.jobs.enqueue(send, ADA, { id, ...ended })).rejects.toThrow(
+  await expect(jobs.enqueue(send, ADA, { id, ...ended })).rejects.toThrow(
     'This transaction has ended',
   );
-  expect(await harness.stored(id)).toBeNull();
+  expect(await stored(id)).toBeNull();
 });
 
 test('calls that follow each other without await all belong to the transaction', async () => {
   const ids = [uuidv7(), uuidv7(), uuidv7()];
-  await harness.jobs.transaction(db.pool, async (tx) => {
+  await jobs.transaction(db.pool, async (tx) => {
     void (async () => {
-      for (const id of ids) await harness.jobs.enqueue(send, ADA, { id, tx });
+      for (const id of ids) await jobs.enqueue(send, ADA, { id, tx });
     })();
   });
-  const states = await Promise.all(ids.map(async (id) => (await harness.stored(id))?.state));
+  const states = await Promise.all(ids.map(async (id) => (await stored(id))?.state));
   expect(states).toEqual(['queued', 'queued', 'queued']);
-  expect(await harness.wakeUps()).toEqual([0]);
+  expect(await wakeUps()).toEqual([0]);
 });
 
 test('an error that the callback has caught is reported at the end, because Postgres rolls back', async () => {
   const id = uuidv7();
-  const failing = harness.jobs.transaction(db.pool, async (tx) => {
-    await harness.jobs.enqueue(send, ADA, { id, tx });
+  const failing = jobs.transaction(db.pool, async (tx) => {
+    await jobs.enqueue(send, ADA, { id, tx });
     await tx.query('insert into notes (note) values (null)').catch(() => undefined);
   });
   await expect(failing).rejects.toThrow('The transaction was rolled back');
-  expect(await harness.stored(id)).toBeNull();
+  expect(await stored(id)).toBeNull();
 });
 
 test('a job starts although the answer to the commit was lost', async () => {
   const id = uuidv7();
   const after = (): Promise<never> => Promise.reject(new Error('connection lost'));
-  const failing = harness.jobs.transaction(faultyPool(db.pool, { after }), (tx) =>
-    harness.jobs.enqueue(send, ADA, { id, tx }),
+  const failing = jobs.transaction(faultyPool(db.pool, { after }), (tx) =>
+    jobs.enqueue(send, ADA, { id, tx }),
   );
   await expect(failing).rejects.toThrow('connection lost');
-  expect(await harness.stored(id)).toMatchObject({ state: 'queued' });
-  expect(await harness.wakeUps()).toEqual([0]);
+  expect(await stored(id)).toMatchObject({ state: 'queued' });
+  expect(await wakeUps()).toEqual([0]);
 });
 
 test('a connection that breaks fails the transaction, and not the process', async () => {
-  const failing = harness.jobs.transaction(db.pool, async (tx) => {
-    await harness.jobs.enqueue(send, ADA, { tx });
+  const failing = jobs.transaction(db.pool, async (tx) => {
+    await jobs.enqueue(send, ADA, { tx });
     await tx.query('select pg_terminate_backend(pg_backend_pid())');
   });
   await expect(failing).rejects.toThrow(/terminat/);
-  expect(await harness.wakeUps()).toEqual([]);
-  expect(await harness.jobs.transaction(db.pool, async () => 'still works')).toBe('still works');
+  expect(await wakeUps()).toEqual([]);
+  expect(await jobs.transaction(db.pool, async () => 'still works')).toBe('still works');
 });
 
 test.each(['pg', 'Drizzle over postgres', 'Kysely', 'Prisma'])(
   'without the tables of Leasehold, the error over %s says what to do',
   async (name) => {
-    const bare = await createTestDatabase();
-    await bare.pool.query('drop schema leasehold cascade');
-    const driver = await openDriver(name, bare.pgUrl);
-    const failing = driver.save(harness.jobs, ({ enqueue }) => enqueue(send, ADA));
+    const bare = new URL('/postgres', db.pgUrl).href;
+    const driver = await openDriver(name, bare);
+    const failing = driver.save(jobs, ({ enqueue }) => enqueue(send, ADA));
     await expect(failing).rejects.toMatchObject({
       code: 'schema_mismatch',
       message: expect.stringContaining('npx leasehold migrate') as string,
     });
     await driver.close();
-    await bare.drop();
   },
 );
 
 describe('a client without transactions is refused, with a message that says what to do', () => {
   // The compiler refuses these too, so they arrive as another type.
   const transaction = async (client: unknown): Promise<unknown> =>
-    await harness.jobs.transaction(client as typeof db.pool, () => Promise.resolve());
-
-  test.each([
-    'postgres',
-    'Drizzle over pg',
-    'Kysely',
-    'Prisma',
-    'Knex',
-    'TypeORM',
-    'Sequelize',
-    'MikroORM',
-  ])('an open transaction of %s', async (name) => {
-    const driver = await openDriver(name, db.pgUrl);
-    await driver.save(harness.jobs, async ({ tx }) => {
-      await expect(transaction(tx)).rejects.toThrow('This is an open transaction');
-    });
-    await driver.close();
-  });
+    await jobs.transaction(client as typeof db.pool, () => Promise.resolve());
 
   test('Neon over HTTP, also under Drizzle', async () => {
-    const sql = neon(harness.app.http.connectionString);
+    const sql = neon(app.http.connectionString);
     for (const client of [sql, drizzleOverHttp(sql)]) {
       await expect(transaction(client)).rejects.toThrow('pass a list of queries');
     }

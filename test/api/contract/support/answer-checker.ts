@@ -78,7 +78,14 @@ export function createSchemaJudge(document: JsonObject): SchemaJudge {
 
 function createAjv(): Ajv2020 {
   // OpenAPI adds keywords of its own. Another test validates the document itself.
-  const ajv = new Ajv2020({ strict: false, validateSchema: false, allErrors: true });
+  const ajv = new Ajv2020({
+    strict: false,
+    validateSchema: false,
+    allErrors: true,
+    // Most schemas are used once, so compiling them takes longer than running them.
+    inlineRefs: false,
+    code: { optimize: false },
+  });
   addFormats(ajv);
   return ajv;
 }

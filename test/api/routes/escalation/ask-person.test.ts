@@ -1,13 +1,11 @@
-import { afterAll, beforeAll, expect, test } from 'vitest';
+import { expect, test } from 'vitest';
 import { z } from 'zod';
 
 import { work } from '../../../../shared/client/work.ts';
 import { defineJob } from '../../../../shared/handlers/define-job.ts';
 import { Escalate } from '../../../../shared/jobs/errors.ts';
 import { withClient } from '../../../support/with-client.ts';
-import type { AppWithClient } from '../../../support/with-client.ts';
 import { useApp } from '../../../support/app.ts';
-import type { TestApp } from '../../../support/app.ts';
 import { addJob, readJob } from '../../support/pull.ts';
 
 const QUESTION = 'Which of the two addresses counts?';
@@ -18,21 +16,13 @@ const askOrReturn = (note: string | null): string => {
   return note;
 };
 
-let app: TestApp;
-let clientHarness: AppWithClient;
-beforeAll(async () => {
-  const askingHandler = defineJob({
-    queue: 'asking',
-    type: 'task',
-    schema: z.unknown(),
-    run: (_job, { note }) => askOrReturn(note),
-  });
-  app = await useApp({ jobs: [askingHandler] });
-  clientHarness = await withClient(await useApp());
+const askingHandler = defineJob({
+  queue: 'asking',
+  type: 'task',
+  schema: z.unknown(),
+  run: (_job, { note }) => askOrReturn(note),
 });
-afterAll(async () => {
-  await clientHarness.close();
-});
+const { app, client } = await withClient(await useApp({ jobs: [askingHandler] }));
 
 test('S2.4 a handler asks a person, and its next attempt gets the answer', async () => {
   const id = await addJob(app, 'asking');
@@ -52,14 +42,13 @@ test('S2.4 a handler asks a person, and its next attempt gets the answer', async
 });
 
 test('S2.4 a pull worker asks a person, and its next attempt gets the answer', async () => {
-  const { client } = clientHarness;
   const { id } = await client.enqueue('task', null, { queue: 'pulled' });
   const run = async (): Promise<string> => {
     const stop = new AbortController();
     const ended: string[] = [];
     await work(client, 'pulled', (_job, { note }) => askOrReturn(note), {
       signal: stop.signal,
-      wait: '1 s',
+      wait: '0 s',
       onEnd: (_job, { outcome }) => {
         ended.push(outcome);
         stop.abort();

@@ -126,6 +126,7 @@ test('a limited token sees nothing of other queues, also when a schedule moves',
 });
 
 test('the event log starts or ends at "since"', async () => {
+  await addJob(sql);
   await advanceClock(pool, '1 min');
   const since = new Date(await readClock(pool)).toISOString();
   const id = await addJob(sql);
@@ -137,6 +138,9 @@ test('the event log starts or ends at "since"', async () => {
 });
 
 test('retention deletes old actions on jobs, and keeps settings', async () => {
+  for (const weight of [2, 3, 4]) await act('PUT', 'queues/set', { weight });
+  await act('POST', 'jobs/cancel', { job: await addJob(sql, { queue: 'bulk' }), reason: 'old' });
+  expect(await changes('queue=bulk')).toHaveLength(1);
   await advanceAllClocks(pool, '31 days');
   const id = await addJob(sql, { queue: 'bulk' });
   await act('POST', 'jobs/cancel', { job: id, reason: 'today' });
@@ -146,6 +150,7 @@ test('retention deletes old actions on jobs, and keeps settings', async () => {
 });
 
 test('a rare change is found in limited steps', async () => {
+  for (const weight of [2, 3, 4]) await act('PUT', 'queues/set', { weight });
   await pool.query(
     `insert into leasehold.queue_events (queue, type, actor) select 'noisy', 'paused', 'bot' from generate_series(1, 20000)`,
   );

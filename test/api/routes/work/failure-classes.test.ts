@@ -1,4 +1,4 @@
-import { beforeEach, describe, expect, test } from 'vitest';
+import { describe, expect, test } from 'vitest';
 
 import {
   Escalate,
@@ -8,10 +8,9 @@ import {
   TransientError,
 } from '../../../../shared/jobs/errors.ts';
 import { advanceAllClocksTo } from '../../../support/clock.ts';
-import { createScriptedWork } from '../../support/scripted-work.ts';
+import { useScriptedWork } from '../../support/scripted-work.ts';
 
-const scripted = await createScriptedWork();
-beforeEach(() => scripted.reset());
+const scripted = await useScriptedWork();
 
 /** Runs the job until it has ended, and skips the time between attempts. Returns the outcomes. */
 async function runUntilEnded(): Promise<unknown[]> {

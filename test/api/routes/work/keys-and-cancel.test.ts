@@ -1,13 +1,12 @@
-import { beforeEach, describe, expect, test } from 'vitest';
+import { describe, expect, test } from 'vitest';
 
 import { callSql, callValue } from '../../../../shared/database/call-sql.ts';
 import { TransientError } from '../../../../shared/jobs/errors.ts';
 import { eventTypes, makeDue } from '../../../support/sql/lease-core.ts';
 import { ManualClock } from '../../../support/manual-clock.ts';
-import { createScriptedWork, HEARTBEAT_MS } from '../../support/scripted-work.ts';
+import { useScriptedWork, HEARTBEAT_MS } from '../../support/scripted-work.ts';
 
-const scripted = await createScriptedWork();
-beforeEach(() => scripted.reset());
+const scripted = await useScriptedWork();
 
 describe('what a handler passes to other services', () => {
   test('the idempotency key stays the same through all retries, and the fencing token grows', async () => {

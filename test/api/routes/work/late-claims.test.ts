@@ -1,5 +1,5 @@
 /** The answer to a claim can be so slow that the lease is over when it arrives. Another worker may then have the job. */
-import { beforeEach, describe, expect, test } from 'vitest';
+import { describe, expect, test } from 'vitest';
 
 import type { Sql } from '../../../../shared/lib/ports.ts';
 import { claimJob } from '../../../support/sql/lease-core.ts';
@@ -7,10 +7,9 @@ import { advanceClock } from '../../../support/clock.ts';
 import { ManualClock } from '../../../support/manual-clock.ts';
 import type { TestApp } from '../../../support/app.ts';
 import { addJobs, afterStatement, expireOneLease, workOnce } from '../../support/counted-work.ts';
-import { createScriptedWork } from '../../support/scripted-work.ts';
+import { useScriptedWork } from '../../support/scripted-work.ts';
 
-const scripted = await createScriptedWork({ jobsPerInvocation: 4 });
-beforeEach(() => scripted.reset());
+const scripted = await useScriptedWork({ jobsPerInvocation: 4 });
 
 /** Ends the lease, and lets another worker take the job, while the answer is still on its way. */
 async function takeOver({ database }: TestApp, queue: string, jobId: string): Promise<void> {

@@ -1,4 +1,4 @@
-import { beforeAll, describe, expect, test } from 'vitest';
+import { describe, expect, test } from 'vitest';
 import { z } from 'zod';
 
 import { defineJob } from '../../../../shared/handlers/define-job.ts';
@@ -6,7 +6,6 @@ import { webIds } from '../../../../shared/lib/web-ports.ts';
 import { makeDue } from '../../../support/sql/lease-core.ts';
 import { readClock } from '../../../support/clock.ts';
 import { useApp } from '../../../support/app.ts';
-import type { TestApp } from '../../../support/app.ts';
 import {
   addJob,
   claimJob,
@@ -16,16 +15,13 @@ import {
   withoutHandlers,
 } from '../../support/pull.ts';
 
-let app: TestApp;
-beforeAll(async () => {
-  const handler = defineJob({
-    queue: 'handled',
-    type: 'task',
-    schema: z.unknown(),
-    run: () => undefined,
-  });
-  app = await useApp({ jobs: [handler] });
+const handler = defineJob({
+  queue: 'handled',
+  type: 'task',
+  schema: z.unknown(),
+  run: () => undefined,
 });
+const app = await useApp({ jobs: [handler] });
 
 const ERROR = { code: 'timeout', message: 'No answer.', port: 443 };
 

@@ -3,7 +3,10 @@ import { z } from 'zod';
 
 import { callValue } from '../../../../shared/database/call-sql.ts';
 import { defineJob } from '../../../../shared/handlers/define-job.ts';
-import { useApp } from '../../../support/app.ts';
+import { useDatabase } from '../../../support/fixture.ts';
+import { createTestApp } from '../../../support/app.ts';
+
+const db = await useDatabase();
 
 test.each([
   ['its own length, if it has one', '7 s', 7],
@@ -22,16 +25,13 @@ test.each([
       leases.push(...rows.map(({ seconds }) => seconds));
     },
   });
-  const app = await useApp({ jobs: [handler] });
-  try {
-    await callValue(app.database.sql, 'configure_queue', {
-      queue: 'leased',
-      settings: { lease_seconds: 12 },
-      actor: 'test',
-    });
-    await app.call('POST', '/v1/jobs', { body: { queue: 'leased', type: 'look', payload: null } });
-    await app.call('POST', '/v1/work', { body: { queue: 'leased' } });
-    expect(leases).toEqual([expected]);
-  } finally {
-  }
+  const app = createTestApp(db, { jobs: [handler] });
+  await callValue(app.database.sql, 'configure_queue', {
+    queue: 'leased',
+    settings: { lease_seconds: 12 },
+    actor: 'test',
+  });
+  await app.call('POST', '/v1/jobs', { body: { queue: 'leased', type: 'look', payload: null } });
+  await app.call('POST', '/v1/work', { body: { queue: 'leased' } });
+  expect(leases).toEqual([expected]);
 });

@@ -1,23 +1,21 @@
 /** Runs several jobs in one invocation, one after the other. */
-import { beforeAll, beforeEach, describe, expect, test } from 'vitest';
+import { beforeEach, describe, expect, test } from 'vitest';
 
 import { completeStatement } from '../../../../shared/transaction/commit.ts';
 import { pgTransaction } from '../../../support/pg-transaction.ts';
 import { ManualClock } from '../../../support/manual-clock.ts';
 import { addJobs, countRunning, fine, workOnce } from '../../support/counted-work.ts';
-import { createScriptedWork } from '../../support/scripted-work.ts';
+import { useScriptedWork } from '../../support/scripted-work.ts';
 
 const JOBS_PER_INVOCATION = 4;
 
-const scripted = await createScriptedWork({
+const scripted = await useScriptedWork({
   jobsPerInvocation: JOBS_PER_INVOCATION,
 });
-beforeAll(async () => {
+beforeEach(async () => {
   // The first statement in a process checks the schema version. Do it before the tests count.
   await scripted.work();
-});
-beforeEach(async () => {
-  await scripted.reset();
+
   scripted.behaviours.set('fine', () => 'done');
   scripted.behaviours.set('fails', () => {
     throw new Error('boom');

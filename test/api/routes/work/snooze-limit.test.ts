@@ -1,11 +1,11 @@
-import { beforeAll, expect, test } from 'vitest';
+import { beforeEach, expect, test } from 'vitest';
 
 import { Snooze } from '../../../../shared/jobs/errors.ts';
 import { claimJob, makeDue } from '../../../support/sql/lease-core.ts';
-import { createScriptedWork } from '../../support/scripted-work.ts';
+import { useScriptedWork } from '../../support/scripted-work.ts';
 
-const scripted = await createScriptedWork();
-beforeAll(async () => {
+const scripted = await useScriptedWork();
+beforeEach(async () => {
   const body = { max_snoozes: 2, max_attempts: 2 };
   for (const queue of ['scripted', 'pulled']) {
     await scripted.app.call('PUT', `/v1/queues/${queue}`, { body });

@@ -1,12 +1,11 @@
-import { beforeEach, describe, expect, test } from 'vitest';
+import { describe, expect, test } from 'vitest';
 
 import { dispatch } from '../../../../shared/dispatch/dispatcher.ts';
 import { runTask } from '../../../../shared/dispatch/tasks.ts';
 import { claimJob, expireLease } from '../../../support/sql/lease-core.ts';
-import { createScriptedWork } from '../../support/scripted-work.ts';
+import { useScriptedWork } from '../../support/scripted-work.ts';
 
-const scripted = await createScriptedWork();
-beforeEach(() => scripted.reset());
+const scripted = await useScriptedWork();
 
 /** Adds a job by SQL, which skips the checks of the API. */
 async function insertJob(

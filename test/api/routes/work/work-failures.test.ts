@@ -1,14 +1,13 @@
-import { beforeEach, describe, expect, test } from 'vitest';
+import { describe, expect, test } from 'vitest';
 import { z } from 'zod';
 
 import { defineJob } from '../../../../shared/handlers/define-job.ts';
 import type { Job } from '../../../../shared/handlers/define-job.ts';
 import { createRegistry } from '../../../../shared/handlers/registry.ts';
 import { addJob, expireLease, makeDue } from '../../../support/sql/lease-core.ts';
-import { createScriptedWork } from '../../support/scripted-work.ts';
+import { useScriptedWork } from '../../support/scripted-work.ts';
 
-const scripted = await createScriptedWork();
-beforeEach(() => scripted.reset());
+const scripted = await useScriptedWork();
 
 describe('S1.10 an attempt counts from the moment the job is taken', () => {
   test('the handler sees the number, and a failure does not change it', async () => {

@@ -1,10 +1,9 @@
-import { beforeEach, describe, expect, test } from 'vitest';
+import { describe, expect, test } from 'vitest';
 
 import { REPORT_MARGIN_MS } from '../../../../shared/lib/limits.ts';
-import { createScriptedWork } from '../../support/scripted-work.ts';
+import { useScriptedWork } from '../../support/scripted-work.ts';
 
-const scripted = await createScriptedWork();
-beforeEach(() => scripted.reset());
+const scripted = await useScriptedWork();
 
 describe('C.2 POST /v1/work takes one job and runs it', () => {
   test('the job succeeds, with its result', async () => {

@@ -1,3 +1,5 @@
+import { afterAll } from 'vitest';
+
 import { createApp } from '../../../../functions/http/app.ts';
 import { mountedRequest, parseMount } from '../../../../functions/http/mount.ts';
 import { useApp } from '../../../support/app.ts';
@@ -8,11 +10,11 @@ import { serveFetch } from '../../../support/loopback-server.ts';
 export interface MountedApp {
   readonly url: string;
   readonly leasehold: TestApp;
-  close(): Promise<void>;
 }
 
-export async function createMountedApp(path: string, options?: AppOptions): Promise<MountedApp> {
-  const leasehold = await useApp(options);
+/** Call it at the top of a file. Its tests share their rows, because pages stay open between them. */
+export async function useMountedApp(path: string, options?: AppOptions): Promise<MountedApp> {
+  const leasehold = await useApp({ ...options, resetPer: 'file' });
   const deps = leasehold.deps({ mount: parseMount(path) });
   const server = await serveFetch((outer) => {
     const request = mountedRequest(outer, path);
@@ -20,12 +22,6 @@ export async function createMountedApp(path: string, options?: AppOptions): Prom
       ? new Response('The app answers', { status: 404 })
       : createApp(deps).fetch(request);
   });
-  return {
-    url: server.url(''),
-    leasehold,
-    close: async () => {
-      await server.close();
-      await leasehold.close();
-    },
-  };
+  afterAll(() => server.close());
+  return { url: server.url(''), leasehold };
 }

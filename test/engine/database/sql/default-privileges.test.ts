@@ -1,12 +1,12 @@
 /** Some databases give a role such as `anon` rights on everything new, with `alter default privileges`. */
-import { afterAll, expect, test } from 'vitest';
+import { afterAll, expect, onTestFinished, test } from 'vitest';
 
 import type { Query } from '../../../../infra/cli/doctor/database.ts';
 import { checkRoles } from '../../../../infra/cli/doctor/schema.ts';
 import { migrate } from '../../../../infra/migrate.ts';
 import { useDatabase } from '../../../support/fixture.ts';
 
-const db = await useDatabase();
+const db = await useDatabase({ resetPer: 'file' });
 const ANON = `anon_${process.pid}`;
 const ANALYST = `analyst_${process.pid}`;
 await db.pool.query(`create role ${ANON}; create role ${ANALYST}; drop schema leasehold cascade`);
@@ -15,9 +15,7 @@ for (const kind of ['schemas', 'tables', 'sequences', 'functions']) {
 }
 await db.pool.query('alter default privileges grant select on tables to public');
 await migrate({ connectionString: db.pgUrl });
-afterAll(async () => {
-  await db.pool.query(`drop owned by ${ANON}, ${ANALYST}; drop role ${ANON}, ${ANALYST}`);
-});
+afterAll(() => db.pool.query(`drop owned by ${ANON}, ${ANALYST}; drop role ${ANON}, ${ANALYST}`));
 
 async function closedFinding() {
   const query = async (text: string, values?: unknown[]) =>
@@ -40,6 +38,7 @@ test('default privileges open no table and no routine', async () => {
 });
 
 test('doctor names each other role with a right, and migrate keeps what was granted on purpose', async () => {
+  onTestFinished(async () => void (await db.pool.query(`drop owned by ${ANALYST}`)));
   await db.pool.query(`grant select on leasehold.jobs to ${ANALYST};
     grant execute on function leasehold.get_job to ${ANON}`);
   expect(await closedFinding()).toMatch(new RegExp(`"fail".*${ANALYST}.*jobs.*${ANON}.*get_job`));
@@ -50,6 +49,9 @@ test('doctor names each other role with a right, and migrate keeps what was gran
 });
 
 test('a user with default privileges keeps its role, and gains no other', async () => {
+  onTestFinished(
+    async () => void (await db.select(`select leasehold.revoke_role('signaler', $1)`, ANON)),
+  );
   await db.pool.query(
     `select leasehold.grant_role('signaler', '${ANON}'); drop function leasehold.cancel, leasehold.signal`,
   );

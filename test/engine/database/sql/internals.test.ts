@@ -10,8 +10,7 @@ const db = await useDatabase();
 
 /** Returns the first value of the first row. */
 async function value(text: string, values: unknown[] = []): Promise<unknown> {
-  const { rows } = await db.pool.query<Record<string, unknown>>(text, values);
-  return Object.values(rows[0] ?? {})[0];
+  return (await db.select(text, ...values))[0];
 }
 
 describe('leasehold.key_lock_id', () => {

@@ -1,20 +1,11 @@
-import { beforeEach, describe, expect, test } from 'vitest';
+import { describe, expect, onTestFinished, test } from 'vitest';
 
 import { advanceClock } from '../../../support/clock.ts';
 import { useDatabase } from '../../../support/fixture.ts';
 import { buffers, explain, nodes } from '../../../support/sql/explained.ts';
-import { withoutAutovacuum } from '../../../support/sql/old-snapshot.ts';
 import { pagesOf } from '../../../support/sql/plan-rules.ts';
 
 const db = await useDatabase();
-await withoutAutovacuum(db.pool);
-beforeEach(() =>
-  db.pool.query(`
-    drop function if exists cancel_large_write cascade;
-    delete from leasehold.job_state; delete from leasehold.jobs; delete from leasehold.job_events;
-    delete from leasehold.queues; delete from leasehold.maintenance where kind = 'timeout'; truncate leasehold.idempotency_keys;
-    delete from leasehold.maintenance where kind = 'cursor' and name = 'jobs'; insert into leasehold.maintenance (kind, name) values ('cursor', 'jobs')`),
-);
 
 const RETAIN = 'select leasehold.retain(100, 24)';
 
@@ -226,6 +217,9 @@ async function addOldJobs({ jobs = 1, events = 1, days = 40, queue = 'q' }): Pro
 
 /** Stands in for `statement_timeout`, on a machine of any speed: a statement that changes more rows gets the same error. */
 async function timeOutAbove(rows: number, write: 'insert' | 'delete', table: string) {
+  onTestFinished(
+    async () => void (await db.pool.query('drop function if exists cancel_large_write cascade')),
+  );
   await db.pool.query(`
     create function cancel_large_write() returns trigger language plpgsql as $$ begin
       if (select count(*) from changed) > ${rows} then raise query_canceled; end if;

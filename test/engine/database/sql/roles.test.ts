@@ -82,6 +82,7 @@ describe('roles', () => {
   });
 
   test('a worker can claim and complete jobs, but not cancel them', async () => {
+    await db.pool.query(`select leasehold.enqueue(leasehold.new_job_id(), 'roles', 't', '1')`);
     await runAs('worker', async (query) => {
       const [job] = await query(`select * from leasehold.claim('roles', 'w', $1)`, [uuidv7()]);
       const lease = [job?.['job_id'], 'w', job?.['fencing_token']];

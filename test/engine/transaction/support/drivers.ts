@@ -1,12 +1,8 @@
-import { MikroORM } from '@mikro-orm/postgresql';
 import { neonConfig, Pool as NeonPool } from '@neondatabase/serverless';
 import { sql as drizzleTag } from 'drizzle-orm';
-import { sql as oldestDrizzleTag } from 'drizzle-orm-oldest';
-import { drizzle as oldestDrizzle } from 'drizzle-orm-oldest/node-postgres';
 import { drizzle as drizzleOverNeon } from 'drizzle-orm/neon-serverless';
 import { drizzle as drizzleOverPg } from 'drizzle-orm/node-postgres';
 import { drizzle as drizzleOverPostgresJs } from 'drizzle-orm/postgres-js';
-import knex from 'knex';
 import { CamelCasePlugin, Kysely, PostgresDialect, sql as kyselyTag } from 'kysely';
 import type { KyselyPlugin } from 'kysely';
 import {
@@ -16,8 +12,6 @@ import {
 } from 'kysely-oldest';
 import pg from 'pg';
 import postgres from 'postgres';
-import { Sequelize } from 'sequelize';
-import { DataSource } from 'typeorm';
 
 import type { Jobs } from '../../../../functions/app/jobs.ts';
 import { processOnce } from '../../../../functions/package/inbox.ts';
@@ -70,17 +64,9 @@ export interface OpenTransaction extends Writable {
   readonly transaction: Transaction;
 }
 
-/** Connects each library to the database of a connection string. */
+/** Connects each library to the database of a connection string. The large ones load only when a test needs them. */
 export const DRIVERS: Readonly<Record<string, (url: string) => Promise<Driver>>> = {
-  pg: async (url) => {
-    const pool = poolOf(url);
-    return driverOf(
-      pool,
-      (tx, note) => tx.query(INSERT, [note]),
-      (tx, text) => tx.query(text),
-      () => pool.end(),
-    );
-  },
+  pg: async (url) => pgDriver(poolOf(url)),
 
   postgres: async (url) => overPostgresJs(postgres(url)),
 
@@ -136,6 +122,8 @@ export const DRIVERS: Readonly<Record<string, (url: string) => Promise<Driver>>>
 
   // We use internals of these two, so the oldest supported version must have them too.
   'the oldest Drizzle': async (url) => {
+    const { sql: oldestDrizzleTag } = await import('drizzle-orm-oldest');
+    const { drizzle: oldestDrizzle } = await import('drizzle-orm-oldest/node-postgres');
     const pool = poolOf(url);
     const db = oldestDrizzle(pool);
     return driverOf(
@@ -169,6 +157,7 @@ export const DRIVERS: Readonly<Record<string, (url: string) => Promise<Driver>>>
   },
 
   Knex: async (url) => {
+    const { default: knex } = await import('knex');
     const db = knex({ client: 'pg', connection: url });
     return driverOf(
       db,
@@ -179,6 +168,7 @@ export const DRIVERS: Readonly<Record<string, (url: string) => Promise<Driver>>>
   },
 
   TypeORM: async (url) => {
+    const { DataSource } = await import('typeorm');
     const db = await new DataSource({ type: 'postgres', url }).initialize();
     return driverOf(
       db,
@@ -189,6 +179,7 @@ export const DRIVERS: Readonly<Record<string, (url: string) => Promise<Driver>>>
   },
 
   Sequelize: async (url) => {
+    const { Sequelize } = await import('sequelize');
     const db = new Sequelize(url, { logging: false });
     return driverOf(
       db,
@@ -199,6 +190,7 @@ export const DRIVERS: Readonly<Record<string, (url: string) => Promise<Driver>>>
   },
 
   MikroORM: async (clientUrl) => {
+    const { MikroORM } = await import('@mikro-orm/postgresql');
     const orm = await MikroORM.init({
       clientUrl,
       entities: [],
@@ -212,6 +204,16 @@ export const DRIVERS: Readonly<Record<string, (url: string) => Promise<Driver>>>
     );
   },
 };
+
+/** `pg` on a pool that the test already has. */
+export function pgDriver(pool: pg.Pool): Driver {
+  return driverOf(
+    pool,
+    (tx, note) => tx.query(INSERT, [note]),
+    (tx, text) => tx.query(text),
+    () => pool.end(),
+  );
+}
 
 /** Connects one of the libraries above. */
 export async function openDriver(name: string, url: string): Promise<Driver> {

@@ -17,13 +17,15 @@ import type { Sql } from '../../../shared/lib/ports.ts';
 import { fireSchedules } from '../../../shared/schedules/fire.ts';
 import { append, pendingCount, relay } from '../outbox/support/outbox.ts';
 import { addJob, claimJob } from '../../support/sql/lease-core.ts';
-import { advanceClock, installTestClock } from '../../support/clock.ts';
+import { advanceClock, installTestClock, useRealDate } from '../../support/clock.ts';
 import { NODE_PORTS } from '../../support/node-ports.ts';
 
 /** Where Debian installs it. */
 const BINARIES = `/usr/lib/postgresql/${OLDEST_POSTGRES}`;
 const found = existsSync(join(BINARIES, 'bin/postgres'));
 const reason = found ? '' : ` (left out: install the package postgresql-${OLDEST_POSTGRES})`;
+
+useRealDate();
 
 describe.runIf(found)(`Postgres ${OLDEST_POSTGRES}${reason}`, () => {
   let folder: string;

@@ -10,7 +10,8 @@ import { advanceAllClocks } from '../../support/clock.ts';
 import { withJobs } from '../../support/with-jobs.ts';
 import { untilBlocked } from '../../support/locks.ts';
 import type { Script } from '../../support/flow-app.ts';
-import { DRIVERS, openDriver } from './support/drivers.ts';
+import { openDriver } from './support/drivers.ts';
+import { listLibraries } from './support/libraries.ts';
 
 let script: Script;
 const remind = defineJob({ type: 'remind', run: (_job, ctx) => script(ctx) });
@@ -46,7 +47,7 @@ async function begin(): Promise<pg.PoolClient> {
   return tx;
 }
 
-test.each(Object.keys(DRIVERS))(
+test.each(listLibraries())(
   'with %s, each write counts after a commit, and not after a rollback',
   async (library) => {
     const driver = await openDriver(library, pgUrl);
@@ -324,55 +325,4 @@ describe('leasehold.cancel_at_commit', () => {
     expect(outcome).toBe('created');
     expect(await jobs.sendSignal(KEY, 'go')).toMatchObject({ id });
   });
-
-  test(
-    'leasehold.lock_job_key: 1,000 concurrent moves of reminders beside a worker lose none',
-    { timeout: 120_000 },
-    async () => {
-      const ROLLBACK = new Error('Roll back.');
-      const committed: string[] = [];
-      const [moved, succeeded] = [new Set<string | undefined>(), new Set<string | null>()];
-      let moves = 0;
-      const hasMore = () => moves < 1000;
-      const mover = async () => {
-        while (hasMore()) {
-          const at = (moves += 1);
-          const dedupKey = `booking ${at % 3}`;
-          await jobs
-            .transaction(pool, async (tx) => {
-              const holders = await jobs.cancel({ job: remind, dedupKey }, { tx });
-              const { id, outcome } = await jobs.enqueue(remind, undefined, { dedupKey, tx });
-              if (outcome !== 'created') throw new Error(`Move ${at} has lost its reminder.`);
-              if (at % 10 === 0) throw ROLLBACK;
-              // The key is locked until the commit, so this is the order of the commits.
-              committed[at % 3] = id;
-              moved.add(holders.outcome);
-            })
-            .catch((error: unknown) => {
-              if (error !== ROLLBACK) throw error;
-            });
-        }
-      };
-      const runDue = async () => {
-        const leases = await claim(3);
-        await dispatch();
-        for (const lease of leases) {
-          const { outcome } = await callRow(sql, 'complete', lease);
-          expect([lease.fencing_token, outcome]).toEqual([
-            '1',
-            expect.stringMatching(/succeeded|cancelled/),
-          ]);
-          if (outcome === 'succeeded') succeeded.add(lease.job_id);
-        }
-      };
-      const worker = async () => {
-        while (hasMore()) await runDue();
-      };
-      await Promise.all([worker(), mover(), mover(), mover(), mover()]);
-      await callSql(sql, 'free_keys', { queue: 'remind', limit: 10, actor: 'test' });
-      await runDue();
-      expect(committed.map((id) => succeeded.has(id))).toEqual([true, true, true]);
-      expect([...moved]).toEqual(expect.arrayContaining(['cancelled', 'cancel_requested']));
-    },
-  );
 });

@@ -1,5 +1,5 @@
 /** How a pull worker goes from one job to the next. */
-import { beforeEach, describe, expect, test } from 'vitest';
+import { describe, expect, test } from 'vitest';
 
 import { heartbeat } from '../../../shared/client/leases.ts';
 import { work } from '../../../shared/client/work.ts';
@@ -8,16 +8,13 @@ import { useApp } from '../../support/app.ts';
 import { ManualClock } from '../../support/manual-clock.ts';
 import { withClient } from '../../support/with-client.ts';
 
-const harness = await withClient(await useApp());
-beforeEach(() => {
-  harness.sent.length = 0;
-});
+const network = await withClient(await useApp());
 
 const JOB = { type: 'try', payload: { a: 1 } };
 
 async function addJobs(queue: string, count: number): Promise<void> {
-  await harness.client.enqueue(Array.from({ length: count }, () => ({ queue, ...JOB })));
-  harness.sent.length = 0;
+  await network.client.enqueue(Array.from({ length: count }, () => ({ queue, ...JOB })));
+  network.sent.length = 0;
 }
 
 /** Works until this number of jobs has ended, and returns their outcomes. */
@@ -26,13 +23,14 @@ async function workOff(
   jobs: number,
   handler: PullHandler,
   options: Partial<WorkOptions> = {},
-  client = harness.client,
+  client = network.client,
 ): Promise<string[]> {
   const stop = new AbortController();
   const outcomes: string[] = [];
   await work(client, queue, handler, {
     signal: stop.signal,
-    wait: '1 s',
+    // A worker that stops waits for its last claim.
+    wait: '0 s',
     ...options,
     onEnd: (_job, { outcome }) => {
       outcomes.push(outcome);
@@ -43,7 +41,7 @@ async function workOff(
 }
 
 function verbs(): (string | undefined)[] {
-  return harness.sent.map(({ path }) => path.split('/').at(-1));
+  return network.sent.map(({ path }) => path.split('/').at(-1));
 }
 
 const succeeded = (count: number): string[] => Array.from({ length: count }, () => 'succeeded');
@@ -53,7 +51,7 @@ describe('a pull worker', () => {
     await addJobs('times', 2);
     const seconds: number[] = [];
     const readLease = async ({ id }: { readonly id: string }): Promise<void> => {
-      const { lease } = (await harness.client.api.getJob({ id })) ?? {};
+      const { lease } = (await network.client.api.getJob({ id })) ?? {};
       const startedAt = Date.parse(lease?.run_deadline_at ?? '') - 15 * 60_000;
       seconds.push(Math.round((Date.parse(lease?.expires_at ?? '') - startedAt) / 1000));
     };
@@ -73,7 +71,7 @@ describe('a pull worker', () => {
         running.add(job.id);
         seen.push(job.id);
         most = Math.max(most, running.size);
-        await heartbeat(harness.client, { id: job.id, fencing_token: fencingToken }, { step: 1 });
+        await heartbeat(network.client, { id: job.id, fencing_token: fencingToken }, { step: 1 });
         running.delete(job.id);
       },
       { concurrency: 3 },
@@ -95,7 +93,7 @@ describe('a pull worker', () => {
 
   test('runs each job once when the response to a report is lost', async () => {
     await addJobs('shaky', 3);
-    harness.befall('/complete', 'lost');
+    network.befall('/complete', 'lost');
     const attempts: number[] = [];
     const outcomes = await workOff('shaky', 3, (job) => attempts.push(job.attempt));
     expect(outcomes).toEqual(succeeded(3));
@@ -105,10 +103,10 @@ describe('a pull worker', () => {
   test('checks a lease with a heartbeat when the answer was slow', async () => {
     await addJobs('slow', 1);
     const clock = new ManualClock(Date.now());
-    const slow = harness.clientWith({
+    const slow = network.clientWith({
       ports: { clock },
       fetch: async (request) => {
-        const response = await harness.fetch(request);
+        const response = await network.fetch(request);
         if (request.url.endsWith('/claims') && verbs().length === 1) clock.jump(10_000);
         return response;
       },
@@ -121,22 +119,22 @@ describe('a pull worker', () => {
   test('takes no further job after it was stopped', async () => {
     await addJobs('stopped', 2);
     const stop = new AbortController();
-    await work(harness.client, 'stopped', () => stop.abort(), { signal: stop.signal });
-    const { jobs } = await harness.client.api.listJobs({ queue: 'stopped', state: 'queued' });
+    await work(network.client, 'stopped', () => stop.abort(), { signal: stop.signal });
+    const { jobs } = await network.client.api.listJobs({ queue: 'stopped', state: 'queued' });
     expect(jobs).toMatchObject([{ attempt: 0 }]);
   });
 
   test('releases a job that arrives while it is stopping', async () => {
     await addJobs('stopping', 1);
     const stop = new AbortController();
-    const stopping = harness.clientWith({
-      fetch: (request) => harness.fetch(request).finally(() => stop.abort()),
+    const stopping = network.clientWith({
+      fetch: (request) => network.fetch(request).finally(() => stop.abort()),
     });
     const runs: string[] = [];
     await work(stopping, 'stopping', (job) => runs.push(job.id), { signal: stop.signal });
     expect(runs).toEqual([]);
     expect(verbs().at(-1)).toBe('release');
-    const { jobs } = await harness.client.api.listJobs({ queue: 'stopping', state: 'queued' });
+    const { jobs } = await network.client.api.listJobs({ queue: 'stopping', state: 'queued' });
     expect(jobs).toMatchObject([{ attempt: 0, lease: null }]);
   });
 });

@@ -1,6 +1,6 @@
 import pg from 'pg';
 import postgres from 'postgres';
-import { beforeAll, describe, expect, test } from 'vitest';
+import { describe, expect, test } from 'vitest';
 import { defineJob } from '../../../shared/handlers/define-job.ts';
 import { useApp } from '../../support/app.ts';
 import { withJobs } from '../../support/with-jobs.ts';
@@ -14,10 +14,8 @@ const CLIENTS = 20;
 const ROUNDS = Array.from({ length: CLIENTS * 5 }, (_, round) => `round ${round}`);
 const send = defineJob({ type: 'email.send' });
 
-const harness = withJobs(await useApp({ jobs: [send] }));
-beforeAll(async () => {
-  await createNotes(harness.app.database.pool);
-});
+const { app, jobs } = withJobs(await useApp({ jobs: [send] }));
+await createNotes(app.database.pool);
 
 describe.runIf(poolerBinary() !== undefined)('behind PgBouncer in transaction mode', () => {
   const address = (): { host: string; port: number; user: string; database: string } => ({
@@ -25,16 +23,16 @@ describe.runIf(poolerBinary() !== undefined)('behind PgBouncer in transaction mo
     port: 0,
     ...pooler,
     user,
-    database: harness.app.database.name,
+    database: app.database.name,
   });
 
   test('postgres (Postgres.js) adds jobs with prepared statements off', async () => {
     const sql = postgres({ ...address(), prepare: false, max: CLIENTS });
     const added = await Promise.all(
       ROUNDS.map((note) =>
-        harness.jobs.transaction(sql, async (tx) => {
+        jobs.transaction(sql, async (tx) => {
           await tx`insert into notes (note) values (${note})`;
-          return await harness.jobs.enqueue(send, undefined, { tx });
+          return await jobs.enqueue(send, undefined, { tx });
         }),
       ),
     );
@@ -49,9 +47,9 @@ describe.runIf(poolerBinary() !== undefined)('behind PgBouncer in transaction mo
     const pool = new pg.Pool({ ...address(), max: CLIENTS });
     const added = await Promise.all(
       ROUNDS.map((note) =>
-        harness.jobs.transaction(pool, async (tx) => {
+        jobs.transaction(pool, async (tx) => {
           await tx.query('insert into notes (note) values ($1)', [note]);
-          return await harness.jobs.enqueue(send, undefined, { tx });
+          return await jobs.enqueue(send, undefined, { tx });
         }),
       ),
     );
@@ -64,7 +62,7 @@ describe.runIf(poolerBinary() !== undefined)('behind PgBouncer in transaction mo
 });
 
 async function saved(): Promise<{ notes: string[]; ids: string[] }> {
-  const { pool } = harness.app.database;
+  const { pool } = app.database;
   const { rows } = await pool.query<{ id: string }>('select id from leasehold.jobs order by id');
   return { notes: (await notes(pool)).toSorted(), ids: rows.map(({ id }) => id) };
 }

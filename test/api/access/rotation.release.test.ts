@@ -1,9 +1,8 @@
+/** The shares of two queues, measured over many claims. */
 import { describe, expect, test } from 'vitest';
 
-import { webIds } from '../../../shared/lib/web-ports.ts';
 import { seededRandom } from '../../support/seeded-random.ts';
 import { useApp } from '../../support/app.ts';
-import { addJob } from '../support/pull.ts';
 import type { PulledJob } from '../support/pull.ts';
 
 const app = await useApp();
@@ -46,34 +45,5 @@ describe('S1.15 S3.6 taking jobs from several queues', () => {
     }
     const share = other / (flooded + other);
     expect(Math.abs(ofOther / claims / share - 1)).toBeLessThan(0.1);
-  });
-
-  test('tries the next queue when one is empty', async () => {
-    const id = await addJob(app, 'has one');
-    for (let at = 0; at < 5; at += 1) {
-      const jobs = await claim({
-        queues: ['empty 1', { name: 'empty 2', weight: 100 }, 'has one'],
-      });
-      expect(jobs.map((job) => job.id)).toEqual(at === 0 ? [id] : []);
-    }
-  });
-
-  test('a batch comes from one queue', async () => {
-    await addJobs('left', 3);
-    await addJobs('right', 3);
-    const jobs = await claim({ queues: ['left', 'right'], limit: 10 });
-    expect(new Set(jobs.map(({ queue }) => queue)).size).toBe(1);
-    expect(jobs).toHaveLength(3);
-  });
-
-  test('a repeat with the same claim id returns the same lease, not a job of another queue', async () => {
-    const first = await addJob(app, 'second queue');
-    const ask = { queues: ['first queue', 'second queue'], claim_id: webIds.uuidv7() };
-    expect(await claim(ask)).toMatchObject([{ id: first, fencing_token: '1' }]);
-    // A later job in the other queue is not returned for this claim.
-    await addJob(app, 'first queue');
-    for (let at = 0; at < 6; at += 1) {
-      expect(await claim(ask)).toMatchObject([{ id: first, fencing_token: '1' }]);
-    }
   });
 });

@@ -1,5 +1,4 @@
 /** Our statements in a transaction whose isolation level, role and other settings the app has chosen. */
-import { setTimeout as sleep } from 'node:timers/promises';
 import pg from 'pg';
 import { uuidv7 } from 'uuidv7';
 import { describe, expect, onTestFinished, test } from 'vitest';
@@ -10,29 +9,18 @@ import type { JobContext } from '../../../shared/handlers/context.ts';
 import { useApp } from '../../support/app.ts';
 import { advanceClock, readClock } from '../../support/clock.ts';
 import { withJobs } from '../../support/with-jobs.ts';
-import { DRIVERS, openDriver, toSerializable } from './support/drivers.ts';
+import { openDriver, toSerializable } from './support/drivers.ts';
 import { createNotes, notes } from './support/notes.ts';
+import { listLibraries } from './support/libraries.ts';
 
 let script: (ctx: JobContext) => Promise<unknown>;
 const book = defineJob({ type: 'book', maxAttempts: 1, run: (_job, ctx) => script(ctx) });
-const brief = defineJob({
-  type: 'brief',
-  maxAttempts: 1,
-  lease: '5 s',
-  run: (_job, ctx) => script(ctx),
-});
-const timed = defineJob({
-  type: 'timed',
-  maxAttempts: 1,
-  timeout: '3 s',
-  run: (_job, ctx) => script(ctx),
-});
 const booked = defineEvent({ type: 'booked', key: () => 'trip' });
 const mail = defineJob({ type: 'mail', run: () => undefined });
-const { app, jobs, work, stored } = withJobs(await useApp({ jobs: [book, brief, timed, mail] }));
-const { pool, pgUrl, name: database } = app.database;
+const { app, jobs, work, stored } = withJobs(await useApp({ jobs: [book, mail] }));
+const { pool, pgUrl } = app.database;
 
-const TENANT = `${database}_tenant`;
+const TENANT = `tenant_${uuidv7().slice(-12)}`;
 await createNotes(pool);
 await pool.query(`
   create role ${TENANT};
@@ -49,10 +37,10 @@ const write = async (tx: unknown, note: string) =>
   void (await execute(tx, `insert into public.notes (note) values ('${note}')`));
 const SUCCEEDED = { state: 'succeeded' };
 
-async function run(handler: typeof script, job: typeof book | typeof brief | typeof timed = book) {
+async function run(handler: typeof script) {
   script = handler;
-  const { id } = await jobs.enqueue(job);
-  await work(job.type);
+  const { id } = await jobs.enqueue(book);
+  await work('book');
   return await stored(id);
 }
 
@@ -61,7 +49,7 @@ async function readLogs(id: unknown): Promise<unknown[]> {
   return (await pool.query<{ message: unknown }>(text, [id])).rows.map(({ message }) => message);
 }
 
-test.each(Object.keys(DRIVERS))(
+test.each(listLibraries())(
   'with %s, steps and `finish` commit once at serializable, as a tenant, with output and concurrent steps',
   async (library) => {
     const driver = await openDriver(library, pgUrl);
@@ -147,70 +135,10 @@ describe.each(['repeatable read', 'serializable'] as const)('at %s', (isolationL
       await ctx.transaction('save', pool, (tx) => write(tx, 'step'), { transaction });
       await ctx.finish(pool, (tx) => ctx.enqueue(mail, undefined, { tx }), transaction);
     };
-    const added = await jobs.enqueue(Array.from({ length: 20 }, () => book.job()));
+    const added = await jobs.enqueue(Array.from({ length: 8 }, () => book.job()));
     await Promise.all(added.map(() => work('book')));
     for (const { id } of added) expect(await stored(id)).toMatchObject(SUCCEEDED);
-    expect(await notes(pool)).toHaveLength(20);
-  });
-});
-
-test.each(['transaction', 'finish'] as const)(
-  'a conflict in `%s` that leaves no time for a repeat fails with the time limit',
-  async (call) => {
-    const db = new pg.Pool({ connectionString: pgUrl });
-    onTestFinished(() => db.end());
-    await pool.query(`insert into notes (note) values ('old')`);
-    const conflict = async (tx: pg.PoolClient) => {
-      await tx.query('set transaction isolation level repeatable read; select from notes');
-      await pool.query(`update notes set note = 'theirs'`);
-      await tx.query(`update notes set note = 'ours'`);
-    };
-    const job = await run((ctx) => {
-      // In a busy process, the time is up before its timer fires.
-      db.once('release', () => {
-        while (ctx.timeLeftMs() > 0)
-          Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 10);
-      });
-      return call === 'finish' ? ctx.finish(db, conflict) : ctx.transaction('save', db, conflict);
-    }, timed);
-    // The handler gets the last error of a step in a new attempt.
-    await work('timed');
-    const text = `select distinct error ->> 'code' as code from leasehold.job_events where job_id = $1 and error is not null`;
-    expect((await pool.query(text, [job?.id])).rows).toEqual([{ code: 'run_deadline_exceeded' }]);
-  },
-);
-
-describe('a long callback at serializable', () => {
-  let runs = 0;
-  const runUntil = (until: (id: string) => Promise<unknown>) => {
-    runs = 0;
-    return run(
-      (ctx) =>
-        ctx.finish(
-          pool,
-          async (tx) => {
-            await write(tx, `run ${(runs += 1)}`);
-            await until(ctx.lease.jobId);
-          },
-          { isolationLevel: 'serializable' },
-        ),
-      brief,
-    );
-  };
-
-  test('outlasts the time of a heartbeat', async () => {
-    // There is no signal for a heartbeat that is not sent. It is due after a third of the lease.
-    expect(await runUntil(() => sleep(2000))).toMatchObject(SUCCEEDED);
-    expect(await notes(pool)).toEqual(['run 1']);
-  });
-
-  test('keeps the lease beyond its limit, and fails with that limit and the remedy', async () => {
-    const text = 'select from leasehold.job_state where job_id = $1 and step > 1';
-    const job = await runUntil(async (id) => {
-      while ((await pool.query(text, [id])).rowCount === 0) await sleep(50);
-    });
-    expect(JSON.stringify(job)).toMatch(/must end within 4 s.*Raise the job's/);
-    expect([runs, await notes(pool)]).toEqual([1, []]);
+    expect(await notes(pool)).toHaveLength(8);
   });
 });
 

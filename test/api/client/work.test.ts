@@ -1,4 +1,4 @@
-import { beforeEach, describe, expect, test, vi } from 'vitest';
+import { describe, expect, test, vi } from 'vitest';
 
 import { complete } from '../../../shared/client/leases.ts';
 import { work } from '../../../shared/client/work.ts';
@@ -10,10 +10,7 @@ import { advanceClock } from '../../support/clock.ts';
 import { ManualClock } from '../../support/manual-clock.ts';
 import { withClient } from '../../support/with-client.ts';
 
-const harness = await withClient(await useApp());
-beforeEach(() => {
-  harness.sent.length = 0;
-});
+const network = await withClient(await useApp());
 
 const JOB = { type: 'try', payload: { a: 1 } };
 
@@ -23,14 +20,15 @@ async function workOff(
   jobs: number,
   handler: PullHandler,
   options: Partial<WorkOptions> = {},
-  client = harness.client,
+  client = network.client,
 ): Promise<string[]> {
-  await harness.client.enqueue(Array.from({ length: jobs }, () => ({ queue, ...JOB })));
+  await network.client.enqueue(Array.from({ length: jobs }, () => ({ queue, ...JOB })));
   const stop = new AbortController();
   const outcomes: string[] = [];
   await work(client, queue, handler, {
     signal: stop.signal,
-    wait: '1 s',
+    // A worker that stops waits for its last claim.
+    wait: '0 s',
     ...options,
     onEnd: (_job, { outcome }) => {
       outcomes.push(outcome);
@@ -44,10 +42,10 @@ async function workOff(
 function createPausedClient() {
   const time = new ManualClock(Date.now());
   let beats = 0;
-  const client = harness.clientWith({
+  const client = network.clientWith({
     ports: { clock: time, timer: time.timer },
     fetch: async (request) => {
-      const response = await harness.fetch(request);
+      const response = await network.fetch(request);
       if (request.url.endsWith('/heartbeat')) beats += 1;
       return response;
     },
@@ -55,7 +53,7 @@ function createPausedClient() {
   /** Lets 10 s pass for the client and the database, and waits for the response to the heartbeat. */
   const passHeartbeat = async (): Promise<void> => {
     const before = beats;
-    await advanceClock(harness.app.database.pool, '10 s');
+    await advanceClock(network.app.database.pool, '10 s');
     await time.advance(10_000);
     await vi.waitUntil(() => beats > before, { timeout: 10_000, interval: 5 });
   };
@@ -75,14 +73,14 @@ describe('S3.7 a pull worker', () => {
     const full = Promise.withResolvers<void>();
     const running = new Set<string>();
     let most = 0;
-    const client = harness.clientWith({
+    const client = network.clientWith({
       fetch: async (request) => {
         if (request.url.endsWith('/claims')) {
           const { limit } = (await request.clone().json()) as { limit: number };
           claimed.push({ limit, running: running.size });
           if (claimed.length > 3) claimedAgain.resolve();
         }
-        return await harness.fetch(request);
+        return await network.fetch(request);
       },
     });
     let first = true;
@@ -119,7 +117,7 @@ describe('S3.7 a pull worker', () => {
         progress('begun');
         for (let seconds = 0; seconds < 50; seconds += 10) {
           await passHeartbeat();
-          const seen = await harness.client.api.getJob({ id: job.id });
+          const seen = await network.client.api.getJob({ id: job.id });
           beats.push(seen?.lease?.progress);
         }
       },
@@ -128,7 +126,7 @@ describe('S3.7 a pull worker', () => {
     );
     expect(outcomes).toEqual(['succeeded']);
     expect(beats).toContain('begun');
-    const { jobs } = await harness.client.api.listJobs({ queue: 'long' });
+    const { jobs } = await network.client.api.listJobs({ queue: 'long' });
     expect(jobs).toMatchObject([{ state: 'succeeded', attempt: 1 }]);
   });
 
@@ -141,7 +139,7 @@ describe('S3.7 a pull worker', () => {
       throw faults.shift() ?? new Error('no fault left');
     });
     expect(outcomes.toSorted()).toEqual(['dead', 'retrying']);
-    const { jobs } = await harness.client.api.listDeadJobs({ queue: 'faulty' });
+    const { jobs } = await network.client.api.listDeadJobs({ queue: 'faulty' });
     expect(jobs).toMatchObject([{ dead: { error: { code: 'no' } } }]);
   });
 
@@ -153,8 +151,8 @@ describe('S3.7 a pull worker', () => {
       1,
       async ({ id }, { signal, fencingToken }) => {
         // End the attempt from outside. The next heartbeat then returns lease_lost.
-        await complete(harness.client, { id, fencing_token: fencingToken });
-        harness.sent.length = 0;
+        await complete(network.client, { id, fencing_token: fencingToken });
+        network.sent.length = 0;
         const stopped = untilAborted(signal).catch((thrown: unknown) => {
           reason = thrown;
         });
@@ -166,7 +164,7 @@ describe('S3.7 a pull worker', () => {
     expect(outcomes).toEqual(['lease_lost']);
     expect(reason).toBeInstanceOf(JobStopped);
     expect((reason as JobStopped).why).toBe('lease_lost');
-    const reports = harness.sent.filter(({ path }) => /complete|fail|snooze$/.test(path));
+    const reports = network.sent.filter(({ path }) => /complete|fail|snooze$/.test(path));
     expect(reports).toEqual([]);
   });
 
@@ -176,7 +174,7 @@ describe('S3.7 a pull worker', () => {
       'called-off',
       1,
       async (job, { signal }) => {
-        await harness.client.cancel(job.id);
+        await network.client.cancel(job.id);
         await Promise.all([untilAborted(signal), passHeartbeat()]);
       },
       { lease: '30 s' },
@@ -186,25 +184,25 @@ describe('S3.7 a pull worker', () => {
   });
 
   test('continues when answers are lost', async () => {
-    harness.befall('/claims', 'lost');
-    harness.befall('/complete', 'lost');
+    network.befall('/claims', 'lost');
+    network.befall('/complete', 'lost');
     expect(await workOff('shaky', 1, () => 'done')).toEqual(['succeeded']);
-    const { jobs } = await harness.client.api.listJobs({ queue: 'shaky' });
+    const { jobs } = await network.client.api.listJobs({ queue: 'shaky' });
     expect(jobs).toMatchObject([{ state: 'succeeded', attempt: 1 }]);
   });
 
   test('checks its lease with a heartbeat when the claim was slow', async () => {
     const clock = new ManualClock(Date.now());
-    const slow = harness.clientWith({
+    const slow = network.clientWith({
       ports: { clock },
       fetch: async (request) => {
-        const response = await harness.fetch(request);
+        const response = await network.fetch(request);
         if (request.url.endsWith('/claims')) clock.jump(1000);
         return response;
       },
     });
-    await harness.add('late');
-    harness.sent.length = 0;
+    await network.add('late');
+    network.sent.length = 0;
     const stop = new AbortController();
     const outcomes: string[] = [];
     await work(slow, 'late', () => 'done', {
@@ -216,16 +214,16 @@ describe('S3.7 a pull worker', () => {
       },
     });
     expect(outcomes).toEqual(['succeeded']);
-    const verbs = harness.sent.map(({ path }) => path.split('/').at(-1));
+    const verbs = network.sent.map(({ path }) => path.split('/').at(-1));
     expect(verbs.filter((verb) => verb !== 'claims')).toEqual(['heartbeat', 'complete']);
   });
 
   test('releases a job that it cannot finish before it stops', async () => {
-    await harness.add('stopping');
+    await network.add('stopping');
     const stop = new AbortController();
     const outcomes: string[] = [];
     await work(
-      harness.client,
+      network.client,
       'stopping',
       async (_job, { signal }) => {
         stop.abort();
@@ -238,32 +236,32 @@ describe('S3.7 a pull worker', () => {
       },
     );
     expect(outcomes).toEqual(['released']);
-    const { jobs } = await harness.client.api.listJobs({ queue: 'stopping' });
+    const { jobs } = await network.client.api.listJobs({ queue: 'stopping' });
     expect(jobs).toMatchObject([{ state: 'queued', lease: null }]);
   });
 
   test('releases the job of a claim that was aborted', async () => {
-    await harness.add('broken-off');
-    harness.sent.length = 0;
+    await network.add('broken-off');
+    network.sent.length = 0;
     const stop = new AbortController();
-    harness.befall('/claims', 'lost', () => {
+    network.befall('/claims', 'lost', () => {
       stop.abort();
       throw new TypeError('connection reset');
     });
-    await work(harness.client, 'broken-off', () => 'never', { signal: stop.signal });
-    const { jobs } = await harness.client.api.listJobs({ queue: 'broken-off' });
+    await work(network.client, 'broken-off', () => 'never', { signal: stop.signal });
+    const { jobs } = await network.client.api.listJobs({ queue: 'broken-off' });
     expect(jobs).toMatchObject([{ state: 'queued', lease: null }]);
-    expect(harness.sent.some(({ path }) => path.endsWith('/release'))).toBe(true);
+    expect(network.sent.some(({ path }) => path.endsWith('/release'))).toBe(true);
   });
 
   test('ends with the error that onEnd throws, even while it waits for jobs', async () => {
-    await harness.add('told');
+    await network.add('told');
     const waits = Promise.withResolvers<void>();
     let claims = 0;
-    const client = harness.clientWith({
+    const client = network.clientWith({
       fetch: async (request) => {
         if (request.url.endsWith('/claims') && (claims += 1) > 1) waits.resolve();
-        return await harness.fetch(request);
+        return await network.fetch(request);
       },
     });
     const endless = new AbortController();
@@ -275,12 +273,12 @@ describe('S3.7 a pull worker', () => {
       },
     });
     await expect(working).rejects.toThrow('told too much');
-    const { jobs } = await harness.client.api.listJobs({ queue: 'told' });
+    const { jobs } = await network.client.api.listJobs({ queue: 'told' });
     expect(jobs).toMatchObject([{ state: 'succeeded' }]);
   });
 
   test('begins no further job when onEnd throws, and waits for the running jobs', async () => {
-    await harness.client.enqueue(Array.from({ length: 4 }, () => ({ queue: 'thrown', ...JOB })));
+    await network.client.enqueue(Array.from({ length: 4 }, () => ({ queue: 'thrown', ...JOB })));
     const thrown = Promise.withResolvers<void>();
     const endless = new AbortController();
     let runs = 0;
@@ -289,7 +287,7 @@ describe('S3.7 a pull worker', () => {
       runs += 1;
       if (runs > 1) await thrown.promise;
     };
-    const working = work(harness.client, 'thrown', handler, {
+    const working = work(network.client, 'thrown', handler, {
       signal: endless.signal,
       concurrency: 2,
       onEnd: () => {
@@ -300,7 +298,7 @@ describe('S3.7 a pull worker', () => {
     });
     await expect(working).rejects.toThrow('told too much');
     expect(runs).toBe(runsBefore);
-    const { jobs } = await harness.client.api.listJobs({ queue: 'thrown' });
+    const { jobs } = await network.client.api.listJobs({ queue: 'thrown' });
     expect(jobs.map(({ state }) => state).toSorted()).toEqual(
       [3, 2, 1, 0].map((at) => (at < runs ? 'succeeded' : 'queued')),
     );
@@ -309,7 +307,7 @@ describe('S3.7 a pull worker', () => {
   test('polls an empty queue at a steady pace, also with several claims at once', async () => {
     const time = new ManualClock();
     let claims = 0;
-    const client = harness.clientWith({
+    const client = network.clientWith({
       ports: { clock: time, timer: time.timer },
       fetch: async () => ((claims += 1), Response.json({ jobs: [] })),
     });
@@ -326,7 +324,7 @@ describe('S3.7 a pull worker', () => {
   });
 
   test('ends with an error when its token is refused', async () => {
-    const client = harness.clientWith({ token: 'nonsense' });
+    const client = network.clientWith({ token: 'nonsense' });
     const endless = new AbortController();
     const working = work(client, 'q', () => 'never', { signal: endless.signal });
     await expect(working).rejects.toMatchObject({ code: 'unauthenticated' });
@@ -334,7 +332,7 @@ describe('S3.7 a pull worker', () => {
 
   test.each([0, 1.5, 101])('refuses a concurrency of %s', async (concurrency) => {
     const { signal } = new AbortController();
-    await expect(work(harness.client, 'q', () => 1, { signal, concurrency })).rejects.toThrow(
+    await expect(work(network.client, 'q', () => 1, { signal, concurrency })).rejects.toThrow(
       RangeError,
     );
   });
