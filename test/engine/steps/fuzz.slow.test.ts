@@ -1,5 +1,5 @@
 /** The first few of `npm run prove -- steps`. */
-import { expect, test } from 'vitest';
+import { expect, onTestFinished, test } from 'vitest';
 import { FAULTS, readSource } from '../../proofs/steps/faults.ts';
 import { Trial } from '../../proofs/steps/trial.ts';
 import { useDatabase } from '../../support/fixture.ts';
@@ -46,10 +46,8 @@ test.each([
     await db.pool.query(`
     create function fault() returns trigger language plpgsql as $$ begin ${statement}; return null; end $$;
     create trigger fault after insert on leasehold.job_events for each row when (new.type = 'claimed') execute function fault()`);
-    const found = await findFault(fault).finally(() =>
-      db.pool.query('drop function fault cascade'),
-    );
-    expect(found).toBeDefined();
+    onTestFinished(async () => void (await db.pool.query('drop function fault cascade')));
+    expect(await findFault(fault)).toBeDefined();
   },
   120_000,
 );
