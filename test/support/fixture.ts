@@ -7,9 +7,11 @@
  *
  * - Before each test, the rows are deleted, and the clocks go back to the start date.
  * - After each test, the fixture waits for the work that was given to `waitUntil`.
- * - After each file, its own tables go, and its pool stops working. So a forgotten timer cannot take a job of the next file.
- * - If a file has changed more than that, such as a routine or a grant, the next file gets a new database.
+ * - After each file, its own tables go, and its pool and addresses stop working. So a forgotten timer cannot take a job of the next file.
+ * - If a file has changed more than that, such as a routine or a grant, the next file gets a new, cold database. The
+ *   option `changesSchema` avoids that.
  */
+import { randomUUID } from 'node:crypto';
 import pg from 'pg';
 import { afterAll, afterEach, beforeEach } from 'vitest';
 
@@ -37,6 +39,8 @@ export interface FixtureOptions {
    * worker runs throughout. They must still pass in any order. Default: `test`.
    */
   readonly resetPer?: 'test' | 'file';
+  /** Set it if the file changes routines, triggers, grants or statistics. It then gets its own database, and the warm one stays. */
+  readonly changesSchema?: boolean;
 }
 
 export interface Fixture extends TestDatabase {
@@ -57,7 +61,7 @@ interface KeptDatabase extends OwnDatabase {
 }
 
 let kept: KeptDatabase | undefined;
-let loan: { isOver: boolean; hasGivenAddress: boolean } | undefined;
+let loan: { readonly database: KeptDatabase } | undefined;
 
 /**
  * Gives each test of this file an empty, migrated database. Call it once, at the top of the file. Create your own tables in the
@@ -71,8 +75,10 @@ export async function useDatabase(options: FixtureOptions = {}): Promise<Fixture
   const { clock = 'paused', resetPer = 'test' } = options;
   if (loan)
     throw new Error('A file has one fixture. For another database, call createTestDatabase.');
-  const database = (kept ??= await createKeptDatabase());
-  const fixture = lend(database);
+  const database = options.changesSchema
+    ? await createKeptDatabase(`${KEPT_NAME}_changed`)
+    : (kept ??= await createKeptDatabase(KEPT_NAME));
+  const fixture = await lend(database);
   /** Returns the tables that had rows. */
   const reset = async (): Promise<string[]> => {
     database.http.endpoint.faults.clear();
@@ -99,10 +105,10 @@ export async function useDatabase(options: FixtureOptions = {}): Promise<Fixture
   return fixture;
 }
 
-async function createKeptDatabase(): Promise<KeptDatabase> {
+async function createKeptDatabase(name: string): Promise<KeptDatabase> {
   // Vitest ends its workers without a hook, so the previous worker's database is still there.
-  await dropDatabase(KEPT_NAME);
-  const database = await createTestDatabase({ name: KEPT_NAME });
+  await dropDatabase(name);
+  const database = await createTestDatabase({ name });
   for (const pool of new Set([database.pool, database.sqlPool]))
     pool.on('acquire', (client) => client.off('error', ignore).on('error', ignore));
   await database.pool.query(INSTALL);
@@ -121,6 +127,22 @@ async function createKeptDatabase(): Promise<KeptDatabase> {
 const ignore = (): void => undefined;
 
 const KEPT_NAME = 'test_fixture';
+/** The user in the addresses that a file gets. Its password changes, which takes those addresses back. */
+const BORROWER = 'test_borrower';
+
+// A pool reuses the connection that came back last. After a burst that is the slowest, and so the coldest one, until each of
+// twenty connections has compiled every routine. So our pools prefer their oldest connection, and close none. The patch is
+// on the prototype, because the SQL endpoint creates its pool itself.
+const { connect } = Object.getPrototypeOf(pg.Pool.prototype) as { connect: () => never };
+pg.Pool.prototype.connect = function (this: pg.Pool, ...args: []) {
+  const { database, connectionString, user } = this.options;
+  if ((database === KEPT_NAME && user !== BORROWER) || (kept && connectionString === kept.pgUrl)) {
+    this.options.idleTimeoutMillis = 0;
+    const idle = Reflect.get(this, '_idle') as { client: { processID: number } }[];
+    idle.sort((a, b) => b.client.processID - a.client.processID);
+  }
+  return connect.apply(this, args);
+};
 
 const INSTALL = `
   create schema test_fixture;
@@ -129,6 +151,10 @@ const INSTALL = `
   declare
     v_table regclass;
   begin
+    if to_regrole('${BORROWER}') is null then
+      create role ${BORROWER} superuser;
+      execute format('alter role ${BORROWER} set role %I', current_user);
+    end if;
     for v_table in select oid from pg_class where relnamespace = 'leasehold'::regnamespace and relkind = 'r' loop
       execute format('insert into test_fixture.first_rows select $1, jsonb_agg(t order by t::text) from %s t', v_table) using v_table;
       -- New statistics would change the plans in the middle of some test.
@@ -149,8 +175,8 @@ const INSTALL = `
     v_has_rows boolean;
     r record;
   begin
-    -- A truncate discards the plans that use its table. So it is only for tables whose size would soon change those plans.
-    for r in select name from test_fixture.first_rows where rows is null and pg_relation_size(name) > 8 * 8192 loop
+    -- A truncate discards the plans that use its table. So it is only for tables that dead rows have made slow.
+    for r in select name from test_fixture.first_rows where rows is null and pg_relation_size(name) > 100 * 8192 loop
       execute format('truncate %s cascade', r.name);
     end loop;
     for r in select * from test_fixture.first_rows where name = any (v_changed) loop
@@ -188,44 +214,40 @@ async function hashCatalog(pool: pg.Pool): Promise<string> {
   return rows[0]?.hash ?? '';
 }
 
-function lend(database: KeptDatabase): Fixture {
-  const current = (loan = { isOver: false as boolean, hasGivenAddress: false as boolean });
+async function lend(database: KeptDatabase): Promise<Fixture> {
+  const current = (loan = { database });
   const ended = new pg.Pool();
   void ended.end();
   const lendPool = (pool: pg.Pool): pg.Pool =>
     new Proxy(pool, {
       get: (_, key): unknown =>
-        key === 'connect' && current.isOver ? ended.connect.bind(ended) : Reflect.get(pool, key),
+        key === 'connect' && loan !== current ? ended.connect.bind(ended) : Reflect.get(pool, key),
     });
-  // We cannot take an address back, so the database is dropped after a file that has read one.
-  const give = (address: string): string => {
-    current.hasGivenAddress = true;
-    return address;
-  };
+  const password = randomUUID();
+  // As in `global-setup.ts`, one round keeps each sign-in cheap.
+  await database.resetPool
+    .query(`select set_config(name, '1', true) from pg_settings where name = 'scram_iterations';
+    alter role ${BORROWER} login password '${password}'`);
+  const lendAddress = (url: string): string =>
+    url.replace(/(?<=\/\/)[^@]+/, `${BORROWER}:${password}`);
   const { endpoint, connectionString } = database.http;
   const driver = createNeonSql({ connectionString, ...NODE_PORTS, random: { next: () => 0 } });
   const query: Sql['query'] = (...args) =>
-    current.isOver ? Promise.reject(new Error('The test file has ended.')) : driver.query(...args);
+    loan !== current
+      ? Promise.reject(new Error('The test file has ended.'))
+      : driver.query(...args);
   const pool = lendPool(database.pool);
   const background: Promise<unknown>[] = [];
   return {
-    get name() {
-      return give(database.name);
-    },
-    get pgUrl() {
-      return give(database.pgUrl);
-    },
-    get sqlUrl() {
-      return give(database.sqlUrl);
-    },
+    name: database.name,
+    pgUrl: lendAddress(database.pgUrl),
+    sqlUrl: lendAddress(database.sqlUrl),
     pool,
     sql: createPgSql(lendPool(database.sqlPool), NODE_PORTS),
     http: {
       sql: { ...driver, query },
       endpoint,
-      get connectionString() {
-        return give(connectionString);
-      },
+      connectionString: lendAddress(connectionString),
     },
     select: async <Value>(text: string, ...values: unknown[]) =>
       (await pool.query<[Value]>({ text, values, rowMode: 'array' })).rows.map(([value]) => value),
@@ -238,12 +260,13 @@ function lend(database: KeptDatabase): Fixture {
 
 /** Takes the database back from a file. `file-setup.ts` also calls it before the next file, because a file that fails to load runs no hook. */
 export async function endLoan(): Promise<void> {
-  if (loan === undefined || kept === undefined) return;
-  const [database, { hasGivenAddress }] = [kept, loan];
-  loan.isOver = true;
+  if (loan === undefined) return;
+  const { database } = loan;
   loan = undefined;
-  if (!hasGivenAddress && (await cleanUp(database).catch(() => false))) return;
-  kept = undefined;
+  if (database === kept) {
+    if (await cleanUp(database).catch(() => false)) return;
+    kept = undefined;
+  }
   await database.http.close();
   // A failed test may never release its connection, and the pool would wait for it.
   for (const pool of new Set([database.pool, database.sqlPool, database.resetPool]))
@@ -256,6 +279,10 @@ async function cleanUp({ pool, sqlPool, catalogHash }: KeptDatabase): Promise<bo
   if ([pool, sqlPool].some((one) => one.totalCount > one.idleCount)) return false;
   const clients = await Promise.all(Array.from({ length: pool.idleCount }, () => pool.connect()));
   await Promise.all(clients.map((one) => one.query(RESET_SESSION).finally(() => one.release())));
+  await pool.query(`alter role ${BORROWER} nologin`);
+  await pool.query('select pg_terminate_backend(pid) from pg_stat_activity where usename = $1', [
+    BORROWER,
+  ]);
   await pool.query(`do $$
     declare
       v_table name;

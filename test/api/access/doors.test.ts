@@ -8,7 +8,7 @@ import { startDashboard } from '../../../functions/platforms/node/dashboard.ts';
 import { signJwt } from '../../../shared/lib/jwt.ts';
 import { useApp, LEASEHOLD_AUTH_SECRET, signToken } from '../../support/app.ts';
 
-const app = await useApp({ clock: 'running' });
+const app = await useApp({ changesSchema: true, clock: 'running' });
 const db = app.database;
 
 test.for(['leasehold.question', 'leasehold.tests', 'mail.onDead', 'mail.onCancel'])(

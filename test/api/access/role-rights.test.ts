@@ -185,7 +185,7 @@ const HARMLESS = ['check_cancelled', 'has_due'];
 const LOADS = ['load_steps', 'load_children', 'load_concurrent_output'];
 const REFUSED = /needs the role service.*grant_role/;
 
-const db = await useDatabase();
+const db = await useDatabase({ changesSchema: true });
 const routines = await readSignatures(db.pool);
 /** Has every role but the service. */
 const other = await userWith(

@@ -3,7 +3,7 @@ import { describe, expect, test } from 'vitest';
 import { SCHEMA_VERSION } from '../../../shared/database/schema.ts';
 import { useApp } from '../../support/app.ts';
 
-const app = await useApp();
+const app = await useApp({ changesSchema: true });
 
 test('health needs no token and no query', async () => {
   const before = app.http.endpoint.requests;

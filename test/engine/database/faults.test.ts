@@ -16,7 +16,7 @@ const ports = {
   log: { info: record, warn: record, error: record },
 };
 
-const db = await useDatabase();
+const db = await useDatabase({ changesSchema: true });
 const http = await createHttpSql(db, { ports });
 await db.pool.query('create table public.marks (id int primary key)');
 beforeEach(async () => {

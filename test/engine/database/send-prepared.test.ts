@@ -9,7 +9,7 @@ import { NODE_PORTS } from '../../support/node-ports.ts';
 import { poolerBinary } from '../../support/pooler.ts';
 import { testPooler } from '../../support/server.ts';
 
-const db = await useDatabase();
+const db = await useDatabase({ changesSchema: true });
 const pooler = poolerBinary() === undefined ? undefined : await testPooler();
 
 /** Opens one connection, and claims on it until it would prepare the claim. */

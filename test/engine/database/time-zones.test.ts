@@ -11,7 +11,7 @@ import { useDatabase } from '../../support/fixture.ts';
 
 const ROLE = `kolkata_${randomBytes(4).toString('hex')}`;
 vi.stubEnv('TZ', 'America/New_York');
-const db = await useDatabase();
+const db = await useDatabase({ changesSchema: true });
 await db.pool.query(`create role ${ROLE} login superuser password 'secret'`);
 await db.pool.query(`alter role ${ROLE} set timezone = 'Asia/Kolkata'`);
 const url = new URL(db.pgUrl);

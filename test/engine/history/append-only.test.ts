@@ -9,7 +9,7 @@ import { useDatabase } from '../../support/fixture.ts';
 let jobId: string;
 
 const LOGS = ['leasehold.job_events', 'leasehold.queue_events'];
-const db = await useDatabase();
+const db = await useDatabase({ changesSchema: true });
 beforeEach(async () => {
   jobId = await addJob(db.sql, { queue: 'kept' });
   await claimJob(db.sql, 'kept');

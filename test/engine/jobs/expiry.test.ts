@@ -24,7 +24,9 @@ const parent = defineJob({
     return await ctx.join('children');
   },
 });
-const { app, jobs, work } = withJobs(await useApp({ jobs: [code, sleeper, parent, pulled] }));
+const { app, jobs, work } = withJobs(
+  await useApp({ changesSchema: true, jobs: [code, sleeper, parent, pulled] }),
+);
 const { pool, sql } = app.database;
 
 const EXPIRED = { state: 'cancelled', reason: 'expired' };

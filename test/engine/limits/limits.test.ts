@@ -7,7 +7,7 @@ import { createGates } from '../../support/node-app.ts';
 import { withLimits } from './support/with-limits.ts';
 import { useDatabase } from '../../support/fixture.ts';
 
-const { select, createApp, countClaims } = withLimits(await useDatabase());
+const { select, createApp, countClaims } = withLimits(await useDatabase({ changesSchema: true }));
 const api = defineLimit({ name: 'api', rate: { units: 1, per: '1 min' } });
 const llm = defineLimit({ name: 'llm', rate: { units: 100, per: '1 h', burst: 100 } });
 const plan = defineLimit({ name: 'plan', concurrency: 1 });

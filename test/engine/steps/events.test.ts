@@ -29,7 +29,9 @@ const draft = defineJob({
   cancelOn: [{ event: edited, key: (payload) => payload.key }],
   run: ({ payload }, ctx) => ctx.waitFor(edited, payload),
 });
-const { app, jobs, work, wakeUps } = withJobs(await useApp({ jobs: [flow, pay, draft, double] }));
+const { app, jobs, work, wakeUps } = withJobs(
+  await useApp({ changesSchema: true, jobs: [flow, pay, draft, double] }),
+);
 const { pool, sql } = app.database;
 beforeEach(async () => {
   key = uuidv7();

@@ -31,7 +31,9 @@ const ADA = { to: ['ada', '1'] };
 let handle: (context: JobContext) => unknown;
 const ship = defineJob({ type: 'ship', run: (_job, context) => handle(context) });
 
-const { app, jobs, stored, wakeUps, work } = withJobs(await useApp({ jobs: [send, ship, pack] }));
+const { app, jobs, stored, wakeUps, work } = withJobs(
+  await useApp({ changesSchema: true, jobs: [send, ship, pack] }),
+);
 const sql = neon(app.http.connectionString);
 await createNotes(app.database.pool);
 

@@ -5,7 +5,7 @@ import { userWith } from '../../support/database.ts';
 import { useDatabase } from '../../support/fixture.ts';
 import { createNotes, notes } from './support/notes.ts';
 
-const db = await useDatabase();
+const db = await useDatabase({ changesSchema: true });
 await createNotes(db.pool);
 
 const ONE_LINE = `select job_id, outcome from leasehold.enqueue(leasehold.new_job_id(), 'emails', 'email.send', '{"to": ["a@example.com", "1"]}')`;

@@ -17,7 +17,9 @@ let script: (ctx: JobContext) => Promise<unknown>;
 const book = defineJob({ type: 'book', maxAttempts: 1, run: (_job, ctx) => script(ctx) });
 const booked = defineEvent({ type: 'booked', key: () => 'trip' });
 const mail = defineJob({ type: 'mail', run: () => undefined });
-const { app, jobs, work, stored } = withJobs(await useApp({ jobs: [book, mail] }));
+const { app, jobs, work, stored } = withJobs(
+  await useApp({ changesSchema: true, jobs: [book, mail] }),
+);
 const { pool, pgUrl } = app.database;
 
 const TENANT = `tenant_${uuidv7().slice(-12)}`;

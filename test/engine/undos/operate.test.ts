@@ -8,7 +8,7 @@ import { advanceAllClocks } from '../../support/clock.ts';
 import { userWith } from '../../support/database.ts';
 import { useSagaApp, refuse, timeOut } from './support/saga-app.ts';
 
-const fixture = await useSagaApp();
+const fixture = await useSagaApp({ changesSchema: true });
 const { app, jobs, pool, scripts, start, run, book, issue, saga, child, unbook, blind, stateOf } =
   fixture;
 const cli = await withCli(app);

@@ -6,7 +6,7 @@ import { checkRoles } from '../../../../infra/cli/doctor/schema.ts';
 import { migrate } from '../../../../infra/migrate.ts';
 import { useDatabase } from '../../../support/fixture.ts';
 
-const db = await useDatabase({ resetPer: 'file' });
+const db = await useDatabase({ changesSchema: true, resetPer: 'file' });
 const ANON = `anon_${process.pid}`;
 const ANALYST = `analyst_${process.pid}`;
 await db.pool.query(`create role ${ANON}; create role ${ANALYST}; drop schema leasehold cascade`);

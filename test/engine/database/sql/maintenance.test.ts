@@ -5,7 +5,7 @@ import { useDatabase } from '../../../support/fixture.ts';
 import { buffers, explain, nodes } from '../../../support/sql/explained.ts';
 import { pagesOf } from '../../../support/sql/plan-rules.ts';
 
-const db = await useDatabase();
+const db = await useDatabase({ changesSchema: true });
 
 const RETAIN = 'select leasehold.retain(100, 24)';
 

@@ -10,7 +10,7 @@ import { useDatabase } from '../../../support/fixture.ts';
 import { addJob, claimJob } from '../../../support/sql/lease-core.ts';
 import { callStep } from '../../../support/sql/step-calls.ts';
 
-const db = await useDatabase();
+const db = await useDatabase({ changesSchema: true });
 
 /** Runs statements as this role. */
 async function runAs<Result>(

@@ -22,7 +22,7 @@ import {
   tryClaimAsPerson,
 } from '../../../support/sql/lease-core.ts';
 
-const db = await useDatabase();
+const db = await useDatabase({ changesSchema: true });
 
 interface Quarantine {
   readonly job_id: string;

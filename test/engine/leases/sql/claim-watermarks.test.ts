@@ -24,7 +24,7 @@ import {
 const DEAD = 20_000;
 const CLAIM = 'select job_id from leasehold.claim($1, $2, $3)';
 
-const db = await useDatabase();
+const db = await useDatabase({ changesSchema: true });
 
 async function rowsOf(queue: string): Promise<{ watermarks: (Date | number)[] | null }[]> {
   const { rows } = await db.pool.query<{ watermarks: (Date | number)[] | null }>(

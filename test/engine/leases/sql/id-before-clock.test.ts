@@ -10,7 +10,7 @@ import { addJob, expireLease } from '../../../support/sql/lease-core.ts';
 import { withQueue } from '../../../support/sql/with-queue.ts';
 import { useDatabase } from '../../../support/fixture.ts';
 
-const scene = withQueue(await useDatabase());
+const scene = withQueue(await useDatabase({ changesSchema: true }));
 const { sql, pool } = scene.db;
 
 // The clock jumps when a transaction first reads it with an id. So each time that it has read before is clearly earlier.

@@ -8,7 +8,7 @@ import { advanceClock, setRandom } from '../../../support/clock.ts';
 import { useDatabase } from '../../../support/fixture.ts';
 import { addBatch } from '../../../support/sql/lease-core.ts';
 
-const db = await useDatabase();
+const db = await useDatabase({ changesSchema: true });
 
 interface Job {
   readonly type: string;

@@ -6,7 +6,7 @@ import { advanceClock } from '../../../support/clock.ts';
 import { useDatabase } from '../../../support/fixture.ts';
 import { addJob, claimJob, newJob } from '../../../support/sql/lease-core.ts';
 
-const db = await useDatabase();
+const db = await useDatabase({ changesSchema: true });
 
 async function setLimit(name: 'max_queues' | 'max_retention_days', value: number): Promise<void> {
   await db.pool.query(`update leasehold.installation set ${name} = $1`, [value]);

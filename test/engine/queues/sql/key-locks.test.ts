@@ -11,7 +11,7 @@ import { addJob, expireLease, newJob, tryClaim } from '../../../support/sql/leas
 import { withQueue } from '../../../support/sql/with-queue.ts';
 import { useDatabase } from '../../../support/fixture.ts';
 
-const lab = withQueue(await useDatabase());
+const lab = withQueue(await useDatabase({ changesSchema: true }));
 const { sql, pool } = lab.db;
 
 const add = (on: Sql, job: Partial<NewJob>) => addJob(on, { queue: lab.queue, ...job });

@@ -8,7 +8,7 @@ import { addJob, eventTypes, tryClaim } from '../../../support/sql/lease-core.ts
 import { withQueue } from '../../../support/sql/with-queue.ts';
 import { useDatabase } from '../../../support/fixture.ts';
 
-const lab = withQueue(await useDatabase());
+const lab = withQueue(await useDatabase({ changesSchema: true }));
 const { pool } = lab.db;
 
 const GATE = 'pg_advisory_xact_lock(1)';

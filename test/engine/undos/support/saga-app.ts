@@ -11,6 +11,7 @@ import { leasehold } from '../../../../functions/package/node.ts';
 import type { NodeJobs } from '../../../../functions/package/node.ts';
 import { useApp } from '../../../support/app.ts';
 import { advanceAllClocks, NO_GRACE } from '../../../support/clock.ts';
+import type { FixtureOptions } from '../../../support/fixture.ts';
 import { withJobs } from '../../../support/with-jobs.ts';
 
 type Script = (ctx: JobContext) => unknown;
@@ -20,7 +21,7 @@ export const refuse = (): Promise<never> =>
 export const timeOut = (): Promise<never> => Promise.reject(new TransientError('No response.'));
 
 /** `useApp` with a saga and its child, whose handlers the test writes, and a service that books by idempotency key. */
-export async function useSagaApp() {
+export async function useSagaApp(options?: FixtureOptions) {
   const scripts: { saga?: Script; child?: Script; undo?: (name: unknown) => unknown } = {};
   /** By idempotency key. */
   const booked = new Map<string, string>();
@@ -49,7 +50,7 @@ export async function useSagaApp() {
     run: (_job, ctx) => scripts.child?.(ctx),
   });
   const list = [unbook, blind, saga, child];
-  const base = withJobs(await useApp({ jobs: list }));
+  const base = withJobs(await useApp({ ...options, jobs: list }));
   const { pool } = base.app.database;
   let runner: NodeJobs;
   beforeEach(() => {

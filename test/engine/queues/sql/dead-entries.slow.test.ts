@@ -6,7 +6,7 @@ import { holdSnapshot, type OldSnapshot } from '../../../support/sql/old-snapsho
 
 const JOBS = 1_000;
 
-const db = await useDatabase();
+const db = await useDatabase({ changesSchema: true });
 const session = await db.pool.connect();
 afterAll(async () => {
   session.release();
