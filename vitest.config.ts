@@ -4,14 +4,16 @@
  * - Its folder below `test/` gives the group, as `FOLDERS` lists.
  * - A name that ends in `.quick.test.ts`, `.slow.test.ts` or `.release.test.ts` overrides that. `.alone.test.ts` is for release
  *   tests that need the whole machine, such as the compiler of a framework.
+ * - In a quick file, a test or a `describe` with `{ tags: 'slow' }` belongs to the slow group. So an expensive case can stay
+ *   beside the small test of its rule, and share its set-up.
  * - Tests in a folder `sql/` or `routes/` run a second time, behind PgBouncer, unless their name gives a group.
  * - Tests in a folder `browser/` or `built/` get the built Worker and the installed shop. That takes time, so they are slow
  *   even below a quick folder.
  *
  * Without arguments, Vitest runs the quick group. With a file or folder, it runs those tests, whichever group they are in.
  */
-import { globSync } from 'node:fs';
-import { sep } from 'node:path';
+import { globSync, readFileSync } from 'node:fs';
+import { join, sep } from 'node:path';
 import { fileURLToPath } from 'node:url';
 import { defineConfig, type TestUserConfig } from 'vitest/config';
 import { BaseSequencer, parseCLI, type TestSpecification } from 'vitest/node';
@@ -38,12 +40,17 @@ const inGroup = (group: string): string[] => files.filter((path) => getGroup(pat
 const needsBuild = (path: string): boolean => /\/(?:browser|built)\//.test(path);
 const needsNoBuild = (path: string): boolean => !needsBuild(path);
 const isPooled = (path: string): boolean => /\/(?:sql|routes)\//.test(path);
+const hasSlowTag = (path: string): boolean =>
+  readFileSync(join(root, path), 'utf8').includes("tags: 'slow'");
 
 const { filter, options } = parseCLI(['vitest', ...process.argv.slice(2)], {
   allowUnknownOptions: true,
 });
+const runsWholeFiles = options.project === undefined && filter.length > 0;
 const isWanted = (name: string): boolean =>
-  options.project !== undefined || (filter.length === 0 ? name === 'quick' : name !== 'pooled');
+  runsWholeFiles
+    ? !['pooled', 'slow-tagged'].includes(name)
+    : options.project !== undefined || name === 'quick';
 const order = process.env['TEST_SEED'] ? { shuffle: true, seed: SEED } : undefined;
 
 const everywhere: TestUserConfig = {
@@ -53,6 +60,7 @@ const everywhere: TestUserConfig = {
   // A poll waits for a state, not for speed. The default of 1 s is too short on a busy machine.
   expect: { poll: { timeout: 10_000 } },
   restoreMocks: true,
+  tags: [{ name: 'slow' }],
   fsModuleCache: true,
   // A worker runs many files, and imports the product once.
   isolate: false,
@@ -96,9 +104,10 @@ export default defineConfig({
     teardownTimeout: 30_000,
     // Vitest starts the projects in the order of their names. So the short files of the last one fill the gaps at the end.
     projects: [
-      project('quick', inGroup('quick')),
+      project('quick', inGroup('quick'), runsWholeFiles ? {} : { tagsFilter: ['!slow'] }),
       project('slow-built', inGroup('slow').filter(needsBuild), builds),
       project('slow-rest', inGroup('slow').filter(needsNoBuild)),
+      project('slow-tagged', inGroup('quick').filter(hasSlowTag), { tagsFilter: ['slow'] }),
       project('release-alone', inGroup('alone'), { maxWorkers: 1, sequence: { groupOrder: 1 } }),
       project('release-built', inGroup('release').filter(needsBuild), {
         ...builds,

@@ -207,6 +207,7 @@ async function openVitest(settings: {
   const vitest = await createVitest({
     watch: false,
     project: 'quick',
+    tagsFilter: ['!slow'],
     reporters: [{}],
     sequence,
     ...settings,

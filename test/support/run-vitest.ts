@@ -15,15 +15,18 @@ interface Tally {
   readonly skipped: number;
 }
 
+interface Result {
+  readonly status: string;
+  readonly tags: readonly string[];
+}
+
 /** The used part of vitest's JSON report, which has the format of Jest. */
 interface Report {
   readonly numPassedTests: number;
   readonly numFailedTests: number;
-  readonly numPendingTests: number;
-  readonly numTodoTests: number;
   readonly testResults: readonly {
     readonly status: string;
-    readonly assertionResults: readonly { readonly status: string }[];
+    readonly assertionResults: readonly Result[];
   }[];
 }
 
@@ -79,6 +82,15 @@ function tally(report: Report | undefined, exitCode: number): Tally {
   return {
     passed: report.numPassedTests,
     failed: failed === 0 && exitCode !== 0 ? 1 : failed,
-    skipped: report.numPendingTests + report.numTodoTests,
+    skipped: report.testResults.flatMap((file) => listSkipped(file.assertionResults)).length,
   };
+}
+
+/** Vitest also reports a test as skipped if its tag puts it in another group than the tests of its file that ran. */
+function listSkipped(results: readonly Result[]): Result[] {
+  const ran = results.filter(({ status }) => status === 'passed' || status === 'failed');
+  const groups = new Set(ran.map(({ tags }) => tags.includes('slow')));
+  return results.filter(
+    (one) => !ran.includes(one) && (ran.length === 0 || groups.has(one.tags.includes('slow'))),
+  );
 }
