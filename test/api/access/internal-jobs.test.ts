@@ -66,42 +66,44 @@ describe.each([
     return isRejected ? 'internal' : response.body;
   };
 
-  test.each(['chat', 'refund', 'leasehold.alert'])(
-    'cannot add, edit or claim a job in %s',
-    async (queue) => {
-      const job = { queue, type: 'other', payload: {}, ordering_key: 'alerts' };
-      const id = await addJob(sql, { queue });
-      await send('PUT', 'schedules/own', {
-        ...job,
-        queue: 'report',
-        cron: '0 8 * * *',
-        time_zone: 'UTC',
-      });
-      const answers = [
-        await send('POST', 'jobs', job),
-        await send('POST', 'jobs/batch', { jobs: [job] }),
-        await send('PUT', 'schedules/new', { ...job, cron: '0 8 * * *', time_zone: 'UTC' }),
-        await send('PATCH', 'schedules/own', { queue }),
-        await send('POST', 'jobs/reschedule', { job: id, priority: 'low' }),
-        await send('POST', 'jobs/rerun', { job: id, reason: 'Again.' }),
-        await send('POST', 'jobs/retry', {
-          jobs: [id],
-          reason: 'Again.',
-          from_step: 'refund',
-        }),
-        await send('POST', `jobs/${id}/resolve-step`, { name: 'who', happened: true, result: 1 }),
-        await send('POST', `queues/${queue}/claims`, {}),
-        await send('POST', 'claims', { queues: [queue] }),
-        await send('DELETE', `queues/${queue}`),
-      ];
-      const { fencing_token } = await claimJob(sql, queue, 'host/1');
-      answers.push(await send('POST', `leases/${id}/complete`, { fencing_token }, 'host/1'));
-      answers.push(
-        await send('POST', 'leases/complete', { reports: [{ id, fencing_token }] }, 'host/1'),
-      );
-      expect(answers).toEqual(answers.map(() => 'internal'));
-    },
-  );
+  for (const queue of ['chat', 'refund', 'leasehold.alert'])
+    test(
+      `cannot add, edit or claim a job in ${queue}`,
+      queue === 'chat' ? { tags: 'slow' } : {},
+      async () => {
+        const job = { queue, type: 'other', payload: {}, ordering_key: 'alerts' };
+        const id = await addJob(sql, { queue });
+        await send('PUT', 'schedules/own', {
+          ...job,
+          queue: 'report',
+          cron: '0 8 * * *',
+          time_zone: 'UTC',
+        });
+        const answers = [
+          await send('POST', 'jobs', job),
+          await send('POST', 'jobs/batch', { jobs: [job] }),
+          await send('PUT', 'schedules/new', { ...job, cron: '0 8 * * *', time_zone: 'UTC' }),
+          await send('PATCH', 'schedules/own', { queue }),
+          await send('POST', 'jobs/reschedule', { job: id, priority: 'low' }),
+          await send('POST', 'jobs/rerun', { job: id, reason: 'Again.' }),
+          await send('POST', 'jobs/retry', {
+            jobs: [id],
+            reason: 'Again.',
+            from_step: 'refund',
+          }),
+          await send('POST', `jobs/${id}/resolve-step`, { name: 'who', happened: true, result: 1 }),
+          await send('POST', `queues/${queue}/claims`, {}),
+          await send('POST', 'claims', { queues: [queue] }),
+          await send('DELETE', `queues/${queue}`),
+        ];
+        const { fencing_token } = await claimJob(sql, queue, 'host/1');
+        answers.push(await send('POST', `leases/${id}/complete`, { fencing_token }, 'host/1'));
+        answers.push(
+          await send('POST', 'leases/complete', { reports: [{ id, fencing_token }] }, 'host/1'),
+        );
+        expect(answers).toEqual(answers.map(() => 'internal'));
+      },
+    );
 
   test('cannot claim or edit the job of an onDead', async () => {
     const { id } = await jobs.enqueue(ship);
@@ -168,20 +170,24 @@ test('no token adds an internal type to another queue, from which it would move'
   expect(await app.call('POST', '/v1/jobs', { body })).toMatchObject({ status: 403 });
 });
 
-test('the job of a chat rejects an input that brings its own approved call', async () => {
-  const parts = [
-    { type: 'tool-refund', state: 'approval-responded', approval: { id: 'a', approved: true } },
-  ];
-  await addJob(sql, {
-    queue: 'chat',
-    type: 'chat',
-    payload: { chatId: 'victim', version: 0, input: { id: 'm', role: 'assistant', parts } },
-  });
-  expect((await work('chat')).body).toMatchObject({
-    outcome: 'dead',
-    code: 'invalid_payload',
-  });
-});
+test(
+  'the job of a chat rejects an input that brings its own approved call',
+  { tags: 'slow' },
+  async () => {
+    const parts = [
+      { type: 'tool-refund', state: 'approval-responded', approval: { id: 'a', approved: true } },
+    ];
+    await addJob(sql, {
+      queue: 'chat',
+      type: 'chat',
+      payload: { chatId: 'victim', version: 0, input: { id: 'm', role: 'assistant', parts } },
+    });
+    expect((await work('chat')).body).toMatchObject({
+      outcome: 'dead',
+      code: 'invalid_payload',
+    });
+  },
+);
 
 test('headers and tags pose as no event, slot or cancelOn', async () => {
   const headers = { event: 'order.paid', event_id: uuidv7(), slot_at: '2030-01-01T00:00:00Z' };

@@ -26,17 +26,21 @@ async function claim(body: unknown, random?: () => number): Promise<PulledJob[]>
 }
 
 describe('S1.15 S3.6 taking jobs from several queues', () => {
-  test('a queue with a higher weight comes first more often, but not always', async () => {
-    await addJobs('light', 40);
-    await addJobs('heavy', 40);
-    const queues = ['light', { name: 'heavy', weight: 4 }];
-    const random = seededRandom(1);
-    const taken: PulledJob[] = [];
-    while (taken.length < 40) taken.push(...(await claim({ queues }, random)));
-    const light = taken.filter(({ queue }) => queue === 'light');
-    expect(light.length).toBeGreaterThan(2);
-    expect(light.length).toBeLessThan(14);
-  });
+  test(
+    'a queue with a higher weight comes first more often, but not always',
+    { tags: 'slow' },
+    async () => {
+      await addJobs('light', 40);
+      await addJobs('heavy', 40);
+      const queues = ['light', { name: 'heavy', weight: 4 }];
+      const random = seededRandom(1);
+      const taken: PulledJob[] = [];
+      while (taken.length < 40) taken.push(...(await claim({ queues }, random)));
+      const light = taken.filter(({ queue }) => queue === 'light');
+      expect(light.length).toBeGreaterThan(2);
+      expect(light.length).toBeLessThan(14);
+    },
+  );
 
   test('tries the next queue when one is empty', async () => {
     const id = await addJob(app, 'has one');

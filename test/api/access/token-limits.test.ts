@@ -133,20 +133,24 @@ test('a known event must fit its definition', async () => {
   expect(await send('POST outbox/events', event)).toBe('ok');
 });
 
-test('a dedup key of another type fails at once with the cure, also in the test kit', async () => {
-  const cure = 'put the type into the key';
-  await jobs.enqueue(mail, '42');
-  await expect(jobs.enqueue(fraud, '42')).rejects.toThrow(cure);
-  expect(await send('POST jobs', REPLACE)).toContain(cure);
-  const parent = await jobs.get(await runParent('fraud'));
-  expect(parent?.state).toBe('dead');
-  expect(JSON.stringify(parent)).toContain(cure);
-  const both = defineJob({
-    type: 'both',
-    run: (_job, ctx) => ctx.spawn('all', [mail.job('1'), fraud.job('1')]),
-  });
-  await expect(runOnce(both, undefined)).rejects.toThrow(cure);
-});
+test(
+  'a dedup key of another type fails at once with the cure, also in the test kit',
+  { tags: 'slow' },
+  async () => {
+    const cure = 'put the type into the key';
+    await jobs.enqueue(mail, '42');
+    await expect(jobs.enqueue(fraud, '42')).rejects.toThrow(cure);
+    expect(await send('POST jobs', REPLACE)).toContain(cure);
+    const parent = await jobs.get(await runParent('fraud'));
+    expect(parent?.state).toBe('dead');
+    expect(JSON.stringify(parent)).toContain(cure);
+    const both = defineJob({
+      type: 'both',
+      run: (_job, ctx) => ctx.spawn('all', [mail.job('1'), fraud.job('1')]),
+    });
+    await expect(runOnce(both, undefined)).rejects.toThrow(cure);
+  },
+);
 
 test.each([
   ['taken its dedup key', 'fraud', () => send('POST jobs', { type: 'fraud', payload: '42' })],

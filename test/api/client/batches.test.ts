@@ -52,31 +52,35 @@ test('work takes short jobs in batches, and gives back the rest when it stops', 
   expect(calls('/release')).toBeGreaterThanOrEqual(2);
 });
 
-test('a claim that is on its way when work stops leaves no job running', async () => {
-  const id = await addJob(app, 'slow way');
-  const stop = new AbortController();
-  let slow: Promise<Response> | undefined;
-  const client = network.clientWith({
-    fetch: (request) => {
-      if (slow !== undefined) return network.fetch(request);
-      // An abort does not call back a request that has been sent.
-      slow = sleep(400).then(() => network.fetch(new Request(request, { signal: null })));
-      stop.abort();
-      return slow;
-    },
-  });
-  await work(client, 'slow way', () => 'ran', { signal: stop.signal });
-  await slow;
-  expect(await readJob(app, id)).toMatchObject({ state: 'queued', attempt: 0 });
-});
+test(
+  'a claim that is on its way when work stops leaves no job running',
+  { tags: 'slow' },
+  async () => {
+    const id = await addJob(app, 'slow way');
+    const stop = new AbortController();
+    let slow: Promise<Response> | undefined;
+    const client = network.clientWith({
+      fetch: (request) => {
+        if (slow !== undefined) return network.fetch(request);
+        // An abort does not call back a request that has been sent.
+        slow = sleep(400).then(() => network.fetch(new Request(request, { signal: null })));
+        stop.abort();
+        return slow;
+      },
+    });
+    await work(client, 'slow way', () => 'ran', { signal: stop.signal });
+    await slow;
+    expect(await readJob(app, id)).toMatchObject({ state: 'queued', attempt: 0 });
+  },
+);
 
-test('work repeats the report of a batch after a lost answer', async () => {
+test('work repeats the report of a batch after a lost answer', { tags: 'slow' }, async () => {
   network.befall('/leases/complete', 'lost');
   await runTen('lost');
   expect(calls('/leases/complete')).toBeGreaterThan(1);
 });
 
-test('with batchSize 1, work prefetches no job', async () => {
+test('with batchSize 1, work prefetches no job', { tags: 'slow' }, async () => {
   await runTen('single', 1);
   expect(['/claims', '/release'].map(calls)).toEqual([10, 0]);
 });

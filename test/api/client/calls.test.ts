@@ -49,7 +49,7 @@ describe('producers', () => {
     expect(jobs.map(({ id }) => id)).toEqual([stored[1]?.id]);
   });
 
-  test('get with wait answers as soon as the job ends', async () => {
+  test('get with wait answers as soon as the job ends', { tags: 'slow' }, async () => {
     const { client } = network;
     expect(await client.api.getJob({ id: webIds.uuidv7() })).toBeUndefined();
     const job = await leaseNewJob('awaited');
@@ -146,7 +146,7 @@ describe('S3.7 a worker that uses the client', () => {
 const leaseOf = ({ id, fencing_token }: LeaseName): LeaseName => ({ id, fencing_token });
 
 describe('operators', () => {
-  test('queues', async () => {
+  test('queues', { tags: 'slow' }, async () => {
     const { api } = network.client;
     const queue = 'q';
     expect(await api.getQueue({ queue: 'none' })).toBeUndefined();
@@ -160,7 +160,7 @@ describe('operators', () => {
     expect(await api.getQueue({ queue })).toBeUndefined();
   });
 
-  test('dead jobs', async () => {
+  test('dead jobs', { tags: 'slow' }, async () => {
     const { client } = network;
     const { api } = client;
     const ids: string[] = [];
@@ -197,7 +197,7 @@ describe('operators', () => {
     });
   });
 
-  test('jobs that need a person', async () => {
+  test('jobs that need a person', { tags: 'slow' }, async () => {
     const { client } = network;
     const { api } = client;
     await api.putQueue({ queue: 'people', on_exhausted: 'escalate' });
@@ -225,7 +225,7 @@ describe('operators', () => {
     expect(await claim(client, 'people')).toMatchObject({ id: asked.id, note: 'The first.' });
   });
 
-  test('schedules', async () => {
+  test('schedules', { tags: 'slow' }, async () => {
     const { api } = network.client;
     const name = 'daily';
     const daily = {

@@ -65,25 +65,31 @@ const add = (queue = 'followed'): ReturnType<Client['enqueue']> =>
   client.enqueue('t', 1, { queue });
 
 describe('the event log', () => {
-  test('S2.7 a broken stream continues where it stopped, with each event once', async () => {
-    const over = new AbortController();
-    const stream = followLog(client, { signal: over.signal });
-    await nextOf(stream, 'connected');
-    const first = await add();
-    const change = await nextOf(stream, 'change');
-    expect(change.events).toMatchObject([{ type: 'created', job_id: first.id, queue: 'followed' }]);
-    expect(change.jobs).toMatchObject([{ id: first.id, state: 'queued' }]);
-    for (const socket of streams) socket.destroy();
-    const missed = await add();
-    await nextOf(stream, 'cut');
-    await nextOf(stream, 'connected');
-    const after = await nextOf(stream, 'change');
-    expect(after.events.map((event) => event.job_id)).toEqual([missed.id]);
-    const overview = await nextOf(stream, 'overview');
-    expect(overview.overview.queues).toMatchObject([{ name: 'followed', due: { count: 2 } }]);
-    over.abort();
-    expect(await stream.next()).toEqual({ value: undefined, done: true });
-  });
+  test(
+    'S2.7 a broken stream continues where it stopped, with each event once',
+    { tags: 'slow' },
+    async () => {
+      const over = new AbortController();
+      const stream = followLog(client, { signal: over.signal });
+      await nextOf(stream, 'connected');
+      const first = await add();
+      const change = await nextOf(stream, 'change');
+      expect(change.events).toMatchObject([
+        { type: 'created', job_id: first.id, queue: 'followed' },
+      ]);
+      expect(change.jobs).toMatchObject([{ id: first.id, state: 'queued' }]);
+      for (const socket of streams) socket.destroy();
+      const missed = await add();
+      await nextOf(stream, 'cut');
+      await nextOf(stream, 'connected');
+      const after = await nextOf(stream, 'change');
+      expect(after.events.map((event) => event.job_id)).toEqual([missed.id]);
+      const overview = await nextOf(stream, 'overview');
+      expect(overview.overview.queues).toMatchObject([{ name: 'followed', due: { count: 2 } }]);
+      over.abort();
+      expect(await stream.next()).toEqual({ value: undefined, done: true });
+    },
+  );
 
   test('S2.6 reads the history of a job and the log page by page', async () => {
     const { id } = await add('paged');

@@ -80,22 +80,30 @@ describe('a call whose first attempt was cut off, and still holds its key', () =
     expect((await network.client.api.listJobs({ queue: 'cut' })).jobs).toHaveLength(2);
   });
 
-  test('also waits for a key that was taken at the end of its first minute', async () => {
-    const outage = [new Response(null, { status: 503, headers: { 'retry-after': '59' } })];
-    await callCutOff(
-      'late',
-      '119 s',
-      {},
-      async (request) => outage.pop() ?? network.fetch(request),
-    );
-    expect((await network.client.api.listJobs({ queue: 'late' })).jobs).toHaveLength(2);
-  });
+  test(
+    'also waits for a key that was taken at the end of its first minute',
+    { tags: 'slow' },
+    async () => {
+      const outage = [new Response(null, { status: 503, headers: { 'retry-after': '59' } })];
+      await callCutOff(
+        'late',
+        '119 s',
+        {},
+        async (request) => outage.pop() ?? network.fetch(request),
+      );
+      expect((await network.client.api.listJobs({ queue: 'late' })).jobs).toHaveLength(2);
+    },
+  );
 
-  test('gives up once the key should be free, or after the attempts that its caller allows', async () => {
-    await expect(callCutOff('held', '70 s')).rejects.toMatchObject(inFlight);
-    await expect(callCutOff('once', '60 s', { maxAttempts: 1 })).rejects.toMatchObject(inFlight);
-    expectSameRequests(1);
-  });
+  test(
+    'gives up once the key should be free, or after the attempts that its caller allows',
+    { tags: 'slow' },
+    async () => {
+      await expect(callCutOff('held', '70 s')).rejects.toMatchObject(inFlight);
+      await expect(callCutOff('once', '60 s', { maxAttempts: 1 })).rejects.toMatchObject(inFlight);
+      expectSameRequests(1);
+    },
+  );
 });
 
 describe('a repeat after a lost answer is safe', () => {

@@ -59,27 +59,31 @@ describe('a pull worker', () => {
     expect(seconds).toEqual([17, 17]);
   });
 
-  test('never runs more jobs than its concurrency, and runs each once', async () => {
-    await addJobs('bounded', 12);
-    const running = new Set<string>();
-    const seen: string[] = [];
-    let most = 0;
-    const outcomes = await workOff(
-      'bounded',
-      12,
-      async (job, { fencingToken }) => {
-        running.add(job.id);
-        seen.push(job.id);
-        most = Math.max(most, running.size);
-        await heartbeat(network.client, { id: job.id, fencing_token: fencingToken }, { step: 1 });
-        running.delete(job.id);
-      },
-      { concurrency: 3 },
-    );
-    expect(outcomes).toEqual(succeeded(12));
-    expect(most).toBe(3);
-    expect(new Set(seen).size).toBe(12);
-  });
+  test(
+    'never runs more jobs than its concurrency, and runs each once',
+    { tags: 'slow' },
+    async () => {
+      await addJobs('bounded', 12);
+      const running = new Set<string>();
+      const seen: string[] = [];
+      let most = 0;
+      const outcomes = await workOff(
+        'bounded',
+        12,
+        async (job, { fencingToken }) => {
+          running.add(job.id);
+          seen.push(job.id);
+          most = Math.max(most, running.size);
+          await heartbeat(network.client, { id: job.id, fencing_token: fencingToken }, { step: 1 });
+          running.delete(job.id);
+        },
+        { concurrency: 3 },
+      );
+      expect(outcomes).toEqual(succeeded(12));
+      expect(most).toBe(3);
+      expect(new Set(seen).size).toBe(12);
+    },
+  );
 
   test('reports a failure in its own call, and then takes the next job', async () => {
     await addJobs('faulty', 3);
@@ -91,7 +95,7 @@ describe('a pull worker', () => {
     expect(outcomes.toSorted()).toEqual(['retrying', 'succeeded', 'succeeded']);
   });
 
-  test('runs each job once when the response to a report is lost', async () => {
+  test('runs each job once when the response to a report is lost', { tags: 'slow' }, async () => {
     await addJobs('shaky', 3);
     network.befall('/complete', 'lost');
     const attempts: number[] = [];

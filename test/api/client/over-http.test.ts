@@ -63,7 +63,7 @@ async function serve(incoming: IncomingMessage, outgoing: ServerResponse): Promi
   outgoing.write(bytes.subarray(0, bytes.length / 2), () => outgoing.destroy());
 }
 
-test('a job succeeds although each answer breaks off once', async () => {
+test('a job succeeds although each answer breaks off once', { tags: 'slow' }, async () => {
   pathsToBreak.push('/v1/jobs', '/claims', '/complete');
   const { id, outcome } = await client.enqueue('try', 'é 🎈', { queue: 'http' });
   expect(outcome).toBe('created');
@@ -87,7 +87,7 @@ test('a job succeeds although each answer breaks off once', async () => {
   });
 });
 
-test('a worker that waits for jobs stops when it is aborted', async () => {
+test('a worker that waits for jobs stops when it is aborted', { tags: 'slow' }, async () => {
   const stop = new AbortController();
   const working = work(client, 'idle', () => 'never', { signal: stop.signal });
   await client.api.listJobs({ queue: 'idle' });

@@ -183,7 +183,7 @@ describe('S3.7 a pull worker', () => {
     expect(outcomes).toEqual(['cancelled']);
   });
 
-  test('continues when answers are lost', async () => {
+  test('continues when answers are lost', { tags: 'slow' }, async () => {
     network.befall('/claims', 'lost');
     network.befall('/complete', 'lost');
     expect(await workOff('shaky', 1, () => 'done')).toEqual(['succeeded']);
@@ -191,7 +191,7 @@ describe('S3.7 a pull worker', () => {
     expect(jobs).toMatchObject([{ state: 'succeeded', attempt: 1 }]);
   });
 
-  test('checks its lease with a heartbeat when the claim was slow', async () => {
+  test('checks its lease with a heartbeat when the claim was slow', { tags: 'slow' }, async () => {
     const clock = new ManualClock(Date.now());
     const slow = network.clientWith({
       ports: { clock },
@@ -254,55 +254,63 @@ describe('S3.7 a pull worker', () => {
     expect(network.sent.some(({ path }) => path.endsWith('/release'))).toBe(true);
   });
 
-  test('ends with the error that onEnd throws, even while it waits for jobs', async () => {
-    await network.add('told');
-    const waits = Promise.withResolvers<void>();
-    let claims = 0;
-    const client = network.clientWith({
-      fetch: async (request) => {
-        if (request.url.endsWith('/claims') && (claims += 1) > 1) waits.resolve();
-        return await network.fetch(request);
-      },
-    });
-    const endless = new AbortController();
-    const working = work(client, 'told', () => waits.promise, {
-      signal: endless.signal,
-      concurrency: 2,
-      onEnd: () => {
-        throw new Error('told too much');
-      },
-    });
-    await expect(working).rejects.toThrow('told too much');
-    const { jobs } = await network.client.api.listJobs({ queue: 'told' });
-    expect(jobs).toMatchObject([{ state: 'succeeded' }]);
-  });
+  test(
+    'ends with the error that onEnd throws, even while it waits for jobs',
+    { tags: 'slow' },
+    async () => {
+      await network.add('told');
+      const waits = Promise.withResolvers<void>();
+      let claims = 0;
+      const client = network.clientWith({
+        fetch: async (request) => {
+          if (request.url.endsWith('/claims') && (claims += 1) > 1) waits.resolve();
+          return await network.fetch(request);
+        },
+      });
+      const endless = new AbortController();
+      const working = work(client, 'told', () => waits.promise, {
+        signal: endless.signal,
+        concurrency: 2,
+        onEnd: () => {
+          throw new Error('told too much');
+        },
+      });
+      await expect(working).rejects.toThrow('told too much');
+      const { jobs } = await network.client.api.listJobs({ queue: 'told' });
+      expect(jobs).toMatchObject([{ state: 'succeeded' }]);
+    },
+  );
 
-  test('begins no further job when onEnd throws, and waits for the running jobs', async () => {
-    await network.client.enqueue(Array.from({ length: 4 }, () => ({ queue: 'thrown', ...JOB })));
-    const thrown = Promise.withResolvers<void>();
-    const endless = new AbortController();
-    let runs = 0;
-    let runsBefore: number | undefined;
-    const handler: PullHandler = async () => {
-      runs += 1;
-      if (runs > 1) await thrown.promise;
-    };
-    const working = work(network.client, 'thrown', handler, {
-      signal: endless.signal,
-      concurrency: 2,
-      onEnd: () => {
-        runsBefore ??= runs;
-        thrown.resolve();
-        throw new Error('told too much');
-      },
-    });
-    await expect(working).rejects.toThrow('told too much');
-    expect(runs).toBe(runsBefore);
-    const { jobs } = await network.client.api.listJobs({ queue: 'thrown' });
-    expect(jobs.map(({ state }) => state).toSorted()).toEqual(
-      [3, 2, 1, 0].map((at) => (at < runs ? 'succeeded' : 'queued')),
-    );
-  });
+  test(
+    'begins no further job when onEnd throws, and waits for the running jobs',
+    { tags: 'slow' },
+    async () => {
+      await network.client.enqueue(Array.from({ length: 4 }, () => ({ queue: 'thrown', ...JOB })));
+      const thrown = Promise.withResolvers<void>();
+      const endless = new AbortController();
+      let runs = 0;
+      let runsBefore: number | undefined;
+      const handler: PullHandler = async () => {
+        runs += 1;
+        if (runs > 1) await thrown.promise;
+      };
+      const working = work(network.client, 'thrown', handler, {
+        signal: endless.signal,
+        concurrency: 2,
+        onEnd: () => {
+          runsBefore ??= runs;
+          thrown.resolve();
+          throw new Error('told too much');
+        },
+      });
+      await expect(working).rejects.toThrow('told too much');
+      expect(runs).toBe(runsBefore);
+      const { jobs } = await network.client.api.listJobs({ queue: 'thrown' });
+      expect(jobs.map(({ state }) => state).toSorted()).toEqual(
+        [3, 2, 1, 0].map((at) => (at < runs ? 'succeeded' : 'queued')),
+      );
+    },
+  );
 
   test('polls an empty queue at a steady pace, also with several claims at once', async () => {
     const time = new ManualClock();

@@ -16,7 +16,7 @@ import {
 import { lookUp, objectAt } from '../../../infra/generate/openapi/look-up.ts';
 
 describe('S2.9 the OpenAPI document', () => {
-  test('is valid OpenAPI 3.1', async () => {
+  test('is valid OpenAPI 3.1', { tags: 'slow' }, async () => {
     const { valid, errors } = await new Validator().validate(structuredClone(GENERATED));
     expect({ valid, errors }).toEqual({ valid: true, errors: undefined });
   });
@@ -51,7 +51,7 @@ describe('S2.9 the OpenAPI document', () => {
   });
 });
 
-describe('S2.9 the examples match their schemas', () => {
+describe('S2.9 the examples match their schemas', { tags: 'slow' }, () => {
   const judge = createSchemaJudge(GENERATED);
   const nameOf = (schema: unknown) =>
     Object.entries(MESSAGES).find(([, message]) => message === schema)?.[0] ?? 'no message';

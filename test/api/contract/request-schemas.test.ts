@@ -46,38 +46,42 @@ const requests = Object.entries(MESSAGES).flatMap(([name, schema]) => {
   return id === undefined ? [] : [{ id, name, schema, example }];
 });
 
-describe('S2.9 the document allows every request that the service accepts', () => {
-  test.each(requests)('$id', ({ name: message, schema, example }) => {
-    const described = GENERATED['components'] as unknown as {
-      schemas: Record<string, { properties: JsonObject }>;
-    };
-    const fields = Object.keys(described.schemas[message]?.properties ?? {});
-    let taken = 0;
-    fc.assert(
-      fc.property(
-        fc.array(fc.tuple(fc.constantFrom(...fields, 'unknown'), VALUE), { maxLength: 3 }),
-        fc.oneof(
-          { weight: 3, arbitrary: fc.constant<string[]>([]) },
-          fc.subarray(Object.keys(example)),
+describe(
+  'S2.9 the document allows every request that the service accepts',
+  { tags: 'slow' },
+  () => {
+    test.each(requests)('$id', ({ name: message, schema, example }) => {
+      const described = GENERATED['components'] as unknown as {
+        schemas: Record<string, { properties: JsonObject }>;
+      };
+      const fields = Object.keys(described.schemas[message]?.properties ?? {});
+      let taken = 0;
+      fc.assert(
+        fc.property(
+          fc.array(fc.tuple(fc.constantFrom(...fields, 'unknown'), VALUE), { maxLength: 3 }),
+          fc.oneof(
+            { weight: 3, arbitrary: fc.constant<string[]>([]) },
+            fc.subarray(Object.keys(example)),
+          ),
+          (changes, dropped) => {
+            const request = Object.fromEntries(
+              [...Object.entries(example), ...changes].filter(
+                ([name], at, all) =>
+                  all.findLastIndex(([other]) => other === name) === at &&
+                  (changes.some(([other]) => other === name) || !dropped.includes(name)),
+              ),
+            );
+            if (!schema.safeParse(request).success) return;
+            taken += 1;
+            expect(judge(`#/components/schemas/${message}`, request)).toBeUndefined();
+          },
         ),
-        (changes, dropped) => {
-          const request = Object.fromEntries(
-            [...Object.entries(example), ...changes].filter(
-              ([name], at, all) =>
-                all.findLastIndex(([other]) => other === name) === at &&
-                (changes.some(([other]) => other === name) || !dropped.includes(name)),
-            ),
-          );
-          if (!schema.safeParse(request).success) return;
-          taken += 1;
-          expect(judge(`#/components/schemas/${message}`, request)).toBeUndefined();
-        },
-      ),
-      { numRuns: 500 },
-    );
-    expect(taken).toBeGreaterThan(10);
-  });
-});
+        { numRuns: 500 },
+      );
+      expect(taken).toBeGreaterThan(10);
+    });
+  },
+);
 
 describe('S2.9 the document refuses these invalid requests too', () => {
   const enqueue = { queue: 'q', type: 't', payload: 1 };

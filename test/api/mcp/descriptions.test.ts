@@ -33,7 +33,7 @@ describe('descriptions of the tools', () => {
     expect(undescribed).toEqual([]);
   });
 
-  test.each(cases)('$name has schemas that clients can compile', ({ tool }) => {
+  test.each(cases)('$name has schemas that clients can compile', { tags: 'slow' }, ({ tool }) => {
     const ajv = new Ajv2020({ strict: false, validateFormats: false });
     ajv.compile(objectSchema(tool.input));
     if (tool.output === undefined) return;

@@ -52,28 +52,32 @@ describe('S2.4 an agent asks a person for help', () => {
     });
   });
 
-  test('the person can complete the job, cancel it, or release it for another person', async () => {
-    const { hold } = await jobTakenByPerson('by-hand');
-    const done = { ...Agent.lease(hold), result: { shipped: true } };
-    expect(await maria.done('complete', done)).toMatchObject({ outcome: 'succeeded' });
-    expect(await maria.done('get_job', { job_id: hold.id })).toMatchObject({
-      state: 'succeeded',
-      finished_by: 'maria',
-      result: { shipped: true },
-    });
+  test(
+    'the person can complete the job, cancel it, or release it for another person',
+    { tags: 'slow' },
+    async () => {
+      const { hold } = await jobTakenByPerson('by-hand');
+      const done = { ...Agent.lease(hold), result: { shipped: true } };
+      expect(await maria.done('complete', done)).toMatchObject({ outcome: 'succeeded' });
+      expect(await maria.done('get_job', { job_id: hold.id })).toMatchObject({
+        state: 'succeeded',
+        finished_by: 'maria',
+        result: { shipped: true },
+      });
 
-    const { hold: next } = await jobTakenByPerson('given-up');
-    const left = Agent.lease(next);
-    expect(await maria.done('release', left)).toMatchObject({ outcome: 'escalated' });
-    const { job: again } = await maria.done('claim_as_person', { job_id: next.id });
-    const over = { job_id: (again as HeldJob).id, reason: 'The customer called it off.' };
-    expect(await maria.done('cancel', over)).toMatchObject({ outcome: 'cancelled' });
-    expect(await maria.done('send_back', { ...left, note: 'Too late.' })).toMatchObject({
-      outcome: 'lease_lost',
-    });
-  });
+      const { hold: next } = await jobTakenByPerson('given-up');
+      const left = Agent.lease(next);
+      expect(await maria.done('release', left)).toMatchObject({ outcome: 'escalated' });
+      const { job: again } = await maria.done('claim_as_person', { job_id: next.id });
+      const over = { job_id: (again as HeldJob).id, reason: 'The customer called it off.' };
+      expect(await maria.done('cancel', over)).toMatchObject({ outcome: 'cancelled' });
+      expect(await maria.done('send_back', { ...left, note: 'Too late.' })).toMatchObject({
+        outcome: 'lease_lost',
+      });
+    },
+  );
 
-  test('after the third failure, a job needs a person', async () => {
+  test('after the third failure, a job needs a person', { tags: 'slow' }, async () => {
     const { status } = await server.app.call('PUT', '/v1/queues/thrice', {
       body: { on_exhausted: 'escalate', backoff_initial_ms: 0, max_attempts: 10 },
     });

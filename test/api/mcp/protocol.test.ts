@@ -61,12 +61,16 @@ describe('/mcp uses streamable HTTP without sessions or streams', () => {
     },
   );
 
-  test('an older client asks for a stream, is told that there is none, and continues', async () => {
-    server.requests.length = 0;
-    const one = await server.agent('agent-8', { era: 'legacy' });
-    await expect.poll(() => server.requests).toContain('GET /mcp');
-    expect(await one.done('list_queues', { limit: 1 })).toHaveProperty('queues');
-  });
+  test(
+    'an older client asks for a stream, is told that there is none, and continues',
+    { tags: 'slow' },
+    async () => {
+      server.requests.length = 0;
+      const one = await server.agent('agent-8', { era: 'legacy' });
+      await expect.poll(() => server.requests).toContain('GET /mcp');
+      expect(await one.done('list_queues', { limit: 1 })).toHaveProperty('queues');
+    },
+  );
 
   test('a client that wants to follow changes is told that there are no streams', async () => {
     const { status, headers, body } = await modernRequest('subscriptions/listen', {
@@ -174,7 +178,7 @@ describe('/mcp uses streamable HTTP without sessions or streams', () => {
 });
 
 describe('resources and prompts', () => {
-  test('queues and jobs can be read', async () => {
+  test('queues and jobs can be read', { tags: 'slow' }, async () => {
     const { id } = await agent.done('enqueue', { queue: 'read', type: 't', payload: '<b>' });
     const { resources } = await agent.client.listResources();
     expect(resources.map(({ uri }) => uri)).toEqual(['leasehold://queues']);

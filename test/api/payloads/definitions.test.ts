@@ -111,7 +111,7 @@ describe('a new job has the newest version of its definition, and the defaults o
     });
   });
 
-  test('cron', async () => {
+  test('cron', { tags: 'slow' }, async () => {
     await jobs.runDue();
     expect(await resultOf(String(await fire('nightly')))).toBe(1);
   });

@@ -36,7 +36,7 @@ async function send(method: string, path: string, body: object): Promise<void> {
 const event = { aggregateType: 'order', aggregateId: '1', type: 'placed' };
 const schedule = { cron: '0 3 1 1 *', time_zone: 'UTC', queue: 'any', type: 'any' };
 
-test.each<[string, (payload: object) => Promise<unknown>]>([
+const WAYS: [string, (payload: object) => Promise<unknown>][] = [
   ['enqueue', (payload) => jobs.enqueue(any, payload)],
   ['HTTP', (payload) => send('POST', '/v1/jobs', { type: 'any', payload })],
   ['a batch', (payload) => send('POST', '/v1/jobs/batch', { jobs: [{ type: 'any', payload }] })],
@@ -80,12 +80,20 @@ test.each<[string, (payload: object) => Promise<unknown>]>([
         payload,
       }),
   ],
-])('%s takes a payload of 1 MiB or 60 levels, and no more', async (_way, add) => {
-  await add(sized(MIB));
-  await expect(add(sized(MIB + 1))).rejects.toThrow(/payload.*at most 1048576 bytes/);
-  await add(nested(60));
-  await expect(add(nested(61))).rejects.toThrow(/payload.*deeper than 60 levels/);
-});
+];
+const SLOW_WAYS = new Set(['a batch', 'a schedule', 'MCP', 'an event over HTTP']);
+
+for (const [way, add] of WAYS)
+  test(
+    `${way} takes a payload of 1 MiB or 60 levels, and no more`,
+    SLOW_WAYS.has(way) ? { tags: 'slow' } : {},
+    async () => {
+      await add(sized(MIB));
+      await expect(add(sized(MIB + 1))).rejects.toThrow(/payload.*at most 1048576 bytes/);
+      await add(nested(60));
+      await expect(add(nested(61))).rejects.toThrow(/payload.*deeper than 60 levels/);
+    },
+  );
 
 test('headers that your code may store can also be sent over HTTP', async () => {
   const headers = { 'X-Tenant': 'é'.repeat(1000) };
@@ -112,19 +120,29 @@ describe('the largest payloads', () => {
   /** Each escape doubles again when a response is wrapped in JSON. */
   const quotes = (bytes: number): string => '"'.repeat(bytes / 2 - 1);
 
-  test('can be claimed and read, in responses that AWS Lambda can send', async () => {
-    const payloads = [quotes(MIB), quotes(MIB - 8), quotes(MIB)];
-    for (const payload of payloads) await addJob(app, 'largest', { payload });
-    const claimed: { id: string; payload: string }[] = [];
-    while (claimed.length < payloads.length) {
-      const { body } = await app.call('POST', '/v1/queues/largest/claims', { body: { limit: 9 } });
-      expect(JSON.stringify(JSON.stringify(body)).length).toBeLessThan(LARGEST_LAMBDA_RESPONSE);
-      claimed.push(...(body['jobs'] as typeof claimed));
-    }
-    expect(claimed.map(({ payload }, at) => payload === payloads[at])).toEqual([true, true, true]);
-    const { body } = await app.call('GET', `/v1/jobs/${claimed[0]?.id}`);
-    expect(body['payload'] === payloads[0]).toBe(true);
-  });
+  test(
+    'can be claimed and read, in responses that AWS Lambda can send',
+    { tags: 'slow' },
+    async () => {
+      const payloads = [quotes(MIB), quotes(MIB - 8), quotes(MIB)];
+      for (const payload of payloads) await addJob(app, 'largest', { payload });
+      const claimed: { id: string; payload: string }[] = [];
+      while (claimed.length < payloads.length) {
+        const { body } = await app.call('POST', '/v1/queues/largest/claims', {
+          body: { limit: 9 },
+        });
+        expect(JSON.stringify(JSON.stringify(body)).length).toBeLessThan(LARGEST_LAMBDA_RESPONSE);
+        claimed.push(...(body['jobs'] as typeof claimed));
+      }
+      expect(claimed.map(({ payload }, at) => payload === payloads[at])).toEqual([
+        true,
+        true,
+        true,
+      ]);
+      const { body } = await app.call('GET', `/v1/jobs/${claimed[0]?.id}`);
+      expect(body['payload'] === payloads[0]).toBe(true);
+    },
+  );
 });
 
 test('after 1,000 releases a job needs a person, and the last release is safe to repeat', async () => {

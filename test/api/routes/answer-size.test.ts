@@ -28,16 +28,20 @@ describe('large answers', () => {
     expect(row?.max).toBeLessThan(MAX_LAMBDA_ANSWER_BYTES);
   });
 
-  test('a job with many large steps can be read, with the newest results', async () => {
-    const job = await startJob(app, 'steps', { payload: LARGE });
-    const result = LARGE.slice(0, 30_000);
-    for (let at = 0; at < 30; at += 1) await job.save(`step-${at}`, result);
-    const body = await job.read();
-    expect(bytesOnLambda(body)).toBeLessThan(MAX_LAMBDA_ANSWER_BYTES);
-    expect(body.steps).toHaveLength(30);
-    expect(body.steps[0]).toMatchObject({ result_json: null, result_left_out: true });
-    expect(body.steps.at(-1)?.result_json).toBe(JSON.stringify(result));
-  });
+  test(
+    'a job with many large steps can be read, with the newest results',
+    { tags: 'slow' },
+    async () => {
+      const job = await startJob(app, 'steps', { payload: LARGE });
+      const result = LARGE.slice(0, 30_000);
+      for (let at = 0; at < 30; at += 1) await job.save(`step-${at}`, result);
+      const body = await job.read();
+      expect(bytesOnLambda(body)).toBeLessThan(MAX_LAMBDA_ANSWER_BYTES);
+      expect(body.steps).toHaveLength(30);
+      expect(body.steps[0]).toMatchObject({ result_json: null, result_left_out: true });
+      expect(body.steps.at(-1)?.result_json).toBe(JSON.stringify(result));
+    },
+  );
 
   test('large results hide neither small ones nor what an open wait needs', async () => {
     const job = await startJob(app, 'large-steps');
@@ -66,13 +70,17 @@ describe('large answers', () => {
     expect((await job.read()).steps[1]).toMatchObject({ options });
   });
 
-  test('an answer that is still too large is an error, not an outage, and is not retried', async () => {
-    const before = app.http.endpoint.requests;
-    const query = app.http.sql.query(`select repeat('x', 11 * 1024 * 1024) as large`, []);
-    await expect(query).rejects.toMatchObject({
-      code: 'response_too_large',
-      retryAfterSeconds: undefined,
-    });
-    expect(app.http.endpoint.requests - before).toBe(1);
-  });
+  test(
+    'an answer that is still too large is an error, not an outage, and is not retried',
+    { tags: 'slow' },
+    async () => {
+      const before = app.http.endpoint.requests;
+      const query = app.http.sql.query(`select repeat('x', 11 * 1024 * 1024) as large`, []);
+      await expect(query).rejects.toMatchObject({
+        code: 'response_too_large',
+        retryAfterSeconds: undefined,
+      });
+      expect(app.http.endpoint.requests - before).toBe(1);
+    },
+  );
 });

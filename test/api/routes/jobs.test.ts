@@ -83,7 +83,7 @@ describe('C.6 producers add jobs with POST', () => {
 });
 
 describe('a batch', () => {
-  test('of 1,000 jobs is stored', async () => {
+  test('of 1,000 jobs is stored', { tags: 'slow' }, async () => {
     const jobs = Array.from({ length: 1000 }, (_, at) => ({ ...JOB, payload: { at } }));
     const before = await countJobs();
     const stored = await app.call('POST', '/v1/jobs/batch', { body: { jobs } });

@@ -86,59 +86,71 @@ function createSleeper(isCold: boolean, more = {}) {
   return { jobs: core.jobs, fireAll, platform };
 }
 
-test.for(['warm', 'cold'])(
-  'the timer of a %s host fires for alerts, and then lets the database sleep',
-  async (mode) => {
-    const { jobs, fireAll } = createSleeper(mode === 'cold');
-    expect(await fireAll()).toBeLessThan(0.1);
-    await jobs.enqueue(plain);
-    expect(await fireAll()).toBeLessThan(1.5);
-    await advanceClock(db.pool, '1 hour');
-    const dead = await jobs.enqueue(dying);
-    expect(await fireAll()).toBeLessThan(10);
-    expect(told.splice(0)).toEqual(['firing dead']);
-    await jobs.cancel(dead.id, { state: 'dead' });
-    expect(await fireAll()).toBeLessThan(5);
-    expect(told.splice(0)).toEqual(['resolved dead']);
-    // No worker of this app is poked for it.
-    await jobs.enqueue(remote);
-    expect(await fireAll()).toBeLessThan(10);
-    expect(told).toEqual(['firing no_worker']);
+for (const mode of ['warm', 'cold'])
+  test(
+    `the timer of a ${mode} host fires for alerts, and then lets the database sleep`,
+    mode === 'warm' ? { tags: 'slow' } : {},
+    async () => {
+      const { jobs, fireAll } = createSleeper(mode === 'cold');
+      expect(await fireAll()).toBeLessThan(0.1);
+      await jobs.enqueue(plain);
+      expect(await fireAll()).toBeLessThan(1.5);
+      await advanceClock(db.pool, '1 hour');
+      const dead = await jobs.enqueue(dying);
+      expect(await fireAll()).toBeLessThan(10);
+      expect(told.splice(0)).toEqual(['firing dead']);
+      await jobs.cancel(dead.id, { state: 'dead' });
+      expect(await fireAll()).toBeLessThan(5);
+      expect(told.splice(0)).toEqual(['resolved dead']);
+      // No worker of this app is poked for it.
+      await jobs.enqueue(remote);
+      expect(await fireAll()).toBeLessThan(10);
+      expect(told).toEqual(['firing no_worker']);
+    },
+  );
+
+test(
+  'a failing onAlert is retried in order, and only the monitor reports it',
+  { tags: 'slow' },
+  async () => {
+    let isDown = true;
+    const jobs = leasehold({
+      ...getOptions(),
+      onAlert: (alert) => {
+        if (isDown) throw new Error('The chat is down.');
+        onAlert(alert);
+      },
+    });
+    const { id } = await jobs.enqueue(dying);
+    await work(2, jobs);
+    await jobs.cancel(id, { state: 'dead' });
+    await work(10, jobs);
+    expect(await (await monitor(jobs, await signToken('read'))).text()).toContain(
+      'leasehold.alert',
+    );
+    isDown = false;
+    await work(8, jobs);
+    expect(told).toEqual(['firing dead', 'resolved dead']);
   },
 );
 
-test('a failing onAlert is retried in order, and only the monitor reports it', async () => {
-  let isDown = true;
-  const jobs = leasehold({
-    ...getOptions(),
-    onAlert: (alert) => {
-      if (isDown) throw new Error('The chat is down.');
-      onAlert(alert);
-    },
-  });
-  const { id } = await jobs.enqueue(dying);
-  await work(2, jobs);
-  await jobs.cancel(id, { state: 'dead' });
-  await work(10, jobs);
-  expect(await (await monitor(jobs, await signToken('read'))).text()).toContain('leasehold.alert');
-  isDown = false;
-  await work(8, jobs);
-  expect(told).toEqual(['firing dead', 'resolved dead']);
-});
+test(
+  'a rolling deploy tells each change once, and code without onAlert never checks',
+  { tags: 'slow' },
+  async () => {
+    const old = leasehold(getOptions());
+    const deploy = () => leasehold({ ...getOptions(), onAlert });
+    const { id } = await old.enqueue(dying);
+    await work(2, old);
+    expect((await db.pool.query('table leasehold.alerts')).rows).toEqual([]);
+    await work(2, old, deploy(), deploy());
+    await old.cancel(id, { state: 'dead' });
+    await work(4, old, deploy(), deploy());
+    expect(told).toEqual(['firing dead', 'resolved dead']);
+  },
+);
 
-test('a rolling deploy tells each change once, and code without onAlert never checks', async () => {
-  const old = leasehold(getOptions());
-  const deploy = () => leasehold({ ...getOptions(), onAlert });
-  const { id } = await old.enqueue(dying);
-  await work(2, old);
-  expect((await db.pool.query('table leasehold.alerts')).rows).toEqual([]);
-  await work(2, old, deploy(), deploy());
-  await old.cancel(id, { state: 'dead' });
-  await work(4, old, deploy(), deploy());
-  expect(told).toEqual(['firing dead', 'resolved dead']);
-});
-
-test('in a process, an alert needs no free slot', async () => {
+test('in a process, an alert needs no free slot', { tags: 'slow' }, async () => {
   const [started, ended] = [Promise.withResolvers<void>(), Promise.withResolvers<void>()];
   const long = defineJob({
     type: 'long',
@@ -192,7 +204,7 @@ test('a monitor learns only the names that its token allows, and a stranger caus
   expect((await monitor(jobs, token, '')).status).toBe(200);
 });
 
-test('the cron route fails while the database is down', async () => {
+test('the cron route fails while the database is down', { tags: 'slow' }, async () => {
   vi.stubEnv('CRON_SECRET', 'secret');
   const { jobs, idle } = createFunctionApp(getOptions());
   const callCron = async (): Promise<number> => {
@@ -212,19 +224,23 @@ test('the cron route fails while the database is down', async () => {
   expect(await callCron()).toBe(202);
 });
 
-test('an alert that is put off without an error fails the monitor, and shows in the log', async () => {
-  const options = getOptions();
-  const jobs = leasehold({ ...options, onAlert: (_, ctx) => ctx.sleep('quiet hours', '10 min') });
-  const getStatus = async () => (await monitor(jobs, await signToken('read'))).status;
-  await jobs.enqueue(dying);
-  await work(1, jobs);
-  expect(await getStatus()).toBe(200);
-  await work(4, jobs);
-  expect(await getStatus()).toBe(503);
-  expect(options.logger.text).toMatch(/not_ready.*An alert is undelivered/);
-  await work(9, jobs);
-  expect(await getStatus()).toBe(200);
-});
+test(
+  'an alert that is put off without an error fails the monitor, and shows in the log',
+  { tags: 'slow' },
+  async () => {
+    const options = getOptions();
+    const jobs = leasehold({ ...options, onAlert: (_, ctx) => ctx.sleep('quiet hours', '10 min') });
+    const getStatus = async () => (await monitor(jobs, await signToken('read'))).status;
+    await jobs.enqueue(dying);
+    await work(1, jobs);
+    expect(await getStatus()).toBe(200);
+    await work(4, jobs);
+    expect(await getStatus()).toBe(503);
+    expect(options.logger.text).toMatch(/not_ready.*An alert is undelivered/);
+    await work(9, jobs);
+    expect(await getStatus()).toBe(200);
+  },
+);
 
 test('commits share only an alarm that the timer has confirmed', async () => {
   const { jobs, fireAll, platform } = createSleeper(false);
@@ -240,24 +256,26 @@ test('commits share only an alarm that the timer has confirmed', async () => {
   expect(wakeAt).toHaveBeenCalledOnce();
 });
 
-test.for(['warm', 'cold'])(
-  'a %s host sleeps until an expected success is missing',
-  async (mode) => {
-    const report = defineJob({
-      type: 'report',
-      expectSuccessEvery: '31 days',
-      run: () => undefined,
-    });
-    const { jobs, fireAll } = createSleeper(mode === 'cold', { jobs: [report] });
-    expect((await fireAll()) / 1440).toBeCloseTo(31, 1);
-    expect(told.splice(0)).toEqual(['firing no_success']);
-    await jobs.enqueue(report);
-    expect((await fireAll()) / 1440).toBeCloseTo(31, 1);
-    expect(told).toEqual(['resolved no_success', 'firing no_success']);
-  },
-);
+for (const mode of ['warm', 'cold'])
+  test(
+    `a ${mode} host sleeps until an expected success is missing`,
+    mode === 'cold' ? { tags: 'slow' } : {},
+    async () => {
+      const report = defineJob({
+        type: 'report',
+        expectSuccessEvery: '31 days',
+        run: () => undefined,
+      });
+      const { jobs, fireAll } = createSleeper(mode === 'cold', { jobs: [report] });
+      expect((await fireAll()) / 1440).toBeCloseTo(31, 1);
+      expect(told.splice(0)).toEqual(['firing no_success']);
+      await jobs.enqueue(report);
+      expect((await fireAll()) / 1440).toBeCloseTo(31, 1);
+      expect(told).toEqual(['resolved no_success', 'firing no_success']);
+    },
+  );
 
-test('a success that the code no longer expects is not missed', async () => {
+test('a success that the code no longer expects is not missed', { tags: 'slow' }, async () => {
   const report = defineJob({ type: 'report', expectSuccessEvery: '8 min', run: () => undefined });
   await work(1, leasehold({ ...getOptions(), jobs: [report], onAlert }));
   await work(11, leasehold({ ...getOptions(), onAlert }));

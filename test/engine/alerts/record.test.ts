@@ -109,7 +109,7 @@ test('a hundred queues share their alerts', async () => {
   );
 });
 
-test('a new error in each minute of two hours sends five alerts', async () => {
+test('a new error in each minute of two hours sends five alerts', { tags: 'slow' }, async () => {
   for (let minute = 0; minute < 120; minute += 1) {
     const [problem] = toReport(minute, ['a']).problems;
     await record(minute, [], { problems: [{ ...problem, errors: [minute] }] });

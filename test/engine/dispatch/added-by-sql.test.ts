@@ -78,46 +78,54 @@ describe('a job that was added by plain SQL', () => {
     expect(payloads).toEqual(['now', 'later']);
   });
 
-  test('can be announced a hundred times: the calls share a few queries and do not wait for them', async () => {
-    await Promise.all(Array.from({ length: 100 }, () => client.wake()));
-    await oneSecond();
-    expect(host.counts.ticks).toBeGreaterThan(0);
-    expect(host.counts.ticks).toBeLessThan(6);
-  });
-});
-
-describe('the examples for producers in other languages work as documented', () => {
-  const page = readFileSync(
-    new URL('../../../docs/guides/other-languages.md', import.meta.url),
-    'utf8',
+  test(
+    'can be announced a hundred times: the calls share a few queries and do not wait for them',
+    { tags: 'slow' },
+    async () => {
+      await Promise.all(Array.from({ length: 100 }, () => client.wake()));
+      await oneSecond();
+      expect(host.counts.ticks).toBeGreaterThan(0);
+      expect(host.counts.ticks).toBeLessThan(6);
+    },
   );
-  const block = (language: string): string =>
-    new RegExp(`\`\`\`${language}\\n(.*?)\`\`\``, 's').exec(page)?.[1] ?? '';
-  // The statements of the transaction need a driver. They are the lines between the two statements of the call.
-  const python = block('python').replace(/^with .*?^(?=urllib)/ms, '');
-
-  test.for([
-    ['sh', '-c', block('sh')],
-    ['python3', '-c', `import os, urllib.request\n${python}`],
-  ] as const)('%s', async ([program, flag, text], { skip }) => {
-    const needed = program === 'sh' ? 'curl' : program;
-    skip(spawnSync(needed, ['--version']).status !== 0, `${needed} is not installed`);
-    const server = await startLoopbackServer();
-    server.serve(({ method = '', url = '', headers }, response) => {
-      const { authorization = '' } = headers;
-      const request = new Request(server.url(url), { method, headers: { authorization } });
-      void createApp(host.deps)
-        .fetch(request)
-        .then(({ status }) => response.writeHead(status).end());
-    });
-    await addBySql('now');
-    const env = { LEASEHOLD_URL: server.url(''), LEASEHOLD_TOKEN: await signToken('enqueue') };
-    await promisify(execFile)(program, [flag, text], { env: { ...process.env, ...env } });
-    await oneSecond();
-    expect(payloads).toEqual(['now']);
-    await server.close();
-  });
 });
+
+describe(
+  'the examples for producers in other languages work as documented',
+  { tags: 'slow' },
+  () => {
+    const page = readFileSync(
+      new URL('../../../docs/guides/other-languages.md', import.meta.url),
+      'utf8',
+    );
+    const block = (language: string): string =>
+      new RegExp(`\`\`\`${language}\\n(.*?)\`\`\``, 's').exec(page)?.[1] ?? '';
+    // The statements of the transaction need a driver. They are the lines between the two statements of the call.
+    const python = block('python').replace(/^with .*?^(?=urllib)/ms, '');
+
+    test.for([
+      ['sh', '-c', block('sh')],
+      ['python3', '-c', `import os, urllib.request\n${python}`],
+    ] as const)('%s', async ([program, flag, text], { skip }) => {
+      const needed = program === 'sh' ? 'curl' : program;
+      skip(spawnSync(needed, ['--version']).status !== 0, `${needed} is not installed`);
+      const server = await startLoopbackServer();
+      server.serve(({ method = '', url = '', headers }, response) => {
+        const { authorization = '' } = headers;
+        const request = new Request(server.url(url), { method, headers: { authorization } });
+        void createApp(host.deps)
+          .fetch(request)
+          .then(({ status }) => response.writeHead(status).end());
+      });
+      await addBySql('now');
+      const env = { LEASEHOLD_URL: server.url(''), LEASEHOLD_TOKEN: await signToken('enqueue') };
+      await promisify(execFile)(program, [flag, text], { env: { ...process.env, ...env } });
+      await oneSecond();
+      expect(payloads).toEqual(['now']);
+      await server.close();
+    });
+  },
+);
 
 test('jobs of a transaction start by themselves after the commit, a delayed one at its time', async () => {
   const jobs = createJobs({ deps: async () => host.deps });

@@ -87,15 +87,19 @@ describe('the dispatcher', () => {
     expect(Math.max(...app.wakes)).toBeLessThanOrEqual(Date.now() + 1000);
   });
 
-  test('S1.16 probes with one launch after others are lost, and doubles that while they arrive', async () => {
-    await add('a', 30);
-    expect(await poll()).toHaveLength(SLOTS);
-    await advanceClockTo(pool, 'select expires_at from leasehold.launches');
-    for (const count of [1, 2, 4, SLOTS]) {
-      expect([(await poll()).length, await poll()]).toEqual([count, '']);
-      for (const task of app.launched.slice(-count)) await runTask(app.deps(), task);
-    }
-  });
+  test(
+    'S1.16 probes with one launch after others are lost, and doubles that while they arrive',
+    { tags: 'slow' },
+    async () => {
+      await add('a', 30);
+      expect(await poll()).toHaveLength(SLOTS);
+      await advanceClockTo(pool, 'select expires_at from leasehold.launches');
+      for (const count of [1, 2, 4, SLOTS]) {
+        expect([(await poll()).length, await poll()]).toEqual([count, '']);
+        for (const task of app.launched.slice(-count)) await runTask(app.deps(), task);
+      }
+    },
+  );
 
   test('S1.15: shares the slots by weight, and gives the next one to a queue that has none', async () => {
     await add('a', 30);

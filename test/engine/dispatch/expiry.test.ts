@@ -72,14 +72,18 @@ test.each([
   expect(await read(id)).toMatchObject(EXPIRED);
 });
 
-test('a parent goes on when its child expires in a paused queue, and then the database can sleep', async () => {
-  await pause('code');
-  const id = await add('parent');
-  await pass(122);
-  expect(await read(id)).toMatchObject({ state: 'succeeded', result: [{ state: 'cancelled' }] });
-  await pass(60);
-  expect(await host.requests(() => pass(3600))).toBe(0);
-});
+test(
+  'a parent goes on when its child expires in a paused queue, and then the database can sleep',
+  { tags: 'slow' },
+  async () => {
+    await pause('code');
+    const id = await add('parent');
+    await pass(122);
+    expect(await read(id)).toMatchObject({ state: 'succeeded', result: [{ state: 'cancelled' }] });
+    await pass(60);
+    expect(await host.requests(() => pass(3600))).toBe(0);
+  },
+);
 
 test.each([
   ['is dead after its last attempt', { max_attempts: 1 }, { state: 'dead' }],
@@ -107,17 +111,24 @@ test('a job that waits does not expire, and a pause does not extend the time-out
   expect(await read(id)).toMatchObject({ state: 'succeeded', result: 'timed out' });
 });
 
-test('a job that cannot be ended delays no other expiry, and is tried again', async () => {
-  const { pool } = db;
-  await pause('code');
-  const [broken, other] = [await add('code'), await add('code')];
-  await pool.query(
-    `alter table leasehold.job_events add constraint broken check (job_id <> '${broken}') not valid`,
-  );
-  await pass(125);
-  expect([await read(broken), await read(other)]).toMatchObject([{ state: 'scheduled' }, EXPIRED]);
-  expect(await host.requests(() => pass(30))).toBe(0);
-  await pool.query('alter table leasehold.job_events drop constraint broken');
-  await pass(30);
-  expect(await read(broken)).toMatchObject(EXPIRED);
-});
+test(
+  'a job that cannot be ended delays no other expiry, and is tried again',
+  { tags: 'slow' },
+  async () => {
+    const { pool } = db;
+    await pause('code');
+    const [broken, other] = [await add('code'), await add('code')];
+    await pool.query(
+      `alter table leasehold.job_events add constraint broken check (job_id <> '${broken}') not valid`,
+    );
+    await pass(125);
+    expect([await read(broken), await read(other)]).toMatchObject([
+      { state: 'scheduled' },
+      EXPIRED,
+    ]);
+    expect(await host.requests(() => pass(30))).toBe(0);
+    await pool.query('alter table leasehold.job_events drop constraint broken');
+    await pass(30);
+    expect(await read(broken)).toMatchObject(EXPIRED);
+  },
+);

@@ -63,14 +63,18 @@ describe('the dispatcher launches the difference', () => {
     expect(await launched()).toEqual({ batches: MAX_CONCURRENCY - 1 });
   });
 
-  test('S1.16 it runs every job when all other wake-ups are lost, also with two dispatchers at once', async () => {
-    for (const queue of ['a', 'b', 'c']) await add(queue, 5);
-    for (let round = 0; round < 3; round += 1) {
-      await Promise.all([poll(), poll()]);
-      await host.work();
-    }
-    expect([host.ran.length, await count('true')]).toEqual([15, 0]);
-  });
+  test(
+    'S1.16 it runs every job when all other wake-ups are lost, also with two dispatchers at once',
+    { tags: 'slow' },
+    async () => {
+      for (const queue of ['a', 'b', 'c']) await add(queue, 5);
+      for (let round = 0; round < 3; round += 1) {
+        await Promise.all([poll(), poll()]);
+        await host.work();
+      }
+      expect([host.ran.length, await count('true')]).toEqual([15, 0]);
+    },
+  );
 });
 
 describe('S1.15 no queue starves', () => {
@@ -103,7 +107,7 @@ describe('S1.15 no queue starves', () => {
     expect((await poll({ config })).launches).toEqual({});
   });
 
-  test('with fewer slots than queues, a weighted lot decides', async () => {
+  test('with fewer slots than queues, a weighted lot decides', { tags: 'slow' }, async () => {
     await configure('b', { weight: 3 });
     for (const queue of ['a', 'b']) await add(queue);
     const config = { ...host.deps().config, maxConcurrency: 1 };
@@ -179,36 +183,44 @@ describe('queues whose jobs no handler here runs', () => {
     },
   );
 
-  test('one poll reaps a bounded number of queues, and the next one continues', async () => {
-    for (let at = 0; at < 21; at += 1) {
-      await add(`crashed-${at}`);
-      await claimJob(host.sql, `crashed-${at}`);
-    }
-    await expireLeases();
-    expect((await poll()).inMs).toBe(MIN_POLL_MS);
-    expect(await count('lane = 0')).toBe(1);
-    await poll();
-    expect(await count('lane = 0')).toBe(0);
-  });
+  test(
+    'one poll reaps a bounded number of queues, and the next one continues',
+    { tags: 'slow' },
+    async () => {
+      for (let at = 0; at < 21; at += 1) {
+        await add(`crashed-${at}`);
+        await claimJob(host.sql, `crashed-${at}`);
+      }
+      await expireLeases();
+      expect((await poll()).inMs).toBe(MIN_POLL_MS);
+      expect(await count('lane = 0')).toBe(1);
+      await poll();
+      expect(await count('lane = 0')).toBe(0);
+    },
+  );
 
-  test('leasehold.known_queues: the due jobs of a deleted queue are measured, and then made dead', async () => {
-    await add('deleted', 3);
-    await pool.query('delete from leasehold.queues');
-    const measure = async () =>
-      (await callValue<'metrics', Metrics>(host.sql, 'metrics', {})).queues;
-    expect(await measure()).toMatchObject([{ name: 'deleted', due: 3, dead: 0 }]);
-    expect(await launched()).toEqual({});
-    expect(await measure()).toMatchObject([{ name: 'deleted', due: 0, dead: 3 }]);
-    expect(
-      (
-        await callValue<'list_dead_jobs', JobPage>(host.sql, 'list_dead_jobs', {
-          queue: 'deleted',
-          limit: 10,
-          after: null,
-        })
-      ).jobs,
-    ).toMatchObject(Array(3).fill({ dead: { reason: 'queue_deleted' } }));
-  });
+  test(
+    'leasehold.known_queues: the due jobs of a deleted queue are measured, and then made dead',
+    { tags: 'slow' },
+    async () => {
+      await add('deleted', 3);
+      await pool.query('delete from leasehold.queues');
+      const measure = async () =>
+        (await callValue<'metrics', Metrics>(host.sql, 'metrics', {})).queues;
+      expect(await measure()).toMatchObject([{ name: 'deleted', due: 3, dead: 0 }]);
+      expect(await launched()).toEqual({});
+      expect(await measure()).toMatchObject([{ name: 'deleted', due: 0, dead: 3 }]);
+      expect(
+        (
+          await callValue<'list_dead_jobs', JobPage>(host.sql, 'list_dead_jobs', {
+            queue: 'deleted',
+            limit: 10,
+            after: null,
+          })
+        ).jobs,
+      ).toMatchObject(Array(3).fill({ dead: { reason: 'queue_deleted' } }));
+    },
+  );
 });
 
 describe('a failure stops nothing else, and the dispatcher does not spin', () => {

@@ -60,7 +60,7 @@ describe('a dispatcher on a coarse timer', () => {
     expect([host.ran.length, await isHeld()]).toEqual([14, false]);
   });
 
-  test('waits for a job that is due in a few seconds', async () => {
+  test('waits for a job that is due in a few seconds', { tags: 'slow' }, async () => {
     await add('a', 1, { delay_ms: LEADER_WAIT_MS - 1 });
     await lead(host.work);
     expect(host.ran).toHaveLength(1);
@@ -108,7 +108,7 @@ describe('a dispatcher on a coarse timer', () => {
     expect([host.ran.length, asked().at(-1), await isHeld()]).toEqual([1, 0, false]);
   });
 
-  test('renews its lease, and hands over before its deadline', async () => {
+  test('renews its lease, and hands over before its deadline', { tags: 'slow' }, async () => {
     await add('a');
     const deadline = clock.now() + 8000;
     await lead(async () => undefined, { invocationMs: 8000 });

@@ -74,21 +74,25 @@ describe('a second app with the same type', () => {
     },
   );
 
-  test('claims nothing in any cold function, while the owner has been idle for hours', async () => {
-    await withMail('shop').runDue();
-    await pass('12 h');
-    for (let start = 0; start < 2; start += 1) {
-      const { jobs, idle } = createFunctionApp({
-        ...common,
-        name: 'office',
-        jobs: [job('office', 'mail')],
-        maxDuration: 15,
-      });
-      await jobs.enqueue(mail);
-      await idle();
-    }
-    expect(await withMail('shop').runDue()).toMatchObject({ succeeded: 2 });
-  });
+  test(
+    'claims nothing in any cold function, while the owner has been idle for hours',
+    { tags: 'slow' },
+    async () => {
+      await withMail('shop').runDue();
+      await pass('12 h');
+      for (let start = 0; start < 2; start += 1) {
+        const { jobs, idle } = createFunctionApp({
+          ...common,
+          name: 'office',
+          jobs: [job('office', 'mail')],
+          maxDuration: 15,
+        });
+        await jobs.enqueue(mail);
+        await idle();
+      }
+      expect(await withMail('shop').runDue()).toMatchObject({ succeeded: 2 });
+    },
+  );
 
   test('wakes when the owner has missed its sweep, and gives all back if it returns', async () => {
     const [shop, office] = [withMail('shop', FIRST), withMail('office', SECOND)];
@@ -110,23 +114,27 @@ describe('a second app with the same type', () => {
     expect(await getStored()).toEqual([FIRST]);
   });
 
-  test('gets it neither by a restart nor by a deploy of the owner, until one drops the type', async () => {
-    const office = withMail('office');
-    const running = await withMail('shop').start({ pollInterval: false });
-    await office.runDue();
-    await pass('10 min');
-    await running.stop();
-    await addMail();
-    await office.runDue();
-    await withMail('shop', FIRST).runDue();
-    await pass('10 min');
-    await addMail();
-    await office.runDue();
-    expect(ran).toEqual(['shop mail']);
-    await deploy('shop', []).runDue();
-    await office.runDue();
-    expect(ran).toEqual(['shop mail', 'office mail']);
-  });
+  test(
+    'gets it neither by a restart nor by a deploy of the owner, until one drops the type',
+    { tags: 'slow' },
+    async () => {
+      const office = withMail('office');
+      const running = await withMail('shop').start({ pollInterval: false });
+      await office.runDue();
+      await pass('10 min');
+      await running.stop();
+      await addMail();
+      await office.runDue();
+      await withMail('shop', FIRST).runDue();
+      await pass('10 min');
+      await addMail();
+      await office.runDue();
+      expect(ran).toEqual(['shop mail']);
+      await deploy('shop', []).runDue();
+      await office.runDue();
+      expect(ran).toEqual(['shop mail', 'office mail']);
+    },
+  );
 
   test('runs its other types of that queue, and spends no rate on what it declines', async () => {
     const rate = { jobs: 2, per: '1 h' };
@@ -158,15 +166,19 @@ describe('a renamed app', () => {
   const named = (name: string, options: object = FIRST) =>
     deploy(name, [job(name, 'mail', options)]);
 
-  test('takes over when the last old process stops, although it does not poll', async () => {
-    const old = await named('shop').start();
-    const store = named('store');
-    const running = await store.start({ pollInterval: false });
-    onTestFinished(() => running.stop());
-    await old.stop();
-    await store.result(await addMail());
-    expect(ran).toEqual(['store mail']);
-  });
+  test(
+    'takes over when the last old process stops, although it does not poll',
+    { tags: 'slow' },
+    async () => {
+      const old = await named('shop').start();
+      const store = named('store');
+      const running = await store.start({ pollInterval: false });
+      onTestFinished(() => running.stop());
+      await old.stop();
+      await store.result(await addMail());
+      expect(ran).toEqual(['store mail']);
+    },
+  );
 
   test('takes over from functions after 3 minutes without an alert, and can delete their schedule', async () => {
     await named('shop').runDue();
@@ -180,17 +192,21 @@ describe('a renamed app', () => {
     expect(await getStored()).toEqual([]);
   });
 
-  test('is a second app if the old name goes on calling, until the statement in the log is run', async () => {
-    await named('shop').runDue();
-    await named('store').runDue();
-    await pass('4 min');
-    await named('shop').runDue();
-    await pass('30 min');
-    await addMail();
-    expect(await named('store').runDue()).toMatchObject({ succeeded: 0 });
-    await pool.query(String(/select .*/.exec(String(getLogged('app_conflict')[0]?.['advice']))));
-    expect(await named('store').runDue()).toMatchObject({ succeeded: 1 });
-  });
+  test(
+    'is a second app if the old name goes on calling, until the statement in the log is run',
+    { tags: 'slow' },
+    async () => {
+      await named('shop').runDue();
+      await named('store').runDue();
+      await pass('4 min');
+      await named('shop').runDue();
+      await pass('30 min');
+      await addMail();
+      expect(await named('store').runDue()).toMatchObject({ succeeded: 0 });
+      await pool.query(String(/select .*/.exec(String(getLogged('app_conflict')[0]?.['advice']))));
+      expect(await named('store').runDue()).toMatchObject({ succeeded: 1 });
+    },
+  );
 });
 
 test('a process says at its start that it only defines a type of its queue', async () => {
@@ -203,21 +219,27 @@ test('a process says at its start that it only defines a type of its queue', asy
   expect(warnings).toMatchObject([{ event: 'handler_missing', queue: 'mail', types: 'fax' }]);
 });
 
-test('a deploy names the schedules whose schema version it has dropped', async () => {
-  for (const schemaVersions of [[1], [1, 2], [2]]) {
-    expect(warnings).toEqual([]);
-    const current = defineJob({
-      type: 'mail',
-      schemaVersions,
-      cron: FIRST.cron,
-      run: () => undefined,
-    });
-    const app = deploy('shop', [current]);
-    await app.runDue();
-    await app.schedules.upsert(`digest-${schemaVersions.join('-')}`, current, { cron: FIRST.cron });
-    await pass('1 s');
-  }
-  expect(warnings).toMatchObject([
-    { event: 'schedule_version_unsupported', schedules: 'digest-1', schema_version: 1 },
-  ]);
-});
+test(
+  'a deploy names the schedules whose schema version it has dropped',
+  { tags: 'slow' },
+  async () => {
+    for (const schemaVersions of [[1], [1, 2], [2]]) {
+      expect(warnings).toEqual([]);
+      const current = defineJob({
+        type: 'mail',
+        schemaVersions,
+        cron: FIRST.cron,
+        run: () => undefined,
+      });
+      const app = deploy('shop', [current]);
+      await app.runDue();
+      await app.schedules.upsert(`digest-${schemaVersions.join('-')}`, current, {
+        cron: FIRST.cron,
+      });
+      await pass('1 s');
+    }
+    expect(warnings).toMatchObject([
+      { event: 'schedule_version_unsupported', schedules: 'digest-1', schema_version: 1 },
+    ]);
+  },
+);

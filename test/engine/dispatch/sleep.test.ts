@@ -43,7 +43,7 @@ async function enqueue(payload: unknown, fields: Record<string, unknown> = {}): 
 }
 
 describe('an idle deployment does not query the database', () => {
-  test('for an hour, with the sweep off and delayed jobs waiting', async () => {
+  test('for an hour, with the sweep off and delayed jobs waiting', { tags: 'slow' }, async () => {
     await start({ sweepMs: null });
     await enqueue('later', { delay_seconds: 7200 });
     await enqueue('much later', { delay_seconds: 864_000 });
@@ -76,17 +76,21 @@ describe('an idle deployment does not query the database', () => {
     expect(await host.requests(() => host.pass(HOUR_MS))).toBe(0);
   });
 
-  test('for a queue that external workers pull from, or for a paused queue', async () => {
-    await start({ sweepMs: null });
-    await host.call('PUT', '/v1/queues/pulled', { body: { delivery: 'pull' } });
-    await host.call('POST', '/v1/jobs', { body: { queue: 'pulled', type: 't', payload: 1 } });
-    await host.call('PUT', `/v1/queues/${QUEUE}`, { body: {} });
-    await host.call('POST', `/v1/queues/${QUEUE}/pause`, { body: {} });
-    await enqueue('held');
-    await host.settle();
-    expect(await host.requests(() => host.pass(HOUR_MS))).toBe(0);
-    expect(payloads).toEqual([]);
-  });
+  test(
+    'for a queue that external workers pull from, or for a paused queue',
+    { tags: 'slow' },
+    async () => {
+      await start({ sweepMs: null });
+      await host.call('PUT', '/v1/queues/pulled', { body: { delivery: 'pull' } });
+      await host.call('POST', '/v1/jobs', { body: { queue: 'pulled', type: 't', payload: 1 } });
+      await host.call('PUT', `/v1/queues/${QUEUE}`, { body: {} });
+      await host.call('POST', `/v1/queues/${QUEUE}/pause`, { body: {} });
+      await enqueue('held');
+      await host.settle();
+      expect(await host.requests(() => host.pass(HOUR_MS))).toBe(0);
+      expect(payloads).toEqual([]);
+    },
+  );
 
   test('when the health route is called', async () => {
     await start({ sweepMs: null });
@@ -100,22 +104,30 @@ describe('an idle deployment does not query the database', () => {
 });
 
 describe('a delayed job still starts on time', () => {
-  test('with the cron off, a job that is delayed by 90 seconds causes a query when it is due and not before', async () => {
-    await start({ sweepMs: null });
-    await enqueue('later', { delay_seconds: 90 });
-    await host.settle();
-    expect(await host.requests(() => host.pass(89_000, { cron: false }))).toBe(0);
-    expect(payloads).toEqual([]);
-    await host.pass(1100, { cron: false });
-    expect(payloads).toEqual(['later']);
-  });
+  test(
+    'with the cron off, a job that is delayed by 90 seconds causes a query when it is due and not before',
+    { tags: 'slow' },
+    async () => {
+      await start({ sweepMs: null });
+      await enqueue('later', { delay_seconds: 90 });
+      await host.settle();
+      expect(await host.requests(() => host.pass(89_000, { cron: false }))).toBe(0);
+      expect(payloads).toEqual([]);
+      await host.pass(1100, { cron: false });
+      expect(payloads).toEqual(['later']);
+    },
+  );
 
-  test('the earlier of two jobs starts first, whichever was added first', async () => {
-    await start({ sweepMs: null });
-    await enqueue('second', { delay_seconds: 600 });
-    await enqueue('first', { delay_seconds: 300 });
-    await enqueue('third', { delay_seconds: 900 });
-    await host.pass(HOUR_MS, { cron: false });
-    expect(payloads).toEqual(['first', 'second', 'third']);
-  });
+  test(
+    'the earlier of two jobs starts first, whichever was added first',
+    { tags: 'slow' },
+    async () => {
+      await start({ sweepMs: null });
+      await enqueue('second', { delay_seconds: 600 });
+      await enqueue('first', { delay_seconds: 300 });
+      await enqueue('third', { delay_seconds: 900 });
+      await host.pass(HOUR_MS, { cron: false });
+      expect(payloads).toEqual(['first', 'second', 'third']);
+    },
+  );
 });

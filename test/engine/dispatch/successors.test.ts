@@ -82,7 +82,7 @@ test('a dead child pokes its parent', async () => {
   expect(await poke('child')).toEqual(['parent', 'dispatcher']);
 });
 
-test('a death pokes the first undo, and that the next', async () => {
+test('a death pokes the first undo, and that the next', { tags: 'slow' }, async () => {
   run = async (ctx) => {
     for (const name of ['a', 'b']) await ctx.step(name, () => 1, { undo: child.job() });
     throw new PermanentError('No.');

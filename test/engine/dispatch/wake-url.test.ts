@@ -71,21 +71,25 @@ test('enqueue does not wait for the wake-up, and those that come meanwhile share
   });
 });
 
-test('a broken connection is tried again, and failures are logged once until a success', async () => {
-  const { jobs, log, request } = await startWeb();
-  await jobs.enqueue(mail);
-  (await request(0)).response.destroy();
-  for (const [at, status] of [401, 401, 202, 503].entries()) {
-    const { response } = await request(at + 1);
+test(
+  'a broken connection is tried again, and failures are logged once until a success',
+  { tags: 'slow' },
+  async () => {
+    const { jobs, log, request } = await startWeb();
     await jobs.enqueue(mail);
-    response.writeHead(status).end();
-  }
-  (await request(5)).response.writeHead(202).end();
-  expect(log.lines).toMatchObject([
-    { event: 'wake_failed', fields: { status: 401 } },
-    { event: 'wake_failed', fields: { status: 503 } },
-  ]);
-});
+    (await request(0)).response.destroy();
+    for (const [at, status] of [401, 401, 202, 503].entries()) {
+      const { response } = await request(at + 1);
+      await jobs.enqueue(mail);
+      response.writeHead(status).end();
+    }
+    (await request(5)).response.writeHead(202).end();
+    expect(log.lines).toMatchObject([
+      { event: 'wake_failed', fields: { status: 401 } },
+      { event: 'wake_failed', fields: { status: 503 } },
+    ]);
+  },
+);
 
 test('a wake-up is rejected by a process that would only send it on', async () => {
   const { jobs, request } = await startWeb();

@@ -29,7 +29,7 @@ async function work(overrides?: Overrides): Promise<void> {
   await app.backgroundDone();
 }
 
-test('at one job a second, 22 jobs share an alarm', async () => {
+test('at one job a second, 22 jobs share an alarm', { tags: 'slow' }, async () => {
   const start = clock.now();
   for (let second = 0; second < 44; second += 1) {
     await producer().enqueue(job);

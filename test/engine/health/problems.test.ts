@@ -94,7 +94,7 @@ describe.each([
     expect(await kinds()).toEqual([]);
   });
 
-  test('is not raised by 2 % of failed attempts', async () => {
+  test('is not raised by 2 % of failed attempts', { tags: 'slow' }, async () => {
     await addBatch(
       db.sql,
       Array.from({ length: 147 }, () => newJob({ queue })),
@@ -106,7 +106,7 @@ describe.each([
     expect(await kinds()).toEqual([]);
   });
 
-  test('is not hidden by waits while jobs fail again and again', async () => {
+  test('is not hidden by waits while jobs fail again and again', { tags: 'slow' }, async () => {
     await configure({ backoff_max_ms: 36_000_000 });
     for (const lease of [await start(), await start(), await start()])
       await callRow(db.sql, 'fail', { ...lease, error });

@@ -74,37 +74,41 @@ const created = (viewer: TestViewer): (string | null)[] => [
 ];
 
 describe('a feed with viewers', () => {
-  test('S2.7 runs the same queries for 200 viewers as for one', async () => {
-    const feed = createHub({
-      overview: async () => ({ queues: [] }),
-      // Another test may have a transaction open in the server, which would cause more queries.
-      read: async (place) => ({
-        ...(await readChanges(sql, place)),
-        has_early: false,
-      }),
-    });
-    const readsOf = async (viewers: readonly TestViewer[]): Promise<number> => {
+  test(
+    'S2.7 runs the same queries for 200 viewers as for one',
+    { tags: 'slow', timeout: 60_000 },
+    async () => {
+      const feed = createHub({
+        overview: async () => ({ queues: [] }),
+        // Another test may have a transaction open in the server, which would cause more queries.
+        read: async (place) => ({
+          ...(await readChanges(sql, place)),
+          has_early: false,
+        }),
+      });
+      const readsOf = async (viewers: readonly TestViewer[]): Promise<number> => {
+        const before = app.http.endpoint.requests;
+        for (let round = 0; round < 3; round += 1) {
+          const id = await addAndNotify(feed);
+          await Promise.all(viewers.map((viewer) => viewer.sees(id)));
+        }
+        return app.http.endpoint.requests - before;
+      };
+      const one = await feed.watch();
+      const alone = await readsOf([one]);
       const before = app.http.endpoint.requests;
-      for (let round = 0; round < 3; round += 1) {
-        const id = await addAndNotify(feed);
-        await Promise.all(viewers.map((viewer) => viewer.sees(id)));
+      const many = await Promise.all(Array.from({ length: 199 }, async () => await feed.watch()));
+      expect(app.http.endpoint.requests - before).toBe(0);
+      const together = await readsOf([one, ...many]);
+      // One query adds the job, and one reads the log after the notification.
+      expect(alone).toBe(2 * 3);
+      expect(together).toBe(2 * 3);
+      for (const viewer of many) {
+        expect(created(viewer)).toEqual(expect.arrayContaining(created(one).slice(3)));
       }
-      return app.http.endpoint.requests - before;
-    };
-    const one = await feed.watch();
-    const alone = await readsOf([one]);
-    const before = app.http.endpoint.requests;
-    const many = await Promise.all(Array.from({ length: 199 }, async () => await feed.watch()));
-    expect(app.http.endpoint.requests - before).toBe(0);
-    const together = await readsOf([one, ...many]);
-    // One query adds the job, and one reads the log after the notification.
-    expect(alone).toBe(2 * 3);
-    expect(together).toBe(2 * 3);
-    for (const viewer of many) {
-      expect(created(viewer)).toEqual(expect.arrayContaining(created(one).slice(3)));
-    }
-    await Promise.all([one, ...many].map((viewer) => viewer.leave()));
-  }, 60_000);
+      await Promise.all([one, ...many].map((viewer) => viewer.leave()));
+    },
+  );
 
   test('S2.7 runs no query without a notification, and none after all viewers have left', async () => {
     const feed = createHub({ overview: async () => ({ queues: [] }) });
@@ -120,28 +124,32 @@ describe('a feed with viewers', () => {
     expect(feed.reads.changes).toBe(read);
   });
 
-  test('S2.7 runs no query when a viewer returns to a dashboard without changes', async () => {
-    const feed = createHub({ overview: async () => ({ queues: [] }) });
-    const first = await feed.watch();
-    const start = first.lastEventId();
-    await first.sees(await addAndNotify(feed));
-    // While another test has a transaction open, the event comes early. The feed then reads again until the event has a
-    // cursor.
-    await first.until(() => first.lastEventId() !== start);
-    const cursor = first.lastEventId() ?? '';
-    await first.leave();
-    const read = feed.reads.changes;
-    const back = await feed.watch({ cursor });
-    await back.leave();
-    const other = await feed.watch();
-    await other.leave();
-    expect(feed.reads.changes).toBe(read);
-    // Changes without a viewer are not missed.
-    const missed = await addAndNotify(feed);
-    const again = await feed.watch({ cursor });
-    await again.sees(missed);
-    await again.leave();
-  });
+  test(
+    'S2.7 runs no query when a viewer returns to a dashboard without changes',
+    { tags: 'slow' },
+    async () => {
+      const feed = createHub({ overview: async () => ({ queues: [] }) });
+      const first = await feed.watch();
+      const start = first.lastEventId();
+      await first.sees(await addAndNotify(feed));
+      // While another test has a transaction open, the event comes early. The feed then reads again until the event has a
+      // cursor.
+      await first.until(() => first.lastEventId() !== start);
+      const cursor = first.lastEventId() ?? '';
+      await first.leave();
+      const read = feed.reads.changes;
+      const back = await feed.watch({ cursor });
+      await back.leave();
+      const other = await feed.watch();
+      await other.leave();
+      expect(feed.reads.changes).toBe(read);
+      // Changes without a viewer are not missed.
+      const missed = await addAndNotify(feed);
+      const again = await feed.watch({ cursor });
+      await again.sees(missed);
+      await again.leave();
+    },
+  );
 
   test('starts a new stream at the present, and sends its cursor first', async () => {
     const feed = createHub();
@@ -161,30 +169,34 @@ describe('a feed with viewers', () => {
     await viewer.leave();
   });
 
-  test('S2.7 sends missed events in order to a viewer that returns, from memory if possible', async () => {
-    const feed = createHub();
-    const stays = await feed.watch();
-    const cut = await feed.watch();
-    const seen = await addAndNotify(feed);
-    await waitForStableLog(sql);
-    feed.hub.changed();
-    await cut.settles(seen);
-    const cursor = cut.lastEventId() ?? '';
-    await cut.leave();
-    const missed = [];
-    for (let i = 0; i < 3; i += 1) {
-      missed.push(await addAndNotify(feed));
-      await stays.sees(missed.at(-1) ?? '');
-    }
-    const before = feed.reads.changes;
-    const back = await feed.watch({ cursor });
-    await back.sees(missed[2] ?? '');
-    expect(feed.reads.changes).toBe(before);
-    const next = await addAndNotify(feed);
-    await back.sees(next);
-    expect(created(back)).toEqual([...missed, next]);
-    await Promise.all([stays.leave(), back.leave()]);
-  });
+  test(
+    'S2.7 sends missed events in order to a viewer that returns, from memory if possible',
+    { tags: 'slow' },
+    async () => {
+      const feed = createHub();
+      const stays = await feed.watch();
+      const cut = await feed.watch();
+      const seen = await addAndNotify(feed);
+      await waitForStableLog(sql);
+      feed.hub.changed();
+      await cut.settles(seen);
+      const cursor = cut.lastEventId() ?? '';
+      await cut.leave();
+      const missed = [];
+      for (let i = 0; i < 3; i += 1) {
+        missed.push(await addAndNotify(feed));
+        await stays.sees(missed.at(-1) ?? '');
+      }
+      const before = feed.reads.changes;
+      const back = await feed.watch({ cursor });
+      await back.sees(missed[2] ?? '');
+      expect(feed.reads.changes).toBe(before);
+      const next = await addAndNotify(feed);
+      await back.sees(next);
+      expect(created(back)).toEqual([...missed, next]);
+      await Promise.all([stays.leave(), back.leave()]);
+    },
+  );
 
   test('S2.7 reads missed events from the log, page by page, when it has none in memory', async () => {
     const first = createHub();
@@ -240,46 +252,58 @@ describe('a feed with viewers', () => {
     await Promise.all([all, limited, narrow].map((viewer) => viewer.leave()));
   });
 
-  test('answers a cursor of another database with a reset, and continues from the present', async () => {
-    const feed = createHub();
-    for (const request of [{ cursor: '999999999999_j1' }, { lost: true }] as ViewerRequest[]) {
+  test(
+    'answers a cursor of another database with a reset, and continues from the present',
+    { tags: 'slow' },
+    async () => {
+      const feed = createHub();
+      for (const request of [{ cursor: '999999999999_j1' }, { lost: true }] as ViewerRequest[]) {
+        await waitForStableLog(sql);
+        const viewer = await feed.watch(request);
+        expect(viewer.messages[0]).toMatchObject({ event: 'reset' });
+        const id = await addAndNotify(feed);
+        await viewer.sees(id);
+        expect(created(viewer)).toEqual([id]);
+        await viewer.leave();
+      }
+    },
+  );
+
+  test(
+    'does not show a new viewer the early events of a transaction that others saw',
+    { tags: 'slow' },
+    async () => {
+      const open = await app.database.pool.connect();
+      await open.query('begin');
+      await open.query('select pg_catalog.pg_current_xact_id()');
+      const feed = createHub();
+      const before = await feed.watch();
+      await before.sees(await addAndNotify(feed));
+      await before.leave();
+      await open.query('commit');
+      open.release();
       await waitForStableLog(sql);
-      const viewer = await feed.watch(request);
-      expect(viewer.messages[0]).toMatchObject({ event: 'reset' });
+      const after = await feed.watch();
+      const id = await addAndNotify(feed);
+      await after.sees(id);
+      expect(created(after)).toEqual([id]);
+      await after.leave();
+    },
+  );
+
+  test(
+    'repeats a failed query; no viewer misses an event or is disconnected',
+    { tags: 'slow' },
+    async () => {
+      const feed = createHub();
+      const viewer = await feed.watch();
+      app.http.endpoint.faults.next({ kind: 'sql_error', code: 'XX000' }, { match: /log_changes/ });
       const id = await addAndNotify(feed);
       await viewer.sees(id);
-      expect(created(viewer)).toEqual([id]);
+      expect(log.events).toContain('live_feed_failed');
       await viewer.leave();
-    }
-  });
-
-  test('does not show a new viewer the early events of a transaction that others saw', async () => {
-    const open = await app.database.pool.connect();
-    await open.query('begin');
-    await open.query('select pg_catalog.pg_current_xact_id()');
-    const feed = createHub();
-    const before = await feed.watch();
-    await before.sees(await addAndNotify(feed));
-    await before.leave();
-    await open.query('commit');
-    open.release();
-    await waitForStableLog(sql);
-    const after = await feed.watch();
-    const id = await addAndNotify(feed);
-    await after.sees(id);
-    expect(created(after)).toEqual([id]);
-    await after.leave();
-  });
-
-  test('repeats a failed query; no viewer misses an event or is disconnected', async () => {
-    const feed = createHub();
-    const viewer = await feed.watch();
-    app.http.endpoint.faults.next({ kind: 'sql_error', code: 'XX000' }, { match: /log_changes/ });
-    const id = await addAndNotify(feed);
-    await viewer.sees(id);
-    expect(log.events).toContain('live_feed_failed');
-    await viewer.leave();
-  });
+    },
+  );
 });
 
 describe('the end of a stream', () => {

@@ -144,47 +144,51 @@ describe('leasehold.job_events_since', () => {
     expect(one).toEqual(whole);
   });
 
-  test('filters by queue, actor and type; a search for rare events is split into calls of limited size', async () => {
-    const { cursor } = await place();
-    for (const count of [1000, 1000, 500]) await addMany('crowd', count);
-    const id = await addJob(db.sql, { queue: 'rare' });
-    await claimJob(db.sql, 'rare', 'agent-9');
-    await settled(cursor, 2502);
-    const first: LogEventPage = await callValue(db.sql, 'job_events_since', {
-      cursor,
-      limit: 50,
-      filter: { queue: 'rare' },
-    });
-    expect(first).toMatchObject({ events: [], more: true });
-    const second: LogEventPage = await callValue(db.sql, 'job_events_since', {
-      cursor: first.next_cursor,
-      limit: 50,
-      filter: { queue: 'rare' },
-    });
-    expect(second).toMatchObject({
-      events: [{ type: 'created' }, { type: 'claimed' }],
-      more: false,
-    });
-    const at = first.next_cursor ?? '';
-    const typesOf = async (filter: object): Promise<string[]> => {
-      const page: LogEventPage = await callValue(db.sql, 'job_events_since', {
-        cursor: at,
+  test(
+    'filters by queue, actor and type; a search for rare events is split into calls of limited size',
+    { tags: 'slow' },
+    async () => {
+      const { cursor } = await place();
+      for (const count of [1000, 1000, 500]) await addMany('crowd', count);
+      const id = await addJob(db.sql, { queue: 'rare' });
+      await claimJob(db.sql, 'rare', 'agent-9');
+      await settled(cursor, 2502);
+      const first: LogEventPage = await callValue(db.sql, 'job_events_since', {
+        cursor,
         limit: 50,
-        filter: { ...filter },
+        filter: { queue: 'rare' },
       });
-      return page.events.map(({ type }) => type);
-    };
-    expect(await typesOf({ actor: 'agent-9' })).toEqual(['claimed']);
-    expect(await typesOf({ type: 'claimed' })).toEqual(['claimed']);
-    expect(await typesOf({ queues: ['rare'] })).toEqual(['created', 'claimed']);
-    expect(await typesOf({ queues: ['rare'], queue: 'crowd' })).toEqual([]);
-    const history: JobHistory = await callValue(db.sql, 'job_history', {
-      job_id: id,
-      after: null,
-      limit: 200,
-    });
-    expect(history.events).toEqual(second.events);
-  });
+      expect(first).toMatchObject({ events: [], more: true });
+      const second: LogEventPage = await callValue(db.sql, 'job_events_since', {
+        cursor: first.next_cursor,
+        limit: 50,
+        filter: { queue: 'rare' },
+      });
+      expect(second).toMatchObject({
+        events: [{ type: 'created' }, { type: 'claimed' }],
+        more: false,
+      });
+      const at = first.next_cursor ?? '';
+      const typesOf = async (filter: object): Promise<string[]> => {
+        const page: LogEventPage = await callValue(db.sql, 'job_events_since', {
+          cursor: at,
+          limit: 50,
+          filter: { ...filter },
+        });
+        return page.events.map(({ type }) => type);
+      };
+      expect(await typesOf({ actor: 'agent-9' })).toEqual(['claimed']);
+      expect(await typesOf({ type: 'claimed' })).toEqual(['claimed']);
+      expect(await typesOf({ queues: ['rare'] })).toEqual(['created', 'claimed']);
+      expect(await typesOf({ queues: ['rare'], queue: 'crowd' })).toEqual([]);
+      const history: JobHistory = await callValue(db.sql, 'job_history', {
+        job_id: id,
+        after: null,
+        limit: 200,
+      });
+      expect(history.events).toEqual(second.events);
+    },
+  );
 
   test('the log rejects an invalid cursor, and the feed refuses a cursor of another database', async () => {
     for (const cursor of ['x', '1_j', '1_x1', '999999999999_j1']) {
@@ -235,26 +239,30 @@ describe('leasehold.log_changes', () => {
     );
   });
 
-  test('S2.7 a batch that is larger than a page also comes early, as do commits between two pages', async () => {
-    const start = await place();
-    const late = await openEnqueue('big');
-    await addMany('big', 450);
-    const after = await addJob(db.sql, { queue: 'big' });
-    const page = await readChanges(db.sql, start);
-    expect(page).toMatchObject({ more: true, has_early: true });
-    const between = await addJob(db.sql, { queue: 'big' });
-    const rest = await followToEnd(page);
-    // If a transaction is larger than a page, its remaining events come when it is settled. Later events do not wait
-    // for them.
-    expect(ids(rest.events)).toEqual(expect.arrayContaining([after, between]));
-    await late.end('commit');
-    await expect
-      .poll(
-        async () =>
-          (await followToEnd(start)).events.filter(({ cursor }) => cursor !== null).length,
-      )
-      .toBe(453);
-  });
+  test(
+    'S2.7 a batch that is larger than a page also comes early, as do commits between two pages',
+    { tags: 'slow' },
+    async () => {
+      const start = await place();
+      const late = await openEnqueue('big');
+      await addMany('big', 450);
+      const after = await addJob(db.sql, { queue: 'big' });
+      const page = await readChanges(db.sql, start);
+      expect(page).toMatchObject({ more: true, has_early: true });
+      const between = await addJob(db.sql, { queue: 'big' });
+      const rest = await followToEnd(page);
+      // If a transaction is larger than a page, its remaining events come when it is settled. Later events do not wait
+      // for them.
+      expect(ids(rest.events)).toEqual(expect.arrayContaining([after, between]));
+      await late.end('commit');
+      await expect
+        .poll(
+          async () =>
+            (await followToEnd(start)).events.filter(({ cursor }) => cursor !== null).length,
+        )
+        .toBe(453);
+    },
+  );
 
   test('S2.7 a new reader gets no older early events; a reader that returns gets all of them', async () => {
     const start = await place();

@@ -152,44 +152,54 @@ describe('S2.7 the number of streams is limited', () => {
 });
 
 describe('S2.7 readers that do not read', () => {
-  test('S2.7 leave a limited part of the log in memory, and do not slow down other viewers', async () => {
-    const bytes = MIB;
-    const { hub, add } = feedOf(bytes);
-    const good = view(await hub.open({ cursor: '1_j0' }));
-    await good.until(({ messages }) => messages.length > 0);
-    const slow = await Promise.all(
-      Array.from({ length: 40 }, async () => await hub.open({ cursor: '1_j0' })),
-    );
-    for (let round = 0; round < 8; round += 1) await good.sees(add());
-    expect(hub.backlog).toBeLessThanOrEqual(MAX_FEED_BACKLOG_BYTES + slow.length * (bytes + 1000));
-    // The next read of the log finds the unread data and disconnects the reader.
-    await good.sees(add());
-    expect(hub.backlog).toBeLessThanOrEqual(MAX_FEED_BACKLOG_BYTES + MAX_STREAM_BACKLOG_BYTES);
-    expect(hub.viewers).toBeGreaterThan(1);
-    const cut = await Promise.allSettled(slow.map((stream) => stream.getReader().read()));
-    expect(cut.filter(({ status }) => status === 'rejected').length).toBeGreaterThan(20);
-    expect(good.events).toHaveLength(9);
-    await good.leave();
-  });
+  test(
+    'S2.7 leave a limited part of the log in memory, and do not slow down other viewers',
+    { tags: 'slow' },
+    async () => {
+      const bytes = MIB;
+      const { hub, add } = feedOf(bytes);
+      const good = view(await hub.open({ cursor: '1_j0' }));
+      await good.until(({ messages }) => messages.length > 0);
+      const slow = await Promise.all(
+        Array.from({ length: 40 }, async () => await hub.open({ cursor: '1_j0' })),
+      );
+      for (let round = 0; round < 8; round += 1) await good.sees(add());
+      expect(hub.backlog).toBeLessThanOrEqual(
+        MAX_FEED_BACKLOG_BYTES + slow.length * (bytes + 1000),
+      );
+      // The next read of the log finds the unread data and disconnects the reader.
+      await good.sees(add());
+      expect(hub.backlog).toBeLessThanOrEqual(MAX_FEED_BACKLOG_BYTES + MAX_STREAM_BACKLOG_BYTES);
+      expect(hub.viewers).toBeGreaterThan(1);
+      const cut = await Promise.allSettled(slow.map((stream) => stream.getReader().read()));
+      expect(cut.filter(({ status }) => status === 'rejected').length).toBeGreaterThan(20);
+      expect(good.events).toHaveLength(9);
+      await good.leave();
+    },
+  );
 
-  test('are disconnected only at the limit, the one that is furthest behind first', () => {
-    const viewers = new Viewers();
-    const part = MAX_FEED_BACKLOG_BYTES / 8 - 500;
-    const all = Array.from({ length: 8 }, (_, at) => {
-      const one = viewer((gone) => viewers.delete(gone));
-      one.sendChanges(changes(1, part - at), '1_j1');
-      viewers.add(one);
-      return one;
-    });
-    viewers.cutSlowest();
-    expect(viewers.size).toBe(8);
-    const more = viewer((gone) => viewers.delete(gone));
-    viewers.add(more);
-    more.sendChanges(changes(1, 4000), '1_j1');
-    viewers.cutSlowest();
-    expect(viewers.size).toBe(8);
-    expect(all[0]?.gone).toBe(true);
-  });
+  test(
+    'are disconnected only at the limit, the one that is furthest behind first',
+    { tags: 'slow' },
+    () => {
+      const viewers = new Viewers();
+      const part = MAX_FEED_BACKLOG_BYTES / 8 - 500;
+      const all = Array.from({ length: 8 }, (_, at) => {
+        const one = viewer((gone) => viewers.delete(gone));
+        one.sendChanges(changes(1, part - at), '1_j1');
+        viewers.add(one);
+        return one;
+      });
+      viewers.cutSlowest();
+      expect(viewers.size).toBe(8);
+      const more = viewer((gone) => viewers.delete(gone));
+      viewers.add(more);
+      more.sendChanges(changes(1, 4000), '1_j1');
+      viewers.cutSlowest();
+      expect(viewers.size).toBe(8);
+      expect(all[0]?.gone).toBe(true);
+    },
+  );
 });
 
 describe('a full feed', () => {

@@ -129,7 +129,7 @@ describe('GET /v1/events/stream', () => {
     expect((await app.call('GET', '/v1/events', { scope: 'work' })).status).toBe(403);
   });
 
-  test('ends when the token expires', async () => {
+  test('ends when the token expires', { tags: 'slow' }, async () => {
     const expiresAt = Math.floor(Date.now() / 1000) + 2;
     const viewer = await watch({
       scope: null,
@@ -164,27 +164,31 @@ describe('notifications', () => {
     expect(await hintsOf(calls('POST', '/v1/jobs', { body: JOB, scope: 'read' }))).toBe(0);
   });
 
-  test('come at each step of a job that runs here, not only at its end', async () => {
-    await enqueue('handled');
-    // After the claim, after the completion, and after the response.
-    const work = calls('POST', '/v1/work', { body: { queue: 'handled' } });
-    expect(await hintsOf(work)).toBe(3);
-    await enqueue('beating');
-    const beaten = Promise.withResolvers<void>();
-    const job = defineJob({
-      queue: 'beating',
-      type: 't',
-      schema: z.unknown(),
-      lease: '3 s',
-      run: () => beaten.promise,
-    });
-    // The handler ends only after two hints: those of its claim and of its first heartbeat.
-    let hints = 0;
-    const feed = { ...app.deps().feed, changed: () => void (++hints === 2 && beaten.resolve()) };
-    const request = await app.request('POST', '/v1/work', { body: { queue: 'beating' } });
-    const deps = app.deps({ feed, handlers: createRegistry([job]) });
-    expect((await app.callApp({ deps }, request)).body).toMatchObject({ outcome: 'succeeded' });
-  });
+  test(
+    'come at each step of a job that runs here, not only at its end',
+    { tags: 'slow' },
+    async () => {
+      await enqueue('handled');
+      // After the claim, after the completion, and after the response.
+      const work = calls('POST', '/v1/work', { body: { queue: 'handled' } });
+      expect(await hintsOf(work)).toBe(3);
+      await enqueue('beating');
+      const beaten = Promise.withResolvers<void>();
+      const job = defineJob({
+        queue: 'beating',
+        type: 't',
+        schema: z.unknown(),
+        lease: '3 s',
+        run: () => beaten.promise,
+      });
+      // The handler ends only after two hints: those of its claim and of its first heartbeat.
+      let hints = 0;
+      const feed = { ...app.deps().feed, changed: () => void (++hints === 2 && beaten.resolve()) };
+      const request = await app.request('POST', '/v1/work', { body: { queue: 'beating' } });
+      const deps = app.deps({ feed, handlers: createRegistry([job]) });
+      expect((await app.callApp({ deps }, request)).body).toMatchObject({ outcome: 'succeeded' });
+    },
+  );
 
   test('come when the dispatcher ends an expired lease in a queue of external workers', async () => {
     await app.call('PUT', '/v1/queues/pulled', { body: { delivery: 'pull' } });

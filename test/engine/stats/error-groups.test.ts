@@ -107,16 +107,20 @@ const KINDS = [
   ['request.json is not a function'],
 ];
 
-test('ids, amounts, addresses and quoted parts split no group, but an HTTP status does', async () => {
-  const found = new Map<unknown, string[]>();
-  for (const message of KINDS.flat()) {
-    const job_id = await failJob('kinds', { message });
-    const job: Job | null = await callValue(sql, 'get_job', { job_id });
-    const fingerprint = job?.last_error?.fingerprint;
-    found.set(fingerprint, [...(found.get(fingerprint) ?? []), message]);
-  }
-  expect([...found.values()]).toEqual(KINDS);
-});
+test(
+  'ids, amounts, addresses and quoted parts split no group, but an HTTP status does',
+  { tags: 'slow' },
+  async () => {
+    const found = new Map<unknown, string[]>();
+    for (const message of KINDS.flat()) {
+      const job_id = await failJob('kinds', { message });
+      const job: Job | null = await callValue(sql, 'get_job', { job_id });
+      const fingerprint = job?.last_error?.fingerprint;
+      found.set(fingerprint, [...(found.get(fingerprint) ?? []), message]);
+    }
+    expect([...found.values()]).toEqual(KINDS);
+  },
+);
 
 /** The frames of one row are the same place in different builds. */
 const PLACES = [
@@ -136,15 +140,19 @@ const PLACES = [
   ],
 ];
 
-test('the function of the app splits a group, but a new build does not', async () => {
-  const found = new Map<unknown, string[]>();
-  for (const place of PLACES.flat()) {
-    const id = await failJob('places', { message: 'No', stack: `Error: No\n    at ${place}` });
-    const fingerprint = (await api.getJob({ id }))?.last_error?.fingerprint;
-    found.set(fingerprint, [...(found.get(fingerprint) ?? []), place]);
-  }
-  expect([...found.values()]).toEqual(PLACES);
-});
+test(
+  'the function of the app splits a group, but a new build does not',
+  { tags: 'slow' },
+  async () => {
+    const found = new Map<unknown, string[]>();
+    for (const place of PLACES.flat()) {
+      const id = await failJob('places', { message: 'No', stack: `Error: No\n    at ${place}` });
+      const fingerprint = (await api.getJob({ id }))?.last_error?.fingerprint;
+      found.set(fingerprint, [...(found.get(fingerprint) ?? []), place]);
+    }
+    expect([...found.values()]).toEqual(PLACES);
+  },
+);
 
 test('the name of an error splits a group, and a code of its own joins one', async () => {
   for (const error of [new Error('No'), new TypeError('No')])
@@ -175,35 +183,39 @@ test('the root cause splits a group, stands in its title, and can be searched', 
   expect((await api.listJobs({ search: 'ehostdown' })).jobs).toHaveLength(2);
 });
 
-test('the command line names errors by their message, and retries exactly one kind', async () => {
-  const fail = (error: Error, how?: string) => failJob('pay', describeError(error), how);
-  for (const n of [1, 2, 3]) await fail(new Error(`The bank answered 401 for cus_${n}`));
-  await fail(new Error('The bank answered 401 for cus_4'), 'transient');
-  for (const n of [1, 2]) await fail(new Error(`The bank declined $${n}.50`));
-  await rollUpAll(cli.app.database);
-  const run = async (...args: string[]) => await cli.run([...args, '--queue', 'pay']);
+test(
+  'the command line names errors by their message, and retries exactly one kind',
+  { tags: 'slow' },
+  async () => {
+    const fail = (error: Error, how?: string) => failJob('pay', describeError(error), how);
+    for (const n of [1, 2, 3]) await fail(new Error(`The bank answered 401 for cus_${n}`));
+    await fail(new Error('The bank answered 401 for cus_4'), 'transient');
+    for (const n of [1, 2]) await fail(new Error(`The bank declined $${n}.50`));
+    await rollUpAll(cli.app.database);
+    const run = async (...args: string[]) => await cli.run([...args, '--queue', 'pay']);
 
-  expect((await api.listErrors({ queue: 'pay' })).groups[0]).toMatchObject({
-    sample: { message: 'The bank answered 401 for cus_3' },
-    fingerprint: expect.stringMatching(/^[0-9a-f]{12}$/) as string,
-    dead: 3,
-    retried: 1,
-    is_new: true,
-  });
-  expect((await run('retry', '--dry-run')).out).toContain(
-    '5 would be retried.\n  3 × The bank answered 401 for cus_3\n  2 × The bank declined $2.50\n',
-  );
-  const retry = (error: string) => run('retry', '--error', error, '--yes', '--reason', 'r');
-  expect(await retry('The bank')).toMatchObject({ code: 2, out: '' });
-  expect(await retry('handler_error')).toMatchObject({ code: 2, out: '' });
-  expect((await retry('declined')).out).toBe('Retried 0 jobs.\n');
-  expect((await retry('bank answered 401')).out).toBe('Retried 3 jobs.\n');
-  expect((await api.listJobs({ queue: 'pay', state: 'dead' })).jobs).toHaveLength(2);
+    expect((await api.listErrors({ queue: 'pay' })).groups[0]).toMatchObject({
+      sample: { message: 'The bank answered 401 for cus_3' },
+      fingerprint: expect.stringMatching(/^[0-9a-f]{12}$/) as string,
+      dead: 3,
+      retried: 1,
+      is_new: true,
+    });
+    expect((await run('retry', '--dry-run')).out).toContain(
+      '5 would be retried.\n  3 × The bank answered 401 for cus_3\n  2 × The bank declined $2.50\n',
+    );
+    const retry = (error: string) => run('retry', '--error', error, '--yes', '--reason', 'r');
+    expect(await retry('The bank')).toMatchObject({ code: 2, out: '' });
+    expect(await retry('handler_error')).toMatchObject({ code: 2, out: '' });
+    expect((await retry('declined')).out).toBe('Retried 0 jobs.\n');
+    expect((await retry('bank answered 401')).out).toBe('Retried 3 jobs.\n');
+    expect((await api.listJobs({ queue: 'pay', state: 'dead' })).jobs).toHaveLength(2);
 
-  const stats = await pool.query(`select s::text from leasehold.stats s where queue = 'pay'`);
-  expect(stats.rows.length).toBeGreaterThan(0);
-  expect(JSON.stringify(stats.rows)).not.toMatch(/bank|cus_/);
-});
+    const stats = await pool.query(`select s::text from leasehold.stats s where queue = 'pay'`);
+    expect(stats.rows.length).toBeGreaterThan(0);
+    expect(JSON.stringify(stats.rows)).not.toMatch(/bank|cus_/);
+  },
+);
 
 test('an error is new only if it has not come before, even if those jobs are gone', async () => {
   const id = await failJob('aged', 'Known');

@@ -43,42 +43,46 @@ const list = async (filter: Parameters<typeof api.listJobs>[0]) =>
   new Set((await api.listJobs(filter)).jobs.map(({ id }) => id));
 const groupsOf = async (queue: string) => (await api.listErrors({ queue })).groups;
 
-test('a backoff is retrying in all lists and counts; a delay, a sleep, a snooze or a chosen time is not', async () => {
-  const queue = 'states';
-  const delayed = await addJob(sql, { queue, delay_ms: HOUR_MS });
-  const sleeping = await restartAfterFailure(queue);
-  await suspend(sleeping, 'sleep');
-  const snoozed = await restartAfterFailure(queue);
-  await callSql(sql, 'snooze', { ...snoozed, delay_ms: HOUR_MS });
-  const moved = await fail(await start(queue));
-  await api.rescheduleJob({
-    job: moved,
-    run_at: new Date(Date.now() + 48 * HOUR_MS).toISOString(),
-  });
-  const retrying = await fail(await start(queue));
-  await api.rescheduleJob({ job: retrying, priority: 'high' });
+test(
+  'a backoff is retrying in all lists and counts; a delay, a sleep, a snooze or a chosen time is not',
+  { tags: 'slow' },
+  async () => {
+    const queue = 'states';
+    const delayed = await addJob(sql, { queue, delay_ms: HOUR_MS });
+    const sleeping = await restartAfterFailure(queue);
+    await suspend(sleeping, 'sleep');
+    const snoozed = await restartAfterFailure(queue);
+    await callSql(sql, 'snooze', { ...snoozed, delay_ms: HOUR_MS });
+    const moved = await fail(await start(queue));
+    await api.rescheduleJob({
+      job: moved,
+      run_at: new Date(Date.now() + 48 * HOUR_MS).toISOString(),
+    });
+    const retrying = await fail(await start(queue));
+    await api.rescheduleJob({ job: retrying, priority: 'high' });
 
-  const scheduled = new Set([delayed, snoozed.job_id, moved]);
-  expect(await list({ queue, state: 'waiting' })).toEqual(new Set([sleeping.job_id]));
-  expect(await list({ queue, state: 'retrying' })).toEqual(new Set([retrying]));
-  expect(await list({ queue, state: 'scheduled' })).toEqual(scheduled);
-  expect(await callValue(sql, 'overview', {})).toMatchObject({
-    queues: [{ scheduled: { count: 3 }, waiting: { count: 1 }, retrying: { count: 1 } }],
-  });
-  expect(await callValue(sql, 'metrics', {})).toMatchObject({
-    queues: [{ scheduled: 3, waiting: 1, retrying: 1 }],
-  });
-  expect(await list({ waiting_for: 'time' })).toEqual(new Set([delayed, moved]));
-  expect(await list({ waiting_for: 'snooze' })).toEqual(new Set([snoozed.job_id]));
-  expect((await cli.run(['status'])).err).toContain('states: 1 sleeping, 1 snoozed, 2 delayed.');
-  expect((await cli.run(['list'])).out.match(/retrying/g)).toHaveLength(1);
-  expect((await cli.run(['list', '--state', 'retrying'])).out).toContain(retrying);
+    const scheduled = new Set([delayed, snoozed.job_id, moved]);
+    expect(await list({ queue, state: 'waiting' })).toEqual(new Set([sleeping.job_id]));
+    expect(await list({ queue, state: 'retrying' })).toEqual(new Set([retrying]));
+    expect(await list({ queue, state: 'scheduled' })).toEqual(scheduled);
+    expect(await callValue(sql, 'overview', {})).toMatchObject({
+      queues: [{ scheduled: { count: 3 }, waiting: { count: 1 }, retrying: { count: 1 } }],
+    });
+    expect(await callValue(sql, 'metrics', {})).toMatchObject({
+      queues: [{ scheduled: 3, waiting: 1, retrying: 1 }],
+    });
+    expect(await list({ waiting_for: 'time' })).toEqual(new Set([delayed, moved]));
+    expect(await list({ waiting_for: 'snooze' })).toEqual(new Set([snoozed.job_id]));
+    expect((await cli.run(['status'])).err).toContain('states: 1 sleeping, 1 snoozed, 2 delayed.');
+    expect((await cli.run(['list'])).out.match(/retrying/g)).toHaveLength(1);
+    expect((await cli.run(['list', '--state', 'retrying'])).out).toContain(retrying);
 
-  const { out } = await cli.run(['api', 'run-retries', '--queue', queue, '--json']);
-  expect(JSON.parse(out)).toMatchObject({ count: 1 });
-  expect(await list({ queue, state: 'scheduled' })).toEqual(scheduled);
-  expect((await claimJob(sql, queue)).job_id).toBe(retrying);
-});
+    const { out } = await cli.run(['api', 'run-retries', '--queue', queue, '--json']);
+    expect(JSON.parse(out)).toMatchObject({ count: 1 });
+    expect(await list({ queue, state: 'scheduled' })).toEqual(scheduled);
+    expect((await claimJob(sql, queue)).job_id).toBe(retrying);
+  },
+);
 
 test('the backoff after a second crash is retrying', async () => {
   const { job_id } = await start('crashes');

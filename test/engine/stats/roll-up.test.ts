@@ -48,24 +48,28 @@ test('leasehold.current_stats: an event counts in the step of its own time, befo
   }
 });
 
-test('the first minutes come in steps of seconds, unless the history cannot tell them all', async () => {
-  const fitted = (queue: string) =>
-    readStats(db.sql, { range: '1h', queues: [queue], byType: true, fit: true });
-  const young = await addJob(db.sql, { queue: 'young' });
-  const older = await addJob(db.sql, { queue: 'older' });
-  await addCompletions(db.pool, older, 1, '20 min');
-  await addCompletions(db.pool, young, 1, '20 s');
-  await addCompletions(db.pool, young, 2, '10 s');
-  await rollUpAll(db);
-  await addCompletions(db.pool, young, 3);
-  const { step_seconds, series } = await fitted('young');
-  expect([step_seconds, series.done.filter(Boolean)]).toEqual([3, [1, 2, 3]]);
-  expect(await stats('young')).toMatchObject({ step_seconds: 60 });
-  expect(await fitted('older')).toMatchObject({ step_seconds: 60 });
-  await addCompletions(db.pool, older, 9996);
-  await rollUpAll(db);
-  expect(await fitted('young')).toMatchObject({ step_seconds: 60, total: { done: 6 } });
-});
+test(
+  'the first minutes come in steps of seconds, unless the history cannot tell them all',
+  { tags: 'slow' },
+  async () => {
+    const fitted = (queue: string) =>
+      readStats(db.sql, { range: '1h', queues: [queue], byType: true, fit: true });
+    const young = await addJob(db.sql, { queue: 'young' });
+    const older = await addJob(db.sql, { queue: 'older' });
+    await addCompletions(db.pool, older, 1, '20 min');
+    await addCompletions(db.pool, young, 1, '20 s');
+    await addCompletions(db.pool, young, 2, '10 s');
+    await rollUpAll(db);
+    await addCompletions(db.pool, young, 3);
+    const { step_seconds, series } = await fitted('young');
+    expect([step_seconds, series.done.filter(Boolean)]).toEqual([3, [1, 2, 3]]);
+    expect(await stats('young')).toMatchObject({ step_seconds: 60 });
+    expect(await fitted('older')).toMatchObject({ step_seconds: 60 });
+    await addCompletions(db.pool, older, 9996);
+    await rollUpAll(db);
+    expect(await fitted('young')).toMatchObject({ step_seconds: 60, total: { done: 6 } });
+  },
+);
 
 test('leasehold.count_events: percentiles are within 10%, across steps, roll-ups and new events', async () => {
   const job = await addJob(db.sql, { queue: 'times' });
@@ -133,24 +137,28 @@ test('leasehold.stats_gap: a read says from when on it has left events out', asy
   expect(await stats('behind')).toMatchObject({ complete_until: null, total: { done: 5001 } });
 });
 
-test('a queue keeps 100 types and codes per step, and its totals stay right', async () => {
-  for (let n = 0; n < 120; n += 1) await addJob(db.sql, { queue: 'wide', type: `t${n}` });
-  const { at } = await stats('wide');
-  for (const types of [70, 120]) {
-    await db.pool.query(
-      `insert into leasehold.job_events (job_id, at, type, actor, next_state, error)
+test(
+  'a queue keeps 100 types and codes per step, and its totals stay right',
+  { tags: 'slow' },
+  async () => {
+    for (let n = 0; n < 120; n += 1) await addJob(db.sql, { queue: 'wide', type: `t${n}` });
+    const { at } = await stats('wide');
+    for (const types of [70, 120]) {
+      await db.pool.query(
+        `insert into leasehold.job_events (job_id, at, type, actor, next_state, error)
        select id, $1, 'failed', 'test', 'pending', jsonb_build_object('code', type)
        from leasehold.jobs where queue = 'wide' order by id limit $2`,
-      [at, types],
-    );
-    await rollUpAll(db);
-  }
-  const { total, parts } = await stats('wide');
-  const { groups } = await listErrors(db.sql, { range: '1h', queues: ['wide'] });
-  expect([total.retried, parts.length, groups.length]).toEqual([190, 101, 101]);
-  expect(parts[0]).toMatchObject({ name: '(other)', total: { retried: 20 } });
-  expect(groups[0]).toMatchObject({ type: '(other)', fingerprint: '(other)', retried: 20 });
-});
+        [at, types],
+      );
+      await rollUpAll(db);
+    }
+    const { total, parts } = await stats('wide');
+    const { groups } = await listErrors(db.sql, { range: '1h', queues: ['wide'] });
+    expect([total.retried, parts.length, groups.length]).toEqual([190, 101, 101]);
+    expect(parts[0]).toMatchObject({ name: '(other)', total: { retried: 20 } });
+    expect(groups[0]).toMatchObject({ type: '(other)', fingerprint: '(other)', retried: 20 });
+  },
+);
 
 test('steps that no chart shows are deleted', async () => {
   const job = await addJob(db.sql, { queue: 'old' });

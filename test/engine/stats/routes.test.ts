@@ -121,30 +121,34 @@ test('an answer has at most 200 groups', async () => {
   expect([groups.length, leftOut]).toEqual([200, 3]);
 });
 
-test('a large group is retried 1,000 at a time, each job once, at one pace', async () => {
-  await addJobs('many', 1000);
-  await addJobs('many', 2);
-  await buryAll('many');
-  const filter = {
-    queue: 'many',
-    fingerprint: (await errors('queue=many')).groups[0]?.fingerprint,
-  };
-  // These jobs have no error, so the reason is their fingerprint.
-  expect(filter.fingerprint).toBe('attempts_used_up');
-  const order = { filter, expected_count: 1002, reason: 'r', per_second: 1 };
-  expect(await retryMatching({ ...order, expected_count: 1000 })).toMatchObject({
-    actual_count: 1002,
-    more: false,
-  });
-  const first = await retryMatching(order);
-  await buryAll('many');
-  const second = await retryMatching({ ...order, cursor: first['next_cursor'] });
-  expect([first['count'], second['count'], second['next_cursor']]).toEqual([1000, 2, undefined]);
-  const later = await pool.query(
-    `select from leasehold.job_state where queue = 'many' and run_at > now() + interval '10 min'`,
-  );
-  expect(later.rowCount).toBe(2);
-});
+test(
+  'a large group is retried 1,000 at a time, each job once, at one pace',
+  { tags: 'slow' },
+  async () => {
+    await addJobs('many', 1000);
+    await addJobs('many', 2);
+    await buryAll('many');
+    const filter = {
+      queue: 'many',
+      fingerprint: (await errors('queue=many')).groups[0]?.fingerprint,
+    };
+    // These jobs have no error, so the reason is their fingerprint.
+    expect(filter.fingerprint).toBe('attempts_used_up');
+    const order = { filter, expected_count: 1002, reason: 'r', per_second: 1 };
+    expect(await retryMatching({ ...order, expected_count: 1000 })).toMatchObject({
+      actual_count: 1002,
+      more: false,
+    });
+    const first = await retryMatching(order);
+    await buryAll('many');
+    const second = await retryMatching({ ...order, cursor: first['next_cursor'] });
+    expect([first['count'], second['count'], second['next_cursor']]).toEqual([1000, 2, undefined]);
+    const later = await pool.query(
+      `select from leasehold.job_state where queue = 'many' and run_at > now() + interval '10 min'`,
+    );
+    expect(later.rowCount).toBe(2);
+  },
+);
 
 test.each(['two\nlines', '\u001b[31mred'])(
   'jobs with the code %j can be found and retried',
@@ -176,7 +180,7 @@ test('waiting for its turn in a slow retry costs a job none of its retry time', 
   expect(rows).toEqual([{ budget: '7 days' }]);
 });
 
-test('a read catches up when the last pass was long ago', async () => {
+test('a read catches up when the last pass was long ago', { tags: 'slow' }, async () => {
   await addCompletions(pool, await addJob(sql, { queue: 'busy' }), 16_000);
   await waitForStableLog(sql);
   expect(await stats('queue=busy')).toMatchObject({

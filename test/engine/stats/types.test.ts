@@ -40,7 +40,7 @@ test('the waiting time includes the wait behind a key, but no delay', async () =
   });
 });
 
-test('the waiting time includes the wait for a limit', async () => {
+test('the waiting time includes the wait for a limit', { tags: 'slow' }, async () => {
   const limit = defineLimit({ name: 'api', rate: { units: 1, per: '10 min' } });
   const job = defineJob({ type: 'limited', limit, run: () => undefined });
   const jobs = leasehold({
@@ -86,88 +86,102 @@ test('a crash counts as a failure of its worker, and is no sign of life', async 
   ]);
 });
 
-test('each try of a step counts, errors tell steps apart, and names go with their jobs', async () => {
-  const order = defineJob({
-    type: 'order',
-    schema: z.string(),
-    maxAttempts: 2,
-    run: async ({ payload: failing }, ctx) => {
-      for (const name of ['reserve', 'charge'])
-        await ctx.step(`${name}-${failing.length}`, () => {
-          if (name === failing) throw new Error('fetch failed');
-        });
-    },
-  });
-  const jobs = leasehold({
-    jobs: [order],
-    database: pool,
-    ...NO_GRACE,
-    logger: new RecordingLog(),
-  });
-  const added = await jobs.enqueue(
-    ['reserve', 'charge', 'charge', 'none'].map((name) => order.job(name)),
-  );
-  await jobs.runDue();
-  await advanceClock(pool, '10 min');
-  await jobs.runDue();
-  for (const range of ['1h', '7d']) {
-    expect((await read(`view=steps&type=order&range=${range}`)).steps).toMatchObject([
-      { name: 'charge-*', runs: 5, failures: 4 },
-      { name: 'reserve-*', runs: 5, failures: 2 },
+test(
+  'each try of a step counts, errors tell steps apart, and names go with their jobs',
+  { tags: 'slow' },
+  async () => {
+    const order = defineJob({
+      type: 'order',
+      schema: z.string(),
+      maxAttempts: 2,
+      run: async ({ payload: failing }, ctx) => {
+        for (const name of ['reserve', 'charge'])
+          await ctx.step(`${name}-${failing.length}`, () => {
+            if (name === failing) throw new Error('fetch failed');
+          });
+      },
+    });
+    const jobs = leasehold({
+      jobs: [order],
+      database: pool,
+      ...NO_GRACE,
+      logger: new RecordingLog(),
+    });
+    const added = await jobs.enqueue(
+      ['reserve', 'charge', 'charge', 'none'].map((name) => order.job(name)),
+    );
+    await jobs.runDue();
+    await advanceClock(pool, '10 min');
+    await jobs.runDue();
+    for (const range of ['1h', '7d']) {
+      expect((await read(`view=steps&type=order&range=${range}`)).steps).toMatchObject([
+        { name: 'charge-*', runs: 5, failures: 4 },
+        { name: 'reserve-*', runs: 5, failures: 2 },
+      ]);
+      expect((await listErrors(sql, { range: '1h', queues: ['order'] })).groups).toMatchObject([
+        { dead: 2, caught: 0, sample: { step: 'charge-*' } },
+        { dead: 1, caught: 0, sample: { step: 'reserve-*' } },
+      ]);
+      await rollUpAll(app.database);
+    }
+    expect((await read('view=steps', { queues: ['none'] })).steps).toEqual([]);
+    for (const { id } of added) await jobs.delete(id);
+    expect((await read('view=steps&queue=order')).steps).toMatchObject([
+      { name: null },
+      { name: null },
     ]);
-    expect((await listErrors(sql, { range: '1h', queues: ['order'] })).groups).toMatchObject([
-      { dead: 2, caught: 0, sample: { step: 'charge-*' } },
-      { dead: 1, caught: 0, sample: { step: 'reserve-*' } },
-    ]);
-    await rollUpAll(app.database);
-  }
-  expect((await read('view=steps', { queues: ['none'] })).steps).toEqual([]);
-  for (const { id } of added) await jobs.delete(id);
-  expect((await read('view=steps&queue=order')).steps).toMatchObject([
-    { name: null },
-    { name: null },
-  ]);
-});
+  },
+);
 
-test('a code is one group per step, selects all of them, and goes with its jobs', async () => {
-  const code = 'x'.repeat(100);
-  const sync = defineJob({
-    type: 'sync',
-    schema: z.string(),
-    run: ({ payload }, ctx) =>
-      ctx.step(payload, () => Promise.reject(new PermanentError('No.', { code }))),
-  });
-  const jobs = leasehold({ jobs: [sync], database: pool, ...NO_GRACE, logger: new RecordingLog() });
-  const added = await jobs.enqueue(['read-1', 'read-2', 'write'].map((name) => sync.job(name)));
-  await jobs.runDue();
-  const { groups } = await listErrors(sql, { range: '1h', fingerprint: code });
-  expect(groups).toMatchObject([
-    { dead: 2, sample: { step: 'read-*' } },
-    { dead: 1, sample: { step: 'write' } },
-  ]);
-  for (const [fingerprint, count] of [
-    [code, 3],
-    [groups[0]?.fingerprint, 2],
-    [code.slice(1), 0],
-  ] as const) {
-    for (const field of ['fingerprint', 'state=dead&fingerprint', 'past_error'])
-      expect(
-        (await app.call('GET', `/v1/jobs?queue=sync&${field}=${fingerprint}`)).body['jobs'],
-      ).toHaveLength(count);
-    const body = { filter: { queue: 'sync', fingerprint }, dry_run: true };
-    expect((await app.call('POST', '/v1/jobs/retry', { body })).body).toMatchObject({ count });
-  }
-  await rollUpAll(app.database);
-  const countRows = async () =>
-    (
-      await pool.query('select distinct fingerprint from leasehold.stats where fingerprint ^@ $1', [
-        code,
-      ])
-    ).rowCount;
-  expect(await countRows()).toBe(2);
-  for (const { id } of added) await jobs.delete(id);
-  expect(await countRows()).toBe(0);
-});
+test(
+  'a code is one group per step, selects all of them, and goes with its jobs',
+  { tags: 'slow' },
+  async () => {
+    const code = 'x'.repeat(100);
+    const sync = defineJob({
+      type: 'sync',
+      schema: z.string(),
+      run: ({ payload }, ctx) =>
+        ctx.step(payload, () => Promise.reject(new PermanentError('No.', { code }))),
+    });
+    const jobs = leasehold({
+      jobs: [sync],
+      database: pool,
+      ...NO_GRACE,
+      logger: new RecordingLog(),
+    });
+    const added = await jobs.enqueue(['read-1', 'read-2', 'write'].map((name) => sync.job(name)));
+    await jobs.runDue();
+    const { groups } = await listErrors(sql, { range: '1h', fingerprint: code });
+    expect(groups).toMatchObject([
+      { dead: 2, sample: { step: 'read-*' } },
+      { dead: 1, sample: { step: 'write' } },
+    ]);
+    for (const [fingerprint, count] of [
+      [code, 3],
+      [groups[0]?.fingerprint, 2],
+      [code.slice(1), 0],
+    ] as const) {
+      for (const field of ['fingerprint', 'state=dead&fingerprint', 'past_error'])
+        expect(
+          (await app.call('GET', `/v1/jobs?queue=sync&${field}=${fingerprint}`)).body['jobs'],
+        ).toHaveLength(count);
+      const body = { filter: { queue: 'sync', fingerprint }, dry_run: true };
+      expect((await app.call('POST', '/v1/jobs/retry', { body })).body).toMatchObject({ count });
+    }
+    await rollUpAll(app.database);
+    const countRows = async () =>
+      (
+        await pool.query(
+          'select distinct fingerprint from leasehold.stats where fingerprint ^@ $1',
+          [code],
+        )
+      ).rowCount;
+    expect(await countRows()).toBe(2);
+    for (const { id } of added) await jobs.delete(id);
+    expect(await countRows()).toBe(0);
+  },
+);
 
 test('a job links to the handler that added it, also if earlier runs have added none', async () => {
   const mail = defineJob({ type: 'mail', run: () => undefined });
@@ -215,39 +229,43 @@ test('the names of steps lose their ids, and keep their words', async () => {
   expect(rows).toEqual([{ patterns }]);
 });
 
-test('large changes are named, and steady work, a batch and a rare job are not', async () => {
-  const traffic = {
-    steady: [{}, { runMs: 150 }],
-    slow: [{}, { runMs: 2000 }],
-    broken: [{}, { end: 'dead' }],
-    flood: [{}, { perMinute: 20 }],
-    stopped: [{}, { perMinute: 0 }],
-    batch: [{ from: 12, perMinute: 50 }, { perMinute: 0 }],
-    rare: [{ perMinute: 0.1 }, { perMinute: 0 }],
-  };
-  const traffics = [];
-  for (const [type, [before, after]] of Object.entries(traffic)) {
-    const id = await addJob(sql, { queue: 'shop', type });
-    traffics.push(async () => {
-      await addTraffic(pool, id, { from: 60, to: 10, version: 'v1', ...before });
-      await addTraffic(pool, id, { from: 10, to: 0, version: 'v2', ...after });
+test(
+  'large changes are named, and steady work, a batch and a rare job are not',
+  { tags: 'slow' },
+  async () => {
+    const traffic = {
+      steady: [{}, { runMs: 150 }],
+      slow: [{}, { runMs: 2000 }],
+      broken: [{}, { end: 'dead' }],
+      flood: [{}, { perMinute: 20 }],
+      stopped: [{}, { perMinute: 0 }],
+      batch: [{ from: 12, perMinute: 50 }, { perMinute: 0 }],
+      rare: [{ perMinute: 0.1 }, { perMinute: 0 }],
+    };
+    const traffics = [];
+    for (const [type, [before, after]] of Object.entries(traffic)) {
+      const id = await addJob(sql, { queue: 'shop', type });
+      traffics.push(async () => {
+        await addTraffic(pool, id, { from: 60, to: 10, version: 'v1', ...before });
+        await addTraffic(pool, id, { from: 10, to: 0, version: 'v2', ...after });
+      });
+    }
+    // The events of adding these jobs leave all windows.
+    await advanceClock(pool, '3 days');
+    for (const add of traffics) await add();
+    await rollUpAll(app.database);
+    const [deploy, recent] = (await read('queue=shop')).comparisons ?? [];
+    expect([deploy?.version, recent?.period]).toEqual(['v2', '5m']);
+    for (const comparison of [deploy, recent])
+      expect(
+        comparison?.types
+          .flatMap(({ type, changes }) => changes.map((change) => `${type}: ${change}`))
+          .toSorted(),
+      ).toEqual(['broken: less_success', 'flood: more', 'slow: slower', 'stopped: stopped']);
+    expect(deploy?.types.find(({ type }) => type === 'slow')).toMatchObject({
+      before: { added_per_hour: about(120), run_p50_ms: about(100), success_rate: 1 },
+      after: { added_per_hour: about(120), run_p50_ms: about(2000) },
     });
-  }
-  // The events of adding these jobs leave all windows.
-  await advanceClock(pool, '3 days');
-  for (const add of traffics) await add();
-  await rollUpAll(app.database);
-  const [deploy, recent] = (await read('queue=shop')).comparisons ?? [];
-  expect([deploy?.version, recent?.period]).toEqual(['v2', '5m']);
-  for (const comparison of [deploy, recent])
-    expect(
-      comparison?.types
-        .flatMap(({ type, changes }) => changes.map((change) => `${type}: ${change}`))
-        .toSorted(),
-    ).toEqual(['broken: less_success', 'flood: more', 'slow: slower', 'stopped: stopped']);
-  expect(deploy?.types.find(({ type }) => type === 'slow')).toMatchObject({
-    before: { added_per_hour: about(120), run_p50_ms: about(100), success_rate: 1 },
-    after: { added_per_hour: about(120), run_p50_ms: about(2000) },
-  });
-  expect((await read('', { queues: ['none'] })).comparisons).toEqual([]);
-});
+    expect((await read('', { queues: ['none'] })).comparisons).toEqual([]);
+  },
+);

@@ -45,28 +45,32 @@ async function claim(queue: string, owner = `host/${queue}`, leaseSeconds = 600)
 
 const threeMinutesPass = () => advanceClock(pool, '3 min');
 
-test('after two minutes without a start, the job, the status and the doctor say so', async () => {
-  const id = await addJob(sql, { queue: 'alone' });
-  await addJob(sql, { queue: 'alone' });
-  expect(await causeOf('alone')).toBe('worker');
-  // The only worker dies with its job.
-  await expireLease(pool, (await claim('alone', 'host/alone', 1)).job_id);
-  expect(await causeOf('alone')).toBe('backlog');
-  await threeMinutesPass();
-  expect(await print('get', id)).toContain('No job of its queue has started for 3 min');
-  expect(await print('status')).toContain('No job has started for 3 min in alone.');
-  const { findings } = await askDoctor(cli, { env: { DATABASE_URL: '' } });
-  expect(findings.filter(({ check }) => check === 'service.health')).toMatchObject([
-    { status: 'warn' },
-  ]);
+test(
+  'after two minutes without a start, the job, the status and the doctor say so',
+  { tags: 'slow' },
+  async () => {
+    const id = await addJob(sql, { queue: 'alone' });
+    await addJob(sql, { queue: 'alone' });
+    expect(await causeOf('alone')).toBe('worker');
+    // The only worker dies with its job.
+    await expireLease(pool, (await claim('alone', 'host/alone', 1)).job_id);
+    expect(await causeOf('alone')).toBe('backlog');
+    await threeMinutesPass();
+    expect(await print('get', id)).toContain('No job of its queue has started for 3 min');
+    expect(await print('status')).toContain('No job has started for 3 min in alone.');
+    const { findings } = await askDoctor(cli, { env: { DATABASE_URL: '' } });
+    expect(findings.filter(({ check }) => check === 'service.health')).toMatchObject([
+      { status: 'warn' },
+    ]);
 
-  await callRow(sql, 'complete', await claim('alone'));
-  expect(await causeOf('alone')).toBe('backlog');
-  await rollUpAll(app.database);
-  expect(await causeOf('alone')).toBe('backlog');
-  await callRow(sql, 'complete', await claim('alone'));
-  expect(await causeOf('alone')).toBeUndefined();
-});
+    await callRow(sql, 'complete', await claim('alone'));
+    expect(await causeOf('alone')).toBe('backlog');
+    await rollUpAll(app.database);
+    expect(await causeOf('alone')).toBe('backlog');
+    await callRow(sql, 'complete', await claim('alone'));
+    expect(await causeOf('alone')).toBeUndefined();
+  },
+);
 
 test('a pause raises no alarm, and neither does its end', async () => {
   const id = await addJob(sql, { queue: 'held' });

@@ -149,7 +149,7 @@ test('retention deletes old actions on jobs, and keeps settings', async () => {
   expect(await changes('queue=set')).toHaveLength(3);
 });
 
-test('a rare change is found in limited steps', async () => {
+test('a rare change is found in limited steps', { tags: 'slow' }, async () => {
   for (const weight of [2, 3, 4]) await act('PUT', 'queues/set', { weight });
   await pool.query(
     `insert into leasehold.queue_events (queue, type, actor) select 'noisy', 'paused', 'bot' from generate_series(1, 20000)`,

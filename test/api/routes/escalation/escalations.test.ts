@@ -116,7 +116,7 @@ describe('S2.4 after the third failure a job needs a person', () => {
     expect(await readJob(app, id)).toMatchObject({ state: 'succeeded' });
   });
 
-  test('a pull worker gets the note with the job', async () => {
+  test('a pull worker gets the note with the job', { tags: 'slow' }, async () => {
     const id = await addEscalatedJob('pulled');
     await settle(await holdJob(id), 'send-back', { note: 'Ask the bank first.' });
     expect(await claimJob(app, 'pulled')).toMatchObject({

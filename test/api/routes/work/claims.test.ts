@@ -115,32 +115,36 @@ describe('a claim that waits for jobs', () => {
     expect((await asked).body['jobs']).toEqual([]);
   });
 
-  test('returns at once when its caller has 50 other waiting requests, without delaying other callers', async () => {
-    const time = createSteppedTime();
-    const deps = app.deps({ ...time, waits: new Waits() });
-    const wait = async (actor: string): Promise<Answer> => {
-      const body = { wait: 20 };
-      return await app.callApp(
-        { deps },
-        await app.request('POST', '/v1/queues/idle/claims', { body, actor }),
-      );
-    };
-    const greedy = Array.from({ length: 50 }, async () => await wait('greedy'));
-    const pauses = await Promise.all(greedy.map(async () => await time.nextPause()));
-    expect(await wait('greedy')).toMatchObject({ status: 200, body: { jobs: [] } });
-    const other = wait('other');
-    await addJob(app, 'idle');
-    (await time.nextPause()).end();
-    expect((await other).body['jobs']).toHaveLength(1);
-    // The time is over for all of them. Each queries once more and ends.
-    for (const pause of pauses) pause.end();
-    const rest = async (): Promise<void> => {
-      for (;;) (await time.nextPause()).end();
-    };
-    void rest();
-    await Promise.all(greedy);
-    expect(deps.waits.size).toBe(0);
-  });
+  test(
+    'returns at once when its caller has 50 other waiting requests, without delaying other callers',
+    { tags: 'slow' },
+    async () => {
+      const time = createSteppedTime();
+      const deps = app.deps({ ...time, waits: new Waits() });
+      const wait = async (actor: string): Promise<Answer> => {
+        const body = { wait: 20 };
+        return await app.callApp(
+          { deps },
+          await app.request('POST', '/v1/queues/idle/claims', { body, actor }),
+        );
+      };
+      const greedy = Array.from({ length: 50 }, async () => await wait('greedy'));
+      const pauses = await Promise.all(greedy.map(async () => await time.nextPause()));
+      expect(await wait('greedy')).toMatchObject({ status: 200, body: { jobs: [] } });
+      const other = wait('other');
+      await addJob(app, 'idle');
+      (await time.nextPause()).end();
+      expect((await other).body['jobs']).toHaveLength(1);
+      // The time is over for all of them. Each queries once more and ends.
+      for (const pause of pauses) pause.end();
+      const rest = async (): Promise<void> => {
+        for (;;) (await time.nextPause()).end();
+      };
+      void rest();
+      await Promise.all(greedy);
+      expect(deps.waits.size).toBe(0);
+    },
+  );
 
   test('takes no job after the caller has gone', async () => {
     const time = createSteppedTime();

@@ -44,12 +44,16 @@ describe('report.csv', () => {
     expect((job['result'] as { csv: string }).csv).toBe('b.c,missing\r\n2,\r\n');
   });
 
-  test('a report that is too large makes the job dead, and says what to do', async () => {
-    const rows = Array.from({ length: 1500 }, (_, at) => ({ at, text: 'x'.repeat(100) }));
-    const { work, job } = await run('reports', 'report.csv', { rows });
-    expect(work).toMatchObject({ outcome: 'dead', code: 'report_too_large' });
-    expect(JSON.stringify(job['dead'])).toContain('fewer rows');
-  });
+  test(
+    'a report that is too large makes the job dead, and says what to do',
+    { tags: 'slow' },
+    async () => {
+      const rows = Array.from({ length: 1500 }, (_, at) => ({ at, text: 'x'.repeat(100) }));
+      const { work, job } = await run('reports', 'report.csv', { rows });
+      expect(work).toMatchObject({ outcome: 'dead', code: 'report_too_large' });
+      expect(JSON.stringify(job['dead'])).toContain('fewer rows');
+    },
+  );
 
   test.each([{ rows: [] }, { rows: [1] }, { rows: [[]] }, {}, { rows: [{}], extra: 1 }])(
     'a payload without a table is rejected: %j',

@@ -96,35 +96,39 @@ test('a job that breaks its batch dies alone', async () => {
   ]);
 });
 
-test('cancelling stops one job, and the batch only when no job is left', async () => {
-  const stopped: boolean[] = [];
-  const time = new ManualClock(Date.now());
-  let beats = 0;
-  const job = defineJob({
-    type: 'cancel',
-    schema,
-    lease: '30 s',
-    runBatch: async (jobs, { signal }) => {
-      for (const { id, context } of jobs) {
-        await app.call('POST', '/v1/jobs/cancel', { body: { job: id } });
-        // Each job that still runs sends its heartbeat. So may one whose report is on its way.
-        beats = 0;
-        await time.advance(10_000);
-        await vi.waitUntil(
-          () => context.signal.aborted && beats >= jobs.length - stopped.length,
-          10_000,
-        );
-        stopped.push(signal.aborted);
-      }
-    },
-  });
-  const work = createBatchWork(app, job);
-  await work.add(2);
-  const sql = afterStatement({ app }, 'heartbeat', () => (beats += 1));
-  await work.poke({ clock: time, timer: time.timer, sql });
-  expect(stopped).toEqual([false, true]);
-  expect(await work.read()).toMatchObject([{ state: 'cancelled' }, { state: 'cancelled' }]);
-});
+test(
+  'cancelling stops one job, and the batch only when no job is left',
+  { tags: 'slow' },
+  async () => {
+    const stopped: boolean[] = [];
+    const time = new ManualClock(Date.now());
+    let beats = 0;
+    const job = defineJob({
+      type: 'cancel',
+      schema,
+      lease: '30 s',
+      runBatch: async (jobs, { signal }) => {
+        for (const { id, context } of jobs) {
+          await app.call('POST', '/v1/jobs/cancel', { body: { job: id } });
+          // Each job that still runs sends its heartbeat. So may one whose report is on its way.
+          beats = 0;
+          await time.advance(10_000);
+          await vi.waitUntil(
+            () => context.signal.aborted && beats >= jobs.length - stopped.length,
+            10_000,
+          );
+          stopped.push(signal.aborted);
+        }
+      },
+    });
+    const work = createBatchWork(app, job);
+    await work.add(2);
+    const sql = afterStatement({ app }, 'heartbeat', () => (beats += 1));
+    await work.poke({ clock: time, timer: time.timer, sql });
+    expect(stopped).toEqual([false, true]);
+    expect(await work.read()).toMatchObject([{ state: 'cancelled' }, { state: 'cancelled' }]);
+  },
+);
 
 test('a batch keeps the concurrency limit of its queue', async () => {
   const batches: number[][] = [];

@@ -81,26 +81,32 @@ test('each job of a batch has its own outcome', async () => {
   ]);
 });
 
-test('while a slow job runs, finished jobs are reported and waiting ones are released', async () => {
-  const slow = Promise.withResolvers<void>();
-  const work = worker('one slow', (job) => job.payload === FIRST + 1 && slow.promise);
-  await work.add(FIRST + 3);
-  let now = Date.now();
-  const poked = work.poke({ clock: { now: () => now } });
-  await expect.poll(() => work.read(FIRST), { timeout: 10_000 }).toMatchObject([SUCCEEDED, {}, {}]);
-  app.wakes.length = 0;
-  now += 1000;
-  await expect
-    .poll(() => work.read(FIRST), { timeout: 10_000 })
-    .toMatchObject([SUCCEEDED, { attempt: 1, result: null }, RELEASED]);
-  await expect
-    .poll(() => Math.min(...app.wakes))
-    .toBeLessThan((await readClock(app.database.pool)) + 1000);
-  slow.resolve();
-  await poked;
-  await work.poke();
-  expect(await work.read(FIRST)).toMatchObject([SUCCEEDED, SUCCEEDED, SUCCEEDED]);
-});
+test(
+  'while a slow job runs, finished jobs are reported and waiting ones are released',
+  { tags: 'slow' },
+  async () => {
+    const slow = Promise.withResolvers<void>();
+    const work = worker('one slow', (job) => job.payload === FIRST + 1 && slow.promise);
+    await work.add(FIRST + 3);
+    let now = Date.now();
+    const poked = work.poke({ clock: { now: () => now } });
+    await expect
+      .poll(() => work.read(FIRST), { timeout: 10_000 })
+      .toMatchObject([SUCCEEDED, {}, {}]);
+    app.wakes.length = 0;
+    now += 1000;
+    await expect
+      .poll(() => work.read(FIRST), { timeout: 10_000 })
+      .toMatchObject([SUCCEEDED, { attempt: 1, result: null }, RELEASED]);
+    await expect
+      .poll(() => Math.min(...app.wakes))
+      .toBeLessThan((await readClock(app.database.pool)) + 1000);
+    slow.resolve();
+    await poked;
+    await work.poke();
+    expect(await work.read(FIRST)).toMatchObject([SUCCEEDED, SUCCEEDED, SUCCEEDED]);
+  },
+);
 
 test('a job on its last attempt is not claimed until a slot is free', async () => {
   const slow = Promise.withResolvers<void>();
@@ -117,21 +123,23 @@ test('a job on its last attempt is not claimed until a slot is free', async () =
   expect(await work.read(FIRST)).toMatchObject([SUCCEEDED, SUCCEEDED, SUCCEEDED]);
 });
 
-test.each(['database_error', 'database_unavailable'] as const)(
-  'no success is lost when the report of a batch ends with %s',
-  async (code) => {
-    const work = worker(code);
-    await work.add(FIRST + 2);
-    const errors = [new LeaseholdError(code, 'No.')];
-    const sql: Sql = {
-      query: async (text, values) => {
-        const error = text.includes('complete_batch') ? errors.pop() : undefined;
-        if (error !== undefined) throw error;
-        return await app.database.sql.query(text, values);
-      },
-    };
-    await work.poke({ sql });
-    expect(errors).toEqual([]);
-    expect(await work.read(FIRST)).toMatchObject([{ result: FIRST }, { result: FIRST + 1 }]);
-  },
-);
+for (const code of ['database_error', 'database_unavailable'] as const)
+  test(
+    `no success is lost when the report of a batch ends with ${code}`,
+    code === 'database_unavailable' ? { tags: 'slow' } : {},
+    async () => {
+      const work = worker(code);
+      await work.add(FIRST + 2);
+      const errors = [new LeaseholdError(code, 'No.')];
+      const sql: Sql = {
+        query: async (text, values) => {
+          const error = text.includes('complete_batch') ? errors.pop() : undefined;
+          if (error !== undefined) throw error;
+          return await app.database.sql.query(text, values);
+        },
+      };
+      await work.poke({ sql });
+      expect(errors).toEqual([]);
+      expect(await work.read(FIRST)).toMatchObject([{ result: FIRST }, { result: FIRST + 1 }]);
+    },
+  );
