@@ -89,6 +89,7 @@ async function answer(jobId: string, result: string, open = 1): Promise<string> 
 
 test.for([false, true])(
   'an approval beside another tool repeats no call (generateText: %s)',
+  { tags: 'slow' },
   async (generates) => {
     const replies = [
       { text: 'One moment.', calls: [FIND, REFUND, FIND] },
@@ -118,28 +119,32 @@ test.for([false, true])(
   },
 );
 
-test('the model is told if a person says no, if nobody answers, and if a tool throws', async () => {
-  const small = { name: 'refund', input: { cents: 5 } };
-  const ask = {
-    refund: ({ cents }: { cents: number }) => (cents > 100 ? `Pay ${cents}?` : undefined),
-  };
-  const declined = await setUp(
-    [{ calls: [REFUND, small, { name: 'find', input: { order: 8 } }] }, { text: 'Sorry.' }],
-    { ask },
-  );
-  const job = await declined.start();
-  expect(await answer(job.id, 'no')).toBe('Pay 900?');
-  expect(await jobs.result(job)).toBe('Sorry.');
-  expect(declined.toldLast()).toMatch(/declined.*"sent".*No such order/);
-  expect(declined.ran.toSorted()).toEqual(['find', 'refund']);
+test(
+  'the model is told if a person says no, if nobody answers, and if a tool throws',
+  { tags: 'slow' },
+  async () => {
+    const small = { name: 'refund', input: { cents: 5 } };
+    const ask = {
+      refund: ({ cents }: { cents: number }) => (cents > 100 ? `Pay ${cents}?` : undefined),
+    };
+    const declined = await setUp(
+      [{ calls: [REFUND, small, { name: 'find', input: { order: 8 } }] }, { text: 'Sorry.' }],
+      { ask },
+    );
+    const job = await declined.start();
+    expect(await answer(job.id, 'no')).toBe('Pay 900?');
+    expect(await jobs.result(job)).toBe('Sorry.');
+    expect(declined.toldLast()).toMatch(/declined.*"sent".*No such order/);
+    expect(declined.ran.toSorted()).toEqual(['find', 'refund']);
 
-  const ignored = await setUp([{ calls: [REFUND] }, { text: 'Sorry.' }], {
-    ask,
-    askTimeout: '1 ms',
-  });
-  await jobs.result(await ignored.start());
-  expect([ignored.ran, ignored.toldLast().includes('declined')]).toEqual([[], true]);
-});
+    const ignored = await setUp([{ calls: [REFUND] }, { text: 'Sorry.' }], {
+      ask,
+      askTimeout: '1 ms',
+    });
+    await jobs.result(await ignored.start());
+    expect([ignored.ran, ignored.toldLast().includes('declined')]).toEqual([[], true]);
+  },
+);
 
 test.for<[string, Reply]>([
   [
@@ -150,7 +155,7 @@ test.for<[string, Reply]>([
     'a stream that breaks off',
     { text: 'Wrong words here', beforeWord: (at) => (at === 2 ? 'close' : undefined) },
   ],
-])('after %s, only that call is repeated', async ([, fault]) => {
+])('after %s, only that call is repeated', { tags: 'slow' }, async ([, fault]) => {
   const { server, ran, start } = await setUp([
     { text: 'Looking.', calls: [FIND] },
     fault,
@@ -169,6 +174,7 @@ test.for<[string, Reply]>([
 
 test.for([false, true])(
   'a rejected call makes the job dead, and a retry continues there (generateText: %s)',
+  { tags: 'slow' },
   async (generates) => {
     const { server, start } = await setUp(
       [{ text: 'Looking.', calls: [FIND] }, { status: 401 }, { text: 'Found it.' }],
@@ -192,45 +198,49 @@ test('tool calls with the same id are different steps', async () => {
   expect([await jobs.result(await start()), ran]).toEqual(['Twice.', ['find', 'find']]);
 });
 
-test('parallel conversations whose tool calls have the same id keep their own approvals', async () => {
-  const gates = createGates();
-  const server = await startModelServer((turn, request) => {
-    if (turn > 1) return { text: 'Done.' };
-    const cents = JSON.stringify(request.messages).includes('large') ? 5000 : 5;
-    const beforeWord = cents === 5000 ? () => gates.wait('small') : () => undefined;
-    return {
-      text: 'Wait.',
-      beforeWord,
-      calls: [{ name: 'refund', id: 'call_0', input: { cents } }],
+test(
+  'parallel conversations whose tool calls have the same id keep their own approvals',
+  { tags: 'slow' },
+  async () => {
+    const gates = createGates();
+    const server = await startModelServer((turn, request) => {
+      if (turn > 1) return { text: 'Done.' };
+      const cents = JSON.stringify(request.messages).includes('large') ? 5000 : 5;
+      const beforeWord = cents === 5000 ? () => gates.wait('small') : () => undefined;
+      return {
+        text: 'Wait.',
+        beforeWord,
+        calls: [{ name: 'refund', id: 'call_0', input: { cents } }],
+      };
+    });
+    onTestFinished(() => server.close());
+    const model = createAnthropic({ apiKey: 'test', baseURL: server.url })('claude-sonnet-4-5');
+    const paid: number[] = [];
+    const refund = tool({
+      inputSchema: z.object({ cents: z.number() }),
+      execute: ({ cents }) => paid.push(cents),
+    });
+    // The small refund comes first in this attempt, and last in the next one.
+    const ask = ({ cents }: { cents: number }) => (gates.open('small'), `Pay ${cents}?`);
+    const script = (ctx: JobContext) => {
+      const ai = durable(ctx);
+      const tools = ai.tools({ refund }, { ask: { refund: ask } });
+      const talk = (name: string) =>
+        streamText({
+          model: ai.model(model, { name }),
+          tools,
+          prompt: name,
+          stopWhen: isStepCount(3),
+        }).text;
+      return Promise.all([talk('large'), talk('small')]);
     };
-  });
-  onTestFinished(() => server.close());
-  const model = createAnthropic({ apiKey: 'test', baseURL: server.url })('claude-sonnet-4-5');
-  const paid: number[] = [];
-  const refund = tool({
-    inputSchema: z.object({ cents: z.number() }),
-    execute: ({ cents }) => paid.push(cents),
-  });
-  // The small refund comes first in this attempt, and last in the next one.
-  const ask = ({ cents }: { cents: number }) => (gates.open('small'), `Pay ${cents}?`);
-  const script = (ctx: JobContext) => {
-    const ai = durable(ctx);
-    const tools = ai.tools({ refund }, { ask: { refund: ask } });
-    const talk = (name: string) =>
-      streamText({
-        model: ai.model(model, { name }),
-        tools,
-        prompt: name,
-        stopWhen: isStepCount(3),
-      }).text;
-    return Promise.all([talk('large'), talk('small')]);
-  };
-  const job = await jobs.enqueue(agent, scripts.push(script) - 1);
-  expect(await answer(job.id, 'yes', 2)).toBe('Pay 5?');
-  expect(await answer(job.id, 'no')).toBe('Pay 5000?');
-  await jobs.result(job);
-  expect(paid).toEqual([5]);
-});
+    const job = await jobs.enqueue(agent, scripts.push(script) - 1);
+    expect(await answer(job.id, 'yes', 2)).toBe('Pay 5?');
+    expect(await answer(job.id, 'no')).toBe('Pay 5000?');
+    await jobs.result(job);
+    expect(paid).toEqual([5]);
+  },
+);
 
 test('a second model needs a name, because the order of the two may change', () => {
   const ai = durable({} as JobContext);
@@ -239,40 +249,44 @@ test('a second model needs a name, because the order of the two may change', () 
   expect(() => ai.model(model)).toThrow('Two models are named "model"');
 });
 
-test('what a tool streams stays once when the tool beside it is tried again', async () => {
-  const gates = createGates();
-  const calls = [
-    { name: 'slow', input: {} },
-    { name: 'fast', input: {} },
-  ];
-  const server = await startModelServer((turn) => (turn === 1 ? { calls } : { text: 'End' }));
-  onTestFinished(() => server.close());
-  const model = createAnthropic({ apiKey: 'test', baseURL: server.url })('claude-sonnet-4-5');
-  const script = (ctx: JobContext, attempt: number) => {
-    const ai = durable(ctx);
-    const slow = tool({
-      inputSchema: z.object({}),
-      execute: async (_input, call) => {
-        await gates.wait('fast');
-        if (attempt > 1) return getStep(call).name;
-        getStep(call).stream('[slow]');
-        throw new Error('The line is busy.');
-      },
-    });
-    const fast = tool({
-      inputSchema: z.object({}),
-      execute: (_input, call) => (getStep(call).stream('[fast]'), gates.open('fast'), 'ok'),
-    });
-    const tools = ai.tools({ slow, fast }, { maxAttempts: 2 });
-    return streamText({ model: ai.model(model), tools, prompt: 'Hi', stopWhen: isStepCount(3) })
-      .text;
-  };
-  const job = await jobs.enqueue(agent, scripts.push(script) - 1);
-  expect((await readAll(job)).text).toBe('[fast]End');
-  expect(JSON.stringify(server.requests.at(-1))).toContain('slow for model 1.1');
-});
+test(
+  'what a tool streams stays once when the tool beside it is tried again',
+  { tags: 'slow' },
+  async () => {
+    const gates = createGates();
+    const calls = [
+      { name: 'slow', input: {} },
+      { name: 'fast', input: {} },
+    ];
+    const server = await startModelServer((turn) => (turn === 1 ? { calls } : { text: 'End' }));
+    onTestFinished(() => server.close());
+    const model = createAnthropic({ apiKey: 'test', baseURL: server.url })('claude-sonnet-4-5');
+    const script = (ctx: JobContext, attempt: number) => {
+      const ai = durable(ctx);
+      const slow = tool({
+        inputSchema: z.object({}),
+        execute: async (_input, call) => {
+          await gates.wait('fast');
+          if (attempt > 1) return getStep(call).name;
+          getStep(call).stream('[slow]');
+          throw new Error('The line is busy.');
+        },
+      });
+      const fast = tool({
+        inputSchema: z.object({}),
+        execute: (_input, call) => (getStep(call).stream('[fast]'), gates.open('fast'), 'ok'),
+      });
+      const tools = ai.tools({ slow, fast }, { maxAttempts: 2 });
+      return streamText({ model: ai.model(model), tools, prompt: 'Hi', stopWhen: isStepCount(3) })
+        .text;
+    };
+    const job = await jobs.enqueue(agent, scripts.push(script) - 1);
+    expect((await readAll(job)).text).toBe('[fast]End');
+    expect(JSON.stringify(server.requests.at(-1))).toContain('slow for model 1.1');
+  },
+);
 
-test('a cancelled job stops its call of the model', async () => {
+test('a cancelled job stops its call of the model', { tags: 'slow' }, async () => {
   const slowly = () => new Promise<void>((resolve) => setTimeout(resolve, 20));
   const { start } = await setUp([{ text: 'word '.repeat(1000), beforeWord: slowly }]);
   const job = await start();
@@ -365,6 +379,7 @@ test.for([
   ['AbortError', true],
 ] as const)(
   'a %s ends the answer, also in a later attempt (ai.stream: %s)',
+  { tags: 'slow' },
   async ([name, reads]) => {
     const seen: string[] = [];
     const { job, server } = await startAgent([STALLS], async ({ ai, model, ctx, runs }) => {
@@ -388,72 +403,84 @@ test.for([
   },
 );
 
-test('a timeout that the handler does not catch asks the model again', async () => {
-  const { job } = await startAgent(
-    [STALLS, { text: 'Whole.' }],
-    ({ ai, model }) =>
-      streamText({ model: ai.model(model), prompt: 'Hi', timeout: { chunkMs: 500 } }).text,
-  );
-  expect(await readAll(job)).toMatchObject({ result: 'Whole.', text: 'Whole.' });
-});
-
-test('with ai.stream, watchers get the words of a slow transform, and before the job waits', async () => {
-  const replies = [
-    { text: 'The secret is safe with me.', calls: [REFUND] },
-    { text: 'No secret.' },
-  ];
-  const { job } = await startAgent(replies, async ({ ai, model }) => {
-    const tools = ai.tools(createTools([]), { ask: ['refund'] });
-    await ai.stream(
-      streamText({
-        model: ai.model(model),
-        tools,
-        prompt: 'Hi',
-        stopWhen: isStepCount(3),
-        experimental_transform: redact(50),
-      }),
+test(
+  'a timeout that the handler does not catch asks the model again',
+  { tags: 'slow' },
+  async () => {
+    const { job } = await startAgent(
+      [STALLS, { text: 'Whole.' }],
+      ({ ai, model }) =>
+        streamText({ model: ai.model(model), prompt: 'Hi', timeout: { chunkMs: 500 } }).text,
     );
-  });
-  const reader = await follow(job);
-  await reader.until({ waitingFor: 'question', text: 'The *** is safe with me.' });
-  await answer(job.id, 'yes');
-  expect((await reader.ended).text).toBe('The *** is safe with me.\n\nNo ***.');
-  expect(JSON.stringify(reader.seen)).not.toContain('secret');
-});
+    expect(await readAll(job)).toMatchObject({ result: 'Whole.', text: 'Whole.' });
+  },
+);
 
-test('toolApproval returns its request, and the next call runs the tool once', async () => {
-  const ran: string[] = [];
-  const { job, server } = await startAgent(
-    [{ calls: [REFUND] }, { text: 'Paid.' }],
-    async ({ ai, model, ctx, runs }) => {
-      const call = {
-        model: ai.model(model),
-        tools: ai.tools(createTools(ran)),
-        toolApproval: { refund: 'user-approval' },
-      } as const;
-      const question = { role: 'user', content: 'Hi' } as const;
-      const first = streamText({ ...call, messages: [question] });
-      const content = (await first.content)
-        .filter((part) => part.type === 'tool-approval-request')
-        .map(
-          ({ approvalId }) =>
-            ({ type: 'tool-approval-response', approvalId, approved: true }) as const,
-        );
-      await ctx.step('approve', () => ran.push('approve'));
-      const text = await streamText({
-        ...call,
-        messages: [question, ...(await first.responseMessages), { role: 'tool', content }],
-      }).text;
-      await failOnce(ctx, runs);
-      return text;
-    },
-  );
-  expect([await jobs.result(job), ran, server.turns()]).toEqual([
-    'Paid.',
-    ['approve', 'refund'],
-    [1, 2],
-  ]);
-});
+test(
+  'with ai.stream, watchers get the words of a slow transform, and before the job waits',
+  { tags: 'slow' },
+  async () => {
+    const replies = [
+      { text: 'The secret is safe with me.', calls: [REFUND] },
+      { text: 'No secret.' },
+    ];
+    const { job } = await startAgent(replies, async ({ ai, model }) => {
+      const tools = ai.tools(createTools([]), { ask: ['refund'] });
+      await ai.stream(
+        streamText({
+          model: ai.model(model),
+          tools,
+          prompt: 'Hi',
+          stopWhen: isStepCount(3),
+          experimental_transform: redact(50),
+        }),
+      );
+    });
+    const reader = await follow(job);
+    await reader.until({ waitingFor: 'question', text: 'The *** is safe with me.' });
+    await answer(job.id, 'yes');
+    expect((await reader.ended).text).toBe('The *** is safe with me.\n\nNo ***.');
+    expect(JSON.stringify(reader.seen)).not.toContain('secret');
+  },
+);
+
+test(
+  'toolApproval returns its request, and the next call runs the tool once',
+  { tags: 'slow' },
+  async () => {
+    const ran: string[] = [];
+    const { job, server } = await startAgent(
+      [{ calls: [REFUND] }, { text: 'Paid.' }],
+      async ({ ai, model, ctx, runs }) => {
+        const call = {
+          model: ai.model(model),
+          tools: ai.tools(createTools(ran)),
+          toolApproval: { refund: 'user-approval' },
+        } as const;
+        const question = { role: 'user', content: 'Hi' } as const;
+        const first = streamText({ ...call, messages: [question] });
+        const content = (await first.content)
+          .filter((part) => part.type === 'tool-approval-request')
+          .map(
+            ({ approvalId }) =>
+              ({ type: 'tool-approval-response', approvalId, approved: true }) as const,
+          );
+        await ctx.step('approve', () => ran.push('approve'));
+        const text = await streamText({
+          ...call,
+          messages: [question, ...(await first.responseMessages), { role: 'tool', content }],
+        }).text;
+        await failOnce(ctx, runs);
+        return text;
+      },
+    );
+    expect([await jobs.result(job), ran, server.turns()]).toEqual([
+      'Paid.',
+      ['approve', 'refund'],
+      [1, 2],
+    ]);
+  },
+);
 
 test.for([false, true])(
   'a stored answer serves other instructions, but no other question (generateText: %s)',
@@ -472,32 +499,37 @@ test.for([false, true])(
   },
 );
 
-test('a sub-agent in a tool works with the same model, and fails loudly with durable tools', async () => {
-  const start = (inner: Reply) =>
-    startAgent(
-      [{ calls: [{ name: 'research', input: {} }] }, inner, { text: 'Outer.' }],
-      async ({ ai, model: plain, ctx, runs }) => {
-        const model = ai.model(plain);
-        const execute = () =>
-          streamText({ model, tools: ai.tools(createTools([])), prompt: 'Look it up.' }).text;
-        const tools = ai.tools({ research: tool({ inputSchema: z.object({}), execute }) });
-        const text = await streamText({ model, tools, prompt: 'Hi', stopWhen: isStepCount(3) })
-          .text;
-        await failOnce(ctx, runs);
-        return text;
-      },
-    );
-  const { job, server } = await start({ text: 'Inner.' });
-  expect(await readAll(job)).toMatchObject({ result: 'Outer.', text: 'Outer.' });
-  expect(server.turns()).toEqual([1, 1, 2]);
-  expect(JSON.stringify(server.requests.at(-1))).toContain('Inner.');
-  await expect(jobs.result((await start({ calls: [FIND] })).job)).rejects.toMatchObject({
-    code: 'nested_step',
-  });
-});
+test(
+  'a sub-agent in a tool works with the same model, and fails loudly with durable tools',
+  { tags: 'slow' },
+  async () => {
+    const start = (inner: Reply) =>
+      startAgent(
+        [{ calls: [{ name: 'research', input: {} }] }, inner, { text: 'Outer.' }],
+        async ({ ai, model: plain, ctx, runs }) => {
+          const model = ai.model(plain);
+          const execute = () =>
+            streamText({ model, tools: ai.tools(createTools([])), prompt: 'Look it up.' }).text;
+          const tools = ai.tools({ research: tool({ inputSchema: z.object({}), execute }) });
+          const text = await streamText({ model, tools, prompt: 'Hi', stopWhen: isStepCount(3) })
+            .text;
+          await failOnce(ctx, runs);
+          return text;
+        },
+      );
+    const { job, server } = await start({ text: 'Inner.' });
+    expect(await readAll(job)).toMatchObject({ result: 'Outer.', text: 'Outer.' });
+    expect(server.turns()).toEqual([1, 1, 2]);
+    expect(JSON.stringify(server.requests.at(-1))).toContain('Inner.');
+    await expect(jobs.result((await start({ calls: [FIND] })).job)).rejects.toMatchObject({
+      code: 'nested_step',
+    });
+  },
+);
 
 test.for([false, true])(
   'only an answer that the SDK or the app rejects is asked for again (generateText: %s)',
+  { tags: 'slow' },
   async (generates) => {
     const ran: string[] = [];
     const replies = [
@@ -536,7 +568,7 @@ test.for<[string, Reply[], string[]]>([
     [{ status: 429, headers: { 'retry-after': '600' } }],
     ['model_unavailable'],
   ],
-])('%s', async ([, faults, codes]) => {
+])('%s', { tags: 'slow' }, async ([, faults, codes]) => {
   const { job, errors } = await startAgent(
     [...faults, { text: 'Here.' }],
     ({ ai, model }) => streamText({ model: ai.model(model), prompt: 'Hi' }).text,

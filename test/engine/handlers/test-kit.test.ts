@@ -128,7 +128,7 @@ describe('the kit agrees with Postgres', () => {
       name,
       (ctx, _name, over) => ctx.enqueue(mail, 1, get(over)),
     ]),
-  ])('at and above the limit: %s', async ([, call]) => {
+  ])('at and above the limit: %s', { tags: 'slow' }, async ([, call]) => {
     expect(await compare((ctx) => call(ctx, 'a', 0).then(toOutcome))).toHaveProperty('result');
     expect(await compare((ctx) => call(ctx, 'a', 1).then(toOutcome))).toHaveProperty('code');
   });
@@ -143,14 +143,14 @@ describe('the kit agrees with Postgres', () => {
     expect(await compare(script)).toHaveProperty(part);
   });
 
-  test('on an overrun timeout', async () => {
+  test('on an overrun timeout', { tags: 'slow' }, async () => {
     const end = await compare(({ signal }) => setTimeout(60_000, 1, { signal }), {
       timeout: '1 s',
     });
     expect(end).toEqual({ code: 'run_deadline_exceeded' });
   });
 
-  test('on random handlers', { timeout: 120_000 }, async () => {
+  test('on random handlers', { tags: 'slow', timeout: 120_000 }, async () => {
     const pick = (from: object) => fc.constantFrom(...Object.keys(from));
     const line = fc.record({
       how: fc.oneof({ arbitrary: pick(ADDS), weight: 9 }, pick(CALLS)),
@@ -178,22 +178,30 @@ describe('the kit agrees with Postgres', () => {
   });
 });
 
-test('a drip campaign shows its three mails with their options, and without names fails with the cure', async () => {
-  const drip = (send: (ctx: JobContext, name: string) => Promise<unknown>) =>
-    jobOf(async (ctx) => {
-      for (const name of names(3)) {
-        await send(ctx, name);
-        await ctx.sleep(`after ${name}`, '1 day');
-      }
-    });
-  const named = drip((ctx, name) => ctx.enqueue(name, mail, name, { delay: '1 s' }));
-  const mails = names(3).map((payload) => ({ type: 'mail', payload, options: { delayMs: 1000 } }));
-  expect((await runOnce(named)).enqueued).toEqual(mails);
-  expect((await rehearse(named)).enqueued).toEqual(mails);
-  await expect(runOnce(drip((ctx, name) => ctx.enqueue(mail, name)))).rejects.toThrow(
-    "ctx.enqueue('a name'",
-  );
-});
+test(
+  'a drip campaign shows its three mails with their options, and without names fails with the cure',
+  { tags: 'slow' },
+  async () => {
+    const drip = (send: (ctx: JobContext, name: string) => Promise<unknown>) =>
+      jobOf(async (ctx) => {
+        for (const name of names(3)) {
+          await send(ctx, name);
+          await ctx.sleep(`after ${name}`, '1 day');
+        }
+      });
+    const named = drip((ctx, name) => ctx.enqueue(name, mail, name, { delay: '1 s' }));
+    const mails = names(3).map((payload) => ({
+      type: 'mail',
+      payload,
+      options: { delayMs: 1000 },
+    }));
+    expect((await runOnce(named)).enqueued).toEqual(mails);
+    expect((await rehearse(named)).enqueued).toEqual(mails);
+    await expect(runOnce(drip((ctx, name) => ctx.enqueue(mail, name)))).rejects.toThrow(
+      "ctx.enqueue('a name'",
+    );
+  },
+);
 
 test('runOnce replays after each wait and moves the clock of the job alone, also with fake timers', async () => {
   vi.useFakeTimers({ now: 1e12 });
@@ -271,44 +279,52 @@ test.for<[string, Script]>([
   await expect(rehearse(jobOf(script, { maxAttempts: 2 }))).rejects.toThrow(message);
 });
 
-test('rehearse accepts time and chance in steps and payloads, and a loop that they pace', async () => {
-  const job = jobOf(async (ctx) => {
-    const until = await ctx.step('until', () => Date.now() + 9_000_000);
-    await ctx.step('tell', () => ctx.publish(paid, [Date.now(), Math.random()]));
-    await ctx.enqueue('later', mail, Date.now(), { runAt: new Date(Date.now() + 1000) });
-    return await ctx.loop('poll', 0, async (count, iteration) => {
-      if (await iteration.step('late', () => Date.now() > until)) return iteration.end(count);
-      await iteration.sleep('pause', '1 h');
-      return count + 1;
+test(
+  'rehearse accepts time and chance in steps and payloads, and a loop that they pace',
+  { tags: 'slow' },
+  async () => {
+    const job = jobOf(async (ctx) => {
+      const until = await ctx.step('until', () => Date.now() + 9_000_000);
+      await ctx.step('tell', () => ctx.publish(paid, [Date.now(), Math.random()]));
+      await ctx.enqueue('later', mail, Date.now(), { runAt: new Date(Date.now() + 1000) });
+      return await ctx.loop('poll', 0, async (count, iteration) => {
+        if (await iteration.step('late', () => Date.now() > until)) return iteration.end(count);
+        await iteration.sleep('pause', '1 h');
+        return count + 1;
+      });
     });
-  });
-  expect((await rehearse(job)).result).toBe(3);
-});
+    expect((await rehearse(job)).result).toBe(3);
+  },
+);
 
 const flaky = (ctx: JobContext) =>
   ctx.step('a', ({ attempt }) => (attempt < 3 ? Promise.reject(new Error('Down.')) : 'up'));
 
-test('the kit takes the attempts from `queues`, and does not guess them', async () => {
-  const queues = { flow: { maxAttempts: 2 } };
-  const job = jobOf((ctx) => flaky(ctx).catch(() => 'caught'));
-  await expect(rehearse(job)).rejects.toThrow('cannot know how many attempts the step "a" has');
-  expect((await rehearse(job, undefined, { queues: {} })).result).toBe('up');
-  expect((await rehearse(job, undefined, { queues })).result).toBe('caught');
-  await expect(rehearse(job, undefined, { queues: { flow: { retryFor: '1 s' } } })).rejects.toThrow(
-    'cannot know whether `retryFor`',
-  );
+test(
+  'the kit takes the attempts from `queues`, and does not guess them',
+  { tags: 'slow' },
+  async () => {
+    const queues = { flow: { maxAttempts: 2 } };
+    const job = jobOf((ctx) => flaky(ctx).catch(() => 'caught'));
+    await expect(rehearse(job)).rejects.toThrow('cannot know how many attempts the step "a" has');
+    expect((await rehearse(job, undefined, { queues: {} })).result).toBe('up');
+    expect((await rehearse(job, undefined, { queues })).result).toBe('caught');
+    await expect(
+      rehearse(job, undefined, { queues: { flow: { retryFor: '1 s' } } }),
+    ).rejects.toThrow('cannot know whether `retryFor`');
 
-  const reads = defineJob({ type: 'flow', run: ({ maxAttempts }) => maxAttempts });
-  await expect(runOnce(reads)).rejects.toThrow('cannot know how many attempts the job has');
-  expect((await runOnce(reads, undefined, { queues })).result).toBe(2);
+    const reads = defineJob({ type: 'flow', run: ({ maxAttempts }) => maxAttempts });
+    await expect(runOnce(reads)).rejects.toThrow('cannot know how many attempts the job has');
+    expect((await runOnce(reads, undefined, { queues })).result).toBe(2);
 
-  const use: Middleware[] = [{ run: (_job, ctx, next) => next().catch(() => ctx.willRetry()) }];
-  const fails = jobOf(() => Promise.reject(new Error('Down.')));
-  await expect(runOnce(fails, undefined, { use })).rejects.toThrow('cannot know how many');
-  await expect(runOnce(fails, undefined, { use, queues })).rejects.toThrow('Down.');
-});
+    const use: Middleware[] = [{ run: (_job, ctx, next) => next().catch(() => ctx.willRetry()) }];
+    const fails = jobOf(() => Promise.reject(new Error('Down.')));
+    await expect(runOnce(fails, undefined, { use })).rejects.toThrow('cannot know how many');
+    await expect(runOnce(fails, undefined, { use, queues })).rejects.toThrow('Down.');
+  },
+);
 
-test('the kit takes a backoff that decides a race from `queues`', async () => {
+test('the kit takes a backoff that decides a race from `queues`', { tags: 'slow' }, async () => {
   const job = jobOf(
     (ctx) => ctx.race('r', { a: () => flaky(ctx), b: () => ctx.sleep('b', '10 s') }),
     { maxAttempts: 3 },

@@ -69,23 +69,27 @@ test('a job that commits after later ones have had their turn is not left below 
   expect(ran).toEqual(['a', 'b', 'late', 'c']);
 });
 
-test('while promoted jobs are late, a step takes the units that would be lost', async () => {
-  const ran: string[] = [];
-  const unserved = defineJob({ type: 'unserved', limit: fast, run: () => undefined });
-  const flow = defineJob({
-    type: 'flow',
-    schema: unchecked<string>(),
-    run: ({ payload }, ctx) => ctx.step('call', () => ran.push(payload), { limit: fast }),
-  });
-  const { jobs, pass } = createApp([flow], [fast]);
-  await pass('0 s');
-  await jobs.enqueue(Array.from({ length: 50 }, () => unserved.job()));
-  await jobs.enqueue(flow, 'in time');
-  await pass('100 ms');
-  await jobs.enqueue([flow.job('late'), flow.job('late')]);
-  await pass('400 ms');
-  expect(ran).toEqual(['late']);
-});
+test(
+  'while promoted jobs are late, a step takes the units that would be lost',
+  { tags: 'slow' },
+  async () => {
+    const ran: string[] = [];
+    const unserved = defineJob({ type: 'unserved', limit: fast, run: () => undefined });
+    const flow = defineJob({
+      type: 'flow',
+      schema: unchecked<string>(),
+      run: ({ payload }, ctx) => ctx.step('call', () => ran.push(payload), { limit: fast }),
+    });
+    const { jobs, pass } = createApp([flow], [fast]);
+    await pass('0 s');
+    await jobs.enqueue(Array.from({ length: 50 }, () => unserved.job()));
+    await jobs.enqueue(flow, 'in time');
+    await pass('100 ms');
+    await jobs.enqueue([flow.job('late'), flow.job('late')]);
+    await pass('400 ms');
+    expect(ran).toEqual(['late']);
+  },
+);
 
 test('promoted jobs move up when work before them gives up its turn', async () => {
   const mail = defineJob({ type: 'mail', limit: fast, run: () => undefined });

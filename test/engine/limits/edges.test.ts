@@ -44,7 +44,7 @@ async function begin() {
   return client;
 }
 
-test('a release ends although another transaction holds the job', async () => {
+test('a release ends although another transaction holds the job', { tags: 'slow' }, async () => {
   const { jobs, pass } = await createSpent();
   const { id } = await jobs.enqueue(flow);
   await pass('0 s');

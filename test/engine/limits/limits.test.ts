@@ -74,9 +74,9 @@ test('an urgent job and a new tenant go before a backlog, until that has aged', 
   expect(ran).toEqual(['a0', 'a!', 'b0', 'a1', 'b1', 'a2', 'a3']);
 });
 
-test.for(['paused', 'without a worker'])(
-  'a queue that is %s loses its turns, and gets them back',
-  async (kind) => {
+for (const kind of ['paused', 'without a worker']) {
+  const group = kind === 'paused' ? {} : { tags: 'slow' };
+  test(`a queue that is ${kind} loses its turns, and gets them back`, group, async () => {
     const [idle, busy] = [job('idle', () => api, note, FAIR), job('busy', () => api)] as const;
     const both = createApp([idle, busy], ALL);
     const { jobs, pass } = kind === 'paused' ? both : createApp([busy], ALL);
@@ -97,8 +97,8 @@ test.for(['paused', 'without a worker'])(
     await jobs.queues.resume('idle');
     await both.pass('1 min', 6);
     expect(ran).toHaveLength(10);
-  },
-);
+  });
+}
 
 test('work takes all of its limits or none', async () => {
   const both = job('both', () => [plan, api]);
@@ -289,7 +289,7 @@ test('a job that is cancelled or postponed gives up its place', async () => {
   expect(ran).toEqual(['m0', 'm3', 'm2']);
 });
 
-test('a plan that fairShare caps is logged', async () => {
+test('a plan that fairShare caps is logged', { tags: 'slow' }, async () => {
   const large = defineLimit({ name: 'large', concurrency: 25 });
   const report = job('report', (name) => large.for(name), note, FAIR);
   const { jobs, pass, log } = createApp([report], [large]);

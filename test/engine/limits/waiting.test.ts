@@ -143,6 +143,7 @@ test('a pull queue rejects a type with a limit', () => {
 
 test.for([false, true])(
   'a model pays its tokens, and a 429 pauses its key (stream: %s)',
+  { tags: 'slow' },
   async (streams) => {
     const replies: Reply[] = [{ text: 'Hi.' }, { status: 429, headers: { 'retry-after': '50' } }];
     const server = await startModelServer(() => replies.shift() ?? { text: 'Later.' });
@@ -176,7 +177,7 @@ test.for([false, true])(
   },
 );
 
-test('the answer of a chat waits for the limit of its model', async () => {
+test('the answer of a chat waits for the limit of its model', { tags: 'slow' }, async () => {
   const server = await startModelServer(() => ({ text: 'Later.' }));
   onTestFinished(() => server.close());
   const model = createAnthropic({ apiKey: 'test', baseURL: server.url })('claude-sonnet-4-5');

@@ -101,26 +101,30 @@ test('a job that writes nothing has no row, and we log no payload', async () => 
   expect(await select(rows, job.id)).toEqual([]);
 });
 
-test('the strings of a named stream are joined and split, and jobs.watch reads what a browser does', async () => {
-  const long = 'ü'.repeat(1_200_000);
-  const job = await run((ctx) => {
-    for (let at = 0; at < 1000; at += 1) ctx.stream('hm ', 'constructor');
-    ctx.stream('\ud83d', 'draft');
-    ctx.stream('Hello');
-    ctx.stream(`\ude00${long}`, 'draft');
-    return new Date(0);
-  });
-  const inBrowser = await readAll(job);
-  expect(inBrowser).toMatchObject({ text: 'Hello', truncated: false });
-  expect(inBrowser.texts).toEqual({ constructor: 'hm '.repeat(1000), draft: `😀${long}` });
-  const rows = `select 1 from leasehold.output_chunks where job_id = $1 and name = 'constructor'`;
-  expect(await select(rows, job.id)).toHaveLength(1);
-  const onServer = [];
-  for await (const seen of jobs.watch(job)) onServer.push(seen);
-  expect(onServer).toEqual([inBrowser]);
-});
+test(
+  'the strings of a named stream are joined and split, and jobs.watch reads what a browser does',
+  { tags: 'slow' },
+  async () => {
+    const long = 'ü'.repeat(1_200_000);
+    const job = await run((ctx) => {
+      for (let at = 0; at < 1000; at += 1) ctx.stream('hm ', 'constructor');
+      ctx.stream('\ud83d', 'draft');
+      ctx.stream('Hello');
+      ctx.stream(`\ude00${long}`, 'draft');
+      return new Date(0);
+    });
+    const inBrowser = await readAll(job);
+    expect(inBrowser).toMatchObject({ text: 'Hello', truncated: false });
+    expect(inBrowser.texts).toEqual({ constructor: 'hm '.repeat(1000), draft: `😀${long}` });
+    const rows = `select 1 from leasehold.output_chunks where job_id = $1 and name = 'constructor'`;
+    expect(await select(rows, job.id)).toHaveLength(1);
+    const onServer = [];
+    for await (const seen of jobs.watch(job)) onServer.push(seen);
+    expect(onServer).toEqual([inBrowser]);
+  },
+);
 
-test('a reader sees the words of a rejected result go', async () => {
+test('a reader sees the words of a rejected result go', { tags: 'slow' }, async () => {
   const answers = ['Wrong', 'Right'];
   const job = await run(async (ctx) => {
     ctx.stream('Kept. ', 'draft');
@@ -213,17 +217,20 @@ describe('the text ends exactly right', () => {
       await ctx.finish(db.pool, async () => ctx.stream('C D'));
     },
   };
-  test.concurrent.for(Object.entries(cases))('%s', async ([, create], { expect }) => {
-    const job = await run(create());
-    const early = await readAll(job);
-    expect([early.state, early.text, (await readAll(job)).text]).toEqual([
-      'succeeded',
-      'A B C D',
-      'A B C D',
-    ]);
-  });
+  for (const [title, create] of Object.entries(cases)) {
+    const group = /parallel|is slow/.test(title) ? { tags: 'slow' } : {};
+    test.concurrent(title, group, async ({ expect }) => {
+      const job = await run(create());
+      const early = await readAll(job);
+      expect([early.state, early.text, (await readAll(job)).text]).toEqual([
+        'succeeded',
+        'A B C D',
+        'A B C D',
+      ]);
+    });
+  }
 
-  test('for a reader who has seen the words of the failed attempt', async () => {
+  test('for a reader who has seen the words of the failed attempt', { tags: 'slow' }, async () => {
     const job = await run(async (ctx, attempt) => {
       await ctx.step('one', () => ctx.stream('Kept. '));
       await ctx.step('two', async () => {

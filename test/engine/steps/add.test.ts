@@ -50,26 +50,30 @@ const onboarding: Script = async (ctx) => {
   await ctx.publish('offer', told, '3');
 };
 
-test('three mails are three, in `runOnce`, and with a lost lease before each statement of the worker', async () => {
-  script = onboarding;
-  expect((await runOnce(flow)).enqueued.map(({ payload }) => payload)).toEqual(['1', '2', '3']);
-  let kills = 0;
-  for (let left = -1; left < 0; kills += 1) {
-    left = kills;
-    // For the database, a killed worker is one whose lease ends, and whose later writes count for nothing.
-    const killing: Sql = {
-      query: async (text, values) => {
-        if (text.includes('p_owner') && left-- === 0) await advanceAllClocks(pool, '2 min');
-        return await sql.query(text, values);
-      },
-    };
-    expect(await runToEnd(killing)).toMatchObject({ state: 'succeeded' });
-    expect(await takeMails()).toEqual(['1', '2', '3']);
-  }
-  expect(kills).toBeGreaterThan(12);
-  expect((await pool.query('select from leasehold.outbox_events')).rowCount).toBe(kills);
-  expect((await pool.query('select from leasehold.keyed_events')).rowCount).toBe(kills);
-});
+test(
+  'three mails are three, in `runOnce`, and with a lost lease before each statement of the worker',
+  { tags: 'slow' },
+  async () => {
+    script = onboarding;
+    expect((await runOnce(flow)).enqueued.map(({ payload }) => payload)).toEqual(['1', '2', '3']);
+    let kills = 0;
+    for (let left = -1; left < 0; kills += 1) {
+      left = kills;
+      // For the database, a killed worker is one whose lease ends, and whose later writes count for nothing.
+      const killing: Sql = {
+        query: async (text, values) => {
+          if (text.includes('p_owner') && left-- === 0) await advanceAllClocks(pool, '2 min');
+          return await sql.query(text, values);
+        },
+      };
+      expect(await runToEnd(killing)).toMatchObject({ state: 'succeeded' });
+      expect(await takeMails()).toEqual(['1', '2', '3']);
+    }
+    expect(kills).toBeGreaterThan(12);
+    expect((await pool.query('select from leasehold.outbox_events')).rowCount).toBe(kills);
+    expect((await pool.query('select from leasehold.keyed_events')).rowCount).toBe(kills);
+  },
+);
 
 test('a replay, and the repeat after a lost response, get the results of the first call', async () => {
   const seen: unknown[] = [];
@@ -158,16 +162,20 @@ test.each<[string, number, Script]>([
     0,
     (ctx) => ctx.loop('a', 0, async () => void (await jobs.enqueue([mail.job('a')]))),
   ],
-])('a call on `jobs` %s fails in its first run with the same cure', async (_, mails, wrong) => {
-  script = (ctx) => ctx.sleep('a', '1 h');
-  await runToEnd();
-  script = wrong;
-  const added = await jobs.enqueue(flow);
-  await work('flow');
-  expect((await jobs.get(added))?.error?.message).toContain(CURE);
-  expect(await takeMails()).toHaveLength(mails);
-  await expect(runOnce(flow)).rejects.toThrow(CURE);
-});
+])(
+  'a call on `jobs` %s fails in its first run with the same cure',
+  { tags: 'slow' },
+  async (_, mails, wrong) => {
+    script = (ctx) => ctx.sleep('a', '1 h');
+    await runToEnd();
+    script = wrong;
+    const added = await jobs.enqueue(flow);
+    await work('flow');
+    expect((await jobs.get(added))?.error?.message).toContain(CURE);
+    expect(await takeMails()).toHaveLength(mails);
+    await expect(runOnce(flow)).rejects.toThrow(CURE);
+  },
+);
 
 test('after a run without steps, a call on `jobs` still fails before it is repeated', async () => {
   script = () => jobs.enqueue(mail, 'plain');

@@ -13,50 +13,62 @@ const backOff = (ctx: JobContext) =>
     backoff: '1 hour',
   });
 
-test('a branch that comes after the end of the attempt does not wait for the backoff of another', async () => {
-  const read = Promise.withResolvers<void>();
-  let runs = 0;
-  await add((ctx) =>
-    Promise.all([backOff(ctx), read.promise.then(() => ctx.step('late', () => (runs += 1)))]),
-  );
-  expect(await run()).toMatchObject({ outcome: 'retrying' });
-  read.resolve();
-  await read.promise;
-  await app.backgroundDone();
-  await run();
-  expect(runs).toBe(1);
-});
+test(
+  'a branch that comes after the end of the attempt does not wait for the backoff of another',
+  { tags: 'slow' },
+  async () => {
+    const read = Promise.withResolvers<void>();
+    let runs = 0;
+    await add((ctx) =>
+      Promise.all([backOff(ctx), read.promise.then(() => ctx.step('late', () => (runs += 1)))]),
+    );
+    expect(await run()).toMatchObject({ outcome: 'retrying' });
+    read.resolve();
+    await read.promise;
+    await app.backgroundDone();
+    await run();
+    expect(runs).toBe(1);
+  },
+);
 
-test.each([
+const PAUSES = [
   ['retry', new RetryAfter('1 hour')],
   ['snooze', new Snooze('1 hour')],
-])('a step with a short backoff does not wait for the %s of another', async (_, error) => {
-  const runs: string[] = [];
-  const failOnce = (name: string, thrown: Error) => () => {
-    const isFirst = !runs.includes(name);
-    runs.push(name);
-    if (isFirst) throw thrown;
-  };
-  await add((ctx) =>
-    Promise.all([
-      ctx.step('slow', failOnce('slow', error)),
-      ctx.step('quick', failOnce('quick', new Error('Busy.')), { backoff: '1 min' }),
-    ]),
-  );
-  await run();
-  expect(await runLater()).toMatchObject({ outcome: 'suspended' });
-  expect(runs).toEqual(['slow', 'quick', 'quick']);
-  expect(await runLater()).toMatchObject({ outcome: 'succeeded' });
-});
+] as const;
+for (const [kind, error] of PAUSES) {
+  const group = kind === 'snooze' ? { tags: 'slow' } : {};
+  test(`a step with a short backoff does not wait for the ${kind} of another`, group, async () => {
+    const runs: string[] = [];
+    const failOnce = (name: string, thrown: Error) => () => {
+      const isFirst = !runs.includes(name);
+      runs.push(name);
+      if (isFirst) throw thrown;
+    };
+    await add((ctx) =>
+      Promise.all([
+        ctx.step('slow', failOnce('slow', error)),
+        ctx.step('quick', failOnce('quick', new Error('Busy.')), { backoff: '1 min' }),
+      ]),
+    );
+    await run();
+    expect(await runLater()).toMatchObject({ outcome: 'suspended' });
+    expect(runs).toEqual(['slow', 'quick', 'quick']);
+    expect(await runLater()).toMatchObject({ outcome: 'succeeded' });
+  });
+}
 
-test('a step that a hand-over has put off does not wait for the backoff of another', async () => {
-  let runs = 0;
-  await add((ctx) => Promise.all([backOff(ctx), ctx.step('next', () => (runs += 1))]));
-  await run({ platform: { maxSteps: 1 } });
-  expect(runs).toBe(0);
-  expect(await run()).toMatchObject({ outcome: 'suspended' });
-  expect(runs).toBe(1);
-});
+test(
+  'a step that a hand-over has put off does not wait for the backoff of another',
+  { tags: 'slow' },
+  async () => {
+    let runs = 0;
+    await add((ctx) => Promise.all([backOff(ctx), ctx.step('next', () => (runs += 1))]));
+    await run({ platform: { maxSteps: 1 } });
+    expect(runs).toBe(0);
+    expect(await run()).toMatchObject({ outcome: 'suspended' });
+    expect(runs).toBe(1);
+  },
+);
 
 test('the response to a commit may come after its iteration has ended', async () => {
   const [committed, ended] = [Promise.withResolvers<void>(), Promise.withResolvers<void>()];
@@ -129,7 +141,7 @@ test.each<[string, Script, number?]>([
     },
     1,
   ],
-])('a stream appears once %s', async (_, script, maxSteps = Infinity) => {
+])('a stream appears once %s', { tags: 'slow' }, async (_, script, maxSteps = Infinity) => {
   const id = await add(script);
   await run({ platform: { maxSteps } });
   expect(await runLater()).toMatchObject({ outcome: 'succeeded' });

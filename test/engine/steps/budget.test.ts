@@ -24,23 +24,28 @@ async function addJobs(jobs: number, steps: number): Promise<string[]> {
   return ran;
 }
 
-test.each([
+const SIZES = [
   [1, 30],
   [5, 6],
   [6, 5],
-])(
-  '%i jobs with %i steps each run ten steps per function, and spend no attempt',
-  async (jobs, steps) => {
-    const ran = await addJobs(jobs, steps);
-    const config = { ...app.deps().config, jobsPerInvocation: 10 };
-    for (const total of [10, 20, 30]) {
-      await run({ platform: { maxSteps: 10 }, config });
-      expect(ran).toHaveLength(total);
-    }
-    expect(new Set(ran).size).toBe(30);
-    expect((await app.database.pool.query('select from leasehold.job_state')).rowCount).toBe(0);
-  },
-);
+] as const;
+for (const [jobs, steps] of SIZES) {
+  const group = jobs === 5 ? {} : { tags: 'slow' };
+  test(
+    `${jobs} jobs with ${steps} steps each run ten steps per function, and spend no attempt`,
+    group,
+    async () => {
+      const ran = await addJobs(jobs, steps);
+      const config = { ...app.deps().config, jobsPerInvocation: 10 };
+      for (const total of [10, 20, 30]) {
+        await run({ platform: { maxSteps: 10 }, config });
+        expect(ran).toHaveLength(total);
+      }
+      expect(new Set(ran).size).toBe(30);
+      expect((await app.database.pool.query('select from leasehold.job_state')).rowCount).toBe(0);
+    },
+  );
+}
 
 test('a job that was prefetched spends no attempt when the steps are used up', async () => {
   for (let count = 0; count < 4; count += 1) await add((ctx) => ctx.step('only', () => 1));
@@ -72,7 +77,7 @@ test('a backoff that ends during an attempt leaves the budget to its step', asyn
   expect(await run({ platform: { maxSteps: 1 } })).toMatchObject({ outcome: 'succeeded' });
 });
 
-test('a hand-over for the loser of a race lets the handler finish', async () => {
+test('a hand-over for the loser of a race lets the handler finish', { tags: 'slow' }, async () => {
   await add(async (ctx) => {
     await Promise.race(['winner', 'second', 'third'].map((name) => ctx.step(name, () => name)));
     // Work outside of steps, shorter than the idle timeout of 1 s. The attempt must wait for it before it pauses for a loser.

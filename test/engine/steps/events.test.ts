@@ -234,7 +234,7 @@ test('retention takes no event from an open wait, however late dispatcher and wo
   expect(await resultOf(id)).toEqual({ key });
 });
 
-test('runOnce and rehearse take events', async () => {
+test('runOnce and rehearse take events', { tags: 'slow' }, async () => {
   const events = [paid.event({ key: 'another' }), paid.event({ key })];
   expect(await runOnce(flow, undefined, { events })).toMatchObject({ result: { key } });
   expect(await rehearse(flow, undefined, { events })).toMatchObject({ result: { key } });
@@ -275,6 +275,7 @@ test('what cannot work gets a clear error', async () => {
 
 test.each(['job', 'iteration'])(
   'the end of a %s cancels only the own child of a call that has lost',
+  { tags: 'slow' },
   async (scope) => {
     await jobs.enqueue(double, 1, { dedupKey: key, tags: [key] });
     const race = async (ctx: Pick<Parameters<Script>[0], 'spawn' | 'call' | 'sleep'>) => {

@@ -48,7 +48,7 @@ describe('each step counts its own errors', () => {
     expect(await rowsOf(failed, id)).toHaveLength(3);
   });
 
-  test('the mails after one that keeps failing are sent', async () => {
+  test('the mails after one that keeps failing are sent', { tags: 'slow' }, async () => {
     const sent: number[] = [];
     await add(
       async (ctx) => {
@@ -63,7 +63,7 @@ describe('each step counts its own errors', () => {
     expect(sent).toEqual([1, 2, 3, 5, 6, 7, 8, 9, 10]);
   });
 
-  test('progress beside it gives a step no attempts back', async () => {
+  test('progress beside it gives a step no attempts back', { tags: 'slow' }, async () => {
     const broken = vi.fn<typeof away>(away);
     await add(
       (ctx) =>
@@ -81,30 +81,34 @@ describe('each step counts its own errors', () => {
     expect(broken).toHaveBeenCalledTimes(3);
   });
 
-  test('a loop that never waits does not hold up the retry of a step beside it', async () => {
-    let isMended = false;
-    const flaky = ({ attempt }: StepContext) => (attempt === 1 ? away() : void (isMended = true));
-    await add((ctx) =>
-      Promise.all([
-        ctx.step('flaky', flaky, { backoff: '0 s' }),
-        ctx.loop('poll', 0, async (at) => {
-          // Otherwise the count would depend on how long the error takes to be stored.
-          await expect
-            .poll(() =>
-              rowsOf(
-                `select from leasehold.steps join leasehold.job_state using (job_id) where name = 'flaky'`,
-              ),
-            )
-            .not.toEqual([]);
-          return isMended || at > 50 ? undefined : at + 1;
-        }),
-      ]),
-    );
-    expect(await runToEnd()).toEqual(['retrying', 'succeeded']);
-    expect(
-      (await rowsOf(`select max(count) from leasehold.steps where name = 'poll'`))[0]?.['max'],
-    ).toBeLessThan(10);
-  });
+  test(
+    'a loop that never waits does not hold up the retry of a step beside it',
+    { tags: 'slow' },
+    async () => {
+      let isMended = false;
+      const flaky = ({ attempt }: StepContext) => (attempt === 1 ? away() : void (isMended = true));
+      await add((ctx) =>
+        Promise.all([
+          ctx.step('flaky', flaky, { backoff: '0 s' }),
+          ctx.loop('poll', 0, async (at) => {
+            // Otherwise the count would depend on how long the error takes to be stored.
+            await expect
+              .poll(() =>
+                rowsOf(
+                  `select from leasehold.steps join leasehold.job_state using (job_id) where name = 'flaky'`,
+                ),
+              )
+              .not.toEqual([]);
+            return isMended || at > 50 ? undefined : at + 1;
+          }),
+        ]),
+      );
+      expect(await runToEnd()).toEqual(['retrying', 'succeeded']);
+      expect(
+        (await rowsOf(`select max(count) from leasehold.steps where name = 'poll'`))[0]?.['max'],
+      ).toBeLessThan(10);
+    },
+  );
 
   test('onError hears of each step that fails in an attempt', async () => {
     await add((ctx) => Promise.all([ctx.step('a', away), ctx.step('b', away)]));
@@ -261,7 +265,7 @@ describe('loops and clean-up', () => {
 describe('no finished work is thrown away', () => {
   const retry = (id: string, options = {}) => jobs.retry(id, { reason: 'Mended.', ...options });
 
-  test.each([
+  const floods = [
     [
       'at once',
       0,
@@ -278,14 +282,18 @@ describe('no finished work is thrown away', () => {
           );
       },
     ],
-  ])('steps beyond the limit do not begin: %s', async (_, count, script) => {
-    const mail = vi.fn<() => void>();
-    const id = await add((ctx) => script(ctx, mail));
-    expect(await run()).toMatchObject({ outcome: 'dead', code: 'too_many_steps' });
-    await retry(id);
-    expect(await run()).toMatchObject({ outcome: 'dead', code: 'too_many_steps' });
-    expect(mail).toHaveBeenCalledTimes(count);
-  });
+  ] as const;
+  for (const [how, count, script] of floods) {
+    const group = count > 0 ? { tags: 'slow' } : {};
+    test(`steps beyond the limit do not begin: ${how}`, group, async () => {
+      const mail = vi.fn<() => void>();
+      const id = await add((ctx) => script(ctx, mail));
+      expect(await run()).toMatchObject({ outcome: 'dead', code: 'too_many_steps' });
+      await retry(id);
+      expect(await run()).toMatchObject({ outcome: 'dead', code: 'too_many_steps' });
+      expect(mail).toHaveBeenCalledTimes(count);
+    });
+  }
 
   test('a step whose name cannot be stored does not begin', async () => {
     const mail = vi.fn<() => void>();
@@ -294,20 +302,24 @@ describe('no finished work is thrown away', () => {
     expect(mail).not.toHaveBeenCalled();
   });
 
-  test.each([
+  const UNSTORABLE = [
     ['is no JSON', 10n ** 1000n],
     ['is too large', 'x'.repeat(5 * 1024 * 1024)],
-  ])('a step whose result %s runs again only if a person names it', async (_, result) => {
-    const charge = vi.fn<() => unknown>(() => 'ch_1').mockReturnValueOnce(result);
-    const id = await add((ctx) => ctx.step('charge', charge).catch(codeOf));
-    expect(await run()).toMatchObject({ outcome: 'dead', code: 'result_not_stored' });
-    await retry(id);
-    expect(await run()).toMatchObject({ outcome: 'dead', code: 'result_not_stored' });
-    expect(charge).toHaveBeenCalledOnce();
-    await retry(id, { fromStep: 'charge' });
-    await run();
-    expect(await resultOf(id)).toBe('ch_1');
-  });
+  ] as const;
+  for (const [fault, result] of UNSTORABLE) {
+    const group = fault === 'is too large' ? { tags: 'slow' } : {};
+    test(`a step whose result ${fault} runs again only if a person names it`, group, async () => {
+      const charge = vi.fn<() => unknown>(() => 'ch_1').mockReturnValueOnce(result);
+      const id = await add((ctx) => ctx.step('charge', charge).catch(codeOf));
+      expect(await run()).toMatchObject({ outcome: 'dead', code: 'result_not_stored' });
+      await retry(id);
+      expect(await run()).toMatchObject({ outcome: 'dead', code: 'result_not_stored' });
+      expect(charge).toHaveBeenCalledOnce();
+      await retry(id, { fromStep: 'charge' });
+      await run();
+      expect(await resultOf(id)).toBe('ch_1');
+    });
+  }
 
   test('a step that ends after the handler has thrown is recorded', async () => {
     const [begun, thrown] = [Promise.withResolvers<void>(), Promise.withResolvers<void>()];

@@ -29,24 +29,28 @@ async function completeParts(toReport: (payload: number) => object): Promise<voi
   await wakeParents(sql);
 }
 
-test.each([
+const SIZES = [
   [120, 1024],
   [20, 250_000],
-])('a join returns %i results of %i bytes, in each attempt', async (count, bytes) => {
-  const seen: unknown[] = [];
-  await add(async (ctx) => {
-    await ctx.spawn('parts', parts(count));
-    seen.push((await ctx.join('parts')).map(({ result }) => result));
-    await ctx.sleep('rest', '1 day');
+] as const;
+for (const [count, bytes] of SIZES) {
+  const group = bytes > 1024 ? { tags: 'slow' } : {};
+  test(`a join returns ${count} results of ${bytes} bytes, in each attempt`, group, async () => {
+    const seen: unknown[] = [];
+    await add(async (ctx) => {
+      await ctx.spawn('parts', parts(count));
+      seen.push((await ctx.join('parts')).map(({ result }) => result));
+      await ctx.sleep('rest', '1 day');
+    });
+    const toResult = (at: number) => ({ text: `${at}`.padEnd(bytes, '.'), at: new Date(at) });
+    await run();
+    await completeParts((at) => ({ result: toResult(at), result_types: { at: 'Date' } }));
+    await run();
+    expect(await runLater()).toMatchObject({ outcome: 'succeeded' });
+    const all = Array.from({ length: count }, (_, at) => toResult(at));
+    expect(seen).toEqual([all, all]);
   });
-  const toResult = (at: number) => ({ text: `${at}`.padEnd(bytes, '.'), at: new Date(at) });
-  await run();
-  await completeParts((at) => ({ result: toResult(at), result_types: { at: 'Date' } }));
-  await run();
-  expect(await runLater()).toMatchObject({ outcome: 'succeeded' });
-  const all = Array.from({ length: count }, (_, at) => toResult(at));
-  expect(seen).toEqual([all, all]);
-});
+}
 
 test('a child that was dead at the join stays dead for it, also after its retry', async () => {
   const seen: unknown[] = [];
@@ -128,23 +132,27 @@ test('result follows a job to the one that replaced it, which cannot have anothe
   expect(await jobs.result(last)).toBe(8);
 });
 
-test('a join in runOnce and rehearse fails as it does in production', async () => {
-  const walk = defineJob({
-    type: 'walk',
-    schema: unchecked<string>(),
-    dedupKey: (folder) => folder,
-    run: async ({ payload }, ctx): Promise<void> => {
-      await ctx.spawn('all', [walk.job(payload === 'loop' ? payload : 'other')]);
-      await ctx.join('all', { onDeadChild: 'fail' });
-    },
-  });
-  const childId = expect.any(String) as string;
-  await expect(runOnce(walk, 'loop')).rejects.toMatchObject({ code: 'join_cycle', childId });
-  await expect(rehearse(walk, 'a')).rejects.toThrow('cannot know how the children of "all" end');
-  await expect(
-    runOnce(walk, 'a', { children: () => ({ result: '.'.repeat(300_000) }) }),
-  ).rejects.toMatchObject({ code: 'result_not_stored', childId });
-  await expect(rehearse(walk, 'a', { children: () => ({ state: 'dead' }) })).rejects.toThrow(
-    PermanentError,
-  );
-});
+test(
+  'a join in runOnce and rehearse fails as it does in production',
+  { tags: 'slow' },
+  async () => {
+    const walk = defineJob({
+      type: 'walk',
+      schema: unchecked<string>(),
+      dedupKey: (folder) => folder,
+      run: async ({ payload }, ctx): Promise<void> => {
+        await ctx.spawn('all', [walk.job(payload === 'loop' ? payload : 'other')]);
+        await ctx.join('all', { onDeadChild: 'fail' });
+      },
+    });
+    const childId = expect.any(String) as string;
+    await expect(runOnce(walk, 'loop')).rejects.toMatchObject({ code: 'join_cycle', childId });
+    await expect(rehearse(walk, 'a')).rejects.toThrow('cannot know how the children of "all" end');
+    await expect(
+      runOnce(walk, 'a', { children: () => ({ result: '.'.repeat(300_000) }) }),
+    ).rejects.toMatchObject({ code: 'result_not_stored', childId });
+    await expect(rehearse(walk, 'a', { children: () => ({ state: 'dead' }) })).rejects.toThrow(
+      PermanentError,
+    );
+  },
+);

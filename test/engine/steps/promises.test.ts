@@ -108,21 +108,25 @@ describe('waits', () => {
     expect(await resultOf(id)).toBe(2);
   });
 
-  test('a signal wins against a running step, and the losers end with the job', async () => {
-    let signal: AbortSignal | undefined;
-    const poll = async (step: StepContext) => {
-      ({ signal } = step);
-      await jobs.sendSignal(id, 'paid');
-      await never();
-    };
-    const id = await add((ctx) =>
-      Promise.race([ctx.waitFor('paid'), ctx.step('poll', poll), ctx.askPerson('ask', 'Paid?')]),
-    );
-    await run();
-    expect(await resultOf(id)).toMatchObject({ signal: 'paid' });
-    expect(signal?.aborted).toBe(true);
-    expect(await count('job_state')).toBe(0);
-  });
+  test(
+    'a signal wins against a running step, and the losers end with the job',
+    { tags: 'slow' },
+    async () => {
+      let signal: AbortSignal | undefined;
+      const poll = async (step: StepContext) => {
+        ({ signal } = step);
+        await jobs.sendSignal(id, 'paid');
+        await never();
+      };
+      const id = await add((ctx) =>
+        Promise.race([ctx.waitFor('paid'), ctx.step('poll', poll), ctx.askPerson('ask', 'Paid?')]),
+      );
+      await run();
+      expect(await resultOf(id)).toMatchObject({ signal: 'paid' });
+      expect(signal?.aborted).toBe(true);
+      expect(await count('job_state')).toBe(0);
+    },
+  );
 
   test.each([
     ['retrying', new RetryAfter('1 h')],
@@ -145,19 +149,23 @@ describe('waits', () => {
     expect(poll).toHaveBeenCalledTimes(2);
   });
 
-  test('a branch that reaches its step after the suspension resumes the job', async () => {
-    const read = Promise.withResolvers<void>();
-    const mail = vi.fn<() => void>();
-    const id = await add((ctx) =>
-      Promise.all([ctx.waitFor('reply'), read.promise.then(() => ctx.step('mail', mail))]),
-    );
-    expect(await run()).toMatchObject({ outcome: 'suspended' });
-    read.resolve();
-    await until('job_state where job_id = $1 and leasehold.has_due(queue)', id);
-    expect(mail).not.toHaveBeenCalled();
-    expect(await run()).toMatchObject({ outcome: 'suspended' });
-    expect(mail).toHaveBeenCalledOnce();
-  });
+  test(
+    'a branch that reaches its step after the suspension resumes the job',
+    { tags: 'slow' },
+    async () => {
+      const read = Promise.withResolvers<void>();
+      const mail = vi.fn<() => void>();
+      const id = await add((ctx) =>
+        Promise.all([ctx.waitFor('reply'), read.promise.then(() => ctx.step('mail', mail))]),
+      );
+      expect(await run()).toMatchObject({ outcome: 'suspended' });
+      read.resolve();
+      await until('job_state where job_id = $1 and leasehold.has_due(queue)', id);
+      expect(mail).not.toHaveBeenCalled();
+      expect(await run()).toMatchObject({ outcome: 'suspended' });
+      expect(mail).toHaveBeenCalledOnce();
+    },
+  );
 });
 
 describe('steps', () => {

@@ -38,36 +38,45 @@ test('only the rejected step runs again, also if a step beside it has ended late
   expect(slow).toHaveBeenCalledOnce();
 });
 
-test('results that the handler has got together are rejected together', async () => {
-  const model = createModel();
-  const id = await add(async (ctx) => {
-    const answers = await Promise.all([model.ask(ctx, 'a'), model.ask(ctx, 'b')]);
-    if (answers.includes(1)) throw BAD;
-    return answers;
-  });
-  await run();
-  await runLater();
-  expect(await resultOf(id)).toEqual([3, 4]);
-});
+test(
+  'results that the handler has got together are rejected together',
+  { tags: 'slow' },
+  async () => {
+    const model = createModel();
+    const id = await add(async (ctx) => {
+      const answers = await Promise.all([model.ask(ctx, 'a'), model.ask(ctx, 'b')]);
+      if (answers.includes(1)) throw BAD;
+      return answers;
+    });
+    await run();
+    await runLater();
+    expect(await resultOf(id)).toEqual([3, 4]);
+  },
+);
 
-test('five rejections in an iteration end the job, and a retry by a person asks again', async () => {
-  const model = createModel();
-  const id = await add((ctx) =>
-    ctx.loop('turns', 0, async (_at, iteration) => {
-      if ((await model.ask(iteration)) <= 5) throw BAD;
-      return undefined;
-    }),
-  );
-  for (let attempt = 0; attempt < 6; attempt += 1) await runLater(NO_IDLE);
-  expect(await jobs.get(id)).toMatchObject({ state: 'dead', error: { code: 'bad_answer' } });
-  expect(model.calls).toBe(5);
-  await jobs.retry(id);
-  await runLater();
-  expect(await jobs.get(id)).toMatchObject({ state: 'succeeded' });
-});
+test(
+  'five rejections in an iteration end the job, and a retry by a person asks again',
+  { tags: 'slow' },
+  async () => {
+    const model = createModel();
+    const id = await add((ctx) =>
+      ctx.loop('turns', 0, async (_at, iteration) => {
+        if ((await model.ask(iteration)) <= 5) throw BAD;
+        return undefined;
+      }),
+    );
+    for (let attempt = 0; attempt < 6; attempt += 1) await runLater(NO_IDLE);
+    expect(await jobs.get(id)).toMatchObject({ state: 'dead', error: { code: 'bad_answer' } });
+    expect(model.calls).toBe(5);
+    await jobs.retry(id);
+    await runLater();
+    expect(await jobs.get(id)).toMatchObject({ state: 'succeeded' });
+  },
+);
 
 test.for([new Snooze('1 s'), new PermanentError('No.', { code: 'no' })])(
   'a $name rejects nothing, but a later attempt still can',
+  { tags: 'slow' },
   async (first) => {
     const model = createModel();
     const [thrown, seen] = [[first, BAD], [] as number[]];

@@ -76,28 +76,32 @@ describe('ctx.race', () => {
     expect(await resultOf(id)).toMatchObject({ payload: 7 });
   });
 
-  test('gives a wait no signal while the response of the winner is on its way', async () => {
-    const query = vi.spyOn(app.deps().sql, 'query');
-    const polls = () =>
-      query.mock.calls.filter(([text]) => text.includes('leasehold.wait(')).length;
-    const slow = faultyPool(pool, {
-      after: async () => {
-        await jobs.sendSignal(id, 'paid', 7);
-        const before = polls();
-        await vi.waitUntil(() => polls() > before, 10_000);
-        await query.mock.results.at(-1)?.value;
-      },
-    });
-    const id = await add(async (ctx) => {
-      const { winner } = await ctx.race('first', {
-        paid: () => ctx.waitFor('paid'),
-        booked: () => ctx.transaction('book', slow, async () => undefined),
+  test(
+    'gives a wait no signal while the response of the winner is on its way',
+    { tags: 'slow' },
+    async () => {
+      const query = vi.spyOn(app.deps().sql, 'query');
+      const polls = () =>
+        query.mock.calls.filter(([text]) => text.includes('leasehold.wait(')).length;
+      const slow = faultyPool(pool, {
+        after: async () => {
+          await jobs.sendSignal(id, 'paid', 7);
+          const before = polls();
+          await vi.waitUntil(() => polls() > before, 10_000);
+          await query.mock.results.at(-1)?.value;
+        },
       });
-      return [winner, await ctx.waitFor('paid later', { signals: ['paid'], timeout: '0 s' })];
-    });
-    await run();
-    expect(await resultOf(id)).toMatchObject(['booked', { payload: 7 }]);
-  });
+      const id = await add(async (ctx) => {
+        const { winner } = await ctx.race('first', {
+          paid: () => ctx.waitFor('paid'),
+          booked: () => ctx.transaction('book', slow, async () => undefined),
+        });
+        return [winner, await ctx.waitFor('paid later', { signals: ['paid'], timeout: '0 s' })];
+      });
+      await run();
+      expect(await resultOf(id)).toMatchObject(['booked', { payload: 7 }]);
+    },
+  );
 
   test('gives a wait no signal while the replay is on its way to the winner', async () => {
     const id = await add(async (ctx) => {
@@ -197,23 +201,27 @@ describe('ctx.race', () => {
     expect((await pool.query(query, [id])).rows).toEqual([{ value: 'done' }]);
   });
 
-  test('keeps what another branch streams while the race is being stored', async () => {
-    let isBroken = true;
-    const id = await add(async (ctx) => {
-      await Promise.all([
-        ctx.race('first', { only: () => ctx.step('a', () => 1) }),
-        ctx.step('b', () => 2).then(() => ctx.stream('beside')),
-      ]);
-      if (isBroken) throw new TransientError('No answer.', { code: 'away' });
-    });
-    await run();
-    // As after a crash that came before the output was stored.
-    await pool.query('delete from leasehold.output_chunks');
-    isBroken = false;
-    await runLater();
-    const query = `select value from leasehold.output_chunks where job_id = $1 and kind = 'stream'`;
-    expect((await pool.query(query, [id])).rows).toEqual([{ value: 'beside' }]);
-  });
+  test(
+    'keeps what another branch streams while the race is being stored',
+    { tags: 'slow' },
+    async () => {
+      let isBroken = true;
+      const id = await add(async (ctx) => {
+        await Promise.all([
+          ctx.race('first', { only: () => ctx.step('a', () => 1) }),
+          ctx.step('b', () => 2).then(() => ctx.stream('beside')),
+        ]);
+        if (isBroken) throw new TransientError('No answer.', { code: 'away' });
+      });
+      await run();
+      // As after a crash that came before the output was stored.
+      await pool.query('delete from leasehold.output_chunks');
+      isBroken = false;
+      await runLater();
+      const query = `select value from leasehold.output_chunks where job_id = $1 and kind = 'stream'`;
+      expect((await pool.query(query, [id])).rows).toEqual([{ value: 'beside' }]);
+    },
+  );
 
   test('shows each attempt what a loser has finished', async () => {
     const id = await add(async (ctx) => {
@@ -249,22 +257,26 @@ describe('ctx.race', () => {
     expect(await resultOf(id)).toEqual({ winner: 'card', value: 'ch_1' });
   });
 
-  test('does not double the text before it when a retry continues its winner', async () => {
-    const charge = vi.fn<() => Promise<string>>(async () => 'ch_1');
-    charge.mockImplementationOnce(away).mockRejectedValueOnce(new PermanentError('No.'));
-    const id = await add((ctx) => {
-      ctx.stream('Paying');
-      return ctx.race('first', {
-        card: () => ctx.step('charge', charge),
-        late: () => ctx.sleep('limit', '30 days'),
+  test(
+    'does not double the text before it when a retry continues its winner',
+    { tags: 'slow' },
+    async () => {
+      const charge = vi.fn<() => Promise<string>>(async () => 'ch_1');
+      charge.mockImplementationOnce(away).mockRejectedValueOnce(new PermanentError('No.'));
+      const id = await add((ctx) => {
+        ctx.stream('Paying');
+        return ctx.race('first', {
+          card: () => ctx.step('charge', charge),
+          late: () => ctx.sleep('limit', '30 days'),
+        });
       });
-    });
-    expect((await runToEnd()).at(-1)).toBe('dead');
-    await jobs.retry(id, { reason: 'New card.' });
-    await run();
-    const query = `select value from leasehold.output_chunks where job_id = $1 and kind = 'stream'`;
-    expect((await pool.query(query, [id])).rows).toEqual([{ value: 'Paying' }]);
-  });
+      expect((await runToEnd()).at(-1)).toBe('dead');
+      await jobs.retry(id, { reason: 'New card.' });
+      await run();
+      const query = `select value from leasehold.output_chunks where job_id = $1 and kind = 'stream'`;
+      expect((await pool.query(query, [id])).rows).toEqual([{ value: 'Paying' }]);
+    },
+  );
 
   test('runs again as a whole after a retry from its winning step', async () => {
     let isBroken = true;
@@ -284,29 +296,33 @@ describe('ctx.race', () => {
     expect(await resultOf(id)).toBe('paid');
   });
 
-  test('stops a loop and a race inside of a loser, and works in each iteration of a loop', async () => {
-    let iterations = 0;
-    const poll = (ctx: JobContext) =>
-      ctx.loop('poll', 0, async (at, iteration) => {
-        iterations += 1;
-        await iteration.race('inner', {
-          a: () => iteration.waitFor('a'),
-          b: () => iteration.sleep('b', '40 s'),
+  test(
+    'stops a loop and a race inside of a loser, and works in each iteration of a loop',
+    { tags: 'slow' },
+    async () => {
+      let iterations = 0;
+      const poll = (ctx: JobContext) =>
+        ctx.loop('poll', 0, async (at, iteration) => {
+          iterations += 1;
+          await iteration.race('inner', {
+            a: () => iteration.waitFor('a'),
+            b: () => iteration.sleep('b', '40 s'),
+          });
+          return at + 1;
         });
-        return at + 1;
+      const id = await add(async (ctx) => {
+        const { winner } = await ctx.race('outer', {
+          poll: () => poll(ctx),
+          late: () => ctx.sleep('limit', '1 min'),
+        });
+        iterations = 0;
+        await ctx.sleep('rest', '1 day');
+        return [winner, iterations];
       });
-    const id = await add(async (ctx) => {
-      const { winner } = await ctx.race('outer', {
-        poll: () => poll(ctx),
-        late: () => ctx.sleep('limit', '1 min'),
-      });
-      iterations = 0;
-      await ctx.sleep('rest', '1 day');
-      return [winner, iterations];
-    });
-    expect(await runToEnd()).toEqual(['suspended', 'suspended', 'suspended', 'succeeded']);
-    expect(await resultOf(id)).toEqual(['late', 0]);
-  });
+      expect(await runToEnd()).toEqual(['suspended', 'suspended', 'suspended', 'succeeded']);
+      expect(await resultOf(id)).toEqual(['late', 0]);
+    },
+  );
 
   test.each([[{}], [[() => 1]], [{ early: Promise.resolve() }]])('rejects %j', async (branches) => {
     await add((ctx) => ctx.race('first', branches as never));
@@ -314,24 +330,28 @@ describe('ctx.race', () => {
   });
 });
 
-describe.each([
+const PAYMENTS = [
   ['runs', ({ signal }: StepContext) => sleep(60_000, '', { signal })],
   ['backs off', away],
-])('a payment that loses while it %s gets its check', (_, pay) => {
-  test.each([
-    [null, 'succeeded', 1],
-    ['ch_1', 'escalated', 0],
-  ])('with the answer %s, the job has %s', async (found, end, fallbacks) => {
-    const wallet = vi.fn<() => void>();
-    const id: string = await add(async (ctx) => {
-      const card = (step: StepContext) => jobs.sendSignal(id, 'late').then(() => pay(step));
-      await ctx.race('pay', {
-        card: () => ctx.step('card', card, { check: () => found, backoff: { initial: '1 day' } }),
-        late: () => ctx.waitFor('late'),
+] as const;
+for (const [state, pay] of PAYMENTS) {
+  const group = state === 'runs' ? { tags: 'slow' } : {};
+  describe(`a payment that loses while it ${state} gets its check`, group, () => {
+    test.each([
+      [null, 'succeeded', 1],
+      ['ch_1', 'escalated', 0],
+    ])('with the answer %s, the job has %s', async (found, end, fallbacks) => {
+      const wallet = vi.fn<() => void>();
+      const id: string = await add(async (ctx) => {
+        const card = (step: StepContext) => jobs.sendSignal(id, 'late').then(() => pay(step));
+        await ctx.race('pay', {
+          card: () => ctx.step('card', card, { check: () => found, backoff: { initial: '1 day' } }),
+          late: () => ctx.waitFor('late'),
+        });
+        await ctx.step('wallet', wallet);
       });
-      await ctx.step('wallet', wallet);
+      expect((await runToEnd()).at(-1)).toBe(end);
+      expect(wallet).toHaveBeenCalledTimes(fallbacks);
     });
-    expect((await runToEnd()).at(-1)).toBe(end);
-    expect(wallet).toHaveBeenCalledTimes(fallbacks);
   });
-});
+}

@@ -18,24 +18,28 @@ const down = (): Promise<never> => Promise.reject(new Error('Down.'));
 test.each([
   [{ approve: 'ship' }, 100, ['list recipients', 'notify', 'notify/joined']],
   [{}, 0, ['refund']],
-])('the order example passes with the answers %o', async (answers, notified, last) => {
-  const end = await rehearse(
-    fulfilOrder,
-    { orderId: 'A', cents: 5 },
-    {
-      env: { SERVICES_URL: services.url },
-      answers,
-      children: () => ({ state: 'succeeded' }),
-      reset: services.reset,
-      observe: () => services.effects,
-    },
-  );
-  expect(end).toMatchObject({
-    result: { notified },
-    steps: ['charge', 'cool off', 'approve', ...last],
-  });
-  expect(end.enqueued).toHaveLength(notified);
-});
+])(
+  'the order example passes with the answers %o',
+  { tags: 'slow' },
+  async (answers, notified, last) => {
+    const end = await rehearse(
+      fulfilOrder,
+      { orderId: 'A', cents: 5 },
+      {
+        env: { SERVICES_URL: services.url },
+        answers,
+        children: () => ({ state: 'succeeded' }),
+        reset: services.reset,
+        observe: () => services.effects,
+      },
+    );
+    expect(end).toMatchObject({
+      result: { notified },
+      steps: ['charge', 'cool off', 'approve', ...last],
+    });
+    expect(end.enqueued).toHaveLength(notified);
+  },
+);
 
 test('rehearse accepts random results, caught errors, parallel steps, signals and loops', async () => {
   const job = jobOf(async (ctx) => [
@@ -114,87 +118,103 @@ test.each([
   ['the default of a queue', {}, {}, 15],
   ['the maxAttempts of its job', { maxAttempts: 3 }, {}, 3],
   ['its own attempts', { maxAttempts: 3 }, { maxAttempts: 4 }, 4],
-])('a test reaches the catch of a step after %s', async (_limit, ofJob, ofStep, last) => {
-  const attempts: number[] = [];
-  const mail = ({ attempt }: StepContext): never => {
-    attempts.push(attempt);
-    throw new Error('Down.');
-  };
-  const job = defineJob({
-    type: 'flow',
-    ...ofJob,
-    run: (_job, ctx) => ctx.step('mail', mail, ofStep).catch(() => 'caught'),
-  });
-  const reset = () => attempts.splice(0);
-  expect(await rehearse(job, undefined, { reset, queues })).toMatchObject({ result: 'caught' });
-  expect(attempts).toEqual(Array.from({ length: last }, (_, at) => at + 1));
+])(
+  'a test reaches the catch of a step after %s',
+  { tags: 'slow' },
+  async (_limit, ofJob, ofStep, last) => {
+    const attempts: number[] = [];
+    const mail = ({ attempt }: StepContext): never => {
+      attempts.push(attempt);
+      throw new Error('Down.');
+    };
+    const job = defineJob({
+      type: 'flow',
+      ...ofJob,
+      run: (_job, ctx) => ctx.step('mail', mail, ofStep).catch(() => 'caught'),
+    });
+    const reset = () => attempts.splice(0);
+    expect(await rehearse(job, undefined, { reset, queues })).toMatchObject({ result: 'caught' });
+    expect(attempts).toEqual(Array.from({ length: last }, (_, at) => at + 1));
 
-  reset();
-  await expect(runOnce(job, undefined, { attempt: last - 1, queues })).rejects.toThrow('Down.');
-  expect(await runOnce(job, undefined, { attempt: last, queues })).toMatchObject({
-    result: 'caught',
-  });
-  expect(attempts).toEqual([last - 1, last]);
-});
+    reset();
+    await expect(runOnce(job, undefined, { attempt: last - 1, queues })).rejects.toThrow('Down.');
+    expect(await runOnce(job, undefined, { attempt: last, queues })).toMatchObject({
+      result: 'caught',
+    });
+    expect(attempts).toEqual([last - 1, last]);
+  },
+);
 
-test('rehearse gives up on a step with unlimited attempts', async () => {
+test('rehearse gives up on a step with unlimited attempts', { tags: 'slow' }, async () => {
   const job = jobOf((ctx) => ctx.step('mail', down, { maxAttempts: Infinity }));
   await expect(rehearse(job)).rejects.toThrow('Down.');
 });
 
-test('rehearse also cuts off a saga that dies, and finds an undo outside of steps', async () => {
-  let refunds = 0;
-  const job = jobOf(async (ctx) => {
-    try {
-      await ctx.step('ship', down);
-    } catch (error) {
-      refunds += 1;
-      await ctx.step('apologize', () => 1);
-      throw error;
-    }
-  });
-  const fakes = { reset: () => (refunds = 0), observe: () => refunds, queues };
-  await expect(rehearse(job, undefined, fakes)).rejects.toThrow(
-    'Cut off after "apologize", "observed" was 2 instead of 1',
-  );
-});
-
-test('in a test, a branch that has lost ctx.race stops and takes no signal, also in a later attempt', async () => {
-  const job = jobOf(async (ctx) => {
-    const { winner } = await ctx.race('first', {
-      reply: async () => {
-        await ctx.sleep('remind', '1 h');
-        return await ctx.waitFor('early', { signals: ['paid'] });
-      },
-      late: () => ctx.sleep('limit', '1 min'),
+test(
+  'rehearse also cuts off a saga that dies, and finds an undo outside of steps',
+  { tags: 'slow' },
+  async () => {
+    let refunds = 0;
+    const job = jobOf(async (ctx) => {
+      try {
+        await ctx.step('ship', down);
+      } catch (error) {
+        refunds += 1;
+        await ctx.step('apologize', () => 1);
+        throw error;
+      }
     });
-    await ctx.sleep('pause', '1 day');
-    return [winner, (await ctx.waitFor('paid', { timeout: '1 day' }))?.signal];
-  });
-  const replies = { signals: [{ signal: 'paid' }] };
-  const result = ['late', 'paid'];
-  expect(await runOnce(job, undefined, replies)).toMatchObject({ result });
-  expect(await rehearse(job, undefined, replies)).toMatchObject({
-    result,
-    steps: ['limit', 'first', 'pause', 'paid'],
-  });
-});
+    const fakes = { reset: () => (refunds = 0), observe: () => refunds, queues };
+    await expect(rehearse(job, undefined, fakes)).rejects.toThrow(
+      'Cut off after "apologize", "observed" was 2 instead of 1',
+    );
+  },
+);
+
+test(
+  'in a test, a branch that has lost ctx.race stops and takes no signal, also in a later attempt',
+  { tags: 'slow' },
+  async () => {
+    const job = jobOf(async (ctx) => {
+      const { winner } = await ctx.race('first', {
+        reply: async () => {
+          await ctx.sleep('remind', '1 h');
+          return await ctx.waitFor('early', { signals: ['paid'] });
+        },
+        late: () => ctx.sleep('limit', '1 min'),
+      });
+      await ctx.sleep('pause', '1 day');
+      return [winner, (await ctx.waitFor('paid', { timeout: '1 day' }))?.signal];
+    });
+    const replies = { signals: [{ signal: 'paid' }] };
+    const result = ['late', 'paid'];
+    expect(await runOnce(job, undefined, replies)).toMatchObject({ result });
+    expect(await rehearse(job, undefined, replies)).toMatchObject({
+      result,
+      steps: ['limit', 'first', 'pause', 'paid'],
+    });
+  },
+);
 
 test.each([
   ['the default of a queue', {}, 'late'],
   ['that of its job', { backoff: { initial: '1 s', max: '2 s' } }, 'live'],
-] as const)('in rehearse, a time-out runs during a backoff: %s', async (_, ofJob, winner) => {
-  const job = defineJob({
-    type: 'flow',
-    ...ofJob,
-    run: (_job, ctx) =>
-      ctx.race('quote', {
-        live: () => ctx.step('ask', ({ attempt }) => (attempt < 3 ? down() : 350)),
-        late: () => ctx.sleep('limit', '10 s'),
-      }),
-  });
-  expect(await rehearse(job, undefined, { queues })).toMatchObject({ result: { winner } });
-});
+] as const)(
+  'in rehearse, a time-out runs during a backoff: %s',
+  { tags: 'slow' },
+  async (_, ofJob, winner) => {
+    const job = defineJob({
+      type: 'flow',
+      ...ofJob,
+      run: (_job, ctx) =>
+        ctx.race('quote', {
+          live: () => ctx.step('ask', ({ attempt }) => (attempt < 3 ? down() : 350)),
+          late: () => ctx.sleep('limit', '10 s'),
+        }),
+    });
+    expect(await rehearse(job, undefined, { queues })).toMatchObject({ result: { winner } });
+  },
+);
 
 test('in a test, deferred functions run after a failed step, the last first, also if one throws', async () => {
   const calls: string[] = [];
@@ -228,7 +248,7 @@ test.each<[string, (ctx: JobContext, items: number[]) => unknown]>([
 
 const lookUpAndMail = (ctx: JobContext, ms: number) =>
   Promise.all([setTimeout(ms), slowly()]).then(() => ctx.step('mail', () => 1));
-test.each<[string, string, Script]>([
+const BESIDE_WAITS: [string, string, Script][] = [
   [
     'a sleep',
     'called "mail"',
@@ -278,11 +298,15 @@ test.each<[string, string, Script]>([
         ),
       ]),
   ],
-])('rehearse reports code outside of steps beside %s', async (_wait, then, script) => {
-  await expect(
-    rehearse(jobOf(script), undefined, { signals: [{ signal: 'go' }], queues }),
-  ).rejects.toThrow(`the job awaited something outside of steps, and then ${then}.`);
-});
+];
+for (const [wait, then, script] of BESIDE_WAITS) {
+  const group = /is slow|wins/.test(wait) ? { tags: 'slow' } : {};
+  test(`rehearse reports code outside of steps beside ${wait}`, group, async () => {
+    await expect(
+      rehearse(jobOf(script), undefined, { signals: [{ signal: 'go' }], queues }),
+    ).rejects.toThrow(`the job awaited something outside of steps, and then ${then}.`);
+  });
+}
 
 /** Takes many turns of the event loop. One timer could fire before the attempt ends, if the machine stalls for that long. */
 async function slowly(): Promise<void> {
@@ -315,7 +339,7 @@ test.each<[string, Script]>([
     'that only responds to the signal',
     (ctx) => Promise.race([ctx.sleep('a', '1 day'), once(ctx.signal, 'abort').then(down)]),
   ],
-])('rehearse accepts slow code %s', async (_where, script) => {
+])('rehearse accepts slow code %s', { tags: 'slow' }, async (_where, script) => {
   const fetch = () => setTimeout(20, new Response());
   const job = jobOf(async (ctx) => void (await script(ctx)));
   await expect(
@@ -359,7 +383,7 @@ test.each<[string, Script]>([
     'the catch after a long backoff',
     (ctx) => ctx.step('a', down, { backoff: '1 h' }).catch(() => 'won'),
   ],
-])('in a test, the winner is %s', async (_what, race) => {
+])('in a test, the winner is %s', { tags: 'slow' }, async (_what, race) => {
   const job = jobOf(async (ctx) => {
     const winner = await race(ctx);
     return await ctx.step(`after ${String(winner)}`, () => winner);

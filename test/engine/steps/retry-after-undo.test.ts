@@ -88,7 +88,7 @@ test.each<[string, (calls: Promise<unknown>[]) => Promise<unknown>]>([
   expect(await run()).toEqual(['a', 'b']);
 });
 
-test.each<[string, Script]>([
+const PARENTS: [string, Script][] = [
   ['has died of it', (ctx) => ctx.call('ship', ship)],
   [
     'has died of it and a failed sibling',
@@ -98,14 +98,18 @@ test.each<[string, Script]>([
     `joins with "${onDeadChild}"`,
     (ctx) => ctx.spawn('all', [ship.job()]).then(() => ctx.join('all', { onDeadChild })),
   ]),
-])('a dead child can be retried if its parent %s', async (_, handler) => {
-  const id = await start(handler, ['a', 'ship']);
-  const [child = ''] = await findDeadChildren();
-  expect((await jobs.retry(child)).outcome).toBe('retried');
-  await jobs.retry(id);
-  expect(await run()).toContain('ship');
-  expect((await jobs.get(id))?.state).toBe('succeeded');
-});
+];
+for (const [what, handler] of PARENTS) {
+  const group = what.includes('sibling') ? { tags: 'slow' } : {};
+  test(`a dead child can be retried if its parent ${what}`, group, async () => {
+    const id = await start(handler, ['a', 'ship']);
+    const [child = ''] = await findDeadChildren();
+    expect((await jobs.retry(child)).outcome).toBe('retried');
+    await jobs.retry(id);
+    expect(await run()).toContain('ship');
+    expect((await jobs.get(id))?.state).toBe('succeeded');
+  });
+}
 
 test('a bulk retry counts a child that its parent has taken along', async () => {
   const id = await start((ctx) => ctx.call('ship', ship), ['ship']);
@@ -116,7 +120,7 @@ test('a bulk retry counts a child that its parent has taken along', async () => 
 
 const refund: Script = (ctx) => ctx.call('ship', ship).catch(() => step(ctx, 'refund'));
 
-test.each<[string, Script]>([
+const REFUNDS: [string, Script][] = [
   ['its parent', refund],
   ['a parent that died later', (ctx) => refund(ctx).then(() => step(ctx, 'mail'))],
   ['its grandparent', (ctx) => ctx.call('pack', pack).catch(() => step(ctx, 'refund'))],
@@ -124,14 +128,18 @@ test.each<[string, Script]>([
     'a past iteration',
     (ctx) => ctx.loop('l', 0, async (_, iteration) => void (await refund(iteration))),
   ],
-])('a dead child ships only "anyway" after a refund by %s', async (_, handler) => {
-  await start(handler, ['ship', 'mail']);
-  expect(ran).toContain('refund');
-  const [child = ''] = await findDeadChildren();
-  expect((await jobs.retry(child)).outcome).toBe('error_handled');
-  expect((await jobs.rerun(child)).outcome).toBe('error_handled');
-  expect((await jobs.retry(child, { anyway: true })).outcome).toBe('retried');
-});
+];
+for (const [who, handler] of REFUNDS) {
+  const group = who === 'its parent' ? {} : { tags: 'slow' };
+  test(`a dead child ships only "anyway" after a refund by ${who}`, group, async () => {
+    await start(handler, ['ship', 'mail']);
+    expect(ran).toContain('refund');
+    const [child = ''] = await findDeadChildren();
+    expect((await jobs.retry(child)).outcome).toBe('error_handled');
+    expect((await jobs.rerun(child)).outcome).toBe('error_handled');
+    expect((await jobs.retry(child, { anyway: true })).outcome).toBe('retried');
+  });
+}
 
 test('an onDead does not forbid a retry, which charges no second time', async () => {
   const id = await start(

@@ -132,30 +132,40 @@ describe('a retry stays on the branch that the handler has taken', () => {
   test.each([
     ['has fallen back', true, 'error_handled'],
     ['has only died of it', false, 'retried'],
-  ])('the retry of a dead child whose parent %s', async (_, fallsBack, outcome) => {
-    let childId = '';
-    await start(
-      async (ctx, payload) => {
-        if (payload === 'child') return await step(ctx, 'card');
-        return await ctx.call('pay', order, 'child').catch((error: Error & { childId: string }) => {
-          childId = error.childId;
-          return fallsBack ? step(ctx, 'wallet') : Promise.reject(error);
-        });
-      },
-      ['card'],
-    );
-    expect((await jobs.retry(childId)).outcome).toBe(outcome);
-  });
+  ])(
+    'the retry of a dead child whose parent %s',
+    { tags: 'slow' },
+    async (_, fallsBack, outcome) => {
+      let childId = '';
+      await start(
+        async (ctx, payload) => {
+          if (payload === 'child') return await step(ctx, 'card');
+          return await ctx
+            .call('pay', order, 'child')
+            .catch((error: Error & { childId: string }) => {
+              childId = error.childId;
+              return fallsBack ? step(ctx, 'wallet') : Promise.reject(error);
+            });
+        },
+        ['card'],
+      );
+      expect((await jobs.retry(childId)).outcome).toBe(outcome);
+    },
+  );
 
-  test('nor after a second death, before the handler has reached its steps', async () => {
-    const id = await start(pay, ['card', 'receipt']);
-    script = () => Promise.reject(new PermanentError('No.', { code: 'bad_deploy' }));
-    await jobs.retry(id);
-    await run();
-    script = pay;
-    expect((await jobs.retry(id)).outcome).toBe('retried');
-    expect(await run()).toEqual(['receipt']);
-  });
+  test(
+    'nor after a second death, before the handler has reached its steps',
+    { tags: 'slow' },
+    async () => {
+      const id = await start(pay, ['card', 'receipt']);
+      script = () => Promise.reject(new PermanentError('No.', { code: 'bad_deploy' }));
+      await jobs.retry(id);
+      await run();
+      script = pay;
+      expect((await jobs.retry(id)).outcome).toBe('retried');
+      expect(await run()).toEqual(['receipt']);
+    },
+  );
 
   test('nor after a crash', async () => {
     const waiting: Script = async (ctx) => {

@@ -39,9 +39,9 @@ test('a step that its find would miss fails in its first run, and is not repeate
   expect([await run(), await stateOf(id)]).toEqual(['+card', 'succeeded']);
 });
 
-test.for(['deploy', 'record'])(
-  'a retry does not build on the refunded charge, until a %s',
-  async (cure) => {
+for (const cure of ['deploy', 'record']) {
+  const group = cure === 'deploy' ? { tags: 'slow' } : {};
+  test(`a retry does not build on the refunded charge, until a ${cure}`, group, async () => {
     const charge = (ctx: JobContext) =>
       ctx.step('card', () => land('ch_1', cure), { undo: blind.job() });
     const id = await start((ctx) => charge(ctx).then(refuse));
@@ -53,16 +53,20 @@ test.for(['deploy', 'record'])(
     else scripts.saga = (ctx) => book(ctx, 'card').then(() => issue(ctx));
     await jobs.retry(id);
     expect(await run()).toBe(`+ch_1 -ch_1 ${cure === 'deploy' ? '+card ' : ''}+ticket`);
+  });
+}
+
+test(
+  'a retry does not build on the refunded charge of a called child',
+  { tags: 'slow' },
+  async () => {
+    scripts.child = (ctx) => ctx.step('card', () => land('ch_1', 'order 7'), { undo: blind.job() });
+    const id = await start((ctx) => ctx.call('pay', child).then(refuse));
+    scripts.saga = (ctx) => ctx.call('pay', child).then(() => issue(ctx));
+    await jobs.retry(id);
+    expect([await run(), await stateOf(id)]).toEqual(['+ch_1 -ch_1', 'waiting']);
   },
 );
-
-test('a retry does not build on the refunded charge of a called child', async () => {
-  scripts.child = (ctx) => ctx.step('card', () => land('ch_1', 'order 7'), { undo: blind.job() });
-  const id = await start((ctx) => ctx.call('pay', child).then(refuse));
-  scripts.saga = (ctx) => ctx.call('pay', child).then(() => issue(ctx));
-  await jobs.retry(id);
-  expect([await run(), await stateOf(id)]).toEqual(['+ch_1 -ch_1', 'waiting']);
-});
 
 test('correct steps that need no key ask nobody', async () => {
   const reserve = (ctx: JobContext) => ctx.step('stock', () => 'reserved', { undo: blind.job() });
@@ -80,28 +84,33 @@ test('a step of a saga without its await does not run', async () => {
   expect(await run()).toBe('+card');
 });
 
-test.for([
+const RENAMES = [
   ['pay', 'ticket', '+pay'],
   ['card', 'send', '+send'],
-] as const)(
-  'a rename behind the pivot repeats nothing unasked: %s, %s',
-  async ([first, second, repeat]) => {
-    const toScript = (card: string, ticket: string) => async (ctx: JobContext) => {
-      await book(ctx, card);
-      await ctx.step(ticket, (step) => land(ticket, step.idempotencyKey), {
-        pivot: true,
-        check: 'person',
-      });
-      await ctx.sleep('rest', '1 day');
-    };
-    const id = await start(toScript('card', 'ticket'));
-    scripts.saga = toScript(first, second);
-    expect(await run('1 day')).toBe('+card +ticket');
-    await expectError(id, 'dead', 'retry anyway');
-    await jobs.retry(id, { anyway: true });
-    expect([await run(), await stateOf(id)]).toEqual([`+card +ticket ${repeat}`, 'succeeded']);
-  },
-);
+] as const;
+for (const [first, second, repeat] of RENAMES) {
+  const group = second === 'send' ? { tags: 'slow' } : {};
+  test(
+    `a rename behind the pivot repeats nothing unasked: ${first}, ${second}`,
+    group,
+    async () => {
+      const toScript = (card: string, ticket: string) => async (ctx: JobContext) => {
+        await book(ctx, card);
+        await ctx.step(ticket, (step) => land(ticket, step.idempotencyKey), {
+          pivot: true,
+          check: 'person',
+        });
+        await ctx.sleep('rest', '1 day');
+      };
+      const id = await start(toScript('card', 'ticket'));
+      scripts.saga = toScript(first, second);
+      expect(await run('1 day')).toBe('+card +ticket');
+      await expectError(id, 'dead', 'retry anyway');
+      await jobs.retry(id, { anyway: true });
+      expect([await run(), await stateOf(id)]).toEqual([`+card +ticket ${repeat}`, 'succeeded']);
+    },
+  );
+}
 
 test('a person can record the result of a pivot that could not be stored', async () => {
   const id = await start((ctx) =>

@@ -88,23 +88,26 @@ describe('a cancel', () => {
     'in a transaction': (id, options) =>
       jobs.transaction(pool, (tx) => jobs.cancel(id, { ...options, tx })),
   };
-  describe.each(Object.entries(ways))('%s', (_name, cancel) => {
-    test.each([
-      ['counts its undos', {}, 3, ' -c -b -a'],
-      ['can skip them', SKIP, 0, ''],
-    ])('%s', async (_title, options, undos, undone) => {
-      scripts.child = (ctx) => book(ctx, 'c').then(() => wait(ctx));
-      const id = await start(trip((ctx) => ctx.call('leg', child, undefined)));
-      expect(await jobs.cancel({ type: saga }, { ...options, dryRun: true })).toMatchObject({
-        undos,
+  for (const [way, cancel] of Object.entries(ways)) {
+    const group = ['by id', 'by type'].includes(way) ? {} : { tags: 'slow' };
+    describe(way, group, () => {
+      test.each([
+        ['counts its undos', {}, 3, ' -c -b -a'],
+        ['can skip them', SKIP, 0, ''],
+      ])('%s', async (_title, options, undos, undone) => {
+        scripts.child = (ctx) => book(ctx, 'c').then(() => wait(ctx));
+        const id = await start(trip((ctx) => ctx.call('leg', child, undefined)));
+        expect(await jobs.cancel({ type: saga }, { ...options, dryRun: true })).toMatchObject({
+          undos,
+        });
+        expect(await cancel(id, options)).toMatchObject({ undos });
+        expect(await run()).toBe(`+a +b +c${undone}`);
+        expect(await eventsOf(id, 'undos_skipped')).toMatchObject(
+          undos ? [] : [{ reason: SKIP.reason }],
+        );
       });
-      expect(await cancel(id, options)).toMatchObject({ undos });
-      expect(await run()).toBe(`+a +b +c${undone}`);
-      expect(await eventsOf(id, 'undos_skipped')).toMatchObject(
-        undos ? [] : [{ reason: SKIP.reason }],
-      );
     });
-  });
+  }
 
   test('names the pivot that the job has passed', async () => {
     const id = await start(
@@ -151,16 +154,20 @@ describe('a cancel', () => {
     },
   );
 
-  test('stops the rollback of a dead saga and its call, after the undo that has started', async () => {
-    scripts.undo = refuse;
-    scripts.child = trip(refuse);
-    const id = await start((ctx) => book(ctx, 'c').then(() => ctx.call('leg', child, undefined)));
-    await jobs.cancel(id, { ...SKIP, state: 'dead' });
-    delete scripts.undo;
-    await jobs.retry(await undoJobOf(id));
-    expect(await run()).toBe('+c +a +b -b');
-    expect(await statesOf(id)).toBe('skipped skipped undone');
-  });
+  test(
+    'stops the rollback of a dead saga and its call, after the undo that has started',
+    { tags: 'slow' },
+    async () => {
+      scripts.undo = refuse;
+      scripts.child = trip(refuse);
+      const id = await start((ctx) => book(ctx, 'c').then(() => ctx.call('leg', child, undefined)));
+      await jobs.cancel(id, { ...SKIP, state: 'dead' });
+      delete scripts.undo;
+      await jobs.retry(await undoJobOf(id));
+      expect(await run()).toBe('+c +a +b -b');
+      expect(await statesOf(id)).toBe('skipped skipped undone');
+    },
+  );
 
   test('by filter or of a tree reaches no undo, and its queue cannot be deleted', async () => {
     const id = await start(async (ctx) => {
@@ -210,39 +217,45 @@ describe('a person', () => {
     expect(app.launched.length + app.wakes.length).toBe(1);
   });
 
-  test.each([
+  const outcomes = [
     [{ happened: true, result: 'x' }, '-x', 'undone'],
     [{ happened: false }, '', 'not_needed'],
-  ])(
-    'records the outcome %j for an undo, which no worker role may touch',
-    async (outcome, ledger, state) => {
-      const id = await start((ctx) =>
-        ctx.step('x', timeOut, { undo: blind.job(), maxAttempts: 1 }),
-      );
-      const undo = await undoJobOf(id);
-      await expect(
-        queryAs('worker', `select leasehold.claim('blind', 'w', gen_random_uuid())`),
-      ).rejects.toThrow('role service');
-      await run('61 s');
-      await expect(
-        queryAs('worker', `select leasehold.complete($1, 'w', 1)`, [undo]),
-      ).rejects.toThrow('role service');
-      const lease = await claim(undo);
-      expect(
-        (await post(`jobs/${undo}/resolve-step`, { name: '/outcome', ...outcome }, 'human')).status,
-      ).toBe(200);
-      await queryAs(
-        'operator',
-        `select leasehold.resolve_step($1, '/outcome', true, '"x"', 'maria')`,
-        [undo],
-      );
-      await post(`leases/${undo}/send-back`, { ...lease, note: 'n' }, 'human');
-      expect(await run()).toBe(ledger);
-      expect(await statesOf(id)).toBe(state);
-    },
-  );
+  ] as const;
+  for (const [outcome, ledger, state] of outcomes) {
+    const group = outcome.happened ? { tags: 'slow' } : {};
+    test(
+      `records the outcome ${JSON.stringify(outcome)} for an undo, which no worker role may touch`,
+      group,
+      async () => {
+        const id = await start((ctx) =>
+          ctx.step('x', timeOut, { undo: blind.job(), maxAttempts: 1 }),
+        );
+        const undo = await undoJobOf(id);
+        await expect(
+          queryAs('worker', `select leasehold.claim('blind', 'w', gen_random_uuid())`),
+        ).rejects.toThrow('role service');
+        await run('61 s');
+        await expect(
+          queryAs('worker', `select leasehold.complete($1, 'w', 1)`, [undo]),
+        ).rejects.toThrow('role service');
+        const lease = await claim(undo);
+        expect(
+          (await post(`jobs/${undo}/resolve-step`, { name: '/outcome', ...outcome }, 'human'))
+            .status,
+        ).toBe(200);
+        await queryAs(
+          'operator',
+          `select leasehold.resolve_step($1, '/outcome', true, '"x"', 'maria')`,
+          [undo],
+        );
+        await post(`leases/${undo}/send-back`, { ...lease, note: 'n' }, 'human');
+        expect(await run()).toBe(ledger);
+        expect(await statesOf(id)).toBe(state);
+      },
+    );
+  }
 
-  test('learns why a saga cannot run again', async () => {
+  test('learns why a saga cannot run again', { tags: 'slow' }, async () => {
     const id = await start(
       trip(async (ctx) => {
         await ctx.step('x', timeOut, { undo: unbook.job(), maxAttempts: 1 }).catch(() => 0);
@@ -290,50 +303,59 @@ describe('health', () => {
     ]);
   });
 
-  test('names a rollback whose next undo cannot be added, which goes on after a repair', async () => {
-    await jobs.cancel(await start(trip()));
-    await pool.query(`update leasehold.undos set job = job || '{"run_at": "broken"}'`);
-    await run('5 min');
-    expect(await problemsOf('stuck_undo')).toEqual([
-      expect.stringMatching(/no progress .* in saga/),
-    ]);
-    await pool.query(`update leasehold.undos set job = job - 'run_at'`);
-    await retain();
-    expect(await run()).toBe('+a +b -b -a');
-    expect(await problemsOf('stuck_undo')).toEqual([]);
-  });
+  test(
+    'names a rollback whose next undo cannot be added, which goes on after a repair',
+    { tags: 'slow' },
+    async () => {
+      await jobs.cancel(await start(trip()));
+      await pool.query(`update leasehold.undos set job = job || '{"run_at": "broken"}'`);
+      await run('5 min');
+      expect(await problemsOf('stuck_undo')).toEqual([
+        expect.stringMatching(/no progress .* in saga/),
+      ]);
+      await pool.query(`update leasehold.undos set job = job - 'run_at'`);
+      await retain();
+      expect(await run()).toBe('+a +b -b -a');
+      expect(await problemsOf('stuck_undo')).toEqual([]);
+    },
+  );
 });
 
-test.each([
+const ENDS = [
   ['dead', refuse],
   ['cancelled', wait],
-])(
-  'retention and delete keep what the rollback of a %s saga needs, until it is over',
-  async (_state, end) => {
-    for (const queue of [saga, unbook])
-      await jobs.queues.configure(queue, { deadRetention: '1 day' });
-    scripts.undo = refuse;
-    scripts.child = trip(() => 1);
-    const id = await start((ctx) => ctx.call('leg', child, undefined).then(() => end(ctx)));
-    await jobs.cancel(id);
-    await run();
-    const undo = await undoJobOf(id);
-    const ids = [id, (await undosOf(id))[0]?.jobId ?? '', undo];
-    await run('8 days');
-    await retain();
-    expect((await jobs.delete(ids)).results).toEqual(
-      ids.map((one) => ({ id: one, outcome: 'undo_pending' })),
-    );
-    delete scripts.undo;
-    await jobs.retry(undo);
-    expect(await run()).toBe('+a +b -b -a');
-    await run('8 days');
-    // A child goes in the pass after its dead parent.
-    await retain();
-    await retain();
-    expect(await Promise.all(ids.map(stateOf))).toEqual([undefined, undefined, undefined]);
-  },
-);
+] as const;
+for (const [state, end] of ENDS) {
+  const group = state === 'cancelled' ? { tags: 'slow' } : {};
+  test(
+    `retention and delete keep what the rollback of a ${state} saga needs, until it is over`,
+    group,
+    async () => {
+      for (const queue of [saga, unbook])
+        await jobs.queues.configure(queue, { deadRetention: '1 day' });
+      scripts.undo = refuse;
+      scripts.child = trip(() => 1);
+      const id = await start((ctx) => ctx.call('leg', child, undefined).then(() => end(ctx)));
+      await jobs.cancel(id);
+      await run();
+      const undo = await undoJobOf(id);
+      const ids = [id, (await undosOf(id))[0]?.jobId ?? '', undo];
+      await run('8 days');
+      await retain();
+      expect((await jobs.delete(ids)).results).toEqual(
+        ids.map((one) => ({ id: one, outcome: 'undo_pending' })),
+      );
+      delete scripts.undo;
+      await jobs.retry(undo);
+      expect(await run()).toBe('+a +b -b -a');
+      await run('8 days');
+      // A child goes in the pass after its dead parent.
+      await retain();
+      await retain();
+      expect(await Promise.all(ids.map(stateOf))).toEqual([undefined, undefined, undefined]);
+    },
+  );
+}
 
 test('a copy of the database that discards its jobs undoes nothing', async () => {
   await start(trip());

@@ -47,20 +47,24 @@ describe('the end of a job', () => {
     expect(await run()).toBe(`${UNDONE} ${UNDONE}`);
   });
 
-  test.for<[string, (ctx: JobContext) => unknown]>([
+  const deploys: [string, (ctx: JobContext) => unknown][] = [
     ['returns before its first step', () => 1],
     ['finishes before its first step', (ctx) => ctx.finish(pool, async () => 1)],
     ['has renamed a step', (ctx) => book(ctx, 'plane')],
     ['goes straight to the pivot', (ctx) => issue(ctx)],
-  ])('a deploy whose handler %s escalates the job', async ([, script]) => {
-    const id = await start(trip(rest));
-    scripts.saga = script;
-    expect(await run('1 day')).toBe('+flight +hotel');
-    expect(await jobs.get(id)).toMatchObject({
-      state: 'escalated',
-      error: { code: 'undo_not_reached' },
+  ];
+  for (const [change, script] of deploys) {
+    const group = change.startsWith('returns') ? {} : { tags: 'slow' };
+    test(`a deploy whose handler ${change} escalates the job`, group, async () => {
+      const id = await start(trip(rest));
+      scripts.saga = script;
+      expect(await run('1 day')).toBe('+flight +hotel');
+      expect(await jobs.get(id)).toMatchObject({
+        state: 'escalated',
+        error: { code: 'undo_not_reached' },
+      });
     });
-  });
+  }
 
   test('a dead undo holds back the earlier ones, the retry and the ordering key', async () => {
     scripts.undo = refuse;
@@ -136,7 +140,7 @@ describe('an unknown outcome', () => {
     },
   );
 
-  test('of a loser without an undo gets the same pause', async () => {
+  test('of a loser without an undo gets the same pause', { tags: 'slow' }, async () => {
     const found: string[] = [];
     const id = await start((ctx) =>
       ctx.race('pay', {
@@ -202,6 +206,7 @@ describe('a pivot', () => {
     ['not happened', ' -hotel -flight'],
   ] as const)(
     'of a called job that a cancel has cut short waits for the answer "%s"',
+    { tags: 'slow' },
     async ([answer, undone]) => {
       scripts.child = (ctx) => issue(ctx, timeOut);
       await jobs.cancel(await start(trip((ctx) => ctx.call('issue', child))));
@@ -216,6 +221,7 @@ describe('a pivot', () => {
 describe('children, races and loops', () => {
   test.for([() => 1, rest])(
     'a cancel undoes a called child first, finished or not: %#',
+    { tags: 'slow' },
     async (last) => {
       scripts.child = async (ctx) => [await book(ctx, 'car'), await last(ctx)];
       await jobs.cancel(
@@ -227,6 +233,7 @@ describe('children, races and loops', () => {
 
   test.for(['has finished', 'still runs'])(
     'a deploy that returns before a call undoes nothing of a child that %s',
+    { tags: 'slow' },
     async (state) => {
       scripts.child = async (ctx) => [await book(ctx, 'car'), await rest(ctx)];
       const id = await start((ctx) =>
@@ -262,7 +269,7 @@ describe('children, races and loops', () => {
         await refuse();
       },
     ],
-  ])('%s waits for what a finished child still owes', async ([, script]) => {
+  ])('%s waits for what a finished child still owes', { tags: 'slow' }, async ([, script]) => {
     const send = (step: StepContext) => (land('car', step.idempotencyKey), timeOut());
     scripts.child = (ctx) => ctx.step('car', send, { undo: unbook.job() }).catch(() => 1);
     await start(script);
@@ -270,22 +277,26 @@ describe('children, races and loops', () => {
     expect(await run('1 min')).toBe('+flight +car -car -flight');
   });
 
-  test('a retry from a call cancels its old child, which would book too', async () => {
-    scripts.child = async (ctx) => [await rest(ctx), await book(ctx, 'car')];
-    let hasBug = true;
-    const id = await start(async (ctx) => {
-      await book(ctx, 'flight');
-      await Promise.all([
-        ctx.call('car', child),
-        ctx.sleep('nap', '1 s').then(() => hasBug && Promise.reject(new TypeError('A bug.'))),
-      ]);
-    });
-    await run('1 s');
-    hasBug = false;
-    expect(await retry(id, { fromStep: 'car' })).toBe('retried');
-    await run();
-    expect(await run('1 day')).toBe('+flight +car');
-  });
+  test(
+    'a retry from a call cancels its old child, which would book too',
+    { tags: 'slow' },
+    async () => {
+      scripts.child = async (ctx) => [await rest(ctx), await book(ctx, 'car')];
+      let hasBug = true;
+      const id = await start(async (ctx) => {
+        await book(ctx, 'flight');
+        await Promise.all([
+          ctx.call('car', child),
+          ctx.sleep('nap', '1 s').then(() => hasBug && Promise.reject(new TypeError('A bug.'))),
+        ]);
+      });
+      await run('1 s');
+      hasBug = false;
+      expect(await retry(id, { fromStep: 'car' })).toBe('retried');
+      await run();
+      expect(await run('1 day')).toBe('+flight +car');
+    },
+  );
 
   test('a spawned child is a saga of its own', async () => {
     scripts.child = (ctx) => book(ctx, 'car');
@@ -309,6 +320,7 @@ describe('children, races and loops', () => {
 
   test.for(['parent', 'child'])(
     'after the %s has failed, a call with a unique key runs again',
+    { tags: 'slow' },
     async (who) => {
       const last = failOnce();
       scripts.child = async (ctx) => [await book(ctx, 'car'), who === 'child' && (await last(ctx))];
@@ -358,7 +370,7 @@ describe('children, races and loops', () => {
     expect(await run()).toBe('+leg0 +leg1 -leg1 -leg0 +leg0 +leg1');
   });
 
-  test('a cancel refunds only the current month of a subscription', async () => {
+  test('a cancel refunds only the current month of a subscription', { tags: 'slow' }, async () => {
     const id = await start((ctx) =>
       ctx.loop('months', 0, async (at, month) => {
         await book(month, `month${at}`);
@@ -380,7 +392,7 @@ test.for<[object, string]>([
   [{ pivot: true }, 'needs a "check"'],
   [{ undo: blind.job(), check: 'find' }, 'has a "find"'],
   [{ settleTime: '2 days' }, '"settleTime"'],
-])('a wrong option fails before its step runs: %#', async ([options, cure]) => {
+])('a wrong option fails before its step runs: %#', { tags: 'slow' }, async ([options, cure]) => {
   const id = await start((ctx) => ctx.step('card', () => land('card', cure), options));
   expect((await jobs.get(id))?.error?.message).toContain(cure);
   expect(await run()).toBe('');
